@@ -61,6 +61,16 @@ const RUNS = 20;
 /** So many schedules have their last runs in the list. */
 const WITH_RUNS = 50;
 
+/** Null if there is none of this name: somebody may have removed it while it is shown. */
+async function readOne(name) {
+  try {
+    return await ask(pathOf(name));
+  } catch (error) {
+    if (error.code !== "not_found") throw error;
+    return null;
+  }
+}
+
 /** The last jobs of these schedules, by id. */
 async function readRuns(schedules) {
   const ids = schedules.slice(0, WITH_RUNS).flatMap(one => one.recent_jobs ?? []);
@@ -73,7 +83,7 @@ const dot = job => h(`a.dot.${job.status}`, { href: `#/jobs/${job.id}`, title: `
 export function schedules() {
   let known = [], runs = new Map(), name = null;
   const list = table("Schedules", ["Schedule", ["When", "less"], "Next", "Last runs", ["Jobs", "number.less"], ["Skipped", "number.less"], ""]);
-  const find = search("Find a schedule", () => draw()), nothing = h("div"), facts = h("div");
+  const find = search("Find a schedule", () => draw()), nothing = h("div"), facts = h("div"), missing = h("p", { role: "status", hidden: true });
   const edit = action("Change", async () => void await define(name)), remove = action("Remove", async () => {
     if (!await confirm(`Remove the schedule ${name}? Its jobs stay.`, "Remove", null, { destroys: true })) return;
     await change(pathOf(name), "DELETE")();
@@ -119,12 +129,14 @@ export function schedules() {
         h("td", {}, when(job.received_at)), h("td", {}, job.run_ms == null ? "" : duration(job.run_ms)), h("td.said", {}, job.status !== "success" && job.fail_reason && `${failure({ ...job, error: job.error_line })}${job.error_line ? ` · ${plain(job.error_line).slice(0, 120)}` : ""}`)))))),
       h("details", {}, h("summary", {}, "Definition, as JSON"), h("pre", { tabindex: "0" }, jsonText({ queue, ...spec, ops }))));
   }
-  return { node: h("div.page", {}, h("h1", {}, "Schedules"), one, find.node, list.node, nothing), route: ({ path }) => { name = path[1] || null; }, async refresh() {
+  return { node: h("div.page", {}, h("h1", {}, "Schedules"), missing, one, find.node, list.node, nothing), route: ({ path }) => { name = path[1] || null; }, async refresh() {
     known = (await ask("/v1/schedules")).schedules;
-    const shown = name ? await ask(pathOf(name)) : null;
+    const asked = name, shown = asked ? await readOne(asked) : null;
     runs = await readRuns([...(shown ? [shown] : []), ...known]);
     draw();
     one.hidden = !shown;
+    missing.hidden = !asked || Boolean(shown);
+    put(missing, missing.hidden ? "" : `There is no schedule ${asked}.`);
     if (!shown) return;
     const isOpen = facts.querySelector("details")?.open;
     put(heading, shown.name);
