@@ -362,6 +362,10 @@ impl NodeCore {
     }
 
     async fn change(&self, change: ChangeMembers<u64, Member>, deadline: Instant) -> Outcome<()> {
+        // A leader that has replaced itself leads on for a moment, and Raft does not expect a change from it.
+        if self.membership().membership().get_node(&self.options.id).is_none() {
+            return Err(MembershipError::NotLeader { leader: None });
+        }
         self.share_vote(&change, deadline).await?;
         let changing = timeout_at(deadline, self.raft.change_membership(change, false)).await;
         self.written(changing.map_err(|_| MembershipError::Deadline("the change was not seen to be written"))?)

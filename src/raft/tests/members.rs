@@ -291,6 +291,18 @@ async fn replace_repeated_after_an_interruption_completes_it() {
     cluster.shutdown().await;
 }
 
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leader_that_has_replaced_itself_leaves_the_next_change_to_its_successor() {
+    let mut cluster = Cluster::formed(1, RaftOptions::test()).await;
+    let old = cluster.leader().await;
+    let (successor, next) = (cluster.join(2).await, cluster.join(3).await.peer_address());
+    assert_eq!(old.replace(1, None, &successor.peer_address(), soon()).await, Ok((2, None)));
+    let refused = old.add(None, &next).await;
+    assert!(matches!(refused, Err(MembershipError::NotLeader { .. })), "{refused:?}");
+    until("the successor adds the node", async || successor.add(None, &next).await == Ok(3)).await;
+    cluster.shutdown().await;
+}
+
 /// Older versions began such a change, because they did not check which voters answer.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn change_blocked_by_a_dead_voter_is_reported_and_completes_when_it_is_back() {
