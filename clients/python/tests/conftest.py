@@ -17,6 +17,11 @@ import raftq
 
 PACKAGE = pathlib.Path(__file__).parents[1]
 
+# For tests in which a lease has to hold. A busy machine may stand still for two thirds of it.
+LEASE_S = 5
+# One renewal is not enough for this time.
+OUTLIVED_S = 1.5 * LEASE_S
+
 
 @pytest.fixture(scope="session")
 def cluster(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Cluster]:
@@ -74,4 +79,12 @@ def until(job: raftq.Job, seconds: float = 60, **expected: object) -> None:
     end = time.monotonic() + seconds
     while any(job.refresh().fields[name] != value for name, value in expected.items()):
         assert time.monotonic() < end, {name: job.fields[name] for name in expected}
+        time.sleep(0.02)
+
+
+def eventually(holds: Callable[[], object], seconds: float = 30) -> None:
+    """Waits until it holds, but not for so long that the default lease would end."""
+    end = time.monotonic() + seconds
+    while not holds():
+        assert time.monotonic() < end
         time.sleep(0.02)

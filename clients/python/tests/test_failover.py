@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import collections
+import math
 import threading
 
 from cluster import Cluster
@@ -16,6 +17,7 @@ def test_leader_killed_under_work_loses_and_repeats_nothing(cluster: Cluster, cl
     submitted: list[int] = []
     runs: collections.Counter[int] = collections.Counter()
     over = threading.Event()
+    total = math.inf
 
     def submit() -> None:
         with raftq.Client(cluster.servers, timeout=60) as own:
@@ -23,11 +25,11 @@ def test_leader_killed_under_work_loses_and_repeats_nothing(cluster: Cluster, cl
                 submitted.extend(job.id for job in own.submit_all([{"queue": queue, "body": "x"}] * 5))
 
     def work() -> None:
-        with raftq.Client(cluster.servers) as own, own.worker(queue, slots=8) as worker:
+        with raftq.Client(cluster.servers, timeout=60) as own, own.worker(queue, slots=8) as worker:
             for task in worker:
                 with task:
                     runs[task.id] += 1
-                if over.is_set() and len(runs) >= len(submitted):
+                if len(runs) >= total:
                     worker.stop()
 
     producers = [threading.Thread(target=submit) for _ in range(2)]
@@ -45,6 +47,8 @@ def test_leader_killed_under_work_loses_and_repeats_nothing(cluster: Cluster, cl
     over.set()
     for thread in producers:
         thread.join(60)
+        assert not thread.is_alive()
+    total = len(submitted) + 1
     last = client.submit(queue=queue, body="the last one").id  # So that the worker looks once more whether all is done.
     submitted.append(last)
     worker.join(60)

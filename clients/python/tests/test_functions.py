@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 import os
 import pathlib
 import pickle
@@ -14,7 +15,7 @@ from typing import Any
 
 import pytest
 from cluster import Cluster
-from conftest import Run, until
+from conftest import LEASE_S, OUTLIVED_S, Run, until
 
 import raftq
 from raftq.slots import Loan
@@ -338,7 +339,7 @@ def test_functions_end_with_a_worker_that_can_not_end_them(
     module: Module, queue: str, number: int, threads: tuple[str, ...]
 ) -> None:
     worker = module.worker(*threads)
-    job = module.hang.using(lease_ms=2000).delay("shell", 600).job
+    job = module.hang.using(lease_ms=LEASE_S * 1000).delay("shell", 600).job
     until(job, seconds=30, progress="shell")
     worker.send_signal(number)
     until(job, status="queued")
@@ -403,7 +404,7 @@ def test_function_leaves_no_job_if_it_says_so(module: Module) -> None:
 
 def test_function_that_holds_the_interpreter_keeps_its_lease(module: Module) -> None:
     module.worker()
-    done = module.hang.using(lease_ms=1000).delay("c", 3)
+    done = module.hang.using(lease_ms=LEASE_S * 1000).delay("c", math.ceil(OUTLIVED_S))
     assert done.get(60) is None
     assert done.job.fields["attempts"] == 1
 

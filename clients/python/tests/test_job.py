@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import multiprocessing
+import pathlib
 import pickle
 import urllib.request
 from concurrent.futures import ProcessPoolExecutor
@@ -154,10 +155,13 @@ def test_every_byte_of_output_is_there(client: raftq.Client) -> None:
     assert "".join(job.follow()) == text
 
 
-def test_output_is_followed_over_attempts_as_it_comes(client: raftq.Client) -> None:
-    line = 'echo "attempt $RAFTQ_ATTEMPT"; sleep 0.5; echo more; [ $RAFTQ_ATTEMPT = 2 ]'
-    job = client.submit(shell=line, retries=1, backoff={"base_ms": 1, "cap_ms": 1})
-    assert list(job.follow()) == ["attempt 1\n", "more\n", "attempt 2\n", "more\n"]
+def test_output_is_followed_over_attempts_as_it_comes(client: raftq.Client, tmp_path: pathlib.Path) -> None:
+    line = 'echo "attempt $RAFTQ_ATTEMPT"; until [ -e gate ]; do sleep 0.02; done; echo more; [ $RAFTQ_ATTEMPT = 2 ]'
+    job = client.submit(shell=line, cwd=str(tmp_path), retries=1, backoff={"base_ms": 1, "cap_ms": 1})
+    lines = job.follow()  # It begins with the newest attempt.
+    assert next(lines) == "attempt 1\n"
+    (tmp_path / "gate").touch()
+    assert list(lines) == ["more\n", "attempt 2\n", "more\n"]
     assert job.output_bytes(attempt=1) == b"attempt 1\nmore\n"
 
 

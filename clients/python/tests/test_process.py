@@ -17,7 +17,7 @@ import raftq
 from raftq.run import Run as Function
 
 TASKS = """
-import time
+import os, time
 import raftq
 
 client = raftq.Client()
@@ -31,9 +31,10 @@ def divide(a, b):
     return a / b
 
 @client.task(queue="{queue}", lease_ms=60_000)
-def slow(seconds):
+def slow():
     raftq.current_task().progress("began")
-    time.sleep(seconds)
+    while not os.path.exists("gate"): time.sleep(0.01)
+    time.sleep(0.5)  # A worker that gave it no time would have ended it by then.
     return "slept"
 
 def undecorated():
@@ -41,15 +42,16 @@ def undecorated():
 """
 
 LOOP = """
-import sys, time
+import os, time
 import raftq
 
 with raftq.Client().worker("{queue}", grace={grace}, slots=2) as worker:
     for task in worker:
         with task:
-            print("began", flush=True)
             try:
-                time.sleep(float(task.body))
+                print("began", flush=True)
+                while not os.path.exists("gate"): time.sleep(0.01)
+                time.sleep(0.5)
                 task.result = "slept"
             finally:
                 print("ended", flush=True)
@@ -57,11 +59,17 @@ print("left in order")
 """
 
 
+@pytest.fixture
+def grace() -> float:
+    return 1
+
+
 @pytest.fixture(params=[(), ("--threads",)], ids=["processes", "threads"])
 def tasks(
     run: Run,
     tmp_path: pathlib.Path,
     queue: str,
+    grace: float,
     cluster: Cluster,
     monkeypatch: pytest.MonkeyPatch,
     request: pytest.FixtureRequest,
@@ -71,7 +79,7 @@ def tasks(
     monkeypatch.setenv("RAFTQ_SERVER", cluster.servers)
     monkeypatch.syspath_prepend(tmp_path)
     monkeypatch.delitem(sys.modules, "tasks", raising=False)
-    worker = run("-m", "raftq", "worker", "tasks", "--slots", "4", "--grace", "1", *request.param)
+    worker = run("-m", "raftq", "worker", "tasks", "--slots", "4", "--grace", str(grace), *request.param)
     import tasks  # type: ignore[import-not-found]  # noqa: PLC0415
 
     tasks.worker = worker
@@ -93,24 +101,37 @@ def test_functions_run_by_name(tasks: Any, client: raftq.Client, queue: str) -> 
         tasks.add.delay(object())
 
 
-def test_sigterm_lets_functions_end_and_gives_back_what_does_not(tasks: Any, client: raftq.Client) -> None:
-    short, long = tasks.slow.delay(0.5), tasks.slow.delay(30)
-    for pending in (short, long):
-        until(pending.job, progress="began")
+@pytest.mark.parametrize("grace", [600])
+def test_sigterm_lets_functions_end(tasks: Any, tmp_path: pathlib.Path) -> None:
+    short = tasks.slow.delay()
+    until(short.job, progress="began")
     tasks.worker.send_signal(signal.SIGTERM)
+    (tmp_path / "gate").touch()
     assert tasks.worker.wait(10) == 0
     assert short.get(5) == "slept"
+
+
+def test_sigterm_gives_back_functions_that_do_not_end(tasks: Any) -> None:
+    long = tasks.slow.delay()
+    until(long.job, progress="began")
+    tasks.worker.send_signal(signal.SIGTERM)
+    assert tasks.worker.wait(10) == 0
     until(long.job, status="queued")
     assert long.job.fields["lost"] == 0
 
 
-@pytest.mark.parametrize(("seconds", "grace", "status"), [(0.5, 5, "success"), (30, 0.3, "queued")])
-def test_sigterm_ends_a_loop(run: Run, client: raftq.Client, queue: str, seconds: float, grace: float, status: str) -> None:
-    first, waiting = client.submit_all([{"queue": queue, "body": str(seconds)}] * 2)
+@pytest.mark.parametrize(("grace", "status"), [(600, "success"), (0.3, "queued")])
+def test_sigterm_ends_a_loop(
+    run: Run, tmp_path: pathlib.Path, client: raftq.Client, queue: str, grace: float, status: str
+) -> None:
+    first, waiting = client.submit_all([{"queue": queue, "body": "x"}] * 2)
     process = run("-c", LOOP.format(queue=queue, grace=grace))
     assert process.stdout is not None
     assert process.stdout.readline() == "began\n"
     process.send_signal(signal.SIGTERM)
+    until(waiting, seconds=30, status="queued")  # So the worker has heard the signal.
+    if status == "success":
+        (tmp_path / "gate").touch()
     output, errors = process.communicate(timeout=10)
     assert (process.returncode, errors) == (0, "")
     assert output == ("ended\nleft in order\n" if status == "success" else "ended\n")

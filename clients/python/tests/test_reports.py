@@ -8,6 +8,7 @@ import time
 from typing import Any
 
 import pytest
+from conftest import LEASE_S
 from fake_node import Mock, Request, refusal
 
 import raftq
@@ -118,12 +119,12 @@ def test_stale_lease_is_not_reported_again(mock: Mock) -> None:
 
 
 def test_lease_that_no_touch_could_keep_is_lost(mock: Mock) -> None:
-    queue = Queue(mock, jobs=1, lease_ms=300)
-    queue.refusals = [refusal("no_space", 507)] * 5
+    queue = Queue(mock, jobs=1, lease_ms=LEASE_S * 1000)
+    queue.refusals = [refusal("no_space", 507)] * 100
     with raftq.Client(mock.address, timeout=0.2).worker("q") as worker:
         task = next(worker)
         assert not task.lost
-        time.sleep(0.35)
+        time.sleep(LEASE_S)
         assert task.lost
         task.succeed()
     assert queue.ends() == []

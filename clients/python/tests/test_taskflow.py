@@ -13,6 +13,7 @@ from typing import Any
 from unittest import mock
 
 import pytest
+from conftest import LEASE_S, OUTLIVED_S, eventually
 
 import raftq
 
@@ -64,19 +65,18 @@ class TestBoard(test.TestCase, base.BoardTestMixin):
         with base.connect_close(self.board):
             self.board.post("test", persistence_utils.temporary_log_book())
             (job,) = self.board.iterjobs(only_unclaimed=True)
-            self.board.claim(job, self.board.name, expiry=0.5)
+            self.board.claim(job, self.board.name, expiry=LEASE_S)
             assert self.board.find_owner(job) == self.board.name
             assert job.state == states.CLAIMED
-            time.sleep(0.8)
-            assert job.state == states.UNCLAIMED
+            eventually(lambda: job.state == states.UNCLAIMED, 3 * LEASE_S)
             assert list(self.board.iterjobs(only_unclaimed=True)) == [job]
 
     def test_claim_without_an_expiry_is_kept(self) -> None:
-        board = RaftqJobBoard("short", {"queue": self.board.queue, "lease": 0.5})
+        board = RaftqJobBoard("short", {"queue": self.board.queue, "lease": LEASE_S})
         with base.connect_close(self.board, board):
             job = board.post("test", persistence_utils.temporary_log_book())
             board.claim(job, "me")
-            time.sleep(1.2)
+            time.sleep(OUTLIVED_S)
             assert self.board.find_owner(job) == "me"
             with pytest.raises(exceptions.UnclaimableJob):
                 board.claim(job, "me")

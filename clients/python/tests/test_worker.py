@@ -6,6 +6,7 @@ import threading
 import time
 
 import pytest
+from conftest import LEASE_S, OUTLIVED_S, eventually
 
 import raftq
 
@@ -56,43 +57,38 @@ def test_result_and_exception_are_reported(client: raftq.Client, queue: str) -> 
 
 def test_lease_is_kept_and_cancel_is_heard(client: raftq.Client, queue: str) -> None:
     job = client.submit(queue=queue, body="x")
-    with client.worker(queue, lease=0.6) as worker:
+    with client.worker(queue, lease=LEASE_S) as worker:
         task = next(worker)
         task.log("it goes on")
         task.progress({"done": 0.5})
-        time.sleep(1.5)
+        time.sleep(OUTLIVED_S)
         assert not task.lost
         assert job.refresh().fields["progress"] == {"done": 0.5}
         job.cancel(kill=True)
-        end = time.monotonic() + 5
-        while not task.canceled and time.monotonic() < end:
-            time.sleep(0.01)
-        assert task.canceled
+        eventually(lambda: task.canceled)
         task.release()
     assert job.refresh().status == "canceled"
     assert [line["text"] for line in job.log() if line["text"] == "it goes on"]
 
 
 def test_lease_counts_from_the_start_and_not_from_the_long_poll(client: raftq.Client, queue: str) -> None:
-    with client.worker(queue, lease=0.5) as worker:
-        time.sleep(1)
+    with client.worker(queue, lease=LEASE_S) as worker:
+        time.sleep(OUTLIVED_S)
         job = client.submit(queue=queue, body="x")
         with next(worker) as task:
             assert not task.lost
-            time.sleep(1)
+            time.sleep(OUTLIVED_S)
             assert not task.lost
     assert job.wait(10).fields["attempts"] == 1
 
 
 def test_task_that_was_taken_away_is_lost(client: raftq.Client, queue: str) -> None:
     job = client.submit(queue=queue, body="x")
-    with client.worker(queue, lease=0.6, name=f"{queue}-1") as worker:
+    with client.worker(queue, name=f"{queue}-1") as worker:
         task = next(worker)
         client.request("POST", "/v1/leases", {"items": [{"job": task.id, "lease": task.lease, "do": "bury"}]})
-        end = time.monotonic() + 5
-        while not task.lost and time.monotonic() < end:
-            time.sleep(0.01)
-        assert task.lost
+        task.progress("brings the next touch forward")
+        eventually(lambda: task.lost)
         task.succeed()
     assert job.refresh().status == "buried"
 
