@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import json
 import threading
 import time
 
 import pytest
-from conftest import LEASE_S, OUTLIVED_S, eventually
+from conftest import LEASE_S, OUTLIVED_S, eventually, until
 
 import raftq
 
@@ -113,6 +114,38 @@ def test_checkpoint_comes_with_the_next_attempt(client: raftq.Client, queue: str
         child = next(worker)
         assert child.body == "child"
         child.succeed()
+
+
+@pytest.mark.parametrize(("name", "size"), [("progress", 4096), ("checkpoint", 349_544)])
+@pytest.mark.parametrize("how", ["large", "deep"])
+def test_value_that_a_node_would_refuse_is_dropped_alone(
+    client: raftq.Client, queue: str, name: str, size: int, how: str, caplog: pytest.LogCaptureFixture
+) -> None:
+    most = "ä" * (size // 2 - 1) if how == "large" else json.loads("[" * 100 + "]" * 100)
+    more = most + "x" if how == "large" else [most]
+    eventually(lambda: client.request("GET", "/v1/cluster")["feature_level"] >= 2)  # A new cluster begins with smaller limits.
+    job = client.submit(queue=queue, body="x")
+    with client.worker(queue) as worker:
+        task = next(worker)
+        task.checkpoint({"row": 17})
+        task.log("x")
+        for value in (most, more, more):
+            getattr(task, name)(value)
+        task.release()
+        task = next(worker)
+        task.succeed()
+    assert task.job["checkpoint"] == (most if name == "checkpoint" else {"row": 17})
+    lines = [line["text"].split(":")[0] for line in job.log()]
+    assert (lines.count("x"), lines.count(f"a {name} was not kept")) == (1, 1)
+    assert caplog.text.count("was not kept") == 1
+
+
+def test_long_reason_for_burying_is_cut(client: raftq.Client, queue: str, caplog: pytest.LogCaptureFixture) -> None:
+    job = client.submit(queue=queue, body="x", on_failure="error")
+    with client.worker(queue) as worker:
+        next(worker).bury("x" * 5000)
+    until(job, status="buried")
+    assert "refuses" not in caplog.text
 
 
 def test_jobs_of_a_success_are_kept_while_submissions_are_closed(client: raftq.Client, queue: str) -> None:

@@ -30,6 +30,9 @@ ERROR_BYTES_MAX = 4 << 10
 REASON_BYTES_MAX = 200
 # A job keeps 2 MiB in all.
 LOG_BYTES_MAX = 1 << 20
+# What a node takes as JSON. A checkpoint has room for 256 KiB in base64.
+NEWS_BYTES_MAX = {"progress": 4 << 10, "checkpoint": 349_544}
+LEVELS_MAX = 100
 
 
 Exceptions = Union[type[BaseException], tuple[type[BaseException], ...]]
@@ -71,6 +74,7 @@ class Task:
     """
 
     __slots__ = (
+        "_dropped",
         "_holder",
         "_news",
         "began",
@@ -113,6 +117,8 @@ class Task:
         self.left = False
         #: Names of fields and their JSON, for the next touch. Any thread may add some.
         self._news: deque[tuple[str, str]] = deque()
+        #: Names of fields of which the log says that a value was not kept.
+        self._dropped: tuple[str, ...] = ()
         self.began = sent
         self.ends = self.touch_at = self.told_at = 0.0
         self.renewed(sent, claimed["lease_ms"])
@@ -165,12 +171,27 @@ class Task:
         return self.gone
 
     def progress(self, value: Any) -> None:
-        """Shows any JSON up to 4 KiB while the job runs."""
-        self.tell("progress", to_json(value).decode())
+        """Shows any JSON up to 4 KiB while the job runs. More is dropped with a warning."""
+        self._keep("progress", value)
 
     def checkpoint(self, value: Any) -> None:
-        """Keeps any JSON for the next attempt, which finds it in `task.job["checkpoint"]`."""
-        self.tell("checkpoint", to_json(value).decode())
+        """Keeps any JSON up to 341 KiB for the next attempt, in `task.job["checkpoint"]`. More is dropped with a warning."""
+        self._keep("checkpoint", value)
+
+    def _keep(self, name: str, value: Any) -> None:
+        """A node would refuse the whole touch for one value that is too large, and so all else that the task has told."""
+        text = to_json(value)
+        if len(text) > NEWS_BYTES_MAX[name]:
+            why = f"it has {len(text)} bytes, and may have {NEWS_BYTES_MAX[name]}"
+        elif _is_too_deep(value):
+            why = f"it is more than {LEVELS_MAX} levels deep"
+        else:
+            return self.tell(name, text.decode())
+        if name not in self._dropped:
+            self._dropped += (name,)
+            log.warning("a %s of job %s was not kept: %s", name, self.id, why)
+            self.log(f"a {name} was not kept: {why}")
+        return None
 
     def log(self, text: object) -> None:
         """Adds a line to the job's log."""
@@ -203,7 +224,7 @@ class Task:
 
     def bury(self, reason: object = "", priority: Priority | None = None) -> None:
         """Puts the job aside until somebody kicks it, with a new priority if there is one."""
-        self._end({"do": "bury", "reason": str(reason) or None, **_new(priority)})
+        self._end({"do": "bury", "reason": _start(str(reason), ERROR_BYTES_MAX) or None, **_new(priority)})
 
     def __enter__(self) -> Self:
         return self
@@ -332,6 +353,16 @@ def explained(error: BaseException) -> str:
         return "".join(whole.format())
     except Exception as wrong:  # noqa: BLE001  Its `__str__` is the user's.
         return f"{type(error).__name__}, which can't be printed: {type(wrong).__name__}"
+
+
+def _is_too_deep(value: Any) -> bool:
+    level = [value]
+    for _ in range(LEVELS_MAX + 1):
+        nests = [one.values() if isinstance(one, dict) else one for one in level if isinstance(one, (dict, list, tuple))]
+        if not nests:
+            return False
+        level = [one for nest in nests for one in nest]
+    return True
 
 
 def _newest(lines: list[str]) -> list[str]:
