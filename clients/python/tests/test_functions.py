@@ -44,6 +44,9 @@ def process():
 @client.task(queue=QUEUE)
 def die(how):
     if how == "signal": os.kill(os.getpid(), signal.SIGKILL)
+    if how == "real-time": os.kill(os.getpid(), signal.SIGRTMIN + 1)
+    if how == "bare": raise type("Bare", (raftq.Fail,), {{"__init__": lambda self: None}})
+    if how == "never": raise raftq.Fail("x", retryable=False, delay=float("inf"))
     if how == "exit": os._exit(3)
     if how == "sys.exit": sys.exit(3)
     if how == "canceled": asyncio.run(cancel())
@@ -190,6 +193,30 @@ def test_whatever_a_function_raises_fails_its_job_and_nothing_else(module: Modul
     assert raised.value.reason == reason
     assert beside.get(60) is None
     assert module.add.delay(1).get(60) == 2
+
+
+@pytest.mark.skipif(not hasattr(signal, "SIGRTMIN"), reason="this system has no real-time signals")
+def test_signal_without_a_name_fails_the_job_and_frees_the_slot(module: Module) -> None:
+    module.worker("--slots", "1")
+    with pytest.raises(raftq.JobFailed, match=f"ended by signal {signal.SIGRTMIN + 1}"):
+        module.die.delay("real-time").get(60)
+    assert module.add.delay(1).get(60) == 2
+
+
+@pytest.mark.parametrize("threads", [(), ("--threads",)])
+def test_faulty_fail_is_a_plain_failure(module: Module, threads: tuple[str, ...]) -> None:
+    module.worker(*threads)
+    for how, reason, attempts in [("bare", "Bare", 2), ("never", "Fail", 1)]:
+        pending = module.die.using(retries=1, backoff={"base_ms": 1, "cap_ms": 1}).delay(how)
+        with pytest.raises(raftq.JobFailed) as raised:
+            pending.get(60)
+        assert (raised.value.reason, pending.job.refresh().fields["attempts"]) == (reason, attempts)
+
+
+def test_call_whose_name_is_no_text_fails(module: Module, client: raftq.Client, queue: str) -> None:
+    module.worker()
+    with pytest.raises(raftq.JobFailed, match="has no function"):
+        client.submit(queue=queue, kind="python", args={"function": ["add"]}).wait(60)
 
 
 @raftq.Client("127.0.0.1:1").task

@@ -233,7 +233,7 @@ class Processes:
     def limit_s(self, task: Task) -> float:
         """How long the function may run: as the call says, or else its decorator."""
         call = task.args if isinstance(task.args, dict) else {}
-        limit = call.get("timeout_s", self.found["limits"].get(call.get("function")))
+        limit = call.get("timeout_s", self.found["limits"].get(str(call.get("function"))))
         return limit if isinstance(limit, (int, float)) else math.inf
 
     def is_worn(self, child: Child) -> bool:

@@ -100,7 +100,8 @@ class Run:
         elif self._reason or self._worker.stopping:
             task.release()
         elif code < 0:
-            name = signal.Signals(-code).name
+            # Most real-time signals have no name.
+            name = next((known.name for known in signal.Signals if known == -code), f"signal {-code}")
             hint = ", perhaps because memory ran out" if name == "SIGKILL" else ""
             task.fail("signal", f"the process that ran the function was ended by {name}{hint}")
         else:

@@ -253,9 +253,14 @@ class Task:
 
     def _fail(self, error: BaseException) -> None:
         if isinstance(error, Fail):
-            return self.fail(error.reason, error.error, retryable=error.retryable, delay=error.delay)
+            # A subclass may lack the fields, and a delay may be infinite. Then it is an exception like any other.
+            with contextlib.suppress(AttributeError, TypeError, ValueError, OverflowError):
+                return self.fail(error.reason, error.error, retryable=error.retryable, delay=error.delay)
+            retryable = getattr(error, "retryable", True)
+        else:
+            retryable = isinstance(error, self.retry_on)
         log.warning("job %s failed: %r", self.id, error, exc_info=error)
-        return self.fail(type(error).__name__, explained(error), retryable=isinstance(error, self.retry_on))
+        return self.fail(type(error).__name__, explained(error), retryable=retryable)
 
     def renewed(self, sent: float, lease_ms: int) -> None:
         """The lease holds from `sent` on, when the call was sent that renewed it. The cluster counts from later."""
