@@ -5,7 +5,7 @@ from __future__ import annotations
 import asyncio
 import datetime
 import functools
-from collections.abc import Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import suppress
 from typing import Any
 
@@ -278,3 +278,34 @@ def test_job_that_deletes_itself_is_not_found(client: raftq.Client) -> None:
 def test_moment_is_no_span(client: raftq.Client) -> None:
     with pytest.raises(TypeError, match="expire_ms is how long, and not when"):
         client.task(expire_ms=datetime.datetime.now(datetime.timezone.utc))(print)  # type: ignore[call-overload]
+
+
+def rows(*_: object) -> Iterator[int]:
+    yield 1
+
+
+async def rows_later(*_: object) -> AsyncIterator[int]:
+    yield 1
+
+
+@pytest.mark.parametrize("body", [rows, rows_later])
+def test_generator_does_not_succeed_without_running(client: raftq.Client, body: Callable[..., Any]) -> None:
+    with pytest.raises(TypeError, match="has a `yield`"):
+        client.task(body)
+    hidden = client.task(functools.wraps(body)(lambda *args: body(*args)))  # noqa: PLW0108
+    with client.testing(), pytest.raises(raftq.JobFailed, match="has a `yield`"):
+        hidden.delay().get()
+
+
+def test_generator_that_a_decorator_runs_is_a_function(client: raftq.Client) -> None:
+    listed = client.task(functools.wraps(rows)(lambda: list(rows())))
+    with client.testing():
+        assert listed.delay().get() == [1]
+
+
+@pytest.mark.parametrize("handle", [rows, rows_later, asyncio.sleep])
+def test_worker_refuses_a_handler_that_would_not_run(client: raftq.Client, handle: Callable[..., Any]) -> None:
+    worker = client.worker()
+    worker.stop()
+    with pytest.raises(TypeError, match="would run none of its code"):
+        worker.run(handle)

@@ -17,7 +17,7 @@ import json
 from collections.abc import Callable, Coroutine, Iterator, Mapping
 from contextlib import AbstractContextManager, ExitStack, contextmanager, suppress
 from contextvars import ContextVar
-from types import TracebackType
+from types import AsyncGeneratorType, GeneratorType, TracebackType
 from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, Union, cast, overload
 
 from . import options as own
@@ -27,7 +27,7 @@ from .kinds import COMMON, Workers, kind_of
 from .names import name_of, origin_of, why_unknown
 from .schedules import FIELDS, schedule
 from .spec import FunctionOptions, Spec
-from .task import Fail, Task
+from .task import NEVER_RUNS, Fail, Task, yields
 
 if TYPE_CHECKING:
     from typing_extensions import ParamSpec, Unpack
@@ -266,6 +266,8 @@ class Functions:
         """Makes a function known as `name`, or else as `module:function`."""
 
         def decorate(body: Callable[..., Any]) -> Any:
+            if yields(body):
+                raise TypeError(f"{name or name_of(body)} {NEVER_RUNS}")
             kind = AsyncFunction if inspect.iscoroutinefunction(body) else Function
             function: Function[..., Any] = kind(self._client, name or name_of(body), body, options)
             origin = origin_of(body)
@@ -345,6 +347,9 @@ class Functions:
                 for hook in self._around:
                     stack.enter_context(_Around(hook(task)))
                 result = function.body(*own.arguments(call, task), **call.get("kwargs", {}))
+                # Another decorator may hide it. One that runs it gives no generator.
+                if isinstance(result, (GeneratorType, AsyncGeneratorType)) and yields(inspect.unwrap(function.body)):
+                    raise Fail("TypeError", f"{name} {NEVER_RUNS}", retryable=False)
                 task.result = _awaited(result) if inspect.iscoroutine(result) else result
             task.is_removed = bool(call.get("remove", function.options.get("remove")))
             return self._encoded(task.result, call) if self._encodes or "hands_on" in call else task.result

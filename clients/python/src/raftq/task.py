@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import inspect
 import logging
 import os
 import sys
@@ -33,6 +34,8 @@ LOG_BYTES_MAX = 1 << 20
 # What a node takes as JSON. A checkpoint has room for 256 KiB in base64.
 NEWS_BYTES_MAX = {"progress": 4 << 10, "checkpoint": 349_544}
 LEVELS_MAX = 100
+
+NEVER_RUNS = "has a `yield`, so a call would run none of its code: return a list instead"
 
 
 Exceptions = Union[type[BaseException], tuple[type[BaseException], ...]]
@@ -336,6 +339,11 @@ def handled(handle: Callable[[Task], object], task: Task) -> object:
         raise Fail("SystemExit", why, retryable=isinstance(error, task.retry_on)) from None
     except GeneratorExit as error:
         raise Fail("GeneratorExit", explained(error), retryable=isinstance(error, task.retry_on)) from None
+
+
+def yields(function: object) -> bool:
+    """Whether a call only makes a generator."""
+    return inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function)
 
 
 def _ends_program(error: BaseException) -> bool:

@@ -7,6 +7,7 @@ POST /v1/claim, a long poll ──► ready ──► the program ──► Repo
 
 from __future__ import annotations
 
+import inspect
 import logging
 import math
 import os
@@ -28,7 +29,7 @@ from .registry import Registry
 from .reports import PASSING, PAUSE_S, Reports
 from .signals import Stopped, StopSignals
 from .slots import Slots
-from .task import Task, handled
+from .task import Task, handled, yields
 
 if TYPE_CHECKING:
     from typing_extensions import Self
@@ -164,6 +165,8 @@ class Worker:
 
         What `handle` returns is the result of the job.
         """
+        if yields(handle) or inspect.iscoroutinefunction(handle):
+            raise TypeError(f"a call of {handle!r} would run none of its code: give a function without `yield` and `async`")
 
         def carry_out(task: Task) -> None:
             with task:
