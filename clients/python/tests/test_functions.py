@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import functools
 import math
 import os
 import pathlib
 import pickle
 import signal
 import subprocess
+import sys
 import time
 from collections.abc import Iterator
 from contextlib import ExitStack, contextmanager
@@ -15,7 +17,7 @@ from typing import Any
 
 import pytest
 from cluster import Cluster
-from conftest import LEASE_S, OUTLIVED_S, Run, until
+from conftest import LEASE_S, OUTLIVED_S, Run, eventually, until
 
 import raftq
 from raftq.slots import Loan
@@ -40,6 +42,10 @@ async def later(n):
 @client.task(queue=QUEUE)
 def process():
     return os.getpid()
+
+@client.task(queue=QUEUE)
+def alarm():
+    return signal.alarm(600)
 
 @client.task(queue=QUEUE)
 def die(how):
@@ -388,9 +394,41 @@ def test_process_is_replaced_after_so_many_jobs(module: Module) -> None:
 def test_process_that_reads_nothing_is_replaced(module: Module) -> None:
     module.worker("--slots", "1")
     os.kill(module.process.delay().get(60), signal.SIGSTOP)
-    with pytest.raises(raftq.JobFailed, match="SIGKILL"):
-        module.add.delay("x" * 1_000_000, "").get(30)
+    assert module.add.delay("x" * 1_000_000, "").get(30) == "x" * 1_000_000
     assert module.add.delay(1).get(60) == 2
+
+
+def has_state(process: int, state: str) -> bool:
+    listed = subprocess.run(["ps", "-o", "stat=", "-p", str(process)], capture_output=True, text=True, check=True).stdout
+    return listed.strip().startswith(state)
+
+
+def test_process_that_has_died_while_idle_costs_no_job(module: Module) -> None:
+    module.worker("--slots", "1")
+    for _ in range(3):
+        pending = module.process.delay()
+        process = pending.get(60)
+        assert pending.job.fields["attempts"] == 1
+        os.kill(process, signal.SIGKILL)
+        eventually(functools.partial(has_state, process, "Z"))
+
+
+@pytest.mark.skipif(sys.platform != "linux", reason="only Linux tells that a message was not read")
+def test_process_that_dies_before_it_reads_its_task_costs_no_job(module: Module) -> None:
+    worker = module.worker("--slots", "1")
+    process = module.process.delay().get(60)
+    os.kill(process, signal.SIGSTOP)
+    eventually(lambda: has_state(process, "T"))
+    pending = module.add.delay(1)
+    assert any(f"job {pending.id} (" in line and "runs in process" in line for line in worker.stderr or ())
+    os.kill(process, signal.SIGKILL)
+    assert pending.get(60) == 2
+    assert pending.job.fields["attempts"] == 1
+
+
+def test_alarm_ends_with_its_function(module: Module) -> None:
+    module.worker("--slots", "1")
+    assert [module.alarm.delay().get(60) for _ in range(2)] == [0, 0]
 
 
 def test_process_is_replaced_if_it_has_too_much_memory(module: Module) -> None:

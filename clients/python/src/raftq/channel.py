@@ -13,6 +13,10 @@ from .call import to_json
 PIECE = 1 << 16
 
 
+class Unread(EOFError):
+    """The other side is gone, and has not read the last message to its end. Not every system tells that."""
+
+
 class Channel:
     """One end. Each direction is for one thread at a time."""
 
@@ -56,6 +60,8 @@ class Channel:
     def _read(self) -> None:
         try:
             part = self._socket.recv(PIECE)
+        except ConnectionResetError:
+            raise Unread from None
         except ConnectionError:
             part = b""
         if not part:

@@ -65,6 +65,7 @@ class Child:
         self._is_called = False
         #: What the modules have started is there for all functions.
         self._own = descendants(self._process)
+        self._has_alarm = any(signal.getitimer(signal.ITIMER_REAL))
 
     def run(self) -> None:
         """Ends with the worker."""
@@ -89,6 +90,8 @@ class Child:
         except Stopped as stopped:
             where = explained(stopped)
         self._task = None
+        if not self._has_alarm:
+            signal.alarm(0)  # One that the function has left would hit the next one.
         others.close()
         if getsignal(signal.SIGTERM) != self._signal:
             signal.signal(signal.SIGTERM, self._signal)

@@ -230,6 +230,11 @@ class Processes:
             run.report(self._end(run.child))
         self.open(worker)
 
+    def replace_idle(self, child: Child, worker: Worker) -> None:
+        """Starts a process in place of one that has died or frozen between two functions. Its slot stays taken."""
+        log.warning("process %s took no more jobs, and is replaced: it ended with %s", child.id, self._end(child))
+        self.start_again(worker)
+
     def limit_s(self, task: Task) -> float:
         """How long the function may run: as the call says, or else its decorator."""
         call = task.args if isinstance(task.args, dict) else {}

@@ -8,6 +8,7 @@ import signal
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
+from .channel import Unread
 from .clock import now
 from .slots import Lend, Loan
 
@@ -37,7 +38,7 @@ class Run:
     def __init__(
         self, task: Task, limit_s: float, child: Child, worker: Worker, allow: Callable[[Child, float], None], lend: Lend
     ) -> None:
-        self._task = task
+        self.task = task
         self.child = child
         self._worker = worker
         self._allow = allow
@@ -48,7 +49,7 @@ class Run:
         self._interrupt_at = self._kill_at = math.inf
         #: When to look after it again.
         self.look_at = self._next_look(self._began)
-        self._looks = False
+        self._looks = self._has_spoken = False
         #: How it ended by its own word, and where it was interrupted.
         self._item = ""
         self._where = ""
@@ -61,13 +62,17 @@ class Run:
         self.has_left = False
         #: Whether the process can run another function.
         self.is_fit = False
+        #: The process has not got the task, so another one may.
+        self.is_unread = False
 
     def begin(self) -> None:
         """Gives the task to the process."""
-        self._allow(self.child, self._task.ends - self._rest_s / 2)
+        self._allow(self.child, self.task.ends - self._rest_s / 2)
         try:
-            self.child.send("run", self._task.claimed)
-        except (OSError, ValueError):
+            self.child.send("run", self.task.claimed)
+        except OSError:
+            self.is_over = self.is_unread = True
+        except ValueError:
             self.is_over = self.has_left = True
 
     def hear(self) -> None:
@@ -80,6 +85,10 @@ class Run:
                     self.is_over = True
                     return
                 self._hear(word, *said)
+        except Unread:
+            self.is_over = self.has_left = True
+            # Only for these does anything follow the task.
+            self.is_unread |= not (self._reason or self._has_spoken)
         except Exception:  # noqa: BLE001  The function can write anything there, and other functions go on.
             self.is_over = self.has_left = True
 
@@ -90,7 +99,7 @@ class Run:
 
     def report(self, code: int = 0) -> None:
         """Tells how the task ended. `code` is how the process ended, if it did."""
-        task = self._task
+        task = self.task
         if task.lost:
             task.release()  # Nobody hears that any more.
         elif self._reason == "time":
@@ -108,10 +117,11 @@ class Run:
             task.fail("exited", f"the function ended its process with exit code {code}")
 
     def _hear(self, word: str, lease: int, *said: Any) -> None:
-        if lease != self._task.lease:
+        if lease != self.task.lease:
             return  # A thread of an earlier function goes on.
+        self._has_spoken = True
         if word == "news":
-            self._task.tell(*said)
+            self.task.tell(*said)
         elif word == "looks":
             self._looks = True
         elif word == "heard" and self._reason != "lost":
@@ -120,7 +130,7 @@ class Run:
             try:
                 self._loan.begin()
             except RuntimeError:
-                self.child.tell("refuse", self._task)
+                self.child.tell("refuse", self.task)
         elif word == "goes on":
             self._loan.end()
 
@@ -128,29 +138,29 @@ class Run:
         """Does what the time has brought."""
         if not self._is_told:
             self._is_told = True
-            log.info("job %s (%s) runs in process %s", self._task.id, self._task.title, self.child.id)
+            log.info("job %s (%s) runs in process %s", self.task.id, self.task.title, self.child.id)
         moment = now()
         if moment >= self._kill_at:
             self.is_over = True
             return
-        self._allow(self.child, self._task.ends - self._rest_s / 2)
+        self._allow(self.child, self.task.ends - self._rest_s / 2)
         reason = self._why_end(moment)
         if reason == "lost" != self._reason or not self._reason:
             self._begin_end(reason, moment)
         if moment >= self._interrupt_at:
             self._interrupt_at = math.inf
             self._kill_at = moment + (self._rest_s / 3 if self._reason == "lost" else HEAR_S)
-            self.child.tell("stop", self._task)
+            self.child.tell("stop", self.task)
         self.look_at = self._next_look(moment)
 
     def _next_look(self, moment: float) -> float:
         if self._reason:
             return min(moment + LOOK_S, self._interrupt_at, self._kill_at)
-        return min(moment + LOOK_S, self._began + self._limit_s, self._task.ends - self._rest_s)
+        return min(moment + LOOK_S, self._began + self._limit_s, self.task.ends - self._rest_s)
 
     def _why_end(self, moment: float) -> str:
         """Why the function has to end by now. Empty if it may go on."""
-        task = self._task
+        task = self.task
         if task.gone or moment >= task.ends - self._rest_s:
             return "lost"
         if task.is_canceled:
@@ -162,11 +172,11 @@ class Run:
     @property
     def _rest_s(self) -> float:
         """The last part of a lease. The function has to be dead when that ends."""
-        return min(REST_S, (self._task.ends - self._task.touch_at) / 4)
+        return min(REST_S, (self.task.ends - self.task.touch_at) / 4)
 
     def _begin_end(self, reason: str, moment: float) -> None:
         self._reason = reason
         if reason == "canceled":
-            self.child.tell("cancel", self._task)
+            self.child.tell("cancel", self.task)
         if reason:
             self._interrupt_at = moment + (CLEAN_UP_S if reason == "canceled" and self._looks else 0)

@@ -115,6 +115,10 @@ class Runs:
         del self._runs[child.fileno()]
         self._poll.unregister(child)
         run.close()
+        if run.is_unread:
+            self._waiting.appendleft(run.task)
+            self._begin_aside(lambda: self._processes.replace_idle(child, self._worker))
+            return
         if not run.is_fit or self._processes.is_worn(child):
             self._begin_aside(lambda: self._processes.replace(run, self._worker))
             return
