@@ -78,3 +78,32 @@ def test_worker_finds_functions_wherever_they_are(tmp_path: pathlib.Path, given:
         [sys.executable, "-c", program], cwd=tmp_path, env=environment, capture_output=True, text=True, check=True
     ).stdout
     assert output == f"python python:{name}\n"
+
+
+@pytest.mark.parametrize("given", [["app"], ["app", "app.top"]])
+def test_worker_finds_functions_at_any_depth_of_a_package(tmp_path: pathlib.Path, given: list[str]) -> None:
+    send = "@client.task\ndef send(): ..."
+    shared = f"from app import client\n{send}"
+    files = {
+        "__init__.py": HEAD,
+        "top.py": shared,
+        "jobs/__init__.py": "",
+        "jobs/mail.py": shared,
+        "jobs/without_init/sms.py": shared,
+        "jobs/broken.py": f"import absent\n{shared}",
+        "jobs/foreign.py": f"{HEAD}{send}",
+        "jobs/script.py": "print('this must not run')",
+        "tests/helpers.py": shared,
+    }
+    for name, text in files.items():
+        file = tmp_path / "app" / name
+        file.parent.mkdir(parents=True, exist_ok=True)
+        file.write_text(text)
+    program = f"from raftq.modules import load; print(*load({given!r}).functions.kinds)"
+    environment = {**os.environ, "PYTHONPATH": str(PACKAGE / "src")}
+    done = subprocess.run(
+        [sys.executable, "-c", program], cwd=tmp_path, env=environment, capture_output=True, text=True, check=True
+    )
+    assert done.stdout == "python python:app.jobs.mail:send python:app.jobs.without_init.sms:send python:app.top:send\n"
+    assert "app.jobs.broken can't be imported" in done.stderr
+    assert "use another client" in done.stderr

@@ -3,10 +3,14 @@
 from __future__ import annotations
 
 import importlib
+import logging
 import os
 import pkgutil
+import re
 import sys
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from pathlib import Path
 from types import ModuleType
 from typing import TYPE_CHECKING
 
@@ -15,6 +19,12 @@ from .names import module_name
 
 if TYPE_CHECKING:
     from .client import Client
+
+log = logging.getLogger("raftq")
+
+# Deep in a package there are also scripts, which run when they are imported. So only files with this are.
+DECORATES = re.compile(rb"^[ \t]*@.*task|\.task\(", re.MULTILINE)
+LEFT_OUT = re.compile(r"__main__|conftest|tests?|test_.*")
 
 
 class Wrong(Exception):
@@ -31,6 +41,13 @@ def load(names: Iterable[str]) -> Client:
     if not found:
         _import_below(modules)
         found = clients_with_functions()
+    known = clients_with_functions()
+    for package in [module for module in modules if not _clients(module)]:
+        for name in _with_functions(package):
+            _import_deep(name)
+    found = found or clients_with_functions()
+    if clients_with_functions() - known - found:
+        log.warning("some functions below %s use another client, and don't run here: start a worker for each", ", ".join(names))
     if len(found) == 1:
         return found.pop()
     why = "use several clients; start a worker for each" if found else "decorate no function with @client.task"
@@ -59,3 +76,22 @@ def _import_below(modules: Iterable[ModuleType]) -> None:
         for found in pkgutil.iter_modules(getattr(module, "__path__", ())):
             if found.name != "__main__":
                 importlib.import_module(f"{module.__name__}.{found.name}")
+
+
+def _with_functions(package: ModuleType) -> Iterator[str]:
+    """The modules at any depth of a package that seem to decorate functions."""
+    for directory in getattr(package, "__path__", ()):
+        for file in sorted(Path(directory).rglob("*.py")):
+            parts = [part for part in file.relative_to(directory).with_suffix("").parts if part != "__init__"]
+            if all(part.isidentifier() and not LEFT_OUT.fullmatch(part) for part in parts):
+                with suppress(OSError):
+                    if DECORATES.search(file.read_bytes()):
+                        yield ".".join([package.__name__, *parts])
+
+
+def _import_deep(name: str) -> None:
+    """Nobody has named this module, so the others run without it."""
+    try:
+        importlib.import_module(name)
+    except (Exception, SystemExit):
+        log.exception("%s can't be imported, so its functions don't run here", name)
