@@ -7,6 +7,7 @@ import os
 import pathlib
 import subprocess
 import sys
+import tempfile
 from collections.abc import Iterator
 from typing import NamedTuple
 
@@ -174,3 +175,20 @@ def test_file_that_was_replaced_is_read_again(mock: Mock, tmp_path: pathlib.Path
         new.replace(file)
         client.request("GET", "/v1/stats")
         assert mock.requests[-1].headers.get("authorization") == f"Bearer {shown}"
+
+
+@pytest.mark.parametrize(
+    ("of_directory", "of_file", "warnings"), [(0o755, 0o644, 1), (0o700, 0o644, 0), (0o755, 0o600, 0), (0o755, 0o640, 0)]
+)
+def test_file_that_others_can_read_is_told_once(
+    of_directory: int, of_file: int, warnings: int, caplog: pytest.LogCaptureFixture
+) -> None:
+    # Others can't enter the directories of pytest.
+    with tempfile.TemporaryDirectory(dir="/tmp") as directory:
+        file = pathlib.Path(directory, "token")
+        file.write_text(TOKEN)
+        file.chmod(of_file)
+        file.parent.chmod(of_directory)
+        for _ in range(2):
+            raftq.Client("127.0.0.1:1", token_file=file)
+    assert caplog.text.count(f"others on this machine can read the token in {file}: chmod go-rwx {file}") == warnings

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import contextlib
+import functools
 import logging
 import os
 import pathlib
 import re
+import stat
 import time
 from collections.abc import Mapping
 
@@ -84,7 +86,24 @@ def _checked(text: str, source: str) -> str:
     return token
 
 
+def _is_open(file: Path) -> bool:
+    """Whether everybody may read this file, and enter the directories on the way."""
+    with contextlib.suppress(OSError):
+        path = pathlib.Path(os.path.realpath(file))
+        is_readable = path.is_file() and bool(path.stat().st_mode & stat.S_IROTH)
+        return is_readable and all(directory.stat().st_mode & stat.S_IXOTH for directory in path.parents)
+    return False
+
+
+@functools.cache
+def _warn_once(file: str) -> None:
+    """A program may make a client for each request."""
+    log.warning("others on this machine can read the token in %s: chmod go-rwx %s", file, file)
+
+
 def _read(file: Path) -> str:
+    if _is_open(file):
+        _warn_once(os.path.abspath(file))
     try:
         return pathlib.Path(file).read_text("utf-8")
     except UnicodeDecodeError:
