@@ -74,7 +74,11 @@ pub enum Ask {
     Kick,
     Bury,
     Delete,
+    /// It leaves a mark in the spec that no other edit has.
+    Edit(u64),
     Read,
+    /// A read found this mark in the spec of a live job. 0 if there was none.
+    FindMark(u64),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -148,6 +152,8 @@ pub struct Job {
     phase: Phase,
     /// The last lease that ended, and how. Its holder may say so again.
     last: Option<(LeaseId, How)>,
+    /// That of the last edit.
+    mark: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -177,10 +183,11 @@ impl Job {
             (Ask::Read, phase) => same(Outcome::Is(phase.status())),
             (Ask::Submit, Absent) => to(Waiting),
             (Ask::Grant(lease), Waiting) => to(Held(lease)),
-            (Ask::Submit | Ask::Grant(_), _) => None,
+            (Ask::FindMark(mark), Waiting | Held(_) | Buried) if mark == self.mark => same(Outcome::Done),
+            (Ask::Submit | Ask::Grant(_) | Ask::FindMark(_), _) => None,
             (Ask::Touch(lease), Held(held)) if lease == held => same(Outcome::Done),
             (Ask::End(lease, how), Held(held)) if lease == held => {
-                Some((Self { phase: how.phase(), last: Some((lease, how)) }, Outcome::Done))
+                Some((Self { phase: how.phase(), last: Some((lease, how)), ..*self }, Outcome::Done))
             }
             (Ask::End(lease, how), _) if self.last == Some((lease, how)) => same(Outcome::Done),
             (Ask::Cancel, Waiting | Buried) => to(Canceled),
@@ -188,10 +195,11 @@ impl Job {
             (Ask::Kick, Waiting | Held(_) | Success) => same(Outcome::Same),
             (Ask::Bury, Waiting) => to(Buried),
             (Ask::Bury, Buried) => same(Outcome::Same),
+            (Ask::Edit(mark), Waiting | Buried) => Some((Self { mark, ..*self }, Outcome::Done)),
             (Ask::Delete, Waiting | Buried | Success | Canceled) => {
-                Some((Self { phase: Deleted, last: None }, Outcome::Done))
+                Some((Self { phase: Deleted, ..Self::default() }, Outcome::Done))
             }
-            (Ask::Touch(_) | Ask::End(..) | Ask::Cancel | Ask::Kick | Ask::Bury | Ask::Delete, _) => {
+            (Ask::Touch(_) | Ask::End(..) | Ask::Cancel | Ask::Kick | Ask::Bury | Ask::Delete | Ask::Edit(_), _) => {
                 same(Outcome::Refused)
             }
         }

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::{
-    Ask::{self, Bury, Cancel, Delete, End, Grant, Kick, Read, Submit},
+    Ask::{self, Bury, Cancel, Delete, Edit, End, FindMark, Grant, Kick, Read, Submit},
     DoorCall, How, OPEN,
     Outcome::{self, Done, Is, Refused, Same},
     Told, Wait, judge,
@@ -56,6 +56,8 @@ fn history_that_breaks_a_promise_is_found_out() {
         ),
         ("P6", one_job(&[(Submit, Done), (GRANT, Done), (Read, Is(Some(Status::Queued)))])),
         ("P6", one_job(&[(Submit, Done), (GRANT, Done), (FINISH, Done), (Bury, Done)])),
+        ("P6", one_job(&[(Submit, Done), (Edit(1), Done), (Edit(2), Done), (FindMark(1), Done)])),
+        ("P6", one_job(&[(Submit, Done), (GRANT, Done), (Edit(1), Done)])),
         ("P7", also(SUBMITTED, |told| told.repeats.push([Answer::Done, Answer::Jobs(Vec::new())]))),
         ("P7", one_job(&[(Read, Is(Some(Status::Queued)))])),
         ("P8", one_job(&[(Submit, Done), (GRANT, Done), (FINISH, Done), (Read, Is(None))])),
@@ -89,9 +91,12 @@ fn history_of_an_ordinary_life_breaks_nothing() {
         (GRANT, Done),
         (Cancel, Refused),
         (End(LeaseId(5), How::Bury), Done),
+        (Edit(1), Done),
         (Kick, Done),
         (Kick, Same),
         (Grant(LeaseId(6)), Done),
+        (Edit(2), Refused),
+        (FindMark(1), Done),
         (FINISH, Refused),
         (End(LeaseId(6), How::Success), Done),
         (Read, Is(Some(Status::Success))),

@@ -21,6 +21,8 @@ use crate::{
 /// A voter with a slower disk than this can't take part in an election within its timers.
 const SLOW: Duration = Duration::from_millis(30);
 const ATTEMPT: Duration = Duration::from_secs(3);
+/// If a majority is up, a write commits within this time.
+const COMMIT: Duration = Duration::from_secs(10);
 
 impl World {
     /// # Errors
@@ -91,7 +93,7 @@ impl World {
     async fn write(&mut self, command: Command) -> Result<Option<Answer>, String> {
         self.end_stopped_nodes().await?;
         let Some(through) = self.majority() else { return Ok(None) };
-        let mut patience = Patience::new();
+        let mut patience = Patience::of(COMMIT);
         for id in through.iter().cycle() {
             let Some(node) = self.node(*id) else { continue };
             let asked = node.propose_anywhere(request(command.clone()), Instant::now() + ATTEMPT);
@@ -141,8 +143,15 @@ impl World {
     pub async fn look_around(&mut self) -> Result<(), String> {
         self.outlive_workers().await?;
         let history = Arc::clone(&self.shared.history);
-        let members: BTreeSet<u64> = self.voters().into_iter().flatten().collect();
         let mut patience = Patience::new();
+        // An operator may have given up on a change that the leader finishes by itself, and then a voter goes.
+        while self.voters().len() > 1 {
+            if !patience.pause().await {
+                return Err("all nodes are up, and a change of the voters is not finished".to_owned());
+            }
+        }
+        self.check().await?;
+        let members: BTreeSet<u64> = self.voters().into_iter().flatten().collect();
         for id in &members {
             let Some(node) = self.node(*id) else { continue };
             let (begun, view) = loop {

@@ -17,7 +17,8 @@ use super::{
 };
 use crate::judge::{Ask, DoorCall, History, How, OPEN, Outcome, Span, Wait};
 use crate::queue::{
-    command::{CancelHow, Claim, Key, LeaseAction, LeaseItem, Wanted},
+    access::Role,
+    command::{CancelHow, Claim, Edit, Key, LeaseAction, LeaseItem, Wanted},
     ids::{LeaseId, WallMs},
     job::{Depends, FinalStatuses, JobRef, Status, When},
     refusal::Refusal,
@@ -84,7 +85,8 @@ impl Client {
                 0..25 => self.submit().await,
                 25..45 => self.claim().await,
                 45..65 => self.call_with_lease().await,
-                65..85 => self.change().await,
+                65..80 => self.change().await,
+                80..85 => self.edit().await,
                 85..96 => self.read().await,
                 96 => self.trespass().await,
                 _ => self.drain().await,
@@ -97,7 +99,10 @@ impl Client {
     /// Half of the requests come with a token, as soon as there are any.
     fn signed(&mut self, command: Command) -> Command {
         match self.shared.has_tokens.load(Ordering::SeqCst) && self.rng.random() {
-            true => Command::As(roles::ADMIN.into(), Box::new(command)),
+            true => {
+                let role = roles::allowing(&command).iter().choose(&mut self.rng);
+                roles::signed(*role.expect("an administrator may"), command)
+            }
             false => command,
         }
     }
@@ -282,7 +287,27 @@ impl Client {
             6 => (Ask::Delete, Command::Delete { ids }),
             _ => (Ask::Bury, Command::Bury { ids, reason: None }),
         };
+        self.ask_about(job, ask, command).await;
+    }
+
+    /// Leaves a mark in the spec, which it takes from whatever a node has.
+    async fn edit(&mut self) {
+        let Some((job, _)) = self.some_job() else { return };
+        // A node that is held can't start again, so it is let go before the edit waits for anybody.
+        let old = self.shared.some_node(&mut self.rng).and_then(|node| node.look(|reading| live_spec(reading, job)));
+        let Some(old) = old else { return };
+        let mark = self.shared.history.now();
+        let spec = Spec { comment: Some(mark.to_string().into()), ..Spec::clone(&old) };
+        let edit = Box::new(Edit { spec: Ok(Some(Arc::new(spec))), read_at: None });
+        self.ask_about(job, Ask::Edit(mark), Command::Edit { id: job, edit }).await;
+    }
+
+    async fn ask_about(&mut self, job: JobId, ask: Ask, command: Command) {
         let Some((answer, span)) = self.ask_patiently_or_not(command).await else { return };
+        if matches!(&answer, Some(Answer::Jobs(results)) if matches!(results[0], Err(Refusal::Busy { .. }))) {
+            // The node has not read yet that all members know what the spec asks for.
+            return;
+        }
         let outcome = answer.map(|answer| match answer {
             Answer::Jobs(results) if results[0].as_ref().is_ok_and(|brief| brief.changed) => Outcome::Done,
             Answer::Jobs(results) if results[0].is_ok() => Outcome::Same,
@@ -297,19 +322,30 @@ impl Client {
         let begun = self.shared.history.now();
         let view = self.shared.timed(node.view(Consistency::Linearizable, 0, Instant::now() + ANSWER)).await;
         let Some(Ok(view)) = view else { return };
-        let status = view.look(|reading| status(reading, job));
+        let (status, spec) = view.look(|reading| (status(reading, job), live_spec(reading, job)));
         let span = (begun, self.shared.history.now());
-        self.shared.history.told().job(job, span, Ask::Read, Some(Outcome::Is(status)));
+        let mut told = self.shared.history.told();
+        told.job(job, span, Ask::Read, Some(Outcome::Is(status)));
+        if let Some(spec) = spec {
+            let mark = spec.comment.as_ref().and_then(|comment| comment.parse().ok());
+            told.job(job, span, Ask::FindMark(mark.unwrap_or(0)), Some(Outcome::Done));
+        }
     }
 
     /// What a token does not allow never happens, whoever leads.
     async fn trespass(&mut self) {
         let has_tokens = self.shared.has_tokens.load(Ordering::SeqCst);
         let Some((job, _)) = self.some_job().filter(|_| has_tokens) else { return };
-        let deletion = Command::As(roles::READER.into(), Box::new(Command::Delete { ids: vec![job] }));
-        let Some((answer, _)) = self.ask_exactly(deletion).await else { return };
+        let command = match self.rng.random_range(0..3) {
+            0 => Command::Delete { ids: vec![job] },
+            1 => Command::Claim(Claim::of(&self.name, Wanted::Ids(vec![job]))),
+            _ => Command::Drain { drained: true, reason: None },
+        };
+        let others = Role::ALL.into_iter().filter(|role| !roles::allowing(&command).contains(role));
+        let role = others.choose(&mut self.rng).expect("a reader may not");
+        let Some((answer, _)) = self.ask_exactly(roles::signed(role, command.clone())).await else { return };
         if !matches!(answer, Answer::Refused(Refusal::Denied(_))) {
-            self.fault(format!("a token that may only read deletes job {job}: {answer:?}"));
+            self.fault(format!("the role {role:?} does not allow {command:?}, and is told {answer:?}"));
         }
     }
 
@@ -326,6 +362,12 @@ impl Client {
 /// Whether nothing was done, and will be if the client asks again: a node has not read yet what all members know.
 fn is_too_early(answer: &Answer) -> bool {
     matches!(answer, Answer::Refused(Refusal::Busy { .. }))
+}
+
+fn live_spec(reading: &Reading, id: JobId) -> Option<Arc<Spec>> {
+    reading.state().job(id)?;
+    let (spec, _) = reading.get(&RowKey::Spec(id)).and_then(Row::into_spec).expect("a live job has a spec");
+    Some(spec)
 }
 
 /// The status of a job, live or ended, archived or not.

@@ -31,13 +31,16 @@ mod tally;
 mod world;
 
 use std::{
+    cell::RefCell,
+    iter,
     panic::AssertUnwindSafe,
     sync::{Mutex, atomic::Ordering},
+    thread,
 };
 
-use futures::{FutureExt, StreamExt, stream};
+use futures::FutureExt;
 use rand::{Rng, SeedableRng, rngs::StdRng};
-use tokio::task::JoinSet;
+use tokio::{runtime::Handle, task::JoinSet};
 
 use self::{
     act::Act,
@@ -94,7 +97,8 @@ fn acts(seed: u64) -> Vec<Act> {
 /// What was found, and what was done before.
 async fn run(setting: Setting, acts: &[Act]) -> Result<usize, String> {
     let Setting { seed, size, level, ends_dark, insists } = setting;
-    let mut done = vec![format!("{size} nodes of feature level {level}")];
+    let done = RefCell::new(format!("{size} nodes of feature level {level}"));
+    let note = |what: &str| *done.borrow_mut() += &format!("\n{what}");
     let (mut world, mut clients) = (World::formed(seed, size, level).await, JoinSet::new());
     world.insists = insists;
     let life = async {
@@ -106,24 +110,29 @@ async fn run(setting: Setting, acts: &[Act]) -> Result<usize, String> {
             clients.spawn(Client::new(seed, number, world.shared.clone()).run());
         }
         for act in acts {
-            done.push(format!("{act:?}"));
+            note(&format!("{act:?}"));
             let came_of_it = world.perform(*act).await?;
-            done.push(format!("    {came_of_it}"));
+            note(&format!("    {came_of_it}"));
             world.check().await?;
         }
         if ends_dark {
             world.halt_all().await;
         }
+        note("all nodes start");
         world.recover().await?;
+        note("the clients end");
         world.shared.is_over.store(true, Ordering::SeqCst);
         while let Some(ended) = clients.join_next().await {
             ended.map_err(|error| format!("a client failed: {error}"))?;
         }
+        note("all nodes are read");
         world.look_around().await?;
         let told = world.shared.history.told();
         judge::judge(&told).map(|()| told.waits.len())
     };
-    let outcome = match ever(RUN_MAX, AssertUnwindSafe(Box::pin(life)).catch_unwind()).await {
+    // On a machine that is always late no limit is ever reached, and this tells where a life hangs.
+    let is_overdue = || eprintln!("{}\nseed {seed} is still there", done.borrow());
+    let outcome = match ever(RUN_MAX, AssertUnwindSafe(Box::pin(life)).catch_unwind(), is_overdue).await {
         Some(Ok(outcome)) => outcome,
         Some(Err(_)) => Err("something has panicked, as said above".to_owned()),
         None => Err("something blocks for ever".to_owned()),
@@ -131,11 +140,12 @@ async fn run(setting: Setting, acts: &[Act]) -> Result<usize, String> {
     clients.shutdown().await;
     // If a node blocks, the fault is known already.
     within(RUN_MAX, world.halt_all()).await;
+    let done = done.into_inner();
     if Repair::undone().is_some() {
         // If no fault is found, this tells why.
-        eprintln!("{}", done.join("\n"));
+        eprintln!("{done}");
     }
-    outcome.map_err(|fault| format!("{}\n{fault}", done.join("\n")))
+    outcome.map_err(|fault| format!("{done}\n{fault}"))
 }
 
 /// Lets time pass in the queue, as the leader's duty does.
@@ -201,7 +211,11 @@ async fn nemesis_finds_no_fault() {
     let begun = Instant::now();
     let is_watched = minutes.is_some() || number("RAFTQ_SEED").or(number("RAFTQ_SEEDS")).is_some();
     let tally = Mutex::new(Tally::new(is_watched));
-    let seeds = seeds.take_while(|_| minutes.is_none_or(|minutes| begun.elapsed() < minutes));
-    stream::iter(seeds.map(|seed| play(seed, &tally))).buffer_unordered(at_once).collect::<()>().await;
+    let seeds = Mutex::new(seeds.take_while(|_| minutes.is_none_or(|minutes| begun.elapsed() < minutes)));
+    let next = || seeds.lock().expect("no holder of this lock panics").next();
+    let runtime = Handle::current();
+    // A thread for each life: the judge of one must not hold up the operators of the others.
+    let play_on = || iter::from_fn(next).for_each(|seed| runtime.block_on(play(seed, &tally)));
+    thread::scope(|scope| (0..at_once).for_each(|_| drop(scope.spawn(play_on))));
     tally.into_inner().expect("no holder of this lock panics").conclude();
 }

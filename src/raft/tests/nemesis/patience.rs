@@ -27,6 +27,7 @@ const PAUSES_MAX: u32 = 300;
 static TIMES_MISSED: AtomicU64 = AtomicU64::new(0);
 
 pub struct Patience {
+    whole: Duration,
     left: Duration,
     times_missed: u64,
 }
@@ -34,8 +35,11 @@ pub struct Patience {
 impl Patience {
     pub fn new() -> Self {
         // A fault that is expected shows after less time as well.
-        let left = Duration::from_secs(if Repair::undone().is_some() { 8 } else { 30 });
-        Self { left, times_missed: TIMES_MISSED.load(Ordering::Relaxed) }
+        Self::of(Duration::from_secs(if Repair::undone().is_some() { 8 } else { 30 }))
+    }
+
+    pub fn of(whole: Duration) -> Self {
+        Self { whole, left: whole, times_missed: TIMES_MISSED.load(Ordering::Relaxed) }
     }
 
     /// False if it has run out.
@@ -50,7 +54,7 @@ impl Patience {
         note(begun);
         self.left = self.left.saturating_sub(PAUSE + attempt);
         if TIMES_MISSED.load(Ordering::Relaxed) != self.times_missed {
-            *self = Self::new();
+            *self = Self::of(self.whole);
         }
         !self.left.is_zero()
     }
@@ -70,8 +74,9 @@ pub async fn within<T>(limit: Duration, attempt: impl Future<Output = T>) -> (Op
     (None, took)
 }
 
-/// What comes of it. `None` if it takes longer, though the machine was never late meanwhile.
-pub async fn ever<T>(limit: Duration, attempt: impl Future<Output = T>) -> Option<T> {
+/// What comes of it. `None` if it takes longer, though the machine was never late meanwhile. If it was,
+/// `is_overdue` is called, and the time begins anew.
+pub async fn ever<T>(limit: Duration, attempt: impl Future<Output = T>, is_overdue: impl Fn()) -> Option<T> {
     let mut attempt = pin!(attempt);
     loop {
         let times_missed = TIMES_MISSED.load(Ordering::Relaxed);
@@ -79,6 +84,7 @@ pub async fn ever<T>(limit: Duration, attempt: impl Future<Output = T>) -> Optio
         if outcome.is_some() || TIMES_MISSED.load(Ordering::Relaxed) == times_missed {
             return outcome;
         }
+        is_overdue();
     }
 }
 

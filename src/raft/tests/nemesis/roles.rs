@@ -1,4 +1,4 @@
-//! Tokens of the clients: some show one that may do everything, and now and then one that may only read.
+//! Tokens of the clients, one for each role. Mostly they show one that may do what they ask, and now and then another.
 
 use std::sync::atomic::Ordering;
 
@@ -9,13 +9,27 @@ use crate::queue::{
     refusal::Refusal,
 };
 
-pub const ADMIN: &str = "tokenaaa";
-pub const READER: &str = "tokenaab";
+/// The roles that allow a command of the clients, as docs/security.md says it.
+pub fn allowing(command: &Command) -> &'static [Role] {
+    match command {
+        Command::Claim(_) | Command::Leases { .. } => &[Role::Work, Role::Admin],
+        Command::Drain { .. } => &[Role::Admin],
+        _ => &[Role::Submit, Role::Operate, Role::Admin],
+    }
+}
+
+/// The command as it comes with the token of this role.
+pub fn signed(role: Role, command: Command) -> Command {
+    Command::As(id(role).into(), Box::new(command))
+}
+
+fn id(role: Role) -> String {
+    format!("tokenaa{}", char::from(b'a' + role as u8))
+}
 
 /// Makes the tokens and lets them count, once all members know what tokens are.
 pub async fn hand_out(shared: Shared) {
-    let steps = [create(ADMIN, Role::Admin), create(READER, Role::Read), Command::AuthMode(AuthMode::Require)];
-    for step in steps {
+    for step in Role::ALL.map(create).into_iter().chain([Command::AuthMode(AuthMode::Require)]) {
         while !is_done(&shared, &step).await {
             if shared.is_over.load(Ordering::SeqCst) {
                 return;
@@ -33,9 +47,9 @@ async fn is_done(shared: &Shared, step: &Command) -> bool {
     asked.is_ok_and(|committed| matches!(committed.answer, Answer::Done | Answer::Refused(Refusal::Conflict { .. })))
 }
 
-fn create(id: &str, role: Role) -> Command {
+fn create(role: Role) -> Command {
     let token = NewToken {
-        name: id.into(),
+        name: role.name().into(),
         // All requests here are of this user, with a token or without one.
         user: "test".into(),
         roles: Roles::of([role]),
@@ -45,5 +59,5 @@ fn create(id: &str, role: Role) -> Command {
         digest: [0; 32],
         expires_at: None,
     };
-    Command::Token(TokenChange::Create { id: id.into(), token: Box::new(token) })
+    Command::Token(TokenChange::Create { id: id(role).into(), token: Box::new(token) })
 }
