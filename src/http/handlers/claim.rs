@@ -2,12 +2,18 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
+use serde::Serialize;
 use tokio::time::Instant;
 
 use crate::{
     answers::granted,
     api::{ClaimAnswer, ClaimRequest, ClaimedJob},
-    http::{call::Call, failure::Failure, params, reply::Reply},
+    http::{
+        call::{Call, off_the_runtime},
+        failure::Failure,
+        params,
+        reply::Reply,
+    },
     queue::{
         applied::{Answer, Claimed},
         command::{Claim, Command, Wanted},
@@ -17,6 +23,9 @@ use crate::{
     raft::{Committed, Consistency},
     waiters::{QueuedClaim, Wake},
 };
+
+/// More jobs are described on a blocking thread. Each may have megabytes, and heartbeats must not wait for them.
+const DESCRIBED_AT_ONCE_MAX: usize = 16;
 
 pub(super) type Grants = Vec<Result<Claimed, Refusal>>;
 
@@ -118,20 +127,23 @@ fn grants(committed: Committed) -> Result<(u64, Grants), Failure> {
 }
 
 async fn reply(call: &Call, claim: &Claim, index: u64, grants: Grants) -> Result<Reply, Failure> {
-    let jobs = described(call, index, claim.wanted.ids(), grants).await?;
-    Ok(Reply::json(&ClaimAnswer { jobs }).at(index))
+    reply_with(call, index, claim.wanted.ids().to_vec(), grants, |jobs| ClaimAnswer { jobs }).await
 }
 
-/// What the worker learns of the jobs that were granted at `index`.
-pub(super) async fn described(
+/// Replies with what `answer` makes of the jobs that were granted at `index`, as the worker learns of them.
+pub(super) async fn reply_with<A: Serialize>(
     call: &Call,
     index: u64,
-    named_ids: &[JobId],
+    named_ids: Vec<JobId>,
     grants: Grants,
-) -> Result<Vec<ClaimedJob>, Failure> {
+    answer: impl FnOnce(Vec<ClaimedJob>) -> A + Send + 'static,
+) -> Result<Reply, Failure> {
+    let reply = move |jobs| Reply::json(&answer(jobs)).at(index);
     if grants.is_empty() {
-        return Ok(Vec::new());
+        return Ok(reply(Vec::new()));
     }
     let view = call.http.view(Consistency::Local, index, call.context.deadline).await?;
-    Ok(granted::describe(&view, named_ids, grants))
+    let is_small = grants.len() <= DESCRIBED_AT_ONCE_MAX;
+    let describe = move || Ok(reply(granted::describe(&view, &named_ids, grants)));
+    if is_small { describe() } else { off_the_runtime(describe).await }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use axum::http::HeaderMap;
 
-use super::claim::described;
+use super::claim::reply_with;
 use crate::{
     api::{ClaimRequest, LeaseItem, LeasesAnswer, OutputTail, decode_leases},
     http::{
@@ -17,21 +17,19 @@ use crate::{
     },
     queue::{
         applied::Answer,
-        command::{Claim, Command},
+        command::{self, Claim, Command},
         feature_level::FeatureLevel,
         ids::{JobId, LeaseId},
+        refusal::Refusal,
     },
 };
 
 /// Proposes the verbs of lease holders, with a claim in the same log entry if there is one.
 pub async fn leases(call: Call) -> Result<Reply, Failure> {
     params::refuse_any(&call.context.path)?;
-    let mut request = call.decode_with(|body| Ok(decode_leases(body)?)).await?;
-    let outputs = take_outputs(&mut request.items, &totals(&call.headers));
-    let finished: Vec<JobId> =
-        request.items.iter().filter(|item| &*item.verb == "finish").map(|item| item.job).collect();
-    let claim = request.claim.take().map(claim).transpose()?;
-    let (mut items, mut refused) = request.apart()?;
+    let totals = totals(&call.headers);
+    let Asked { mut items, mut refused, claim, outputs, finished } =
+        call.decode_with(move |body| Asked::read(body, &totals)).await?;
     if keeps_jobs(&call) {
         items.iter_mut().for_each(|item| item.keep_jobs());
     }
@@ -51,9 +49,30 @@ pub async fn leases(call: Call) -> Result<Reply, Failure> {
             }
         }
     }
-    let jobs = described(&call, committed.index, &named_ids, claimed).await?;
     let results = results.into_iter().map(Into::into).collect();
-    Ok(Reply::json(&LeasesAnswer { results, jobs }).at(committed.index))
+    reply_with(&call, committed.index, named_ids, claimed, |jobs| LeasesAnswer { results, jobs }).await
+}
+
+/// What the body asks for.
+struct Asked {
+    items: Vec<command::LeaseItem>,
+    /// The other items, by their places.
+    refused: BTreeMap<usize, Refusal>,
+    claim: Option<Claim>,
+    outputs: Vec<Output>,
+    finished: Vec<JobId>,
+}
+
+impl Asked {
+    /// This may take long: each item may bring thousands of jobs.
+    fn read(body: &[u8], totals: &Totals) -> Result<Self, Failure> {
+        let mut request = decode_leases(body)?;
+        let outputs = take_outputs(&mut request.items, totals);
+        let finished = request.items.iter().filter(|item| &*item.verb == "finish").map(|item| item.job).collect();
+        let claim = request.claim.take().map(claim).transpose()?;
+        let (items, refused) = request.apart()?;
+        Ok(Self { items, refused, claim, outputs, finished })
+    }
 }
 
 /// Whether jobs that a finish submits are kept. Members of an older version could not read such a finish, so this needs

@@ -6,6 +6,7 @@ mod cluster;
 mod demand;
 mod founding;
 mod jobs;
+mod long_work;
 mod metrics;
 mod middleware;
 mod operate;

@@ -1,0 +1,38 @@
+//! What takes long is not done on the thread that runs Raft: its heartbeats would be late, and another node would lead.
+
+use nix::time::{ClockId, clock_gettime};
+use serde_json::json;
+
+use super::*;
+
+/// Asks the only node, which runs on this thread. Processor time is compared, so a busy machine changes nothing.
+async fn mostly_elsewhere(stage: &Stage, path: &str, body: &Value) -> Answer {
+    let used = |clock| Duration::from(clock_gettime(clock).expect("Linux has this clock"));
+    let clocks = || [ClockId::CLOCK_THREAD_CPUTIME_ID, ClockId::CLOCK_PROCESS_CPUTIME_ID].map(used);
+    let (body, before) = (body.to_string(), clocks());
+    let answer = stage.post(0, path, &body).await;
+    let [here, all] = [0, 1].map(|at| clocks()[at].saturating_sub(before[at]));
+    assert!(here < all / 2, "{path}: {here:?} of {all:?} on Raft's thread");
+    answer
+}
+
+#[tokio::test]
+async fn jobs_of_many_finishes_are_read_on_another_thread() {
+    let stage = Stage::formed(1).await;
+    let finish = json!({ "job": 1, "lease": 1, "do": "finish", "outcome": "success", "jobs": vec![json!({}); 10_000] });
+    let answer = mostly_elsewhere(&stage, "/v1/leases", &json!({ "items": vec![finish; 10] })).await.ok();
+    assert_eq!(answer["results"][9]["error"]["code"], "not_found");
+    stage.end().await;
+}
+
+#[tokio::test]
+async fn many_granted_jobs_are_described_on_another_thread() {
+    let stage = Stage::formed(1).await;
+    let environment = Value::Object((0..4_000).map(|number| (format!("V{number}"), "".into())).collect());
+    let jobs = json!({ "jobs": vec![json!({ "kind": "x" }); 100], "environment": environment });
+    stage.post(0, "/v1/jobs", &jobs.to_string()).await.ok();
+    let claim = json!({ "worker": { "id": "w" }, "queues": ["default"], "max": 100 });
+    let answer = mostly_elsewhere(&stage, "/v1/claim", &claim).await.ok();
+    assert_eq!(answer["jobs"][99]["job"]["environment"], environment);
+    stage.end().await;
+}
