@@ -177,7 +177,7 @@ impl History {
     /// Notes the jobs that schedules have submitted.
     pub fn note_slots(&self, batch: &AppliedBatch) {
         for effect in batch.entries.iter().flat_map(|entry| &entry.effects) {
-            if let Effect::Schedule { name, news: ScheduleNews::Taken(taken) } = effect
+            if let Effect::Schedule { name, news: ScheduleNews::Taken(taken), .. } = effect
                 && let Outcome::Submitted(job) = taken.outcome
             {
                 self.lock().note_job(name, job);

@@ -30,10 +30,12 @@ impl HttpState {
         self.history.note_slots(batch);
         for effect in effects() {
             match effect {
-                Effect::Changed { job, was: was @ (Status::Running | Status::Canceling), status } if was != status => {
+                Effect::Changed { job, was: was @ (Status::Running | Status::Canceling), status, .. }
+                    if was != status =>
+                {
                     self.live_output.ended(*job);
                 }
-                Effect::Removed { job } => self.node.outputs().files().job_is_deleted(*job),
+                Effect::Removed { job, .. } => self.node.outputs().files().job_is_deleted(*job),
                 // Members tell their refusals together, so one of them counts it.
                 Effect::Observed(observed) if self.leads() => self.door.note_observed(observed),
                 _ => {}

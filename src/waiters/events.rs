@@ -37,6 +37,8 @@ pub struct Event {
     /// `posted`, `started`, `finished`, `removed`, or the job's new status. For schedules `schedule_...`.
     pub kind: &'static str,
     pub about: About,
+    /// That of the job or the schedule when it happened. They may be gone by now.
+    pub queue: Arc<str>,
     pub time: WallMs,
 }
 
@@ -246,15 +248,16 @@ const FINISHED: &str = "finished";
 
 /// The event that clients get for an effect. A change that leaves the job's status as it is has none.
 fn event(at: Position, time: WallMs, effect: &Effect) -> Option<Event> {
-    let event = |kind, about| Some(Event { at, kind, about, time });
-    let job = |kind, id, was, status| event(kind, About::Job { id, was, status });
+    let event = |kind, queue: &Arc<str>, about| Some(Event { at, kind, about, queue: Arc::clone(queue), time });
     match effect {
-        Effect::Posted { job: id } => job(POSTED, *id, None, None),
-        Effect::Removed { job: id } => job("removed", *id, None, None),
-        Effect::Changed { job: id, was, status } if was != status => job(kind(*status), *id, Some(*was), Some(*status)),
-        Effect::Schedule { name, news } => {
+        Effect::Posted { job, queue } => event(POSTED, queue, About::Job { id: *job, was: None, status: None }),
+        Effect::Removed { job, queue } => event("removed", queue, About::Job { id: *job, was: None, status: None }),
+        Effect::Changed { job, queue, was, status } if was != status => {
+            event(kind(*status), queue, About::Job { id: *job, was: Some(*was), status: Some(*status) })
+        }
+        Effect::Schedule { name, queue, news } => {
             let (kind, taken) = schedule(news);
-            event(kind, About::Schedule { name: name.clone(), taken })
+            event(kind, queue, About::Schedule { name: name.clone(), taken })
         }
         Effect::Changed { .. }
         | Effect::Ready { .. }
@@ -296,7 +299,7 @@ mod tests {
     };
 
     fn batch(index: u64, jobs: std::ops::Range<u64>) -> AppliedBatch {
-        let effects = jobs.map(|job| Effect::Posted { job: JobId(job) }).collect();
+        let effects = jobs.map(|job| Effect::Posted { job: JobId(job), queue: "q".into() }).collect();
         let entries = vec![AppliedEntry { index, clocks: Clocks::default(), effects }];
         AppliedBatch { index, entries, skipped: false }
     }

@@ -111,7 +111,7 @@ async fn wake_affected(node: &Node, waiters: &Waiters, batch: &AppliedBatch) {
     let mut all_ready = false;
     for effect in batch.entries.iter().flat_map(|entry| &entry.effects) {
         match effect {
-            Effect::Changed { job, .. } | Effect::Removed { job } => waiters.jobs.wake(*job),
+            Effect::Changed { job, .. } | Effect::Removed { job, .. } => waiters.jobs.wake(*job),
             Effect::Ready { queue } => drop(ready.insert(Arc::clone(queue))),
             Effect::SettingsChanged => all_ready = true,
             Effect::Posted { .. }

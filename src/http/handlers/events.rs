@@ -12,7 +12,6 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::watch;
 
 use crate::{
-    answers::{read, schedules::is_in_reach},
     api::{ErrorBody, StatusName, TakenView},
     http::{HttpState, access::Who, call::Call, disconnect::Caller, failure::Failure, params::Params},
     queue::ids::{JobId, WallMs},
@@ -109,10 +108,12 @@ impl Stream {
             if let Some(first) = self.first.take() {
                 return Some(first);
             }
-            let events = self.http.waiters.events.after(self.position, CHUNK).ok()?;
+            let mut events = self.http.waiters.events.after(self.position, CHUNK).ok()?;
             if let Some(last) = events.last() {
                 self.position = last.at;
-                let events = self.visible(events);
+                if let Some(sight) = self.who.sight() {
+                    events.retain(|event| sight.reaches(&event.queue));
+                }
                 if events.is_empty() {
                     continue;
                 }
@@ -132,22 +133,6 @@ impl Stream {
                 Err(_) => return Some(Bytes::from_static(b": still here\n\n")),
             }
         }
-    }
-}
-
-impl Stream {
-    /// The events of jobs that the client's token reaches. The queue of a deleted job is no longer known.
-    fn visible(&self, events: Vec<Event>) -> Vec<Event> {
-        let Some(sight) = self.who.sight() else { return events };
-        let is_visible = |event: &Event| match &event.about {
-            About::Job { id, .. } => self.http.node.look(|reading| {
-                let queue = reading.state().job(*id).map(|job| Arc::clone(&job.shape.queue));
-                let ended = || read::ended(&**reading.rows(), *id).map(|parts| Arc::clone(&parts.job.shape.queue));
-                queue.or_else(ended).is_some_and(|queue| sight.reaches(&queue))
-            }),
-            About::Schedule { name, .. } => self.http.node.look(|reading| is_in_reach(&**reading.rows(), name, &sight)),
-        };
-        events.into_iter().filter(is_visible).collect()
     }
 }
 

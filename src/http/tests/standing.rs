@@ -121,6 +121,29 @@ async fn stream_has_the_events_that_the_token_reaches() {
 }
 
 #[tokio::test]
+async fn stream_of_one_queue_has_the_events_of_what_is_gone() {
+    let guarded = Guarded::of(1).await;
+    let reader = guarded.token("reader", &["read"], &["build"]).await;
+    let near = r#"{"kind":"x","queue":"build"}"#;
+    for (method, path, body) in [
+        (Method::POST, "/v1/jobs", near),
+        (Method::DELETE, "/v1/jobs/1", ""),
+        (Method::PUT, "/v1/schedules/near", &format!(r#"{{"every_ms":3600000,"spec":{near}}}"#)),
+        (Method::DELETE, "/v1/schedules/near", ""),
+        (Method::POST, "/v1/jobs", near),
+    ] {
+        guarded.ask(&guarded.admin, method, path, body).await.ok();
+    }
+    let (mut stream, mut told) = open(&guarded, "/v1/events?from=0.0", Some(&reader)).await;
+    while !told.contains(r#"{"job":2,"#) {
+        told += &answer(&mut stream, "").await;
+    }
+    let kinds: Vec<&str> = told.lines().filter_map(|line| line.strip_prefix("event: ")).collect();
+    assert_eq!(kinds[..5], ["posted", "removed", "schedule_defined", "schedule_removed", "posted"]);
+    guarded.stage.end().await;
+}
+
+#[tokio::test]
 async fn wait_tells_nothing_of_a_job_that_has_left_the_tokens_queues() {
     let guarded = Guarded::of(1).await;
     let reader = guarded.token("reader", &["read"], &["build"]).await;

@@ -94,6 +94,7 @@ pub enum Effect {
     /// A new job.
     Posted {
         job: JobId,
+        queue: Arc<str>,
     },
     /// A claim of this queue may now find a job that it did not find before.
     Ready {
@@ -102,6 +103,7 @@ pub enum Effect {
     /// The status, version or log of a job has changed. `was` is the status before.
     Changed {
         job: JobId,
+        queue: Arc<str>,
         was: Status,
         status: Status,
     },
@@ -119,6 +121,7 @@ pub enum Effect {
     },
     Removed {
         job: JobId,
+        queue: Arc<str>,
     },
     /// The job's last attempt has failed, and the job was buried or has ended in error. The reason is one of
     /// [`crate::queue::model::fail_reason::OF_GIVEN_UP`].
@@ -129,6 +132,7 @@ pub enum Effect {
     /// A schedule was changed, or one of its slots was taken.
     Schedule {
         name: Arc<str>,
+        queue: Arc<str>,
         news: ScheduleNews,
     },
     /// The settings of the pool, a drain, a pause, a limit or the set of workers has changed.

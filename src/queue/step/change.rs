@@ -66,7 +66,8 @@ impl Step<'_> {
             note_ready(&mut self.ready, job, status);
             self.state.changes.put_attempt(attempt);
             self.state.live_rows.change(id);
-            self.announce(id, was, status);
+            let queue = job.shape.queue.clone();
+            self.announce(id, queue, was, status);
         }
         if leaves_room {
             self.wake_all();
@@ -118,7 +119,7 @@ impl Step<'_> {
 
     /// Adds a new job. If a dependency has already ended badly, the job ends here.
     pub fn admit(&mut self, job: Box<Job>, deps: Box<[Dep]>) {
-        self.effects.push(Effect::Posted { job: job.id });
+        self.effects.push(Effect::Posted { job: job.id, queue: job.shape.queue.clone() });
         // A job whose `run_at` has passed waits for a tick. Its spec alone would put no hold on it, so it needs a row.
         let awaits_tick = matches!(job.hold, Hold::RunAt(at) if at <= self.wall());
         if deps.is_empty() && job.spec_bytes <= submitted_only::SPEC_BYTES_MAX && !awaits_tick {
@@ -207,13 +208,14 @@ impl Step<'_> {
         state.changes.put_attempt(attempt);
         state.indexes.insert(&job);
         note_ready(&mut self.ready, &job, status);
+        let queue = job.shape.queue.clone();
         state.live.insert(id, job);
-        self.announce(id, was, status);
+        self.announce(id, queue, was, status);
     }
 
     /// Reports the change of a live job. If no worker can take the job, the policy may bury it here.
-    fn announce(&mut self, id: JobId, was: Status, status: Status) {
-        self.effects.push(Effect::Changed { job: id, was, status });
+    fn announce(&mut self, id: JobId, queue: Arc<str>, was: Status, status: Status) {
+        self.effects.push(Effect::Changed { job: id, queue, was, status });
         if was == Status::Buried && was != status {
             self.state.dependencies.runs_again(&mut self.state.changes, id);
         }
@@ -254,7 +256,7 @@ impl Step<'_> {
                 state.changes.put(RowKey::Succeeded(unique.clone(), job.id), Row::Mark);
             }
         }
-        self.effects.push(Effect::Changed { job: job.id, was, status });
+        self.effects.push(Effect::Changed { job: job.id, queue: job.shape.queue.clone(), was, status });
         let (only, others) = if job.has_one_attempt() { (attempt, None) } else { (None, attempt) };
         state.changes.put_attempt(others);
         let (id, policy) = (job.id, job.policy.clone());

@@ -86,17 +86,17 @@ fn brief(brief: &JobBrief) -> String {
 
 fn effect_line(effect: &Effect) -> String {
     match effect {
-        Effect::Posted { job } => format!("posted {job}"),
+        Effect::Posted { job, .. } => format!("posted {job}"),
         Effect::Ready { queue } => format!("ready {queue}"),
         Effect::Changed { job, status, .. } => format!("changed {job} {}", status.name()),
         Effect::Stop { job, lease, signal } => format!("stop {job} lease {lease} {signal:?}").to_lowercase(),
         Effect::LeaseEnded { job, lease, .. } => format!("lease {lease} of {job} ended"),
-        Effect::Removed { job } => format!("removed {job}"),
+        Effect::Removed { job, .. } => format!("removed {job}"),
         Effect::GivenUp { job, reason } => format!("gave up {job}: {reason}"),
-        Effect::Schedule { name, news: ScheduleNews::Taken(taken) } => {
+        Effect::Schedule { name, news: ScheduleNews::Taken(taken), .. } => {
             format!("schedule {name} slot {} {:?}", taken.slot, taken.outcome).to_lowercase()
         }
-        Effect::Schedule { name, news } => format!("schedule {name} {news:?}").to_lowercase(),
+        Effect::Schedule { name, news, .. } => format!("schedule {name} {news:?}").to_lowercase(),
         Effect::SettingsChanged => "settings changed".to_owned(),
         Effect::AccessChanged => "access changed".to_owned(),
         Effect::Observed(observed) => format!("observed {} {}", observed.verb, observed.reason),

@@ -83,12 +83,14 @@ pub fn remove(step: &mut Step, named: Named) {
 /// The same, for a caller that may have read the ended job already.
 fn remove_read(step: &mut Step, named: Named, ended: Option<Box<Job>>) {
     let id = named.id();
-    if let Some(job) = step.state.live.remove(&id) {
+    let job = if let Some(job) = step.state.live.remove(&id) {
         remove_live(step, &job);
+        job
     } else {
         let job = ended.or_else(|| step.ended(id)).expect("a job to be deleted exists");
         remove_ended(step, &job);
-    }
+        job
+    };
     if let Some((spec, _)) = step.spec(id) {
         for group in &spec.groups {
             step.state.changes.delete(RowKey::Group(group.clone(), id));
@@ -98,7 +100,7 @@ fn remove_read(step: &mut Step, named: Named, ended: Option<Box<Job>>) {
         }
     }
     step.state.changes.drop_job(id);
-    step.emit(Effect::Removed { job: id });
+    step.emit(Effect::Removed { job: id, queue: job.shape.queue.clone() });
 }
 
 fn remove_live(step: &mut Step, job: &Job) {

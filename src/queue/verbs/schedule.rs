@@ -77,7 +77,13 @@ fn put(step: &mut Step, name: &Arc<str>, definition: &Definition, if_absent: boo
 }
 
 fn tell(step: &mut Step, name: &Arc<str>, news: ScheduleNews) {
-    step.emit(Effect::Schedule { name: name.clone(), news });
+    let queue = spec_of(step, name).queue.clone();
+    step.emit(Effect::Schedule { name: name.clone(), queue, news });
+}
+
+fn spec_of(step: &Step, name: &str) -> Arc<Spec> {
+    let Some(Row::Spec(spec)) = step.read(&RowKey::ScheduleSpec(name.into())) else { panic!("a schedule has a spec") };
+    spec
 }
 
 fn fresh(step: &Step, definition: &Definition) -> Schedule {
@@ -154,9 +160,9 @@ fn keep(step: &mut Step, name: &Arc<str>, schedule: Schedule) {
 /// Removes a schedule. Its jobs stay.
 fn remove(step: &mut Step, name: &Arc<str>) -> Result<(), Refusal> {
     step.state.schedules.remove(name).ok_or_else(|| unknown(name))?;
+    tell(step, name, ScheduleNews::Removed);
     forget_spec(step, name);
     step.state.changes.delete(RowKey::Schedule(name.clone()));
-    tell(step, name, ScheduleNews::Removed);
     Ok(())
 }
 
@@ -268,9 +274,7 @@ fn submit(step: &mut Step, name: &str, schedule: &Schedule, why: &str) -> Result
     if let Some(refusal) = step.state.drain.refusal() {
         return Err(refusal);
     }
-    let Some(Row::Spec(mut spec)) = step.read(&RowKey::ScheduleSpec(name.into())) else {
-        panic!("a schedule has a spec")
-    };
+    let mut spec = spec_of(step, name);
     let job = Arc::make_mut(&mut spec);
     job.name.get_or_insert_with(|| name.into());
     job.comment.get_or_insert_with(|| format!("submitted by schedule {name}").into());

@@ -62,8 +62,9 @@ pub fn touch(step: &mut Step, named: Named, action: &LeaseAction) {
         step.state.changes.put(RowKey::Checkpoint(id), Row::Json(checkpoint.clone()));
     }
     if news || progress.is_some() {
-        let status = step.live(id).expect("a job under a lease is live").status();
-        step.emit(Effect::Changed { job: id, was: status, status });
+        let job = step.live(id).expect("a job under a lease is live");
+        let (queue, status) = (job.shape.queue.clone(), job.status());
+        step.emit(Effect::Changed { job: id, queue, was: status, status });
     }
 }
 

@@ -66,23 +66,23 @@ fn read<'a>(expected: &Effects, effects: &'a [Effect]) -> Result<Reported<'a>, S
 impl<'a> Reported<'a> {
     fn take(&mut self, effect: &'a Effect) -> Result<(), String> {
         match effect {
-            Effect::Posted { job } => {
+            Effect::Posted { job, .. } => {
                 self.posted.push(*job);
                 self.statuses.insert(*job, Status::Queued);
             }
-            Effect::Changed { job, was, status } => {
+            Effect::Changed { job, was, status, .. } => {
                 let before = self.statuses.insert(*job, *status);
                 same(&format!("status of job {job} before it changed"), &before, &Some(*was))?;
                 self.news.insert(*job);
             }
-            Effect::Removed { job } => {
+            Effect::Removed { job, .. } => {
                 self.statuses.remove(job).ok_or_else(|| format!("job {job} was removed and was not there"))?;
                 self.removed.insert(*job);
             }
             Effect::GivenUp { job, .. } => drop(self.given_up.insert(*job)),
             Effect::Stop { job, lease, signal } => self.stops.push((*job, *lease, *signal)),
             Effect::LeaseEnded { job, lease, .. } => drop(self.leases_ended.insert((*job, *lease))),
-            Effect::Schedule { name, news } => self.schedules.push((name.clone(), news.clone())),
+            Effect::Schedule { name, news, .. } => self.schedules.push((name.clone(), news.clone())),
             Effect::SettingsChanged => self.settings = true,
             Effect::AccessChanged | Effect::Observed(_) => return Err("the model has no tokens".to_owned()),
             Effect::Ready { queue } => drop(self.ready.insert(queue)),
