@@ -1,9 +1,8 @@
-//! Removes tokens that have ended, once there are many. Whoever makes a token for each build would otherwise reach the
+//! Removes tokens that have expired or were revoked, once there are many. Whoever makes a token for each build would otherwise reach the
 //! limit some day, and nobody could make or renew any.
 //!
 //! The jobs of a user are judged by his tokens, also when these have ended ([`crate::queue::access`]). So his last ones
 //! stay as long as he has live jobs or schedules, and those of a gateway always: they count for people without tokens.
-//! Revoked tokens stay until an administrator deletes them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -83,18 +82,21 @@ fn submitter(rows: &dyn Rows, id: JobId) -> Option<Box<str>> {
 /// Ended tokens beyond those that are kept, the oldest first.
 fn superfluous(state: &State, busy: &BTreeSet<Box<str>>) -> Vec<TokenId> {
     let (tokens, now) = (&state.access().tokens, state.position().clocks.wall);
-    // For each user and reach, the token that ends last.
+    let end = |token: &Token| token.revoked_at.or(token.expires_at).unwrap_or(WallMs(u64::MAX));
+    // For each user and reach, the token that ends last. Revoked ones reach nothing.
     let mut last = BTreeMap::new();
-    for (id, token) in tokens.iter().filter(|(_, token)| token.revoked_at.is_none()) {
-        let reach = (&token.user, token.roles.0, &token.queues, token.speaks_for_others, &token.run_as);
-        let end = (token.expires_at.unwrap_or(WallMs(u64::MAX)), id);
-        last.entry(reach).and_modify(|last| *last = end.max(*last)).or_insert(end);
+    for (id, token) in tokens {
+        let reach = token.revoked_at.is_none().then_some((token.roles.0, &token.queues, &token.run_as));
+        let end = (end(token), id);
+        last.entry((&token.user, token.speaks_for_others, reach))
+            .and_modify(|last| *last = end.max(*last))
+            .or_insert(end);
     }
     let last: BTreeSet<&TokenId> = last.into_values().map(|(_, id)| id).collect();
-    let ended = tokens.iter().filter(|(_, token)| token.state_at(now) == Validity::Expired);
+    let ended = tokens.iter().filter(|(_, token)| token.state_at(now) != Validity::Valid);
     let is_needed = |token: &Token| token.speaks_for_others || busy.contains(&*token.user);
     let free = ended.filter(|(id, token)| !last.contains(id) || !is_needed(token));
-    let mut free: Vec<_> = free.map(|(id, token)| (token.expires_at, Arc::clone(id))).collect();
+    let mut free: Vec<_> = free.map(|(id, token)| (end(token), Arc::clone(id))).collect();
     free.sort_unstable();
     free.into_iter().take(tokens.len().saturating_sub(KEPT)).map(|(_, id)| id).collect()
 }
@@ -151,5 +153,12 @@ mod tests {
         assert!(!there(1) && there(2), "the last one says what the jobs of its user may do");
         assert!(there(3), "it says the same for people without tokens");
         assert!(there(4) && there(KEPT + 3), "valid tokens stay");
+
+        for number in [2, 4] {
+            queue.apply(Command::Token(TokenChange::Revoke { id: id(number) }));
+        }
+        remove(&queue).await;
+        assert!(!there(4), "a token that is revoked after each build makes room too");
+        assert!(there(2), "without any token nothing would limit the jobs of its user");
     }
 }

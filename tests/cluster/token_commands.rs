@@ -151,6 +151,24 @@ fn revoked_user_leaves_no_job_behind_if_asked() {
     assert_eq!(job(&cluster, &ops, held)["status"], "canceled");
 }
 
+/// In a hurry the token is revoked, and the rest is seen to later.
+#[test]
+fn user_whose_token_is_revoked_already_loses_what_he_holds() {
+    let (cluster, ops) = guarded();
+    let hands = make(&cluster, "hands", with(&cluster, &ops, &["token", "create", "hands", "--role", "work"]));
+    let (_, held) = with(&cluster, &ops, &["submit", "-q", "remote", "--sleep", "600"]);
+    let worker = ["worker", "-q", "remote", "--slots", "1", "--lease", "10m"];
+    let worker = Process::start_with(&cluster, "worker", &[("RAFTQ_TOKEN_FILE", text(&hands))], &worker);
+    let status = || job(&cluster, &ops, held.trim())["status"].clone();
+    eventually("the worker runs it", SETTLE, || (status() == "running").then_some(()));
+    worker.pause();
+    let id = &fs::read_to_string(&hands).expect("there")[6..14];
+    assert_eq!(with(&cluster, &ops, &["token", "revoke", id]).0, Some(0));
+    assert_eq!(status(), "running");
+    assert_eq!(with(&cluster, &ops, &["token", "revoke", "--user", "hands"]).0, Some(0));
+    assert_eq!(status(), "queued");
+}
+
 #[test]
 fn new_cluster_begins_with_the_token_in_the_file_and_a_restored_one_may_leave_it_out() {
     let cluster = Cluster::builder().nodes(1).lay_out();

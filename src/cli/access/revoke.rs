@@ -54,7 +54,10 @@ pub async fn revoke(context: &Context, args: RevokeArgs) -> Outcome {
     let (release, cancel_jobs) = (release || user.is_some(), cancel_jobs || user.is_some());
     let known = tokens(context).await?;
     let is_his = |his: &str| user.as_deref().is_some_and(|user| *user == *his);
-    let all_his = known.iter().filter(|token| token.revoked_at.is_none() && is_his(&token.user));
+    let (revoked, valid): (Vec<_>, Vec<_>) =
+        known.iter().filter(|token| is_his(&token.user)).partition(|token| token.revoked_at.is_some());
+    // His workers may hold jobs though all are revoked. Revoking one again releases them.
+    let all_his = revoked.into_iter().take(usize::from(valid.is_empty())).chain(valid);
     let ids: Vec<String> = all_his.map(|token| token.id.to_string()).chain(ids).collect();
     let users = known.iter().filter(|token| ids.iter().any(|id| **id == *token.id)).map(|token| token.user.to_string());
     let users: BTreeSet<String> = users.chain(user).collect();
