@@ -12,7 +12,7 @@ use crate::queue::{
         access::{
             AuthMode, Role, TokenId, Validity,
             acts::{Act, check_act, check_reach, check_role},
-            denial::Denial,
+            denial::{ALL_QUEUES, Denial},
         },
         applied::Answer,
         command::Command,
@@ -189,6 +189,26 @@ impl Step<'_> {
     pub fn may_change(&self, id: JobId) -> bool {
         let Some(rights) = self.rights.as_ref().filter(|rights| rights.observed.is_none()) else { return true };
         rights.token.roles.allow(Role::Operate) || rights.is_own(self, id)
+    }
+
+    /// Checks whether the request may say what a job of this user runs. That job may submit others to all queues of its
+    /// user, so the token must reach these. From feature level 8 on.
+    pub fn check_author(&self, user: Option<&str>) -> Result<(), Refusal> {
+        let Some(rights) = self.rights.as_ref().filter(|_| self.state.level >= FeatureLevel(8)) else { return Ok(()) };
+        rights.judged(match self.reaches_as_far_as(user) {
+            true => Ok(()),
+            false => check_reach(&rights.token, ALL_QUEUES).map_err(Refusal::Denied),
+        })
+    }
+
+    /// Whether the request is this user's, or its token reaches every queue to which his jobs may submit others.
+    pub fn reaches_as_far_as(&self, user: Option<&str>) -> bool {
+        let Some(Rights { token, .. }) = &self.rights else { return true };
+        if token.queues.is_empty() || user == Some(&*self.principal) {
+            return true;
+        }
+        let Some((_, his)) = user.and_then(|user| self.state.access.submitter(user)) else { return false };
+        !his.queues.is_empty() && his.queues.iter().all(|queue| queue.is_empty() || token.reaches(queue))
     }
 
     /// Checks the holder of a lease that the request names.

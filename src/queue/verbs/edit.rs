@@ -8,7 +8,7 @@ use crate::queue::{
         command::Edit,
         feature_level::FeatureLevel,
         ids::{Index, JobId},
-        job::{Hold, Job, OpStatus, Shape, Spec, Status},
+        job::{Hold, Job, OpSpec, OpStatus, Shape, Spec, Status},
         refusal::Refusal,
         template::SubmittedAt,
     },
@@ -53,9 +53,19 @@ fn edit_one(step: &mut Step, id: JobId, edit: &Edit) -> Result<JobBrief, Refusal
     let Some(spec) = spec else { return Ok(step.brief(id, false)) };
     let (old, submitted_at) = step.spec(id).expect("a live job has a spec");
     step.check_new(&spec.queue, spec.unique.as_deref())?;
+    if !does_the_same(&old, spec) {
+        step.check_author(old.submitted_by.as_deref())?;
+    }
     check(step, job, &old, spec)?;
     replace(step, named, (&old, submitted_at), spec);
     Ok(step.brief(id, true))
+}
+
+/// Whether workers get the same to do.
+fn does_the_same(old: &Spec, new: &Spec) -> bool {
+    let same = |(old, new): (&OpSpec, &OpSpec)| (&old.kind, &old.payload) == (&new.kind, &new.payload);
+    let same_on_failure = old.policy.on_failure.command() == new.policy.on_failure.command();
+    old.ops.iter().zip(&new.ops).all(same) && old.environment == new.environment && same_on_failure
 }
 
 fn check(step: &Step, job: &Job, old: &Spec, new: &Spec) -> Result<(), Refusal> {

@@ -63,7 +63,10 @@ fn put(step: &mut Step, name: &Arc<str>, definition: &Definition, if_absent: boo
     }
     keep_spec(step, name, &definition.spec);
     let old = old.unwrap_or_else(|| fresh(step, definition));
+    // Its jobs would take the new command to queues that the token does not reach. From feature level 8 on.
+    let takes_over = step.state.level >= FeatureLevel(8) && !step.reaches_as_far_as(Some(&old.created_by));
     let schedule = Schedule {
+        created_by: if takes_over { (&*step.principal).into() } else { old.created_by },
         timing: definition.timing.clone(),
         missed: definition.missed,
         overlap: definition.overlap,

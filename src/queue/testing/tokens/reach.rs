@@ -100,3 +100,26 @@ fn archive_out_of_reach_answers_at_older_levels_as_before() {
     assert!(matches!(archived, Ok(JobBrief { changed: false, .. })), "{archived:?}");
     assert_eq!(rows(&bench).rows, before.rows);
 }
+
+/// What the job submits is judged as its user.
+#[test]
+fn operator_of_one_queue_puts_no_command_into_the_job_of_who_reaches_more() {
+    for (reach, may) in [(&[][..], false), (&["build", "prod"], false), (&["build"], true)] {
+        let mut bench = bench();
+        token(&mut bench, "aaaaaaaa", &[Role::Submit], reach);
+        token(&mut bench, "cccccccc", &[Role::Operate], &["build"]);
+        let hers = Spec { submitted_by: Some("aaaaaaaa".into()), ..spec("build") };
+        let id = submitted(by(&mut bench, "aaaaaaaa", submission_of(hers)));
+        let mut edits = |spec: Spec| {
+            let edit = Box::new(Edit { spec: Ok(Some(spec.into())), read_at: None });
+            let Answer::Jobs(results) = by(&mut bench, "cccccccc", Command::Edit { id, edit }) else {
+                panic!("refused")
+            };
+            assert!(matches!(results[0], Ok(_) | Err(Refusal::Denied(_))), "{results:?}");
+            results[0].is_ok()
+        };
+        assert!(edits(Spec { comment: Some("seen".into()), ..spec("build") }), "{reach:?}");
+        let ops = vec![OpSpec::new("x", Payload::Text("something else".into()))];
+        assert_eq!(edits(Spec { ops, ..spec("build") }), may, "{reach:?}");
+    }
+}

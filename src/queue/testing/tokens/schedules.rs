@@ -9,10 +9,14 @@ use crate::queue::model::{
 /// Defines a schedule that submits this job, as the operator of one queue.
 fn define(bench: &mut Bench, spec: Spec) {
     token(bench, "cccccccc", &[Role::Operate], &["build"]);
+    put(bench, "cccccccc", spec);
+}
+
+fn put(bench: &mut Bench, name: &str, spec: Spec) {
     let (timing, spec) = (Timing::Every { ms: 60_000 }, spec.into());
     let definition = Definition { timing, missed: Missed::default(), overlap: Overlap::default(), paused: None, spec };
     let put = ScheduleChange::Put { name: "hourly".into(), definition: definition.into(), if_absent: false };
-    assert_eq!(by(bench, "cccccccc", Command::Schedule(put)), Answer::Done);
+    assert_eq!(by(bench, name, Command::Schedule(put)), Answer::Done);
 }
 
 /// Takes its first slot, as the leader does.
@@ -50,5 +54,17 @@ fn schedule_goes_on_whatever_becomes_of_the_token_that_defined_it() {
         define(&mut bench, spec("build"));
         assert_eq!(ask(&mut bench, Command::Token(change)), Answer::Done);
         assert!(matches!(take_slot(&mut bench), Some(Outcome::Submitted(_))));
+    }
+}
+
+/// What its jobs submit is judged as its user.
+#[test]
+fn schedule_that_is_replaced_with_less_reach_changes_its_user() {
+    for (reach, user) in [(&[][..], "cccccccc"), (&["build", "prod"], "cccccccc"), (&["build"], "aaaaaaaa")] {
+        let mut bench = bench();
+        token(&mut bench, "aaaaaaaa", &[Role::Operate], reach);
+        put(&mut bench, "aaaaaaaa", spec("build"));
+        define(&mut bench, spec("build"));
+        assert_eq!(&*bench.state.schedules().known()["hourly"].created_by, user, "{reach:?}");
     }
 }
