@@ -1,14 +1,20 @@
 //! POST /v1/jobs/bulk: one verb for many jobs, a chunk for each call.
 
+use std::iter::successors;
+
 use serde_json::{Map, Value};
 
 use crate::{
     answers::{
         read,
-        select::{Selection, SelectionParams, Start, parse_ids},
+        select::{Page, Selection, SelectionParams, Start, parse_ids},
     },
     api::{BulkAnswer, BulkRefusal, BulkRequest, BulkResult, NamedAnswer, Times, decode_bulk},
-    http::{call::Call, failure::Failure, reply::Reply},
+    http::{
+        call::{Call, off_the_runtime},
+        failure::Failure,
+        reply::Reply,
+    },
     queue::{
         applied::{Answer, JobBrief},
         command::Command,
@@ -16,6 +22,7 @@ use crate::{
         job::{Hold, Job, Status},
         refusal::Refusal,
     },
+    raft::View,
 };
 
 /// Jobs in one chunk. A chunk is one log entry, and longer ones would hold up the entries behind it.
@@ -37,11 +44,10 @@ pub async fn bulk(call: Call) -> Result<Reply, Failure> {
     selection.selection.veil = call.veil();
     let Chunk { mut index, mut chosen, next } = selection.chunk(&call, &request).await?;
     let mut key = call.context.key(&call.body);
+    let mut answer = BulkAnswer { next: selection.cursor(next), ..BulkAnswer::default() };
     if request.dry_run {
-        let answer = BulkAnswer { matched: chosen.len() as u64, ..BulkAnswer::new(next) };
-        return Ok(Reply::json(&answer).at(index));
+        return Ok(Reply::json(&BulkAnswer { matched: chosen.len() as u64, ..answer }).at(index));
     }
-    let mut answer = BulkAnswer::new(next);
     let mut results = Vec::new();
     for round in 1..=ROUNDS_MAX {
         // A call with an idempotency key proposes even an empty chunk: the log stores the chunk under the key, so a
@@ -65,7 +71,7 @@ pub async fn bulk(call: Call) -> Result<Reply, Failure> {
             results.extend(told.map(|(id, result)| BulkResult::new(*id, result)));
         }
         if round == 1 {
-            answer.next = next.map(|id| id.to_string());
+            answer.next = selection.cursor(next);
         }
         if changed.is_empty() {
             break;
@@ -104,13 +110,30 @@ enum Kicked {
     Chosen,
     /// What waits for its first run, because of a delay, goes on waiting.
     Failed,
+    /// All that there is to kick in the whole selection was put aside.
+    Aside,
 }
+
+/// With this before its number, `next` tells the calls for the other chunks that the kick is about [`Kicked::Aside`]. They
+/// could not find out: what else there was has been kicked by then.
+const ASIDE: &str = "+";
 
 impl Kicked {
     /// What somebody has put aside runs only if it is named, or if nothing else is selected.
     fn means(self, job: &Job) -> bool {
         let is_planned = job.status() == Status::Delayed && job.ops.iter().all(|op| op.runs.is_none());
-        job.hold != Hold::Aside && (self == Self::Chosen || !is_planned)
+        match self {
+            Self::Chosen => job.hold != Hold::Aside,
+            Self::Failed => job.hold != Hold::Aside && !is_planned,
+            Self::Aside => job.hold == Hold::Aside,
+        }
+    }
+
+    /// What a kick is about whose first chunk is `page`.
+    fn or_aside(self, selection: &Selection, view: &View, page: &Page<JobId>) -> Self {
+        let has_any = |page: &Page<JobId>| page.jobs.iter().any(|parts| self.means(&parts.job));
+        let after = |page: &Page<JobId>| Some(selection.page(view, Start::After(page.next?), CHUNK_MAX, &[]));
+        if has_any(page) || successors(after(page), after).any(|page| has_any(&page)) { self } else { Self::Aside }
     }
 }
 
@@ -126,7 +149,11 @@ impl Selected {
         let mut params = selection(&request.select)?;
         let named = params.ids.take().map(|text| parse_ids(&text)).transpose()?;
         let mut selection = params.parse(times)?;
-        let kicked = if selection.statuses.is_empty() { Kicked::Failed } else { Kicked::Chosen };
+        let kicked = match &request.after {
+            Some(after) if after.starts_with(ASIDE) => Kicked::Aside,
+            _ if selection.statuses.is_empty() => Kicked::Failed,
+            _ => Kicked::Chosen,
+        };
         if named.is_none() && selection.statuses.is_empty() {
             selection.statuses.extend(default_statuses(verb));
         }
@@ -138,7 +165,13 @@ impl Selected {
         self.named.is_some() && self.selection.is_any()
     }
 
-    async fn chunk(&self, call: &Call, request: &BulkRequest) -> Result<Chunk, Failure> {
+    /// What the client gives as `after` for the next chunk.
+    fn cursor(&self, next: Option<JobId>) -> Option<String> {
+        let mark = if self.kicks == Some(Kicked::Aside) { ASIDE } else { "" };
+        next.map(|id| format!("{mark}{id}"))
+    }
+
+    async fn chunk(&mut self, call: &Call, request: &BulkRequest) -> Result<Chunk, Failure> {
         let after = request.after.as_deref().map_or(Ok(0), str::parse).map(JobId);
         let after = after.map_err(|_| Failure::invalid("after", "give `next` of the piece before"))?;
         let limit = request.limit.unwrap_or(CHUNK_MAX);
@@ -147,14 +180,18 @@ impl Selected {
         }
         let Some(named) = &self.named else {
             let (view, selection) = (call.view().await?, self.selection.clone());
-            let looking = tokio::task::spawn_blocking(move || selection.page(&view, Start::After(after), limit, &[]));
-            let page = looking.await.map_err(|_| Failure::internal())?;
-            let jobs = || page.jobs.iter().map(|parts| &parts.job);
-            let mut meant: Vec<&Job> = jobs().filter(|job| self.kicks.is_none_or(|kicked| kicked.means(job))).collect();
-            if meant.is_empty() && self.kicks.is_some() {
-                meant = jobs().filter(|job| job.hold == Hold::Aside).collect();
-            }
-            let chosen = meant.into_iter().map(|job| (job.id, job.version)).collect();
+            let (kicks, is_first) = (self.kicks, request.after.is_none());
+            let looking = off_the_runtime(move || {
+                let page = selection.page(&view, Start::After(after), limit, &[]);
+                let kicks =
+                    kicks.map(|kicked| if is_first { kicked.or_aside(&selection, &view, &page) } else { kicked });
+                Ok((page, kicks))
+            });
+            let (page, kicks) = looking.await?;
+            self.kicks = kicks;
+            let meant =
+                page.jobs.iter().map(|parts| &parts.job).filter(|job| kicks.is_none_or(|kicked| kicked.means(job)));
+            let chosen = meant.map(|job| (job.id, job.version)).collect();
             return Ok(Chunk { index: page.index, chosen, next: page.next });
         };
         let mut ids: Vec<JobId> = named.iter().copied().filter(|id| *id > after).collect();
