@@ -125,3 +125,53 @@ fn clean_up_runs_after_a_failure() {
                 raftq submit --wait -d $id:error -- touch late; raftq submit -d $id -- touch never; ls early late never";
     assert_eq!(typed(&cluster, line).stdout, "2\n3\n4\nearly\nlate\n");
 }
+
+#[test]
+fn list_given_again_runs_nothing_that_may_have_run_and_must_not_twice() {
+    let cluster = Cluster::of_one();
+    await_newest_level(&cluster);
+    let submit = "raftq submit --once --no-rerun-on-loss -q far --shell 'echo paid >> paid; sleep 600'";
+    let lose = "raftq worker -q far & until test -s paid; do sleep 0.1; done; kill $!; wait";
+    typed(&cluster, &format!("{submit}; {lose}"));
+    let again = typed(
+        &cluster,
+        &format!("{submit} -r 1; raftq list -o status,fail_reason; raftq kick 1 >&2; raftq list -o status"),
+    );
+    assert_eq!(again.stdout, "1\nburied\tlost_contact\nqueued\n");
+}
+
+#[test]
+fn jobs_behind_a_mended_line_wait_for_the_new_job() {
+    let cluster = Cluster::of_one();
+    await_newest_level(&cluster);
+    let list = |first: &str| {
+        let behind = |name| format!(r#"'{{"shell": "echo {name} >> ran", "depends": [[-1, ["success"]]]}}'"#);
+        format!(
+            r#"printf '%s\n' '{{"shell": "{first}"}}' {} {} | raftq submit --once --file -"#,
+            behind("b"),
+            behind("c")
+        )
+    };
+    assert_eq!(
+        typed(&cluster, &format!("{}; raftq wait 1 >&2; {}", list("false"), list("false"))).stdout,
+        "1\n2\n3\n".repeat(2)
+    );
+    let mended = format!("{} && raftq wait 4-6 >&2; cat ran", list("echo a >> ran"));
+    for _ in 0..2 {
+        assert_eq!(typed(&cluster, &mended).stdout, "4\n5\n6\na\nb\nc\n");
+    }
+    assert_eq!(typed(&cluster, "raftq list 1-3 -o status").stdout, "buried\ncanceled\ncanceled\n");
+}
+
+/// A kick takes a thousand jobs at a time.
+#[test]
+fn what_was_put_aside_stays_there_however_much_it_is() {
+    let cluster = Cluster::of_one();
+    await_newest_level(&cluster);
+    let aside = "seq 1100 | sed 's/.*/true/' | raftq submit -q hold -g big --commands - >&2; raftq bury -g big >&2";
+    let kick = "raftq kick -g big --status buried >&2; raftq list -q hold --status queued | wc -l";
+    let line = format!("{aside}; raftq submit -g big --wait -- false >&2; {aside}; {kick}");
+    assert_eq!(typed(&cluster, &line).stdout, "0\n");
+    let nothing_else = format!("raftq wait 1101 >&2; raftq delete 1101 >&2; {kick}");
+    assert_eq!(typed(&cluster, &nothing_else).stdout, "2200\n");
+}

@@ -4,7 +4,10 @@
 //! 2. [`renew`] gives the new specs to jobs of a list that is given again.
 //! 3. [`compare`] says, once all is submitted, how the jobs that were there still differ.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use futures::future::join_all;
 
@@ -20,10 +23,10 @@ use crate::{
     },
     queue::{
         State,
-        command::{Command, Edit},
+        command::{CancelHow, Command, Edit},
         feature_level::FeatureLevel,
         ids::JobId,
-        job::{Hold, Job, OpStatus, Spec},
+        job::{Hold, Job, JobRef, OpStatus, Spec, Status},
         rows::{Row, RowKey, Rows},
     },
     raft::{Consistency, View},
@@ -119,17 +122,65 @@ pub async fn renew(call: &Call, submission: &Submission) -> Result<(), Failure> 
     }
     call.leader_only().await?;
     let view = call.view().await?;
-    let edits = off_the_runtime(move || Ok(edits(&view, &specs))).await?;
+    let changes = off_the_runtime(move || Ok(edits(&view, &specs).into_iter().chain(outdated(&view, &specs)))).await?;
     // All at once, so that they share log entries.
-    join_all(edits.into_iter().map(|edit| call.propose_until(None, edit, call.context.deadline))).await;
+    join_all(changes.map(|change| call.propose_until(None, change, call.context.deadline))).await;
     Ok(())
+}
+
+/// Cancels the jobs that wait for another job than the one that is before them in the list now, as after a line was
+/// mended. They would wait for ever, or run too early, and nothing changes what a job waits for. So new ones take their keys.
+fn outdated(view: &View, specs: &[Option<Arc<Spec>>]) -> Option<Command> {
+    let members = || specs.iter().enumerate().filter_map(|(at, spec)| Some((at, spec.as_ref()?)));
+    let names: BTreeMap<&str, usize> =
+        members().rev().filter_map(|(at, spec)| Some((spec.batch_name.as_deref()?, at))).collect();
+    let target = |at: usize, on: &JobRef| match on {
+        JobRef::Back(distance) => at.checked_sub(*distance as usize),
+        JobRef::Named(name) => names.get(&**name).copied(),
+        JobRef::Id(_) | JobRef::Group(_) => None,
+    };
+    let depends = members().flat_map(|(at, spec)| spec.ops.iter().flat_map(|op| &op.depends).map(move |on| (at, on)));
+    // The place of a job, and that of one which waits for it.
+    let links: BTreeSet<(usize, usize)> = depends.filter_map(|(at, on)| Some((target(at, &on.on)?, at))).collect();
+    if links.is_empty() {
+        return None;
+    }
+    let key = |at: usize| specs[at].as_ref()?.unique.as_ref();
+    let seen = read::look_and_pin(view, |state| {
+        let holder = |at| {
+            let job = state.job(state.unique(key(at)?)?)?;
+            let awaited = state.dependencies(job.id).iter().map(|dep| dep.on).collect::<BTreeSet<JobId>>();
+            Some((job.id, can_be_replaced(job).then_some(awaited)))
+        };
+        (0..specs.len()).map(holder).collect::<Vec<_>>()
+    });
+    let job = |at: usize| seen.value[at].as_ref().map(|(id, _)| *id).or_else(|| succeeded(&*seen.rows, key(at)?));
+    let awaited = |at: usize| seen.value[at].as_ref()?.1.as_ref();
+    let is_outdated = |(on, at): &&(usize, usize)| {
+        awaited(*at).is_some_and(|awaited| job(*on).is_none_or(|id| !awaited.contains(&id)))
+    };
+    let mut found: Vec<usize> = links.iter().filter(is_outdated).map(|(_, at)| *at).collect();
+    let mut ids = BTreeSet::new();
+    while let Some(at) = found.pop() {
+        if awaited(at).and(job(at)).is_some_and(|id| ids.insert(id)) {
+            found.extend(links.range((at, 0)..(at + 1, 0)).map(|(_, behind)| *behind));
+        }
+    }
+    let reason = Some("its list was given again, and it waits for another job there".into());
+    (!ids.is_empty()).then(|| Command::Cancel { ids: ids.into_iter().collect(), how: CancelHow::Waiting, reason })
+}
+
+/// Whether it waits for others or has failed, and nothing would run twice in a new job that must not.
+fn can_be_replaced(job: &Job) -> bool {
+    let waits = job.status() == Status::Blocked || job.hold == Hold::Buried;
+    waits && job.current() == 0 && !job.is_in_doubt()
 }
 
 fn edits(view: &View, specs: &[Option<Arc<Spec>>]) -> Vec<Command> {
     let holder = |state: &State, spec: &Arc<Spec>| {
         let job = state.job(state.unique(spec.unique.as_deref()?)?)?;
-        // What somebody has put aside stays as it is.
-        (job.lease().is_none() && job.hold != Hold::Aside).then(|| job.clone())
+        // What somebody has put aside, or has to look at, stays as it is.
+        (job.lease().is_none() && job.hold != Hold::Aside && !job.is_in_doubt()).then(|| job.clone())
     };
     let seen = read::look_and_pin(view, |state| {
         let held = specs.iter().flatten().filter_map(|spec| Some((Arc::clone(spec), holder(state, spec)?)));

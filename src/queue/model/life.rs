@@ -137,6 +137,11 @@ impl Job {
         self.current_op().status.lease()
     }
 
+    /// Whether it must not run twice, and nobody knows how its run ended.
+    pub fn is_in_doubt(&self) -> bool {
+        !self.policy.rerun_on_loss && self.ops.iter().any(|op| op.runs().lost > 0)
+    }
+
     /// Whether a lease of this job has ended.
     pub fn had_leases(&self) -> bool {
         self.ops.iter().any(|op| op.runs().last.is_some())

@@ -17,7 +17,7 @@ use crate::queue::{
         command::Member,
         feature_level::FeatureLevel,
         ids::{JobId, WallMs},
-        job::{Dep, Hold, JobRef, Spec, Status, When},
+        job::{Dep, Hold, Job, JobRef, Spec, Status, When},
         limits,
         refusal::Refusal,
         template::JobTemplate,
@@ -274,9 +274,11 @@ fn carry_out(step: &mut Step, plans: Plans, succeeded: Succeeded) -> Vec<Result<
     results
 }
 
-/// Whether a live job is buried because it has failed.
+/// Whether a live job is buried because it has failed. From feature level 8 on, one that must not run twice has not
+/// if nobody knows how it ended.
 fn has_failed(step: &Step, id: JobId) -> bool {
-    step.live(id).is_some_and(|job| job.status() == Status::Buried && job.hold == Hold::Buried)
+    let is_in_doubt = |job: &Job| step.state.level >= FeatureLevel(8) && job.is_in_doubt();
+    step.live(id).is_some_and(|job| job.status() == Status::Buried && job.hold == Hold::Buried && !is_in_doubt(job))
 }
 
 /// The id that each job will have, because jobs may wait for later ones of the batch.

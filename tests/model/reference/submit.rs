@@ -71,7 +71,11 @@ impl Model {
         for (at, plan) in plans.into_iter().enumerate() {
             let kicks = once && matches!(plan, Ok(Plan::Existing(..)));
             let verdict = plan.map(|plan| self.carry_out(plan, ids[at].expect("an accepted job has an id"), &ids));
-            if let Some(id) = ids[at].filter(|id| kicks && self.jobs[id].has_failed()) {
+            // What must not run twice, and was lost, is left to people.
+            let is_in_doubt = |job: &Job| {
+                self.level >= FeatureLevel(8) && !job.spec.policy.rerun_on_loss && job.ops.iter().any(|op| op.lost > 0)
+            };
+            if let Some(id) = ids[at].filter(|id| kicks && self.jobs[id].has_failed() && !is_in_doubt(&self.jobs[id])) {
                 self.kick(id).expect("a buried job can be kicked");
                 self.bury_stirred();
             }
