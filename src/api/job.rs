@@ -55,7 +55,7 @@ pub struct Blocker {
 impl JobParts {
     pub fn new(job: Job) -> Self {
         Self {
-            needs: needs::effective(&job.shape, None),
+            needs: needs::effective(&job.shape, None, |_, _| false),
             job,
             spec: None,
             results: BTreeMap::new(),

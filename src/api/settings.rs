@@ -13,9 +13,9 @@ use crate::{
     json,
     queue::{
         State,
-        command::{Command, PolicyChange, WorkerChange},
+        command::{Command, NO_QUEUE, PolicyChange, WorkerChange},
         feature_level::FeatureLevel,
-        job::{Json, is_command},
+        job::{Json, KIND_SLEEP, is_command},
         limits::CLAIM_MAX,
         refusal::Refusal,
     },
@@ -136,12 +136,21 @@ impl WorkerRequest {
         let info = json::digits::given_back(serde_json::to_string(&self).expect("plain JSON"));
         json::check(&info).map_err(|message| Refusal::invalid("metadata", message))?;
         let info = Json(info.into());
-        match self.queues_of_commands() {
+        let none = || (level >= FeatureLevel(8) && self.takes_no_commands()).then(|| vec![NO_QUEUE.into()]);
+        match self.queues_of_commands().or_else(none) {
             Some(queues) if level >= FeatureLevel(7) => {
                 Ok(WorkerChange::Serving { id, info, ttl_ms, resources, queues })
             }
             _ => Ok(WorkerChange::Put { id, info, ttl_ms, resources }),
         }
+    }
+
+    /// Whether a worker of the Python client names its kinds, and none is one that raftq runs itself.
+    fn takes_no_commands(&self) -> bool {
+        let metadata = self.metadata.as_ref().filter(|_| self.kind.as_deref() == Some("python"));
+        let kinds = metadata.and_then(|metadata| metadata.get("kinds")?.as_array());
+        let is_own = |kind: &str| is_command(kind) || kind == KIND_SLEEP;
+        kinds.is_some_and(|kinds| !kinds.iter().filter_map(Value::as_str).any(is_own))
     }
 
     /// The queues from which a `raftq worker` takes commands. What other workers take is not known.

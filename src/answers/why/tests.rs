@@ -1,7 +1,10 @@
 use super::*;
 use crate::{
     answers::testing::Queue,
-    queue::command::{CancelHow, Claim, Command, PoolChange, Wanted},
+    queue::{
+        command::{CancelHow, Claim, Command, PoolChange, Wanted},
+        query::HeldBy,
+    },
 };
 
 /// What the answer says of a job to somebody who sees everything.
@@ -192,4 +195,32 @@ fn results_name_what_is_known() {
 fn last_line_says_something() {
     assert_eq!(last_line("one\ntwo \n\n  \n"), Some("two"));
     assert_eq!(last_line("\n"), None);
+}
+
+#[test]
+fn worker_of_functions_is_none_for_commands() {
+    let mut queue = Queue::default();
+    let (command, call) =
+        (queue.submit(json!({ "shell": "true", "queue": "far" })), queue.submit(json!({ "kind": "mail" })));
+    let held_by = |queue: &Queue| [command, call].map(|id| queue.state().held_by(id));
+    assert_eq!(held_by(&queue), [[HeldBy::NoWorker], [HeldBy::NoWorker]]);
+    queue.register("w", &json!({ "kind": "python", "metadata": { "queues": ["default"], "kinds": ["mail"] } }));
+    assert_eq!(held_by(&queue), [vec![HeldBy::NoWorker], vec![]]);
+}
+
+/// Time is learned in steps of half an hour, and this worker stays for twenty minutes.
+#[test]
+fn second_job_of_a_group_fits_where_the_first_has_run() {
+    let mut queue = Queue::default();
+    queue.register("w", &json!({ "resources": { "ram_mb": 250, "time_s": 1200 } }));
+    for _ in 0..2 {
+        let job = queue.submit(json!({ "kind": "x", "resource_group": "g" }));
+        assert_eq!(queue.state().held_by(job), []);
+        let claimed = claim(&mut queue).expect("granted");
+        queue.finish(&claimed, &json!({ "outcome": "success", "peak_ram_mb": 220, "wall_ms": 1000 }));
+    }
+    queue.register("large", &json!({ "resources": { "ram_mb": 4000, "time_s": 7200 } }));
+    let job = queue.submit(json!({ "kind": "x", "resource_group": "g" }));
+    let needs = queue.job(job, &[]).needs;
+    assert_eq!((needs.ram_mb, needs.time_s), (300, 1800));
 }

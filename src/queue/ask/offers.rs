@@ -16,7 +16,7 @@ pub fn is_impossible(state: &State, kind: &str, shape: &Shape) -> bool {
     // A pool without slots may get some again.
     let with_pools = if state.level >= FeatureLevel(7) { is_for_pool } else { has_slots };
     let needs = state.needs(shape);
-    let gone = state.looks.gone().filter(|offer| offer.takes(kind, shape));
+    let gone = state.looks.gone().filter(|offer| offer.takes(state.level, kind, shape));
     let pool_is_silent = has_slots && !state.workers.offers().any(|offer| offer.is_pool);
     let is_too_small = |offer: &Offer| offer.resources.is_some_and(|resources| !resources.fits(&needs));
     let mut known = for_shape(state, kind, shape, with_pools).peekable();
@@ -36,5 +36,8 @@ pub fn is_for_pool(state: &State, kind: &str, shape: &Shape) -> bool {
 
 /// The offers of all workers that may take such jobs, `with_pools` or without.
 pub fn for_shape<'a>(state: &'a State, kind: &str, shape: &Shape, with_pools: bool) -> impl Iterator<Item = &'a Offer> {
-    state.workers.offers().filter(move |offer| if offer.is_pool { with_pools } else { offer.takes(kind, shape) })
+    state
+        .workers
+        .offers()
+        .filter(move |offer| if offer.is_pool { with_pools } else { offer.takes(state.level, kind, shape) })
 }

@@ -8,6 +8,7 @@ use crate::queue::{
         command::Free,
         ids::JobId,
         job::{Job, Needs, Status},
+        needs::Has,
     },
     state::State,
 };
@@ -132,7 +133,6 @@ impl State {
 }
 
 type Asked = fn(&Needs) -> u64;
-type Has = fn(&Free) -> Option<u64>;
 
 const NEEDS: [(Need, Asked, Has); 4] = [
     (Need::CoresMilli, |needs| needs.cores_milli.into(), |free| free.cores_milli),

@@ -224,6 +224,9 @@ pub struct NewToken {
     pub expires_at: Option<WallMs>,
 }
 
+/// No queue has this name. It stands for the queues of a worker that takes commands from none.
+pub const NO_QUEUE: &str = "";
+
 /// The job that runs a command because of a failure. `None`: nothing is left to tell, because the job was deleted.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Told {

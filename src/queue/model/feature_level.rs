@@ -64,6 +64,10 @@
 //! | 8 | whose token held a lease is kept with its attempt, whose output may come later ([`crate::queue::step::judge`]) |
 //! | 8 | limit groups that jobs bring along make room for others ([`crate::queue::verbs::limit`]), and a kick brings them again |
 //! | 8 | resource groups without live jobs make room for others ([`crate::queue::verbs::learn`]) |
+//! | 8 | a token does not say what runs as a user who reaches more queues than it does ([`crate::queue::step::judge`]) |
+//! | 8 | a list that is given again kicks no lost job that must not run twice ([`crate::queue::verbs::submit`]) |
+//! | 8 | what was learned is not rounded up beyond the largest worker ([`crate::queue::model::needs`]) |
+//! | 8 | a worker may say that it takes no commands ([`crate::queue::state::workers`]) |
 
 use serde::{Deserialize, Serialize};
 

@@ -101,9 +101,20 @@ impl Learned {
     }
 }
 
-/// The needs that count for a shape, given what its resource group has learned.
-pub fn effective(shape: &Shape, learned: Option<&Learned>) -> Needs {
+/// What a worker has of one resource. `None`: it does not say, or has no limit.
+pub type Has = fn(&Free) -> Option<u64>;
+
+/// The needs that count for a shape, given what its resource group has learned. `all_have_less` says whether there are
+/// workers for it, and each has less than an amount.
+pub fn effective(shape: &Shape, learned: Option<&Learned>, all_have_less: impl Fn(Has, u64) -> bool) -> Needs {
     let own = shape.needs;
+    // What was enough for a run is rounded up, but never beyond the largest worker: no other job would run there.
+    let rounded = |amount: u64, step: u64, has: Has| {
+        let below = amount.saturating_sub(step);
+        if all_have_less(has, amount) && !all_have_less(has, below + 1) { below } else { amount }
+    };
+    let ram_mb = learned.and_then(Learned::ram_mb).map(|mb| rounded(mb, RAM_STEP_MB, |free| free.ram_mb));
+    let time_s = learned.and_then(Learned::time_s).map(|s| rounded(s, TIME_STEP_S, |free| free.time_s));
     let asked = learned.and_then(|learned| learned.asked);
     // Small jobs say nothing about one that asks for more than any of them did.
     let tells = |own: u64, asked: Option<u64>| asked.is_none_or(|asked| own <= asked);
@@ -115,11 +126,9 @@ pub fn effective(shape: &Shape, learned: Option<&Learned>) -> Needs {
     };
     Needs {
         cores_milli: own.cores_milli,
-        ram_mb: choose(own.ram_mb, learned.and_then(Learned::ram_mb), asked.map(|asked| asked.ram_mb))
-            .max(shape.ram_floor_mb),
+        ram_mb: choose(own.ram_mb, ram_mb, asked.map(|asked| asked.ram_mb)).max(shape.ram_floor_mb),
         disk_mb: own.disk_mb,
-        time_s: choose(own.time_s, learned.and_then(Learned::time_s), asked.map(|asked| asked.time_s))
-            .max(shape.time_floor_s),
+        time_s: choose(own.time_s, time_s, asked.map(|asked| asked.time_s)).max(shape.time_floor_s),
     }
 }
 

@@ -27,6 +27,7 @@ use std::{
     sync::Arc,
 };
 
+use self::workers::Offer;
 use crate::queue::{
     model::{
         applied::Position,
@@ -117,7 +118,17 @@ impl State {
     /// The needs that count for jobs of this shape, with what their resource group has learned.
     pub fn needs(&self, shape: &Shape) -> Needs {
         let learned = shape.resource_group.as_ref().and_then(|group| self.learned.get(group));
-        needs::effective(shape, learned)
+        let serves = |offer: &&Offer| match offer.is_pool {
+            true => self.pool.queues.contains(&shape.queue),
+            false => offer.queues.is_empty() || offer.queues.contains(&shape.queue),
+        };
+        // From feature level 8 on.
+        let all_have_less = |has: needs::Has, amount: u64| {
+            let has_less = |offer: &Offer| offer.resources.as_ref().and_then(has).is_some_and(|has| has < amount);
+            let mut serving = self.workers.offers().filter(serves).peekable();
+            self.level >= FeatureLevel(8) && serving.peek().is_some() && serving.all(has_less)
+        };
+        needs::effective(shape, learned, all_have_less)
     }
 
     /// Index, clocks and leader term of the last entry.

@@ -7,7 +7,8 @@ use std::{
 
 use crate::queue::{
     model::{
-        command::Free,
+        command::{Free, NO_QUEUE},
+        feature_level::FeatureLevel,
         ids::ClusterMs,
         job::{KIND_SLEEP, Shape, is_command},
     },
@@ -41,9 +42,15 @@ impl Offer {
         Self { is_pool: worker.is_pool(), resources: worker.resources, queues: worker.more.queues.clone() }
     }
 
-    /// Whether the worker may take such jobs, as far as it says which queues it serves. Those that do run commands.
-    pub fn takes(&self, kind: &str, shape: &Shape) -> bool {
-        self.queues.is_empty() || ((is_command(kind) || kind == KIND_SLEEP) && self.queues.contains(&shape.queue))
+    /// Whether the worker may take such jobs, as far as it says which queues it serves. Those that name some run commands.
+    /// One that takes none may take all other jobs, from feature level 8 on.
+    pub fn takes(&self, level: FeatureLevel, kind: &str, shape: &Shape) -> bool {
+        match &self.queues[..] {
+            [] => true,
+            queues if is_command(kind) || kind == KIND_SLEEP => queues.contains(&shape.queue),
+            [only] => **only == *NO_QUEUE && level >= FeatureLevel(8),
+            _ => false,
+        }
     }
 }
 

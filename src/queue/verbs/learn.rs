@@ -15,7 +15,7 @@ use crate::queue::{
         refusal::Refusal,
     },
     rows::{RowKey, Worker},
-    state::State,
+    state::{State, workers::Offer},
     step::{Step, impossible},
 };
 
@@ -98,7 +98,10 @@ pub fn most(step: &Step, id: JobId) -> Most {
     let by_pool = offers::is_for_pool(state, &job.current_op().kind, shape);
     let serves = |worker: &Worker| match worker.is_pool() {
         true => by_pool,
-        false => worker.more.queues.is_empty() || worker.more.queues.contains(&shape.queue),
+        false => {
+            worker.more.queues.contains(&shape.queue)
+                || Offer::of(worker).takes(state.level, &job.current_op().kind, shape)
+        }
     };
     let most = |has: fn(&Free) -> Option<u64>| {
         let serving = state.workers.known().values().filter(|worker| serves(worker));

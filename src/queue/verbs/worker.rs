@@ -8,7 +8,7 @@ use std::sync::Arc;
 use crate::queue::{
     model::{
         applied::{Answer, Effect},
-        command::{Free, WorkerChange},
+        command::{Free, NO_QUEUE, WorkerChange},
         feature_level::FeatureLevel,
         ids::ClusterMs,
         job::Json,
@@ -75,9 +75,9 @@ fn put(
 /// Jobs of other queues must not wait for a worker that never gets them.
 fn in_reach(step: &Step, queues: &[Arc<str>]) -> Vec<Arc<str>> {
     let mut reached: Vec<Arc<str>> = queues.iter().filter(|queue| step.reaches(queue)).cloned().collect();
-    // A worker without queues counts for all of them. No queue has this name. From feature level 8 on.
+    // A worker without queues counts for all of them. From feature level 8 on.
     if reached.is_empty() && !queues.is_empty() && step.state.level >= FeatureLevel(8) {
-        reached.push("".into());
+        reached.push(NO_QUEUE.into());
     }
     reached
 }

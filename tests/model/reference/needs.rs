@@ -70,9 +70,17 @@ impl Model {
             (1, Some(learned)) => learned.max(own),
             _ => own,
         };
+        // It is rounded down instead if the largest worker of the queue has something in between.
+        let rounded = |amount: u64, step: u64, has: fn(Free) -> Option<u64>| {
+            let largest = self.largest_of(job, self.pool.queues.contains(&job.spec.queue), has);
+            let is_between = largest.is_some_and(|largest| amount - step < largest && largest < amount);
+            if is_between && self.level >= FeatureLevel(8) { amount - step } else { amount }
+        };
+        let ram_mb = runs.and_then(Runs::ram_mb).map(|mb| rounded(mb, RAM_STEP_MB, |has| has.ram_mb));
+        let time_s = runs.and_then(Runs::time_s).map(|s| rounded(s, TIME_STEP_S, |has| has.time_s));
         Needs {
-            ram_mb: choose(own.ram_mb, runs.and_then(Runs::ram_mb), |asked| asked.ram_mb).max(job.raised.ram_mb),
-            time_s: choose(own.time_s, runs.and_then(Runs::time_s), |asked| asked.time_s).max(job.raised.time_s),
+            ram_mb: choose(own.ram_mb, ram_mb, |asked| asked.ram_mb).max(job.raised.ram_mb),
+            time_s: choose(own.time_s, time_s, |asked| asked.time_s).max(job.raised.time_s),
             ..own
         }
     }
@@ -140,7 +148,10 @@ impl Model {
 
     /// `None` if a worker that may take the job does not say what it has.
     fn largest(&self, job: &Job, has: fn(Free) -> Option<u64>) -> Option<u64> {
-        let by_pool = self.is_for_pool(job);
+        self.largest_of(job, self.is_for_pool(job), has)
+    }
+
+    fn largest_of(&self, job: &Job, by_pool: bool, has: fn(Free) -> Option<u64>) -> Option<u64> {
         let serves = |worker: &&super::Worker| match worker.expires {
             None => by_pool,
             Some(_) => worker.queues.is_empty() || worker.queues.contains(&job.spec.queue),
