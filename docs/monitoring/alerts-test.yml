@@ -206,6 +206,7 @@ tests:
       - { series: 'raftq_jobs_given_up_total{instance="a",reason="exit_nonzero"}', values: "0+1x60" }
       - { series: 'raftq_jobs_given_up_total{instance="a",reason="start_failed"}', values: "0x40 1x20" }
       - { series: 'raftq_leases_expired_total{instance="a"}', values: "0+1x60" }
+      - { series: 'raftq_workers_losing_output{instance="a"}', values: "1x60" }
       - { series: 'raftq_schedule_next_slot_seconds{instance="a",schedule="nightly"}', values: "60x60" }
     promql_expr_test:
       - expr: count by (alertname) (ALERTS{alertstate="firing"})
@@ -215,6 +216,7 @@ tests:
           - { labels: '{alertname="RaftqMemberUnreachable"}', value: 1 }
           - { labels: '{alertname="RaftqMemberBehind"}', value: 1 }
           - { labels: '{alertname="RaftqOutputLost"}', value: 1 }
+          - { labels: '{alertname="RaftqWorkerLosesOutput"}', value: 1 }
           - { labels: '{alertname="RaftqDiskFillsUp"}', value: 1 }
           - { labels: '{alertname="RaftqQueueFillsUp"}', value: 1 }
           - { labels: '{alertname="RaftqTokenEnds"}', value: 1 }

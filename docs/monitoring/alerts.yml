@@ -79,6 +79,14 @@ groups:
           summary: "{{ $labels.instance }} has no room for what commands write, and has dropped {{ $value | humanize1024 }}B of it."
           help: "configuration.md#outputs"
 
+      - alert: RaftqWorkerLosesOutput
+        expr: max(raftq_workers_losing_output and on (instance) raftq_has_leader == 1) > 0
+        for: 5m
+        labels: { severity: ticket }
+        annotations:
+          summary: "{{ $value }} workers have dropped output of their commands; `raftq workers --json` shows them with loses_output."
+          help: "configuration.md#outputs"
+
       - alert: RaftqQueueFillsUp
         expr: sum by (instance) (raftq_jobs) > on (instance) 0.9 * raftq_live_jobs_max and on (instance) raftq_has_leader == 1
         for: 5m

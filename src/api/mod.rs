@@ -87,7 +87,7 @@ pub use output::Written;
 pub use raw::raw_value;
 pub use run_as::run_as;
 pub use schedule::{RunAnswer, ScheduleDefinition, ScheduleRequest, ScheduleView, TakenView};
-pub use settings::{LimitRequest, LimitView, PolicyRequest, PolicyView, WorkerRequest};
+pub use settings::{LOSES_OUTPUT, LimitRequest, LimitView, PolicyRequest, PolicyView, WorkerRequest};
 pub use spec::{Backoff, Body, Depends, NeedsSpec, OpSpec, Spec, UniqueUntil};
 pub use spec_written::{Patch, differences};
 pub use submit::{Submission, SubmitAnswer, SubmitRequest, SubmitResult, decode_spec, decode_submission};

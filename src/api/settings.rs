@@ -125,6 +125,9 @@ pub struct WorkerRequest {
     pub ttl_ms: Option<u64>,
 }
 
+/// A key in the `metadata` of a `raftq worker` that could not keep some output of its commands lately.
+pub const LOSES_OUTPUT: &str = "loses_output";
+
 /// After this long without a heartbeat a worker is forgotten, unless it has chosen another time.
 const WORKER_TTL_MS_DEFAULT: u64 = 60_000;
 

@@ -87,10 +87,11 @@ pub async fn run(context: &Context, args: LogsArgs) -> Outcome {
         return show::run(context, ShowArgs::of_output(args.ids)).await;
     }
     let mut is_missing = false;
-    for id in args.ids.iter().flat_map(|ids| ids.iter()) {
+    let ids = || args.ids.iter().flat_map(|ids| ids.iter());
+    for id in ids() {
         match print(context, id, &selection, args.head).await {
             Ok(()) => {}
-            Err(failure) if failure.refusal().is_some() && args.ids.len() > 1 => {
+            Err(failure) if failure.refusal().is_some() && ids().nth(1).is_some() => {
                 context.output.refused("job", id, &failure.body());
                 is_missing = true;
             }
@@ -169,6 +170,9 @@ async fn print_stream(
                     *absent = members.or(absent.take());
                     let line_end = if at == 0 { "" } else { "\n" };
                     sink.put(format!("{line_end}... omitting {} bytes ...\n", begins - at).as_bytes())?;
+                    if selection.pattern.is_some() {
+                        context.output.note(&format!("{} bytes are not kept, and were not searched", begins - at));
+                    }
                 }
                 sink.put(&bytes)?;
                 (at, attempt) = (begins + bytes.len() as u64, of);

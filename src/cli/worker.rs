@@ -44,6 +44,7 @@ use super::{
 };
 use crate::{
     api::Cores,
+    output::Limits,
     worker::{KeepOutputs, Options, Supervisor, Users, hide_memory},
 };
 
@@ -88,6 +89,9 @@ pub struct WorkerArgs {
     /// Other users that a job may name
     #[arg(long, value_name = "USER", value_delimiter = ',', requires = "run_as")]
     run_as_allowed: Vec<String>,
+    /// How much of each stream of a command's output waits here until a node has it, in MiB [default: 64]
+    #[arg(long, value_name = "MB", env = "RAFTQ_OUTPUT_STREAM_MB")]
+    output_stream_mb: Option<u64>,
     /// What to run: exec (commands), sleep
     #[arg(long, value_name = "KIND", value_delimiter = ',', default_values = ["exec", "sleep"], value_parser = ["exec", "sleep"])]
     kinds: Vec<String>,
@@ -99,8 +103,11 @@ pub fn run(common: &Common, args: WorkerArgs) -> Outcome {
     let users = Users { default: args.run_as.clone(), others: args.run_as_allowed.clone() };
     users.check().map_err(|error| Failure::usage(format!("--run-as: {error}")))?;
     let scratch = args.scratch_dir.clone().unwrap_or_else(std::env::temp_dir);
-    let supervisor = Supervisor::start(Options { users, outputs: KeepOutputs::InScratch, ..Options::new(&scratch) })
-        .map_err(|error| unusable(&scratch, &error))?;
+    let mut limits = Limits::default();
+    limits.stream_bytes = args.output_stream_mb.map_or(limits.stream_bytes, |mb| mb.saturating_mul(1 << 20));
+    let supervisor =
+        Supervisor::start(Options { users, outputs: KeepOutputs::InScratch(limits), ..Options::new(&scratch) })
+            .map_err(|error| unusable(&scratch, &error))?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let context = Context::new(common, Output::choose(common.json).without_waiting())?.warn_of_open_files(common);
     let working = async {

@@ -30,8 +30,10 @@ impl Chosen {
     pub fn of(parts: &JobParts, op: Option<u32>, number: Option<u32>) -> Option<Self> {
         let is_meant = |of: u32, is: u32| op.is_none_or(|op| op == of) && number.is_none_or(|number| number == is);
         let running = Self::running(parts).filter(|running| is_meant(running.op, running.number));
-        // One that was interrupted has number 0: the next one takes its own.
-        running.or_else(|| Self::newest(parts, |op, attempt| attempt.number > 0 && is_meant(op, attempt.number)))
+        // One that was interrupted has number 0: the next one takes its own. Until then it is what has run last.
+        let has_run =
+            |attempt: &Attempt| attempt.number > 0 || (number.is_none() && attempt.wall_ms.is_some_and(|ms| ms > 0));
+        running.or_else(|| Self::newest(parts, |op, attempt| has_run(attempt) && is_meant(op, attempt.number)))
     }
 
     /// The same attempt at a later time. `None` if its record has made room for newer ones.

@@ -81,14 +81,14 @@ pub enum KeepOutputs {
     Nowhere,
     In(Arc<Outputs>),
     /// Into the directory of this process. They are gone when it ends.
-    InScratch,
+    InScratch(Limits),
 }
 
 impl KeepOutputs {
     pub fn files(&self) -> Option<&Arc<Outputs>> {
         match self {
             Self::In(outputs) => Some(outputs),
-            Self::Nowhere | Self::InScratch => None,
+            Self::Nowhere | Self::InScratch(_) => None,
         }
     }
 }
@@ -138,8 +138,8 @@ impl Supervisor {
         if options.users.are_others() {
             directory.let_others_pass()?;
         }
-        if let KeepOutputs::InScratch = options.outputs {
-            let outputs = Outputs::new(directory.path().join("output"), Limits::default());
+        if let KeepOutputs::InScratch(limits) = options.outputs {
+            let outputs = Outputs::new(directory.path().join("output"), limits);
             options.outputs = KeepOutputs::In(Arc::new(outputs));
         }
         adopt_orphans_of_supervisors()?;

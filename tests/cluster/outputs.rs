@@ -10,6 +10,7 @@ use nix::sys::{signal::Signal, statvfs::statvfs};
 use serde_json::json;
 
 use crate::{
+    answers::typed,
     harness::{Cluster, Fault, Node, Process, World, eventually},
     upgrade::{released_program, restart_with},
 };
@@ -373,4 +374,45 @@ fn member_of_an_older_version_goes_with_a_word_about_its_output() {
     });
     let (code, said) = Process::said(&cluster, &["cluster", "remove", &old.to_string()]);
     assert!(code == Some(0) && said.contains("it runs a version that can't copy it"), "{code:?}: {said}");
+}
+
+#[test]
+fn output_of_an_interrupted_attempt_is_shown_until_the_next_one_begins() {
+    let cluster = Cluster::of_one();
+    let line = "raftq submit -q far --shell 'seq 50000; touch written; sleep 600' >&2; raftq worker -q far & \
+                until test -e written; do sleep 0.1; done; kill $!; wait; raftq logs 1";
+    assert_same(&typed(&cluster, line).stdout, &numbers(50_000), "logs");
+    let several = typed(
+        &cluster,
+        "raftq submit --wait true >&2; raftq submit --wait echo 3 >&2; raftq delete 2 >&2; raftq logs 2-3",
+    );
+    assert_eq!((several.code, several.stdout.as_str()), (1, "3\n"), "a job that is gone keeps no other back");
+}
+
+#[test]
+fn short_output_of_a_long_run_outlives_its_worker() {
+    let cluster = Cluster::of_one();
+    let world = World::new(&cluster, "far");
+    let worker = Process::start(&cluster, "worker", &["worker", "-q", "far", "--lease", "4s"]);
+    let id = world.submit(&json!({ "queue": "far", "shell": "seq 100; sleep 600", "rerun_on_loss": false }));
+    let kept = || fs::read_dir(files(cluster.node(1))).into_iter().flatten().flatten();
+    let is_kept = || kept().any(|file| file.metadata().is_ok_and(|found| found.len() > 0));
+    eventually("a node has it", SOON, || is_kept().then_some(()));
+    worker.end_with(Signal::SIGKILL, SOON);
+    eventually("the job is lost", SOON, || (world.status(id) == "buried").then_some(()));
+    assert_same(&Process::output(&cluster, &["logs", "1"]).1, &numbers(100), "logs");
+}
+
+#[test]
+fn worker_that_loses_output_is_counted() {
+    let cluster = Cluster::of_one();
+    let world = World::new(&cluster, "far");
+    let scratch = cluster.directory().join("scratch-of-worker");
+    fs::create_dir(&scratch).expect("made");
+    let _worker =
+        Process::start(&cluster, "worker", &["worker", "-q", "far", "--scratch-dir", scratch.to_str().expect("text")]);
+    let line = r#"for own in */; do touch "$own/output"; done; seq 100000"#;
+    world.submit(&json!({ "queue": "far", "shell": line, "cwd": scratch }));
+    let is_counted = || world.get("/metrics").text.contains("raftq_workers_losing_output 1\n");
+    eventually("the metrics tell it", SOON, || is_counted().then_some(()));
 }

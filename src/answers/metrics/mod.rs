@@ -154,14 +154,20 @@ fn jobs(view: &View, text: &mut Text) {
 }
 
 fn queues_and_workers(view: &View, now: WallMs, sight: Option<&Sight>, text: &mut Text) {
-    let (mut queues, workers, troubled) = view.look(|reading| {
+    let (mut queues, workers, troubled, losing) = view.look(|reading| {
         let state = reading.state();
-        (queues::queues(state, now.0), queues::workers(state, now.0), queues::troubled(state))
+        (
+            queues::queues(state, now.0),
+            queues::workers(state, now.0),
+            queues::troubled(state),
+            queues::losing_output(state),
+        )
     });
     queues.retain(|queue| sight.is_none_or(|sight| sight.reaches(&queue.name)));
     queues::write_queues(&queues, text);
     queues::write_workers(workers, text);
     queues::write_troubled(troubled, text);
+    queues::write_losing_output(losing, text);
 }
 
 /// One sample for each schedule: their number is limited, and an alert is about one schedule.

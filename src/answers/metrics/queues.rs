@@ -3,6 +3,7 @@
 use super::text::Text;
 use crate::{
     answers::{history::oldest_in, workers::trouble},
+    api::LOSES_OUTPUT,
     queue::{State, job::Status},
 };
 
@@ -83,6 +84,16 @@ pub fn troubled(state: &State) -> usize {
 pub fn write_troubled(workers: usize, text: &mut Text) {
     let help = "workers that could not start several jobs in a row, and take few since";
     text.single("raftq_workers_troubled", "gauge", help, workers as f64);
+}
+
+pub fn losing_output(state: &State) -> usize {
+    let said = format!("\"{LOSES_OUTPUT}\":true");
+    state.workers().values().filter(|worker| worker.info.0.contains(&said)).count()
+}
+
+pub fn write_losing_output(workers: usize, text: &mut Text) {
+    let help = "workers that could not keep some output of their commands lately";
+    text.single("raftq_workers_losing_output", "gauge", help, workers as f64);
 }
 
 pub fn write_workers(seen: [usize; 3], text: &mut Text) {

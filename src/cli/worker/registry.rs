@@ -1,14 +1,15 @@
 //! Keeps the worker's entry in the registry: its name, its capacity, and that it is alive.
 
-use std::{cell::Cell, time::Duration};
+use std::{cell::Cell, sync::Arc, time::Duration};
 
 use serde_json::{Value, json};
 use tokio::time::{Instant, MissedTickBehavior};
 
 use super::super::context::Context;
 use crate::{
-    api::FreeSpec,
+    api::{FreeSpec, LOSES_OUTPUT},
     client::{Call, ClientError, Method, path_segment},
+    output::Outputs,
     worker::Capacity,
 };
 
@@ -48,12 +49,37 @@ impl DiskSpace {
     }
 }
 
+/// Whether output of commands was lost on this machine lately. No node can see that.
+pub struct OutputLoss {
+    outputs: Option<Arc<Outputs>>,
+    /// How many bytes were lost at the last look, and when that had last grown.
+    seen: Cell<(u64, Option<Instant>)>,
+}
+
+impl OutputLoss {
+    /// Long enough for whoever collects metrics.
+    const TOLD_FOR: Duration = Duration::from_secs(15 * 60);
+
+    pub fn of(outputs: Option<&Arc<Outputs>>) -> Self {
+        Self { outputs: outputs.cloned(), seen: Cell::default() }
+    }
+
+    fn is_recent(&self) -> bool {
+        let bytes = self.outputs.as_ref().map_or(0, |outputs| outputs.lost_bytes());
+        if bytes > self.seen.get().0 {
+            self.seen.set((bytes, Some(Instant::now())));
+        }
+        self.seen.get().1.is_some_and(|at| at.elapsed() < Self::TOLD_FOR)
+    }
+}
+
 pub struct Registration<'a> {
     pub context: &'a Context,
     pub name: String,
     pub host: String,
     pub room: Capacity,
     pub disk: &'a DiskSpace,
+    pub loss: OutputLoss,
     pub queues: Vec<String>,
     pub kinds: Vec<String>,
     /// How long a job may take that it claims first.
@@ -82,7 +108,7 @@ impl Registration<'_> {
 
     async fn renew(&self) -> Result<(), ClientError> {
         let room = Capacity { disk_mb: self.disk.to_tell(), ..self.room };
-        let entry = json!({
+        let mut entry = json!({
             "kind": "runner",
             "host": self.host,
             "pid": std::process::id(),
@@ -96,6 +122,9 @@ impl Registration<'_> {
             },
             "ttl_ms": EXPIRES_MS,
         });
+        if self.loss.is_recent() {
+            entry["metadata"][LOSES_OUTPUT] = true.into();
+        }
         let call = Call::write(Method::PUT, self.path(), &entry, Instant::now() + PATIENCE)?;
         self.context.client.call(call).await.map(drop)
     }

@@ -12,7 +12,7 @@ use super::{
     commentary::Commentary,
     live_output::LiveOutput,
     outputs::Sender,
-    registry::{DiskSpace, Registration},
+    registry::{DiskSpace, OutputLoss, Registration},
     renewals::Renewals,
     work,
 };
@@ -105,8 +105,9 @@ pub async fn work(context: &Context, args: &WorkerArgs, supervisor: Supervisor) 
     let (queues, kinds) = (args.queue.clone(), args.kinds.clone());
     let time_s = args.max_time.map(|time| time.saturating_sub(END_GRACE).as_secs());
     let disk = &DiskSpace::new(room.disk_mb);
+    let loss = OutputLoss::of(runner.outputs());
     let registration =
-        Registration { context, name: name.clone(), host: host.clone(), room, disk, queues, kinds, time_s };
+        Registration { context, name: name.clone(), host: host.clone(), room, disk, loss, queues, kinds, time_s };
     let me = WorkerRef { id: name.into(), host: host.into(), pid: std::process::id() };
     let station = Station::new(context, args, me, (room, disk), runner.clone());
     let mut outputs = runner.outputs().map(|outputs| Sender::new(context, Arc::clone(outputs))).transpose()?;

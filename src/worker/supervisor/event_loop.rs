@@ -103,7 +103,9 @@ impl EventLoop {
         while self.node.is_open() || !self.jobs.is_empty() {
             let news = self.plumbing.wait(self.time_to_wait())?;
             news.into_iter().for_each(|source| self.handle(source));
-            self.check_time(Boottime::now());
+            let now = Boottime::now();
+            self.check_time(now);
+            self.jobs.values_mut().for_each(|job| job.keep_if_old(now, &mut self.outputs));
             self.flush()?;
             if let Some(cgroup) = cgroup.filter(|_| Boottime::now() >= self.cgroup_kill_at) {
                 cgroup.kill();

@@ -20,6 +20,9 @@ const MIB: u64 = 1024 * 1024;
 /// The loop watches the pipes of a job only when it is this old. Most commands end sooner, and their output is then
 /// read from the pipes at once. Watching them from the start costs more than the rest of a short job.
 const UNHEARD_MS: u64 = 5;
+/// What a command of this age has written goes to a file, however little it is. The report that would hold it is lost
+/// with the machine, and a file costs nothing beside such a run.
+const KEPT_AFTER_MS: u64 = 5_000;
 /// How many lines addressed to raftq are kept from one read. If there are more, the oldest are dropped.
 const LINES_MAX: usize = 256;
 
@@ -148,6 +151,15 @@ impl Job {
         if now >= self.times_out_at && self.main_end.is_none() {
             self.times_out_at = Boottime::NEVER;
             self.stop(Some(Reason::Time), now.after_ms(self.grace_ms));
+        }
+    }
+
+    /// Gives short streams their files once the command is old enough.
+    pub fn keep_if_old(&mut self, now: Boottime, outputs: &mut OutputEnd) {
+        if now >= self.started.after_ms(KEPT_AFTER_MS) {
+            let written =
+                [&mut self.stdout, &mut self.stderr].into_iter().filter(|stream| stream.capture().total() > 0);
+            written.for_each(|stream| stream.keep_whole(outputs));
         }
     }
 
