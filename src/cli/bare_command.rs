@@ -20,7 +20,7 @@ use super::{
 /// command.
 pub fn understood(error: clap::Error, words: &[OsString]) -> Result<Cli, clap::Error> {
     let Some((at, around)) = found(&error, words) else { return Err(error) };
-    if unquoted_line(&around).is_some() || !flags_behind(words, at).is_empty() {
+    if unquoted_line(&around).is_some() || !flags_behind(words, at).0.is_empty() {
         return Err(error);
     }
     let is_one_line = at + 1 == words.len() && words[at].to_str().is_some_and(is_line);

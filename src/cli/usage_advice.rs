@@ -199,25 +199,40 @@ fn command_before_dashes(word: &str, words: &[OsString]) -> Option<String> {
     Some(if is_line(word) {
         format!("`{word}` is a line of the shell: write `raftq {command} ... --shell {}`", quoted(word))
     } else {
-        let rest = around.rest.iter().map(|word| if is_line(word) { quoted(word) } else { word.clone() });
-        let line = rest.collect::<Vec<_>>().join(" ");
         let at = around.at?;
+        let (flags, rest) = flags_behind(words, at);
         let before = words[..at].iter().map(|word| word.to_string_lossy().into_owned());
-        let flags = before.chain(flags_behind(words, at)).collect::<Vec<_>>().join(" ");
-        format!("Put `--` before the command: raftq {flags} -- {line}")
+        let line = before.chain(flags).chain(["--".to_owned()]).chain(rest);
+        let line: Vec<String> = line.map(|word| if is_line(&word) { quoted(&word) } else { word }).collect();
+        format!(
+            "Put `--` before the command: raftq {}. All that stands behind `--` goes to the command",
+            line.join(" ")
+        )
     })
 }
 
-/// Long flags behind the command that `raftq submit` has too.
-pub fn flags_behind(words: &[OsString], at: usize) -> Vec<String> {
+/// The long flags behind the command that `raftq submit` has too, with their values. And the command without them.
+pub fn flags_behind(words: &[OsString], at: usize) -> (Vec<String>, Vec<String>) {
     let tree = Cli::command();
     let submit = tree.find_subcommand("submit").expect("it exists");
-    let is_known =
-        |name: &str| submit.get_arguments().chain(tree.get_arguments()).any(|one| one.get_long() == Some(name));
-    let behind = words[at..].iter().filter_map(|word| word.to_str()).take_while(|word| *word != "--");
-    let flags = behind.filter_map(|word| word.strip_prefix("--"));
-    let names = flags.map(|flag| flag.split('=').next().unwrap_or(flag)).filter(|name| is_known(name));
-    names.map(|name| format!("--{name}")).collect()
+    let known = |word: &str| {
+        let name = word.strip_prefix("--")?.split('=').next();
+        submit.get_arguments().chain(tree.get_arguments()).find(|one| one.get_long() == name)
+    };
+    let (mut flags, mut command) = (Vec::new(), Vec::new());
+    let mut behind = words[at..].iter().map(|word| word.to_string_lossy().into_owned());
+    while let Some(word) = behind.next() {
+        match known(&word) {
+            Some(flag) => {
+                let has_value_behind = flag.get_action().takes_values() && !word.contains('=');
+                flags.push(word);
+                flags.extend(behind.by_ref().take(has_value_behind.into()));
+            }
+            None if word == "--" => command.extend(std::iter::once(word).chain(behind.by_ref())),
+            None => command.push(word),
+        }
+    }
+    (flags, command)
 }
 
 /// The text as one word of the shell.
@@ -234,6 +249,10 @@ mod tests {
     fn words_of_other_tools_name_the_right_command() {
         for (line, told) in [
             ("stop 17", "raftq kill"),
+            (
+                "submit python3 train.py --name run1 --epochs 5",
+                "raftq submit --name run1 -- python3 train.py --epochs 5.",
+            ),
             ("top", "raftq status --watch"),
             ("kill -9 17", "takes no signal"),
             ("sbatch job.sh", "raftq submit job.sh"),

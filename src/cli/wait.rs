@@ -338,12 +338,12 @@ fn failure(job: &Job) -> String {
     format!("job {id} {ended}{reason}: {last}; see `raftq show {id} --output`{}", advice(job))
 }
 
-/// `exit_nonzero, exit code 3`, `signal 9`, `time`.
+/// `exit code 3`, `signal 9`, `time`.
 fn reason(job: &Job) -> Option<String> {
     let code = job.exit_code().filter(|code| *code != 0).map(|code| format!("exit code {code}"));
     let code = code.or_else(|| job.signal().map(|signal| format!("signal {signal}")));
     match (job.fail_reason()?, code) {
-        ("signal", Some(code)) => Some(code),
+        ("exit_nonzero" | "signal", Some(code)) => Some(code),
         (reason, Some(code)) => Some(format!("{reason}, {code}")),
         (reason, None) => Some(reason.to_owned()),
     }
@@ -407,7 +407,7 @@ mod tests {
             { "history": [{ "exit_code": null, "fail_reason": "preceding_op" }] },
         ]);
         let job = Job(json!({ "id": 17, "status": "error", "ops": ops }));
-        assert_eq!(ending(&job), "job 17: error (exit_nonzero, exit code 3)");
+        assert_eq!(ending(&job), "job 17: error (exit code 3)");
     }
 
     #[test]
@@ -415,11 +415,11 @@ mod tests {
         let attempt = json!([{ "exit_code": 3, "fail_reason": "exit_nonzero", "stderr": "one\n\u{1b}[31mno such table\u{1b}[0m\n\n" }]);
         assert_eq!(
             failure(&job("buried", attempt)),
-            "job 17 has failed (exit_nonzero, exit code 3): no such table; see `raftq show 17 --output`, then `raftq retry 17` \
+            "job 17 has failed (exit code 3): no such table; see `raftq show 17 --output`, then `raftq retry 17` \
              or `raftq cancel 17`"
         );
         let silent = job("error", json!([{ "exit_code": 3, "fail_reason": "exit_nonzero", "stderr": "" }]));
-        assert_eq!(failure(&silent), "job 17: error (exit_nonzero, exit code 3)");
+        assert_eq!(failure(&silent), "job 17: error (exit code 3)");
     }
 
     #[test]
@@ -427,7 +427,7 @@ mod tests {
         let buried = job("buried", json!([{ "exit_code": 3, "fail_reason": "exit_nonzero" }]));
         assert_eq!(
             ending(&buried),
-            "job 17 has failed (exit_nonzero, exit code 3): see `raftq show 17`, then `raftq retry 17` or `raftq cancel 17`"
+            "job 17 has failed (exit code 3): see `raftq show 17`, then `raftq retry 17` or `raftq cancel 17`"
         );
         let aside = "job 17 was set aside: see `raftq show 17`, then `raftq retry 17` or `raftq cancel 17`";
         assert_eq!(ending(&job("buried", json!([]))), aside);

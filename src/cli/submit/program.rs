@@ -32,7 +32,7 @@ fn is_executable(path: &Path) -> bool {
     path.metadata().is_ok_and(|found| found.is_file() && found.permissions().mode() & 0o111 != 0)
 }
 
-/// What the first line names, with its argument, or a shell. `None` if the file is no text.
+/// What the first line names, with its argument; without such a line Python or a shell. `None` if the file is no text.
 fn interpreter(path: &Path) -> Option<Vec<String>> {
     let mut head = Vec::new();
     File::open(path).ok()?.take(HEAD_BYTES as u64).read_to_end(&mut head).ok()?;
@@ -41,7 +41,8 @@ fn interpreter(path: &Path) -> Option<Vec<String>> {
     }
     let head = String::from_utf8_lossy(&head);
     let Some(line) = head.lines().next().and_then(|line| line.strip_prefix("#!")) else {
-        return Some(vec!["sh".to_owned()]);
+        let is_python = path.extension().is_some_and(|extension| extension == "py");
+        return Some(vec![if is_python { "python3" } else { "sh" }.to_owned()]);
     };
     let (program, argument) = line.trim().split_once(char::is_whitespace).unwrap_or((line.trim(), ""));
     Some([program, argument.trim()].into_iter().filter(|word| !word.is_empty()).map(str::to_owned).collect())
@@ -63,6 +64,7 @@ mod tests {
         };
         write("job.sh", "#!/bin/bash -e\n#SBATCH --mem=4G\ntrue\n", 0o644);
         write("plain", "true\n", 0o644);
+        write("train.py", "print(1)\n", 0o644);
         write("done.sh", "#!/bin/bash\n", 0o755);
         write("ls", "true\n", 0o755);
         write("data.bin", "\0\0", 0o644);
@@ -74,6 +76,7 @@ mod tests {
             ("job.sh a b", "/bin/bash -e ./job.sh a b"),
             ("./job.sh", "/bin/bash -e ./job.sh"),
             ("plain", "sh ./plain"),
+            ("train.py", "python3 ./train.py"),
             ("done.sh -v", "./done.sh -v"),
             ("ls -l", "ls -l"),
             ("./ls", "./ls"),
