@@ -130,8 +130,8 @@ export function schedules() {
       h("details", {}, h("summary", {}, "Definition, as JSON"), h("pre", { tabindex: "0" }, jsonText({ queue, ...spec, ops }))));
   }
   return { node: h("div.page", {}, h("h1", {}, "Schedules"), missing, one, find.node, list.node, nothing), route: ({ path }) => { name = path[1] || null; }, async refresh() {
-    known = (await ask("/v1/schedules")).schedules;
     const asked = name, shown = asked ? await readOne(asked) : null;
+    known = (await ask("/v1/schedules")).schedules;
     runs = await readRuns([...(shown ? [shown] : []), ...known]);
     draw();
     one.hidden = !shown;
