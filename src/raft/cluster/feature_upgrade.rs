@@ -39,6 +39,8 @@ impl NodeCore {
     /// The newest level that every member knows and allows, if it is not in force yet.
     pub(in crate::raft) fn level_to_raise(&self, replies: &BTreeMap<u64, StatusReply>) -> Option<FeatureLevel> {
         let membership = self.membership();
+        // A leader that has replaced itself leads on for a moment, and may not know what its successors do.
+        membership.membership().get_node(&self.options.id)?;
         let known = membership.membership().nodes().map(|(id, _)| Some(replies.get(id)?.knows));
         let known_by_all = known.collect::<Option<Vec<_>>>()?.into_iter().min()?;
         (known_by_all > self.replica.summary().feature_level).then_some(known_by_all)

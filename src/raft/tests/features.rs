@@ -180,3 +180,15 @@ async fn jobs_of_a_finish_stay_small_while_an_old_level_is_held() {
     drop(leader);
     cluster.shutdown().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leader_that_has_replaced_itself_raises_no_level() {
+    let mut cluster = Cluster::formed(1, knowing(1)).await;
+    let old = cluster.leader().await;
+    cluster.raft = knowing(3);
+    let new = cluster.join(2).await;
+    assert_eq!(old.replace(1, None, &new.peer_address(), soon()).await, Ok((2, None)));
+    assert_eq!(old.core().level_to_raise(&[(2, new.core().own_status())].into()), None);
+    until("its successor raises it", async || new.feature_level() == FeatureLevel(3)).await;
+    cluster.shutdown().await;
+}
