@@ -3,13 +3,21 @@
 use std::{
     collections::BTreeSet,
     sync::{Mutex, MutexGuard},
+    time::Duration,
 };
+
+use tokio::time::timeout;
 
 use crate::{
     codec::{self, Format},
-    raft::{core::NodeCore, peer::message::Head},
+    raft::{
+        core::NodeCore,
+        peer::{message::Head, wire::Wire},
+    },
     storage::DiskId,
 };
+
+const LOOK: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Lost {
@@ -36,4 +44,10 @@ pub fn lose(receiver: DiskId, losses: impl IntoIterator<Item = (u64, Lost)>) {
 pub fn is_lost(head: &[u8], core: &NodeCore, what: Lost) -> bool {
     let head: Result<Head, _> = codec::decode(Format::PEER, head);
     head.is_ok_and(|head| lost().contains(&(core.identity().disk, head.envelope.from, what)))
+}
+
+/// Returns when the sender has given up, or when the link is mended: TCP then delivers what it has, or ends the
+/// connection. It never keeps a sender waiting for the minutes that the answer to a snapshot may take.
+pub async fn stay_silent(wire: &Wire, head: &[u8], core: &NodeCore, what: Lost) {
+    while is_lost(head, core, what) && timeout(LOOK, wire.hung_up()).await.is_err() {}
 }

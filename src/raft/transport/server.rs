@@ -107,14 +107,14 @@ async fn converse(stream: TcpStream, (from, place): (SocketAddr, &Place), core: 
         #[cfg(test)]
         if super::losses::is_lost(&head, core, super::losses::Lost::Request) {
             body.skip().await?;
-            body.wire.hung_up().await;
+            super::losses::stay_silent(body.wire, &head, core, super::losses::Lost::Request).await;
             return Ok(());
         }
         let answer = answer(&head, &mut body, core).await;
         body.skip().await?;
         #[cfg(test)]
         if super::losses::is_lost(&head, core, super::losses::Lost::Answer) {
-            body.wire.hung_up().await;
+            super::losses::stay_silent(body.wire, &head, core, super::losses::Lost::Answer).await;
             return Ok(());
         }
         let is_for_another = body.is_for_another;

@@ -101,10 +101,9 @@ impl World {
                 (Some(Ok(committed)), _) => return Ok(Some(committed.answer)),
                 (_, took) if patience.pause_after(took).await => {}
                 (outcome, _) => {
-                    let known = self.running().map(|(id, node)| format!("{id}: {:?}", node.leadership().borrow()));
-                    let known: Vec<String> = known.collect();
+                    let known = self.shared.progress();
                     return Err(format!(
-                        "nodes {through:?} are a majority, and no write commits: {outcome:?}; {known:?}"
+                        "nodes {through:?} are a majority, and no write commits: {outcome:?}; {known}"
                     ));
                 }
             }
@@ -125,15 +124,23 @@ impl World {
         self.check().await
     }
 
-    /// Lets time pass until nobody holds a job any more whose worker died. If that never comes, the judge says so.
+    /// Lets time pass until no member has a job any more that a dead worker holds.
     async fn outlive_workers(&mut self) -> Result<(), String> {
         let mortal = self.shared.history.told().mortal.clone();
         let (mut patience, held) = (Patience::new(), Some(Status::Running));
         let is_held = |node: &Node| node.look(|reading| mortal.iter().any(|id| status(reading, *id) == held));
-        while self.running().any(|(_, node)| is_held(node)) && patience.pause().await {
+        loop {
             self.check().await?;
+            // A node that does not know of its removal keeps what it had.
+            let holding = self.members().into_iter().find(|id| self.node(*id).is_some_and(is_held));
+            match holding {
+                None => return Ok(()),
+                Some(_) if patience.pause().await => {}
+                Some(id) => {
+                    return Err(format!("a dead worker still holds a job at node {id}: {}", self.shared.progress()));
+                }
+            }
         }
-        Ok(())
     }
 
     /// Reads each job that there is or was at each node, and notes what the nodes hold once they have applied the same.
@@ -147,7 +154,10 @@ impl World {
         // An operator may have given up on a change that the leader finishes by itself, and then a voter goes.
         while self.voters().len() > 1 {
             if !patience.pause().await {
-                return Err("all nodes are up, and a change of the voters is not finished".to_owned());
+                return Err(format!(
+                    "a change of the voters is not finished, though all are up: {}",
+                    self.shared.progress()
+                ));
             }
         }
         self.check().await?;
@@ -160,7 +170,10 @@ impl World {
                     (Some(Ok(view)), _) => break (begun, view),
                     (_, took) if patience.pause_after(took).await => {}
                     (Some(Err(error)), _) => {
-                        return Err(format!("all nodes are up, and node {id} does not read: {error}"));
+                        return Err(format!(
+                            "all nodes are up, and node {id} does not read: {error}; {}",
+                            self.shared.progress()
+                        ));
                     }
                     (None, _) => return Err(format!("all nodes are up, and a read at node {id} does not end")),
                 }

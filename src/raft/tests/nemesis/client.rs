@@ -54,6 +54,12 @@ impl Shared {
         self.running.lock().expect("no holder of this lock panics").values().cloned().collect()
     }
 
+    /// Where each node stands, for whoever looks into a fault.
+    pub fn progress(&self) -> String {
+        let stands = |node: &Node| format!("level {}, {}", node.feature_level(), node.core().metrics());
+        self.nodes().iter().map(stands).collect::<Vec<_>>().join("; ")
+    }
+
     fn some_node(&self, rng: &mut StdRng) -> Option<Node> {
         self.nodes().into_iter().choose(rng)
     }

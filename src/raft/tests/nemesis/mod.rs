@@ -101,6 +101,7 @@ async fn run(setting: Setting, acts: &[Act]) -> Result<usize, String> {
     let note = |what: &str| *done.borrow_mut() += &format!("\n{what}");
     let (mut world, mut clients) = (World::formed(seed, size, level).await, JoinSet::new());
     world.insists = insists;
+    let shared = world.shared.clone();
     let life = async {
         world.check().await?;
         world.set_rules().await?;
@@ -131,7 +132,7 @@ async fn run(setting: Setting, acts: &[Act]) -> Result<usize, String> {
         judge::judge(&told).map(|()| told.waits.len())
     };
     // On a machine that is always late no limit is ever reached, and this tells where a life hangs.
-    let is_overdue = || eprintln!("{}\nseed {seed} is still there", done.borrow());
+    let is_overdue = || eprintln!("{}\nseed {seed} is still there: {}", done.borrow(), shared.progress());
     let outcome = match ever(RUN_MAX, AssertUnwindSafe(Box::pin(life)).catch_unwind(), is_overdue).await {
         Some(Ok(outcome)) => outcome,
         Some(Err(_)) => Err("something has panicked, as said above".to_owned()),
@@ -202,8 +203,8 @@ async fn nemesis_finds_no_fault() {
     descriptors::raise_limit();
     let minutes = number("RAFTQ_MINUTES").map(|minutes| Duration::from_secs(minutes * 60));
     let seeds = match (number("RAFTQ_SEED"), minutes) {
-        (Some(seed), _) => seed..seed + number("RAFTQ_SEEDS").unwrap_or(1),
-        (None, Some(_)) => u64::from(rand::random::<u32>())..u64::MAX,
+        (first, Some(_)) => first.unwrap_or_else(|| rand::random::<u32>().into())..u64::MAX,
+        (Some(seed), None) => seed..seed + number("RAFTQ_SEEDS").unwrap_or(1),
         (None, None) => 0..number("RAFTQ_SEEDS").unwrap_or(SEEDS),
     };
     let cores = std::thread::available_parallelism().map_or(1, usize::from);

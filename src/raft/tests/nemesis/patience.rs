@@ -2,7 +2,7 @@
 //!
 //! All of this counts pauses, and not what a clock shows: a process that gets no processor time sleeps longer, and its
 //! nodes have no more time than this counts. After a pause that was so long that members may have missed each other, all
-//! patience begins anew: they have to elect a leader first. So no limit here depends on the machine.
+//! patience gets back the time of an election. Not more, or no limit would be reached beside clusters that hold up the process.
 
 use std::{
     pin::pin,
@@ -17,6 +17,8 @@ pub const EVER: Duration = Duration::from_secs(20);
 const PAUSE: Duration = Duration::from_millis(10);
 /// Half of what the nodes wait for their leader, at least.
 const MISSED: Duration = Duration::from_millis(250);
+/// Two rounds with the timers of tests.
+const ELECTION: Duration = Duration::from_secs(4);
 /// While pauses take no longer, the machine can carry one more cluster.
 const PUNCTUAL: Duration = Duration::from_millis(30);
 const PUNCTUAL_PAUSES: u32 = 5;
@@ -54,7 +56,7 @@ impl Patience {
         note(begun);
         self.left = self.left.saturating_sub(PAUSE + attempt);
         if TIMES_MISSED.load(Ordering::Relaxed) != self.times_missed {
-            *self = Self::of(self.whole);
+            *self = Self { left: self.whole.min(self.left + ELECTION), ..Self::of(self.whole) };
         }
         !self.left.is_zero()
     }

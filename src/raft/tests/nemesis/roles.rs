@@ -41,7 +41,9 @@ pub async fn hand_out(shared: Shared) {
 }
 
 async fn is_done(shared: &Shared, step: &Command) -> bool {
-    let Some(leader) = shared.nodes().into_iter().find(Node::has_taken_over) else { return false };
+    // Versions before level 4 have no route for tokens. A node that only plays one would make them.
+    let makes_tokens = |node: &Node| node.has_taken_over() && node.feature_level() >= FeatureLevel(4);
+    let Some(leader) = shared.nodes().into_iter().find(makes_tokens) else { return false };
     let asked = leader.propose(request(step.clone()), Instant::now() + TICK * 10).await;
     // A conflict: an attempt before this one has made the token.
     asked.is_ok_and(|committed| matches!(committed.answer, Answer::Done | Answer::Refused(Refusal::Conflict { .. })))

@@ -144,7 +144,7 @@ impl World {
             // A client may still hold a part of the node that ran here.
             match (listener, Node::open(options.clone()).await) {
                 (Ok(listener), Ok(node)) => break (listener, node),
-                (_, Err(OpenError::Removed { .. })) if !self.is_member(id) => {
+                (_, Err(OpenError::Removed { .. })) if !self.members().contains(&id) => {
                     self.hosts.remove(&id);
                     return Ok(());
                 }
@@ -214,8 +214,9 @@ impl World {
         }
     }
 
-    fn is_member(&mut self, id: u64) -> bool {
+    /// Voters and learners.
+    pub fn members(&mut self) -> BTreeSet<u64> {
         self.observe_members();
-        self.membership.all.contains(&id)
+        self.membership.all.clone()
     }
 }
