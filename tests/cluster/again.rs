@@ -175,3 +175,14 @@ fn what_was_put_aside_stays_there_however_much_it_is() {
     let nothing_else = format!("raftq wait 1101 >&2; raftq delete 1101 >&2; {kick}");
     assert_eq!(typed(&cluster, &nothing_else).stdout, "2200\n");
 }
+
+#[test]
+fn job_that_failed_behind_one_that_succeeded_stays_the_same_job() {
+    let cluster = Cluster::of_one();
+    await_newest_level(&cluster);
+    let list =
+        r#"printf '%s\n' '{"shell": "true"}' '{"shell": "test -e mended", "depends": [[-1, ["success"]]]}' > list"#;
+    let again = "raftq submit --once --file list --wait >&2";
+    let line = format!("{list}; {again}; {again}; touch mended; {again}; raftq list -o id,status,attempts");
+    assert_eq!(typed(&cluster, &line).stdout, "1\tsuccess\t1\n2\tsuccess\t3\n");
+}

@@ -35,6 +35,9 @@ use crate::{
 /// Members of older versions would submit a job again that has such a key.
 const SINCE: FeatureLevel = FeatureLevel(7);
 
+/// The part of a submission that cancels outdated jobs. Others have higher numbers.
+const CANCEL_PART: u64 = 0;
+
 /// The whole key of a job of the batch.
 struct Key {
     at: usize,
@@ -122,14 +125,19 @@ pub async fn renew(call: &Call, submission: &Submission) -> Result<(), Failure> 
     }
     call.leader_only().await?;
     let view = call.view().await?;
-    let changes = off_the_runtime(move || Ok(edits(&view, &specs).into_iter().chain(outdated(&view, &specs)))).await?;
+    let (edits, outdated) = off_the_runtime(move || Ok((edits(&view, &specs), outdated(&view, &specs)))).await?;
+    // A repeat of this request submits nothing, so it must cancel nothing either. It finds this key, even if there is
+    // nothing to cancel now.
+    let cancel = outdated.map(|cancel| (call.context.key_of_part(CANCEL_PART, &call.body), cancel));
+    let changes = edits.into_iter().map(|edit| (None, edit)).chain(cancel);
     // All at once, so that they share log entries.
-    join_all(changes.map(|change| call.propose_until(None, change, call.context.deadline))).await;
+    join_all(changes.map(|(key, change)| call.propose_until(key, change, call.context.deadline))).await;
     Ok(())
 }
 
 /// Cancels the jobs that wait for another job than the one that is before them in the list now, as after a line was
 /// mended. They would wait for ever, or run too early, and nothing changes what a job waits for. So new ones take their keys.
+/// `None` if no job of the list waits for another.
 fn outdated(view: &View, specs: &[Option<Arc<Spec>>]) -> Option<Command> {
     let members = || specs.iter().enumerate().filter_map(|(at, spec)| Some((at, spec.as_ref()?)));
     let names: BTreeMap<&str, usize> =
@@ -167,7 +175,9 @@ fn outdated(view: &View, specs: &[Option<Arc<Spec>>]) -> Option<Command> {
         }
     }
     let reason = Some("its list was given again, and it waits for another job there".into());
-    (!ids.is_empty()).then(|| Command::Cancel { ids: ids.into_iter().collect(), how: CancelHow::Waiting, reason })
+    let ids = Vec::from_iter(ids);
+    let command = Box::new(Command::Cancel { ids: ids.clone(), how: CancelHow::Waiting, reason });
+    Some(Command::Chunk { command, ids, versions: Vec::new(), next: None })
 }
 
 /// Whether it waits for others or has failed, and nothing would run twice in a new job that must not.

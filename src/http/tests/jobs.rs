@@ -239,3 +239,20 @@ async fn newest_jobs_come_first_and_pages_go_both_ways() {
     assert_eq!(stage.get(0, "/v1/jobs?words=").await.json()["error"]["details"]["field"], "words");
     stage.end().await;
 }
+
+/// The first job has ended meanwhile, so a list that is given anew has another one there.
+#[tokio::test]
+async fn list_that_is_repeated_under_its_key_replaces_no_job() {
+    let stage = Stage::formed(1).await;
+    let list = r#"{"once": true, "jobs": [{"kind": "x", "unique": "a"}, {"kind": "x", "unique": "b"},
+        {"kind": "x", "unique": "c", "depends": [[-2, ["canceled"]], [-1, ["success"]]]}]}"#;
+    let give = async |key| stage.send(0, Method::POST, "/v1/jobs", &[("idempotency-key", key)], list).await.ok();
+    let status = async |id: u64| stage.get(0, &format!("/v1/jobs/{id}")).await.ok()["status"].clone();
+    give("list/1").await;
+    stage.post(0, "/v1/jobs/1/cancel", "").await.ok();
+    give("list/1").await;
+    assert_eq!(status(3).await, "blocked");
+    give("list/2").await;
+    assert_eq!([status(3).await, status(5).await], ["canceled", "blocked"]);
+    stage.end().await;
+}
