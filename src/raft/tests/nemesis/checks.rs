@@ -83,8 +83,15 @@ impl World {
         let outvotes = |group: &[u64], voters: &BTreeSet<u64>| {
             voters.iter().filter(|id| group.contains(id)).count() > voters.len() / 2
         };
+        // The end of a change may be in no log but that of a node which is down. Then both lists still count.
+        let own_lists = |group: &[u64]| {
+            let known = group.iter().filter_map(|id| Some(self.node(*id)?.core().membership()));
+            let newest = known.max_by_key(|known| known.log_id().map(|id| id.index));
+            newest.map(|known| known.membership().get_joint_config().clone()).unwrap_or_default()
+        };
         let is_majority = |group: &Vec<u64>| {
-            !lists.is_empty() && lists.iter().all(|voters| outvotes(group, voters)) && reach_each_other(group)
+            let has_votes = lists.iter().chain(&own_lists(group)).all(|voters| outvotes(group, voters));
+            !lists.is_empty() && has_votes && reach_each_other(group)
         };
         groups.filter(is_majority).max_by_key(Vec::len)
     }
