@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import pathlib
+import signal
 import subprocess
 import sys
 import time
@@ -21,6 +22,9 @@ PACKAGE = pathlib.Path(__file__).parents[1]
 LEASE_S = 5
 # One renewal is not enough for this time.
 OUTLIVED_S = 1.5 * LEASE_S
+
+# A script that starts the tests with `&` lets them ignore Ctrl-C, and the workers that they start would inherit that.
+signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
 @pytest.fixture(scope="session")
