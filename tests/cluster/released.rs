@@ -19,7 +19,7 @@ use crate::harness::{Cluster, Process, World, eventually};
 /// The address that the members of the stored clusters have in their data.
 const HOST: &str = "127.0.0.31";
 /// Fields that are relative to the time of the request.
-const TIMES: [&str; 4] = ["expires_in_ms", "last_seen_at", "ready_at", "until"];
+const TIMES: [&str; 5] = ["heard_at", "expires_in_ms", "last_seen_at", "ready_at", "until"];
 /// The stored clusters are started with their clocks this long after their last answer.
 const PAUSE_MS: u64 = 1_000;
 
