@@ -104,6 +104,7 @@ const TOLD: &[(&str, u64)] = &[
     ("finishes with `remove`", limits::REMOVALS_KEPT),
     ("ms that an unused idempotency name", limits::KEY_UNUSED_MS),
     ("idempotency names", limits::KEY_NAMES_MAX as u64),
+    ("names of one request each", limits::KEY_SINGLES_MAX as u64),
     ("size of the pool", limits::POOL_SIZE_MAX as u64),
     ("`pool_timeout_ms`", limits::POOL_TIMEOUT_MS_MAX),
     ("`pool_timeout_ms`, at least", limits::POOL_TIMEOUT_MS_MIN),

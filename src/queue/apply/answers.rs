@@ -1,9 +1,9 @@
 //! Keeps the answer to a request under its idempotency key, and finds it again for a repeat.
 
 use crate::queue::{
-    model::{applied::Answer, command::Key, limits, refusal::Refusal},
-    rows::{KeySlot, Row, RowKey},
-    state::keys::slot_of,
+    model::{applied::Answer, command::Key, feature_level::FeatureLevel, ids::ClusterMs, limits, refusal::Refusal},
+    rows::{KeySlot, Row, RowKey, SingleKey},
+    state::{keys::slot_of, single_keys::Place},
     step::Step,
 };
 
@@ -16,13 +16,7 @@ pub enum Seen {
 
 /// Looks up whether a request under this key was answered before.
 pub fn look_up(step: &Step, key: &Key) -> Seen {
-    let Some(known) = step.state.keys.known(&step.principal, &key.name) else {
-        return match limits::check_key(key) {
-            Err(refusal) => Seen::Refused(refusal),
-            Ok(()) if step.state.keys.names() >= limits::KEY_NAMES_MAX => Seen::Refused(too_many_names()),
-            Ok(()) => Seen::First,
-        };
-    };
+    let Some(known) = step.state.keys.known(&step.principal, &key.name) else { return look_up_single(step, key) };
     if let Err(refusal) = limits::check_key_number(key) {
         return Seen::Refused(refusal);
     }
@@ -36,6 +30,35 @@ pub fn look_up(step: &Step, key: &Key) -> Seen {
         Some(Row::KeySlot(kept)) if kept.number == key.number => repeat(key, *kept),
         _ => Seen::First,
     }
+}
+
+/// For a name that is no ordinary one.
+fn look_up_single(step: &Step, key: &Key) -> Seen {
+    if let Err(refusal) = limits::check_key(key) {
+        return Seen::Refused(refusal);
+    }
+    if key.number == 0
+        && let Some((_, single)) = single(step, key)
+    {
+        return repeat(key, KeySlot::from(*single));
+    }
+    let has_room = step.state.keys.names() < limits::KEY_NAMES_MAX || free_place(step, key).is_some();
+    if has_room { Seen::First } else { Seen::Refused(too_many_names()) }
+}
+
+/// What is kept under the key's name, if that is a single one.
+fn single(step: &Step, key: &Key) -> Option<(Place, Box<SingleKey>)> {
+    let place = step.state.single_keys.find(&step.principal, &key.name)?;
+    let Some(Row::SingleKey(single)) = step.read(&place.row()) else { panic!("a single name has its row") };
+    (single.principal == step.principal && single.name == key.name).then_some((place, single))
+}
+
+/// Where a new name can be kept as a single one.
+fn free_place(step: &Step, key: &Key) -> Option<Place> {
+    let singles = &step.state.single_keys;
+    let may_be = step.state.level >= FeatureLevel(9) && key.number == 0 && singles.has_room();
+    let is_free = may_be && singles.find(&step.principal, &key.name).is_none();
+    is_free.then(|| Place::of(&step.principal, &key.name, step.now()))?
 }
 
 fn repeat(key: &Key, kept: KeySlot) -> Seen {
@@ -60,18 +83,51 @@ pub fn keep(step: &mut Step, key: &Key, answer: &Answer) {
         Answer::Refused(Refusal::Changed { .. } | Refusal::EnvironmentGone) => return,
         _ => {}
     }
-    let row = KeySlot { number: key.number, digest: key.digest, index: step.index, answer: answer.clone() };
-    let slot = slot(step, key);
-    step.state.changes.put(slot, Row::KeySlot(Box::new(row)));
-    note_use(step, key);
+    let kept = KeySlot { number: key.number, digest: key.digest, index: step.index, answer: answer.clone() };
+    if step.state.keys.known(&step.principal, &key.name).is_none() {
+        if let Some(place) = free_place(step, key) {
+            let (principal, name) = (step.principal.clone(), key.name.clone());
+            let single = SingleKey { principal, name, digest: kept.digest, answer: kept.answer };
+            return keep_single(step, place, Box::new(single));
+        }
+        if let Some((place, first)) = single(step, key) {
+            drop_single(step, place);
+            keep_ordinary(step, key, KeySlot::from(*first), place.used());
+        }
+    }
+    keep_ordinary(step, key, kept, step.now());
+}
+
+fn keep_ordinary(step: &mut Step, key: &Key, kept: KeySlot, used: ClusterMs) {
+    let number = kept.number;
+    step.state.changes.put(slot_of(&step.principal, &key.name, number), Row::KeySlot(Box::new(kept)));
+    note_number(step, key, number, used);
+}
+
+fn note_number(step: &mut Step, key: &Key, number: u64, used: ClusterMs) {
+    if let Some(row) = step.state.keys.note(&step.principal, &key.name, number, used) {
+        step.state.changes.put(RowKey::KeyName(step.principal.clone(), key.name.clone()), row);
+    }
+}
+
+fn keep_single(step: &mut Step, place: Place, single: Box<SingleKey>) {
+    step.state.single_keys.insert(place);
+    step.state.changes.put(place.row(), Row::SingleKey(single));
+}
+
+fn drop_single(step: &mut Step, place: Place) {
+    step.state.single_keys.remove(place);
+    step.state.changes.delete(place.row());
 }
 
 /// Keeps the name for another quarter of an hour. A repeat counts as a use. Else a client that repeats a request for
 /// longer than that would see it take effect again.
 pub fn note_use(step: &mut Step, key: &Key) {
     let now = step.now();
-    if let Some(row) = step.state.keys.note(&step.principal, &key.name, key.number, now) {
-        step.state.changes.put(RowKey::KeyName(step.principal.clone(), key.name.clone()), row);
+    let Some((before, single)) = single(step, key) else { return note_number(step, key, key.number, now) };
+    if let Some(place) = Place::of(&step.principal, &key.name, now).filter(|place| *place != before) {
+        drop_single(step, before);
+        keep_single(step, place, single);
     }
 }
 

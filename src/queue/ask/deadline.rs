@@ -19,6 +19,7 @@ impl State {
         let due = self.indexes.first_due().map(|(at, _)| at);
         let others = [
             self.keys.next_deadline(),
+            self.single_keys.next_deadline(),
             self.workers.next_deadline(),
             self.looks.next_deadline().filter(|_| self.settings.bury_impossible),
             self.paused.next_end(),

@@ -461,6 +461,6 @@ impl State {
 
     /// Idempotency names in use.
     pub fn key_names(&self) -> usize {
-        self.keys.names()
+        self.keys.names() + self.single_keys.names()
     }
 }

@@ -68,6 +68,7 @@
 //! | 8 | a list that is given again kicks no lost job that must not run twice ([`crate::queue::verbs::submit`]) |
 //! | 8 | what was learned is not rounded up beyond the largest worker ([`crate::queue::model::needs`]) |
 //! | 8 | a worker may say that it takes no commands ([`crate::queue::state::workers`]) |
+//! | 9 | idempotency names that were used for one request have a limit of their own ([`crate::queue::state::single_keys`]) |
 
 use serde::{Deserialize, Serialize};
 

@@ -99,6 +99,11 @@ pub const KEY_UNUSED_MS: u64 = 15 * 60_000;
 pub const KEY_NAMES_MAX: usize = 1_000_000;
 /// How many names one tick drops. Each has up to 1024 answers.
 pub const KEY_NAMES_CHUNK: usize = 256;
+/// Names that were used for one request come on top, and take 30 bytes of memory each. So many allow 22 000 requests a
+/// second without end.
+pub const KEY_SINGLES_MAX: usize = 20_000_000;
+/// How many of those one tick drops.
+pub const KEY_SINGLES_CHUNK: usize = 2_048;
 
 /// A name that the user chooses: 1 to 200 bytes of printable UTF-8.
 pub fn check_name(field: &str, name: &str) -> Result<(), Refusal> {

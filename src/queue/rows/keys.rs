@@ -94,6 +94,8 @@ macro_rules! row_keys {
             Faults = SETTINGS 21 Apart;
             /// Whose token held this lease, if its attempt was recorded. From feature level 8 on.
             WasHeldBy(job: JobId, lease: u64) = JOBS 10 Several;
+            /// A name of one request, by the time of its use ([`crate::queue::state::single_keys`]). From feature level 9 on.
+            SingleKey(step: u32, fingerprint: u32) = INDEX 10 Apart;
         }
     };
 }

@@ -117,6 +117,8 @@ pub enum Row {
     Looks(bool, Vec<Gone>),
     /// As [`Row::Limit`], for a group that jobs bring along. From feature level 8 on.
     LimitOfJobs(u32),
+    /// From feature level 9 on.
+    SingleKey(Box<SingleKey>),
 }
 
 /// An ended job, with its attempt if it had only one: most jobs need one row for both.
@@ -230,6 +232,22 @@ pub struct KeySlot {
     pub digest: u128,
     pub index: Index,
     pub answer: Answer,
+}
+
+/// A name that was used for number 0 alone, and the answer ([`crate::queue::state::single_keys`]).
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SingleKey {
+    pub principal: Arc<str>,
+    pub name: Arc<str>,
+    pub digest: u128,
+    pub answer: Answer,
+}
+
+impl From<SingleKey> for KeySlot {
+    /// Without the index, which nobody reads.
+    fn from(SingleKey { digest, answer, .. }: SingleKey) -> Self {
+        Self { number: 0, digest, index: Index(0), answer }
+    }
 }
 
 /// Counters, and the position of the last entry.

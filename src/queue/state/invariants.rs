@@ -90,6 +90,7 @@ impl State {
             indexes,
             shared: _,
             keys,
+            single_keys,
             ended_index,
             drain,
             pool,
@@ -114,7 +115,7 @@ impl State {
             changes: _,
         } = self;
         (counters, live, live_rows) == (&other.counters, &other.live, &other.live_rows)
-            && (indexes, keys) == (&other.indexes, &other.keys)
+            && (indexes, keys, single_keys) == (&other.indexes, &other.keys, &other.single_keys)
             && (ended_index, totals, dependencies) == (&other.ended_index, &other.totals, &other.dependencies)
             && (drain, pool, settings) == (&other.drain, &other.pool, &other.settings)
             && (paused, learned) == (&other.paused, &other.learned)

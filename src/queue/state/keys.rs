@@ -19,7 +19,7 @@ use crate::queue::{
 
 /// The time of the last use is rounded up to a multiple of this, so that a busy name does not move in the index with
 /// every request.
-const USE_STEP_MS: u64 = 10_000;
+pub const USE_STEP_MS: u64 = 10_000;
 /// The number in a name's row is less than this below the highest one.
 const LAG_MAX: u64 = 16;
 
@@ -69,7 +69,7 @@ impl Keys {
 
     /// Notes one more use of a name. Returns its new row, if that must be written.
     pub fn note(&mut self, principal: &Principal, name: &Name, number: u64, now: ClusterMs) -> Option<Row> {
-        let used = ClusterMs(now.0.checked_next_multiple_of(USE_STEP_MS).unwrap_or(u64::MAX));
+        let used = rounded_use(now);
         let Some(known) = self.names.get_mut(principal).and_then(|names| names.get_mut(name)) else {
             let known = Known { highest: number, used, stored: number, lags: false };
             self.insert(principal, name, known);
@@ -127,6 +127,10 @@ impl Known {
     }
 }
 
+pub fn rounded_use(now: ClusterMs) -> ClusterMs {
+    ClusterMs(now.0.checked_next_multiple_of(USE_STEP_MS).unwrap_or(u64::MAX))
+}
+
 /// The highest number above `stored` whose answer is kept. Most of these numbers were never used, and looking for rows
 /// that do not exist is expensive. So this scans their slots, which are neighbours.
 fn kept_beyond(rows: &dyn Rows, principal: &Principal, name: &Name, stored: u64) -> Option<u64> {
@@ -162,7 +166,10 @@ pub fn slot_of(principal: &Principal, name: &Name, number: u64) -> RowKey {
 mod tests {
     use super::*;
     use crate::queue::{
-        model::command::{Command, Key},
+        model::{
+            command::{Command, Key},
+            feature_level::FeatureLevel,
+        },
         state::State,
         testing::Bench,
     };
@@ -181,6 +188,8 @@ mod tests {
     #[test]
     fn row_of_a_busy_name_lags_by_less_than_its_steps() {
         let mut bench = Bench::default();
+        // Later, a name has no such row for its number 0 alone.
+        bench.state.set_level(FeatureLevel(8));
         let mut written = Vec::new();
         for number in [0, 1, 2, 16, 17, 18, 40, 39, 55, 56] {
             let row = used(&mut bench, number);

@@ -19,6 +19,7 @@ pub mod live_rows;
 pub mod looks;
 pub mod pauses;
 pub mod schedules;
+pub mod single_keys;
 pub mod totals;
 pub mod workers;
 
@@ -44,7 +45,7 @@ use crate::queue::{
     state::{
         access::Access, dependencies::Dependencies, ended_index::EndedIndex, environments::Environments,
         indexes::Indexes, intern::Interner, kept_jobs::KeptJobs, keys::Keys, live_rows::LiveRows, looks::Looks,
-        pauses::Pauses, schedules::Schedules, totals::Totals, workers::Workers,
+        pauses::Pauses, schedules::Schedules, single_keys::SingleKeys, totals::Totals, workers::Workers,
     },
 };
 
@@ -58,6 +59,7 @@ pub struct State {
     pub(super) indexes: Indexes,
     pub(super) shared: Shared,
     pub(super) keys: Keys,
+    pub(super) single_keys: SingleKeys,
     pub(super) ended_index: EndedIndex,
     pub(super) drain: Drain,
     pub(super) pool: Pool,
@@ -145,6 +147,7 @@ impl State {
         state.load_settings(rows);
         (state.live_rows.submitted, state.live_rows.granted) = live::load(rows, |job| state.adopt(job));
         state.keys = Keys::load(rows);
+        state.single_keys = SingleKeys::load(rows);
         state.ended_index = EndedIndex::load(rows);
         state.workers = Workers::load(rows);
         state.looks = Looks::load(rows);

@@ -288,6 +288,14 @@ fn key_names_at_their_limit_refuse_one_more_and_never_evict() {
     assert!(matches!(refused, Answer::Refused(why) if why.code() == "busy"));
     assert!(matches!(filled.apply(vec![asked(0)]).remove(0), Answer::Drain(_)), "a known name has room");
     assert_eq!(filled.state.key_names(), limits::KEY_NAMES_MAX);
+    filled.state.set_level(FeatureLevel::NEWEST);
+    let single = |number| {
+        let key = Key { number, ..key(limits::KEY_NAMES_MAX) };
+        vec![request(Some(key), Command::Drain { drained: false, reason: None })]
+    };
+    assert!(matches!(filled.apply(single(0)).remove(0), Answer::Drain(_)), "a name for one request has room");
+    assert!(matches!(filled.apply(single(1)).remove(0), Answer::Refused(why) if why.code() == "busy"));
+    assert!(matches!(filled.apply(single(0)).remove(0), Answer::Drain(_)), "and so has its repeat");
 }
 
 #[test]

@@ -29,7 +29,10 @@ pub fn tick(step: &mut Step, hold_wall: bool) -> Answer {
         step.chore(Chore::Job(id), |step| expire(step, id));
         chunk -= 1;
     }
-    step.chore(Chore::DropNames, |step| drop_names(step, limits::KEY_NAMES_CHUNK));
+    step.chore(Chore::DropNames, |step| {
+        drop_single_names(step, limits::KEY_SINGLES_CHUNK);
+        drop_names(step, limits::KEY_NAMES_CHUNK)
+    });
     step.chore(Chore::DropWorkers, |step| worker::expire(step, limits::TICK_CHUNK));
     step.chore(Chore::EndRests, |step| elsewhere::end_rests(step, limits::TICK_CHUNK));
     step.chore(Chore::EndPauses, |step| pause::expire(step, limits::TICK_CHUNK));
@@ -104,6 +107,14 @@ pub fn expire_lease(step: &mut Step, id: JobId) {
     step.emit(Effect::LeaseEnded { job: id, lease, expired: true });
 }
 
+fn drop_single_names(step: &mut Step, chunk: usize) {
+    for _ in 0..chunk {
+        let Some(place) = step.state.single_keys.expired(step.now()) else { break };
+        step.state.single_keys.remove(place);
+        step.state.changes.delete(place.row());
+    }
+}
+
 /// Drops at most `chunk` names that have been unused for too long. Returns how many.
 fn drop_names(step: &mut Step, chunk: usize) -> usize {
     let mut dropped = 0;
@@ -113,7 +124,7 @@ fn drop_names(step: &mut Step, chunk: usize) -> usize {
         step.state.keys.remove(used, &principal, &name);
         let changes = &mut step.state.changes;
         match is_used_once {
-            // Many clients choose a name for each request. Then there is one answer, and no need to search for more.
+            // There is one answer, and no need to search for more.
             true => {
                 changes.delete(slot_of(&principal, &name, 0));
                 changes.delete(RowKey::KeyName(principal, name));

@@ -207,6 +207,8 @@ impl Counts {
             RowKey::Archived(_) => self.archived += 1,
             RowKey::EndedAt(..) => return !std::mem::replace(&mut self.ended_at, true),
             RowKey::ArchivedAt(..) => return !std::mem::replace(&mut self.archived_at, true),
+            // There may be millions, and no other row depends on them.
+            RowKey::SingleKey(..) => return false,
             _ => {}
         }
         State::loads(key)

@@ -6,7 +6,7 @@
 //! | ended, archived | jobs that have ended | listings scan them |
 //! | jobs | other rows of a job: kind, job, rest | read one job at a time |
 //! | index | kind, sorted text or time, job | listings and retention scan them |
-//! | keys | idempotency keys and their stored answers | many, short-lived |
+//! | keys | idempotency keys and their stored answers, but for single ones, which are in the index by time | many, short-lived |
 //! | settings | single values and small tables | read completely at a start |
 //!
 //! Within a family a key begins with the row's kind, so a scan of one kind never reads another.

@@ -234,7 +234,7 @@ async fn fill(leader: &Node) {
     for command in settings {
         ask(leader, command).await;
     }
-    for (name, number) in [("busy", 3), ("busy", 4), ("once", 3)] {
+    for (name, number) in [("busy", 3), ("busy", 4), ("once", 3), ("single", 0)] {
         let key = Some(Key { name: name.into(), number, digest: 4 });
         let again = Command::Policy(PolicyChange::default());
         leader.propose(Request { key, ..request(again) }, soon()).await.expect("commits");

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use raftq::queue::{
     applied::Answer,
+    ids::ClusterMs,
     job::{Attempt, LogLine, OpResult, Reason, Spec},
     rows::{KeyName, KeySlot, Row, RowKey},
     settings::{ClusterPolicy, Pool},
@@ -14,7 +15,7 @@ use super::{
     expected::expected,
 };
 use crate::{
-    reference::{Model, Name},
+    reference::{Model, Name, USE_STEP_MS},
     store::Store,
 };
 
@@ -42,7 +43,10 @@ pub enum Mine<'a> {
 
 pub fn same_rows(model: &Model, store: &Store) -> Result<(), String> {
     let mut expected: BTreeMap<RowKey, Mine> = expected(model);
-    for (key, row) in &store.rows {
+    let singles: Vec<_> = store.rows.iter().filter_map(|(key, row)| as_ordinary(key, row)).flatten().collect();
+    let others = store.rows.iter().filter(|(key, _)| !matches!(key, RowKey::SingleKey(..)));
+    same("the rows of single names", &(2 * model.keys.values().filter(|name| name.is_single).count()), &singles.len())?;
+    for (key, row) in others.chain(singles.iter().map(|(key, row)| (key, row))) {
         match expected.remove(key) {
             Some(mine) => mine.allows(row).map_err(|what| format!("row {key:?}: {what}"))?,
             None if may_be_left(model, key, row) => {}
@@ -51,6 +55,17 @@ pub fn same_rows(model: &Model, store: &Store) -> Result<(), String> {
     }
     let missing = expected.iter().find(|(key, mine)| !mine.may_be_absent(key));
     missing.map_or(Ok(()), |(key, _)| Err(format!("row {key:?} is missing")))
+}
+
+/// The two rows that a name of one request would have as an ordinary one.
+fn as_ordinary(key: &RowKey, row: &Row) -> Option<[(RowKey, Row); 2]> {
+    let (RowKey::SingleKey(step, _), Row::SingleKey(single)) = (key, row) else { return None };
+    let (principal, name) = (single.principal.clone(), single.name.clone());
+    let used = ClusterMs(u64::from(*step) * USE_STEP_MS);
+    Some([
+        (RowKey::KeyName(principal.clone(), name.clone()), Row::KeyName(KeyName { highest: 0, used })),
+        (RowKey::KeySlot(principal, name, 0), Row::KeySlot(Box::new(KeySlot::from(*single.clone())))),
+    ])
 }
 
 /// The ring of a name's answers keeps answers that are too old to be asked for, until their slots are needed. Notices

@@ -6,6 +6,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use raftq::queue::{
     applied::Answer,
     command::{Command, Key},
+    feature_level::FeatureLevel,
     ids::ClusterMs,
     refusal::Refusal,
 };
@@ -22,7 +23,7 @@ const NAMES_MAX: usize = 1_000_000;
 const DROPPED_BY_TICK: usize = 256;
 
 /// The core rounds the time of the last use up to a multiple of this, so that no name is dropped early.
-const USE_STEP_MS: u64 = 10_000;
+pub const USE_STEP_MS: u64 = 10_000;
 
 /// The state of one name.
 #[derive(Clone, Debug, Default)]
@@ -33,6 +34,8 @@ pub struct Name {
     pub used: ClusterMs,
     /// How often the highest number has risen since `used` last changed.
     pub rises: u64,
+    /// It was used for number 0 alone. Such names have limits of their own, which no log of a test reaches.
+    pub is_single: bool,
 }
 
 impl Name {
@@ -90,7 +93,9 @@ impl Model {
             Answer::Refused(Refusal::Changed { .. } | Refusal::EnvironmentGone) => return answer,
             _ => {}
         }
+        let is_single = self.level >= FeatureLevel(9) && key.number == 0 && !self.keys.contains_key(&id);
         let name = self.keys.entry(id).or_default();
+        name.is_single = is_single;
         name.use_now(now);
         name.keep(key, &answer);
         answer
@@ -101,7 +106,9 @@ impl Model {
         let now = self.now.cluster;
         let mut due: Vec<_> = self.keys.iter().filter(|(_, name)| name.dropped_at() <= now).collect();
         due.sort_by_key(|(id, name)| (name.used, *id));
-        let due: Vec<_> = due.into_iter().take(DROPPED_BY_TICK).map(|(id, _)| id.clone()).collect();
+        let (singles, others): (Vec<_>, Vec<_>) = due.into_iter().partition(|(_, name)| name.is_single);
+        let due = others.into_iter().take(DROPPED_BY_TICK).chain(singles);
+        let due: Vec<_> = due.map(|(id, _)| id.clone()).collect();
         self.names_dropped += due.len() as u32;
         due.iter().for_each(|id| drop(self.keys.remove(id)));
     }

@@ -50,7 +50,7 @@ use limits::{allow, wrong_request};
 pub use dependencies::Latch;
 pub use effects::Effects;
 pub use job::{Job, Lasting, Lease, Op, OpStatus};
-pub use keys::Name;
+pub use keys::{Name, USE_STEP_MS};
 pub use notices::Failures;
 pub use registry::Worker;
 pub use schedules::Schedule;

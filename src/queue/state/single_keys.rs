@@ -1,0 +1,204 @@
+//! Idempotency names that were used for one request, under number 0. From feature level 9 on.
+//!
+//! Web applications make a random name for each request. As an ordinary name ([`super::keys`]) each would have two rows
+//! and some hundred bytes of memory, and a thousand requests a second would reach the limit of names. A single name has one
+//! row, which lies beside those of the same seconds. Memory holds only a fingerprint of it, and when it was used.
+//!
+//! No two have the same fingerprint, so a look-up reads one row at most. A name whose fingerprint is taken is an ordinary
+//! one, and so is a name from its second number on. Clients can't tell the difference.
+//!
+//! Rejected: nothing in memory. Then each new name would be looked for on disk, by every member.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
+
+use crate::queue::{
+    model::{ids::ClusterMs, limits},
+    rows::{Row, RowKey, Rows, load},
+    state::keys::{USE_STEP_MS, rounded_use},
+};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SingleKeys {
+    /// The step of the last use, by fingerprint.
+    steps: BTreeMap<u32, u32>,
+    by_use: BTreeSet<Place>,
+}
+
+/// Where a single name is kept.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Place {
+    /// The time of the last use, in units of [`USE_STEP_MS`].
+    step: u32,
+    fingerprint: u32,
+}
+
+impl Place {
+    /// The place of a name that is used now. `None` after a thousand years.
+    pub fn of(principal: &str, name: &str, now: ClusterMs) -> Option<Self> {
+        let step = u32::try_from(rounded_use(now).0 / USE_STEP_MS).ok()?;
+        Some(Self { step, fingerprint: fingerprint(principal, name) })
+    }
+
+    pub fn row(self) -> RowKey {
+        RowKey::SingleKey(self.step, self.fingerprint)
+    }
+
+    pub fn used(self) -> ClusterMs {
+        ClusterMs(u64::from(self.step) * USE_STEP_MS)
+    }
+
+    fn dropped_at(self) -> ClusterMs {
+        self.used().after(limits::KEY_UNUSED_MS)
+    }
+}
+
+/// Part of the stored format: it must never change.
+pub fn fingerprint(principal: &str, name: &str) -> u32 {
+    xxh3_64_with_seed(name.as_bytes(), xxh3_64(principal.as_bytes())) as u32
+}
+
+impl SingleKeys {
+    pub fn load(rows: &dyn Rows) -> Self {
+        let mut places = Vec::new();
+        load!(
+            rows,
+            RowKey::SingleKey(0, 0),
+            RowKey::SingleKey(step, fingerprint), Row::SingleKey(_) => places.push(Place { step, fingerprint }),
+        );
+        let steps = places.iter().map(|place| (place.fingerprint, place.step)).collect();
+        Self { steps, by_use: places.into_iter().collect() }
+    }
+
+    /// Where this name is kept, or another one with its fingerprint.
+    pub fn find(&self, principal: &str, name: &str) -> Option<Place> {
+        let fingerprint = fingerprint(principal, name);
+        self.steps.get(&fingerprint).map(|&step| Place { step, fingerprint })
+    }
+
+    pub fn has_room(&self) -> bool {
+        self.names() < limits::KEY_SINGLES_MAX
+    }
+
+    pub fn insert(&mut self, place: Place) {
+        self.steps.insert(place.fingerprint, place.step);
+        self.by_use.insert(place);
+    }
+
+    pub fn remove(&mut self, place: Place) {
+        self.steps.remove(&place.fingerprint);
+        self.by_use.remove(&place);
+    }
+
+    pub fn names(&self) -> usize {
+        self.steps.len()
+    }
+
+    /// When the name that has been unused longest is to be dropped.
+    pub fn next_deadline(&self) -> Option<ClusterMs> {
+        self.by_use.first().map(|place| place.dropped_at())
+    }
+
+    /// The next name that has been unused for too long.
+    pub fn expired(&self, now: ClusterMs) -> Option<Place> {
+        self.by_use.first().copied().filter(|place| place.dropped_at() <= now)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::queue::{
+        model::{
+            applied::Answer,
+            command::{Command, Key, Request},
+            feature_level::FeatureLevel,
+            job::{OpSpec, Payload, Spec},
+        },
+        testing::Bench,
+    };
+
+    /// Submits a job under this key. The answer has its id.
+    fn ask(bench: &mut Bench, name: &str, number: u64) -> Answer {
+        let key = Key { name: name.into(), number, digest: 0 };
+        let spec = Spec::of_ops(vec![OpSpec::new("x", Payload::Text("".into()))]);
+        bench.apply("p", Some(key), Command::Submit { jobs: vec![Ok(spec.into())], atomic: false }).answers.remove(0)
+    }
+
+    fn tick_after(bench: &mut Bench, ms: u64) {
+        bench.advance(ms);
+        bench.apply("p", None, Command::Tick { hold_wall: false });
+    }
+
+    /// How many names are single, and how many there are in all.
+    fn names(bench: &Bench) -> (usize, usize) {
+        (bench.state.single_keys.names(), bench.state.key_names())
+    }
+
+    #[test]
+    fn fingerprints_stay_as_they_were_stored() {
+        assert_eq!(fingerprint("anonymous", "0f8fad5b-d9cb-469f-a165-70867728950e"), 2_349_801_465);
+    }
+
+    #[test]
+    fn repeat_gets_the_first_answer_and_keeps_the_name() {
+        let mut bench = Bench::default();
+        let first = ask(&mut bench, "a", 0);
+        for _ in 0..3 {
+            tick_after(&mut bench, limits::KEY_UNUSED_MS - 1);
+            assert_eq!((ask(&mut bench, "a", 0), names(&bench)), (first.clone(), (1, 1)));
+        }
+        tick_after(&mut bench, limits::KEY_UNUSED_MS + USE_STEP_MS);
+        assert_eq!(names(&bench), (0, 0));
+        assert_ne!(ask(&mut bench, "a", 0), first);
+    }
+
+    #[test]
+    fn second_number_makes_an_ordinary_name_that_knows_the_first() {
+        let mut bench = Bench::default();
+        let first = ask(&mut bench, "a", 0);
+        tick_after(&mut bench, limits::KEY_UNUSED_MS - 1);
+        assert_ne!(ask(&mut bench, "a", 1), first);
+        tick_after(&mut bench, limits::KEY_UNUSED_MS - 1);
+        assert_eq!((ask(&mut bench, "a", 0), names(&bench)), (first, (0, 1)));
+    }
+
+    #[test]
+    fn names_with_one_fingerprint_keep_their_own_answers() {
+        let mut seen = BTreeMap::new();
+        let mut twins = (0..).map(|number: u32| number.to_string());
+        let (one, other) = twins
+            .find_map(|name| seen.insert(fingerprint("p", &name), name.clone()).map(|twin| (twin, name)))
+            .expect("there are fewer fingerprints than names");
+        let mut bench = Bench::default();
+        let answers = [&one, &other].map(|name| ask(&mut bench, name, 0));
+        assert_ne!(answers[0], answers[1]);
+        ask(&mut bench, &other, 1);
+        assert_eq!(names(&bench), (1, 2));
+        assert_eq!([&one, &other].map(|name| ask(&mut bench, name, 0)), answers);
+    }
+
+    #[test]
+    fn name_from_before_the_level_is_still_found() {
+        let mut bench = Bench::default();
+        bench.state.set_level(FeatureLevel(8));
+        let first = ask(&mut bench, "a", 0);
+        bench.state.set_level(FeatureLevel(9));
+        assert_eq!((ask(&mut bench, "a", 0), names(&bench)), (first, (0, 1)));
+    }
+
+    #[test]
+    fn one_tick_drops_a_chunk_and_the_next_one_is_due() {
+        let mut bench = Bench::default();
+        let asked = |number: usize| {
+            let key = Some(Key { name: number.to_string().into(), number: 0, digest: 0 });
+            Request { principal: "p".into(), key, command: Command::Drain { drained: false, reason: None } }
+        };
+        bench.apply_all((0..=limits::KEY_SINGLES_CHUNK).map(asked).collect());
+        tick_after(&mut bench, limits::KEY_UNUSED_MS);
+        assert_eq!((names(&bench), bench.state.next_deadline().cluster), ((1, 1), Some(bench.clocks.cluster)));
+        tick_after(&mut bench, 0);
+        assert_eq!((names(&bench), bench.state.next_deadline().cluster), ((0, 0), None));
+    }
+}
