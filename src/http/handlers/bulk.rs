@@ -43,8 +43,9 @@ pub async fn bulk(call: Call) -> Result<Reply, Failure> {
     selection.selection.sight = call.sight();
     selection.selection.veil = call.veil();
     let Chunk { mut index, mut chosen, next } = selection.chunk(&call, &request).await?;
+    let next = next.map(|after| Cursor { after, is_aside: selection.kicks == Some(Kicked::Aside) });
     let mut key = call.context.key(&call.body);
-    let mut answer = BulkAnswer { next: selection.cursor(next), ..BulkAnswer::default() };
+    let mut answer = BulkAnswer { next: next.map(Cursor::written), ..BulkAnswer::default() };
     if request.dry_run {
         return Ok(Reply::json(&BulkAnswer { matched: chosen.len() as u64, ..answer }).at(index));
     }
@@ -61,7 +62,8 @@ pub async fn bulk(call: Call) -> Result<Reply, Failure> {
         let (ids, versions): (Vec<_>, Vec<_>) = chosen.into_iter().unzip();
         let versions = if selection.is_by_name() { Vec::new() } else { versions };
         let command = Box::new(request.act.command(ids.clone())?);
-        let proposed = call.propose_with_key(key, Command::Chunk { command, ids, versions, next }).await;
+        let chunk = Command::Chunk { command, ids, versions, next: next.map(Cursor::stored) };
+        let proposed = call.propose_with_key(key, chunk).await;
         let committed = proposed.map_err(failed)?;
         let Answer::Chunk { ids, results: of_ids, next } = committed.answer else { return Err(Failure::odd_answer()) };
         index = committed.index;
@@ -71,7 +73,7 @@ pub async fn bulk(call: Call) -> Result<Reply, Failure> {
             results.extend(told.map(|(id, result)| BulkResult::new(*id, result)));
         }
         if round == 1 {
-            answer.next = selection.cursor(next);
+            answer.next = next.map(|next| Cursor::from_stored(next).written());
         }
         if changed.is_empty() {
             break;
@@ -114,9 +116,34 @@ enum Kicked {
     Aside,
 }
 
-/// With this before its number, `next` tells the calls for the other chunks that the kick is about [`Kicked::Aside`]. They
-/// could not find out: what else there was has been kicked by then.
-const ASIDE: &str = "+";
+/// Where the next chunk begins.
+#[derive(Clone, Copy)]
+struct Cursor {
+    after: JobId,
+    /// The kick is about [`Kicked::Aside`]. Neither the calls for the other chunks nor a repeat of the first could find
+    /// that out: what there was has been kicked by then.
+    is_aside: bool,
+}
+
+impl Cursor {
+    /// What says `is_aside`: before the number that the client gets, and in the id that is kept with the answer. No job has
+    /// this bit.
+    const MARK: &str = "+";
+    const BIT: u64 = 1 << 62;
+
+    /// What the client gives as `after` for the next chunk.
+    fn written(self) -> String {
+        format!("{}{}", if self.is_aside { Self::MARK } else { "" }, self.after)
+    }
+
+    fn stored(self) -> JobId {
+        JobId(self.after.0.min(Self::BIT - 1) | if self.is_aside { Self::BIT } else { 0 })
+    }
+
+    fn from_stored(stored: JobId) -> Self {
+        Self { after: JobId(stored.0 & !Self::BIT), is_aside: stored.0 & Self::BIT != 0 }
+    }
+}
 
 impl Kicked {
     /// What somebody has put aside runs only if it is named, or if nothing else is selected.
@@ -150,7 +177,7 @@ impl Selected {
         let named = params.ids.take().map(|text| parse_ids(&text)).transpose()?;
         let mut selection = params.parse(times)?;
         let kicked = match &request.after {
-            Some(after) if after.starts_with(ASIDE) => Kicked::Aside,
+            Some(after) if after.starts_with(Cursor::MARK) => Kicked::Aside,
             _ if selection.statuses.is_empty() => Kicked::Failed,
             _ => Kicked::Chosen,
         };
@@ -163,12 +190,6 @@ impl Selected {
     /// Whether the call names its jobs and sets no other condition. Then the verb applies whatever their version is.
     fn is_by_name(&self) -> bool {
         self.named.is_some() && self.selection.is_any()
-    }
-
-    /// What the client gives as `after` for the next chunk.
-    fn cursor(&self, next: Option<JobId>) -> Option<String> {
-        let mark = if self.kicks == Some(Kicked::Aside) { ASIDE } else { "" };
-        next.map(|id| format!("{mark}{id}"))
     }
 
     async fn chunk(&mut self, call: &Call, request: &BulkRequest) -> Result<Chunk, Failure> {

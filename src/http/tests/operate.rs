@@ -3,6 +3,7 @@
 use serde_json::json;
 
 use super::*;
+use crate::queue::feature_level::FeatureLevel;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn bulk_does_a_bounded_chunk_and_says_where_to_go_on() {
@@ -437,5 +438,37 @@ async fn events_are_asked_of_another_node_where_there_is_no_cluster() {
     let refused = stage.get(0, "/v1/events").await;
     assert_eq!(refused.status, StatusCode::SERVICE_UNAVAILABLE);
     assert!(refused.text.contains("no_leader"), "{}", refused.text);
+    stage.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn repeated_chunk_of_a_kick_goes_on_as_the_first_would_have() {
+    let stage = Stage::formed(1).await;
+    let node = stage.nodes[0].node.as_ref().expect("it runs");
+    stage.until("holds are told from failures", async || node.feature_level() == FeatureLevel::NEWEST).await;
+    let failed = stage.submit(r#"{"kind": "x"}"#).await;
+    let claimed = stage.post(0, "/v1/claim", r#"{"worker": {"id": "w"}, "queues": ["default"], "start": true}"#).await;
+    let lease = &claimed.ok()["jobs"][0]["lease"];
+    let failure = json!({ "job": failed, "lease": lease, "do": "finish", "outcome": "failure", "exit_code": 1 });
+    stage.post(0, "/v1/leases", &json!({ "items": [failure] }).to_string()).await.ok();
+    for _ in 0..3 {
+        let id = stage.submit(r#"{"kind": "x"}"#).await;
+        stage.post(0, &format!("/v1/jobs/{id}/bury"), "").await.ok();
+    }
+    // The answer to the first chunk is lost, so it is asked for again.
+    let kick_all = async |key: &str| {
+        let mut request = json!({ "do": "kick", "select": { "status": "buried" }, "limit": 1 });
+        let (headers, body) = ([("idempotency-key", key)], request.to_string());
+        let first = stage.send(0, Method::POST, "/v1/jobs/bulk", &headers, &body).await.ok();
+        let mut answer = stage.send(0, Method::POST, "/v1/jobs/bulk", &headers, &body).await.ok();
+        assert_eq!(answer, first);
+        while !answer["next"].is_null() {
+            request["after"] = answer["next"].take();
+            answer = stage.post(0, "/v1/jobs/bulk", &request.to_string()).await.ok();
+        }
+        stage.get(0, "/v1/jobs?status=buried&fields=id").await.ok()["jobs"].as_array().expect("jobs").len()
+    };
+    assert_eq!(kick_all("failed").await, 3, "what was put aside stays there");
+    assert_eq!(kick_all("aside").await, 0, "unless there is nothing else");
     stage.end().await;
 }
