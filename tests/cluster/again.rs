@@ -156,6 +156,8 @@ fn jobs_behind_a_mended_line_wait_for_the_new_job() {
         typed(&cluster, &format!("{}; raftq wait 1 >&2; {}", list("false"), list("false"))).stdout,
         "1\n2\n3\n".repeat(2)
     );
+    let refused = format!("raftq drain on >&2; {}; raftq drain off >&2; raftq list -o status", list("echo a >> ran"));
+    assert_eq!(typed(&cluster, &refused).stdout, "buried\nblocked\nblocked\n", "a refused list changes nothing");
     let mended = format!("{} && raftq wait 4-6 >&2; cat ran", list("echo a >> ran"));
     for _ in 0..2 {
         assert_eq!(typed(&cluster, &mended).stdout, "4\n5\n6\na\nb\nc\n");

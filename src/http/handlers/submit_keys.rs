@@ -119,26 +119,33 @@ fn succeeded(rows: &dyn Rows, unique: &Arc<str>) -> Option<JobId> {
 /// nobody holds, get the new specs before they are kicked. If one has changed meanwhile, or can't be changed, it stays as it
 /// is, and [`compare`] says so.
 pub async fn renew(call: &Call, submission: &Submission) -> Result<(), Failure> {
-    let specs = if submission.once { with_unique_keys(submission) } else { Vec::new() };
+    // A list that will be refused changes nothing: nothing would take the place of what is canceled.
+    let is_faulty = submission.atomic && submission.jobs.iter().any(Result::is_err);
+    let specs = if submission.once && !is_faulty { with_unique_keys(submission) } else { Vec::new() };
     if specs.is_empty() {
         return Ok(());
     }
     call.leader_only().await?;
     let view = call.view().await?;
-    let (edits, outdated) = off_the_runtime(move || Ok((edits(&view, &specs), outdated(&view, &specs)))).await?;
+    let (edits, outdated) = off_the_runtime(move || {
+        let is_open = read::look_and_pin(&view, |state| state.drain().refusal().is_none()).value;
+        let outdated = outdated(&view, &specs);
+        Ok(if is_open { (edits(&view, &specs), outdated) } else { (Vec::new(), outdated.map(|_| Vec::new())) })
+    })
+    .await?;
     // A repeat of this request submits nothing, so it must cancel nothing either. It finds this key, even if there is
     // nothing to cancel now.
-    let cancel = outdated.map(|cancel| (call.context.key_of_part(CANCEL_PART, &call.body), cancel));
+    let cancel = outdated.map(|ids| (call.context.key_of_part(CANCEL_PART, &call.body), cancel(ids)));
     let changes = edits.into_iter().map(|edit| (None, edit)).chain(cancel);
     // All at once, so that they share log entries.
     join_all(changes.map(|(key, change)| call.propose_until(key, change, call.context.deadline))).await;
     Ok(())
 }
 
-/// Cancels the jobs that wait for another job than the one that is before them in the list now, as after a line was
+/// The jobs that wait for another job than the one that is before them in the list now, as after a line was
 /// mended. They would wait for ever, or run too early, and nothing changes what a job waits for. So new ones take their keys.
 /// `None` if no job of the list waits for another.
-fn outdated(view: &View, specs: &[Option<Arc<Spec>>]) -> Option<Command> {
+fn outdated(view: &View, specs: &[Option<Arc<Spec>>]) -> Option<Vec<JobId>> {
     let members = || specs.iter().enumerate().filter_map(|(at, spec)| Some((at, spec.as_ref()?)));
     let names: BTreeMap<&str, usize> =
         members().rev().filter_map(|(at, spec)| Some((spec.batch_name.as_deref()?, at))).collect();
@@ -174,10 +181,13 @@ fn outdated(view: &View, specs: &[Option<Arc<Spec>>]) -> Option<Command> {
             found.extend(links.range((at, 0)..(at + 1, 0)).map(|(_, behind)| *behind));
         }
     }
+    Some(Vec::from_iter(ids))
+}
+
+fn cancel(ids: Vec<JobId>) -> Command {
     let reason = Some("its list was given again, and it waits for another job there".into());
-    let ids = Vec::from_iter(ids);
     let command = Box::new(Command::Cancel { ids: ids.clone(), how: CancelHow::Waiting, reason });
-    Some(Command::Chunk { command, ids, versions: Vec::new(), next: None })
+    Command::Chunk { command, ids, versions: Vec::new(), next: None }
 }
 
 /// Whether it waits for others or has failed, and nothing would run twice in a new job that must not.
