@@ -9,6 +9,7 @@ use crate::{
     args::output_files,
     queue::{
         State,
+        fail_reason::INTERRUPTED,
         ids::JobId,
         job::{Attempt, Hold, Job, Payload, RESOURCES_IMPOSSIBLE, Status, is_command},
         rows::Rows,
@@ -40,7 +41,12 @@ pub fn why(rows: &dyn Rows, parts: &mut JobParts, around: Around, veil: &Veil) -
     veil.cover_blockers(rows, parts);
     let status = parts.job.status();
     let why = match status {
-        Status::Queued => [parts.held_by.clone(), around.reasons].concat(),
+        Status::Queued => {
+            read::complete(rows, parts, &[Field::Ops]);
+            let why = [parts.held_by.clone(), around.reasons].concat();
+            let why = if why.is_empty() { vec![in_general(status).to_owned()] } else { why };
+            [why, interruption(parts)].concat()
+        }
         Status::Success | Status::Error | Status::Canceled | Status::Buried => {
             read::complete(rows, parts, &[Field::Ops, Field::Reasons]);
             ending(parts, around.reasons)
@@ -187,6 +193,19 @@ fn last_failure(parts: &JobParts) -> Vec<String> {
     let line = attempt.stderr.as_deref().and_then(last_line);
     let line = line.map(|line| format!("the last line of its standard error: {line}"));
     [result(attempt)].into_iter().chain(line).chain(files(parts, attempt)).collect()
+}
+
+/// A job that outlasts each of its workers starts again and again, and no counter rises.
+fn interruption(parts: &JobParts) -> Vec<String> {
+    let stopped = parts.last_attempt().filter(|attempt| attempt.fail_reason.as_deref() == Some(INTERRUPTED));
+    let say = |attempt: &Attempt| {
+        format!(
+            "its last run was stopped because {} ended, and counts as no attempt; if it needs longer than a worker's \
+             --max-time, say how long: `raftq edit {} --set needs.time_s=SECONDS`",
+            attempt.worker, parts.job.id
+        )
+    };
+    stopped.map(say).into_iter().collect()
 }
 
 /// `its last attempt failed: exit code 3 (exit_nonzero)`.

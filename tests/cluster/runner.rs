@@ -141,6 +141,8 @@ fn worker_gives_back_what_it_cannot_finish_before_its_end() {
         "neither a loss nor a failure: {job}"
     );
     assert!(job.to_string().contains("interrupted"), "{job}");
+    let (_, why) = Process::output(&cluster, &["why", &long.to_string()]);
+    assert!(why.contains(&format!("raftq edit {long} --set needs.time_s=")), "{why}");
     let job = world.job(too_long);
     assert_eq!((&job["status"], &job["attempts"]), (&json!("queued"), &json!(0)), "it would not have ended in time");
 }
