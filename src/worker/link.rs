@@ -1,9 +1,9 @@
 //! The node's side of the supervisor: starts it, talks to it, and replaces it if it dies.
 
 use std::collections::HashSet;
-use std::io;
+use std::io::{self, Read, Write};
 use std::os::fd::OwnedFd;
-use std::os::unix::net::UnixStream as StdUnixStream;
+use std::os::unix::net::UnixStream;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
@@ -12,9 +12,8 @@ use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use nix::sys::resource::{Resource, getrlimit};
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::UnixStream;
-use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
+use tokio::io::Interest;
+use tokio::io::unix::AsyncFd;
 use tokio::sync::Notify;
 use tokio::time::MissedTickBehavior;
 
@@ -33,6 +32,8 @@ use crate::output::{Limits, Outputs};
 /// If more than this is unread, the supervisor does not read. New messages are then refused.
 const OUTBOX_BYTES: usize = 32 * 1024 * 1024;
 const INBOX_BYTES: usize = 64 * 1024;
+/// The pause before the next write to a full socket. It holds some hundred kilobytes, so that is rare.
+const FULL_PAUSE: Duration = Duration::from_millis(1);
 /// How long to wait for a supervisor that has closed its socket. It is about to end.
 const CRASH_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the supervisor may take to end after the node has closed the socket, beyond the grace of the commands.
@@ -125,9 +126,9 @@ pub struct Supervisor {
     pub(super) marker: String,
     pub(super) directory: Arc<OwnDirectory>,
     process: Child,
-    socket: StdUnixStream,
+    socket: UnixStream,
     /// Long outputs arrive here.
-    outputs: Option<StdUnixStream>,
+    outputs: Option<UnixStream>,
 }
 
 impl Supervisor {
@@ -148,9 +149,9 @@ impl Supervisor {
     }
 
     fn spawn(options: Options, marker: String, directory: Arc<OwnDirectory>) -> io::Result<Self> {
-        let (socket, theirs) = StdUnixStream::pair()?;
+        let (socket, theirs) = UnixStream::pair()?;
         let (outputs, stdout) = match options.outputs.files() {
-            Some(_) => StdUnixStream::pair().map(|(own, theirs)| (Some(own), OwnedFd::from(theirs).into()))?,
+            Some(_) => UnixStream::pair().map(|(own, theirs)| (Some(own), OwnedFd::from(theirs).into()))?,
             None => (None, Stdio::null()),
         };
         let process = Command::new(&options.program)
@@ -260,24 +261,26 @@ pub(super) async fn keep(shared: Arc<Shared>, mut supervisor: Supervisor) {
 }
 
 /// Exchanges messages with the supervisor. Returns when either side has ended.
-async fn converse(shared: &Shared, socket: StdUnixStream) {
-    let (reader, writer) = match UnixStream::from_std(socket) {
-        Ok(socket) => socket.into_split(),
+async fn converse(shared: &Shared, socket: UnixStream) {
+    // Not for writing too: the kernel would wake this process whenever the supervisor has read a message.
+    // SAFETY: the stream owns its descriptor, and nothing replaces or closes it while it is in there.
+    let socket = match unsafe { AsyncFd::register_with_interest(socket, Interest::READABLE) } {
+        Ok(socket) => socket,
         Err(error) => return tracing::error!(%error, "supervisor unreachable"),
     };
     tokio::select! {
-        () = receive(shared, reader) => {}
-        error = send(shared, writer) => tracing::warn!(%error, "supervisor unreachable"),
+        () = receive(shared, &socket) => {}
+        error = send(shared, socket.get_ref()) => tracing::warn!(%error, "supervisor unreachable"),
         () = until_silent(shared) => tracing::error!("supervisor does not answer, and is replaced"),
         () = shared.shutdown.cancelled() => {}
     }
 }
 
-async fn receive(shared: &Shared, mut reader: OwnedReadHalf) {
-    let mut inbox = Vec::with_capacity(INBOX_BYTES);
+async fn receive(shared: &Shared, socket: &AsyncFd<UnixStream>) {
+    let (mut inbox, mut chunk) = (Vec::new(), vec![0; INBOX_BYTES]);
     loop {
-        match reader.read_buf(&mut inbox).await {
-            Ok(1..) => {}
+        match socket.async_io(Interest::READABLE, |mut socket| socket.read(&mut chunk)).await {
+            Ok(count @ 1..) => inbox.extend_from_slice(&chunk[..count]),
             Ok(0) => return,
             Err(error) => return tracing::warn!(%error, "supervisor unreachable"),
         }
@@ -288,16 +291,27 @@ async fn receive(shared: &Shared, mut reader: OwnedReadHalf) {
     }
 }
 
-async fn send(shared: &Shared, mut writer: OwnedWriteHalf) -> io::Error {
+async fn send(shared: &Shared, socket: &UnixStream) -> io::Error {
     loop {
         shared.outbox.filled().await;
         // Lets other tasks add their messages to this write: one claim starts many commands.
         tokio::task::yield_now().await;
         let bytes = shared.outbox.take();
-        if let Err(error) = writer.write_all(&bytes).await {
+        if let Err(error) = write_all(socket, &bytes).await {
             return error;
         }
     }
+}
+
+async fn write_all(mut socket: &UnixStream, mut bytes: &[u8]) -> io::Result<()> {
+    while !bytes.is_empty() {
+        match socket.write(bytes) {
+            Ok(written) => bytes = &bytes[written..],
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => tokio::time::sleep(FULL_PAUSE).await,
+            Err(error) => return Err(error),
+        }
+    }
+    Ok(())
 }
 
 /// Returns when the supervisor's loop has stopped turning: somebody stopped the process, or it waits for a dead file

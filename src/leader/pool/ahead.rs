@@ -1,4 +1,4 @@
-//! How many jobs the pool holds ahead of its slots: as many as the slots take in some milliseconds, and none while
+//! How many jobs the pool holds ahead of its slots: as many as the slots take in a twentieth of a second, and none while
 //! commands take longer.
 
 use std::{
@@ -11,9 +11,11 @@ use crate::queue::ids::LeaseId;
 
 /// For how long the jobs that wait keep the slots busy. They must last until the next claim is answered. A job that is
 /// more urgent may wait as long for them.
-const COVERED: Duration = Duration::from_millis(16);
+const COVERED: Duration = Duration::from_millis(48);
+/// Longer commands lose little while their slot waits for the log.
+const SHORT: Duration = Duration::from_millis(16);
 /// The most that wait for each slot.
-const FOR_EACH_SLOT_MAX: u32 = 16;
+const FOR_EACH_SLOT_MAX: u32 = 48;
 /// If no job has started for this long, those that wait are given back.
 const PATIENCE: Duration = Duration::from_millis(50);
 
@@ -71,10 +73,10 @@ impl Ahead {
 
     /// How many jobs should wait for these slots. A slot with a long command needs none.
     pub fn wanted(&self, slots: u32) -> u32 {
-        let for_each = COVERED.as_micros() / self.usual.as_micros().max(1);
-        if for_each == 0 {
+        if self.usual > SHORT {
             return 0;
         }
+        let for_each = COVERED.as_micros() / self.usual.as_micros().max(1);
         let busy = self.began.values().filter(|began| began.elapsed() > PATIENCE).count();
         slots.saturating_sub(busy as u32).saturating_mul(FOR_EACH_SLOT_MAX.min(for_each as u32))
     }
@@ -89,7 +91,7 @@ mod tests {
         let mut ahead = Ahead::default();
         assert_eq!(ahead.wanted(2), 0, "at the beginning nobody knows how long commands take");
         (0..40).for_each(|_| ahead.took(Duration::from_millis(2)));
-        assert_eq!(ahead.wanted(2), 14);
+        assert_eq!(ahead.wanted(2), 42);
         (0..40).for_each(|_| ahead.took(Duration::ZERO));
         assert_eq!(ahead.wanted(2), 2 * FOR_EACH_SLOT_MAX);
         let long_ago = Instant::now().checked_sub(2 * PATIENCE).expect("the machine has run for longer");

@@ -35,8 +35,8 @@ use crate::{
 /// more short commands for this.
 const REQUEST_INTERVAL: Duration = Duration::from_millis(2);
 /// The same while jobs wait here for a slot, with however few slots: then no slot waits for the answer. The jobs must
-/// last until the next answer ([`Ahead::wanted`]).
-const INTERVAL_WITH_JOBS: Duration = Duration::from_millis(8);
+/// last until the next answer ([`Ahead::wanted`]). With 8 ms two slots ran a sixth fewer short commands.
+const INTERVAL_WITH_JOBS: Duration = Duration::from_millis(32);
 /// The pool is busy with more commands than this for each core. Then no core idles while requests are paced.
 const BUSY_PER_CORE: u64 = 2;
 /// The pause before a failed request goes again.
@@ -173,10 +173,9 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
             return;
         }
         let has_mail = self.holder.gather();
-        let free_capacity = self.free_capacity();
         // A claim whose answer was lost may have filled the slots.
         let may_claim = !self.must_compare;
-        let slots = if may_claim && self.supply.is_worth_a_claim() { free_capacity.slots.min(CLAIM_MAX) } else { 0 };
+        let slots = if may_claim && self.supply.is_worth_a_claim() { self.free_slots().min(CLAIM_MAX) } else { 0 };
         if !has_mail && slots == 0 && !self.must_compare {
             return;
         }
@@ -184,7 +183,7 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
         let claims_ahead = may_claim && level >= FeatureLevel(8) && (slots > 0 || self.ahead.supply.is_worth_a_claim());
         let ahead = if claims_ahead { self.room_ahead() } else { 0 };
         let asked = Asked { slots, all: slots.saturating_add(ahead).min(CLAIM_MAX) };
-        let claim = (asked.all > 0).then(|| self.claim(free_capacity, asked));
+        let claim = (asked.all > 0).then(|| self.claim(asked));
         let items = calls::items(self.holder.send(), self.options.read_spec, level);
         let command = Command::Leases { items, claim };
         let queue = self.queue.clone();
@@ -197,14 +196,15 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
         self.settings.active && !finishes && !self.kinds.is_empty()
     }
 
-    /// What a claim may fill: slots by the settings, the rest by this machine.
-    fn free_capacity(&self) -> Capacity {
+    fn free_slots(&self) -> u32 {
         let slots = if self.takes_jobs() { self.settings.size } else { 0 };
-        let held = || self.holder.table().needs();
-        Capacity { slots, ..self.options.machine }.with_disk((self.options.free_disk_mb)(), held()).beside(held())
+        Capacity { slots, ..self.options.machine }.beside(self.holder.table().needs()).slots
     }
 
-    fn claim(&self, free_capacity: Capacity, asked: Asked) -> Claim {
+    fn claim(&self, asked: Asked) -> Claim {
+        // The disk is asked only here: the session wakes with every entry of the log, and seldom claims.
+        let held = || self.holder.table().needs();
+        let free_capacity = self.options.machine.with_disk((self.options.free_disk_mb)(), held()).beside(held());
         let queues = self.settings.queues.clone();
         let claims_ahead = asked.all > asked.slots;
         Claim {
