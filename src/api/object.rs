@@ -82,6 +82,8 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for OfMembers<T> {
             if list.len() == limits::JOBS_PER_REQUEST_MAX {
                 return Err(A::Error::custom(format_args!("at most {} are allowed", list.len())));
             }
+            // Most lists have one member. A vector would begin with room for four, which is kilobytes for specs.
+            list.reserve_exact(usize::from(list.is_empty()));
             list.push(member);
         }
         Ok(list)

@@ -22,6 +22,8 @@ use crate::{
 /// The `date` header is formatted again after this long.
 const DATE_AGE_MAX: Duration = Duration::from_millis(500);
 const DATE_BYTES: usize = "Sun, 22 Nov 2026 18:34:26 GMT".len();
+/// The head of a reply is no longer, unless it says when a token ends.
+const HEAD_BYTES: usize = 208;
 
 thread_local! {
     static DATE: Cell<Option<(Instant, [u8; DATE_BYTES])>> = const { Cell::new(None) };
@@ -38,6 +40,7 @@ pub fn put(
     match answer {
         Ok(reply) => {
             let status = reply.status;
+            out.reserve(HEAD_BYTES + reply.body.len());
             put_head(out, status, ends, now);
             put_token_end(out, visitor);
             out.extend_from_slice(b"content-type: application/json\r\n");
