@@ -33,6 +33,9 @@ pub async fn run(context: &Context, args: BenchArgs) -> Outcome {
         BenchCommand::Read(read) => (read.mode(), read.load),
     };
     args.check(mode)?;
+    if args.http2 && context.client.known_servers().starts_with("https:") {
+        return Err(Failure::usage("--http2 is spoken without TLS only; leave it out"));
+    }
     let target = Target::find(&context.client, context.deadline()).await?;
     let conditions = Conditions::new(mode, &args, &target);
     let mut reports = Vec::new();

@@ -2,32 +2,60 @@
 
 use std::{cell::RefCell, io, rc::Rc};
 
-use super::target::Target;
-use crate::connect::{PipelinedAnswer, PipelinedConnection, RawConnection, RawRequest};
+use tokio::sync::Mutex;
 
-/// A connection that several loops share. The first loop that needs it opens it.
-pub type SharedConnection = Rc<RefCell<Option<PipelinedConnection>>>;
+use super::{streams::Streams, target::Target};
+use crate::connect::{Opened, PipelinedAnswer, PipelinedConnection, RawConnection, RawRequest};
 
-pub enum Connections {
+/// What Python's `requests` adds to each request. Go's `net/http` adds the first two, in a shorter form.
+const USUAL_HEADERS: &str =
+    "User-Agent: python-requests/2.32.3\r\nAccept-Encoding: gzip, deflate\r\nAccept: */*\r\nConnection: keep-alive\r\n";
+
+/// In what the load is like that of other HTTP clients.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Manners {
+    pub usual_headers: bool,
+    pub http2: bool,
+    /// Each request has a new connection.
+    pub reconnect: bool,
+}
+
+/// A connection that several loops share. The first loop that needs it opens it, and the others wait for that.
+pub type SharedConnection = Rc<(RefCell<Option<Shared>>, Mutex<()>)>;
+
+/// A connection with several requests in flight.
+#[derive(Clone)]
+pub enum Shared {
+    Pipelined(PipelinedConnection),
+    Streams(Rc<Streams>),
+}
+
+pub struct Connections {
+    manners: Manners,
+    of: Whose,
+}
+
+enum Whose {
     /// Connections of this loop alone. Each request goes over the next of them.
     Own { connections: Vec<Option<RawConnection>>, current: usize },
     /// A connection that several loops share, and the one that this loop used last.
-    Shared { connection: SharedConnection, used: Option<PipelinedConnection> },
+    Shared { connection: SharedConnection, used: Option<Shared> },
 }
 
 impl Connections {
-    pub fn own(count: usize) -> Self {
-        Self::Own { connections: (0..count.max(1)).map(|_| None).collect(), current: 0 }
+    pub fn own(count: usize, manners: Manners) -> Self {
+        Self { manners, of: Whose::Own { connections: (0..count.max(1)).map(|_| None).collect(), current: 0 } }
     }
 
-    pub fn shared(connection: &SharedConnection) -> Self {
-        Self::Shared { connection: Rc::clone(connection), used: None }
+    pub fn shared(connection: &SharedConnection, manners: Manners) -> Self {
+        Self { manners, of: Whose::Shared { connection: Rc::clone(connection), used: None } }
     }
 
     /// Chooses the connection for a new request. Repeats of the request use the same one.
     pub fn advance(&mut self) {
-        if let Self::Own { connections, current } = self {
+        if let Whose::Own { connections, current } = &mut self.of {
             *current = (*current + 1) % connections.len();
+            connections[*current].take_if(|_| self.manners.reconnect);
         }
     }
 
@@ -38,48 +66,88 @@ impl Connections {
         node: &str,
         request: RawRequest<'_>,
     ) -> io::Result<PipelinedAnswer> {
-        match self {
-            Self::Own { connections, current } => {
+        match &mut self.of {
+            Whose::Own { connections, current } => {
                 let connection = match &mut connections[*current] {
                     Some(connection) => connection,
-                    none => none.insert(RawConnection::over(target.open(node).await?)),
+                    none => none.insert(RawConnection::over(self.manners.open(target, node).await?)),
                 };
                 let answer = connection.exchange(request).await?;
                 Ok(PipelinedAnswer { status: answer.status, leader: answer.leader, body: answer.body.to_vec() })
             }
-            Self::Shared { connection, used } => {
-                let connection = open_shared(connection, target, node).await?;
-                used.insert(connection).exchange(request).await
+            Whose::Shared { connection, used } => {
+                match used.insert(self.manners.share(connection, target, node).await?) {
+                    Shared::Pipelined(connection) => connection.exchange(request).await,
+                    Shared::Streams(connection) => Box::pin(connection.exchange(request)).await,
+                }
             }
         }
     }
 
     /// Closes the connection that was used last. Returns its node.
     pub fn close_last(&mut self) -> Option<String> {
-        match self {
-            Self::Own { connections, current } => {
+        match &mut self.of {
+            Whose::Own { connections, current } => {
                 connections[*current].take().map(|connection| connection.node().to_owned())
             }
-            Self::Shared { connection, used } => {
+            Whose::Shared { connection, used } => {
                 let used = used.take()?;
                 // Another loop may have opened a new connection since.
-                connection.borrow_mut().take_if(|connection| connection.is(&used));
+                connection.0.borrow_mut().take_if(|connection| connection.is(&used));
                 Some(used.node().to_owned())
             }
         }
     }
 }
 
-async fn open_shared(
-    shared: &RefCell<Option<PipelinedConnection>>,
-    target: &Target,
-    node: &str,
-) -> io::Result<PipelinedConnection> {
-    let usable = || shared.borrow().clone().filter(|connection| !connection.is_broken());
-    if let Some(connection) = usable() {
-        return Ok(connection);
+impl Manners {
+    async fn open(self, target: &Target, node: &str) -> io::Result<Opened> {
+        let mut opened = target.open(node).await?;
+        if self.usual_headers {
+            opened.headers = format!("{}{USUAL_HEADERS}", opened.headers).into();
+        }
+        Ok(opened)
     }
-    let made = PipelinedConnection::over(target.open(node).await?);
-    // Another loop may have opened one meanwhile.
-    Ok(usable().unwrap_or_else(|| shared.borrow_mut().insert(made).clone()))
+
+    async fn share(self, shared: &SharedConnection, target: &Target, node: &str) -> io::Result<Shared> {
+        let (shared, opening) = &**shared;
+        let usable = || shared.borrow().clone().filter(|connection| !connection.is_broken());
+        if let Some(connection) = usable() {
+            return Ok(connection);
+        }
+        let _opening = opening.lock().await;
+        if let Some(connection) = usable() {
+            return Ok(connection);
+        }
+        let opened = self.open(target, node).await?;
+        let made = match self.http2 {
+            true => Shared::Streams(Rc::new(Box::pin(Streams::over(opened)).await?)),
+            false => Shared::Pipelined(PipelinedConnection::over(opened)),
+        };
+        Ok(shared.borrow_mut().insert(made).clone())
+    }
+}
+
+impl Shared {
+    fn is_broken(&self) -> bool {
+        match self {
+            Self::Pipelined(connection) => connection.is_broken(),
+            Self::Streams(connection) => connection.is_broken(),
+        }
+    }
+
+    fn is(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::Pipelined(one), Self::Pipelined(other)) => one.is(other),
+            (Self::Streams(one), Self::Streams(other)) => Rc::ptr_eq(one, other),
+            _ => false,
+        }
+    }
+
+    fn node(&self) -> &str {
+        match self {
+            Self::Pipelined(connection) => connection.node(),
+            Self::Streams(connection) => &connection.node,
+        }
+    }
 }

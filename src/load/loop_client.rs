@@ -20,12 +20,21 @@ pub enum Receiver {
     Member(usize),
 }
 
+/// The idempotency keys that writes carry.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Keys {
+    None,
+    /// One name for each loop, with rising numbers.
+    Numbered,
+    /// A new name for each request, as long as a UUID.
+    Random,
+}
+
 /// How a loop sends its requests.
 #[derive(Clone, Copy, Debug)]
 pub struct SendOptions {
     pub receiver: Receiver,
-    /// Writes carry an idempotency key.
-    pub keys: bool,
+    pub keys: Keys,
     /// The node answers from its own state.
     pub local: bool,
     /// How long to wait for an answer before the request is repeated.
@@ -77,10 +86,12 @@ impl<'a> LoopClient<'a> {
     }
 
     pub async fn post(&mut self, path: &str, body: &[u8]) -> Result<Vec<u8>, LoadError> {
-        let key = self.options.keys.then(|| {
-            self.keys_used += 1;
-            format!("{}/{}", self.key_name, self.keys_used - 1)
-        });
+        let key = match self.options.keys {
+            Keys::None => None,
+            Keys::Numbered => Some(format!("{}/{}", self.key_name, self.keys_used)),
+            Keys::Random => Some(format!("{:032x}-key", rand::random::<u128>())),
+        };
+        self.keys_used += 1;
         self.send_until_answered(&Method::POST, path, key.as_deref(), body).await
     }
 

@@ -25,12 +25,15 @@ mod run;
 mod samples;
 mod silence;
 mod stop;
+mod streams;
 mod target;
 mod waiting;
 mod witness;
 
 pub use self::{
+    connections::Manners,
     error::LoadError,
+    loop_client::Keys,
     requests::{PAGE, Page, Requests, Row, submission, submitted_id},
     run::{ANSWER_TIMEOUT, Load, Mode, Run},
     samples::{Samples, Window, percentile},

@@ -9,9 +9,9 @@ use serde_json::json;
 use tokio::time::Instant;
 
 use super::{
-    connections::{Connections, SharedConnection},
+    connections::{Connections, Manners, SharedConnection},
     error::LoadError,
-    loop_client::{LoopClient, Receiver, SendOptions},
+    loop_client::{Keys, LoopClient, Receiver, SendOptions},
     requests::{self, Requests},
     samples::{Samples, Window},
     silence::SilenceMeter,
@@ -70,8 +70,8 @@ pub struct Load {
     pub payload: usize,
     /// The number of connections. `None` is one for each loop.
     pub connections: Option<usize>,
-    /// Writes carry idempotency keys.
-    pub keys: bool,
+    pub keys: Keys,
+    pub manners: Manners,
     /// Nodes answer reads from their own state.
     pub local: bool,
     /// How long a loop waits for an answer before it repeats the request, perhaps at another node.
@@ -86,7 +86,8 @@ impl Load {
             batch: 1,
             payload: 200,
             connections: None,
-            keys: true,
+            keys: Keys::Numbered,
+            manners: Manners::default(),
             local,
             answer_timeout: ANSWER_TIMEOUT_DISTURBED,
         }
@@ -112,9 +113,9 @@ impl Run<'_> {
         let before = cpu_time();
         let connections = self.load.connections.unwrap_or(in_flight);
         let shared: Vec<SharedConnection> = (0..connections.min(in_flight)).map(|_| Rc::default()).collect();
-        let connections = |number: usize| match connections < in_flight {
-            true => Connections::shared(&shared[number % connections]),
-            false => Connections::own(connections.div_ceil(in_flight)),
+        let connections = |number: usize| match connections < in_flight || self.load.manners.http2 {
+            true => Connections::shared(&shared[number % shared.len()], self.load.manners),
+            false => Connections::own(connections.div_ceil(in_flight), self.load.manners),
         };
         let mut loops: FuturesUnordered<_> =
             (0..in_flight).map(|number| Loop::new(self, number, connections(number)).run()).collect();

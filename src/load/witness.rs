@@ -6,8 +6,8 @@ use std::time::Duration;
 use serde::Deserialize;
 
 use super::{
-    connections::Connections,
-    loop_client::{LoopClient, Receiver, SendOptions},
+    connections::{Connections, Manners},
+    loop_client::{Keys, LoopClient, Receiver, SendOptions},
     stop::StopSignal,
     target::Target,
 };
@@ -56,9 +56,10 @@ impl Witness {
     /// Reads at each member until the run ends.
     pub async fn read(&self, target: &Target, stop: &StopSignal, answer_timeout: Duration) {
         let options =
-            |member| SendOptions { receiver: Receiver::Member(member), keys: false, local: false, answer_timeout };
+            |member| SendOptions { receiver: Receiver::Member(member), keys: Keys::None, local: false, answer_timeout };
         let members = 0..target.members.len();
-        let clients = members.map(|member| LoopClient::new(target, options(member), Connections::own(1)));
+        let clients =
+            members.map(|member| LoopClient::new(target, options(member), Connections::own(1, Manners::default())));
         futures::future::join_all(clients.map(|client| self.read_through(client, stop))).await;
     }
 

@@ -61,6 +61,18 @@ fn bench_shares_connections_where_there_are_fewer_than_requests() {
 }
 
 #[test]
+fn bench_asks_as_other_http_clients_do() {
+    let cluster = Cluster::of_one();
+    for manners in [&["--random-keys"][..], &["--reconnect"], &["--http2"], &["--http2", "--connections", "1"]] {
+        let load = ["life", "--total", "30", "--in-flight", "5", "--usual-headers", "--keep"];
+        let run = bench(&cluster, &[&load, manners].concat())["runs"][0].take();
+        assert!(run["missing"] == 0 && run["repeats"] == 0, "{manners:?}: {run}");
+    }
+    let (_, ended) = Process::output(&cluster, &["list", "--status", "success", "-o", "id"]);
+    assert!(ended.lines().count() >= 4 * 30, "{ended}");
+}
+
+#[test]
 fn bench_refuses_to_do_without_connections_and_reads_of_a_total() {
     let cluster = Cluster::of_one();
     for wrong in [&["submit", "--in-flight", "4", "--connections", "0"][..], &["read", "--total", "5"]] {

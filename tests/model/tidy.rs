@@ -121,7 +121,7 @@ const OWNERS: &[(&str, &[&str])] = &[
     ("clap_mangen", &["src/cli/"]),
     ("axum", &["src/http/"]),
     ("hyper", &["src/http/", "src/client/", "src/connect/", "src/load/", "src/tls/"]),
-    ("hyper_util", &["src/http/", "src/client/", "src/tls/"]),
+    ("hyper_util", &["src/http/", "src/client/", "src/load/", "src/tls/"]),
     ("rustls", &["src/tls/"]),
     ("tokio_rustls", &["src/tls/"]),
     ("rcgen", &["src/tls/"]),

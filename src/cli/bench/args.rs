@@ -7,7 +7,7 @@ use clap::{Args, Subcommand, ValueEnum};
 use super::exec::ExecArgs;
 use crate::{
     cli::{failure::Failure, units},
-    load::{ANSWER_TIMEOUT, Load, Mode},
+    load::{ANSWER_TIMEOUT, Keys, Load, Manners, Mode},
 };
 
 #[derive(Debug, Args)]
@@ -61,6 +61,18 @@ pub struct LoadArgs {
     /// Send no idempotency keys
     #[arg(long)]
     pub without_keys: bool,
+    /// Make a new random name for each key, as web applications do
+    #[arg(long, conflicts_with = "without_keys")]
+    pub random_keys: bool,
+    /// Send the headers that Python's and Go's HTTP clients add to each request
+    #[arg(long)]
+    pub usual_headers: bool,
+    /// Speak HTTP/2, without TLS. Requests that share a connection are its streams
+    #[arg(long, conflicts_with = "reconnect")]
+    pub http2: bool,
+    /// Open a new connection for each request
+    #[arg(long, conflicts_with = "connections")]
+    pub reconnect: bool,
     /// Leave the jobs in the queue
     #[arg(long)]
     pub keep: bool,
@@ -73,7 +85,12 @@ impl LoadArgs {
             batch: self.batch,
             payload: self.payload,
             connections: self.connections,
-            keys: !self.without_keys,
+            keys: match (self.without_keys, self.random_keys) {
+                (true, _) => Keys::None,
+                (false, true) => Keys::Random,
+                (false, false) => Keys::Numbered,
+            },
+            manners: Manners { usual_headers: self.usual_headers, http2: self.http2, reconnect: self.reconnect },
             local,
             answer_timeout: ANSWER_TIMEOUT,
         }
