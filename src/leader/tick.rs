@@ -45,10 +45,11 @@ pub async fn run<Q: QueueHandle>(queue: Q, clock: Clock, leader_term: watch::Rec
 
 async fn propose_ticks<Q: QueueHandle>(queue: &Q, clock: &Clock) {
     let mut estimate = ClockEstimate::of(ClusterMs(0));
-    let mut pause = POLL_INTERVAL;
+    let (mut pause, mut ticked) = (POLL_INTERVAL, ClusterMs(0));
     loop {
         pause_between_checks(pause).await;
-        let (next, logged) = queue.look(|state, _| (state.next_deadline(), state.position().clocks));
+        let (next, logged, is_held) =
+            queue.look(|state, _| (state.next_deadline(), state.position().clocks, !state.faults().held().is_empty()));
         // Time does not go back in the log. So after a clock that was ahead, a tick would come too early.
         let is_ahead = logged.wall.0 > clock.wall_ms();
         let (newest, hold_wall) = (logged.cluster, is_ahead || queue.is_wall_clock_off());
@@ -57,8 +58,12 @@ async fn propose_ticks<Q: QueueHandle>(queue: &Q, clock: &Clock) {
             estimate = ClockEstimate::of(newest);
         }
         let now = Clocks { cluster: estimate.now(), wall: WallMs(clock.wall_ms()) };
-        if is_wanted(next, now, newest) && queue.propose(Command::Tick { hold_wall }).await == Proposed::Unknown {
-            tracing::debug!("what became of a tick is unknown; the next one does the same");
+        // While a chore is held, the state can't say what else is due. Other entries must not put the tick off then.
+        if is_wanted(next, now, if is_held { ticked } else { newest }) {
+            ticked = now.cluster;
+            if queue.propose(Command::Tick { hold_wall }).await == Proposed::Unknown {
+                tracing::debug!("what became of a tick is unknown; the next one does the same");
+            }
         }
         pause = until(next, now);
     }

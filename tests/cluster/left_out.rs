@@ -1,6 +1,6 @@
 //! A request on which every node fails costs none of them, then or at a later start.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde_json::json;
 
@@ -45,6 +45,14 @@ fn request_that_all_nodes_fail_on_is_refused_and_ends_no_node() {
     let problems = health["problems"].as_array().expect("a list");
     let fault = problems.iter().find(|problem| problem["code"] == "fault").unwrap_or_else(|| panic!("{health}"));
     assert!(fault["text"].as_str().is_some_and(|text| text.contains(&format!(": job {stuck}."))), "{health}");
+
+    // Time passes in the queue also while a job is held and other entries never pause.
+    let later = good.submit(&json!({ "queue": "other", "kind": "x", "delay_ms": 100 }));
+    let (path, until) = (format!("/v1/jobs/{later}"), Instant::now() + SETTLE);
+    while good.get(&path).ok()["status"] == "delayed" {
+        assert!(Instant::now() < until, "the delay does not end");
+        good.put("/v1/limits/busy", &json!({ "max": 1 })).ok();
+    }
 
     cluster.kill_all();
     // The next version does not fail on it, and must not do it either.
