@@ -362,3 +362,24 @@ async fn restart(shared: &Arc<Shared>, mut wait: Duration) -> Option<Supervisor>
         wait = (wait * 2).min(RESTART_WAIT_MAX);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn more_than_the_socket_holds_arrives_whole() {
+        let (own, mut theirs) = UnixStream::pair().expect("a pair");
+        own.set_nonblocking(true).expect("set");
+        let bytes: Vec<u8> = (0..1_000_000_u32).flat_map(u32::to_le_bytes).collect();
+        let mut writing = Box::pin(write_all(&own, &bytes));
+        assert!(futures::poll!(&mut writing).is_pending(), "nobody reads yet");
+        let reading = std::thread::spawn(move || {
+            let mut read = Vec::new();
+            theirs.read_to_end(&mut read).map(|_| read)
+        });
+        writing.await.expect("written");
+        drop(own);
+        assert!(reading.join().expect("no panic").expect("read") == bytes);
+    }
+}

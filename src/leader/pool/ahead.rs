@@ -18,6 +18,8 @@ const SHORT: Duration = Duration::from_millis(16);
 const FOR_EACH_SLOT_MAX: u32 = 48;
 /// If no job has started for this long, those that wait are given back.
 const PATIENCE: Duration = Duration::from_millis(50);
+/// And if one has waited this long: the commands take longer than those for which the jobs were claimed.
+const WAIT_MAX: Duration = Duration::from_millis(200);
 
 pub struct Ahead {
     /// Whether a claim may find jobs that can wait here.
@@ -28,11 +30,19 @@ pub struct Ahead {
     usual: Duration,
     /// When a job last began, or came to wait.
     moved_at: Instant,
+    /// When jobs came to wait, by the last lease of each claim.
+    came_at: BTreeMap<LeaseId, Instant>,
 }
 
 impl Default for Ahead {
     fn default() -> Self {
-        Self { supply: Supply::default(), began: BTreeMap::new(), usual: PATIENCE, moved_at: Instant::now() }
+        Self {
+            supply: Supply::default(),
+            began: BTreeMap::new(),
+            usual: PATIENCE,
+            moved_at: Instant::now(),
+            came_at: BTreeMap::new(),
+        }
     }
 }
 
@@ -52,9 +62,16 @@ impl Ahead {
         self.usual = (self.usual * 7 + time.min(PATIENCE)) / 8;
     }
 
-    /// Jobs have come to wait for a slot.
-    pub fn came(&mut self) {
+    /// Jobs have come to wait for a slot, up to this lease.
+    pub fn came(&mut self, last: LeaseId) {
         self.moved_at = Instant::now();
+        self.came_at.insert(last, self.moved_at);
+    }
+
+    /// Whether the first of the jobs that wait has done so for too long.
+    pub fn is_overdue(&mut self, first: LeaseId) -> bool {
+        self.came_at.retain(|last, _| *last >= first);
+        self.came_at.values().next().is_some_and(|came| came.elapsed() >= WAIT_MAX)
     }
 
     /// When to give back the jobs that wait, if none starts before.
@@ -100,5 +117,18 @@ mod tests {
         ahead.ended(LeaseId(1));
         (0..10).for_each(|_| ahead.took(Duration::from_secs(1)));
         assert_eq!(ahead.wanted(2), 0);
+        ahead.usual = SHORT;
+        assert_eq!(ahead.wanted(2), 6);
+        ahead.took(2 * SHORT);
+        assert_eq!(ahead.wanted(2), 0);
+    }
+
+    #[test]
+    fn only_the_claim_of_the_first_job_that_waits_can_be_overdue() {
+        let mut ahead = Ahead::default();
+        let long_ago = Instant::now().checked_sub(WAIT_MAX).expect("the machine has run for longer");
+        // The second one is not overdue however slowly this test runs.
+        ahead.came_at.extend([(LeaseId(5), long_ago), (LeaseId(9), Instant::now() + Duration::from_secs(3600))]);
+        assert_eq!([1, 5, 6, 10].map(|first| ahead.is_overdue(LeaseId(first))), [true, true, false, false]);
     }
 }

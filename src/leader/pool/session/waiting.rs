@@ -28,8 +28,8 @@ impl<Q: QueueHandle> PoolSession<'_, Q> {
     pub(super) fn start_or_hold(&mut self, grants: Vec<Grant>) {
         let (waiting, starting): (Vec<Grant>, Vec<Grant>) =
             self.queue.look(|state, _| grants.into_iter().partition(|grant| is_ahead(state, grant)));
-        if !waiting.is_empty() {
-            self.ahead.came();
+        if let Some(last) = waiting.iter().map(|grant| grant.lease).max() {
+            self.ahead.came(last);
             waiting.iter().for_each(|grant| self.holder.wait(grant.lease));
         }
         if !starting.is_empty() {
@@ -39,11 +39,9 @@ impl<Q: QueueHandle> PoolSession<'_, Q> {
 
     /// Starts jobs that wait, as many as there are free slots.
     pub(super) fn start_waiting(&mut self) {
-        if self.holder.table().waiting().next().is_none() {
-            return;
-        }
+        let Some(first) = self.holder.table().waiting().next() else { return };
         let slots = (self.settings.size as usize).saturating_sub(self.holder.table().occupied());
-        if !self.takes_jobs() || (slots == 0 && self.ahead.is_stuck()) {
+        if !self.takes_jobs() || (slots == 0 && self.ahead.is_stuck()) || self.ahead.is_overdue(first.lease) {
             return self.decline_waiting();
         }
         if slots == 0 {
