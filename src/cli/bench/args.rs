@@ -103,6 +103,9 @@ impl LoadArgs {
         if self.connections == Some(0) {
             return Err(Failure::usage("--connections is at least 1"));
         }
+        if self.http2 && self.in_flight.iter().any(|in_flight| self.connections > Some(*in_flight)) {
+            return Err(Failure::usage("with --http2, --connections is at most --in-flight"));
+        }
         if self.total.is_some() && !matches!(mode, Mode::Submit | Mode::Life { .. }) {
             return Err(Failure::usage("--total counts submissions; a read has none"));
         }

@@ -25,6 +25,8 @@ pub struct Conditions {
     pub waiting_claims: u64,
     pub waiting_jobs: u64,
     pub idempotency_keys: bool,
+    /// The flags that make the load like that of other HTTP clients.
+    pub manners: Vec<&'static str>,
     /// The length of each run. `None` if a run ends after `total_jobs`.
     pub seconds: Option<f64>,
     pub total_jobs: Option<u64>,
@@ -33,6 +35,12 @@ pub struct Conditions {
 
 impl Conditions {
     pub fn new(mode: Mode, args: &LoadArgs, target: &Target) -> Self {
+        let manners = [
+            ("--random-keys", args.random_keys),
+            ("--usual-headers", args.usual_headers),
+            ("--http2", args.http2),
+            ("--reconnect", args.reconnect),
+        ];
         Self {
             mode: mode.name(),
             version: target.version.clone(),
@@ -46,6 +54,7 @@ impl Conditions {
             waiting_claims: args.waiting.waiting_claims,
             waiting_jobs: args.waiting.waiting_jobs,
             idempotency_keys: !args.without_keys,
+            manners: manners.into_iter().filter_map(|(flag, is_set)| is_set.then_some(flag)).collect(),
             seconds: args.total.is_none().then_some(args.duration.as_secs_f64()),
             total_jobs: args.total,
             warm_up_seconds: args.warm_up.as_secs_f64(),
@@ -62,7 +71,7 @@ impl Conditions {
         let connections = self.connections.map(|number| format!("{number} connections, ")).unwrap_or_default();
         format!(
             "{}: {} jobs a request, {} bytes each, {until}, {connections}{} claims and {} requests for jobs waiting beside, \
-             {} other live jobs, keys {}; {} nodes, {} cores, {}; raftq {}",
+             {} other live jobs, keys {}{}; {} nodes, {} cores, {}; raftq {}",
             self.mode,
             self.batch,
             self.payload_bytes,
@@ -70,6 +79,7 @@ impl Conditions {
             self.waiting_jobs,
             self.live_jobs,
             if self.idempotency_keys { "on" } else { "off" },
+            self.manners.iter().map(|flag| format!(", {flag}")).collect::<String>(),
             self.nodes.len(),
             self.cores,
             self.durability,
