@@ -198,11 +198,11 @@ fn last_failure(parts: &JobParts) -> Vec<String> {
 /// A job that outlasts each of its workers starts again and again, and no counter rises.
 fn interruption(parts: &JobParts) -> Vec<String> {
     let stopped = parts.last_attempt().filter(|attempt| attempt.fail_reason.as_deref() == Some(INTERRUPTED));
-    let say = |attempt: &Attempt| {
+    let say = |_| {
         format!(
-            "its last run was stopped because {} ended, and counts as no attempt; if it needs longer than a worker's \
-             --max-time, say how long: `raftq edit {} --set needs.time_s=SECONDS`",
-            attempt.worker, parts.job.id
+            "its last run was interrupted, as when its worker ends, and counts as no attempt; if it takes longer than a \
+             worker's --max-time, say how long: `raftq edit {} --set needs.time_s=SECONDS`",
+            parts.job.id
         )
     };
     stopped.map(say).into_iter().collect()

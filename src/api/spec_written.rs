@@ -44,6 +44,10 @@ impl Patch {
         Ok(Self { changes, version: version.transpose()? })
     }
 
+    pub fn names_needs(&self) -> bool {
+        ["needs", "needs_override"].iter().any(|field| self.changes.contains_key(*field))
+    }
+
     /// `inherited` is what the job's key has of its environment.
     pub fn over(&self, old: &job::Spec, inherited: Option<Inherited>) -> Result<job::Spec, Refusal> {
         let mut fields = stored_fields(old);

@@ -110,16 +110,16 @@ pub async fn run(context: &Context, args: SubmitArgs) -> Outcome {
     }
     let spec = args.spec.keyed(once).into_spec()?;
     let mut result = submit_one(context, &spec, once).await.map_err(Failure::of_flags)?;
-    let (id, existed) = accepted(&result).map_err(Failure::of_flags)?;
-    if existed {
+    if let (id, true) = accepted(&result).map_err(Failure::of_flags)? {
         let remark = match once {
-            true => format!("nothing new to run: job {id} is the same and has succeeded, or is still active"),
+            true => of_the_same(context, id).await,
             false => with_key(context, id, &spec, &mut result).await?,
         };
         let mut kept = Kept::default();
         kept.add(&result);
         kept.remarks().chain([remark]).for_each(|remark| context.output.note(&remark));
     }
+    let (id, existed) = accepted(&result).map_err(Failure::of_flags)?;
     announce(context, id, existed, args.follow).map_err(|failure| failure.after(format!("job {id} is submitted")))?;
     if !existed {
         named.tell(context, id).await;
@@ -150,6 +150,18 @@ async fn submit_one(context: &Context, spec: &Spec, once: bool) -> Result<Submit
     Ok(answer.results.into_iter().next().unwrap_or_default())
 }
 
+/// What `--once` has done with the job that was there.
+async fn of_the_same(context: &Context, id: u64) -> String {
+    // A token that only submits may not read.
+    let job: Value =
+        context.read(&format!("/v1/jobs/{id}"), &[("fields", "status".to_owned())]).await.unwrap_or_default();
+    match job["status"].as_str() {
+        Some("success") => format!("nothing new to run: job {id} is the same and has succeeded"),
+        Some("buried" | "error") => format!("job {id} is the same, and does not run for now: see `raftq why {id}`"),
+        _ => format!("job {id} is the same, so no other was submitted; if it had failed, it runs again"),
+    }
+}
+
 /// What becomes of the live job that has the unique key. If it has failed, it runs again as this spec says: it would keep
 /// its key, and so each night's job from running, until somebody looks. One that must not run twice is left to people.
 async fn with_key(context: &Context, id: u64, spec: &Spec, result: &mut SubmitResult) -> Result<String, Failure> {
@@ -162,6 +174,15 @@ async fn with_key(context: &Context, id: u64, spec: &Spec, result: &mut SubmitRe
     }
     if before["rerun_on_loss"] != false {
         *result = submit_one(context, spec, true).await?;
+    }
+    if result.id.is_some_and(|now| now.0 != id) {
+        // With `once`, the job of an earlier night that succeeded would count.
+        if result.existed == Some(true) {
+            *result = submit_one(context, spec, false).await?;
+        }
+        return Ok(format!(
+            "job {id} had this unique key and had failed; a new one takes its place, and waits as you say now"
+        ));
     }
     Ok(match job().await["status"] == "buried" {
         true => format!(

@@ -158,6 +158,8 @@ fn jobs_behind_a_mended_line_wait_for_the_new_job() {
     );
     let refused = format!("raftq drain on >&2; {}; raftq drain off >&2; raftq list -o status", list("echo a >> ran"));
     assert_eq!(typed(&cluster, &refused).stdout, "buried\nblocked\nblocked\n", "a refused list changes nothing");
+    let faulty = format!("{} >&2; raftq list -o status", list(r#"echo a >> ran", "name": ""#));
+    assert_eq!(typed(&cluster, &faulty).stdout, "buried\nblocked\nblocked\n", "nor does a refused line");
     let mended = format!("{} && raftq wait 4-6 >&2; cat ran", list("echo a >> ran"));
     for _ in 0..2 {
         assert_eq!(typed(&cluster, &mended).stdout, "4\n5\n6\na\nb\nc\n");
@@ -187,4 +189,92 @@ fn job_that_failed_behind_one_that_succeeded_stays_the_same_job() {
     let again = "raftq submit --once --file list --wait >&2";
     let line = format!("{list}; {again}; {again}; touch mended; {again}; raftq list -o id,status,attempts");
     assert_eq!(typed(&cluster, &line).stdout, "1\tsuccess\t1\n2\tsuccess\t3\n");
+}
+
+#[test]
+fn list_given_again_leaves_out_what_a_loss_has_ended() {
+    let cluster = Cluster::of_one();
+    await_newest_level(&cluster);
+    let submit =
+        "raftq submit --once --no-rerun-on-loss --on-failure error -q far --shell 'echo paid >> paid; sleep 600'";
+    let lose = "raftq worker -q far & until test -s paid; do sleep 0.1; done; kill $!; wait";
+    typed(&cluster, &format!("{submit}; {lose}; raftq wait 1"));
+    let again = typed(&cluster, &format!("{submit} 2>&1; raftq kick 1 >&2; raftq list -o id,status")).stdout;
+    assert!(again.contains("does not run for now") && again.ends_with("\n1\n1\tqueued\n"), "{again}");
+}
+
+#[test]
+fn merge_waits_for_the_new_parts_of_its_group_in_whichever_request_they_are() {
+    for batch in [1, 2] {
+        let cluster = Cluster::of_one();
+        await_newest_level(&cluster);
+        let part =
+            r#"{"groups": ["p"], "shell": "test -e ok && sleep 0.5 && echo part >> ran", "on_failure": "error"}"#;
+        let merge = r#"{"shell": "test -e ok && echo merge >> ran", "depends": [["group:p", []]]}"#;
+        // Nothing starts before the whole list is there.
+        let list = format!("raftq pause >&2; raftq submit --once --batch {batch} --file list; raftq resume >&2");
+        let line = format!(
+            "printf '%s\\n' '{part}' '{merge}' > list; {list}; raftq wait 2 >&2; touch ok; {list}; raftq wait 3 4 >&2; cat ran"
+        );
+        assert_eq!(typed(&cluster, &line).stdout, "1\n2\n3\n4\npart\nmerge\n", "{batch} in a request");
+    }
+}
+
+#[test]
+fn job_waits_for_a_mended_line_of_an_earlier_request() {
+    let cluster = Cluster::of_one();
+    await_newest_level(&cluster);
+    let list = |first: &str| {
+        let behind = r#"{"shell": "echo b >> ran", "depends": [[-1, ["success"]]]}"#;
+        format!(r#"printf '%s\n' '{{"shell": "{first}"}}' '{behind}' | raftq submit --once --batch 1 --file -"#)
+    };
+    let line = format!("{}; raftq wait 1 >&2; {}; raftq wait 3 4 >&2; cat ran", list("false"), list("echo a >> ran"));
+    assert_eq!(typed(&cluster, &line).stdout, "1\n2\n3\n4\na\nb\n");
+}
+
+#[test]
+fn failed_job_that_is_submitted_again_waits_as_it_is_told_now() {
+    let cluster = Cluster::of_one();
+    await_newest_level(&cluster);
+    let nights =
+        "raftq submit --unique k --wait -- true; raftq submit --unique k --wait -- false; raftq submit -q far -- true";
+    let again = "raftq submit --unique k -d 99 -- true; raftq submit --unique k -d 3 -- true; raftq list -o status";
+    assert_eq!(
+        typed(&cluster, &format!("{nights}; {again}")).stdout,
+        "1\n2\n3\n4\nsuccess\ncanceled\nqueued\nblocked\n"
+    );
+}
+
+#[test]
+fn kick_of_a_chain_does_not_start_tomorrows_job() {
+    let cluster = Cluster::of_one();
+    await_newest_level(&cluster);
+    let chain = "raftq submit -g g --on-failure error -- test -e ok; raftq submit -g g --delay 1d -d 1:success -- true";
+    let kick =
+        "raftq wait 1 2 >&2; touch ok; raftq kick -g g --status error >&2; raftq wait 1 >&2; raftq kick -g g >&2";
+    let line =
+        format!("{chain}; {kick}; raftq list -o status; raftq kick 2 >&2; raftq wait 2 >&2; raftq list 2 -o status");
+    assert_eq!(typed(&cluster, &line).stdout, "1\n2\nsuccess\ndelayed\nsuccess\n");
+}
+
+#[test]
+fn failed_job_that_is_put_aside_stays_there_while_the_others_run_again() {
+    let cluster = Cluster::of_one();
+    await_newest_level(&cluster);
+    let list = "printf 'test -e ok # %s\\n' 1 2 | raftq submit --once -g g --commands - >&2";
+    let again =
+        format!("touch ok; raftq kick -g g --status buried >&2; {list}; raftq wait 2 >&2; raftq list -o status");
+    let line = format!("{list}; raftq wait 1 2 >&2; raftq bury 1 --reason Monday >&2; {again}");
+    assert_eq!(typed(&cluster, &line).stdout, "buried\nsuccess\n");
+}
+
+#[test]
+fn needs_that_a_failure_has_raised_come_down_when_they_are_said_again() {
+    let cluster = Cluster::of_one();
+    await_newest_level(&cluster);
+    typed(&cluster, "raftq submit --time 10s --time-limit 100ms --wait -- sleep 60");
+    let needs = || cluster.client().get("/v1/jobs/1").ok()["effective_needs"]["time_s"].clone();
+    assert!(needs().as_u64() > Some(10), "{}", needs());
+    assert_eq!(typed(&cluster, "raftq edit 1 --set needs.time_s=10").code, 0);
+    assert_eq!(needs(), 10);
 }

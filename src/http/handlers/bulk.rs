@@ -18,6 +18,7 @@ use crate::{
     queue::{
         applied::{Answer, JobBrief},
         command::Command,
+        feature_level::FeatureLevel,
         ids::{Index, JobId},
         job::{Hold, Job, Status},
         refusal::Refusal,
@@ -42,13 +43,19 @@ pub async fn bulk(call: Call) -> Result<Reply, Failure> {
     let mut selection = Selected::read(&request, &verb, &call.times())?;
     selection.selection.sight = call.sight();
     selection.selection.veil = call.veil();
-    let Chunk { mut index, mut chosen, next } = selection.chunk(&call, &request).await?;
-    let next = next.map(|after| Cursor { after, is_aside: selection.kicks == Some(Kicked::Aside) });
+    let Chunk { mut index, mut chosen, passed, next } = selection.chunk(&call, &request).await?;
+    let is_aside = selection.kicks == Some(Kicked::Aside);
+    let next = next.map(|after| Cursor { after, is_aside });
+    // Older versions would take the bit for a part of the id, and a named id may have any bit.
+    let keeps_bit = call.http.node.feature_level() >= FeatureLevel(9) && selection.named.is_none();
     let mut key = call.context.key(&call.body);
     let mut answer = BulkAnswer { next: next.map(Cursor::written), ..BulkAnswer::default() };
     if request.dry_run {
-        return Ok(Reply::json(&BulkAnswer { matched: chosen.len() as u64, ..answer }).at(index));
+        return Ok(Reply::json(&BulkAnswer { matched: chosen.len() as u64 + passed, ..answer }).at(index));
     }
+    (answer.matched, answer.unchanged) = (passed, passed);
+    let stored = |cursor: Cursor| if keeps_bit { cursor.stored() } else { cursor.after };
+    let read = |after| if keeps_bit { Cursor::from_stored(after) } else { Cursor { after, is_aside } };
     let mut results = Vec::new();
     for round in 1..=ROUNDS_MAX {
         // A call with an idempotency key proposes even an empty chunk: the log stores the chunk under the key, so a
@@ -62,7 +69,7 @@ pub async fn bulk(call: Call) -> Result<Reply, Failure> {
         let (ids, versions): (Vec<_>, Vec<_>) = chosen.into_iter().unzip();
         let versions = if selection.is_by_name() { Vec::new() } else { versions };
         let command = Box::new(request.act.command(ids.clone())?);
-        let chunk = Command::Chunk { command, ids, versions, next: next.map(Cursor::stored) };
+        let chunk = Command::Chunk { command, ids, versions, next: next.map(stored) };
         let proposed = call.propose_with_key(key, chunk).await;
         let committed = proposed.map_err(failed)?;
         let Answer::Chunk { ids, results: of_ids, next } = committed.answer else { return Err(Failure::odd_answer()) };
@@ -73,7 +80,7 @@ pub async fn bulk(call: Call) -> Result<Reply, Failure> {
             results.extend(told.map(|(id, result)| BulkResult::new(*id, result)));
         }
         if round == 1 {
-            answer.next = next.map(|next| Cursor::from_stored(next).written());
+            answer.next = next.map(|next| read(next).written());
         }
         if changed.is_empty() {
             break;
@@ -103,6 +110,8 @@ struct Selected {
     named: Option<Vec<JobId>>,
     selection: Selection,
     kicks: Option<Kicked>,
+    /// A bury that names no jobs is about those that wait. What has failed stays among the failed.
+    passes_failed: bool,
 }
 
 /// What a kick that names no jobs is about.
@@ -137,7 +146,7 @@ impl Cursor {
     }
 
     fn stored(self) -> JobId {
-        JobId(self.after.0.min(Self::BIT - 1) | if self.is_aside { Self::BIT } else { 0 })
+        JobId(self.after.0 | if self.is_aside { Self::BIT } else { 0 })
     }
 
     fn from_stored(stored: JobId) -> Self {
@@ -148,7 +157,7 @@ impl Cursor {
 impl Kicked {
     /// What somebody has put aside runs only if it is named, or if nothing else is selected.
     fn means(self, job: &Job) -> bool {
-        let is_planned = job.status() == Status::Delayed && job.ops.iter().all(|op| op.runs.is_none());
+        let is_planned = job.status() == Status::Delayed && !job.had_leases();
         match self {
             Self::Chosen => job.hold != Hold::Aside,
             Self::Failed => job.hold != Hold::Aside && !is_planned,
@@ -168,6 +177,8 @@ impl Kicked {
 struct Chunk {
     index: u64,
     chosen: Vec<(JobId, Index)>,
+    /// How many more match, and stay as they are.
+    passed: u64,
     next: Option<JobId>,
 }
 
@@ -184,7 +195,8 @@ impl Selected {
         if named.is_none() && selection.statuses.is_empty() {
             selection.statuses.extend(default_statuses(verb));
         }
-        Ok(Self { named, selection, kicks: matches!(verb, Command::Kick { .. }).then_some(kicked) })
+        let passes_failed = named.is_none() && matches!(verb, Command::Bury { .. });
+        Ok(Self { named, selection, kicks: matches!(verb, Command::Kick { .. }).then_some(kicked), passes_failed })
     }
 
     /// Whether the call names its jobs and sets no other condition. Then the verb applies whatever their version is.
@@ -212,8 +224,10 @@ impl Selected {
             self.kicks = kicks;
             let meant =
                 page.jobs.iter().map(|parts| &parts.job).filter(|job| kicks.is_none_or(|kicked| kicked.means(job)));
-            let chosen = meant.map(|job| (job.id, job.version)).collect();
-            return Ok(Chunk { index: page.index, chosen, next: page.next });
+            let (passed, meant): (Vec<_>, Vec<_>) =
+                meant.partition(|job| self.passes_failed && job.hold == Hold::Buried);
+            let chosen = meant.into_iter().map(|job| (job.id, job.version)).collect();
+            return Ok(Chunk { index: page.index, chosen, passed: passed.len() as u64, next: page.next });
         };
         let mut ids: Vec<JobId> = named.iter().copied().filter(|id| *id > after).collect();
         ids.sort_unstable();
@@ -227,14 +241,18 @@ impl Selected {
     /// refuses it by name.
     async fn among(&self, call: &Call, ids: Vec<JobId>) -> Result<Chunk, Failure> {
         let (view, selection, is_named) = (call.view().await?, self.selection.clone(), self.named.is_some());
+        // A job may have failed, or been put aside, since it was chosen.
+        let (kicks, passes_failed) = (self.kicks.filter(|_| !is_named), self.passes_failed);
         let looking = tokio::task::spawn_blocking(move || {
             let mut seen = read::jobs(&view, &ids, &[]);
             selection.hide(&*seen.rows, &mut seen.value);
             let chosen = ids.into_iter().zip(&mut seen.value).filter_map(|(id, parts)| match parts {
+                Some(parts) if kicks.is_some_and(|kicked| !kicked.means(&parts.job)) => None,
+                Some(parts) if passes_failed && parts.job.hold == Hold::Buried => None,
                 Some(parts) => selection.fits(&*seen.rows, parts).then_some((id, parts.job.version)),
                 None => is_named.then_some((id, Index(0))),
             });
-            Chunk { index: seen.index, chosen: chosen.collect(), next: None }
+            Chunk { index: seen.index, chosen: chosen.collect(), passed: 0, next: None }
         });
         looking.await.map_err(|_| Failure::internal())
     }

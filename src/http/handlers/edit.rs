@@ -10,6 +10,7 @@ use crate::{
     queue::{
         command::{Command, Edit},
         ids::{Index, JobId},
+        job::Job,
         refusal::Refusal,
         rows::{Row, RowKey, Rows},
     },
@@ -43,11 +44,13 @@ pub async fn edit(JobPath(id): JobPath, call: Call) -> Result<Reply, Failure> {
 fn merged(view: &View, id: JobId, patch: &Patch) -> Edit {
     let seen = read::job(view, id, &[]);
     let old = seen.rows.get(&RowKey::Spec(id)).and_then(Row::into_spec);
+    let is_raised = |job: &Job| (job.shape.ram_floor_mb, job.shape.time_floor_s) != (0, 0);
+    let lowers_needs = patch.names_needs() && seen.value.as_ref().is_some_and(|parts| is_raised(&parts.job));
     let spec = match old {
-        // A patch that changes nothing is not an edit.
+        // A patch that changes nothing is not an edit, unless failures have raised the needs that it names.
         Some((old, _)) => patch
             .over(&old, read::inherited(&*seen.rows, &old))
-            .map(|new| Some(new).filter(|new| *new != *old).map(Arc::new)),
+            .map(|new| Some(new).filter(|new| *new != *old || lowers_needs).map(Arc::new)),
         None => Ok(None),
     };
     // Version 0: the job doesn't exist here yet, so nothing was read.

@@ -26,6 +26,7 @@ pub mod stream;
 pub mod submit;
 mod submit_keys;
 mod submit_next;
+mod submit_outdated;
 mod token_use;
 pub mod verbs;
 pub mod verdict;

@@ -4,13 +4,11 @@
 //! 2. [`renew`] gives the new specs to jobs of a list that is given again.
 //! 3. [`compare`] says, once all is submitted, how the jobs that were there still differ.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    sync::Arc,
-};
+use std::{collections::BTreeMap, sync::Arc};
 
 use futures::future::join_all;
 
+use super::submit_outdated::{cancel, outdated, succeeded};
 use crate::{
     answers::read,
     api::{
@@ -23,10 +21,10 @@ use crate::{
     },
     queue::{
         State,
-        command::{CancelHow, Command, Edit},
+        command::{Command, Edit},
         feature_level::FeatureLevel,
         ids::JobId,
-        job::{Hold, Job, JobRef, OpStatus, Spec, Status},
+        job::{Hold, Job, OpStatus, Spec},
         rows::{Row, RowKey, Rows},
     },
     raft::{Consistency, View},
@@ -103,34 +101,27 @@ fn stored(rows: &dyn Rows, id: JobId) -> Option<Arc<Spec>> {
     rows.get(&RowKey::Spec(id)).and_then(Row::into_spec).map(|(spec, _)| spec)
 }
 
-/// The first job that has succeeded with this key.
-fn succeeded(rows: &dyn Rows, unique: &Arc<str>) -> Option<JobId> {
-    let mut first = None;
-    rows.scan(&RowKey::Succeeded(unique.clone(), JobId(0)), &mut |key, _| {
-        if let RowKey::Succeeded(of, id) = key {
-            first = (of == *unique).then_some(id);
-        }
-        false
-    });
-    first
-}
-
 /// With `once`, all that has not succeeded is to run as the submitter says now. So jobs that are there already, and that
 /// nobody holds, get the new specs before they are kicked. If one has changed meanwhile, or can't be changed, it stays as it
 /// is, and [`compare`] says so.
 pub async fn renew(call: &Call, submission: &Submission) -> Result<(), Failure> {
-    // A list that will be refused changes nothing: nothing would take the place of what is canceled.
-    let is_faulty = submission.atomic && submission.jobs.iter().any(Result::is_err);
-    let specs = if submission.once && !is_faulty { with_unique_keys(submission) } else { Vec::new() };
+    let specs = if submission.once { with_unique_keys(submission) } else { Vec::new() };
     if specs.is_empty() {
         return Ok(());
     }
+    let atomic = submission.atomic;
+    let unread = submission.jobs.iter().enumerate().filter_map(|(at, job)| job.is_err().then_some(at));
+    let mut faulty: Vec<usize> = unread.collect();
     call.leader_only().await?;
     let view = call.view().await?;
     let (edits, outdated) = off_the_runtime(move || {
-        let is_open = read::look_and_pin(&view, |state| state.drain().refusal().is_none()).value;
-        let outdated = outdated(&view, &specs);
-        Ok(if is_open { (edits(&view, &specs), outdated) } else { (Vec::new(), outdated.map(|_| Vec::new())) })
+        // What is sure to be refused changes nothing: no job would take the place of one that is canceled.
+        faulty.extend((0..specs.len()).filter(|at| specs[*at].as_ref().is_some_and(|spec| spec.check().is_err())));
+        let is_drained = read::look_and_pin(&view, |state| state.drain().refusal().is_some()).value;
+        Ok(match is_drained || (atomic && !faulty.is_empty()) {
+            true => (Vec::new(), outdated(&view, &specs, (0..specs.len()).collect())),
+            false => (edits(&view, &specs), outdated(&view, &specs, faulty)),
+        })
     })
     .await?;
     // A repeat of this request submits nothing, so it must cancel nothing either. It finds this key, even if there is
@@ -140,60 +131,6 @@ pub async fn renew(call: &Call, submission: &Submission) -> Result<(), Failure> 
     // All at once, so that they share log entries.
     join_all(changes.map(|(key, change)| call.propose_until(key, change, call.context.deadline))).await;
     Ok(())
-}
-
-/// The jobs that wait for another job than the one that is before them in the list now, as after a line was
-/// mended. They would wait for ever, or run too early, and nothing changes what a job waits for. So new ones take their keys.
-/// `None` if no job of the list waits for another.
-fn outdated(view: &View, specs: &[Option<Arc<Spec>>]) -> Option<Vec<JobId>> {
-    let members = || specs.iter().enumerate().filter_map(|(at, spec)| Some((at, spec.as_ref()?)));
-    let names: BTreeMap<&str, usize> =
-        members().rev().filter_map(|(at, spec)| Some((spec.batch_name.as_deref()?, at))).collect();
-    let target = |at: usize, on: &JobRef| match on {
-        JobRef::Back(distance) => at.checked_sub(*distance as usize),
-        JobRef::Named(name) => names.get(&**name).copied(),
-        JobRef::Id(_) | JobRef::Group(_) => None,
-    };
-    let depends = members().flat_map(|(at, spec)| spec.ops.iter().flat_map(|op| &op.depends).map(move |on| (at, on)));
-    // The place of a job, and that of one which waits for it.
-    let links: BTreeSet<(usize, usize)> = depends.filter_map(|(at, on)| Some((target(at, &on.on)?, at))).collect();
-    if links.is_empty() {
-        return None;
-    }
-    let key = |at: usize| specs[at].as_ref()?.unique.as_ref();
-    let seen = read::look_and_pin(view, |state| {
-        let holder = |at| {
-            let job = state.job(state.unique(key(at)?)?)?;
-            let awaited = state.dependencies(job.id).iter().map(|dep| dep.on).collect::<BTreeSet<JobId>>();
-            Some((job.id, can_be_replaced(job).then_some(awaited)))
-        };
-        (0..specs.len()).map(holder).collect::<Vec<_>>()
-    });
-    let job = |at: usize| seen.value[at].as_ref().map(|(id, _)| *id).or_else(|| succeeded(&*seen.rows, key(at)?));
-    let awaited = |at: usize| seen.value[at].as_ref()?.1.as_ref();
-    let is_outdated = |(on, at): &&(usize, usize)| {
-        awaited(*at).is_some_and(|awaited| job(*on).is_none_or(|id| !awaited.contains(&id)))
-    };
-    let mut found: Vec<usize> = links.iter().filter(is_outdated).map(|(_, at)| *at).collect();
-    let mut ids = BTreeSet::new();
-    while let Some(at) = found.pop() {
-        if awaited(at).and(job(at)).is_some_and(|id| ids.insert(id)) {
-            found.extend(links.range((at, 0)..(at + 1, 0)).map(|(_, behind)| *behind));
-        }
-    }
-    Some(Vec::from_iter(ids))
-}
-
-fn cancel(ids: Vec<JobId>) -> Command {
-    let reason = Some("its list was given again, and it waits for another job there".into());
-    let command = Box::new(Command::Cancel { ids: ids.clone(), how: CancelHow::Waiting, reason });
-    Command::Chunk { command, ids, versions: Vec::new(), next: None }
-}
-
-/// Whether it waits for others or has failed, and nothing would run twice in a new job that must not.
-fn can_be_replaced(job: &Job) -> bool {
-    let waits = job.status() == Status::Blocked || job.hold == Hold::Buried;
-    waits && job.current() == 0 && !job.is_in_doubt()
 }
 
 fn edits(view: &View, specs: &[Option<Arc<Spec>>]) -> Vec<Command> {

@@ -255,6 +255,11 @@ impl State {
         self.dependencies.of(id)
     }
 
+    /// Whether the group has a live job that was submitted after this one.
+    pub fn has_later_member(&self, group: &Arc<str>, id: JobId) -> bool {
+        self.dependencies.groups.has_later(group, id)
+    }
+
     /// The obstacles that keep a live job from running.
     pub fn held_by(&self, id: JobId) -> Vec<HeldBy> {
         let Some(job) = self.job(id) else { return Vec::new() };

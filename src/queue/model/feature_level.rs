@@ -69,6 +69,10 @@
 //! | 8 | what was learned is not rounded up beyond the largest worker ([`crate::queue::model::needs`]) |
 //! | 8 | a worker may say that it takes no commands ([`crate::queue::state::workers`]) |
 //! | 9 | idempotency names that were used for one request have a limit of their own ([`crate::queue::state::single_keys`]) |
+//! | 9 | a list that is given again leaves out a job that must not run twice also if its loss ended it ([`crate::queue::verbs::submit`]) |
+//! | 9 | an ended job that never ran keeps its time when it is kicked ([`crate::queue::verbs::kick`]) |
+//! | 9 | a job that has failed can be put aside ([`crate::queue::verbs::bury`]) |
+//! | 9 | an edit that repeats a job's needs takes back what failures have added ([`crate::queue::verbs::edit`]) |
 
 use serde::{Deserialize, Serialize};
 

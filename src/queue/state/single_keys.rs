@@ -5,7 +5,7 @@
 //! row, which lies beside those of the same seconds. Memory holds only a fingerprint of it, and when it was used.
 //!
 //! No two have the same fingerprint, so a look-up reads one row at most. A name whose fingerprint is taken is an ordinary
-//! one, and so is a name from its second number on. Clients can't tell the difference.
+//! one, and so is a name from its second number on. Clients can tell the difference only at the limit of ordinary names.
 //!
 //! Rejected: nothing in memory. Then each new name would be looked for on disk, by every member.
 

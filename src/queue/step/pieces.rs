@@ -209,13 +209,14 @@ mod tests {
     fn refusal_is_kept_under_the_key_and_not_tried_again() {
         let mut bench = Bench::default();
         let bad = submit(&mut bench, PANICS, When::Now);
-        let key = Some(Key { name: "n".into(), number: 1, digest: 7 });
         let edit =
             Command::Chunk { command: Box::new(cancel(vec![bad])), ids: vec![bad], versions: vec![], next: None };
-        let asked = Request { key, ..request(edit) };
-        let (first, times) = apply(&mut bench, vec![asked.clone()]);
-        let (again, none) = apply(&mut bench, vec![asked]);
-        assert_eq!((first.answers, times, none), (again.answers, 1, 0));
+        for number in [0, 1] {
+            let asked = Request { key: Some(Key { name: "n".into(), number, digest: 7 }), ..request(edit.clone()) };
+            let (first, times) = apply(&mut bench, vec![asked.clone()]);
+            let (again, none) = apply(&mut bench, vec![asked]);
+            assert_eq!((first.answers, times, none), (again.answers, 1, 0));
+        }
     }
 
     #[test]

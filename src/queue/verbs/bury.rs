@@ -26,8 +26,9 @@ fn bury_one(step: &mut Step, id: JobId, reason: Option<&str>) -> Result<JobBrief
     let found = step.find(id)?;
     let named = found.named();
     let job = found.waiting()?;
-    // What waits for a larger worker would be queued again.
-    if job.status() == Status::Buried && job.hold != Hold::Unserved {
+    // What waits for a larger worker would be queued again, and what has failed would be kicked with the others.
+    let would_run = job.hold == Hold::Unserved || (job.hold == Hold::Buried && step.state.level >= FeatureLevel(9));
+    if job.status() == Status::Buried && !would_run {
         return Ok(step.brief(id, false));
     }
     let hold = if step.state.level >= FeatureLevel(7) { Hold::Aside } else { Hold::Buried };

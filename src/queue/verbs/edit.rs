@@ -118,6 +118,8 @@ fn replace(step: &mut Step, named: Named, (old, submitted_at): (&Spec, Submitted
     step.state.changes.put(RowKey::Spec(id), Row::Born(spec, submitted_at));
     let asks_anew =
         (&old.needs, old.policy.needs_override, &old.ops) != (&new.needs, new.policy.needs_override, &new.ops);
+    // An edit that changes nothing else says the needs once more.
+    let asks_anew = asks_anew || (*old == **new && step.state.level >= FeatureLevel(9));
     let forgets_failures = asks_anew && step.state.level >= FeatureLevel(7);
     let may_go_anywhere = step.state.level >= FeatureLevel(8);
     step.reshape(named, |job, writer| {

@@ -15,7 +15,7 @@ use crate::queue::{
         dep, faults,
         feature_level::FeatureLevel,
         ids::{JobId, Stamp},
-        job::{Dep, Hold, Job, OpStatus, Status},
+        job::{Dep, Hold, Job, OpStatus, Status, When},
         limits,
         refusal::Refusal,
     },
@@ -90,9 +90,30 @@ fn kick_one(step: &mut Step, id: JobId) -> Result<JobBrief, Refusal> {
     if step.state.level >= FeatureLevel(8) {
         kinds::bring_limits_again(step, &job)?;
     }
-    step.revive(job, deps, reset);
+    let hold = planned(step, &job);
+    step.revive(job, deps, |job| {
+        reset(job);
+        job.hold = hold;
+    });
     counts::count(step, id, |counts| counts.kicks += 1);
     Ok(step.brief(id, true))
+}
+
+/// An ended job that no worker ever had waits for its time again: it was meant for tomorrow, whatever ended it today. From
+/// feature level 9 on.
+fn planned(step: &Step, job: &Job) -> Hold {
+    if step.state.level < FeatureLevel(9) || job.had_leases() {
+        return Hold::None;
+    }
+    let (spec, submitted_at) = step.spec(job.id).expect("each job has a spec");
+    match spec.when {
+        When::Delay(ms) if submitted_at.clocks.cluster.after(ms) > step.now() => {
+            Hold::Delayed(submitted_at.clocks.cluster.after(ms))
+        }
+        // As at a submission, only a tick knows whether this time has come.
+        When::RunAt(at) if at.0 > 0 => Hold::RunAt(at),
+        When::Now | When::Delay(_) | When::RunAt(_) => Hold::None,
+    }
 }
 
 fn kick_live(step: &mut Step, named: Named) -> Result<(), Refusal> {

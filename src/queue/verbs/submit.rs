@@ -67,7 +67,7 @@ enum Plan {
     Existing(Arc<Spec>, JobId),
     /// An earlier job of the batch has its unique key.
     Same(Arc<Spec>, usize),
-    /// This job has succeeded with its unique key.
+    /// This job has succeeded with its unique key, or may have.
     Done(Arc<Spec>, JobId),
 }
 
@@ -200,7 +200,10 @@ impl<'a> Planner<'a, '_> {
             if let Some(earlier) = self.unique.get(&**unique) {
                 return Ok(Plan::Same(spec.clone(), *earlier));
             }
-            if let (Succeeded::AreDone, Some(id)) = (self.succeeded, succeeded(self.step, unique)) {
+            let done = || succeeded(self.step, unique).or_else(|| ended_in_doubt(self.step, spec));
+            if self.succeeded == Succeeded::AreDone
+                && let Some(id) = done()
+            {
                 self.step.check_key_holder(self.step.ended(id).as_deref())?;
                 return Ok(Plan::Done(spec.clone(), id));
             }
@@ -241,6 +244,21 @@ fn succeeded(step: &Step, unique: &Arc<str>) -> Option<JobId> {
         false
     });
     first
+}
+
+/// The last job with the key of a spec that must not run twice, if it failed by a loss: it may have done its work. From
+/// feature level 9 on.
+fn ended_in_doubt(step: &Step, spec: &Spec) -> Option<JobId> {
+    let unique = spec.unique.as_ref().filter(|_| !spec.policy.rerun_on_loss && step.state.level >= FeatureLevel(9))?;
+    let mut last = None;
+    step.state.changes.scan(step.rows, &RowKey::Unique(unique.clone(), JobId(0)), &mut |key, _| match key {
+        RowKey::Unique(of, id) if of == unique => {
+            last = Some(*id);
+            true
+        }
+        _ => false,
+    });
+    last.filter(|id| step.ended(*id).is_some_and(|job| job.status() == Status::Error && job.is_in_doubt()))
 }
 
 /// Checks whether there is room for the queue, shape and groups of this spec.

@@ -20,6 +20,8 @@ pub struct Job {
     pub spec: Arc<Spec>,
     pub ops: Vec<Op>,
     pub hold: Lasting,
+    /// The hold that its `delay_ms` or `run_at_ms` gave it.
+    pub planned: Hold,
     pub version: Index,
     pub received_at: WallMs,
     pub changed_at: WallMs,

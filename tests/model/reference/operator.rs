@@ -76,6 +76,7 @@ impl Model {
             let spec = Arc::clone(&self.jobs[&id].spec);
             self.create_limits(&spec);
         }
+        let (keeps_time, now) = (was_final && self.level >= FeatureLevel(9), self.now.cluster);
         let job = self.job(id)?;
         for op in job.ops.iter_mut().skip_while(|op| op.status == OpStatus::Success) {
             op.status = OpStatus::Queued;
@@ -83,7 +84,9 @@ impl Model {
             op.lost = 0;
             op.start_failures = 0;
         }
-        job.hold = Lasting::exactly(Hold::None);
+        let is_over = matches!(job.planned, Hold::Delayed(until) if until <= now);
+        let waits = keeps_time && !is_over && job.ops.iter().all(|op| op.last.is_none());
+        job.hold = Lasting::exactly(if waits { job.planned.clone() } else { Hold::None });
         self.changed(id);
         self.count(id, |counts| counts.kicks += 1);
         if was_final && !today {
@@ -103,6 +106,7 @@ impl Model {
     pub(super) fn bury(&mut self, id: JobId, reason: Option<&str>) -> Result<JobBrief, Refusal> {
         // What somebody has put aside is told from what has failed.
         let put_aside = if self.level >= FeatureLevel(7) { Hold::Aside } else { Hold::Buried };
+        let takes_failed = self.level >= FeatureLevel(9);
         let job = self.job(id)?;
         let status = job.status();
         match status {
@@ -111,6 +115,7 @@ impl Model {
                 let owner = job.held().expect("it has a lease").1.worker.clone();
                 return Err(Refusal::Claimed { owner });
             }
+            Status::Buried if takes_failed && job.has_failed() => {}
             Status::Buried if job.hold.hold != Hold::Unserved => return Ok(job.brief(false)),
             Status::Queued | Status::Delayed | Status::Blocked | Status::Buried => {}
         }
@@ -224,6 +229,7 @@ impl Model {
         }
         let Some(spec) = &spec else { return Ok(job.brief(false)) };
         let (today, mends) = (self.level >= FeatureLevel(7), self.level >= FeatureLevel(8));
+        let repeats_needs = self.level >= FeatureLevel(9);
         self.check_edit(id, spec)?;
         self.create_limits(spec);
         self.know_group(spec);
@@ -237,7 +243,7 @@ impl Model {
             }
         }
         let asked = |spec: &Spec| (spec.needs, spec.policy.needs_override, spec.ops.clone());
-        if today && asked(&job.spec) != asked(spec) {
+        if today && asked(&job.spec) != asked(spec) || repeats_needs && job.spec == *spec {
             job.raised = Needs::default();
         }
         if mends && matches!(job.hold.hold, Hold::Elsewhere(_)) {

@@ -70,7 +70,7 @@ impl Model {
         if let Some(first) = earlier.iter().position(has_key) {
             return Ok(Plan::Twin(spec, first));
         }
-        if let Some(id) = self.succeeded_with(spec.unique.as_ref()).filter(|_| once) {
+        if let Some(id) = self.succeeded_with(spec.unique.as_ref()).or_else(|| self.lost_with(&spec)).filter(|_| once) {
             return Ok(Plan::Done(spec, id));
         }
         let new = earlier.iter().filter(|plan| matches!(plan, Ok(Plan::New(..)))).count() as u64;

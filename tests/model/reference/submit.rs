@@ -191,6 +191,14 @@ impl Model {
         successes.find(|job| job.spec.unique.as_ref() == Some(unique)).map(|job| job.id)
     }
 
+    /// For a job that must not run twice: the newest one with its key, if that ended as an error after it was lost.
+    pub(super) fn lost_with(&self, spec: &Spec) -> Option<JobId> {
+        spec.unique.as_ref().filter(|_| self.level >= FeatureLevel(9) && !spec.policy.rerun_on_loss)?;
+        let newest = self.jobs.values().rfind(|job| job.spec.unique == spec.unique)?;
+        let was_lost = !newest.spec.policy.rerun_on_loss && newest.ops.iter().any(|op| op.lost > 0);
+        (newest.status() == Status::Error && was_lost).then_some(newest.id)
+    }
+
     /// A spec may only name an environment that is stored.
     pub(super) fn check_environment(&self, spec: &Spec) -> Result<(), Refusal> {
         match spec.environment.filter(|digest| !self.environments.contains_key(digest)) {
@@ -233,6 +241,7 @@ impl Model {
             last: None,
         };
         Job {
+            planned: self.first_hold(spec.when).hold,
             id: self.last_job,
             spec: Arc::new(spec.clone()),
             ops: spec.ops.iter().map(|each| op(each.priority.unwrap_or(priority))).collect(),
