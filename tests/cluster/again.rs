@@ -204,20 +204,44 @@ fn list_given_again_leaves_out_what_a_loss_has_ended() {
 }
 
 #[test]
-fn merge_waits_for_the_new_parts_of_its_group_in_whichever_request_they_are() {
-    for batch in [1, 2] {
-        let cluster = Cluster::of_one();
-        await_newest_level(&cluster);
-        let part =
-            r#"{"groups": ["p"], "shell": "test -e ok && sleep 0.5 && echo part >> ran", "on_failure": "error"}"#;
-        let merge = r#"{"shell": "test -e ok && echo merge >> ran", "depends": [["group:p", []]]}"#;
-        // Nothing starts before the whole list is there.
-        let list = format!("raftq pause >&2; raftq submit --once --batch {batch} --file list; raftq resume >&2");
-        let line = format!(
-            "printf '%s\\n' '{part}' '{merge}' > list; {list}; raftq wait 2 >&2; touch ok; {list}; raftq wait 3 4 >&2; cat ran"
-        );
-        assert_eq!(typed(&cluster, &line).stdout, "1\n2\n3\n4\npart\nmerge\n", "{batch} in a request");
+fn merge_waits_for_the_new_parts_of_its_group() {
+    let cluster = Cluster::of_one();
+    await_newest_level(&cluster);
+    let part = r#"{"groups": ["p"], "shell": "test -e ok && sleep 0.5 && echo part >> ran", "on_failure": "error"}"#;
+    let merge = r#"{"groups": ["p"], "shell": "test -e ok && echo merge >> ran", "depends": [["group:p", []]]}"#;
+    typed(&cluster, &format!("printf '%s\\n' '{part}' '{merge}' > list"));
+    let list = "raftq submit --once --file list";
+    let line = format!("{list}; raftq wait 2 >&2; touch ok; {list}; raftq wait 3 4 >&2; cat ran");
+    assert_eq!(typed(&cluster, &line).stdout, "1\n2\n3\n4\npart\nmerge\n");
+}
+
+#[test]
+fn list_that_is_unchanged_or_will_be_refused_cancels_nothing() {
+    let cluster = Cluster::of_one();
+    await_newest_level(&cluster);
+    let list = |first: &str, flags: &str| {
+        let merge = r#"{"shell": "echo merge", "depends": [["group:p", []], [-1, []]]}"#;
+        let post = r#"{"groups": ["p"], "shell": "echo post", "depends": [[-1, []]]}"#;
+        format!(
+            r#"printf '%s\n' '{{"groups": ["p"], {first}}}' '{merge}' '{post}' | raftq submit --once {flags} --file - >&2"#
+        )
+    };
+    let (same, unknown) = (r#""shell": "true", "queue": "far""#, r#""shell": "echo", "depends": [[99, []]]"#);
+    for given in [list(same, ""), list(same, ""), list(same, "--batch 1"), list(unknown, ""), list(unknown, "--atomic")]
+    {
+        let line = format!("{given}; raftq list -o id,status");
+        assert_eq!(typed(&cluster, &line).stdout, "1\tqueued\n2\tblocked\n3\tblocked\n", "{given}");
     }
+}
+
+#[test]
+fn failed_job_that_others_wait_for_is_kept_and_says_what_it_does_not_wait_for() {
+    let cluster = Cluster::of_one();
+    await_newest_level(&cluster);
+    typed(&cluster, "raftq submit --unique k --wait -- false; raftq submit -d 1 -- true; raftq submit -q far -- true");
+    let said =
+        typed(&cluster, "raftq submit --unique k -d 3 -- true 2>&1; raftq wait 2 >&2; raftq list 2 -o status").stdout;
+    assert!(said.contains("keeps its own depends") && said.ends_with("\n1\nsuccess\n"), "{said}");
 }
 
 #[test]

@@ -9,6 +9,7 @@ use crate::{
     http::{call::Call, failure::Failure, params::JobPath, reply::Reply},
     queue::{
         command::{Command, Edit},
+        feature_level::FeatureLevel,
         ids::{Index, JobId},
         job::Job,
         refusal::Refusal,
@@ -23,10 +24,11 @@ use crate::{
 pub async fn edit(JobPath(id): JobPath, call: Call) -> Result<Reply, Failure> {
     let patch = Arc::new(call.decode_with(|body| Ok(Patch::read(body)?)).await?);
     call.leader_only().await?;
+    let level = call.http.node.feature_level();
     loop {
         let (view, patch_copy) = (call.view().await?, Arc::clone(&patch));
         // Runs aside for a large body: each level of nesting is parsed again.
-        let edit = call.decode_with(move |_| Ok(merged(&view, id, &patch_copy))).await?;
+        let edit = call.decode_with(move |_| Ok(merged(&view, id, &patch_copy, level))).await?;
         let edit = Command::Edit { id, edit: Box::new(edit) };
         let command = match patch.version {
             Some(version) => Command::IfVersion { id, version, command: Box::new(edit) },
@@ -41,11 +43,13 @@ pub async fn edit(JobPath(id): JobPath, call: Call) -> Result<Reply, Failure> {
 
 /// The edit to propose. An invalid one is proposed too, and refused in the log: so a repeat under its key gets the
 /// first answer, whatever the job is by now.
-fn merged(view: &View, id: JobId, patch: &Patch) -> Edit {
+fn merged(view: &View, id: JobId, patch: &Patch, level: FeatureLevel) -> Edit {
     let seen = read::job(view, id, &[]);
     let old = seen.rows.get(&RowKey::Spec(id)).and_then(Row::into_spec);
     let is_raised = |job: &Job| (job.shape.ram_floor_mb, job.shape.time_floor_s) != (0, 0);
-    let lowers_needs = patch.names_needs() && seen.value.as_ref().is_some_and(|parts| is_raised(&parts.job));
+    let lowers_needs = level >= FeatureLevel(9)
+        && patch.names_needs()
+        && seen.value.as_ref().is_some_and(|parts| is_raised(&parts.job));
     let spec = match old {
         // A patch that changes nothing is not an edit, unless failures have raised the needs that it names.
         Some((old, _)) => patch

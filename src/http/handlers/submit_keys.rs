@@ -4,7 +4,10 @@
 //! 2. [`renew`] gives the new specs to jobs of a list that is given again.
 //! 3. [`compare`] says, once all is submitted, how the jobs that were there still differ.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use futures::future::join_all;
 
@@ -24,7 +27,7 @@ use crate::{
         command::{Command, Edit},
         feature_level::FeatureLevel,
         ids::JobId,
-        job::{Hold, Job, OpStatus, Spec},
+        job::{Hold, Job, JobRef, OpStatus, Spec},
         rows::{Row, RowKey, Rows},
     },
     raft::{Consistency, View},
@@ -119,8 +122,8 @@ pub async fn renew(call: &Call, submission: &Submission) -> Result<(), Failure> 
         faulty.extend((0..specs.len()).filter(|at| specs[*at].as_ref().is_some_and(|spec| spec.check().is_err())));
         let is_drained = read::look_and_pin(&view, |state| state.drain().refusal().is_some()).value;
         Ok(match is_drained || (atomic && !faulty.is_empty()) {
-            true => (Vec::new(), outdated(&view, &specs, (0..specs.len()).collect())),
-            false => (edits(&view, &specs), outdated(&view, &specs, faulty)),
+            true => (Vec::new(), outdated(&view, &specs, (0..specs.len()).collect(), atomic)),
+            false => (edits(&view, &specs), outdated(&view, &specs, faulty, atomic)),
         })
     })
     .await?;
@@ -165,7 +168,7 @@ fn renewed(new: &Spec, old: &Spec, job: &Job) -> Option<Spec> {
     }
     let groups = new.groups.union(&old.groups).cloned().collect();
     let (reasons, batch_name) = (old.reasons.clone(), old.batch_name.clone());
-    Some(Spec { ops, groups, reasons, batch_name, when: old.when, ..new.clone() })
+    Some(Spec { ops, groups, reasons, batch_name, when: old.when, ..new.clone() }).filter(|renewed| renewed != old)
 }
 
 /// The specs whose jobs may exist already.
@@ -200,11 +203,24 @@ pub async fn compare(call: &Call, index: u64, specs: Vec<Option<Arc<Spec>>>, res
             if veil.hides(old.submitted_by.as_deref()) {
                 [&mut new, &mut old].into_iter().for_each(hide_values);
             }
-            Some((at, differences(&new, &old)))
+            let mut differs = differences(&new, &old);
+            differs.extend(waits_for_more(&new, &old, id).then(|| "depends".into()));
+            Some((at, differs))
         });
         Ok(compared.collect::<Vec<_>>())
     });
     for (at, differs) in compared.await.unwrap_or_default() {
         results[at].differs = differs;
     }
+}
+
+/// Whether the new spec names a job that the old one, of job `own`, does not wait for.
+fn waits_for_more(new: &Spec, old: &Spec, own: JobId) -> bool {
+    let ids = |spec: &Spec| {
+        let named = spec.ops.iter().flat_map(|op| &op.depends);
+        named
+            .filter_map(|depends| if let JobRef::Id(id) = depends.on { Some(id) } else { None })
+            .collect::<BTreeSet<_>>()
+    };
+    ids(new).difference(&ids(old)).any(|id| *id != own)
 }

@@ -11,6 +11,7 @@ use crate::{
     queue::{
         State,
         command::{CancelHow, Command},
+        feature_level::FeatureLevel,
         ids::JobId,
         job::{Hold, Job, JobRef, Spec, Status},
         rows::{RowKey, Rows},
@@ -18,39 +19,44 @@ use crate::{
     raft::View,
 };
 
-/// The outdated jobs. Left out are those at the places that will be `refused`, and all behind them. `None` if no job of the
-/// list waits.
-pub fn outdated(view: &View, specs: &[Option<Arc<Spec>>], mut refused: Vec<usize>) -> Option<Vec<JobId>> {
+/// The outdated jobs. Left out are those at the places that will be `refused`, and all behind them; with one such place, all
+/// of an `atomic` list. `None` if no job of the list waits.
+pub fn outdated(view: &View, specs: &[Option<Arc<Spec>>], mut refused: Vec<usize>, atomic: bool) -> Option<Vec<JobId>> {
     let list = List::of(specs);
     list.depends().next()?;
     let seen = read::look_and_pin(view, |state| {
         let holders = specs.iter().map(|spec| Holder::of(state, spec.as_ref()?));
-        holders.collect::<Vec<_>>()
+        (holders.collect::<Vec<_>>(), state.level())
     });
-    let (holders, rows) = (&seen.value, &*seen.rows);
-    let key = |at: usize| specs[at].as_ref()?.unique.as_ref();
-    let job = |at: usize| holders[at].as_ref().map(|holder| holder.id).or_else(|| succeeded(rows, key(at)?));
-    let awaited = |at: usize| holders[at].as_ref()?.awaited.as_ref();
-    let mut found = Vec::new();
+    let ((holders, level), rows) = (&seen.value, &*seen.rows);
+    // The job that each line will be answered with, unless it is a new one.
+    let job = |(spec, holder): (&Option<Arc<Spec>>, &Option<Holder>)| {
+        let (spec, unique) = spec.as_ref().and_then(|spec| Some((spec, spec.unique.as_ref()?)))?;
+        let may_be_in_doubt = *level >= FeatureLevel(9) && !spec.policy.rerun_on_loss;
+        let ended = || succeeded(rows, unique).or_else(|| may_be_in_doubt.then(|| in_doubt(rows, unique))?);
+        holder.as_ref().map(|holder| holder.id).or_else(ended)
+    };
+    let jobs: Vec<Option<JobId>> = specs.iter().zip(holders).map(job).collect();
+    let replaceable = |at: usize| holders[at].as_ref().filter(|holder| holder.can_be_replaced);
+    // What is new is missed by those that wait for its groups.
+    let mut found: Vec<usize> = (0..specs.len()).filter(|at| specs[*at].is_some() && jobs[*at].is_none()).collect();
     for (at, on) in list.depends() {
-        let Some(awaited) = awaited(at) else { continue };
+        let misses = |id: Option<JobId>| replaceable(at).filter(|holder| id.is_none_or(|id| !holder.awaits(id)));
         match (on, list.place(at, on)) {
-            (JobRef::Id(id), _) if !awaited.contains(id) => {
-                if exists(rows, *id) { &mut found } else { &mut refused }.push(at);
-            }
-            (_, Some(place)) if job(place).is_none_or(|id| !awaited.contains(&id)) => found.push(at),
-            _ => {}
+            (JobRef::Group(_), _) => {}
+            (JobRef::Id(id), _) if rows.get(&RowKey::Spec(*id)).is_none() => refused.push(at),
+            (JobRef::Id(id), _) => found.extend(misses(Some(*id)).filter(|holder| holder.follows_ids).map(|_| at)),
+            (_, Some(place)) => found.extend(misses(jobs[place]).map(|_| at)),
+            (_, None) => refused.push(at),
         }
     }
-    found.extend((0..specs.len()).filter(|at| holders[*at].as_ref().is_some_and(|holder| holder.misses_members)));
-    // What is new will be missed by those that wait for its groups.
-    let is_new = |at: usize| specs[at].as_ref().is_some_and(|spec| !spec.groups.is_empty()) && job(at).is_none();
+    if atomic && !refused.is_empty() {
+        return Some(Vec::new());
+    }
     let staying = list.with_all_behind(refused, false, |_| true);
-    let new: BTreeSet<usize> = (0..specs.len()).filter(|at| is_new(*at)).collect();
-    found.extend(&new);
-    let goes = |at: usize| !staying.contains(&at) && (awaited(at).is_some() || new.contains(&at));
+    let goes = |at: usize| !staying.contains(&at) && (replaceable(at).is_some() || jobs[at].is_none());
     let places = list.with_all_behind(found, true, goes);
-    let ids: BTreeSet<JobId> = places.into_iter().filter_map(|at| Some(holders[at].as_ref()?.id)).collect();
+    let ids: BTreeSet<JobId> = places.into_iter().filter_map(|at| jobs[at]).collect();
     Some(Vec::from_iter(ids))
 }
 
@@ -72,27 +78,43 @@ pub fn succeeded(rows: &dyn Rows, unique: &Arc<str>) -> Option<JobId> {
     first
 }
 
-fn exists(rows: &dyn Rows, id: JobId) -> bool {
-    rows.get(&RowKey::Spec(id)).is_some()
+/// The last ended job with this key, if it failed by a loss and must not run twice.
+fn in_doubt(rows: &dyn Rows, unique: &Arc<str>) -> Option<JobId> {
+    let mut last = None;
+    rows.scan(&RowKey::Unique(unique.clone(), JobId(0)), &mut |key, _| match key {
+        RowKey::Unique(of, id) if of == *unique => {
+            last = Some(id);
+            true
+        }
+        _ => false,
+    });
+    let id = last?;
+    let job = rows.get(&RowKey::Ended(id)).or_else(|| rows.get(&RowKey::Archived(id)))?.into_ended()?.job;
+    (job.status() == Status::Error && job.is_in_doubt()).then_some(id)
 }
 
 /// The live job that has the key of a spec.
 struct Holder {
     id: JobId,
-    /// The jobs that it waits for. `None` if it can't be replaced.
-    awaited: Option<BTreeSet<JobId>>,
-    /// A group that it is to wait for has got jobs since, as from an earlier request of the list.
-    misses_members: bool,
+    awaited: BTreeSet<JobId>,
+    can_be_replaced: bool,
+    /// Whether it is replaced also for an id that it does not wait for, which may be that of a mended line of an earlier request,
+    /// or any other. So only if it would otherwise wait for ever, or if no job is lost with it.
+    follows_ids: bool,
 }
 
 impl Holder {
     fn of(state: &State, spec: &Spec) -> Option<Self> {
         let job = state.job(state.unique(spec.unique.as_deref()?)?)?;
-        let awaited = can_be_replaced(job).then(|| state.dependencies(job.id).iter().map(|dep| dep.on).collect());
-        // Later jobs of its own group may be later stages, which wait for it.
-        let is_missed = |group: &Arc<str>| !spec.groups.contains(group) && state.has_later_member(group, job.id);
-        let misses_members = depends(spec).any(|on| matches!(on, JobRef::Group(group) if is_missed(group)));
-        Some(Self { id: job.id, awaited, misses_members })
+        let awaited: BTreeSet<JobId> = state.dependencies(job.id).iter().map(|dep| dep.on).collect();
+        let has_failed = |id: &JobId| state.job(*id).is_some_and(|job| job.hold == Hold::Buried);
+        let follows_ids = if has_failed(&job.id) { !state.is_awaited(job.id) } else { awaited.iter().any(has_failed) };
+        Some(Self { id: job.id, awaited, can_be_replaced: can_be_replaced(job), follows_ids })
+    }
+
+    /// A script may name the job itself, as the last one that it submitted.
+    fn awaits(&self, id: JobId) -> bool {
+        id == self.id || self.awaited.contains(&id)
     }
 }
 

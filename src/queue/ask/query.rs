@@ -255,9 +255,9 @@ impl State {
         self.dependencies.of(id)
     }
 
-    /// Whether the group has a live job that was submitted after this one.
-    pub fn has_later_member(&self, group: &Arc<str>, id: JobId) -> bool {
-        self.dependencies.groups.has_later(group, id)
+    /// Whether a live job names this one in its dependencies.
+    pub fn is_awaited(&self, id: JobId) -> bool {
+        self.dependencies.dependents_of(id).next().is_some()
     }
 
     /// The obstacles that keep a live job from running.

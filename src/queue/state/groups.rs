@@ -118,12 +118,6 @@ impl Groups {
         first.and_then(|((_, span), bits)| id_bitmap::ids(*span, *bits).next()).is_some_and(|member| member < id)
     }
 
-    /// Whether the group has a live member with a higher id.
-    pub fn has_later(&self, group: &Arc<str>, id: JobId) -> bool {
-        let last = self.members.range((group.clone(), 0)..=(group.clone(), u64::MAX)).next_back();
-        last.is_some_and(|((_, span), bits)| id_bitmap::ids(*span, *bits).any(|member| member > id))
-    }
-
     /// Whether this live job is in the group.
     pub fn has(&self, group: &Arc<str>, id: JobId) -> bool {
         let (span, bit) = id_bitmap::place(id);

@@ -1,4 +1,4 @@
-//! kick: a buried, delayed, failed or canceled job runs again, now.
+//! kick: a buried, delayed, failed or canceled job runs again, now, unless it ended before its time.
 //!
 //! A job that runs again waits again for the jobs that it waits for, if they are live. So jobs that are kicked together
 //! run in their order, whichever way they are named: each is kicked after those that it waits for.
