@@ -154,6 +154,8 @@ pub struct Job {
     last: Option<(LeaseId, How)>,
     /// That of the last edit.
     mark: u64,
+    /// Its holder has buried it, and nobody has put it aside since.
+    has_failed: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -171,13 +173,17 @@ enum Phase {
 impl Job {
     /// The job after this call. `None` if the call can't have had this outcome.
     pub fn after(&self, call: &JobCall) -> Option<Self> {
+        // From feature level 9 on. Before, that changed nothing, and the judge does not know the level.
+        if self.has_failed && matches!((call.ask, call.outcome), (Ask::Bury, Some(Outcome::Done))) {
+            return Some(Self { has_failed: false, ..*self });
+        }
         let (next, outcome) = self.answer(call.ask)?;
         call.outcome.is_none_or(|known| known == outcome).then_some(next)
     }
 
     fn answer(&self, ask: Ask) -> Option<(Self, Outcome)> {
         use Phase::{Absent, Buried, Canceled, Deleted, Held, Success, Waiting};
-        let to = |phase| Some((Self { phase, ..*self }, Outcome::Done));
+        let to = |phase| Some((Self { phase, has_failed: false, ..*self }, Outcome::Done));
         let same = |outcome| Some((*self, outcome));
         match (ask, self.phase) {
             (Ask::Read, phase) => same(Outcome::Is(phase.status())),
@@ -187,7 +193,8 @@ impl Job {
             (Ask::Submit | Ask::Grant(_) | Ask::FindMark(_), _) => None,
             (Ask::Touch(lease), Held(held)) if lease == held => same(Outcome::Done),
             (Ask::End(lease, how), Held(held)) if lease == held => {
-                Some((Self { phase: how.phase(), last: Some((lease, how)), ..*self }, Outcome::Done))
+                let has_failed = how == How::Bury;
+                Some((Self { phase: how.phase(), last: Some((lease, how)), has_failed, ..*self }, Outcome::Done))
             }
             (Ask::End(lease, how), _) if self.last == Some((lease, how)) => same(Outcome::Done),
             (Ask::Cancel, Waiting | Buried) => to(Canceled),
