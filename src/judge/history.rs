@@ -154,7 +154,7 @@ pub struct Job {
     last: Option<(LeaseId, How)>,
     /// That of the last edit.
     mark: u64,
-    /// Its holder has buried it, and nobody has put it aside since.
+    /// It is buried, and may count as failed: below feature level 7 an operator's bury made it so as well.
     has_failed: bool,
 }
 
@@ -200,7 +200,7 @@ impl Job {
             (Ask::Cancel, Waiting | Buried) => to(Canceled),
             (Ask::Kick, Buried | Canceled) => to(Waiting),
             (Ask::Kick, Waiting | Held(_) | Success) => same(Outcome::Same),
-            (Ask::Bury, Waiting) => to(Buried),
+            (Ask::Bury, Waiting) => Some((Self { phase: Buried, has_failed: true, ..*self }, Outcome::Done)),
             (Ask::Bury, Buried) => same(Outcome::Same),
             (Ask::Edit(mark), Waiting | Buried) => Some((Self { mark, ..*self }, Outcome::Done)),
             (Ask::Delete, Waiting | Buried | Success | Canceled) => {

@@ -316,8 +316,8 @@ fn removal_waits_until_outputs_are_copied_and_goes_on_when_it_is_repeated() {
 }
 
 /// Three nodes of the last release, and its program. `None` in a clone without its history.
-fn released_cluster() -> Option<(Cluster, PathBuf)> {
-    let Some(released) = released_program(&[]) else {
+fn released_cluster(release: &[&str]) -> Option<(Cluster, PathBuf)> {
+    let Some(released) = released_program(release) else {
         eprintln!("skipped: this clone lacks the released commit; git fetch --unshallow brings it");
         return None;
     };
@@ -331,7 +331,7 @@ fn released_cluster() -> Option<(Cluster, PathBuf)> {
 /// Nodes, workers and command lines of both versions read what the others keep.
 #[test]
 fn outputs_are_whole_while_a_cluster_is_upgraded() {
-    let Some((cluster, released)) = released_cluster() else { return };
+    let Some((cluster, released)) = released_cluster(&[]) else { return };
     let _worker = Process::start_version(&released, &cluster, "old-worker", &["worker", "-q", "old", "--slots", "1"]);
     let (expected, last) = (numbers(300_000), cluster.leader().id);
     let others = cluster.nodes.iter().filter(|node| node.id != last).map(Some);
@@ -363,7 +363,7 @@ fn outputs_are_whole_while_a_cluster_is_upgraded() {
 
 #[test]
 fn member_of_an_older_version_goes_with_a_word_about_its_output() {
-    let Some((cluster, _)) = released_cluster() else { return };
+    let Some((cluster, _)) = released_cluster(&["bf98193"]) else { return };
     let old = cluster.leader().id;
     let others: Vec<&Node> = cluster.nodes.iter().filter(|node| node.id != old).collect();
     others.iter().for_each(|node| restart_with(&cluster, node, None));
