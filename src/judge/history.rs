@@ -12,6 +12,7 @@ use std::{
 use super::linear::Timed;
 use crate::queue::{
     applied::Answer,
+    feature_level::FeatureLevel,
     ids::{JobId, LeaseId},
     job::Status,
 };
@@ -72,7 +73,8 @@ pub enum Ask {
     /// Unless it runs.
     Cancel,
     Kick,
-    Bury,
+    /// The cluster had at least this feature level, on which it depends whether a failed job can be put aside.
+    Bury(FeatureLevel),
     Delete,
     /// It leaves a mark in the spec that no other edit has.
     Edit(u64),
@@ -154,8 +156,6 @@ pub struct Job {
     last: Option<(LeaseId, How)>,
     /// That of the last edit.
     mark: u64,
-    /// It is buried, and may count as failed: below feature level 7 an operator's bury made it so as well.
-    has_failed: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
@@ -164,18 +164,36 @@ enum Phase {
     Absent,
     Waiting,
     Held(LeaseId),
-    Buried,
+    Buried(Cause),
     Success,
     Canceled,
     Deleted,
 }
 
+/// Why a job is buried.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Cause {
+    Failed,
+    PutAside,
+    /// One of the two: the feature level of a bury is not known well enough.
+    Either,
+}
+
 impl Job {
     /// The job after this call. `None` if the call can't have had this outcome.
     pub fn after(&self, call: &JobCall) -> Option<Self> {
-        // From feature level 9 on. Before, that changed nothing, and the judge does not know the level.
-        if self.has_failed && matches!((call.ask, call.outcome), (Ask::Bury, Some(Outcome::Done))) {
-            return Some(Self { has_failed: false, ..*self });
+        // From feature level 9 on a bury puts a failed job aside. Before, it changed nothing.
+        if let (Ask::Bury(level), Phase::Buried(cause @ (Cause::Failed | Cause::Either))) = (call.ask, self.phase) {
+            let is_new = level >= FeatureLevel(9);
+            let cause = match call.outcome {
+                Some(Outcome::Same) if !is_new => cause,
+                Some(Outcome::Same) if cause == Cause::Either => Cause::PutAside,
+                Some(Outcome::Done) => Cause::PutAside,
+                None if is_new => Cause::PutAside,
+                None => Cause::Either,
+                Some(_) => return None,
+            };
+            return Some(Self { phase: Phase::Buried(cause), ..*self });
         }
         let (next, outcome) = self.answer(call.ask)?;
         call.outcome.is_none_or(|known| known == outcome).then_some(next)
@@ -183,30 +201,30 @@ impl Job {
 
     fn answer(&self, ask: Ask) -> Option<(Self, Outcome)> {
         use Phase::{Absent, Buried, Canceled, Deleted, Held, Success, Waiting};
-        let to = |phase| Some((Self { phase, has_failed: false, ..*self }, Outcome::Done));
+        let to = |phase| Some((Self { phase, ..*self }, Outcome::Done));
         let same = |outcome| Some((*self, outcome));
         match (ask, self.phase) {
             (Ask::Read, phase) => same(Outcome::Is(phase.status())),
             (Ask::Submit, Absent) => to(Waiting),
             (Ask::Grant(lease), Waiting) => to(Held(lease)),
-            (Ask::FindMark(mark), Waiting | Held(_) | Buried) if mark == self.mark => same(Outcome::Done),
+            (Ask::FindMark(mark), Waiting | Held(_) | Buried(_)) if mark == self.mark => same(Outcome::Done),
             (Ask::Submit | Ask::Grant(_) | Ask::FindMark(_), _) => None,
             (Ask::Touch(lease), Held(held)) if lease == held => same(Outcome::Done),
             (Ask::End(lease, how), Held(held)) if lease == held => {
-                let has_failed = how == How::Bury;
-                Some((Self { phase: how.phase(), last: Some((lease, how)), has_failed, ..*self }, Outcome::Done))
+                Some((Self { phase: how.phase(), last: Some((lease, how)), ..*self }, Outcome::Done))
             }
             (Ask::End(lease, how), _) if self.last == Some((lease, how)) => same(Outcome::Done),
-            (Ask::Cancel, Waiting | Buried) => to(Canceled),
-            (Ask::Kick, Buried | Canceled) => to(Waiting),
+            (Ask::Cancel, Waiting | Buried(_)) => to(Canceled),
+            (Ask::Kick, Buried(_) | Canceled) => to(Waiting),
             (Ask::Kick, Waiting | Held(_) | Success) => same(Outcome::Same),
-            (Ask::Bury, Waiting) => Some((Self { phase: Buried, has_failed: true, ..*self }, Outcome::Done)),
-            (Ask::Bury, Buried) => same(Outcome::Same),
-            (Ask::Edit(mark), Waiting | Buried) => Some((Self { mark, ..*self }, Outcome::Done)),
-            (Ask::Delete, Waiting | Buried | Success | Canceled) => {
+            (Ask::Bury(level), Waiting) if level >= FeatureLevel(7) => to(Buried(Cause::PutAside)),
+            (Ask::Bury(_), Waiting) => to(Buried(Cause::Either)),
+            (Ask::Bury(_), Buried(_)) => same(Outcome::Same),
+            (Ask::Edit(mark), Waiting | Buried(_)) => Some((Self { mark, ..*self }, Outcome::Done)),
+            (Ask::Delete, Waiting | Buried(_) | Success | Canceled) => {
                 Some((Self { phase: Deleted, ..Self::default() }, Outcome::Done))
             }
-            (Ask::Touch(_) | Ask::End(..) | Ask::Cancel | Ask::Kick | Ask::Bury | Ask::Delete | Ask::Edit(_), _) => {
+            (Ask::Touch(_) | Ask::End(..) | Ask::Cancel | Ask::Kick | Ask::Bury(_) | Ask::Delete | Ask::Edit(_), _) => {
                 same(Outcome::Refused)
             }
         }
@@ -218,7 +236,7 @@ impl How {
         match self {
             Self::Success => Phase::Success,
             Self::Release => Phase::Waiting,
-            Self::Bury => Phase::Buried,
+            Self::Bury => Phase::Buried(Cause::Failed),
         }
     }
 }
@@ -229,9 +247,31 @@ impl Phase {
             Self::Absent | Self::Deleted => None,
             Self::Waiting => Some(Status::Queued),
             Self::Held(_) => Some(Status::Running),
-            Self::Buried => Some(Status::Buried),
+            Self::Buried(_) => Some(Status::Buried),
             Self::Success => Some(Status::Success),
             Self::Canceled => Some(Status::Canceled),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{
+        Outcome::{Done, Same},
+        *,
+    };
+
+    /// Whether a job that is buried like this can answer two buries so.
+    fn can_answer(cause: Cause, level: u32, outcomes: [Outcome; 2]) -> bool {
+        let bury = |outcome| JobCall { ask: Ask::Bury(FeatureLevel(level)), outcome: Some(outcome) };
+        let job = Job { phase: Phase::Buried(cause), ..Job::default() };
+        outcomes.into_iter().try_fold(job, |job, outcome| job.after(&bury(outcome))).is_some()
+    }
+
+    #[test]
+    fn bury_changes_a_failed_job_once_and_one_that_is_put_aside_never() {
+        assert!(can_answer(Cause::Failed, 9, [Done, Same]) && can_answer(Cause::Failed, 8, [Same, Same]));
+        assert!(!can_answer(Cause::Failed, 9, [Same, Same]) && !can_answer(Cause::Failed, 9, [Done, Done]));
+        assert!(can_answer(Cause::PutAside, 9, [Same, Same]) && !can_answer(Cause::PutAside, 9, [Done, Same]));
     }
 }

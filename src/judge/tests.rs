@@ -10,6 +10,7 @@ use super::{
 };
 use crate::queue::{
     applied::Answer,
+    feature_level::FeatureLevel,
     ids::{JobId, LeaseId},
     job::Status,
 };
@@ -55,7 +56,7 @@ fn history_that_breaks_a_promise_is_found_out() {
             }),
         ),
         ("P6", one_job(&[(Submit, Done), (GRANT, Done), (Read, Is(Some(Status::Queued)))])),
-        ("P6", one_job(&[(Submit, Done), (GRANT, Done), (FINISH, Done), (Bury, Done)])),
+        ("P6", one_job(&[(Submit, Done), (GRANT, Done), (FINISH, Done), (Bury(FeatureLevel::NEWEST), Done)])),
         ("P6", one_job(&[(Submit, Done), (Edit(1), Done), (Edit(2), Done), (FindMark(1), Done)])),
         ("P6", one_job(&[(Submit, Done), (GRANT, Done), (Edit(1), Done)])),
         ("P7", also(SUBMITTED, |told| told.repeats.push([Answer::Done, Answer::Jobs(Vec::new())]))),

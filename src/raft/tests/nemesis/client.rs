@@ -19,6 +19,7 @@ use crate::judge::{Ask, DoorCall, History, How, OPEN, Outcome, Span, Wait};
 use crate::queue::{
     access::Role,
     command::{CancelHow, Claim, Edit, Key, LeaseAction, LeaseItem, Wanted},
+    feature_level::FeatureLevel,
     ids::{LeaseId, WallMs},
     job::{Depends, FinalStatuses, JobRef, Status, When},
     refusal::Refusal,
@@ -58,6 +59,11 @@ impl Shared {
     pub fn progress(&self) -> String {
         let stands = |node: &Node| format!("level {}, {}", node.feature_level(), node.core().metrics());
         self.nodes().iter().map(stands).collect::<Vec<_>>().join("; ")
+    }
+
+    /// The feature level that the cluster has at least.
+    fn level(&self) -> FeatureLevel {
+        self.nodes().iter().map(Node::feature_level).max().unwrap_or_default()
     }
 
     fn some_node(&self, rng: &mut StdRng) -> Option<Node> {
@@ -291,7 +297,7 @@ impl Client {
             0..3 => (Ask::Cancel, Command::Cancel { ids, how: CancelHow::Waiting, reason: None }),
             3..6 => (Ask::Kick, Command::Kick { ids }),
             6 => (Ask::Delete, Command::Delete { ids }),
-            _ => (Ask::Bury, Command::Bury { ids, reason: None }),
+            _ => (Ask::Bury(self.shared.level()), Command::Bury { ids, reason: None }),
         };
         self.ask_about(job, ask, command).await;
     }
