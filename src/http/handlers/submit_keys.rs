@@ -11,7 +11,7 @@ use std::{
 
 use futures::future::join_all;
 
-use super::submit_outdated::{cancel, outdated, succeeded};
+use super::submit_outdated::{cancel, outdated};
 use crate::{
     answers::read,
     api::{
@@ -28,7 +28,8 @@ use crate::{
         feature_level::FeatureLevel,
         ids::JobId,
         job::{Hold, Job, JobRef, OpStatus, Spec},
-        rows::{Row, RowKey, Rows},
+        once,
+        rows::{Changes, Row, RowKey, Rows},
     },
     raft::{Consistency, View},
 };
@@ -89,7 +90,7 @@ fn with_keys(view: &View, mut submission: Submission, keys: Vec<Key>) -> Submiss
     for (key, live) in keys.into_iter().zip(seen.value) {
         let Ok(spec) = &mut submission.jobs[key.at] else { continue };
         let Some(first) = &spec.unique else { continue };
-        let ended = || succeeded(&*seen.rows, first).filter(|_| submission.once);
+        let ended = || once::succeeded(&Changes::default(), &*seen.rows, first).filter(|_| submission.once);
         let old = live.or_else(ended).and_then(|id| stored(&*seen.rows, id));
         let is_same =
             |old: Arc<Spec>| does_the_same((&**spec, key.inherited), (&*old, read::inherited(&*seen.rows, &old)));

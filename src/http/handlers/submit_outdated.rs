@@ -11,10 +11,10 @@ use crate::{
     queue::{
         State,
         command::{CancelHow, Command},
-        feature_level::FeatureLevel,
         ids::JobId,
         job::{Hold, Job, JobRef, Spec, Status},
-        rows::{RowKey, Rows},
+        once,
+        rows::{Changes, RowKey, Rows},
     },
     raft::View,
 };
@@ -31,9 +31,7 @@ pub fn outdated(view: &View, specs: &[Option<Arc<Spec>>], mut refused: Vec<usize
     let ((holders, level), rows) = (&seen.value, &*seen.rows);
     // The job that each line will be answered with, unless it is a new one.
     let job = |(spec, holder): (&Option<Arc<Spec>>, &Option<Holder>)| {
-        let (spec, unique) = spec.as_ref().and_then(|spec| Some((spec, spec.unique.as_ref()?)))?;
-        let may_be_in_doubt = *level >= FeatureLevel(9) && !spec.policy.rerun_on_loss;
-        let ended = || succeeded(rows, unique).or_else(|| may_be_in_doubt.then(|| in_doubt(rows, unique))?);
+        let ended = || once::done(&Changes::default(), rows, *level, spec.as_ref()?);
         holder.as_ref().map(|holder| holder.id).or_else(ended)
     };
     let jobs: Vec<Option<JobId>> = specs.iter().zip(holders).map(job).collect();
@@ -64,33 +62,6 @@ pub fn cancel(ids: Vec<JobId>) -> Command {
     let reason = Some("its list was given again, and it waits for another job there".into());
     let command = Box::new(Command::Cancel { ids: ids.clone(), how: CancelHow::Waiting, reason });
     Command::Chunk { command, ids, versions: Vec::new(), next: None }
-}
-
-/// The first job that has succeeded with this key.
-pub fn succeeded(rows: &dyn Rows, unique: &Arc<str>) -> Option<JobId> {
-    let mut first = None;
-    rows.scan(&RowKey::Succeeded(unique.clone(), JobId(0)), &mut |key, _| {
-        if let RowKey::Succeeded(of, id) = key {
-            first = (of == *unique).then_some(id);
-        }
-        false
-    });
-    first
-}
-
-/// The last ended job with this key, if it failed by a loss and must not run twice.
-fn in_doubt(rows: &dyn Rows, unique: &Arc<str>) -> Option<JobId> {
-    let mut last = None;
-    rows.scan(&RowKey::Unique(unique.clone(), JobId(0)), &mut |key, _| match key {
-        RowKey::Unique(of, id) if of == *unique => {
-            last = Some(id);
-            true
-        }
-        _ => false,
-    });
-    let id = last?;
-    let job = rows.get(&RowKey::Ended(id)).or_else(|| rows.get(&RowKey::Archived(id)))?.into_ended()?.job;
-    (job.status() == Status::Error && job.is_in_doubt()).then_some(id)
 }
 
 /// The live job that has the key of a spec.

@@ -4,6 +4,7 @@ mod deadline;
 pub mod demand;
 pub mod kept_jobs;
 pub mod offers;
+pub mod once;
 mod pool_view;
 pub mod query;
 mod short;

@@ -11,7 +11,7 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use crate::queue::{
-    ask::kept_jobs,
+    ask::{kept_jobs, once},
     model::{
         applied::{Answer, Submitted},
         command::Member,
@@ -200,7 +200,7 @@ impl<'a> Planner<'a, '_> {
             if let Some(earlier) = self.unique.get(&**unique) {
                 return Ok(Plan::Same(spec.clone(), *earlier));
             }
-            let done = || succeeded(self.step, unique).or_else(|| ended_in_doubt(self.step, spec));
+            let done = || once::done(&self.step.state.changes, self.step.rows, self.step.state.level, spec);
             if self.succeeded == Succeeded::AreDone
                 && let Some(id) = done()
             {
@@ -232,33 +232,6 @@ impl<'a> Planner<'a, '_> {
         }
         self.kinds.add(state, spec, &template.shape)
     }
-}
-
-/// The first job that has succeeded with this unique key, if it still exists.
-fn succeeded(step: &Step, unique: &Arc<str>) -> Option<JobId> {
-    let mut first = None;
-    step.state.changes.scan(step.rows, &RowKey::Succeeded(unique.clone(), JobId(0)), &mut |key, _| {
-        if let RowKey::Succeeded(of, id) = key {
-            first = (of == unique).then_some(*id);
-        }
-        false
-    });
-    first
-}
-
-/// The last job with the key of a spec that must not run twice, if it failed by a loss: it may have done its work. From
-/// feature level 9 on.
-fn ended_in_doubt(step: &Step, spec: &Spec) -> Option<JobId> {
-    let unique = spec.unique.as_ref().filter(|_| !spec.policy.rerun_on_loss && step.state.level >= FeatureLevel(9))?;
-    let mut last = None;
-    step.state.changes.scan(step.rows, &RowKey::Unique(unique.clone(), JobId(0)), &mut |key, _| match key {
-        RowKey::Unique(of, id) if of == unique => {
-            last = Some(*id);
-            true
-        }
-        _ => false,
-    });
-    last.filter(|id| step.ended(*id).is_some_and(|job| job.status() == Status::Error && job.is_in_doubt()))
 }
 
 /// Checks whether there is room for the queue, shape and groups of this spec.
