@@ -110,8 +110,7 @@ fn planned(step: &Step, job: &Job) -> Hold {
         When::Delay(ms) if submitted_at.clocks.cluster.after(ms) > step.now() => {
             Hold::Delayed(submitted_at.clocks.cluster.after(ms))
         }
-        // As at a submission, only a tick knows whether this time has come.
-        When::RunAt(at) if at.0 > 0 => Hold::RunAt(at),
+        When::RunAt(at) if at > step.wall() => Hold::RunAt(at),
         When::Now | When::Delay(_) | When::RunAt(_) => Hold::None,
     }
 }

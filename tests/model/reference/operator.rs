@@ -76,7 +76,7 @@ impl Model {
             let spec = Arc::clone(&self.jobs[&id].spec);
             self.create_limits(&spec);
         }
-        let (keeps_time, now) = (was_final && self.level >= FeatureLevel(9), self.now.cluster);
+        let (keeps_time, now) = (was_final && self.level >= FeatureLevel(9), self.now);
         let job = self.job(id)?;
         for op in job.ops.iter_mut().skip_while(|op| op.status == OpStatus::Success) {
             op.status = OpStatus::Queued;
@@ -84,7 +84,8 @@ impl Model {
             op.lost = 0;
             op.start_failures = 0;
         }
-        let is_over = matches!(job.planned, Hold::Delayed(until) if until <= now);
+        let is_over = matches!(job.planned, Hold::Delayed(until) if until <= now.cluster)
+            || matches!(job.planned, Hold::RunAt(at) if at <= now.wall);
         let waits = keeps_time && !is_over && job.ops.iter().all(|op| op.last.is_none());
         job.hold = Lasting::exactly(if waits { job.planned.clone() } else { Hold::None });
         self.changed(id);
