@@ -14,12 +14,13 @@ use clap::{Arg, ArgAction, Command, CommandFactory, Parser};
 
 use super::{Cli, bare_command::understood};
 
-const RELEASED: [&str; 5] = [
+const RELEASED: [&str; 6] = [
     include_str!("../../tests/released/0ea4714/cli.txt"),
     include_str!("../../tests/released/a4ce49b/cli.txt"),
     include_str!("../../tests/released/ded1daf/cli.txt"),
     include_str!("../../tests/released/bf98193/cli.txt"),
     include_str!("../../tests/released/390943e/cli.txt"),
+    include_str!("../../tests/released/3e55246/cli.txt"),
 ];
 const REQUIRED: &str = "required";
 

@@ -13,7 +13,7 @@ use crate::{
 
 const PAGE: &str = "docs/operations.md";
 /// A release that knows levels up to this one, and not all of today's.
-const RELEASE: (&str, u64) = ("390943e", 8);
+const RELEASE: (&str, u64) = ("3e55246", 9);
 
 #[test]
 fn level_is_held_on_the_way_there_and_back_until_the_operator_lets_go() {

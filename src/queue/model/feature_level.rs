@@ -84,7 +84,7 @@ impl FeatureLevel {
     /// The level of a new cluster.
     pub const FIRST: Self = Self(1);
     /// The newest level that this version knows.
-    pub const NEWEST: Self = Self(9);
+    pub const NEWEST: Self = Self(10);
 }
 
 impl Default for FeatureLevel {
