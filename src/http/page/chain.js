@@ -6,7 +6,7 @@ import { action, h, put, stateOf } from "./dom.js";
 
 /** So many steps are followed each way, and so many jobs are shown in each. */
 const STEPS = 12, SHOWN = 8;
-const FIELDS = "id,name,status,fail_reason,blocked_by";
+const FIELDS = "id,name,status,fail_reason,blocked_by,held_by";
 
 const list = query => ask(`/v1/jobs?${new URLSearchParams({ fields: FIELDS, ...query })}`).then(answer => answer.jobs);
 

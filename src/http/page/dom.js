@@ -104,10 +104,13 @@ export const state = status => h(`span.state.${status}`, {}, STATES[status] ?? s
 
 /** Reasons that say nothing about the command. */
 const STOPPED = ["killed", "interrupted"];
-/** The same for a job whose `fail_reason` is known. */
-export function stateOf({ missing, status, fail_reason: reason }) {
+/** Whether somebody has set it aside, perhaps after a failure. */
+export const isAside = job => Boolean(job.held_by?.some(text => text.startsWith("put aside")));
+/** The same as `state`, for a job whose `fail_reason` is known. */
+export function stateOf(job) {
+  const { missing, status, fail_reason: reason } = job;
   if (missing) return state("deleted");
-  if (status === "buried" && [null, "resources_impossible"].includes(reason)) return state("aside");
+  if (status === "buried" && (isAside(job) || [null, "resources_impossible"].includes(reason))) return state("aside");
   return state(status === "canceled" && reason && !STOPPED.includes(reason) ? "discarded" : status);
 }
 

@@ -4,7 +4,7 @@ import { ask, jsonText, number, plain } from "./api.js";
 import { act, hasEnded, isAtWork, isWaiting } from "./acts.js";
 import { chain } from "./chain.js";
 import { around, reason } from "./details.js";
-import { action, coming, command, confirm, count, digits, duration, failure, h, memory, put, refreshSoon, stateOf, when } from "./dom.js";
+import { action, coming, command, confirm, count, digits, duration, failure, h, isAside, memory, put, refreshSoon, stateOf, when } from "./dom.js";
 import { done } from "./notice.js";
 import { files, written } from "./output.js";
 import { bar, runsSince } from "./progress.js";
@@ -98,7 +98,7 @@ export function job(id, closeAddress) {
     }), job => ["running", "canceling"].includes(job.status)],
     [action("Stop after this step", post("cancel", { after_op: true })), job => job.status === "running" && job.ops.length > 1],
     [together("Priority", "priority"), isWaiting],
-    [action("Set aside", post("bury")), isWaiting],
+    [action("Set aside", post("bury")), job => isWaiting(job) || job.status === "buried" && !isAside(job)],
     [together("Archive", "archive"), job => hasEnded(job) && job.status !== "error" && !job.archived],
   ];
   verbs.append(...acts.map(([node]) => node));
@@ -141,7 +141,7 @@ export function job(id, closeAddress) {
   const childrenOf = job => job.ops.flatMap(op => op.result?.jobs ?? []).filter(child => Array.isArray(child) && child[0] === true).map(([, id]) => id);
   async function readChildren(job) {
     const ids = childrenOf(job);
-    const found = ids.length ? (await ask(`/v1/jobs?fields=id,name,status,fail_reason&ids=${ids.slice(0, CHILDREN)}`)).jobs : [];
+    const found = ids.length ? (await ask(`/v1/jobs?fields=id,name,status,fail_reason,held_by&ids=${ids.slice(0, CHILDREN)}`)).jobs : [];
     put(children, found.length ? h("div", {}, h("h3", {}, `Its jobs (${digits(ids.length)})`), h("ul.plain", {}, found.map(child =>
       h("li", {}, jobLink(child.id), " ", child.name != null && `${plain(child.name)} `, stateOf(child))))) : "");
   }
