@@ -36,7 +36,7 @@ fn requests_have_the_fields_that_are_described() {
         ("Op", read::<OpSpec>()),
         ("Needs", read::<NeedsSpec>()),
         ("Backoff", read::<Backoff>()),
-        ("Batch", read::<SubmitRequest>()),
+        ("Batch", read::<super::submit::Batch<Spec>>()),
         ("Cancel", read::<CancelRequest>()),
         ("Bury", read::<BuryRequest>()),
         ("SetPriority", read::<PriorityRequest>()),
@@ -61,6 +61,8 @@ fn requests_have_the_fields_that_are_described() {
     ] {
         assert_eq!(described(name), known, "{name}");
     }
+    // A field more would break programs that name all fields of this type.
+    assert_eq!(Vec::from_iter(described("Batch").symmetric_difference(&read::<SubmitRequest>())), ["earlier"]);
 }
 
 /// The fields of a verb stand beside those of the call.

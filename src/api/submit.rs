@@ -51,6 +51,8 @@ pub struct Submission {
     pub atomic: bool,
     /// Leaves out jobs whose unique key has succeeded.
     pub once: bool,
+    /// With `once`: members of groups up to this id stand in earlier requests of the same list.
+    pub earlier: JobId,
     /// The environments that jobs refer to, by digest. They are stored before the jobs are submitted.
     pub environments: BTreeMap<u128, Json>,
     /// The client sent a single spec, not a batch.
@@ -63,13 +65,14 @@ pub struct Submission {
 /// each can be refused on its own.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, bound = "S: Deserialize<'de>")]
-struct Batch<S> {
+pub(super) struct Batch<S> {
     #[serde(deserialize_with = "object::short_list")]
     jobs: Vec<S>,
     #[serde(default, deserialize_with = "object::or_absent")]
     atomic: bool,
     #[serde(default, deserialize_with = "object::or_absent")]
     once: bool,
+    earlier: Option<JobId>,
     environment: Option<Environment>,
 }
 
@@ -128,7 +131,7 @@ fn decode_batch(body: &[u8], submitter: &str) -> Result<Submission, Refusal> {
     let batch: Batch<&RawValue> = match serde_json::from_slice(body) {
         Ok(batch) => batch,
         Err(_) => {
-            return Err(decode::<SubmitRequest>(body)
+            return Err(decode::<Batch<IgnoredAny>>(body)
                 .err()
                 .unwrap_or(Refusal::invalid("jobs", "jobs is a list of specs")));
         }
@@ -139,7 +142,7 @@ fn decode_batch(body: &[u8], submitter: &str) -> Result<Submission, Refusal> {
 impl Submission {
     fn of_batch<S>(batch: Batch<S>, read: impl Fn(S) -> Result<Spec, Refusal>, submitter: &str) -> Self {
         let submission = Self::of(batch.jobs.into_iter().map(read), batch.environment, submitter);
-        Self { atomic: batch.atomic, ..submission }.once(batch.once)
+        Self { atomic: batch.atomic, earlier: batch.earlier.unwrap_or_default(), ..submission }.once(batch.once)
     }
 
     fn of(
@@ -170,7 +173,7 @@ impl Submission {
         });
         let mut jobs: Vec<_> = jobs.map(|job| job.map_err(Refusal::short)).collect();
         refuse_circles(&mut jobs);
-        Self { jobs, atomic: false, once: false, environments, lone: false, until_start }
+        Self { jobs, atomic: false, once: false, earlier: JobId(0), environments, lone: false, until_start }
     }
 
     /// A job without a unique key can't be told from others, so it is refused.

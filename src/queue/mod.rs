@@ -84,7 +84,7 @@ mod step;
 pub(crate) mod testing;
 mod verbs;
 
-pub use ask::{demand, once, query};
+pub use ask::{demand, list, once, query};
 pub use model::{
     access, applied, check, command, fail_reason, faults, feature_level, id_bitmap, ids, job, limits, needs, notice,
     refusal, schedule, settings, template, totals,

@@ -70,7 +70,11 @@ pub fn accepts(space: DiskState, command: &Command) -> bool {
 /// count as missed.
 fn brings_jobs(command: &Command) -> bool {
     match command {
-        Command::Submit { .. } | Command::SubmitOnce { .. } | Command::Edit { .. } => true,
+        Command::Submit { .. }
+        | Command::SubmitOnce { .. }
+        | Command::SubmitAgain { .. }
+        | Command::Edit { .. }
+        | Command::EditNeeds { .. } => true,
         Command::Schedule(_) => !frees_space_or_holds_work(command),
         _ => false,
     }

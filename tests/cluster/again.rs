@@ -1,6 +1,11 @@
 //! What people do once something has failed: they give a list again, with other limits, or submit the next night's job.
 
-use crate::{answers::typed, harness::Cluster, holders::await_newest_level};
+use crate::{
+    answers::typed,
+    harness::{Cluster, Node, SETTLE, eventually},
+    holders::await_newest_level,
+    upgrade::released_program,
+};
 
 #[test]
 fn commands_that_do_different_things_are_different_jobs_of_a_list() {
@@ -144,6 +149,37 @@ fn list_given_again_runs_nothing_that_may_have_run_and_must_not_twice() {
 fn jobs_behind_a_mended_line_wait_for_the_new_job() {
     let cluster = Cluster::of_one();
     await_newest_level(&cluster);
+    mend_a_line(cluster);
+}
+
+#[test]
+fn line_is_mended_also_before_the_log_does_it_in_one_step() {
+    mend_a_line(at_level_9(|node| node.start_with(&["--init-if-new", "--feature-level-max", "9"])));
+}
+
+#[test]
+fn node_of_an_older_version_takes_a_list_in_several_requests() {
+    let Some(released) = released_program(&["3e55246"]) else {
+        return eprintln!("skipped: this clone lacks the released commit; git fetch --unshallow brings it");
+    };
+    let cluster = at_level_9(|node| {
+        node.runs(Some(&released));
+        node.start();
+    });
+    assert_eq!(typed(&cluster, PART_AND_MERGE).stdout, "1\n2\n");
+}
+
+fn at_level_9(start: impl FnOnce(&Node)) -> Cluster {
+    let cluster = Cluster::builder().nodes(1).lay_out();
+    start(cluster.node(1));
+    cluster.settle();
+    eventually("the level is in force", SETTLE, || {
+        (cluster.status(cluster.node(1))["feature_level"] == 9).then_some(())
+    });
+    cluster
+}
+
+fn mend_a_line(cluster: Cluster) {
     let list = |first: &str| {
         let behind = |name| format!(r#"'{{"shell": "echo {name} >> ran", "depends": [[-1, ["success"]]]}}'"#);
         format!(
@@ -160,6 +196,9 @@ fn jobs_behind_a_mended_line_wait_for_the_new_job() {
     assert_eq!(typed(&cluster, &refused).stdout, "buried\nblocked\nblocked\n", "a refused list changes nothing");
     let faulty = format!("{} >&2; raftq list -o status", list(r#"echo a >> ran", "name": ""#));
     assert_eq!(typed(&cluster, &faulty).stdout, "buried\nblocked\nblocked\n", "nor does a refused line");
+    let typo = r#"echo a >> ran"}' '{"shell": "echo b >> ran", "depends": [[-1, []]]}' '{"depends": [["@typo", []]], "shell": "x"#;
+    let aborted = format!("{} --atomic >&2; raftq list -o status", list(typo));
+    assert_eq!(typed(&cluster, &aborted).stdout, "buried\nblocked\nblocked\n", "nor a list that is refused as a whole");
     let mended = format!("{} && raftq wait 4-6 >&2; cat ran", list("echo a >> ran"));
     for _ in 0..2 {
         assert_eq!(typed(&cluster, &mended).stdout, "4\n5\n6\na\nb\nc\n");
@@ -301,4 +340,84 @@ fn needs_that_a_failure_has_raised_come_down_when_they_are_said_again() {
     assert!(needs().as_u64() > Some(10), "{}", needs());
     assert_eq!(typed(&cluster, "raftq edit 1 --set needs.time_s=10").code, 0);
     assert_eq!(needs(), 10);
+}
+
+#[test]
+fn needs_that_are_said_again_come_down_whatever_else_the_edit_changes() {
+    let cluster = Cluster::of_one();
+    await_newest_level(&cluster);
+    typed(&cluster, "raftq submit --time 10s --time-limit 100ms --wait -- sleep 60");
+    let needs = || cluster.client().get("/v1/jobs/1").ok()["effective_needs"]["time_s"].clone();
+    assert_eq!(typed(&cluster, "raftq edit 1 --set retries=1").code, 0);
+    assert!(needs().as_u64() > Some(10), "{}", needs());
+    assert_eq!(typed(&cluster, "raftq edit 1 --set needs.time_s=10 --set retries=2").code, 0);
+    assert_eq!(needs(), 10);
+}
+
+/// The part is new, and the merge stands in the next request.
+const PART_AND_MERGE: &str = r#"printf '%s\n' \
+    '{"groups": ["p"], "shell": "test -e ok && sleep 0.5 && echo part >> ran", "on_failure": "error"}' \
+    '{"shell": "test -e ok && echo merge >> ran", "depends": [["group:p", []]]}' \
+    | raftq submit --once --batch 1 --file -"#;
+
+#[test]
+fn merge_waits_for_the_new_parts_of_earlier_requests() {
+    let cluster = Cluster::of_one();
+    await_newest_level(&cluster);
+    let list = PART_AND_MERGE;
+    let line = format!("{list}; raftq wait 2 >&2; touch ok; {list}; {list}; raftq wait 3 4 >&2; cat ran");
+    assert_eq!(typed(&cluster, &line).stdout, "1\n2\n3\n4\n3\n4\npart\nmerge\n");
+}
+
+#[test]
+fn list_that_finds_no_room_changes_nothing_and_jobs_that_are_replaced_need_none() {
+    let cluster = Cluster::of_one();
+    await_newest_level(&cluster);
+    let list = |first: &str, retries: u32, flags: &str| {
+        let behind = format!(r#"{{"shell": "echo b", "retries": {retries}, "depends": [[-1, ["success"]]]}}"#);
+        let first = format!(r#"{{"shell": "{first}", "queue": "far"}}"#);
+        format!(
+            "printf '%s\\n' '{first}' '{behind}' | raftq submit --once {flags} --file - >&2; raftq list -o id,status,retries"
+        )
+    };
+    let before = "1\tqueued\t0\n2\tblocked\t0\n";
+    assert_eq!(
+        typed(&cluster, &format!("raftq policy --live-jobs-max 2 >&2; {}", list("false", 0, ""))).stdout,
+        before
+    );
+    assert_eq!(typed(&cluster, &list("true", 1, "--atomic")).stdout, before);
+    assert_eq!(typed(&cluster, &list("true", 0, "")).stdout, before);
+    let mended = typed(&cluster, &format!("raftq policy --live-jobs-max 3 >&2; {}", list("true", 1, "")));
+    assert_eq!(mended.stdout, "1\tqueued\t0\n2\tcanceled\t0\n3\tqueued\t0\n4\tblocked\t1\n");
+}
+
+#[test]
+fn job_for_tomorrow_waits_for_the_mended_line() {
+    let cluster = Cluster::of_one();
+    await_newest_level(&cluster);
+    let list = |first: &str| {
+        let behind = r#"{"shell": "echo b", "delay_ms": 86400000, "depends": [[-1, ["success"]]]}"#;
+        format!(r#"printf '%s\n' '{{"shell": "{first}"}}' '{behind}' | raftq submit --once --file - >&2"#)
+    };
+    let line = format!("{}; raftq wait 1 >&2; {}; raftq wait 3 >&2; raftq list -o status", list("false"), list("true"));
+    assert_eq!(typed(&cluster, &line).stdout, "buried\ncanceled\nsuccess\ndelayed\n");
+}
+
+#[test]
+fn job_whose_line_no_longer_waits_does_not_end_with_one_that_is_replaced() {
+    let cluster = Cluster::of_one();
+    await_newest_level(&cluster);
+    let list = |first: &str, last: &str| {
+        let waits = r#""depends": [[-1, ["success"]]]"#;
+        let lines = format!(
+            r#"'{{"shell": "{first}"}}' '{{"shell": "echo b", {waits}}}' '{{"shell": "echo c", "depends": [{last}]}}'"#
+        );
+        format!("printf '%s\\n' {lines} | raftq submit --once --file -")
+    };
+    let line = format!(
+        "{} >&2; raftq wait 1 >&2; {} --wait >&2 && raftq list -o status",
+        list("false", "[-1, []]"),
+        list("true", "")
+    );
+    assert_eq!(typed(&cluster, &line).stdout, "buried\ncanceled\ncanceled\nsuccess\nsuccess\nsuccess\n");
 }

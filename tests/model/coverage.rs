@@ -37,6 +37,7 @@ const EXPECTED: &[(&str, &[&str])] = &[
         ],
     ),
     ("impossible", &["as it became ready", "by a tick"]),
+    ("list", &["replaces a job"]),
     ("release", &["ok", "stale_lease", "not_claimed", "not_found"]),
     ("bury held", &["ok", "stale_lease", "not_claimed", "not_found"]),
     ("leases", &["invalid"]),
@@ -93,6 +94,7 @@ fn the_generator_reaches_every_verb_and_refusal() {
                 *seen.entry(("held by", obstacle(&held_by))).or_default() += 1;
             }
         }
+        *seen.entry(("list", "replaces a job")).or_default() += pair.model.replaced;
         for (when, times) in [("as it became ready", 0), ("by a tick", 1)] {
             *seen.entry(("impossible", when)).or_default() += pair.model.found_impossible[times];
         }
@@ -185,7 +187,7 @@ fn code<T>(result: &Result<T, Refusal>) -> &'static str {
 
 fn verb(command: &Command) -> &'static str {
     match command {
-        Command::Submit { .. } | Command::SubmitOnce { .. } => "submit",
+        Command::Submit { .. } | Command::SubmitOnce { .. } | Command::SubmitAgain { .. } => "submit",
         Command::Claim(_) => "claim",
         Command::Cancel { .. } => "cancel",
         Command::Kick { .. } => "kick",
@@ -193,7 +195,7 @@ fn verb(command: &Command) -> &'static str {
         Command::Priority { .. } => "priority",
         Command::Archive { .. } => "archive",
         Command::Delete { .. } => "delete",
-        Command::Edit { .. } => "edit",
+        Command::Edit { .. } | Command::EditNeeds { .. } => "edit",
         Command::IfVersion { .. } => "if",
         Command::Chunk { .. } => "piece",
         Command::Schedule(ScheduleChange::Run { .. }) => "schedule run",

@@ -119,7 +119,10 @@ impl Promises {
 
     fn request(&mut self, entry: &Entry, command: &Command, answer: &Answer) -> Verdict {
         match (command, answer) {
-            (Command::Submit { .. } | Command::SubmitOnce { .. }, Answer::Submitted(all)) => {
+            (
+                Command::Submit { .. } | Command::SubmitOnce { .. } | Command::SubmitAgain { .. },
+                Answer::Submitted(all),
+            ) => {
                 self.p5_drained_means_closed()?;
                 let new = all.iter().flatten().filter(|submitted| !submitted.existed);
                 new.map(|submitted| submitted.id).try_for_each(|id| self.p2_ids_rise(id))

@@ -183,7 +183,7 @@ fn note(seen: &mut Seen, command: &Command, answer: &Answer) {
         Command::Priority { .. } => "priority",
         Command::Archive { .. } => "archive",
         Command::Delete { .. } => "delete",
-        Command::Edit { .. } => "edit",
+        Command::Edit { .. } | Command::EditNeeds { .. } => "edit",
         Command::Leases { .. } => "leases",
         Command::Claim(_) => "claim",
         _ => return,

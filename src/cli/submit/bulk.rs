@@ -22,7 +22,7 @@ use super::{
     specs::Unreadable,
 };
 use crate::{
-    api::{ErrorBody, Spec, SubmitAnswer, SubmitResult, job_key},
+    api::{ErrorBody, JobId, Spec, SubmitAnswer, SubmitResult, job_key},
     client::{Call, ClientError, Method},
 };
 
@@ -60,10 +60,10 @@ pub async fn run(context: &Context, plan: Plan) -> Outcome {
     let mut tally = Tally::default();
     let mut batches = Batches::of(&plan)?;
     while let Some(batch) = batches.next().map_err(|failure| tally.so_far(failure, None))? {
-        let Batch { lines, body } = batch;
-        let answer = submit(context, body).await.map_err(|failure| tally.so_far(failure, lines.first().copied()))?;
+        let lines = &batch.lines;
+        let answer = submit(context, &batch).await.map_err(|failure| tally.so_far(failure, lines.first().copied()))?;
         batches.links.took(&answer.results);
-        tally.take(context, &plan, &lines, answer.results)?;
+        tally.take(context, &plan, lines, answer.results)?;
         progress.inc(lines.len() as u64);
     }
     progress.finish_and_clear();
@@ -121,12 +121,24 @@ fn nothing_done(failure: Failure) -> Failure {
 /// The jobs of one request.
 struct Batch {
     lines: Vec<u64>,
-    body: String,
+    /// The fields of the body, without `earlier`.
+    fields: String,
+    earlier: Option<JobId>,
 }
 
-async fn submit(context: &Context, body: String) -> Result<SubmitAnswer, Failure> {
-    let call = Call::write_bytes(Method::POST, "/v1/jobs", Bytes::from(body), context.deadline());
-    Ok(context.client.call(call).await?.json()?)
+async fn submit(context: &Context, Batch { fields, earlier, .. }: &Batch) -> Result<SubmitAnswer, Failure> {
+    let send = async |more: String| {
+        let body = Bytes::from(format!("{{{more}{fields}}}"));
+        context.client.call(Call::write_bytes(Method::POST, "/v1/jobs", body, context.deadline())).await
+    };
+    let answer = match send(earlier.map(|id| format!(r#""earlier":{id},"#)).unwrap_or_default()).await {
+        // A node of an older version does not know it.
+        Err(ClientError::Refused(error)) if error.details.get("field").is_some_and(|field| field == "earlier") => {
+            send(String::new()).await
+        }
+        answer => answer,
+    };
+    Ok(answer?.json()?)
 }
 
 /// Splits the jobs of a file into requests, each as large as possible.
@@ -192,8 +204,8 @@ impl<'p> Batches<'p> {
         let environment = environment.unwrap_or_default();
         // A node of an older version knows no `once`.
         let once = if self.once { r#""once":true,"# } else { "" };
-        let body = format!(r#"{{"atomic":{},{once}{environment}"jobs":[{list}]}}"#, self.atomic);
-        Ok(Some(Batch { lines, body }))
+        let fields = format!(r#""atomic":{},{once}{environment}"jobs":[{list}]"#, self.atomic);
+        Ok(Some(Batch { lines, fields, earlier: self.links.earlier.filter(|_| self.once) }))
     }
 
     /// The next job. If reading fails while a batch has begun, that batch ends here, and the next call returns the

@@ -1,9 +1,9 @@
 //! Resolves dependencies on jobs of earlier batches of the same file.
 //!
 //! The cluster understands `-1` and `"@name"` only within one batch. If they mean a job of an earlier batch, they are
-//! replaced by its id.
+//! replaced by its id. Of a group it is told up to which id the members stand in earlier batches.
 
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, sync::Arc};
 
 use super::jobs::What;
 use crate::api::{Depends, ErrorBody, JobId, JobRef, Spec, SubmitResult};
@@ -16,6 +16,12 @@ pub struct Links {
     names: BTreeMap<Box<str>, usize>,
     /// How many jobs there were so far, including this batch.
     jobs: usize,
+    /// The highest id of each group in earlier batches.
+    newest: BTreeMap<Arc<str>, JobId>,
+    /// The groups of this batch, with the index of each member.
+    members: Vec<(usize, Arc<str>)>,
+    /// The highest id in earlier batches of a group that a job of this one waits for.
+    pub earlier: Option<JobId>,
 }
 
 impl Links {
@@ -24,14 +30,14 @@ impl Links {
         let mut spec = spec.clone();
         let ops = spec.ops.iter_mut().flatten().flat_map(|op| &mut op.depends);
         for depends in spec.depends.iter_mut().chain(ops) {
-            if let Some(id) = self.earlier(&depends.on, at) {
+            if let Some(id) = self.id_of(&depends.on, at) {
                 depends.on = JobRef::Id(id);
             }
         }
         spec
     }
 
-    fn earlier(&self, on: &JobRef, at: usize) -> Option<JobId> {
+    fn id_of(&self, on: &JobRef, at: usize) -> Option<JobId> {
         let job = match on {
             JobRef::Back(distance) if *distance as usize > at => {
                 (self.ids.len() + at).checked_sub(*distance as usize)?
@@ -47,6 +53,12 @@ impl Links {
     pub fn add(&mut self, what: &What) {
         if let What::Spec(spec) = what {
             self.name(spec);
+            self.members.extend(spec.groups.iter().map(|group| (self.jobs, Arc::clone(group))));
+            for depends in depends(spec) {
+                if let JobRef::Group(group) = &depends.on {
+                    self.earlier = self.earlier.max(self.newest.get(group).copied());
+                }
+            }
         }
         self.jobs += 1;
     }
@@ -59,14 +71,18 @@ impl Links {
 
     pub fn took(&mut self, results: &[SubmitResult]) {
         self.ids.extend(results.iter().map(|result| result.id));
+        self.earlier = None;
+        for (job, group) in self.members.drain(..) {
+            let newest = self.newest.entry(group).or_default();
+            *newest = self.ids.get(job).copied().flatten().unwrap_or_default().max(*newest);
+        }
     }
 
     /// Checks, before anything is submitted, whether the jobs exist that the next job depends on.
     pub fn check(&mut self, spec: &Spec) -> Result<(), ErrorBody> {
-        let ops = spec.ops.iter().flatten().flat_map(|op| &op.depends);
         let too_far =
             |depends: &&Depends| matches!(depends.on, JobRef::Back(distance) if distance as usize > self.jobs);
-        let wrong = spec.depends.iter().chain(ops).find(too_far).map(|depends| depends.on.clone());
+        let wrong = depends(spec).find(too_far).map(|depends| depends.on.clone());
         self.jobs += 1;
         match wrong {
             Some(JobRef::Back(distance)) => {
@@ -76,4 +92,8 @@ impl Links {
             _ => Ok(()),
         }
     }
+}
+
+fn depends(spec: &Spec) -> impl Iterator<Item = &Depends> {
+    spec.depends.iter().chain(spec.ops.iter().flatten().flat_map(|op| &op.depends))
 }

@@ -8,10 +8,12 @@ use crate::{
 
 pub fn set(command: &mut Command, user: &str) {
     match command {
-        Command::Submit { jobs, .. } | Command::SubmitOnce { jobs, .. } => {
+        Command::Submit { jobs, .. } | Command::SubmitOnce { jobs, .. } | Command::SubmitAgain { jobs, .. } => {
             jobs.iter_mut().flatten().for_each(|spec| run_as(spec, user));
         }
-        Command::Edit { edit, .. } => edit.spec.iter_mut().flatten().for_each(|spec| run_as(spec, user)),
+        Command::Edit { edit, .. } | Command::EditNeeds { edit, .. } => {
+            edit.spec.iter_mut().flatten().for_each(|spec| run_as(spec, user))
+        }
         Command::Schedule(ScheduleChange::Put { definition, .. }) => run_as(&mut definition.spec, user),
         Command::IfVersion { command, .. } => set(command, user),
         _ => {}

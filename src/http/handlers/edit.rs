@@ -29,7 +29,10 @@ pub async fn edit(JobPath(id): JobPath, call: Call) -> Result<Reply, Failure> {
         let (view, patch_copy) = (call.view().await?, Arc::clone(&patch));
         // Runs aside for a large body: each level of nesting is parsed again.
         let edit = call.decode_with(move |_| Ok(merged(&view, id, &patch_copy, level))).await?;
-        let edit = Command::Edit { id, edit: Box::new(edit) };
+        let edit = match patch.names_needs() && level >= FeatureLevel(10) {
+            true => Command::EditNeeds { id, edit: Box::new(edit) },
+            false => Command::Edit { id, edit: Box::new(edit) },
+        };
         let command = match patch.version {
             Some(version) => Command::IfVersion { id, version, command: Box::new(edit) },
             None => edit,

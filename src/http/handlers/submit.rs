@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use futures::future::join_all;
 
-use super::{submit_keys, submit_next::submit_next};
+use super::{submit_apart, submit_keys, submit_next::submit_next};
 use crate::{
     api::{Submission, SubmitAnswer, SubmitResult, decode_submission, status_of},
     http::{
@@ -13,7 +13,7 @@ use crate::{
         params,
         reply::Reply,
     },
-    queue::{applied::Answer, command::Command, job::Json, refusal::Refusal},
+    queue::{applied::Answer, command::Command, feature_level::FeatureLevel, job::Json, refusal::Refusal},
     raft::Committed,
 };
 
@@ -61,9 +61,18 @@ async fn propose(call: &Call, mut submission: Submission) -> Result<Committed, F
 }
 
 async fn propose_now(call: &Call, submission: Submission) -> Result<Committed, Failure> {
-    let command = submission.into_command();
+    let command = match submission {
+        Submission { jobs, atomic, once: true, earlier, .. } if renews_in_the_log(call) => {
+            Command::SubmitAgain { jobs, atomic, earlier }
+        }
+        submission => submission.into_command(),
+    };
     call.check_level(&command)?;
     call.propose(command).await
+}
+
+fn renews_in_the_log(call: &Call) -> bool {
+    call.http.node.feature_level() >= FeatureLevel(10)
 }
 
 /// False if the cluster stores the most environments that it may and none can be displaced, because ended jobs still
@@ -85,7 +94,9 @@ pub async fn submit(call: Call) -> Result<Reply, Failure> {
     let submission = call.decode_with(move |body| Ok(decode_submission(body, &submitter)?)).await?;
     let submission = submit_keys::complete(&call, submission).await?;
     let submission = keep_environments(&call, submission).await?;
-    submit_keys::renew(&call, &submission).await?;
+    if submission.once && !renews_in_the_log(&call) {
+        submit_apart::renew(&call, &submission).await?;
+    }
     let (lone, specs) = (submission.lone, submit_keys::with_unique_keys(&submission));
     let until_start = submission.until_start.clone();
     let committed = propose(&call, submission).await?;

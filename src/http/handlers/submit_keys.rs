@@ -1,17 +1,13 @@
 //! The jobs that have the unique keys of a submission already.
 //!
 //! 1. [`complete`] completes the keys that were made of a command.
-//! 2. [`renew`] gives the new specs to jobs of a list that is given again.
-//! 3. [`compare`] says, once all is submitted, how the jobs that were there still differ.
+//! 2. [`compare`] says, once all is submitted, how the jobs that were there still differ.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
 
-use futures::future::join_all;
-
-use super::submit_outdated::{cancel, outdated};
 use crate::{
     answers::read,
     api::{
@@ -24,10 +20,9 @@ use crate::{
     },
     queue::{
         State,
-        command::{Command, Edit},
         feature_level::FeatureLevel,
         ids::JobId,
-        job::{Hold, Job, JobRef, OpStatus, Spec},
+        job::{JobRef, Spec},
         once,
         rows::{Changes, Row, RowKey, Rows},
     },
@@ -36,9 +31,6 @@ use crate::{
 
 /// Members of older versions would submit a job again that has such a key.
 const SINCE: FeatureLevel = FeatureLevel(7);
-
-/// The part of a submission that cancels outdated jobs. Others have higher numbers.
-const CANCEL_PART: u64 = 0;
 
 /// The whole key of a job of the batch.
 struct Key {
@@ -105,73 +97,6 @@ fn stored(rows: &dyn Rows, id: JobId) -> Option<Arc<Spec>> {
     rows.get(&RowKey::Spec(id)).and_then(Row::into_spec).map(|(spec, _)| spec)
 }
 
-/// With `once`, all that has not succeeded is to run as the submitter says now. So jobs that are there already, and that
-/// nobody holds, get the new specs before they are kicked. If one has changed meanwhile, or can't be changed, it stays as it
-/// is, and [`compare`] says so.
-pub async fn renew(call: &Call, submission: &Submission) -> Result<(), Failure> {
-    let specs = if submission.once { with_unique_keys(submission) } else { Vec::new() };
-    if specs.is_empty() {
-        return Ok(());
-    }
-    let atomic = submission.atomic;
-    let unread = submission.jobs.iter().enumerate().filter_map(|(at, job)| job.is_err().then_some(at));
-    let mut faulty: Vec<usize> = unread.collect();
-    call.leader_only().await?;
-    let view = call.view().await?;
-    let (edits, outdated) = off_the_runtime(move || {
-        // What is sure to be refused changes nothing: no job would take the place of one that is canceled.
-        faulty.extend((0..specs.len()).filter(|at| specs[*at].as_ref().is_some_and(|spec| spec.check().is_err())));
-        let is_drained = read::look_and_pin(&view, |state| state.drain().refusal().is_some()).value;
-        Ok(match is_drained || (atomic && !faulty.is_empty()) {
-            true => (Vec::new(), outdated(&view, &specs, (0..specs.len()).collect(), atomic)),
-            false => (edits(&view, &specs), outdated(&view, &specs, faulty, atomic)),
-        })
-    })
-    .await?;
-    // A repeat of this request submits nothing, so it must cancel nothing either. It finds this key, even if there is
-    // nothing to cancel now.
-    let cancel = outdated.map(|ids| (call.context.key_of_part(CANCEL_PART, &call.body), cancel(ids)));
-    let changes = edits.into_iter().map(|edit| (None, edit)).chain(cancel);
-    // All at once, so that they share log entries.
-    join_all(changes.map(|(key, change)| call.propose_until(key, change, call.context.deadline))).await;
-    Ok(())
-}
-
-fn edits(view: &View, specs: &[Option<Arc<Spec>>]) -> Vec<Command> {
-    let holder = |state: &State, spec: &Arc<Spec>| {
-        let job = state.job(state.unique(spec.unique.as_deref()?)?)?;
-        // What somebody has put aside, or has to look at, stays as it is.
-        (job.lease().is_none() && job.hold != Hold::Aside && !job.is_in_doubt()).then(|| job.clone())
-    };
-    let seen = read::look_and_pin(view, |state| {
-        let held = specs.iter().flatten().filter_map(|spec| Some((Arc::clone(spec), holder(state, spec)?)));
-        held.collect::<Vec<_>>()
-    });
-    let edit = |(new, job): (Arc<Spec>, Job)| {
-        let old = stored(&*seen.rows, job.id)?;
-        let spec = Some(Arc::new(renewed(&new, &old, &job)?));
-        Some(Command::Edit { id: job.id, edit: Box::new(Edit { spec: Ok(spec), read_at: Some(job.version) }) })
-    };
-    seen.value.into_iter().filter_map(edit).collect()
-}
-
-/// The new spec with what stays of the old one. `None` if nothing changes, or if it has other ops.
-fn renewed(new: &Spec, old: &Spec, job: &Job) -> Option<Spec> {
-    if new.ops.len() != old.ops.len() || differences(new, old).is_empty() {
-        return None;
-    }
-    let mut ops = new.ops.clone();
-    for ((new, old), op) in ops.iter_mut().zip(&old.ops).zip(&job.ops) {
-        match op.status {
-            OpStatus::Queued => new.depends.clone_from(&old.depends),
-            _ => new.clone_from(old),
-        }
-    }
-    let groups = new.groups.union(&old.groups).cloned().collect();
-    let (reasons, batch_name) = (old.reasons.clone(), old.batch_name.clone());
-    Some(Spec { ops, groups, reasons, batch_name, when: old.when, ..new.clone() }).filter(|renewed| renewed != old)
-}
-
 /// The specs whose jobs may exist already.
 pub fn with_unique_keys(submission: &Submission) -> Vec<Option<Arc<Spec>>> {
     let unique = |spec: &Arc<Spec>| spec.unique.is_some();
@@ -218,10 +143,7 @@ pub async fn compare(call: &Call, index: u64, specs: Vec<Option<Arc<Spec>>>, res
 /// Whether the new spec names a job that the old one, of job `own`, does not wait for.
 fn waits_for_more(new: &Spec, old: &Spec, own: JobId) -> bool {
     let ids = |spec: &Spec| {
-        let named = spec.ops.iter().flat_map(|op| &op.depends);
-        named
-            .filter_map(|depends| if let JobRef::Id(id) = depends.on { Some(id) } else { None })
-            .collect::<BTreeSet<_>>()
+        spec.awaited().filter_map(|on| if let JobRef::Id(id) = on { Some(*id) } else { None }).collect::<BTreeSet<_>>()
     };
     ids(new).difference(&ids(old)).any(|id| *id != own)
 }

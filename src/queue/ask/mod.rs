@@ -3,6 +3,7 @@
 mod deadline;
 pub mod demand;
 pub mod kept_jobs;
+pub mod list;
 pub mod offers;
 pub mod once;
 mod pool_view;

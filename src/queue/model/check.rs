@@ -48,6 +48,7 @@ impl Command {
         match self {
             Self::PauseFor { .. } => needs(FeatureLevel(4), level, "for_ms"),
             Self::SubmitOnce { .. } => needs(FeatureLevel(4), level, "once"),
+            Self::SubmitAgain { .. } | Self::EditNeeds { .. } => needs(FeatureLevel(10), level, "this command"),
             Self::Claim(claim) => claim.check_level(level),
             Self::Leases { items, claim } => {
                 items.iter().try_for_each(|item| item.action.check_level(level))?;

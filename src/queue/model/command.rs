@@ -170,6 +170,19 @@ pub enum Command {
         jobs: Vec<Member>,
         atomic: bool,
     },
+    /// As [`Self::SubmitOnce`], and in the same step the jobs that have its keys take the new settings or are replaced.
+    /// Proposed from feature level 10 on, as the next one.
+    SubmitAgain {
+        jobs: Vec<Member>,
+        atomic: bool,
+        /// Members of groups up to this id stand in earlier requests of the same list.
+        earlier: JobId,
+    },
+    /// An edit that says the job's needs, and so takes back what failures have added to them.
+    EditNeeds {
+        id: JobId,
+        edit: Box<Edit>,
+    },
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -243,9 +256,11 @@ impl Command {
             }
         };
         match self {
-            Self::Submit { jobs, .. } | Self::SubmitOnce { jobs, .. } => jobs.iter_mut().for_each(refuse),
+            Self::Submit { jobs, .. } | Self::SubmitOnce { jobs, .. } | Self::SubmitAgain { jobs, .. } => {
+                jobs.iter_mut().for_each(refuse)
+            }
             Self::Leases { items, .. } => items.iter_mut().flat_map(|item| item.action.jobs_mut()).for_each(refuse),
-            Self::Edit { edit, .. } => {
+            Self::Edit { edit, .. } | Self::EditNeeds { edit, .. } => {
                 if let Ok(Some(spec)) = &edit.spec
                     && let Err(refusal) = spec.check_level(level)
                 {

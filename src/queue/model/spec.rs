@@ -257,6 +257,11 @@ pub struct Spec {
 }
 
 impl Spec {
+    /// What its ops wait for.
+    pub fn awaited(&self) -> impl Iterator<Item = &JobRef> {
+        self.ops.iter().flat_map(|op| &op.depends).map(|depends| &depends.on)
+    }
+
     /// A spec of these ops, with defaults for everything else.
     pub fn of_ops(ops: Vec<OpSpec>) -> Self {
         Self {

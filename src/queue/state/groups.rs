@@ -118,6 +118,12 @@ impl Groups {
         first.and_then(|((_, span), bits)| id_bitmap::ids(*span, *bits).next()).is_some_and(|member| member < id)
     }
 
+    /// The first live member for which a job with this id does not wait.
+    pub fn next_member(&self, group: &Arc<str>, id: JobId) -> Option<JobId> {
+        let spans = self.members.range((group.clone(), id_bitmap::place(id).0)..=(group.clone(), u64::MAX));
+        spans.flat_map(|((_, span), bits)| id_bitmap::ids(*span, *bits)).find(|member| *member > id)
+    }
+
     /// Whether this live job is in the group.
     pub fn has(&self, group: &Arc<str>, id: JobId) -> bool {
         let (span, bit) = id_bitmap::place(id);

@@ -191,6 +191,13 @@ impl Step<'_> {
         rights.token.roles.allow(Role::Operate) || rights.is_own(self, id)
     }
 
+    /// The same as a check, for a change that is about to be made: while tokens are observed, it is noted.
+    pub fn check_change(&self, id: JobId) -> Result<(), Refusal> {
+        let Some(rights) = &self.rights else { return Ok(()) };
+        let may = rights.token.roles.allow(Role::Operate) || rights.is_own(self, id);
+        rights.judged(if may { Ok(()) } else { Err(Refusal::Denied(Denial::OtherSubmitter { id })) })
+    }
+
     /// Checks whether the request may say what a job of this user runs. That job may submit others to all queues of its
     /// user, so the token must reach these. From feature level 8 on.
     pub fn check_author(&self, user: Option<&str>) -> Result<(), Refusal> {

@@ -18,7 +18,7 @@ use crate::queue::{
         },
         feature_level::FeatureLevel,
         ids::{ClusterMs, Index, JobId, LeaseId, WallMs},
-        job::{Json, LeaderTerm, OpSpec, Payload, Spec, Status},
+        job::{Depends, FinalStatuses, JobRef, Json, LeaderTerm, OpSpec, Payload, Spec, Status},
         refusal::Refusal,
         schedule::{Missed, Overlap, Timing},
     },
@@ -265,6 +265,36 @@ fn submission_of_what_has_not_succeeded_yet_kicks_only_jobs_that_the_token_may_c
         let again = Command::SubmitOnce { jobs: vec![Ok(keyed("build").into())], atomic: false };
         assert_eq!(submitted(by(&mut bench, name, again)), job);
         assert_eq!(bench.state.job(job).map(|job| job.status()), Some(status), "{name}");
+    }
+}
+
+#[test]
+fn list_that_is_given_again_changes_and_replaces_only_jobs_that_the_token_may_change() {
+    let list = |first: &str, name: &str| {
+        let mut behind = Spec { unique: Some("behind".into()), ..spec("build") };
+        behind.ops[0].depends = vec![Depends { on: JobRef::Back(1), accept: FinalStatuses::default() }];
+        let first = Spec { unique: Some(first.into()), ..spec("build") };
+        let alone = Spec { unique: Some("alone".into()), name: Some(name.into()), ..spec("build") };
+        Command::SubmitAgain {
+            jobs: [first, behind, alone].map(|spec| Ok(spec.into())).into(),
+            atomic: true,
+            earlier: JobId(0),
+        }
+    };
+    for (role, mode, changes, is_noted) in [
+        (Role::Submit, None, false, false),
+        (Role::Operate, None, true, false),
+        (Role::Submit, Some(AuthMode::Observe), true, true),
+    ] {
+        let mut bench = bench();
+        token(&mut bench, "aaaaaaaa", &[role], &[]);
+        ask(&mut bench, list("wrong", "old"));
+        mode.map(|mode| ask(&mut bench, Command::AuthMode(mode)));
+        let version = |bench: &Bench| bench.state.job(JobId(3)).map(|job| job.version);
+        let before = version(&bench);
+        let applied = bench.apply("aaaaaaaa", None, Command::As("aaaaaaaa".into(), Box::new(list("mended", "new"))));
+        assert_eq!((bench.state.job(JobId(2)).is_none(), version(&bench) != before), (changes, changes), "{role:?}");
+        assert_eq!(applied.effects.iter().any(|effect| matches!(effect, Effect::Observed(_))), is_noted, "{role:?}");
     }
 }
 

@@ -17,7 +17,7 @@ pub fn cancel(step: &mut Step, ids: &[JobId], how: CancelHow, reason: Option<&st
     super::each(step, ids, reason, |step, id| cancel_one(step, id, how, reason))
 }
 
-fn cancel_one(step: &mut Step, id: JobId, how: CancelHow, reason: Option<&str>) -> Result<JobBrief, Refusal> {
+pub fn cancel_one(step: &mut Step, id: JobId, how: CancelHow, reason: Option<&str>) -> Result<JobBrief, Refusal> {
     let found = step.find(id)?;
     let named = found.named();
     let status = found.live()?.status();

@@ -14,16 +14,16 @@ use crate::queue::{
     },
     rows::{Row, RowKey},
     step::{Step, attempt, impossible, named::Named},
-    verbs::{environment, kinds, submit},
+    verbs::{environment, kinds},
 };
 
 /// If the job has changed since its spec was read, the edit is refused as a whole. The API then makes the new spec
 /// again and proposes it.
-pub fn edit(step: &mut Step, id: JobId, edit: &Edit) -> Answer {
+pub fn edit(step: &mut Step, id: JobId, edit: &Edit, says_needs: bool) -> Answer {
     if let Ok(Some(spec)) = &edit.spec {
         kinds::make_room(step, &[Ok(Arc::clone(spec))]);
     }
-    match edit_one(step, id, edit) {
+    match edit_one(step, id, edit, says_needs) {
         Err(changed @ Refusal::Changed { .. }) => Answer::Refused(changed),
         result => Answer::Jobs(vec![result]),
     }
@@ -39,7 +39,7 @@ pub fn check_version(step: &Step, id: JobId, version: Index) -> Result<(), Refus
     Err(Refusal::Conflict { message: message.into() })
 }
 
-fn edit_one(step: &mut Step, id: JobId, edit: &Edit) -> Result<JobBrief, Refusal> {
+pub fn edit_one(step: &mut Step, id: JobId, edit: &Edit, says_needs: bool) -> Result<JobBrief, Refusal> {
     let found = step.find(id)?;
     let named = found.named();
     if edit.read_at.is_some_and(|version| version != found.job().version) {
@@ -57,7 +57,7 @@ fn edit_one(step: &mut Step, id: JobId, edit: &Edit) -> Result<JobBrief, Refusal
         step.check_author(old.submitted_by.as_deref())?;
     }
     check(step, job, &old, spec)?;
-    replace(step, named, (&old, submitted_at), spec);
+    replace(step, named, (&old, submitted_at), spec, says_needs);
     Ok(step.brief(id, true))
 }
 
@@ -93,11 +93,17 @@ fn check(step: &Step, job: &Job, old: &Spec, new: &Spec) -> Result<(), Refusal> 
             let message = format!("unique: job {holder} has this key");
             Err(Refusal::Conflict { message: message.into() })
         }
-        None => submit::check_room_for(step, new),
+        None => kinds::check_room_for(step, new),
     }
 }
 
-fn replace(step: &mut Step, named: Named, (old, submitted_at): (&Spec, SubmittedAt), new: &Arc<Spec>) {
+fn replace(
+    step: &mut Step,
+    named: Named,
+    (old, submitted_at): (&Spec, SubmittedAt),
+    new: &Arc<Spec>,
+    says_needs: bool,
+) {
     let id = named.id();
     for group in old.groups.difference(&new.groups) {
         step.state.changes.delete(RowKey::Group(group.clone(), id));
@@ -119,7 +125,7 @@ fn replace(step: &mut Step, named: Named, (old, submitted_at): (&Spec, Submitted
     let asks_anew =
         (&old.needs, old.policy.needs_override, &old.ops) != (&new.needs, new.policy.needs_override, &new.ops);
     // An edit that changes nothing else says the needs once more.
-    let asks_anew = asks_anew || (*old == **new && step.state.level >= FeatureLevel(9));
+    let asks_anew = asks_anew || says_needs || (*old == **new && step.state.level >= FeatureLevel(9));
     let forgets_failures = asks_anew && step.state.level >= FeatureLevel(7);
     let may_go_anywhere = step.state.level >= FeatureLevel(8);
     step.reshape(named, |job, writer| {

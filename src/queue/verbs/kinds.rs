@@ -73,6 +73,11 @@ impl Kinds {
     }
 }
 
+/// Checks whether there is room for the queue, shape and groups of this spec.
+pub fn check_room_for(step: &Step, spec: &Spec) -> Result<(), Refusal> {
+    Kinds::default().add(step.state, spec, &step.state.shared.template(spec).shape)
+}
+
 /// How many names of one kind exist, and how many may.
 struct Room {
     known: usize,

@@ -4,6 +4,7 @@
 //! docs/jobs.md describes what the verbs do.
 
 pub mod access;
+pub mod again;
 pub mod archive;
 pub mod autoarchive;
 pub mod batch;

@@ -2,16 +2,23 @@
 //!
 //! All jobs are planned before any is created. The order of the passes decides which refusal a job gets:
 //!
-//! 1. [`submit`]: submissions are closed, there are too many jobs, or an environment is gone. That refuses all.
+//! 1. [`check_request`]: submissions are closed, there are too many jobs, or an environment is gone. That refuses all.
 //! 2. [`depend::resolve`]: the fields, then the jobs that it waits for, then circles among these.
 //! 3. [`Planner::plan`]: the rights to queue and unique key, then room. A job whose key is taken is not created.
 //! 4. Circles that arise because jobs with the same unique key are one.
 //! 5. Jobs that wait for a refused one.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use crate::queue::{
-    ask::{kept_jobs, once},
+    ask::{
+        kept_jobs,
+        list::{self, Line},
+        once,
+    },
     model::{
         applied::{Answer, Submitted},
         command::Member,
@@ -25,6 +32,7 @@ use crate::queue::{
     rows::{Row, RowKey},
     step::{Step, attempt, named::Named},
     verbs::{
+        again,
         batch::{self, Target},
         circles, depend, environment, kick,
         kinds::{self, Kinds},
@@ -44,19 +52,49 @@ pub enum Succeeded {
 }
 
 pub fn submit(step: &mut Step, jobs: &[Member], atomic: bool, succeeded: Succeeded) -> Answer {
-    if let Some(refusal) = step.state.drain.refusal() {
+    if let Err(refusal) = check_request(step, jobs) {
         return Answer::Refused(refusal);
-    }
-    if let Err(refusal) = limits::check_count("jobs", jobs.len(), limits::JOBS_PER_REQUEST_MAX) {
-        return Answer::Refused(refusal);
-    }
-    let lacks_environment = |job: &Arc<Spec>| environment::check(step, job).is_err();
-    if step.state.level >= FeatureLevel(2) && jobs.iter().flatten().any(lacks_environment) {
-        return Answer::Refused(Refusal::EnvironmentGone);
     }
     kinds::make_room(step, jobs);
     let plans = plan(step, jobs, kept_jobs::reserved(step.state), succeeded);
     Answer::Submitted(carry_out_if(step, plans, atomic, succeeded))
+}
+
+/// Submits a list that may have been given before. Only lines that are accepted change the jobs that have their keys.
+pub fn submit_again(step: &mut Step, jobs: &[Member], atomic: bool, earlier: JobId) -> Answer {
+    if let Err(refusal) = check_request(step, jobs) {
+        return Answer::Refused(refusal);
+    }
+    kinds::make_room(step, jobs);
+    let (reserved, succeeded) = (kept_jobs::reserved(step.state), Succeeded::AreDone);
+    let mut plans = plan(step, jobs, reserved, succeeded);
+    let lines: Vec<Line> = plans.iter().map(line).collect();
+    let mut outdated = list::outdated(step.state, jobs, &lines, earlier, |id| step.may_change(id));
+    if !outdated.is_empty() {
+        plans = plan_without(step, jobs, reserved, succeeded, &outdated);
+    }
+    let is_aborted = atomic && plans.iter().any(Result::is_err);
+    let mut renewed = BTreeSet::new();
+    for (plan, line) in plans.iter().zip(lines).filter(|_| !is_aborted) {
+        match (plan, line) {
+            (Ok(Plan::Existing(spec, id)), _) if renewed.insert(*id) => again::renew(step, *id, spec),
+            (Ok(_), Line::Job(id)) if outdated.remove(&id) => again::replace(step, id),
+            _ => {}
+        }
+    }
+    Answer::Submitted(carry_out_if(step, plans, atomic, succeeded))
+}
+
+fn check_request(step: &Step, jobs: &[Member]) -> Result<(), Refusal> {
+    if let Some(refusal) = step.state.drain.refusal() {
+        return Err(refusal);
+    }
+    limits::check_count("jobs", jobs.len(), limits::JOBS_PER_REQUEST_MAX)?;
+    let lacks_environment = |job: &Arc<Spec>| environment::check(step, job).is_err();
+    if step.state.level >= FeatureLevel(2) && jobs.iter().flatten().any(lacks_environment) {
+        return Err(Refusal::EnvironmentGone);
+    }
+    Ok(())
 }
 
 /// What will happen to a job of a batch.
@@ -72,6 +110,14 @@ enum Plan {
 }
 
 type Plans = Vec<Result<Plan, Refusal>>;
+
+fn line(plan: &Result<Plan, Refusal>) -> Line {
+    match plan {
+        Err(_) => Line::Refused,
+        Ok(Plan::New(..) | Plan::Same(..)) => Line::New,
+        Ok(Plan::Existing(_, id) | Plan::Done(_, id)) => Line::Job(*id),
+    }
+}
 
 /// Plans all jobs before it changes anything, so that an atomic batch can still be refused as a whole.
 pub fn submit_batch(step: &mut Step, jobs: &[Member], atomic: bool) -> Vec<Result<Submitted, Refusal>> {
@@ -114,10 +160,21 @@ pub fn faults(step: &mut Step, jobs: &[Member]) -> Vec<(usize, Refusal)> {
 }
 
 fn plan(step: &Step, jobs: &[Member], reserved: u64, succeeded: Succeeded) -> Plans {
+    plan_without(step, jobs, reserved, succeeded, &BTreeSet::new())
+}
+
+/// Plans as if the jobs that are `replaced` had ended.
+fn plan_without(
+    step: &Step,
+    jobs: &[Member],
+    reserved: u64,
+    succeeded: Succeeded,
+    replaced: &BTreeSet<JobId>,
+) -> Plans {
     let links = depend::resolve(step, jobs);
     let last = step.last.clone();
     let (unique, kinds) = (BTreeMap::new(), Kinds::default());
-    let mut planner = Planner { step, reserved, succeeded, new: 0, unique, kinds, last };
+    let mut planner = Planner { step, reserved, succeeded, replaced, new: 0, unique, kinds, last };
     let mut plans = Plans::with_capacity(jobs.len());
     for (at, (job, link)) in jobs.iter().zip(links).enumerate() {
         let plan = link.and_then(|targets| planner.plan(at, job.as_ref().map_err(Refusal::clone)?, targets));
@@ -180,6 +237,9 @@ struct Planner<'a, 's> {
     /// Places of the queue that kept jobs will take.
     reserved: u64,
     succeeded: Succeeded,
+    /// Each leaves its key and its place in the queue to a new job.
+    replaced: &'a BTreeSet<JobId>,
+    /// How many more places are taken.
     new: u64,
     /// The unique keys of the jobs planned so far.
     unique: BTreeMap<&'a str, usize>,
@@ -192,9 +252,11 @@ impl<'a> Planner<'a, '_> {
     /// Checks the unique key, then room. The fields were checked before.
     fn plan(&mut self, at: usize, spec: &'a Arc<Spec>, targets: Vec<Target>) -> Result<Plan, Refusal> {
         self.step.check_new(&spec.queue, spec.unique.as_deref())?;
+        let holder = spec.unique.as_ref().and_then(|unique| self.step.state.indexes.unique(unique));
+        let replaces = holder.is_some_and(|id| self.replaced.contains(&id));
         if let Some(unique) = &spec.unique {
             let is_free = |id: &JobId| self.succeeded == Succeeded::FailedToo && has_failed(self.step, *id);
-            if let Some(id) = self.step.state.indexes.unique(unique).filter(|id| !is_free(id)) {
+            if let Some(id) = holder.filter(|id| !replaces && !is_free(id)) {
                 return Ok(Plan::Existing(spec.clone(), id));
             }
             if let Some(earlier) = self.unique.get(&**unique) {
@@ -209,8 +271,11 @@ impl<'a> Planner<'a, '_> {
             }
         }
         let template = self.template(spec);
-        self.check_room(spec, &template)?;
-        self.new += 1;
+        if !replaces {
+            self.check_room()?;
+        }
+        self.kinds.add(self.step.state, spec, &template.shape)?;
+        self.new += u64::from(!replaces);
         if let Some(unique) = &spec.unique {
             self.unique.insert(unique, at);
         }
@@ -224,19 +289,14 @@ impl<'a> Planner<'a, '_> {
         template
     }
 
-    fn check_room(&mut self, spec: &Spec, template: &JobTemplate) -> Result<(), Refusal> {
+    fn check_room(&self) -> Result<(), Refusal> {
         let state = &self.step.state;
         let max = state.settings.live_jobs_max;
         if state.live.len() as u64 + self.reserved + self.new >= max {
             return Err(Refusal::QueueFull { limit: max });
         }
-        self.kinds.add(state, spec, &template.shape)
+        Ok(())
     }
-}
-
-/// Checks whether there is room for the queue, shape and groups of this spec.
-pub fn check_room_for(step: &Step, spec: &Spec) -> Result<(), Refusal> {
-    Kinds::default().add(step.state, spec, &step.state.shared.template(spec).shape)
 }
 
 fn carry_out(step: &mut Step, plans: Plans, succeeded: Succeeded) -> Vec<Result<Submitted, Refusal>> {

@@ -66,7 +66,9 @@ fn jobs_of_body(body: &Body) -> Option<usize> {
 
 fn jobs_of_command(command: &Command) -> Option<usize> {
     match command {
-        Command::Submit { jobs, .. } | Command::SubmitOnce { jobs, .. } => Some(jobs.len()),
+        Command::Submit { jobs, .. } | Command::SubmitOnce { jobs, .. } | Command::SubmitAgain { jobs, .. } => {
+            Some(jobs.len())
+        }
         Command::Claim(claim) => Some(claimed(claim)),
         Command::Leases { items, claim } => {
             let ended: usize = items.iter().map(|item| 1 + submitted(&item.action)).sum();

@@ -152,7 +152,7 @@ fn op() -> impl Strategy<Value = OpSeed> {
     })
 }
 
-fn dependency() -> impl Strategy<Value = DependsSeed> {
+pub fn dependency() -> impl Strategy<Value = DependsSeed> {
     let on = prop_oneof![
         3 => pick().prop_map(OnSeed::Job),
         2 => (0..4u32).prop_map(OnSeed::Back),

@@ -1,7 +1,7 @@
 //! Repeats the same few steps in one entry, so that limits on repetition are reached, and puts steps together that
 //! rarely meet by chance.
 
-use proptest::{collection::vec, prelude::*, sample::select};
+use proptest::{collection::vec, option, prelude::*, sample::select};
 
 use super::{
     entries::KeySeed,
@@ -10,14 +10,42 @@ use super::{
     },
     picks::Pick,
     settings::{Amounts, worker},
-    specs::{OpSeed, SpecSeed, spec},
+    specs::{OpSeed, SpecSeed, dependency, spec},
     steps::Step,
 };
 
 type Requests = Vec<(KeySeed, Step)>;
 
 pub fn storm() -> BoxedStrategy<Requests> {
-    prop_oneof![3 => life(), 1 => reasons(), 1 => numbers(), 1 => names(), 3 => restart()].boxed()
+    prop_oneof![3 => life(), 1 => reasons(), 1 => numbers(), 1 => names(), 3 => restart(), 4 => list()].boxed()
+}
+
+/// A list is given several times. In between some of its jobs fail or succeed, and lines get another key or other settings.
+fn list() -> BoxedStrategy<Requests> {
+    let line = (eager(), vec(dependency(), 0..3), option::of(0..2usize)).prop_map(|(mut spec, depends, group)| {
+        spec.ops.truncate(1);
+        spec.ops[0].depends = depends;
+        SpecSeed { group, retries: 0, payload_bytes: None, ..spec }
+    });
+    let round = (0..6usize, 0..12usize, 0..3u32, vec(item(), 0..3), prop::bool::weighted(0.2));
+    let rounds = (vec(line, 2..7), vec(round, 2..5)).prop_map(|(mut specs, rounds)| {
+        specs.iter_mut().enumerate().for_each(|(at, spec)| spec.unique = Some(at));
+        let steps = rounds.into_iter().flat_map(|(at, key, lost_limit, items, atomic)| {
+            let at = at % specs.len();
+            if lost_limit == 0 {
+                specs.last_mut().expect("there are lines").ops[0].depends.clear();
+            }
+            (specs[at].unique, specs[0].lost_limit) = (Some(key), lost_limit);
+            let claim = Step::Claim(ClaimSeed { queues: vec![2], start: true, max: 1, ..ClaimSeed::default() });
+            let end = |item| {
+                [claim.clone(), Step::Leases { items: vec![ItemSeed { whose: Whose::Latest, ..item }], claim: None }]
+            };
+            let ends: Vec<Step> = items.into_iter().flat_map(end).collect();
+            [Step::Submit { specs: specs.clone(), atomic, once: true }].into_iter().chain(ends)
+        });
+        steps.map(|step| (KeySeed::None, step)).collect()
+    });
+    rounds.boxed()
 }
 
 /// A worker starts again under its name, on a machine that may have changed, before its last lease has ended.

@@ -20,8 +20,8 @@ pub struct Job {
     pub spec: Arc<Spec>,
     pub ops: Vec<Op>,
     pub hold: Lasting,
-    /// The hold that its `delay_ms` or `run_at_ms` gave it.
-    pub planned: Hold,
+    /// From when its delay counts.
+    pub submitted_at: ClusterMs,
     pub version: Index,
     pub received_at: WallMs,
     pub changed_at: WallMs,
@@ -138,6 +138,11 @@ impl Job {
     /// Buried, and neither put aside by somebody nor for want of a worker.
     pub fn has_failed(&self) -> bool {
         self.status() == Status::Buried && self.hold.hold == Hold::Buried
+    }
+
+    /// Whether it must not run twice, and nobody knows how a run has ended.
+    pub fn is_in_doubt(&self) -> bool {
+        !self.spec.policy.rerun_on_loss && self.ops.iter().any(|op| op.lost > 0)
     }
 
     fn held_status(&self) -> Status {

@@ -6,6 +6,7 @@
 //!
 //! If both disagree, one of them has a bug, and the docs say which.
 
+mod again;
 mod attempts;
 mod cancel;
 mod children;
@@ -99,6 +100,8 @@ pub struct Model {
     wakes_left: usize,
     /// How many jobs were buried because no worker could take them: when they became ready, and later by a tick.
     pub found_impossible: [u32; 2],
+    /// How many jobs lists that were given again have replaced.
+    pub replaced: u32,
     /// How many idempotency names were dropped so far.
     pub names_dropped: u32,
     /// Jobs that have changed, and that the policy has not checked yet.
@@ -163,6 +166,7 @@ impl Model {
             Command::Tick { hold_wall } => self.tick(*hold_wall),
             Command::Submit { jobs, atomic } => self.submit(jobs, *atomic, false),
             Command::SubmitOnce { jobs, atomic } => self.submit(jobs, *atomic, true),
+            Command::SubmitAgain { jobs, atomic, earlier } => self.submit_again(jobs, *atomic, *earlier),
             Command::Claim(claim) => match self.claim(claim) {
                 Ok(claimed) => Answer::Claimed(claimed),
                 Err(refusal) => Answer::Refused(refusal),
@@ -177,7 +181,9 @@ impl Model {
             Command::Archive { ids } => self.each(ids, Model::archive),
             Command::Autoarchive(which) => self.autoarchive(which),
             Command::Delete { ids } => self.delete(ids),
-            Command::Edit { id, edit } => match self.each(&[*id], |model, id| model.edit(id, edit)) {
+            Command::Edit { id, edit } | Command::EditNeeds { id, edit } => match self
+                .each(&[*id], |model, id| model.edit(id, edit, matches!(command, Command::EditNeeds { .. })))
+            {
                 // The whole call is refused, because the API makes the edit again.
                 Answer::Jobs(all) if matches!(all[..], [Err(Refusal::Changed { .. })]) => {
                     Answer::Refused(Refusal::Changed { id: *id })

@@ -10,7 +10,7 @@ use raftq::queue::{
     command::{Autoarchive, Edit},
     feature_level::FeatureLevel,
     ids::{JobId, Priority, WallMs},
-    job::{Hold, Needs, Spec, Status},
+    job::{Hold, Needs, Spec, Status, When},
     refusal::Refusal,
 };
 
@@ -84,10 +84,13 @@ impl Model {
             op.lost = 0;
             op.start_failures = 0;
         }
-        let is_over = matches!(job.planned, Hold::Delayed(until) if until <= now.cluster)
-            || matches!(job.planned, Hold::RunAt(at) if at <= now.wall);
-        let waits = keeps_time && !is_over && job.ops.iter().all(|op| op.last.is_none());
-        job.hold = Lasting::exactly(if waits { job.planned.clone() } else { Hold::None });
+        let planned = match job.spec.when {
+            When::Delay(ms) if job.submitted_at.after(ms) > now.cluster => Hold::Delayed(job.submitted_at.after(ms)),
+            When::RunAt(at) if at > now.wall => Hold::RunAt(at),
+            _ => Hold::None,
+        };
+        let waits = keeps_time && job.ops.iter().all(|op| op.last.is_none());
+        job.hold = Lasting::exactly(if waits { planned } else { Hold::None });
         self.changed(id);
         self.count(id, |counts| counts.kicks += 1);
         if was_final && !today {
@@ -213,7 +216,7 @@ impl Model {
     }
 
     /// Changes fields of a job without a lease. Ops that have ended, and dependencies, stay as they are.
-    pub(super) fn edit(&mut self, id: JobId, edit: &Edit) -> Result<JobBrief, Refusal> {
+    pub(super) fn edit(&mut self, id: JobId, edit: &Edit, names_needs: bool) -> Result<JobBrief, Refusal> {
         let job = self.job(id)?;
         if edit.read_at.is_some_and(|version| version != job.version) {
             return Err(Refusal::Changed { id });
@@ -244,7 +247,7 @@ impl Model {
             }
         }
         let asked = |spec: &Spec| (spec.needs, spec.policy.needs_override, spec.ops.clone());
-        if today && asked(&job.spec) != asked(spec) || repeats_needs && job.spec == *spec {
+        if names_needs || today && asked(&job.spec) != asked(spec) || repeats_needs && job.spec == *spec {
             job.raised = Needs::default();
         }
         if mends && matches!(job.hold.hold, Hold::Elsewhere(_)) {

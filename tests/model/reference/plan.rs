@@ -27,14 +27,14 @@ pub enum Plan {
 
 impl Model {
     /// The checks, in the order in which they decide: the job's own fields, circles, the unique key, room, and refused
-    /// jobs that it depends on.
-    pub(super) fn plan(&self, jobs: &[Member], once: bool) -> Vec<Result<Plan, Refusal>> {
+    /// jobs that it depends on. Jobs that are `replaced` leave their keys and their room to new ones.
+    pub(super) fn plan(&self, jobs: &[Member], once: bool, replaced: &[JobId]) -> Vec<Result<Plan, Refusal>> {
         let mut links: Vec<Result<Targets, Refusal>> = (0..jobs.len()).map(|at| self.link(jobs, at)).collect();
         refuse_groups(&mut links);
         refuse_circles(&mut links);
         let mut plans: Vec<Result<Plan, Refusal>> = Vec::new();
         for (at, link) in links.into_iter().enumerate() {
-            let plan = link.and_then(|targets| self.plan_one(&jobs[at], targets, &plans, once));
+            let plan = link.and_then(|targets| self.plan_one(&jobs[at], targets, &plans, once, replaced));
             plans.push(plan);
         }
         refuse_hopeless(&mut plans);
@@ -58,9 +58,11 @@ impl Model {
         targets: Targets,
         earlier: &[Result<Plan, Refusal>],
         once: bool,
+        replaced: &[JobId],
     ) -> Result<Plan, Refusal> {
         let spec = job.clone()?;
-        if let Some(id) = self.holder_of(spec.unique.as_ref()) {
+        let replaces = |spec: &Spec| self.holder_of(spec.unique.as_ref()).is_some_and(|id| replaced.contains(&id));
+        if let Some(id) = self.holder_of(spec.unique.as_ref()).filter(|_| !replaces(&spec)) {
             return Ok(Plan::Existing(spec, id));
         }
         let has_key = |plan: &Result<Plan, Refusal>| match plan {
@@ -73,9 +75,10 @@ impl Model {
         if let Some(id) = self.succeeded_with(spec.unique.as_ref()).or_else(|| self.lost_with(&spec)).filter(|_| once) {
             return Ok(Plan::Done(spec, id));
         }
-        let new = earlier.iter().filter(|plan| matches!(plan, Ok(Plan::New(..)))).count() as u64;
+        let new =
+            earlier.iter().filter(|plan| matches!(plan, Ok(Plan::New(spec, _)) if !replaces(spec))).count() as u64;
         let limit = self.settings.live_jobs_max;
-        if self.live().count() as u64 + self.reserved() + new >= limit {
+        if self.live().count() as u64 + self.reserved() + new >= limit && !replaces(&spec) {
             return Err(Refusal::QueueFull { limit });
         }
         Ok(Plan::New(spec, targets))

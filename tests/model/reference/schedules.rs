@@ -190,7 +190,7 @@ impl Model {
         spec.reasons.push(Reason { source: "schedule".into(), text: why.into(), at: self.now.wall });
         // One failure must not stop a schedule, so a failed job does not count as the holder of the key.
         let key = spec.unique.clone();
-        let failed = self.holder_of(key.as_ref()).filter(|id| self.jobs[id].has_failed());
+        let failed = self.holder_of(key.as_ref()).filter(|id| self.is_to_run_again(*id));
         let hidden: Vec<JobId> = match failed.filter(|_| self.level >= FeatureLevel(7)) {
             Some(_) => self.live().filter(|job| job.spec.unique == key).map(|job| job.id).collect(),
             None => Vec::new(),

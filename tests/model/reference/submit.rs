@@ -26,13 +26,17 @@ type Verdict = Result<Submitted, Refusal>;
 impl Model {
     /// With `once` a job is left out as well if its unique key belongs to one that has succeeded.
     pub(super) fn submit(&mut self, jobs: &[Member], atomic: bool, once: bool) -> Answer {
+        self.if_open(jobs, |model| model.submit_if(jobs, atomic, once))
+    }
+
+    pub(super) fn if_open(&mut self, jobs: &[Member], submit: impl FnOnce(&mut Self) -> Vec<Verdict>) -> Answer {
         match self.drained() {
             Some(drained) => Answer::Refused(drained),
             None => match allow(too_many_jobs(jobs.len())) {
                 Ok(()) if self.level > FeatureLevel::FIRST && self.lacks_environment(jobs) => {
                     Answer::Refused(Refusal::EnvironmentGone)
                 }
-                Ok(()) => Answer::Submitted(self.submit_if(jobs, atomic, once)),
+                Ok(()) => Answer::Submitted(submit(self)),
                 Err(refusal) => Answer::Refused(refusal),
             },
         }
@@ -55,8 +59,12 @@ impl Model {
     }
 
     fn submit_if(&mut self, jobs: &[Member], atomic: bool, once: bool) -> Vec<Verdict> {
+        self.all_or_each(atomic, |model| model.submit_each(model.plan(jobs, once, &[]), once))
+    }
+
+    pub(super) fn all_or_each(&mut self, atomic: bool, submit: impl FnOnce(&mut Self) -> Vec<Verdict>) -> Vec<Verdict> {
         let mut after = self.clone();
-        let verdicts: Vec<Verdict> = after.submit_each(jobs, once);
+        let verdicts = submit(&mut after);
         if atomic && verdicts.iter().any(Result::is_err) {
             return verdicts.into_iter().map(|verdict| Err(verdict.err().unwrap_or(Refusal::Aborted))).collect();
         }
@@ -64,24 +72,25 @@ impl Model {
         verdicts
     }
 
-    fn submit_each(&mut self, jobs: &[Member], once: bool) -> Vec<Verdict> {
-        let plans = self.plan(jobs, once);
+    pub(super) fn submit_each(&mut self, plans: Vec<Result<Plan, Refusal>>, once: bool) -> Vec<Verdict> {
         let ids = self.future_ids(&plans);
         let mut verdicts = Vec::new();
         for (at, plan) in plans.into_iter().enumerate() {
             let kicks = once && matches!(plan, Ok(Plan::Existing(..)));
             let verdict = plan.map(|plan| self.carry_out(plan, ids[at].expect("an accepted job has an id"), &ids));
-            // What must not run twice, and was lost, is left to people.
-            let is_in_doubt = |job: &Job| {
-                self.level >= FeatureLevel(8) && !job.spec.policy.rerun_on_loss && job.ops.iter().any(|op| op.lost > 0)
-            };
-            if let Some(id) = ids[at].filter(|id| kicks && self.jobs[id].has_failed() && !is_in_doubt(&self.jobs[id])) {
+            if let Some(id) = ids[at].filter(|id| kicks && self.is_to_run_again(*id)) {
                 self.kick(id).expect("a buried job can be kicked");
                 self.bury_stirred();
             }
             verdicts.push(verdict);
         }
         verdicts
+    }
+
+    /// Whether the job has failed. What must not run twice, and was lost, is left to people.
+    pub(super) fn is_to_run_again(&self, id: JobId) -> bool {
+        let job = &self.jobs[&id];
+        job.has_failed() && !(self.level >= FeatureLevel(8) && job.is_in_doubt())
     }
 
     fn carry_out(&mut self, plan: Plan, id: JobId, ids: &[Option<JobId>]) -> Submitted {
@@ -195,8 +204,7 @@ impl Model {
     pub(super) fn lost_with(&self, spec: &Spec) -> Option<JobId> {
         spec.unique.as_ref().filter(|_| self.level >= FeatureLevel(9) && !spec.policy.rerun_on_loss)?;
         let newest = self.jobs.values().rfind(|job| job.spec.unique == spec.unique)?;
-        let was_lost = !newest.spec.policy.rerun_on_loss && newest.ops.iter().any(|op| op.lost > 0);
-        (newest.status() == Status::Error && was_lost).then_some(newest.id)
+        (newest.status() == Status::Error && newest.is_in_doubt()).then_some(newest.id)
     }
 
     /// A spec may only name an environment that is stored.
@@ -241,7 +249,7 @@ impl Model {
             last: None,
         };
         Job {
-            planned: self.first_hold(spec.when).hold,
+            submitted_at: self.now.cluster,
             id: self.last_job,
             spec: Arc::new(spec.clone()),
             ops: spec.ops.iter().map(|each| op(each.priority.unwrap_or(priority))).collect(),

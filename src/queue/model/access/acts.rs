@@ -88,14 +88,18 @@ impl Act {
     /// looked up, and the queue of each new job with the job.
     pub fn of(command: &Command) -> (Self, &[Arc<str>]) {
         let act = match command {
-            Command::Submit { .. } | Command::SubmitOnce { .. } | Command::Environment { .. } => Self::Submit,
+            Command::Submit { .. }
+            | Command::SubmitOnce { .. }
+            | Command::SubmitAgain { .. }
+            | Command::Environment { .. } => Self::Submit,
             Command::Cancel { .. }
             | Command::Kick { .. }
             | Command::Bury { .. }
             | Command::Priority { .. }
             | Command::Archive { .. }
             | Command::Delete { .. }
-            | Command::Edit { .. } => Self::ChangeJobs,
+            | Command::Edit { .. }
+            | Command::EditNeeds { .. } => Self::ChangeJobs,
             Command::Claim(claim) | Command::Leases { claim: Some(claim), .. } => return (Self::Work, claimed(claim)),
             Command::Leases { claim: None, .. }
             | Command::Worker(WorkerChange::Put { .. } | WorkerChange::Serving { .. } | WorkerChange::Remove { .. }) => {
@@ -171,14 +175,14 @@ pub fn check_reach(token: &Token, queue: &str) -> Result<(), Denial> {
 /// The name of a command's verb.
 pub fn verb(command: &Command) -> &'static str {
     match command {
-        Command::Submit { .. } | Command::SubmitOnce { .. } => "submit",
+        Command::Submit { .. } | Command::SubmitOnce { .. } | Command::SubmitAgain { .. } => "submit",
         Command::Cancel { .. } => "cancel",
         Command::Kick { .. } => "kick",
         Command::Bury { .. } => "bury",
         Command::Priority { .. } => "priority",
         Command::Archive { .. } | Command::Autoarchive(_) => "archive",
         Command::Delete { .. } => "delete",
-        Command::Edit { .. } => "edit",
+        Command::Edit { .. } | Command::EditNeeds { .. } => "edit",
         Command::Claim(_) => "claim",
         Command::Leases { .. } => "leases",
         Command::Schedule(_) => "schedule",

@@ -14,6 +14,7 @@ use raftq::queue::{
         Autoarchive, CancelHow, Clocks, Command, Edit, Free, Key, LeaseAction, LeaseItem, PolicyChange, PoolChange,
         Request, Told, Wanted, WorkerChange,
     },
+    feature_level::FeatureLevel,
     ids::{ClusterMs, Index, JobId, LeaseId, Priority, WallMs},
     job::{Json, LeaderTerm},
     refusal::Refusal,
@@ -164,7 +165,14 @@ impl Hand {
             Step::Tick { hold_wall } => Command::Tick { hold_wall: *hold_wall },
             Step::Submit { specs, atomic, once } => {
                 let (jobs, atomic) = (self.specs(model, specs), *atomic);
-                if *once { Command::SubmitOnce { jobs, atomic } } else { Command::Submit { jobs, atomic } }
+                match once {
+                    true if model.level >= FeatureLevel(10) => {
+                        let earlier = JobId(if self.digests.is_multiple_of(2) { model.last_job.0 } else { 0 });
+                        Command::SubmitAgain { jobs, atomic, earlier }
+                    }
+                    true => Command::SubmitOnce { jobs, atomic },
+                    false => Command::Submit { jobs, atomic },
+                }
             }
             Step::Claim(seed) => Command::Claim(calls::claim(model, seed)),
             Step::Leases { items, claim } => Command::Leases {
@@ -190,7 +198,11 @@ impl Hand {
                 let id = id(model, *pick);
                 let spec = Ok(to.as_ref().and_then(|seed| self.edited(model, id, seed)));
                 let read_at = is_current.map(|is_current| version(model, id, is_current));
-                Command::Edit { id, edit: Box::new(Edit { spec, read_at }) }
+                let edit = Box::new(Edit { spec, read_at });
+                match model.level >= FeatureLevel(10) && to.as_ref().is_some_and(|seed| seed.says) {
+                    true => Command::EditNeeds { id, edit },
+                    false => Command::Edit { id, edit },
+                }
             }
             Step::Beyond { verb, many } => beyond(self.command(model, verb), *many),
             Step::Odd { step, which, odd } => {

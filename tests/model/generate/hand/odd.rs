@@ -36,7 +36,7 @@ pub fn put(command: &mut Command, which: usize, odd: usize) {
 
 fn of_command(command: &mut Command) -> Vec<Number<'_>> {
     match command {
-        Command::Submit { jobs, .. } | Command::SubmitOnce { jobs, .. } => {
+        Command::Submit { jobs, .. } | Command::SubmitOnce { jobs, .. } | Command::SubmitAgain { jobs, .. } => {
             jobs.iter_mut().flatten().flat_map(of_spec).collect()
         }
         Command::Claim(claim) => of_claim(claim),
@@ -53,7 +53,9 @@ fn of_command(command: &mut Command) -> Vec<Number<'_>> {
         Command::Autoarchive(which) => {
             which.age_ms.iter_mut().map(Number::U64).chain([Number::U32(&mut which.limit)]).collect()
         }
-        Command::Edit { edit, .. } => edit.spec.iter_mut().flatten().flat_map(of_spec).collect(),
+        Command::Edit { edit, .. } | Command::EditNeeds { edit, .. } => {
+            edit.spec.iter_mut().flatten().flat_map(of_spec).collect()
+        }
         Command::Pool(change) => change.size.iter_mut().map(Number::U32).collect(),
         Command::Limit { max, .. } => max.iter_mut().map(Number::U32).collect(),
         Command::Policy(change) | Command::PolicyAndFailureCommand(change, _) => of_policy(change),

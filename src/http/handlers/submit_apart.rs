@@ -1,0 +1,84 @@
+//! A list that is given again before feature level 10, when no command of the log does all at once. Jobs are edited and
+//! canceled before the submission, so this guesses which lines will be refused.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use futures::future::join_all;
+
+use crate::{
+    answers::read,
+    api::Submission,
+    http::{
+        call::{Call, off_the_runtime},
+        failure::Failure,
+    },
+    queue::{
+        State,
+        command::{CancelHow, Command, Edit, Member},
+        ids::JobId,
+        job::{Job, JobRef},
+        list::{self, Line},
+        once,
+        rows::{Changes, Row, RowKey, Rows},
+    },
+    raft::View,
+};
+
+/// The part of a submission that cancels outdated jobs. Others have higher numbers.
+const CANCEL_PART: u64 = 0;
+
+pub async fn renew(call: &Call, submission: &Submission) -> Result<(), Failure> {
+    call.leader_only().await?;
+    let (view, submission) = (call.view().await?, submission.clone());
+    let waits = submission.jobs.iter().flatten().any(|spec| spec.awaited().next().is_some());
+    let (edits, outdated) = off_the_runtime(move || Ok(changes(&view, &submission))).await?;
+    // A repeat of this request submits nothing, so it must cancel nothing either. It finds this key, even if there is
+    // nothing to cancel now.
+    let cancel = waits.then(|| (call.context.key_of_part(CANCEL_PART, &call.body), cancel(outdated)));
+    let changes = edits.into_iter().map(|edit| (None, edit)).chain(cancel);
+    // All at once, so that they share log entries.
+    join_all(changes.map(|(key, change)| call.propose_until(key, change, call.context.deadline))).await;
+    Ok(())
+}
+
+/// The edits, and the jobs to cancel.
+fn changes(view: &View, Submission { jobs, atomic, earlier, .. }: &Submission) -> (Vec<Command>, Vec<JobId>) {
+    let holder = |state: &State, job: &Member| state.job(state.unique(job.as_ref().ok()?.unique.as_deref()?)?).cloned();
+    let seen = read::look_and_pin(view, |state| {
+        let holders: Vec<Option<Job>> = jobs.iter().map(|job| holder(state, job)).collect();
+        (holders, state.level(), state.drain().refusal().is_some())
+    });
+    let ((holders, level, is_drained), rows) = (&seen.value, &*seen.rows);
+    let names: BTreeSet<&str> = jobs.iter().flatten().filter_map(|spec| spec.batch_name.as_deref()).collect();
+    let exists = |at: usize, on: &JobRef| match on {
+        JobRef::Id(id) => rows.get(&RowKey::Spec(*id)).is_some(),
+        JobRef::Back(distance) => (1..=at).contains(&(*distance as usize)),
+        JobRef::Named(name) => names.contains(&**name),
+        JobRef::Group(_) => true,
+    };
+    let line = |(at, (job, holder)): (usize, (&Member, &Option<Job>))| match job {
+        Ok(spec) if spec.check().is_ok() && spec.awaited().all(|on| exists(at, on)) => {
+            let done = || once::done(&Changes::default(), rows, *level, spec);
+            holder.as_ref().map(|job| job.id).or_else(done).map_or(Line::New, Line::Job)
+        }
+        _ => Line::Refused,
+    };
+    let lines: Vec<Line> = jobs.iter().zip(holders).enumerate().map(line).collect();
+    if *is_drained || (*atomic && lines.contains(&Line::Refused)) {
+        return Default::default();
+    }
+    let edit = |(new, job): (&Member, &Option<Job>)| {
+        let job = job.as_ref()?;
+        let (old, _) = rows.get(&RowKey::Spec(job.id)).and_then(Row::into_spec)?;
+        let spec = Ok(Some(Arc::new(list::renewed(job, &old, new.as_ref().ok()?)?)));
+        Some(Command::Edit { id: job.id, edit: Box::new(Edit { spec, read_at: Some(job.version) }) })
+    };
+    let outdated = read::look(view, |state| list::outdated(state, jobs, &lines, *earlier, |_| true)).value;
+    (jobs.iter().zip(holders).filter_map(edit).collect(), Vec::from_iter(outdated))
+}
+
+fn cancel(ids: Vec<JobId>) -> Command {
+    let reason = Some(list::REPLACED.into());
+    let command = Box::new(Command::Cancel { ids: ids.clone(), how: CancelHow::Waiting, reason });
+    Command::Chunk { command, ids, versions: Vec::new(), next: None }
+}

@@ -1,0 +1,156 @@
+//! A list that is given again, as docs/jobs.md says it under Unique keys.
+
+use std::sync::Arc;
+
+use raftq::queue::{
+    applied::Answer,
+    command::{CancelHow, Edit, Member},
+    ids::JobId,
+    job::{Hold, JobRef, Spec},
+    list::REPLACED,
+    refusal::Refusal,
+};
+
+use super::{
+    Model,
+    dependencies::{Latch, says},
+    job::{Job, OpStatus},
+    plan::Plan,
+};
+
+type Plans = [Result<Plan, Refusal>];
+
+impl Model {
+    pub(super) fn submit_again(&mut self, jobs: &[Member], atomic: bool, earlier: JobId) -> Answer {
+        let submit = |model: &mut Model| {
+            let replaced = List { model, jobs, plans: &model.plan(jobs, true, &[]), earlier }.replaced();
+            let plans = model.plan(jobs, true, &replaced);
+            let list = List { model, jobs, plans: &plans, earlier };
+            let holder = |(_, spec): (usize, &Arc<Spec>)| Some((model.holder_of(spec.unique.as_ref())?, spec.clone()));
+            for (id, spec) in list.lines().filter_map(holder).collect::<Vec<_>>() {
+                match replaced.contains(&id) {
+                    true => drop(model.cancel(id, CancelHow::Waiting, Some(REPLACED))),
+                    false => model.take_settings(id, &spec),
+                }
+                model.bury_stirred();
+            }
+            let verdicts = model.submit_each(plans, true);
+            let plans = model.plan(jobs, true, &[]);
+            if plans.iter().all(|plan| matches!(plan, Ok(Plan::Existing(..) | Plan::Done(..)))) {
+                let again = List { model, jobs, plans: &plans, earlier }.replaced();
+                assert_eq!(again, [], "a list that has all its jobs replaces none of them if it is given once more");
+            }
+            model.replaced += replaced.len() as u32;
+            verdicts
+        };
+        self.if_open(jobs, |model| model.all_or_each(atomic, submit))
+    }
+
+    /// The job takes the settings of its line. What it waits for, when it may start, and who has submitted it and why stay.
+    fn take_settings(&mut self, id: JobId, line: &Spec) {
+        let job = &self.jobs[&id];
+        let mut spec = Spec::clone(&job.spec);
+        let Spec { queue, name, priority, limits, needs, policy, meta, comment, keep_output, environment, .. } =
+            line.clone();
+        spec = Spec { queue, name, priority, limits, needs, policy, meta, comment, keep_output, environment, ..spec };
+        for ((op, new), _) in
+            spec.ops.iter_mut().zip(&line.ops).zip(&job.ops).filter(|(_, op)| op.status == OpStatus::Queued)
+        {
+            (op.kind, op.payload, op.priority) = (new.kind.clone(), new.payload.clone(), new.priority);
+        }
+        if is_left_to_the_list(job) && line.ops.len() == job.ops.len() && spec != *job.spec {
+            self.edit(id, &Edit { spec: Ok(Some(Arc::new(spec))), read_at: None }, false).ok();
+        }
+    }
+}
+
+fn is_left_to_the_list(job: &Job) -> bool {
+    !job.status().is_final() && job.held().is_none() && job.hold.hold != Hold::Aside && !job.is_in_doubt()
+}
+
+struct List<'a> {
+    model: &'a Model,
+    jobs: &'a [Member],
+    plans: &'a Plans,
+    earlier: JobId,
+}
+
+impl List<'_> {
+    /// The accepted lines; of those with one key, the first.
+    fn lines(&self) -> impl Iterator<Item = (usize, &Arc<Spec>)> {
+        let accepted = (0..self.jobs.len()).filter(|at| self.plans[*at].is_ok() && self.first(*at) == *at);
+        accepted.filter_map(|at| Some((at, self.jobs[at].as_ref().ok()?)))
+    }
+
+    fn first(&self, at: usize) -> usize {
+        let key = |at: usize| self.jobs[at].as_ref().ok().filter(|_| self.plans[at].is_ok())?.unique.as_ref();
+        (0..at).find(|other| key(at).is_some() && key(*other) == key(at)).unwrap_or(at)
+    }
+
+    fn job(&self, at: usize) -> Option<&Job> {
+        match self.plans[at] {
+            Ok(Plan::Existing(_, id) | Plan::Done(_, id)) => Some(&self.model.jobs[&id]),
+            _ => None,
+        }
+    }
+
+    /// The line that a dependency names.
+    fn line(&self, at: usize, on: &JobRef) -> Option<usize> {
+        let line = match on {
+            JobRef::Back(back) => at.checked_sub(*back as usize),
+            JobRef::Named(name) => self.jobs.iter().position(|job| job.as_ref().is_ok_and(|spec| says(spec, name))),
+            JobRef::Id(_) | JobRef::Group(_) => None,
+        };
+        line.map(|line| self.first(line))
+    }
+
+    fn replaced(&self) -> Vec<JobId> {
+        let mut stay: Vec<usize> = (0..self.jobs.len()).filter(|at| self.plans[*at].is_err()).collect();
+        let is_behind = |at, spec: &Spec, stay: &[usize]| {
+            spec.awaited().any(|on| self.line(at, on).is_some_and(|line| stay.contains(&line)))
+        };
+        while let Some((at, _)) = self.lines().find(|(at, spec)| !stay.contains(at) && is_behind(*at, spec, &stay)) {
+            stay.push(at);
+        }
+        let mut new: Vec<usize> =
+            self.lines().map(|(at, _)| at).filter(|at| self.job(*at).is_none() && !stay.contains(at)).collect();
+        let goes = |at: usize, spec: &Spec, new: &[usize]| {
+            let job = self.job(at).filter(|job| is_left_to_the_list(job) && job.current() == 0);
+            let is_canceled =
+                |latch: &Latch| new.iter().any(|line| self.job(*line).is_some_and(|job| job.id == latch.on));
+            job.is_some_and(|job| {
+                spec.awaited().any(|on| self.misses(at, job, on, new))
+                    || job.depends.iter().flatten().any(|latch| latch.outcome.is_none() && is_canceled(latch))
+            })
+        };
+        while let Some((at, _)) =
+            self.lines().find(|(at, spec)| !stay.contains(at) && !new.contains(at) && goes(*at, spec, &new))
+        {
+            new.push(at);
+        }
+        new.into_iter().filter_map(|at| self.job(at)).map(|job| job.id).collect()
+    }
+
+    /// Whether the job of a line does not wait for what the line names, if the lines `new` get new jobs.
+    fn misses(&self, at: usize, job: &Job, on: &JobRef, new: &[usize]) -> bool {
+        let awaited: Vec<JobId> = job.depends.iter().flatten().map(|latch| latch.on).collect();
+        let is_other = |id: JobId| id != job.id && !awaited.contains(&id);
+        let is_later = |other: &Job| !other.status().is_final() && other.id > job.id;
+        match on {
+            JobRef::Id(id) if job.has_failed() => is_other(*id) && self.model.waits_for(job.id, &[]).is_none(),
+            JobRef::Id(id) => {
+                is_other(*id) && awaited.iter().filter_map(|id| self.model.jobs.get(id)).any(Job::has_failed)
+            }
+            JobRef::Group(group) => {
+                let mut before = self.lines().filter(|(line, spec)| *line < at && spec.groups.contains(group));
+                let mut members = self.model.live().filter(|other| other.spec.groups.contains(group));
+                before.any(|(line, _)| new.contains(&line) || self.job(line).is_some_and(is_later))
+                    || members.any(|other| is_later(other) && other.id <= self.earlier)
+            }
+            JobRef::Back(_) | JobRef::Named(_) => {
+                let line = self.line(at, on).expect("the line was accepted");
+                new.contains(&line) || self.job(line).is_some_and(|other| is_other(other.id))
+            }
+        }
+    }
+}
