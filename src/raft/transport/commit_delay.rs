@@ -2,15 +2,15 @@
 //!
 //! openraft sends a follower two requests for each entry: one with the entry, and one without entries once a majority
 //! has it. Each costs both sides two system calls and a pass through openraft. Under load the next entry follows within
-//! a millisecond, and its request says what is committed as well. So if two entries came soon after each other, the
+//! milliseconds, and its request says what is committed as well. So if two entries came soon after each other, the
 //! next request is delayed until there is another entry, or until [`HOLD`] has passed.
 //!
 //! Applying a chunk of entries costs a follower about the same whatever the chunk holds. So a request with entries names
 //! the same commit as the one before, if the follower was told of that less than [`HOLD`] ago. Raft allows this.
 //!
-//! A follower then applies an entry a little later, and linearizable reads there wait for it. A new leader applies a few
-//! more entries before it serves. The leader's answers are not delayed. Heartbeats have their own connection, and always
-//! name the newest commit.
+//! A follower then applies an entry a little later, and a new leader applies a few more entries before it serves. The
+//! leader's answers are not delayed. Heartbeats have their own connection and always name the newest commit, so a
+//! linearizable read, which makes the leader send them, does not wait longer.
 
 use std::time::Duration;
 
@@ -24,8 +24,9 @@ use tokio::{
 use crate::raft::types::{LogId, TypeConfig};
 
 /// How long a follower may not know of a commit. Entries that are closer together than this come "soon after each
-/// other". With one submission in flight this saves a sixth of the leader's work.
-const HOLD: Duration = Duration::from_millis(3);
+/// other". With one submission in flight this saves a sixth of the leader's work. With 64 in flight entries can be 4 ms
+/// apart, and 10 ms gave 1.1 to 1.2 times the rate of 3 ms.
+const HOLD: Duration = Duration::from_millis(10);
 
 type Request = AppendEntriesRequest<TypeConfig>;
 
