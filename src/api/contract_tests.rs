@@ -62,7 +62,7 @@ fn requests_have_the_fields_that_are_described() {
         assert_eq!(described(name), known, "{name}");
     }
     // A field more would break programs that name all fields of this type.
-    assert_eq!(Vec::from_iter(described("Batch").symmetric_difference(&read::<SubmitRequest>())), ["earlier"]);
+    assert_eq!(described("Batch").symmetric_difference(&read::<SubmitRequest>()).collect::<Vec<_>>(), ["earlier"]);
 }
 
 /// The fields of a verb stand beside those of the call.

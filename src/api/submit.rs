@@ -51,7 +51,7 @@ pub struct Submission {
     pub atomic: bool,
     /// Leaves out jobs whose unique key has succeeded.
     pub once: bool,
-    /// With `once`: members of groups up to this id stand in earlier requests of the same list.
+    /// With `once`: jobs up to this id that these wait for stand in earlier requests of the same list.
     pub earlier: JobId,
     /// The environments that jobs refer to, by digest. They are stored before the jobs are submitted.
     pub environments: BTreeMap<u128, Json>,

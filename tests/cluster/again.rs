@@ -421,3 +421,41 @@ fn job_whose_line_no_longer_waits_does_not_end_with_one_that_is_replaced() {
     );
     assert_eq!(typed(&cluster, &line).stdout, "buried\ncanceled\ncanceled\nsuccess\nsuccess\nsuccess\n");
 }
+
+/// Gives a list whose first line fails, then types `between`, and gives it with these lines behind the first.
+fn give_again(behind: [&[&str]; 2], flags: &str, between: &str) -> (Cluster, String) {
+    let cluster = Cluster::of_one();
+    await_newest_level(&cluster);
+    let [first, second] = behind.map(|lines| {
+        let lines: Vec<String> = lines.iter().map(|line| format!("'{{{line}}}'")).collect();
+        let first = r#"'{"shell": "test -e ok", "groups": ["g"]}'"#;
+        format!("printf '%s\\n' {first} {} | raftq submit --once {flags} --file -", lines.join(" "))
+    });
+    let said = typed(&cluster, &format!("({first}; raftq wait 1; {between}) >&2; {second} 2>&1")).stdout;
+    (cluster, said)
+}
+
+#[test]
+fn job_does_not_wait_for_a_failed_one_that_its_line_no_longer_names() {
+    let success = r#""shell": "echo b", "depends": [[-1, ["success"]]]"#;
+    let group = r#""shell": "echo b", "depends": [["group:g", []]]"#;
+    let (free, error) = (r#""shell": "echo b""#, r#""shell": "echo b", "depends": [[-1, ["error"]]]"#);
+    for (before, now) in [(success, free), (success, error), (group, free)] {
+        let (cluster, said) = give_again([&[before], &[now]], "", "true");
+        assert_eq!(said, "1\n3\n", "{before}, then {now}");
+        assert_eq!(typed(&cluster, "raftq wait 3").code, 0, "{before}, then {now}");
+    }
+}
+
+#[test]
+fn line_that_is_put_into_a_chain_is_waited_for_by_the_next_request() {
+    let [b, x, c] = ["b", "x", "c"].map(|name| format!(r#""shell": "echo {name}", "depends": [[-1, ["success"]]]"#));
+    assert_eq!(give_again([&[&b, &c], &[&b, &x, &c]], "--batch 1", "true").1, "1\n2\n4\n5\n");
+}
+
+#[test]
+fn job_that_is_set_aside_says_that_it_does_not_wait_for_the_new_line() {
+    let b = r#""shell": "echo b", "depends": [[-1, ["success"]]]"#;
+    let (_, said) = give_again([&[b], &[r#""shell": "true""#, b]], "", "raftq bury 2");
+    assert!(said.starts_with("1\n3\n2\n") && said.contains("keeps its own depends"), "{said}");
+}

@@ -268,7 +268,12 @@ impl Tally {
             context.output.note(&format!("there are no jobs in {}", plan.input.name()));
         }
         if self.refused > 0 && !self.ids.is_empty() {
-            context.output.note("the other lines were submitted; submit only the refused ones again");
+            let advice = if plan.once {
+                "give the whole list again once that is mended"
+            } else {
+                "submit only the refused ones again"
+            };
+            context.output.note(&format!("the other lines were submitted; {advice}"));
         }
         self.kept.remarks().for_each(|remark| context.output.note(&remark));
         if !context.output.is_terminal() {

@@ -1,7 +1,7 @@
 //! Resolves dependencies on jobs of earlier batches of the same file.
 //!
 //! The cluster understands `-1` and `"@name"` only within one batch. If they mean a job of an earlier batch, they are
-//! replaced by its id. Of a group it is told up to which id the members stand in earlier batches.
+//! replaced by its id. The cluster is told up to which id the awaited jobs stand in earlier batches.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -20,7 +20,7 @@ pub struct Links {
     newest: BTreeMap<Arc<str>, JobId>,
     /// The groups of this batch, with the index of each member.
     members: Vec<(usize, Arc<str>)>,
-    /// The highest id in earlier batches of a group that a job of this one waits for.
+    /// The highest id in earlier batches that a job of this one waits for, directly or in a group.
     pub earlier: Option<JobId>,
 }
 
@@ -52,13 +52,13 @@ impl Links {
     /// Adds one more job of this batch.
     pub fn add(&mut self, what: &What) {
         if let What::Spec(spec) = what {
-            self.name(spec);
             self.members.extend(spec.groups.iter().map(|group| (self.jobs, Arc::clone(group))));
-            for depends in depends(spec) {
-                if let JobRef::Group(group) = &depends.on {
-                    self.earlier = self.earlier.max(self.newest.get(group).copied());
-                }
-            }
+            let awaited = depends(spec).map(|depends| match &depends.on {
+                JobRef::Group(group) => self.newest.get(group).copied(),
+                on => self.id_of(on, self.jobs - self.ids.len()),
+            });
+            self.earlier = self.earlier.max(awaited.max().flatten());
+            self.name(spec);
         }
         self.jobs += 1;
     }

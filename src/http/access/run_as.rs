@@ -12,7 +12,7 @@ pub fn set(command: &mut Command, user: &str) {
             jobs.iter_mut().flatten().for_each(|spec| run_as(spec, user));
         }
         Command::Edit { edit, .. } | Command::EditNeeds { edit, .. } => {
-            edit.spec.iter_mut().flatten().for_each(|spec| run_as(spec, user))
+            edit.spec.iter_mut().flatten().for_each(|spec| run_as(spec, user));
         }
         Command::Schedule(ScheduleChange::Put { definition, .. }) => run_as(&mut definition.spec, user),
         Command::IfVersion { command, .. } => set(command, user),

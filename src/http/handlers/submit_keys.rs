@@ -109,7 +109,8 @@ pub fn with_unique_keys(submission: &Submission) -> Vec<Option<Arc<Spec>>> {
 /// Says of each live job that existed already in which fields it differs, as far as the token shows them: whoever may guess
 /// learns everything in the end. If that can't be read, nothing is said: the jobs are submitted.
 pub async fn compare(call: &Call, index: u64, specs: Vec<Option<Arc<Spec>>>, results: &mut [SubmitResult]) {
-    let existing = specs.into_iter().zip(&*results).enumerate();
+    let ids: Vec<Option<JobId>> = results.iter().map(|result| result.id).collect();
+    let existing = specs.iter().cloned().zip(&*results).enumerate();
     let existing = existing.filter(|(_, (_, result))| result.existed == Some(true));
     let existing: Vec<_> = existing.filter_map(|(at, (spec, result))| Some((at, spec?, result.id?))).collect();
     if existing.is_empty() {
@@ -121,6 +122,15 @@ pub async fn compare(call: &Call, index: u64, specs: Vec<Option<Arc<Spec>>>, res
         let live = |state: &State| existing.iter().map(|(.., id)| read::live(state, *id, &[])).collect::<Vec<_>>();
         let seen = read::look_and_pin(&view, live);
         let rows = &*seen.rows;
+        let named =
+            specs.iter().zip(&ids).rev().filter_map(|(spec, id)| Some((spec.as_ref()?.batch_name.as_deref()?, (*id)?)));
+        let named: BTreeMap<&str, JobId> = named.collect();
+        let id_of = |at: usize, on: &JobRef| match on {
+            JobRef::Id(id) => Some(*id),
+            JobRef::Back(distance) => ids[at.checked_sub(*distance as usize)?],
+            JobRef::Named(name) => named.get(&**name).copied(),
+            JobRef::Group(_) => None,
+        };
         let compared = existing.into_iter().zip(seen.value).filter_map(|((at, mut new, id), parts)| {
             let (mut parts, mut old) = (parts?, stored(rows, id)?);
             if sight.as_ref().is_some_and(|sight| !sight.shows(rows, &mut parts)) {
@@ -130,7 +140,10 @@ pub async fn compare(call: &Call, index: u64, specs: Vec<Option<Arc<Spec>>>, res
                 [&mut new, &mut old].into_iter().for_each(hide_values);
             }
             let mut differs = differences(&new, &old);
-            differs.extend(waits_for_more(&new, &old, id).then(|| "depends".into()));
+            let awaited = |spec: &Spec| spec.awaited().filter_map(|on| id_of(at, on)).collect::<BTreeSet<_>>();
+            // A script may name the job itself, as the last one that it submitted.
+            let waits_for_more = awaited(&new).difference(&awaited(&old)).any(|on| *on != id);
+            differs.extend(waits_for_more.then(|| "depends".into()));
             Some((at, differs))
         });
         Ok(compared.collect::<Vec<_>>())
@@ -138,12 +151,4 @@ pub async fn compare(call: &Call, index: u64, specs: Vec<Option<Arc<Spec>>>, res
     for (at, differs) in compared.await.unwrap_or_default() {
         results[at].differs = differs;
     }
-}
-
-/// Whether the new spec names a job that the old one, of job `own`, does not wait for.
-fn waits_for_more(new: &Spec, old: &Spec, own: JobId) -> bool {
-    let ids = |spec: &Spec| {
-        spec.awaited().filter_map(|on| if let JobRef::Id(id) = on { Some(*id) } else { None }).collect::<BTreeSet<_>>()
-    };
-    ids(new).difference(&ids(old)).any(|id| *id != own)
 }

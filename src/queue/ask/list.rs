@@ -15,7 +15,7 @@ use crate::queue::{
     model::{
         command::Member,
         ids::JobId,
-        job::{Hold, Job, JobRef, OpStatus, Spec},
+        job::{FinalStatuses, Hold, Job, JobRef, OpStatus, Spec},
     },
     state::State,
 };
@@ -56,7 +56,7 @@ pub fn renewed(job: &Job, old: &Spec, new: &Spec) -> Option<Spec> {
 }
 
 /// The jobs to replace, among those that the request `may_change`. None of them is behind a refused line, as nothing would
-/// take its place. Members of groups up to `earlier` stand in earlier requests of the list.
+/// take its place. Jobs up to `earlier` that its lines wait for stand in earlier requests of the list.
 pub fn outdated(
     state: &State,
     jobs: &[Member],
@@ -64,11 +64,12 @@ pub fn outdated(
     earlier: JobId,
     may_change: impl Fn(JobId) -> bool,
 ) -> BTreeSet<JobId> {
-    if !jobs.iter().flatten().any(|spec| spec.awaited().next().is_some()) {
+    let live = |at: usize| if let Line::Job(id) = lines[at] { state.job(id) } else { None };
+    // New jobs alone outdate none.
+    if (0..lines.len()).all(|at| live(at).is_none()) {
         return BTreeSet::new();
     }
     let list = List::of(jobs, lines);
-    let live = |at: usize| if let Line::Job(id) = lines[at] { state.job(id) } else { None };
     // In a new job, ops that have succeeded would run again.
     let replaceable = |at: usize| live(at).filter(|job| is_open(job) && job.current() == 0 && may_change(job.id));
     let places = |line: Line| (0..lines.len()).filter(move |at| lines[*at] == line);
@@ -85,12 +86,16 @@ pub fn outdated(
                     || state.dependencies.groups.next_member(group, job.id).is_some_and(|member| member <= earlier)
             }
             // A script may name the job itself, as the last one that it submitted.
-            (JobRef::Id(id), _) => follows_ids && *id != job.id && !awaited.contains(id),
+            (JobRef::Id(id), _) => (follows_ids || *id <= earlier) && *id != job.id && !awaited.contains(id),
             (_, place) => {
                 matches!(place.map(|place| lines[place]), Some(Line::Job(id)) if id != job.id && !awaited.contains(&id))
             }
         };
-        found.extend(spec.awaited().any(misses).then_some(at));
+        let job_of = |on: &JobRef| match lines[list.place(at, on)?] {
+            Line::Job(id) => Some(id),
+            Line::New | Line::Refused => None,
+        };
+        found.extend((spec.awaited().any(misses) || waits_in_vain(state, job, spec, job_of)).then_some(at));
         for group in &spec.groups {
             let member = newest.entry(group).or_default();
             *member = job.id.max(*member);
@@ -108,11 +113,31 @@ pub fn outdated(
     list.with_all_behind(found, &links, true, goes).into_iter().filter_map(live).map(|job| job.id).collect()
 }
 
-/// Whether a job is replaced also for an id that it does not wait for, which may be that of a mended line of an earlier request,
-/// or any other. So only if it would otherwise wait for ever, or if no job is lost with it.
+/// Whether a job is replaced also for an id that it does not wait for, and that is not of its list. A script may name other
+/// ids each time. So only if it would otherwise wait for ever, or if no job is lost with it.
 fn follows_ids(state: &State, job: &Job, awaited: &BTreeSet<JobId>) -> bool {
-    let has_failed = |id: &JobId| state.job(*id).is_some_and(|job| job.hold == Hold::Buried);
-    if has_failed(&job.id) { !state.is_awaited(job.id) } else { awaited.iter().any(has_failed) }
+    if has_failed(state, job.id) { !state.is_awaited(job.id) } else { awaited.iter().any(|id| has_failed(state, *id)) }
+}
+
+fn has_failed(state: &State, id: JobId) -> bool {
+    state.job(id).is_some_and(|job| job.hold == Hold::Buried)
+}
+
+/// Whether the job waits for one that has failed, and its line no longer says so. Of a group the oldest live member counts.
+fn waits_in_vain(state: &State, job: &Job, line: &Spec, job_of: impl Fn(&JobRef) -> Option<JobId>) -> bool {
+    let groups = &state.dependencies.groups;
+    let statuses = |accept: FinalStatuses| [accept.success, accept.error, accept.canceled];
+    let said = line.ops.iter().flat_map(|op| &op.depends).map(|said| match &said.on {
+        JobRef::Group(group) => (None, Some(group), statuses(said.accept)),
+        JobRef::Id(id) => (Some(*id), None, statuses(said.accept)),
+        on => (job_of(on), None, statuses(said.accept)),
+    });
+    let said: BTreeSet<_> = said.collect();
+    state.dependencies(job.id).iter().filter(|dep| dep.is_open()).any(|dep| {
+        let group = dep.group().and_then(|position| groups.awaited(job.id, position));
+        let awaited = group.and_then(|group| groups.next_member(group, JobId(0))).unwrap_or(dep.on);
+        has_failed(state, awaited) && !said.contains(&(group.is_none().then_some(dep.on), group, statuses(dep.accept)))
+    })
 }
 
 /// Pairs of a place, and one that waits for it.

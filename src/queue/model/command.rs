@@ -175,7 +175,7 @@ pub enum Command {
     SubmitAgain {
         jobs: Vec<Member>,
         atomic: bool,
-        /// Members of groups up to this id stand in earlier requests of the same list.
+        /// Jobs up to this id that these wait for stand in earlier requests of the same list.
         earlier: JobId,
     },
     /// An edit that says the job's needs, and so takes back what failures have added to them.
@@ -257,7 +257,7 @@ impl Command {
         };
         match self {
             Self::Submit { jobs, .. } | Self::SubmitOnce { jobs, .. } | Self::SubmitAgain { jobs, .. } => {
-                jobs.iter_mut().for_each(refuse)
+                jobs.iter_mut().for_each(refuse);
             }
             Self::Leases { items, .. } => items.iter_mut().flat_map(|item| item.action.jobs_mut()).for_each(refuse),
             Self::Edit { edit, .. } | Self::EditNeeds { edit, .. } => {

@@ -120,7 +120,9 @@ impl List<'_> {
                 |latch: &Latch| new.iter().any(|line| self.job(*line).is_some_and(|job| job.id == latch.on));
             job.is_some_and(|job| {
                 spec.awaited().any(|on| self.misses(at, job, on, new))
-                    || job.depends.iter().flatten().any(|latch| latch.outcome.is_none() && is_canceled(latch))
+                    || job.depends.iter().flatten().any(|latch| {
+                        latch.outcome.is_none() && (is_canceled(latch) || self.waits_in_vain(at, spec, latch))
+                    })
             })
         };
         while let Some((at, _)) =
@@ -131,12 +133,28 @@ impl List<'_> {
         new.into_iter().filter_map(|at| self.job(at)).map(|job| job.id).collect()
     }
 
+    /// Whether a job waits for a failed one, or for a group whose oldest job has failed, and its line no longer says so.
+    fn waits_in_vain(&self, at: usize, spec: &Spec, latch: &Latch) -> bool {
+        let awaited = match &latch.group {
+            Some(group) => self.model.live().find(|job| job.spec.groups.contains(group)),
+            None => self.model.jobs.get(&latch.on),
+        };
+        let mut said = spec.ops.iter().flat_map(|op| &op.depends).filter(|said| said.accept == latch.accept);
+        awaited.is_some_and(Job::has_failed)
+            && !said.any(|said| match &said.on {
+                JobRef::Id(id) => *id == latch.on,
+                JobRef::Group(group) => latch.group.as_ref() == Some(group),
+                on => self.line(at, on).and_then(|line| self.job(line)).is_some_and(|job| job.id == latch.on),
+            })
+    }
+
     /// Whether the job of a line does not wait for what the line names, if the lines `new` get new jobs.
     fn misses(&self, at: usize, job: &Job, on: &JobRef, new: &[usize]) -> bool {
         let awaited: Vec<JobId> = job.depends.iter().flatten().map(|latch| latch.on).collect();
         let is_other = |id: JobId| id != job.id && !awaited.contains(&id);
         let is_later = |other: &Job| !other.status().is_final() && other.id > job.id;
         match on {
+            JobRef::Id(id) if *id <= self.earlier => is_other(*id),
             JobRef::Id(id) if job.has_failed() => is_other(*id) && self.model.waits_for(job.id, &[]).is_none(),
             JobRef::Id(id) => {
                 is_other(*id) && awaited.iter().filter_map(|id| self.model.jobs.get(id)).any(Job::has_failed)
