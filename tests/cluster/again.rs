@@ -387,6 +387,11 @@ fn list_that_finds_no_room_changes_nothing_and_jobs_that_are_replaced_need_none(
     );
     assert_eq!(typed(&cluster, &list("true", 1, "--atomic")).stdout, before);
     assert_eq!(typed(&cluster, &list("true", 0, "")).stdout, before);
+    let said = typed(&cluster, &format!("({}) 2>&1", list("true", 0, "--batch 1"))).stdout;
+    assert!(
+        said.contains("line 2: depends: a line for which it waits was refused") && said.ends_with(before),
+        "{said}"
+    );
     let mended = typed(&cluster, &format!("raftq policy --live-jobs-max 3 >&2; {}", list("true", 1, "")));
     assert_eq!(mended.stdout, "1\tqueued\t0\n2\tcanceled\t0\n3\tqueued\t0\n4\tblocked\t1\n");
 }

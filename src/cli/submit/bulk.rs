@@ -61,8 +61,9 @@ pub async fn run(context: &Context, plan: Plan) -> Outcome {
     let mut batches = Batches::of(&plan)?;
     while let Some(batch) = batches.next().map_err(|failure| tally.so_far(failure, None))? {
         let lines = &batch.lines;
-        let answer = submit(context, &batch).await.map_err(|failure| tally.so_far(failure, lines.first().copied()))?;
-        batches.links.took(&answer.results);
+        let mut answer =
+            submit(context, &batch).await.map_err(|failure| tally.so_far(failure, lines.first().copied()))?;
+        batches.links.took(&mut answer.results);
         tally.take(context, &plan, lines, answer.results)?;
         progress.inc(lines.len() as u64);
     }

@@ -20,6 +20,8 @@ pub struct Links {
     newest: BTreeMap<Arc<str>, JobId>,
     /// The groups of this batch, with the index of each member.
     members: Vec<(usize, Arc<str>)>,
+    /// The jobs of this batch that wait for a refused one of an earlier batch.
+    behind_refused: Vec<usize>,
     /// The highest id in earlier batches that a job of this one waits for, directly or in a group.
     pub earlier: Option<JobId>,
 }
@@ -38,24 +40,31 @@ impl Links {
     }
 
     fn id_of(&self, on: &JobRef, at: usize) -> Option<JobId> {
+        self.ids[self.earlier_job(on, at)?]
+    }
+
+    /// The index of the job, if it is one of an earlier batch.
+    fn earlier_job(&self, on: &JobRef, at: usize) -> Option<usize> {
         let job = match on {
-            JobRef::Back(distance) if *distance as usize > at => {
-                (self.ids.len() + at).checked_sub(*distance as usize)?
-            }
+            JobRef::Back(distance) => (self.ids.len() + at).checked_sub(*distance as usize)?,
             JobRef::Named(name) => *self.names.get(&**name)?,
             _ => return None,
         };
-        // A job of this batch has no id yet.
-        self.ids.get(job).copied().flatten()
+        (job < self.ids.len()).then_some(job)
     }
 
     /// Adds one more job of this batch.
     pub fn add(&mut self, what: &What) {
         if let What::Spec(spec) = what {
             self.members.extend(spec.groups.iter().map(|group| (self.jobs, Arc::clone(group))));
+            let at = self.jobs - self.ids.len();
+            if depends(spec).filter_map(|depends| self.earlier_job(&depends.on, at)).any(|job| self.ids[job].is_none())
+            {
+                self.behind_refused.push(at);
+            }
             let awaited = depends(spec).map(|depends| match &depends.on {
                 JobRef::Group(group) => self.newest.get(group).copied(),
-                on => self.id_of(on, self.jobs - self.ids.len()),
+                on => self.id_of(on, at),
             });
             self.earlier = self.earlier.max(awaited.max().flatten());
             self.name(spec);
@@ -69,7 +78,13 @@ impl Links {
         }
     }
 
-    pub fn took(&mut self, results: &[SubmitResult]) {
+    /// Notes the answers for this batch. The cluster can't know that a job which it does not find was refused, so this says it.
+    pub fn took(&mut self, results: &mut [SubmitResult]) {
+        for at in self.behind_refused.drain(..) {
+            if let Some(error) = results.get_mut(at).and_then(|result| result.error.as_mut()) {
+                "depends: a line for which it waits was refused".clone_into(&mut error.message);
+            }
+        }
         self.ids.extend(results.iter().map(|result| result.id));
         self.earlier = None;
         for (job, group) in self.members.drain(..) {
