@@ -13,10 +13,16 @@ use crate::harness::{Cluster, Fault, Process, World, eventually, stays};
 
 const SOON: Duration = Duration::from_secs(30);
 
-/// A command whose first run does `first`, and whose next run ends at once.
-fn twice(cluster: &Cluster, name: &str, first: &str) -> String {
+/// A command whose first run does `first`, and whose next run ends at once. A run is counted once `on_term` is set.
+fn twice(cluster: &Cluster, name: &str, on_term: &str, first: &str) -> String {
     let runs = cluster.directory().join(name);
-    format!("echo run >> {0}; test $(wc -l < {0}) -gt 1 && exit 0; {first}", runs.display())
+    format!("trap {on_term} TERM; test -e {0} && again=exit; echo run >> {0}; $again; {first}", runs.display())
+}
+
+/// Waits until each of the [`specs`] is ready for a signal.
+fn until_all_run(cluster: &Cluster) {
+    let all_run = || ["plain", "trap", "deaf", "once"].iter().all(|name| runs(cluster, name) == 1);
+    eventually("all have begun", SOON, || all_run().then_some(()));
 }
 
 fn runs(cluster: &Cluster, name: &str) -> usize {
@@ -46,13 +52,13 @@ fn pid(process: u32) -> Pid {
 /// A service manager sends SIGTERM to all processes when it stops a service. So does a shutdown of the machine.
 fn specs(cluster: &Cluster, queue: &str) -> [Value; 4] {
     let spec = |line: String| json!({"queue": queue, "shell": line});
-    let mut once = spec(twice(cluster, "once", "sleep 300"));
+    let mut once = spec(twice(cluster, "once", "-", "sleep 300"));
     once["rerun_on_loss"] = json!(false);
     [
-        spec(twice(cluster, "plain", "sleep 300; true")),
-        spec(twice(cluster, "trap", "trap 'exit 0' TERM; sleep 300 & wait")),
+        spec(twice(cluster, "plain", "-", "sleep 300; true")),
+        spec(twice(cluster, "trap", "'exit 0'", "sleep 300 & wait")),
         // Ignores the signal and ends by itself later.
-        spec(twice(cluster, "deaf", "trap '' TERM; sleep 2")),
+        spec(twice(cluster, "deaf", "''", "sleep 2")),
         once,
     ]
 }
@@ -72,6 +78,7 @@ fn commands_that_get_the_signal_of_their_node_run_again() {
     let world = World::new(&cluster, "q");
     let ids = world.submit_each(&specs(&cluster, "default"));
     let groups: Vec<Pid> = ids.iter().map(|id| group(&world, *id)).collect();
+    until_all_run(&cluster);
     let leader = cluster.leader();
     let node = pid(leader.pid().expect("it runs"));
     let commands: Vec<Pid> = groups.iter().map(|group| Pid::from_raw(-group.as_raw())).collect();
@@ -89,11 +96,13 @@ fn commands_that_get_the_signal_of_their_worker_run_again() {
     let world = World::new(&cluster, "q");
     let mut specs = specs(&cluster, "remote");
     // A worker that gets SIGTERM stops its running commands and does not wait for them.
-    specs[2]["shell"] = json!(twice(&cluster, "deaf", "true"));
+    specs[2]["shell"] = json!(twice(&cluster, "deaf", "-", "true"));
     let ids = world.submit_each(&specs);
     let arguments = ["worker", "--queue", "remote", "--slots", "4"];
     let worker = Process::start(&cluster, "worker", &arguments);
     let groups: Vec<Pid> = [0, 1, 3].iter().map(|at| Pid::from_raw(-group(&world, ids[*at]).as_raw())).collect();
+    until_all_run(&cluster);
+    world.wait_status(ids[2], "success");
     // As with the node. The worker stops its commands as well, so some may have gone.
     worker.terminate();
     let log = cluster.directory().join("worker.log");
