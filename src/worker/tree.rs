@@ -2,7 +2,7 @@
 //! is exact where it matters: a child of this subreaper stays listed until it is reaped here. So a tree without such a
 //! child is gone.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::fs;
 use std::path::Path;
 
@@ -33,6 +33,29 @@ pub fn all_processes() -> Vec<Process> {
     pids.filter_map(process).collect()
 }
 
+/// The processes below `root`, at a cost that does not grow with the other processes of the machine. The kernel may leave a
+/// child out while its siblings end, so this is good for measuring and not for signals. On kernels without
+/// CONFIG_PROC_CHILDREN these are all processes.
+pub fn descendants(root: i32) -> Vec<Process> {
+    if !Path::new(&format!("/proc/{root}/task/{root}/children")).exists() {
+        return all_processes();
+    }
+    let (mut pending, mut found) = (vec![root], HashSet::new());
+    while let Some(parent) = pending.pop() {
+        // Each thread has children of its own.
+        for thread in fs::read_dir(format!("/proc/{parent}/task")).into_iter().flatten().flatten() {
+            let children = listed(&thread.path().join("children")).unwrap_or_default();
+            pending.extend(children.into_iter().filter(|child| found.insert(*child)));
+        }
+    }
+    found.into_iter().filter_map(process).collect()
+}
+
+/// The process ids in a file.
+fn listed(file: &Path) -> Option<Vec<i32>> {
+    Some(fs::read_to_string(file).ok()?.split_ascii_whitespace().filter_map(|pid| pid.parse().ok()).collect())
+}
+
 pub fn process(pid: i32) -> Option<Process> {
     parse_stat(pid, &fs::read(format!("/proc/{pid}/stat")).ok()?)
 }
@@ -58,7 +81,7 @@ pub fn quick_memory(tree: &[Process]) -> Memory {
         let is_alive = status.contains("VmRSS:");
         let resident = if is_alive { process.resident_bytes } else { 0 };
         let own = sum_of(&status, &["RssAnon:", "RssShmem:"]).unwrap_or(resident);
-        let mapped = resident.saturating_sub(own);
+        let mapped = sum_of(&status, &["RssFile:"]).unwrap_or(0);
         Memory { bytes: sum.bytes + own, mapped_bytes: sum.mapped_bytes.max(mapped) }
     })
 }
@@ -100,10 +123,8 @@ fn page_bytes() -> u64 {
 /// all of /proc.
 pub fn own_children() -> Vec<i32> {
     let own = std::process::id() as i32;
-    match fs::read_to_string(format!("/proc/{own}/task/{own}/children")) {
-        Ok(list) => list.split_ascii_whitespace().filter_map(|pid| pid.parse().ok()).collect(),
-        Err(_) => children_of(own, &all_processes()).map(|process| process.pid).collect(),
-    }
+    listed(Path::new(&format!("/proc/{own}/task/{own}/children")))
+        .unwrap_or_else(|| children_of(own, &all_processes()).map(|process| process.pid).collect())
 }
 
 pub fn children_of(parent: i32, processes: &[Process]) -> impl Iterator<Item = &Process> {
@@ -180,6 +201,22 @@ mod tests {
         let own = std::process::id() as i32;
         let found = all_processes().into_iter().find(|process| process.pid == own).unwrap();
         assert!(found.resident_bytes > 0 && !found.is_zombie);
+    }
+
+    #[test]
+    fn descendants_are_found_whichever_thread_started_them() {
+        use std::{io::BufRead, process::Stdio};
+
+        // A test has a thread of its own.
+        let mut shell = std::process::Command::new("sh");
+        shell.args(["-c", "sleep 60 & echo $!; wait"]).stdout(Stdio::piped());
+        let mut child = shell.spawn().unwrap();
+        let grandchild = std::io::BufReader::new(child.stdout.take().unwrap()).lines().next().unwrap().unwrap();
+        let pids = [child.id() as i32, grandchild.parse().unwrap()];
+        let found = descendants(std::process::id() as i32);
+        nix::sys::signal::kill(nix::unistd::Pid::from_raw(pids[1]), nix::sys::signal::SIGKILL).unwrap();
+        child.wait().unwrap();
+        assert!(pids.iter().all(|pid| found.iter().any(|process| process.pid == *pid)), "{pids:?} in {found:?}");
     }
 
     #[test]

@@ -2,13 +2,15 @@
 
 use std::collections::HashMap;
 use std::fs;
+use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
+use nix::time::ClockId;
 use nix::unistd::Pid;
 
 use super::super::boottime::Boottime;
 use super::super::reason::Reason;
-use super::super::tree::{Process, all_processes, by_lease, proportional_bytes, quick_memory};
+use super::super::tree::{Process, all_processes, by_lease, descendants, proportional_bytes, quick_memory};
 use super::event_loop::EventLoop;
 use super::job::Job;
 
@@ -16,7 +18,7 @@ use super::job::Job;
 const UNSEEN_MS: u64 = 100;
 /// The time between two looks that only measure.
 const LOOK_MS: u64 = 250;
-/// Measuring takes at most one part in this many of one core. With very many processes, looks become rarer.
+/// Measuring takes at most one part in this many of one core. If commands have very many processes, looks become rarer.
 const LOOK_SHARE: u64 = 20;
 /// A command that exceeds its needs by less than this is not killed when the machine runs short of memory.
 const EXCESS_BYTES_MIN: u64 = 32 << 20;
@@ -45,7 +47,7 @@ impl EventLoop {
             self.next_look = now;
         }
         if is_signal_due || has_run_short || now >= self.next_look_due() {
-            self.look(now);
+            self.look(now, is_signal_due);
         }
     }
 
@@ -55,10 +57,12 @@ impl EventLoop {
         oldest.map_or(Boottime::NEVER, |oldest| oldest.max(self.next_look))
     }
 
-    fn look(&mut self, now: Boottime) {
+    fn look(&mut self, now: Boottime, is_signal_due: bool) {
+        let cpu_before_ms = cpu_ms();
         self.adopt_orphans();
-        let processes = all_processes();
         let own = std::process::id() as i32;
+        // TERM is sent once, so it must miss no process. Measuring only leads to KILL, which is sent until none is left.
+        let processes = if is_signal_due { all_processes() } else { descendants(own) };
         let owner = |pid: &i32| self.mains.get(pid).or_else(|| self.orphans.get(pid)).copied();
         let trees = by_lease(&processes, own, |child| owner(&child.pid));
         self.seen = trees.iter().flat_map(|(lease, tree)| tree.iter().map(|process| (process.pid, *lease))).collect();
@@ -74,7 +78,8 @@ impl EventLoop {
         }
         self.signal(&trees, now);
         if measures {
-            self.next_look = now.after_ms(LOOK_MS.max(LOOK_SHARE * Boottime::now().ms_since(now)));
+            // Not the time that has passed: after one stall, commands would grow unseen for many times as long.
+            self.next_look = now.after_ms(LOOK_MS.max(LOOK_SHARE * cpu_ms().saturating_sub(cpu_before_ms)));
         }
         self.oom_kills = oom_kills();
     }
@@ -125,6 +130,11 @@ impl EventLoop {
             stop.is_told = true;
         }
     }
+}
+
+/// The processor time that this thread has used.
+fn cpu_ms() -> u64 {
+    ClockId::CLOCK_THREAD_CPUTIME_ID.now().map_or(0, |time| Duration::from(time).as_millis() as u64)
 }
 
 /// Sends TERM to each process, and CONT, because a stopped process does not handle TERM.

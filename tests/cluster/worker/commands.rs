@@ -231,9 +231,13 @@ async fn work_of_the_whole_tree_is_measured() {
     let burn = "i=0; while [ $i -lt 100000 ]; do i=$((i+1)); done";
     let report = bench.shell(&format!("(bash -c '{burn}') & ({burn}) & wait")).await;
     assert!(report.cpu_ms >= 50 && report.wall_ms >= 30, "{report:?}");
-    // Two processes hold the memory for longer than the time between two measurements.
-    let hold = "x=$(head -c 30000000 /dev/zero | tr '\\0' x); sleep 1";
-    let report = bench.shell(&format!("({hold}) & ({hold}) & wait")).await;
+    let end = bench.directory.path().join("end");
+    let hold =
+        format!("x=$(head -c 30000000 /dev/zero | tr '\\0' x); until test -e {}; do sleep 0.05; done", end.display());
+    let handle = bench.start(json!({"shell": format!("({hold}) & ({hold}) & wait")}));
+    until_measured(&handle, 45).await;
+    fs::write(&end, "").unwrap();
+    let report = report_of(&handle).await;
     assert!((45..1000).contains(&report.peak_ram_mb), "{report:?}");
     bench.end().await;
 }

@@ -116,11 +116,38 @@ async fn mapped_file_is_no_memory_of_the_command() {
     let disk = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let index = disk.path().join("index");
     std::fs::write(&index, vec![1_u8; 150 << 20]).unwrap();
-    let search = "import mmap, sys, time\nf = open(sys.argv[1], 'rb')\nm = mmap.mmap(f.fileno(), 0, prot=mmap.PROT_READ)\n\
-                  for at in range(0, len(m), 4096): m[at]\ntime.sleep(0.8)";
-    let report = bench.run(json!({"argv": ["python3", "-c", search, index], "max_ram_mb": 100})).await;
+    // The 40 MB of its own come last, so a measurement that shows them has seen the file as well.
+    let search = "import mmap, os, sys, time\nf = open(sys.argv[1], 'rb')\nm = mmap.mmap(f.fileno(), 0, prot=mmap.PROT_READ)\n\
+                  own = None\nwhile os.path.exists(sys.argv[1]):\n  m[::4096]; own = own or b'x' * (40 << 20); time.sleep(0.02)";
+    let handle = bench.start(json!({"argv": ["python3", "-c", search, index], "max_ram_mb": 100}));
+    until_measured(&handle, 40).await;
+    fs::remove_file(&index).unwrap();
+    let report = report_of(&handle).await;
     succeeded(&report);
     assert!(report.peak_ram_mb < 100, "{report:?}");
+    bench.end().await;
+}
+
+/// The supervisor may stall, most likely when memory is short.
+#[tokio::test]
+async fn memory_limit_holds_after_a_measurement_that_took_long() {
+    let directory = tempfile::tempdir().unwrap();
+    let [meminfo, plain, go] = ["meminfo", "plain", "go"].map(|name| directory.path().join(name));
+    nix::unistd::mkfifo(&meminfo, nix::sys::stat::Mode::S_IRWXU).unwrap();
+    let bench = Bench::with(|options| options.meminfo.clone_from(&meminfo));
+    let grows = "select undef, undef, undef, 0.02 until -e $ARGV[0]; $x = 'x' x 100_000_000; sleep 1000";
+    let handle = bench.start(json!({"argv": ["perl", "-e", grows, go], "max_ram_mb": 50}));
+    // A measurement reads this file, and waits until it is closed.
+    let stall = tokio::task::spawn_blocking(move || {
+        let pipe = fs::OpenOptions::new().write(true).open(&meminfo).unwrap();
+        fs::write(&plain, "").and_then(|()| fs::rename(&plain, &meminfo)).unwrap();
+        std::thread::sleep(PATIENCE / 10);
+        drop(pipe);
+    });
+    stall.await.unwrap();
+    until_measured(&handle, 1).await;
+    fs::write(&go, "").unwrap();
+    failed(&report_of(&handle).await, Reason::Ram);
     bench.end().await;
 }
 
