@@ -12,6 +12,7 @@ use crate::{
         fail_reason::INTERRUPTED,
         ids::JobId,
         job::{Attempt, Hold, Job, Payload, RESOURCES_IMPOSSIBLE, Status, is_command},
+        list,
         rows::Rows,
     },
 };
@@ -49,7 +50,8 @@ pub fn why(rows: &dyn Rows, parts: &mut JobParts, around: Around, veil: &Veil) -
         }
         Status::Success | Status::Error | Status::Canceled | Status::Buried => {
             read::complete(rows, parts, &[Field::Ops, Field::Reasons]);
-            ending(parts, around.reasons)
+            let is_replaced = list::replacement(&parts.job, |key| rows.get(key)).is_some();
+            ending(parts, around.reasons, is_replaced)
         }
         Status::Delayed => {
             read::complete(rows, parts, &[Field::Ops]);
@@ -152,7 +154,7 @@ fn full_workers(state: &State, job: &Job) -> Option<u32> {
 }
 
 /// How the job ended, the last reason on record, and what to do.
-fn ending(parts: &JobParts, needs: Vec<String>) -> Vec<String> {
+fn ending(parts: &JobParts, needs: Vec<String>, is_replaced: bool) -> Vec<String> {
     let (id, status) = (parts.job.id, parts.job.status());
     let attempt = parts.last_attempt();
     let failed = attempt.filter(|attempt| attempt.fail_reason.is_some() || status == Status::Success);
@@ -171,6 +173,7 @@ fn ending(parts: &JobParts, needs: Vec<String>) -> Vec<String> {
         Status::Buried if parts.job.hold == Hold::Unserved => "it is queued again once a worker has that".to_owned(),
         Status::Buried => format!("kick it to run it again: `raftq kick {id}`"),
         Status::Success => in_general(status).to_owned(),
+        _ if is_replaced => "it has ended; the new job does its work".to_owned(),
         _ => format!("{}: `raftq kick {id}`", in_general(status)),
     });
     lines

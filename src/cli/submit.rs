@@ -3,6 +3,7 @@
 mod bulk;
 mod directory;
 mod jobs;
+mod left_behind;
 mod links;
 mod program;
 mod remarks;

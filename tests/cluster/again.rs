@@ -149,12 +149,20 @@ fn list_given_again_runs_nothing_that_may_have_run_and_must_not_twice() {
 fn jobs_behind_a_mended_line_wait_for_the_new_job() {
     let cluster = Cluster::of_one();
     await_newest_level(&cluster);
-    mend_a_line(cluster);
+    mend_a_line(&cluster);
+    for (old, new) in [(2, 5), (3, 6)] {
+        let said = typed(&cluster, &format!("raftq why {old}")).stdout;
+        assert!(said.contains(&format!("job {new} takes its place")) && !said.contains("kick"), "{said}");
+    }
+    // As whoever runs all again that has not succeeded.
+    let kicked = typed(&cluster, "raftq kick 1-6 2>&1");
+    assert!(kicked.code == 1 && kicked.stdout.contains("job 5 takes its place"), "{}", kicked.stdout);
+    assert_eq!(typed(&cluster, "raftq list 2-3 -o status").stdout, "canceled\ncanceled\n");
 }
 
 #[test]
 fn line_is_mended_also_before_the_log_does_it_in_one_step() {
-    mend_a_line(at_level_9(|node| node.start_with(&["--init-if-new", "--feature-level-max", "9"])));
+    mend_a_line(&at_level_9(|node| node.start_with(&["--init-if-new", "--feature-level-max", "9"])));
 }
 
 #[test]
@@ -179,7 +187,7 @@ fn at_level_9(start: impl FnOnce(&Node)) -> Cluster {
     cluster
 }
 
-fn mend_a_line(cluster: Cluster) {
+fn mend_a_line(cluster: &Cluster) {
     let list = |first: &str| {
         let behind = |name| format!(r#"'{{"shell": "echo {name} >> ran", "depends": [[-1, ["success"]]]}}'"#);
         format!(
@@ -189,21 +197,21 @@ fn mend_a_line(cluster: Cluster) {
         )
     };
     assert_eq!(
-        typed(&cluster, &format!("{}; raftq wait 1 >&2; {}", list("false"), list("false"))).stdout,
+        typed(cluster, &format!("{}; raftq wait 1 >&2; {}", list("false"), list("false"))).stdout,
         "1\n2\n3\n".repeat(2)
     );
     let refused = format!("raftq drain on >&2; {}; raftq drain off >&2; raftq list -o status", list("echo a >> ran"));
-    assert_eq!(typed(&cluster, &refused).stdout, "buried\nblocked\nblocked\n", "a refused list changes nothing");
+    assert_eq!(typed(cluster, &refused).stdout, "buried\nblocked\nblocked\n", "a refused list changes nothing");
     let faulty = format!("{} >&2; raftq list -o status", list(r#"echo a >> ran", "name": ""#));
-    assert_eq!(typed(&cluster, &faulty).stdout, "buried\nblocked\nblocked\n", "nor does a refused line");
+    assert_eq!(typed(cluster, &faulty).stdout, "buried\nblocked\nblocked\n", "nor does a refused line");
     let typo = r#"echo a >> ran"}' '{"shell": "echo b >> ran", "depends": [[-1, []]]}' '{"depends": [["@typo", []]], "shell": "x"#;
     let aborted = format!("{} --atomic >&2; raftq list -o status", list(typo));
-    assert_eq!(typed(&cluster, &aborted).stdout, "buried\nblocked\nblocked\n", "nor a list that is refused as a whole");
+    assert_eq!(typed(cluster, &aborted).stdout, "buried\nblocked\nblocked\n", "nor a list that is refused as a whole");
     let mended = format!("{} && raftq wait 4-6 >&2; cat ran", list("echo a >> ran"));
     for _ in 0..2 {
-        assert_eq!(typed(&cluster, &mended).stdout, "4\n5\n6\na\nb\nc\n");
+        assert_eq!(typed(cluster, &mended).stdout, "4\n5\n6\na\nb\nc\n");
     }
-    assert_eq!(typed(&cluster, "raftq list 1-3 -o status").stdout, "buried\ncanceled\ncanceled\n");
+    assert_eq!(typed(cluster, "raftq list 1-3 -o status").stdout, "buried\ncanceled\ncanceled\n");
 }
 
 /// A kick takes a thousand jobs at a time.
@@ -463,4 +471,44 @@ fn job_that_is_set_aside_says_that_it_does_not_wait_for_the_new_line() {
     let b = r#""shell": "echo b", "depends": [[-1, ["success"]]]"#;
     let (_, said) = give_again([&[b], &[r#""shell": "true""#, b]], "", "raftq bury 2");
     assert!(said.starts_with("1\n3\n2\n") && said.contains("keeps its own depends"), "{said}");
+}
+
+#[test]
+fn job_that_waits_for_more_than_its_line_says_now_says_so() {
+    let far = r#""shell": "true", "queue": "far", "groups": ["h"]"#;
+    let free = r#""shell": "echo b", "queue": "far""#;
+    let [behind, group] = ["-1", r#""group:h""#].map(|on| format!(r#"{free}, "depends": [[{on}, []]]"#));
+    for (before, now, differs) in
+        [(&*behind, free, true), (&group, free, true), (&behind, &behind, false), (&group, &group, false)]
+    {
+        let (_, said) = give_again([&[far, before], &[far, now]], "", "true");
+        assert_eq!(
+            said.contains("job 3 existed already and keeps its own depends"),
+            differs,
+            "{before}, then {now}: {said}"
+        );
+    }
+}
+
+#[test]
+fn list_names_the_failed_job_of_a_mended_line_that_holds_up_its_merge() {
+    let cluster = Cluster::of_one();
+    await_newest_level(&cluster);
+    let list = |part: &str| {
+        let merge = r#"{"shell": "echo merge >> ran", "depends": [["group:p", []]]}"#;
+        format!(
+            r#"printf '%s\n' '{{"groups": ["p"], "shell": "{part}"}}' '{merge}' | raftq submit --once --file - 2>&1"#
+        )
+    };
+    let unchanged = format!("{0}; raftq wait 1 >&2; {0}; raftq wait 1 >&2", list("false"));
+    assert_eq!(typed(&cluster, &unchanged).stdout, "1\n2\n1\n2\n");
+    let said = typed(&cluster, &list("echo part >> ran")).stdout;
+    assert!(
+        said.starts_with("3\n4\n") && said.contains("holds up group `p`") && said.contains("`raftq cancel 1`"),
+        "{said}"
+    );
+    assert_eq!(
+        typed(&cluster, "raftq cancel 1 >&2; raftq wait -g p >&2 && raftq wait 4 >&2; cat ran").stdout,
+        "part\nmerge\n"
+    );
 }

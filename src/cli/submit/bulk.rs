@@ -17,6 +17,7 @@ use super::{
         wait,
     },
     jobs::{Form, Job, Jobs, What},
+    left_behind::Groups,
     links::Links,
     remarks::{Kept, Named},
     specs::Unreadable,
@@ -71,6 +72,10 @@ pub async fn run(context: &Context, plan: Plan) -> Outcome {
     tally.report(context, &plan)?;
     if let Some(first) = tally.ids.first().filter(|_| tally.existed == 0) {
         batches.named.tell(context, *first).await;
+    }
+    // The job of a refused line is not in the answer, though it is one of the list.
+    if tally.refused == 0 {
+        batches.groups.tell_left_behind(context, &tally.ids).await;
     }
     if plan.wait && !tally.ids.is_empty() {
         let ended = wait::for_all(context, &tally.ids).await?;
@@ -150,6 +155,7 @@ struct Batches<'p> {
     most: usize,
     links: Links,
     named: Named,
+    groups: Groups,
     /// A job that did not fit into the last batch.
     held: Option<Job>,
     /// A reading error. It is reported once the jobs before it have been submitted.
@@ -161,7 +167,17 @@ impl<'p> Batches<'p> {
         let jobs = Jobs::read(&plan.input, &plan.form)?;
         let (atomic, once, most) = (plan.atomic, plan.once, plan.batch);
         let named = plan.named.clone();
-        Ok(Self { jobs, atomic, once, most, links: Links::default(), named, held: None, failed: None })
+        Ok(Self {
+            jobs,
+            atomic,
+            once,
+            most,
+            links: Links::default(),
+            named,
+            groups: Groups::default(),
+            held: None,
+            failed: None,
+        })
     }
 
     fn next(&mut self) -> Result<Option<Batch>, Failure> {
@@ -180,6 +196,9 @@ impl<'p> Batches<'p> {
                 What::Refused(text, _) => text.to_string(),
                 What::Spec(spec) => {
                     self.named.add_limits(spec.limits.iter().map(|limit| &**limit));
+                    if self.once {
+                        self.groups.add(spec);
+                    }
                     let mut linked = self.links.linked(spec, lines.len());
                     if self.once && spec.unique.is_none() {
                         linked.unique = Some(job_key(spec).into());

@@ -109,6 +109,6 @@ impl Links {
     }
 }
 
-fn depends(spec: &Spec) -> impl Iterator<Item = &Depends> {
+pub fn depends(spec: &Spec) -> impl Iterator<Item = &Depends> {
     spec.depends.iter().chain(spec.ops.iter().flatten().flat_map(|op| &op.depends))
 }

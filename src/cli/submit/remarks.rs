@@ -96,7 +96,7 @@ impl Named {
     }
 }
 
-fn group(depends: &Depends) -> Option<&str> {
+pub fn group(depends: &Depends) -> Option<&str> {
     if let JobRef::Group(name) = &depends.on { Some(name) } else { None }
 }
 

@@ -97,6 +97,14 @@ fn stored(rows: &dyn Rows, id: JobId) -> Option<Arc<Spec>> {
     rows.get(&RowKey::Spec(id)).and_then(Row::into_spec).map(|(spec, _)| spec)
 }
 
+fn is_live(rows: &dyn Rows, id: JobId) -> bool {
+    read::ended(rows, id).is_none() && stored(rows, id).is_some()
+}
+
+fn awaited_groups(spec: &Spec) -> BTreeSet<&str> {
+    spec.awaited().filter_map(|on| if let JobRef::Group(group) = on { Some(&**group) } else { None }).collect()
+}
+
 /// The specs whose jobs may exist already.
 pub fn with_unique_keys(submission: &Submission) -> Vec<Option<Arc<Spec>>> {
     let unique = |spec: &Arc<Spec>| spec.unique.is_some();
@@ -140,10 +148,13 @@ pub async fn compare(call: &Call, index: u64, specs: Vec<Option<Arc<Spec>>>, res
                 [&mut new, &mut old].into_iter().for_each(hide_values);
             }
             let mut differs = differences(&new, &old);
-            let awaited = |spec: &Spec| spec.awaited().filter_map(|on| id_of(at, on)).collect::<BTreeSet<_>>();
+            let [said, awaited] =
+                [&new, &old].map(|spec| spec.awaited().filter_map(|on| id_of(at, on)).collect::<BTreeSet<_>>());
             // A script may name the job itself, as the last one that it submitted.
-            let waits_for_more = awaited(&new).difference(&awaited(&old)).any(|on| *on != id);
-            differs.extend(waits_for_more.then(|| "depends".into()));
+            let lacks_some = said.difference(&awaited).any(|on| *on != id);
+            let waits_for_others = !said.contains(&id) && awaited.difference(&said).any(|on| is_live(rows, *on));
+            let differs_in_groups = awaited_groups(&new) != awaited_groups(&old);
+            differs.extend((lacks_some || waits_for_others || differs_in_groups).then(|| "depends".into()));
             Some((at, differs))
         });
         Ok(compared.collect::<Vec<_>>())

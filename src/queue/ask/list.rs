@@ -15,13 +15,27 @@ use crate::queue::{
     model::{
         command::Member,
         ids::JobId,
-        job::{FinalStatuses, Hold, Job, JobRef, OpStatus, Spec},
+        job::{FinalStatuses, Hold, Job, JobRef, OpStatus, Spec, Status},
     },
+    rows::{Row, RowKey},
     state::State,
 };
 
-/// What a job that is replaced is canceled with.
-pub const REPLACED: &str = "its list was given again, and it waits for another job there";
+/// How the reason begins with which a job is replaced, in every version.
+const REPLACED: &str = "its list was given again, and ";
+
+/// What a job that is replaced is canceled with. Below feature level 10 the new job has no id yet.
+pub fn replaced_by(new: Option<JobId>) -> String {
+    let new = new.map_or_else(|| "a new job".to_owned(), |id| format!("job {id}"));
+    format!("{REPLACED}{new} takes its place")
+}
+
+/// The reason of a job that was replaced. Its work is that of the new job now, so a kick would do it twice.
+pub fn replacement(job: &Job, read: impl Fn(&RowKey) -> Option<Row>) -> Option<Box<str>> {
+    let slot = job.reason_slots().last().filter(|_| job.status() == Status::Canceled)?;
+    let Row::Reason(reason) = read(&RowKey::Reason(job.id, slot))? else { return None };
+    reason.text.starts_with(REPLACED).then_some(reason.text)
+}
 
 /// What would become of a line if no job were replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -74,6 +74,7 @@
 //! | 9 | a job that has failed can be put aside ([`crate::queue::verbs::bury`]) |
 //! | 9 | an edit that repeats a job's needs takes back what failures have added ([`crate::queue::verbs::edit`]) |
 //! | 10 | a list that is given again changes, replaces and submits its jobs in one step ([`crate::queue::ask::list`]) |
+//! | 10 | a job that was replaced can't be kicked ([`crate::queue::verbs::kick`]) |
 //! | 10 | an edit may say that it names the needs, whatever else it changes ([`crate::queue::verbs::edit`]) |
 
 use serde::{Deserialize, Serialize};

@@ -14,8 +14,9 @@ use crate::queue::{
 };
 
 /// Cancels a job whose key a new one takes.
-pub fn replace(step: &mut Step, id: JobId) {
-    step.check_change(id).and_then(|()| cancel::cancel_one(step, id, CancelHow::Waiting, Some(list::REPLACED))).ok();
+pub fn replace(step: &mut Step, id: JobId, new: Option<JobId>) {
+    let reason = list::replaced_by(new);
+    step.check_change(id).and_then(|()| cancel::cancel_one(step, id, CancelHow::Waiting, Some(&reason))).ok();
 }
 
 /// Gives a job the new settings. If it can't be changed it stays as it is, and the API says how it differs.

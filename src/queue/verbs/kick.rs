@@ -9,7 +9,7 @@ use std::{
 };
 
 use crate::queue::{
-    ask::kept_jobs,
+    ask::{kept_jobs, list},
     model::{
         applied::{Answer, JobBrief},
         dep, faults,
@@ -214,6 +214,12 @@ fn check_key(step: &Step, job: &Job) -> Result<(), Refusal> {
 fn check_revival(step: &Step, job: &Job) -> Result<(), Refusal> {
     step.check_new(&job.shape.queue, job.extras().unique.as_deref())?;
     check_key(step, job)?;
+    if step.state.level >= FeatureLevel(10)
+        && let Some(reason) = list::replacement(job, |key| step.read(key))
+    {
+        let message = format!("{reason}; to do its work once more, use `raftq rerun` on that job");
+        return Err(Refusal::Conflict { message: message.into() });
+    }
     if step.state.dependencies.is_waking(job.id) {
         let message = "jobs that wait for it are still being told how it ended; repeat in a moment";
         return Err(Refusal::Busy { message: message.into() });

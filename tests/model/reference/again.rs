@@ -7,7 +7,6 @@ use raftq::queue::{
     command::{CancelHow, Edit, Member},
     ids::JobId,
     job::{Hold, JobRef, Spec},
-    list::REPLACED,
     refusal::Refusal,
 };
 
@@ -20,16 +19,29 @@ use super::{
 
 type Plans = [Result<Plan, Refusal>];
 
+const GIVEN_AGAIN: &str = "its list was given again";
+
+impl Job {
+    /// A job that was replaced can't be kicked.
+    pub fn was_replaced(&self) -> bool {
+        self.reasons.last().is_some_and(|reason| reason.text.starts_with(GIVEN_AGAIN))
+    }
+}
+
 impl Model {
     pub(super) fn submit_again(&mut self, jobs: &[Member], atomic: bool, earlier: JobId) -> Answer {
         let submit = |model: &mut Model| {
             let replaced = List { model, jobs, plans: &model.plan(jobs, true, &[]), earlier }.replaced();
             let plans = model.plan(jobs, true, &replaced);
             let list = List { model, jobs, plans: &plans, earlier };
-            let holder = |(_, spec): (usize, &Arc<Spec>)| Some((model.holder_of(spec.unique.as_ref())?, spec.clone()));
-            for (id, spec) in list.lines().filter_map(holder).collect::<Vec<_>>() {
+            let ids = model.future_ids(&plans);
+            let holder = |(at, spec): (usize, &Arc<Spec>)| {
+                Some((model.holder_of(spec.unique.as_ref())?, spec.clone(), ids[at]?))
+            };
+            for (id, spec, new) in list.lines().filter_map(holder).collect::<Vec<_>>() {
+                let reason = format!("{GIVEN_AGAIN}, and job {new} takes its place");
                 match replaced.contains(&id) {
-                    true => drop(model.cancel(id, CancelHow::Waiting, Some(REPLACED))),
+                    true => drop(model.cancel(id, CancelHow::Waiting, Some(&reason))),
                     false => model.take_settings(id, &spec),
                 }
                 model.bury_stirred();

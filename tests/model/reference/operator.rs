@@ -54,7 +54,8 @@ impl Model {
             return Ok(job.brief(false));
         }
         let (was_final, unique) = (job.status().is_final(), job.spec.unique.clone());
-        if self.holder_of(unique.as_ref()).is_some_and(|holder| holder != id) {
+        let was_replaced = job.was_replaced();
+        if was_replaced || self.holder_of(unique.as_ref()).is_some_and(|holder| holder != id) {
             return Err(Refusal::Conflict { message: "".into() });
         }
         // The job ended in this request, and its dependents do not know that yet.

@@ -134,7 +134,7 @@ impl Model {
     }
 
     /// The id that each job will have, because jobs may wait for later ones of the batch.
-    fn future_ids(&self, plans: &[Result<Plan, Refusal>]) -> Vec<Option<JobId>> {
+    pub(super) fn future_ids(&self, plans: &[Result<Plan, Refusal>]) -> Vec<Option<JobId>> {
         let mut last = self.last_job.0;
         let mut ids: Vec<Option<JobId>> = Vec::new();
         for plan in plans {

@@ -1,0 +1,76 @@
+//! What a list that is given again leaves behind: a line that was mended is a new job, and the failed one stays in its groups.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use serde_json::Value;
+
+use super::{links::depends, remarks::group};
+use crate::{api::Spec, cli::context::Context};
+
+/// The groups that the lines of a list are in, or wait for.
+#[derive(Default)]
+pub struct Groups(BTreeSet<String>);
+
+/// So many buried jobs are looked at, the newest of the cluster, and so many are named.
+const BURIED_READ: usize = 1000;
+const BURIED_NAMED: usize = 20;
+
+impl Groups {
+    pub fn add(&mut self, spec: &Spec) {
+        self.0.extend(spec.groups.iter().map(|name| &**name).chain(depends(spec).filter_map(group)).map(Into::into));
+    }
+
+    /// Names the failed jobs of these groups that are not of the list. If they can't be read, nothing is said.
+    pub async fn tell_left_behind(&self, context: &Context, of_list: &[u64]) {
+        if self.0.is_empty() {
+            return;
+        }
+        let query = [("status", "buried"), ("order", "newest"), ("fields", "id,groups,fail_reason")];
+        let mut query = query.map(|(name, value)| (name, value.to_owned())).to_vec();
+        query.push(("limit", BURIED_READ.to_string()));
+        let listed: Value = context.read("/v1/jobs", &query).await.unwrap_or_default();
+        if let Some(remark) = self.about_buried(&listed["jobs"], &of_list.iter().copied().collect()) {
+            context.output.note(&remark);
+        }
+    }
+
+    fn about_buried(&self, buried: &Value, of_list: &BTreeSet<u64>) -> Option<String> {
+        let left = |job: &Value| {
+            let id = job["id"].as_u64().filter(|id| job["fail_reason"].is_string() && !of_list.contains(id))?;
+            Some((id, job["groups"].as_array()?.iter().find_map(|name| self.0.get(name.as_str()?))?))
+        };
+        let left: BTreeMap<u64, &String> = buried.as_array()?.iter().filter_map(left).collect();
+        let (first, group) = left.first_key_value()?;
+        let ids = left.keys().take(BURIED_NAMED).map(u64::to_string).collect::<Vec<_>>().join(" ");
+        Some(match left.len() - 1 {
+            0 => format!(
+                "job {first} has failed and is not in this list, but holds up group `{group}`; if its line was mended, \
+                 discard it: `raftq cancel {ids}`"
+            ),
+            more => format!(
+                "job {first} of group `{group}` and {more} more have failed and are not in this list, but hold up its \
+                 groups; if their lines were mended, discard them: `raftq cancel {ids}`{}",
+                if more < BURIED_NAMED { "" } else { ", and so on" }
+            ),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn failed_jobs_that_a_list_has_left_in_its_groups_are_named() {
+        let groups = Groups(["parts".to_owned()].into());
+        let job = |id: u64, group: &str| json!({ "id": id, "groups": ["x", group], "fail_reason": "exit_nonzero" });
+        let told = |jobs: Vec<Value>| groups.about_buried(&jobs.into(), &[7].into()).unwrap_or_default();
+        let aside = json!({ "id": 5, "groups": ["parts"], "fail_reason": null });
+        assert_eq!(told(vec![job(7, "parts"), job(6, "other"), aside]), "");
+        let two = told(vec![job(4, "parts"), job(2, "parts")]);
+        assert!(two.starts_with("job 2 of group `parts` and 1 more ") && two.ends_with("`raftq cancel 2 4`"), "{two}");
+        assert!(told((10..99).map(|id| job(id, "parts")).collect()).ends_with(" 28 29`, and so on"));
+    }
+}
