@@ -56,6 +56,7 @@ fn interrupted_wait_says_that_the_job_goes_on() {
         let waiting = Process::start(&cluster, name, arguments);
         let running = eventually("the command runs", SOON, || world.client.list("status=running").pop());
         let id = running["id"].as_u64().expect("an id");
+        waiting.await_handler(Signal::SIGINT);
         // Without an exit code: a shell sees that the signal ended it, reports 130, and stops its script.
         assert_eq!(waiting.end_with(Signal::SIGINT, SOON), None);
         let said = std::fs::read_to_string(cluster.directory().join(format!("{name}.log"))).expect("a log");
@@ -101,14 +102,19 @@ fn wait_takes_the_live_jobs_of_a_selection() {
     let cluster = small();
     let submit = |arguments: &[&str]| raftq(&cluster, &[&["submit"], arguments].concat()).out.trim().to_owned();
     submit(&["--wait", "-g", "evening", "--on-failure", "error", "--", "false"]);
-    let ids = [submit(&["-g", "night", "--sleep", "0.5"]), submit(&["-g", "night", "-q", "default", "--sleep", "1"])];
+    let ids = [(); 2].map(|()| submit(&["-g", "night", "-q", "later", "--", "true"]));
     submit(&["-g", "day", "--sleep", "600"]);
-    let ran = raftq(&cluster, &["wait", "-g", "night"]);
-    let mut rows: Vec<&str> = ran.out.lines().collect();
+    // The jobs must not end before they are selected.
+    let waiting = Process::start(&cluster, "waiting", &["wait", "-g", "night"]);
+    waiting.await_handler(Signal::SIGINT);
+    assert_eq!(raftq(&cluster, &["worker", "-q", "later", "--exit-when-idle"]).exit, Some(0));
+    let exit = waiting.ended(SOON);
+    let said = std::fs::read_to_string(cluster.directory().join("waiting.log")).expect("a log");
+    let mut rows: Vec<&str> = said.lines().filter(|line| !line.starts_with("raftq: ")).collect();
     rows.sort_unstable();
     assert_eq!(
-        (ran.exit, rows),
-        (Some(0), ids.each_ref().map(|id| format!("{id}\tsuccess\t-")).iter().map(String::as_str).collect())
+        (exit, rows),
+        (Some(0), ids.each_ref().map(|id| format!("{id}\tsuccess\t0")).iter().map(String::as_str).collect())
     );
     let named = raftq(&cluster, &["wait", "1-2", "-g", "evening"]);
     assert_eq!((named.exit, named.out.lines().count()), (Some(1), 1), "{}{}", named.out, named.said);

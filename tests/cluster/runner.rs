@@ -74,7 +74,7 @@ fn worker_tells_of_several_jobs_at_once_a_lost_one_among_them() {
     let line = format!("echo '::raftq log begun'; while ! test -e {}; do sleep 0.05; done", go.display());
     let kept: Vec<u64> = (0..3).map(|_| command(&world, &line, json!({"lease_ms": 60_000}))).collect();
     let line = format!("test -e {0} && exit 0; touch {0}; sleep 300", again.display());
-    let lost = command(&world, &line, json!({"lease_ms": 1000}));
+    let lost = command(&world, &line, json!({"lease_ms": 4000}));
     let worker = Process::start(&cluster, "worker", &["worker", "--queue", "remote", "--slots", "4"]);
     for id in &kept {
         eventually("its line is in the log", Duration::from_secs(20), || (log(&world, *id) == ["begun"]).then_some(()));
@@ -252,9 +252,10 @@ fn worker_that_is_told_twice_to_end_kills_what_runs() {
     let cluster = Cluster::of_one();
     let world = World::new(&cluster, "q");
     // The command ignores SIGTERM, so it would have five seconds.
-    let id = command(&world, "trap '' TERM; while true; do sleep 1; done", json!({"lease_ms": 60_000}));
+    let deaf = "trap '' TERM; echo '::raftq log deaf'; while true; do sleep 1; done";
+    let id = command(&world, deaf, json!({"lease_ms": 60_000}));
     let worker = Process::start(&cluster, "worker", &["worker", "--queue", "remote", "--slots", "1"]);
-    world.wait_status(id, "running");
+    eventually("it ignores the signal", Duration::from_secs(20), || (log(&world, id) == ["deaf"]).then_some(()));
     worker.interrupt();
     let said = || fs::read_to_string(cluster.directory().join("worker.log")).expect("readable");
     eventually("it has heard", Duration::from_secs(20), || said().contains("again to kill them").then_some(()));
@@ -298,7 +299,7 @@ fn worker_that_ends_by_itself_is_told_for_the_first_time_by_a_signal() {
         kept.display()
     );
     let id = command(&world, &script, json!({"lease_ms": 60_000}));
-    let arguments = ["worker", "--queue", "remote", "--slots", "1", "--max-time", "6s"];
+    let arguments = ["worker", "--queue", "remote", "--slots", "1", "--max-time", "9s"];
     let worker = Process::start(&cluster, "worker", &arguments);
     world.wait_status(id, "running");
     eventually("its command is asked to end", Duration::from_secs(20), || asked.exists().then_some(()));

@@ -52,13 +52,19 @@ fn pid(process: u32) -> Pid {
 /// A service manager sends SIGTERM to all processes when it stops a service. So does a shutdown of the machine.
 fn specs(cluster: &Cluster, queue: &str) -> [Value; 4] {
     let spec = |line: String| json!({"queue": queue, "shell": line});
+    let told = cluster.directory().join("told");
     let mut once = spec(twice(cluster, "once", "-", "sleep 300"));
     once["rerun_on_loss"] = json!(false);
     [
         spec(twice(cluster, "plain", "-", "sleep 300; true")),
         spec(twice(cluster, "trap", "'exit 0'", "sleep 300 & wait")),
-        // Ignores the signal and ends by itself later.
-        spec(twice(cluster, "deaf", "''", "sleep 2")),
+        // Ignores the signal, and ends by itself more than a second later.
+        spec(twice(
+            cluster,
+            "deaf",
+            "''",
+            &format!("until test -e {}; do sleep 0.05; done; sleep 1.5", told.display()),
+        )),
         once,
     ]
 }
@@ -86,6 +92,7 @@ fn commands_that_get_the_signal_of_their_node_run_again() {
     term(&[node]);
     eventually("the node has heard it", SOON, || leader.log().contains("stopping in order").then_some(()));
     term(&commands);
+    fs::write(cluster.directory().join("told"), "").expect("writable");
     leader.wait_exit(SOON);
     check_ends(&cluster, &world, &ids);
 }

@@ -147,9 +147,11 @@ async fn until_async(what: &str, mut is_so: impl FnMut() -> bool) {
 /// Waits until the supervisor has found that the command holds so much memory.
 async fn until_measured(handle: &Handle, ram_mb: u64) {
     let give_up = Instant::now() + PATIENCE;
-    while !handle.tail().await.is_some_and(|tail| tail.ram_mb >= ram_mb) {
+    while handle.tail().await.is_none_or(|tail| tail.ram_mb < ram_mb) {
         assert!(Instant::now() < give_up, "{ram_mb} MB were not measured in time");
-        tokio::time::sleep(Duration::from_millis(5)).await;
+        if let Ok(report) = tokio::time::timeout(Duration::from_millis(5), handle.wait()).await {
+            panic!("it has ended before {ram_mb} MB were measured: {report:?}");
+        }
     }
 }
 

@@ -20,6 +20,15 @@ async fn token_ends_by_the_right_time_on_a_node_whose_clock_is_wrong() {
         let end = json!({ "at": end }).to_string();
         guarded.ask(&guarded.admin, Method::POST, &format!("/v1/tokens/{}/revoke", token.id()), &end).await.ok();
     }
+    // A node knows the others' clocks only to within the time that their answers take.
+    let long_ended = Clock::system().wall_ms() + 1000;
+    for (at, node) in guarded.stage.nodes.iter().enumerate() {
+        let node = node.node.as_ref().expect("it runs");
+        let is_refused = async || guarded.ask_at(at, &tokens[0], Method::GET, "/v1/stats", "").await.status == 401;
+        guarded.stage.until("the end is known", is_refused).await;
+        let is_later = async || !node.status().is_wall_clock_off && node.clock().wall_ms() > long_ended;
+        guarded.stage.until("the clocks are compared", is_later).await;
+    }
     let leader = guarded.stage.leader().expect("there is a leader");
     for wrong_ms in [2 * HOUR_MS as i64, -2 * HOUR_MS as i64] {
         for wrong in [leader, guarded.stage.follower()] {

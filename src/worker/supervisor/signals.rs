@@ -61,7 +61,8 @@ impl EventLoop {
         let cpu_before_ms = cpu_ms();
         self.adopt_orphans();
         let own = std::process::id() as i32;
-        // TERM is sent once, so it must miss no process. Measuring only leads to KILL, which is sent until none is left.
+        // TERM is sent once, so it must miss no process. Measuring only leads to KILL, which is sent until none is left,
+        // and to the first of several traces of an orphan.
         let processes = if is_signal_due { all_processes() } else { descendants(own) };
         let owner = |pid: &i32| self.mains.get(pid).or_else(|| self.orphans.get(pid)).copied();
         let trees = by_lease(&processes, own, |child| owner(&child.pid));

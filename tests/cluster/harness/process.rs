@@ -105,6 +105,15 @@ impl Process {
         self.signal(Signal::SIGCONT);
     }
 
+    /// Waits until the process catches this signal.
+    pub fn await_handler(&self, signal: Signal) {
+        eventually("it catches the signal", Duration::from_secs(30), || {
+            let status = std::fs::read_to_string(format!("/proc/{}/status", self.pid())).ok()?;
+            let caught = u64::from_str_radix(status.lines().find_map(|line| line.strip_prefix("SigCgt:"))?.trim(), 16);
+            (caught.ok()? & (1 << (signal as i32 - 1)) != 0).then_some(())
+        });
+    }
+
     /// Sends `signal`. Returns the exit code if the process ends by itself within `limit`.
     pub fn end_with(self, signal: Signal, limit: Duration) -> Option<i32> {
         self.signal(signal);

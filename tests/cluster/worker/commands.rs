@@ -201,8 +201,8 @@ async fn checkpoint_is_given_on() {
 #[tokio::test]
 async fn lines_to_raftq_and_live_output_are_there_while_it_runs() {
     let bench = Bench::new();
-    let line = "echo visible; echo '::raftq log one'; echo '::raftq progress 0.4 half'; echo cp > $RAFTQ_CHECKPOINT_FILE; \
-                echo bad >&2; sleep 1000";
+    let line = "echo visible; echo '::raftq log one'; echo '::raftq progress 0.4 half'; echo bad >&2; \
+                echo cp > $RAFTQ_CHECKPOINT_FILE; sleep 1000";
     let handle = bench.start(json!({ "shell": line }));
     let mut log = Vec::new();
     let (mut progress, mut checkpoint) = (None, None);

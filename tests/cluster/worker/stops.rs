@@ -57,7 +57,7 @@ async fn orphans_of_one_job_do_not_hold_up_another() {
 #[tokio::test]
 async fn cancel_asks_first() {
     let bench = Bench::with(|options| options.grace_ms = 600_000);
-    let line = "trap 'echo bye; exit 0' TERM; echo ready; sleep 1000 & wait";
+    let line = "trap 'echo bye; exit 0' TERM; sleep 1000 & echo ready; wait";
     let handle = bench.start(json!({ "shell": line }));
     until_output(&handle, "ready").await;
     handle.cancel(Cancel::Term);
@@ -234,12 +234,13 @@ async fn commands_end_when_the_proof_of_leadership_runs_out() {
     assert!(!report.started);
 
     let token = unique();
-    let runs_out = Boottime::now().after_ms(1500);
-    runner.alive(runs_out);
+    runner.alive(Boottime::now().after_ms(60_000));
     succeeded(&report_of(&waits).await);
     let deaf = runner.run(task(2, "exec", json!({"shell": format!("trap '' TERM; sleep {token}; sleep {token}")})));
-    let sleeping = runner.run(task(3, "sleep", json!({"seconds": 1000})));
     until_async("it runs", || living(&token).len() == 2).await;
+    let runs_out = Boottime::now().after_ms(1500);
+    runner.alive(runs_out);
+    let sleeping = runner.run(task(3, "sleep", json!({"seconds": 1000})));
     failed(&report_of(&deaf).await, Reason::Interrupted);
     none_lives(&token, "");
     let late_ms = Boottime::now().ms_since(runs_out);
@@ -303,7 +304,8 @@ async fn command_ends_with_its_own_lease() {
     let (left, extended) = (leased(1001, 400), leased(1002, 400));
     bench.runner.extend(LeaseId(1002), Boottime::now().after_ms(60_000));
     failed(&report_of(&left).await, Reason::Interrupted);
-    assert!(extended.pid().is_some() && bench.runner.running() == 1);
+    until_async("the other runs", || extended.pid().is_some()).await;
+    assert_eq!(bench.runner.running(), 1);
     extended.cancel(Cancel::Term);
     failed(&report_of(&extended).await, Reason::Killed);
     bench.end().await;
