@@ -39,6 +39,7 @@ fn requests_have_the_fields_that_are_described() {
         ("Batch", read::<super::submit::Batch<Spec>>()),
         ("Cancel", read::<CancelRequest>()),
         ("Bury", read::<BuryRequest>()),
+        ("Rerun", read::<super::RerunRequest>()),
         ("SetPriority", read::<PriorityRequest>()),
         ("Nothing", read::<Nothing>()),
         ("Archive", read::<ArchiveRequest>()),

@@ -94,6 +94,6 @@ pub use submit::{Submission, SubmitAnswer, SubmitRequest, SubmitResult, decode_s
 pub use verbs::{
     ArchiveAge, ArchiveAnswer, ArchiveRequest, BuryRequest, CancelRequest, DrainRequest, DrainView, JobAnswer,
     JobBrief, Nothing, PauseRequest, PoolRequest, PoolView, PriorityRequest, QueueList, QueueRequest, QueueView,
-    StatusName, parse_status, statuses_meant,
+    RerunRequest, StatusName, parse_status, statuses_meant,
 };
 pub use words::Words;

@@ -4,7 +4,10 @@ use std::{collections::BTreeMap, fmt, sync::Arc};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
-use super::number::{Priority, whole_of};
+use super::{
+    number::{Priority, whole_of},
+    spec::Depends,
+};
 use crate::queue::{
     applied,
     command::{CancelHow, Command},
@@ -47,6 +50,15 @@ pub struct PriorityRequest {
 pub struct BuryRequest {
     #[serde(skip_serializing_if = "Option::is_none")]
     pub reason: Option<Box<str>>,
+}
+
+/// Runs a job again as a new one.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct RerunRequest {
+    /// What the new job waits for.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub depends: Vec<Depends>,
 }
 
 /// A request without fields: kick, archive, delete of one job.

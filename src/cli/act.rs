@@ -438,6 +438,9 @@ async fn in_bulk(context: &Context, target: &Target, verb: &Verb) -> Outcome {
     }
     progress.finish_and_clear();
     print_counts(context, &total)?;
+    if total.matched == 0 && verb.name == "kick" && selected::has_archived_failure(context, &target.selection).await {
+        context.output.note("archived jobs of this group have failed: `raftq list --archived` shows them, and `raftq kick` takes their ids");
+    }
     Ok(Exit::ok_if(total.refused == 0))
 }
 

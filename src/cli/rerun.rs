@@ -1,37 +1,45 @@
-//! `raftq rerun`: submits jobs once more, whatever became of them.
+//! `raftq rerun`: submits jobs once more, whatever became of them. Those that are named together keep their order.
 
-use serde_json::{Value, json};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use futures::TryStreamExt;
+use serde::Deserialize;
+use serde_json::json;
 
 use super::{
     context::Context,
     failure::{Exit, Failure, Outcome, exit_of_code},
+    pages::PAGE_MAX,
     typed,
     units::Ids,
 };
-use crate::{api::ErrorBody, client::Method};
+use crate::{
+    api::{Depends, ErrorBody, JobId, JobRef, RerunRequest, SubmitResult},
+    client::Method,
+};
 
 #[derive(Debug, clap::Args)]
 pub struct RerunArgs {
-    /// Job ids, or ranges: 17 20-29
+    /// Job ids, or ranges: 17 20-29. Jobs among them that depend on each other run in their order
     #[arg(required = true, value_name = "ID")]
     ids: Vec<Ids>,
 }
 
 /// Prints the ids of the new jobs, one a line, as `submit` does.
 pub async fn run(context: &Context, args: RerunArgs) -> Outcome {
+    let ids: Vec<JobId> = args.ids.iter().flat_map(|ids| ids.iter()).map(JobId).collect();
+    let mut reruns = Reruns::read(context, &ids).await?;
     let (mut results, mut failed) = (Vec::new(), false);
-    for id in args.ids.iter().flat_map(|ids| ids.iter()) {
-        let answer: Result<Value, Failure> =
-            context.write(Method::POST, &format!("/v1/jobs/{id}/rerun"), &json!({})).await;
-        match answer {
-            Ok(new) if context.output.is_json() => results.push(json!({ "of": id, "ok": true, "id": new["id"] })),
-            Ok(new) => context.output.line(&new["id"].to_string())?,
-            Err(failure) => {
-                let Some(error) = failure.refusal().filter(|error| is_about_the_job(error)) else {
-                    return Err(failure);
-                };
+    for id in ids {
+        match reruns.take(context, id).await? {
+            Ok(new) if context.output.is_json() => results.push(json!({ "of": id, "ok": true, "id": new })),
+            Ok(new) => context.output.line(&new.to_string())?,
+            Err(error) => {
                 failed = true;
-                context.output.refused("job", id, &typed::said(error));
+                context.output.refused("job", id.0, &typed::said(&error));
                 results.push(json!({ "of": id, "ok": false, "error": error }));
             }
         }
@@ -40,6 +48,106 @@ pub async fn run(context: &Context, args: RerunArgs) -> Outcome {
         context.output.json(&json!({ "results": results }))?;
     }
     Ok(Exit::ok_if(!failed))
+}
+
+#[derive(Deserialize)]
+struct Job {
+    id: JobId,
+    #[serde(default)]
+    groups: Vec<Arc<str>>,
+    #[serde(default)]
+    ops: Vec<Op>,
+}
+
+#[derive(Deserialize)]
+struct Op {
+    #[serde(default)]
+    depends: Vec<Depends>,
+}
+
+/// The new job, or why there is none.
+type Rerun = Result<JobId, ErrorBody>;
+
+/// The jobs that are named together.
+#[derive(Default)]
+struct Reruns {
+    /// What each waits for, in whichever op.
+    depends: BTreeMap<JobId, Vec<Depends>>,
+    members: BTreeMap<Arc<str>, BTreeSet<JobId>>,
+    done: BTreeMap<JobId, Rerun>,
+    /// A job that is named twice runs twice.
+    taken: BTreeSet<JobId>,
+}
+
+impl Reruns {
+    async fn read(context: &Context, ids: &[JobId]) -> Result<Self, Failure> {
+        let mut reruns = Self::default();
+        for some in ids.chunks(PAGE_MAX).filter(|_| ids.len() > 1) {
+            let some = some.iter().map(JobId::to_string).collect::<Vec<_>>().join(",");
+            let jobs: Vec<Job> =
+                context.jobs(vec![("ids", some), ("fields", "id,groups,ops".to_owned())]).try_concat().await?;
+            for job in jobs.into_iter().filter(|job| !job.ops.is_empty()) {
+                job.groups.into_iter().for_each(|group| _ = reruns.members.entry(group).or_default().insert(job.id));
+                reruns.depends.insert(job.id, job.ops.into_iter().flat_map(|op| op.depends).collect());
+            }
+        }
+        Ok(reruns)
+    }
+
+    /// Runs the job again, after those of the others that it waits for. Dependencies have no circles.
+    async fn take(&mut self, context: &Context, id: JobId) -> Result<Rerun, Failure> {
+        if !self.taken.insert(id) {
+            self.done.remove(&id);
+        }
+        let (mut path, mut seen) = (vec![id], BTreeSet::new());
+        while let Some(next) = path.pop() {
+            if self.done.contains_key(&next) {
+                continue;
+            }
+            if seen.insert(next) {
+                path.push(next);
+                path.extend(self.awaited(next).filter(|on| !self.done.contains_key(on) && !seen.contains(on)).rev());
+            } else {
+                let rerun = self.submit(context, next).await?;
+                self.done.insert(next, rerun);
+            }
+        }
+        Ok(self.done[&id].clone())
+    }
+
+    fn awaited(&self, id: JobId) -> impl DoubleEndedIterator<Item = JobId> {
+        self.depends.get(&id).into_iter().flatten().flat_map(move |depends| self.named_by(id, &depends.on))
+    }
+
+    /// Those of the jobs that a dependency of job `id` means.
+    fn named_by(&self, id: JobId, on: &JobRef) -> Vec<JobId> {
+        match on {
+            JobRef::Id(on) => Vec::from_iter(self.depends.contains_key(on).then_some(*on)),
+            JobRef::Group(group) => {
+                self.members.get(group).into_iter().flat_map(|all| all.range(..id)).copied().collect()
+            }
+            JobRef::Back(_) | JobRef::Named(_) => Vec::new(),
+        }
+    }
+
+    async fn submit(&self, context: &Context, id: JobId) -> Result<Rerun, Failure> {
+        if let Some(on) = self.awaited(id).find(|on| matches!(self.done.get(on), Some(Err(_)))) {
+            return Ok(Err(ErrorBody::new("conflict", format!("it waits for job {on}, which was not run again"))));
+        }
+        let anew = |Depends { on, accept }: &Depends| {
+            let first = *self.named_by(id, on).first()?;
+            let on =
+                if let JobRef::Id(_) = on { JobRef::Id(*self.done.get(&first)?.as_ref().ok()?) } else { on.clone() };
+            Some(Depends { on, accept: *accept })
+        };
+        let request = RerunRequest { depends: self.depends.get(&id).into_iter().flatten().filter_map(anew).collect() };
+        let answer: Result<SubmitResult, Failure> =
+            context.write(Method::POST, &format!("/v1/jobs/{id}/rerun"), &request).await;
+        match answer {
+            Ok(new) => Ok(Ok(new.id.unwrap_or_default())),
+            Err(failure) => failure.refusal().filter(|error| is_about_the_job(error)).cloned().map(Err).ok_or(failure),
+        }
+    }
 }
 
 /// Whether the others may run again all the same.

@@ -74,6 +74,20 @@ pub async fn some(context: &Context, selection: &Selection) -> Result<(u64, bool
     Ok((page.jobs.len() as u64, page.next().is_none()))
 }
 
+/// Whether an archived job of a selected group has ended in error. Not for other selections, which may have to read the whole
+/// archive.
+pub async fn has_archived_failure(context: &Context, selection: &Selection) -> bool {
+    if selection.group.is_none() {
+        return false;
+    }
+    let mut query = Selection { status: Some("error".to_owned()), ..selection.clone() }.query();
+    query.extend(
+        [("archived", "true"), ("fields", "archived"), ("limit", "1")].map(|(name, value)| (name, value.to_owned())),
+    );
+    let page: Result<Page, _> = context.read("/v1/jobs", &query).await;
+    page.is_ok_and(|page| page.jobs.iter().any(|job| job["archived"] == true))
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -5,10 +5,11 @@ use std::ffi::OsStr;
 use std::fs;
 use std::future::Future;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use nix::sys::statvfs::statvfs;
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 
@@ -28,6 +29,8 @@ use super::stop_signal::attribute;
 
 /// How often to read a running command's checkpoint.
 const CHECKPOINT_EVERY: Duration = Duration::from_secs(1);
+/// A command that ran for longer has done too much to be started again without a retry.
+const AT_ONCE_MS: u64 = 5_000;
 const PATH_DEFAULT: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 pub async fn drive(shared: &Arc<Shared>, task: Task, run: &Arc<Run>, ended: oneshot::Receiver<Ended>) -> Report {
@@ -223,10 +226,29 @@ async fn collect(shared: &Arc<Shared>, run: &Run, ended: Ended, scratch: Arc<Scr
         Ok((checkpoint, report)) => {
             // The last checkpoint, which a command often writes just before it dies.
             run.checkpoint_read(checkpoint);
-            report
+            with_space(shared, report).await
         }
         Err(error) => Report::failure(Reason::LostContact, true, error.to_string()),
     }
+}
+
+/// Notes if a command that used its files has failed for lack of space. They are removed by now, so it has not filled the disk
+/// itself.
+async fn with_space(shared: &Shared, report: Report) -> Report {
+    if report.outcome != Outcome::Failure(Reason::ExitNonzero) || report.wall_ms > AT_ONCE_MS {
+        return report;
+    }
+    let scratch = shared.options.scratch.clone();
+    if blocking(move || is_full(&scratch)).await.unwrap_or(false) {
+        let error = Some(format!("there is no space left in {} on this machine", shared.options.scratch.display()));
+        return Report { lacked_space: true, error, ..report };
+    }
+    report
+}
+
+/// A file system without a size says that it has no blocks at all.
+fn is_full(directory: &Path) -> bool {
+    statvfs(directory).is_ok_and(|disk| disk.blocks() > 0 && disk.blocks_available() == 0)
 }
 
 /// Empties the directory for the next attempt. A directory that cannot be emptied is not used again.

@@ -9,7 +9,7 @@ use super::{
     runner::Task,
     spec::{Exec, What, Work},
 };
-use crate::args::in_file_name;
+use crate::args::{in_file_name, is_of_shell};
 
 /// Looks at the disk, so call it where that may take time. The paths are alternatives: one of them would have helped.
 pub fn lacks(task: &Task, reason: Reason) -> Vec<String> {
@@ -25,19 +25,39 @@ pub fn lacks(task: &Task, reason: Reason) -> Vec<String> {
     missing.filter_map(|path| path.into_os_string().into_string().ok()).collect()
 }
 
-/// Where the program would be. Only a shell knows which programs its line names.
+/// How many programs of a shell line are looked for.
+const PROGRAMS_MAX: usize = 16;
+
+/// Where the program would be, or those of a shell line that are nowhere here.
 fn programs(task: &Task, exec: &Exec) -> Vec<PathBuf> {
-    let What::Argv(argv) = &exec.what else { return Vec::new() };
-    let Some(name) = argv.first() else { return Vec::new() };
-    let cwd = exec.cwd.path();
-    if name.contains('/') {
-        return vec![cwd.join(name)];
-    }
     let inherited: BTreeMap<String, String> =
         task.environment.as_deref().and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
-    let own = base_env();
+    let (own, cwd) = (base_env(), exec.cwd.path());
     let path = [&exec.env, &inherited, &own].into_iter().find_map(|variables| variables.get("PATH"));
-    path.into_iter().flat_map(|path| path.split(':')).map(|directory| cwd.join(directory).join(name)).collect()
+    let places = |name: &str| match name.contains('/') {
+        true => vec![cwd.join(name)],
+        false => {
+            path.into_iter().flat_map(|path| path.split(':')).map(|directory| cwd.join(directory).join(name)).collect()
+        }
+    };
+    match &exec.what {
+        What::Argv(argv) => argv.first().map(|name| places(name)).unwrap_or_default(),
+        What::Shell(line) => {
+            let each = first_words(line).take(PROGRAMS_MAX).map(places);
+            each.filter(|places| !places.iter().any(|place| place.exists())).flatten().collect()
+        }
+    }
+}
+
+/// The words with which the commands of a line begin, as far as they stand there plainly. A wrong guess only names a file
+/// that no other machine has.
+fn first_words(line: &str) -> impl Iterator<Item = &str> {
+    let is_before =
+        |word: &&str| word.contains('=') || ["!", "if", "then", "else", "do", "time", "exec"].contains(word);
+    let commands = line.split([';', '&', '|', '(', ')', '\n']);
+    let words = commands.filter_map(move |command| command.split_whitespace().find(|word| !is_before(word)));
+    let words = words.map(|word| word.trim_matches(['"', '\'']));
+    words.filter(|word| !word.is_empty() && !word.contains(['$', '`', '<', '>', '#']) && !is_of_shell(word))
 }
 
 /// The files that are read, and the directories of those that are written.
@@ -79,7 +99,12 @@ mod tests {
             (r#"{"argv": ["no-such"]}"#, Reason::NotFound, &["/no/bin/no-such", "/bin/no-such"]),
             (r#"{"argv": ["./no-such"], "cwd": "/tmp"}"#, Reason::NotFound, &["/tmp/./no-such"]),
             (r#"{"argv": ["sh", "/no/script"]}"#, Reason::NotFound, &["/no/bin/sh"]),
-            (r#"{"shell": "no-such"}"#, Reason::NotFound, &[]),
+            (r#"{"shell": "no-such"}"#, Reason::NotFound, &["/no/bin/no-such", "/bin/no-such"]),
+            (
+                r#"{"shell": "cd /; A=1 sh -c x | '/no/run' a >log 2>/dev/null && $NEXT"}"#,
+                Reason::NotFound,
+                &["/no/run"],
+            ),
             (
                 r#"{"argv": ["cat"], "stdin_file": "/no/in", "stdout_file": "/tmp/out"}"#,
                 Reason::EnvInvalid,

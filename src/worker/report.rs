@@ -33,6 +33,8 @@ pub struct Report {
     pub pid: Option<i32>,
     /// The shell that ran the command, if there was one.
     pub shell: Option<String>,
+    /// It failed at once when it wrote one of raftq's files, and their disk is full.
+    pub lacked_space: bool,
 }
 
 impl Report {
@@ -60,6 +62,7 @@ impl Report {
             jobs: Vec::new(),
             pid: None,
             shell: None,
+            lacked_space: false,
         }
     }
 

@@ -34,7 +34,11 @@ fn list_given_again_runs_with_its_new_limits() {
     let cluster = Cluster::of_one();
     await_newest_level(&cluster);
     let list = "submit --once --commands list --wait";
-    assert_eq!(typed(&cluster, "echo 'sleep 1; echo $RAFTQ_ATTEMPT > done' > list").code, 0);
+    assert_eq!(
+        typed(&cluster, "echo 'test $RAFTQ_ATTEMPT = 2 && sleep 1 || sleep 600; echo $RAFTQ_ATTEMPT > done' > list")
+            .code,
+        0
+    );
     assert_ne!(typed(&cluster, &format!("raftq {list} --time-limit 100ms")).code, 0);
     assert_eq!(typed(&cluster, &format!("raftq {list} --time-limit 20s")).code, 0);
     assert_eq!(typed(&cluster, "cat done; raftq list -o id,status").stdout, "2\n1\tsuccess\n");
@@ -73,6 +77,44 @@ fn archived_job_that_succeeded_runs_again_as_a_new_one() {
     assert_eq!(typed(&cluster, line).stdout, "2\nran\nran\n");
     let some = typed(&cluster, "raftq rerun 4711 1");
     assert_eq!((some.code, some.stdout.as_str()), (1, "3\n"), "one that does not exist keeps no other back");
+}
+
+#[test]
+fn jobs_that_are_rerun_together_keep_their_order() {
+    let cluster = Cluster::of_one();
+    await_newest_level(&cluster);
+    let lines = [
+        r#"{"shell": "echo report >> ran", "depends": [["@load", ["success"]]], "groups": ["g"]}"#,
+        r#"{"shell": "until test -e go; do sleep 0.1; done; echo load >> ran", "as": "load", "unique": "load"}"#,
+    ];
+    let merge = "raftq submit -d group:g --wait --shell 'echo merge >> ran'";
+    let first = format!(
+        "touch go; printf '%s\\n' '{}' '{}' | raftq submit --file -; {merge}; raftq archive 1-3; rm go ran",
+        lines[0], lines[1]
+    );
+    assert_eq!(typed(&cluster, &first).code, 0);
+    assert_eq!(typed(&cluster, "raftq rerun 3 1 2").stdout, "6\n5\n4\n", "each id stands where its job was named");
+    let refused = typed(&cluster, "raftq rerun 1 2 2>&1");
+    assert!(
+        refused.code == 1 && refused.stdout.contains("it waits for job 2, which was not run again"),
+        "{}",
+        refused.stdout
+    );
+    assert_eq!(
+        typed(&cluster, "raftq list 5 6 -o status; touch go; raftq wait 6 >&2; cat ran").stdout,
+        "blocked\nblocked\nload\nreport\nmerge\n"
+    );
+    assert_eq!(typed(&cluster, "raftq rerun 1 1 && raftq wait 7 8 >&2").stdout, "7\n8\n", "alone it waits for nothing");
+}
+
+#[test]
+fn kick_of_a_group_says_that_its_failed_jobs_are_archived() {
+    let cluster = Cluster::of_one();
+    typed(&cluster, "raftq submit -g night --on-failure error --wait -- false; raftq archive 1");
+    for (group, is_said) in [("night", true), ("day", false)] {
+        let said = typed(&cluster, &format!("raftq kick -g {group} --status error 2>&1")).stdout;
+        assert_eq!(said.contains("raftq list --archived"), is_said, "{said}");
+    }
 }
 
 /// A page that is changed while it is indexed has to be indexed once more, and only once.
@@ -162,7 +204,9 @@ fn jobs_behind_a_mended_line_wait_for_the_new_job() {
 
 #[test]
 fn line_is_mended_also_before_the_log_does_it_in_one_step() {
-    mend_a_line(&at_level_9(|node| node.start_with(&["--init-if-new", "--feature-level-max", "9"])));
+    let cluster = at_level_9(|node| node.start_with(&["--init-if-new", "--feature-level-max", "9"]));
+    mend_a_line(&cluster);
+    assert_eq!(typed(&cluster, "raftq kick 2").code, 0, "members of an older version would kick it");
 }
 
 #[test]
@@ -364,7 +408,7 @@ fn needs_that_are_said_again_come_down_whatever_else_the_edit_changes() {
 
 /// The part is new, and the merge stands in the next request.
 const PART_AND_MERGE: &str = r#"printf '%s\n' \
-    '{"groups": ["p"], "shell": "test -e ok && sleep 0.5 && echo part >> ran", "on_failure": "error"}' \
+    '{"groups": ["p"], "shell": "test -e ok || exit 1; until test -e go; do sleep 0.1; done; echo part >> ran", "on_failure": "error"}' \
     '{"shell": "test -e ok && echo merge >> ran", "depends": [["group:p", []]]}' \
     | raftq submit --once --batch 1 --file -"#;
 
@@ -373,7 +417,7 @@ fn merge_waits_for_the_new_parts_of_earlier_requests() {
     let cluster = Cluster::of_one();
     await_newest_level(&cluster);
     let list = PART_AND_MERGE;
-    let line = format!("{list}; raftq wait 2 >&2; touch ok; {list}; {list}; raftq wait 3 4 >&2; cat ran");
+    let line = format!("{list}; raftq wait 2 >&2; touch ok; {list}; {list}; touch go; raftq wait 3 4 >&2; cat ran");
     assert_eq!(typed(&cluster, &line).stdout, "1\n2\n3\n4\n3\n4\npart\nmerge\n");
 }
 
@@ -506,6 +550,13 @@ fn list_names_the_failed_job_of_a_mended_line_that_holds_up_its_merge() {
     assert!(
         said.starts_with("3\n4\n") && said.contains("holds up group `p`") && said.contains("`raftq cancel 1`"),
         "{said}"
+    );
+    let live = typed(&cluster, "raftq kick 2 2>&1");
+    assert!(live.code != 0 && live.stdout.contains("job 4 takes its place"), "{}", live.stdout);
+    assert_eq!(
+        typed(&cluster, &format!("raftq bury 1 >&2; {}", list("echo part >> ran"))).stdout,
+        "3\n4\n",
+        "it is set aside"
     );
     assert_eq!(
         typed(&cluster, "raftq cancel 1 >&2; raftq wait -g p >&2 && raftq wait 4 >&2; cat ran").stdout,

@@ -8,7 +8,10 @@ use std::{
 
 use serde_json::{Value, json};
 
-use crate::harness::{Cluster, Process, World, eventually, scenario};
+use crate::{
+    harness::{Cluster, Process, World, eventually, scenario},
+    holders::await_newest_level,
+};
 
 /// A command's parent is the supervisor, whose parent is the node or worker.
 const KILL_THE_WORKER: &str = "kill -9 $(sed -n 's/^PPid:[[:space:]]*//p' /proc/$PPID/status)";
@@ -88,6 +91,7 @@ fn scenario_24_missing_directory_buries_without_an_attempt() {
 #[test]
 fn jobs_that_one_machine_cannot_run_run_on_another() {
     let cluster = Cluster::of_one();
+    await_newest_level(&cluster);
     let world = World::new(&cluster, "remote");
     let tools = cluster.directory().join("tools");
     fs::create_dir(&tools).expect("a new directory");
@@ -101,7 +105,8 @@ fn jobs_that_one_machine_cannot_run_run_on_another() {
         let known = world.get("/v1/workers").ok();
         (known["workers"].as_array().map(Vec::len) == Some(3)).then_some(())
     });
-    let jobs = world.submit_each(&vec![json!({"queue": "remote", "argv": ["tool"], "retries": 0}); 60]);
+    let spec = |at: u32| json!({"queue": "remote", "argv": ["tool"], "retries": 0, "rerun_on_loss": at % 2 == 1});
+    let jobs = world.submit_each(&(0..60).map(spec).collect::<Vec<_>>());
     let nobody = world.submit(&json!({"queue": "remote", "argv": ["no-such-tool"], "retries": 5}));
     for id in jobs {
         world.wait_status(id, "success");

@@ -24,7 +24,7 @@ use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};
 
 use crate::{agreement::Pair, simulation::log, store::Store};
 
-const SEEDS: u64 = 20;
+const SEEDS: u64 = 42;
 const ENTRIES: usize = 200;
 /// How many entries are applied under tokens before the core begins again.
 const BRANCH: usize = 12;

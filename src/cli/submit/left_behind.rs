@@ -5,7 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use serde_json::Value;
 
 use super::{links::depends, remarks::group};
-use crate::{api::Spec, cli::context::Context};
+use crate::{
+    api::Spec,
+    cli::{context::Context, fields},
+};
 
 /// The groups that the lines of a list are in, or wait for.
 #[derive(Default)]
@@ -25,7 +28,7 @@ impl Groups {
         if self.0.is_empty() {
             return;
         }
-        let query = [("status", "buried"), ("order", "newest"), ("fields", "id,groups,fail_reason")];
+        let query = [("status", "buried"), ("order", "newest"), ("fields", "id,status,groups,held_by")];
         let mut query = query.map(|(name, value)| (name, value.to_owned())).to_vec();
         query.push(("limit", BURIED_READ.to_string()));
         let listed: Value = context.read("/v1/jobs", &query).await.unwrap_or_default();
@@ -36,7 +39,7 @@ impl Groups {
 
     fn about_buried(&self, buried: &Value, of_list: &BTreeSet<u64>) -> Option<String> {
         let left = |job: &Value| {
-            let id = job["id"].as_u64().filter(|id| job["fail_reason"].is_string() && !of_list.contains(id))?;
+            let id = job["id"].as_u64().filter(|id| fields::state(job) == "failed" && !of_list.contains(id))?;
             Some((id, job["groups"].as_array()?.iter().find_map(|name| self.0.get(name.as_str()?))?))
         };
         let left: BTreeMap<u64, &String> = buried.as_array()?.iter().filter_map(left).collect();
@@ -65,9 +68,9 @@ mod tests {
     #[test]
     fn failed_jobs_that_a_list_has_left_in_its_groups_are_named() {
         let groups = Groups(["parts".to_owned()].into());
-        let job = |id: u64, group: &str| json!({ "id": id, "groups": ["x", group], "fail_reason": "exit_nonzero" });
+        let job = |id: u64, group: &str| json!({ "id": id, "groups": ["x", group], "status": "buried" });
         let told = |jobs: Vec<Value>| groups.about_buried(&jobs.into(), &[7].into()).unwrap_or_default();
-        let aside = json!({ "id": 5, "groups": ["parts"], "fail_reason": null });
+        let aside = json!({ "id": 5, "groups": ["parts"], "status": "buried", "held_by": ["put aside until it is kicked by its id"] });
         assert_eq!(told(vec![job(7, "parts"), job(6, "other"), aside]), "");
         let two = told(vec![job(4, "parts"), job(2, "parts")]);
         assert!(two.starts_with("job 2 of group `parts` and 1 more ") && two.ends_with("`raftq cancel 2 4`"), "{two}");

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use super::job::find;
 use crate::{
-    api::{Nothing, SubmitResult},
+    api::{Depends, RerunRequest, SubmitResult},
     http::{audit, call::Call, failure::Failure, params::JobPath, reply::Reply},
     queue::{
         access::{Role, denial::Denial},
@@ -18,7 +18,7 @@ use crate::{
 };
 
 pub async fn rerun(JobPath(id): JobPath, call: Call) -> Result<Reply, Failure> {
-    let Nothing {} = call.decode_or_empty().await?;
+    let RerunRequest { depends } = call.decode_or_empty().await?;
     call.leader_only().await?;
     let view = call.view().await?;
     let seen = find(&call, &view, id, &[])?;
@@ -26,7 +26,7 @@ pub async fn rerun(JobPath(id): JobPath, call: Call) -> Result<Reply, Failure> {
         return Err(call.missing(id));
     };
     check_submitter(&call, id, &spec)?;
-    let jobs = vec![Ok(Arc::new(anew(Arc::unwrap_or_clone(spec))))];
+    let jobs = vec![Ok(Arc::new(anew(Arc::unwrap_or_clone(spec), depends)))];
     let committed = call.propose(Command::Submit { jobs, atomic: false }).await?;
     let Answer::Submitted(mut submitted) = committed.answer else { return Err(Failure::odd_answer()) };
     match submitted.pop() {
@@ -58,8 +58,9 @@ fn check_submitter(call: &Call, id: JobId, spec: &Spec) -> Result<(), Failure> {
     Ok(())
 }
 
-/// The new job belongs to whoever asks for it. It runs now, and waits for nothing: what the first one waited for is over.
-fn anew(mut spec: Spec) -> Spec {
-    spec.ops.iter_mut().for_each(|op| op.depends.clear());
+/// The new job belongs to whoever asks for it. It runs now, and waits only for `depends`: what the first one waited for
+/// is over.
+fn anew(mut spec: Spec, mut depends: Vec<Depends>) -> Spec {
+    spec.ops.iter_mut().for_each(|op| op.depends = depends.drain(..).map(Into::into).collect());
     Spec { submitted_by: None, parent: None, batch_name: None, reasons: Vec::new(), when: When::Now, ..spec }
 }

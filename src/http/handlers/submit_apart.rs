@@ -78,7 +78,7 @@ fn changes(view: &View, Submission { jobs, atomic, earlier, .. }: &Submission) -
 }
 
 fn cancel(ids: Vec<JobId>) -> Command {
-    let reason = Some(list::replaced_by(None).into());
+    let reason = Some("its list was given again, and it waits for another job there".into());
     let command = Box::new(Command::Cancel { ids: ids.clone(), how: CancelHow::Waiting, reason });
     Command::Chunk { command, ids, versions: Vec::new(), next: None }
 }

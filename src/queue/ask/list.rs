@@ -21,12 +21,11 @@ use crate::queue::{
     state::State,
 };
 
-/// How the reason begins with which a job is replaced, in every version.
-const REPLACED: &str = "its list was given again, and ";
+/// How the reason begins with which a job is replaced.
+const REPLACED: &str = "its list was given again, and job ";
 
-/// What a job that is replaced is canceled with. Below feature level 10 the new job has no id yet.
-pub fn replaced_by(new: Option<JobId>) -> String {
-    let new = new.map_or_else(|| "a new job".to_owned(), |id| format!("job {id}"));
+/// What a job that is replaced is canceled with, from feature level 10 on.
+pub fn replaced_by(new: JobId) -> String {
     format!("{REPLACED}{new} takes its place")
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use crate::queue::model::{
     ids::JobId,
-    job::{Dep, JobRef, Spec, Status},
+    job::{Dep, FinalStatuses, JobRef, Spec, Status},
 };
 
 /// Whether an op may run, as far as its dependencies go.
@@ -41,14 +41,13 @@ pub fn are_met(deps: &[Dep], op: usize) -> bool {
     matches!(verdict(deps, op), Verdict::Met)
 }
 
-impl Dep {
+impl FinalStatuses {
     /// An empty list accepts success and error.
-    pub fn accepts(&self, outcome: Status) -> bool {
-        let accept = self.accept;
+    pub fn allows(self, outcome: Status) -> bool {
         match outcome {
-            Status::Success => accept.success || accept.is_empty(),
-            Status::Error => accept.error || accept.is_empty(),
-            Status::Canceled => accept.canceled,
+            Status::Success => self.success || self.is_empty(),
+            Status::Error => self.error || self.is_empty(),
+            Status::Canceled => self.canceled,
             Status::Queued
             | Status::Delayed
             | Status::Blocked
@@ -57,6 +56,12 @@ impl Dep {
             | Status::Running
             | Status::Canceling => panic!("an outcome is final"),
         }
+    }
+}
+
+impl Dep {
+    pub fn accepts(&self, outcome: Status) -> bool {
+        self.accept.allows(outcome)
     }
 
     /// Why nothing that waits for it can run. Only for one whose outcome is known.

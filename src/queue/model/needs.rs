@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use crate::queue::model::{
     command::{Free, Report},
+    feature_level::FeatureLevel,
     job::{Needs, Shape, needs_override},
     limits,
 };
@@ -106,7 +107,12 @@ pub type Has = fn(&Free) -> Option<u64>;
 
 /// The needs that count for a shape, given what its resource group has learned. `all_have_less` says whether there are
 /// workers for it, and each has less than an amount.
-pub fn effective(shape: &Shape, learned: Option<&Learned>, all_have_less: impl Fn(Has, u64) -> bool) -> Needs {
+pub fn effective(
+    shape: &Shape,
+    learned: Option<&Learned>,
+    level: FeatureLevel,
+    all_have_less: impl Fn(Has, u64) -> bool,
+) -> Needs {
     let own = shape.needs;
     // What was enough for a run is rounded up, but never beyond the largest worker: no other job would run there.
     let rounded = |amount: u64, step: u64, has: Has| {
@@ -124,11 +130,17 @@ pub fn effective(shape: &Shape, learned: Option<&Learned>, all_have_less: impl F
         (needs_override::LARGER, Some(learned)) => own.max(learned),
         _ => own,
     };
+    // The worker for which it was raised may have gone, or the job may be in another queue now. From feature level 10 on.
+    let raised = |floor: u64, has: Has| {
+        if floor > 0 && level >= FeatureLevel(10) && all_have_less(has, floor) { 0 } else { floor }
+    };
     Needs {
         cores_milli: own.cores_milli,
-        ram_mb: choose(own.ram_mb, ram_mb, asked.map(|asked| asked.ram_mb)).max(shape.ram_floor_mb),
+        ram_mb: choose(own.ram_mb, ram_mb, asked.map(|asked| asked.ram_mb))
+            .max(raised(shape.ram_floor_mb, |free| free.ram_mb)),
         disk_mb: own.disk_mb,
-        time_s: choose(own.time_s, time_s, asked.map(|asked| asked.time_s)).max(shape.time_floor_s),
+        time_s: choose(own.time_s, time_s, asked.map(|asked| asked.time_s))
+            .max(raised(shape.time_floor_s, |free| free.time_s)),
     }
 }
 

@@ -1,9 +1,15 @@
-//! How many jobs are kept for later ([`crate::queue::verbs::kept_jobs`]). The jobs themselves are rows.
+//! How many jobs are kept for later, and for which they wait ([`crate::queue::verbs::kept_jobs`]). The jobs themselves are rows.
 
-use std::collections::BTreeMap;
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use crate::queue::{
-    model::ids::JobId,
+    model::{
+        ids::JobId,
+        job::{FinalStatuses, JobRef, Spec},
+    },
     rows::{Row, RowKey, Rows, load},
 };
 
@@ -12,6 +18,8 @@ use crate::queue::{
 pub struct KeptJobs {
     by_parent: BTreeMap<(JobId, u32), u64>,
     total: u64,
+    /// The jobs that they wait for, with the ends that they accept, and their parent and op.
+    awaited: BTreeSet<(JobId, FinalStatuses, JobId, u32)>,
 }
 
 impl KeptJobs {
@@ -20,18 +28,26 @@ impl KeptJobs {
         load!(
             rows,
             RowKey::KeptJobs(JobId(0), 0),
-            RowKey::KeptJobs(parent, op), Row::KeptJobs(jobs) => kept.insert(parent, op, jobs.len() as u64),
+            RowKey::KeptJobs(parent, op), Row::KeptJobs(jobs) => kept.insert(parent, op, &jobs),
         );
         kept
     }
 
-    pub fn insert(&mut self, parent: JobId, op: u32, count: u64) {
-        self.by_parent.insert((parent, op), count);
-        self.total += count;
+    pub fn insert(&mut self, parent: JobId, op: u32, jobs: &[Arc<Spec>]) {
+        self.by_parent.insert((parent, op), jobs.len() as u64);
+        self.total += jobs.len() as u64;
+        self.awaited.extend(awaited(jobs).map(|(on, accept)| (on, accept, parent, op)));
     }
 
-    pub fn remove(&mut self, parent: JobId, op: u32) {
+    pub fn remove(&mut self, parent: JobId, op: u32, jobs: &[Arc<Spec>]) {
         self.total -= self.by_parent.remove(&(parent, op)).unwrap_or(0);
+        awaited(jobs).for_each(|(on, accept)| _ = self.awaited.remove(&(on, accept, parent, op)));
+    }
+
+    /// The ends of this job that kept jobs accept.
+    pub fn accepted_of(&self, id: JobId) -> impl Iterator<Item = FinalStatuses> {
+        let from = self.awaited.range((id, FinalStatuses::default(), JobId(0), 0)..);
+        from.take_while(move |(on, ..)| *on == id).map(|(_, accept, ..)| *accept)
     }
 
     pub fn total(&self) -> u64 {
@@ -42,4 +58,9 @@ impl KeptJobs {
     pub fn first(&self) -> Option<((JobId, u32), u64)> {
         self.by_parent.first_key_value().map(|(parent, count)| (*parent, *count))
     }
+}
+
+fn awaited(jobs: &[Arc<Spec>]) -> impl Iterator<Item = (JobId, FinalStatuses)> {
+    let depends = jobs.iter().flat_map(|job| &job.ops).flat_map(|op| &op.depends);
+    depends.filter_map(|depends| if let JobRef::Id(on) = depends.on { Some((on, depends.accept)) } else { None })
 }

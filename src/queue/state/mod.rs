@@ -130,7 +130,7 @@ impl State {
             let mut serving = self.workers.offers().filter(serves).peekable();
             self.level >= FeatureLevel(8) && serving.peek().is_some() && serving.all(has_less)
         };
-        needs::effective(shape, learned, all_have_less)
+        needs::effective(shape, learned, self.level, all_have_less)
     }
 
     /// Index, clocks and leader term of the last entry.

@@ -26,7 +26,7 @@ use crate::queue::{
         applied::{Effect, JobBrief, Position},
         command::{Clocks, Entry},
         ids::{ClusterMs, Index, JobId, LeaseId, WallMs},
-        job::{Job, LeaderTerm, Spec},
+        job::{Job, LeaderTerm, Shape, Spec},
         limits,
         refusal::Refusal,
         template::{JobTemplate, SubmittedAt},
@@ -174,8 +174,17 @@ impl<'a> Step<'a> {
     /// Wakes the claims of all queues with ready jobs of this resource group, because the learned needs have changed.
     /// It looks at all ready shapes, which is cheap enough: learned needs change in large steps.
     pub fn wake_group(&mut self, group: &Arc<str>) {
-        let of_group = |(_, shape, _): &ShapeKey| shape.resource_group.as_ref() == Some(group);
-        let ready = self.state.indexes.queues().filter(|(_, queue_index)| queue_index.ready().keys().any(of_group));
+        self.wake_shapes(|shape| shape.resource_group.as_ref() == Some(group));
+    }
+
+    /// The same once workers have changed: needs that were learned or raised depend on the largest one.
+    pub fn wake_for_workers(&mut self) {
+        self.wake_shapes(|shape| shape.resource_group.is_some() || shape.ram_floor_mb > 0 || shape.time_floor_s > 0);
+    }
+
+    fn wake_shapes(&mut self, is_meant: impl Fn(&Shape) -> bool) {
+        let is_meant = |(_, shape, _): &ShapeKey| is_meant(shape);
+        let ready = self.state.indexes.queues().filter(|(_, queue_index)| queue_index.ready().keys().any(is_meant));
         self.ready.extend(ready.map(|(queue, _)| queue.clone()));
     }
 

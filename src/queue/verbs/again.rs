@@ -14,7 +14,7 @@ use crate::queue::{
 };
 
 /// Cancels a job whose key a new one takes.
-pub fn replace(step: &mut Step, id: JobId, new: Option<JobId>) {
+pub fn replace(step: &mut Step, id: JobId, new: JobId) {
     let reason = list::replaced_by(new);
     step.check_change(id).and_then(|()| cancel::cancel_one(step, id, CancelHow::Waiting, Some(&reason))).ok();
 }

@@ -6,7 +6,7 @@ use crate::queue::{
     model::{
         applied::{Answer, Effect, JobBrief},
         ids::JobId,
-        job::{Job, Status},
+        job::{Hold, Job, Status},
         refusal::Refusal,
     },
     rows::RowKey,
@@ -14,6 +14,7 @@ use crate::queue::{
         Step, brief,
         named::{Found, Named},
     },
+    verbs::kept_jobs,
 };
 
 pub fn delete(step: &mut Step, ids: &[JobId]) -> Answer {
@@ -67,6 +68,7 @@ fn judge_one(step: &Step, id: JobId) -> Result<Deletable, Refusal> {
         return Err(Refusal::Canceling);
     }
     found.check_unheld()?;
+    kept_jobs::check_deletion(step, job)?;
     let (named, brief) = (found.named(), brief(job, true));
     let ended = match found {
         Found::Live(_) => None,
@@ -109,6 +111,10 @@ fn remove_live(step: &mut Step, job: &Job) {
     step.state.dependencies.groups.leave(job.id);
     step.state.shared.release(job);
     step.state.live_rows.forget(&mut step.state.changes, job.id);
+    // Others may have the room that was kept for it.
+    if matches!(job.hold, Hold::Next(_)) {
+        step.wake_all();
+    }
 }
 
 fn remove_ended(step: &mut Step, job: &Job) {

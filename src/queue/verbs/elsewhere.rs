@@ -41,8 +41,7 @@ pub fn hold(step: &mut Step, id: JobId, failed: &Failure) -> Option<Hold> {
     let unable = unable(step, job);
     let (has_another, is_had) = (has_another(step, job, &unable), is_had_by_a_member(job, failed));
     if (has_another || is_had) && unable.len() < UNABLE_MAX {
-        // A worker that leaves jobs to nobody goes on with the others.
-        if has_another {
+        if has_another || step.state.level >= FeatureLevel(10) {
             note_trouble(step, id, failed);
         }
         let until = step.now().after(LEFT_TO_OTHERS_MS);
@@ -57,6 +56,9 @@ pub fn hold(step: &mut Step, id: JobId, failed: &Failure) -> Option<Hold> {
 fn may_be_the_machine(step: &Step, job: &Job, failed: &Failure) -> bool {
     // A shell may have run a part of its line before it found no program.
     let may_have_run = [fail_reason::NOT_FOUND, fail_reason::NOT_EXECUTABLE].contains(&failed.reason);
+    // Each process takes memory, so this is how a holder says that there was none. From feature level 10 on.
+    let had_no_process = failed.report.peak_ram_mb == Some(0) && failed.report.error.is_some();
+    let may_have_run = may_have_run && !(had_no_process && step.state.level >= FeatureLevel(10));
     let ran_ms = attempt::ran_ms(job, failed.report, step.wall());
     let most_ms = job.policy.no_retry_after_ms.map_or(START_MS, |most_ms| most_ms.min(START_MS));
     REASONS.contains(&failed.reason) && (!may_have_run || (job.policy.rerun_on_loss && ran_ms <= most_ms))
@@ -122,7 +124,7 @@ fn note_trouble(step: &mut Step, id: JobId, failed: &Failure) {
     if step.is_worker_of_other(&holder.worker) {
         return;
     }
-    let (now, wall) = (step.now(), step.wall());
+    let (rests_until, wall) = (end_of_rest(step, &holder.worker), step.wall());
     step.state.workers.change(&holder.worker, &mut step.state.changes, |more| {
         let before = more.trouble.take();
         let jobs = before.as_ref().map_or(0, |trouble| trouble.jobs).saturating_add(1);
@@ -132,7 +134,7 @@ fn note_trouble(step: &mut Step, id: JobId, failed: &Failure) {
             reason: failed.reason.into(),
             error: failed.report.error.clone(),
             since: before.map_or(wall, |trouble| trouble.since),
-            rests_until: if jobs < SUSPECT_FROM { ClusterMs(0) } else { now.after(REST_MS) },
+            rests_until: if jobs < SUSPECT_FROM { ClusterMs(0) } else { rests_until },
         }));
     });
 }
@@ -160,11 +162,22 @@ pub fn may_claim(step: &Step, worker: &str) -> u32 {
 /// A suspect worker rests after it has got a job.
 pub fn begin_rest(step: &mut Step, worker: &str) {
     if suspicion(step, worker).is_some() {
-        let until = step.now().after(REST_MS);
+        let until = end_of_rest(step, worker);
         step.state.workers.change(worker, &mut step.state.changes, |more| {
             more.trouble.iter_mut().for_each(|trouble| trouble.rests_until = until);
         });
     }
+}
+
+/// From feature level 10 on, a pool that leaves its jobs to nobody does not rest: those that it can run would wait for hours
+/// behind those that it can't.
+fn end_of_rest(step: &Step, worker: &str) -> ClusterMs {
+    let State { workers, pool, level, .. } = &*step.state;
+    let shares_a_queue = |other: &Worker| other.more.queues.iter().any(|queue| pool.queues.contains(queue));
+    let is_alone = *level >= FeatureLevel(10)
+        && workers.known().get(worker).is_some_and(Worker::is_pool)
+        && !workers.known().values().any(|other| !other.is_pool() && shares_a_queue(other));
+    if is_alone { ClusterMs(0) } else { step.now().after(REST_MS) }
 }
 
 fn suspicion<'a>(step: &'a Step, worker: &str) -> Option<&'a Trouble> {

@@ -24,7 +24,7 @@ use crate::queue::{
         command::Member,
         feature_level::FeatureLevel,
         ids::JobId,
-        job::{Generated, JobRef, Spec},
+        job::{FinalStatuses, Generated, Job, JobRef, Spec},
         refusal::Refusal,
     },
     rows::{Row, RowKey},
@@ -43,7 +43,7 @@ pub fn keep(step: &mut Step, parent: JobId, jobs: Vec<Arc<Spec>>, closed: &Refus
     let op = step.live(parent).expect("a job under a lease is live").current() as u32;
     let told = vec![Err((KEPT.into(), message(closed).into())); jobs.len()];
     let jobs: Vec<_> = jobs.into_iter().map(|spec| submit::signed(spec, &step.principal)).collect();
-    step.state.kept_jobs.insert(parent, op, jobs.len() as u64);
+    step.state.kept_jobs.insert(parent, op, &jobs);
     step.state.changes.put(RowKey::KeptJobs(parent, op), Row::KeptJobs(jobs));
     told
 }
@@ -55,12 +55,22 @@ fn message(closed: &Refusal) -> &'static str {
     }
 }
 
+/// A kept job does not wait for one that is gone. So from feature level 10 on, that one stays until it has ended as required.
+pub fn check_deletion(step: &Step, job: &Job) -> Result<(), Refusal> {
+    let is_met = |accept: FinalStatuses| job.status().is_final() && accept.allows(job.status());
+    if step.state.level < FeatureLevel(10) || step.state.kept_jobs.accepted_of(job.id).all(is_met) {
+        return Ok(());
+    }
+    let message = "a job that is kept until the queue takes it waits for this one; delete it once that is submitted, or cancel it";
+    Err(Refusal::Conflict { message: message.into() })
+}
+
 /// Submits the kept jobs of the oldest parent, if the queue takes them. The next tick goes on.
 pub fn submit_next(step: &mut Step) {
     let Some((parent, op)) = next(step.state) else { return };
     let row = RowKey::KeptJobs(parent, op);
     let Some(Row::KeptJobs(jobs)) = step.read(&row) else { panic!("what is kept has its row") };
-    step.state.kept_jobs.remove(parent, op);
+    step.state.kept_jobs.remove(parent, op, &jobs);
     step.state.changes.delete(row);
     if step.state.level >= FeatureLevel(8) {
         let user = jobs.first().and_then(|job| job.submitted_by.clone());
@@ -94,7 +104,7 @@ fn submit_part(step: &mut Step, parent: JobId, op: u32, jobs: &[Arc<Spec>]) {
     let submitted = |on: usize| told.get(&on).and_then(|child| child.as_ref().ok()).copied();
     let kept: Vec<_> = left.iter().map(|at| with_refs(&jobs[*at], *at, &awaited, &left, submitted)).collect();
     if !kept.is_empty() {
-        step.state.kept_jobs.insert(parent, op, kept.len() as u64);
+        step.state.kept_jobs.insert(parent, op, &kept);
         step.state.changes.put(RowKey::KeptJobs(parent, op), Row::KeptJobs(kept));
     }
     tell_parent_of(step, parent, op, told);

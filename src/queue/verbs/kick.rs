@@ -213,13 +213,13 @@ fn check_key(step: &Step, job: &Job) -> Result<(), Refusal> {
 
 fn check_revival(step: &Step, job: &Job) -> Result<(), Refusal> {
     step.check_new(&job.shape.queue, job.extras().unique.as_deref())?;
-    check_key(step, job)?;
     if step.state.level >= FeatureLevel(10)
         && let Some(reason) = list::replacement(job, |key| step.read(key))
     {
-        let message = format!("{reason}; to do its work once more, use `raftq rerun` on that job");
+        let message = format!("{reason}; kick or rerun that one instead");
         return Err(Refusal::Conflict { message: message.into() });
     }
+    check_key(step, job)?;
     if step.state.dependencies.is_waking(job.id) {
         let message = "jobs that wait for it are still being told how it ended; repeat in a moment";
         return Err(Refusal::Busy { message: message.into() });

@@ -26,6 +26,7 @@ pub fn pool(step: &mut Step, change: &PoolChange) -> Answer {
         step.state.changes.put(RowKey::Pool, Row::Pool(step.state.pool.clone()));
         step.emit(Effect::SettingsChanged);
         impossible::look_again(step);
+        step.wake_for_workers();
     }
     Answer::Pool(step.state.pool.clone())
 }

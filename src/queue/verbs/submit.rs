@@ -76,9 +76,9 @@ pub fn submit_again(step: &mut Step, jobs: &[Member], atomic: bool, earlier: Job
     let is_aborted = atomic && plans.iter().any(Result::is_err);
     let mut renewed = BTreeSet::new();
     for ((plan, line), new) in plans.iter().zip(lines).zip(ids(step, &plans)).filter(|_| !is_aborted) {
-        match (plan, line) {
-            (Ok(Plan::Existing(spec, id)), _) if renewed.insert(*id) => again::renew(step, *id, spec),
-            (Ok(_), Line::Job(id)) if outdated.remove(&id) => again::replace(step, id, new),
+        match (plan, line, new) {
+            (Ok(Plan::Existing(spec, id)), ..) if renewed.insert(*id) => again::renew(step, *id, spec),
+            (Ok(_), Line::Job(id), Some(new)) if outdated.remove(&id) => again::replace(step, id, new),
             _ => {}
         }
     }

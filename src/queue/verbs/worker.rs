@@ -68,6 +68,7 @@ fn put(
     if has_changed {
         before.into_iter().for_each(|before| impossible::note_gone(step, before));
         impossible::look_again(step);
+        step.wake_for_workers();
     }
     Ok(())
 }
@@ -120,6 +121,7 @@ fn remove(step: &mut Step, id: &Arc<str>) -> bool {
     step.emit(Effect::SettingsChanged);
     impossible::note_gone(step, offer);
     impossible::look_again(step);
+    step.wake_for_workers();
     true
 }
 

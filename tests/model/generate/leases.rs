@@ -257,5 +257,5 @@ pub fn outputs() -> impl Strategy<Value = [Option<usize>; 2]> {
 }
 
 fn peak_mb() -> impl Strategy<Value = u64> {
-    prop_oneof![4 => 0..500u64, 1 => 8_000..9_000u64]
+    prop_oneof![1 => Just(0), 4 => 0..500u64, 1 => 8_000..9_000u64]
 }

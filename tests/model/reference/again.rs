@@ -19,7 +19,7 @@ use super::{
 
 type Plans = [Result<Plan, Refusal>];
 
-const GIVEN_AGAIN: &str = "its list was given again";
+const GIVEN_AGAIN: &str = "its list was given again, and job";
 
 impl Job {
     /// A job that was replaced can't be kicked.
@@ -39,7 +39,7 @@ impl Model {
                 Some((model.holder_of(spec.unique.as_ref())?, spec.clone(), ids[at]?))
             };
             for (id, spec, new) in list.lines().filter_map(holder).collect::<Vec<_>>() {
-                let reason = format!("{GIVEN_AGAIN}, and job {new} takes its place");
+                let reason = format!("{GIVEN_AGAIN} {new} takes its place");
                 match replaced.contains(&id) {
                     true => drop(model.cancel(id, CancelHow::Waiting, Some(&reason))),
                     false => model.take_settings(id, &spec),

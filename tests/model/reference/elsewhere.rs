@@ -51,6 +51,8 @@ impl Model {
         let job = &self.jobs[&id];
         // A command that may have run must not run twice, if its spec says so.
         let may_have_run = matches!(failure.reason, "not_found" | "not_executable");
+        let had_no_process = failure.report.peak_ram_mb == Some(0) && failure.report.error.is_some();
+        let may_have_run = may_have_run && !(had_no_process && self.level >= FeatureLevel(10));
         let (policy, started) = (&job.spec.policy, job.ops[op].exec_at);
         let since_start = || started.map_or(0, |at| self.now.wall.0.saturating_sub(at.0));
         let ran_ms = failure.report.wall_ms.unwrap_or_else(since_start);
@@ -78,8 +80,8 @@ impl Model {
             return None;
         }
         let (until, wall) = (self.now.cluster.after(MINUTE_MS), self.now.wall);
-        let rest = self.now.cluster.after(SECOND_MS);
-        if let Some(worker) = self.workers.get_mut(&*lease.worker).filter(|_| has_another) {
+        let (rest, counts) = (self.rest_of(&lease.worker), has_another || self.level >= FeatureLevel(10));
+        if let Some(worker) = self.workers.get_mut(&*lease.worker).filter(|_| counts) {
             let jobs = worker.trouble.as_ref().map_or(0, |trouble| trouble.jobs) + 1;
             let since = worker.trouble.as_ref().map_or(wall, |trouble| trouble.since);
             let rests_until = if jobs < SUSPECT_FROM { ClusterMs(0) } else { rest };
@@ -113,9 +115,18 @@ impl Model {
         suspicion.map_or(u32::MAX, |trouble| u32::from(trouble.rests_until <= self.now.cluster))
     }
 
+    /// A pool does not rest unless a worker serves one of its queues.
+    fn rest_of(&self, worker: &str) -> ClusterMs {
+        let is_pool = self.workers.get(worker).is_some_and(|worker| worker.expires.is_none());
+        let others = self.workers.values().filter(|other| other.expires.is_some());
+        let is_helped = others.flat_map(|other| &other.queues).any(|queue| self.pool.queues.contains(queue));
+        let rests = !is_pool || is_helped || self.level < FeatureLevel(10);
+        if rests { self.now.cluster.after(SECOND_MS) } else { ClusterMs(0) }
+    }
+
     /// A suspect worker rests after each claim that gave it a job.
     pub(super) fn begin_rest(&mut self, worker: &str) {
-        let until = self.now.cluster.after(SECOND_MS);
+        let until = self.rest_of(worker);
         let trouble = self.workers.get_mut(worker).and_then(|worker| worker.trouble.as_mut());
         if let Some(trouble) = trouble.filter(|trouble| trouble.jobs >= SUSPECT_FROM) {
             trouble.rests_until = until;

@@ -78,9 +78,14 @@ impl Model {
         };
         let ram_mb = runs.and_then(Runs::ram_mb).map(|mb| rounded(mb, RAM_STEP_MB, |has| has.ram_mb));
         let time_s = runs.and_then(Runs::time_s).map(|s| rounded(s, TIME_STEP_S, |has| has.time_s));
+        // A raise counts only while a worker of the queue has that much.
+        let raised = |amount: u64, has: fn(Free) -> Option<u64>| {
+            let largest = self.largest_of(job, self.pool.queues.contains(&job.spec.queue), has);
+            if self.level >= FeatureLevel(10) && largest.is_some_and(|largest| largest < amount) { 0 } else { amount }
+        };
         Needs {
-            ram_mb: choose(own.ram_mb, ram_mb, |asked| asked.ram_mb).max(job.raised.ram_mb),
-            time_s: choose(own.time_s, time_s, |asked| asked.time_s).max(job.raised.time_s),
+            ram_mb: choose(own.ram_mb, ram_mb, |asked| asked.ram_mb).max(raised(job.raised.ram_mb, |has| has.ram_mb)),
+            time_s: choose(own.time_s, time_s, |asked| asked.time_s).max(raised(job.raised.time_s, |has| has.time_s)),
             ..own
         }
     }

@@ -10,7 +10,7 @@ use raftq::queue::{
     command::{Autoarchive, Edit},
     feature_level::FeatureLevel,
     ids::{JobId, Priority, WallMs},
-    job::{Hold, Needs, Spec, Status, When},
+    job::{Hold, JobRef, Needs, Spec, Status, When},
     refusal::Refusal,
 };
 
@@ -208,10 +208,16 @@ impl Model {
     }
 
     fn may_go(&mut self, id: JobId) -> Result<JobBrief, Refusal> {
+        let status = self.job(id)?.status();
+        let mut depends = self.kept_jobs.values().flatten().flat_map(|kept| &kept.ops).flat_map(|op| &op.depends);
+        let is_met = |accept| Latch { on: id, accept, outcome: Some(status), group: None }.is_met();
+        let is_awaited = depends.any(|said| said.on == JobRef::Id(id) && !is_met(said.accept));
+        let is_awaited = is_awaited && self.level >= FeatureLevel(10);
         let job = self.job(id)?;
         match job.held() {
             Some(_) if job.status() == Status::Canceling => Err(Refusal::Canceling),
             Some((_, lease)) => Err(Refusal::Claimed { owner: lease.worker.clone() }),
+            None if is_awaited => Err(Refusal::Conflict { message: "".into() }),
             None => Ok(job.brief(true)),
         }
     }
