@@ -79,13 +79,10 @@ fn of_ids(ids: &mut [JobId]) -> impl Iterator<Item = Number<'_>> {
 fn of_spec(spec: &mut Arc<Spec>) -> Vec<Number<'_>> {
     let spec = Arc::make_mut(spec);
     let policy = &mut spec.policy;
-    let mut numbers = vec![
-        Number::U32(&mut policy.retries),
-        Number::U32(&mut policy.lost_limit),
-        // Not the cap: at 0 the jitter alone decides whether there is a delay, and the model does not know it.
-        Number::U64(&mut policy.backoff_base_ms),
-        Number::U64(&mut policy.lease_ms),
-    ];
+    let mut numbers =
+        vec![Number::U32(&mut policy.retries), Number::U32(&mut policy.lost_limit), Number::U64(&mut policy.lease_ms)];
+    // With a cap of 0 the jitter alone decides whether there is a delay, and the model does not know it.
+    numbers.extend((policy.backoff_cap_ms > 0).then_some(Number::U64(&mut policy.backoff_base_ms)));
     numbers.extend(policy.no_retry_after_ms.iter_mut().map(Number::U64));
     numbers.extend(spec.priority.iter_mut().map(|priority| Number::I64(&mut priority.0)));
     numbers.extend(spec.limits.iter_mut().filter_map(|(_, max)| max.as_mut()).map(Number::U32));
