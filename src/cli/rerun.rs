@@ -17,9 +17,14 @@ use super::{
     units::Ids,
 };
 use crate::{
-    api::{Depends, ErrorBody, JobId, JobRef, RerunRequest, SubmitResult},
+    api::{Depends, ErrorBody, FinalStatuses, JobId, JobRef, RerunRequest, SubmitResult},
     client::Method,
 };
+
+/// For how many jobs one may wait.
+const DEPENDS_MAX: usize = 100;
+/// How many jobs a message names.
+const NAMED_MAX: usize = 20;
 
 #[derive(Debug, clap::Args)]
 pub struct RerunArgs {
@@ -34,7 +39,7 @@ pub async fn run(context: &Context, args: RerunArgs) -> Outcome {
     let mut reruns = Reruns::read(context, &ids).await?;
     let (mut results, mut failed) = (Vec::new(), false);
     for id in ids {
-        match reruns.take(context, id).await? {
+        match reruns.take(context, id).await.map_err(|failure| reruns.so_far(failure))? {
             Ok(new) if context.output.is_json() => results.push(json!({ "of": id, "ok": true, "id": new })),
             Ok(new) => context.output.line(&new.to_string())?,
             Err(error) => {
@@ -115,6 +120,19 @@ impl Reruns {
         Ok(self.done[&id].clone())
     }
 
+    /// Adds which jobs run again already: they would run twice if the command were repeated.
+    fn so_far(&self, failure: Failure) -> Failure {
+        let mut done = self.done.iter().filter_map(|(of, new)| Some(format!("{of} as {}", new.as_ref().ok()?)));
+        let named: Vec<String> = done.by_ref().take(NAMED_MAX).collect();
+        let more =
+            Some(done.count()).filter(|more| *more > 0).map(|more| format!(", and {more} more")).unwrap_or_default();
+        if named.is_empty() {
+            failure
+        } else {
+            failure.after(format!("these run again already: {}{more}", named.join(", ")))
+        }
+    }
+
     fn awaited(&self, id: JobId) -> impl DoubleEndedIterator<Item = JobId> {
         self.depends.get(&id).into_iter().flatten().flat_map(move |depends| self.named_by(id, &depends.on))
     }
@@ -134,13 +152,19 @@ impl Reruns {
         if let Some(on) = self.awaited(id).find(|on| matches!(self.done.get(on), Some(Err(_)))) {
             return Ok(Err(ErrorBody::new("conflict", format!("it waits for job {on}, which was not run again"))));
         }
-        let anew = |Depends { on, accept }: &Depends| {
-            let first = *self.named_by(id, on).first()?;
-            let on =
-                if let JobRef::Id(_) = on { JobRef::Id(*self.done.get(&first)?.as_ref().ok()?) } else { on.clone() };
-            Some(Depends { on, accept: *accept })
+        // A group would also mean old jobs that are buried, so it stands only for more jobs than can be named.
+        let names_all = self.awaited(id).count() <= DEPENDS_MAX;
+        let anew = |said: &Depends| {
+            let (named, is_group) = (self.named_by(id, &said.on), matches!(said.on, JobRef::Group(_)));
+            if is_group && !names_all {
+                return Vec::from_iter((!named.is_empty()).then(|| said.clone()));
+            }
+            let accept =
+                if is_group { FinalStatuses { success: true, error: true, canceled: true } } else { said.accept };
+            let new = named.iter().filter_map(|on| self.done.get(on)?.as_ref().ok());
+            new.map(|new| Depends { on: JobRef::Id(*new), accept }).collect()
         };
-        let request = RerunRequest { depends: self.depends.get(&id).into_iter().flatten().filter_map(anew).collect() };
+        let request = RerunRequest { depends: self.depends.get(&id).into_iter().flatten().flat_map(anew).collect() };
         let answer: Result<SubmitResult, Failure> =
             context.write(Method::POST, &format!("/v1/jobs/{id}/rerun"), &request).await;
         match answer {

@@ -13,7 +13,7 @@ use nix::sys::statvfs::statvfs;
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 
-use crate::args::in_file_name;
+use crate::{args::in_file_name, queue::fail_reason::NO_SPACE};
 
 use super::account::Account;
 use super::boottime::Boottime;
@@ -29,8 +29,6 @@ use super::stop_signal::attribute;
 
 /// How often to read a running command's checkpoint.
 const CHECKPOINT_EVERY: Duration = Duration::from_secs(1);
-/// A command that ran for longer has done too much to be started again without a retry.
-const AT_ONCE_MS: u64 = 5_000;
 const PATH_DEFAULT: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 pub async fn drive(shared: &Arc<Shared>, task: Task, run: &Arc<Run>, ended: oneshot::Receiver<Ended>) -> Report {
@@ -235,13 +233,13 @@ async fn collect(shared: &Arc<Shared>, run: &Run, ended: Ended, scratch: Arc<Scr
 /// Notes if a command that used its files has failed for lack of space. They are removed by now, so it has not filled the disk
 /// itself.
 async fn with_space(shared: &Shared, report: Report) -> Report {
-    if report.outcome != Outcome::Failure(Reason::ExitNonzero) || report.wall_ms > AT_ONCE_MS {
+    if report.outcome != Outcome::Failure(Reason::ExitNonzero) {
         return report;
     }
     let scratch = shared.options.scratch.clone();
     if blocking(move || is_full(&scratch)).await.unwrap_or(false) {
-        let error = Some(format!("there is no space left in {} on this machine", shared.options.scratch.display()));
-        return Report { lacked_space: true, error, ..report };
+        let error = Some(format!("{NO_SPACE}{} on this machine", shared.options.scratch.display()));
+        return Report { error, ..report };
     }
     report
 }

@@ -1,7 +1,10 @@
 //! Which files or directories a command lacked on this machine, after a failure that may be the machine's fault. Another
 //! machine may have them.
 
-use std::{collections::BTreeMap, path::PathBuf};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    path::PathBuf,
+};
 
 use super::{
     attempt::base_env,
@@ -25,10 +28,11 @@ pub fn lacks(task: &Task, reason: Reason) -> Vec<String> {
     missing.filter_map(|path| path.into_os_string().into_string().ok()).collect()
 }
 
-/// How many programs of a shell line are looked for.
-const PROGRAMS_MAX: usize = 16;
+/// How many words of a command are looked for.
+const WORDS_MAX: usize = 32;
 
-/// Where the program would be, or those of a shell line that are nowhere here.
+/// Where the programs would be that are nowhere here, and the missing paths among their arguments. A wrong guess names a file
+/// that no other machine has, or lets a typing error wait for some minutes.
 fn programs(task: &Task, exec: &Exec) -> Vec<PathBuf> {
     let inherited: BTreeMap<String, String> =
         task.environment.as_deref().and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
@@ -40,24 +44,52 @@ fn programs(task: &Task, exec: &Exec) -> Vec<PathBuf> {
             path.into_iter().flat_map(|path| path.split(':')).map(|directory| cwd.join(directory).join(name)).collect()
         }
     };
-    match &exec.what {
-        What::Argv(argv) => argv.first().map(|name| places(name)).unwrap_or_default(),
-        What::Shell(line) => {
-            let each = first_words(line).take(PROGRAMS_MAX).map(places);
-            each.filter(|places| !places.iter().any(|place| place.exists())).flatten().collect()
+    let (programs, words): (Vec<&str>, Vec<&str>) = match &exec.what {
+        What::Argv(argv) => {
+            (argv.iter().take(1).map(|word| &**word).collect(), argv.iter().skip(1).map(|word| &**word).collect())
         }
-    }
+        What::Shell(line) => {
+            let commands = first_commands(line);
+            (
+                commands.iter().filter_map(|command| program(command)).collect(),
+                commands.iter().flat_map(|command| command.split_whitespace()).collect(),
+            )
+        }
+    };
+    // Programs such as `bash` and `timeout` run what an argument names, and `PATH=/share/bin:...` names a directory.
+    let paths =
+        words.into_iter().flat_map(|word| word.split(['=', ':'])).filter_map(plain).filter(|word| word.contains('/'));
+    let each = programs.into_iter().chain(paths).take(WORDS_MAX).map(places);
+    let mut seen = BTreeSet::new();
+    each.filter(|places| !places.iter().any(|place| place.exists()))
+        .flatten()
+        .filter(|place| seen.insert(place.clone()))
+        .collect()
 }
 
-/// The words with which the commands of a line begin, as far as they stand there plainly. A wrong guess only names a file
-/// that no other machine has.
-fn first_words(line: &str) -> impl Iterator<Item = &str> {
-    let is_before =
-        |word: &&str| word.contains('=') || ["!", "if", "then", "else", "do", "time", "exec"].contains(word);
-    let commands = line.split([';', '&', '|', '(', ')', '\n']);
-    let words = commands.filter_map(move |command| command.split_whitespace().find(|word| !is_before(word)));
-    let words = words.map(|word| word.trim_matches(['"', '\'']));
-    words.filter(|word| !word.is_empty() && !word.contains(['$', '`', '<', '>', '#']) && !is_of_shell(word))
+/// The commands of a line up to the first pipeline that does something. A line that lacks a later program has had effects, and
+/// would have them again each minute while it waits for another leader.
+fn first_commands(line: &str) -> Vec<&str> {
+    let mut commands = Vec::new();
+    for pipeline in line.split([';', '\n']).flat_map(|list| list.split("&&")).flat_map(|list| list.split("||")) {
+        commands.extend(pipeline.split(['|', '(', ')']));
+        if pipeline.split(['|', '(', ')']).any(|command| program(command).is_some()) {
+            break;
+        }
+    }
+    commands
+}
+
+/// The program that a command of a shell line begins with. `None` if the shell does it itself.
+fn program(command: &str) -> Option<&str> {
+    let is_before = |word: &&str| word.contains('=') || ["!", "{", "if", "time", "exec"].contains(word);
+    let first = command.split_whitespace().find(|word| !is_before(word))?;
+    (!is_of_shell(first)).then(|| plain(first).unwrap_or(first))
+}
+
+/// The word without its quotes, unless the shell makes something else of it.
+fn plain(word: &str) -> Option<&str> {
+    Some(word.trim_matches(['"', '\''])).filter(|word| !word.contains(['$', '`', '<', '>']))
 }
 
 /// The files that are read, and the directories of those that are written.
@@ -98,7 +130,14 @@ mod tests {
             (r#"{"argv": ["x"], "cwd": "/no/where"}"#, Reason::CwdMissing, &["/no/where"][..]),
             (r#"{"argv": ["no-such"]}"#, Reason::NotFound, &["/no/bin/no-such", "/bin/no-such"]),
             (r#"{"argv": ["./no-such"], "cwd": "/tmp"}"#, Reason::NotFound, &["/tmp/./no-such"]),
-            (r#"{"argv": ["sh", "/no/script"]}"#, Reason::NotFound, &["/no/bin/sh"]),
+            (r#"{"argv": ["sh", "/no/script"]}"#, Reason::NotFound, &["/no/script"]),
+            (r#"{"shell": "timeout 10 /no/run"}"#, Reason::NotFound, &["/no/run"]),
+            (
+                r#"{"shell": "export PATH=/no/tools:$PATH; x-y"}"#,
+                Reason::NotFound,
+                &["/no/bin/x-y", "/bin/x-y", "/no/tools"],
+            ),
+            (r#"{"shell": "echo ran >> ledger; /no/run"}"#, Reason::NotFound, &[]),
             (r#"{"shell": "no-such"}"#, Reason::NotFound, &["/no/bin/no-such", "/bin/no-such"]),
             (
                 r#"{"shell": "cd /; A=1 sh -c x | '/no/run' a >log 2>/dev/null && $NEXT"}"#,

@@ -73,7 +73,6 @@ pub fn finish(report: &Report, rest: Updates, number: u64, reruns: bool) -> Fini
             report: told,
         },
         Outcome::Failure(Reason::Interrupted) if !report.started => unstarted(told, reruns),
-        Outcome::Failure(_) if report.lacked_space && reruns => failure(Reason::StartFailed, told),
         Outcome::Failure(reason) => failure(reason, told),
     };
     Finish { action, children: report.jobs.clone() }
@@ -197,16 +196,6 @@ mod tests {
             let rest = Updates { log: vec![long.clone()], ..Updates::default() };
             assert_eq!(finish(&failure, rest, 2, true).action.check(), Ok(()), "{chunk:?}");
         }
-    }
-
-    #[test]
-    fn command_that_lacked_space_is_left_to_others_if_it_may_run_again() {
-        let report = Report { lacked_space: true, ..Report::failure(Reason::ExitNonzero, true, "no space") };
-        let told = [true, false].map(|reruns| match finish(&report, Updates::default(), 1, reruns).action {
-            LeaseAction::Failure { fail_reason, .. } => fail_reason.to_string(),
-            action => panic!("{action:?}"),
-        });
-        assert_eq!(told, ["start_failed", "exit_nonzero"]);
     }
 
     #[test]

@@ -3,6 +3,7 @@
 use super::protocol::{End, Ended, Output};
 use super::reason::Reason;
 use super::scratch::Written;
+use crate::queue::fail_reason::NO_SPACE;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
@@ -33,14 +34,16 @@ pub struct Report {
     pub pid: Option<i32>,
     /// The shell that ran the command, if there was one.
     pub shell: Option<String>,
-    /// It failed at once when it wrote one of raftq's files, and their disk is full.
-    pub lacked_space: bool,
 }
 
 impl Report {
     /// A failure without output and measurements.
     pub(super) fn failure(reason: Reason, started: bool, error: impl Into<String>) -> Self {
         Self { outcome: Outcome::Failure(reason), error: Some(error.into()), ..Self::empty(started) }
+    }
+
+    pub(super) fn lacked_space(&self) -> bool {
+        self.error.as_deref().is_some_and(|error| error.starts_with(NO_SPACE))
     }
 
     pub(super) fn slept(wall_ms: u64) -> Self {
@@ -62,7 +65,6 @@ impl Report {
             jobs: Vec::new(),
             pid: None,
             shell: None,
-            lacked_space: false,
         }
     }
 

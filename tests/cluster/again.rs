@@ -108,6 +108,20 @@ fn jobs_that_are_rerun_together_keep_their_order() {
 }
 
 #[test]
+fn rerun_waits_for_no_old_job_and_says_how_far_it_came() {
+    let cluster = Cluster::of_one();
+    await_newest_level(&cluster);
+    typed(&cluster, "raftq submit -g parts --wait -- test -e ok; raftq submit -d group:parts -- true; touch ok");
+    assert_eq!(
+        typed(&cluster, "raftq rerun 1 2 && raftq wait 4 >&2 && raftq list 4 -o status").stdout,
+        "3\n4\nsuccess\n"
+    );
+    let said =
+        typed(&cluster, "raftq pause default; raftq policy --live-jobs-max 3; raftq --json rerun 1 2 2>&1").stdout;
+    assert!(said.contains("these run again already: 1 as 5"), "{said}");
+}
+
+#[test]
 fn kick_of_a_group_says_that_its_failed_jobs_are_archived() {
     let cluster = Cluster::of_one();
     typed(&cluster, "raftq submit -g night --on-failure error --wait -- false; raftq archive 1");

@@ -33,6 +33,7 @@ def test_verbs_listings_and_events(cluster: Cluster, queue: str) -> None:
             jobs = await client.submit_all([{"queue": queue, "body": "x"}] * 3)
             assert [job async for job in client.jobs(queue=queue, limit=2)] == jobs
             assert (await jobs[0].cancel()).status == "canceled"
+            assert (await jobs[0].rerun()).id > jobs[2].id
             with pytest.raises(TimeoutError):
                 await jobs[1].wait(0.1)
             async for event in client.events("0.0"):

@@ -74,6 +74,25 @@ def test_chain_is_kicked_together(client: raftq.Client, queue: str) -> None:
         client.kick_all([2**40])
 
 
+def test_job_is_rerun_as_a_new_one(client: raftq.Client, queue: str) -> None:
+    first = client.submit(queue=queue, name="report", body="x").cancel()
+    second = first.rerun().refresh()
+    assert (second.id > first.id, second.fields["name"], second.status) == (True, "report", "queued")
+
+
+def test_unique_call_that_has_failed_runs_again_unless_it_is_set_aside(client: raftq.Client, queue: str) -> None:
+    @client.task(unique_call=True, queue=queue, name="call")
+    def function() -> None: ...
+
+    job = function.delay().job
+    with client.worker(queue, job.refresh().fields["kind"]) as worker:
+        next(iter(worker)).fail("no_file")
+    assert job.refresh().status == "buried"
+    assert (function.delay().job.id, job.refresh().status) == (job.id, "queued")
+    job.bury()
+    assert (function.delay().job.id, job.refresh().status) == (job.id, "buried")
+
+
 def test_listing_goes_on_from_page_to_page(client: raftq.Client, queue: str) -> None:
     jobs = client.submit_all([{"queue": queue, "body": str(number)} for number in range(25)])
     assert list(client.jobs(queue=queue, limit=10)) == jobs

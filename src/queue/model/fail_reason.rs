@@ -24,6 +24,9 @@ pub const RESOURCES_IMPOSSIBLE: &str = "resources_impossible";
 
 /// Stands for the reasons that workers make up.
 pub const OTHER: &str = "other";
+/// How the error of an [`EXIT_NONZERO`] begins if the disk with the command's result file was full.
+pub const NO_SPACE: &str = "there is no space left in ";
+
 /// The reasons for which jobs are given up. [`OTHER`] is the last.
 pub const OF_GIVEN_UP: [&str; 14] = [
     EXIT_NONZERO,

@@ -75,9 +75,9 @@
 //! | 9 | an edit that repeats a job's needs takes back what failures have added ([`crate::queue::verbs::edit`]) |
 //! | 10 | a list that is given again changes, replaces and submits its jobs in one step ([`crate::queue::ask::list`]) |
 //! | 10 | a job that was replaced can't be kicked ([`crate::queue::verbs::kick`]) |
-//! | 10 | a pool is in trouble also if no worker takes its jobs; a program that had no process has not run ([`crate::queue::verbs::elsewhere`]) |
+//! | 10 | a pool is in trouble also if no worker takes its jobs; a program that had no process has not run; no space may be the machine ([`crate::queue::verbs::elsewhere`]) |
 //! | 10 | raised needs that no worker of the queue has don't count ([`crate::queue::model::needs`]) |
-//! | 10 | a job that a kept one waits for is deleted only if it has ended as required ([`crate::queue::verbs::kept_jobs`]) |
+//! | 10 | a job that a kept one waits for is deleted only once it has ended, and how it ended counts ([`crate::queue::verbs::kept_jobs`]) |
 //! | 10 | an edit may say that it names the needs, whatever else it changes ([`crate::queue::verbs::edit`]) |
 
 use serde::{Deserialize, Serialize};

@@ -44,10 +44,15 @@ impl KeptJobs {
         awaited(jobs).for_each(|(on, accept)| _ = self.awaited.remove(&(on, accept, parent, op)));
     }
 
-    /// The ends of this job that kept jobs accept.
-    pub fn accepted_of(&self, id: JobId) -> impl Iterator<Item = FinalStatuses> {
+    pub fn wait_instead(&mut self, (old, new): (JobId, JobId), accept: FinalStatuses, (parent, op): (JobId, u32)) {
+        self.awaited.remove(&(old, accept, parent, op));
+        self.awaited.insert((new, accept, parent, op));
+    }
+
+    /// The ends of this job that kept jobs accept, with their parent and op.
+    pub fn waiting_for(&self, id: JobId) -> impl Iterator<Item = (FinalStatuses, (JobId, u32))> {
         let from = self.awaited.range((id, FinalStatuses::default(), JobId(0), 0)..);
-        from.take_while(move |(on, ..)| *on == id).map(|(_, accept, ..)| *accept)
+        from.take_while(move |(on, ..)| *on == id).map(|(_, accept, parent, op)| (*accept, (*parent, *op)))
     }
 
     pub fn total(&self) -> u64 {

@@ -93,6 +93,7 @@ fn remove_read(step: &mut Step, named: Named, ended: Option<Box<Job>>) {
         remove_ended(step, &job);
         job
     };
+    kept_jobs::note_removal(step, &job);
     if let Some((spec, _)) = step.spec(id) {
         for group in &spec.groups {
             step.state.changes.delete(RowKey::Group(group.clone(), id));

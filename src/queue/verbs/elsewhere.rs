@@ -47,7 +47,7 @@ pub fn hold(step: &mut Step, id: JobId, failed: &Failure) -> Option<Hold> {
         let until = step.now().after(LEFT_TO_OTHERS_MS);
         return Some(Hold::Elsewhere(Box::new(Elsewhere { unable, until })));
     }
-    if failed.reason != fail_reason::START_FAILED {
+    if ![fail_reason::START_FAILED, fail_reason::EXIT_NONZERO].contains(&failed.reason) {
         unable.iter().for_each(|worker| end_trouble(step, worker));
     }
     None
@@ -59,9 +59,18 @@ fn may_be_the_machine(step: &Step, job: &Job, failed: &Failure) -> bool {
     // Each process takes memory, so this is how a holder says that there was none. From feature level 10 on.
     let had_no_process = failed.report.peak_ram_mb == Some(0) && failed.report.error.is_some();
     let may_have_run = may_have_run && !(had_no_process && step.state.level >= FeatureLevel(10));
+    let may_have_run = may_have_run || failed.reason == fail_reason::EXIT_NONZERO;
     let ran_ms = attempt::ran_ms(job, failed.report, step.wall());
     let most_ms = job.policy.no_retry_after_ms.map_or(START_MS, |most_ms| most_ms.min(START_MS));
-    REASONS.contains(&failed.reason) && (!may_have_run || (job.policy.rerun_on_loss && ran_ms <= most_ms))
+    is_of_machines(step, failed.reason, failed.report.error.as_deref())
+        && (!may_have_run || (job.policy.rerun_on_loss && ran_ms <= most_ms))
+}
+
+/// A full disk counts from feature level 10 on.
+fn is_of_machines(step: &Step, reason: &str, error: Option<&str>) -> bool {
+    let lacked_space =
+        reason == fail_reason::EXIT_NONZERO && error.is_some_and(|error| error.starts_with(fail_reason::NO_SPACE));
+    REASONS.contains(&reason) || (lacked_space && step.state.level >= FeatureLevel(10))
 }
 
 const REASONS: [&str; 5] = [
@@ -75,7 +84,9 @@ const REASONS: [&str; 5] = [
 /// The pool says so after it has asked the other members, which may lead next.
 fn is_had_by_a_member(job: &Job, failed: &Failure) -> bool {
     let is_pool = job.lease().is_some_and(|lease| lease.holder.leader_term.is_some());
-    let is_said = is_pool && failed.retryable == Some(true) && failed.reason != fail_reason::START_FAILED;
+    let is_said = is_pool
+        && failed.retryable == Some(true)
+        && ![fail_reason::START_FAILED, fail_reason::EXIT_NONZERO].contains(&failed.reason);
     is_said && job.current_op().runs().start_failures < TRIES_MAX
 }
 
@@ -87,7 +98,10 @@ fn unable(step: &Step, job: &Job) -> Unable {
     let slots = (1..=before).map(|back| (runs.recorded - back) % limits::ATTEMPTS_KEPT);
     let attempts = slots.filter_map(|slot| match step.read(&RowKey::Attempt(job.id, op as u32, slot)) {
         Some(Row::Attempt(attempt))
-            if attempt.fail_reason.as_deref().is_some_and(|reason| REASONS.contains(&reason)) =>
+            if attempt
+                .fail_reason
+                .as_deref()
+                .is_some_and(|reason| is_of_machines(step, reason, attempt.error.as_deref())) =>
         {
             Some(attempt.worker)
         }
@@ -150,6 +164,9 @@ pub fn note_success(step: &mut Step, id: JobId) {
 
 fn end_trouble(step: &mut Step, worker: &str) {
     if step.state.workers.trouble(worker).is_some() {
+        if suspicion(step, worker).is_some() {
+            step.wake_all();
+        }
         step.state.workers.change(worker, &mut step.state.changes, |more| more.trouble = None);
     }
 }
@@ -166,6 +183,10 @@ pub fn begin_rest(step: &mut Step, worker: &str) {
         step.state.workers.change(worker, &mut step.state.changes, |more| {
             more.trouble.iter_mut().for_each(|trouble| trouble.rests_until = until);
         });
+        // It has got fewer jobs than it asked for, and no end of a rest will say that there are more.
+        if until == ClusterMs(0) {
+            step.wake_all();
+        }
     }
 }
 

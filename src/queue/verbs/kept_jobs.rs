@@ -24,7 +24,7 @@ use crate::queue::{
         command::Member,
         feature_level::FeatureLevel,
         ids::JobId,
-        job::{FinalStatuses, Generated, Job, JobRef, Spec},
+        job::{Depends, FinalStatuses, Generated, Job, JobRef, Spec},
         refusal::Refusal,
     },
     rows::{Row, RowKey},
@@ -55,14 +55,35 @@ fn message(closed: &Refusal) -> &'static str {
     }
 }
 
-/// A kept job does not wait for one that is gone. So from feature level 10 on, that one stays until it has ended as required.
+/// Refuses to delete a live job that a kept one waits for. From feature level 10 on.
 pub fn check_deletion(step: &Step, job: &Job) -> Result<(), Refusal> {
-    let is_met = |accept: FinalStatuses| job.status().is_final() && accept.allows(job.status());
-    if step.state.level < FeatureLevel(10) || step.state.kept_jobs.accepted_of(job.id).all(is_met) {
+    let is_awaited = !job.status().is_final() && step.state.kept_jobs.waiting_for(job.id).next().is_some();
+    if !is_awaited || step.state.level < FeatureLevel(10) {
         return Ok(());
     }
-    let message = "a job that is kept until the queue takes it waits for this one; delete it once that is submitted, or cancel it";
+    let message = "a job that is kept until the queue takes it waits for this one; cancel it first";
     Err(Refusal::Conflict { message: message.into() })
+}
+
+/// Stands in a kept job for one that did not end as required, and is gone. No job has this id.
+const UNMET: JobId = JobId(0);
+
+/// A kept job does not wait for one that is gone, so it notes if that has not ended as required. From feature level 10 on.
+pub fn note_removal(step: &mut Step, job: &Job) {
+    let is_unmet = |accept: FinalStatuses| !(job.status().is_final() && accept.allows(job.status()));
+    let waiting = step.state.kept_jobs.waiting_for(job.id).filter(|_| step.state.level >= FeatureLevel(10));
+    let unmet: Vec<_> = waiting.filter(|(accept, _)| is_unmet(*accept)).collect();
+    let is_meant = |depends: &Depends| depends.on == JobRef::Id(job.id) && is_unmet(depends.accept);
+    for (accept, (parent, op)) in unmet {
+        let row = RowKey::KeptJobs(parent, op);
+        let Some(Row::KeptJobs(mut jobs)) = step.read(&row) else { panic!("what is kept has its row") };
+        for spec in jobs.iter_mut().filter(|spec| spec.ops.iter().flat_map(|op| &op.depends).any(is_meant)) {
+            let depends = Arc::make_mut(spec).ops.iter_mut().flat_map(|op| &mut op.depends);
+            depends.filter(|depends| is_meant(depends)).for_each(|depends| depends.on = JobRef::Id(UNMET));
+        }
+        step.state.kept_jobs.wait_instead((job.id, UNMET), accept, (parent, op));
+        step.state.changes.put(row, Row::KeptJobs(jobs));
+    }
 }
 
 /// Submits the kept jobs of the oldest parent, if the queue takes them. The next tick goes on.
@@ -94,7 +115,7 @@ fn submit_part(step: &mut Step, parent: JobId, op: u32, jobs: &[Arc<Spec>]) {
         // Those that wait for each other have no first one. They are refused, as within one request.
         now = (0..jobs.len()).collect();
     }
-    let part = now.iter().map(|at| Ok(possible(step, with_refs(&jobs[*at], *at, &awaited, &now, |_| None))));
+    let part = now.iter().map(|at| possible(step, with_refs(&jobs[*at], *at, &awaited, &now, |_| None)));
     let part: Vec<Member> = part.collect();
     let results = submit::submit_kept(step, &part);
     let mut told: BTreeMap<usize, Generated> =
@@ -174,8 +195,11 @@ fn with_refs(
 }
 
 /// Nothing is lost because something was deleted while the job was kept: it no longer waits for jobs that are gone, and
-/// does without an environment that is.
-fn possible(step: &Step, mut spec: Arc<Spec>) -> Arc<Spec> {
+/// does without an environment that is. But it is refused if it could never have run.
+fn possible(step: &Step, mut spec: Arc<Spec>) -> Member {
+    if step.state.level >= FeatureLevel(10) && spec.awaited().any(|on| *on == JobRef::Id(UNMET)) {
+        return Err(Refusal::invalid("depends", "a job that it waits for did not end as required, and was deleted"));
+    }
     let is_gone = |on: &JobRef| matches!(on, JobRef::Id(id) if step.look_up(*id).is_none());
     if spec.ops.iter().flat_map(|op| &op.depends).any(|depends| is_gone(&depends.on)) {
         for op in &mut Arc::make_mut(&mut spec).ops {
@@ -185,7 +209,7 @@ fn possible(step: &Step, mut spec: Arc<Spec>) -> Arc<Spec> {
     if environment::check(step, &spec).is_err() {
         Arc::make_mut(&mut spec).environment = None;
     }
-    spec
+    Ok(spec)
 }
 
 /// Refuses the jobs that are left and wait for a refused one, as within one request.

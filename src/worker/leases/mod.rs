@@ -215,7 +215,7 @@ impl LeaseHolder {
     fn complaint(&mut self, report: &Report) -> Option<String> {
         match report.outcome {
             Outcome::Success => self.not_started = 0,
-            Outcome::Failure(reason) if reason.may_be_the_machine() => {
+            Outcome::Failure(reason) if reason.may_be_the_machine() || report.lacked_space() => {
                 self.not_started += 1;
                 if self.not_started.is_multiple_of(COMPLAINT_EVERY) {
                     let (jobs, last) = (self.not_started, report.error.as_deref().unwrap_or(reason.as_str()));

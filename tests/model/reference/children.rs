@@ -132,8 +132,7 @@ impl Model {
         }
         self.kept_jobs.remove(&(parent, op));
         let others = std::mem::take(&mut self.kept_jobs);
-        let part =
-            now.iter().map(|at| Ok(self.possible(&told_apart(&jobs[*at], *at, &on[*at], &now, &BTreeMap::new()))));
+        let part = now.iter().map(|at| self.possible(&told_apart(&jobs[*at], *at, &on[*at], &now, &BTreeMap::new())));
         let part: Vec<Member> = part.collect();
         let answers = self.submit_batch(&part, false).into_iter().map(child);
         let mut told: BTreeMap<usize, Generated> = now.iter().copied().zip(answers).collect();
@@ -160,7 +159,10 @@ impl Model {
         }
     }
 
-    fn possible(&self, spec: &Spec) -> Arc<Spec> {
+    fn possible(&self, spec: &Spec) -> Member {
+        if self.level >= FeatureLevel(10) && spec.awaited().any(|on| *on == JobRef::Id(JobId(0))) {
+            return Err(Refusal::invalid("depends", ""));
+        }
         let mut spec = spec.clone();
         for op in &mut spec.ops {
             op.depends.retain(|depends| !matches!(depends.on, JobRef::Id(id) if !self.jobs.contains_key(&id)));
@@ -168,7 +170,7 @@ impl Model {
         if self.check_environment(&spec).is_err() {
             spec.environment = None;
         }
-        Arc::new(spec)
+        Ok(Arc::new(spec))
     }
 
     /// How many places kept jobs take of those that the queue has.

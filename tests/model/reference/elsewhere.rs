@@ -25,8 +25,11 @@ const WORKERS_MAX: usize = 10;
 /// So many jobs in a row make a worker suspect.
 const SUSPECT_FROM: u32 = 3;
 
-fn may_be_the_machine(reason: &str) -> bool {
+fn may_be_the_machine(level: FeatureLevel, reason: &str, error: Option<&str>) -> bool {
+    let lacked_space =
+        reason == "exit_nonzero" && error.is_some_and(|error| error.starts_with("there is no space left in "));
     matches!(reason, "cwd_missing" | "env_invalid" | "start_failed" | "not_found" | "not_executable")
+        || (lacked_space && level >= FeatureLevel(10))
 }
 
 impl Job {
@@ -53,27 +56,34 @@ impl Model {
         let may_have_run = matches!(failure.reason, "not_found" | "not_executable");
         let had_no_process = failure.report.peak_ram_mb == Some(0) && failure.report.error.is_some();
         let may_have_run = may_have_run && !(had_no_process && self.level >= FeatureLevel(10));
+        let may_have_run = may_have_run || failure.reason == "exit_nonzero";
         let (policy, started) = (&job.spec.policy, job.ops[op].exec_at);
         let since_start = || started.map_or(0, |at| self.now.wall.0.saturating_sub(at.0));
         let ran_ms = failure.report.wall_ms.unwrap_or_else(since_start);
         let is_quick = ran_ms <= 5_000 && policy.no_retry_after_ms.is_none_or(|most| ran_ms <= most);
-        let counts = may_be_the_machine(failure.reason) && (!may_have_run || (policy.rerun_on_loss && is_quick));
+        let counts = may_be_the_machine(self.level, failure.reason, failure.report.error.as_deref())
+            && (!may_have_run || (policy.rerun_on_loss && is_quick));
         if self.level < FeatureLevel(7) || failure.delay_ms.is_some() || !counts {
             return None;
         }
         let op = &job.ops[op];
         let before = last(op.attempts_kept(), op.start_failures as usize).iter();
-        let before = before.filter(|attempt| attempt.fail_reason.as_deref().is_some_and(may_be_the_machine));
+        let before = before.filter(|attempt| {
+            attempt
+                .fail_reason
+                .as_deref()
+                .is_some_and(|reason| may_be_the_machine(self.level, reason, attempt.error.as_deref()))
+        });
         let unable: BTreeSet<Box<str>> =
             before.map(|attempt| attempt.worker.clone()).chain([lease.worker.clone()]).collect();
         // The pool knows it from the other members. One of them may lead within ten tries.
         let is_told = lease.leader_term.is_some()
             && failure.retryable == Some(true)
-            && failure.reason != "start_failed"
+            && !matches!(failure.reason, "start_failed" | "exit_nonzero")
             && op.start_failures < 10;
         let has_another = self.has_another(job, &unable);
         if unable.len() >= WORKERS_MAX || !(is_told || has_another) {
-            if failure.reason != "start_failed" {
+            if !matches!(failure.reason, "start_failed" | "exit_nonzero") {
                 // It fails everywhere, so it is not their machines.
                 unable.iter().for_each(|worker| self.ends_trouble(worker));
             }

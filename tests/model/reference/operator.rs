@@ -203,15 +203,23 @@ impl Model {
     }
 
     pub(super) fn remove(&mut self, id: JobId) {
-        self.jobs.remove(&id);
+        let outcome = self.jobs.remove(&id).map(|job| job.status());
+        // Kept jobs remember if it has not ended as they require. There is no job 0.
+        for kept in self.kept_jobs.values_mut().flatten().filter(|_| self.level >= FeatureLevel(10)) {
+            for said in Arc::make_mut(kept).ops.iter_mut().flat_map(|op| &mut op.depends) {
+                if said.on == JobRef::Id(id) && !(Latch { on: id, accept: said.accept, outcome, group: None }).is_met()
+                {
+                    said.on = JobRef::Id(JobId(0));
+                }
+            }
+        }
         self.effects.removed.insert(id);
     }
 
     fn may_go(&mut self, id: JobId) -> Result<JobBrief, Refusal> {
         let status = self.job(id)?.status();
         let mut depends = self.kept_jobs.values().flatten().flat_map(|kept| &kept.ops).flat_map(|op| &op.depends);
-        let is_met = |accept| Latch { on: id, accept, outcome: Some(status), group: None }.is_met();
-        let is_awaited = depends.any(|said| said.on == JobRef::Id(id) && !is_met(said.accept));
+        let is_awaited = !status.is_final() && depends.any(|said| said.on == JobRef::Id(id));
         let is_awaited = is_awaited && self.level >= FeatureLevel(10);
         let job = self.job(id)?;
         match job.held() {

@@ -286,6 +286,10 @@ class Job(JobFields):
         """Queues a buried, delayed, failed or canceled job again."""
         return await self._do("kick")
 
+    async def rerun(self) -> Job:
+        """Submits the job once more as a new one, even if it succeeded, and returns that."""
+        return Job(self._client, await self._client.call(calls.rerun(self.id)))
+
     async def bury(self, reason: str | None = None) -> Self:
         """Puts a job that waits aside until it is kicked."""
         return await self._do("bury", reason=reason)

@@ -82,6 +82,10 @@ def verb(job_id: int, name: str, fields: Mapping[str, Any]) -> Call[Fields]:
     return write("POST", f"/v1/jobs/{job_id}/{name}", fields, _changed)
 
 
+def rerun(job_id: int) -> Call[int]:
+    return write("POST", f"/v1/jobs/{job_id}/rerun", {}, lambda answer: int(answer["id"]))
+
+
 def kick_all(ids: Iterable[int]) -> list[Call[list[ApiError]]]:
     """Each call kicks up to a thousand jobs in one step, and gives what was refused."""
     # A job comes behind those that it waits for.

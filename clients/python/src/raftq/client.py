@@ -281,6 +281,10 @@ class Job(JobFields):
         """Queues a buried, delayed, failed or canceled job again."""
         return self._do("kick")
 
+    def rerun(self) -> Job:
+        """Submits the job once more as a new one, even if it succeeded, and returns that."""
+        return Job(self.client, self.client.call(calls.rerun(self.id)))
+
     def bury(self, reason: str | None = None) -> Self:
         """Puts a job that waits aside until it is kicked."""
         return self._do("bury", reason=reason)

@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, Union, cast, 
 
 from . import options as own
 from .call import encoder
+from .errors import Conflict, Forbidden, NotFound
 from .job import AT_REST
 from .kinds import COMMON, Workers, kind_of
 from .names import name_of, origin_of, why_unknown
@@ -105,7 +106,10 @@ class Function(Generic[P, T]):
 
         Raises `TypeError` if the function does not take them.
         """
-        return Pending(self.client.submit(**cast("Any", self.spec(*args, **kwargs))))
+        job = self.client.submit(**cast("Any", self.spec(*args, **kwargs)))
+        if job.existed and self.options.get("unique_call"):
+            _run_again_if_failed(job)
+        return Pending(job)
 
     async def adelay(self, *args: P.args, **kwargs: P.kwargs) -> Pending[T]:
         """The same for asyncio: the event loop goes on meanwhile."""
@@ -399,3 +403,11 @@ class _Around(AbstractContextManager[None]):
 
     def __exit__(self, kind: type[BaseException] | None, error: BaseException | None, trace: TracebackType | None) -> None:
         self._hook.__exit__(kind, error, trace)
+
+
+def _run_again_if_failed(job: Job) -> None:
+    """A call that has failed keeps its key. What was set aside, or must not run twice, is left to people."""
+    with suppress(Forbidden, NotFound, Conflict):
+        fields = job.refresh().fields
+        if job.status == "buried" and fields["rerun_on_loss"] and fields["held_by"][0].startswith("buried;"):
+            job.kick()

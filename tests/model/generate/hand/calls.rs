@@ -152,7 +152,9 @@ fn report(seed: &ReportSeed) -> Report {
     let [stdout, stderr] = seed.outputs.map(|bytes| bytes.map(text));
     let mut report = Report {
         exit_code: seed.more,
-        error: seed.more.map(|code| format!("ended with {code}").into()),
+        error: seed.more.map(|code| {
+            if code == 2 { "there is no space left in /tmp".into() } else { format!("ended with {code}").into() }
+        }),
         stdout,
         stderr,
         wall_ms: seed.wall_ms,
