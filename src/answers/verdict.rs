@@ -266,7 +266,7 @@ fn fails(faults: &Faults, sight: Option<&Sight>) -> Option<Problem> {
 fn troubled(state: &State) -> Vec<Problem> {
     let troubles = state.workers().iter().filter_map(|(id, worker)| Some((id, trouble(state, id, worker)?)));
     let problem = |(id, trouble): (&Arc<str>, &Trouble)| {
-        let text = format!("Worker {id} takes few jobs: {}.", trouble_text(trouble));
+        let text = format!("Worker {id} is in trouble: {}.", trouble_text(trouble));
         Problem::warning("worker_trouble", text)
     };
     troubles.take(QUEUES_NAMED_MAX).map(problem).collect()

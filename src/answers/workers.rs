@@ -70,13 +70,13 @@ fn describe(state: &State, id: &str, worker: &Worker, now: ClusterMs) -> Map<Str
     fields
 }
 
-/// What a worker lacks that takes few jobs for it. A pool takes none unless its node leads, so nothing is said of others.
+/// What a worker in trouble lacks. A pool takes no jobs unless its node leads, so nothing is said of others.
 pub fn trouble<'w>(state: &State, id: &str, worker: &'w Worker) -> Option<&'w Trouble> {
     let leads = || *id == format!("pool-{}", state.position().leader_term.node);
     worker.suspicion().filter(|_| !worker.is_pool() || leads())
 }
 
-/// Why a worker takes few jobs.
+/// Why a worker is in trouble.
 pub fn trouble_text(trouble: &Trouble) -> String {
     let Trouble { jobs, job, reason, error, .. } = trouble;
     let why = error.as_deref().unwrap_or(reason);

@@ -12,7 +12,6 @@ use serde::{
 
 use super::{NeedsSpec, near::near, op::OpDoc, raw::Raw, verbs::StatusName};
 use crate::queue::{
-    feature_level::FeatureLevel,
     ids::{JobId, WallMs},
     job::{Attempt, Job, JobCounts, Json, Needs, OpResult, PRECEDING_OP, Reason, Spec},
     needs,
@@ -56,7 +55,7 @@ pub struct Blocker {
 impl JobParts {
     pub fn new(job: Job) -> Self {
         Self {
-            needs: needs::effective(&job.shape, None, FeatureLevel::FIRST, |_, _| false),
+            needs: needs::effective(&job.shape, None, |_, _| false, |_, _| false),
             job,
             spec: None,
             results: BTreeMap::new(),

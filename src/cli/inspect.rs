@@ -123,7 +123,7 @@ pub async fn workers(context: &Context, args: WorkersArgs) -> Outcome {
     context.output.listing(&WORKER_FIELDS, &answer, "workers")?;
     for worker in answer["workers"].as_array().into_iter().flatten() {
         if let (Some(id), Some(trouble)) = (worker["id"].as_str(), worker["trouble"].as_str()) {
-            context.output.note(&format!("{id} takes few jobs: {trouble}"));
+            context.output.note(&format!("{id} is in trouble: {trouble}"));
         }
     }
     Ok(Exit::Ok)

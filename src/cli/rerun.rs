@@ -165,8 +165,14 @@ impl Reruns {
             new.map(|new| Depends { on: JobRef::Id(*new), accept }).collect()
         };
         let request = RerunRequest { depends: self.depends.get(&id).into_iter().flatten().flat_map(anew).collect() };
-        let answer: Result<SubmitResult, Failure> =
-            context.write(Method::POST, &format!("/v1/jobs/{id}/rerun"), &request).await;
+        let path = format!("/v1/jobs/{id}/rerun");
+        let mut answer: Result<SubmitResult, Failure> = context.write(Method::POST, &path, &request).await;
+        if answer.as_ref().is_err_and(|failure| failure.refusal().is_some_and(knows_no_depends)) {
+            context
+                .output
+                .note(&format!("job {id} runs again without waiting for the others: the node is of an older version"));
+            answer = context.write(Method::POST, &path, &RerunRequest::default()).await;
+        }
         match answer {
             Ok(new) => Ok(Ok(new.id.unwrap_or_default())),
             Err(failure) => failure.refusal().filter(|error| is_about_the_job(error)).cloned().map(Err).ok_or(failure),
@@ -178,4 +184,9 @@ impl Reruns {
 fn is_about_the_job(error: &ErrorBody) -> bool {
     let is_of_other = error.details.get("reason").is_some_and(|reason| reason == "submitter");
     is_of_other || exit_of_code(&error.code) == Exit::Failed
+}
+
+fn knows_no_depends(error: &ErrorBody) -> bool {
+    error.details.get("field").is_some_and(|field| field == "depends")
+        && error.message.contains("there is no such field")
 }

@@ -230,10 +230,12 @@ async fn collect(shared: &Arc<Shared>, run: &Run, ended: Ended, scratch: Arc<Scr
     }
 }
 
-/// Notes if a command that used its files has failed for lack of space. They are removed by now, so it has not filled the disk
+/// Notes if a command has failed for lack of space for its files. They are removed by now, so it has not filled the disk
 /// itself.
 async fn with_space(shared: &Shared, report: Report) -> Report {
-    if report.outcome != Outcome::Failure(Reason::ExitNonzero) {
+    if report.outcome != Outcome::Failure(Reason::ExitNonzero)
+        || !report.stderr.text.contains("No space left on device")
+    {
         return report;
     }
     let scratch = shared.options.scratch.clone();

@@ -67,15 +67,12 @@ fn programs(task: &Task, exec: &Exec) -> Vec<PathBuf> {
         .collect()
 }
 
-/// The commands of a line up to the first pipeline that does something. A line that lacks a later program has had effects, and
-/// would have them again each minute while it waits for another leader.
+/// The commands of a line up to the first that runs a program. A line that lacks a later one has had effects, and would have
+/// them again each minute while it waits for another leader.
 fn first_commands(line: &str) -> Vec<&str> {
-    let mut commands = Vec::new();
-    for pipeline in line.split([';', '\n']).flat_map(|list| list.split("&&")).flat_map(|list| list.split("||")) {
-        commands.extend(pipeline.split(['|', '(', ')']));
-        if pipeline.split(['|', '(', ')']).any(|command| program(command).is_some()) {
-            break;
-        }
+    let mut commands: Vec<&str> = line.split([';', '&', '|', '(', ')', '\n']).collect();
+    if let Some(first) = commands.iter().position(|command| program(command).is_some()) {
+        commands.truncate(first + 1);
     }
     commands
 }
@@ -137,13 +134,10 @@ mod tests {
                 Reason::NotFound,
                 &["/no/bin/x-y", "/bin/x-y", "/no/tools"],
             ),
+            (r#"{"shell": "sh -c effect | /no/run"}"#, Reason::NotFound, &[]),
             (r#"{"shell": "echo ran >> ledger; /no/run"}"#, Reason::NotFound, &[]),
             (r#"{"shell": "no-such"}"#, Reason::NotFound, &["/no/bin/no-such", "/bin/no-such"]),
-            (
-                r#"{"shell": "cd /; A=1 sh -c x | '/no/run' a >log 2>/dev/null && $NEXT"}"#,
-                Reason::NotFound,
-                &["/no/run"],
-            ),
+            (r#"{"shell": "cd / && A=1 '/no/run' a >log 2>/dev/null && $NEXT"}"#, Reason::NotFound, &["/no/run"]),
             (
                 r#"{"argv": ["cat"], "stdin_file": "/no/in", "stdout_file": "/tmp/out"}"#,
                 Reason::EnvInvalid,

@@ -233,6 +233,9 @@ fn node_of_an_older_version_takes_a_list_in_several_requests() {
         node.start();
     });
     assert_eq!(typed(&cluster, PART_AND_MERGE).stdout, "1\n2\n");
+    typed(&cluster, "raftq submit -- true; raftq submit -d 3 --wait -- true");
+    let rerun = typed(&cluster, "raftq rerun 3 4 2> said && cat said").stdout;
+    assert!(rerun.starts_with("5\n6\n") && rerun.contains("job 4 runs again without waiting"), "{rerun}");
 }
 
 fn at_level_9(start: impl FnOnce(&Node)) -> Cluster {

@@ -11,7 +11,6 @@ use serde::{Deserialize, Serialize};
 
 use crate::queue::model::{
     command::{Free, Report},
-    feature_level::FeatureLevel,
     job::{Needs, Shape, needs_override},
     limits,
 };
@@ -106,12 +105,12 @@ impl Learned {
 pub type Has = fn(&Free) -> Option<u64>;
 
 /// The needs that count for a shape, given what its resource group has learned. `all_have_less` says whether there are
-/// workers for it, and each has less than an amount.
+/// workers for it, and each has less than an amount; `is_out_of_reach`, whether none that has it is expected back either.
 pub fn effective(
     shape: &Shape,
     learned: Option<&Learned>,
-    level: FeatureLevel,
     all_have_less: impl Fn(Has, u64) -> bool,
+    is_out_of_reach: impl Fn(Has, u64) -> bool,
 ) -> Needs {
     let own = shape.needs;
     // What was enough for a run is rounded up, but never beyond the largest worker: no other job would run there.
@@ -130,9 +129,9 @@ pub fn effective(
         (needs_override::LARGER, Some(learned)) => own.max(learned),
         _ => own,
     };
-    // The worker for which it was raised may have gone, or the job may be in another queue now. From feature level 10 on.
+    // The worker for which it was raised may have gone, or the job may be in another queue now.
     let raised = |floor: u64, has: Has| {
-        if floor > 0 && level >= FeatureLevel(10) && all_have_less(has, floor) { 0 } else { floor }
+        if floor > 0 && is_out_of_reach(has, floor) { 0 } else { floor }
     };
     Needs {
         cores_milli: own.cores_milli,

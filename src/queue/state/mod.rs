@@ -124,13 +124,20 @@ impl State {
             true => self.pool.queues.contains(&shape.queue),
             false => offer.queues.is_empty() || offer.queues.contains(&shape.queue),
         };
+        let has_less = |has: needs::Has, amount: u64| {
+            move |offer: &Offer| offer.resources.as_ref().and_then(has).is_some_and(|has| has < amount)
+        };
         // From feature level 8 on.
         let all_have_less = |has: needs::Has, amount: u64| {
-            let has_less = |offer: &Offer| offer.resources.as_ref().and_then(has).is_some_and(|has| has < amount);
             let mut serving = self.workers.offers().filter(serves).peekable();
-            self.level >= FeatureLevel(8) && serving.peek().is_some() && serving.all(has_less)
+            self.level >= FeatureLevel(8) && serving.peek().is_some() && serving.all(has_less(has, amount))
         };
-        needs::effective(shape, learned, self.level, all_have_less)
+        // From feature level 10 on. A worker that has just gone may be starting again.
+        let is_out_of_reach = |has: needs::Has, amount: u64| {
+            let mut gone = self.looks.gone().filter(serves);
+            self.level >= FeatureLevel(10) && all_have_less(has, amount) && gone.all(has_less(has, amount))
+        };
+        needs::effective(shape, learned, all_have_less, is_out_of_reach)
     }
 
     /// Index, clocks and leader term of the last entry.

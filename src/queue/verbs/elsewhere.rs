@@ -3,13 +3,13 @@
 //!
 //! One machine that lacks something fails a job within a millisecond, and so would take nearly all jobs of a queue. So the
 //! job goes back to its queue for other workers, and is given up only once none is left that could try. A worker to which
-//! this happens several times without a success between takes no more than one job each second. If a job fails
+//! this happens several times without a success between takes no more than one job each second, if another can take them. If a job fails
 //! everywhere, it is the job's own fault, and is not held against the workers.
 
 use crate::queue::{
     ask::offers,
     model::{
-        command::Failure,
+        command::{Failure, Report},
         fail_reason,
         feature_level::FeatureLevel,
         ids::{ClusterMs, JobId},
@@ -56,8 +56,10 @@ pub fn hold(step: &mut Step, id: JobId, failed: &Failure) -> Option<Hold> {
 fn may_be_the_machine(step: &Step, job: &Job, failed: &Failure) -> bool {
     // A shell may have run a part of its line before it found no program.
     let may_have_run = [fail_reason::NOT_FOUND, fail_reason::NOT_EXECUTABLE].contains(&failed.reason);
-    // Each process takes memory, so this is how a holder says that there was none. From feature level 10 on.
-    let had_no_process = failed.report.peak_ram_mb == Some(0) && failed.report.error.is_some();
+    // Each process takes time and memory, so this is how a holder says that there was none. From feature level 10 on.
+    let Report { wall_ms, peak_ram_mb, error, stdout, stderr, .. } = failed.report;
+    let had_no_process =
+        matches!((wall_ms, peak_ram_mb, error, stdout, stderr), (Some(0), Some(0), Some(_), None, None));
     let may_have_run = may_have_run && !(had_no_process && step.state.level >= FeatureLevel(10));
     let may_have_run = may_have_run || failed.reason == fail_reason::EXIT_NONZERO;
     let ran_ms = attempt::ran_ms(job, failed.report, step.wall());
@@ -185,7 +187,7 @@ pub fn begin_rest(step: &mut Step, worker: &str) {
         });
         // It has got fewer jobs than it asked for, and no end of a rest will say that there are more.
         if until == ClusterMs(0) {
-            step.wake_all();
+            step.state.pool.queues.clone().iter().for_each(|queue| step.wake(queue));
         }
     }
 }

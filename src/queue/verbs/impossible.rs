@@ -24,6 +24,7 @@ fn forget_gone(step: &mut Step) {
     let now = step.now();
     if step.state.looks.forget_gone(&mut step.state.changes, now) {
         look_again(step);
+        step.wake_for_workers();
     }
 }
 

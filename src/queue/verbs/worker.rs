@@ -28,7 +28,10 @@ pub fn worker(step: &mut Step, change: &WorkerChange) -> Answer {
         }
         WorkerChange::Pool { id, info, resources } => put(step, id, info, ClusterMs::NEVER, (Some(*resources), &[])),
         WorkerChange::Remove { id } => check_owner(step, id).and_then(|()| match remove(step, id) {
-            true => Ok(()),
+            true => {
+                step.wake_for_workers();
+                Ok(())
+            }
             false => Err(Refusal::NoWorker { name: (&**id).into() }),
         }),
     };
@@ -121,14 +124,17 @@ fn remove(step: &mut Step, id: &Arc<str>) -> bool {
     step.emit(Effect::SettingsChanged);
     impossible::note_gone(step, offer);
     impossible::look_again(step);
-    step.wake_for_workers();
     true
 }
 
 /// Forgets at most `chunk` workers that have not reported in time.
 pub fn expire(step: &mut Step, chunk: usize) {
+    let mut has_removed = false;
     for _ in 0..chunk {
-        let Some(id) = step.state.workers.expired(step.now()).cloned() else { return };
-        remove(step, &id);
+        let Some(id) = step.state.workers.expired(step.now()).cloned() else { break };
+        has_removed |= remove(step, &id);
+    }
+    if has_removed {
+        step.wake_for_workers();
     }
 }

@@ -228,7 +228,7 @@ fn report() -> BoxedStrategy<ReportSeed> {
     let lines = (0..3usize, line_bytes(), option::of(0..6u64));
     (
         lines,
-        option::of(0..4000u64),
+        option::of(prop_oneof![1 => Just(0), 3 => 0..4000u64]),
         option::of(peak_mb()),
         option::of(-1..3i32),
         outputs(),

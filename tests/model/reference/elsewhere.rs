@@ -54,7 +54,10 @@ impl Model {
         let job = &self.jobs[&id];
         // A command that may have run must not run twice, if its spec says so.
         let may_have_run = matches!(failure.reason, "not_found" | "not_executable");
-        let had_no_process = failure.report.peak_ram_mb == Some(0) && failure.report.error.is_some();
+        let had_no_process = (failure.report.wall_ms, failure.report.peak_ram_mb) == (Some(0), Some(0))
+            && failure.report.error.is_some()
+            && failure.report.stdout.is_none()
+            && failure.report.stderr.is_none();
         let may_have_run = may_have_run && !(had_no_process && self.level >= FeatureLevel(10));
         let may_have_run = may_have_run || failure.reason == "exit_nonzero";
         let (policy, started) = (&job.spec.policy, job.ops[op].exec_at);

@@ -78,10 +78,17 @@ impl Model {
         };
         let ram_mb = runs.and_then(Runs::ram_mb).map(|mb| rounded(mb, RAM_STEP_MB, |has| has.ram_mb));
         let time_s = runs.and_then(Runs::time_s).map(|s| rounded(s, TIME_STEP_S, |has| has.time_s));
-        // A raise counts only while a worker of the queue has that much.
+        // A raise counts only while a worker of the queue has that much, or had within the last five minutes.
         let raised = |amount: u64, has: fn(Free) -> Option<u64>| {
             let largest = self.largest_of(job, self.pool.queues.contains(&job.spec.queue), has);
-            if self.level >= FeatureLevel(10) && largest.is_some_and(|largest| largest < amount) { 0 } else { amount }
+            let gone = self.gone.iter().map(|(worker, _)| worker);
+            let mut gone = gone.filter(|worker| worker.queues.is_empty() || worker.queues.contains(&job.spec.queue));
+            let had_it = gone.any(|worker| worker.has.and_then(has).is_none_or(|had| had >= amount));
+            if self.level >= FeatureLevel(10) && !had_it && largest.is_some_and(|largest| largest < amount) {
+                0
+            } else {
+                amount
+            }
         };
         Needs {
             ram_mb: choose(own.ram_mb, ram_mb, |asked| asked.ram_mb).max(raised(job.raised.ram_mb, |has| has.ram_mb)),

@@ -82,6 +82,10 @@ def verb(job_id: int, name: str, fields: Mapping[str, Any]) -> Call[Fields]:
     return write("POST", f"/v1/jobs/{job_id}/{name}", fields, _changed)
 
 
+def kick_if_buried(job_id: int) -> Call[list[ApiError]]:
+    return write("POST", "/v1/jobs/bulk", {"do": "kick", "select": {"ids": [job_id], "status": "buried"}}, _refusals)
+
+
 def rerun(job_id: int) -> Call[int]:
     return write("POST", f"/v1/jobs/{job_id}/rerun", {}, lambda answer: int(answer["id"]))
 

@@ -20,9 +20,10 @@ from contextvars import ContextVar
 from types import AsyncGeneratorType, GeneratorType, TracebackType
 from typing import TYPE_CHECKING, Any, Generic, Protocol, TypeVar, Union, cast, overload
 
+from . import calls
 from . import options as own
 from .call import encoder
-from .errors import Conflict, Forbidden, NotFound
+from .errors import Forbidden, NotFound
 from .job import AT_REST
 from .kinds import COMMON, Workers, kind_of
 from .names import name_of, origin_of, why_unknown
@@ -407,7 +408,7 @@ class _Around(AbstractContextManager[None]):
 
 def _run_again_if_failed(job: Job) -> None:
     """A call that has failed keeps its key. What was set aside, or must not run twice, is left to people."""
-    with suppress(Forbidden, NotFound, Conflict):
+    with suppress(Forbidden, NotFound):
         fields = job.refresh().fields
         if job.status == "buried" and fields["rerun_on_loss"] and fields["held_by"][0].startswith("buried;"):
-            job.kick()
+            job.client.call(calls.kick_if_buried(job.id))
