@@ -59,6 +59,10 @@ impl EventLoop {
 
     fn look(&mut self, now: Boottime, is_signal_due: bool) {
         let cpu_before_ms = cpu_ms();
+        // A command that forks without end leaves this process hardly any time to read /proc, so its own group goes first. Until
+        // the command is reaped, no other group can have its number.
+        let is_to_die = |job: &&Job| !job.has_main_ended() && job.stop.is_some_and(|stop| now >= stop.kill_at);
+        self.jobs.values().filter(is_to_die).for_each(|job| send(-job.pid, Signal::SIGKILL));
         self.adopt_orphans();
         let own = std::process::id() as i32;
         // TERM is sent once, so it must miss no process. Measuring only leads to KILL, which is sent until none is left,
@@ -67,9 +71,8 @@ impl EventLoop {
         let owner = |pid: &i32| self.mains.get(pid).or_else(|| self.orphans.get(pid)).copied();
         let trees = by_lease(&processes, own, |child| owner(&child.pid));
         self.seen = trees.iter().flat_map(|(lease, tree)| tree.iter().map(|process| (process.pid, *lease))).collect();
-        // Don't measure in each round of signals. Rounds follow each other quickly, and a tree may have thousands of
-        // processes.
-        let measures = now >= self.next_look;
+        // Signals don't wait for a measurement. A tree may have thousands of processes, which leave this one little time.
+        let measures = now >= self.next_look && !is_signal_due;
         if measures {
             let is_short = self.memory.is_short();
             self.measure(&trees, is_short, now);
@@ -79,8 +82,10 @@ impl EventLoop {
         }
         self.signal(&trees, now);
         if measures {
-            // Not the time that has passed: after one stall, commands would grow unseen for many times as long.
-            self.next_look = now.after_ms(LOOK_MS.max(LOOK_SHARE * cpu_ms().saturating_sub(cpu_before_ms)));
+            // The time that has passed counts only twice. That leaves half of it to the node's messages on a machine that is
+            // overloaded, and after one stall commands don't grow unseen for many times as long.
+            let (cpu_ms, passed_ms) = (cpu_ms().saturating_sub(cpu_before_ms), Boottime::now().ms_since(now));
+            self.next_look = now.after_ms(LOOK_MS.max(LOOK_SHARE * cpu_ms).max(2 * passed_ms));
         }
         self.oom_kills = oom_kills();
     }

@@ -161,9 +161,12 @@ async fn fork_bomb_is_ended() {
     let bench = Bench::new();
     let token = unique();
     // The number of generations is limited, so that a failure of this test does not overload the machine.
-    let bomb = format!("f() {{ [ $1 -gt 9 ] || {{ f $(($1+1)) & f $(($1+1)) & }}; sleep {token}; }}; f 0");
+    let born = bench.directory.path().join("born");
+    let count = format!("echo >> {}", born.display());
+    let bomb = format!("f() {{ {count}; [ $1 -gt 9 ] || {{ f $(($1+1)) & f $(($1+1)) & }}; sleep {token}; }}; f 0");
     let handle = bench.start(json!({ "shell": bomb }));
-    until_async("it breeds", || living(&token).len() > 50).await;
+    // Not by /proc: on a busy machine it would have stopped breeding before that is read.
+    until_async("it breeds", || fs::metadata(&born).is_ok_and(|file| file.len() > 50)).await;
     handle.cancel(Cancel::Kill);
     failed(&report_of(&handle).await, Reason::Killed);
     none_lives(&token, "");
