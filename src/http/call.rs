@@ -421,6 +421,10 @@ impl Call {
 
     /// Awaits `coming` until the deadline. `None` if the deadline passes or the client stops sending.
     pub async fn wait<T>(&self, until: Instant, coming: impl Future<Output = T>) -> Option<T> {
+        // `timeout_at` prefers a ready future to an expired deadline, so a polling loop would never end on a busy cluster.
+        if Instant::now() >= until {
+            return None;
+        }
         tokio::select! {
             biased;
             () = self.caller.sending_has_ended() => None,
