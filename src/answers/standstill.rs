@@ -28,10 +28,13 @@ pub fn standstill(state: &State, now: WallMs, sight: Option<&Sight>) -> Option<S
         let begun = ids(Status::Running, RUNNING_MAX).into_iter().filter_map(|id| state.job(id));
         let since = begun.map(|job| job.changed_at).max()?.max(first.changed_at);
         let minutes = now.0.saturating_sub(since.0) / 60_000;
-        let is_still = minutes >= STILL_MIN && why::busy_slots(state, first).is_some();
-        is_still.then_some((minutes, queue, waiting))
+        (minutes >= STILL_MIN).then_some((minutes, queue, waiting, first))
     });
-    let (minutes, queue, waiting) = still.max_by_key(|(minutes, ..)| *minutes)?;
+    let mut still: Vec<_> = still.collect();
+    still.sort_by_key(|(minutes, ..)| *minutes);
+    // Checking the slots reads the workers, so stop at the first match.
+    let (minutes, queue, waiting, _) =
+        still.into_iter().rfind(|(.., first)| why::busy_slots(state, first).is_some())?;
     Some(format!(
         " In queue {queue} no job has begun or ended for {minutes} min: its running jobs take all slots, and {waiting} more \
          {}.",

@@ -1,5 +1,7 @@
 //! Explains why a job is not running. For a job that has ended or is buried, explains why, and what can be done.
 
+use std::sync::Arc;
+
 use serde::Deserialize;
 use serde_json::{Value, json};
 
@@ -138,7 +140,9 @@ struct Metadata {
 
 /// The workers that serve the job's queue, as far as they say so.
 fn runners_of<'a>(state: &'a State, job: &'a Job) -> impl Iterator<Item = (&'a str, Runner)> {
-    let remote = state.workers().iter().filter(|(_, worker)| !worker.is_pool());
+    // Parsing is the expensive part, so use the stored queues first. Workers registered by older versions have none.
+    let can_serve = |queues: &[Arc<str>]| queues.is_empty() || queues.contains(&job.shape.queue);
+    let remote = state.workers().iter().filter(move |(_, worker)| !worker.is_pool() && can_serve(&worker.more.queues));
     let runners = remote.filter_map(|(id, worker)| Some((&**id, serde_json::from_str::<Runner>(&worker.info.0).ok()?)));
     runners.filter(|(_, runner)| runner.metadata.queues.iter().any(|queue| **queue == *job.shape.queue))
 }
