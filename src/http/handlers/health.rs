@@ -28,6 +28,8 @@ use crate::{
 const READ_MAX: Duration = Duration::from_secs(1);
 const NO_SETTINGS: &str =
     "the settings have yet to arrive: the cluster was formed a moment ago, or a snapshot is on its way here";
+const UNCONFIRMED: &str = "cannot serve reads: the leader did not confirm its leadership in time; check that a majority of \
+                           the members are up, and that this node can reach the leader's peer port";
 
 /// Answers whenever the process runs.
 pub async fn live() -> Reply {
@@ -43,7 +45,7 @@ pub async fn ready(State(http): State<Arc<HttpState>>, request: Request) -> Repl
     let leader = http.leadership().borrow().leader.as_ref().map(|leader| leader.id);
     let missing = match http.node.trouble() {
         None if !http.has_settings() => Some(NO_SETTINGS.to_owned()),
-        None => behind(&http).await,
+        None => read_problem(&http).await,
         trouble => trouble,
     };
     let status = if missing.is_none() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
@@ -66,21 +68,16 @@ fn is_stranger(http: &HttpState, request: &Request) -> bool {
     !matches!(http.admit_at_once(&mut context, &caller, Need::Nothing), Some(Ok(Who::Token(_))))
 }
 
-/// How far a follower is behind the index that a linearizable read would wait for, if the wait would be long. The node
-/// may have been down for longer than the leader's log reaches back, and be waiting for a snapshot.
-async fn behind(http: &HttpState) -> Option<String> {
-    if http.node.leader_term().is_some() {
-        return None;
-    }
-    match http.node.view(Consistency::Linearizable, 0, Instant::now() + READ_MAX).await {
-        Err(ReadError::Behind { wanted, applied }) => Some(format!(
-            "this node is catching up: it has entry {applied}, and a read would have to wait for {wanted}"
-        )),
-        Err(ReadError::NoLeader) => {
-            Some("the leader can't confirm that it leads: more than half of the members must be up".to_owned())
+/// Tries a linearizable read, and returns the problem if the read fails.
+async fn read_problem(http: &HttpState) -> Option<String> {
+    let error = http.node.view(Consistency::Linearizable, 0, Instant::now() + READ_MAX).await.err()?;
+    Some(match error {
+        ReadError::Behind { wanted, applied } => {
+            format!("this node is catching up: it has entry {applied}, and a read would have to wait for {wanted}")
         }
-        _ => None,
-    }
+        ReadError::NoLeader | ReadError::Unanswered => UNCONFIRMED.to_owned(),
+        ReadError::Busy | ReadError::Stopped => format!("cannot serve reads: {error}"),
+    })
 }
 
 pub async fn metrics(call: Call) -> Response {
