@@ -54,13 +54,11 @@ pub use logging::start_at as log_to_stderr;
 pub use reload::Reread;
 pub use shutdown::Phase;
 
-/// How many cores there are for each thread that serves requests and Raft. The log, the state machine and the stores
-/// have threads of their own, and tasks that pass work to each other are cheapest on one thread. On two cores, with 64
-/// submissions in flight, one thread gave 47 000 submissions a second and two gave 38 000.
+/// The number of cores per thread that serves requests. Consensus, the log, the state machine and the stores have dedicated
+/// threads, and tasks that pass work to each other are cheapest on one thread.
 const CORES_A_WORKER_THREAD: usize = 2;
-/// Threads for file work and RocksDB reads that may block. Each call takes moments, and more calls at once would only
-/// queue at the disk.
-const BLOCKING_THREADS_MAX: usize = 32;
+/// tokio's own setting for the number of threads that serve requests. It overrides the default above.
+const WORKER_THREADS_VARIABLE: &str = "TOKIO_WORKER_THREADS";
 /// How long to wait for ports and files of a killed process. The kernel frees its memory first, which takes a second
 /// for a few gigabytes.
 const LAST_OWNER_TIMEOUT: Duration = Duration::from_secs(2);
@@ -100,16 +98,21 @@ fn start(config: Config, listeners: Listeners, reread: Reread, beside: Option<Be
         );
     }
     do_without_huge_pages();
-    let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let runtime = tokio::runtime::Builder::new_multi_thread()
-        .worker_threads((cores / CORES_A_WORKER_THREAD).max(1))
-        .max_blocking_threads(BLOCKING_THREADS_MAX)
-        .enable_all()
-        .build()
-        .map_err(ServerError::Runtime)?;
+    let runtime = request_runtime().map_err(ServerError::Runtime)?;
     let outcome = runtime.block_on(run(config, listeners, supervisor, reread, beside));
     runtime.shutdown_timeout(RUNTIME_TIMEOUT);
     outcome
+}
+
+/// Builds the runtime that serves requests.
+///
+/// The blocking pool keeps tokio's large default size. Each kind of blocking work has a smaller limit, so that no kind can
+/// take the threads of another.
+fn request_runtime() -> std::io::Result<tokio::runtime::Runtime> {
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let configured = std::env::var(WORKER_THREADS_VARIABLE).ok().and_then(|threads| threads.parse().ok());
+    let threads = configured.unwrap_or(cores / CORES_A_WORKER_THREAD).max(1);
+    tokio::runtime::Builder::new_multi_thread().worker_threads(threads).enable_all().build()
 }
 
 /// Turns huge pages off for this process. With them, the kernel clears 2 MiB when the first byte is touched, and on a

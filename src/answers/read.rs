@@ -28,9 +28,9 @@ pub struct WithRows<T> {
     pub value: T,
 }
 
-/// Reads the state only, in memory, and so never waits for a busy store.
+/// Runs a query on the state in memory. The query can be expensive without delaying other requests.
 pub fn look<T>(view: &View, look: impl FnOnce(&State) -> T) -> AtIndex<T> {
-    view.look(|reading| AtIndex { index: reading.index(), value: look(reading.state()) })
+    view.query(|reading| AtIndex { index: reading.index(), value: look(reading.state()) })
 }
 
 /// Reads the state and pins the rows. They can be read later, while new entries are applied.

@@ -18,7 +18,7 @@ use futures::{FutureExt, TryFutureExt, future::Either};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use serde::de::DeserializeOwned;
 use serde_json::json;
-use tokio::time::Instant;
+use tokio::{sync::Semaphore, time::Instant};
 
 use super::{
     HttpState,
@@ -52,7 +52,7 @@ const BODY_WITHOUT_TOKEN_BYTES_MAX: usize = 1 << 10;
 /// How much of a too large body is still read and thrown away, so that the client gets to read the refusal.
 const DISCARDED_BYTES_MAX: usize = 256 << 20;
 
-/// Larger bodies are decoded on a blocking thread: that takes milliseconds, and heartbeats would have to wait for it.
+/// Larger bodies are decoded on a blocking thread: decoding takes milliseconds, and other requests would wait.
 pub const DECODED_AT_ONCE_BYTES_MAX: usize = 128 << 10;
 
 pub struct Call {
@@ -86,10 +86,19 @@ impl FromRequest<Arc<HttpState>> for BytesCall {
 /// A web page can't make a browser send this type to another origin without a preflight request.
 pub const BYTES: &str = "application/octet-stream";
 
+/// How many requests can use a blocking thread at the same time. More would only queue at the disk or the CPU, and would
+/// leave no threads for the rest of the node.
+static BLOCKING_REQUESTS: Semaphore = Semaphore::const_new(32);
+
 /// Does long work on a blocking thread.
 pub async fn off_the_runtime<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
 ) -> Result<T, Failure> {
+    let permit = BLOCKING_REQUESTS.acquire().await.map_err(|_| Failure::internal())?;
+    let work = move || {
+        let _permit = permit;
+        work()
+    };
     match tokio::task::spawn_blocking(work).await.map_err(tokio::task::JoinError::try_into_panic) {
         Ok(done) => done,
         // The middleware answers the panic, and logs the route.

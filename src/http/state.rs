@@ -2,7 +2,10 @@
 
 use std::{
     net::SocketAddr,
-    sync::{Arc, OnceLock},
+    sync::{
+        Arc, OnceLock,
+        atomic::{AtomicBool, Ordering},
+    },
 };
 
 use tokio::{
@@ -64,6 +67,7 @@ pub struct HttpState {
     applied: watch::Receiver<u64>,
     /// The cluster's id in hexadecimal, set once the node has a cluster. It never changes then.
     cluster: OnceLock<String>,
+    has_settings: AtomicBool,
 }
 
 /// The cluster's part of `raftq-index` while the node has no cluster.
@@ -90,13 +94,20 @@ impl HttpState {
             leadership,
             applied,
             cluster: OnceLock::new(),
+            has_settings: AtomicBool::new(false),
         }
     }
 
     /// Whether the cluster's initial settings have been applied here. The first leader proposes those of its
     /// configuration file, and they would undo a change that was made before.
     pub fn has_settings(&self) -> bool {
-        self.node.look(|reading| has_initial_settings(&**reading.rows()))
+        // Settings are never removed, so readiness probes need the state lock only until the settings exist.
+        if !self.has_settings.load(Ordering::Relaxed)
+            && self.node.look(|reading| has_initial_settings(&**reading.rows()))
+        {
+            self.has_settings.store(true, Ordering::Relaxed);
+        }
+        self.has_settings.load(Ordering::Relaxed)
     }
 
     /// For waiting until the leadership changes.
@@ -145,6 +156,9 @@ impl HttpState {
 
     /// Who sent a request, if he may send it. His token's user becomes the request's principal.
     pub async fn admit(&self, context: &mut Context, caller: &Caller, need: Need) -> Result<Who, Failure> {
+        if self.must_wait_for_level(context) {
+            Box::pin(self.node.wait_for_initial_level(context.deadline)).await;
+        }
         if caller.is_administrator() {
             return Ok(Who::Administrator);
         }
@@ -156,6 +170,12 @@ impl HttpState {
             // Boxed: hardly any request waits here.
             None => Box::pin(self.admit_late(context, caller, need)).await,
         }
+    }
+
+    /// Whether the request is a write to a new cluster that has not chosen its feature level. Handlers build their commands
+    /// for the active level, so they must not run yet.
+    pub fn must_wait_for_level(&self, context: &Context) -> bool {
+        !context.method().is_safe() && self.node.is_choosing_initial_level()
     }
 
     /// `None` if the token is unknown here. It may have been made a moment ago.

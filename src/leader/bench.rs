@@ -27,8 +27,8 @@ use crate::{
         schedule::{Missed, Overlap, Timing},
         testing::Memory,
     },
-    raft::{AppliedBatch, AppliedEntry},
-    worker::{self, Boottime, Capacity, ClusterAccess, Runner, Supervisor},
+    raft::{AppliedBatch, AppliedEntry, CommandPermit},
+    worker::{self, Capacity, ClusterAccess, Runner, Supervisor},
 };
 
 /// What a test does to the next proposal instead of letting it through.
@@ -131,8 +131,8 @@ impl QueueHandle for Bench {
 
     fn leadership(&self) -> Option<Leadership> {
         let core = self.core();
-        let until = Boottime::now().after_ms(400);
-        core.leads.then(|| Leadership { leader_term: core.leader_term, until, sole_vote: None })
+        let permit = CommandPermit { until_ms: core.clock.monotonic_ms() + 400, extension: None };
+        core.leads.then_some(Leadership { leader_term: core.leader_term, permit })
     }
 
     fn is_wall_clock_off(&self) -> bool {

@@ -14,7 +14,6 @@ use crate::{
         rows::Rows,
     },
     raft::{AppliedBatch, Committed, Node, ProposeError},
-    worker::Boottime,
 };
 
 /// After this time the outcome counts as unknown, and the caller looks it up in the state.
@@ -55,9 +54,7 @@ impl QueueHandle for Node {
         if !self.has_taken_over() {
             return None;
         }
-        let (leader_term, until_ms) = (self.leader_term()?, self.leads_until_ms()?);
-        // `until_ms` is in milliseconds of the boot clock, too.
-        Some(Leadership { leader_term, until: Boottime::from_ms(until_ms), sole_vote: self.sole_vote() })
+        Some(Leadership { leader_term: self.leader_term()?, permit: self.command_permit()? })
     }
 
     fn is_wall_clock_off(&self) -> bool {

@@ -7,8 +7,7 @@ use tokio::sync::broadcast;
 
 use crate::{
     queue::{State, applied::Answer, command::Command, job::LeaderTerm, rows::Rows},
-    raft::{AppliedBatch, SoleVote},
-    worker::Boottime,
+    raft::{AppliedBatch, CommandPermit},
 };
 
 /// The outcome of a proposal.
@@ -27,11 +26,7 @@ pub enum Proposed {
 #[derive(Debug)]
 pub struct Leadership {
     pub leader_term: LeaderTerm,
-    /// No other node can lead before this time. It is the time at which the last request that a majority answered was
-    /// sent, plus the leader lease, on the clock that includes suspend.
-    pub until: Boottime,
-    /// No other node can lead while this is held, whatever `until` says.
-    pub sole_vote: Option<SoleVote>,
+    pub permit: CommandPermit,
 }
 
 pub trait QueueHandle: Clone + Send + Sync + 'static {

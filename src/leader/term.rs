@@ -1,12 +1,8 @@
-//! Watches whether this node leads. The duties run for one leader term and end with it.
+//! Watches whether this node is the leader. The duties run for one leader term and stop with it.
 //!
-//! Raft's role is not enough: a leader that is cut off keeps its role until it hears of another leader. So this module
-//! goes by the last answer of a majority, which proves leadership until a certain time (`Leadership::until`), and
-//! checks it several times within a leader lease. It passes that time on to the supervisor, which kills the commands by
-//! itself when the time has passed and no later one has come.
-//!
-//! If this node is the only voter (`Leadership::sole_vote`), no time is needed: its commands go on while it stands still.
-//! Before others vote, the supervisor must have heard of a time again.
+//! Raft's role is not enough, because a partitioned leader keeps its role until it learns of a successor. A term therefore
+//! also ends when the node's [`CommandPermit`] expires. This module passes the permit's deadline to the supervisor, which
+//! kills the commands at that deadline even if this process is frozen.
 
 use std::time::Duration;
 
@@ -16,10 +12,10 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-use super::queue_handle::{Leadership, QueueHandle};
+use super::queue_handle::QueueHandle;
 use crate::{
     queue::job::LeaderTerm,
-    raft::SoleVote,
+    raft::{CommandPermit, PermitExtension, PermitGuard},
     worker::{Boottime, Runner},
 };
 
@@ -36,48 +32,48 @@ pub async fn watch_leadership<Q: QueueHandle>(
 ) {
     let mut polls = interval(POLL_INTERVAL);
     polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut permit = Permit { limit: Boottime::ZERO, sole_vote: None, next_limit: None };
+    let mut deadline = SupervisorDeadline { runner, until: Boottime::ZERO, extension: None };
     while stop.run_until_cancelled(polls.tick()).await.is_some() {
-        let is_proven = |leadership: &Leadership| leadership.sole_vote.is_some() || Boottime::now() < leadership.until;
-        let leadership = queue.leadership().filter(is_proven);
-        let now = leadership.as_ref().map(|leadership| leadership.leader_term);
-        permit.renew(&runner, leadership);
-        announce(&leader_term, now);
+        let (term, permit) = queue.leadership().map(|leadership| (leadership.leader_term, leadership.permit)).unzip();
+        deadline.update(permit);
+        announce(&leader_term, term.filter(|_| Boottime::now() < deadline.until));
     }
-    permit.renew(&runner, None);
+    deadline.update(None);
     announce(&leader_term, None);
 }
 
-/// What the supervisor was told: until when it lets commands run.
-struct Permit {
-    /// The last limit. Each is later than those before, so the supervisor's answer shows which ones it has heard.
-    limit: Boottime,
-    /// Held while the supervisor may know of no limit.
-    sole_vote: Option<SoleVote>,
-    /// The first limit after that.
-    next_limit: Option<Boottime>,
+/// The deadline that was last sent to the supervisor.
+struct SupervisorDeadline {
+    runner: Runner,
+    until: Boottime,
+    /// Held while the supervisor might still use an extended deadline.
+    extension: Option<HeldExtension>,
 }
 
-impl Permit {
-    fn renew(&mut self, runner: &Runner, leadership: Option<Leadership>) {
-        let (until, sole_vote) = match leadership {
-            Some(leadership) => (leadership.until, leadership.sole_vote),
-            None if self.sole_vote.is_some() => (Boottime::now(), None),
-            None => return,
-        };
-        if sole_vote.is_some() {
-            (self.sole_vote, self.next_limit) = (sole_vote, None);
-            return runner.alive(Boottime::NEVER);
+struct HeldExtension {
+    _guard: PermitGuard,
+    /// The serial number of the last deadline that relied on the extension.
+    serial: u64,
+}
+
+impl SupervisorDeadline {
+    fn update(&mut self, permit: Option<CommandPermit>) {
+        match permit {
+            Some(CommandPermit { extension: Some(PermitExtension { until_ms, guard }), .. }) => {
+                let serial = self.send(until_ms.map_or(Boottime::NEVER, Boottime::from_ms));
+                self.extension = Some(HeldExtension { _guard: guard, serial });
+                return;
+            }
+            Some(CommandPermit { until_ms, extension: None }) => _ = self.send(Boottime::from_ms(until_ms)),
+            None if self.extension.is_some() => _ = self.send(self.until.min(Boottime::now())),
+            None => {}
         }
-        if until > self.limit {
-            self.limit = until;
-            self.next_limit.get_or_insert(until);
-            runner.alive(until);
-        }
-        let has_heard = |limit: Boottime| (limit..Boottime::NEVER).contains(&runner.heard_alive_until());
-        if self.sole_vote.is_some() && self.next_limit.is_some_and(has_heard) {
-            self.sole_vote = None;
-        }
+        self.extension.take_if(|extension| self.runner.confirmed_deadline() > extension.serial);
+    }
+
+    fn send(&mut self, until: Boottime) -> u64 {
+        self.until = until;
+        self.runner.alive(until)
     }
 }
 

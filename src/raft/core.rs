@@ -10,9 +10,10 @@ use std::{
     time::Duration,
 };
 
-use futures::future::{Either, ready};
+use futures::future::{Either, FutureExt, ready};
 use openraft::{RaftMetrics, async_runtime::WatchReceiver};
 use tokio::{
+    runtime::Handle,
     sync::{RwLock, Semaphore, watch},
     time::Instant,
 };
@@ -21,6 +22,7 @@ use crate::queue::{
     applied::Answer, brings_many_jobs, command::Request, feature_level::FeatureLevel, refusal::Refusal, shorten,
 };
 use crate::raft::{
+    cluster::command_permit::{PermitTerms, sets_pool_timeout},
     disk_space::{DiskState, FreeSpace, accepts},
     introductions::Introductions,
     last_backup::LastBackup,
@@ -39,6 +41,7 @@ use crate::raft::{
     status::{ExpectedMember, Leader, Leadership, SliceStatus},
     stop::{Stop, StopReason},
     stop_requests::StopRequests,
+    transport::raft_requests::Acknowledged,
     types::{LeaderId, Member, StoredMembership, TypeConfig},
     wall_clock::WallClock,
 };
@@ -51,6 +54,8 @@ pub type Raft = openraft::Raft<TypeConfig, StateMachine>;
 pub struct NodeCore {
     pub options: NodeOptions,
     pub raft: Raft,
+    /// The runtime of the [consensus thread](crate::raft::consensus_thread).
+    pub consensus: Handle,
     pub replica: Arc<Replica>,
     pub snapshots: Arc<Snapshots>,
     pub applier: Applier,
@@ -84,9 +89,8 @@ pub struct NodeCore {
     pub in_flight: Arc<Semaphore>,
     pub proposed: Proposed,
     pub lease: LeaderLeaseClock,
-    /// From which entry on a membership proves that this node is the only voter. Locked for reading while somebody relies on
-    /// it (see [`crate::raft::cluster::sole_vote`]).
-    pub sole_vote_from: Arc<RwLock<u64>>,
+    /// Read-locked while the pool relies on an extended [`crate::raft::CommandPermit`].
+    pub permit_terms: Arc<RwLock<PermitTerms>>,
     pub space: watch::Sender<DiskState>,
     /// The free disk space of the members.
     pub disks: watch::Sender<BTreeMap<u64, FreeSpace>>,
@@ -96,6 +100,7 @@ pub struct NodeCore {
     pub stop_requests: StopRequests,
 
     // While it follows.
+    pub acknowledged: Acknowledged,
     /// The leader to whose process this node holds a connection (see [`crate::raft::leadership::crash_hint`]).
     pub line_to: watch::Sender<Option<u64>>,
     /// When a leader last sent something, in milliseconds of the boot-time clock.
@@ -165,7 +170,10 @@ impl NodeCore {
         deadline: Instant,
     ) -> impl Future<Output = Result<Committed, ProposeError>> + use<> {
         match self.admitted(request) {
-            Ok(Ok((proposals, request))) => Either::Left(proposals.propose(request, deadline)),
+            Ok(Ok((proposals, request))) if sets_pool_timeout(&request.command) => {
+                Either::Left(Either::Left(self.propose_pool_timeout(proposals.clone(), request, deadline).boxed()))
+            }
+            Ok(Ok((proposals, request))) => Either::Left(Either::Right(proposals.propose(request, deadline))),
             Ok(Err(refusal)) => {
                 let (index, answer) = (self.replica.summary().index, Answer::Refused(refusal));
                 Either::Right(ready(Ok(Committed { index, answer })))
@@ -340,7 +348,6 @@ impl NodeCore {
         let summary = self.replica.summary();
         let disk = disk_room(self.data.path()).unwrap_or_default();
         let wall_ms = self.options.clock.own_wall_ms();
-        let LevelReply { knows, max } = self.own_level();
         StatusReply {
             applied: summary.index,
             mark: summary.mark,
@@ -348,7 +355,7 @@ impl NodeCore {
             disk_total: disk.total,
             wall_ms,
             // Leaders of every version wait for it.
-            knows: max.map_or(knows, |max| max.min(knows)),
+            knows: self.own_level().allowed(),
         }
     }
 }

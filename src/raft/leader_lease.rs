@@ -4,7 +4,7 @@
 //! real time, so its lease is converted to the boot-time clock. Each sample holds a reading of both clocks. The
 //! confirmation of a quorum is converted with the sample from before the question, not with the newest one.
 
-use std::{collections::VecDeque, sync::Mutex, time::Duration};
+use std::{collections::VecDeque, sync::Mutex};
 
 use tokio::time::Instant;
 
@@ -26,13 +26,11 @@ impl LeaderLeaseClock {
         samples.push_back((Instant::now(), clock.monotonic_ms()));
     }
 
-    /// The end of a lease of `length` that a quorum confirmed. `asked` is when the leader asked the quorum; the result
-    /// is in milliseconds of [`Clock::monotonic_ms`].
-    pub fn end(&self, asked: Instant, length: Duration) -> Option<u64> {
+    /// Converts a past instant to milliseconds of [`Clock::monotonic_ms`]. `None` if there is no sample from before it.
+    pub fn boot_ms(&self, instant: Instant) -> Option<u64> {
         let samples = self.0.lock().expect("no holder of this lock panics");
-        let (at, boot_ms) = samples.iter().rev().find(|(at, _)| *at <= asked)?;
-        let since = u64::try_from((asked - *at + length).as_millis()).unwrap_or(u64::MAX);
-        Some(boot_ms.saturating_add(since))
+        let (at, boot_ms) = samples.iter().rev().find(|(at, _)| *at <= instant)?;
+        Some(boot_ms.saturating_add((instant - *at).as_millis() as u64))
     }
 }
 
@@ -48,14 +46,14 @@ mod tests {
         // The machine sleeps: boot time moves, the monotonic clock does not.
         clock.advance_ms(60_000);
         lease.sample(&clock);
-        let end = lease.end(asked, Duration::from_millis(400)).expect("sampled before it was asked");
-        assert!((400..1_400).contains(&end), "{end}");
+        let end = lease.boot_ms(asked).expect("sampled before it was asked");
+        assert!(end < 60_000, "{end}");
     }
 
     #[test]
     fn end_without_an_earlier_sample_is_unknown() {
         let (lease, asked) = (LeaderLeaseClock::default(), Instant::now());
         lease.sample(&Clock::manual(0));
-        assert_eq!(lease.end(asked, Duration::ZERO), None);
+        assert_eq!(lease.boot_ms(asked), None);
     }
 }

@@ -60,6 +60,7 @@
 //! `leader` does. It forwards no client's request: a node that does not lead names the leader.
 
 mod cluster;
+mod consensus_thread;
 mod core;
 mod disk_space;
 mod introductions;
@@ -93,14 +94,14 @@ pub const RAFT_LOG_TARGET: &str = "openraft";
 
 pub use crate::queue::feature_level::FeatureLevel;
 pub use cluster::backup::{Backup, BackupError, BackupSummary, examine, examine_stream};
+pub use cluster::command_permit::{CommandPermit, PermitExtension, PermitGuard};
 pub use cluster::error::MembershipError;
 pub use cluster::outputs::{ClusterOutputs, OutputPlace, PIECE_BYTES_MAX};
 pub use cluster::restore::{RestoreError, RestoreOptions, Restored};
-pub use cluster::sole_vote::SoleVote;
 pub use disk_space::DiskState;
 pub use leadership::reads::{Consistency, ReadError};
 pub use level_hold::{LevelHold, LevelMax};
-pub use node::{Node, OpenError, View};
+pub use node::{Node, OpenError};
 pub use options::{Exposure, Founder, IfOpen, NodeOptions, RaftOptions, Timers};
 pub use propose::{Committed, ProposeError};
 pub use snapshot::file::SnapshotError;
@@ -108,6 +109,7 @@ pub use snapshot::{Incoming, SnapshotFile};
 pub use state::recovery::Program;
 pub use state::replica::{AppliedBatch, AppliedEntry, Reading};
 pub use state::rows::PinnedRows;
+pub use state::view::View;
 pub use status::Leader;
 pub use status::{LeaderInfo, Leadership, MemberStatus, Role, SliceStatus, Status, SyncStatus};
 pub use stop::{StopReason, raft_ends};

@@ -13,6 +13,7 @@ use bytes::Bytes;
 use futures::Stream;
 use openraft::async_runtime::WatchReceiver;
 use tokio::{
+    runtime::Handle,
     sync::{Semaphore, broadcast, watch},
     time::Instant,
 };
@@ -20,11 +21,12 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::raft::{
     cluster::backup::{Backup, BackupError},
+    cluster::command_permit::CommandPermit,
     cluster::error::MembershipError,
     cluster::maintenance::Maintenance,
     cluster::outputs::ClusterOutputs,
     cluster::restore::{RestoreError, RestoreOptions, Restored},
-    cluster::sole_vote::SoleVote,
+    consensus_thread::ConsensusThread,
     core::{NodeCore, Raft},
     disk_space::DiskState,
     introductions::Introductions,
@@ -43,10 +45,12 @@ use crate::raft::{
     state::recovery::Program,
     state::replica::{Applied, AppliedBatch, Reading, Replica},
     state::rows,
+    state::view::View,
     status::{Leadership, Role, Status},
     stop::{Stop, StopReason},
     stop_requests::StopRequests,
     transport::network::{Metrics, Network},
+    transport::raft_requests::Acknowledged,
     transport::server,
     types::Member,
 };
@@ -81,13 +85,14 @@ pub struct Node {
     read_indexes: ReadIndexes,
     tasks: TaskTracker,
     cancel: CancellationToken,
-    threads: Arc<Mutex<Option<(LogWriter, ApplyThread)>>>,
+    threads: Arc<Mutex<Option<Threads>>>,
 }
 
-/// The state at an index that satisfies the requested consistency.
-pub struct View {
-    core: Arc<NodeCore>,
-    at_least: u64,
+/// The threads that a node owns, in the order in which they stop.
+struct Threads {
+    consensus: ConsensusThread,
+    log: LogWriter,
+    apply: ApplyThread,
 }
 
 impl Node {
@@ -103,7 +108,8 @@ impl Node {
         let stopping = stop.clone();
         let opened = tokio::task::spawn_blocking(move || Opened::open(&opening, id, knows, program, stopping)).await;
         let opened = opened.map_err(|e| OpenError::Raft(e.to_string()))??;
-        let threads = Arc::new(Mutex::new(Some((opened.writer, opened.apply_thread))));
+        let threads = Threads { consensus: ConsensusThread::start()?, log: opened.writer, apply: opened.apply_thread };
+        let consensus = threads.consensus.handle().clone();
         let identity = Arc::new(Mutex::new(opened.stores.identity));
         let snapshots = Arc::new(Snapshots::new(
             data.clone(),
@@ -130,9 +136,9 @@ impl Node {
             timers: options.raft.timers,
             metrics: Arc::clone(&metrics),
         };
-        let raft = Raft::new(options.id, config, network, opened.log.clone(), machine)
-            .await
-            .map_err(|e| OpenError::Raft(e.to_string()))?;
+        // openraft spawns its tasks on the runtime that creates it.
+        let raft = consensus.spawn(Raft::new(options.id, config, network, opened.log.clone(), machine)).await;
+        let raft = raft.map_err(|e| OpenError::Raft(e.to_string()))?.map_err(|e| OpenError::Raft(e.to_string()))?;
         // Only once openraft has answered do its metrics show what it read from the disk.
         raft.is_initialized().await.map_err(|e| OpenError::Raft(e.to_string()))?;
         drop(metrics.set(raft.metrics()));
@@ -142,6 +148,7 @@ impl Node {
             last_backup,
             options,
             raft,
+            consensus,
             replica: opened.replica,
             snapshots,
             applier: opened.applier,
@@ -160,8 +167,9 @@ impl Node {
             wall_clock: watch::Sender::default(),
             problem: watch::Sender::new(None),
             lease: LeaderLeaseClock::default(),
-            sole_vote_from: Arc::default(),
+            permit_terms: Arc::default(),
             rows: watch::Sender::default(),
+            acknowledged: Acknowledged::default(),
             line_to: watch::Sender::new(None),
             heard_leader_ms: AtomicU64::new(0),
             leader_at: Mutex::default(),
@@ -179,19 +187,23 @@ impl Node {
         Ok(Self::start(core, threads))
     }
 
-    fn start(core: Arc<NodeCore>, threads: Arc<Mutex<Option<(LogWriter, ApplyThread)>>>) -> Self {
+    fn start(core: Arc<NodeCore>, threads: Threads) -> Self {
         let (proposals, waiting) = propose::channel();
         let proposer = Proposer::new(Arc::clone(&core), waiting);
         let (read_indexes, asker) = reads::channel(Arc::clone(&core));
         let (tasks, cancel) = (TaskTracker::new(), CancellationToken::new());
         drop(core.proposals.set(proposals));
-        let node = Self { core, read_indexes, tasks, cancel, threads };
+        let node = Self { core, read_indexes, tasks, cancel, threads: Arc::new(Mutex::new(Some(threads))) };
         node.spawn("the task that proposes requests", proposer.run());
         node.spawn("the task that serves reads", asker.run());
         node.spawn("the node's upkeep", Maintenance::new(Arc::clone(&node.core)).run());
-        node.spawn("the task that watches Raft", watch_raft(Arc::clone(&node.core)));
+        node.spawn_critical("the task that watches Raft", watch_raft(Arc::clone(&node.core)));
+        node.spawn_critical("the leader lease task", Arc::clone(&node.core).maintain_lease());
         if node.core.options.raft.crash_hint {
-            node.spawn("the task that watches the leader's process", crash_hint::watch(Arc::clone(&node.core)));
+            node.spawn_critical(
+                "the task that watches the leader's process",
+                crash_hint::watch(Arc::clone(&node.core)),
+            );
         }
         node
     }
@@ -200,6 +212,12 @@ impl Node {
     fn spawn(&self, part: &'static str, task: impl Future<Output = ()> + Send + 'static) {
         let (cancel, watched) = (self.cancel.clone(), self.watch_over(part, task));
         self.tasks.spawn(async move { cancel.run_until_cancelled(watched).await });
+    }
+
+    /// Like [`Self::spawn`], but on the consensus thread. The task must never block.
+    fn spawn_critical(&self, part: &'static str, task: impl Future<Output = ()> + Send + 'static) {
+        let _consensus = self.core.consensus.enter();
+        self.spawn(part, task);
     }
 
     /// Runs a part without which the node would only seem to work. If the part panics, the node stops.
@@ -212,10 +230,11 @@ impl Node {
         &self.core.options.data_dir
     }
 
-    /// Answers other nodes on `listener` until [`Node::shutdown`].
+    /// Serves the peer port on the consensus thread until [`Node::shutdown`]. Requests that are not part of Raft run on the
+    /// caller's runtime.
     pub fn serve_peers(&self, listener: impl Into<Listener>) {
-        let serving = server::serve(listener.into(), Arc::clone(&self.core), self.cancel.clone());
-        self.tasks.spawn(self.watch_over("the listener for other nodes", serving));
+        let serving = server::serve(listener.into(), Arc::clone(&self.core), Handle::current(), self.cancel.clone());
+        self.tasks.spawn_on(self.watch_over("the listener for other nodes", serving), &self.core.consensus);
     }
 
     /// Looks after the cluster that this node belongs to. Without a cluster: finds out whether the disk was wiped and,
@@ -269,7 +288,7 @@ impl Node {
         };
         let at_least = read.max(min_index);
         self.core.applied(at_least, deadline).await?;
-        Ok(View { core: Arc::clone(&self.core), at_least })
+        Ok(View::open(Arc::clone(&self.core.replica), at_least).await)
     }
 
     #[cfg(test)]
@@ -293,6 +312,16 @@ impl Node {
     /// Which rules are in force here.
     pub fn feature_level(&self) -> FeatureLevel {
         self.core.replica.summary().feature_level
+    }
+
+    /// Whether this is a new cluster whose leader is about to raise the feature level.
+    pub fn is_choosing_initial_level(&self) -> bool {
+        self.core.is_choosing_initial_level() && self.core.leader().is_some()
+    }
+
+    /// Waits for that decision, but not past `deadline`.
+    pub async fn wait_for_initial_level(&self, deadline: Instant) {
+        self.core.wait_for_initial_level(deadline).await;
     }
 
     /// The memory that the state store uses.
@@ -332,16 +361,10 @@ impl Node {
         metrics.state.is_leader() && applied == Some(metrics.vote.leader_id.term)
     }
 
-    /// The time until which no other node can lead, in milliseconds of [`crate::clock::Clock::monotonic_ms`]: when this
-    /// node last asked a quorum that then answered, plus the leader lease. `None` if this node does not lead, or cannot
-    /// know.
-    pub fn leads_until_ms(&self) -> Option<u64> {
-        self.core.leads_until_ms()
-    }
-
-    /// Proof that no other node can lead while it is held.
-    pub fn sole_vote(&self) -> Option<SoleVote> {
-        self.core.sole_vote()
+    /// How long this node's pool can run commands. `None` if this node is not the leader, or if no majority has responded
+    /// to it yet.
+    pub fn command_permit(&self) -> Option<CommandPermit> {
+        self.core.command_permit()
     }
 
     /// Whether this node leads but no longer hears a majority. Another node may lead by now.
@@ -530,9 +553,10 @@ impl Node {
         self.tasks.wait().await;
         self.core.peers.close();
         let threads = self.threads.lock().expect("no holder of this lock panics").take();
-        let Some((writer, apply)) = threads else { return };
+        let Some(Threads { consensus, log, apply }) = threads else { return };
         let joined = tokio::task::spawn_blocking(move || {
-            writer.join();
+            consensus.join();
+            log.join();
             apply.join();
         });
         if joined.await.is_err() {
@@ -543,21 +567,6 @@ impl Node {
         if tokio::task::spawn_blocking(move || core.replica.store().quiesce()).await.is_err() {
             tracing::error!("the state store did not close in order");
         }
-    }
-}
-
-impl View {
-    /// Runs `look` on state and rows at one index, which is at least the requested one. Entries cannot be applied
-    /// meanwhile, so `look` should be short; the rows may be kept for more work afterwards.
-    pub fn look<T>(&self, look: impl FnOnce(&Reading<'_>) -> T) -> T {
-        let reading = self.core.replica.read();
-        assert!(reading.index() >= self.at_least, "the applied index never falls");
-        look(&reading)
-    }
-
-    /// The index that the view waited for.
-    pub fn at_least(&self) -> u64 {
-        self.at_least
     }
 }
 

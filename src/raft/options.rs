@@ -65,27 +65,27 @@ pub struct Timers {
     pub election_max_ms: u64,
 }
 
-/// How long it may take to kill the processes of a command.
-const KILL_BUDGET_MS: u64 = 1_000;
+/// How long it can take to kill the processes of a command.
+pub(super) const KILL_BUDGET_MS: u64 = 1_000;
+/// A leader keeps sending heartbeats for at least this long without responses. If it fell silent when its lease expires, a
+/// brief pause of the leader or of a majority would cause the election that the followers had not yet started.
+const SILENT_AFTER_MS_MIN: u64 = 1_000;
 
 impl Timers {
-    /// A new leader leaves the old one's pool at least this long to stop its commands. The old leader may go on for as long
-    /// as its lease lasts.
+    /// The shortest time that a new leader gives the previous leader's pool to stop its commands: the leader lease, and the
+    /// time to kill them.
     pub fn pool_timeout_min_ms(&self) -> u64 {
         self.election_max_ms + KILL_BUDGET_MS
     }
 
-    /// A leader that most members do not answer is silent for so long, then sends for as long, and so on.
-    pub fn probe_ms(&self) -> u64 {
-        self.election_max_ms * 2 + 1
-    }
-
-    /// How much longer a leader is silent that a majority answered this long ago. Members that still hear it can elect
-    /// another one meanwhile.
-    pub fn silence(&self, answered: Duration) -> Option<Duration> {
-        let unheard = answered.checked_sub(Duration::from_millis(self.election_max_ms))?;
-        let (unheard, probe) = (unheard.as_micros() as u64, self.probe_ms() * 1_000);
-        (unheard / probe).is_multiple_of(2).then(|| Duration::from_micros(probe - unheard % probe))
+    /// How much longer a leader must stay silent, given the time since a majority last responded.
+    ///
+    /// A leader that has lost its majority can still reach a follower whose vote the other members need. The leader therefore
+    /// alternates between silence, for long enough to allow an election, and probing whether the majority is back.
+    pub fn silence(&self, since_quorum: Duration) -> Option<Duration> {
+        let overdue = since_quorum.checked_sub(Duration::from_millis(self.election_max_ms.max(SILENT_AFTER_MS_MIN)))?;
+        let (overdue, period) = (overdue.as_micros() as u64, (self.election_max_ms * 2 + 1) * 1_000);
+        (overdue / period).is_multiple_of(2).then(|| Duration::from_micros(period - overdue % period))
     }
 
     /// One network and fast disks. Another node leads within a second.
@@ -115,7 +115,7 @@ pub struct RaftOptions {
     /// About this many bytes of entries stay in the log behind a snapshot, so that a follower that was away for a
     /// moment needs no snapshot. Eight times as many stay while a follower catches up.
     pub log_keep_bytes: u64,
-    /// A leader whose disk or state machine has made no progress for this long hands over.
+    /// A leader whose log has been stuck behind the other voters' logs for this long transfers leadership.
     pub stall_ms: u64,
     /// Whether a voter asks for votes at once when it sees that the leader's process is gone, without waiting for its
     /// timer.
@@ -184,9 +184,8 @@ impl RaftOptions {
             enable_pre_vote: Some(true),
             // A restarted leader asks for votes like any other node: its state may be behind what it acknowledged.
             enable_leader_restore: Some(false),
-            // Without this, a leader that lost its quorum can hold the one follower that the others need for a
-            // majority.
-            quorum_loss_probe_interval: Some(self.timers.probe_ms()),
+            // The transport does this instead, and starts later (`Timers::silence`).
+            quorum_loss_probe_interval: None,
             // A follower whose disk lost the end of the log gets those entries again. What was committed stays
             // committed.
             allow_log_reversion: Some(true),
@@ -212,10 +211,14 @@ mod tests {
     fn leader_without_answers_is_silent_long_enough_for_an_election() {
         let (timers, ms) =
             (Timers { heartbeat_ms: 10, election_min_ms: 50, election_max_ms: 100 }, Duration::from_millis);
-        assert_eq!(timers.silence(ms(99)), None, "a majority has just answered");
-        assert_eq!(timers.silence(ms(100)), Some(ms(201)));
-        assert_eq!(timers.silence(ms(300)), Some(ms(1)));
-        assert_eq!((timers.silence(ms(301)), timers.silence(ms(501))), (None, None), "it tries whether they are back");
-        assert_eq!(timers.silence(ms(502)), Some(ms(201)));
+        assert_eq!(timers.silence(ms(999)), None, "the lease has expired, but the pause can still be brief");
+        assert_eq!(timers.silence(ms(1_000)), Some(ms(201)));
+        assert_eq!(timers.silence(ms(1_200)), Some(ms(1)));
+        assert_eq!(
+            (timers.silence(ms(1_201)), timers.silence(ms(1_401))),
+            (None, None),
+            "it tries whether they are back"
+        );
+        assert_eq!(timers.silence(ms(1_402)), Some(ms(201)));
     }
 }

@@ -39,7 +39,7 @@ const WAITING_KIB_MAX: usize = 256 << 10;
 /// The largest encoded request. A body of 16 MiB fits, with the environments that are written into its jobs. Released
 /// versions refuse to read an entry of more than 64 MiB, and every member has to read it.
 pub const REQUEST_BYTES_MAX: usize = 48 << 20;
-/// A larger request is encoded on a blocking thread, so that heartbeats don't wait for it.
+/// A larger request is encoded on a blocking thread, so that other requests don't wait for it.
 const ENCODED_AT_ONCE_BYTES_MAX: usize = 1 << 20;
 
 /// The answer to a request that is committed and applied.

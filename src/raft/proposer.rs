@@ -210,6 +210,7 @@ impl Proposer {
         }
         let monotonic_ms = self.core.options.clock.monotonic_ms();
         let Clocks { cluster, wall } = self.last_stamp(leader).await?;
+        self.core.choose_initial_level(leader).await;
         self.know_the_time().await;
         let (cluster_ms, wall_ms) = (cluster.0, wall.0);
         self.term_clock = Some(TermClock { leader, cluster_ms, monotonic_ms, wall_ms, wall_at_ms: monotonic_ms });
@@ -228,11 +229,9 @@ impl Proposer {
         let mut index = self.core.replica.index();
         let mut metrics = self.core.raft.server_metrics();
         loop {
-            {
-                let current = self.core.replica.current();
-                if current.applied.log_id.is_some_and(|id| id.leader_id >= leader) {
-                    return Some(current.applied.clocks);
-                }
+            let applied = self.core.replica.summary();
+            if applied.log_id.is_some_and(|id| id.leader_id >= leader) {
+                return Some(applied.clocks);
             }
             if self.core.leading() != Some(leader) {
                 return None;

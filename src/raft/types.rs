@@ -127,19 +127,6 @@ impl Payload {
         decoded.map_or_else(|| codec::decode(Format::ENTRY, &self.0.bytes), Ok)
     }
 
-    /// Lets `look` see the decoded content, which stays for [`Payload::take_body`].
-    ///
-    /// # Errors
-    /// As there.
-    pub fn look<T>(&self, look: impl FnOnce(&Body) -> T) -> Result<T, CodecError> {
-        let mut decoded = self.0.decoded.lock().expect("no holder of this lock panics");
-        let body = match decoded.take() {
-            Some(body) => body,
-            None => codec::decode(Format::ENTRY, &self.0.bytes)?,
-        };
-        Ok(look(decoded.insert(body)))
-    }
-
     pub fn bytes(&self) -> &Bytes {
         &self.0.bytes
     }

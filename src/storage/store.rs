@@ -156,25 +156,6 @@ impl Store {
     /// # Errors
     /// The disk failed. What is on it is then unknown, and the only safe reaction is to stop.
     pub fn write(&self, batch: Batch) -> Result<(), StorageError> {
-        self.write_with(&batch, WriteOptions::default()).map_err(|e| self.error(&e))
-    }
-
-    /// As [`Store::write`], but does not wait. RocksDB lets writes wait while its flushes or compactions are behind. Then
-    /// nothing is written, and the batch is returned.
-    ///
-    /// # Errors
-    /// As there.
-    pub fn write_at_once(&self, batch: Batch) -> Result<Option<Batch>, StorageError> {
-        let mut options = WriteOptions::default();
-        options.set_no_slowdown(true);
-        match self.write_with(&batch, options) {
-            Ok(()) => Ok(None),
-            Err(error) if error.kind() == rocksdb::ErrorKind::Incomplete => Ok(Some(batch)),
-            Err(error) => Err(self.error(&error)),
-        }
-    }
-
-    fn write_with(&self, batch: &Batch, mut options: WriteOptions) -> Result<(), rocksdb::Error> {
         let mut write = WriteBatch::with_capacity_bytes(batch.written_bytes());
         // Neighbouring changes mostly belong to one family, which is then looked up once.
         for run in batch.changes.chunk_by(|one, next| one.family == next.family) {
@@ -182,8 +163,9 @@ impl Store {
         }
         #[cfg(test)]
         super::fault::count_write();
+        let mut options = WriteOptions::default();
         options.disable_wal(true);
-        self.db.write_opt(write, &options)
+        self.db.write_opt(write, &options).map_err(|e| self.error(&e))
     }
 
     /// Adds changes of one family.
@@ -365,34 +347,5 @@ impl Batch {
         const HEAD: usize = 12;
         const CHANGE: usize = 16;
         HEAD + self.bytes.len() + self.changes.len() * CHANGE
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    const ROWS: Family = Family::new("rows");
-
-    fn row(key: &str) -> Batch {
-        let mut batch = Batch::new();
-        batch.put(ROWS, key, "value");
-        batch
-    }
-
-    #[test]
-    fn write_at_once_returns_the_batch_if_it_would_have_to_wait() {
-        let directory = tempfile::tempdir().expect("a directory");
-        let store = Store::open(directory.path(), &[ROWS]).expect("opens");
-        assert!(store.write_at_once(row("a")).expect("the disk works").is_none());
-        store.hold_writes(true);
-        let refused = store.write_at_once(row("b")).expect("the disk works").expect("returned");
-        assert_eq!(store.get(ROWS, b"b").expect("reads"), None);
-        std::thread::scope(|scope| {
-            let waiting = scope.spawn(|| store.write(refused));
-            store.hold_writes(false);
-            waiting.join().expect("ends").expect("writes");
-        });
-        assert!(store.get(ROWS, b"b").expect("reads").is_some());
     }
 }

@@ -39,6 +39,8 @@ pub enum ToSupervisor {
     /// Commands without a deadline of their own may run until then. The last message counts.
     Alive {
         until: Boottime,
+        /// Increases with each message.
+        serial: u64,
     },
     /// This command may run until then.
     Extend {
@@ -98,8 +100,8 @@ pub struct EnvFile {
 #[derive(Debug, Serialize, Deserialize)]
 pub enum FromSupervisor {
     Pong {
-        /// What the last [`ToSupervisor::Alive`] said.
-        alive_until: Boottime,
+        /// The serial number of the last [`ToSupervisor::Alive`].
+        alive_serial: u64,
     },
     Started {
         lease: u64,

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::path::PathBuf;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -113,8 +113,9 @@ pub(super) struct Shared {
     last_tails: Mutex<VecDeque<(u64, Tail)>>,
     running: watch::Sender<usize>,
     alive_until: watch::Sender<Boottime>,
-    /// What the supervisor knew of it when it last answered.
-    heard_alive_until: watch::Sender<Boottime>,
+    /// The serial numbers of the last deadline that was sent, and of the last one that the supervisor confirmed.
+    alive_serial: AtomicU64,
+    confirmed_serial: AtomicU64,
     /// When this process last got a signal to stop.
     pub(super) told_to_stop: watch::Sender<Option<Boottime>>,
     drivers: TaskTracker,
@@ -135,7 +136,8 @@ impl Runner {
             last_tails: Mutex::default(),
             running: watch::Sender::new(0),
             alive_until: watch::Sender::new(Boottime::ZERO),
-            heard_alive_until: watch::Sender::new(Boottime::ZERO),
+            alive_serial: AtomicU64::new(0),
+            confirmed_serial: AtomicU64::new(0),
             told_to_stop: watch::Sender::new(None),
             drivers: TaskTracker::new(),
         });
@@ -155,20 +157,22 @@ impl Runner {
         free_disk_mb(&self.shared.options.scratch)
     }
 
-    /// Tells that this node leads until then. Tasks with [`RunPermit::Leadership`] may run until that time, and wait
-    /// for their start if it has passed. Count from when the request was *sent* that a majority answered last.
-    pub fn alive(&self, until: Boottime) {
-        // Tell the supervisor first, before the tasks that waited for this ask it to start their commands.
+    /// Sets the deadline for tasks with [`RunPermit::Leadership`]. They can run until that time, and new tasks wait for a
+    /// later deadline once it has passed. Returns a serial number for [`Self::confirmed_deadline`].
+    pub fn alive(&self, until: Boottime) -> u64 {
+        let mut serial = 0;
+        // Notify the supervisor first, before the waiting tasks request it to start their commands.
         self.shared.alive_until.send_modify(|known| {
             *known = until;
-            self.shared.outbox.send(&ToSupervisor::Alive { until });
+            serial = self.shared.send_alive(until);
         });
+        serial
     }
 
-    /// Until when the supervisor lets such tasks run, by its last answer. Asks it again.
-    pub fn heard_alive_until(&self) -> Boottime {
+    /// The serial number of the newest deadline that the supervisor has confirmed. Also requests a new confirmation.
+    pub fn confirmed_deadline(&self) -> u64 {
         self.shared.outbox.send(&ToSupervisor::Ping);
-        *self.shared.heard_alive_until.borrow()
+        self.shared.confirmed_serial.load(Ordering::Relaxed)
     }
 
     /// Extends the lease of a task with [`RunPermit::Lease`]. The time never goes back.
@@ -382,7 +386,13 @@ impl Shared {
     pub(super) fn repeat_alive(&self) {
         // Borrowed until it is sent, so that a later time comes later.
         let until = self.alive_until.borrow();
-        self.outbox.send(&ToSupervisor::Alive { until: *until });
+        self.send_alive(*until);
+    }
+
+    fn send_alive(&self, until: Boottime) -> u64 {
+        let serial = self.alive_serial.fetch_add(1, Ordering::Relaxed) + 1;
+        self.outbox.send(&ToSupervisor::Alive { until, serial });
+        serial
     }
 
     fn keep_last_tail(&self, lease: u64, tail: Tail) {
@@ -397,8 +407,8 @@ impl Shared {
             self.keep_last_tail(*lease, Tail { stdout: stdout.clone(), stderr: stderr.clone(), ram_mb: *ram_mb });
         }
         let lease = match &message {
-            FromSupervisor::Pong { alive_until } => {
-                self.heard_alive_until.send_replace(*alive_until);
+            FromSupervisor::Pong { alive_serial } => {
+                self.confirmed_serial.store(*alive_serial, Ordering::Relaxed);
                 return self.unanswered.store(0, Ordering::Relaxed);
             }
             FromSupervisor::Started { lease, .. }

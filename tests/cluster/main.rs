@@ -23,6 +23,7 @@ mod files;
 mod guarded;
 mod holders;
 mod insecure;
+mod isolation;
 mod leases;
 mod left_out;
 mod level_hold;

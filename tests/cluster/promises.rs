@@ -22,7 +22,7 @@ const SOON: Duration = Duration::from_secs(20);
 /// P1: an acknowledged write survives kill -9 of every node.
 #[test]
 fn promise_01_acknowledged_writes_survive_the_death_of_all_nodes() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::builder().runtime_threads(4).start();
     let oracle = Oracle::new("q");
     for round in 1..=3 {
         under_load(&cluster, &oracle, || {
@@ -38,7 +38,7 @@ fn promise_01_acknowledged_writes_survive_the_death_of_all_nodes() {
 /// P2: ids are unique, increasing, never reused, across failovers and restarts.
 #[test]
 fn promise_02_ids_rise_across_failovers() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::builder().runtime_threads(4).start();
     let world = World::new(&cluster, "q");
     let mut ids = Vec::new();
     for _ in 0..3 {
@@ -58,7 +58,7 @@ fn promise_02_ids_rise_across_failovers() {
 #[test]
 fn promise_03_racing_claimers_never_share_an_op() {
     const JOBS: usize = 400;
-    let cluster = Cluster::start();
+    let cluster = Cluster::builder().runtime_threads(4).start();
     let world = World::new(&cluster, "q");
     world.submit_each(&vec![world.task(1); JOBS]);
     let grants: Mutex<Vec<Held>> = Mutex::default();
@@ -95,7 +95,7 @@ fn promise_03_racing_claimers_never_share_an_op() {
 #[test]
 fn promise_04_canceled_jobs_never_start() {
     const JOBS: usize = 100;
-    let cluster = Cluster::start();
+    let cluster = Cluster::builder().runtime_threads(4).start();
     let world = World::new(&cluster, "q");
     let ids = world.submit_each(&vec![world.task(1); JOBS]);
     let started: Mutex<BTreeSet<u64>> = Mutex::default();
@@ -130,7 +130,7 @@ fn promise_04_canceled_jobs_never_start() {
 /// P5: once drain is acknowledged, no later submission is accepted until undrain, on any node, through any failover.
 #[test]
 fn promise_05_drain_holds_through_failovers() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::builder().runtime_threads(4).start();
     let client = cluster.client();
     client.put("/v1/drain", &json!({"drained": true})).ok();
     let refused = || {
@@ -152,7 +152,7 @@ fn promise_05_drain_holds_through_failovers() {
 /// P6: reads are linearizable from any node; local ones say at which index they were taken.
 #[test]
 fn promise_06_every_node_reads_what_was_acknowledged() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::builder().runtime_threads(4).start();
     let world = World::new(&cluster, "q");
     let id = world.submit(&world.task(1));
     for priority in 1..=60 {
@@ -172,7 +172,7 @@ fn promise_06_every_node_reads_what_was_acknowledged() {
 /// P7: a write repeated under its key has one effect and gets its first answer again, across a leader change too.
 #[test]
 fn promise_07_repeated_key_has_one_effect() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::builder().runtime_threads(4).start();
     let world = World::new(&cluster, "q");
     let submit = Call::post("/v1/jobs", &world.task(1)).header("idempotency-key", "mine/0");
     let refused = Call::post("/v1/jobs", &json!({"queue": "q", "ops": []})).header("idempotency-key", "mine/1");
@@ -192,7 +192,7 @@ fn promise_07_repeated_key_has_one_effect() {
 /// P8: finished jobs stay readable, archived or not.
 #[test]
 fn promise_08_finished_jobs_stay_readable() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::builder().runtime_threads(4).start();
     let world = World::new(&cluster, "q");
     let ids = world.submit_each(&vec![world.task(1); 4]);
     ids.iter().for_each(|id| world.succeed(&world.take(), json!({"of": id})));
@@ -212,7 +212,7 @@ fn promise_08_finished_jobs_stay_readable() {
 /// P9: replicas at the same index hold the same state.
 #[test]
 fn promise_09_replicas_agree() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::builder().runtime_threads(4).start();
     let oracle = Oracle::new("q");
     under_load(&cluster, &oracle, || {
         cluster.kill_leader();
@@ -228,7 +228,7 @@ fn promise_09_replicas_agree() {
 #[test]
 fn promise_10_nothing_fires_early() {
     const GRANTED: Duration = Duration::from_secs(4);
-    let cluster = Cluster::start();
+    let cluster = Cluster::builder().runtime_threads(4).start();
     let world = World::new(&cluster, "q");
     let held_id = world.submit(&world.task(1));
     let began = Instant::now();
@@ -256,7 +256,7 @@ fn promise_10_nothing_fires_early() {
 /// P11: a minority refuses within the deadline, with a typed error.
 #[test]
 fn promise_11_minority_answers_everything_in_time() {
-    let cluster = Cluster::start();
+    let cluster = Cluster::builder().runtime_threads(4).start();
     let world = World::new(&cluster, "q");
     let id = world.submit(&world.task(1));
     let alone = cluster.leader();

@@ -37,7 +37,7 @@ pub fn write(watched: &Watched<'_>, view: Option<&View>, sight: Option<&Sight>, 
     if let Some(view) = view {
         jobs(view, text);
         let now = WallMs(node.clock().wall_ms());
-        view.look(|reading| operator::Set::of(reading.state(), now, sight)).write(text);
+        view.query(|reading| operator::Set::of(reading.state(), now, sight)).write(text);
         queues_and_workers(view, now, sight, text);
         schedules(view, sight, text);
     }
@@ -154,7 +154,7 @@ fn jobs(view: &View, text: &mut Text) {
 }
 
 fn queues_and_workers(view: &View, now: WallMs, sight: Option<&Sight>, text: &mut Text) {
-    let (mut queues, workers, troubled, losing) = view.look(|reading| {
+    let (mut queues, workers, troubled, losing) = view.query(|reading| {
         let state = reading.state();
         (
             queues::queues(state, now.0),
@@ -172,7 +172,7 @@ fn queues_and_workers(view: &View, now: WallMs, sight: Option<&Sight>, text: &mu
 
 /// One sample for each schedule: their number is limited, and an alert is about one schedule.
 fn schedules(view: &View, sight: Option<&Sight>, text: &mut Text) {
-    let known = view.look(|reading| {
+    let known = view.query(|reading| {
         let known = reading.state().schedules().known().iter();
         let known = known.filter(|(name, _)| sight.is_none_or(|sight| is_in_reach(&**reading.rows(), name, sight)));
         known.map(|(name, schedule)| (Text::label("schedule", name), ScheduleSeen::of(schedule))).collect::<Vec<_>>()

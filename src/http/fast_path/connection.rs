@@ -339,7 +339,8 @@ impl Connection {
         if plain.known.wants_forwarding() && !plain.fast_route.is_read() {
             call.headers = plain.known.to_forward();
         }
-        let is_ready = admitted.is_some() && call.context.min_index.is_none();
+        let is_ready =
+            admitted.is_some() && call.context.min_index.is_none() && !self.http.must_wait_for_level(&call.context);
         call.who = admitted.unwrap_or_default();
         Ok((call, is_ready))
     }

@@ -7,7 +7,12 @@ use serde::Deserialize;
 use crate::{
     answers,
     api::Times,
-    http::{call::Call, failure::Failure, params::Params, reply::Reply},
+    http::{
+        call::{Call, off_the_runtime},
+        failure::Failure,
+        params::Params,
+        reply::Reply,
+    },
 };
 
 #[derive(Deserialize)]
@@ -20,11 +25,11 @@ pub struct FailuresParams {
 pub async fn failures(Params(params): Params<FailuresParams>, call: Call) -> Result<Reply, Failure> {
     let within = params.within(&call.times())?;
     let (view, sight) = (call.view().await?, call.sight());
-    let looking = tokio::task::spawn_blocking(move || {
+    off_the_runtime(move || {
         let seen = answers::failures::failures(&view, sight, &within);
-        Reply::json(&seen.value).at(seen.index)
-    });
-    looking.await.map_err(|_| Failure::internal())
+        Ok(Reply::json(&seen.value).at(seen.index))
+    })
+    .await
 }
 
 impl FailuresParams {

@@ -12,7 +12,12 @@ use crate::{
         select::{Selection, SelectionParams, Start, Urgency, parse_ids},
     },
     api::{Field, Times, WAIT_MS_MAX},
-    http::{call::Call, failure::Failure, params::Params, reply::Reply},
+    http::{
+        call::{Call, off_the_runtime},
+        failure::Failure,
+        params::Params,
+        reply::Reply,
+    },
     queue::ids::{JobId, Priority},
     raft::Consistency,
 };
@@ -63,11 +68,11 @@ pub async fn list(Params(params): Params<ListParams>, call: Call) -> Result<Repl
         newest.mark_unchanged();
         let request = request.clone();
         // Rows come from disk, so they are read on a blocking thread.
-        let looking = tokio::task::spawn_blocking(move || {
+        let looking = off_the_runtime(move || {
             let seen = request.look(&view);
-            (Reply::json(&seen.value).at(seen.index), !seen.value.jobs.is_empty())
+            Ok((Reply::json(&seen.value).at(seen.index), !seen.value.jobs.is_empty()))
         });
-        let (reply, found) = looking.await.map_err(|_| Failure::internal())?;
+        let (reply, found) = looking.await?;
         if found || call.http.waiters.has_ended() || !changed(&call, &mut newest, until).await {
             return Ok(reply);
         }

@@ -1,4 +1,4 @@
-//! What takes long is not done on the thread that runs Raft: its heartbeats would be late, and another node would lead.
+//! Long work does not run on the threads that serve requests, where it would delay every other client.
 
 use nix::time::{ClockId, clock_gettime};
 use serde_json::json;
@@ -12,7 +12,7 @@ async fn mostly_elsewhere(stage: &Stage, path: &str, body: &Value) -> Answer {
     let (body, before) = (body.to_string(), clocks());
     let answer = stage.post(0, path, &body).await;
     let [here, all] = [0, 1].map(|at| clocks()[at].saturating_sub(before[at]));
-    assert!(here < all / 2, "{path}: {here:?} of {all:?} on Raft's thread");
+    assert!(here < all / 2, "{path}: {here:?} of {all:?} on the runtime's thread");
     answer
 }
 

@@ -5,6 +5,7 @@ mod audit;
 mod cluster;
 mod demand;
 mod founding;
+mod isolation;
 mod jobs;
 mod long_work;
 mod metrics;

@@ -8,5 +8,4 @@ pub mod offers;
 pub mod once;
 mod pool_view;
 pub mod query;
-mod short;
 mod turn;

@@ -124,11 +124,6 @@ impl Dependencies {
         self.waking.contains_key(&id)
     }
 
-    /// How many outcomes live jobs wait for, each counted once for each job.
-    pub fn awaited(&self) -> usize {
-        self.dependents.len() + self.groups.waits()
-    }
-
     /// Whether both hold the same dependencies.
     pub fn same_index(&self, other: &Self) -> bool {
         (&self.deps, &self.dependents) == (&other.deps, &other.dependents)

@@ -171,11 +171,6 @@ impl Groups {
         Some((id, met))
     }
 
-    /// How many dependencies on groups are open.
-    pub fn waits(&self) -> usize {
-        self.waits.len()
-    }
-
     pub fn has_ready(&self) -> bool {
         !self.ready.is_empty()
     }

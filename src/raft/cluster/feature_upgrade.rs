@@ -14,18 +14,32 @@ use std::{
 };
 
 use futures::future::join_all;
+use tokio::{
+    sync::oneshot,
+    time::{Instant, timeout_at},
+};
 
 use crate::{
-    queue::feature_level::FeatureLevel,
+    queue::{command::Clocks, feature_level::FeatureLevel},
     raft::{
         core::NodeCore,
         level_hold::LevelHold,
         peer::connections::CallError,
         peer::message::{LevelQuestion, LevelReply, StatusReply, Topic},
+        types::{Body, Callback, LeaderId, Payload},
     },
 };
 
 const ASK_TIMEOUT: Duration = Duration::from_millis(800);
+/// How long the first write of a new cluster waits for the members to report their versions.
+const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(3);
+
+impl LevelReply {
+    /// The newest level that the member both knows and allows.
+    pub fn allowed(self) -> FeatureLevel {
+        self.max.map_or(self.knows, |max| max.min(self.knows))
+    }
+}
 
 /// What this node's hold does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -36,6 +50,37 @@ pub enum OwnHold {
 }
 
 impl NodeCore {
+    /// Whether the cluster is new and its initial feature level is undecided: no request has been applied, and the level can
+    /// still rise.
+    pub(in crate::raft) fn is_choosing_initial_level(&self) -> bool {
+        let applied = self.replica.summary();
+        applied.clocks == Clocks::default() && applied.feature_level < self.own_level().allowed()
+    }
+
+    /// Raises the level of a new cluster, and waits until the level is applied. The leader calls this before it proposes the
+    /// first request, so that no job is created under the rules of the first release. If a member does not respond, its
+    /// version is unknown and the level stays.
+    pub(in crate::raft) async fn choose_initial_level(&self, leader: LeaderId) {
+        if !self.is_choosing_initial_level() {
+            return;
+        }
+        let Some(level) = self.level_to_raise(&self.member_statuses(BOOTSTRAP_TIMEOUT).await) else { return };
+        let (done, applied) = oneshot::channel();
+        let responder = Callback::new(move |_| _ = done.send(()));
+        let write = self.raft.write(Payload::new(Body::FeatureLevel(level))).responder(responder).with_leader(leader);
+        // If the write fails, this node is no longer the leader, and its successor starts over.
+        if write.await.is_ok() {
+            _ = applied.await;
+        }
+    }
+
+    /// Waits until the leader has chosen the level of a new cluster, or until `deadline`.
+    pub(in crate::raft) async fn wait_for_initial_level(&self, deadline: Instant) {
+        let mut applied = self.replica.index();
+        let chosen = applied.wait_for(|_| !self.is_choosing_initial_level());
+        drop(timeout_at(deadline.min(Instant::now() + BOOTSTRAP_TIMEOUT), chosen).await);
+    }
+
     /// The newest level that every member knows and allows, if it is not in force yet.
     pub(in crate::raft) fn level_to_raise(&self, replies: &BTreeMap<u64, StatusReply>) -> Option<FeatureLevel> {
         let membership = self.membership();

@@ -9,10 +9,11 @@ use std::{
 
 use futures::future::join_all;
 use openraft::{Instant as _, LogIdOptionExt};
-use tokio::time::{Instant, MissedTickBehavior, timeout};
+use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::raft::{
     cluster::feature_upgrade::OwnHold,
+    cluster::stall_check::StallCheck,
     core::NodeCore,
     disk_space::DiskState,
     disk_space::FreeSpace,
@@ -42,11 +43,6 @@ const LOW_SPACE_INTERVAL: Duration = Duration::from_secs(5);
 const CATCH_UP_FACTOR: u64 = 8;
 /// A follower that has not answered for so long does not count as catching up.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
-const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long a leader may make no progress if no other voter is better off. A large request on busy machines takes all of
-/// them some seconds. The next leader, or this one after a restart, would have the same work before it, and the commands of
-/// the pool would have been interrupted for nothing.
-const COMMON_STALL_MS: u64 = 120_000;
 
 /// What the task remembers between its rounds.
 pub struct Maintenance {
@@ -62,8 +58,7 @@ pub struct Maintenance {
     last_rows: Instant,
     next_rows: Place,
     was_member: bool,
-    /// Whether another voter has applied more than this leader, when they were last asked.
-    is_behind: bool,
+    stall: StallCheck,
     /// What the log says about this node's hold of the feature level.
     told_hold: Option<OwnHold>,
 }
@@ -84,7 +79,7 @@ impl Maintenance {
             last_rows: now,
             next_rows: Place::default(),
             was_member: false,
-            is_behind: false,
+            stall: StallCheck::default(),
             told_hold: None,
         }
     }
@@ -96,28 +91,15 @@ impl Maintenance {
         while !self.core.stop.is_set() {
             ticks.tick().await;
             self.core.publish_leadership();
-            self.core.lease.sample(&self.core.options.clock);
             self.core.tell_own_hold(&mut self.told_hold);
             self.check_raft().await;
-            self.check_stall().await;
+            self.stall.check(&self.core).await;
             self.check_snapshot().await;
             self.check_log().await;
             match self.core.leading() {
-                Some(_) => {
-                    self.beat_for_shorter_timers().await;
-                    self.lead().await;
-                }
+                Some(_) => self.lead().await,
                 None => self.follow().await,
             }
-        }
-    }
-
-    /// While the nodes get other timers one after the other, members with short ones need heartbeats more often.
-    async fn beat_for_shorter_timers(&self) {
-        if self.core.hears_shorter_timers()
-            && let Err(error) = self.core.raft.trigger().heartbeat().await
-        {
-            tracing::debug!(%error, "no heartbeat");
         }
     }
 
@@ -135,28 +117,6 @@ impl Maintenance {
             self.core.stop.because(StopReason::Removed);
         }
         self.was_member |= member;
-    }
-
-    /// Makes a leader hand over if its disk hangs or apply is stuck. Heartbeats do not depend on either, so it would
-    /// otherwise lead for ever.
-    async fn check_stall(&self) {
-        let core = &self.core;
-        let stalled = || {
-            let (log, apply) = (core.log.pace().writes.stalled_ms(), core.applier.pace().stalled_ms());
-            if self.is_behind || apply >= COMMON_STALL_MS { log.max(apply) } else { log }
-        };
-        if core.leading().is_none() || stalled() < core.options.raft.stall_ms {
-            return;
-        }
-        if core.voters().len() == 1 && stalled() < COMMON_STALL_MS {
-            return;
-        }
-        tracing::error!(stalled_ms = stalled(), "this leader makes no progress and hands over");
-        let handed = timeout(HAND_OVER_TIMEOUT, core.hand_over(None, Instant::now() + HAND_OVER_TIMEOUT)).await;
-        let stalled_ms = stalled();
-        if !matches!(handed, Ok(Ok(_))) && core.leading().is_some() && stalled_ms >= core.options.raft.stall_ms {
-            core.stop.because(StopReason::Stalled { stalled_ms });
-        }
     }
 
     async fn check_snapshot(&mut self) {
@@ -204,7 +164,7 @@ impl Maintenance {
         let interval = if self.core.wall_clock.borrow().is_known() { CLOCKS_INTERVAL } else { STATUS_INTERVAL };
         if self.core.is_formed() && self.last_clocks.is_none_or(|last| last.elapsed() >= interval) {
             self.last_clocks = Some(Instant::now());
-            let replies = self.ask_members().await;
+            let replies = self.core.member_statuses(STATUS_TIMEOUT).await;
             self.core.compare_wall_clocks(&replies);
         }
     }
@@ -213,8 +173,8 @@ impl Maintenance {
         let term = self.core.leading().map(|leader| leader.term);
         if self.last_status.elapsed() >= STATUS_INTERVAL || self.status_term != term {
             (self.last_status, self.status_term) = (Instant::now(), term);
-            let replies = self.ask_members().await;
-            self.is_behind = self.core.is_behind(&replies);
+            let replies = self.core.member_statuses(STATUS_TIMEOUT).await;
+            self.stall.compare_applied(&self.core, &replies);
             self.core.check_disk_space(&replies);
             self.core.compare_wall_clocks(&replies);
             self.compare_hashes(&replies).await;
@@ -235,19 +195,6 @@ impl Maintenance {
             // The mark and its verdict are no reason for another mark.
             self.marked_at = applied + 2;
         }
-    }
-
-    async fn ask_members(&self) -> BTreeMap<u64, StatusReply> {
-        let core = &self.core;
-        let membership = core.membership();
-        let others = membership.membership().nodes().filter(|(id, _)| **id != core.options.id);
-        let asking = others.map(|(&id, member)| async move {
-            let reply = core.ask((id, member), Topic::Status, &StatusQuestion, STATUS_TIMEOUT).await;
-            reply.ok().map(|reply: StatusReply| (id, reply))
-        });
-        let mut replies: BTreeMap<_, _> = join_all(asking).await.into_iter().flatten().collect();
-        replies.insert(core.options.id, core.own_status());
-        replies
     }
 
     /// Writes the members' hashes at the last mark into the log, once all members that answer have applied it.
@@ -288,6 +235,19 @@ fn lowest_reachable(followers: impl Iterator<Item = (Duration, u64)>, first: u64
 }
 
 impl NodeCore {
+    /// The status of this node and of every member that responds within `timeout`.
+    pub(in crate::raft) async fn member_statuses(&self, timeout: Duration) -> BTreeMap<u64, StatusReply> {
+        let membership = self.membership();
+        let others = membership.membership().nodes().filter(|(id, _)| **id != self.options.id);
+        let requests = others.map(|(&id, member)| async move {
+            let reply = self.ask((id, member), Topic::Status, &StatusQuestion, timeout).await;
+            reply.ok().map(|reply: StatusReply| (id, reply))
+        });
+        let mut replies: BTreeMap<_, _> = join_all(requests).await.into_iter().flatten().collect();
+        replies.insert(self.options.id, self.own_status());
+        replies
+    }
+
     /// Requests a snapshot. Returns once it is requested, not once it is built.
     pub async fn snapshot(&self) {
         if let Err(error) = self.raft.trigger().snapshot().await {
@@ -319,12 +279,6 @@ impl NodeCore {
         let reached = |id| Some(metrics.replication.as_ref()?.get(id)?.as_ref()?.index);
         let lagging = lowest_reachable(heard.filter_map(|(id, silent)| Some((silent, reached(id)?))), first);
         lagging.into_iter().chain(self.snapshots.taken.lowest(Instant::now())).min()
-    }
-
-    /// Whether another voter has applied more than this node.
-    fn is_behind(&self, replies: &BTreeMap<u64, StatusReply>) -> bool {
-        let own = self.replica.summary().index;
-        self.voters().iter().any(|id| replies.get(id).is_some_and(|reply| reply.applied > own))
     }
 
     /// Determines the disk state of a majority of the voters: of three, the second-best disk counts.
@@ -361,7 +315,7 @@ impl NodeCore {
         let ahead_ms =
             |wall_ms: u64| i64::try_from(i128::from(wall_ms) - i128::from(clock.monotonic_ms())).unwrap_or(i64::MAX);
         let answers = replies.iter().map(|(&id, reply)| (id, ahead_ms(reply.wall_ms))).collect();
-        let logged = ahead_ms(self.replica.summary().wall.0);
+        let logged = ahead_ms(self.replica.summary().clocks.wall.0);
         let before = self.wall_clock.borrow().clone();
         let now = before.compare(answers, self.voters(), clock.own_ahead_ms(), logged);
         clock.agree(now.time());

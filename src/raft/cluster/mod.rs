@@ -1,6 +1,7 @@
 //! Members, backup, restore, and each node's upkeep.
 
 pub mod backup;
+pub mod command_permit;
 pub mod departure;
 pub mod error;
 pub mod exposure;
@@ -13,7 +14,7 @@ pub mod other_machines;
 pub mod outputs;
 pub mod restore;
 pub mod rows_check;
-pub mod sole_vote;
+pub mod stall_check;
 pub mod status;
 pub mod stop_permission;
 pub mod transfer;

@@ -84,22 +84,6 @@ impl NodeCore {
         }
     }
 
-    pub fn leads_until_ms(&self) -> Option<u64> {
-        self.leading()?;
-        let lease = std::time::Duration::from_millis(self.leader_lease_ms());
-        if self.voters() == std::collections::BTreeSet::from([self.options.id]) {
-            return Some(self.options.clock.monotonic_ms() + self.options.raft.timers.election_max_ms);
-        }
-        let asked = tokio::time::Instant::now().checked_sub(self.metrics().last_quorum_acked?.elapsed())?;
-        self.lease.end(asked, lease)
-    }
-
-    /// Whether this node leads but no longer hears a majority. Another node may lead by now.
-    pub(in crate::raft) fn is_cut_off(&self) -> bool {
-        let now = self.options.clock.monotonic_ms();
-        self.leading().is_some() && self.leads_until_ms().is_none_or(|until| until <= now)
-    }
-
     fn role(&self, stopped: bool, state: ServerState) -> Role {
         match state {
             _ if stopped => Role::Stopped,

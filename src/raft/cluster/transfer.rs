@@ -6,14 +6,14 @@
 
 use std::{cmp::Reverse, sync::Arc, time::Duration};
 
-use openraft::raft::{TransferLeaderRequest, TransferLeaderResponse};
 use tokio::time::{Instant, timeout};
 
 use crate::raft::{
     cluster::error::{MembershipError, Outcome},
     core::NodeCore,
     peer::message::Topic,
-    types::{LogId, TypeConfig, Vote},
+    peer::raft_message::{TransferRequest, TransferResponse},
+    types::{LogId, Vote},
 };
 
 /// How long a new leader waits for a voter that answers, before it reports that none does.
@@ -93,9 +93,8 @@ impl NodeCore {
         let member = self.must_know(next)?;
         // A leader begins with an entry of its own, so the last one is its own as well.
         let last = self.metrics().last_log_index.map(|index| LogId { leader_id, index });
-        let request = TransferLeaderRequest::<TypeConfig>::new(vote, next, last);
-        let asked: Result<TransferLeaderResponse<TypeConfig>, _> =
-            self.ask((next, &member), Topic::Transfer, &request, lease).await;
+        let request = TransferRequest { from_leader: vote, to: next, last_log_id: last };
+        let asked: Result<TransferResponse, _> = self.ask((next, &member), Topic::Transfer, &request, lease).await;
         let refused = match asked {
             Ok(taken) => taken.err().map(|error| error.to_string()),
             Err(error) => Some(error.to_string()),

@@ -10,7 +10,7 @@
 //! connection may still be accepted or reset. Neither is evidence, so the voter tries again.
 //!
 //! Reads stay linearizable, because they use the read index and not the lease. What an old leader does outside Raft
-//! ends at [`leads_until_ms`](crate::raft::Node::leads_until_ms), and its successor waits that long anyway.
+//! ends with its [`CommandPermit`](crate::raft::CommandPermit), which does not rely on the lease that a voter drops here.
 
 use std::{
     collections::BTreeSet,

@@ -91,6 +91,11 @@ impl LogStore {
         self.newest.subscribe()
     }
 
+    /// Whether the entry at `index` is on this node's disk.
+    pub fn is_durable(&self, index: u64) -> bool {
+        index < self.tail().durable_below()
+    }
+
     /// About how many bytes of entries the log holds.
     pub fn bytes(&self) -> u64 {
         self.tail().held_bytes()

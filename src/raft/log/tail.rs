@@ -45,6 +45,11 @@ impl Tail {
         self.last.map_or(0, |id| id.index + 1)
     }
 
+    /// Entries below this index are on disk.
+    pub fn durable_below(&self) -> u64 {
+        self.durable_below
+    }
+
     /// Limits `[start, end)` to the entries that the log has.
     pub fn clamp(&self, start: u64, end: u64) -> (u64, u64) {
         (start.max(self.first_index()), end.min(self.next_index()))

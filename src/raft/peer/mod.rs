@@ -3,4 +3,5 @@
 
 pub mod connections;
 pub mod message;
+pub mod raft_message;
 pub mod wire;

@@ -1,14 +1,11 @@
-//! Changes the replicated state.
+//! The apply thread, which is the only writer of the replicated state.
 //!
-//! Committed entries are applied in chunks. The rows, position and hash of a chunk are written in one batch; only then
-//! are callers answered and listeners told. A panic here means a broken invariant or an unreadable disk. The process
+//! Committed entries are applied in chunks. The rows, position and hash of a chunk are written in one batch, and only then
+//! are callers and listeners notified. A panic outside the core means a broken invariant or an unreadable disk. The process
 //! then aborts, because a replica that skipped an entry would be worse than none.
 //!
-//! A light chunk (`light.rs`) is applied where Raft runs, which saves two wakes of threads on each node. But Raft must not
-//! wait, or the followers elect another leader. So a thread applies the chunk if it is not light, if even that may be long
-//! work in this state or was a moment ago, or if a reader holds the lock. The thread also goes on with a chunk if the store
-//! makes writes wait, or if the core panics and the state has to be loaded again. openraft hands over one chunk at a time, so
-//! they stay in order.
+//! Applying small entries on the consensus thread would save two thread wakeups. But the cost of an entry depends on the
+//! state and the disk, so no rule can tell in advance that an entry will not delay a heartbeat.
 
 use crate::queue::feature_level::FeatureLevel;
 use std::{
@@ -23,7 +20,6 @@ use xxhash_rust::xxh3::Xxh3;
 
 use crate::raft::{
     stall::StallMeter,
-    state::light::{Caution, is_light},
     state::recovery::{Apply, LeftOut, Program},
     state::replica::{Applied, AppliedBatch, AppliedEntry, Current, Replica, Summary},
     state::rows::{put_changes, with_rows},
@@ -49,9 +45,9 @@ pub type Item = (LogEntry, Option<ApplyResponder<TypeConfig>>);
 
 /// A task for the apply thread. Nothing else changes the state meanwhile.
 enum Task {
-    /// Applies what is left of a chunk.
+    /// Applies a chunk of entries.
     Apply {
-        chunk: Chunk,
+        items: Vec<Item>,
         done: oneshot::Sender<Result<(), io::Error>>,
     },
     /// Replaces the whole state.
@@ -62,7 +58,7 @@ enum Task {
     End,
 }
 
-/// Applies entries, here or on the thread. Clones share it.
+/// Sends entries to the apply thread. Clones share the thread.
 #[derive(Clone)]
 pub struct Applier {
     tasks: mpsc::Sender<Task>,
@@ -81,13 +77,6 @@ struct Work {
     program: Program,
     stop: Stop,
     pace: StallMeter,
-    caution: Caution,
-}
-
-/// A chunk of entries, and how far it is applied.
-struct Chunk {
-    items: Vec<Item>,
-    done: Done,
 }
 
 /// Entries that are to be applied.
@@ -109,20 +98,15 @@ struct Done {
 impl Applier {
     pub fn start(replica: Arc<Replica>, node: u64, program: Program, stop: Stop) -> io::Result<(Self, ApplyThread)> {
         let (tasks, waiting) = mpsc::channel(TASKS_MAX);
-        let (pace, caution) = (StallMeter::default(), Caution::default());
-        let work = Arc::new(Work { replica, node, program, stop, pace, caution });
+        let work = Arc::new(Work { replica, node, program, stop, pace: StallMeter::default() });
         let (here, there) = (Arc::clone(&work), work);
         let thread = std::thread::Builder::new().name("raft-apply".to_owned()).spawn(move || there.run(waiting))?;
         Ok((Self { tasks: tasks.clone(), work: here }, ApplyThread { thread, tasks }))
     }
 
     pub async fn apply(&self, items: Vec<Item>) -> Result<(), io::Error> {
-        // The place comes first: readers wait for what is left of a chunk, so the thread has to get it at once.
-        let place = self.tasks.reserve().await.map_err(|_| ended())?;
-        let chunk = Chunk { items, done: Done::default() };
-        let Some(chunk) = self.work.apply_here(chunk)? else { return Ok(()) };
         let (done, waiting) = oneshot::channel();
-        place.send(Task::Apply { chunk, done });
+        self.tasks.send(Task::Apply { items, done }).await.map_err(|_| ended())?;
         waiting.await.map_err(|_| ended())?
     }
 
@@ -169,30 +153,22 @@ impl Work {
         let _guard = Vital(FAILED);
         while let Some(task) = tasks.blocking_recv() {
             self.pace.begin();
-            // A caller may have gone; the state is changed all the same. It hears of the end after the meter does, because
-            // the next chunk may begin on its thread.
+            self.pace.begin();
+            // The state changes even if the caller no longer waits for the result.
             match task {
-                Task::Apply { chunk, done } => {
-                    let applied = self.apply(chunk).map_err(io::Error::from);
-                    self.pace.end();
-                    drop(done.send(applied));
-                }
+                Task::Apply { items, done } => drop(done.send(self.apply(items).map_err(io::Error::from))),
                 Task::Replace { current, done } => {
                     self.replace(*current);
-                    self.pace.end();
                     _ = done.send(());
                 }
-                // Whoever has a place in the queue may still leave a chunk unfinished.
-                Task::End => {
-                    self.pace.end();
-                    tasks.close();
-                }
+                Task::End => tasks.close(),
             }
+            self.pace.end();
         }
     }
 
     fn replace(&self, current: Current) {
-        let summary = current.applied.summary();
+        let summary = current.summary();
         self.replica.replace(current).store.supersede();
         self.replica.bytes_since_snapshot.store(0, Ordering::Relaxed);
         let index = summary.index;
@@ -200,62 +176,27 @@ impl Work {
         self.replica.announce(AppliedBatch { index, entries: Vec::new(), skipped: true });
     }
 
-    /// Applies a chunk if that is light work, and waits for nobody. Returns the chunk if the thread has to go on with it.
-    fn apply_here(&self, mut chunk: Chunk) -> Result<Option<Chunk>, StorageError> {
-        // The runtime would only end the task that panics.
-        let _guard = Vital(FAILED);
-        if self.caution.is_due() || !is_light(chunk.items.iter().map(|(entry, _)| entry)) {
-            return Ok(Some(chunk));
-        }
-        let current = self.replica.try_current_mut().filter(|current| current.state.has_short_steps());
-        let Some(mut current) = current else { return Ok(Some(chunk)) };
-        while !chunk.is_done() {
-            let Some(done) = Program::try_apply(&mut current, &self.entries(&chunk)) else { return Ok(Some(chunk)) };
-            let done = done?;
-            let batch = self.batch(&mut current, &done)?;
-            chunk.done.append(done);
-            current.unwritten = self.stopping(current.store.write_at_once(batch))?;
-            if current.unwritten.is_some() {
-                return Ok(Some(chunk));
-            }
-            self.keep_marked(&current);
-        }
-        let summary = current.applied.summary();
-        drop(current);
-        self.publish(chunk, summary);
-        self.caution.note(self.pace.end());
-        Ok(None)
-    }
-
-    /// Applies a chunk, or what [`Work::apply_here`] has left of it.
-    fn apply(&self, mut chunk: Chunk) -> Result<(), StorageError> {
+    fn apply(&self, items: Vec<Item>) -> Result<(), StorageError> {
+        let mut done = Done::default();
         let summary = {
             let mut current = self.replica.current_mut();
-            if let Some(batch) = current.unwritten.take() {
-                self.stopping(current.store.write(batch))?;
-                self.keep_marked(&current);
+            while done.count < items.len() {
+                let entries = Entries { work: self, items: &items[done.count..] };
+                done.append(self.apply_to_mark(&mut current, &entries)?);
             }
-            while !chunk.is_done() {
-                let done = self.apply_to_mark(&mut current, &self.entries(&chunk))?;
-                chunk.done.append(done);
-            }
-            current.applied.summary()
+            current.summary()
         };
-        self.publish(chunk, summary);
+        self.publish(items, done, summary);
         Ok(())
     }
 
-    /// Answers the callers, and tells the listeners.
-    fn publish(&self, Chunk { items, done }: Chunk, summary: Summary) {
+    /// Responds to the callers and notifies the listeners.
+    fn publish(&self, items: Vec<Item>, done: Done, summary: Summary) {
         self.replica.bytes_since_snapshot.fetch_add(done.bytes, Ordering::Relaxed);
         self.replica.moved_to(summary);
         let responders = items.into_iter().filter_map(|(_, responder)| responder);
         responders.zip(done.answers).for_each(|(responder, answers)| responder.send(answers));
         self.replica.announce(AppliedBatch { index: summary.index, entries: done.entries, skipped: false });
-    }
-
-    fn entries<'a>(&'a self, chunk: &'a Chunk) -> Entries<'a> {
-        Entries { work: self, items: &chunk.items[chunk.done.count..] }
     }
 
     /// Applies and stores the entries up to the next hash mark.
@@ -323,7 +264,10 @@ impl Work {
                 let body =
                     payload.take_body().map_err(|error| StorageError::undecodable(current.store.path(), &error))?;
                 let answers = match body {
-                    Body::Queue(work) => apply_work(current, index, &work, self.program.pieces(left_out, index), done),
+                    Body::Queue(work) => {
+                        self.program.delay_for_tests(&work);
+                        apply_work(current, index, &work, self.program.pieces(left_out, index), done)
+                    }
                     Body::HashMark => {
                         current.applied.mark = Some((index, current.applied.hash));
                         Answers::default()
@@ -380,12 +324,6 @@ impl Work {
             }
             _ => {}
         }
-    }
-}
-
-impl Chunk {
-    fn is_done(&self) -> bool {
-        self.done.count == self.items.len()
     }
 }
 

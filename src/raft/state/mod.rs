@@ -1,10 +1,11 @@
-//! The replicated queue on this node. `apply` changes it, `light` says on which thread, `replica` is the state
-//! that others read, `rows` its form on disk, `slice` the hashes by which members compare their rows, `spec_cache` the specs of recent jobs.
+//! This node's replica of the queue. `apply` changes the state, `replica` shares it with readers, and `rows` is its form
+//! on disk. Members compare their rows by the hashes in `slice`, and `spec_cache` holds the specs of recent jobs.
 
 pub mod apply;
-pub mod light;
+pub mod lock;
 pub mod recovery;
 pub mod replica;
 pub mod rows;
 pub mod slice;
 pub mod spec_cache;
+pub mod view;

@@ -15,6 +15,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     panic::{AssertUnwindSafe, catch_unwind, resume_unwind},
+    time::Duration,
 };
 
 use crate::{
@@ -67,11 +68,13 @@ impl Program {
         Pieces::without(left_out.0.get(&entry).cloned().unwrap_or_default(), self.version.ends_with("+panics"))
     }
 
-    /// Applies a chunk of entries. If the core panics, [`Program::apply`] has to go on with the chunk.
-    pub fn try_apply<A: Apply>(current: &mut Current, chunk: &A) -> Option<A::Done> {
-        let done = catch_unwind(AssertUnwindSafe(|| chunk.apply(current, &LeftOut::default()))).ok();
-        current.is_broken = done.is_none();
-        done
+    /// In a debug build whose version ends with `+slow`, makes an entry with a request of the user `slow` take three
+    /// seconds to apply.
+    pub fn delay_for_tests(&self, entry: &Entry) {
+        let is_slow_build = cfg!(debug_assertions) && self.version.ends_with("+slow");
+        if is_slow_build && entry.requests.iter().any(|request| &*request.principal == "slow") {
+            std::thread::sleep(Duration::from_secs(3));
+        }
     }
 
     /// Applies a chunk of entries, again and again if the core panics.
@@ -84,12 +87,7 @@ impl Program {
         knows: FeatureLevel,
         chunk: &A,
     ) -> Result<(A::Done, LeftOut), StorageError> {
-        let (mut left_out, mut is_loaded_again) = (LeftOut::default(), current.is_broken);
-        if current.is_broken {
-            let (entry, what) = failed_on(current, chunk);
-            tracing::error!(entry, what, "{TRIES_AGAIN}");
-            current.reload(knows)?;
-        }
+        let (mut left_out, mut is_loaded_again) = (LeftOut::default(), false);
         loop {
             let panic = match catch_unwind(AssertUnwindSafe(|| chunk.apply(current, &left_out))) {
                 Ok(done) => return Ok((done, left_out)),

@@ -16,7 +16,7 @@ use std::{
     cell::OnceCell,
     collections::BTreeSet,
     sync::{
-        Arc, Mutex, RwLock, RwLockReadGuard, RwLockWriteGuard, TryLockError,
+        Arc, Mutex, RwLockReadGuard, RwLockWriteGuard,
         atomic::{AtomicU64, Ordering},
     },
 };
@@ -25,6 +25,7 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{broadcast, watch};
 
 use crate::raft::{
+    state::lock::StateLock,
     state::rows::{META, PinnedRows, with_rows},
     state::spec_cache::RecentSpecs,
     stop::Stop,
@@ -36,7 +37,7 @@ use crate::{
         State,
         applied::Effect,
         command::Clocks,
-        ids::{JobId, WallMs},
+        ids::JobId,
         job::Spec,
         rows::{Row, RowKey, Rows},
     },
@@ -46,8 +47,6 @@ use crate::{
 pub const APPLIED_KEY: &[u8] = b"applied";
 /// A listener that is more chunks behind than this misses some, and gets an error that says so.
 const BATCHES_MAX: usize = 1024;
-/// Why the lock of the state is never poisoned.
-const ENDS: &str = "a panic under the write lock ends the process";
 
 /// The position of a replica. It is stored in the same batch as the rows that it describes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -104,11 +103,6 @@ impl Applied {
         SnapshotMeta { last_log_id: self.log_id, last_membership: self.membership.clone() }
     }
 
-    pub fn summary(&self) -> Summary {
-        let (index, wall) = (self.index(), self.clocks.wall);
-        Summary { index, hash: self.hash, mark: self.mark, feature_level: self.feature_level, wall }
-    }
-
     pub fn load(store: &Store) -> Result<Self, StorageError> {
         match store.get(META, APPLIED_KEY)? {
             None => Ok(Self::default()),
@@ -153,27 +147,26 @@ pub struct Current {
     pub store: Arc<Store>,
     pub applied: Applied,
     pub recent: RecentSpecs,
-    /// The rows of the last entries, if the store has not taken them yet. Readers wait until it has.
-    pub unwritten: Option<Batch>,
-    /// The core has panicked, so this state is of no use. Readers wait until it is loaded again.
-    pub is_broken: bool,
 }
 
-/// The part of the position that can be read without waiting for apply.
+/// The facts about the state that can be read without the state lock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Summary {
     pub index: u64,
+    pub log_id: Option<LogId>,
     pub hash: u128,
     pub mark: Option<(u64, u128)>,
     pub feature_level: FeatureLevel,
-    /// The wall time of the last entry that has any.
-    pub wall: WallMs,
+    /// The clocks of the last entry that contained requests.
+    pub clocks: Clocks,
+    /// How long a new leader waits before it restarts the jobs of the previous leader's pool.
+    pub pool_timeout_ms: u64,
 }
 
 pub struct Replica {
     /// The newest feature level that this node knows.
     pub knows: FeatureLevel,
-    current: RwLock<Current>,
+    current: StateLock<Current>,
     /// The store of `current`, for readers that must not wait for apply.
     store: Mutex<Arc<Store>>,
     marked: Mutex<Option<(u64, Arc<Pinned>)>>,
@@ -205,11 +198,11 @@ impl Replica {
     pub fn load(store: Arc<Store>, knows: FeatureLevel, stop: Stop) -> Result<Self, StorageError> {
         let current = Current::load(Arc::clone(&store), knows)?;
         let index = watch::Sender::new(current.applied.index());
-        let summary = watch::Sender::new(current.applied.summary());
+        let summary = watch::Sender::new(current.summary());
         let batches = broadcast::Sender::new(BATCHES_MAX);
         let faults = current.state.faults();
         let (left_out_at, common_version) = (AtomicU64::new(faults.last.0), Mutex::new(faults.version.clone()));
-        let (current, store) = (RwLock::new(current), Mutex::new(store));
+        let (current, store) = (StateLock::new(current), Mutex::new(store));
         Ok(Self {
             knows,
             current,
@@ -241,27 +234,15 @@ impl Replica {
     }
 
     pub fn current(&self) -> RwLockReadGuard<'_, Current> {
-        loop {
-            let current = self.current.read().expect(ENDS);
-            if current.unwritten.is_none() && !current.is_broken {
-                return current;
-            }
-            // The apply thread is about to take the lock, and then keeps it until the state is whole.
-            drop(current);
-            std::thread::yield_now();
-        }
+        self.current.read()
     }
 
     pub(in crate::raft) fn current_mut(&self) -> RwLockWriteGuard<'_, Current> {
-        self.current.write().expect(ENDS)
+        self.current.write()
     }
 
-    /// The same, unless a reader has the lock.
-    pub(in crate::raft) fn try_current_mut(&self) -> Option<RwLockWriteGuard<'_, Current>> {
-        match self.current.try_write() {
-            Err(TryLockError::WouldBlock) => None,
-            locked => Some(locked.expect(ENDS)),
-        }
+    pub fn lock(&self) -> &StateLock<Current> {
+        &self.current
     }
 
     /// The rows at the last hash mark, with its index. This never waits for apply either.
@@ -329,7 +310,13 @@ impl Current {
         }
         let mut state = with_rows(&store, |rows| State::load(rows))?;
         state.set_level(applied.feature_level);
-        Ok(Self { state, store, applied, recent: RecentSpecs::default(), unwritten: None, is_broken: false })
+        Ok(Self { state, store, applied, recent: RecentSpecs::default() })
+    }
+
+    pub fn summary(&self) -> Summary {
+        let Applied { log_id, hash, mark, feature_level, clocks, .. } = self.applied;
+        let pool_timeout_ms = self.state.pool().timeout_ms;
+        Summary { index: self.applied.index(), log_id, hash, mark, feature_level, clocks, pool_timeout_ms }
     }
 
     /// Loads the state again from its rows.

@@ -1,4 +1,4 @@
-//! Light entries are applied where Raft runs, but Raft waits neither for readers of the state nor for its store.
+//! Raft waits neither for readers of the state nor for the state store.
 
 use futures::future::join_all;
 
@@ -7,8 +7,7 @@ use super::*;
 /// Longer than any follower waits for a leader.
 const HELD: Duration = Duration::from_secs(2);
 
-/// Hinders the leader in applying, then a follower, while clients submit. All nodes share one thread, so they all stand
-/// still if one of them waits on it.
+/// Hinders the leader in applying, then a follower, while clients submit.
 async fn deposes_no_leader(hinder: fn(&Node)) {
     let cluster = Cluster::formed(3, RaftOptions::test()).await;
     let leader = cluster.leader().await;

@@ -133,11 +133,8 @@ fn apply(own: &str, leave_out_of: Option<u64>, common: Option<&str>, is_unwell: 
     let program = Program { version: own.into(), leave_out_of };
     let command = Command::Cancel { ids: vec![JobId(1)], how: CancelHow::Waiting, reason: None };
     let one = One { program, command, is_unwell: Cell::new(is_unwell) };
-    // Raft's thread tries it first.
-    let applied = catch_unwind(AssertUnwindSafe(|| match Program::try_apply(&mut current, &one) {
-        Some(answers) => answers,
-        None => one.program.apply(&mut current, FeatureLevel::NEWEST, &one).expect("loads again").0,
-    }));
+    let apply = || one.program.apply(&mut current, FeatureLevel::NEWEST, &one).expect("loads again").0;
+    let applied = catch_unwind(AssertUnwindSafe(apply));
     applied.map(|mut answers| answers.remove(0))
 }
 

@@ -1,5 +1,7 @@
 //! Nodes of different versions in one cluster. In these tests a version is the feature level that a node knows.
 
+use openraft::{EntryPayload, storage::RaftLogReader};
+
 use super::*;
 use crate::queue::{
     command::{Claim, LeaseAction, LeaseItem, Wanted},
@@ -7,6 +9,7 @@ use crate::queue::{
     job::{Depends, FinalStatuses, JobRef, Reason},
     rows::{Row, RowKey, Rows},
 };
+use crate::raft::types::{Body, LogEntry};
 
 /// The leader writes a mark after it has asked the members, so a new mark shows that it knows their feature levels.
 fn knowing(level: u32) -> RaftOptions {
@@ -190,5 +193,46 @@ async fn leader_that_has_replaced_itself_raises_no_level() {
     assert_eq!(old.replace(1, None, &new.peer_address(), soon()).await, Ok((2, None)));
     assert_eq!(old.core().level_to_raise(&[(2, new.core().own_status())].into()), None);
     until("its successor raises it", async || new.feature_level() == FeatureLevel(3)).await;
+    cluster.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn first_request_of_a_new_cluster_is_applied_at_the_newest_level() {
+    for size in [1, 3] {
+        let cluster = Cluster::started(size, RaftOptions::test()).await;
+        let mut batches = cluster.node(1).applied_batches();
+        cluster.node(1).init(IfOpen::Refuse).await.expect("forms");
+        let submitting = async {
+            while cluster.node(1).propose_anywhere(submit(10), soon()).await.is_err() {
+                tokio::task::yield_now().await;
+            }
+        };
+        tokio::time::timeout(PATIENCE, submitting).await.expect("commits");
+        let first = loop {
+            if let Some(entry) = batches.recv().await.expect("no batch is missed").entries.first() {
+                break entry.index;
+            }
+        };
+        let mut log = cluster.node(1).core().log.clone();
+        let earlier = log.try_get_log_entries(0..first).await.expect("reads");
+        let raises_level = |entry: &LogEntry| match &entry.payload {
+            EntryPayload::Normal(payload) => payload.take_body().ok() == Some(Body::FeatureLevel(FeatureLevel::NEWEST)),
+            _ => false,
+        };
+        assert!(earlier.iter().any(raises_level), "{size} nodes: the first request is entry {first}");
+        drop(log);
+        cluster.shutdown().await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn new_cluster_with_a_silent_founder_accepts_writes_at_the_first_level() {
+    let mut cluster = Cluster::started(3, RaftOptions::test()).await;
+    // Node 3 is an unknown version for as long as it does not respond. The hold keeps the level until node 3 is gone.
+    cluster.level_max.set(Some(FeatureLevel::FIRST));
+    cluster.node(1).init(IfOpen::Refuse).await.expect("forms");
+    cluster.halt(3).await;
+    cluster.level_max.set(None);
+    assert_eq!(cluster.leader().await.feature_level(), FeatureLevel::FIRST);
     cluster.shutdown().await;
 }

@@ -97,19 +97,19 @@ async fn promote_waits_until_nobody_relies_on_the_sole_voter() {
     let leader = cluster.leader().await;
     let new = cluster.join(2).await;
     assert_eq!(leader.add(None, &new.peer_address()).await, Ok(2));
-    let held = leader.sole_vote().expect("a learner does not vote");
+    let held = unlimited_permit(&leader).expect("a learner does not vote");
     let promoting = tokio::spawn({
         let leader = leader.clone();
         async move { leader.promote(2, soon()).await }
     });
-    until("nobody relies on it any more", async || leader.sole_vote().is_none()).await;
+    until("nobody relies on it any more", async || unlimited_permit(&leader).is_none()).await;
     assert_eq!(leader.core().voters(), BTreeSet::from([1]));
     drop(held);
     assert_eq!(promoting.await.expect("it ends"), Ok(()));
     assert_eq!(leader.core().voters(), BTreeSet::from([1, 2]));
-    assert!(leader.sole_vote().is_none());
+    assert!(unlimited_permit(&leader).is_none());
     assert_eq!(leader.remove(2, soon()).await, Ok(None));
-    until("it is alone again", async || leader.sole_vote().is_some()).await;
+    until("it is alone again", async || unlimited_permit(&leader).is_some()).await;
     cluster.shutdown().await;
 }
 
@@ -464,4 +464,9 @@ async fn refusal(address: &str, envelope: &Envelope) -> PeerRefusal {
         Err(CallError::Refused { refusal, .. }) => refusal,
         other => panic!("not refused: {other:?}"),
     }
+}
+
+/// The permit of a sole voter, whose commands have no deadline.
+fn unlimited_permit(node: &Node) -> Option<PermitExtension> {
+    node.command_permit()?.extension.filter(|extension| extension.until_ms.is_none())
 }

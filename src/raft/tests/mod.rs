@@ -15,6 +15,7 @@ mod features;
 mod large;
 mod members;
 mod nemesis;
+mod permits;
 mod restores;
 mod snapshots;
 mod suite;

@@ -1,7 +1,10 @@
-//! Raft's requests between nodes: `network` sends them for openraft, `server` answers them.
+//! Requests between nodes. `network` sends openraft's requests. `server` receives all requests, and passes them to
+//! `raft_requests` or `service`.
 
 pub mod commit_delay;
 #[cfg(test)]
 pub mod losses;
 pub mod network;
+pub mod raft_requests;
 pub mod server;
+mod service;

@@ -23,12 +23,13 @@ use openraft::{
     type_config::alias::WatchReceiverOf,
 };
 use serde::{Serialize, de::DeserializeOwned};
-use tokio::sync::watch;
+use tokio::{sync::watch, time::Instant};
 
 use crate::raft::{
     options::Timers,
     peer::connections::{CallError, Peers, ProcessLink, Purpose},
     peer::message::{Envelope, PROTOCOL, PeerRefusal, SnapshotPrologue, Topic},
+    peer::raft_message as wire,
     progress::{self, Limits},
     snapshot::{Contents, Snapshot},
     stop::{Stop, StopReason},
@@ -70,13 +71,16 @@ pub struct Client {
     cluster: Arc<dyn Fn() -> Option<ClusterId> + Send + Sync>,
     line: Arc<ProcessLink>,
     votes: Arc<ProcessLink>,
-    append_timeout: Option<Duration>,
+    append_timeout: Duration,
     newest: watch::Receiver<u64>,
     stop: Stop,
     timers: Timers,
     metrics: Metrics,
     /// The last entry that the node has acknowledged, and the term of the leader who sent it.
     acknowledged: Option<(u64, u64)>,
+    purpose: Purpose,
+    /// A leader creates its clients when its term begins or the membership changes.
+    created: Instant,
 }
 
 impl Network {
@@ -87,12 +91,14 @@ impl Network {
             cluster: Arc::clone(&self.cluster),
             line: self.peers.line(&member.peer, purpose),
             votes: self.peers.line(&member.peer, Purpose::Vote),
-            append_timeout: (purpose == Purpose::Replication).then_some(self.append_timeout),
+            append_timeout: self.append_timeout,
             newest: self.newest.clone(),
             stop: self.stop.clone(),
             timers: self.timers,
             metrics: Arc::clone(&self.metrics),
             acknowledged: None,
+            purpose,
+            created: Instant::now(),
         }
     }
 }
@@ -154,10 +160,13 @@ impl Client {
         membership.log_id().map(|id| id.index)
     }
 
-    /// How much longer this node is to be silent, as a leader that most members do not answer.
+    /// How much longer this leader must stay silent because a majority does not respond.
     fn silence(&self) -> Option<Duration> {
-        let answered = self.metrics.get()?.borrow_watched().last_quorum_acked?;
-        self.timers.silence(answered.elapsed())
+        let metrics = self.metrics.get()?.borrow_watched();
+        if metrics.membership_config.membership().voter_ids().eq([self.envelope.from]) {
+            return None;
+        }
+        self.timers.silence(metrics.last_quorum_acked.map_or_else(|| self.created.elapsed(), |at| at.elapsed()))
     }
 
     /// Stops this node if a node with a newer membership does not know it: it was removed while it was away.
@@ -170,13 +179,13 @@ impl Client {
     }
 
     /// Warns if the node lacks an entry that it has acknowledged to the same leader.
-    fn compare(&mut self, rpc: &AppendEntriesRequest<TypeConfig>, answer: &AppendEntriesResponse<TypeConfig>) {
+    fn compare(&mut self, rpc: &wire::AppendRequest, answer: &wire::AppendResponse) {
         let term = rpc.vote.leader_id.term;
         let before = rpc.prev_log_id.map_or(0, |id| id.index);
-        let last = rpc.entries.last().map_or(before, |entry| entry.log_id.index);
+        let last = rpc.last_log_id().map_or(0, |id| id.index);
         match answer {
-            AppendEntriesResponse::Success => self.acknowledged = self.acknowledged.max(Some((term, last))),
-            AppendEntriesResponse::Conflict if self.acknowledged >= Some((term, before)) => {
+            wire::AppendResponse::Success => self.acknowledged = self.acknowledged.max(Some((term, last))),
+            wire::AppendResponse::Conflict if self.acknowledged >= Some((term, before)) => {
                 self.acknowledged = None;
                 tracing::error!(
                     member = self.envelope.to,
@@ -185,9 +194,9 @@ impl Client {
                      was synced. It may break its votes as well: replace it (docs/operations.md, `Replace a node`)"
                 );
             }
-            AppendEntriesResponse::PartialSuccess(_)
-            | AppendEntriesResponse::Conflict
-            | AppendEntriesResponse::HigherVote(_) => {}
+            wire::AppendResponse::PartialSuccess(_)
+            | wire::AppendResponse::Conflict
+            | wire::AppendResponse::HigherVote(_) => {}
         }
     }
 
@@ -198,7 +207,7 @@ impl Client {
         let chunks = stream::iter([Ok(prologue)]).chain(snapshot.snapshot.chunks());
         let (chunks, overdue) = progress::watched(chunks, Limits::SNAPSHOT);
         tokio::select! {
-            sent = self.line.send(Topic::Snapshot, self.envelope(), chunks) => sent,
+            sent = self.line.send(Topic::Snapshot, self.envelope(), chunks) => sent.map(|response: wire::SnapshotResponse| response.into()),
             () = overdue => Err(self.line.stands_still()),
         }
     }
@@ -212,7 +221,12 @@ impl RaftNetworkV2<TypeConfig> for Client {
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let within = self.append_timeout.unwrap_or(option.hard_ttl());
+        let is_heartbeat = self.purpose == Purpose::Heartbeat;
+        let within = if is_heartbeat { option.hard_ttl() } else { self.append_timeout };
+        if is_heartbeat && self.silence().is_some() {
+            return Err(RPCError::Timeout(self.timed_out(Topic::Append, within)));
+        }
+        let rpc = wire::AppendRequest::from(rpc);
         let answer = self.ask(&self.line, Topic::Append, &rpc, within).await;
         if matches!(answer, Err(RPCError::Timeout(_)))
             && let Some(silence) = self.silence()
@@ -222,7 +236,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
         }
         let answer = answer?;
         self.compare(&rpc, &answer);
-        Ok(answer)
+        Ok(answer.into())
     }
 
     fn stream_append<S>(
@@ -242,7 +256,9 @@ impl RaftNetworkV2<TypeConfig> for Client {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.ask(&self.votes, Topic::Vote, &rpc, option.hard_ttl()).await
+        let request = wire::VoteRequest::from(rpc);
+        let response: wire::VoteResponse = self.ask(&self.votes, Topic::Vote, &request, option.hard_ttl()).await?;
+        Ok(response.into())
     }
 
     async fn pre_vote(
@@ -250,7 +266,9 @@ impl RaftNetworkV2<TypeConfig> for Client {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.ask(&self.votes, Topic::PreVote, &rpc, option.hard_ttl()).await
+        let request = wire::VoteRequest::from(rpc);
+        let response: wire::VoteResponse = self.ask(&self.votes, Topic::PreVote, &request, option.hard_ttl()).await?;
+        Ok(response.into())
     }
 
     async fn full_snapshot(
@@ -278,7 +296,10 @@ impl RaftNetworkV2<TypeConfig> for Client {
         rpc: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.ask(&self.votes, Topic::Transfer, &rpc, option.hard_ttl()).await
+        let request = wire::TransferRequest::from(rpc);
+        let response: wire::TransferResponse =
+            self.ask(&self.votes, Topic::Transfer, &request, option.hard_ttl()).await?;
+        Ok(response.map_err(Into::into))
     }
 
     fn backoff(&self) -> Option<Backoff> {

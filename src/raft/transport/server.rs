@@ -1,38 +1,35 @@
-//! Answers requests from other nodes.
+//! The server side of the peer port. It runs on the consensus thread and passes every request that is not part of Raft to
+//! [`service`].
 //!
-//! A node answers only requests for its own cluster, id and disk ([`Envelope`]). A node without a cluster answers only
-//! a probe, an introduction and an invitation, so an empty disk under an old id never votes.
+//! A node accepts only requests for its own cluster, ID and disk ([`Envelope`]). A node without a cluster accepts only a
+//! probe, an introduction and an invitation, so an empty disk under an old ID never votes.
 
 use std::{
     io,
     net::{IpAddr, SocketAddr},
-    path::Path,
-    sync::{Arc, atomic::Ordering},
+    sync::Arc,
     time::Duration,
 };
 
 use bytes::{Bytes, BytesMut};
-use openraft::{
-    errors::Fatal,
-    raft::{AppendEntriesRequest, AppendEntriesResponse, VoteRequest, VoteResponse},
-};
 use serde::{Serialize, de::DeserializeOwned};
-use tokio::{net::TcpStream, sync::Semaphore, time::timeout};
-use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use tokio::{net::TcpStream, runtime::Handle, time::timeout};
+use tokio_util::{
+    sync::CancellationToken,
+    task::{AbortOnDropHandle, TaskTracker},
+};
 
 use crate::codec::{self, Format};
 use crate::connect::{Listener, Place};
 use crate::raft::{
     core::NodeCore,
-    peer::message::{
-        Departure, Envelope, HasFile, Head, Invitation, Leave, LevelQuestion, OutputQuestion, PROTOCOL, PeerRefusal,
-        Probe, Propose, ReadIndex, Removed, RowsQuestion, SnapshotPrologue, StatusQuestion, Topic, VersionQuestion,
-    },
+    peer::message::{Envelope, Head, PROTOCOL, PeerRefusal, ReadIndex, SnapshotPrologue, Topic},
+    peer::raft_message::SnapshotResponse,
     peer::wire::Wire,
     snapshot::paced_file::PacedFile,
     snapshot::{Contents, Incoming, Snapshot},
     stop::StopReason,
-    types::TypeConfig,
+    transport::service,
 };
 use crate::tls::{Changes, PeerFacts, Port};
 
@@ -43,14 +40,23 @@ const QUESTION_BYTES_MAX: usize = 512 << 20;
 /// How long a connection that was made on old terms may stay unused. Other nodes use theirs every few seconds.
 const UNUSED_AFTER_CHANGE: Duration = Duration::from_secs(20);
 
-type Append = AppendEntriesRequest<TypeConfig>;
-type Appended = AppendEntriesResponse<TypeConfig>;
-type Vote = VoteRequest<TypeConfig>;
+/// What every connection needs.
+#[derive(Clone)]
+struct Server {
+    core: Arc<NodeCore>,
+    /// The runtime for requests that are not part of Raft.
+    services: Handle,
+    tasks: TaskTracker,
+}
 
-/// Answers other nodes until `cancel`. Requests in progress are then dropped, and all tasks have ended when this
+/// Serves other nodes until `cancel`. Requests in progress are then dropped, and all tasks have finished when this function
 /// returns.
-pub async fn serve(listener: Listener, core: Arc<NodeCore>, cancel: CancellationToken) {
-    let connections = TaskTracker::new();
+pub async fn serve(listener: Listener, core: Arc<NodeCore>, services: Handle, cancel: CancellationToken) {
+    let listener = match listener.into_current_runtime() {
+        Ok(listener) => listener,
+        Err(error) => return core.stop.because(StopReason::Raft(format!("cannot listen on the peer port: {error}"))),
+    };
+    let server = Server { core, services, tasks: TaskTracker::new() };
     loop {
         let accepted = tokio::select! {
             () = cancel.cancelled() => break,
@@ -58,23 +64,23 @@ pub async fn serve(listener: Listener, core: Arc<NodeCore>, cancel: Cancellation
         };
         let (stream, from, place) = accepted;
         let place = Arc::new(place);
-        let serving = connection(stream, (from, Arc::clone(&place)), Arc::clone(&core), cancel.clone());
-        place.is_served_by(connections.spawn(serving).abort_handle());
+        let serving = connection(stream, (from, Arc::clone(&place)), server.clone(), cancel.clone());
+        place.is_served_by(server.tasks.spawn(serving).abort_handle());
     }
     drop(listener);
-    connections.close();
-    connections.wait().await;
+    server.tasks.close();
+    server.tasks.wait().await;
 }
 
 /// Answers one connection. Other nodes keep their connections open, so only `cancel` ends it when this node stops.
 async fn connection(
     stream: TcpStream,
     (from, place): (SocketAddr, Arc<Place>),
-    core: Arc<NodeCore>,
+    server: Server,
     cancel: CancellationToken,
 ) {
     let ended = tokio::select! {
-        ended = converse(stream, (from, &place), &core) => ended,
+        ended = converse(stream, (from, &place), &server) => ended,
         () = cancel.cancelled() => return,
     };
     if let Err(error) = ended {
@@ -82,7 +88,8 @@ async fn connection(
     }
 }
 
-async fn converse(stream: TcpStream, (from, place): (SocketAddr, &Place), core: &Arc<NodeCore>) -> io::Result<()> {
+async fn converse(stream: TcpStream, (from, place): (SocketAddr, &Place), server: &Server) -> io::Result<()> {
+    let core = &server.core;
     let port = &core.options.tls.peer;
     let mut changes = port.changes();
     // Without the port, which differs each time.
@@ -110,7 +117,7 @@ async fn converse(stream: TcpStream, (from, place): (SocketAddr, &Place), core: 
             super::losses::stay_silent(body.wire, &head, core, super::losses::Lost::Request).await;
             return Ok(());
         }
-        let answer = answer(&head, &mut body, core).await;
+        let answer = answer(&head, &mut body, server).await;
         body.skip().await?;
         #[cfg(test)]
         if super::losses::is_lost(&head, core, super::losses::Lost::Answer) {
@@ -181,7 +188,8 @@ impl Body<'_> {
     }
 }
 
-async fn answer(head: &[u8], body: &mut Body<'_>, core: &Arc<NodeCore>) -> Bytes {
+async fn answer(head: &[u8], body: &mut Body<'_>, server: &Server) -> Bytes {
+    let core = &server.core;
     let Ok(Head { envelope, topic }) = codec::decode(Format::PEER, head) else {
         return encoded::<()>(&Err(failed("the question does not decode")));
     };
@@ -192,46 +200,34 @@ async fn answer(head: &[u8], body: &mut Body<'_>, core: &Arc<NodeCore>) -> Bytes
         body.is_for_another = refusal.is_of_a_stranger();
         return encoded::<()>(&Err(refusal));
     }
-    let raft = &core.raft;
-    match topic {
-        Topic::Append => {
-            let from = body.from;
-            reply(body, |q| core.append(q, from)).await
-        }
-        Topic::Vote => reply(body, |q| core.vote(envelope.from, q)).await,
-        Topic::PreVote => reply(body, |q| core.pre_vote(envelope.from, q)).await,
-        Topic::Transfer => reply(body, |q| async { raft.handle_transfer_leader(q).await.map_err(fatal) }).await,
-        Topic::ReadIndex => reply(body, |ReadIndex| core.own_read_index()).await,
-        Topic::Status => reply(body, |StatusQuestion| async { Ok(core.own_status()) }).await,
-        Topic::Probe => reply(body, |Probe| async { Ok(core.probed(&envelope)) }).await,
-        Topic::Invite => reply(body, |invitation: Invitation| core.invited(invitation)).await,
-        Topic::Propose => reply(body, |question: Propose| core.propose_for_member(question)).await,
-        Topic::Removed => reply(body, |removed: Removed| async move { core.told_removed(removed) }).await,
-        Topic::Leave => reply(body, |Leave| async { Ok(core.permits_stop(envelope.from)) }).await,
-        Topic::Level => reply(body, |LevelQuestion| async { Ok(core.own_level()) }).await,
-        Topic::Rows => reply(body, |question: RowsQuestion| core.hash_rows(question)).await,
-        Topic::Introduce => reply(body, |question| async { Ok(core.introduced(question).await) }).await,
-        Topic::Version => reply(body, |VersionQuestion| async { Ok(core.options.raft.program.version.clone()) }).await,
-        Topic::HasFile => reply(body, has_file).await,
-        Topic::Output => reply(body, |question: OutputQuestion| core.own_output(question)).await,
-        Topic::KeepOutput => reply(body, |parcel| core.keep_output(envelope.from, parcel)).await,
-        Topic::Departure => {
-            reply(body, |departure: Departure| async move { Ok(core.copy_before(departure).await) }).await
-        }
-        Topic::DateOutput => reply(body, |date| core.date_output(date)).await,
-        Topic::Snapshot => encoded(&receive_snapshot(body, core).await),
+    if topic == Topic::Snapshot {
+        return encoded(&receive_snapshot(body, core).await);
+    }
+    let request = match body.whole().await {
+        Ok(request) => request,
+        Err(error) => return encoded::<()>(&Err(undecodable(error))),
+    };
+    // If the sender has given up, it will retry. Drop the old request, which could otherwise wait for a disk indefinitely.
+    tokio::select! {
+        response = dispatch(server, Head { envelope, topic }, request, body.from) => response,
+        () = body.wire.hung_up() => encoded::<()>(&Err(failed("the sender closed the connection"))),
     }
 }
 
-/// A file system that does not answer holds up a few threads and those who ask, and nothing else.
-async fn has_file(HasFile { paths }: HasFile) -> Result<bool, PeerRefusal> {
-    static LOOKS: Semaphore = Semaphore::const_new(4);
-    let Ok(look) = LOOKS.acquire().await else { return Ok(false) };
-    let looking = tokio::task::spawn_blocking(move || {
-        let _look = look;
-        paths.iter().any(|path| Path::new(path).exists())
-    });
-    looking.await.map_err(|error| PeerRefusal::Failed(error.to_string()))
+/// Handles Raft's own requests on this thread, and all others on the runtime for services.
+async fn dispatch(server: &Server, head: Head, request: Bytes, address: IpAddr) -> Bytes {
+    let (core, sender) = (&server.core, head.envelope.from);
+    match head.topic {
+        Topic::Append => respond(&request, |append| core.append(append, address)).await,
+        Topic::Vote => respond(&request, |vote| core.vote(sender, vote)).await,
+        Topic::PreVote => respond(&request, |vote| core.pre_vote(sender, vote)).await,
+        Topic::Transfer => respond(&request, |transfer| core.accept_transfer(transfer)).await,
+        Topic::ReadIndex => respond(&request, |ReadIndex| core.own_read_index()).await,
+        _ => {
+            let task = server.tasks.spawn_on(service::handle(Arc::clone(core), head, request), &server.services);
+            AbortOnDropHandle::new(task).await.unwrap_or_else(|error| encoded::<()>(&Err(failed(error))))
+        }
+    }
 }
 
 /// A node may speak only for itself.
@@ -242,43 +238,40 @@ fn refused_by_certificate(peer: &PeerFacts, envelope: &Envelope) -> Option<PeerR
     peer.refusal.map(failed).or(other)
 }
 
-async fn reply<Q, A, F>(body: &mut Body<'_>, answer: impl FnOnce(Q) -> F) -> Bytes
+/// Decodes a request, runs its handler and encodes the response.
+pub(super) async fn respond<Q, A, F>(request: &[u8], handler: impl FnOnce(Q) -> F) -> Bytes
 where
     Q: DeserializeOwned,
     A: Serialize,
     F: Future<Output = Result<A, PeerRefusal>>,
 {
-    let question = body.whole().await.and_then(|bytes| codec::decode(Format::PEER, &bytes).map_err(io::Error::other));
-    encoded(&match question {
-        // An append waits for the disk. If its sender has given up, it will repeat the request, so the old one must not
-        // stay here.
-        Ok(question) => tokio::select! {
-            outcome = answer(question) => outcome,
-            () = body.wire.hung_up() => Err(failed("nobody waits for the answer")),
-        },
-        Err(error) => Err(failed(format!("the question does not decode: {error}"))),
+    let handling = codec::decode(Format::PEER, request).map(handler).map_err(undecodable);
+    encoded(&match handling {
+        Ok(handling) => handling.await,
+        Err(refusal) => Err(refusal),
     })
 }
 
-fn encoded<A: Serialize>(outcome: &Result<A, PeerRefusal>) -> Bytes {
+pub(super) fn encoded<A: Serialize>(outcome: &Result<A, PeerRefusal>) -> Bytes {
     codec::encode(Format::PEER, outcome).into()
 }
 
-fn failed(error: impl std::fmt::Display) -> PeerRefusal {
+pub(super) fn failed(error: impl std::fmt::Display) -> PeerRefusal {
     PeerRefusal::Failed(error.to_string())
 }
 
-fn fatal(error: Fatal<TypeConfig>) -> PeerRefusal {
-    failed(error)
+fn undecodable(error: impl std::fmt::Display) -> PeerRefusal {
+    failed(format!("the question does not decode: {error}"))
 }
 
 /// Writes a snapshot to a file, checks it to its end, and only then passes it to Raft.
-async fn receive_snapshot(
-    body: &mut Body<'_>,
-    core: &Arc<NodeCore>,
-) -> Result<openraft::raft::SnapshotResponse<TypeConfig>, PeerRefusal> {
-    let incoming = core.snapshots.incoming();
-    let file = core.snapshots.receiving(&incoming).map_err(failed)?;
+async fn receive_snapshot(body: &mut Body<'_>, core: &Arc<NodeCore>) -> Result<SnapshotResponse, PeerRefusal> {
+    let snapshots = Arc::clone(&core.snapshots);
+    let creating = tokio::task::spawn_blocking(move || {
+        let incoming = snapshots.incoming();
+        snapshots.receiving(&incoming).map(|file| (incoming, file))
+    });
+    let (incoming, file) = creating.await.map_err(failed)?.map_err(failed)?;
     let prologue = receive_file(body, file).await.map_err(failed)?;
     install(core, prologue, incoming).await
 }
@@ -287,7 +280,7 @@ async fn install(
     core: &Arc<NodeCore>,
     prologue: SnapshotPrologue,
     incoming: Incoming,
-) -> Result<openraft::raft::SnapshotResponse<TypeConfig>, PeerRefusal> {
+) -> Result<SnapshotResponse, PeerRefusal> {
     let (snapshots, file) = (Arc::clone(&core.snapshots), incoming.path().to_path_buf());
     let header = tokio::task::spawn_blocking(move || snapshots.verify(&file)).await.map_err(failed)?.map_err(failed)?;
     if header.meta() != prologue.meta {
@@ -298,10 +291,10 @@ async fn install(
         core.stop.because(StopReason::NewerLevel { level, knows });
         return Err(failed("it does not know the feature level of the snapshot"));
     }
-    let file = incoming.open().map_err(failed)?;
+    let file = tokio::task::spawn_blocking(|| incoming.open()).await.map_err(failed)?.map_err(failed)?;
     tracing::info!(meta = %prologue.meta, bytes = file.bytes, "snapshot received");
     let snapshot = Snapshot { meta: prologue.meta, snapshot: Contents::File(file) };
-    core.raft.install_full_snapshot(prologue.vote, snapshot).await.map_err(|error| {
+    core.raft.install_full_snapshot(prologue.vote, snapshot).await.map(SnapshotResponse::from).map_err(|error| {
         if core.stop.is_set() {
             return failed(error);
         }
@@ -324,28 +317,6 @@ fn cut_short() -> io::Error {
 }
 
 impl NodeCore {
-    async fn append(&self, append: Append, from: IpAddr) -> Result<Appended, PeerRefusal> {
-        let appended = self.raft.append_entries(append).await.map_err(failed)?;
-        if !matches!(appended, AppendEntriesResponse::HigherVote(_)) {
-            self.heard_leader(from);
-        }
-        Ok(appended)
-    }
-
-    async fn vote(&self, from: u64, request: Vote) -> Result<VoteResponse<TypeConfig>, PeerRefusal> {
-        self.admit_candidate(from, &request)?;
-        self.raft.vote(request).await.map_err(failed)
-    }
-
-    async fn pre_vote(&self, from: u64, request: Vote) -> Result<VoteResponse<TypeConfig>, PeerRefusal> {
-        self.admit_candidate(from, &request)?;
-        let answer = self.raft.pre_vote(request).await.map_err(failed)?;
-        if answer.vote_granted {
-            self.promised_ms.store(self.options.clock.monotonic_ms(), Ordering::Relaxed);
-        }
-        Ok(answer)
-    }
-
     /// Whether a request with this envelope is meant for this node.
     fn admit(&self, envelope: &Envelope, topic: Topic) -> Result<(), PeerRefusal> {
         if envelope.protocol != PROTOCOL {
@@ -368,25 +339,6 @@ impl NodeCore {
             own if envelope.cluster == own => Ok(()),
             Some(_) => Err(PeerRefusal::OtherCluster),
         }
-    }
-
-    /// Tells a candidate that it was removed: it has missed that, and would ask for ever.
-    ///
-    /// Only its log can show it. A node that this one does not know may have been added while this one was away, and a
-    /// majority may depend on this vote (Raft dissertation, 4.1). Such a node has entries behind the membership that is
-    /// known here.
-    fn admit_candidate(&self, from: u64, request: &Vote) -> Result<(), PeerRefusal> {
-        let membership = self.metrics().committed_membership_config;
-        let is_formed = membership.membership().nodes().next().is_some();
-        let is_member = membership.membership().get_node(&from).is_some();
-        let may_be_new = request.last_log_id >= *membership.log_id();
-        let is_admitted = !is_formed || is_member || may_be_new;
-        #[cfg(test)]
-        let is_admitted = is_admitted && !crate::raft::undone::is_stranger(&self.membership(), from);
-        if is_admitted {
-            return Ok(());
-        }
-        Err(PeerRefusal::NotMember { membership: membership.log_id().map(|id| id.index) })
     }
 }
 

@@ -33,6 +33,7 @@ pub struct EventLoop {
     pub marker: String,
     pub memory: MemoryWatch,
     pub node_deadline: NodeDeadline,
+    alive_serial: u64,
     spawner: Spawner,
     pub node: NodeEnd,
     outputs: OutputEnd,
@@ -77,6 +78,7 @@ impl EventLoop {
             marker,
             memory: MemoryWatch::new(meminfo),
             node_deadline: NodeDeadline { alive_until: Boottime::ZERO, loss_grace_ms },
+            alive_serial: 0,
             spawner: Spawner::new(dev_null, open_files),
             node: NodeEnd::new(node),
             outputs: OutputEnd::new(outputs),
@@ -175,7 +177,9 @@ impl EventLoop {
                 }
             }
             ToSupervisor::StopAll { reason, grace_ms } => self.stop_all(reason, grace_ms),
-            ToSupervisor::Alive { until } => self.node_deadline.alive_until = until,
+            ToSupervisor::Alive { until, serial } => {
+                (self.node_deadline.alive_until, self.alive_serial) = (until, serial);
+            }
             ToSupervisor::Extend { lease, until } => {
                 if let Some(job) = self.jobs.get_mut(&lease) {
                     job.until = job.until.max(Some(until));
@@ -184,7 +188,7 @@ impl EventLoop {
             ToSupervisor::Tail { lease } => self.send_tail(lease),
             ToSupervisor::ToldToStop => self.told_to_stop = Some(Boottime::now()),
             ToSupervisor::Ping => {
-                self.node.send(&FromSupervisor::Pong { alive_until: self.node_deadline.alive_until });
+                self.node.send(&FromSupervisor::Pong { alive_serial: self.alive_serial });
             }
         }
     }

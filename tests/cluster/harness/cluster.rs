@@ -28,11 +28,12 @@ pub struct Builder {
     pool_queues: Vec<&'static str>,
     wired: bool,
     host: Option<&'static str>,
+    runtime_threads: Option<u32>,
 }
 
 impl Default for Builder {
     fn default() -> Self {
-        Self { nodes: 3, pool_size: 2, pool_queues: vec!["default"], wired: false, host: None }
+        Self { nodes: 3, pool_size: 2, pool_queues: vec!["default"], wired: false, host: None, runtime_threads: None }
     }
 }
 
@@ -43,6 +44,11 @@ impl Builder {
 
     pub fn pool_size(self, pool_size: u32) -> Self {
         Self { pool_size, ..self }
+    }
+
+    /// Gives each node this many threads for requests. On two cores, a node has only one by default.
+    pub fn runtime_threads(self, threads: u32) -> Self {
+        Self { runtime_threads: Some(threads), ..self }
     }
 
     /// Puts wires between the nodes that a test can cut.
@@ -80,6 +86,7 @@ impl Builder {
             None => Node::new(id, directory.path()),
         };
         let mut nodes: Vec<Node> = (1..=self.nodes).map(node).collect();
+        nodes.iter_mut().for_each(|node| node.runtime_threads = self.runtime_threads);
         let wires = Wires::default();
         if self.wired {
             nodes.iter_mut().for_each(|node| node.wire(&wires));

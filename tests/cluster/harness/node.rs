@@ -29,6 +29,8 @@ pub struct Node {
     directory: PathBuf,
     /// A library that is loaded before the C library.
     preload: Option<PathBuf>,
+    /// The number of threads that serve requests, if it is not the default for this machine.
+    pub runtime_threads: Option<u32>,
     wall_offset_ms: Mutex<Option<i64>>,
     /// The binary of another version of the product.
     program: Mutex<Option<PathBuf>>,
@@ -51,6 +53,7 @@ impl Node {
             peer,
             directory: directory.to_owned(),
             preload: None,
+            runtime_threads: None,
             wires: None,
             wall_offset_ms: Mutex::new(None),
             program: Mutex::new(None),
@@ -142,6 +145,7 @@ impl Node {
             .stderr(log)
             .envs(is_unknown.then_some(("RAFTQ_TEST_UNKNOWN_TO_ALL", "yes")))
             .envs(self.preload.iter().map(|library| ("LD_PRELOAD", library)))
+            .envs(self.runtime_threads.map(|threads| ("TOKIO_WORKER_THREADS", threads.to_string())))
             .envs(offset.iter().map(|ms| ("RAFTQ_TEST_WALL_OFFSET_MS", ms.to_string())))
             .envs(self.preload.iter().flat_map(|library| [("LD_PRELOAD", library.clone()), ("FAULTS", self.faults())]))
             .spawn()

@@ -29,7 +29,7 @@ pub struct Wires(Arc<Mutex<State>>);
 struct State {
     /// The nodes by their process ids.
     processes: BTreeMap<u32, u64>,
-    /// Pairs of sender and receiver between which nothing passes.
+    /// Pairs of client and server. Nothing passes on their connections, in either direction.
     cut: BTreeSet<(u64, u64)>,
     gone: bool,
 }
@@ -52,6 +52,11 @@ impl Wires {
     /// Cuts the wires between two nodes in both directions.
     pub fn cut(&self, one: u64, other: u64) {
         self.state().cut.extend([(one, other), (other, one)]);
+    }
+
+    /// Cuts only the connections that `client` opens to `server`, as a firewall on the server does.
+    pub fn block_connections(&self, client: u64, server: u64) {
+        self.state().cut.insert((client, server));
     }
 
     pub fn mend(&self) {
@@ -96,7 +101,7 @@ impl Wires {
         let Ok(far) = TcpStream::connect(target) else { return };
         let copy = |stream: &TcpStream| stream.try_clone().expect("a stream can be duplicated");
         let (back_from, back_to, wires) = (copy(&far), copy(&near), self.clone());
-        thread::spawn(move || wires.carry(back_from, back_to, to, from));
+        thread::spawn(move || wires.carry(back_from, back_to, from, to));
         self.carry(near, far, from, to);
     }
 

@@ -21,7 +21,7 @@ async fn stand_in() {
     let Ok(line) = std::env::var(STAND_IN_LINE) else { return };
     let directory = tempfile::tempdir().unwrap();
     let runner = Runner::new(Supervisor::start(options(directory.path().into())).unwrap());
-    let alive = || runner.alive(Boottime::now().after_ms(2000));
+    let alive = || _ = runner.alive(Boottime::now().after_ms(2000));
     alive();
     let handle = runner.run(task(1, "exec", json!({ "shell": line })));
     until_async("it runs", || handle.pid().is_some()).await;

@@ -260,13 +260,12 @@ async fn commands_end_when_the_proof_of_leadership_runs_out() {
 #[tokio::test]
 async fn commands_that_had_no_time_limit_get_one() {
     let bench = Bench::new();
-    bench.runner.alive(Boottime::NEVER);
+    let unlimited = bench.runner.alive(Boottime::NEVER);
     let handle = bench.start(json!({"argv": ["sleep", "1000"]}));
     until_async("it runs", || handle.pid().is_some()).await;
-    until_async("there is no limit", || bench.runner.heard_alive_until() == Boottime::NEVER).await;
-    let limit = Boottime::now().after_ms(100);
-    bench.runner.alive(limit);
-    until_async("the limit is confirmed", || bench.runner.heard_alive_until() == limit).await;
+    until_async("there is no limit", || bench.runner.confirmed_deadline() == unlimited).await;
+    let limit = bench.runner.alive(Boottime::now().after_ms(100));
+    until_async("the limit is confirmed", || bench.runner.confirmed_deadline() == limit).await;
     failed(&report_of(&handle).await, Reason::Interrupted);
     bench.end().await;
 }

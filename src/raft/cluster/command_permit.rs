@@ -1,0 +1,160 @@
+//! Decides how long the leader's pool can keep running commands, so that they are dead before a successor restarts them.
+//!
+//! A successor is elected only after the last request that a majority acknowledged, and then waits for the replicated pool
+//! timeout before it restarts any job. Commands can therefore run for the pool timeout after that request was sent, minus
+//! the time needed to kill them. A sole voter has no successor, so its commands have no deadline.
+//!
+//! Both rules depend on facts that a log entry can change, and that entry can commit without this node learning of it. So
+//! the pool holds a [`PermitGuard`] while it relies on either rule, and the leader proposes such an entry only after all
+//! guards are released. During the change, the permit shrinks to the leader lease, which fits every valid pool timeout.
+
+use std::{sync::Arc, time::Duration};
+
+use openraft::{ChangeMembers, Instant as _};
+use tokio::{
+    sync::OwnedRwLockReadGuard,
+    time::{Instant, MissedTickBehavior, timeout_at},
+};
+
+use crate::{
+    queue::command::{Command, Request},
+    raft::{
+        cluster::error::{MembershipError, Outcome},
+        core::NodeCore,
+        options::KILL_BUDGET_MS,
+        propose::{Committed, Proposals, ProposeError},
+        types::Member,
+    },
+};
+
+const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
+/// Longer than any leader term that cannot commit.
+const UNTIL_DECIDED: Duration = Duration::from_secs(365 * 86_400);
+
+/// How long the leader's pool can run commands. Times are in milliseconds of [`crate::clock::Clock::monotonic_ms`].
+#[derive(Debug)]
+pub struct CommandPermit {
+    /// The end of the leader lease. This deadline is always safe.
+    pub until_ms: u64,
+    /// A later deadline. `None` while the voters or the pool timeout are being changed.
+    pub extension: Option<PermitExtension>,
+}
+
+#[derive(Debug)]
+pub struct PermitExtension {
+    /// `None` if commands have no deadline.
+    pub until_ms: Option<u64>,
+    pub guard: PermitGuard,
+}
+
+/// Prevents the changes that would invalidate a [`PermitExtension`].
+#[derive(Debug)]
+pub struct PermitGuard {
+    _terms: OwnedRwLockReadGuard<PermitTerms>,
+}
+
+#[derive(Debug, Default)]
+pub struct PermitTerms {
+    /// Only a membership at this log index or later proves that this node is the sole voter.
+    sole_voter_from: u64,
+}
+
+/// Whether the command must be proposed with [`NodeCore::propose_pool_timeout`].
+pub fn sets_pool_timeout(command: &Command) -> bool {
+    match command {
+        Command::Policy(change) | Command::PolicyAndFailureCommand(change, _) => change.pool_timeout_ms.is_some(),
+        Command::As(_, command) | Command::IfVersion { command, .. } => sets_pool_timeout(command),
+        _ => false,
+    }
+}
+
+impl NodeCore {
+    pub fn command_permit(&self) -> Option<CommandPermit> {
+        // Lock first, so that the facts below cannot be outdated by a change that has just finished.
+        let terms = Arc::clone(&self.permit_terms).try_read_owned().ok();
+        let confirmed_ms = self.leadership_confirmed_ms()?;
+        let lease_ms = self.leader_lease_ms();
+        let extension = terms.map(|terms| {
+            let is_current = self.membership().log_id().is_some_and(|id| id.index >= terms.sole_voter_from);
+            let extended_ms = self.replica.summary().pool_timeout_ms.saturating_sub(KILL_BUDGET_MS).max(lease_ms);
+            let until_ms = (!(is_current && self.is_sole_voter())).then_some(confirmed_ms + extended_ms);
+            PermitExtension { until_ms, guard: PermitGuard { _terms: terms } }
+        });
+        Some(CommandPermit { until_ms: confirmed_ms + lease_ms, extension })
+    }
+
+    /// Whether this node is the leader but its lease has expired, so that another node might be the leader by now.
+    pub(in crate::raft) fn is_cut_off(&self) -> bool {
+        let lease_end_ms = self.leadership_confirmed_ms().map(|confirmed_ms| confirmed_ms + self.leader_lease_ms());
+        self.leading().is_some() && lease_end_ms.is_none_or(|end_ms| end_ms <= self.options.clock.monotonic_ms())
+    }
+
+    /// When this leader sent the last request that a majority acknowledged.
+    fn leadership_confirmed_ms(&self) -> Option<u64> {
+        self.leading()?;
+        if self.is_sole_voter() {
+            return Some(self.options.clock.monotonic_ms());
+        }
+        let sent = Instant::now().checked_sub(self.metrics().last_quorum_acked?.elapsed())?;
+        self.lease.boot_ms(sent)
+    }
+
+    fn is_sole_voter(&self) -> bool {
+        self.membership().membership().voter_ids().eq([self.options.id])
+    }
+
+    /// Samples the clocks for the lease, and sends extra heartbeats while a voter has shorter election timeouts than this
+    /// node, as during a rolling change of the timeouts. Runs on the consensus thread.
+    pub(in crate::raft) async fn maintain_lease(self: Arc<Self>) {
+        let mut ticks = tokio::time::interval(SAMPLE_INTERVAL);
+        ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        loop {
+            ticks.tick().await;
+            self.lease.sample(&self.options.clock);
+            if self.leading().is_some()
+                && self.hears_shorter_timers()
+                && let Err(error) = self.raft.trigger().heartbeat().await
+            {
+                tracing::debug!(%error, "cannot send a heartbeat");
+            }
+        }
+    }
+
+    /// Waits until the pool no longer relies on being the sole voter, if `change` can add voters.
+    pub(in crate::raft) async fn share_vote(
+        &self,
+        change: &ChangeMembers<u64, Member>,
+        deadline: Instant,
+    ) -> Outcome<()> {
+        let adds_voters = matches!(change, ChangeMembers::AddVoterIds(_) | ChangeMembers::ReplaceAllVoters(_));
+        if !adds_voters {
+            return Ok(());
+        }
+        let terms = timeout_at(deadline, self.permit_terms.write()).await;
+        let mut terms =
+            terms.map_err(|_| MembershipError::Deadline("this node's commands did not get a time limit"))?;
+        // Raft can write the change after its caller has given up, so the current membership is no longer a proof.
+        terms.sole_voter_from = self.membership().log_id().map_or(0, |log_id| log_id.index + 1);
+        Ok(())
+    }
+
+    /// Proposes a change of the pool timeout once the pool no longer relies on the current value.
+    pub(in crate::raft) fn propose_pool_timeout(
+        &self,
+        proposals: Proposals,
+        request: Request,
+        deadline: Instant,
+    ) -> impl Future<Output = Result<Committed, ProposeError>> + use<> {
+        let terms = Arc::clone(&self.permit_terms);
+        async move {
+            let terms = timeout_at(deadline, terms.write_owned()).await.map_err(|_| ProposeError::Deadline)?;
+            // The entry can commit after the caller has given up, so the task keeps the lock until the entry is applied or the
+            // term ends.
+            let proposing = tokio::spawn(async move {
+                let _terms = terms;
+                proposals.propose(request, Instant::now() + UNTIL_DECIDED).await
+            });
+            timeout_at(deadline, proposing).await.ok().and_then(Result::ok).unwrap_or(Err(ProposeError::Unknown))
+        }
+    }
+}

@@ -1,0 +1,130 @@
+//! Handles the Raft requests of other nodes: appends, votes and leadership transfers. This code runs on the consensus thread.
+
+use std::{
+    net::IpAddr,
+    sync::{Mutex, MutexGuard, atomic::Ordering},
+};
+
+use tokio::sync::oneshot;
+
+use crate::raft::{
+    core::NodeCore,
+    peer::message::PeerRefusal,
+    peer::raft_message::{AppendRequest, AppendResponse, TransferRequest, TransferResponse, VoteRequest, VoteResponse},
+    transport::server::failed,
+    types::{LogId, Vote},
+};
+
+/// The newest entry that this process has acknowledged as durable, and the vote of the leader that sent it.
+#[derive(Debug, Default)]
+pub struct Acknowledged(Mutex<Option<(Vote, Option<LogId>)>>);
+
+impl Acknowledged {
+    fn record(&self, vote: Vote, last: Option<LogId>) {
+        let mut known = self.lock();
+        if known.is_none_or(|(known_vote, known_last)| vote > known_vote || vote == known_vote && last > known_last) {
+            *known = Some((vote, last));
+        }
+    }
+
+    fn covers(&self, vote: Vote, last: Option<LogId>) -> bool {
+        self.lock().is_some_and(|(known_vote, known_last)| vote == known_vote && last <= known_last)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Option<(Vote, Option<LogId>)>> {
+        self.0.lock().expect("no holder of this lock panics")
+    }
+}
+
+impl NodeCore {
+    /// Passes an append or a heartbeat to openraft.
+    ///
+    /// openraft responds only after every accepted entry is synced, even to a heartbeat that refers to an older entry. One slow
+    /// sync on a majority would then cost the leader its lease. A success response states only that the vote is current and
+    /// that the log is durable up to the request's last entry. If this node has already acknowledged that entry to the same
+    /// leader, the response therefore does not need to wait for the disk.
+    pub(super) async fn append(&self, request: AppendRequest, from: IpAddr) -> Result<AppendResponse, PeerRefusal> {
+        let (vote, last) = (request.vote, request.last_log_id());
+        let is_durable = self.acknowledged.covers(vote, last);
+        let response = tokio::select! {
+            // The append must reach openraft first, because it renews the lease that this node grants to the leader.
+            biased;
+            response = self.raft.append_entries(request.into()) => response.map_err(failed)?.into(),
+            true = self.has_vote(vote), if is_durable => AppendResponse::Success,
+        };
+        if response == AppendResponse::Success {
+            self.acknowledged.record(vote, last);
+        }
+        if !matches!(response, AppendResponse::HigherVote(_)) {
+            self.heard_leader(from);
+        }
+        Ok(response)
+    }
+
+    /// Whether `vote` is still this node's vote after openraft has processed all earlier requests.
+    async fn has_vote(&self, vote: Vote) -> bool {
+        let (sender, is_current) = oneshot::channel();
+        let checking = self.raft.external_request(move |state| _ = sender.send(*state.vote_ref() == vote));
+        checking.await.is_ok() && is_current.await.unwrap_or(false)
+    }
+
+    pub(super) async fn vote(&self, from: u64, request: VoteRequest) -> Result<VoteResponse, PeerRefusal> {
+        self.admit_candidate(from, &request)?;
+        Ok(self.raft.vote(request.into()).await.map_err(failed)?.into())
+    }
+
+    pub(super) async fn pre_vote(&self, from: u64, request: VoteRequest) -> Result<VoteResponse, PeerRefusal> {
+        self.admit_candidate(from, &request)?;
+        let response = self.raft.pre_vote(request.into()).await.map_err(failed)?;
+        if response.vote_granted {
+            self.promised_ms.store(self.options.clock.monotonic_ms(), Ordering::Relaxed);
+        }
+        Ok(response.into())
+    }
+
+    pub(super) async fn accept_transfer(&self, request: TransferRequest) -> Result<TransferResponse, PeerRefusal> {
+        Ok(self.raft.handle_transfer_leader(request.into()).await.map_err(failed)?.map_err(Into::into))
+    }
+
+    /// Rejects a candidate that missed its own removal, and that would otherwise request votes forever.
+    ///
+    /// Only the candidate's log can prove the removal. An unknown node may have been added while this node was down, and a
+    /// majority can depend on this vote (Raft dissertation, 4.1). Such a node has entries after the membership known here.
+    fn admit_candidate(&self, from: u64, request: &VoteRequest) -> Result<(), PeerRefusal> {
+        let membership = self.metrics().committed_membership_config;
+        let is_formed = membership.membership().nodes().next().is_some();
+        let is_member = membership.membership().get_node(&from).is_some();
+        let may_be_new = request.last_log_id >= *membership.log_id();
+        let is_admitted = !is_formed || is_member || may_be_new;
+        #[cfg(test)]
+        let is_admitted = is_admitted && !crate::raft::undone::is_stranger(&self.membership(), from);
+        if is_admitted {
+            return Ok(());
+        }
+        Err(PeerRefusal::NotMember { membership: membership.log_id().map(|id| id.index) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::raft::types::LeaderId;
+
+    fn entry(term: u64, index: u64) -> Option<LogId> {
+        Some(LogId { leader_id: LeaderId { term, node_id: 1 }, index })
+    }
+
+    #[test]
+    fn acknowledgment_covers_only_earlier_entries_of_the_same_leader() {
+        let (old, new) = (Vote::new_committed(3, 1), Vote::new_committed(5, 2));
+        let acknowledged = Acknowledged::default();
+        assert!(!acknowledged.covers(old, None), "even the vote might not be durable");
+        acknowledged.record(old, entry(3, 9));
+        acknowledged.record(old, entry(3, 7));
+        assert!(acknowledged.covers(old, entry(3, 9)) && !acknowledged.covers(old, entry(3, 10)));
+        assert!(!acknowledged.covers(new, entry(2, 8)), "a new leader can replace entries with those of an older term");
+        acknowledged.record(new, entry(2, 8));
+        acknowledged.record(old, entry(3, 10));
+        assert!(acknowledged.covers(new, entry(2, 8)) && !acknowledged.covers(old, entry(3, 9)));
+    }
+}
