@@ -50,7 +50,8 @@ spec:
 apiVersion: batch/v1
 kind: CronJob
 metadata:
-  name: {{ $name }}-certificates
+  # The name of a CronJob is limited to 52 characters. Cutting the end keeps the names of two releases distinct.
+  name: {{ printf "%s-certificates" $name | trunc 52 }}
   labels: {{- include "raftq.labels" $setup | nindent 4 }}
 spec:
   schedule: "23 4 * * 0"
