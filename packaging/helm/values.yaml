@@ -17,6 +17,8 @@ ids: {}
 
 # Further names under which clients reach the nodes, such as that of an ingress.
 hosts: []
+# The DNS domain of the Kubernetes cluster, as in raftq-api.NAMESPACE.svc.cluster.local.
+clusterDomain: cluster.local
 # Where the nodes listen. A cluster that has only IPv6 needs "[::]".
 listen: 0.0.0.0
 # Holds back what a new version brings, so that you can go back: docs/operations.md, "Hold the level"

@@ -38,14 +38,23 @@ helm.sh/chart: {{ printf "%s-%s" .root.Chart.Name .root.Chart.Version }}
 {{ include "raftq.name" .root }}-{{ .pod }}.{{ include "raftq.name" .root }}.{{ .root.Release.Namespace }}.svc
 {{- end }}
 
-{{/* By these names clients ask any node. */}}
-{{- define "raftq.serviceNames" -}}
+{{/* Every name that resolves to a node: each service and each of five pods, from the short to the fully qualified form. */}}
+{{- define "raftq.hostNames" -}}
 {{- $name := include "raftq.name" . }}
+{{- $namespace := .Release.Namespace }}
+{{- $shortNames := list $name (printf "%s-api" $name) }}
+{{- range $pod := until 5 }}{{ $shortNames = append $shortNames (printf "%s-%d.%s" $name $pod $name) }}{{ end }}
 {{- $names := list }}
-{{- range $service := list $name (printf "%s-api" $name) }}
-{{- $names = concat $names (list $service (printf "%s.%s" $service $.Release.Namespace) (printf "%s.%s.svc" $service $.Release.Namespace)) }}
+{{- range $short := $shortNames }}
+{{- $qualified := printf "%s.%s.svc" $short $namespace }}
+{{- $names = concat $names (list $short (printf "%s.%s" $short $namespace) $qualified (printf "%s.%s" $qualified (include "raftq.clusterDomain" $))) }}
 {{- end }}
-{{- concat $names .Values.hosts | join " " }}
+{{- concat $names .Values.hosts | uniq | join " " }}
+{{- end }}
+
+{{/* Repeats the default, because `helm upgrade --reuse-values` omits values that the installed chart did not have. */}}
+{{- define "raftq.clusterDomain" -}}
+{{ .Values.clusterDomain | default "cluster.local" | trimSuffix "." }}
 {{- end }}
 
 {{- define "raftq.servers" -}}

@@ -17,7 +17,7 @@ data:
     peer = "{{ $.Values.listen }}:7501"
     advertise_api = "{{ $host }}:7401"
     advertise_peer = "{{ $host }}:7501"
-    names = {{ splitList " " (include "raftq.serviceNames" $) | toJson }}
+    names = {{ splitList " " (include "raftq.hostNames" $) | toJson }}
     {{- with $.Values.featureLevelMax }}
     feature_level_max = {{ int . }}
     {{- end }}

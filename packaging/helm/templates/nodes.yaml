@@ -72,7 +72,7 @@ spec:
       labels: {{- include "raftq.labels" $node | nindent 8 }}
       annotations:
         # What a node reads only when it starts.
-        raftq/configuration: {{ toJson (list .Values.hosts .Values.listen) | sha256sum | trunc 16 | quote }}
+        raftq/configuration: {{ toJson (list (include "raftq.hostNames" .) .Values.listen) | sha256sum | trunc 16 | quote }}
     spec:
       {{- include "raftq.pod" . | nindent 6 }}
       automountServiceAccountToken: false

@@ -95,11 +95,7 @@ spec:
   env:
     - { name: NAME, value: {{ include "raftq.name" $root }} }
     - { name: IDS, value: {{ include "raftq.ids" $root | quote }} }
-    {{- $hosts := splitList " " (include "raftq.serviceNames" $root) }}
-    {{- range $pod := until 5 }}
-    {{- $hosts = append $hosts (include "raftq.host" (dict "root" $root "pod" $pod)) }}
-    {{- end }}
-    - { name: NAMES, value: {{ $hosts | uniq | join " " | quote }} }
+    - { name: NAMES, value: {{ include "raftq.hostNames" $root | quote }} }
     - { name: RAFTQ_SERVER, value: {{ include "raftq.servers" $root | quote }} }
   {{- include "raftq.container" $root | nindent 2 }}
   volumeMounts:
