@@ -57,10 +57,16 @@ backup:
   className: null
   # A shell line that copies $RAFTQ_BACKUP out of the cluster
   then: ""
+  resources:
+    requests: { cpu: 50m, memory: 128Mi }
+    limits: { memory: 1Gi }
 
 # Makes certificates and tokens, and renews the certificates, with this image beside that of raftq.
 setup:
   kubectlImage: registry.k8s.io/kubectl:v1.34.3
+  resources:
+    requests: { cpu: 10m, memory: 64Mi }
+    limits: { memory: 256Mi }
 
 # Lets only the nodes reach the port between nodes.
 networkPolicy: true
@@ -68,5 +74,6 @@ networkPolicy: true
 # The user of all containers. null leaves the choice to the platform, as OpenShift wants it.
 user: 10001
 
+# These apply to all pods except the workers, which use worker.nodeSelector and worker.tolerations.
 nodeSelector: {}
 tolerations: []

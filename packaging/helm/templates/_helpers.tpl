@@ -72,15 +72,24 @@ helm.sh/chart: {{ printf "%s-%s" .root.Chart.Name .root.Chart.Version }}
 - { name: RAFTQ_TOKEN_FILE, value: /access/token }
 {{- end }}
 
-{{/* Common to all pods. They need no service account of Kubernetes, and its variables for services would look like ours. */}}
+{{/*
+Settings that every pod needs: dict "root" . "placement" .Values, where "placement" holds nodeSelector and tolerations.
+Service links are disabled because their variables would start with RAFTQ_.
+*/}}
 {{- define "raftq.pod" -}}
 enableServiceLinks: false
-{{- with .Values.image.pullSecrets }}
+{{- with .root.Values.image.pullSecrets }}
 imagePullSecrets: {{ toJson . }}
+{{- end }}
+{{- with .placement.nodeSelector }}
+nodeSelector: {{ toJson . }}
+{{- end }}
+{{- with .placement.tolerations }}
+tolerations: {{ toJson . }}
 {{- end }}
 securityContext:
   runAsNonRoot: true
-  {{- with .Values.user }}
+  {{- with .root.Values.user }}
   runAsUser: {{ int . }}
   runAsGroup: {{ int . }}
   fsGroup: {{ int . }}
@@ -94,4 +103,16 @@ securityContext:
   allowPrivilegeEscalation: false
   readOnlyRootFilesystem: true
   capabilities: { drop: [ALL] }
+{{- end }}
+
+{{/*
+Resources of the short-lived containers. A namespace quota rejects any pod that has a container without them.
+These defaults repeat values.yaml for `helm upgrade --reuse-values`.
+*/}}
+{{- define "raftq.setupResources" -}}
+{{ .Values.setup.resources | default (dict "requests" (dict "cpu" "10m" "memory" "64Mi") "limits" (dict "memory" "256Mi")) | toJson }}
+{{- end }}
+
+{{- define "raftq.backupResources" -}}
+{{ .Values.backup.resources | default (dict "requests" (dict "cpu" "50m" "memory" "128Mi") "limits" (dict "memory" "1Gi")) | toJson }}
 {{- end }}

@@ -46,7 +46,7 @@ template:
   metadata:
     labels: {{- include "raftq.selector" (dict "root" . "part" "backup") | nindent 6 }}
   spec:
-    {{- include "raftq.pod" . | nindent 4 }}
+    {{- include "raftq.pod" (dict "root" . "placement" .Values) | nindent 4 }}
     automountServiceAccountToken: false
     restartPolicy: OnFailure
     containers:
@@ -60,6 +60,7 @@ template:
           - { name: RAFTQ_BACKUP_THEN, value: {{ . | quote }} }
           {{- end }}
         {{- include "raftq.container" . | nindent 8 }}
+        resources: {{ include "raftq.backupResources" . }}
         volumeMounts:
           - { name: access, mountPath: /access }
           - { name: backup, mountPath: /backup }

@@ -74,16 +74,10 @@ spec:
         # What a node reads only when it starts.
         raftq/configuration: {{ toJson (list (include "raftq.hostNames" .) .Values.listen) | sha256sum | trunc 16 | quote }}
     spec:
-      {{- include "raftq.pod" . | nindent 6 }}
+      {{- include "raftq.pod" (dict "root" . "placement" .Values) | nindent 6 }}
       automountServiceAccountToken: false
       # A node lets its jobs end and another one lead before it stops.
       terminationGracePeriodSeconds: 60
-      {{- with .Values.nodeSelector }}
-      nodeSelector: {{ toJson . }}
-      {{- end }}
-      {{- with .Values.tolerations }}
-      tolerations: {{ toJson . }}
-      {{- end }}
       affinity:
         podAntiAffinity:
           {{- if eq .Values.spread "required" }}

@@ -66,7 +66,7 @@ spec:
 metadata:
   labels: {{- include "raftq.selector" (dict "root" . "part" "setup") | nindent 4 }}
 spec:
-  {{- include "raftq.pod" . | nindent 2 }}
+  {{- include "raftq.pod" (dict "root" . "placement" .Values) | nindent 2 }}
   serviceAccountName: {{ $name }}-setup
   restartPolicy: OnFailure
   initContainers:
@@ -98,6 +98,7 @@ spec:
     - { name: NAMES, value: {{ include "raftq.hostNames" $root | quote }} }
     - { name: RAFTQ_SERVER, value: {{ include "raftq.servers" $root | quote }} }
   {{- include "raftq.container" $root | nindent 2 }}
+  resources: {{ include "raftq.setupResources" $root }}
   volumeMounts:
     - { name: scripts, mountPath: /scripts }
     - { name: work, mountPath: /work }
@@ -113,6 +114,7 @@ spec:
   env:
     - { name: HOME, value: /work }
   {{- include "raftq.container" .root | nindent 2 }}
+  resources: {{ include "raftq.setupResources" .root }}
   volumeMounts:
     - { name: work, mountPath: /work }
 {{- end }}

@@ -14,18 +14,12 @@ spec:
     metadata:
       labels: {{- include "raftq.labels" $worker | nindent 8 }}
     spec:
-      {{- include "raftq.pod" . | nindent 6 }}
+      {{- include "raftq.pod" (dict "root" . "placement" .Values.worker) | nindent 6 }}
       automountServiceAccountToken: false
       # So there is a process that reaps what commands leave behind.
       shareProcessNamespace: true
       # A worker stops its commands and gives their jobs back.
       terminationGracePeriodSeconds: 60
-      {{- with .Values.worker.nodeSelector }}
-      nodeSelector: {{ toJson . }}
-      {{- end }}
-      {{- with .Values.worker.tolerations }}
-      tolerations: {{ toJson . }}
-      {{- end }}
       containers:
         - name: worker
           image: {{ .Values.worker.image | default (include "raftq.image" .) }}
