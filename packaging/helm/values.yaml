@@ -23,6 +23,9 @@ clusterDomain: cluster.local
 listen: 0.0.0.0
 # Holds back what a new version brings, so that you can go back: docs/operations.md, "Hold the level"
 featureLevelMax: null
+# An upgrade that restarts the nodes fails unless all of them are ready. true disables this check until you reset it.
+# To skip the check only once, use `helm upgrade --no-hooks`.
+skipUpgradeCheck: false
 
 storage:
   size: 10Gi
@@ -61,7 +64,7 @@ backup:
     requests: { cpu: 50m, memory: 128Mi }
     limits: { memory: 1Gi }
 
-# Makes certificates and tokens, and renews the certificates, with this image beside that of raftq.
+# The jobs that create certificates and tokens, renew the certificates, and check the nodes before an upgrade.
 setup:
   kubectlImage: registry.k8s.io/kubectl:v1.34.3
   resources:
