@@ -60,9 +60,9 @@ backup:
   className: null
   # A shell line that copies $RAFTQ_BACKUP out of the cluster
   then: ""
+  # The limits default to the limits of the nodes, because verifying a backup loads all unfinished jobs.
   resources:
     requests: { cpu: 50m, memory: 128Mi }
-    limits: { memory: 1Gi }
 
 # The jobs that create certificates and tokens, renew the certificates, and check the nodes before an upgrade.
 setup:

@@ -113,6 +113,8 @@ These defaults repeat values.yaml for `helm upgrade --reuse-values`.
 {{ .Values.setup.resources | default (dict "requests" (dict "cpu" "10m" "memory" "64Mi") "limits" (dict "memory" "256Mi")) | toJson }}
 {{- end }}
 
+{{/* Verifying a backup loads all unfinished jobs, as a node does, so the limits default to the limits of the nodes. */}}
 {{- define "raftq.backupResources" -}}
-{{ .Values.backup.resources | default (dict "requests" (dict "cpu" "50m" "memory" "128Mi") "limits" (dict "memory" "1Gi")) | toJson }}
+{{- $resources := .Values.backup.resources | default (dict "requests" (dict "cpu" "50m" "memory" "128Mi")) }}
+{{- merge (deepCopy $resources) (pick (.Values.resources | default dict) "limits" | deepCopy) | toJson }}
 {{- end }}
