@@ -1,5 +1,7 @@
 //! Runs the examples in README.md and in the pages under `docs/` exactly as they are written.
 
+mod walkthroughs;
+
 use std::{
     fs,
     path::Path,
@@ -52,19 +54,6 @@ pub fn run(cluster: &Cluster, command: &str) -> Output {
     assert!(output.status.success(), "{command}: {}: {printed}", output.status);
     println!("$ {command}\n{printed}");
     output
-}
-
-/// All commands run in one shell, because one may set a variable for the next. Commands for scripts that start their
-/// own cluster are left out.
-#[test]
-fn first_steps_run_as_they_stand() {
-    let cluster = Cluster::of_one();
-    let block = blocks("README.md", "## First steps").swap_remove(0);
-    let commands = block.into_iter().map(|example| example.command);
-    let commands: Vec<String> =
-        commands.filter(|line| !line.starts_with("scripts/") && !line.contains("PATH=")).collect();
-    assert!(commands.len() > 5, "{commands:?}");
-    run(&cluster, &format!("set -ex\n{}", commands.join("\n")));
 }
 
 #[test]

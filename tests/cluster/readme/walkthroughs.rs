@@ -1,0 +1,198 @@
+//! Follows the README and the tutorial from top to bottom, in one shell with a terminal, as a new user would.
+//!
+//! Both pages start their own nodes. The [`Cluster`] of each test is never started: it only provides a directory and
+//! free addresses, which replace the default addresses on the page.
+
+use std::{
+    fs::{self, File},
+    net::TcpListener,
+    os::unix::fs::{PermissionsExt, symlink},
+    path::{Path, PathBuf},
+    process::{Command, Stdio},
+    time::Duration,
+};
+
+use nix::{
+    sys::signal::{Signal, killpg},
+    unistd::Pid,
+};
+use regex::Regex;
+
+use super::{Example, blocks, run};
+use crate::harness::{Cluster, within};
+
+const BINARY: &str = env!("CARGO_BIN_EXE_raftq");
+/// A page takes about ten seconds. This deadline expires before the test runner's, so that a failure shows the output.
+const PAGE_DEADLINE: Duration = Duration::from_secs(140);
+/// Printed after each successful command, to separate its output from the output of the next command.
+const SEPARATOR: &str = "--- command succeeded ---";
+
+#[test]
+fn follow_readme_from_top_to_bottom_prints_the_documented_output() {
+    let is_missing = |program: &&str| Command::new(program).arg("--version").output().is_err();
+    if let Some(program) = ["curl", "python3"].into_iter().find(is_missing) {
+        return eprintln!("skipped: the README's examples need {program}");
+    }
+    let cluster = Cluster::builder().lay_out();
+    create_checkout(&cluster);
+    install_python_example(&cluster);
+    let examples: Vec<Example> = blocks("README.md", "").into_iter().flatten().collect();
+    assert!(examples[0].command.starts_with("scripts/quickstart"), "{}", examples[0].command);
+    assert!(examples[1].command.starts_with("scripts/test "), "{}", examples[1].command);
+
+    let transcript = run_in_terminal(&cluster, &examples, |command| match command {
+        // This test is part of that script.
+        _ if command.starts_with("scripts/test ") => "true".to_owned(),
+        // pip needs the network. The Python client's tests cover the installation.
+        _ if command.contains("pip install") => "export PATH=$PWD/bin:$PATH PYTHONPATH=$PWD/client".to_owned(),
+        _ => with_test_addresses(&cluster, command),
+    });
+    // These nodes have their own sessions, so they would outlive a failed shell.
+    run(&cluster, "env -u RAFTQ_DATA scripts/cluster down");
+
+    assert_documented_output(&examples, &transcript);
+}
+
+#[test]
+fn follow_tutorial_through_a_failover_prints_the_documented_output() {
+    let cluster = Cluster::builder().lay_out();
+    let examples: Vec<Example> = blocks("docs/getting-started.md", "").into_iter().flatten().collect();
+
+    let transcript = run_in_terminal(&cluster, &examples, |command| match command {
+        _ if command.starts_with("mkdir ") => format!("export PATH=$(dirname \"$RAFTQ_BIN\"):$PATH\n{command}"),
+        _ if command.starts_with("raftq node ") => start_node_and_wait(&cluster, command),
+        // This job is meant to fail.
+        _ if command.ends_with("cat data.csv") => format!("if {command}; then exit 1; fi"),
+        _ => with_test_addresses(&cluster, command),
+    });
+
+    assert_documented_output(&examples, &transcript);
+    let status = examples.iter().position(|example| example.command == "raftq cluster status");
+    let status = transcript.split(SEPARATOR).nth(status.expect("the tutorial shows the status")).expect("it has run");
+    assert_eq!(status.matches(" voter ").count(), 3, "{status}");
+}
+
+#[test]
+fn quickstart_with_an_occupied_port_reports_the_port_before_building() {
+    let cluster = Cluster::builder().lay_out();
+    create_checkout(&cluster);
+    // A build would fail immediately, with a different message.
+    write_program(&cluster, "cargo", "exit 1");
+    for (id, address) in [(1, &cluster.node(1).api), (3, &cluster.node(3).peer)] {
+        let _listener = TcpListener::bind(address).expect("the address is free");
+
+        let output = run(
+            &cluster,
+            "unset RAFTQ_BIN RAFTQ_DATA; export PATH=$PWD/bin:$PATH RAFTQ_INSTALL=no; ! scripts/quickstart",
+        );
+
+        let message = String::from_utf8_lossy(&output.stderr);
+        let cause = format!("cannot start node {id}: {address} is already in use by process {} ", std::process::id());
+        assert!(message.contains(&cause), "{message}");
+        assert!(!message.contains("building"), "{message}");
+    }
+}
+
+fn repository(path: &str) -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join(path)
+}
+
+/// Makes the cluster's directory look like a checkout in which the quick start binary is already built.
+fn create_checkout(cluster: &Cluster) {
+    let checkout = cluster.directory();
+    for directory in ["bin", "cluster-config", "target/first"] {
+        fs::create_dir_all(checkout.join(directory)).expect("a directory can be created");
+    }
+    symlink(repository("scripts"), checkout.join("scripts")).expect("a link can be created");
+    symlink(BINARY, checkout.join("target/first/raftq")).expect("a link can be created");
+    for node in &cluster.nodes {
+        let path = format!("cluster-config/node{}.toml", node.id);
+        let config = fs::read_to_string(repository(&path)).expect("the configuration exists");
+        let config = with_test_addresses(cluster, &config).replace("profile = \"lan\"", "profile = \"test\"");
+        fs::write(checkout.join(path), config).expect("a file can be written");
+    }
+}
+
+/// Writes the README's `tasks.py`, and provides the Python client from the source tree.
+fn install_python_example(cluster: &Cluster) {
+    let readme = fs::read_to_string(repository("README.md")).expect("the README exists");
+    let (_, rest) = readme.split_once("```python\n").expect("the README has a Python example");
+    let (module, _) = rest.split_once("```").expect("the code block is closed");
+    fs::write(cluster.directory().join("tasks.py"), module).expect("a file can be written");
+    symlink(repository("clients/python/src"), cluster.directory().join("client")).expect("a link can be created");
+    write_program(cluster, "raftq-python", "exec python3 -m raftq \"$@\"");
+}
+
+fn write_program(cluster: &Cluster, name: &str, command: &str) {
+    let path = cluster.directory().join("bin").join(name);
+    fs::write(&path, format!("#!/bin/sh\n{command}\n")).expect("a file can be written");
+    fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).expect("the owner can change the mode");
+}
+
+fn with_test_addresses(cluster: &Cluster, text: &str) -> String {
+    cluster.nodes.iter().fold(text.to_owned(), |text, node| {
+        let text = text.replace(&format!("127.0.0.1:{}", 7400 + node.id), &node.api);
+        text.replace(&format!("127.0.0.1:{}", 7500 + node.id), &node.peer)
+    })
+}
+
+/// Adds the test's addresses to a `raftq node ... &` command, and waits until the node responds. A person doesn't type
+/// quickly enough to need that wait.
+fn start_node_and_wait(cluster: &Cluster, command: &str) -> String {
+    let node = cluster.nodes.iter().find(|node| command.contains(&format!("--id {} ", node.id)));
+    let node = node.unwrap_or_else(|| cluster.node(1));
+    let (api, peer) = (&node.api, &node.peer);
+    let start = command.replacen("raftq node", &format!("raftq node --api {api} --peer {peer} --profile test"), 1);
+    let responds = format!("raftq --server {api} --timeout 1s --json cluster status 2>/dev/null | grep -q '\"role\"'");
+    format!("{start}\nuntil {responds}; do kill -0 $!; sleep 0.05; done")
+}
+
+/// Runs the commands in one shell until one fails, and returns everything that the terminal received. `adapt` returns
+/// the shell code for a command. The terminal matters because raftq prints a different format to a pipe.
+fn run_in_terminal(cluster: &Cluster, examples: &[Example], adapt: impl Fn(&str) -> String) -> String {
+    let directory = cluster.directory();
+    let steps: String =
+        examples.iter().map(|example| format!("{}\necho '{SEPARATOR}'\n", adapt(&example.command))).collect();
+    let script = format!("set -e\necho $$ >shell.pid\nstty columns 200 rows 50\nexec </dev/null\n{steps}");
+    fs::write(directory.join("steps.sh"), script).expect("a file can be written");
+    let transcript = File::create(directory.join("transcript")).expect("a file can be created");
+    let mut terminal = Command::new("script")
+        .args(["-qfc", "exec sh steps.sh", "/dev/null"])
+        .current_dir(directory)
+        .env("RAFTQ_BIN", BINARY)
+        .env("RAFTQ_SERVER", cluster.servers().join(","))
+        .env("SHELL", "/bin/sh")
+        .env("LC_ALL", "C")
+        .env_remove("RAFTQ_DATA")
+        .stdin(Stdio::null())
+        .stdout(transcript)
+        .spawn()
+        .expect("script from util-linux is installed");
+
+    within(PAGE_DEADLINE, || terminal.try_wait().expect("a child can be waited for"));
+    // The shell's process group includes its background jobs. After a successful run, the group is gone.
+    let shell = fs::read_to_string(directory.join("shell.pid")).expect("the shell has started");
+    let _ = killpg(Pid::from_raw(shell.trim().parse().expect("a process ID")), Signal::SIGKILL);
+    let _ = terminal.kill();
+    terminal.wait().expect("a child can be waited for");
+
+    let transcript = fs::read(directory.join("transcript")).expect("the transcript exists");
+    let escape_sequence = Regex::new(r"\x1b\[[0-9;?]*[A-Za-z]").expect("the pattern is valid");
+    escape_sequence.replace_all(&String::from_utf8_lossy(&transcript), "").into_owned()
+}
+
+/// Checks that every command succeeded and printed the lines that the page shows, in order. Additional lines are allowed,
+/// because progress bars and background jobs write to the same terminal.
+fn assert_documented_output(examples: &[Example], transcript: &str) {
+    let outputs: Vec<&str> = transcript.split(SEPARATOR).collect();
+    if let Some(failed) = examples.get(outputs.len() - 1) {
+        panic!("`{}` failed or timed out:\n{transcript}", failed.command);
+    }
+    for (example, output) in examples.iter().zip(outputs) {
+        let mut lines = output.split(['\r', '\n']);
+        for expected in &example.printed {
+            let is_printed = lines.any(|line| line.split_whitespace().eq(expected.split_whitespace()));
+            assert!(is_printed, "`{}` did not print `{expected}`:\n{output}", example.command);
+        }
+    }
+}
