@@ -15,6 +15,8 @@ use nix::sys::prctl::set_dumpable;
 use nix::unistd::{User, geteuid, getgrouplist};
 use serde::{Deserialize, Serialize};
 
+use super::procfs;
+
 /// `CAP_CHOWN`, `CAP_DAC_OVERRIDE`, `CAP_FOWNER`, `CAP_KILL`, `CAP_SETGID` and `CAP_SETUID`.
 const CAPABILITIES: [u32; 6] = [0, 1, 3, 5, 6, 7];
 
@@ -133,7 +135,7 @@ impl Users {
 /// Whether this process has the capabilities that its supervisor needs. If the kernel doesn't tell, the first command
 /// will.
 pub(super) fn may_change_users() -> bool {
-    let status = fs::read_to_string("/proc/self/status").unwrap_or_default();
+    let status = procfs::read("/proc/self/status").unwrap_or_default();
     let has = status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("CapEff:")?.trim(), 16).ok());
     has.is_none_or(|has| CAPABILITIES.iter().all(|capability| has & (1 << capability) != 0))
 }

@@ -11,6 +11,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::cgroup_limits::cgroups;
+use super::procfs;
 
 /// The names of all cgroups made here start with this, followed by the supervisor's marker.
 const NAME: &str = "raftq-";
@@ -23,8 +24,8 @@ pub struct Cgroup {
 impl Cgroup {
     /// The supervisor's cgroup, for the supervisor before it has entered it, and for the node.
     pub fn of_supervisor(marker: &str) -> Option<Self> {
-        let mounts = fs::read_to_string("/proc/self/mountinfo").ok()?;
-        let own = fs::read_to_string("/proc/self/cgroup").ok()?;
+        let mounts = procfs::read("/proc/self/mountinfo").ok()?;
+        let own = procfs::read("/proc/self/cgroup").ok()?;
         let parent = cgroups(&mounts, &own, None).into_iter().next()?;
         let directory = parent.join(format!("{NAME}{marker}"));
         Some(Self { parent, directory })
@@ -56,7 +57,7 @@ impl Cgroup {
 
     /// The processes in the cgroup, without zombies.
     pub fn members(&self) -> Vec<i32> {
-        let list = fs::read_to_string(self.directory.join("cgroup.procs")).unwrap_or_default();
+        let list = procfs::read(self.directory.join("cgroup.procs")).unwrap_or_default();
         list.lines().filter_map(|line| line.parse().ok()).collect()
     }
 

@@ -4,8 +4,9 @@
 //! Each cgroup on the way up may set a limit, and the smallest one holds. This module reads both versions of the
 //! hierarchy: where both are mounted, each controller belongs to one of them.
 
-use std::fs;
 use std::path::{Path, PathBuf};
+
+use super::procfs;
 
 /// `None` where there is no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -16,7 +17,7 @@ pub struct Limits {
 
 impl Limits {
     pub fn of_this_process() -> Self {
-        let read = |file| fs::read_to_string(file).unwrap_or_default();
+        let read = |file| procfs::read(file).unwrap_or_default();
         Self::read(&read("/proc/self/mountinfo"), &read("/proc/self/cgroup"))
     }
 
@@ -98,7 +99,7 @@ impl MemoryGroup {
 }
 
 fn text(cgroup: &Path, file: &str) -> Option<String> {
-    fs::read_to_string(cgroup.join(file)).ok()
+    procfs::read(cgroup.join(file)).ok()
 }
 
 /// Reads a number. `None` for `max` and for a missing file.
@@ -155,6 +156,8 @@ fn has(list: &str, name: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     /// `files` are the files of a hierarchy that is mounted at `MOUNT`; the rest is what the module must read from

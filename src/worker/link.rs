@@ -22,6 +22,7 @@ use super::memory::MEMINFO;
 use super::orphans::{adopt_orphans_of_supervisors, bury};
 use super::output_files;
 use super::own_directory::OwnDirectory;
+use super::procfs;
 use super::protocol::{ToSupervisor, decode, encode};
 use super::reason::Reason;
 use super::runner::Shared;
@@ -115,7 +116,7 @@ impl Options {
 
 /// Reads the umask from `/proc`, because the system call can only read it by changing it.
 fn own_umask() -> Option<String> {
-    let status = std::fs::read_to_string("/proc/self/status").ok()?;
+    let status = procfs::read("/proc/self/status").ok()?;
     Some(status.lines().find_map(|line| line.strip_prefix("Umask:"))?.trim().to_owned())
 }
 

@@ -1,6 +1,8 @@
 //! Reads the machine's memory from `/proc/meminfo` or a file of that form.
 
-use std::{fs, path::Path};
+use std::path::Path;
+
+use super::procfs;
 
 pub const MEMINFO: &str = "/proc/meminfo";
 
@@ -18,7 +20,7 @@ pub struct Memory {
 impl Memory {
     /// `None` if the file can't be read.
     pub fn read(meminfo: &Path) -> Option<Self> {
-        Self::parse(&fs::read_to_string(meminfo).ok()?)
+        Self::parse(&procfs::read(meminfo).ok()?)
     }
 
     fn parse(text: &str) -> Option<Self> {

@@ -4,12 +4,13 @@
 //! command can fill it within a second. So the fuller a cgroup is, the more often a glance at it is due, and it counts how
 //! fast the cgroup fills. A look at all processes would cost too much.
 
-use std::{fs, path::PathBuf};
+use std::path::PathBuf;
 
 use super::{
     boottime::Boottime,
     cgroup_limits::{MemoryGroup, memory_groups},
     memory::{Memory, SHORT_PART},
+    procfs,
 };
 
 /// A command can fill so many megabytes in a millisecond.
@@ -39,7 +40,7 @@ struct Seen {
 impl MemoryWatch {
     /// Watches the machine, and the cgroups of this process.
     pub fn new(meminfo: PathBuf) -> Self {
-        let read = |file| fs::read_to_string(file).unwrap_or_default();
+        let read = |file| procfs::read(file).unwrap_or_default();
         Self::of(meminfo, memory_groups(&read("/proc/self/mountinfo"), &read("/proc/self/cgroup")))
     }
 
@@ -93,6 +94,8 @@ impl Seen {
 
 #[cfg(test)]
 mod tests {
+    use std::fs;
+
     use super::*;
 
     const MB: u64 = 1 << 20;

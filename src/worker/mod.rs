@@ -44,6 +44,7 @@ mod output;
 mod output_files;
 mod output_frame;
 mod own_directory;
+mod procfs;
 mod protocol;
 mod reason;
 mod report;
@@ -71,6 +72,6 @@ pub use spec::{KINDS, Shell, kinds_of};
 
 /// The host name under which a worker is listed. Jobs also run if it can't be read.
 pub fn host_name() -> String {
-    let name = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    let name = procfs::read("/proc/sys/kernel/hostname").unwrap_or_default();
     if name.trim().is_empty() { "localhost".to_owned() } else { name.trim().to_owned() }
 }

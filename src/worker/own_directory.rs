@@ -103,7 +103,7 @@ fn lock(directory: &Path) -> io::Result<File> {
 }
 
 fn boot_id() -> String {
-    fs::read_to_string(BOOT_ID).unwrap_or_default()
+    super::procfs::read(BOOT_ID).unwrap_or_default()
 }
 
 /// Removes directories whose owner is dead. Those that can't be checked or removed stay, and do no harm.

@@ -16,7 +16,7 @@
 //! matter: after a signal to stop, and for commands that ran for more than a second. If the supervisor has not read it,
 //! the second line of the table applies.
 
-use std::{fs, sync::Arc, time::Duration};
+use std::{sync::Arc, time::Duration};
 
 use nix::libc::{SIGINT, SIGTERM, SIGUSR2};
 use serde::{Deserialize, Serialize};
@@ -24,6 +24,7 @@ use tokio::signal::unix::{SignalKind, signal};
 
 use super::{
     boottime::Boottime,
+    procfs,
     protocol::{End, Ended, ToSupervisor},
     reason::Reason,
     runner::Shared,
@@ -75,7 +76,7 @@ impl Traces {
 
 /// Whether an ended process that is not reaped yet had caught or ignored TERM.
 pub fn handles_term(pid: i32) -> Option<bool> {
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+    let status = procfs::read(format!("/proc/{pid}/status")).ok()?;
     let set =
         |name: &str| u64::from_str_radix(status.lines().find_map(|line| line.strip_prefix(name))?.trim(), 16).ok();
     Some((set("SigCgt:")? | set("SigIgn:")?) & (1 << (SIGTERM - 1)) != 0)

@@ -6,6 +6,7 @@ use std::collections::{HashMap, HashSet};
 use std::fs;
 use std::path::Path;
 
+use super::procfs;
 use super::protocol::{LEASE_VARIABLE, MARKER_VARIABLE};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -53,17 +54,17 @@ pub fn descendants(root: i32) -> Vec<Process> {
 
 /// The process ids in a file.
 fn listed(file: &Path) -> Option<Vec<i32>> {
-    Some(fs::read_to_string(file).ok()?.split_ascii_whitespace().filter_map(|pid| pid.parse().ok()).collect())
+    Some(procfs::read(file).ok()?.split_ascii_whitespace().filter_map(|pid| pid.parse().ok()).collect())
 }
 
 pub fn process(pid: i32) -> Option<Process> {
-    parse_stat(pid, &fs::read(format!("/proc/{pid}/stat")).ok()?)
+    parse_stat(pid, &procfs::read(format!("/proc/{pid}/stat")).ok()?)
 }
 
 /// Parses `pid (name) state parent group ...`. The name may contain anything, even parentheses and spaces.
-fn parse_stat(pid: i32, stat: &[u8]) -> Option<Process> {
-    let after_name = stat.iter().rposition(|byte| *byte == b')')? + 2;
-    let fields: Vec<&str> = std::str::from_utf8(stat.get(after_name..)?).ok()?.split(' ').collect();
+fn parse_stat(pid: i32, stat: &str) -> Option<Process> {
+    let (_, after_name) = stat.rsplit_once(") ")?;
+    let fields: Vec<&str> = after_name.split(' ').collect();
     Some(Process {
         pid,
         parent: fields.get(1)?.parse().ok()?,
@@ -77,7 +78,7 @@ fn parse_stat(pid: i32, stat: &[u8]) -> Option<Process> {
 pub fn quick_memory(tree: &[Process]) -> Memory {
     tree.iter().fold(Memory::default(), |sum, process| {
         // A process that has ended meanwhile holds nothing.
-        let status = fs::read_to_string(format!("/proc/{}/status", process.pid)).unwrap_or_default();
+        let status = procfs::read(format!("/proc/{}/status", process.pid)).unwrap_or_default();
         let is_alive = status.contains("VmRSS:");
         let resident = if is_alive { process.resident_bytes } else { 0 };
         let own = sum_of(&status, &["RssAnon:", "RssShmem:"]).unwrap_or(resident);
@@ -104,7 +105,7 @@ pub fn proportional_bytes(tree: &[Process]) -> u64 {
 
 fn proportional(pid: i32) -> Option<u64> {
     let process = Path::new("/proc").join(pid.to_string());
-    let sums = match fs::read_to_string(process.join("smaps_rollup")) {
+    let sums = match procfs::read(process.join("smaps_rollup")) {
         Ok(sums) => sums,
         // The first is a zombie.
         Err(error) if error.raw_os_error() == Some(libc::ESRCH) || !process.exists() => return Some(0),
@@ -133,22 +134,20 @@ pub fn children_of(parent: i32, processes: &[Process]) -> impl Iterator<Item = &
 
 /// The user under whom the process runs. Unlike its environment, anybody may read that.
 pub fn user(pid: i32) -> Option<u32> {
-    let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
+    let status = procfs::read(format!("/proc/{pid}/status")).ok()?;
     status.lines().find_map(|line| line.strip_prefix("Uid:"))?.split_ascii_whitespace().next()?.parse().ok()
 }
 
 /// The lease under which this supervisor started the process. Read from the environment, so `None` if the process has
 /// cleared it.
 pub fn lease_in_environment(pid: i32, marker: &str) -> Option<u64> {
-    let environment = fs::read(format!("/proc/{pid}/environ")).ok()?;
-    let value = |name: &str| {
-        let mut variables = environment.split(|byte| *byte == 0);
-        variables.find_map(|variable| variable.strip_prefix(name.as_bytes())?.strip_prefix(b"="))
-    };
-    if value(MARKER_VARIABLE)? != marker.as_bytes() {
+    let environment = procfs::read(format!("/proc/{pid}/environ")).ok()?;
+    let value =
+        |name: &str| environment.split('\0').find_map(|variable| variable.strip_prefix(name)?.strip_prefix('='));
+    if value(MARKER_VARIABLE)? != marker {
         return None;
     }
-    std::str::from_utf8(value(LEASE_VARIABLE)?).ok()?.parse().ok()
+    value(LEASE_VARIABLE)?.parse().ok()
 }
 
 /// Groups the living descendants of `root` by lease. `lease_of` names the lease of each child of `root`.
@@ -186,14 +185,14 @@ mod tests {
 
     #[test]
     fn parse_stat_survives_strange_names() {
-        let stat = b"7 (a) R 1 (b)) S 3 5 5 0 -1 4194560 1 2 3 4 5 6 7 8 20 0 1 0 100 1000000 250 18446744073709551615";
+        let stat = "7 (a) R 1 (b)) S 3 5 5 0 -1 4194560 1 2 3 4 5 6 7 8 20 0 1 0 100 1000000 250 18446744073709551615";
         let parsed = parse_stat(7, stat).unwrap();
         assert_eq!(
             parsed,
             Process { pid: 7, parent: 3, group: 5, is_zombie: false, resident_bytes: 250 * page_bytes() }
         );
-        assert_eq!(parse_stat(7, b"7 (cut"), None);
-        assert_eq!(parse_stat(7, b""), None);
+        assert_eq!(parse_stat(7, "7 (cut"), None);
+        assert_eq!(parse_stat(7, ""), None);
     }
 
     #[test]

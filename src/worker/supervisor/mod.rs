@@ -48,6 +48,7 @@ use nix::sys::stat::{Mode, umask};
 use nix::unistd::setsid;
 
 use super::cgroup::Cgroup;
+use super::procfs;
 use event_loop::EventLoop;
 
 /// The first argument that makes the binary a supervisor: `raftq __supervisor MARKER LOSS_GRACE_MS MEMINFO OPEN_FILES`.
@@ -168,8 +169,7 @@ fn prepare_signals() -> io::Result<SignalFd> {
 /// Lowers the priority of this process and its commands. If a kernel lacks these files, or a container hides them,
 /// commands run all the same.
 fn yield_to_the_node() {
-    let inherited =
-        fs::read_to_string("/proc/self/oom_score_adj").ok().and_then(|text| text.trim().parse::<i32>().ok());
+    let inherited = procfs::read("/proc/self/oom_score_adj").ok().and_then(|text| text.trim().parse::<i32>().ok());
     let raised = inherited.unwrap_or(0).saturating_add(OOM_SCORE_ADJ).min(1000);
     let _may_be_hidden = fs::write("/proc/self/oom_score_adj", raised.to_string());
     let _may_be_absent = fs::write("/proc/self/autogroup", SESSION_NICE);

@@ -1,7 +1,6 @@
 //! Measures whole process trees, asks them to end, and kills them. All three need a look at /proc, so they share one.
 
 use std::collections::HashMap;
-use std::fs;
 use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
@@ -9,6 +8,7 @@ use nix::time::ClockId;
 use nix::unistd::Pid;
 
 use super::super::boottime::Boottime;
+use super::super::procfs;
 use super::super::reason::Reason;
 use super::super::tree::{Process, all_processes, by_lease, descendants, proportional_bytes, quick_memory};
 use super::event_loop::EventLoop;
@@ -169,7 +169,7 @@ fn send(target: i32, signal: Signal) {
 
 /// How many processes the kernel has killed for lack of memory, on the whole machine.
 pub fn oom_kills() -> u64 {
-    let counters = fs::read_to_string("/proc/vmstat").unwrap_or_default();
+    let counters = procfs::read("/proc/vmstat").unwrap_or_default();
     let count = counters.lines().find_map(|line| line.strip_prefix("oom_kill ")?.parse().ok());
     count.unwrap_or(0)
 }

@@ -108,6 +108,19 @@ async fn memory_that_forked_processes_share_counts_once() {
     bench.end().await;
 }
 
+/// The kernel truncates these names in the middle of a character, so the files in /proc are not valid UTF-8.
+#[tokio::test]
+async fn ram_limit_with_non_ascii_program_name_is_enforced() {
+    let bench = Bench::new();
+    for name in ["monatsbericht_übersicht.pl", "обработка_данных.pl"] {
+        let program = bench.directory.path().join(name);
+        std::os::unix::fs::symlink("/usr/bin/perl", &program).unwrap();
+        let allocate = "$x = 'x' x 100_000_000; sleep 1000";
+        failed(&bench.run(json!({"argv": [program, "-e", allocate], "max_ram_mb": 50})).await, Reason::Ram);
+    }
+    bench.end().await;
+}
+
 /// Search indexes are files that a command maps and reads as a whole. The machine can drop their pages.
 #[tokio::test]
 async fn mapped_file_is_no_memory_of_the_command() {
