@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::ffi::OsStr;
 use std::fs;
-use std::future::Future;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,11 +10,11 @@ use std::time::Duration;
 
 use nix::sys::statvfs::statvfs;
 use tokio::sync::oneshot;
-use tokio::task::spawn_blocking;
 
 use crate::{args::in_file_name, queue::fail_reason::NO_SPACE};
 
 use super::account::Account;
+use super::blocking::run_blocking;
 use super::boottime::Boottime;
 use super::children::by_command;
 use super::protocol::{End, Ended, EnvFile, LEASE_VARIABLE, MARKER_VARIABLE, Start, Strings, ToSupervisor};
@@ -23,12 +22,14 @@ use super::reason::Reason;
 use super::report::{Outcome, Report};
 use super::run::Run;
 use super::runner::{Shared, Task};
-use super::scratch::{Scratch, Written};
+use super::scratch::{Scratch, Written, ensure_directory};
 use super::spec::{Cwd, Exec, Shell, What, Work};
 use super::stop_signal::attribute;
 
 /// How often to read a running command's checkpoint.
 const CHECKPOINT_EVERY: Duration = Duration::from_secs(1);
+/// How long an attempt that was stopped still waits for an operation on its files.
+const FILE_GRACE: Duration = Duration::from_secs(2);
 const PATH_DEFAULT: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
 pub async fn drive(shared: &Arc<Shared>, task: Task, run: &Arc<Run>, ended: oneshot::Receiver<Ended>) -> Report {
@@ -87,13 +88,25 @@ async fn execute(
     run: &Arc<Run>,
     mut ended: oneshot::Receiver<Ended>,
 ) -> Report {
-    let scratch = match prepared(shared, task, exec).await {
-        Ok(scratch) => Arc::new(scratch),
-        Err(report) => return report,
+    let time_limit = exec.timeout.map(|limit| limit.saturating_add(FILE_GRACE));
+    let scratch = tokio::select! {
+        biased;
+        prepared = prepared(shared, task, exec) => match prepared {
+            Ok(scratch) => Arc::new(scratch),
+            Err(report) => return report,
+        },
+        reason = abandoned(run, None) => return Report::failure(reason, false, "stopped before its start"),
+        () = tokio::time::sleep(time_limit.unwrap_or_default()), if time_limit.is_some() => {
+            let error = "cannot start within the time limit: the scratch directory or the user database does not respond";
+            return Report::failure(Reason::Time, true, error);
+        }
     };
     let ended = loop {
         if let Err(report) = start(shared, task, exec, run, &scratch).await {
-            clean(shared, scratch).await;
+            tokio::select! {
+                () = clean(shared, scratch) => {}
+                _ = abandoned(run, None) => {}
+            }
             return report;
         }
         match until_ended(run, &scratch, ended).await {
@@ -148,7 +161,7 @@ async fn prepared(shared: &Arc<Shared>, task: &Task, exec: &Exec) -> Result<Scra
     let user = shared.options.users.choose(exec.run_as.as_deref()).map_err(refused)?;
     let account = match user.map(str::to_owned) {
         Some(user) => {
-            let found = blocking(move || Account::find(&user)).await;
+            let found = run_blocking(move || Account::find(&user)).await;
             Some(found.map_err(|error| failed(error.to_string()))?.map_err(failed)?)
         }
         None => None,
@@ -177,11 +190,12 @@ async fn take_scratch(
         return Ok(idle);
     }
     let shared = shared.clone();
-    blocking(move || {
+    run_blocking(move || {
         let scratch = match account {
             Some(account) => shared.scratches.create_for(account),
             None => shared.scratches.idle().map_or_else(|| shared.scratches.create(), Ok),
         }?;
+        ensure_directory(scratch.directory())?;
         if let Some(checkpoint) = checkpoint {
             fs::write(scratch.checkpoint_file(), checkpoint)?;
         }
@@ -197,53 +211,90 @@ async fn take_scratch(
     .await?
 }
 
-/// Waits for the end of the command, and reads its checkpoint meanwhile.
+/// Completes when the attempt should no longer wait for its files, so that a hung file cannot keep a stopped job in its
+/// slot. `stopped` is the reason that the supervisor stopped the command, if it did.
+async fn abandoned(run: &Run, stopped: Option<Reason>) -> Reason {
+    if stopped.is_none() {
+        run.stopped.cancelled().await;
+    }
+    tokio::time::sleep(FILE_GRACE).await;
+    stopped.or(run.stop_reason()).unwrap_or(Reason::Interrupted)
+}
+
+/// Waits for the end of the command, and reads its checkpoint meanwhile. A slow read does not delay the end.
 async fn until_ended(run: &Run, scratch: &Arc<Scratch>, mut ended: oneshot::Receiver<Ended>) -> Option<Ended> {
     loop {
+        let read_checkpoint = async {
+            tokio::time::sleep(CHECKPOINT_EVERY).await;
+            let scratch = scratch.clone();
+            run_blocking(move || scratch.checkpoint()).await
+        };
         tokio::select! {
             ended = &mut ended => return ended.ok(),
-            () = tokio::time::sleep(CHECKPOINT_EVERY) => {}
-        }
-        let scratch = scratch.clone();
-        if let Ok(checkpoint) = blocking(move || scratch.checkpoint()).await {
-            run.checkpoint_read(checkpoint);
+            Ok(checkpoint) = read_checkpoint => run.checkpoint_read(checkpoint),
         }
     }
 }
 
-/// Reads the files that the command wrote. Most commands write none, and cost nothing here.
+/// What a command left in its scratch directory.
+struct CommandFiles {
+    checkpoint: Result<Option<Vec<u8>>, String>,
+    written: Result<Written, String>,
+}
+
+/// Builds the report from the files that the command wrote, and releases the directory.
 async fn collect(shared: &Arc<Shared>, run: &Run, ended: Ended, scratch: Arc<Scratch>) -> Report {
-    if !ended.has_files && scratch.owner().is_none() {
-        give_back(shared, scratch);
-        return Report::of(ended, || Ok(Written::default()));
-    }
-    let files = scratch.clone();
-    let collected = blocking(move || (files.checkpoint(), Report::of(ended, || files.written()))).await;
-    clean(shared, scratch).await;
-    match collected {
-        Ok((checkpoint, report)) => {
-            // The last checkpoint, which a command often writes just before it dies.
-            run.checkpoint_read(checkpoint);
-            with_space(shared, report).await
+    let stopped = ended.stopped;
+    let succeeded = ended.end == End::Exited(0) && stopped.is_none();
+    let directory = scratch.clone();
+    let reading = run_blocking(move || {
+        (!directory.is_reusable()).then(|| CommandFiles {
+            checkpoint: directory.checkpoint(),
+            written: if succeeded { directory.written() } else { Ok(Written::default()) },
+        })
+    });
+    let files = tokio::select! {
+        biased;
+        files = reading => files,
+        reason = abandoned(run, stopped) => {
+            tracing::warn!(directory = %scratch.directory().display(), "cannot read a stopped job's files: no response");
+            return Report::of(Ended { stopped: Some(reason), ..ended }, || Ok(Written::default()));
         }
-        Err(error) => Report::failure(Reason::LostContact, true, error.to_string()),
-    }
+    };
+    let files = match files {
+        Ok(Some(files)) => files,
+        Ok(None) => {
+            give_back(shared, scratch);
+            return Report::of(ended, || Ok(Written::default()));
+        }
+        Err(error) => return Report::failure(Reason::LostContact, true, error.to_string()),
+    };
+    // A command often writes its last checkpoint just before it dies.
+    run.checkpoint_read(files.checkpoint);
+    let report = Report::of(ended, || files.written);
+    let cleaning = async {
+        clean(shared, scratch).await;
+        space_error(shared, &report).await
+    };
+    let space_error = tokio::select! {
+        biased;
+        error = cleaning => error,
+        _ = abandoned(run, stopped) => None,
+    };
+    Report { error: space_error.or(report.error), ..report }
 }
 
-/// Notes if a command has failed for lack of space for its files. They are removed by now, so it has not filled the disk
-/// itself.
-async fn with_space(shared: &Shared, report: Report) -> Report {
+/// Returns an error if the command failed because the scratch disk is full. Its own files have been removed by now, so it
+/// did not fill the disk itself.
+async fn space_error(shared: &Shared, report: &Report) -> Option<String> {
     if report.outcome != Outcome::Failure(Reason::ExitNonzero)
         || !report.stderr.text.contains("No space left on device")
     {
-        return report;
+        return None;
     }
     let scratch = shared.options.scratch.clone();
-    if blocking(move || is_full(&scratch)).await.unwrap_or(false) {
-        let error = Some(format!("{NO_SPACE}{} on this machine", shared.options.scratch.display()));
-        return Report { error, ..report };
-    }
-    report
+    let is_disk_full = run_blocking(move || is_full(&scratch)).await.unwrap_or(false);
+    is_disk_full.then(|| format!("{NO_SPACE}{} on this machine", shared.options.scratch.display()))
 }
 
 /// A file system without a size says that it has no blocks at all.
@@ -253,7 +304,7 @@ fn is_full(directory: &Path) -> bool {
 
 /// Empties the directory for the next attempt. A directory that cannot be emptied is not used again.
 async fn clean(shared: &Arc<Shared>, scratch: Arc<Scratch>) {
-    let cleaned = blocking({
+    let cleaned = run_blocking({
         let scratch = scratch.clone();
         move || scratch.empty()
     });
@@ -265,7 +316,7 @@ async fn clean(shared: &Arc<Shared>, scratch: Arc<Scratch>) {
     }
 }
 
-/// No other task holds the directory any more, because only this one reads its checkpoint.
+/// A directory that an unfinished checkpoint read still holds is not reused. It is removed when the runner stops.
 fn give_back(shared: &Shared, scratch: Arc<Scratch>) {
     if let Ok(scratch) = Arc::try_unwrap(scratch) {
         shared.scratches.give_back(scratch);
@@ -360,10 +411,4 @@ pub fn base_env() -> BTreeMap<String, String> {
         (name.to_owned(), value)
     };
     [inherited("PATH", PATH_DEFAULT), inherited("HOME", "/"), inherited("LANG", "C.UTF-8")].into()
-}
-
-/// Runs file work on a thread that may block. Fails only when the runtime is ending.
-pub fn blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> impl Future<Output = io::Result<T>> {
-    let task = spawn_blocking(work);
-    async { task.await.map_err(io::Error::other) }
 }

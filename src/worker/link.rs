@@ -315,8 +315,8 @@ async fn write_all(mut socket: &UnixStream, mut bytes: &[u8]) -> io::Result<()> 
     Ok(())
 }
 
-/// Returns when the supervisor's loop has stopped turning: somebody stopped the process, or it waits for a dead file
-/// system. This counts pings and not time, so that a node that was stopped itself doesn't blame the supervisor.
+/// Returns when the supervisor's loop has stopped turning: for example, somebody stopped the process.
+/// This counts pings and not time, so that a node that was stopped itself doesn't blame the supervisor.
 async fn until_silent(shared: &Shared) {
     shared.unanswered.store(0, Ordering::Relaxed);
     let mut pings = tokio::time::interval(PING_EVERY);

@@ -4,7 +4,7 @@
 //! ```text
 //!   pool, remote runner            supervisor (own process)          commands
 //!        │ Task                         │                               │
-//!   ┌────▼─────┐  Start, Stop, Alive ┌──▼───────────┐ vfork, exec, ┌────▼────┐
+//!   ┌────▼─────┐  Start, Stop, Alive ┌──▼───────────┐ fork, exec,  ┌────▼────┐
 //!   │  Runner  ├────────────────────►│ one loop over│ signals      │ process │
 //!   │ (tokio)  │◄────────────────────┤ epoll        │◄─────────────┤ trees   │
 //!   └────┬─────┘  Started, Ended     └──────────────┘ output, exit └─────────┘
@@ -27,6 +27,7 @@
 
 mod account;
 mod attempt;
+mod blocking;
 mod boottime;
 mod capacity;
 mod cgroup;
@@ -58,6 +59,7 @@ pub mod supervisor;
 mod tree;
 
 pub use account::{Users, hide_memory};
+pub use blocking::run_blocking;
 pub use boottime::Boottime;
 pub use capacity::Capacity;
 pub use lacks::lacks;

@@ -12,7 +12,7 @@ use nix::unistd::{Pid, geteuid};
 
 use super::account::may_change_users;
 use super::cgroup::Cgroup;
-use super::tree::{Process, all_processes, by_lease, children_of, lease_in_environment, user};
+use super::tree::{Process, all_processes, by_lease, children_of, is_starting_command, lease_in_environment, user};
 
 const POLL: Duration = Duration::from_millis(5);
 /// How long to go on killing. Only a process that waits in the kernel can survive KILL for so long.
@@ -80,6 +80,7 @@ impl Orphans<'_> {
 
     fn is_ours(&self, process: &Process) -> bool {
         self.is_known(process)
+            || is_starting_command(process.pid, self.marker)
             || lease_in_environment(process.pid, self.marker).is_some()
             || is_of_another_user(process.pid)
     }

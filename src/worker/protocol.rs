@@ -72,7 +72,7 @@ pub struct Start {
     pub cwd: PathBuf,
     /// Whether the command fails if the directory is missing. Otherwise it then runs in `/`, and the job's log says so.
     pub needs_cwd: bool,
-    /// The directory for the command's files. [`Ended`] says whether there are any.
+    /// The directory for the command's files.
     pub scratch: PathBuf,
     pub stdin_file: Option<PathBuf>,
     /// Output that goes there is not kept in the job.
@@ -103,6 +103,7 @@ pub enum FromSupervisor {
         /// The serial number of the last [`ToSupervisor::Alive`].
         alive_serial: u64,
     },
+    /// The main process exists. It may still be opening files, and its start can still fail.
     Started {
         lease: u64,
         pid: i32,
@@ -148,7 +149,6 @@ pub struct Ended {
     /// More about the stop, if the reason alone does not explain it.
     pub note: Option<String>,
     pub pid: Option<i32>,
-    pub has_files: bool,
     pub stdout: Output,
     pub stderr: Output,
     pub wall_ms: u64,
@@ -166,7 +166,6 @@ impl Ended {
             stopped: None,
             note: None,
             pid: None,
-            has_files: true,
             stdout: Output::default(),
             stderr: Output::default(),
             wall_ms: 0,

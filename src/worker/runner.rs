@@ -11,7 +11,8 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
-use super::attempt::{base_env, blocking, drive};
+use super::attempt::{base_env, drive};
+use super::blocking::run_blocking;
 use super::boottime::Boottime;
 use super::capacity::{Capacity, free_disk_mb};
 use super::link::{Options, Outbox, Supervisor, keep};
@@ -255,7 +256,7 @@ impl Runner {
         self.shared.drivers.close();
         self.shared.drivers.wait().await;
         let all = Arc::clone(&self.shared.scratches.all);
-        if let Err(error) = blocking(move || all.remove()).await.and_then(|removed| removed) {
+        if let Err(error) = run_blocking(move || all.remove()).await.and_then(|removed| removed) {
             let path = self.shared.scratches.all.path().display();
             tracing::warn!(%error, %path, "scratch directory not removed");
         }
@@ -270,7 +271,7 @@ async fn show_life(shared: Arc<Shared>) {
             () = shared.shutdown.cancelled() => return,
         }
         let all = Arc::clone(&shared.scratches.all);
-        drop(blocking(move || all.show_life()).await);
+        drop(run_blocking(move || all.show_life()).await);
     }
 }
 

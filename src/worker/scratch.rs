@@ -60,16 +60,15 @@ impl Scratches {
         Self { all, made: AtomicU64::new(0), idle: Mutex::default() }
     }
 
-    /// An unused directory, if there is one. This costs only a look at the file system.
+    /// An unused directory, if there is one. This does not touch the file system, so call [`ensure_directory`] before use.
     pub fn idle(&self) -> Option<Scratch> {
-        let idle = self.idle.lock().expect("no holder of this lock panics").pop();
-        idle.filter(|scratch| scratch.directory.is_dir())
+        self.idle.lock().expect("no holder of this lock panics").pop()
     }
 
     pub fn create(&self) -> io::Result<Scratch> {
         let number = self.made.fetch_add(1, Ordering::Relaxed);
         let scratch = Scratch::new(self.all.path().join(format!("{NAME}{number}")));
-        DirBuilder::new().recursive(true).mode(0o700).create(&scratch.directory)?;
+        ensure_directory(&scratch.directory)?;
         Ok(scratch)
     }
 
@@ -85,6 +84,14 @@ impl Scratches {
         }
         self.idle.lock().expect("no holder of this lock panics").push(scratch);
     }
+}
+
+/// Creates a scratch directory unless it exists. A cleaner such as systemd-tmpfiles may have removed an idle one.
+pub fn ensure_directory(directory: &Path) -> io::Result<()> {
+    if directory.is_dir() {
+        return Ok(());
+    }
+    DirBuilder::new().recursive(true).mode(0o700).create(directory)
 }
 
 pub fn remove_all(all: &Path) -> io::Result<()> {
@@ -142,6 +149,11 @@ impl Scratch {
         self.directory.join(RESULTS)
     }
 
+    /// Whether the next attempt can use the directory as it is. One that cannot be read was changed by the command.
+    pub fn is_reusable(&self) -> bool {
+        self.owner.is_none() && self.directory.read_dir().is_ok_and(|mut entries| entries.next().is_none())
+    }
+
     /// Removes whatever the command wrote, and the directory itself, because the command may have changed that as well.
     pub fn empty(&self) -> io::Result<()> {
         match fs::remove_dir_all(&self.directory) {
@@ -149,7 +161,7 @@ impl Scratch {
             _ if self.owner.is_some() => return Ok(()),
             _ => {}
         }
-        DirBuilder::new().recursive(true).mode(0o700).create(&self.directory)
+        ensure_directory(&self.directory)
     }
 
     /// What a successful command wrote. An error says which file breaks its rules, and how.
@@ -261,8 +273,12 @@ mod tests {
         let (all, scratches) = scratches();
         scratches.give_back(scratches.create().unwrap());
         fs::remove_dir_all(all.path()).unwrap();
-        assert!(scratches.idle().is_none());
-        fs::write(scratches.create().unwrap().result_file(), "7").unwrap();
+        let scratch = scratches.idle().unwrap();
+        assert!(!scratch.is_reusable());
+        ensure_directory(scratch.directory()).unwrap();
+        assert!(scratch.is_reusable());
+        fs::write(scratch.result_file(), "7").unwrap();
+        assert!(!scratch.is_reusable());
     }
 
     #[test]

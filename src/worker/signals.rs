@@ -39,8 +39,7 @@ fn is_ignored(signal: c_int) -> bool {
 /// Sets a signal to its default action.
 ///
 /// # Safety
-/// No handler that is still needed may be installed for the signal. May be called in a child that shares its parent's
-/// memory.
+/// No handler that is still needed may be installed for the signal.
 pub unsafe fn take_default(signal: c_int) {
     static DEFAULT: Action = [libc::SIG_DFL; 8];
     // SAFETY: the call only reads, and at most the size of `Action`.

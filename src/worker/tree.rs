@@ -8,6 +8,7 @@ use std::path::Path;
 
 use super::procfs;
 use super::protocol::{LEASE_VARIABLE, MARKER_VARIABLE};
+use super::supervisor::ARGUMENT;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Process {
@@ -148,6 +149,13 @@ pub fn lease_in_environment(pid: i32, marker: &str) -> Option<u64> {
         return None;
     }
     value(LEASE_VARIABLE)?.parse().ok()
+}
+
+/// Whether the process is a child of the supervisor with this marker that has not yet become its command. Such a child
+/// still has the supervisor's command line, and none of the command's environment.
+pub fn is_starting_command(pid: i32, marker: &str) -> bool {
+    let command_line = procfs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
+    command_line.split('\0').skip(1).take(2).eq([ARGUMENT, marker])
 }
 
 /// Groups the living descendants of `root` by lease. `lease_of` names the lease of each child of `root`.

@@ -4,6 +4,7 @@
 
 mod commands;
 mod death;
+mod slow_files;
 mod stops;
 mod system;
 mod users;

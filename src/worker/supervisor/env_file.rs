@@ -9,7 +9,7 @@ use super::super::reason::Reason;
 
 const BYTES_MAX: u64 = 1 << 20;
 
-/// Adds the variables to those of the command. For a command under another user, that user must do it.
+/// Adds the variables to those of the command. This can block, so call it only from the forked child.
 pub fn read(start: &mut Start) -> Result<(), End> {
     let Some(file) = &start.env_file else { return Ok(()) };
     let path = start.cwd.join(&file.path);
@@ -17,7 +17,7 @@ pub fn read(start: &mut Start) -> Result<(), End> {
         reason: Reason::EnvInvalid,
         error: format!("env_file {}: {error}", path.display()),
     };
-    // Opening a FIFO without a writer would block the supervisor's only thread for ever.
+    // A FIFO without a writer would occupy the job's slot forever.
     if !path.metadata().map_err(|error| refuse(error.to_string()))?.is_file() {
         return Err(refuse("not a regular file".into()));
     }

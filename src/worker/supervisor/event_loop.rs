@@ -15,12 +15,13 @@ use super::super::memory_watch::MemoryWatch;
 use super::super::protocol::{End, Ended, FromSupervisor, Start, ToSupervisor};
 use super::super::reason::Reason;
 use super::Orders;
+use super::child::ChildSettings;
 use super::job::{Job, NodeDeadline};
 use super::node_end::NodeEnd;
 use super::output_end::OutputEnd;
 use super::plumbing::{LEASE_MAX, Plumbing, Source};
 use super::signals::oom_kills;
-use super::spawn::Spawner;
+use super::spawn::spawn;
 use crate::output::Stream;
 
 /// The longest sleep of the loop while commands run. epoll's timeout does not count suspend, but deadlines do.
@@ -34,7 +35,7 @@ pub struct EventLoop {
     pub memory: MemoryWatch,
     pub node_deadline: NodeDeadline,
     alive_serial: u64,
-    spawner: Spawner,
+    child_settings: ChildSettings,
     pub node: NodeEnd,
     outputs: OutputEnd,
     /// Some long streams wait in their pipes.
@@ -79,7 +80,7 @@ impl EventLoop {
             memory: MemoryWatch::new(meminfo),
             node_deadline: NodeDeadline { alive_until: Boottime::ZERO, loss_grace_ms },
             alive_serial: 0,
-            spawner: Spawner::new(dev_null, open_files),
+            child_settings: ChildSettings::new(dev_null, open_files),
             node: NodeEnd::new(node),
             outputs: OutputEnd::new(outputs),
             holds_back: false,
@@ -134,10 +135,7 @@ impl EventLoop {
     fn handle(&mut self, source: Source) {
         match source {
             Source::Node => self.handle_messages(),
-            Source::Children => {
-                self.read_signals();
-                self.reap();
-            }
+            Source::Children => self.collect_exits(),
             Source::Stdout { lease } => self.read_output(lease, Stream::Stdout),
             Source::Stderr { lease } => self.read_output(lease, Stream::Stderr),
             // The loop flushes after all events.
@@ -145,13 +143,15 @@ impl EventLoop {
         }
     }
 
-    /// Reads all pending signals. Ends of children are then found by `waitid`, one by one.
-    fn read_signals(&mut self) {
+    /// Reads all pending signals and reaps the children that have exited. Call this before stopping a job: after a stall of
+    /// this process, its command may have finished long ago, and must not be reported as stopped.
+    pub fn collect_exits(&mut self) {
         while let Ok(Some(signal)) = self.child_signal.read_signal() {
             if signal.ssi_signo != Signal::SIGCHLD as u32 {
                 self.told_to_stop = Some(Boottime::now());
             }
         }
+        self.reap();
     }
 
     pub fn handle_messages(&mut self) {
@@ -172,6 +172,7 @@ impl EventLoop {
         match message {
             ToSupervisor::Start(start) => self.start(*start),
             ToSupervisor::Stop { lease, reason, grace_ms } => {
+                self.collect_exits();
                 if let Some(job) = self.jobs.get_mut(&lease) {
                     job.stop(Some(reason), Boottime::now().after_ms(grace_ms));
                 }
@@ -194,17 +195,12 @@ impl EventLoop {
     }
 
     fn stop_all(&mut self, reason: Reason, grace_ms: u64) {
+        self.collect_exits();
         let kill_at = Boottime::now().after_ms(grace_ms);
         self.jobs.values_mut().for_each(|job| job.stop(Some(reason), kill_at));
     }
 
     fn start(&mut self, mut start: Start) {
-        // Only the user of a command knows which directories he may enter.
-        if start.account.is_none()
-            && let Some(line) = start.find_directory()
-        {
-            self.send_lines(start.lease, vec![format!("log {line}")], 0);
-        }
         match self.try_start(&mut start) {
             Ok(pid) => self.node.send(&FromSupervisor::Started { lease: start.lease, pid }),
             Err(end) => self.node.send(&FromSupervisor::Ended(Box::new(Ended::unseen(start.lease, end)))),
@@ -219,7 +215,7 @@ impl EventLoop {
         if start.lease == 0 || start.lease > LEASE_MAX || self.jobs.contains_key(&start.lease) {
             return refuse(Reason::StartFailed, "its lease is in use, or no lease");
         }
-        let spawned = self.spawner.spawn(start)?;
+        let spawned = spawn(&self.child_settings, start)?;
         let pid = spawned.pid;
         let job = Job::new(start, spawned, Boottime::now());
         self.mains.insert(pid, start.lease);
@@ -239,6 +235,14 @@ impl EventLoop {
                 self.send_lines(lease, lines, dropped);
             }
             Stream::Stderr => job.read_stderr(&mut self.plumbing, &mut self.outputs),
+        }
+    }
+
+    /// Forwards what children logged during their start. A silent command would otherwise delay that until it ends.
+    pub fn send_start_logs(&mut self) {
+        let logs: Vec<_> = self.jobs.values_mut().map(|job| (job.lease, job.start_status.take_log())).collect();
+        for (lease, lines) in logs {
+            self.send_lines(lease, lines, 0);
         }
     }
 

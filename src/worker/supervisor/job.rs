@@ -1,18 +1,20 @@
 //! One running command, as the supervisor sees it.
 
-use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 
 use super::super::boottime::Boottime;
 use super::super::output::Directives;
 use super::super::protocol::{End, Ended, Output, Start};
 use super::super::reason::Reason;
 use super::super::stop_signal::Traces;
-use super::as_user::Verdict;
 use super::output_end::OutputEnd;
 use super::plumbing::{Plumbing, Stream};
 use super::reap::Usage;
 use super::spawn::Spawned;
+use super::start_status::StartStatus;
 use crate::output::{Run, Stream as Name};
 use crate::queue::ids::{JobId, LeaseId};
 
@@ -25,6 +27,8 @@ const UNHEARD_MS: u64 = 5;
 const KEPT_AFTER_MS: u64 = 5_000;
 /// How many lines addressed to raftq are kept from one read. If there are more, the oldest are dropped.
 const LINES_MAX: usize = 256;
+/// How long to wait for a child that was killed during its start before its job ends without it.
+const KILLED_START_WAIT_MS: u64 = 1_000;
 
 pub struct Job {
     run: Run,
@@ -47,11 +51,12 @@ pub struct Job {
     pub until: Option<Boottime>,
     times_out_at: Boottime,
     keep_output: bool,
-    scratch: PathBuf,
     started_at: Instant,
     is_listened_to: bool,
     main_end: Option<(End, Duration)>,
-    verdict: Option<Verdict>,
+    pub start_status: StartStatus,
+    /// When the child was killed, if it had not yet become the command.
+    start_killed_at: Option<Boottime>,
     gave_way: bool,
     pub traces: Traces,
     stdout: Stream,
@@ -83,6 +88,9 @@ pub struct Stop {
 
 /// The error of a command that was killed because the machine ran short of memory.
 const SHORTAGE: &str = "the machine ran short of memory, and this command was the furthest over its needs";
+/// The error of a command that was stopped before `execve` completed.
+const STOPPED_DURING_START: &str =
+    "stopped while starting; check that the file systems with the command's program, directory and files respond";
 
 impl Job {
     pub fn new(start: &Start, spawned: Spawned, now: Boottime) -> Self {
@@ -105,11 +113,11 @@ impl Job {
             // One millisecond more, because `now` was rounded down: a timeout never comes early.
             times_out_at: start.timeout_ms.map_or(Boottime::NEVER, |limit| now.after_ms(limit + 1)),
             keep_output: start.keep_output,
-            scratch: start.scratch.clone(),
             started_at: Instant::now(),
             is_listened_to: false,
             main_end: None,
-            verdict: spawned.verdict,
+            start_status: spawned.status,
+            start_killed_at: None,
             gave_way: false,
             traces: Traces::default(),
             stdout: Stream::new(spawned.stdout, run, Name::Stdout),
@@ -125,6 +133,23 @@ impl Job {
         let stop = self.stop.get_or_insert(Stop { reason, kill_at, is_told: false });
         stop.kill_at = stop.kill_at.min(kill_at);
         stop.reason = stop.reason.or(reason);
+        if self.main_end.is_none() && self.start_killed_at.is_none() && self.start_status.is_pending() {
+            // No grace period: there is nothing to clean up, and the command must not begin to run now. The child is not
+            // reaped yet, so its process ID is still valid.
+            let _may_have_exited = kill(Pid::from_raw(self.pid), Signal::SIGKILL);
+            self.start_killed_at = Some(Boottime::now());
+        }
+    }
+
+    /// Whether the child is still stuck in its start long after it was killed.
+    pub fn is_start_unkillable(&mut self, now: Boottime) -> bool {
+        self.start_killed_at.is_some_and(|killed_at| now >= killed_at.after_ms(KILLED_START_WAIT_MS))
+            && self.start_status.is_pending()
+    }
+
+    /// Whether [`Self::check_time`] is about to stop a command that is not known to have ended.
+    pub fn is_overdue(&self, now: Boottime, node_deadline: NodeDeadline) -> bool {
+        self.stop.is_none() && self.main_end.is_none() && now >= self.times_out_at.min(node_deadline.lapses(self.until))
     }
 
     /// Kills the command, so that the machine has memory for the others.
@@ -219,7 +244,7 @@ impl Job {
 
     /// Reads the command's output. Returns the lines addressed to raftq, and how many more were dropped.
     pub fn read_stdout(&mut self, plumbing: &mut Plumbing, outputs: &mut OutputEnd) -> (Vec<String>, u64) {
-        let mut lines = Vec::new();
+        let mut lines = self.start_status.take_log();
         let (stdout, directives) = (&mut self.stdout, &mut self.directives);
         stdout.read(plumbing, outputs, |bytes| directives.push(bytes, &mut |line| lines.push(line)));
         newest(lines)
@@ -250,7 +275,7 @@ impl Job {
 
     /// Reads what is left in the pipes once no process can write to them.
     pub fn drain(&mut self, plumbing: &mut Plumbing, outputs: &mut OutputEnd) -> (Vec<String>, u64) {
-        let mut lines = Vec::new();
+        let mut lines = self.start_status.take_log();
         let directives = &mut self.directives;
         self.stdout.drain(plumbing, outputs, |bytes| directives.push(bytes, &mut |line| lines.push(line)));
         self.stderr.drain(plumbing, outputs, |_| ());
@@ -269,8 +294,15 @@ impl Job {
 
     pub fn into_ended(mut self, outputs: &mut OutputEnd) -> Ended {
         let (end, wall) = self.main_end.take().expect("the main process is reaped before its tree is gone");
-        let end = self.verdict.take().and_then(Verdict::read).unwrap_or(end);
+        if let Some(failure) = self.start_status.take_failure() {
+            return Ended::unseen(self.lease, failure);
+        }
         let stopped = self.stop.and_then(|stop| stop.reason);
+        let note = match stopped {
+            Some(Reason::Ram) if self.gave_way => Some(SHORTAGE),
+            _ if self.start_killed_at.is_some() && end == End::Signaled(libc::SIGKILL) => Some(STOPPED_DURING_START),
+            _ => None,
+        };
         let succeeded = end == End::Exited(0) && stopped.is_none();
         let keeps_one_end = succeeded && !self.keep_output;
         self.keep_what_the_report_lacks(keeps_one_end, outputs);
@@ -281,9 +313,8 @@ impl Job {
         Ended {
             lease: self.lease,
             stopped,
-            note: (self.gave_way && stopped == Some(Reason::Ram)).then(|| SHORTAGE.to_owned()),
+            note: note.map(str::to_owned),
             pid: Some(self.pid),
-            has_files: has_files(&self.scratch),
             stdout: output(&self.stdout),
             stderr: output(&self.stderr),
             wall_ms: wall.as_millis() as u64,
@@ -310,11 +341,6 @@ impl Job {
             outputs.end(self.run);
         }
     }
-}
-
-/// A directory that can't be read counts as one with files, because the command must have changed it.
-fn has_files(directory: &Path) -> bool {
-    directory.read_dir().map_or(true, |mut entries| entries.next().is_some())
 }
 
 fn newest(mut lines: Vec<String>) -> (Vec<String>, u64) {

@@ -13,6 +13,9 @@
 //!                └──────────► TERM ──grace──► KILL, again and again ───┘
 //! ```
 //!
+//! **The loop never touches a job's paths and never waits for `execve`,** because either can block indefinitely. It only
+//! forks. The child does the rest, and counts as the job's main process from the fork on.
+//!
 //! **Which job does a process belong to?** This process is a child subreaper, so it inherits the processes that
 //! commands orphan. Each of its children that is no command itself is an orphan of some job. The supervisor finds the
 //! job by an earlier look at the tree, by the process group, by the marker in the environment, or by a user who has
@@ -21,17 +24,19 @@
 //! for jobs older than 100 ms, to measure them, and to signal trees.
 
 mod as_user;
+mod child;
 mod env_file;
 mod event_loop;
 mod interpreter;
 mod job;
-mod launch;
 mod node_end;
 mod output_end;
+mod paths;
 mod plumbing;
 mod reap;
 mod signals;
 mod spawn;
+mod start_status;
 
 use std::fs;
 use std::io::{self, Write};
@@ -105,7 +110,6 @@ pub fn run_if_asked() {
 
 fn serve(orders: Orders) -> io::Result<()> {
     let dev_null = OwnedFd::from(fs::File::options().read(true).write(true).open("/dev/null")?);
-    close_inherited();
     let node = take_socket(&io::stdin())?;
     nix::unistd::dup2_stdin(&dev_null)?;
     // A node that keeps no files of outputs gives none.
@@ -118,13 +122,12 @@ fn serve(orders: Orders) -> io::Result<()> {
     let _already_leads = setsid();
     prctl::set_child_subreaper(true)?;
     prctl::set_name(c"raftq-commands")?;
-    // A node turns huge pages off, and its children inherit that. If this call fails, the node's own call failed as
-    // well.
-    _ = prctl::set_thp_disable(false);
+    // Every fork would have to split and copy huge pages. Each child enables them again for its command.
+    _ = prctl::set_thp_disable(true);
     yield_to_the_node();
     // Only now: the files in /proc of such a process belong to root.
     _ = prctl::set_dumpable(false);
-    // Each command needs two pipes, and the usual limit is 1024. If the limit can't be raised, fewer commands run at
+    // Each command needs up to three pipes, and the usual limit is 1024. If the limit can't be raised, fewer commands run at
     // once.
     _ = getrlimit(Resource::RLIMIT_NOFILE).and_then(|(_, hard)| setrlimit(Resource::RLIMIT_NOFILE, hard, hard));
     let cgroup = Cgroup::of_supervisor(&orders.marker).filter(|cgroup| cgroup.enter().is_ok());
@@ -142,13 +145,6 @@ fn take_socket(stream: &impl AsFd) -> io::Result<UnixStream> {
     let socket = UnixStream::from(unsafe { OwnedFd::from_raw_fd(moved) });
     socket.set_nonblocking(true)?;
     Ok(socket)
-}
-
-/// Keeps what the node's parents left open from the commands. Kernels before 5.11 refuse; commands then inherit such
-/// descriptors.
-fn close_inherited() {
-    // SAFETY: this marks descriptors as closed on exec and closes none.
-    unsafe { libc::syscall(libc::SYS_close_range, 3, u32::MAX, libc::CLOSE_RANGE_CLOEXEC) };
 }
 
 /// Makes this process ignore signals to stop. It must end after its node, not when somebody signals a whole group or

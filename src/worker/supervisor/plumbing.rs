@@ -83,8 +83,8 @@ impl Plumbing {
         self.epoll.add(to, EpollEvent::new(EpollFlags::EPOLLOUT, source.pack()))
     }
 
-    /// Removes a descriptor from epoll. Closing it is not enough: a process that was just started holds copies of our
-    /// descriptors until it has become its command. epoll would go on reporting the end of a closed pipe.
+    /// Removes a descriptor from epoll. Closing it is not enough: a child that was just forked holds copies of our
+    /// descriptors until it closes them. epoll would go on reporting the end of a closed pipe.
     pub fn forget(&self, what: impl AsFd) {
         let _is_known_to_be_there = self.epoll.delete(what);
     }

@@ -216,7 +216,7 @@ pub struct Usage {
 }
 
 impl Usage {
-    /// A command shares this process's memory until it has become the command, so the kernel's figure starts with this
+    /// A child has a copy of this process's memory until `execve`, so the kernel's figure can be as high as this
     /// process's peak. A figure that is no larger says nothing about the command.
     fn new(usage: &libc::rusage) -> Self {
         let time = |time: libc::timeval| Duration::new(time.tv_sec as u64, time.tv_usec as u32 * 1000);

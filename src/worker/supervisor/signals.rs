@@ -9,6 +9,7 @@ use nix::unistd::Pid;
 
 use super::super::boottime::Boottime;
 use super::super::procfs;
+use super::super::protocol::End;
 use super::super::reason::Reason;
 use super::super::tree::{Process, all_processes, by_lease, descendants, proportional_bytes, quick_memory};
 use super::event_loop::EventLoop;
@@ -33,7 +34,11 @@ impl EventLoop {
             // commands.
             self.handle_messages();
         }
+        if self.jobs.values().any(|job| job.is_overdue(now, self.node_deadline)) {
+            self.collect_exits();
+        }
         self.jobs.values_mut().for_each(|job| job.check_time(now, self.node_deadline, &self.plumbing));
+        self.abandon_unkillable_starts(now);
         if self.strays.values().any(|kill_at| now >= *kill_at) {
             self.adopt_orphans();
             self.finish_jobs_without_children();
@@ -49,6 +54,19 @@ impl EventLoop {
         if is_signal_due || has_run_short || now >= self.next_look_due() {
             self.look(now, is_signal_due);
         }
+    }
+
+    /// Ends the jobs whose child was killed during its start but is in an uninterruptible wait. The pending SIGKILL keeps
+    /// such a child from ever running the command, so its slot can be freed. It stays in `mains` until it is reaped.
+    fn abandon_unkillable_starts(&mut self, now: Boottime) {
+        let mut abandoned = Vec::new();
+        for job in self.jobs.values_mut() {
+            if job.is_start_unkillable(now) {
+                job.main_ended(End::Signaled(libc::SIGKILL));
+                abandoned.push(job.lease);
+            }
+        }
+        abandoned.into_iter().for_each(|lease| self.finish(lease));
     }
 
     /// When the oldest job is old enough to be measured.
@@ -74,6 +92,7 @@ impl EventLoop {
         // Signals don't wait for a measurement. A tree may have thousands of processes, which leave this one little time.
         let measures = now >= self.next_look && !is_signal_due;
         if measures {
+            self.send_start_logs();
             let is_short = self.memory.is_short();
             self.measure(&trees, is_short, now);
             if is_short {
@@ -94,6 +113,10 @@ impl EventLoop {
         for (lease, tree) in trees {
             let is_being_killed = |job: &Job| job.stop.is_some_and(|stop| now >= stop.kill_at);
             let Some(job) = self.jobs.get_mut(lease).filter(|job| !is_being_killed(job)) else { continue };
+            if job.start_status.is_pending() {
+                // The child's memory is still a copy of the supervisor's.
+                continue;
+            }
             let memory = quick_memory(tree);
             let quick = memory.bytes;
             job.mapped(memory.mapped_bytes);

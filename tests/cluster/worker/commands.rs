@@ -150,7 +150,6 @@ async fn command_yields_to_the_node() {
     let report = bench.shell("cat /proc/self/oom_score_adj; nice; cat /proc/self/stat | cut -d' ' -f5").await;
     let numbers: Vec<i32> = report.stdout.text.lines().map(|line| line.parse().unwrap()).collect();
     assert!(numbers[0] > own("oom_score_adj"), "{numbers:?}");
-    // The shell's priority is lowered right after its start, and the shell may have read it before.
     assert!(numbers[1] >= 0, "{numbers:?}");
     assert_eq!(Some(numbers[2]), report.pid, "its own process group");
     bench.end().await;

@@ -1,0 +1,146 @@
+//! Resolves and opens the paths that a job names, and explains why one is unusable.
+//!
+//! Every function here can block indefinitely. Call them only from the forked [child](super::child), never from the
+//! supervisor's loop.
+
+use std::fs::{File, Metadata};
+use std::io;
+use std::os::unix::fs::{FileTypeExt, MetadataExt};
+use std::path::{Path, PathBuf};
+
+use nix::unistd::{AccessFlags, access};
+
+use super::super::protocol::{End, Start, Strings};
+use super::super::reason::Reason;
+use super::interpreter;
+use crate::args::is_of_shell;
+
+impl Start {
+    /// Chooses the working directory. If the submitter's directory is optional and missing, falls back to `/` and returns
+    /// a line for the job's log.
+    pub fn find_directory(&mut self) -> Option<String> {
+        let mut line = None;
+        if !self.needs_cwd && check_cwd(&self.cwd).is_err() {
+            let missing = self.cwd.display();
+            line = Some(format!("the job was submitted in {missing}, which is not on this machine; it runs in /"));
+            self.cwd = "/".into();
+        }
+        self.name_directory();
+        line
+    }
+
+    /// Sets `PWD`, as `cd` does. Otherwise the command's shell, and a `raftq submit` in it, would see the target of a
+    /// symbolic link instead of the path that the job named.
+    fn name_directory(&mut self) {
+        let is_named = self.env.iter().any(|variable| variable.starts_with("PWD="));
+        if let Some(directory) = self.cwd.to_str().filter(|directory| directory.starts_with('/') && !is_named) {
+            self.env.push(&["PWD=", directory]);
+        }
+    }
+}
+
+fn refused(reason: Reason, error: String) -> End {
+    End::Refused { reason, error }
+}
+
+pub fn check_cwd(cwd: &Path) -> Result<(), End> {
+    let missing = |error: String| refused(Reason::CwdMissing, format!("cwd {}: {error}", cwd.display()));
+    let metadata = cwd.metadata().map_err(|error| missing(error.to_string()))?;
+    if !metadata.is_dir() {
+        return Err(missing("not a directory".into()));
+    }
+    access(cwd, AccessFlags::X_OK).map_err(|error| missing(error.desc().into()))
+}
+
+/// Opens the file relative to the command's directory, as `<file` in a shell does.
+pub fn open_stdin(start: &Start) -> Result<Option<File>, End> {
+    let Some(file) = &start.stdin_file else { return Ok(None) };
+    let path = start.cwd.join(file);
+    let refuse = |error: String| refused(Reason::EnvInvalid, format!("stdin_file {}: {error}", path.display()));
+    // A FIFO without a writer would occupy the job's slot forever.
+    if path.metadata().map_err(|error| refuse(error.to_string()))?.is_file() {
+        File::open(&path).map(Some).map_err(|error| refuse(error.to_string()))
+    } else {
+        Err(refuse("not a regular file".into()))
+    }
+}
+
+/// Opens the files for standard output and standard error. They are opened for appending, because another attempt or
+/// another job may have written to them.
+pub fn open_outputs(start: &Start) -> Result<[Option<File>; 2], End> {
+    let open = |field: &str, file: &Option<PathBuf>| {
+        let Some(file) = file else { return Ok(None) };
+        let path = start.cwd.join(file);
+        let refuse = |error: String| refused(Reason::EnvInvalid, format!("{field} {}: {error}", path.display()));
+        // A FIFO without a reader would occupy the job's slot forever.
+        if path.metadata().is_ok_and(|metadata| metadata.file_type().is_fifo() && !is_own_output(&metadata)) {
+            return Err(refuse("it is a pipe, and no file".into()));
+        }
+        File::options().append(true).create(true).open(&path).map(Some).map_err(|error| refuse(error.to_string()))
+    };
+    Ok([open("stdout_file", &start.stdout_file)?, open("stderr_file", &start.stderr_file)?])
+}
+
+/// Whether this is one of the command's own output pipes, which the supervisor reads.
+fn is_own_output(file: &Metadata) -> bool {
+    let is_same = |own: Metadata| (own.dev(), own.ino()) == (file.dev(), file.ino());
+    ["/proc/self/fd/1", "/proc/self/fd/2"].into_iter().any(|stream| Path::new(stream).metadata().is_ok_and(is_same))
+}
+
+/// Finds the program as `execvp` does, relative to the command's directory. A name with a slash is not looked up in
+/// PATH.
+pub fn find_program(start: &Start) -> Result<PathBuf, End> {
+    let name = start.argv.first();
+    if name.contains('/') {
+        return Ok(PathBuf::from(name));
+    }
+    let candidates = start.path.split(':').map(|directory| start.cwd.join(directory).join(name));
+    let mut existing = candidates.filter(|path| !name.is_empty() && path.is_file()).peekable();
+    let first = existing.peek().cloned();
+    match (existing.find(|path| access(path, AccessFlags::X_OK).is_ok()), first) {
+        (Some(path), _) => Ok(path),
+        (None, Some(path)) => Err(refused(Reason::NotExecutable, format!("{}: not executable", path.display()))),
+        (None, None) => {
+            Err(refused(Reason::NotFound, format!("{name}: {}not found in {}", meant_for_shell(name), start.path)))
+        }
+    }
+}
+
+/// A hint for names that only a shell understands.
+fn meant_for_shell(name: &str) -> &'static str {
+    match is_of_shell(name) || name.contains(char::is_whitespace) {
+        true => "this is for a shell (submit --shell, or `shell` in a spec) and no program; ",
+        false => "",
+    }
+}
+
+/// Returns `None` if the job is not at fault, for example if the machine is out of memory.
+pub fn explain_exec_error(start: &Start, program: &Path, error: &io::Error) -> Option<End> {
+    let interpreter = || interpreter::fault(&start.cwd.join(program));
+    let cause = match error.raw_os_error() {
+        Some(libc::ENOENT | libc::EACCES | libc::ENOEXEC) => interpreter(),
+        Some(libc::E2BIG) => Some(longest(start)),
+        _ => None,
+    };
+    let text = format!("{}: {}", program.display(), cause.unwrap_or_else(|| error.to_string()));
+    let reason = match error.raw_os_error()? {
+        libc::ENOENT | libc::ENOTDIR | libc::ELOOP | libc::ENAMETOOLONG => Reason::NotFound,
+        libc::EACCES | libc::EPERM | libc::ENOEXEC | libc::EISDIR | libc::ELIBBAD => Reason::NotExecutable,
+        libc::E2BIG | libc::EINVAL => Reason::EnvInvalid,
+        _ => return None,
+    };
+    Some(refused(reason, text))
+}
+
+/// Names the longest argument or variable, for a command that is too long for the kernel.
+fn longest(start: &Start) -> String {
+    let longest = |texts: &Strings| texts.iter().max_by_key(|text| text.len()).unwrap_or_default().to_owned();
+    let (argument, variable) = (longest(&start.argv), longest(&start.env));
+    let (what, bytes) = match argument.len() > variable.len() {
+        true => ("an argument".to_owned(), argument.len()),
+        false => (format!("variable {}", variable.split('=').next().unwrap_or_default()), variable.len()),
+    };
+    format!(
+        "its arguments and variables are too long for Linux, which takes less than 128 KiB for each and a few MiB for all; the longest is {what}, {bytes} bytes"
+    )
+}

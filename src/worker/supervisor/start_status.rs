@@ -1,0 +1,76 @@
+//! The pipe through which a forked child reports on its start. The pipe closes on `execve`, so a child that still holds
+//! it open has not run any of the command's code.
+
+use std::fs::File;
+use std::io::{ErrorKind, Read, Write};
+use std::os::fd::OwnedFd;
+
+use serde::{Deserialize, Serialize};
+
+use super::super::protocol::{End, decode, encode};
+
+#[derive(Debug, Serialize, Deserialize)]
+pub enum StartEvent {
+    /// A line for the job's log.
+    Log(String),
+    /// The command cannot start, and the child is about to exit.
+    Failed(End),
+}
+
+impl StartEvent {
+    /// Called by the child.
+    pub fn send(&self, mut pipe: &File) {
+        let mut bytes = Vec::new();
+        encode(self, &mut bytes);
+        let _supervisor_may_be_dead = pipe.write_all(&bytes);
+    }
+}
+
+/// The supervisor's end of the pipe. Each method reads it without blocking. The pipe is not registered with epoll,
+/// because that would cost every short command an extra wakeup.
+pub struct StartStatus {
+    /// `None` once the child has called `execve` or exited.
+    pipe: Option<File>,
+    inbox: Vec<u8>,
+    log: Vec<String>,
+    failure: Option<End>,
+}
+
+impl StartStatus {
+    /// The pipe must be nonblocking.
+    pub fn new(pipe: OwnedFd) -> Self {
+        Self { pipe: Some(pipe.into()), inbox: Vec::new(), log: Vec::new(), failure: None }
+    }
+
+    /// Whether the child is alive and has not yet become the command.
+    pub fn is_pending(&mut self) -> bool {
+        self.poll();
+        self.pipe.is_some()
+    }
+
+    /// Returns new lines for the job's log, formatted as directives.
+    pub fn take_log(&mut self) -> Vec<String> {
+        self.poll();
+        std::mem::take(&mut self.log)
+    }
+
+    /// Returns the reason that the command could not start, if the child reported one.
+    pub fn take_failure(&mut self) -> Option<End> {
+        self.poll();
+        self.failure.take()
+    }
+
+    fn poll(&mut self) {
+        let Some(pipe) = &mut self.pipe else { return };
+        let is_open = pipe.read_to_end(&mut self.inbox).is_err_and(|error| error.kind() == ErrorKind::WouldBlock);
+        if !is_open {
+            self.pipe = None;
+        }
+        for event in decode::<StartEvent>(&mut self.inbox).unwrap_or_default() {
+            match event {
+                StartEvent::Log(line) => self.log.push(format!("log {line}")),
+                StartEvent::Failed(end) => self.failure = Some(end),
+            }
+        }
+    }
+}

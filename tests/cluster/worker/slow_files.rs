@@ -1,0 +1,205 @@
+//! A file that is slow to open, as on a hung network share, delays only the jobs that use it.
+
+use std::{fs::File, os::fd::AsRawFd, path::Path, process::Command};
+
+use nix::{
+    libc,
+    sys::signal::{SigHandler, Signal, kill, signal},
+    unistd::Pid,
+};
+use raftq::worker::Cancel;
+
+use super::*;
+
+/// The fields of a spec that name a file which a start opens.
+const FILE_FIELDS: [&str; 5] = ["argv", "stdin_file", "stdout_file", "stderr_file", "env_file"];
+
+/// A file with a write lease, which blocks every `open` and `execve` until this value is dropped.
+struct SlowFile {
+    field: &'static str,
+    path: PathBuf,
+    file: File,
+}
+
+impl SlowFile {
+    /// The content is valid as a program, as input and as an environment file.
+    fn new(bench: &Bench, field: &'static str) -> Self {
+        let path = bench.directory.path().join(field);
+        // Another process writes the file. A write descriptor in this one could leak into a concurrent test's fork.
+        let script = r#"echo '#!/bin/sh' > "$0" && echo 'A=$(touch "$0.ran")' >> "$0" && chmod 755 "$0""#;
+        assert!(Command::new("sh").args(["-c", script]).arg(&path).status().unwrap().success());
+        // SAFETY: no handler is installed. The kernel sends SIGIO to the holder of a lease when another process waits.
+        unsafe { signal(Signal::SIGIO, SigHandler::SigIgn) }.unwrap();
+        let slow = Self { field, file: File::open(&path).unwrap(), path };
+        assert_eq!(slow.set_lease(libc::F_WRLCK), 0, "{}", std::io::Error::last_os_error());
+        slow
+    }
+
+    fn set_lease(&self, kind: i32) -> i32 {
+        // SAFETY: the descriptor is open, and no memory is passed.
+        unsafe { libc::fcntl(self.file.as_raw_fd(), libc::F_SETLEASE, kind) }
+    }
+
+    /// While another process waits, the kernel reports the lease that the holder is asked to downgrade to.
+    async fn until_blocking(&self) {
+        // SAFETY: the descriptor is open, and no memory is passed.
+        let lease = || unsafe { libc::fcntl(self.file.as_raw_fd(), libc::F_GETLEASE) };
+        until_async("something waits for the file", || lease() != libc::F_WRLCK).await;
+    }
+
+    /// A command that names this file in its field.
+    fn command(&self) -> Value {
+        match self.field {
+            "argv" => json!({"argv": [self.path]}),
+            field => json!({"argv": ["true"], field: self.path}),
+        }
+    }
+}
+
+impl Drop for SlowFile {
+    fn drop(&mut self) {
+        self.set_lease(libc::F_UNLCK);
+    }
+}
+
+async fn pid_of(handle: &Handle) -> i32 {
+    until_async("the process exists", || handle.pid().is_some()).await;
+    handle.pid().unwrap()
+}
+
+fn is_gone(pid: i32) -> bool {
+    !Path::new(&format!("/proc/{pid}")).exists()
+}
+
+fn has_run(bench: &Bench) -> bool {
+    bench.directory.path().join("argv.ran").exists()
+}
+
+#[tokio::test]
+async fn start_with_slow_file_delays_no_other_job() {
+    let bench = Bench::new();
+    let files = FILE_FIELDS.map(|field| SlowFile::new(&bench, field));
+    let bystander = bench.start(json!({"argv": ["sleep", "1000"]}));
+    let stuck: Vec<Handle> = files.iter().cycle().take(50).map(|slow| bench.start(slow.command())).collect();
+    for handle in &stuck {
+        pid_of(handle).await;
+    }
+    for slow in &files {
+        slow.until_blocking().await;
+    }
+    assert_eq!(bench.shell("echo unaffected").await.stdout.text, "unaffected\n");
+    until_async("only the quick job has ended", || bench.runner.running() == stuck.len() + 1).await;
+    drop(files);
+    for handle in &stuck {
+        succeeded(&report_of(handle).await);
+    }
+    assert!(has_run(&bench));
+    bystander.cancel(Cancel::Kill);
+    failed(&report_of(&bystander).await, Reason::Killed);
+    bench.end().await;
+}
+
+#[tokio::test]
+async fn cancel_during_stuck_start_kills_without_grace() {
+    let bench = Bench::with(|options| options.grace_ms = 600_000);
+    for field in FILE_FIELDS {
+        let slow = SlowFile::new(&bench, field);
+        let handle = bench.start(slow.command());
+        let pid = pid_of(&handle).await;
+        slow.until_blocking().await;
+        handle.cancel(Cancel::Term);
+        failed(&report_of(&handle).await, Reason::Killed);
+        until_async("the child is gone", || is_gone(pid)).await;
+    }
+    assert!(!has_run(&bench));
+    bench.end().await;
+}
+
+#[tokio::test]
+async fn time_limit_during_stuck_start_names_the_cause() {
+    let bench = Bench::new();
+    let slow = SlowFile::new(&bench, "argv");
+    // The supervisor's memory, which the child still shares, must not count toward the RAM limit.
+    let report = bench.run(json!({"argv": [slow.path], "timeout_s": 0.5, "max_ram_mb": 1})).await;
+    failed(&report, Reason::Time);
+    assert!(report.error.as_deref().unwrap().starts_with("stopped while starting"), "{report:?}");
+    bench.end().await;
+}
+
+#[tokio::test]
+async fn deadline_during_stuck_start_prevents_the_command() {
+    let bench = Bench::with(|options| options.loss_grace_ms = 600_000);
+    let slow = SlowFile::new(&bench, "argv");
+    let handle = bench.start(slow.command());
+    let pid = pid_of(&handle).await;
+    slow.until_blocking().await;
+    bench.runner.alive(Boottime::now());
+    failed(&report_of(&handle).await, Reason::Interrupted);
+    until_async("the child is gone", || is_gone(pid)).await;
+    drop(slow);
+    assert!(!has_run(&bench));
+    bench.end().await;
+}
+
+/// If the child kept the supervisor's socket open, the node would only notice through its pings.
+#[tokio::test]
+async fn supervisor_death_during_stuck_start_leaves_no_process() {
+    let bench = Bench::with(|options| options.unanswered_max = u32::MAX);
+    let slow = SlowFile::new(&bench, "argv");
+    let handle = bench.start(slow.command());
+    let pid = pid_of(&handle).await;
+    slow.until_blocking().await;
+    kill(Pid::from_raw(bench.supervisor as i32), Signal::SIGKILL).unwrap();
+    failed(&report_of(&handle).await, Reason::LostContact);
+    assert!(is_gone(pid));
+    bench.end().await;
+}
+
+/// After SIGCONT, `epoll_wait` fails with EINTR, so the supervisor checks its deadlines before it sees any event.
+#[tokio::test]
+async fn exit_during_supervisor_stall_is_not_a_timeout() {
+    const LIMIT_S: u64 = 2;
+    let bench = Bench::new();
+    let supervisor = Pid::from_raw(bench.supervisor as i32);
+    let go = bench.directory.path().join("go");
+    let wait = r#"until [ -e "$0" ]; do sleep 0.01; done"#;
+    let handle = bench.start(json!({"argv": ["sh", "-c", wait, go], "timeout_s": LIMIT_S}));
+    let pid = pid_of(&handle).await;
+    let past_limit = Boottime::now().after_ms(LIMIT_S * 1000 + 10);
+    let is_in_state = |pid: i32, state: &str| fs::read_to_string(format!("/proc/{pid}/stat")).unwrap().contains(state);
+    kill(supervisor, Signal::SIGSTOP).unwrap();
+    until_async("the supervisor has stopped", || is_in_state(supervisor.as_raw(), ") T ")).await;
+    fs::write(&go, "").unwrap();
+    until_async("the command has exited", || is_in_state(pid, ") Z ")).await;
+    until_async("the time limit has passed", || Boottime::now() > past_limit).await;
+    kill(supervisor, Signal::SIGCONT).unwrap();
+    succeeded(&report_of(&handle).await);
+    bench.end().await;
+}
+
+#[test]
+fn slow_result_files_use_no_shared_blocking_thread() {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().max_blocking_threads(1).build().unwrap();
+    runtime.block_on(async {
+        let bench = Bench::new();
+        let slow = SlowFile::new(&bench, "argv");
+        let link = |variable: &str| format!("ln -s {} ${variable}", slow.path.display());
+        let result = bench.start(json!({"shell": link("RAFTQ_RESULT_FILE")}));
+        slow.until_blocking().await;
+        let checkpoint =
+            bench.start(json!({"shell": link("RAFTQ_CHECKPOINT_FILE") + "; sleep 1000", "timeout_s": 1.5}));
+        assert_eq!(bench.shell("echo 7 > $RAFTQ_RESULT_FILE").await.result.as_deref(), Some("7\n"));
+        result.cancel(Cancel::Term);
+        failed(&report_of(&result).await, Reason::Killed);
+        failed(&report_of(&checkpoint).await, Reason::Time);
+        bench.end().await;
+    });
+}
+
+#[tokio::test]
+async fn redirect_to_own_stream_is_captured() {
+    let bench = Bench::new();
+    let report = bench.run(json!({"shell": "echo merged >&2", "stderr_file": "/dev/stdout"})).await;
+    assert_eq!(report.stdout.text, "merged\n", "{report:?}");
+    bench.end().await;
+}
