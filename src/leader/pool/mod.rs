@@ -60,6 +60,7 @@ use crate::{
         Capacity, ClusterAccess, Runner, lacks,
         lease_actions::unstarted,
         leases::{AskOthers, Grant, GrantState, Instruction, LeaseHolder},
+        run_blocking,
     },
 };
 
@@ -226,7 +227,7 @@ fn ask_others<Q: QueueHandle>(queue: Q, write_result: WriteResult) -> AskOthers 
             let grant = Grant { job, op, lease: LeaseId(0), attempt: 0, needs: Needs::default(), reruns: true };
             let work = queue.look(|_, rows| Work::read(rows, grant, write_result));
             let Some(task) = work.map(|work| work.into_task(grant, ClusterAccess::default())) else { return false };
-            let looking = tokio::task::spawn_blocking(move || lacks(&task, reason));
+            let looking = run_blocking(move || lacks(&task, reason));
             queue.is_on_another_machine(looking.await.unwrap_or_default()).await
         })
     })

@@ -14,6 +14,8 @@ use crate::{
 
 /// How long a command runs before the queue is told its process id.
 const NAMED_AFTER: Duration = Duration::from_millis(100);
+/// How long a failed command's report waits for [`AskOthers`], which checks the job's paths and can block on them.
+const ASK_OTHERS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// An event of a running command.
 pub enum RunEvent {
@@ -110,7 +112,7 @@ impl LeaseRuns {
                 report = handle.wait() => {
                     let had_elsewhere = match (report.outcome, ask_others) {
                         (Outcome::Failure(reason), Some((ask, (job, op)))) if reason.may_be_the_machine() => {
-                            ask(job, op, reason).await
+                            tokio::time::timeout(ASK_OTHERS_TIMEOUT, ask(job, op, reason)).await.unwrap_or(false)
                         }
                         _ => false,
                     };
