@@ -45,8 +45,8 @@ pub const KEEP_JOBS: &str = "raftq-keep-jobs";
 pub const TIME_ZONE: &str = "raftq-time-zone";
 
 /// The client's headers that a forwarding node passes on to the leader.
-const FORWARDED_HEADERS: [&str; 9] =
-    [KEY, MIN_INDEX, CONSISTENCY, USER, OUTPUT_BYTES, KEEP_JOBS, TIME_ZONE, "content-type", "range"];
+const FORWARDED_HEADERS: [&str; 10] =
+    [KEY, MIN_INDEX, CONSISTENCY, USER, OUTPUT_BYTES, KEEP_JOBS, TIME_ZONE, "content-type", "range", "if-range"];
 
 const TIMEOUT_MS_DEFAULT: u64 = 10_000;
 /// Longer than any election. A client that wants to wait longer should ask again.

@@ -41,6 +41,7 @@ mod state;
 mod tests;
 mod unread;
 mod visitor;
+mod watchers;
 mod written;
 
 use std::sync::Arc;

@@ -26,6 +26,7 @@ use super::{
     local_pool::LocalPool,
     metrics::Metrics,
     visitor::{Strangers, Visitor},
+    watchers::OutputWatchers,
 };
 use crate::{
     answers::history::History,
@@ -55,6 +56,7 @@ pub struct HttpState {
     pub names: Vec<String>,
     pub waiters: Arc<Waiters>,
     pub live_output: LiveOutputs,
+    pub output_watchers: OutputWatchers,
     pub metrics: Metrics,
     pub history: Arc<History>,
     pub forwarder: Forwarder,
@@ -89,6 +91,7 @@ impl HttpState {
             names: deps.names,
             waiters: Arc::default(),
             live_output: LiveOutputs::default(),
+            output_watchers: OutputWatchers::default(),
             metrics: Metrics::default(),
             history: Arc::new(history),
             leadership,

@@ -81,6 +81,7 @@ const LOOK_AGAIN: Duration = Duration::from_millis(25);
 /// While a member does not answer, how often to ask the others for what a running command has written.
 const NEWS_EVERY: Duration = Duration::from_millis(100);
 
+#[derive(Clone)]
 pub struct Reading {
     http: Arc<HttpState>,
     run: Run,
@@ -110,6 +111,10 @@ impl Reading {
 
     pub fn run(&self) -> Run {
         self.run
+    }
+
+    pub fn stream(&self) -> Stream {
+        self.stream
     }
 
     /// Whether anybody has been found who knows of this stream.
@@ -222,7 +227,7 @@ impl Reading {
 }
 
 /// What records and live output say of a stream.
-#[derive(Debug, Default)]
+#[derive(Clone, Debug, Default)]
 struct Texts {
     /// Known bytes, each with the place of the first.
     parts: Vec<(u64, Bytes)>,

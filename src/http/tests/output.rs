@@ -159,7 +159,9 @@ async fn what_nobody_has_any_more_is_counted() {
     let path = format!("/v1/jobs/{}/output/stdout", run.job);
     let rest = text.len() - 4096;
     let told = format!("{}\n... omitting {} bytes ...\n{}", &text[..5000], rest - 5000, &text[rest..]);
-    assert!(stage.get(0, &path).await.text == told);
+    let whole = stage.get(0, &path).await;
+    assert!(whole.text == told);
+    assert_eq!(whole.header("etag"), format!("W/\"{}\"", run.lease), "a download cannot resume after the marker");
     let part = stage.send(0, Method::GET, &path, &[("range", "bytes=4990-")], "").await;
     assert_eq!(
         (part.text.as_str(), part.header("content-range")),
@@ -396,4 +398,84 @@ async fn late_output_of_a_job_from_before_tokens_comes_from_its_workers_owner() 
     assert_eq!(send_output(&guarded, 0, &other, run, "forged").await.code(), "stale_lease");
     assert_eq!(send_output(&guarded, 0, &hands, run, "text").await.ok(), json!({ "next": 4 }));
     guarded.stage.end().await;
+}
+
+async fn next_text(body: &mut Incoming) -> Bytes {
+    let frame = tokio::time::timeout(PATIENCE, body.frame()).await.expect("in time").expect("more follows");
+    frame.expect("unbroken").into_data().expect("bytes")
+}
+
+async fn remaining_text(body: Incoming) -> Bytes {
+    tokio::time::timeout(PATIENCE, body.collect()).await.expect("it ends").expect("unbroken").to_bytes()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn follow_with_readers_joining_and_leaving_gives_each_every_byte() {
+    let stage = Stage::formed(1).await;
+    let (run, text) = (held(&stage).await, lines(2000));
+    put(&stage, 0, run, 0, &text[..10]);
+    let mut first = follow(&stage, 0, run).await;
+    assert_eq!(next_text(&mut first).await, text[..10]);
+    let early = follow(&stage, 0, run).await;
+    put(&stage, 0, run, 10, &text[10..20]);
+    assert_eq!(next_text(&mut first).await, text[10..20]);
+    drop(first);
+    let late = follow(&stage, 0, run).await;
+    let path = format!("/v1/jobs/{}/output/stdout?follow=true&from=5000", run.job);
+    let (ahead, ()) = tokio::join!(stage.get(0, &path), async {
+        put(&stage, 0, run, 20, &text[20..]);
+        finish(&stage, run, report(&text)).await;
+        end(&stage, 0, run);
+    });
+    assert!(ahead.text == text[5000..], "{} bytes", ahead.text.len());
+    for body in [early, late] {
+        let received = remaining_text(body).await;
+        assert!(received == text, "{} bytes of {}", received.len(), text.len());
+    }
+    stage.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn follow_before_the_job_starts_ends_with_the_job() {
+    let stage = Stage::formed(1).await;
+    for (method, suffix) in [(Method::POST, "/cancel"), (Method::DELETE, "")] {
+        let job = JobId(stage.submit(r#"{"kind": "x"}"#).await);
+        let body = follow(&stage, 0, Run { job, lease: LeaseId(0) }).await;
+        stage.send(0, method, &format!("/v1/jobs/{job}{suffix}"), &[], "").await.ok();
+        assert_eq!(remaining_text(body).await, "");
+    }
+    let job = JobId(stage.submit(r#"{"kind": "x"}"#).await);
+    let body = follow(&stage, 0, Run { job, lease: LeaseId(0) }).await;
+    finish(&stage, claim(&stage, job).await, json!({ "stdout": "text" })).await;
+    assert_eq!(remaining_text(body).await, "text");
+    stage.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn resume_with_another_attempts_etag_returns_the_whole_output() {
+    let stage = Stage::formed(1).await;
+    let first = held(&stage).await;
+    let failure = json!({ "outcome": "failure", "fail_reason": "mine", "delay_ms": 0, "stdout": "first" });
+    finish(&stage, first, failure).await;
+    let path = format!("/v1/jobs/{}/output/stdout", first.job);
+    let etag = stage.get(0, &path).await.header("etag").to_owned();
+    let resume = async |validator: &str| {
+        let response = stage.send(0, Method::GET, &path, &[("range", "bytes=2-"), ("if-range", validator)], "").await;
+        (response.status.as_u16(), response.text)
+    };
+    assert_eq!(resume(&etag).await, (206, "rst".to_owned()));
+    for other in [r#""other""#, format!("W/{etag}").as_str(), "Wed, 21 Oct 2015 07:28:00 GMT"] {
+        assert_eq!(resume(other).await, (200, "first".to_owned()), "{other}");
+    }
+    let head = stage.send(0, Method::HEAD, &path, &[("range", "bytes=2-")], "").await;
+    assert_eq!((head.status.as_u16(), head.header("content-length"), head.header("etag")), (200, "5", &*etag));
+
+    let second = claim(&stage, first.job).await;
+    put(&stage, 0, second, 0, "second");
+    assert_eq!(stage.get(0, &path).await.header("etag"), "", "it is still running");
+    assert_eq!(resume(&etag).await, (200, "second".to_owned()));
+    finish(&stage, second, json!({ "stdout": "second" })).await;
+    end(&stage, 0, second);
+    assert_eq!(resume(&etag).await, (200, "second".to_owned()));
+    stage.end().await;
 }

@@ -1,0 +1,135 @@
+//! Reads one attempt's stream sequentially, and polls for more while the command runs.
+
+use std::{io, sync::Arc, time::Duration};
+
+use futures::stream;
+use tokio::time::Instant;
+
+use crate::{
+    answers::read,
+    api::Field,
+    http::{
+        HttpState,
+        watchers::Content,
+        written::{Chosen, Reading},
+    },
+    output::Run,
+    raft::Consistency,
+};
+
+/// The polling interval starts at the minimum, and doubles while the command is silent.
+const POLL_INTERVAL_MIN: Duration = Duration::from_millis(50);
+const POLL_INTERVAL_MAX: Duration = Duration::from_millis(250);
+/// How long a following cursor waits for an unreachable member that may have missing bytes. It may be restarting.
+const MEMBER_TIMEOUT: Duration = Duration::from_secs(5);
+const VIEW_TIMEOUT: Duration = Duration::from_secs(5);
+/// The largest update of a watcher. This bounds the memory that a stalled reader can make it retain.
+const UPDATE_BYTES_MAX: u64 = 256 << 10;
+
+pub struct Cursor {
+    http: Arc<HttpState>,
+    reading: Reading,
+    offset: u64,
+    /// Where to stop. `None` while the stream can grow.
+    end: Option<u64>,
+    poll_interval: Duration,
+    /// What remains of [`MEMBER_TIMEOUT`].
+    member_timeout: Duration,
+}
+
+impl Cursor {
+    /// Reads from `offset` up to `end`.
+    pub fn bounded(http: &Arc<HttpState>, reading: Reading, offset: u64, end: u64) -> Self {
+        Self { end: Some(end), member_timeout: Duration::ZERO, ..Self::following(http, reading, offset) }
+    }
+
+    /// Reads from `offset` until the attempt ends.
+    pub fn following(http: &Arc<HttpState>, reading: Reading, offset: u64) -> Self {
+        let http = Arc::clone(http);
+        Self { http, reading, offset, end: None, poll_interval: POLL_INTERVAL_MIN, member_timeout: MEMBER_TIMEOUT }
+    }
+
+    pub fn offset(&self) -> u64 {
+        self.offset
+    }
+
+    /// Moves past bytes that the caller received from a watcher.
+    pub fn advance(&mut self, length: u64) {
+        self.offset += length;
+    }
+
+    /// Reads at most `limit` bytes. Returns `None` if the command has written nothing more yet.
+    pub async fn read(&mut self, limit: u64) -> Option<Content> {
+        let limit = self.end.map_or(limit, |end| limit.min(end.saturating_sub(self.offset)));
+        if limit == 0 {
+            return Some(Content::End);
+        }
+        let content = loop {
+            let started = Instant::now();
+            let gap_end = match self.reading.next(self.offset, limit).await {
+                Some((offset, bytes)) if offset == self.offset => break Content::Bytes(bytes),
+                Some((offset, _)) => offset,
+                None => self.end?,
+            };
+            if self.reading.unasked.is_empty() || self.member_timeout.is_zero() {
+                break Content::Gap(gap_end - self.offset);
+            }
+            tokio::time::sleep(POLL_INTERVAL_MIN).await;
+            self.member_timeout = self.member_timeout.saturating_sub(started.elapsed());
+        };
+        self.advance(content.length());
+        self.poll_interval = POLL_INTERVAL_MIN;
+        Some(content)
+    }
+
+    /// Waits for one polling interval, and then checks whether the attempt has ended.
+    ///
+    /// # Errors
+    /// This node cannot continue. The response must be aborted, so that the client does not mistake it for complete.
+    pub async fn wait(&mut self) -> io::Result<()> {
+        tokio::time::sleep(self.poll_interval).await;
+        self.poll_interval = (self.poll_interval * 2).min(POLL_INTERVAL_MAX);
+        let Some(chosen) = current_attempt(&self.http, self.reading.run()).await? else {
+            self.end = Some(self.offset);
+            return Ok(());
+        };
+        self.reading = Reading::of(&self.http, &chosen, self.reading.stream()).after(Some(&self.reading));
+        if chosen.record.is_some() {
+            self.end = Some(self.reading.extent(self.offset).await.end);
+        }
+        Ok(())
+    }
+
+    /// The rest of the stream, for a watcher. It stops without [`Content::End`] if this node cannot continue.
+    pub fn into_contents(self) -> impl futures::Stream<Item = Content> + Send + 'static {
+        stream::unfold(Some((self, None)), |state: Option<(Self, Option<Duration>)>| async move {
+            let (mut cursor, pause) = state?;
+            if let Some(pause) = pause {
+                tokio::time::sleep(pause).await;
+            }
+            let content = loop {
+                match cursor.read(UPDATE_BYTES_MAX).await {
+                    Some(content) => break content,
+                    None => cursor.wait().await.ok()?,
+                }
+            };
+            // Batch the lines of a verbose command, because every update wakes every reader.
+            let pause = (content.length() < UPDATE_BYTES_MAX).then_some(POLL_INTERVAL_MIN);
+            let state = (content != Content::End).then_some((cursor, pause));
+            Some((content, state))
+        })
+    }
+}
+
+/// Returns `None` if the job was deleted, or newer attempts have displaced this one's record.
+async fn current_attempt(http: &HttpState, run: Run) -> io::Result<Option<Chosen>> {
+    if http.waiters.has_ended() {
+        return Err(io::Error::other("this node is stopping"));
+    }
+    let view = http.view(Consistency::Local, 0, Instant::now() + VIEW_TIMEOUT).await;
+    let view = view.map_err(|_| io::Error::other("this node cannot serve reads"))?;
+    let seen = read::job(&view, run.job, &[]);
+    let Some(mut parts) = seen.value else { return Ok(None) };
+    read::complete(&*seen.rows, &mut parts, &[Field::Ops]);
+    Ok(Chosen::again(&parts, run))
+}

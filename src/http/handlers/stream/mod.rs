@@ -1,0 +1,268 @@
+//! GET /v1/jobs/{id}/output/stdout and /stderr: every byte that an attempt has written.
+//!
+//! This file selects the attempt and builds the response headers. A [`BodyReader`] produces the body. It reads existing
+//! bytes with its own [`Cursor`], and receives new ones from the watcher that all clients of the stream share
+//! ([`crate::http::watchers`]).
+
+mod body;
+mod cursor;
+mod range;
+
+use std::{collections::BTreeSet, io, time::Duration};
+
+use axum::{
+    body::Body,
+    http::{HeaderName, HeaderValue, StatusCode, header},
+    response::{IntoResponse, Response},
+};
+use serde::Deserialize;
+use tokio::time::Instant;
+
+use self::{
+    body::{BodyReader, OnGap, while_connected},
+    cursor::Cursor,
+    range::Range,
+};
+use super::job::find;
+use crate::{
+    answers::read,
+    api::{ErrorBody, ErrorEnvelope, Field},
+    http::{
+        call::Call,
+        failure::Failure,
+        params::{JobPath, Params},
+        reply::{AnswerIndex, Reply},
+        written::{Chosen, Extent, Reading},
+    },
+    output::{Run, Stream},
+    queue::ids::{JobId, LeaseId},
+    raft::{Consistency, View},
+};
+
+/// The attempt, as `OP.ATTEMPT`. Absent if the job has not run.
+static ATTEMPT: HeaderName = HeaderName::from_static("raftq-attempt");
+/// The attempt's lease. An interrupted attempt passes its number on to the next one, so only the lease is unique.
+static LEASE: HeaderName = HeaderName::from_static("raftq-lease");
+/// Unreachable members that may have the missing bytes.
+static UNASKED: HeaderName = HeaderName::from_static("raftq-unasked");
+const VIEW_TIMEOUT: Duration = Duration::from_secs(5);
+
+#[derive(Clone, Copy, Debug, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct StreamParams {
+    op: Option<u32>,
+    attempt: Option<u32>,
+    /// Selects an attempt instead of `op` and `attempt`.
+    lease: Option<u64>,
+    /// The offset of the first byte.
+    #[serde(default)]
+    from: u64,
+    /// Keeps the response open until the attempt ends.
+    #[serde(default)]
+    follow: bool,
+}
+
+/// The result of looking for the requested attempt.
+enum Lookup {
+    Found(Box<Chosen>),
+    /// There is no such attempt, but the job can still run.
+    Pending,
+    /// There is no such attempt, and the job has ended.
+    Ended,
+}
+
+pub async fn stdout(path: JobPath, Params(params): Params<StreamParams>, call: Call) -> Result<Response, Failure> {
+    respond(path.0, Stream::Stdout, params, call).await
+}
+
+pub async fn stderr(path: JobPath, Params(params): Params<StreamParams>, call: Call) -> Result<Response, Failure> {
+    respond(path.0, Stream::Stderr, params, call).await
+}
+
+async fn respond(id: JobId, stream: Stream, params: StreamParams, call: Call) -> Result<Response, Failure> {
+    let view = call.view().await?;
+    let (index, lookup) = look_up(&call, &view, id, params)?;
+    let mut response = match lookup {
+        Lookup::Found(chosen) => attempt_response(call, &chosen, stream, params).await?,
+        Lookup::Pending if params.follow => {
+            check_no_attempt_requested(id, params)?;
+            BodyReader::deferred(follow_first_attempt(call, id, stream, params)).into_response()
+        }
+        Lookup::Pending | Lookup::Ended => {
+            check_no_attempt_requested(id, params)?;
+            Body::empty().into_response()
+        }
+    };
+    let headers = response.headers_mut();
+    headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("text/plain; charset=utf-8"));
+    // Browsers must not render a command's output as a page of this node.
+    headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    headers.insert(header::ACCEPT_RANGES, HeaderValue::from_static("bytes"));
+    response.extensions_mut().insert(AnswerIndex(index));
+    Ok(response)
+}
+
+/// Also returns the log index of the lookup.
+fn look_up(call: &Call, view: &View, id: JobId, params: StreamParams) -> Result<(u64, Lookup), Failure> {
+    let mut seen = find(call, view, id, &[])?;
+    read::complete(&*seen.rows, &mut seen.value, &[Field::Ops]);
+    let chosen = match params.lease {
+        Some(lease) => Chosen::again(&seen.value, Run { job: id, lease: LeaseId(lease) }),
+        None => Chosen::of(&seen.value, params.op, params.attempt),
+    };
+    let lookup = match chosen {
+        Some(chosen) => Lookup::Found(Box::new(chosen)),
+        None if seen.value.job.status().is_final() => Lookup::Ended,
+        None => Lookup::Pending,
+    };
+    Ok((seen.index, lookup))
+}
+
+/// A job that has not run has empty output, but a request for a specific attempt of it is an error.
+fn check_no_attempt_requested(id: JobId, params: StreamParams) -> Result<(), Failure> {
+    let requested = [
+        ("attempt under lease", params.lease),
+        ("attempt", params.attempt.map(u64::from)),
+        ("attempt at op", params.op.map(u64::from)),
+    ];
+    let Some((what, number)) = requested.into_iter().find_map(|(what, number)| Some((what, number?))) else {
+        return Ok(());
+    };
+    let message = format!("job {id} has no {what} {number} that is kept; `raftq show {id}` lists them");
+    Err(Failure::Error(ErrorBody::new("not_found", message).with("id", id.0)))
+}
+
+async fn follow_first_attempt(
+    call: Call,
+    id: JobId,
+    stream: Stream,
+    params: StreamParams,
+) -> io::Result<Option<BodyReader>> {
+    let Some(chosen) = wait_for_attempt(&call, id, params).await? else { return Ok(None) };
+    let reading = Reading::of(&call.http, &chosen, stream);
+    Ok(Some(BodyReader::following(call, reading, params.from, 0)))
+}
+
+/// Waits, without polling, until the job starts. Returns `None` if it ends or is deleted first, or the client leaves.
+async fn wait_for_attempt(call: &Call, id: JobId, params: StreamParams) -> io::Result<Option<Box<Chosen>>> {
+    let registration = call.http.waiters.jobs.register(id);
+    loop {
+        // Created before the lookup, so that no change is missed.
+        let changed = registration.changed().notified();
+        if call.http.waiters.has_ended() {
+            return Err(io::Error::other("this node is stopping"));
+        }
+        let view = call.http.view(Consistency::Local, 0, Instant::now() + VIEW_TIMEOUT).await;
+        let view = view.map_err(|_| io::Error::other("this node cannot serve reads"))?;
+        match look_up(call, &view, id, params) {
+            Ok((_, Lookup::Found(chosen))) => return Ok(Some(chosen)),
+            Ok((_, Lookup::Pending)) => {}
+            Ok((_, Lookup::Ended)) | Err(_) => return Ok(None),
+        }
+        if while_connected(call, changed).await?.is_none() {
+            return Ok(None);
+        }
+    }
+}
+
+async fn attempt_response(
+    call: Call,
+    chosen: &Chosen,
+    stream: Stream,
+    params: StreamParams,
+) -> Result<Response, Failure> {
+    let mut reading = Reading::of(&call.http, chosen, stream);
+    let extent = reading.extent(params.from).await;
+    if chosen.record.is_none() && !reading.is_known() {
+        // A running command's first bytes are in no file yet. Only the leader has them.
+        call.leader_only().await?;
+    }
+    let is_complete = extent.begins == params.from.min(extent.end) && extent.whole_to == extent.end;
+    let unasked = if is_complete && extent.end > 0 { BTreeSet::new() } else { reading.unasked.clone() };
+    // The output of a running attempt still changes, so it has no validator.
+    let mut etag = chosen.record.is_some().then(|| format!("\"{}\"", chosen.run.lease));
+    let range = Range::requested(call.context.method(), &call.headers, etag.as_deref());
+    let mut response = match range.filter(|_| !params.follow && params.from == 0) {
+        Some(range) => partial_response(call, chosen, reading, extent, range).await?,
+        None => {
+            if !is_complete {
+                // The line that marks a gap shifts all later bytes, so a download must not resume from this body.
+                etag = etag.map(|etag| format!("W/{etag}"));
+            }
+            let length = (is_complete && !params.follow).then_some(extent.end.saturating_sub(params.from));
+            let mut response = full_body(call, reading, extent, params).into_response();
+            if let Some(length) = length {
+                response.headers_mut().insert(header::CONTENT_LENGTH, HeaderValue::from(length));
+            }
+            response
+        }
+    };
+    let headers = response.headers_mut();
+    headers.insert(&ATTEMPT, header_value(format!("{}.{}", chosen.op, chosen.number))?);
+    headers.insert(&LEASE, HeaderValue::from(chosen.run.lease.0));
+    if let Some(etag) = etag {
+        headers.insert(header::ETAG, header_value(etag)?);
+    }
+    if !unasked.is_empty() {
+        headers.insert(&UNASKED, header_value(member_list(&unasked))?);
+    }
+    Ok(response)
+}
+
+fn full_body(call: Call, reading: Reading, extent: Extent, params: StreamParams) -> Body {
+    if params.follow {
+        return BodyReader::following(call, reading, params.from, extent.end).into_body();
+    }
+    let cursor = Cursor::bounded(&call.http, reading, params.from, extent.end);
+    BodyReader::new(call, cursor, OnGap::Mark).into_body()
+}
+
+/// Serves the first contiguous part of the range. `content-range` tells the client which part that is.
+async fn partial_response(
+    call: Call,
+    chosen: &Chosen,
+    mut reading: Reading,
+    extent: Extent,
+    range: Range,
+) -> Result<Response, Failure> {
+    let (first, last) = match range {
+        Range::From(first, last) => (first, last),
+        Range::Last(count) => (extent.end.saturating_sub(count), None),
+    };
+    let extent = if first == 0 { extent } else { reading.extent(first).await };
+    let end = last.map_or(extent.whole_to, |last| extent.whole_to.min(last.saturating_add(1)));
+    // The total length is unknown while the command runs.
+    let total = chosen.record.is_some().then_some(extent.end);
+    if extent.begins >= end {
+        let error = ErrorBody::new("invalid", "there is nothing in this range").with("field", "range");
+        let next = (extent.begins < extent.end).then_some(extent.begins);
+        let error = error.with("op", chosen.op).with("attempt", chosen.number).with("lease", chosen.run.lease.0);
+        let mut error = error.with("total", total).with("next", next);
+        // A running command may simply not have written these bytes yet.
+        let is_missing = chosen.record.is_some() && (extent.begins > first || extent.end == 0);
+        if is_missing && !reading.unasked.is_empty() {
+            error = error.with("unasked", member_list(&reading.unasked));
+        }
+        let mut response =
+            Reply::json(&ErrorEnvelope { error }).status(StatusCode::RANGE_NOT_SATISFIABLE).into_response();
+        response.headers_mut().insert(header::CONTENT_RANGE, header_value(format!("bytes */{}", extent.end))?);
+        return Err(Failure::Answered(Box::new(response)));
+    }
+    let total = total.map_or("*".to_owned(), |total| total.to_string());
+    let cursor = Cursor::bounded(&call.http, reading, extent.begins, end);
+    let body = BodyReader::new(call, cursor, OnGap::Abort).into_body();
+    let mut response = (StatusCode::PARTIAL_CONTENT, body).into_response();
+    let headers = response.headers_mut();
+    headers.insert(header::CONTENT_LENGTH, HeaderValue::from(end - extent.begins));
+    headers.insert(header::CONTENT_RANGE, header_value(format!("bytes {}-{}/{total}", extent.begins, end - 1))?);
+    Ok(response)
+}
+
+fn member_list(members: &BTreeSet<u64>) -> String {
+    members.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
+}
+
+fn header_value(text: String) -> Result<HeaderValue, Failure> {
+    HeaderValue::try_from(text).map_err(|_| Failure::internal())
+}
