@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     api::ErrorBody,
-    queue::{command::Key, refusal::Refusal},
+    queue::{command::Key, ids::NUMBER_LIMIT, refusal::Refusal},
     raft::Consistency,
 };
 
@@ -286,15 +286,11 @@ fn principal(text: Option<&str>) -> Result<Arc<str>, Failure> {
     }
 }
 
-/// Parses `NAME` or `NAME/N`; a plain name has number 0.
+/// Parses `NAME/N`. Any other text, such as base64 with a `/`, is a plain name with number 0.
 fn key(text: &str) -> Result<(Arc<str>, u64), Failure> {
-    let (name, number) = match text.rsplit_once('/') {
-        None => (text, 0),
-        Some((name, number)) => match number.parse() {
-            Ok(number) => (name, number),
-            Err(_) => return Err(invalid(KEY, "a key is NAME or NAME/N with a whole number N")),
-        },
-    };
+    let numbered = text.rsplit_once('/').and_then(|(name, number)| Some((name, number.parse::<u64>().ok()?)));
+    let (name, number) =
+        numbered.filter(|(name, number)| !name.is_empty() && *number < NUMBER_LIMIT).unwrap_or((text, 0));
     if name.is_empty() || name.len() > NAME_BYTES_MAX {
         return Err(invalid(KEY, "the name of a key has 1 to 200 bytes"));
     }
@@ -336,6 +332,14 @@ mod tests {
     }
 
     #[test]
+    fn key_without_a_valid_number_is_a_plain_name() {
+        for text in ["q1/Zk+9/w==", "me/", "/1", "/", "me/-1", "me/9007199254740992", "me/99999999999999999999"] {
+            assert_eq!(key(text).unwrap(), (Arc::from(text), 0));
+        }
+        assert_eq!(key("a/b/7").unwrap(), (Arc::from("a/b"), 7));
+    }
+
+    #[test]
     fn bad_headers_are_refused_by_name() {
         for (name, value) in [
             (TIMEOUT, "soon"),
@@ -343,8 +347,7 @@ mod tests {
             (MIN_INDEX, ".5"),
             (MIN_INDEX, "c1."),
             (CONSISTENCY, "eventual"),
-            (KEY, "me/x"),
-            (KEY, "/1"),
+            (KEY, ""),
             (FORWARD, "yes"),
         ] {
             match read(&[(name, value)]) {

@@ -153,7 +153,9 @@ async fn answers_are_those_that_hyper_the_guard_and_the_router_give() {
         (leader, "/v1/jobs", "", r#"{"jobs": [{"sleep": 1, "priority": "none"}]}"#),
         (leader, "/v1/jobs", "", &long),
         (leader, "/v1/jobs", "raftq-user: \u{e9}\r\n", r#"{"sleep": 1}"#),
-        (leader, "/v1/jobs", "idempotency-key: a/b\r\n", r#"{"sleep": 1}"#),
+        (leader, "/v1/jobs", "idempotency-key: \r\n", r#"{"sleep": 1}"#),
+        // The second request repeats the first, so both must return the same job.
+        (leader, "/v1/jobs", "idempotency-key: a/b==\r\n", r#"{"sleep": 1, "queue": "keyed"}"#),
         (leader, "/v1/jobs", "raftq-timeout-ms: soon\r\n", r#"{"sleep": 1}"#),
         (leader, "/v1/jobs", "raftq-min-index: other.1\r\n", r#"{"sleep": 1}"#),
         (leader, "/v1/claim", "", r#"{"worker": {"id": "w"}}"#),
