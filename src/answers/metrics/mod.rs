@@ -63,19 +63,19 @@ fn replication(node: &Node, auth: AuthMode, text: &mut Text) {
     text.single("raftq_has_leader", "gauge", "1 where a leader is known", f64::from(u8::from(status.leader.is_some())));
     let open = f64::from(u8::from(is_open(&status, auth)));
     text.single("raftq_insecure", "gauge", "1 where other machines reach the node without TLS, or need no token", open);
-    text.single("raftq_term", "counter", "election term; each change of leader raises it", status.term as f64);
-    text.single("raftq_applied_index", "counter", "last entry applied here", status.applied as f64);
-    text.single("raftq_committed_index", "counter", "last entry known to be committed", status.committed as f64);
-    text.single("raftq_last_log_index", "counter", "last entry in the log here", status.last_log as f64);
+    text.single("raftq_term", "gauge", "election term; each change of leader raises it", status.term as f64);
+    text.single("raftq_applied_index", "gauge", "last entry applied here", status.applied as f64);
+    text.single("raftq_committed_index", "gauge", "last entry known to be committed", status.committed as f64);
+    text.single("raftq_last_log_index", "gauge", "last entry in the log here", status.last_log as f64);
     text.single(
         "raftq_log_purged_index",
-        "counter",
+        "gauge",
         "last entry no longer in the log",
         status.purged.unwrap_or(0) as f64,
     );
     text.single(
         "raftq_snapshot_index",
-        "counter",
+        "gauge",
         "last entry in the newest snapshot",
         status.snapshot.unwrap_or(0) as f64,
     );

@@ -96,3 +96,15 @@ async fn each_metric_that_a_page_names_is_told() {
     }
     stage.end().await;
 }
+
+/// `promtool check metrics` enforces this rule.
+#[tokio::test(flavor = "multi_thread")]
+async fn metric_is_a_counter_only_if_its_name_ends_in_total() {
+    let stage = Stage::formed(1).await;
+    let text = stage.get(0, "/metrics").await.text;
+    assert!(text.contains("# TYPE raftq_term gauge\n"), "{text}");
+    for (name, kind) in text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' ')) {
+        assert_eq!(kind == "counter", name.ends_with("_total"), "{name} is a {kind}");
+    }
+    stage.end().await;
+}
