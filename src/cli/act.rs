@@ -313,26 +313,8 @@ const NAMED_AT_ONCE: usize = 1000;
 
 /// Changes all jobs in one step, as far as one call can name them.
 async fn together(context: &Context, ids: &[u64], verb: &Verb) -> Outcome {
-    let mut sorted = ids.to_vec();
-    sorted.sort_unstable();
-    let mut parts: Vec<&[u64]> = sorted.chunks(NAMED_AT_ONCE).collect();
-    if verb.name == "delete" {
-        // A job can't be deleted before those that wait for it, and they mostly have higher ids.
-        parts.reverse();
-    }
-    let progress = context.output.progress((parts.len() > 1).then_some(ids.len() as u64), verb.name);
-    let (mut results, mut stopped_by) = (HashMap::new(), None);
-    for part in parts {
-        match call_together(context, part, verb).await {
-            Ok(of_part) => results.extend(of_part.into_iter().map(|result| (result.id.0, result))),
-            Err(failure) => {
-                stopped_by = Some(failure);
-                break;
-            }
-        }
-        progress.inc(part.len() as u64);
-    }
-    progress.finish_and_clear();
+    let mut results = HashMap::new();
+    let mut stopped_by = call_in_chunks(context, ids, verb, &mut results).await.err();
     let mut told = Vec::new();
     let mut failed = false;
     for result in ids.iter().filter_map(|id| results.remove(id)) {
@@ -352,6 +334,50 @@ async fn together(context: &Context, ids: &[u64], verb: &Verb) -> Outcome {
         context.output.json(&json!({ "results": told }))?;
     }
     stopped_by.map_or(Ok(Exit::ok_if(!failed)), Err)
+}
+
+/// Adds each job's result to `results`, which therefore stays valid if a later call fails.
+async fn call_in_chunks(
+    context: &Context,
+    ids: &[u64],
+    verb: &Verb,
+    results: &mut HashMap<u64, BulkResult>,
+) -> Result<(), Failure> {
+    let is_delete = verb.name == "delete";
+    let mut remaining = ids.to_vec();
+    remaining.sort_unstable();
+    remaining.dedup();
+    let progress = context.output.progress((ids.len() > NAMED_AT_ONCE).then_some(ids.len() as u64), verb.name);
+    // A job cannot be deleted before its dependents. They usually have higher IDs, so start with those, and then retry
+    // the blocked jobs in alternating directions until two passes in a row delete nothing.
+    let mut idle_passes = 0;
+    let outcome = 'passes: loop {
+        if is_delete {
+            remaining.reverse();
+        }
+        for chunk in remaining.chunks(NAMED_AT_ONCE) {
+            match call_together(context, chunk, verb).await {
+                Ok(of_chunk) => results.extend(of_chunk.into_iter().map(|result| (result.id.0, result))),
+                Err(failure) => break 'passes Err(failure),
+            }
+            progress.inc(chunk.len() as u64);
+        }
+        let attempted = remaining.len();
+        // The error for a job that is still in use names the dependent in `by`.
+        remaining.retain(|id| {
+            results
+                .get(id)
+                .and_then(|result| result.error.as_ref())
+                .is_some_and(|error| error.details.contains_key("by"))
+        });
+        idle_passes = if remaining.len() == attempted { idle_passes + 1 } else { 0 };
+        if !is_delete || attempted <= NAMED_AT_ONCE || idle_passes == 2 {
+            break Ok(());
+        }
+        progress.set_position((ids.len() - remaining.len()) as u64);
+    };
+    progress.finish_and_clear();
+    outcome
 }
 
 async fn call_together(context: &Context, ids: &[u64], verb: &Verb) -> Result<Vec<BulkResult>, Failure> {

@@ -4,6 +4,7 @@ use std::iter::successors;
 
 use serde_json::{Map, Value};
 
+use super::bulk_cursor::Cursor;
 use crate::{
     answers::{
         read,
@@ -21,9 +22,10 @@ use crate::{
         feature_level::FeatureLevel,
         ids::{Index, JobId},
         job::{Hold, Job, Status},
+        limits::JOBS_PER_REQUEST_MAX,
         refusal::Refusal,
     },
-    raft::View,
+    raft::{Consistency, View},
 };
 
 /// Jobs in one chunk. A chunk is one log entry, and longer ones would hold up the entries behind it.
@@ -40,22 +42,25 @@ pub async fn bulk(call: Call) -> Result<Reply, Failure> {
     // An invalid verb is refused even if no job is selected.
     let verb = request.act.command(Vec::new())?;
     call.leader_only().await?;
-    let mut selection = Selected::read(&request, &verb, &call.times())?;
+    let cursor = Cursor::parse(request.after.as_deref(), &verb)?;
+    let mut selection = Selected::read(&request, &verb, cursor, &call.times())?;
     selection.selection.sight = call.sight();
     selection.selection.veil = call.veil();
-    let Chunk { mut index, mut chosen, passed, next } = selection.chunk(&call, &request).await?;
-    let is_aside = selection.kicks == Some(Kicked::Aside);
-    let next = next.map(|after| Cursor { after, is_aside });
+    let Chunk { mut index, mut chosen, passed, next } = selection.chunk(&call, &request, cursor).await?;
+    // Refusals and results are listed in ascending order, whichever way the chunks go.
+    chosen.sort_unstable_by_key(|(id, _)| *id);
+    let cursor = Cursor { is_aside: selection.kicks == Some(Kicked::Aside), ..cursor };
+    let next = next.map(|last| cursor.advanced_to(last));
     // Older versions would take the bit for a part of the id, and a named id may have any bit.
     let keeps_bit = call.http.node.feature_level() >= FeatureLevel(9) && selection.named.is_none();
     let mut key = call.context.key(&call.body);
-    let mut answer = BulkAnswer { next: next.map(Cursor::written), ..BulkAnswer::default() };
+    let mut answer = BulkAnswer { next: next.map(|next| next.to_string()), ..BulkAnswer::default() };
     if request.dry_run {
         return Ok(Reply::json(&BulkAnswer { matched: chosen.len() as u64 + passed, ..answer }).at(index));
     }
     (answer.matched, answer.unchanged) = (passed, passed);
-    let stored = |cursor: Cursor| if keeps_bit { cursor.stored() } else { cursor.after };
-    let read = |after| if keeps_bit { Cursor::from_stored(after) } else { Cursor { after, is_aside } };
+    let stored = |next: Cursor| if keeps_bit { next.stored() } else { next.last_id() };
+    let read = |next: JobId| if keeps_bit { cursor.restored(next) } else { cursor.advanced_to(next) };
     let mut results = Vec::new();
     for round in 1..=ROUNDS_MAX {
         // A call with an idempotency key proposes even an empty chunk: the log stores the chunk under the key, so a
@@ -80,7 +85,7 @@ pub async fn bulk(call: Call) -> Result<Reply, Failure> {
             results.extend(told.map(|(id, result)| BulkResult::new(*id, result)));
         }
         if round == 1 {
-            answer.next = next.map(|next| read(next).written());
+            answer.next = next.map(|next| read(next).to_string());
         }
         if changed.is_empty() {
             break;
@@ -125,35 +130,6 @@ enum Kicked {
     Aside,
 }
 
-/// Where the next chunk begins.
-#[derive(Clone, Copy)]
-struct Cursor {
-    after: JobId,
-    /// The kick is about [`Kicked::Aside`]. Neither the calls for the other chunks nor a repeat of the first could find
-    /// that out: what there was has been kicked by then.
-    is_aside: bool,
-}
-
-impl Cursor {
-    /// What says `is_aside`: before the number that the client gets, and in the id that is kept with the answer. No job has
-    /// this bit.
-    const MARK: &str = "+";
-    const BIT: u64 = 1 << 62;
-
-    /// What the client gives as `after` for the next chunk.
-    fn written(self) -> String {
-        format!("{}{}", if self.is_aside { Self::MARK } else { "" }, self.after)
-    }
-
-    fn stored(self) -> JobId {
-        JobId(self.after.0 | if self.is_aside { Self::BIT } else { 0 })
-    }
-
-    fn from_stored(stored: JobId) -> Self {
-        Self { after: JobId(stored.0 & !Self::BIT), is_aside: stored.0 & Self::BIT != 0 }
-    }
-}
-
 impl Kicked {
     /// What somebody has put aside runs only if it is named, or if nothing else is selected.
     fn means(self, job: &Job) -> bool {
@@ -182,15 +158,26 @@ struct Chunk {
     next: Option<JobId>,
 }
 
+impl Chunk {
+    /// Leaves job `id` and all older jobs to the next chunk, unless this chunk would then be empty.
+    fn end_above(&mut self, id: JobId) {
+        let Some(last) = self.chosen.iter().map(|(chosen, _)| *chosen).filter(|chosen| *chosen > id).min() else {
+            return;
+        };
+        self.chosen.retain(|(chosen, _)| *chosen >= last);
+        self.next = Some(last);
+    }
+}
+
 impl Selected {
-    fn read(request: &BulkRequest, verb: &Command, times: Times<'_>) -> Result<Self, Failure> {
+    fn read(request: &BulkRequest, verb: &Command, cursor: Cursor, times: Times<'_>) -> Result<Self, Failure> {
         let mut params = selection(&request.select)?;
         let named = params.ids.take().map(|text| parse_ids(&text)).transpose()?;
         let mut selection = params.parse(times)?;
-        let kicked = match &request.after {
-            Some(after) if after.starts_with(Cursor::MARK) => Kicked::Aside,
-            _ if selection.statuses.is_empty() => Kicked::Failed,
-            _ => Kicked::Chosen,
+        let kicked = match cursor.is_aside {
+            true => Kicked::Aside,
+            false if selection.statuses.is_empty() => Kicked::Failed,
+            false => Kicked::Chosen,
         };
         if named.is_none() && selection.statuses.is_empty() {
             selection.statuses.extend(default_statuses(verb));
@@ -204,18 +191,64 @@ impl Selected {
         self.named.is_some() && self.selection.is_any()
     }
 
-    async fn chunk(&mut self, call: &Call, request: &BulkRequest) -> Result<Chunk, Failure> {
-        let after = request.after.as_deref().map_or(Ok(0), str::parse).map(JobId);
-        let after = after.map_err(|_| Failure::invalid("after", "give `next` of the piece before"))?;
+    async fn chunk(&mut self, call: &Call, request: &BulkRequest, cursor: Cursor) -> Result<Chunk, Failure> {
         let limit = request.limit.unwrap_or(CHUNK_MAX);
         if limit == 0 || limit > CHUNK_MAX {
             return Err(Failure::invalid("limit", "a piece has 1 to 1000 jobs"));
         }
+        let chunk = self.page(call, request, cursor, limit).await?;
+        if cursor.is_descending() && request.limit.is_none() {
+            return self.extend_to_older_dependents(call, request, cursor, chunk).await;
+        }
+        Ok(chunk)
+    }
+
+    /// Extends a chunk of a delete so that it does not separate a job from an older job that depends on it.
+    ///
+    /// Such a pair can only come from one submission, so the extended chunk never needs to be larger than that.
+    async fn extend_to_older_dependents(
+        &mut self,
+        call: &Call,
+        request: &BulkRequest,
+        cursor: Cursor,
+        mut chunk: Chunk,
+    ) -> Result<Chunk, Failure> {
+        while let Some(boundary) = chunk.next {
+            let view = call.http.view(Consistency::Local, chunk.index, call.context.deadline).await?;
+            let seen = read::look(&view, |state| {
+                let pairs = chunk.chosen.iter().filter_map(|(id, _)| Some((*id, state.oldest_dependent(*id)?)));
+                pairs.filter(|(id, dependent)| dependent < id).collect::<Vec<_>>()
+            });
+            if seen.value.iter().all(|(_, dependent)| *dependent >= boundary) {
+                break;
+            }
+            let capacity = JOBS_PER_REQUEST_MAX - chunk.chosen.len();
+            if capacity == 0 {
+                chunk.end_above(seen.value.iter().map(|(id, _)| *id).max().unwrap_or(boundary));
+                break;
+            }
+            let more = self.page(call, request, cursor.advanced_to(boundary), capacity.min(CHUNK_MAX)).await?;
+            chunk.chosen.extend(more.chosen);
+            (chunk.index, chunk.next) = (more.index, more.next);
+        }
+        Ok(chunk)
+    }
+
+    /// The first `limit` selected jobs from the cursor on.
+    async fn page(
+        &mut self,
+        call: &Call,
+        request: &BulkRequest,
+        cursor: Cursor,
+        limit: usize,
+    ) -> Result<Chunk, Failure> {
         let Some(named) = &self.named else {
             let (view, selection) = (call.view().await?, self.selection.clone());
             let (kicks, is_first) = (self.kicks, request.after.is_none());
             let looking = off_the_runtime(move || {
-                let page = selection.page(&view, Start::After(after), limit, &[]);
+                let mut page = selection.page(&view, cursor.start(), limit, &[]);
+                page.jobs.retain(|parts| cursor.contains(parts.job.id));
+                page.next = page.next.filter(|next| cursor.contains(*next));
                 let kicks =
                     kicks.map(|kicked| if is_first { kicked.or_aside(&selection, &view, &page) } else { kicked });
                 Ok((page, kicks))
@@ -229,9 +262,12 @@ impl Selected {
             let chosen = meant.into_iter().map(|job| (job.id, job.version)).collect();
             return Ok(Chunk { index: page.index, chosen, passed: passed.len() as u64, next: page.next });
         };
-        let mut ids: Vec<JobId> = named.iter().copied().filter(|id| *id > after).collect();
+        let mut ids: Vec<JobId> = named.iter().copied().filter(|id| cursor.contains(*id)).collect();
         ids.sort_unstable();
         ids.dedup();
+        if cursor.is_descending() {
+            ids.reverse();
+        }
         let next = (ids.len() > limit).then(|| ids[limit - 1]);
         ids.truncate(limit);
         Ok(Chunk { next, ..self.among(call, ids).await? })

@@ -4,6 +4,7 @@ pub mod access;
 pub mod archive;
 pub mod backup;
 pub mod bulk;
+mod bulk_cursor;
 pub mod claim;
 pub mod cluster;
 pub mod contract;

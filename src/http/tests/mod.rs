@@ -3,6 +3,7 @@
 mod access;
 mod audit;
 mod cluster;
+mod deletion;
 mod demand;
 mod founding;
 mod isolation;

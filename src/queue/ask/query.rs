@@ -255,6 +255,11 @@ impl State {
         self.dependencies.of(id)
     }
 
+    /// The job with the lowest ID among those that still wait for this one.
+    pub fn oldest_dependent(&self, id: JobId) -> Option<JobId> {
+        self.dependencies.dependents_of(id).next()
+    }
+
     /// Whether a live job names this one in its dependencies.
     pub fn is_awaited(&self, id: JobId) -> bool {
         self.dependencies.dependents_of(id).next().is_some()

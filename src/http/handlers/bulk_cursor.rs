@@ -1,0 +1,96 @@
+//! The position of a bulk call between two chunks: `next` in a response and `after` in a request.
+//!
+//! Most verbs go from the oldest job to the newest, and their cursor is the last ID. A delete goes the other way,
+//! because a job cannot be deleted before the jobs that depend on it. Its cursor is `AFTER..BEFORE`. For every verb, a
+//! plain ID selects the jobs above it.
+
+use std::fmt;
+
+use crate::{
+    answers::select::Start,
+    http::failure::Failure,
+    queue::{command::Command, ids::JobId},
+};
+
+const ASIDE_PREFIX: &str = "+";
+/// The log stores the cursor with the response, but has only a job ID to hold it. No job has these bits.
+const ASIDE_BIT: u64 = 1 << 62;
+const DESCENDING_BIT: u64 = 1 << 61;
+
+/// The range of job IDs that remains. Both bounds are exclusive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Cursor {
+    pub after: JobId,
+    /// Set if the chunks go from the newest job to the oldest.
+    pub before: Option<JobId>,
+    /// The call kicks jobs that were set aside. Later chunks and retries cannot derive this, because the jobs that
+    /// decided it have been kicked by then.
+    pub is_aside: bool,
+}
+
+impl Cursor {
+    pub fn parse(text: Option<&str>, verb: &Command) -> Result<Self, Failure> {
+        let invalid = || Failure::invalid("after", "give `next` of the piece before");
+        let id = |text: &str| text.parse().map(JobId).map_err(|_| invalid());
+        let text = text.unwrap_or("0");
+        let is_delete = matches!(verb, Command::Delete { .. });
+        let (after, before) = match text.split_once("..") {
+            Some((after, before)) if is_delete => (id(after)?, Some(id(before)?)),
+            Some(_) => return Err(invalid()),
+            None => (id(text)?, is_delete.then_some(JobId(u64::MAX))),
+        };
+        Ok(Self { after, before, is_aside: text.starts_with(ASIDE_PREFIX) })
+    }
+
+    pub fn is_descending(self) -> bool {
+        self.before.is_some()
+    }
+
+    pub fn contains(self, id: JobId) -> bool {
+        id > self.after && self.before.is_none_or(|before| id < before)
+    }
+
+    pub fn start(self) -> Start {
+        self.before.map_or(Start::After(self.after), Start::Before)
+    }
+
+    /// The cursor after a chunk that ended with job `last`.
+    pub fn advanced_to(self, last: JobId) -> Self {
+        match self.before {
+            Some(_) => Self { before: Some(last), ..self },
+            None => Self { after: last, ..self },
+        }
+    }
+
+    /// The job with which the previous chunk ended.
+    pub fn last_id(self) -> JobId {
+        self.before.unwrap_or(self.after)
+    }
+
+    pub fn stored(self) -> JobId {
+        let aside = if self.is_aside { ASIDE_BIT } else { 0 };
+        let descending = if self.is_descending() { DESCENDING_BIT } else { 0 };
+        JobId(self.last_id().0 | aside | descending)
+    }
+
+    /// Decodes the stored cursor of a call that started at `self`. The direction comes from the stored value, because
+    /// an older version, which deletes in ascending order, may have handled the first attempt of this call.
+    pub fn restored(self, stored: JobId) -> Self {
+        let last = JobId(stored.0 & !(ASIDE_BIT | DESCENDING_BIT));
+        let is_aside = stored.0 & ASIDE_BIT != 0;
+        match stored.0 & DESCENDING_BIT {
+            0 => Self { after: last, before: None, is_aside },
+            _ => Self { after: self.after, before: Some(last), is_aside },
+        }
+    }
+}
+
+impl fmt::Display for Cursor {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let prefix = if self.is_aside { ASIDE_PREFIX } else { "" };
+        match self.before {
+            Some(before) => write!(formatter, "{}..{before}", self.after),
+            None => write!(formatter, "{prefix}{}", self.after),
+        }
+    }
+}

@@ -1,0 +1,67 @@
+//! Deleting jobs in bulk and by policy.
+
+use serde_json::json;
+
+use super::*;
+
+/// More than two chunks.
+const CHAIN_LENGTH: u64 = 2_100;
+
+/// Submits a chain in which each job waits for the one `step` places away, and returns the IDs.
+async fn submit_chain(stage: &Stage, step: i64) -> Vec<u64> {
+    let spec = |index: i64| {
+        let mut spec = json!({ "kind": "x", "queue": "q", "groups": ["g"], "as": format!("j{index}") });
+        if (0..CHAIN_LENGTH as i64).contains(&(index + step)) {
+            spec["depends"] = json!([[format!("@j{}", index + step), ["success"]]]);
+        }
+        spec
+    };
+    let jobs: Vec<Value> = (0..CHAIN_LENGTH as i64).map(spec).collect();
+    let response = stage.post(0, "/v1/jobs", &json!({ "jobs": jobs }).to_string()).await.ok();
+    let results = response["results"].as_array().expect("results");
+    results.iter().map(|result| result["id"].as_u64().expect("accepted")).collect()
+}
+
+/// Follows the cursor to the end, sends each call twice under its key, and returns the number of deleted jobs.
+async fn delete_all(stage: &Stage, mut request: Value) -> u64 {
+    let mut deleted = 0;
+    loop {
+        let (key, body) = (rand::random::<u64>().to_string(), request.to_string());
+        let headers = [("idempotency-key", key.as_str())];
+        let response = stage.send(0, Method::POST, "/v1/jobs/bulk", &headers, &body).await.ok();
+        assert_eq!(stage.send(0, Method::POST, "/v1/jobs/bulk", &headers, &body).await.ok(), response);
+        assert_eq!(response["refused"], 0, "{}", response["refusals"][0]);
+        deleted += response["changed"].as_u64().expect("a count");
+        if response["next"].is_null() {
+            return deleted;
+        }
+        request["after"] = response["next"].clone();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bulk_delete_of_a_long_chain_deletes_every_job() {
+    let stage = Stage::formed(1).await;
+    for (step, field) in [(-1, "queue"), (-1, "group"), (-1, "ids"), (1, "queue"), (1, "ids")] {
+        let ids = submit_chain(&stage, step).await;
+        let select = match field {
+            "queue" => json!({ "queue": "q" }),
+            "group" => json!({ "group": "g" }),
+            _ => json!({ "ids": ids }),
+        };
+        let deleted = delete_all(&stage, json!({ "do": "delete", "select": select })).await;
+        assert_eq!(deleted, CHAIN_LENGTH, "step {step}, by {field}");
+    }
+    stage.end().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bulk_delete_after_an_id_keeps_the_jobs_up_to_it() {
+    let stage = Stage::formed(1).await;
+    for _ in 0..7 {
+        stage.submit(r#"{"kind": "x"}"#).await;
+    }
+    assert_eq!(delete_all(&stage, json!({ "do": "delete", "select": {}, "after": "2", "limit": 2 })).await, 5);
+    assert_eq!(stage.get(0, "/v1/jobs?fields=id").await.ok()["jobs"], json!([{ "id": 1 }, { "id": 2 }]));
+    stage.end().await;
+}
