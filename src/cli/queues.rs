@@ -247,7 +247,7 @@ pub struct PolicyArgs {
     /// Archive jobs that ended longer ago than this, or `never`
     #[arg(long, value_name = "TIME", value_parser = time_or_never)]
     archive_after: Option<Limit>,
-    /// Delete archived jobs that ended longer ago than this, or `never`
+    /// Delete jobs that ended longer ago than this, or `never`. Lowers --archive-after if that is longer
     #[arg(long, value_name = "TIME", value_parser = time_or_never)]
     delete_after: Option<Limit>,
     /// Bury jobs that are too large for every known worker
@@ -276,11 +276,18 @@ pub async fn policy(context: &Context, args: PolicyArgs) -> Outcome {
     change.extend(args.bury_impossible.map(|bury| ("bury_impossible".to_owned(), bury.into())));
     let command = args.on_failure.map(|command| if command.trim().is_empty() { Value::Null } else { command.into() });
     change.extend(command.map(|command| ("on_failure_run".to_owned(), command)));
-    let answer: Value = if change.is_empty() {
+    let mut answer: Value = if change.is_empty() {
         context.read("/v1/policy", &[]).await?
     } else {
         context.write(Method::PUT, "/v1/policy", &change).await.map_err(Failure::of_flags)?
     };
+    // The notice goes to standard error, so that standard output contains only the policy.
+    let notice = answer.as_object_mut().and_then(|fields| fields.remove("notice"));
+    if let Some(message) = notice.as_ref().and_then(|notice| notice["message"].as_str()) {
+        let age = answer["archive_after_ms"].as_u64().map(Duration::from_millis);
+        let age = age.map_or_else(|| "never".to_owned(), units::show_duration);
+        context.output.note(&format!("--archive-after is now {age}: {message}"));
+    }
     context.output.document(&answer)?;
     Ok(Exit::Ok)
 }

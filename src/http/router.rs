@@ -87,7 +87,7 @@ fn jobs() -> Routes {
 }
 
 fn settings() -> Routes {
-    use handlers::{access, limits, schedules, settings};
+    use handlers::{access, limits, policy, schedules, settings};
     Routes::default()
         .route("/v1/queues", needs(READ, get(settings::queues)))
         .route(
@@ -99,7 +99,7 @@ fn settings() -> Routes {
         .route("/v1/pool", needs(READ, get(settings::pool)).and(needs(ADMIN, put(settings::set_pool))))
         .route("/v1/limits", needs(READ, get(limits::limits)))
         .route("/v1/limits/{name}", needs(READ, get(limits::limit)).and(needs(OPERATE_ALL, put(limits::set_limit))))
-        .route("/v1/policy", needs(READ, get(limits::policy)).and(needs(ADMIN, put(limits::set_policy))))
+        .route("/v1/policy", needs(READ, get(policy::policy)).and(needs(ADMIN, put(policy::set_policy))))
         .route("/v1/schedules", needs(READ, get(schedules::schedules)))
         .route("/v1/schedules/{name}", needs(OPERATE, put(schedules::put).delete(schedules::remove)))
         .route("/v1/schedules/{name}/pause", needs(OPERATE, post(schedules::pause)))

@@ -1,4 +1,4 @@
-//! Limit groups and the policy: /v1/limits, /v1/policy
+//! Limit groups: /v1/limits
 
 use std::sync::Arc;
 
@@ -6,9 +6,9 @@ use serde_json::json;
 
 use crate::{
     answers::read::look,
-    api::{LimitRequest, LimitView, PolicyRequest, PolicyView},
+    api::{LimitRequest, LimitView},
     http::{call::Call, failure::Failure, params::NamePath, reply::Reply},
-    queue::{State, check::check_failure_commands, command::Command, limits::POOL_TIMEOUT_MS_MIN},
+    queue::{State, command::Command},
     raft::Consistency,
 };
 
@@ -40,27 +40,4 @@ pub async fn set_limit(NamePath(name): NamePath, call: Call) -> Result<Reply, Fa
 fn limit_view(state: &State, name: &str) -> LimitView {
     let (max, running) = state.limits().get(&Arc::from(name)).copied().unwrap_or_default();
     LimitView { name: name.into(), max, running }
-}
-
-pub async fn policy(call: Call) -> Result<Reply, Failure> {
-    let view = call.view().await?;
-    let seen = look(&view, PolicyView::new);
-    Ok(Reply::json(&seen.value).at(seen.index))
-}
-
-pub async fn set_policy(call: Call) -> Result<Reply, Failure> {
-    let mut request: PolicyRequest = call.decode().await?;
-    // A leader that was cut off runs its jobs for that long, so less is taken for the least. The answer shows it.
-    let least_ms = call.http.node.pool_timeout_min_ms();
-    if request.pool_timeout_ms.is_some_and(|timeout_ms| (POOL_TIMEOUT_MS_MIN..least_ms).contains(&timeout_ms)) {
-        request.pool_timeout_ms = Some(least_ms);
-    }
-    let command = Command::from(request);
-    if matches!(command, Command::PolicyAndFailureCommand(..)) {
-        check_failure_commands(call.http.node.status().feature_level)?;
-    }
-    let committed = call.propose(command).await?;
-    let view = call.http.view(Consistency::Local, committed.index, call.context.deadline).await?;
-    let seen = look(&view, PolicyView::new);
-    Ok(Reply::json(&seen.value).at(seen.index))
 }

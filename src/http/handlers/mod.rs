@@ -19,6 +19,7 @@ pub mod leases;
 pub mod limits;
 pub mod list;
 pub mod page;
+pub mod policy;
 pub mod rerun;
 pub mod schedules;
 pub mod settings;

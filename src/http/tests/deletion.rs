@@ -65,3 +65,27 @@ async fn bulk_delete_after_an_id_keeps_the_jobs_up_to_it() {
     assert_eq!(stage.get(0, "/v1/jobs?fields=id").await.ok()["jobs"], json!([{ "id": 1 }, { "id": 2 }]));
     stage.end().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn set_delete_age_below_the_archive_age_lowers_it_and_reports_that() {
+    let stage = Stage::formed(1).await;
+    let (lowered, delayed) = (Some("archive_age_lowered"), Some("deletion_delayed"));
+    for (change, archive_ms, notice) in [
+        (json!({ "delete_after_ms": 5000 }), Some(5000), lowered),
+        (json!({ "delete_after_ms": 6000 }), Some(5000), None),
+        (json!({ "archive_after_ms": 9000, "delete_after_ms": 7000 }), Some(7000), lowered),
+        (json!({ "archive_after_ms": 9000 }), Some(9000), delayed),
+        (json!({ "live_jobs_max": 10 }), Some(9000), None),
+        (json!({ "archive_after_ms": null }), None, delayed),
+        (json!({ "delete_after_ms": null }), None, None),
+        (json!({ "delete_after_ms": 8000 }), Some(8000), lowered),
+    ] {
+        let response = stage.put(0, "/v1/policy", &change.to_string()).await.ok();
+        assert_eq!(response["notice"]["code"].as_str(), notice, "{change}");
+        assert_eq!(stage.get(0, "/v1/policy").await.ok()["archive_after_ms"].as_u64(), archive_ms, "{change}");
+    }
+    let change = json!({ "archive_after_ms": null, "delete_after_ms": 999_999_999_999_u64 });
+    let invalid = stage.put(0, "/v1/policy", &change.to_string()).await;
+    assert_eq!(invalid.json()["error"]["details"]["field"], "delete_after_ms");
+    stage.end().await;
+}

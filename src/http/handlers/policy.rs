@@ -1,0 +1,97 @@
+//! The cluster's policy: /v1/policy
+
+use serde::Serialize;
+
+use crate::{
+    answers::read::look,
+    api::{PolicyRequest, PolicyView},
+    http::{call::Call, failure::Failure, reply::Reply},
+    queue::{
+        check::check_failure_commands,
+        command::Command,
+        limits::{DELAY_MS_MAX, POOL_TIMEOUT_MS_MIN},
+    },
+    raft::Consistency,
+};
+
+const ARCHIVE_AGE_LOWERED: Notice = Notice {
+    code: "archive_age_lowered",
+    message: "lowered the archive age to the delete age, because only archived jobs are deleted",
+};
+const DELETION_DELAYED: Notice = Notice {
+    code: "deletion_delayed",
+    message: "jobs will outlive the delete age, because only archived jobs are deleted; set the delete age again to \
+              lower the archive age",
+};
+
+#[derive(Serialize)]
+struct PolicyResponse {
+    #[serde(flatten)]
+    policy: PolicyView,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    notice: Option<Notice>,
+}
+
+/// Reports an effect of a change that the client did not ask for.
+#[derive(Serialize)]
+struct Notice {
+    code: &'static str,
+    message: &'static str,
+}
+
+pub async fn policy(call: Call) -> Result<Reply, Failure> {
+    let view = call.view().await?;
+    let seen = look(&view, PolicyView::new);
+    Ok(Reply::json(&seen.value).at(seen.index))
+}
+
+pub async fn set_policy(call: Call) -> Result<Reply, Failure> {
+    let mut request: PolicyRequest = call.decode().await?;
+    // A partitioned leader runs its jobs for this long, so a shorter timeout is raised. The response shows the result.
+    let minimum_ms = call.http.node.pool_timeout_min_ms();
+    if request.pool_timeout_ms.is_some_and(|timeout_ms| (POOL_TIMEOUT_MS_MIN..minimum_ms).contains(&timeout_ms)) {
+        request.pool_timeout_ms = Some(minimum_ms);
+    }
+    let lowered = lower_archive_age(&call, &mut request).await?;
+    let sets_archive_age = request.archive_after_ms.is_some();
+    let command = Command::from(request);
+    if matches!(command, Command::PolicyAndFailureCommand(..)) {
+        check_failure_commands(call.http.node.status().feature_level)?;
+    }
+    let committed = call.propose(command).await?;
+    let view = call.http.view(Consistency::Local, committed.index, call.context.deadline).await?;
+    let seen = look(&view, PolicyView::new);
+    let policy = seen.value;
+    // Raising only the archive age is allowed. Capping it would delete jobs that the operator wants to keep longer.
+    let is_delayed =
+        policy.delete_after_ms.is_some_and(|delete_ms| delays_deletion(policy.archive_after_ms, delete_ms));
+    let notice = if is_delayed { sets_archive_age.then_some(DELETION_DELAYED) } else { lowered };
+    Ok(Reply::json(&PolicyResponse { policy, notice }).at(seen.index))
+}
+
+/// Only archived jobs are deleted, so a request that sets the delete age must also cap the archive age.
+///
+/// The handler decides this instead of `apply`, so that stored policies and existing log entries keep their meaning.
+async fn lower_archive_age(call: &Call, request: &mut PolicyRequest) -> Result<Option<Notice>, Failure> {
+    let Some(Some(delete_ms)) = request.delete_after_ms else { return Ok(None) };
+    let archive_ms = match request.archive_after_ms {
+        Some(requested) => requested,
+        None => {
+            call.leader_only().await?;
+            let view = call.http.view(Consistency::Linearizable, 0, call.context.deadline).await?;
+            look(&view, |state| state.settings().archive_after_ms).value
+        }
+    };
+    // Leave invalid ages unchanged, so that the error names the right field.
+    let is_valid = delete_ms <= DELAY_MS_MAX && archive_ms.is_none_or(|archive_ms| archive_ms <= DELAY_MS_MAX);
+    if !is_valid || !delays_deletion(archive_ms, delete_ms) {
+        return Ok(None);
+    }
+    request.archive_after_ms = Some(Some(delete_ms));
+    Ok(Some(ARCHIVE_AGE_LOWERED))
+}
+
+/// `archive_ms` is `None` if archiving is off.
+fn delays_deletion(archive_ms: Option<u64>, delete_ms: u64) -> bool {
+    archive_ms.is_none_or(|archive_ms| archive_ms > delete_ms)
+}
