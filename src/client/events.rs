@@ -33,7 +33,7 @@ pub struct Events {
 
 /// How long a stream tries to reach a node before it fails.
 const PATIENCE: Duration = Duration::from_secs(60);
-/// Nodes send a comment more often than this, so a stream that is silent for longer is broken.
+/// Nodes send their position more often than this, so a stream that is silent for longer is broken.
 const SILENCE_MAX: Duration = Duration::from_secs(45);
 /// Longer than any event.
 const EVENT_BYTES_MAX: usize = 4 << 20;

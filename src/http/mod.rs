@@ -56,6 +56,7 @@ use crate::{
 };
 
 pub use crate::answers::history::forget as forget_history;
+pub use crate::waiters::ShutdownRecorder;
 pub use administrators::SOCKET as ADMIN_SOCKET;
 pub use founding::Beginning;
 pub use local_pool::{LiveOutput, LiveText, LocalPool};
@@ -75,7 +76,8 @@ pub async fn run(listener: impl Into<Listener>, mut deps: Deps, shutdown: Cancel
         let http = Arc::clone(&http);
         move |news: News<'_>| http.hear(news)
     };
-    let waiters = waiters::run(node.clone(), Arc::clone(&http.waiters), hear, waiters_stop.clone());
+    let batches = http.waiters.begin(&node);
+    let waiters = waiters::run(node.clone(), Arc::clone(&http.waiters), batches, hear, waiters_stop.clone());
     let waiters = tokio::spawn(node.watch_over("the task that wakes waiting requests", waiters));
     let history =
         history::run(node.clone(), Arc::clone(&http.waiters), Arc::clone(&http.history), waiters_stop.clone());

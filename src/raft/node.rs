@@ -398,6 +398,11 @@ impl Node {
         self.core.replica.batches()
     }
 
+    /// The index at which the state was loaded, and all batches since then. Only the first caller gets past batches.
+    pub fn take_startup_batches(&self) -> (u64, broadcast::Receiver<Arc<AppliedBatch>>) {
+        self.core.replica.take_startup_batches()
+    }
+
     /// The reason why this node must not go on, once there is one. The process should then end with it.
     pub fn stopped(&self) -> watch::Receiver<Option<StopReason>> {
         self.core.stop.watch()

@@ -132,6 +132,18 @@ impl Events {
         self.newest.send_replace((index, u32::MAX));
     }
 
+    /// Resets the statistics, so that entries that were replayed at startup do not count as new activity.
+    pub fn reset_statistics(&self) {
+        let mut ring = self.lock();
+        ring.seconds.clear();
+        ring.failures = 0;
+    }
+
+    /// Wakes all streams without adding an event.
+    pub fn wake_all(&self) {
+        self.newest.send_modify(|_| ());
+    }
+
     /// Notes that batches were missed.
     pub fn note_gap(&self) {
         self.lock().has_gap = true;
@@ -245,6 +257,12 @@ impl Ring {
 
 const POSTED: &str = "posted";
 const FINISHED: &str = "finished";
+
+/// Whether the batch has, or may have, any event for clients.
+pub(super) fn has_events(batch: &AppliedBatch) -> bool {
+    let mut effects = batch.entries.iter().flat_map(|entry| &entry.effects);
+    batch.skipped || effects.any(|effect| event((0, 0), WallMs(0), effect).is_some())
+}
 
 /// The event that clients get for an effect. A change that leaves the job's status as it is has none.
 fn event(at: Position, time: WallMs, effect: &Effect) -> Option<Event> {

@@ -14,6 +14,7 @@
 mod claims;
 mod events;
 mod jobs;
+mod restart;
 
 use std::{
     collections::BTreeSet,
@@ -23,12 +24,19 @@ use std::{
     },
 };
 
-use tokio::{sync::broadcast::error::RecvError, time::Instant};
+use tokio::{
+    sync::broadcast::{
+        Receiver,
+        error::{RecvError, TryRecvError},
+    },
+    time::Instant,
+};
 use tokio_util::sync::CancellationToken;
 
 pub use claims::{ClaimQueue, QueuedClaim, Wake};
 pub use events::{About, Event, Events, Position, TooOld};
 pub use jobs::JobWaits;
+pub use restart::ShutdownRecorder;
 
 use crate::{
     queue::applied::Effect,
@@ -44,11 +52,28 @@ pub struct Waiters {
 }
 
 impl Waiters {
+    /// Collects the events of the entries that the node has applied since it loaded its state. Call this before serving
+    /// requests, and pass the result to [`run`].
+    pub fn begin(&self, node: &Node) -> Receiver<Arc<AppliedBatch>> {
+        let (loaded, mut batches) = node.take_startup_batches();
+        self.events.begin(restart::take_resume_index(node.data_dir(), loaded));
+        loop {
+            match batches.try_recv() {
+                Ok(batch) => self.events.add(&batch),
+                Err(TryRecvError::Lagged(_)) => self.events.note_gap(),
+                Err(TryRecvError::Empty | TryRecvError::Closed) => break,
+            }
+        }
+        self.events.reset_statistics();
+        batches
+    }
+
     /// The node stops, and all waits end.
     pub fn end(&self) {
         self.ended.store(true, Ordering::Release);
         self.claims.end_all();
         self.jobs.wake_all();
+        self.events.wake_all();
     }
 
     pub fn has_ended(&self) -> bool {
@@ -67,9 +92,14 @@ pub enum News<'a> {
 }
 
 /// Wakes waiters when entries are applied, until `stop`. `hear` must be quick.
-pub async fn run(node: Node, waiters: Arc<Waiters>, hear: impl Fn(News<'_>) + Send, stop: CancellationToken) {
-    let (mut batches, mut leadership) = (node.applied_batches(), node.leadership());
-    waiters.events.begin(*node.applied().borrow());
+pub async fn run(
+    node: Node,
+    waiters: Arc<Waiters>,
+    mut batches: Receiver<Arc<AppliedBatch>>,
+    hear: impl Fn(News<'_>) + Send,
+    stop: CancellationToken,
+) {
+    let mut leadership = node.leadership();
     hear(News::Missed);
     let mut led = leadership.borrow().role == Role::Leader;
     loop {

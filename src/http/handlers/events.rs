@@ -1,4 +1,8 @@
 //! GET /v1/events: the events of jobs and schedules as server-sent events.
+//!
+//! A restarted node has no events from before its start. A client must therefore resume from a recent position, even
+//! if its last event is old. So the stream also sends its position when the log advances without an event for this
+//! client, and before the node stops.
 
 use std::{sync::Arc, time::Duration};
 
@@ -9,7 +13,7 @@ use axum::{
 };
 use futures::stream;
 use serde::{Deserialize, Serialize};
-use tokio::sync::watch;
+use tokio::{sync::watch, time::Instant};
 
 use crate::{
     api::{ErrorBody, StatusName, TakenView},
@@ -21,7 +25,9 @@ use crate::{
 /// How many events are written at once.
 const CHUNK: usize = 512;
 /// Shorter than the time after which proxies and clients give up on a silent connection.
-const COMMENT_EVERY: Duration = Duration::from_secs(15);
+const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
+/// How far the client's position can lag when this node crashes.
+const POSITION_INTERVAL: Duration = Duration::from_secs(1);
 const LAST_EVENT_ID: &str = "last-event-id";
 
 #[derive(Deserialize)]
@@ -50,7 +56,12 @@ struct Stream {
     http: Arc<HttpState>,
     caller: Caller,
     who: Who,
+    /// All events up to here were sent or filtered out.
     position: Position,
+    /// The last position that the client received.
+    sent: Position,
+    sent_at: Instant,
+    has_ended: bool,
     newest: watch::Receiver<Position>,
     /// Sent at the beginning if the client gave no position: the current position, so that a client which loses the
     /// connection before the first event misses none. A client that gave one would take this for another event.
@@ -69,9 +80,19 @@ pub async fn events(Params(params): Params<EventParams>, call: Call) -> Result<R
     call.http.waiters.events.after(position, 1).map_err(gone)?;
     let first = match from {
         Some(_) => Bytes::from_static(b": goes on\n\n"),
-        None => format!("id: {}.{}\n\n", position.0, position.1).into(),
+        None => write_position(position),
     };
-    let stream = Stream { http: call.http, caller: call.caller, who: call.who, position, newest, first: Some(first) };
+    let stream = Stream {
+        http: call.http,
+        caller: call.caller,
+        who: call.who,
+        position,
+        sent: position,
+        sent_at: Instant::now(),
+        has_ended: false,
+        newest,
+        first: Some(first),
+    };
     let body = Body::from_stream(stream::unfold(stream, |mut stream| async {
         let chunk = stream.next().await?;
         Some((Ok::<_, std::convert::Infallible>(chunk), stream))
@@ -99,38 +120,40 @@ fn position(text: &str) -> Result<Position, Failure> {
 }
 
 impl Stream {
-    /// The next bytes. `None` ends the stream, and the client asks again with the last id that it has.
+    /// The next bytes. `None` ends the stream, and the client reconnects with the last ID that it received.
     async fn next(&mut self) -> Option<Bytes> {
         loop {
-            if !self.http.door.stands(&self.who) {
+            if self.has_ended || !self.http.door.stands(&self.who) {
                 return None;
             }
             if let Some(first) = self.first.take() {
                 return Some(first);
             }
+            // Read before the events, so that no event up to this position can be missing from them.
+            let newest = *self.newest.borrow_and_update();
             let mut events = self.http.waiters.events.after(self.position, CHUNK).ok()?;
             if let Some(last) = events.last() {
                 self.position = last.at;
                 if let Some(sight) = self.who.sight() {
                     events.retain(|event| sight.reaches(&event.queue));
                 }
-                if events.is_empty() {
-                    continue;
-                }
+                let Some(last) = events.last() else { continue };
+                (self.sent, self.sent_at) = (last.at, Instant::now());
                 return Some(write(&events));
             }
-            if self.http.waiters.has_ended() {
-                return None;
+            self.position = self.position.max(newest);
+            self.has_ended = self.http.waiters.has_ended();
+            let has_advanced = self.position.0 > self.sent.0;
+            let due = self.sent_at + if has_advanced { POSITION_INTERVAL } else { KEEP_ALIVE_INTERVAL };
+            if self.has_ended || Instant::now() >= due {
+                (self.sent, self.sent_at) = (self.position, Instant::now());
+                return Some(write_position(self.position));
             }
-            let heard = tokio::select! {
+            tokio::select! {
                 () = self.caller.sending_has_ended() => return None,
                 () = self.http.door.until_over(&self.who) => return None,
-                heard = tokio::time::timeout(COMMENT_EVERY, self.newest.changed()) => heard,
-            };
-            match heard {
-                Ok(Ok(())) => {}
-                Ok(Err(_)) => return None,
-                Err(_) => return Some(Bytes::from_static(b": still here\n\n")),
+                changed = self.newest.changed() => changed.ok()?,
+                () = tokio::time::sleep_until(due) => {}
             }
         }
     }
@@ -157,4 +180,9 @@ fn write(events: &[Event]) -> Bytes {
         text.push_str(&format!("id: {}.{}\nevent: {}\ndata: {data}\n\n", event.at.0, event.at.1, event.kind));
     }
     text.into()
+}
+
+/// A block without data updates the client's position, and dispatches no event.
+fn write_position((index, number): Position) -> Bytes {
+    format!("id: {index}.{number}\n\n").into()
 }

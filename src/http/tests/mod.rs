@@ -5,6 +5,7 @@ mod audit;
 mod cluster;
 mod deletion;
 mod demand;
+mod events;
 mod founding;
 mod isolation;
 mod jobs;

@@ -163,6 +163,9 @@ pub struct Summary {
     pub pool_timeout_ms: u64,
 }
 
+/// A log index, and a subscription to all batches after it.
+pub type BatchesAfter = (u64, broadcast::Receiver<Arc<AppliedBatch>>);
+
 pub struct Replica {
     /// The newest feature level that this node knows.
     pub knows: FeatureLevel,
@@ -173,6 +176,7 @@ pub struct Replica {
     summary: watch::Sender<Summary>,
     index: watch::Sender<u64>,
     batches: broadcast::Sender<Arc<AppliedBatch>>,
+    startup_batches: Mutex<Option<BatchesAfter>>,
     stop: Stop,
     /// Bytes of entries that were applied since the last snapshot.
     pub bytes_since_snapshot: AtomicU64,
@@ -200,6 +204,7 @@ impl Replica {
         let index = watch::Sender::new(current.applied.index());
         let summary = watch::Sender::new(current.summary());
         let batches = broadcast::Sender::new(BATCHES_MAX);
+        let startup_batches = Mutex::new(Some((current.applied.index(), batches.subscribe())));
         let faults = current.state.faults();
         let (left_out_at, common_version) = (AtomicU64::new(faults.last.0), Mutex::new(faults.version.clone()));
         let (current, store) = (StateLock::new(current), Mutex::new(store));
@@ -211,6 +216,7 @@ impl Replica {
             summary,
             index,
             batches,
+            startup_batches,
             stop,
             bytes_since_snapshot: AtomicU64::new(0),
             deleted_since_snapshot: AtomicU64::new(0),
@@ -231,6 +237,15 @@ impl Replica {
 
     pub fn batches(&self) -> broadcast::Receiver<Arc<AppliedBatch>> {
         self.batches.subscribe()
+    }
+
+    /// The first call returns the batches since the state was loaded. Later calls return the batches from now on.
+    pub fn take_startup_batches(&self) -> BatchesAfter {
+        let startup = self.startup_batches.lock().expect("no holder of this lock panics").take();
+        startup.unwrap_or_else(|| {
+            let batches = self.batches();
+            (*self.index.borrow(), batches)
+        })
     }
 
     pub fn current(&self) -> RwLockReadGuard<'_, Current> {
