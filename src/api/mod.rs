@@ -56,6 +56,7 @@ mod words;
 
 pub use crate::args::{ExecArgs, SleepArgs};
 pub use crate::json::explain as explain_json;
+pub(crate) use crate::queue::limits::JOB_BYTES_MAX;
 pub use crate::queue::{
     KEPT,
     ids::{JobId, LeaseId, WallMs},

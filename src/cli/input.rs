@@ -5,13 +5,22 @@
 
 use std::{
     fs::{self, File, OpenOptions},
-    io::{self, BufRead, BufReader, Cursor, Read, Seek, SeekFrom},
+    io::{self, BufRead, BufReader, Cursor, Seek, SeekFrom},
     os::{fd::AsFd, unix::fs::OpenOptionsExt},
     path::Path,
 };
 
 use super::failure::Failure;
-use crate::{config::home, text};
+use crate::{api::JOB_BYTES_MAX, config::home, small_file, text};
+
+/// The size limit of a job's spec.
+pub const SPEC_BYTES_MAX: u64 = JOB_BYTES_MAX as u64;
+/// The limit for one spec as JSON text, in which an escape takes up to six bytes for one.
+pub const SPEC_TEXT_BYTES_MAX: u64 = 8 * SPEC_BYTES_MAX;
+/// Limits for a document with many specs that must be held in memory as a whole. A stream has the lower limit, because
+/// it may be endless.
+const FILE_DOCUMENT_BYTES_MAX: u64 = 1 << 30;
+const STREAM_DOCUMENT_BYTES_MAX: u64 = 256 << 20;
 
 #[derive(Debug)]
 pub struct Input {
@@ -84,9 +93,24 @@ impl Input {
             // A UTF-8 mark is left to the code that reads the lines, because concatenated files have more than one.
             return Ok(Box::new(reader));
         }
-        let mut bytes = Vec::new();
-        reader.read_to_end(&mut bytes)?;
+        let bytes = small_file::read_at_most(reader, self.document_bytes_max())?;
         Ok(Box::new(Cursor::new(text::without_mark(&bytes).into_owned())))
+    }
+
+    /// How much of this input may be held in memory at once.
+    pub fn document_bytes_max(&self) -> u64 {
+        if self.is_stream() { STREAM_DOCUMENT_BYTES_MAX } else { FILE_DOCUMENT_BYTES_MAX }
+    }
+
+    /// Reads the whole input as the value of one field of a job. Fails as soon as it exceeds `limit` bytes.
+    pub fn read_job_field(&self, limit: u64) -> Result<Vec<u8>, String> {
+        self.reader().and_then(|file| small_file::read_at_most(file, limit)).map_err(|error| {
+            let hint = match error.kind() {
+                io::ErrorKind::FileTooLarge => "; a job is limited to 1 MiB, so pass the path of the data instead",
+                _ => "",
+            };
+            format!("{} cannot be read: {error}{hint}", self.name)
+        })
     }
 }
 
@@ -110,24 +134,17 @@ fn open(path: &Path) -> io::Result<File> {
     }
 }
 
-/// The bytes of an option's value, where `@FILE` stands for a file and `@-` for standard input.
-pub fn bytes_of(path: &str) -> Result<Vec<u8>, String> {
-    let read = || {
-        let input = Input::open(Path::new(path)).map_err(|failure| failure.to_string())?;
-        let mut bytes = Vec::new();
-        let done = input.reader().and_then(|mut file| file.read_to_end(&mut bytes));
-        done.map_err(|error| format!("{} cannot be read: {error}", input.name()))?;
-        Ok(bytes)
-    };
+/// Opens the file of an option's value, where `@FILE` stands for a file and `@-` for standard input.
+pub fn open_value(path: &str) -> Result<Input, String> {
     match path {
         "" => Err("give the name of a file after `@`; `@-` is standard input".to_owned()),
-        _ => read(),
+        _ => Input::open(Path::new(path)).map_err(|failure| failure.to_string()),
     }
 }
 
-/// The same as text.
+/// The content of such a file as text.
 pub fn text_of(path: &str) -> Result<String, String> {
-    let bytes = bytes_of(path)?;
+    let bytes = open_value(path)?.read_job_field(SPEC_TEXT_BYTES_MAX)?;
     let text = text::without_mark(&bytes);
     match text::fault(&text) {
         Some(fault) => Err(format!("{path}: {fault}")),
@@ -137,7 +154,7 @@ pub fn text_of(path: &str) -> Result<String, String> {
 
 #[cfg(test)]
 mod tests {
-    use std::io::Write;
+    use std::io::{Read, Write};
 
     use super::*;
 
@@ -163,6 +180,13 @@ mod tests {
         let stream = Input::open(Path::new(&path)).expect("it is there");
         assert_eq!((stream.is_stream(), stream.length()), (true, None));
         assert_eq!((&*read(&stream), &*read(&stream)), ("one\n", ""));
+    }
+
+    #[test]
+    fn read_endless_value_fails_at_the_limit() {
+        let body = open_value("/dev/zero").and_then(|input| input.read_job_field(SPEC_BYTES_MAX));
+        assert!(body.is_err_and(|error| error.contains("larger than 1 MiB")));
+        assert!(text_of("/dev/zero").is_err_and(|error| error.contains("limited to 1 MiB")));
     }
 
     #[test]

@@ -9,6 +9,7 @@ mod program;
 mod remarks;
 mod served;
 pub mod spec;
+mod spec_size;
 mod specs;
 
 use std::path::PathBuf;

@@ -9,7 +9,7 @@ use std::{
 };
 
 use super::{Common, failure::Failure};
-use crate::{api::ErrorBody, client::ClientError, token::Secret};
+use crate::{api::ErrorBody, client::ClientError, small_file, token::Secret};
 
 const VARIABLE: &str = "RAFTQ_TOKEN";
 /// How a file says that `raftq login` has kept nothing for this user.
@@ -35,7 +35,7 @@ pub fn named_in(failure: Failure, common: &Common) -> Failure {
 
 fn find_with_source(common: &Common) -> Result<Option<(Secret, String)>, Failure> {
     if let Some(path) = &common.token_file {
-        let text = fs::read_to_string(path).map_err(|error| unreadable(path, &error))?;
+        let text = small_file::read_to_string(path).map_err(|error| unreadable(path, &error))?;
         return parse(&text, path.display().to_string()).map(Some);
     }
     if let Some(text) = std::env::var(VARIABLE).ok().filter(|text| !text.trim().is_empty()) {
@@ -96,7 +96,7 @@ fn store() -> Option<PathBuf> {
 }
 
 fn read(path: &Path) -> Result<BTreeMap<String, String>, Failure> {
-    match fs::read_to_string(path) {
+    match small_file::read_to_string(path) {
         Ok(text) => toml::from_str(&text).map_err(|error| {
             Failure::usage(format!("{} is not a list of tokens: {}", path.display(), error.message()))
         }),

@@ -19,6 +19,7 @@ use super::{
     issue::{Authorities, NodePairs, Pair},
     names::PeerNames,
 };
+use crate::small_file;
 
 /// A certificate that ends sooner than this is renewed.
 pub const RENEW_WITHIN_S: u64 = 90 * 86_400;
@@ -159,7 +160,7 @@ fn make(directory: &Path) -> Result<(), TlsError> {
 }
 
 fn read(path: &Path) -> Result<String, TlsError> {
-    fs::read_to_string(path).map_err(|error| TlsError::unreadable(path, error))
+    small_file::read_to_string(path).map_err(|error| TlsError::unreadable(path, error))
 }
 
 /// Puts the whole file in place at once.

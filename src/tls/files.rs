@@ -1,7 +1,6 @@
 //! Reads the files of one port, and checks that they fit together before anything uses them.
 
 use std::{
-    fs,
     path::{Path, PathBuf},
     sync::Arc,
     time::{Duration, UNIX_EPOCH},
@@ -15,6 +14,7 @@ use rustls::{
 };
 
 use super::{certificate::Certificate, error::TlsError, provider::provider};
+use crate::small_file;
 
 /// Where systems keep the CAs that everybody trusts: Debian and Alpine, Fedora, SUSE.
 const SYSTEM_BUNDLES: [&str; 3] =
@@ -112,7 +112,7 @@ pub fn system_roots() -> Result<Arc<RootCertStore>, TlsError> {
 
 /// All certificates in a file. There is at least one.
 pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let bytes = fs::read(path).map_err(|error| TlsError::unreadable(path, error))?;
+    let bytes = small_file::read(path).map_err(|error| TlsError::unreadable(path, error))?;
     let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&bytes).collect();
     let read = read.map_err(|error| TlsError::malformed(path, format!("a damaged certificate ({error})")))?;
     if read.is_empty() { Err(TlsError::malformed(path, "no certificate in PEM form")) } else { Ok(read) }

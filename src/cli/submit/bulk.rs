@@ -41,6 +41,8 @@ pub struct Plan {
 
 /// Well below the 16 MiB that a request may have.
 const BATCH_BYTES_MAX: usize = 4 << 20;
+/// The size limit of a request. An atomic submission cannot be split, so reading more would be pointless.
+const ATOMIC_BYTES_MAX: usize = 16 << 20;
 /// How many faulty lines are reported one by one.
 const FAULTS_TOLD: usize = 20;
 
@@ -215,6 +217,10 @@ impl<'p> Batches<'p> {
             list.push_str(&text);
             lines.push(job.line);
             self.links.add(&job.what);
+            if self.atomic && list.len() > ATOMIC_BYTES_MAX {
+                let message = "cannot submit these jobs atomically: they exceed 16 MiB; split them into smaller lists";
+                return Err(Failure::Refused(at_line(job.line, ErrorBody::new("too_large", message))));
+            }
         }
         if lines.is_empty() {
             return Ok(None);

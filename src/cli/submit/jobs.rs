@@ -1,6 +1,9 @@
 //! Reads the jobs of a file one after another: specs, or command lines that share the flags of the submission.
 
-use std::{collections::BTreeMap, io::BufRead};
+use std::{
+    collections::BTreeMap,
+    io::{BufRead, Read},
+};
 
 use super::{
     spec::Template,
@@ -8,7 +11,10 @@ use super::{
 };
 use crate::{
     api::{ErrorBody, Spec, decode},
-    cli::{failure::Failure, input::Input},
+    cli::{
+        failure::Failure,
+        input::{Input, SPEC_BYTES_MAX},
+    },
     text,
 };
 
@@ -47,7 +53,7 @@ impl<'f> Jobs<'f> {
     pub fn read(input: &Input, form: &'f Form) -> Result<Self, Failure> {
         let text = input.text().map_err(|error| Failure::usage(format!("{} cannot be read: {error}", input.name())))?;
         let source = match form {
-            Form::Specs { .. } => Source::Specs(Box::new(Specs::new(text))),
+            Form::Specs { .. } => Source::Specs(Box::new(Specs::new(text, input.document_bytes_max()))),
             Form::Commands(_) => Source::Lines(Lines { source: text, line: 0 }),
         };
         Ok(Self { form, source })
@@ -107,11 +113,11 @@ struct Lines {
 
 impl Lines {
     fn next(&mut self) -> Result<Option<(u64, String)>, Unreadable> {
-        while let Some(mut command) = self.read()? {
+        while let Some(mut command) = self.read(SPEC_BYTES_MAX)? {
             let first = self.line;
             while is_continued(&command) {
                 command.pop();
-                let Some(more) = self.read()? else { break };
+                let Some(more) = self.read(SPEC_BYTES_MAX.saturating_sub(command.len() as u64))? else { break };
                 command.push_str(&more);
             }
             let begin = command.trim_start();
@@ -122,12 +128,16 @@ impl Lines {
         Ok(None)
     }
 
-    /// Reads a line without its `\n` or `\r\n`.
-    fn read(&mut self) -> Result<Option<String>, Unreadable> {
+    /// Reads a line without its `\n` or `\r\n`. Fails as soon as it exceeds `limit` bytes.
+    fn read(&mut self, limit: u64) -> Result<Option<String>, Unreadable> {
         let mut line = Vec::new();
         let failed = |what: String| Unreadable { line: self.line + 1, what };
-        if self.source.read_until(b'\n', &mut line).map_err(|error| failed(error.to_string()))? == 0 {
+        let read = (&mut self.source).take(limit + 1).read_until(b'\n', &mut line);
+        if read.map_err(|error| failed(error.to_string()))? == 0 {
             return Ok(None);
+        }
+        if line.len() as u64 > limit {
+            return Err(failed("the command is longer than 1 MiB, the limit of a job; put it in a script".to_owned()));
         }
         if let Some(fault) = text::fault(&line) {
             return Err(failed(fault));
@@ -146,9 +156,20 @@ fn is_continued(line: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::io::Cursor;
+    use std::io::{self, BufReader, Cursor};
 
     use super::*;
+
+    #[test]
+    fn read_endless_command_fails_at_the_limit() {
+        let continued = format!("{}\\\n", "x".repeat(1 << 16)).repeat(17);
+        let sources: [Box<dyn BufRead>; 2] =
+            [Box::new(BufReader::new(io::repeat(0))), Box::new(Cursor::new(continued))];
+        for source in sources {
+            let mut lines = Lines { source, line: 0 };
+            assert!(lines.next().is_err_and(|failed| failed.what.contains("1 MiB")));
+        }
+    }
 
     #[test]
     fn command_lines_are_read_as_a_shell_does() {

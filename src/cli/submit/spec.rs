@@ -302,8 +302,9 @@ impl SpecArgs {
 /// The text, or the content of a file after `@`: as text if it is UTF-8, otherwise as bytes.
 fn body(text: String) -> Result<Body, Failure> {
     let Some(path) = text.strip_prefix('@') else { return Ok(Body::Text(text.into())) };
-    let bytes = input::bytes_of(path)
+    let file = input::open_value(path)
         .map_err(|error| Failure::usage(format!("{error}; for a text that begins with `@`, use --text")))?;
+    let bytes = file.read_job_field(input::SPEC_BYTES_MAX).map_err(Failure::usage)?;
     Ok(match String::from_utf8(bytes) {
         Ok(text) => Body::Text(text.into()),
         Err(error) => Body::Binary(error.into_bytes()),

@@ -14,13 +14,15 @@ use std::{
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
+use super::spec_size::SpecSize;
 use crate::{
     api::{SubmitRequest, decode, explain_json},
+    cli::input::SPEC_TEXT_BYTES_MAX,
     text,
 };
 
-/// The largest size of a single value. A file with a larger one holds no specs.
-const VALUE_BYTES_MAX: u64 = 1 << 30;
+/// How much of a line is read before the size limits are checked again.
+const READ_BYTES: u64 = 64 << 10;
 
 /// One spec that was not parsed yet.
 #[derive(Debug)]
@@ -43,6 +45,9 @@ pub struct Unreadable {
 
 pub struct Specs {
     source: Box<dyn BufRead>,
+    /// The size limit of one top-level value, which may be a list of many specs.
+    value_bytes_max: u64,
+    spec_size: SpecSize,
     /// How many lines have been read.
     line: u64,
     /// Text of values that are not complete yet, how many lines it has, and after how many lines to try to parse it
@@ -72,9 +77,11 @@ struct Batch<'t> {
 }
 
 impl Specs {
-    pub fn new(source: Box<dyn BufRead>) -> Self {
+    pub fn new(source: Box<dyn BufRead>, value_bytes_max: u64) -> Self {
         Self {
             source,
+            value_bytes_max,
+            spec_size: SpecSize::default(),
             line: 0,
             open: String::new(),
             open_lines: 0,
@@ -105,13 +112,26 @@ impl Specs {
 
     /// Returns false at the end.
     fn read_line(&mut self) -> Result<bool, Unreadable> {
-        let room = VALUE_BYTES_MAX.saturating_sub(self.open.len() as u64);
-        let mut line = Vec::new();
-        let read = (&mut self.source).take(room).read_until(b'\n', &mut line);
         let failed = |what: String| Unreadable { line: self.line + 1, what };
-        read.map_err(|error| failed(error.to_string()))?;
-        if line.len() as u64 == room {
-            return Err(failed("a spec is longer than 1 GiB; put each spec on a line of its own".to_owned()));
+        let mut line = Vec::new();
+        loop {
+            let start = line.len();
+            let read = (&mut self.source).take(READ_BYTES).read_until(b'\n', &mut line);
+            let count = read.map_err(|error| failed(error.to_string()))?;
+            if self.spec_size.add(&line[start..]) > SPEC_TEXT_BYTES_MAX {
+                return Err(failed(
+                    "the spec is larger than 1 MiB, the limit of a job; put its data in a file".to_owned(),
+                ));
+            }
+            if (self.open.len() + line.len()) as u64 > self.value_bytes_max {
+                let mebibytes = self.value_bytes_max >> 20;
+                return Err(failed(format!(
+                    "the list is larger than {mebibytes} MiB; put each spec on its own line, without `[` and `]`"
+                )));
+            }
+            if count == 0 || line.ends_with(b"\n") {
+                break;
+            }
         }
         if line.is_empty() {
             return Ok(false);
@@ -121,14 +141,14 @@ impl Specs {
         self.line += 1;
         self.open_lines += 1;
         // Files that were concatenated may have a byte order mark before each part.
-        let line = if self.open.trim().is_empty() { line.trim_start_matches('\u{feff}') } else { &line };
+        let line = if self.open.trim_start().is_empty() { line.trim_start_matches('\u{feff}') } else { &line };
         self.open.push_str(line);
         Ok(true)
     }
 
     /// Whether to try to parse the text. Trying after each line of a long value would take quadratic time.
     fn may_be_whole(&self) -> bool {
-        let last = self.open.trim_end().rsplit('\n').next().unwrap_or_default();
+        let last = self.open.lines().next_back().unwrap_or_default().trim_end();
         self.open_lines >= self.enough_lines || last == "}" || last == "]"
     }
 
@@ -250,13 +270,13 @@ impl Position<'_> {
 
 #[cfg(test)]
 mod tests {
-    use std::io::Cursor;
+    use std::io::{self, BufReader, Cursor};
 
     use super::*;
 
     /// The specs as `line:text`, and at the end the reading error.
     fn read(text: &str) -> String {
-        let mut specs = Specs::new(Box::new(Cursor::new(text.as_bytes().to_vec())));
+        let mut specs = Specs::new(Box::new(Cursor::new(text.as_bytes().to_vec())), 1 << 20);
         let mut lines = Vec::new();
         loop {
             match specs.next() {
@@ -288,6 +308,21 @@ mod tests {
         ] {
             assert_eq!(read(text), expect, "{text:?}");
         }
+    }
+
+    #[test]
+    fn read_endless_spec_fails_at_the_limit() {
+        for (start, filler) in [("", 0), ("[{\"shell\": \"", b'}')] {
+            let source = BufReader::new(Cursor::new(start).chain(io::repeat(filler)));
+            let failed = Specs::new(Box::new(source), 1 << 30).next().expect_err("it is endless");
+            assert!(failed.what.contains("limit of a job"), "{start}: {failed:?}");
+        }
+    }
+
+    #[test]
+    fn read_oversized_list_fails_at_the_limit() {
+        let list = format!("[{}", "{},".repeat(1 << 19));
+        assert!(read(&list).starts_with("line 1: the list is larger than 1 MiB"));
     }
 
     #[test]
