@@ -231,6 +231,8 @@ class Client(Remade):
                     route.heard()
                     for event in events:
                         yield event
+                    if parser.has_ended:
+                        break
                 route.lost(ConnectionError("the node ended the stream"))
             except (OSError, ApiError, asyncio.TimeoutError) as error:
                 route.lost(error)

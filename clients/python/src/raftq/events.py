@@ -15,7 +15,7 @@ from .nodes import Nodes
 from .security import Untrusted
 from .wire import Head, chunks, encode, read_head
 
-# Nodes send a comment every 15 s, so a stream that is silent for longer is broken.
+# Nodes send their position at least every 15 s, so a stream that is silent for longer is broken.
 SILENCE_MAX_S = 45.0
 PAUSE_S = 0.2
 # How long a stream looks for a node before it fails.
@@ -38,6 +38,8 @@ class Parser:
 
     def __init__(self, since: str | None, credentials: Credentials) -> None:
         self.since = since
+        #: Whether the response body has ended. The node may keep the connection open after that.
+        self.has_ended = False
         self._headers = credentials.headers
         self._head: Head | None = None
         self._raw = bytearray()
@@ -46,6 +48,7 @@ class Parser:
     def request(self, node: str) -> bytes:
         """The request that begins the stream, or goes on with it, at `node`."""
         self._head, self._raw, self._text = None, bytearray(), bytearray()
+        self.has_ended = False
         return encode("GET", f"/v1/events?from={self.since}" if self.since else "/v1/events", node, self._headers, None)
 
     def feed(self, data: bytes) -> list[Event]:
@@ -57,7 +60,9 @@ class Parser:
                 return []
         if self._head.status != 200:
             return self._refusal(self._head)
-        self._text += b"".join(chunks(self._raw))
+        for chunk in chunks(self._raw):
+            self._text += chunk
+            self.has_ended |= not chunk
         *blocks, rest = bytes(self._text).split(b"\n\n")
         self._text = bytearray(rest)
         return [event for event in map(self._event, blocks) if event]
@@ -66,7 +71,7 @@ class Parser:
         fields = dict(line.split(": ", 1) for line in block.decode().split("\n") if ": " in line)
         self.since = fields.get("id", self.since)
         if "data" not in fields:
-            return None  # A comment, or the position at which the stream begins.
+            return None  # A comment, or a position without an event.
         return Event(self.since or "", fields["event"], json.loads(fields["data"]))
 
     def _refusal(self, head: Head) -> list[Event]:
@@ -167,7 +172,7 @@ class Events(Iterator[Event]):
             if self.closed:
                 connection.close()
             connection.send(self._parser.request(self._route.node), SILENCE_MAX_S)
-        data = connection.receive(SILENCE_MAX_S)
+        data = b"" if self._parser.has_ended else connection.receive(SILENCE_MAX_S)
         if not data:
             raise ConnectionError("the node ended the stream")
         events = self._parser.feed(data)
