@@ -149,7 +149,7 @@ impl Config {
     /// Reads `path`, applies `overrides`, and checks the result.
     pub fn load(path: &Path, overrides: Overrides) -> Result<Self, ConfigError> {
         let path = &home::expand(path)?;
-        let bytes = std::fs::read(path)
+        let bytes = crate::small_file::read(path)
             .map_err(|error| ConfigError::Unreadable { path: path.clone(), error: error.kind().to_string() })?;
         let file = Overrides::read(path, &bytes)?;
         let (drop_ins, without_effect) = drop_ins::read(path)?;

@@ -71,7 +71,7 @@ impl Files {
 
     /// Keeps the old token if the file has none, because somebody may be writing it at this moment.
     fn read_token(&self, security: &Security) {
-        let text = self.token.as_ref().and_then(|path| fs::read_to_string(path).ok());
+        let text = self.token.as_ref().and_then(|path| crate::small_file::read_to_string(path).ok());
         if let Some(secret) = text.and_then(|text| Secret::parse(&text).ok()) {
             security.show(secret);
         }

@@ -1,6 +1,6 @@
 //! Where the first token of a new cluster comes from: a file that `raftq token draw` has written.
 
-use std::{fs, path::Path};
+use std::path::Path;
 
 use crate::{
     api::{TokenRequest, WallMs},
@@ -28,7 +28,7 @@ pub fn check() -> Result<(), String> {
 
 fn read(path: &Path) -> Result<TokenChange, String> {
     let fault = |error: &dyn std::fmt::Display| format!("{VARIABLE} names {}: {error}", path.display());
-    let text = fs::read_to_string(path).map_err(|error| fault(&error))?;
+    let text = crate::small_file::read_to_string(path).map_err(|error| fault(&error))?;
     let secret = Secret::parse(&text).map_err(|error| fault(&error))?;
     let request = TokenRequest {
         id: secret.id().into(),
@@ -54,7 +54,7 @@ mod tests {
         let path = directory.path().join("token");
         let secret = Secret::draw();
         for (text, is_token) in [(secret.reveal(), true), ("raftq_abc", false)] {
-            fs::write(&path, text).expect("written");
+            std::fs::write(&path, text).expect("written");
             let read = read(&path);
             assert_eq!(read.is_ok(), is_token, "{read:?}");
             let told = read.err().unwrap_or_else(|| path.display().to_string());

@@ -192,12 +192,14 @@ impl Running {
     }
 
     async fn stop(self) {
+        let events = http::ShutdownRecorder::start(&self.node);
         self.duties.stop().await;
         self.clients_stop.cancel();
         if let Err(error) = self.clients.await {
             tracing::error!(%error, "the front door ended badly");
         }
         self.node.halt().await;
+        events.finish().await;
         self.runner.stop().await;
         tracing::info!("node stopped");
     }

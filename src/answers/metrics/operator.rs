@@ -62,7 +62,7 @@ impl Set {
         let level = "the feature level that all members share";
         text.single("raftq_feature_level", "gauge", level, f64::from(self.feature_level));
         let left_out = "the last entry of which something was left out, because raftq itself fails on it";
-        text.single("raftq_left_out_index", "counter", left_out, self.left_out.0 as f64);
+        text.single("raftq_left_out_index", "gauge", left_out, self.left_out.0 as f64);
         let put_off = "parts of its work that raftq itself fails on, and tries again later";
         text.single("raftq_put_off", "gauge", put_off, self.put_off as f64);
         let ends = "when a token ends that was made for long and has no successor, in seconds since 1970";
