@@ -491,11 +491,10 @@ impl Node {
         Ok(applied)
     }
 
-    /// A snapshot file for a backup, as current as `consistency` says. `deadline` bounds the read at the beginning;
-    /// writing the file takes as long as its size needs.
+    /// Starts a backup that is as current as `consistency` says. `deadline` bounds only the read at the beginning.
     ///
     /// # Errors
-    /// No leader confirmed the read before `deadline`, or the node stopped before the file was written.
+    /// No leader confirmed the read before `deadline`, or the state is unreadable.
     pub async fn backup(&self, consistency: Consistency, deadline: Instant) -> Result<Backup, BackupError> {
         self.view(consistency, 0, deadline).await?;
         self.core.backup().await

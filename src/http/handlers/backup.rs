@@ -38,12 +38,11 @@ const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// the file may take longer.
 pub async fn backup(call: Call) -> Result<Response, Failure> {
     let context = &call.context;
-    // A client that allows an hour means the time to write the file. Without a leader it should hear of that soon.
+    // A client that allows an hour means the time to read the state. Without a leader it should hear of that soon.
     let deadline = context.deadline.min(Instant::now() + READ_TIMEOUT);
-    let Backup { index, file } =
+    let Backup { index, bytes, chunks } =
         call.http.node.backup(context.consistency, deadline).await.map_err(|error| failure(&call, error))?;
-    let bytes = file.bytes;
-    let mut response = Body::from_stream(file.chunks()).into_response();
+    let mut response = Body::from_stream(chunks).into_response();
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(MEDIA_TYPE));
     headers.insert(header::CONTENT_LENGTH, HeaderValue::from(bytes));
@@ -60,8 +59,9 @@ pub async fn confirm(call: Call) -> Result<Reply, Failure> {
 fn failure(call: &Call, error: BackupError) -> Failure {
     match error {
         BackupError::Read(error) => call.http.read_failure(error),
+        BackupError::Busy => Failure::new("busy", error.to_string()),
         BackupError::Io(error) => {
-            tracing::error!(%error, "backup not handed out");
+            tracing::error!(%error, "cannot send a backup");
             Failure::internal()
         }
     }

@@ -16,6 +16,8 @@ use std::{
     time::Duration,
 };
 
+use bytes::Bytes;
+use futures::{StreamExt, stream::BoxStream};
 use openraft::{LogIdOptionExt, metrics::WaitError};
 use tokio::time::Instant;
 
@@ -23,7 +25,6 @@ use crate::raft::{
     cluster::error::MembershipError,
     core::NodeCore,
     leadership::reads::ReadError,
-    snapshot::SnapshotFile,
     snapshot::file::{self, Header, SnapshotError, Trailer},
     state::replica::Applied,
     state::rows,
@@ -66,18 +67,21 @@ pub struct BackupSummary {
     pub bytes: u64,
 }
 
-/// A backup that a client reads. It is a whole file, which stays readable as long as this lives.
-#[derive(Debug)]
+/// A backup that is encoded while a client reads it, so it needs no space on the node's disk.
 pub struct Backup {
     pub index: u64,
-    pub file: SnapshotFile,
+    /// The total size of `chunks`.
+    pub bytes: u64,
+    pub chunks: BoxStream<'static, io::Result<Bytes>>,
 }
 
 #[derive(Debug, thiserror::Error)]
 pub enum BackupError {
     #[error(transparent)]
     Read(#[from] ReadError),
-    #[error("it could not be written out: {0}")]
+    #[error("cannot start a backup: this node is already sending too many; retry later, or use another node")]
+    Busy,
+    #[error("cannot read the state: {0}")]
     Io(#[from] io::Error),
 }
 
@@ -265,10 +269,14 @@ impl NodeCore {
         }
     }
 
-    /// The current state, written to a file.
+    /// Starts a backup of the current state.
+    ///
+    /// The rows are read twice. The first pass finds corruption while the client can still switch to another node, and
+    /// yields the exact size, which clients need to reserve space and to detect a truncated download.
     pub(in crate::raft) async fn backup(&self) -> Result<Backup, BackupError> {
-        let current = self.snapshots.current().ok_or_else(|| io::Error::other("nothing was ever applied here"))?;
-        let index = current.meta.last_log_id.map_or(0, |id| id.index);
-        Ok(Backup { index, file: current.snapshot.into_file().await? })
+        let (meta, state) = self.snapshots.pin_for_backup().ok_or(BackupError::Busy)?;
+        let index = meta.last_log_id.ok_or_else(|| io::Error::other("this node has applied no entries"))?.index;
+        let bytes = state.measure().await?;
+        Ok(Backup { index, bytes, chunks: state.chunks().boxed() })
     }
 }

@@ -23,19 +23,20 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures::{Stream, StreamExt, stream, stream::BoxStream};
+use futures::{Stream, StreamExt, TryStreamExt, future::ok, stream, stream::BoxStream};
 use openraft::storage::RaftSnapshotBuilder;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::raft::{
     snapshot::file::{Header, SnapshotError},
     snapshot::paced_file::PacedFile,
     snapshot::retention::{SnapshotReader, SnapshotReaders},
-    snapshot::sender::CHUNK_BYTES,
+    snapshot::sender::{CHUNK_BYTES, STALL_TIMEOUT},
     state::apply::Applier,
     state::replica::{Current, Replica},
     state::rows::FAMILIES,
-    stop::node_stops,
+    stop::{StopReason, node_stops},
     types::{LogId, SnapshotMeta, TypeConfig},
 };
 use crate::storage::{DataDir, Identity, Pinned, StateName, StorageError, Store};
@@ -44,6 +45,8 @@ use crate::storage::{DataDir, Identity, Pinned, StateName, StorageError, Store};
 /// would delay every fsync.
 const REMOVED_BYTES: u64 = 64 << 20;
 const BETWEEN_REMOVALS: Duration = Duration::from_millis(20);
+/// Concurrent backups of one node. Each one occupies a blocking thread.
+const BACKUPS_MAX: usize = 8;
 
 /// A whole snapshot in a file of its own. The file is removed with the last clone of this.
 #[derive(Clone, Debug)]
@@ -62,9 +65,12 @@ pub enum Contents {
 }
 
 /// The state of this node as it was at one index.
+#[derive(Clone)]
 pub struct Frozen {
     snapshots: Arc<Snapshots>,
-    pinned: Pinned,
+    pinned: Arc<Pinned>,
+    /// Counts a backup toward [`BACKUPS_MAX`] for as long as its rows are pinned.
+    _backup_slot: Option<Arc<OwnedSemaphorePermit>>,
 }
 
 pub type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, Contents>;
@@ -80,6 +86,7 @@ pub struct Snapshots {
     flushed: Mutex<Option<LogId>>,
     pub(in crate::raft) taken: SnapshotReaders,
     incoming: AtomicU64,
+    backup_slots: Arc<Semaphore>,
     /// The builds and installations that are running, and the signal that stops them with the node.
     work: TaskTracker,
     stopping: CancellationToken,
@@ -141,7 +148,7 @@ impl Contents {
         }
     }
 
-    /// The snapshot as a file, to install it, or for a reader that may take any time.
+    /// The snapshot as a file, to install it.
     pub async fn into_file(self) -> io::Result<SnapshotFile> {
         match self {
             Contents::File(file) => Ok(file),
@@ -151,13 +158,19 @@ impl Contents {
 }
 
 impl Frozen {
-    fn chunks(self) -> impl Stream<Item = io::Result<Bytes>> {
+    /// Encodes the snapshot while the stream is read.
+    pub fn chunks(self) -> impl Stream<Item = io::Result<Bytes>> {
         let (tasks, stopping) = (self.snapshots.work.clone(), self.snapshots.stopping.clone());
-        sender::chunks(tasks, stopping, move |out| self.write(out))
+        sender::chunks(tasks, stopping, STALL_TIMEOUT, move |out| self.write(out))
+    }
+
+    /// Returns the exact size of the snapshot. This reads every row, so it also detects corruption.
+    pub async fn measure(&self) -> io::Result<u64> {
+        self.clone().chunks().try_fold(0_u64, |bytes, chunk| ok(bytes + chunk.len() as u64)).await
     }
 
     /// Stops writing when the caller gives up.
-    async fn into_file(self) -> io::Result<SnapshotFile> {
+    pub async fn into_file(self) -> io::Result<SnapshotFile> {
         let incoming = self.snapshots.incoming();
         let mut file = self.snapshots.receiving(&incoming)?;
         let mut chunks = std::pin::pin!(self.chunks());
@@ -167,8 +180,15 @@ impl Frozen {
         incoming.open()
     }
 
+    /// Stops the node if its own rows are unreadable, as every other read of the state does.
     fn write(&self, out: impl Write) -> io::Result<()> {
-        file::write(out, self.snapshots.cluster(), &self.pinned).map(drop).map_err(io::Error::other)
+        let Err(error) = file::write(out, self.snapshots.cluster(), &self.pinned) else { return Ok(()) };
+        if let SnapshotError::Io(error) = &error
+            && let Some(error) = error.get_ref().and_then(|source| source.downcast_ref::<StorageError>())
+        {
+            self.snapshots.replica.stop().because(StopReason::of(error));
+        }
+        Err(io::Error::other(error))
     }
 }
 
@@ -191,6 +211,7 @@ impl Snapshots {
             flushed: Mutex::new(flushed),
             taken: SnapshotReaders::default(),
             incoming: AtomicU64::new(0),
+            backup_slots: Arc::new(Semaphore::new(BACKUPS_MAX)),
             work: TaskTracker::new(),
             stopping: CancellationToken::new(),
         }
@@ -216,9 +237,18 @@ impl Snapshots {
         Some(Snapshot { meta, snapshot: Contents::Frozen(frozen) })
     }
 
-    fn frozen(self: &Arc<Self>) -> (SnapshotMeta, Frozen) {
+    /// Pins the current state for a backup. Returns `None` if too many backups are in progress.
+    pub fn pin_for_backup(self: &Arc<Self>) -> Option<(SnapshotMeta, Frozen)> {
+        let slot = Arc::clone(&self.backup_slots).try_acquire_owned().ok()?;
+        let (meta, frozen) = self.frozen();
+        Some((meta, Frozen { _backup_slot: Some(Arc::new(slot)), ..frozen }))
+    }
+
+    /// Pins the current state, even if it is empty.
+    pub fn frozen(self: &Arc<Self>) -> (SnapshotMeta, Frozen) {
         let current = self.replica.current();
-        (current.applied.meta(), Frozen { snapshots: Arc::clone(self), pinned: current.store.pin() })
+        let pinned = Arc::new(current.store.pin());
+        (current.applied.meta(), Frozen { snapshots: Arc::clone(self), pinned, _backup_slot: None })
     }
 
     /// The last entry whose effects are on disk for certain. The log is purged no further, which makes a state store

@@ -1,7 +1,8 @@
 //! Sends a snapshot while it is made from pinned rows, so that it takes no space on this node's disk.
 //!
 //! Making a snapshot keeps a core busy for seconds, while requests need it as well. So the writer rests between chunks.
-//! It is at most [`AHEAD`] chunks ahead of the connection. It ends when the receiver has gone or the node stops.
+//! It is at most [`AHEAD`] chunks ahead of the connection. It ends when the receiver disconnects or stalls, or when
+//! the node stops.
 
 use std::{
     io::{self, Write},
@@ -10,13 +11,15 @@ use std::{
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt, future::ready, stream};
-use tokio::{runtime::Handle, sync::mpsc};
+use tokio::{runtime::Handle, sync::mpsc, time::timeout};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::raft::stop::node_stops;
 
 /// The size of a chunk.
 pub const CHUNK_BYTES: usize = 1 << 20;
+/// How long a receiver may take to accept one chunk. Until then, it occupies a thread and keeps deleted rows on disk.
+pub const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Chunks that may wait for the receiver.
 const AHEAD: usize = 4;
 /// The writer rests this many times as long as it worked, so it uses at most a third of a core.
@@ -30,6 +33,7 @@ pub struct Outgoing {
     chunk: Vec<u8>,
     since: Instant,
     stopping: CancellationToken,
+    stall_timeout: Duration,
     runtime: Handle,
 }
 
@@ -38,12 +42,13 @@ pub struct Outgoing {
 pub fn chunks(
     tasks: TaskTracker,
     stopping: CancellationToken,
+    stall_timeout: Duration,
     write: impl FnOnce(&mut Outgoing) -> io::Result<()> + Send + 'static,
 ) -> impl Stream<Item = io::Result<Bytes>> {
     let begun = async move {
         let (chunks, mut taken) = mpsc::channel(AHEAD);
         let runtime = Handle::current();
-        let mut out = Outgoing { chunks, chunk: Vec::new(), since: Instant::now(), stopping, runtime };
+        let mut out = Outgoing { chunks, chunk: Vec::new(), since: Instant::now(), stopping, stall_timeout, runtime };
         let writing = tasks.spawn_blocking(move || write(&mut out).and_then(|()| out.send()));
         let end = async move { writing.await.map_err(io::Error::other).flatten().err().map(Err) };
         stream::poll_fn(move |context| taken.poll_recv(context)).map(Ok).chain(stream::once(end).filter_map(ready))
@@ -63,9 +68,14 @@ impl Outgoing {
             tokio::select! {
                 biased;
                 () = self.stopping.cancelled() => Err(node_stops()),
-                sent = self.chunks.send(chunk) => {
-                    sent.map_err(|_| io::Error::new(io::ErrorKind::BrokenPipe, "nobody takes it any more"))
-                }
+                sent = timeout(self.stall_timeout, self.chunks.send(chunk)) => match sent {
+                    Ok(Ok(())) => Ok(()),
+                    Ok(Err(_)) => Err(io::Error::new(io::ErrorKind::BrokenPipe, "the receiver disconnected")),
+                    Err(_) => {
+                        tracing::warn!("aborting a backup or snapshot transfer: the receiver stopped reading");
+                        Err(io::Error::new(io::ErrorKind::TimedOut, "the receiver stopped reading"))
+                    }
+                },
             }
         })?;
         std::thread::sleep((worked * RESTS).min(REST_MAX));
@@ -103,7 +113,7 @@ mod tests {
 
     #[tokio::test]
     async fn chunks_are_all_that_was_written_in_order() {
-        let sent = chunks(TaskTracker::new(), CancellationToken::new(), written);
+        let sent = chunks(TaskTracker::new(), CancellationToken::new(), STALL_TIMEOUT, written);
         let sent: Vec<Bytes> = sent.try_collect().await.expect("sent");
         assert!(sent.iter().all(|chunk| (1..=CHUNK_BYTES).contains(&chunk.len())));
         let expect: Vec<u8> = (0..BYTES / 100).flat_map(|number| [number as u8; 100]).collect();
@@ -113,7 +123,7 @@ mod tests {
     #[tokio::test]
     async fn chunks_that_nobody_takes_end_the_writer() {
         let tasks = TaskTracker::new();
-        let mut endless = Box::pin(chunks(tasks.clone(), CancellationToken::new(), |out| {
+        let mut endless = Box::pin(chunks(tasks.clone(), CancellationToken::new(), STALL_TIMEOUT, |out| {
             loop {
                 out.write_all(&[0; 1000])?;
             }
@@ -125,17 +135,33 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn chunks_with_stalled_receiver_release_the_writer_and_fail() {
+        let tasks = TaskTracker::new();
+        let mut sent = Box::pin(chunks(tasks.clone(), CancellationToken::new(), Duration::from_millis(10), |out| {
+            loop {
+                out.write_all(&[0; 1000])?;
+            }
+        }));
+        sent.next().await.expect("a chunk").expect("written");
+        tasks.close();
+        timeout(Duration::from_secs(20), tasks.wait()).await.expect("the writer ends while the receiver is connected");
+        let error = sent.try_collect::<Vec<Bytes>>().await.expect_err("the transfer is incomplete");
+        assert_eq!(error.to_string(), "the receiver stopped reading");
+    }
+
+    #[tokio::test]
     async fn chunks_of_a_node_that_stops_end_with_an_error() {
         let stopping = CancellationToken::new();
         stopping.cancel();
-        let sent: io::Result<Vec<Bytes>> = chunks(TaskTracker::new(), stopping, written).try_collect().await;
+        let sent: io::Result<Vec<Bytes>> =
+            chunks(TaskTracker::new(), stopping, STALL_TIMEOUT, written).try_collect().await;
         assert_eq!(sent.expect_err("the node stops").to_string(), "the node stops");
     }
 
     #[tokio::test]
     async fn chunks_that_nobody_takes_do_not_hold_up_a_node_that_stops() {
         let (tasks, stopping) = (TaskTracker::new(), CancellationToken::new());
-        let mut sent = Box::pin(chunks(tasks.clone(), stopping.clone(), |out| {
+        let mut sent = Box::pin(chunks(tasks.clone(), stopping.clone(), STALL_TIMEOUT, |out| {
             (0..2 * AHEAD * CHUNK_BYTES / 1000).try_for_each(|_| out.write_all(&[0; 1000]))
         }));
         sent.next().await.expect("a piece").expect("written");

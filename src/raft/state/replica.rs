@@ -280,6 +280,11 @@ impl Replica {
         Arc::clone(&self.store.lock().expect("no holder of this lock panics"))
     }
 
+    /// Lets readers of pinned rows stop the node when a read fails.
+    pub(in crate::raft) fn stop(&self) -> &Stop {
+        &self.stop
+    }
+
     /// The version that all members run.
     pub fn common_version(&self) -> Option<Box<str>> {
         self.common_version.lock().expect("no holder of this lock panics").clone()

@@ -1,5 +1,7 @@
 //! Makes backups, examines them, and restores them as new clusters.
 
+use futures::TryStreamExt;
+
 use super::*;
 use crate::{
     queue::{
@@ -16,10 +18,14 @@ pub const AT_ONCE: RestoreOptions = RestoreOptions { after_job: None, paused: fa
 
 /// A backup of `node`, as bytes.
 pub async fn backup_of(node: &Node) -> Vec<u8> {
-    let backup = node.backup(Consistency::Linearizable, soon()).await.expect("taken");
-    let bytes = std::fs::read(backup.file.path()).expect("reads");
-    assert_eq!(bytes.len() as u64, backup.file.bytes);
-    bytes
+    download(node.backup(Consistency::Linearizable, soon()).await.expect("taken")).await.expect("reads")
+}
+
+/// Reads a backup to its end, and checks the size that it announced.
+pub async fn download(backup: Backup) -> std::io::Result<Vec<u8>> {
+    let bytes = backup.chunks.try_collect::<Vec<_>>().await?.concat();
+    assert_eq!(bytes.len() as u64, backup.bytes);
+    Ok(bytes)
 }
 
 /// Sends the backup to `node`.
@@ -144,6 +150,29 @@ async fn backup_is_not_cut_off_by_the_deadline_of_the_read_it_begins_with() {
     let job = leader.propose(submit(10), soon()).await.expect("commits");
     let backup = leader.backup(Consistency::Local, Instant::now()).await.expect("taken, though that is over at once");
     assert!(backup.index >= job.index);
+    cluster.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn backup_with_waiting_readers_writes_no_files_and_is_bounded() {
+    let cluster = Cluster::formed(1, RaftOptions::test()).await;
+    let leader = cluster.leader().await;
+    leader.propose(submit(10), soon()).await.expect("commits");
+    let mut waiting = Vec::new();
+    let error = loop {
+        match leader.backup(Consistency::Local, soon()).await {
+            Ok(backup) => waiting.push(backup),
+            Err(error) => break error,
+        }
+        assert!(waiting.len() < 100, "the number of backups is unbounded");
+    };
+    assert!(matches!(error, BackupError::Busy), "{error}");
+    assert_eq!(std::fs::read_dir(cluster.directory(1).join("snapshot")).expect("reads").count(), 0);
+    for backup in waiting {
+        let bytes = download(backup).await.expect("reads");
+        assert_eq!(examine_stream(bytes.as_slice(), &mut |_| {}).expect("complete").live_jobs, 1);
+    }
+    backup_of(&leader).await;
     cluster.shutdown().await;
 }
 

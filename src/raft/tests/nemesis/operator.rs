@@ -4,7 +4,7 @@ use std::future::pending;
 
 use super::{
     super::{
-        restores::{AT_ONCE, sent_to},
+        restores::{AT_ONCE, download, sent_to},
         *,
     },
     act::Act,
@@ -213,7 +213,7 @@ impl World {
             backup = node.backup(Consistency::Local, soon()).await;
         }
         let Ok(backup) = backup else { return };
-        let bytes = std::fs::read(backup.file.path()).expect("reads");
+        let Ok(bytes) = download(backup).await else { return };
         self.backups.push(bytes);
     }
 
