@@ -158,6 +158,10 @@ impl Call {
         self.keyed
     }
 
+    pub(super) fn is_read(&self) -> bool {
+        self.method == Method::GET
+    }
+
     pub(super) fn is_about_members(&self) -> bool {
         self.path.starts_with("/v1/cluster")
     }

@@ -90,6 +90,10 @@ impl Client {
                     shared.nodes.avoid(&node, why.heard());
                     tries.failed(why).await?;
                 }
+                Verdict::Refused(error) if tries.doubts(&error) => {
+                    shared.nodes.avoid(&node, true);
+                    tries.followed().await?;
+                }
                 Verdict::Refused(error) => return Err(ClientError::Refused(error)),
                 Verdict::Broken(message) => return Err(ClientError::Protocol { server: node.to_string(), message }),
                 Verdict::Answer(_) => {

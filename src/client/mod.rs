@@ -365,6 +365,10 @@ struct Tries<'a> {
     maybe_done: bool,
     /// How many refusals were doubted.
     doubted: usize,
+    /// The error of a node that failed to serve this read.
+    node_failure: Option<ErrorBody>,
+    /// Consecutive attempts that could not connect.
+    unconnected: usize,
     /// A node answered that there is no leader.
     leaderless: bool,
     /// The reason for that, if a node gave one.
@@ -393,6 +397,8 @@ impl<'a> Tries<'a> {
             follows: 0,
             maybe_done: false,
             doubted: 0,
+            node_failure: None,
+            unconnected: 0,
             leaderless: false,
             problem: None,
             last: None,
@@ -432,10 +438,15 @@ impl<'a> Tries<'a> {
     }
 
     /// Whether to ask another node as well. That a token has ended is judged by a node's clock, which may be wrong. A path
-    /// that a node does not know may be newer than its version.
+    /// that a node does not know may be newer than its version. An internal error during a read may be caused by that
+    /// node's disk.
     fn doubts(&mut self, refused: &ErrorBody) -> bool {
         let has_ended = refused.details.get("reason").is_some_and(|reason| reason == "expired");
-        let is_doubtful = has_ended || self.call.is_new() && retry::is_of_path(refused);
+        let has_failed = self.call.is_read() && refused.code == "internal";
+        if has_failed {
+            self.node_failure = Some(refused.clone());
+        }
+        let is_doubtful = has_ended || has_failed || self.call.is_new() && retry::is_of_path(refused);
         self.doubted += usize::from(is_doubtful);
         is_doubtful && self.doubted < self.shared.nodes.count()
     }
@@ -467,6 +478,13 @@ impl<'a> Tries<'a> {
         if let retry::Retry::NoLeader(problem) = &why {
             self.leaderless = true;
             self.problem = problem.clone().or(self.problem.take());
+        }
+        self.unconnected = if matches!(why, retry::Retry::NotSent(_)) { self.unconnected + 1 } else { 0 };
+        // The failed node has stopped and no other node runs, so its error is the best explanation.
+        if self.unconnected >= self.shared.nodes.count()
+            && let Some(error) = self.node_failure.take()
+        {
+            return Err(ClientError::Refused(error));
         }
         self.failures += 1;
         self.follows = 0;

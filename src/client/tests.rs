@@ -257,6 +257,31 @@ async fn unknown_outcome_is_repeated_and_settled() {
 }
 
 #[tokio::test]
+async fn read_after_internal_error_uses_the_next_node() {
+    let failing = Node::start([Reply::Say(500, refusal("internal")), Reply::Say(500, refusal("internal"))]).await;
+    let healthy = Node::start([Reply::Say(200, json!({})), Reply::Say(200, json!({}))]).await;
+    let patient = || Client::new(patient_options(&[&failing, &healthy])).expect("valid addresses");
+    let read = || Call::read("/v1/cluster/backup", Instant::now() + LATER).waiting(LATER);
+    patient().call(read()).await.expect("the second node responds");
+    patient().download(read()).await.expect("the second node responds");
+    assert_eq!((failing.heard().len(), healthy.heard().len()), (2, 2));
+}
+
+#[tokio::test]
+async fn read_with_internal_error_on_every_node_reports_it() {
+    let first = Node::start([Reply::Say(500, refusal("internal"))]).await;
+    let second = Node::start([Reply::Say(500, refusal("internal"))]).await;
+    let client = Client::new(patient_options(&[&first, &second])).expect("valid addresses");
+    let read = Call::read("/v1/jobs", Instant::now() + LATER).waiting(LATER);
+    assert_eq!(client.call(read).await.expect_err("both fail").code(), Some("internal"));
+    assert_eq!((first.heard().len(), second.heard().len()), (1, 1));
+}
+
+fn patient_options(nodes: &[&Node]) -> Options {
+    Options { attempt: LATER, ..Options::new(nodes.iter().map(|node| node.address.clone()).collect()) }
+}
+
+#[tokio::test]
 async fn write_that_was_sent_and_never_answered_is_unknown() {
     let node = Node::start((0..100).map(|_| Reply::Drop)).await;
     let error = client(&[&node]).call(write(SOON)).await.expect_err("no answer");

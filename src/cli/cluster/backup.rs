@@ -2,7 +2,7 @@
 
 use std::{
     fs,
-    io::{self, IsTerminal, Read, Write},
+    io::{self, IsTerminal, Read, Seek, Write},
     os::unix::fs::OpenOptionsExt,
     path::{Path, PathBuf},
     process::{Command, Stdio},
@@ -30,12 +30,14 @@ use crate::{
     server::{BackupSummary, examine_backup},
 };
 
-/// The longest time that a node may take to write the snapshot for a backup.
+/// The longest time that a node may take to read its state before it starts to send a backup.
 const SNAPSHOT_TIME: Duration = Duration::from_secs(3600);
 /// A time limit for sending and restoring a backup of any size. Something is wrong if it takes longer.
 const RESTORE_TIME: Duration = Duration::from_secs(6 * 3600);
 /// How long a backup may go on without a leader. It needs one only at its beginning, but also when it starts again.
 const LEADERLESS_MAX: Duration = Duration::from_secs(60);
+/// How often a download into a file restarts after its connection breaks.
+const RESTARTS_MAX: usize = 2;
 const CHUNK_BYTES: usize = 1 << 20;
 
 #[derive(Debug, clap::Args)]
@@ -198,13 +200,22 @@ async fn confirm(context: &Context) {
 /// Writes to a temporary name, and renames the file only once it is complete, on disk and checked.
 async fn save(
     context: &Context,
-    download: Download,
+    mut download: Download,
     file: &mut fs::File,
     partial: &Partial,
     whole: &Path,
 ) -> Result<BackupSummary, Failure> {
     let unwritable = || format!("cannot write {}", partial.0.display());
-    receive(context, download, file, unwritable).await?;
+    let mut restarts = 0;
+    while let Err(failure) = receive(context, download, file, unwritable).await {
+        if restarts == RESTARTS_MAX || !matches!(failure, Failure::Client(ClientError::Timeout { .. })) {
+            return Err(failure);
+        }
+        restarts += 1;
+        context.output.note(&format!("{failure}; restarting the backup"));
+        file.set_len(0).and_then(|()| file.rewind()).with_context(unwritable)?;
+        download = ask(context).await?;
+    }
     file.sync_all().with_context(unwritable)?;
     let summary = examined(context, &open(&partial.0)?)?;
     keep(&partial.0, whole).with_context(|| format!("cannot write {}", whole.display()))?;
