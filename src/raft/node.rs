@@ -22,6 +22,7 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use crate::raft::{
     cluster::backup::{Backup, BackupError},
     cluster::command_permit::CommandPermit,
+    cluster::data_check,
     cluster::error::MembershipError,
     cluster::maintenance::Maintenance,
     cluster::outputs::ClusterOutputs,
@@ -199,6 +200,7 @@ impl Node {
         node.spawn("the node's upkeep", Maintenance::new(Arc::clone(&node.core)).run());
         node.spawn_critical("the task that watches Raft", watch_raft(Arc::clone(&node.core)));
         node.spawn_critical("the leader lease task", Arc::clone(&node.core).maintain_lease());
+        node.spawn("the check of the data directory", data_check::watch(Arc::clone(&node.core), node.tasks.clone()));
         if node.core.options.raft.crash_hint {
             node.spawn_critical(
                 "the task that watches the leader's process",

@@ -21,7 +21,7 @@ use crate::storage::{ClusterId, StorageError};
 pub enum StopReason {
     #[error("the disk failed: {0}")]
     Disk(String),
-    /// A file was read, and its content is wrong. It would be after a restart as well.
+    /// A file is corrupt or missing, which a restart cannot fix.
     #[error("{0}")]
     Damaged(String),
     #[error("raft stopped: {0}")]
@@ -75,7 +75,7 @@ pub enum StopReason {
 impl StopReason {
     pub fn of(error: &StorageError) -> Self {
         match error {
-            StorageError::Corrupt { .. } => Self::Damaged(error.to_string()),
+            StorageError::Corrupt { .. } | StorageError::Lost { .. } => Self::Damaged(error.to_string()),
             _ => Self::Disk(error.to_string()),
         }
     }

@@ -77,6 +77,7 @@ fn storage_exit_code(error: &StorageError) -> u8 {
     match error {
         StorageError::Locked { .. }
         | StorageError::Corrupt { .. }
+        | StorageError::Lost { .. }
         | StorageError::Mismatched { .. }
         | StorageError::OtherNode { .. }
         | StorageError::OlderFormat { .. }

@@ -9,6 +9,7 @@ use std::{
 
 use super::{
     error::StorageError,
+    file_id::verify_exists,
     identity::{Identity, META},
     journal::Journal,
     privacy::{make_own_private, make_private},
@@ -82,6 +83,17 @@ impl DataDir {
         self.finish_creation(state_name)?;
         self.remove_superseded(state_name);
         Ok(Stores { log: Arc::new(log), state: Arc::new(state), state_name, identity })
+    }
+
+    /// Checks that a restart would find both open stores.
+    ///
+    /// # Errors
+    /// A part of the data directory was deleted, moved or replaced.
+    pub fn verify_files(&self, log: &Journal, state: &Store) -> Result<(), StorageError> {
+        verify_exists(&self.0)?;
+        verify_exists(&self.states().join(CURRENT))?;
+        log.verify_files()?;
+        state.verify_files()
     }
 
     /// Writes a changed identity into both stores. The log store comes first, because votes depend on it.

@@ -14,6 +14,11 @@ pub enum StorageError {
     )]
     Corrupt { path: PathBuf, reason: String },
     #[error(
+        "cannot use the data directory: {path} was {change} while the node was running. If you moved the data, move it \
+         back and restart the node; otherwise, use raftq cluster replace (docs/operations.md, `Replace a node`)"
+    )]
+    Lost { path: PathBuf, change: &'static str },
+    #[error(
         "no space is left for {path} ({reason}); free some, or delete files where `df -i` shows that no more fit, and start the node again \
          (docs/operations.md, `A disk is full`)"
     )]

@@ -24,6 +24,7 @@ mod data_dir;
 mod error;
 #[cfg(test)]
 mod fault;
+mod file_id;
 mod identity;
 mod journal;
 pub mod key;

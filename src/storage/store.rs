@@ -13,6 +13,7 @@ use rocksdb::{ColumnFamily, DB, FlushOptions, Options, WriteBatch, WriteOptions}
 
 use super::{
     error::StorageError,
+    file_id::{FileId, verify_exists},
     loader::Loader,
     options::{of_family, options},
     pinned::{self, Pinned},
@@ -36,6 +37,7 @@ pub struct Store {
     db: DB,
     options: Options,
     path: PathBuf,
+    directory: FileId,
     families: &'static [Family],
     // Declared after `db`: fields drop in this order, and the files may be removed only once the database is closed.
     superseded: Superseded,
@@ -117,7 +119,8 @@ impl Store {
         let db = DB::open_cf_descriptors(&options, path, descriptors)
             .map_err(|error| StorageError::from_rocksdb(path, &error))?;
         let superseded = Superseded { path: path.to_path_buf(), set: AtomicBool::new(false) };
-        Ok(Self { db, options, path: path.to_path_buf(), families, superseded })
+        let directory = FileId::at(path).map_err(|error| StorageError::from_io(path, &error))?;
+        Ok(Self { db, options, path: path.to_path_buf(), directory, families, superseded })
     }
 
     /// Opens an existing store to read some of its families. Nothing on disk is changed, and no other process kept out.
@@ -135,7 +138,8 @@ impl Store {
             _ => StorageError::from_rocksdb(path, &e),
         })?;
         let superseded = Superseded { path: path.to_path_buf(), set: AtomicBool::new(false) };
-        Ok(Self { db, options, path: path.to_path_buf(), families, superseded })
+        let directory = FileId::at(path).map_err(|error| StorageError::from_io(path, &error))?;
+        Ok(Self { db, options, path: path.to_path_buf(), directory, families, superseded })
     }
 
     /// Notes that another store has replaced this one for good. Its files are removed once nobody uses it any more.
@@ -145,6 +149,29 @@ impl Store {
 
     pub fn path(&self) -> &Path {
         &self.path
+    }
+
+    /// Checks that a restart would find the files of this store.
+    ///
+    /// # Errors
+    /// The directory or one of its table files was deleted or replaced.
+    pub fn verify_files(&self) -> Result<(), StorageError> {
+        self.directory.verify(&self.path, 0)?;
+        verify_exists(&self.path.join("CURRENT"))?;
+        for table in self.table_files()? {
+            // A compaction may have removed the file since it was listed.
+            if let Err(error) = verify_exists(&table)
+                && self.table_files()?.contains(&table)
+            {
+                return Err(error);
+            }
+        }
+        Ok(())
+    }
+
+    fn table_files(&self) -> Result<Vec<PathBuf>, StorageError> {
+        let files = self.db.live_files().map_err(|error| self.error(&error))?;
+        Ok(files.iter().map(|file| self.path.join(file.name.trim_start_matches('/'))).collect())
     }
 
     pub fn get(&self, family: Family, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {

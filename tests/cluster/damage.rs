@@ -3,9 +3,12 @@
 use std::{
     collections::BTreeSet,
     fs,
+    os::unix::fs::FileExt,
     path::{Path, PathBuf},
     time::Duration,
 };
+
+use serde_json::json;
 
 use crate::harness::{Call, Cluster, Process, World, eventually};
 
@@ -77,4 +80,42 @@ fn damaged_state_ends_its_node_for_good_and_loses_no_file() {
         fs::write(path, bytes).expect("written");
     }
     ends_for_good(&[".sst"]);
+}
+
+#[test]
+fn delete_data_of_running_followers_stops_them() {
+    let cluster = Cluster::start();
+    let followers = cluster.followers();
+    fs::rename(followers[0].data_dir(), cluster.directory().join("moved")).expect("renamed");
+    fs::remove_dir_all(followers[1].data_dir().join("log")).expect("removed");
+    for node in followers {
+        assert_eq!(node.wait_exit(SOON).code(), Some(2), "{}", node.log());
+        let log = node.log();
+        let last = log.lines().last().expect("it says why");
+        assert!(last.contains("was deleted or moved while the node was running"), "{last}");
+        assert!(last.contains(node.data_dir().to_str().expect("text")), "{last}");
+    }
+}
+
+#[test]
+fn backup_from_corrupt_node_stops_it_and_uses_the_next_node() {
+    let cluster = Cluster::start();
+    let world = World::new(&cluster, "q");
+    world.submit_each(&vec![world.task(1); 100]);
+    let node = cluster.node(1);
+    let client = cluster.client_of(node);
+    // The read waits until this node has applied the jobs, so that the flush includes them.
+    client.get("/v1/stats").ok();
+    client.post("/v1/cluster/snapshot", &json!({})).ok();
+    for path in files(&node.data_dir().join("state/00000001"), ".sst") {
+        // A compaction may have removed the file.
+        let Ok(file) = fs::File::options().write(true).open(path) else { continue };
+        file.write_all_at(b"corrupt", 10).expect("written");
+    }
+
+    let backup = cluster.directory().join("queue.raftq");
+    let (code, said) = Process::said(&cluster, &["cluster", "backup", "--out", backup.to_str().expect("text")]);
+    assert_eq!(code, Some(0), "{said}");
+    assert_eq!(node.wait_exit(SOON).code(), Some(2), "{}", node.log());
+    assert!(node.log().contains("`A file is damaged`"), "{}", node.log());
 }

@@ -2,6 +2,7 @@
 
 pub mod backup;
 pub mod command_permit;
+pub mod data_check;
 pub mod departure;
 pub mod error;
 pub mod exposure;

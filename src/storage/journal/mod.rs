@@ -137,6 +137,16 @@ impl Journal {
         })
     }
 
+    /// Checks that a restart would find the files that this journal writes to.
+    ///
+    /// # Errors
+    /// A file was deleted, replaced or truncated.
+    pub fn verify_files(&self) -> Result<(), StorageError> {
+        // The lock keeps the journal from removing a spare file during the check.
+        let position = self.position.lock().expect("no holder of this lock panics");
+        position.files.iter().try_for_each(|segment| segment.verify_file())
+    }
+
     fn with_position(
         &self,
         write: impl FnOnce(&mut WritePosition) -> Result<(), StorageError>,

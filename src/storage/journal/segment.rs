@@ -9,6 +9,7 @@ use std::{
 };
 
 use super::frame::{BLOCK, Found, Header, Sealed};
+use crate::storage::{error::StorageError, file_id::FileId};
 
 /// A file grows in steps of this size, so that most writes go to existing blocks even during its first use. On the
 /// machine of docs/performance.md a sync then takes 0.15 ms instead of 0.31 ms.
@@ -17,6 +18,7 @@ const STEP_BYTES: usize = 128 << 10;
 pub struct Segment {
     file: File,
     path: PathBuf,
+    id: FileId,
     /// The size of the file. The file system is not asked for it: after that it would note the time of the next write,
     /// and write this with each sync.
     bytes: AtomicU64,
@@ -31,11 +33,17 @@ impl Segment {
     pub fn open(path: &Path) -> io::Result<Self> {
         let file = File::options().read(true).write(true).create(true).truncate(false).open(path)?;
         let bytes = AtomicU64::new(file.metadata()?.len());
-        Ok(Self { file, path: path.to_path_buf(), bytes, synced_bytes: AtomicU64::new(0), number: 0 })
+        let id = FileId::at(path)?;
+        Ok(Self { file, path: path.to_path_buf(), id, bytes, synced_bytes: AtomicU64::new(0), number: 0 })
     }
 
     pub fn path(&self) -> &Path {
         &self.path
+    }
+
+    /// Checks that the open file is still at its path, and was not truncated.
+    pub fn verify_file(&self) -> Result<(), StorageError> {
+        self.id.verify(&self.path, self.synced_bytes())
     }
 
     pub fn bytes(&self) -> u64 {

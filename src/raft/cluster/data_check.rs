@@ -1,0 +1,25 @@
+//! Stops a node whose data directory was deleted or replaced while it runs.
+//!
+//! Such a node could keep writing to its open files, and would acknowledge entries that no restart can find.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::time::sleep;
+use tokio_util::task::TaskTracker;
+
+use crate::raft::{core::NodeCore, stop::StopReason};
+
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Checks the data directory until the node stops. The blocking work runs in `tasks`, so that a shutdown waits until
+/// the check has released the stores.
+pub async fn watch(core: Arc<NodeCore>, tasks: TaskTracker) {
+    while !core.stop.is_set() {
+        sleep(CHECK_INTERVAL).await;
+        let node = Arc::clone(&core);
+        let checked = tasks.spawn_blocking(move || node.data.verify_files(&node.journal, &node.replica.store()));
+        if let Ok(Err(error)) = checked.await {
+            core.stop.because(StopReason::of(&error));
+        }
+    }
+}
