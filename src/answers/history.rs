@@ -299,6 +299,8 @@ impl Series {
 /// The counters at one moment. They only grow.
 #[derive(Clone, Copy)]
 struct Counters {
+    /// A restore or a recovery starts a new cluster and advances `submitted` without any submissions.
+    cluster: Option<u128>,
     submitted: u64,
     succeeded: u64,
     failed: u64,
@@ -324,10 +326,11 @@ async fn note(node: &Node, waiters: &Waiters, history: &History, before: Option<
     let view = node.view(Consistency::Linearizable, 0, Instant::now() + READ_MAX).await.ok()?;
     let at = node.clock().wall_ms();
     let failed = waiters.events.failures();
+    let cluster = node.cluster().map(|cluster| cluster.0);
     let is_minute_over = history.is_minute_over(at);
     let (now, point, ended, schedules) = look(&view, |state| {
         let counters = state.counters();
-        let now = Counters { submitted: counters.last_job.0, succeeded: counters.ends.success, failed };
+        let now = Counters { cluster, submitted: counters.last_job.0, succeeded: counters.ends.success, failed };
         let waiting = state.counts()[Status::Queued as usize] as u64;
         let oldest_ms = oldest(state).map_or(0, |since| at.saturating_sub(since.0));
         let ended = is_minute_over.then(|| {
@@ -341,7 +344,7 @@ async fn note(node: &Node, waiters: &Waiters, history: &History, before: Option<
     .value;
     ended.into_iter().for_each(|ended| history.note_ended(at, ended));
     history.keep_schedules(&schedules);
-    match before {
+    match before.filter(|before| before.cluster == cluster) {
         None => history.begin(at),
         Some(before) => history.add(Point {
             submitted: now.submitted.saturating_sub(before.submitted),

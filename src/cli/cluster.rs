@@ -6,6 +6,7 @@ mod directory;
 mod emergency;
 mod level;
 pub mod protection;
+mod recover;
 pub mod status;
 mod tls;
 
@@ -106,9 +107,14 @@ enum ClusterCommand {
     Backup(backup::BackupArgs),
     /// Form a new cluster from a backup
     #[command(
-        after_help = "Every founding node must run with an empty data directory and without --init-if-new.\n\nExamples:\n  raftq cluster restore queue-2026-11-21.raftq\n  raftq cluster restore queue-2026-11-21.raftq --after-job 48231 --resume"
+        after_help = "Every founding node must run with an empty data directory and without --init-if-new. A single node also qualifies if it has never had a job, like a new `raftq node`.\n\nExamples:\n  raftq cluster restore queue-2026-11-21.raftq\n  raftq cluster restore queue-2026-11-21.raftq --after-job 48231 --resume"
     )]
     Restore(backup::RestoreArgs),
+    /// Continue from a surviving node after a majority of the nodes is permanently lost
+    #[command(
+        after_help = "The survivor becomes the only member of a new cluster, with all queues paused. Acknowledged writes that did not reach it are lost.\n\nExamples:\n  raftq cluster recover\n  raftq --server 10.0.0.1:7401 cluster recover --yes"
+    )]
+    Recover(recover::RecoverArgs),
     /// Check a whole backup and show what it holds. Without a file, compare the states of the members
     #[command(
         after_help = "Compared are the members that answer. Exit codes: 0 all hold the same state, 1 they differ, 6 some did not answer.\n\n\
@@ -126,6 +132,7 @@ pub async fn run(context: &Context, args: ClusterArgs) -> Outcome {
         ClusterCommand::Status => return status::status(context).await,
         ClusterCommand::Backup(args) => return backup::backup(context, &args).await,
         ClusterCommand::Restore(args) => return backup::restore(context, &args).await,
+        ClusterCommand::Recover(args) => return recover::recover(context, &args).await,
         ClusterCommand::Verify { file: Some(file) } => return backup::verify(context, &file),
         ClusterCommand::Verify { file: None } => return compare::members(context).await,
         ClusterCommand::Init { insecure } => init(context, insecure).await?,

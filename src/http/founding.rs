@@ -17,7 +17,7 @@ use super::{HttpState, access::Need, context::Context, disconnect::Caller, failu
 use crate::queue::rows::has_initial_settings;
 
 /// The calls that make a cluster.
-const FORMING: [&str; 2] = ["/v1/cluster/init", "/v1/cluster/restore"];
+const FORMING: [&str; 3] = ["/v1/cluster/init", "/v1/cluster/restore", "/v1/cluster/recover"];
 
 /// What the configuration says of that.
 #[derive(Clone, Debug, Default)]

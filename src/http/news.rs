@@ -24,6 +24,9 @@ impl HttpState {
 
     fn applied_batch(&self, batch: &AppliedBatch) {
         let effects = || batch.entries.iter().flat_map(|entry| &entry.effects);
+        if batch.skipped {
+            self.refresh_cluster();
+        }
         if batch.skipped || effects().any(|effect| *effect == Effect::AccessChanged) {
             self.refresh_door();
         }

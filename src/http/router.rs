@@ -113,10 +113,11 @@ fn settings() -> Routes {
 }
 
 fn cluster() -> Routes {
-    use handlers::{backup, cluster};
+    use handlers::{backup, cluster, recover};
     Routes::default()
         .route("/v1/cluster", needs(AnyToken, get(cluster::status)))
         .route("/v1/cluster/init", needs(ADMIN, post(cluster::init)))
+        .route("/v1/cluster/recover", needs(ADMIN, post(recover::recover)))
         .route("/v1/cluster/members", needs(ADMIN, post(cluster::add)))
         .route("/v1/cluster/members/{id}", needs(ADMIN, delete(cluster::remove)))
         .route("/v1/cluster/members/{id}/promote", needs(ADMIN, post(cluster::promote)))

@@ -3,7 +3,7 @@
 use std::{
     net::SocketAddr,
     sync::{
-        Arc, OnceLock,
+        Arc, RwLock,
         atomic::{AtomicBool, Ordering},
     },
 };
@@ -67,9 +67,9 @@ pub struct HttpState {
     pub tls: Ports,
     leadership: watch::Receiver<Leadership>,
     applied: watch::Receiver<u64>,
-    /// The cluster's id in hexadecimal, set once the node has a cluster. It never changes then.
-    cluster: OnceLock<String>,
     has_settings: AtomicBool,
+    /// The cluster's ID in hexadecimal, cached because every response carries it.
+    cluster: RwLock<Option<&'static str>>,
 }
 
 /// The cluster's part of `raftq-index` while the node has no cluster.
@@ -96,8 +96,8 @@ impl HttpState {
             history: Arc::new(history),
             leadership,
             applied,
-            cluster: OnceLock::new(),
             has_settings: AtomicBool::new(false),
+            cluster: RwLock::default(),
         }
     }
 
@@ -119,13 +119,19 @@ impl HttpState {
     }
 
     pub fn cluster(&self) -> &str {
-        if let Some(cluster) = self.cluster.get() {
-            return cluster;
+        let cached = *self.cluster.read().expect("no holder of this lock panics");
+        cached.or_else(|| self.refresh_cluster()).unwrap_or(NO_CLUSTER)
+    }
+
+    /// Updates the cached cluster ID, which a restore or a recovery changes while the node runs.
+    pub fn refresh_cluster(&self) -> Option<&str> {
+        let current = self.node.cluster()?.to_string();
+        let mut cached = self.cluster.write().expect("no holder of this lock panics");
+        if *cached != Some(current.as_str()) {
+            // Leaking one string per cluster lets every request borrow the ID instead of copying it.
+            *cached = Some(current.leak());
         }
-        match self.node.cluster() {
-            Some(cluster) => self.cluster.get_or_init(|| cluster.to_string()),
-            None => NO_CLUSTER,
-        }
+        *cached
     }
 
     pub fn applied(&self) -> u64 {

@@ -97,6 +97,7 @@ pub use cluster::backup::{Backup, BackupError, BackupSummary, examine, examine_s
 pub use cluster::command_permit::{CommandPermit, PermitExtension, PermitGuard};
 pub use cluster::error::MembershipError;
 pub use cluster::outputs::{ClusterOutputs, OutputPlace, PIECE_BYTES_MAX};
+pub use cluster::recover::{RecoverError, RecoverOptions, Recovered};
 pub use cluster::restore::{RestoreError, RestoreOptions, Restored};
 pub use disk_space::DiskState;
 pub use leadership::reads::{Consistency, ReadError};

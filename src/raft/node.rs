@@ -1,6 +1,8 @@
 //! [`Node`]: everything that other modules use of replication. [`Node::open`] builds the parts; the methods delegate to
 //! them. So this page lists all that others may ask for, and [`NodeCore`] is open to the parts of this module alone.
 
+mod founding;
+
 use std::{
     sync::{
         Arc, Mutex, OnceLock,
@@ -9,8 +11,6 @@ use std::{
     time::Duration,
 };
 
-use bytes::Bytes;
-use futures::Stream;
 use openraft::async_runtime::WatchReceiver;
 use tokio::{
     runtime::Handle,
@@ -26,7 +26,6 @@ use crate::raft::{
     cluster::error::MembershipError,
     cluster::maintenance::Maintenance,
     cluster::outputs::ClusterOutputs,
-    cluster::restore::{RestoreError, RestoreOptions, Restored},
     consensus_thread::ConsensusThread,
     core::{NodeCore, Raft},
     disk_space::DiskState,
@@ -40,8 +39,8 @@ use crate::raft::{
     peer::connections::Peers,
     propose::{self, Committed, ProposeError},
     proposer::{IN_FLIGHT, Proposer},
+    snapshot::Snapshots,
     snapshot::state_machine::StateMachine,
-    snapshot::{Incoming, Snapshots},
     state::apply::{Applier, ApplyThread},
     state::recovery::Program,
     state::replica::{Applied, AppliedBatch, Reading, Replica},
@@ -513,26 +512,6 @@ impl Node {
     /// When a client last told this node that it holds a whole backup, in milliseconds since 1970.
     pub fn last_backup(&self) -> Option<u64> {
         self.core.last_backup.at()
-    }
-
-    /// Writes a backup that arrives in chunks to a file. [`Node::restore`] checks it.
-    pub async fn receive_backup(
-        &self,
-        chunks: impl Stream<Item = std::io::Result<Bytes>>,
-    ) -> Result<Incoming, RestoreError> {
-        self.core.receive_backup(chunks).await
-    }
-
-    /// Forms a new cluster of the founding members with the state of `backup`. Goes on if the caller is dropped.
-    ///
-    /// # Errors
-    /// The backup is damaged, or a founder is missing or not pristine. Nothing was changed.
-    pub async fn restore(&self, backup: Incoming, options: RestoreOptions) -> Result<Restored, RestoreError> {
-        let (core, cancel) = (Arc::clone(&self.core), self.cancel.clone());
-        let stops = || Err(RestoreError::Failed("the node stops".to_owned()));
-        let restoring =
-            self.tasks.spawn(async move { cancel.run_until_cancelled(core.restore(backup, options)).await });
-        restoring.await.ok().flatten().unwrap_or_else(stops)
     }
 
     /// Stops in order: hands over leadership, ends Raft, then the threads, then the databases.

@@ -47,6 +47,13 @@ pub enum StopReason {
          new id: raftq cluster replace (docs/operations.md, `Replace a node`)", path.display()
     )]
     OtherCluster { path: PathBuf, own: ClusterId, other: ClusterId, at: String },
+    /// A member of this node's cluster has founded a new one with the same disk.
+    #[error(
+        "cannot rejoin: node {survivor} replaced this node's cluster with cluster {cluster} (raftq cluster recover). Move {} \
+         aside, restart this node, and add it with `raftq cluster add` (docs/operations.md, `Two of three are down`)",
+        path.display()
+    )]
+    Superseded { survivor: u64, cluster: ClusterId, path: PathBuf },
     /// The members reach another process that has the disk of this node.
     #[error(
         "node {node} runs twice: another process answers at {at} with the same data, and the members reach that one. One of the two is \

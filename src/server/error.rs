@@ -50,6 +50,7 @@ impl ServerError {
             Self::Open(OpenError::Removed { .. } | OpenError::Timers(_)) => 2,
             Self::Stopped(
                 StopReason::OtherCluster { .. }
+                | StopReason::Superseded { .. }
                 | StopReason::Copy { .. }
                 | StopReason::NewerLevel { .. }
                 | StopReason::Damaged(_),

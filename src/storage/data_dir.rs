@@ -190,9 +190,12 @@ impl DataDir {
     ) -> Result<Identity, StorageError> {
         let path = self.0.clone();
         let mut identity = match (of_log, of_state) {
-            // A pristine node installed a snapshot, which brought the id of the cluster. It stopped before the log
-            // store got the id as well.
+            // A restore or a recovery installed a snapshot with a new cluster ID, and the node stopped before it wrote
+            // that ID to the log store.
             (Some(log), Some(state)) if log.disk == state.disk && log.cluster.is_none() => state,
+            (Some(log), Some(state)) if log.disk == state.disk && state.cluster.is_some() => {
+                Identity { cluster: state.cluster, ..log }
+            }
             (Some(log), Some(state)) if log.disk == state.disk => log,
             // The last start stopped while it gave the directory a new disk id.
             (Some(log), Some(state)) if log.is_unused() && state.is_unused() => log,
@@ -267,6 +270,9 @@ impl DataDir {
 }
 
 impl StateName {
+    /// A temporary store. No installed snapshot has this number.
+    pub const SCRATCH: Self = Self(0);
+
     pub fn next(self) -> Self {
         Self(self.0 + 1)
     }

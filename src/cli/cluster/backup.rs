@@ -369,12 +369,12 @@ fn document(path: &Path, summary: &BackupSummary) -> Value {
     })
 }
 
-/// Sends a backup to a node that is not in a cluster yet.
+/// Sends a backup to a node that is not in use yet.
 pub async fn restore(context: &Context, args: &RestoreArgs) -> Outcome {
     // The file is read twice: to check it, and to send it.
     let file = open(&args.file)?.rereadable()?;
     let backup = examined(context, &file)?;
-    must_be_pristine(context).await?;
+    must_be_unused(context).await?;
     let mut query = vec![("paused", (!args.resume).to_string())];
     query.extend(args.after_job.map(|id| ("after_job", id.to_string())));
     query.extend(args.no_tokens.then(|| ("tokens", false.to_string())));
@@ -392,16 +392,22 @@ pub async fn restore(context: &Context, args: &RestoreArgs) -> Outcome {
     Ok(Exit::Ok)
 }
 
-/// Fails if the node is in a cluster. This is asked before the file is sent, because a refusal during the transfer
-/// could get lost.
-async fn must_be_pristine(context: &Context) -> Result<(), Failure> {
+/// Fails if the node is in a cluster that is in use. This is asked before the file is sent, because a refusal during
+/// the transfer could get lost.
+async fn must_be_unused(context: &Context) -> Result<(), Failure> {
     let node: Value = context.client.call(Call::read("/v1/cluster", context.deadline()).local()).await?.json()?;
     if node["role"] == "pristine" {
         return Ok(());
     }
+    if node["members"].as_array().is_some_and(|members| members.len() == 1) {
+        let stats: Value = context.read("/v1/stats", &[]).await?;
+        if stats["totals"]["submitted"] == 0 {
+            return Ok(());
+        }
+    }
     let message = format!(
-        "node {} already belongs to a cluster; a restore forms a new one, of nodes with empty data directories that were \
-         started without --init-if-new",
+        "cannot restore: node {} already belongs to a cluster that has other members or has had jobs; restart the nodes \
+         with empty data directories, and without --init-if-new if there are several",
         node["id"]
     );
     Err(ClientError::Refused(ErrorBody::new("conflict", message)).into())

@@ -100,6 +100,7 @@ pub async fn restore(
         tokens: params.tokens.unwrap_or(true),
     };
     let restored = http.node.restore(incoming, options).await.map_err(refusal)?;
+    http.refresh_cluster();
     Ok(Reply::json(&document(&restored)).at(restored.index))
 }
 
@@ -110,11 +111,12 @@ fn check_media_type(headers: &HeaderMap) -> Result<(), Failure> {
     }
 }
 
-fn refusal(error: RestoreError) -> Failure {
+pub(super) fn refusal(error: RestoreError) -> Failure {
     let message = error.to_string();
     match error {
         RestoreError::Backup(_) | RestoreError::Receiving(_) => Failure::invalid("backup", &message),
         RestoreError::AfterJob { .. } | RestoreError::NumbersSpent => Failure::invalid("after_job", &message),
+        RestoreError::InUse | RestoreError::Interrupted => Failure::new("conflict", message),
         RestoreError::NoSpace { .. } => Failure::new("no_space", message),
         RestoreError::Members(error) => membership_failure(&error),
         RestoreError::Failed(_) => {

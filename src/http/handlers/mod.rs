@@ -20,6 +20,7 @@ pub mod limits;
 pub mod list;
 pub mod page;
 pub mod policy;
+pub mod recover;
 pub mod rerun;
 pub mod schedules;
 pub mod settings;

@@ -86,6 +86,7 @@ const NEEDS: &[(&str, &str, &str)] = &[
     ("POST", "/v1/tokens/{id}/revoke", "admin"),
     ("POST", "/v1/cluster/init", "admin"),
     ("POST", "/v1/cluster/restore", "admin"),
+    ("POST", "/v1/cluster/recover", "admin"),
     ("POST", "/v1/cluster/members", "admin"),
     ("DELETE", "/v1/cluster/members/{id}", "admin"),
     ("POST", "/v1/cluster/members/{id}/promote", "admin"),

@@ -13,6 +13,9 @@
 //! A member that answers at another address than its entry in the membership was moved. Each node follows it there at
 //! once, and the leader corrects the entry. Without that, two healthy nodes may never find each other.
 //!
+//! A member that responds with its known disk but another cluster ID was recovered. Its former peers stop when they
+//! learn this, because two of them could otherwise serve clients and run the same jobs beside the new cluster.
+//!
 //! Members with shorter timers elect a new leader earlier than this one would. So a leader trusts the shortest
 //! ([`Known::leader_lease_ms`](crate::raft::introductions::Known::leader_lease_ms)).
 
@@ -201,10 +204,26 @@ impl NodeCore {
         self.note_leader_elsewhere(leaders.find(|(id, _)| *id == self.options.id).map(|(_, at)| at.clone()));
         let mut remarks = Vec::new();
         for (id, answer) in answers {
+            self.stop_if_superseded(&answer.receiver);
             self.note(&answer.receiver).await;
             remarks.extend(self.judge(id, answer.found)?);
         }
         Ok(remarks)
+    }
+
+    /// Stops this node if one of its peers has left for a new cluster. Only a recovery gives a disk another cluster ID.
+    fn stop_if_superseded(&self, who: &Introduction) {
+        let (membership, own_cluster) = (self.membership(), self.identity().cluster);
+        let is_peer = membership.membership().get_node(&who.node).is_some_and(|member| member.disk == who.disk);
+        if let Some(cluster) = who.cluster
+            && is_peer
+            && who.cluster != own_cluster
+            // During its own recovery, this node has the new ID before it has the new membership.
+            && self.changing.try_lock().is_ok()
+        {
+            let path = self.options.data_dir.clone();
+            self.stop.because(StopReason::Superseded { survivor: who.node, cluster, path });
+        }
     }
 
     fn note_leader_elsewhere(&self, at: Option<String>) {

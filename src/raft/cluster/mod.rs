@@ -13,6 +13,7 @@ pub mod maintenance;
 pub mod membership;
 pub mod other_machines;
 pub mod outputs;
+pub mod recover;
 pub mod restore;
 pub mod rows_check;
 pub mod stall_check;

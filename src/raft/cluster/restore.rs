@@ -18,17 +18,25 @@
 //!
 //! If two nodes restore or form a cluster at once, at most one succeeds, as in [`super::membership`]: each invites all
 //! founders first, and a node that restores refuses invitations.
+//!
+//! A node can also install a founding snapshot over the cluster that it belongs to, and becomes the only member of the
+//! new one. A restore does this to an unused cluster, and [`super::recover`] does it after the loss of a majority. The
+//! same rename switches the state, the members and the cluster ID at once.
 
 use std::{
     collections::BTreeMap,
     io,
+    path::Path,
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
-use tokio::time::{Instant, timeout};
+use tokio::{
+    sync::MutexGuard,
+    time::{Instant, timeout},
+};
 
 use crate::raft::{
     cluster::backup::{BackupSummary, examine},
@@ -49,7 +57,7 @@ use crate::{
         ids::{Index, JobId, LeaseId, NUMBER_LIMIT, WallMs},
         invariants,
     },
-    storage::{Batch, ClusterId, disk_space},
+    storage::{Batch, ClusterId, Store, disk_space},
 };
 
 /// Ids jump by at least this much.
@@ -70,8 +78,10 @@ const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a restore waits for a leader. The cluster exists by then, or will once more of its members are up, and no
 /// longer depends on this call.
 const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
-/// Raft accepts snapshots only from a leader. The founding snapshot has none, so it uses up the first term under an id
-/// that no node has.
+/// How long to wait for another membership change, such as the formation that follows the start of `raftq node`.
+const BUSY_TIMEOUT: Duration = Duration::from_secs(10);
+/// Raft accepts snapshots only from a leader. The founding snapshot has none, so it uses up a term under an id that no
+/// node has. On a pristine node, that is the first term.
 const FOUNDING_TERM: u64 = 1;
 const NOBODY: u64 = 0;
 
@@ -109,12 +119,18 @@ pub enum RestoreError {
     Backup(#[from] SnapshotError),
     #[error("{0}")]
     Members(#[from] MembershipError),
-    #[error("after_job {given} is below {last}, the last job in the backup itself")]
+    #[error("after_job {given} is below {last}, the last job in the restored data")]
     AfterJob { given: JobId, last: JobId },
     #[error(
         "the backup's numbers and age leave none to go on with; give the last job id of the old cluster as after_job"
     )]
     NumbersSpent,
+    #[error(
+        "cannot restore: this node's cluster has had jobs or has schedules; restart it with an empty data directory"
+    )]
+    InUse,
+    #[error("cannot replace the cluster: it changed during the operation, and remains as it was; retry")]
+    Interrupted,
     #[error("restoring needs about {wanted} bytes of disk space here, and {free} are free")]
     NoSpace { wanted: u64, free: u64 },
     #[error("the backup did not arrive: {0}")]
@@ -123,17 +139,37 @@ pub enum RestoreError {
     Failed(String),
 }
 
+/// The last numbers that the old cluster is known to have issued.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::raft) struct HighWaterMarks {
+    pub index: u64,
+    /// When the entry at `index` was proposed.
+    pub wall: WallMs,
+    pub last_job: JobId,
+    pub last_lease: LeaseId,
+}
+
 /// Where the new log begins, and with which members.
-struct Founding {
-    cluster: ClusterId,
+#[derive(Clone)]
+pub(in crate::raft) struct Founding {
+    pub cluster: ClusterId,
+    pub restoration: Restoration,
     members: BTreeMap<u64, Member>,
-    restoration: Restoration,
+    /// The term of the first log ID. It is higher than any term in the log that the snapshot replaces.
+    term: u64,
     keeps_tokens: bool,
+}
+
+/// The first state of a new cluster, ready to be installed.
+pub(in crate::raft) struct FoundingSnapshot {
+    header: Header,
+    file: Incoming,
+    pub leases_ended: u64,
 }
 
 impl Founding {
     fn log_id(&self) -> LogId {
-        LogId { leader_id: LeaderId { term: 0, node_id: NOBODY }, index: self.restoration.index.0 }
+        LogId { leader_id: LeaderId { term: self.term, node_id: NOBODY }, index: self.restoration.index.0 }
     }
 
     fn membership(&self) -> Result<StoredMembership, RestoreError> {
@@ -164,40 +200,159 @@ impl NodeCore {
         Ok(())
     }
 
-    /// Forms a new cluster of the founding members with the state of `backup`. All founders must be pristine.
+    /// Forms a new cluster with the state of `backup`. Either all founders are pristine, or this node is the only member
+    /// of an unused cluster.
     pub(in crate::raft) async fn restore(
         self: &Arc<Self>,
         backup: Incoming,
         options: RestoreOptions,
     ) -> Result<Restored, RestoreError> {
-        let _changing = self.changing.try_lock().map_err(|_| MembershipError::Busy)?;
+        let _changing = self.lock_membership().await?;
         let path = backup.path().to_path_buf();
         let summary = blocking(move || Ok(examine(&path, &mut |_| {})?)).await?;
         self.has_space(summary.bytes)?;
-        let restoration = restoration(&summary, options, WallMs(self.options.clock.wall_ms()))?;
-        let (members, begun) = self.unformed_founders().await?;
-        let refusing = self.refuse_invitations()?;
-        let cluster = begun.unwrap_or_else(|| ClusterId(rand::random()));
-        let founding = Founding { cluster, members, restoration, keeps_tokens: options.tokens };
-        let (cluster, members) = (founding.cluster, founding.members.clone());
-        let snapshots = Arc::clone(&self.snapshots);
-        let (header, file, leases_ended) =
-            blocking(move || snapshots.write_founding_snapshot(backup, &founding)).await?;
-        for (&id, member) in members.iter().filter(|(id, _)| **id != self.options.id) {
-            // The envelope names the new cluster, because an interrupted restore may have invited this founder already.
-            let envelope = Envelope { cluster: Some(cluster), ..self.envelope(id, Some(member.disk)) };
-            self.invite_as(&envelope, member, Invitation { cluster }).await?;
-        }
-        self.install_founding(&header, file).await?;
-        refusing.keep_refusing();
-        self.record_cluster(cluster).await?;
+        let BackupSummary { index, taken: wall, last_job, last_lease, .. } = summary;
+        let marks = HighWaterMarks { index, wall, last_job, last_lease };
+        let restoration = restoration(marks, options, WallMs(self.options.clock.wall_ms()))?;
+        let (cluster, leases_ended) = match self.is_formed() {
+            true => self.restore_over_unused(backup, restoration, options).await?,
+            false => self.restore_on_pristine(backup, restoration, options).await?,
+        };
         tracing::info!(%cluster, from = %summary.cluster, index = restoration.index.0, "cluster restored from a backup");
         let led = self.elect_first_leader(restoration.index.0).await;
         let Restoration { index, last_job, last_lease, paused, .. } = restoration;
         Ok(Restored { cluster, backup: summary, index: index.0, last_job, last_lease, leases_ended, paused, led })
     }
 
-    fn has_space(&self, backup_bytes: u64) -> Result<(), RestoreError> {
+    /// Returns the new cluster's ID and the number of expired leases.
+    async fn restore_on_pristine(
+        self: &Arc<Self>,
+        backup: Incoming,
+        restoration: Restoration,
+        options: RestoreOptions,
+    ) -> Result<(ClusterId, u64), RestoreError> {
+        let (members, begun) = if self.options.founders.is_empty() {
+            self.must_not_be_expected().await?;
+            (self.sole_membership(), None)
+        } else {
+            self.unformed_founders().await?
+        };
+        let refusing = self.refuse_invitations()?;
+        let cluster = begun.unwrap_or_else(|| ClusterId(rand::random()));
+        let founding = Founding { cluster, restoration, members, term: 0, keeps_tokens: options.tokens };
+        let snapshot = self.founding_from_backup(backup, &founding).await?;
+        let leases_ended = snapshot.leases_ended;
+        for (&id, member) in founding.members.iter().filter(|(id, _)| **id != self.options.id) {
+            // The envelope names the new cluster, because an interrupted restore may have invited this founder already.
+            let envelope = Envelope { cluster: Some(cluster), ..self.envelope(id, Some(member.disk)) };
+            self.invite_as(&envelope, member, Invitation { cluster }).await?;
+        }
+        self.install_founding(&founding, snapshot).await?;
+        refusing.keep_refusing();
+        self.record_cluster(cluster).await?;
+        Ok((cluster, leases_ended))
+    }
+
+    /// Replaces the cluster that `raftq node` forms on its first start. Returns the same as
+    /// [`Self::restore_on_pristine`].
+    async fn restore_over_unused(
+        self: &Arc<Self>,
+        backup: Incoming,
+        restoration: Restoration,
+        options: RestoreOptions,
+    ) -> Result<(ClusterId, u64), RestoreError> {
+        self.must_be_unused().await?;
+        let founding = self.replacement_founding(restoration, options);
+        let snapshot = self.founding_from_backup(backup, &founding).await?;
+        let leases_ended = snapshot.leases_ended;
+        // Hold back proposals, so that no job is acknowledged between the last check and the installation.
+        let _proposals = timeout(BUSY_TIMEOUT, self.in_flight.acquire()).await.map_err(|_| MembershipError::Busy)?;
+        self.must_be_unused().await?;
+        self.replace_own_cluster(&founding, snapshot).await?;
+        Ok((founding.cluster, leases_ended))
+    }
+
+    /// Checks that this node is the only member of a cluster that has no schedules and has never had a job.
+    async fn must_be_unused(&self) -> Result<(), RestoreError> {
+        if self.membership().membership().nodes().any(|(&id, _)| id != self.options.id) {
+            return Err(MembershipError::NotPristine { id: self.options.id, peer: self.options.peer.clone() }.into());
+        }
+        // After a restart, the state lacks acknowledged entries until this node leads and has applied its log.
+        let deadline = Instant::now() + LEADER_TIMEOUT;
+        let wait = self.raft.wait(Some(LEADER_TIMEOUT));
+        wait.metrics(|metrics| metrics.state.is_leader(), "leadership").await.map_err(|_| MembershipError::Busy)?;
+        let last_index = self.metrics().last_log_index.unwrap_or(0);
+        self.applied(last_index, deadline).await.map_err(|_| MembershipError::Busy)?;
+        let reading = self.replica.read();
+        let state = reading.state();
+        let is_unused = state.counters().last_job == JobId(0) && state.schedules().known().is_empty();
+        if is_unused { Ok(()) } else { Err(RestoreError::InUse) }
+    }
+
+    pub(in crate::raft) async fn lock_membership(&self) -> Result<MutexGuard<'_, ()>, RestoreError> {
+        timeout(BUSY_TIMEOUT, self.changing.lock()).await.map_err(|_| MembershipError::Busy.into())
+    }
+
+    /// Describes a new cluster that replaces this node's current one, and has this node as its only member.
+    pub(in crate::raft) fn replacement_founding(&self, restoration: Restoration, options: RestoreOptions) -> Founding {
+        Founding {
+            cluster: ClusterId(rand::random()),
+            restoration,
+            members: self.sole_membership(),
+            term: self.metrics().current_term + 1,
+            keeps_tokens: options.tokens,
+        }
+    }
+
+    fn sole_membership(&self) -> BTreeMap<u64, Member> {
+        let (api, peer) = (self.options.api.clone(), self.options.peer.clone());
+        BTreeMap::from([(self.options.id, Member { api, peer, disk: self.identity().disk })])
+    }
+
+    async fn founding_from_backup(
+        &self,
+        backup: Incoming,
+        founding: &Founding,
+    ) -> Result<FoundingSnapshot, RestoreError> {
+        let (snapshots, founding) = (Arc::clone(&self.snapshots), founding.clone());
+        blocking(move || {
+            let store = snapshots.load_scratch_store(backup.path())?;
+            drop(backup);
+            snapshots.write_founding_snapshot(store, &founding)
+        })
+        .await
+    }
+
+    /// Leaves the current cluster by installing a snapshot of [`Self::replacement_founding`].
+    pub(in crate::raft) async fn replace_own_cluster(
+        self: &Arc<Self>,
+        founding: &Founding,
+        snapshot: FoundingSnapshot,
+    ) -> Result<(), RestoreError> {
+        if self.metrics().current_term >= founding.term {
+            return Err(RestoreError::Interrupted);
+        }
+        // Every peer message names its cluster, so the new ID cuts off the old members before the installation begins.
+        // It reaches the disk only with the new state store.
+        let old_cluster = self.swap_cluster_in_memory(Some(founding.cluster));
+        if let Err(error) = self.install_founding(founding, snapshot).await {
+            self.swap_cluster_in_memory(old_cluster);
+            return Err(error);
+        }
+        let this = Arc::clone(self);
+        blocking(move || {
+            this.last_backup.forget();
+            let written = this.data.identify_as(&this.journal, &this.replica.store(), &this.identity());
+            written.inspect_err(|error| this.stop.because(StopReason::of(error))).map_err(failed)
+        })
+        .await
+    }
+
+    fn swap_cluster_in_memory(&self, cluster: Option<ClusterId>) -> Option<ClusterId> {
+        std::mem::replace(&mut self.identity.lock().expect("no holder of this lock panics").cluster, cluster)
+    }
+
+    pub(in crate::raft) fn has_space(&self, backup_bytes: u64) -> Result<(), RestoreError> {
         let wanted = backup_bytes.saturating_mul(SPACE_FACTOR);
         match disk_space(self.data.path()) {
             Ok(space) if space.free < wanted => Err(RestoreError::NoSpace { wanted, free: space.free }),
@@ -217,15 +372,17 @@ impl NodeCore {
     }
 
     /// Installs the founding snapshot. This is the point of no return.
-    async fn install_founding(&self, header: &Header, file: Incoming) -> Result<(), RestoreError> {
-        let contents = Contents::File(file.open().map_err(failed)?);
-        let snapshot = Snapshot { meta: header.meta(), snapshot: contents };
-        let vote = Vote::new_committed(FOUNDING_TERM, NOBODY);
-        let installed = self.raft.install_full_snapshot(vote, snapshot).await;
-        installed.map(drop).map_err(|error| {
+    async fn install_founding(&self, founding: &Founding, snapshot: FoundingSnapshot) -> Result<(), RestoreError> {
+        let contents = Contents::File(snapshot.file.open().map_err(failed)?);
+        let snapshot = Snapshot { meta: snapshot.header.meta(), snapshot: contents };
+        let vote = Vote::new_committed(founding.term + FOUNDING_TERM, NOBODY);
+        if let Err(error) = self.raft.install_full_snapshot(vote, snapshot).await {
             self.stop.because(StopReason::Raft(error.to_string()));
-            failed(error)
-        })
+            return Err(failed(error));
+        }
+        // Raft ignores the snapshot if it has seen a higher term in the meantime.
+        let is_installed = self.replica.summary().index >= founding.restoration.index.0;
+        if is_installed { Ok(()) } else { Err(RestoreError::Interrupted) }
     }
 
     /// Records the new cluster's id in the log store and in this process. The new state store already has it.
@@ -234,7 +391,7 @@ impl NodeCore {
         blocking(move || this.join(cluster).map_err(failed)).await
     }
 
-    async fn elect_first_leader(&self, index: u64) -> bool {
+    pub(in crate::raft) async fn elect_first_leader(&self, index: u64) -> bool {
         if let Err(error) = self.raft.trigger().elect(false).await {
             tracing::warn!(%error, "no election yet");
         }
@@ -267,18 +424,20 @@ impl Drop for RefusedInvitations<'_> {
 }
 
 impl Snapshots {
-    /// Writes the founding snapshot. Returns its header, its file, and how many leases ended.
-    fn write_founding_snapshot(
-        &self,
-        backup: Incoming,
-        founding: &Founding,
-    ) -> Result<(Header, Incoming, u64), RestoreError> {
+    /// Loads a snapshot file into a temporary store, whose directory is removed when the store is dropped.
+    pub(in crate::raft) fn load_scratch_store(&self, file: &Path) -> Result<Arc<Store>, RestoreError> {
         let store = self.scratch_store().map_err(failed)?;
-        // The scratch directory is removed with the store, whatever the outcome is.
         store.supersede();
-        self.fill(&store, backup.path())?;
-        drop(backup);
-        let store = Arc::new(store);
+        self.fill(&store, file)?;
+        Ok(Arc::new(store))
+    }
+
+    /// Turns the state in a temporary store into the first state of a new cluster.
+    pub(in crate::raft) fn write_founding_snapshot(
+        &self,
+        store: Arc<Store>,
+        founding: &Founding,
+    ) -> Result<FoundingSnapshot, RestoreError> {
         let mut current = Current::load(Arc::clone(&store), self.replica.knows).map_err(failed)?;
         let restored = with_rows(&store, |rows| current.state.restore(rows, &founding.restoration));
         let leases_ended = restored.map_err(failed)?;
@@ -308,26 +467,30 @@ impl Snapshots {
         let mut file = std::fs::File::create(incoming.path()).map_err(SnapshotError::Io)?;
         let header = file::write(&mut file, founding.cluster, &store.pin())?;
         file.sync_all().map_err(SnapshotError::Io)?;
-        Ok((header, incoming, leases_ended))
+        Ok(FoundingSnapshot { header, file: incoming, leases_ended })
     }
 }
 
 /// The first numbers of the new cluster. They are higher than any that the old cluster can have given since the backup,
 /// and than those of a cluster that was restored from it before.
-fn restoration(backup: &BackupSummary, options: RestoreOptions, now: WallMs) -> Result<Restoration, RestoreError> {
-    let age_ms = now.0.saturating_sub(backup.taken.0);
+pub(in crate::raft) fn restoration(
+    marks: HighWaterMarks,
+    options: RestoreOptions,
+    now: WallMs,
+) -> Result<Restoration, RestoreError> {
+    let age_ms = now.0.saturating_sub(marks.wall.0);
     let beyond = |last| beyond(last, age_ms, rand::random_range(0..SPREAD)).ok_or(RestoreError::NumbersSpent);
     let last_job = match options.after_job {
-        None => JobId(beyond(backup.last_job.0)?),
-        Some(given) if given < backup.last_job => {
-            return Err(RestoreError::AfterJob { given, last: backup.last_job });
+        None => JobId(beyond(marks.last_job.0)?),
+        Some(given) if given < marks.last_job => {
+            return Err(RestoreError::AfterJob { given, last: marks.last_job });
         }
         Some(given) if given.0 >= JUMP_LIMIT => return Err(RestoreError::NumbersSpent),
         Some(given) => given,
     };
-    let index = Index(beyond(backup.index)?);
-    let last_lease = LeaseId(beyond(backup.last_lease.0)?);
-    Ok(Restoration { index, wall: now.max(backup.taken), last_job, last_lease, paused: options.paused })
+    let index = Index(beyond(marks.index)?);
+    let last_lease = LeaseId(beyond(marks.last_lease.0)?);
+    Ok(Restoration { index, wall: now.max(marks.wall), last_job, last_lease, paused: options.paused })
 }
 
 fn beyond(last: u64, age_ms: u64, spread: u64) -> Option<u64> {
@@ -340,13 +503,13 @@ fn beyond(last: u64, age_ms: u64, spread: u64) -> Option<u64> {
 }
 
 /// Runs file work off the runtime's threads.
-async fn blocking<T: Send + 'static>(
+pub(in crate::raft) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, RestoreError> + Send + 'static,
 ) -> Result<T, RestoreError> {
     tokio::task::spawn_blocking(work).await.map_err(failed)?
 }
 
-fn failed(error: impl std::fmt::Display) -> RestoreError {
+pub(in crate::raft) fn failed(error: impl std::fmt::Display) -> RestoreError {
     RestoreError::Failed(error.to_string())
 }
 
@@ -373,26 +536,11 @@ mod tests {
     #[test]
     fn restores_of_one_backup_never_begin_with_the_same_numbers() {
         const TAKEN: u64 = 1_700_000_000_000;
-        let backup = BackupSummary {
-            cluster: ClusterId(1),
-            index: 70,
-            taken: WallMs(TAKEN),
-            state_hash: 0,
-            live_jobs: 0,
-            ended_jobs: 0,
-            archived_jobs: 0,
-            last_job: JobId(50),
-            last_lease: LeaseId(60),
-            drained: false,
-            members: Vec::new(),
-            rows: 0,
-            rows_hash: 0,
-            bytes: 0,
-        };
+        let marks = HighWaterMarks { index: 70, wall: WallMs(TAKEN), last_job: JobId(50), last_lease: LeaseId(60) };
         let options = RestoreOptions { after_job: None, paused: false, tokens: true };
         let numbers = |now| {
             let Restoration { index, last_job, last_lease, .. } =
-                restoration(&backup, options, WallMs(now)).expect("few");
+                restoration(marks, options, WallMs(now)).expect("few");
             [index.0, last_job.0, last_lease.0]
         };
         let (first, second, later) = (numbers(TAKEN + 9), numbers(TAKEN + 9), numbers(TAKEN + 9 + 250));

@@ -334,9 +334,8 @@ impl Snapshots {
 
     /// An empty state store that is never in use. If it is left over, the next start removes it.
     pub(in crate::raft) fn scratch_store(&self) -> Result<Store, StorageError> {
-        let name = self.state_name.lock().expect("no holder of this lock panics").next();
         let identity = self.identity.lock().expect("no holder of this lock panics").clone();
-        self.data.create_state(name, &identity, FAMILIES)
+        self.data.create_state(StateName::SCRATCH, &identity, FAMILIES)
     }
 
     fn cluster(&self) -> crate::storage::ClusterId {

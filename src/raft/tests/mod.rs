@@ -16,6 +16,7 @@ mod large;
 mod members;
 mod nemesis;
 mod permits;
+mod recoveries;
 mod restores;
 mod snapshots;
 mod suite;

@@ -58,28 +58,40 @@ fn ended_at(site: &Site, machine: u64) -> BTreeSet<u64> {
 /// A restored cluster gives no lower ids.
 const FIRST_AFTER_RESTORE: u64 = 1_000_000_000;
 
-/// Two machines are gone for good. What the third one has is taken first, and a new cluster is formed with it.
-pub fn lose_two_and_restore(site: &Site, rescue: [&String; 4], restore: &str) {
+/// Loses machines 2 and 3 with their disks, and recovers on machine 1.
+pub fn lose_two_and_recover(site: &Site, recover: &str) {
     [2, 3].iter().for_each(|gone| site.node(*gone).kill());
     [2, 3].iter().for_each(|gone| site.node(*gone).wipe());
-    rescue.into_iter().for_each(|typed| drop(site.types(1, typed)));
-    (1..=3).for_each(|machine| site.start(machine));
-    site.types(1, restore);
+    let printed = site.types(1, recover);
+    for part in ["acknowledged writes", "raftq resume --all", "raftq cluster add 2", "raftq cluster add 3"] {
+        assert!(printed.contains(part), "{part}: {printed}");
+    }
+}
+
+/// Starts machines 2 and 3 with their old configuration and empty disks, and adds them.
+pub fn add_two(site: &Site, commands: [&String; 2]) {
+    for (machine, add) in [2, 3].into_iter().zip(commands) {
+        site.start(machine);
+        site.types(1, add);
+        site.waits_for(machine, "raftq cluster status");
+    }
 }
 
 #[test]
 fn two_of_three_are_gone_for_good() {
-    let [rescue, verify, stop, aside, restore, list, resume] = commands("Two of three are down");
+    let [recover, list, resume, add_2, add_3] = commands("Two of three are down");
     let site = Site::new(Cluster::start());
     let traffic = Traffic::start(&site.cluster);
     traffic.goes_on();
     eventually("jobs have ended", SETTLE, || (!ended_at(&site, 1).is_empty()).then_some(()));
     let ended = ended_at(&site, 1);
-    lose_two_and_restore(&site, [&rescue, &verify, &stop, &aside], &restore);
+    lose_two_and_recover(&site, &recover);
     site.types(1, &list);
     assert!(ended_at(&site, 1).is_superset(&ended));
     site.types(1, &resume);
     // The same clients and the same worker go on.
+    traffic.goes_on();
+    add_two(&site, [&add_2, &add_3]);
     traffic.goes_on();
 
     let account = traffic.ends(&site.cluster);

@@ -1,6 +1,10 @@
 //! The same procedures in a cluster as the page sets it up: with TLS, and with a token for everybody.
 
-use super::{emergencies::lose_two_and_restore, page::commands, site::Site};
+use super::{
+    emergencies::{add_two, lose_two_and_recover},
+    page::commands,
+    site::Site,
+};
 use crate::{
     harness::SETTLE,
     procedure::configure,
@@ -28,7 +32,7 @@ fn jobs(site: &Site) -> Vec<u64> {
 #[test]
 fn node_is_added_to_a_guarded_cluster_and_two_of_three_are_lost() {
     let [certificate, add_node, _promote] = commands("Add a node");
-    let [rescue, verify, stop, aside, restore, list, resume] = commands("Two of three are down");
+    let [recover, list, resume, add_2, add_3] = commands("Two of three are down");
     let [remove] = commands("Remove a node");
     let [moved, _tell] = commands("Move a node");
     let mut site = site();
@@ -49,8 +53,9 @@ fn node_is_added_to_a_guarded_cluster_and_two_of_three_are_lost() {
     assert!(site.cluster.node(4).wait_exit(SETTLE).success());
 
     site.waits_for(1, "raftq cluster status");
-    lose_two_and_restore(&site, [&rescue, &verify, &stop, &aside], &restore);
+    lose_two_and_recover(&site, &recover);
     site.types(1, &list);
     site.types(1, &resume);
+    add_two(&site, [&add_2, &add_3]);
     assert_eq!(jobs(&site), submitted);
 }

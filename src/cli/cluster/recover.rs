@@ -1,0 +1,111 @@
+//! `raftq cluster recover`: continues from a surviving node after the loss of a majority.
+
+use std::time::Duration;
+
+use serde_json::{Value, json};
+use tokio::time::Instant;
+
+use super::{text, view};
+use crate::{
+    api::ErrorBody,
+    cli::{
+        confirm,
+        context::Context,
+        failure::{Exit, Failure, Outcome},
+    },
+    client::{Call, Client, ClientError, Method, PATIENCE_DEFAULT},
+};
+
+const PATH: &str = "/v1/cluster/recover";
+/// The node waits a few seconds for members that do not respond.
+const CHECK_WAIT: Duration = Duration::from_secs(5);
+/// The node copies its whole state, which takes minutes with millions of jobs.
+const RECOVERY_TIMEOUT: Duration = Duration::from_secs(3600);
+
+#[derive(Debug, clap::Args)]
+pub struct RecoverArgs {
+    /// Accept that acknowledged writes can be lost, without a prompt
+    #[arg(long, short)]
+    yes: bool,
+    /// The highest job ID of the old cluster, if you know it. By default, new IDs start far above any that it can have
+    /// issued
+    #[arg(long, value_name = "ID")]
+    after_job: Option<u64>,
+}
+
+pub async fn recover(context: &Context, args: &RecoverArgs) -> Outcome {
+    // A client for one node: a retry on another node would create a second cluster.
+    let survivor = context.client.for_node(&find_survivor(context).await?, PATIENCE_DEFAULT)?;
+    context.output.note(&check(context, &survivor).await?);
+    if !args.yes {
+        if !confirm::is_typed() {
+            return Err(Failure::usage("cannot recover without confirmation: repeat the command with --yes"));
+        }
+        if !confirm::agrees_to(context, "recover, and accept that acknowledged writes can be lost")? {
+            return Ok(Exit::Failed);
+        }
+    }
+    let request = json!({ "accept_data_loss": true, "after_job": args.after_job });
+    let deadline = context.end_of_wait().unwrap_or_else(|| Instant::now() + RECOVERY_TIMEOUT);
+    let call = Call::write(Method::POST, PATH, &request, deadline)?.without_key().waiting(RECOVERY_TIMEOUT);
+    let recovered: Value = survivor.call(call).await?.json()?;
+    context.output.document(&recovered)?;
+    next_steps(&recovered).iter().for_each(|step| context.output.note(step));
+    Ok(Exit::Ok)
+}
+
+/// Returns the address of the responding member that has applied the most entries.
+async fn find_survivor(context: &Context) -> Result<String, Failure> {
+    let servers = context.servers();
+    let responses = context.ask_each(&servers, "/v1/cluster", Duration::ZERO).await;
+    let statuses = servers.into_iter().zip(responses).filter_map(|(server, status)| Some((server, status.ok()?)));
+    let best = statuses.max_by_key(|(_, status)| (status["role"] != "pristine", status["applied"].as_u64()));
+    if let Some((server, _)) = best {
+        return Ok(server);
+    }
+    // A node may be starting, so retry with the full timeout. If that fails, the error explains why.
+    view(context).await?;
+    Ok(context.client.current())
+}
+
+/// Lets the node check its preconditions. Returns its description of what a recovery would do.
+async fn check(context: &Context, survivor: &Client) -> Result<String, Failure> {
+    let call = Call::write(Method::POST, PATH, &json!({}), context.deadline())?.without_key().waiting(CHECK_WAIT);
+    match survivor.call(call).await {
+        Err(ClientError::Refused(error)) if needs_confirmation(&error) => Ok(error.message),
+        Err(ClientError::Refused(error)) if error.code == "not_found" => {
+            let message = "cannot recover: the node runs an older version of raftq; upgrade it, restart it, and retry";
+            Err(ClientError::Refused(ErrorBody::new("not_found", message)).into())
+        }
+        Err(error) => Err(error.into()),
+        Ok(_) => {
+            let message = "a recovery without confirmation succeeded".to_owned();
+            Err(ClientError::Protocol { server: survivor.current(), message }.into())
+        }
+    }
+}
+
+fn needs_confirmation(error: &ErrorBody) -> bool {
+    error.details.get("field").is_some_and(|field| field == "accept_data_loss")
+}
+
+fn next_steps(recovered: &Value) -> Vec<String> {
+    let mut steps = vec![
+        format!(
+            "warning: acknowledged writes that did not reach node {} are missing, so finished jobs can run again",
+            recovered["node"]
+        ),
+        "all queues are paused: check the jobs with `raftq list`, then run `raftq resume --all`".to_owned(),
+    ];
+    if recovered["led"] == false {
+        steps.push("the node has not become the leader yet: see `raftq cluster status`".to_owned());
+    }
+    let former_members = recovered["former_members"].as_array().map_or(&[][..], Vec::as_slice);
+    steps.extend(former_members.iter().map(|member| {
+        let (id, api, peer) = (&member["id"], text(&member["api"]), text(&member["peer"]));
+        format!(
+            "to add node {id} again, start it with an empty data directory and run `raftq cluster add {id} --api {api} --peer {peer} --promote`"
+        )
+    }));
+    steps
+}

@@ -1,0 +1,61 @@
+//! POST /v1/cluster/recover: makes the node that receives it the only member of a new cluster.
+
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use super::backup;
+use crate::{
+    api::ErrorBody,
+    http::{call::Call, failure::Failure, reply::Reply},
+    queue::ids::JobId,
+    raft::{RecoverError, RecoverOptions, Recovered},
+};
+
+#[derive(Default, Deserialize)]
+#[serde(deny_unknown_fields, default)]
+struct RecoverRequest {
+    accept_data_loss: bool,
+    after_job: Option<u64>,
+}
+
+pub async fn recover(call: Call) -> Result<Reply, Failure> {
+    let RecoverRequest { accept_data_loss, after_job } = call.decode_or_empty().await?;
+    let options = RecoverOptions { accept_data_loss, after_job: after_job.map(JobId) };
+    let recovered = call.http.node.recover(options).await.map_err(failure)?;
+    call.http.refresh_cluster();
+    Ok(Reply::json(&document(call.http.node.id(), &recovered)).at(recovered.restoration.index.0))
+}
+
+fn failure(error: RecoverError) -> Failure {
+    let message = error.to_string();
+    match error {
+        RecoverError::Unconfirmed { .. } => {
+            Failure::Error(ErrorBody::new("invalid", message).with("field", "accept_data_loss"))
+        }
+        RecoverError::NotMember
+        | RecoverError::HasLeader
+        | RecoverError::HasMajority { .. }
+        | RecoverError::Outdated { .. } => Failure::new("conflict", message),
+        RecoverError::Restore(error) => backup::refusal(error),
+    }
+}
+
+fn document(node: u64, recovered: &Recovered) -> Value {
+    let former_members: Vec<Value> = recovered
+        .former_members
+        .iter()
+        .map(|(id, member)| json!({ "id": id, "api": member.api, "peer": member.peer }))
+        .collect();
+    json!({
+        "cluster": recovered.cluster.to_string(),
+        "node": node,
+        "index": recovered.restoration.index.0,
+        "last_job": recovered.restoration.last_job,
+        "last_lease": recovered.restoration.last_lease,
+        "leases_ended": recovered.leases_ended,
+        "paused": recovered.restoration.paused,
+        "led": recovered.led,
+        "last_write_at": recovered.last_write_at,
+        "former_members": former_members,
+    })
+}

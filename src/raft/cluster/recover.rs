@@ -1,0 +1,207 @@
+//! Recovers from the permanent loss of a majority: a surviving node becomes the only member of a new cluster.
+//!
+//! ```text
+//!   own state ─► scratch store ─► apply the rest of the log ─► founding snapshot ─► install ─► elect
+//! ```
+//!
+//! This is a [restore](super::restore) whose input is the node's own data, so it has the same guarantees: a new cluster
+//! ID, advanced counters, expired leases, and one atomic rename before which nothing has changed.
+//!
+//! The node applies its whole log, because it cannot tell which entries the lost majority acknowledged. Clients treat
+//! the other entries as writes with an unknown outcome, so keeping them is safe. It applies them to a copy of the
+//! state: if the recovery fails and the old members return, they may still overwrite those entries.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
+
+use futures::future::join_all;
+use openraft::{LogIdOptionExt, storage::RaftLogReader};
+
+use crate::{
+    queue::{
+        Restoration,
+        ids::{JobId, WallMs},
+    },
+    raft::{
+        cluster::restore::{HighWaterMarks, RestoreError, RestoreOptions, blocking, failed, restoration},
+        cluster::voters::is_majority,
+        core::NodeCore,
+        peer::message::{StatusQuestion, StatusReply, Topic},
+        state::{apply::Applier, replica::Replica},
+        stop::Stop,
+        types::Member,
+        voter_change::Named,
+    },
+    storage::{ClusterId, Store},
+};
+
+/// A member that does not respond within this time counts as lost.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RecoverOptions {
+    /// The operator accepts that acknowledged writes can be missing. Without this, only the preconditions are checked.
+    pub accept_data_loss: bool,
+    /// The highest job ID of the old cluster, if it is known.
+    pub after_job: Option<JobId>,
+}
+
+/// The result of a recovery.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Recovered {
+    pub cluster: ClusterId,
+    /// The first index and the counters of the new cluster.
+    pub restoration: Restoration,
+    pub leases_ended: u64,
+    /// When the last entry that this node had was proposed. Later writes are lost.
+    pub last_write_at: WallMs,
+    /// The other members of the old cluster.
+    pub former_members: BTreeMap<u64, Member>,
+    /// Whether the new cluster had a leader when the recovery returned.
+    pub led: bool,
+}
+
+#[derive(Debug, thiserror::Error)]
+pub enum RecoverError {
+    #[error(
+        "cannot recover: this node belongs to no cluster; run the command on a node that still has its data, or use \
+         `raftq cluster restore` with a backup"
+    )]
+    NotMember,
+    #[error("cannot recover: the cluster has a leader; to replace a lost member, use `raftq cluster replace`")]
+    HasLeader,
+    #[error(
+        "cannot recover: a majority of the voters is running ({}) and can elect a leader; see `raftq cluster status`",
+        Named(running)
+    )]
+    HasMajority { running: BTreeSet<u64> },
+    #[error("cannot recover on this node: node {id} has newer data; run the command with --server {api}")]
+    Outdated { id: u64, api: String },
+    #[error(
+        "there is no response from {}. Recovery makes node {survivor} the only member of a new cluster, and loses any \
+         acknowledged writes that did not reach it. If the other nodes can be restarted, or are only unreachable from \
+         here, fix that instead",
+        Named(silent)
+    )]
+    Unconfirmed { survivor: u64, silent: BTreeSet<u64> },
+    #[error(transparent)]
+    Restore(#[from] RestoreError),
+}
+
+impl NodeCore {
+    /// Replaces a cluster that has lost its majority with a new one, whose only member is this node.
+    pub(in crate::raft) async fn recover(self: &Arc<Self>, options: RecoverOptions) -> Result<Recovered, RecoverError> {
+        let _changing = self.lock_membership().await?;
+        let silent = self.must_lack_majority().await?;
+        if !options.accept_data_loss {
+            return Err(RecoverError::Unconfirmed { survivor: self.options.id, silent });
+        }
+        let store = self.copy_state().await?;
+        let marks = self.apply_remaining_log(&store).await?;
+        let options = RestoreOptions { after_job: options.after_job, paused: true, tokens: true };
+        let restoration = restoration(marks, options, WallMs(self.options.clock.wall_ms()))?;
+        let founding = self.replacement_founding(restoration, options);
+        let snapshot = {
+            let (snapshots, founding) = (Arc::clone(&self.snapshots), founding.clone());
+            blocking(move || snapshots.write_founding_snapshot(store, &founding)).await?
+        };
+        // Copying a large state takes minutes, during which the other members may have returned.
+        self.must_lack_majority().await?;
+        if self.replica.summary().index > marks.index {
+            return Err(RestoreError::Interrupted.into());
+        }
+        let (cluster, leases_ended, former_members) = (founding.cluster, snapshot.leases_ended, self.other_members());
+        self.replace_own_cluster(&founding, snapshot).await?;
+        tracing::warn!(
+            %cluster,
+            last_old_index = marks.index,
+            "recovered as the only member of a new cluster; acknowledged writes can be missing"
+        );
+        let led = self.elect_first_leader(restoration.index.0).await;
+        Ok(Recovered { cluster, restoration, leases_ended, last_write_at: marks.wall, former_members, led })
+    }
+
+    /// Checks that the running members cannot elect a leader, and that none is known to have newer data than this
+    /// node. Returns the members that do not respond.
+    async fn must_lack_majority(&self) -> Result<BTreeSet<u64>, RecoverError> {
+        if !self.is_formed() {
+            return Err(RecoverError::NotMember);
+        }
+        let others = self.other_members();
+        let requests = others.iter().map(|(&id, member)| async move {
+            let response: Result<StatusReply, _> =
+                self.ask((id, member), Topic::Status, &StatusQuestion, RESPONSE_TIMEOUT).await;
+            response.ok().map(|status| (id, status.applied))
+        });
+        let applied: BTreeMap<u64, u64> = join_all(requests).await.into_iter().flatten().collect();
+        let running: BTreeSet<u64> = applied.keys().copied().chain([self.options.id]).collect();
+        let membership = self.membership();
+        if membership.membership().get_joint_config().iter().all(|voters| is_majority(voters, &running)) {
+            return Err(RecoverError::HasMajority { running });
+        }
+        let own_index = self.metrics().last_log_index.unwrap_or(0);
+        if let Some((&id, &index)) = applied.iter().max_by_key(|(_, index)| **index)
+            && index > own_index
+        {
+            return Err(RecoverError::Outdated { id, api: others[&id].api.clone() });
+        }
+        Ok(others.into_keys().filter(|id| !running.contains(id)).collect())
+    }
+
+    fn other_members(&self) -> BTreeMap<u64, Member> {
+        let membership = self.membership();
+        let others = membership.membership().nodes().filter(|(id, _)| **id != self.options.id);
+        others.map(|(&id, member)| (id, member.clone())).collect()
+    }
+
+    /// Copies the applied state into a temporary store.
+    async fn copy_state(&self) -> Result<Arc<Store>, RestoreError> {
+        let (_, state) = self.snapshots.frozen();
+        self.has_space(state.measure().await.map_err(failed)?)?;
+        let file = state.into_file().await.map_err(failed)?;
+        let snapshots = Arc::clone(&self.snapshots);
+        blocking(move || snapshots.load_scratch_store(file.path())).await
+    }
+
+    /// Applies the log entries that `store` does not include yet. After a restart without a leader, those are all
+    /// entries since the last flush.
+    async fn apply_remaining_log(&self, store: &Arc<Store>) -> Result<HighWaterMarks, RestoreError> {
+        let (store, knows) = (Arc::clone(store), self.replica.knows);
+        // A failure of the copy must fail the recovery without stopping the node.
+        let replica = Arc::new(blocking(move || Replica::load(store, knows, Stop::new()).map_err(failed)).await?);
+        let program = self.options.raft.program.clone();
+        let (applier, thread) =
+            Applier::start(Arc::clone(&replica), self.options.id, program, Stop::new()).map_err(failed)?;
+        let next_index = replica.current().applied.log_id.next_index();
+        let replayed = self.replay(&applier, next_index).await;
+        blocking(move || {
+            thread.join();
+            replayed?;
+            let current = replica.current();
+            let counters = current.state.counters();
+            Ok(HighWaterMarks {
+                index: current.applied.index(),
+                wall: current.applied.clocks.wall,
+                last_job: counters.last_job,
+                last_lease: counters.last_lease,
+            })
+        })
+        .await
+    }
+
+    async fn replay(&self, applier: &Applier, mut next_index: u64) -> Result<(), RestoreError> {
+        let mut log = self.log.clone();
+        let end = self.metrics().last_log_index.map_or(0, |last| last + 1);
+        while next_index < end {
+            let entries = log.limited_get_log_entries(next_index, end).await.map_err(failed)?;
+            // Only a new leader truncates the log.
+            let last = entries.last().ok_or(RestoreError::Interrupted)?;
+            next_index = last.log_id.index + 1;
+            applier.apply(entries.into_iter().map(|entry| (entry, None)).collect()).await.map_err(failed)?;
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,102 @@
+//! Replaces a node's cluster in place: a recovery after the loss of a majority, and a restore over an unused cluster.
+
+use super::{
+    restores::{AT_ONCE, backup_of, sent_to},
+    *,
+};
+use crate::storage::{DataDir, Identity};
+
+const CONFIRMED: RecoverOptions = RecoverOptions { accept_data_loss: true, after_job: None };
+
+/// Stops every node except `survivor`.
+async fn lose_all_but(cluster: &mut Cluster, survivor: u64) {
+    let lost: Vec<u64> = cluster.running().map(Node::id).filter(|id| *id != survivor).collect();
+    for id in lost {
+        cluster.halt(id).await;
+    }
+}
+
+fn jobs_of(node: &Node) -> BTreeSet<JobId> {
+    node.look(|reading| live_jobs(reading.rows()))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn recover_on_cut_off_leader_keeps_unapplied_entries() {
+    let mut cluster = Cluster::formed(3, RaftOptions::test()).await;
+    let leader = cluster.leader().await;
+    let job = submitted(&leader.propose(submit(10), soon()).await.expect("commits"));
+    let old = leader.cluster();
+    lose_all_but(&mut cluster, leader.id()).await;
+    leader.propose(submit(10), Instant::now() + Duration::from_secs(1)).await.expect_err("there is no majority");
+    let status = leader.status();
+    assert!(status.last_log > status.applied, "the second job is only in the log");
+
+    let unconfirmed = leader.recover(RecoverOptions::default()).await.expect_err("needs confirmation");
+    assert!(matches!(&unconfirmed, RecoverError::Unconfirmed { silent, .. } if silent.len() == 2), "{unconfirmed}");
+    assert_eq!(leader.cluster(), old);
+
+    let recovered = leader.recover(CONFIRMED).await.expect("recovers");
+    assert!(recovered.led && Some(recovered.cluster) != old, "{recovered:?}");
+    assert_eq!(jobs_of(&leader), BTreeSet::from([job, JobId(job.0 + 1)]));
+    assert!(leader.look(|reading| reading.state().is_paused_all()));
+    let next = submitted(&cluster.leader().await.propose(submit(10), soon()).await.expect("commits"));
+    assert!(next.0 > 1_000_000_000, "{next:?}");
+
+    let repeated = leader.recover(CONFIRMED).await.expect_err("there is nothing to recover from");
+    assert!(matches!(repeated, RecoverError::HasLeader | RecoverError::HasMajority { .. }), "{repeated}");
+    assert_eq!(leader.cluster(), Some(recovered.cluster));
+    cluster.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn recover_with_running_majority_is_rejected() {
+    let mut cluster = Cluster::formed(3, RaftOptions::test()).await;
+    let follower = cluster.follower().await.id();
+    cluster.halt(follower).await;
+    for node in cluster.running() {
+        let error = node.recover(CONFIRMED).await.expect_err("two of three are running");
+        assert!(matches!(error, RecoverError::HasLeader | RecoverError::HasMajority { .. }), "{error}");
+    }
+    assert_eq!(cluster.leader().await.status().members.len(), 3);
+    cluster.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn recover_with_crash_before_the_log_has_the_new_id_completes_on_restart() {
+    let mut cluster = Cluster::formed(3, RaftOptions::test()).await;
+    let job = submitted(&cluster.led_by(1).await.propose(submit(10), soon()).await.expect("commits"));
+    let old = cluster.node(1).cluster();
+    lose_all_but(&mut cluster, 1).await;
+    let recovered = cluster.node(1).recover(CONFIRMED).await.expect("recovers");
+    cluster.halt(1).await;
+    {
+        // Writes the old ID to the log store only, by pairing it with the state store of another directory.
+        let (data, spare) = (DataDir::new(&cluster.directory(1)), DataDir::new(&cluster.directory(9)));
+        let stores = data.open(1, rows::FAMILIES, replica::Applied::reach).expect("opens");
+        let spare = spare.open(9, rows::FAMILIES, replica::Applied::reach).expect("opens");
+        let identity = Identity { cluster: old, ..stores.identity.clone() };
+        data.identify_as(&stores.log, &spare.state, &identity).expect("written");
+    }
+    cluster.restart(1).await;
+    let leader = cluster.leader().await;
+    assert_eq!((leader.cluster(), jobs_of(&leader)), (Some(recovered.cluster), BTreeSet::from([job])));
+    cluster.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn restore_over_single_node_succeeds_only_before_its_first_job() {
+    let old = Cluster::formed(1, RaftOptions::test()).await;
+    let job = submitted(&old.leader().await.propose(submit(10), soon()).await.expect("commits"));
+    let backup = backup_of(old.node(1)).await;
+    let in_use = old.node(1).restore(sent_to(old.node(1), &backup).await, AT_ONCE).await.expect_err("it has a job");
+    assert!(matches!(in_use, RestoreError::InUse), "{in_use}");
+    old.shutdown().await;
+
+    let mut new = Cluster::formed(1, RaftOptions::test()).await;
+    let restored = new.node(1).restore(sent_to(new.node(1), &backup).await, AT_ONCE).await.expect("restored");
+    new.halt(1).await;
+    new.restart(1).await;
+    let leader = new.leader().await;
+    assert_eq!((leader.cluster(), jobs_of(&leader)), (Some(restored.cluster), BTreeSet::from([job])));
+    new.shutdown().await;
+}
