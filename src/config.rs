@@ -61,7 +61,8 @@ pub struct Config {
     pub members: Vec<Member>,
     /// `None` if both ports are plain.
     pub tls: Option<Settings>,
-    /// Whether this node may form a cluster that other machines reach and that nothing protects.
+    /// Whether this node may form a cluster that other machines reach and that nothing protects, or open its cluster in
+    /// that way.
     pub insecure: bool,
     /// The newest feature level that this node lets its cluster use. It may change while the node runs.
     pub feature_level_max: Option<FeatureLevel>,
@@ -85,8 +86,8 @@ pub struct Config {
     pub log: Log,
     /// A sentence for each file or variable that looks like a setting and is none.
     pub without_effect: Vec<String>,
-    /// What is said once the node serves, to somebody who started it by hand.
-    pub welcome: Option<String>,
+    /// Whether the node prints its state and the next steps, for a person who started it by hand.
+    pub greets: bool,
 }
 
 /// A node's two addresses: for clients and for other nodes.
@@ -198,7 +199,7 @@ impl Config {
             output: typed.output.limits(),
             log: log(typed.log)?,
             without_effect: Vec::new(),
-            welcome: None,
+            greets: false,
         })
     }
 

@@ -18,6 +18,7 @@ mod data_lock;
 mod ending;
 mod error;
 mod first_token;
+mod greeting;
 mod listeners;
 mod logging;
 mod outputs;
@@ -136,7 +137,12 @@ async fn run(
     let outcome = match beside {
         Some(beside) => alone::run(&config, listeners, supervisor, changeable, beside, signals.phase()).await,
         None => match Running::start(&config, listeners, supervisor, changeable).await {
-            Ok(running) => running.until_end(signals.phase()).await,
+            Ok(running) => {
+                let greeting = config.greets.then(|| tokio::spawn(greeting::run(running.node.clone(), config.clone())));
+                let outcome = running.until_end(signals.phase()).await;
+                greeting.inspect(tokio::task::JoinHandle::abort);
+                outcome
+            }
             Err(error) => Err(error),
         },
     };

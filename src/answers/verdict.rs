@@ -128,14 +128,15 @@ fn all_well(status: &Status, pool: &PoolView) -> String {
     let leads = status.leader.as_ref().map_or(status.id, |leader| leader.id);
     let members = match status.members.len() {
         1 => "it is the only member".to_owned(),
-        2 => "both members answer, but if one is lost, the cluster stops: add a third".to_owned(),
+        2 => "both members answer".to_owned(),
         members => format!("all {members} members answer"),
     };
     let slots = match pool.size {
         0 => String::new(),
         size => format!(", {} of {size} slots are busy", pool.running),
     };
-    format!("All is well. Node {leads} leads, {members}{slots}.{}", held_level(status).unwrap_or_default())
+    let advice = if status.members.len() == 2 { " If one member is lost, the cluster stops: add a third." } else { "" };
+    format!("All is well. Node {leads} leads, {members}{slots}.{advice}{}", held_level(status).unwrap_or_default())
 }
 
 /// An operator has chosen this, so it is no problem. But nobody should forget it.

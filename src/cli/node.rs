@@ -19,7 +19,7 @@ pub struct NodeArgs {
     /// a cluster
     #[arg(long)]
     init_if_new: bool,
-    /// Allow this node to form a cluster that other machines reach and that nothing protects
+    /// Allow other machines to reach this node's cluster without TLS
     #[arg(long)]
     insecure: bool,
     /// The newest feature level that this node lets its cluster use: hold it until you know that you won't go back

@@ -34,7 +34,7 @@ impl Config {
             shell: Shell::Auto,
             log: Log { level: log_level.to_owned(), format: LogFormat::Text },
             without_effect: Vec::new(),
-            welcome: None,
+            greets: false,
         }
     }
 }

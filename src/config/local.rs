@@ -30,7 +30,6 @@ impl Config {
             api: typed.advertise_api.clone().unwrap_or_else(|| api.clone()),
             peer: typed.advertise_peer.clone().unwrap_or_else(|| peer.clone()),
         };
-        let welcome = if is_first { first_steps(&member.api) } else { how_to_add(&member) };
         let data_dir = typed.data_dir.clone().map_or_else(|| data_dir(id), Ok)?;
         let slots = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u32);
         let suits = Overrides {
@@ -45,12 +44,7 @@ impl Config {
             member: is_first.then_some(vec![member]),
             ..Overrides::default()
         };
-        let config = Self::mean(typed.or(suits))?;
-        let welcome = format!(
-            "{welcome}\nData: {}. Ctrl-C stops the node; started again, it goes on.\n",
-            config.data_dir.display()
-        );
-        Ok(Self { welcome: Some(welcome), ..config })
+        Ok(Self { greets: true, ..Self::mean(typed.or(suits))? })
     }
 }
 
@@ -60,18 +54,4 @@ fn data_dir(id: u64) -> Result<PathBuf, ConfigError> {
     let home = || std::env::home_dir().filter(|home| home.is_absolute()).map(|home| home.join(".local/share"));
     let data = named.or_else(home).ok_or(ConfigError::Missing { key: "data_dir" })?;
     Ok(data.join("raftq").join(format!("node{id}")))
-}
-
-fn first_steps(api: &str) -> String {
-    let server = if api == format!("{HOST}:{}", API_PORTS + 1) { String::new() } else { format!("--server {api} ") };
-    format!(
-        "The queue is ready. In another terminal:\n\n  raftq {server}submit --follow echo hello\n  raftq {server}status\n\nThe web page: \
-         http://{api}/"
-    )
-}
-
-fn how_to_add(Member { id, api, peer }: &Member) -> String {
-    format!(
-        "Node {id} waits for its cluster. In another terminal:\n\n  raftq cluster add {id} --api {api} --peer {peer} --promote\n"
-    )
 }

@@ -96,6 +96,7 @@ pub use crate::queue::feature_level::FeatureLevel;
 pub use cluster::backup::{Backup, BackupError, BackupSummary, examine, examine_stream};
 pub use cluster::command_permit::{CommandPermit, PermitExtension, PermitGuard};
 pub use cluster::error::MembershipError;
+pub use cluster::exposure::ExposureError;
 pub use cluster::outputs::{ClusterOutputs, OutputPlace, PIECE_BYTES_MAX};
 pub use cluster::recover::{RecoverError, RecoverOptions, Recovered};
 pub use cluster::restore::{RestoreError, RestoreOptions, Restored};

@@ -5,7 +5,7 @@ use std::{io, path::PathBuf};
 
 use crate::{
     config::Address,
-    raft::{OpenError, StopReason},
+    raft::{ExposureError, OpenError, StopReason},
     storage::StorageError,
     tls::TlsError,
 };
@@ -31,6 +31,8 @@ pub enum ServerError {
     #[error(transparent)]
     Open(#[from] OpenError),
     #[error(transparent)]
+    Exposure(#[from] ExposureError),
+    #[error(transparent)]
     Stopped(StopReason),
 }
 
@@ -45,7 +47,8 @@ impl ServerError {
             Self::DataDirUnusable { path, .. } if !path.exists() => 1,
             Self::Stopped(StopReason::Wiped(_)) => 1,
             Self::Bind { .. } | Self::DataDirInUse { .. } | Self::DataDirUnusable { .. } | Self::Tls(_) => 2,
-            Self::CommandUser(_) | Self::FirstToken(_) => 2,
+            Self::CommandUser(_) | Self::FirstToken(_) | Self::Exposure(ExposureError::Open { .. }) => 2,
+            Self::Exposure(ExposureError::Marker { .. }) => 1,
             Self::Open(OpenError::Storage(error)) => storage_exit_code(error),
             Self::Open(OpenError::Removed { .. } | OpenError::Timers(_)) => 2,
             Self::Stopped(

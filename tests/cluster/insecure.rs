@@ -2,19 +2,24 @@
 
 use std::{fs, net::Ipv4Addr};
 
-use crate::harness::{Cluster, Process, SETTLE, eventually};
+use crate::harness::{Cluster, Node, Process, SETTLE, eventually};
 
 /// One node whose api address is written as `0x7f000001:7401`. The C library reads that as an address of loopback, but
 /// raftq takes it for a name, and a name may lead anywhere.
 fn cluster_with_a_name() -> (Cluster, String) {
     let cluster = Cluster::builder().nodes(1).lay_out();
-    let node = cluster.node(1);
+    let name = use_name(cluster.node(1));
+    (cluster, name)
+}
+
+/// Rewrites the API address in the node's configuration as such a name, and returns the name.
+fn use_name(node: &Node) -> String {
     let (host, port) = node.api.split_once(':').expect("host and port");
     let host: Ipv4Addr = host.parse().expect("an address");
     let name = format!("0x{:08x}:{port}", host.to_bits());
     let text = fs::read_to_string(node.config_path()).expect("written");
     fs::write(node.config_path(), text.replace(&node.api, &name)).expect("written");
-    (cluster, name)
+    name
 }
 
 #[test]
@@ -52,4 +57,43 @@ fn word_in_the_file_lets_a_node_form_it() {
     fs::write(&path, format!("insecure = true\n{text}")).expect("written");
     cluster.start_all();
     cluster.settle();
+}
+
+#[test]
+fn restart_of_local_cluster_on_the_network_needs_insecure() {
+    let cluster = Cluster::of_one();
+    let node = cluster.node(1);
+    node.terminate(SETTLE);
+    let name = use_name(node);
+    node.start();
+    assert_eq!(node.wait_exit(SETTLE).code(), Some(2), "{}", node.log());
+    let log = node.log();
+    let last = log.lines().last().expect("it says why");
+    assert!(last.contains(&name) && last.contains("--insecure"), "{last}");
+
+    node.start_with(&["--insecure"]);
+    cluster.settle();
+    // The data directory now looks like that of an open cluster from an earlier release.
+    node.terminate(SETTLE);
+    node.start();
+    cluster.settle();
+}
+
+#[test]
+fn add_open_node_to_local_cluster_needs_insecure() {
+    let mut cluster = Cluster::of_one();
+    let name = use_name(cluster.enlist(2));
+    let (first, second) = (cluster.node(1), cluster.node(2));
+    second.start();
+    cluster.status(second);
+    let add = ["cluster", "add", "2", "--api", &name, "--peer", &second.peer];
+    let (code, said) = Process::said(&cluster, &add);
+    assert_eq!(code, Some(4), "{said}");
+    assert!(said.contains(&name) && said.contains("--insecure"), "{said}");
+
+    first.terminate(SETTLE);
+    first.start_with(&["--insecure"]);
+    cluster.wait_ready(first);
+    let (code, said) = Process::said(&cluster, &add);
+    assert_eq!(code, Some(0), "{said}");
 }

@@ -150,7 +150,7 @@ pub fn membership_failure(error: &MembershipError) -> Failure {
         | MembershipError::NoSuccessor { wanted: Some(_) }
         | MembershipError::NoMajority(_)
         | MembershipError::ExpectedMember(_) => Failure::new("conflict", message),
-        MembershipError::Open { .. } => Failure::new("forbidden", message),
+        MembershipError::Open { .. } | MembershipError::OpenMember { .. } => Failure::new("forbidden", message),
         MembershipError::Unfinished(change) => {
             let code = if change.waits_for.is_empty() { "busy" } else { "conflict" };
             Failure::new(code, message)

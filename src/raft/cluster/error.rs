@@ -21,7 +21,7 @@ pub enum MembershipError {
     /// The new node would send clients and reads to the leader's address.
     #[error(
         "the node at {peer} does not reach this leader at {own}, the address that it would be given: {reason}; set api and peer of node {leader} to \
-         an address that the new node reaches, restart it, and ask again"
+         an address that the new node reaches, restart it (with TLS or --insecure), and ask again"
     )]
     LeaderUnreached { peer: String, leader: u64, own: String, reason: String },
     #[error("{peer} answers as node {found} where node {wanted} was expected; check the configuration files")]
@@ -69,6 +69,11 @@ pub enum MembershipError {
          `insecure = true` in the nodes' configuration files, `raftq node --insecure`, RAFTQ_INSECURE=1"
     )]
     Open { address: String },
+    #[error(
+        "cannot add the node: other machines can reach {address} without TLS, so anyone on the network could run commands on this \
+         cluster. Set up TLS (docs/security.md), or accept the risk by restarting node {leader} with --insecure"
+    )]
+    OpenMember { address: String, leader: u64 },
     #[error("{0}")]
     ExpectedMember(String),
     #[error("{0}")]

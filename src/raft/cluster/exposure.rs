@@ -1,13 +1,38 @@
-//! Keeps a new cluster from being open to everybody by accident.
+//! Keeps a cluster from becoming open to everybody by accident.
 //!
-//! Whoever reaches a node can run commands there. So a cluster that other machines reach is formed only if both ports
-//! accept only TLS, or if the operator allows an open cluster. This is checked only when a cluster is formed. An
-//! existing cluster goes on after an upgrade, and a restored or replaced node joins it as it is.
+//! Anyone who can reach a node can run commands on it. A node is *open* if other machines can reach it and its ports do
+//! not require TLS. The operator must consent with `--insecure` before an open node forms a cluster, and before a
+//! cluster that started out protected becomes open, either through a restart or through a new member.
+//!
+//! A marker file in the data directory records that a node started out protected. Earlier releases wrote no marker, so
+//! their clusters keep working after an upgrade. The marker is not replicated, because a node must check it before it
+//! serves anyone, when its copy of the state may be outdated.
+
+use std::{
+    fs::{self, File},
+    io,
+    net::IpAddr,
+    path::PathBuf,
+};
 
 use crate::raft::{
     cluster::error::{MembershipError, Outcome},
     core::NodeCore,
+    types::Member,
 };
+
+const MARKER: &str = "protected";
+
+#[derive(Debug, thiserror::Error)]
+pub enum ExposureError {
+    #[error(
+        "cannot start: other machines can reach {address} without TLS, so anyone on the network could run commands on this \
+         cluster. Set up TLS (docs/security.md), use an address such as 127.0.0.1, or accept the risk with --insecure"
+    )]
+    Open { address: String },
+    #[error("cannot update {}: {source}; check the disk and its permissions", path.display())]
+    Marker { path: PathBuf, source: io::Error },
+}
 
 impl NodeCore {
     /// An address that other machines reach, if nothing protects this node.
@@ -15,11 +40,61 @@ impl NodeCore {
         self.options.exposure.address.as_deref().filter(|_| !self.options.tls.require_tls())
     }
 
-    /// Refuses to form a cluster that is open without the operator's word.
+    /// Rejects forming an open cluster without the operator's consent.
     pub(in crate::raft) fn must_be_closed(&self) -> Outcome<()> {
         match self.open_address().filter(|_| !self.options.exposure.is_allowed) {
             Some(address) => Err(MembershipError::Open { address: address.to_owned() }),
             None => Ok(()),
         }
     }
+
+    /// Rejects a start that would open a protected cluster, and updates the marker. This blocks on the disk.
+    pub(in crate::raft) fn check_exposure(&self) -> Result<(), ExposureError> {
+        let is_new = self.identity().cluster.is_none();
+        let updated = match self.open_address() {
+            None if is_new => self.write_marker(),
+            Some(address) if self.marker().exists() => {
+                // A new node is checked when it forms a cluster or joins one.
+                if !is_new && !self.options.exposure.is_allowed {
+                    return Err(ExposureError::Open { address: address.to_owned() });
+                }
+                fs::remove_file(self.marker()).and_then(|()| self.sync_data_dir())
+            }
+            None | Some(_) => Ok(()),
+        };
+        updated.map_err(|source| ExposureError::Marker { path: self.marker(), source })
+    }
+
+    /// Rejects a new member that would open a protected cluster.
+    pub(in crate::raft) fn must_stay_closed_with(&self, member: &Member) -> Outcome<()> {
+        if self.options.exposure.is_allowed || self.options.tls.require_tls() {
+            return Ok(());
+        }
+        match [&member.api, &member.peer].into_iter().find(|address| !is_loopback(address)) {
+            Some(address) if self.marker().exists() => {
+                Err(MembershipError::OpenMember { address: address.clone(), leader: self.options.id })
+            }
+            None | Some(_) => Ok(()),
+        }
+    }
+
+    fn marker(&self) -> PathBuf {
+        self.data.path().join(MARKER)
+    }
+
+    fn write_marker(&self) -> io::Result<()> {
+        File::create(self.marker())?.sync_all()?;
+        self.sync_data_dir()
+    }
+
+    fn sync_data_dir(&self) -> io::Result<()> {
+        File::open(self.data.path())?.sync_all()
+    }
+}
+
+/// Whether only programs on the same machine can reach `host:port`.
+pub fn is_loopback(address: &str) -> bool {
+    let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
+    let is_localhost = host.rsplit('.').next().is_some_and(|label| label.eq_ignore_ascii_case("localhost"));
+    is_localhost || host.parse().is_ok_and(|ip: IpAddr| ip.to_canonical().is_loopback())
 }

@@ -19,13 +19,14 @@
 //! Members with shorter timers elect a new leader earlier than this one would. So a leader trusts the shortest
 //! ([`Known::leader_lease_ms`](crate::raft::introductions::Known::leader_lease_ms)).
 
-use std::{collections::BTreeSet, net::IpAddr, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures::future::join_all;
 use openraft::LogIdOptionExt;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::raft::{
+    cluster::exposure::is_loopback,
     core::NodeCore,
     disk_space::DiskState,
     options::Timers,
@@ -373,9 +374,4 @@ impl NodeCore {
             })
             .collect()
     }
-}
-
-fn is_loopback(address: &str) -> bool {
-    let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
-    host == "localhost" || host.parse().is_ok_and(|ip: IpAddr| ip.to_canonical().is_loopback())
 }

@@ -292,6 +292,7 @@ impl NodeCore {
             return Err(MembershipError::NotPristine { id, peer: peer.to_owned() });
         }
         self.must_be_reached_from(peer).await?;
+        self.must_stay_closed_with(&member)?;
         let cluster = own.cluster.ok_or_else(|| MembershipError::Failed("no cluster is formed".to_owned()))?;
         self.invite(id, &member, Invitation { cluster }).await?;
         let change = ChangeMembers::AddNodes(BTreeMap::from([(id, member)]));

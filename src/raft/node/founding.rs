@@ -1,4 +1,4 @@
-//! The methods of [`Node`] that start a new cluster from existing data.
+//! The methods of [`Node`] that start a new cluster from existing data, or check how a cluster may start.
 
 use std::{io, time::Duration};
 
@@ -8,6 +8,7 @@ use tokio::time::Instant;
 
 use super::Node;
 use crate::raft::{
+    cluster::exposure::ExposureError,
     cluster::recover::{RecoverError, RecoverOptions, Recovered},
     cluster::restore::{RestoreError, RestoreOptions, Restored},
     leadership::reads::{Consistency, ReadError},
@@ -18,6 +19,14 @@ use crate::raft::{
 const LEADER_CHECK_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Node {
+    /// Checks that this start does not open a protected cluster to the network. Call it before the node serves anyone.
+    ///
+    /// # Errors
+    /// The operator has not consented, or the data directory is not writable.
+    pub fn check_exposure(&self) -> Result<(), ExposureError> {
+        self.core.check_exposure()
+    }
+
     /// Writes a backup that arrives in chunks to a file. [`Node::restore`] checks it.
     pub async fn receive_backup(
         &self,

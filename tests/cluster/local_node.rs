@@ -1,0 +1,67 @@
+//! `raftq node` without a configuration file.
+
+use std::fs;
+
+use nix::sys::signal::Signal;
+
+use crate::harness::{Cluster, Process, SETTLE, World, eventually};
+
+/// Starts a node at the addresses that `cluster` reserved for it. Its output goes to `NAME.log`.
+fn start(cluster: &Cluster, id: u64, name: &str) -> Process {
+    let node = cluster.node(id);
+    let (id, data_dir) = (id.to_string(), node.data_dir().display().to_string());
+    let arguments =
+        ["node", "--id", &id, "--data-dir", &data_dir, "--api", &node.api, "--peer", &node.peer, "--profile", "test"];
+    Process::start(cluster, name, &arguments)
+}
+
+/// Waits until the node has printed `text`, and returns all of its output.
+fn printed(cluster: &Cluster, name: &str, text: &str) -> String {
+    eventually(&format!("{name} prints `{text}`"), SETTLE, || {
+        fs::read_to_string(cluster.directory().join(format!("{name}.log"))).ok().filter(|log| log.contains(text))
+    })
+}
+
+fn succeeds(cluster: &Cluster, arguments: &[&str]) {
+    let (code, said) = Process::said(cluster, arguments);
+    assert_eq!(code, Some(0), "{said}");
+}
+
+#[test]
+fn restore_into_new_local_node_succeeds() {
+    let old = Cluster::of_one();
+    let world = World::new(&old, "q");
+    let job = world.submit(&world.task(1));
+    let file = old.directory().join("queue.raftq").display().to_string();
+    succeeds(&old, &["cluster", "backup", "--out", &file]);
+
+    let new = Cluster::builder().nodes(1).lay_out();
+    let node = start(&new, 1, "first");
+    printed(&new, "first", "The queue is ready");
+    succeeds(&new, &["cluster", "restore", &file]);
+    assert_eq!(node.end_with(Signal::SIGTERM, SETTLE), Some(0));
+    let _node = start(&new, 1, "second");
+    printed(&new, "second", "All queues are paused");
+    assert_eq!(World::new(&new, "q").status(job), "queued");
+}
+
+#[test]
+fn greeting_after_each_start_matches_the_state() {
+    let cluster = Cluster::builder().nodes(2).lay_out();
+    let (first, second) = (start(&cluster, 1, "founder"), start(&cluster, 2, "joiner"));
+    printed(&cluster, "founder", "The queue is ready");
+    printed(&cluster, "joiner", "Node 2 is waiting to be added");
+    let node = cluster.node(2);
+    succeeds(&cluster, &["cluster", "add", "2", "--api", &node.api, "--peer", &node.peer, "--promote"]);
+    printed(&cluster, "joiner", "Node 2 is one of 2 members");
+
+    drop((first, second));
+    let _second = start(&cluster, 2, "member");
+    let log = printed(&cluster, "member", "the cluster has no leader");
+    assert!(!log.contains("waiting to be added"), "{log}");
+
+    fs::rename(cluster.node(1).data_dir(), cluster.directory().join("lost")).expect("renamed");
+    assert_eq!(start(&cluster, 1, "wiped").ended(SETTLE), Some(1));
+    let log = printed(&cluster, "wiped", "raftq cluster replace");
+    assert!(!log.contains("The queue is ready"), "{log}");
+}
