@@ -232,6 +232,7 @@ impl NodeCore {
         options: RestoreOptions,
     ) -> Result<(ClusterId, u64), RestoreError> {
         let (members, begun) = if self.options.founders.is_empty() {
+            self.must_be_closed()?;
             self.must_not_be_expected().await?;
             (self.sole_membership(), None)
         } else {

@@ -22,7 +22,9 @@ fn jobs_of(node: &Node) -> BTreeSet<JobId> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn recover_on_cut_off_leader_keeps_unapplied_entries() {
-    let mut cluster = Cluster::formed(3, RaftOptions::test()).await;
+    // A leader appends entries only while its lease lasts, so the lease must outlast the shutdown of the followers.
+    let timers = Timers { heartbeat_ms: 100, election_min_ms: 4_000, election_max_ms: 8_000 };
+    let mut cluster = Cluster::formed(3, RaftOptions::with(timers)).await;
     let leader = cluster.leader().await;
     let job = submitted(&leader.propose(submit(10), soon()).await.expect("commits"));
     let old = leader.cluster();
