@@ -31,7 +31,7 @@ use crate::{
         ids::{JobId, LeaseId},
     },
     raft::{Exposure, Founder, Node, NodeOptions, Program, RaftOptions, StopReason},
-    stderr, systemd,
+    systemd,
     tls::{Mode, Port, Ports},
     worker::{self, ClusterAccess, Runner, Supervisor},
 };
@@ -79,6 +79,10 @@ impl Running {
         let peer = listeners::serving(listeners.peer, shares.members).map_err(ServerError::Runtime)?;
         let api = listeners::serving(listeners.api, shares.clients).map_err(ServerError::Runtime)?;
         let node = systemd::take_time(Node::open(node_options(config, &clock, &changeable, &runner))).await?;
+        if let Err(error) = node.check_exposure() {
+            node.halt().await;
+            return Err(error.into());
+        }
         if node.status().cluster.is_none() {
             if config.members.iter().any(|member| member.id == config.id) {
                 first_token::check().map_err(ServerError::FirstToken)?;
@@ -110,10 +114,6 @@ impl Running {
             tracing::warn!(%address, "whoever reaches this address can run commands here: nothing protects this node");
         }
         tracing::info!(node = config.id, api = %config.advertise.api, peer = %config.advertise.peer, "node serves");
-        if let Some(welcome) = &config.welcome {
-            // If it can't be written, nobody reads it.
-            let _dropped = stderr::put(format!("{welcome}\n").as_bytes());
-        }
         // Not only once a leader is known: the first of three nodes would never be ready.
         systemd::tell("READY=1");
         Ok(Self { node, duties, runner, clients, clients_stop })

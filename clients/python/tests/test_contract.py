@@ -35,6 +35,7 @@ def contract(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Contract]:
         authenticate(contract, cluster)
         look(contract)
         restore(contract, cluster)
+        recover(contract, cluster)
         grow(contract, cluster)
         yield contract
     finally:
@@ -377,6 +378,17 @@ def restore(contract: Contract, cluster: Cluster) -> None:
         contract.ask("restore", body=backup, node=other.nodes[1], after_job=10**6, paused="false")
     finally:
         other.stop()
+
+
+def recover(contract: Contract, cluster: Cluster) -> None:
+    contract.ask("recover", body={"accept_data_loss": True}, expect=409)
+    pair = Cluster(cluster.directory / "pair", 2)
+    try:
+        pair.kill(2)
+        contract.ask("recover", node=pair.nodes[1], expect=400)
+        contract.ask("recover", body={"accept_data_loss": True}, node=pair.nodes[1])
+    finally:
+        pair.stop()
 
 
 def grow(contract: Contract, cluster: Cluster) -> None:
