@@ -67,7 +67,7 @@ else:
         raise AttributeError(f"module {__name__!r} has no attribute {name!r}")
 
 
-__version__ = "0.10.0"
+__version__ = "0.10.1"
 
 __all__ = [
     "Aborted",
