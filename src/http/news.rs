@@ -17,7 +17,10 @@ impl HttpState {
     pub fn hear(&self, news: News<'_>) {
         match news {
             News::Applied(batch) => self.applied_batch(batch),
-            News::Missed => self.refresh_door(),
+            News::Missed => {
+                self.refresh_door();
+                self.node.outputs().files().request_sweep();
+            }
             News::Deposed => self.live_output.clear(),
         }
     }
@@ -29,6 +32,10 @@ impl HttpState {
         }
         if batch.skipped || effects().any(|effect| *effect == Effect::AccessChanged) {
             self.refresh_door();
+        }
+        if batch.skipped {
+            // A snapshot does not say which jobs were deleted.
+            self.node.outputs().files().request_sweep();
         }
         self.history.note_slots(batch);
         for effect in effects() {

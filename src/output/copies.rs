@@ -1,86 +1,212 @@
-//! Which attempts have their files on another member too.
+//! Describes the stored output to other members, and tracks which runs have a second copy.
+//!
+//! Nothing about second copies is written to disk, because the other member can lose its files at any time.
 
-use std::{cmp::Reverse, io};
+use std::{
+    collections::BTreeSet,
+    hash::{DefaultHasher, Hash, Hasher},
+    io,
+    time::{Duration, Instant},
+};
 
-use super::{Outputs, Run, sweep};
+use serde::{Deserialize, Serialize};
 
-/// An attempt whose files are on no other member.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Single {
-    pub run: Run,
-    pub bytes: u64,
-    /// It may still grow.
-    pub is_open: bool,
+use super::{
+    DueRun, Outputs, Run, Stream, Usage,
+    layout::{self, Segment},
+    reader::ranges,
+    store::lock,
+    writer::SEGMENTS_MAX,
+};
+
+/// An inventory covers as many runs as can be verified in this time, and at least one.
+const INVENTORY_TIME: Duration = Duration::from_millis(250);
+/// A removal that is retried within this time continues its audit. Starting over might never finish on a large store.
+const AUDIT_LIFETIME: Duration = Duration::from_secs(300);
+
+/// What a member stores of the requested runs.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Inventory {
+    /// One item for each run, in the order of the request. It can be shorter than the request.
+    pub holdings: Vec<Holding>,
+    pub capacity: Capacity,
+}
+
+/// The intact parts of one run.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Holding {
+    pub stdout: StreamHolding,
+    pub stderr: StreamHolding,
+    pub has_corrupt_segments: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StreamHolding {
+    /// The start and end of each contiguous range.
+    pub ranges: Vec<(u64, u64)>,
+    /// The only gap is the middle that the stream limit dropped.
+    pub is_trimmed: bool,
+}
+
+/// Which copies a member would retain. Without this, members would resend what the others have just evicted.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Capacity {
+    /// What fits without an eviction.
+    pub free_bytes: u64,
+    pub used_bytes: u64,
+    /// When the output that would be evicted next was written.
+    pub oldest_ms: Option<u64>,
+    /// Output from before this time exceeds the age limit.
+    pub expired_ms: u64,
+}
+
+impl Holding {
+    pub fn stream(&self, stream: Stream) -> &StreamHolding {
+        match stream {
+            Stream::Stdout => &self.stdout,
+            Stream::Stderr => &self.stderr,
+        }
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.stdout.ranges.is_empty() && self.stderr.ranges.is_empty()
+    }
+
+    /// Whether this is a complete copy of `original`.
+    pub fn covers(&self, original: &Self) -> bool {
+        self.stdout.covers(&original.stdout) && self.stderr.covers(&original.stderr)
+    }
+}
+
+impl StreamHolding {
+    fn covers(&self, original: &Self) -> bool {
+        let end = |holding: &Self| holding.ranges.last().map_or(0, |(_, end)| *end);
+        let contains = |(start, end): &(u64, u64)| self.ranges.iter().any(|(from, to)| from <= start && end <= to);
+        // A member with a lower stream limit can never store more.
+        (self.is_trimmed && end(self) >= end(original)) || original.ranges.iter().all(contains)
+    }
+}
+
+impl Capacity {
+    /// Whether a copy fits, either in free space or in place of older output.
+    pub fn accepts(&self, usage: Usage) -> bool {
+        let bytes = usage.disk_bytes.max(usage.length);
+        let displaces_older = self.oldest_ms.is_some_and(|oldest_ms| oldest_ms < usage.written_ms)
+            && bytes <= self.free_bytes.saturating_add(self.used_bytes);
+        usage.written_ms >= self.expired_ms && (bytes <= self.free_bytes || displaces_older)
+    }
 }
 
 impl Outputs {
-    /// Notes that a member has the other copy.
-    pub fn has_copy(&self, run: Run, member: u64) -> io::Result<()> {
-        sweep::note_copy(&self.directory(run.job), run.lease, member)
+    /// Lists and verifies the files of `runs`. A run that cannot be read counts as missing.
+    pub fn inventory(&self, runs: &[Run], now_ms: u64) -> Inventory {
+        let started = Instant::now();
+        let mut holdings = Vec::new();
+        for &run in runs {
+            holdings.push(self.holding(run).unwrap_or_default());
+            if started.elapsed() > INVENTORY_TIME {
+                break;
+            }
+        }
+        Inventory { holdings, capacity: self.capacity(now_ms) }
     }
 
-    /// The attempts of which no member has a copy: first those that have ended, and of these the newest first.
-    pub fn singles(&self, is_member: impl Fn(u64) -> bool) -> Vec<Single> {
-        let mut singles = self.kept();
-        singles.retain(|(kept, _)| kept.bytes > 0 && !kept.copy.is_some_and(&is_member));
-        singles.sort_unstable_by_key(|(kept, is_open)| (*is_open, Reverse(kept.written_ms)));
-        singles.into_iter().map(|(kept, is_open)| Single { run: kept.run, bytes: kept.bytes, is_open }).collect()
+    /// The number of closed runs without a verified second copy.
+    pub fn unreplicated(&self) -> usize {
+        self.index().unreplicated()
     }
 
-    /// When the last byte of an attempt came, in milliseconds since 1970. `None` if nothing is here.
-    pub fn written_ms(&self, run: Run) -> Option<u64> {
-        let mut of_job = Vec::new();
-        sweep::of_job(run.job, &self.directory(run.job), &mut of_job).ok()?;
-        of_job.into_iter().find(|kept| kept.run == run && kept.bytes > 0).map(|kept| kept.written_ms)
+    /// At most `count` runs whose second copy needs a check, newest first.
+    pub fn due_runs(&self, count: usize) -> Vec<DueRun> {
+        self.index().due().take(count).collect()
     }
 
-    /// Says when the last byte of a copied attempt came to the first member. Its age counts from then.
+    /// The total length of the runs that need a check.
+    pub fn due_bytes(&self) -> u64 {
+        self.index().due().map(|due| due.usage.length).fold(0, u64::saturating_add)
+    }
+
+    /// Records which member has a second copy. Returns false if the run has changed since the check and is still due.
+    pub fn record_holder(&self, checked: &DueRun, holder: Option<u64>) -> bool {
+        self.index().record_holder(checked, holder)
+    }
+
+    /// Schedules a check of every run.
+    pub fn recheck_all(&self) {
+        self.index().recheck_all();
+    }
+
+    /// Schedules a check of every run that has no copy on one of `members`.
+    pub fn recheck_unreplicated(&self, members: &BTreeSet<u64>) {
+        self.index().recheck_unreplicated(members);
+    }
+
+    /// Held by the task that works through the due runs, so that it sees the result of every check.
+    pub fn replication_lock(&self) -> &tokio::sync::Mutex<()> {
+        &self.replication
+    }
+
+    /// Scans the disk and schedules a check of every run, unless an audit for member `leaving` is already in progress.
+    pub fn begin_audit(&self, leaving: u64, now_ms: u64) -> io::Result<()> {
+        let mut audit = lock(&self.audit);
+        let mut scanned = Ok(());
+        if !audit.is_some_and(|(member, at)| member == leaving && at.elapsed() < AUDIT_LIFETIME) {
+            scanned = self.scan(now_ms);
+            self.recheck_all();
+        }
+        *audit = Some((leaving, Instant::now()));
+        scanned
+    }
+
+    pub fn end_audit(&self) {
+        // If the lock is busy, another audit has begun and replaces this one.
+        if let Ok(mut audit) = self.audit.try_lock() {
+            *audit = None;
+        }
+    }
+
+    /// Gives a copy the age of its original, so that it is evicted in the same order.
     pub fn was_written(&self, run: Run, written_ms: u64) -> io::Result<()> {
-        sweep::date_run(&self.directory(run.job), run.lease, written_ms)
+        let _writers = self.write_lock();
+        for segment in self.segments(run)? {
+            layout::set_written(&segment.path, written_ms)?;
+        }
+        self.refresh(run.job)
+    }
+
+    fn holding(&self, run: Run) -> io::Result<Holding> {
+        let mut segments = self.synchronize(run.job)?.segments;
+        segments.retain(|segment| segment.name.lease == run.lease);
+        // Unchanged files are read once per process. Reading all output at every check would saturate the disk.
+        let fingerprint = fingerprint(&segments);
+        let verified = self.index().fingerprint(run);
+        if verified != Some(fingerprint) {
+            segments.iter().try_for_each(|segment| self.verifier.verify(segment))?;
+        }
+        let has_corrupt_segments = segments.iter().any(|segment| self.verifier.is_corrupt(segment));
+        if !has_corrupt_segments {
+            self.index().set_fingerprint(run, fingerprint);
+        } else if verified.is_some() {
+            // Only the first detection schedules a repair. Two members with corrupt copies would otherwise keep
+            // triggering each other's checks.
+            self.index().mark_corrupt(run);
+        }
+        segments.retain(|segment| self.is_usable(segment));
+        let (stdout, stderr): (Vec<_>, Vec<_>) =
+            segments.into_iter().partition(|segment| segment.name.stream == Stream::Stdout);
+        Ok(Holding { stdout: stream_holding(&stdout), stderr: stream_holding(&stderr), has_corrupt_segments })
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use tempfile::TempDir;
+fn stream_holding(segments: &[Segment]) -> StreamHolding {
+    let ranges = ranges(segments);
+    let is_trimmed = segments.len() >= SEGMENTS_MAX
+        && matches!(ranges[..], [(0, _), (resumes, _)] if resumes == segments[SEGMENTS_MAX / 2].name.offset);
+    StreamHolding { ranges, is_trimmed }
+}
 
-    use super::*;
-    use crate::{
-        output::{Limits, Stream},
-        queue::ids::{JobId, LeaseId},
-    };
-
-    fn run(number: u64) -> Run {
-        Run { job: JobId(number), lease: LeaseId(number) }
-    }
-
-    #[test]
-    fn attempt_without_a_copy_on_a_member_is_single() {
-        let directory = TempDir::new().expect("a directory");
-        let outputs = Outputs::new(directory.path().join("output"), Limits::default());
-        for number in 1..=4 {
-            outputs.put(run(number), Stream::Stderr, 0, b"text").expect("kept");
-            outputs.was_written(run(number), number * 1_000).expect("dated");
-        }
-        outputs.end(run(2));
-        outputs.has_copy(run(3), 7).expect("noted");
-        outputs.has_copy(run(4), 8).expect("noted");
-        let single = |number, is_open| Single { run: run(number), bytes: 4, is_open };
-        assert_eq!(outputs.singles(|id| id == 7), [single(2, false), single(4, true), single(1, true)]);
-    }
-
-    /// A node would keep old output longer than new one, if it only was copied lately.
-    #[test]
-    fn copy_is_as_old_as_what_it_was_made_of() {
-        let directory = TempDir::new().expect("a directory");
-        let outputs =
-            Outputs::new(directory.path().join("output"), Limits { all_bytes: Some(40), ..Limits::default() });
-        for (number, written_ms) in [(1, 2_000), (2, 1_000)] {
-            outputs.put(run(number), Stream::Stdout, 0, &[0; 30]).expect("kept");
-            outputs.end(run(number));
-            outputs.was_written(run(number), written_ms).expect("dated");
-        }
-        outputs.sweep(3_000, |_| false, |_| true).expect("readable");
-        assert_eq!([1, 2].map(|number| outputs.written_ms(run(number))), [Some(2_000), None]);
-    }
+fn fingerprint(segments: &[Segment]) -> u64 {
+    let mut hasher = DefaultHasher::new();
+    segments.hash(&mut hasher);
+    hasher.finish()
 }

@@ -7,20 +7,15 @@ use std::{
     path::PathBuf,
 };
 
-use super::{Outputs, sweep};
+use super::{Outputs, layout};
 
 impl Outputs {
     /// Puts all files away, at a node that belongs to no cluster yet: the next one gives the same numbers to its jobs. Returns
     /// where the files are now. They are not deleted, because the next cluster may be a restored one, and they its own.
     pub fn put_away(&self) -> io::Result<Option<PathBuf>> {
-        let groups = sweep::groups(self.root())?;
+        let groups = layout::groups(self.root())?;
         if groups.is_empty() {
             return Ok(None);
-        }
-        let (all, _) = sweep::all(self.root());
-        // If they come back, the members of the restored cluster have new disks.
-        for kept in all.iter().filter(|kept| kept.copy.is_some()) {
-            sweep::forget_copy(&self.directory(kept.run.job), kept.run.lease)?;
         }
         let mut places = (1..=u32::MAX).map(|number| self.root().join(format!("earlier-{number}")));
         let place = places.find(|place| !place.exists()).expect("nobody forms so many clusters");
@@ -28,6 +23,7 @@ impl Outputs {
         for group in groups {
             fs::rename(group.path(), place.join(group.file_name()))?;
         }
+        self.index().clear();
         Ok(Some(place))
     }
 }
@@ -53,13 +49,13 @@ mod tests {
             outputs.put(run, Stream::Stdout, 0, written.as_bytes()).expect("kept");
             assert_eq!(text().as_deref(), Some(written.as_bytes()));
             outputs.end(run);
-            outputs.has_copy(run, 2).expect("noted");
             let place = outputs.root().join(format!("earlier-{}", number + 1));
             assert_eq!(outputs.put_away().expect("moved"), Some(place));
             assert_eq!((text(), outputs.runs()), (None, Vec::new()));
         }
         fs::rename(outputs.root().join("earlier-1/0"), outputs.root().join("0")).expect("moved back");
         assert_eq!(text().as_deref(), Some(&b"the first"[..]));
-        assert_eq!(outputs.singles(|_| true).len(), 1, "nobody has a copy now");
+        outputs.scan(0).expect("readable");
+        assert_eq!(outputs.unreplicated(), 1, "nobody has a copy now");
     }
 }

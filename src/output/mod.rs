@@ -1,33 +1,51 @@
-//! All that commands write, in files of this machine. A job's record keeps both ends of each stream, and most commands
-//! write no more. Only what is longer, or no text, comes here, from its first byte on.
+//! Stores the output of commands in files on this machine. A job's record holds both ends of each stream, which is enough
+//! for most commands. Longer or binary streams are stored here, from their first byte.
 //!
 //! ```text
-//!   ROOT/12/12345/678.stdout.0          job 12345, lease 678: the stream from byte 0 on
-//!   ROOT/12/12345/678.stdout.4194304    the same stream, 4 MiB later
+//!   ROOT/12/12345/678.stdout.0.4194304-1c291ca3    job 12345, lease 678: a closed segment with its length and CRC-32C
+//!   ROOT/12/12345/678.stdout.4194304               the next segment, which is still growing
 //! ```
 //!
-//! **A stream is a list of segments, each named after the place where it begins.** So a piece that arrives twice changes
-//! nothing, one that never arrives leaves a gap that shows how much is missing, and the middle of an endless stream is
-//! dropped by deleting files. There is no other record of what is here.
+//! **A stream is a list of segments, each named after its offset.** A duplicate piece therefore changes nothing, a lost
+//! piece leaves a gap of known size, and deleting files drops the middle of an endless stream.
 //!
-//! **Output never matters more than the command.** If a file can't be written, its pieces are dropped, and later ones are
-//! tried again. Nothing here is synced.
+//! **The files are the only durable record.** An in-memory index caches their sizes and ages, and a periodic scan
+//! corrects it. Operators may delete files or copy them in at any time.
+//!
+//! **A corrupt segment counts as missing.** Nothing here is synced, so the checksum also detects what a power failure
+//! damaged. A segment without a checksum, left by a crash or by an older version, is served as it is.
+//!
+//! **Output never matters more than the command or the queue.** When space is short, the oldest output is evicted. If
+//! that is not enough, new pieces are dropped until there is space again.
 
+mod checksum;
 mod copies;
 mod earlier;
-mod segments;
+mod eviction;
+mod index;
+mod layout;
+mod reader;
+mod repair;
 mod sending;
 mod store;
 mod sweep;
+#[cfg(test)]
+mod tests;
+mod threads;
+mod writer;
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
 use crate::queue::ids::{JobId, LeaseId};
 
-pub use copies::Single;
+pub use copies::{Capacity, Holding, Inventory, StreamHolding};
+pub use eviction::Evicted;
+pub use index::{DueRun, Usage};
+pub use repair::CorruptSegment;
 pub use sending::Parcel;
 pub use store::{Limits, NotKept, Outputs};
+pub use threads::Lane;
 
 /// One attempt at an op. Leases are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -36,7 +54,7 @@ pub struct Run {
     pub lease: LeaseId,
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Stream {
     Stdout,
     Stderr,

@@ -1,18 +1,20 @@
 //! Sends the files of a run to somebody else who keeps them, piece by piece. Each answer says how far the receiver has come,
 //! so neither a lost answer nor another receiver needs any care.
 
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
-use tokio::task::spawn_blocking;
+use tokio::time::timeout;
 
-use super::{NotKept, Outputs, Piece, Run, Stream};
+use super::{Lane, NotKept, Outputs, Piece, Run, Stream};
 
 /// A slow link carries one in a second, so nobody takes it for broken.
 const PIECE_BYTES: usize = 1 << 18;
 /// So many pieces of one stream, then those of others.
 const PIECES_AT_ONCE: usize = 64;
+/// Shorter than the timeouts of the senders, so that they learn the cause and try another node.
+const RECEIVE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// A piece on its way.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -29,18 +31,30 @@ pub struct Parcel {
 }
 
 impl Outputs {
-    /// Takes a piece from a sender. Returns the first byte that is lacking here.
-    pub fn take(&self, parcel: &Parcel) -> Result<u64, NotKept> {
+    /// Stores a piece from a worker or another member. Returns the offset of the first byte that is still missing here.
+    pub async fn receive(self: &Arc<Self>, parcel: Parcel) -> Result<u64, NotKept> {
+        let taking = self.run_blocking(Lane::Write, move |outputs| Ok(outputs.take(&parcel)));
+        let error = match timeout(RECEIVE_TIMEOUT, taking).await {
+            Ok(Ok(taken)) => return taken,
+            Ok(Err(error)) => error.to_string(),
+            Err(_) => format!("{}: the disk does not respond", self.root().display()),
+        };
+        self.report_problem(error.clone());
+        Err(NotKept { error, is_news: true })
+    }
+
+    fn take(&self, parcel: &Parcel) -> Result<u64, NotKept> {
         let Parcel { run, stream, from, skip, last, bytes } = parcel;
         let read = self.read(*run, *stream, u64::MAX, 0);
         let end = read.map_err(|error| NotKept { error: error.to_string(), is_news: true })?;
         let (end, next) = (end.map_or(0, |piece| piece.end), from + bytes.len() as u64);
-        let is_next = *from <= end || *skip;
+        // A store that discards everything must not ask for the same bytes forever.
+        let is_next = *from <= end || *skip || self.limits.stream_bytes == 0;
         if is_next && next > end {
             self.put(*run, *stream, *from, bytes)?;
         }
         if *last {
-            self.close(*run);
+            self.end(*run);
         }
         Ok(if is_next { next.max(end) } else { end })
     }
@@ -72,8 +86,8 @@ impl Outputs {
 
     /// What comes next, if there is any.
     async fn piece(self: &Arc<Self>, run: Run, stream: Stream, from: u64) -> Option<Piece> {
-        let outputs = Arc::clone(self);
-        let piece = spawn_blocking(move || outputs.read(run, stream, from, PIECE_BYTES)).await.ok()?.ok()??;
+        let reading = self.run_blocking(Lane::Read, move |outputs| outputs.read(run, stream, from, PIECE_BYTES));
+        let piece = reading.await.ok()??;
         Some(piece).filter(|piece| !piece.bytes.is_empty())
     }
 }

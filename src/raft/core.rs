@@ -34,6 +34,7 @@ use crate::raft::{
         Envelope, Invitation, LevelReply, PROTOCOL, PeerRefusal, ProbeReply, Propose, Removed, StatusReply, Topic,
     },
     propose::{self, Committed, Proposals, ProposeError, Proposed},
+    reachability::Reachability,
     snapshot::Snapshots,
     snapshot::state_machine::StateMachine,
     state::apply::Applier,
@@ -76,6 +77,7 @@ pub struct NodeCore {
     /// What this node knows of the members' wall clocks.
     pub wall_clock: watch::Sender<WallClock>,
     pub introductions: Introductions,
+    pub reachability: Reachability,
     /// The last slice of its rows that this node was asked for.
     pub rows: watch::Sender<Option<SliceStatus>>,
     pub last_backup: LastBackup,
@@ -242,7 +244,10 @@ impl NodeCore {
         within: Duration,
     ) -> Result<A, CallError> {
         let envelope = self.envelope(id, Some(member.disk));
-        self.peers.line(&member.peer, Purpose::Service).call(topic, envelope, question, within).await
+        let line = self.peers.line(&member.peer, Purpose::Service);
+        let response: Result<A, CallError> = line.call(topic, envelope, question, within).await;
+        self.reachability.record(id, topic, response.as_ref().err());
+        response
     }
 
     /// Asks the node at an address for its identity.

@@ -76,6 +76,7 @@ mod peer;
 mod progress;
 mod propose;
 mod proposer;
+mod reachability;
 mod snapshot;
 mod stall;
 mod state;

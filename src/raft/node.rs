@@ -181,6 +181,7 @@ impl Node {
             expected_member: watch::Sender::new(None),
             opened: Instant::now(),
             introductions: Introductions::default(),
+            reachability: super::reachability::Reachability::default(),
             incarnation: rand::random(),
         });
         core.publish_leadership();

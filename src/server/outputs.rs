@@ -1,135 +1,226 @@
-//! Looks after the files of outputs: deletes those that nobody can ask for any more or for which there is no room, and
-//! gives another member a copy of the others.
+//! Background maintenance of the output store: eviction, deletion of obsolete output, and second copies.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
 
-use tokio::{task::spawn_blocking, time::Instant};
+use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
-    output::Outputs,
-    queue::rows::{Row, RowKey, Rows},
+    output::{Lane, Outputs, Run},
+    queue::{
+        ids::{JobId, LeaseId},
+        limits::ATTEMPTS_KEPT,
+        rows::{Row, RowKey, Rows},
+    },
     raft::Node,
 };
 
-const LOOK_EVERY: Duration = Duration::from_secs(1);
-/// How often to look at all files. A job may have been deleted while this node was away, and files grow old.
-const SWEEP_EVERY: Duration = Duration::from_secs(3600);
-/// The first time after a start, when there is nothing more urgent.
-const SWEEP_FIRST: Duration = Duration::from_secs(60);
-/// Files that still grow can't make room, so a full directory may stay full.
-const SWEEP_AGAIN: Duration = Duration::from_secs(10);
-/// If no other member takes a copy, when to ask them again.
-const COPY_AGAIN: Duration = Duration::from_secs(60);
+/// Shorter than the interval at which the leader checks free space, so that eviction usually comes first.
+const EVICT_INTERVAL: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(500);
+/// The pause between two batches of copy checks, which leaves the disks time for other work.
+const BATCH_PAUSE: Duration = Duration::from_millis(100);
+const SWEEP_INTERVAL_MIN: Duration = Duration::from_secs(10);
+const RETRY_INTERVAL_MIN: Duration = Duration::from_secs(2);
+/// Periodic work that visits every run waits this long per run, so its share of the time stays small on a large store.
+const INTERVAL_PER_RUN: Duration = Duration::from_millis(10);
+const INTERVAL_MAX: Duration = Duration::from_secs(3600);
+/// A worker that is alive sends the end of a finished attempt sooner than this.
+const ABANDONED_AFTER: Duration = Duration::from_secs(30);
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+/// How long a graceful stop may copy output.
+const FLUSH_TIMEOUT: Duration = Duration::from_secs(10);
+/// The part of [`FLUSH_TIMEOUT`] for output in transit, and the part for copies that were verified earlier.
+const FLUSH_STEP_TIMEOUT: Duration = Duration::from_secs(2);
+/// During a stop, a finished attempt that receives nothing for this long is complete.
+const FLUSH_IDLE: Duration = Duration::from_millis(250);
 
-/// When to look at all files.
-struct Sweeps {
-    due: Instant,
-    swept_at: Instant,
-    members: BTreeSet<u64>,
+/// Logs a persistent error once per [`WARNING_INTERVAL`].
+#[derive(Default)]
+struct Warnings {
+    logged_at: Option<Instant>,
 }
 
-impl Sweeps {
-    fn new(members: BTreeSet<u64>) -> Self {
-        Self { due: Instant::now() + SWEEP_FIRST, swept_at: Instant::now(), members }
-    }
-
-    /// Whether to look now. The next time is then counted from here.
-    fn is_due(&mut self, members: &BTreeSet<u64>, is_full: bool) -> bool {
-        let now = Instant::now();
-        // A member that goes takes its copies along, and the next one may go soon.
-        let have_changed = self.members != *members;
-        let is_due = now >= self.due || have_changed || is_full && now >= self.swept_at + SWEEP_AGAIN;
-        if is_due {
-            *self = Self { due: now + SWEEP_EVERY, swept_at: now, members: members.clone() };
+impl Warnings {
+    fn report(&mut self, result: io::Result<()>) {
+        if let Err(error) = result
+            && self.logged_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL)
+        {
+            self.logged_at = Some(Instant::now());
+            tracing::warn!(%error, "cannot clean up old output");
         }
-        is_due
     }
 }
 
-/// Clears the way for the output of this node's first cluster.
+/// Moves the output of a previous cluster aside, because a new cluster reuses its job IDs.
 pub async fn put_away(node: &Node) {
-    let outputs = Arc::clone(node.outputs().files());
-    match spawn_blocking(move || outputs.put_away()).await.map_err(std::io::Error::other).flatten() {
+    match store(node).run_blocking(Lane::Background, Outputs::put_away).await {
         Ok(None) => {}
         Ok(Some(place)) => tracing::warn!(
             place = %place.display(),
-            "output of commands from before this data directory was emptied is put away; delete it, or copy it back after a restore"
+            "moved the output of a previous cluster aside; delete it, or copy it back after a restore"
         ),
-        Err(error) => tracing::error!(%error, "output of another cluster stays, and may be taken for that of new jobs"),
+        Err(error) => {
+            tracing::error!(%error, "cannot move the output of a previous cluster aside; new jobs may show it as theirs");
+        }
     }
 }
 
-/// Runs as long as the node.
-pub async fn look_after(node: Node) {
-    let mut sweeps = Sweeps::new(members_of(&node));
+/// Deletes output that is obsolete or exceeds a limit. Never returns.
+pub async fn clean_up(node: Node) {
+    // Separate loops, so that a long sweep does not delay eviction.
+    tokio::join!(evict(&node), sweep(&node));
+}
+
+/// Verifies and creates second copies. Never returns.
+pub async fn replicate(node: Node) {
+    let (outputs, cluster) = (store(&node), node.outputs());
+    let (mut members, mut retried_at) = (BTreeSet::new(), Instant::now());
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
-        let outputs = Arc::clone(node.outputs().files());
-        if !outputs.is_used() {
-            continue;
+        let (current, unreplicated) = (cluster.other_members(), outputs.unreplicated());
+        let is_retry_due = unreplicated > 0 && retried_at.elapsed() >= interval(unreplicated, RETRY_INTERVAL_MIN);
+        if current != members || is_retry_due {
+            outputs.recheck_unreplicated(&current);
+            (members, retried_at) = (current, Instant::now());
         }
+        let has_more = cluster.replicate().await;
+        sleep(if has_more { BATCH_PAUSE } else { POLL_INTERVAL }).await;
+    }
+}
+
+/// Copies outstanding output to other members before a graceful stop. Does not wait for members that are down.
+pub async fn flush(node: &Node) {
+    let (outputs, cluster) = (store(node), node.outputs());
+    let copy_due_runs = || async { while cluster.replicate().await {} };
+    let flushing = async {
+        _ = timeout(FLUSH_STEP_TIMEOUT, close_finished_runs(node)).await;
+        outputs.recheck_unreplicated(&cluster.other_members());
+        copy_due_runs().await;
+        outputs.recheck_all();
+        _ = timeout(FLUSH_STEP_TIMEOUT, copy_due_runs()).await;
+    };
+    _ = timeout(FLUSH_TIMEOUT, flushing).await;
+    let count = outputs.unreplicated();
+    if count > 0 && !cluster.other_members().is_empty() {
+        tracing::info!(count, "stopping with outputs that have no verified second copy; keep this data directory");
+    }
+}
+
+async fn evict(node: &Node) {
+    let (outputs, mut warnings) = (store(node), Warnings::default());
+    loop {
+        sleep(EVICT_INTERVAL).await;
+        if outputs.run_count() > 0 {
+            let now_ms = node.clock().wall_ms();
+            // Deleted jobs first, because their files may free enough space.
+            let evicting =
+                outputs.run_blocking(Lane::Write, move |files| files.tidy().and(files.enforce_limits(now_ms)));
+            warnings.report(evicting.await);
+        }
+    }
+}
+
+async fn sweep(node: &Node) {
+    let (outputs, mut warnings) = (store(node), Warnings::default());
+    let mut swept_at: Option<Instant> = None;
+    loop {
+        let is_due = swept_at.is_none_or(|at| at.elapsed() >= interval(outputs.run_count(), SWEEP_INTERVAL_MIN));
+        if outputs.take_sweep_request() || is_due {
+            let now_ms = node.clock().wall_ms();
+            warnings.report(outputs.run_blocking(Lane::Background, move |files| files.scan(now_ms)).await);
+            drop(outputs.take_changed_jobs());
+            warnings.report(remove_obsolete(node, outputs.jobs()).await);
+            outputs.recheck_all();
+            swept_at = Some(Instant::now());
+        }
+        warnings.report(close_idle_runs(node, ABANDONED_AFTER).await);
+        warnings.report(remove_obsolete(node, outputs.take_changed_jobs()).await);
+        sleep(POLL_INTERVAL).await;
+    }
+}
+
+/// Deletes the output of those `jobs` that no longer exist, and of attempts that their job no longer records.
+async fn remove_obsolete(node: &Node, jobs: BTreeSet<JobId>) -> io::Result<()> {
+    if jobs.is_empty() {
+        return Ok(());
+    }
+    let (outputs, rows) = (store(node), node.look(|reading| Arc::clone(reading.rows())));
+    let removing = outputs.run_blocking(Lane::Background, move |files| {
+        let Some(Row::Counters(counters)) = rows.get(&RowKey::Counters) else { return Ok(()) };
+        let mut removed = Ok(());
+        // This node may not have applied the newest jobs yet.
+        for job in jobs.into_iter().filter(|job| *job <= counters.last_job) {
+            if rows.get(&RowKey::Spec(job)).is_none() {
+                files.job_is_deleted(job);
+            } else {
+                let recorded = recorded_leases(&*rows, job);
+                removed = removed.and(files.remove_attempts(job, |lease| is_forgotten(lease, &recorded)));
+            }
+        }
+        removed.and(files.tidy())
+    });
+    removing.await
+}
+
+fn recorded_leases(rows: &dyn Rows, job: JobId) -> Vec<LeaseId> {
+    let mut leases = Vec::new();
+    rows.scan(&RowKey::Attempt(job, 0, 0), &mut |key, row| match (key, row) {
+        (RowKey::Attempt(owner, ..), Row::Attempt(attempt)) if owner == job => {
+            leases.push(attempt.lease);
+            true
+        }
+        _ => false,
+    });
+    leases
+}
+
+/// Whether newer attempts have replaced the record of this one. A lease above all recorded ones may still be running.
+fn is_forgotten(lease: LeaseId, recorded: &[LeaseId]) -> bool {
+    recorded.len() >= ATTEMPTS_KEPT as usize
+        && !recorded.contains(&lease)
+        && recorded.iter().any(|newer| *newer > lease)
+}
+
+/// Waits for the last pieces of attempts that have just finished.
+async fn close_finished_runs(node: &Node) {
+    while !finished_open_runs(node).is_empty() {
+        drop(close_idle_runs(node, FLUSH_IDLE).await);
+        sleep(FLUSH_IDLE / 10).await;
+    }
+}
+
+/// Closes the runs of finished attempts whose sender has been silent for `idle`.
+async fn close_idle_runs(node: &Node, idle: Duration) -> io::Result<()> {
+    let outputs = store(node);
+    for (run, silence) in finished_open_runs(node) {
+        if silence >= idle {
+            let closing = outputs.run_blocking(Lane::Write, move |files| {
+                files.end(run);
+                Ok(())
+            });
+            closing.await?;
+        }
+    }
+    Ok(())
+}
+
+/// The open runs whose lease has ended, each with the time since its last piece.
+fn finished_open_runs(node: &Node) -> Vec<(Run, Duration)> {
+    let mut runs = store(node).open_runs();
+    if !runs.is_empty() {
         node.look(|reading| {
             let lease = |job| reading.state().job(job).and_then(|job| job.lease()).map(|lease| lease.id);
-            outputs.end_abandoned(|run| lease(run.job) == Some(run.lease));
+            runs.retain(|(run, _)| lease(run.job) != Some(run.lease));
         });
-        let mut tidied = tidy(Arc::clone(&outputs)).await;
-        let members = members_of(&node);
-        if sweeps.is_due(&members, outputs.is_full()) {
-            tidied = tidied.and(sweep(&node, members).await);
-        }
-        if let Err(error) = tidied {
-            tracing::warn!(%error, "old output of commands stays");
-        }
     }
+    runs
 }
 
-async fn tidy(outputs: Arc<Outputs>) -> std::io::Result<()> {
-    spawn_blocking(move || outputs.tidy()).await.map_err(std::io::Error::other)?
+fn interval(runs: usize, minimum: Duration) -> Duration {
+    INTERVAL_PER_RUN.saturating_mul(u32::try_from(runs).unwrap_or(u32::MAX)).clamp(minimum, INTERVAL_MAX)
 }
 
-/// All but this one: files that somebody has brought here from another node may say that this one has their copy.
-fn members_of(node: &Node) -> BTreeSet<u64> {
-    node.status().members.iter().map(|member| member.id).filter(|id| *id != node.id()).collect()
-}
-
-async fn sweep(node: &Node, members: BTreeSet<u64>) -> std::io::Result<()> {
-    let (outputs, now_ms) = (Arc::clone(node.outputs().files()), node.clock().wall_ms());
-    let rows = node.look(|reading| Arc::clone(reading.rows()));
-    let swept = spawn_blocking(move || {
-        let Some(Row::Counters(counters)) = rows.get(&RowKey::Counters) else { return Ok(()) };
-        // This node may not have heard of the newest jobs yet.
-        let is_gone = |job| job <= counters.last_job && rows.get(&RowKey::Spec(job)).is_none();
-        outputs.sweep(now_ms, is_gone, |id| members.contains(&id))
-    });
-    swept.await.map_err(std::io::Error::other)?
-}
-
-/// Gives another member a copy of each output once its attempt has ended, so that no machine takes it along. Runs as long as
-/// the node.
-pub async fn copy(node: Node) {
-    let outputs = Arc::clone(node.outputs().files());
-    loop {
-        tokio::time::sleep(LOOK_EVERY).await;
-        let mut is_refused = false;
-        for run in outputs.take_single() {
-            // Nobody was there to take the one before.
-            if is_refused {
-                outputs.end(run);
-                continue;
-            }
-            let kept = Arc::clone(&outputs);
-            if !spawn_blocking(move || kept.has(run)).await.unwrap_or_default() {
-                continue;
-            }
-            if !node.outputs().copy(run).await {
-                is_refused = true;
-                outputs.end(run);
-            }
-        }
-        if is_refused {
-            tokio::time::sleep(COPY_AGAIN).await;
-        }
-    }
+fn store(node: &Node) -> Arc<Outputs> {
+    Arc::clone(node.outputs().files())
 }
 
 #[cfg(test)]
@@ -137,13 +228,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn all_files_are_looked_at_as_soon_as_the_members_change() {
-        let mut sweeps = Sweeps::new(BTreeSet::from([1, 2, 3]));
-        for (members, is_due) in
-            [([1, 2, 3], false), ([1, 2, 4], true), ([1, 2, 4], false), ([1, 5, 4], true), ([1, 5, 4], false)]
-        {
-            assert_eq!(sweeps.is_due(&BTreeSet::from(members), false), is_due, "{members:?}");
-        }
-        assert!(!sweeps.is_due(&BTreeSet::from([1, 5, 4]), true), "it has just looked for room");
+    fn attempt_older_than_all_records_is_forgotten() {
+        let recorded: Vec<LeaseId> = (11..=20).map(LeaseId).collect();
+        assert_eq!([10, 11, 20, 21].map(|lease| is_forgotten(LeaseId(lease), &recorded)), [true, false, false, false]);
+        assert!(!is_forgotten(LeaseId(10), &recorded[1..]), "no record has been replaced yet");
+    }
+
+    #[test]
+    fn interval_grows_with_the_store_within_bounds() {
+        assert_eq!([0, 6000, usize::MAX].map(|runs| interval(runs, SWEEP_INTERVAL_MIN).as_secs()), [10, 60, 3600]);
     }
 }

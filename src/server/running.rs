@@ -124,10 +124,10 @@ impl Running {
         let mut stopped = self.node.stopped();
         let permitting = stop_order::let_needed_members_stop(self.node.clone(), self.duties.handover(), phase.clone());
         let permitting = tokio::spawn(self.node.watch_over("the task that lets members stop", permitting));
-        let tidying = outputs::look_after(self.node.clone());
+        let tidying = outputs::clean_up(self.node.clone());
         let tidying = tokio::spawn(self.node.watch_over("the task that deletes old output", tidying));
         let copying =
-            tokio::spawn(self.node.watch_over("the task that copies output", outputs::copy(self.node.clone())));
+            tokio::spawn(self.node.watch_over("the task that copies output", outputs::replicate(self.node.clone())));
         let telling = service_status::keep(self.node.clone());
         let telling = tokio::spawn(self.node.watch_over("the task that reports to systemd", telling));
         let reason = tokio::select! {
@@ -135,12 +135,18 @@ impl Running {
             _ = phase.wait_for(|phase| *phase >= Phase::Orderly) => None,
         };
         telling.abort();
-        tidying.abort();
-        copying.abort();
         systemd::tell("STOPPING=1\nSTATUS=stops: jobs that run here have a moment to end, and another node leads");
         if reason.is_none() {
-            self.hand_over(phase).await;
+            self.hand_over(phase.clone()).await;
         }
+        copying.abort();
+        if reason.is_none() {
+            tokio::select! {
+                () = outputs::flush(&self.node) => {}
+                _ = phase.wait_for(|phase| *phase >= Phase::Now) => {}
+            }
+        }
+        tidying.abort();
         permitting.abort();
         match reason {
             // The other parts may wait for the one that has failed.

@@ -47,7 +47,9 @@ fn take(shared: &Shared, mut socket: UnixStream, outputs: &Outputs, open: &mut B
                 bytes.resize(length as usize, 0);
                 socket.read_exact(&mut bytes)?;
                 open.insert(run);
-                if let Err(NotKept { error, is_news }) = outputs.put(run, stream, offset, &bytes) {
+                let stored = outputs.put(run, stream, offset, &bytes);
+                outputs.mark_local(run);
+                if let Err(NotKept { error, is_news }) = stored {
                     outputs.lose(length);
                     if is_news {
                         tracing::warn!(job = run.job.0, %error, "output not kept");

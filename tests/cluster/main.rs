@@ -36,6 +36,7 @@ mod names;
 mod notices;
 mod operations;
 mod outages;
+mod output_store;
 mod outputs;
 mod power;
 mod procedure;

@@ -91,10 +91,12 @@ fn ending_tokens(state: &State, now: WallMs) -> Vec<(String, WallMs)> {
 
 /// What this node keeps of the commands' output.
 pub fn outputs(text: &mut Text, outputs: &Outputs) {
-    let kept = "what is kept on this node of the output of commands";
+    let kept = "disk space that the output of commands uses on this node";
     text.single("raftq_output_bytes", "gauge", kept, outputs.bytes() as f64);
     let lost = "output that was dropped for lack of room";
     text.single("raftq_output_lost_bytes_total", "counter", lost, outputs.lost_bytes() as f64);
+    let unreplicated = "finished attempts whose output on this node has no verified copy on another member";
+    text.single("raftq_output_unreplicated", "gauge", unreplicated, outputs.unreplicated() as f64);
 }
 
 /// Under the names that every Prometheus client uses.

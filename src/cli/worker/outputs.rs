@@ -2,17 +2,17 @@
 //! has all of it, so a connection that breaks costs nothing. Each answer says how far the node has come: another node
 //! begins anew.
 
-use std::{collections::BTreeMap, io, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use serde::Deserialize;
-use tokio::{task::spawn_blocking, time::Instant};
+use tokio::time::Instant;
 
 use crate::{
     api::ErrorBody,
     cli::context::Context,
     client::{Call, Client, ClientError, path_with_query},
     clock::Clock,
-    output::{Outputs, Parcel, Run},
+    output::{Evicted, Lane, Outputs, Parcel, Run},
 };
 
 /// How often to look for new output.
@@ -60,6 +60,7 @@ impl<'a> Sender<'a> {
                     self.failed(&error)
                 }
             };
+            self.report_evictions();
             tokio::time::sleep(pause).await;
         }
     }
@@ -67,7 +68,8 @@ impl<'a> Sender<'a> {
     /// Sends what is left, once all commands have ended. Gives up if no node takes it.
     pub async fn finish(&mut self, within: Duration) {
         let deadline = Instant::now() + within;
-        while self.outputs.is_used() && self.runs().await.is_ok_and(|runs| !runs.is_empty()) {
+        self.report_evictions();
+        while self.outputs.run_count() > 0 {
             let sent = tokio::time::timeout_at(deadline, self.send_all()).await;
             if let Ok(Err(ClientError::Refused(error))) = &sent
                 && is_unknown(error)
@@ -82,12 +84,14 @@ impl<'a> Sender<'a> {
     }
 
     async fn send_all(&mut self) -> Result<(), ClientError> {
-        if !self.outputs.is_used() {
+        let runs = self.outputs.runs();
+        // Evicted runs are gone. The list is sorted.
+        self.next.retain(|run, _| runs.binary_search_by_key(run, |(stored, _)| *stored).is_ok());
+        if runs.is_empty() {
             return Ok(());
         }
         self.client.learn_from(&self.context.client);
-        // If they can't be read, the next look may be luckier.
-        for (run, is_open) in self.runs().await.unwrap_or_default() {
+        for (run, is_open) in runs {
             match self.send(run, is_open).await {
                 // The job was deleted, or its lease ended long ago.
                 Err(ClientError::Refused(error)) if is_gone(&error) => self.forget(run).await,
@@ -97,18 +101,21 @@ impl<'a> Sender<'a> {
         Ok(())
     }
 
+    /// Applies the limits of the store while no node accepts output.
     async fn make_room(&self) {
-        let outputs = Arc::clone(&self.outputs);
-        let lost = spawn_blocking(move || make_room(&outputs)).await.unwrap_or(0);
-        if lost > 0 {
-            let why = "no node takes it, and this machine has no room for more";
-            self.context.output.note(&format!("the output of {lost} ended commands is lost but for its ends: {why}"));
-        }
+        let now_ms = Clock::system().wall_ms();
+        // If files cannot be deleted, the next write reports the lack of space.
+        drop(self.outputs.run_blocking(Lane::Write, move |outputs| outputs.enforce_limits(now_ms)).await);
     }
 
-    async fn runs(&self) -> io::Result<Vec<(Run, bool)>> {
-        let outputs = Arc::clone(&self.outputs);
-        spawn_blocking(move || outputs.runs()).await.map_err(io::Error::other)
+    /// A worker deletes what it has uploaded, so anything that it evicts is lost.
+    fn report_evictions(&self) {
+        let Evicted { runs, bytes } = self.outputs.take_evicted();
+        if runs > 0 {
+            self.outputs.lose(bytes);
+            let why = "no node takes it, and this machine has no room for more";
+            self.context.output.note(&format!("the output of {runs} ended commands is lost but for its ends: {why}"));
+        }
     }
 
     async fn send(&mut self, run: Run, is_open: bool) -> Result<(), ClientError> {
@@ -123,9 +130,8 @@ impl<'a> Sender<'a> {
 
     async fn forget(&mut self, run: Run) {
         self.next.remove(&run);
-        let outputs = Arc::clone(&self.outputs);
         // What stays goes with the worker's directory.
-        drop(spawn_blocking(move || outputs.remove_run(run)).await);
+        drop(self.outputs.run_blocking(Lane::Write, move |outputs| outputs.remove_run(run)).await);
     }
 
     fn failed(&mut self, error: &ClientError) -> Duration {
@@ -141,17 +147,6 @@ impl<'a> Sender<'a> {
         }
         PAUSE
     }
-}
-
-/// What ended longest ago goes if there is no room for more. Returns how many commands wrote it.
-fn make_room(outputs: &Outputs) -> usize {
-    if !outputs.is_full() {
-        return 0;
-    }
-    let before = outputs.runs().len();
-    // If files can't be deleted, that is told when a command writes there.
-    drop(outputs.sweep(Clock::system().wall_ms(), |_| false, |_| true));
-    before.saturating_sub(outputs.runs().len())
 }
 
 /// Returns the first byte that the node lacks.
@@ -179,26 +174,7 @@ fn is_unknown(error: &ErrorBody) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use tempfile::TempDir;
-
     use super::*;
-    use crate::{
-        output::{Limits, Stream},
-        queue::ids::{JobId, LeaseId},
-    };
-
-    #[test]
-    fn output_that_no_node_takes_is_counted_when_it_makes_room() {
-        let directory = TempDir::new().expect("a directory");
-        let outputs = Outputs::new(directory.path(), Limits { all_bytes: Some(250), ..Limits::default() });
-        for number in 1..=3 {
-            assert_eq!(make_room(&outputs), 0, "{number}");
-            let run = Run { job: JobId(number), lease: LeaseId(number) };
-            outputs.put(run, Stream::Stdout, 0, &[0; 100]).expect("kept");
-            outputs.end(run);
-        }
-        assert_eq!((make_room(&outputs), outputs.runs().len(), make_room(&outputs)), (1, 2, 0));
-    }
 
     #[test]
     fn output_is_forgotten_for_a_job_that_is_gone_and_for_no_old_node() {

@@ -1,8 +1,6 @@
 //! PUT /v1/jobs/{id}/output/stdout and /stderr: a worker's command has written more than its record will hold. The asked
 //! node keeps it, whoever leads.
 
-use std::sync::Arc;
-
 use serde::Deserialize;
 use serde_json::json;
 
@@ -10,7 +8,7 @@ use crate::{
     answers::read::{self, WithRows, look},
     api::{ErrorBody, Field},
     http::{
-        call::{BytesCall, Call, off_the_runtime},
+        call::{BytesCall, Call},
         failure::Failure,
         params::{JobPath, Params},
         reply::Reply,
@@ -62,18 +60,12 @@ async fn keep(job: JobId, stream: Stream, params: PieceParams, call: Call) -> Re
         return Err(Failure::Error(ErrorBody::new("invalid", "no stream is as long as that").with("field", "from")));
     }
     let parcel = Parcel { run, stream, from, skip, last, bytes: call.body.clone() };
-    let outputs = Arc::clone(call.http.node.outputs().files());
-    let next = off_the_runtime(move || {
-        outputs.take(&parcel).map_err(|NotKept { error, .. }| {
-            tracing::warn!(%job, %error, "output of a worker not kept");
-            // The worker turns to another node, which may have room.
-            Failure::new("busy", format!("this node keeps no output for now: {error}"))
-        })
-    });
-    let next = next.await?;
-    if last {
-        call.http.node.outputs().files().end(run);
-    }
+    let outputs = call.http.node.outputs();
+    let next = outputs.files().receive(parcel).await.map_err(|NotKept { error, .. }| {
+        tracing::warn!(%job, %error, "cannot store the output of a worker");
+        // The worker then tries another node, which may have space.
+        Failure::new("busy", format!("this node keeps no output for now: {error}"))
+    })?;
     Ok(Reply::json(&json!({ "next": next })))
 }
 

@@ -7,16 +7,13 @@
 //! So node 3 gives away what it alone has, and waits for that. The others copy what they share with it, as far as they come
 //! until then: they stay, and go on afterwards.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::time::Duration;
 
 use futures::{StreamExt, stream::FuturesUnordered};
-use tokio::{
-    task::spawn_blocking,
-    time::{Instant, sleep, timeout_at},
-};
+use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::{
-    output::Run,
+    output::Lane,
     raft::{
         cluster::error::{MembershipError, Outcome},
         core::NodeCore,
@@ -76,41 +73,57 @@ impl NodeCore {
         Ok(Some(left_behind(leaving, why)))
     }
 
-    /// Gives another member a copy of each output that would be on one member only without member `leaving`.
+    /// Verifies that every output here also has a copy on a member other than `leaving`, and creates the missing copies.
     pub(in crate::raft) async fn copy_before(&self, Departure { leaving, within_ms }: Departure) -> SingleOutputs {
-        let (deadline, goes) = (Instant::now() + Duration::from_millis(within_ms), leaving == self.options.id);
-        let membership = self.membership();
-        let members = membership.membership().nodes().map(|(&id, _)| id);
-        let others: BTreeSet<u64> = members.filter(|id| ![leaving, self.options.id].contains(id)).collect();
-        if others.is_empty() {
+        let (outputs, deadline) = (&self.options.outputs, Instant::now() + Duration::from_millis(within_ms));
+        if self.copy_targets(Some(leaving)).is_empty() {
             return SingleOutputs::default();
         }
-        let outputs = Arc::clone(&self.options.outputs);
-        let singles = spawn_blocking(move || outputs.singles(|id| others.contains(&id))).await.unwrap_or_default();
-        let mut left = SingleOutputs::default();
-        if singles.is_empty() {
-            return left;
+        // Zero bytes would tell the leader that everything was copied.
+        let unfinished = || SingleOutputs { bytes: outputs.due_bytes().max(1), is_refused: false };
+        let Ok(_replicating) = timeout_at(deadline, outputs.replication_lock().lock()).await else {
+            return unfinished();
+        };
+        let now_ms = self.options.clock.wall_ms();
+        let auditing = outputs.run_blocking(Lane::Background, move |store| store.begin_audit(leaving, now_ms));
+        if let Err(error) = auditing.await {
+            tracing::warn!(%error, "cannot list all output; unreadable files are not copied");
         }
-        let keepers = self.keepers(Some(leaving)).await;
-        // What grows on a member that stays is copied at its end. On the one that goes it is cut short, and nobody waits for it.
-        for single in singles.into_iter().filter(|single| goes || !single.is_open) {
-            if left.bytes > 0 || !self.copy_until(deadline, single.run, &keepers, &mut left).await {
-                left.bytes += if single.is_open { 0 } else { single.bytes };
-            }
+        let Some(bytes) = self.copy_until(leaving, deadline).await else { return unfinished() };
+        outputs.end_audit();
+        if leaving == self.options.id {
+            // These streams are cut short in any case, so the removal does not depend on them.
+            _ = timeout_at(deadline, self.copy_open_runs()).await;
         }
-        left
+        SingleOutputs { bytes, is_refused: bytes > 0 }
     }
 
-    /// Returns whether there is a copy now.
-    async fn copy_until(&self, deadline: Instant, run: Run, keepers: &[u64], left: &mut SingleOutputs) -> bool {
+    /// Returns how many bytes no member accepts, or `None` if the time ran out while copying.
+    async fn copy_until(&self, leaving: u64, deadline: Instant) -> Option<u64> {
+        let (outputs, mut rejected) = (&self.options.outputs, 0);
         loop {
-            match timeout_at(deadline, self.copy_output(run, keepers)).await {
-                Ok(true) => return true,
-                Ok(false) if Instant::now() + COPY_AGAIN < deadline => sleep(COPY_AGAIN).await,
-                copied => {
-                    left.is_refused = copied.is_ok();
-                    return false;
+            outputs.recheck_unreplicated(&self.copy_targets(Some(leaving)));
+            match timeout_at(deadline, self.copy_due_runs(leaving)).await {
+                Ok(bytes) if bytes == 0 || Instant::now() + COPY_AGAIN >= deadline => return Some(bytes),
+                Ok(bytes) => rejected = bytes,
+                // A retry that is cut off keeps the previous result, unless it has made progress.
+                Err(_) => {
+                    outputs.recheck_unreplicated(&self.copy_targets(Some(leaving)));
+                    return (rejected > 0 && outputs.due_bytes() == rejected).then_some(rejected);
                 }
+            }
+            sleep(COPY_AGAIN).await;
+        }
+    }
+
+    /// Returns how many bytes no member accepted.
+    async fn copy_due_runs(&self, leaving: u64) -> u64 {
+        let mut rejected = 0;
+        loop {
+            let outcome = self.replicate_batch(Some(leaving)).await;
+            rejected += outcome.rejected_bytes;
+            if !outcome.has_more {
+                return rejected;
             }
         }
     }

@@ -12,6 +12,7 @@ pub mod introductions;
 pub mod maintenance;
 pub mod membership;
 pub mod other_machines;
+pub mod output_copies;
 pub mod outputs;
 pub mod recover;
 pub mod restore;

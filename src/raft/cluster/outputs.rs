@@ -1,237 +1,188 @@
-//! Finds the output of commands on the members. Nobody records who has the files of an attempt: whoever is asked for them
-//! looks here, and asks the others.
+//! Finds the output of commands in the cluster. No record says which member has an attempt's files, so a node checks its
+//! own store first and then queries the other members.
 
-use std::{cmp::Reverse, collections::BTreeSet, io, sync::Arc, time::Duration};
+use std::{cmp::Reverse, collections::BTreeSet, sync::Arc, time::Duration};
 
-use futures::{StreamExt, future::join_all, stream::FuturesUnordered};
-use tokio::task::spawn_blocking;
+use futures::{StreamExt, stream::FuturesUnordered};
+use tokio::time::timeout;
 
 use crate::{
-    output::{Outputs, Parcel, Piece, Run, Stream},
+    output::{Inventory, Lane, Outputs, Piece, Run, Stream},
     raft::{
         core::NodeCore,
-        peer::message::{OutputDate, OutputQuestion, PeerRefusal, Topic},
-        types::Member,
+        peer::message::{InventoryRequest, OutputQuestion, PeerRefusal, Topic},
     },
 };
 
-/// A piece arrives within this time on a slow link.
-const ASK_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long to wait for members that may have more, once one has answered that it has some.
-const LOOK_TIMEOUT: Duration = Duration::from_secs(1);
-/// The pause after the largest piece of a copy, and less after a smaller one. So copies take at most 20 MB a second.
-const COPY_PAUSE: Duration = Duration::from_millis(50);
-/// The largest piece. It is held in memory, here and on the member that has it.
+/// Long enough for one piece on a slow link or a busy disk.
+const READ_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long to wait for another member to report what it has.
+const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
+/// The largest piece. It is held in memory, here and on the member that stores it.
 pub const PIECE_BYTES_MAX: usize = 1 << 20;
 
-/// Where a stream is kept, as far as the members have answered.
+/// Where a stream is stored, according to the members that responded.
 #[derive(Clone, Debug, Default)]
 pub struct OutputPlace {
-    /// The member that has most of it.
+    /// The member with the best copy.
     pub node: Option<u64>,
-    /// What that member has. It is without bytes.
+    /// The range that this member has, without its bytes.
     pub kept: Option<Piece>,
-    /// Members that could not be asked. They may have more.
+    /// Members that did not respond and may have more.
     pub unasked: BTreeSet<u64>,
 }
 
-/// The files of all members.
+/// The output on all members.
 pub struct ClusterOutputs(Arc<NodeCore>);
+
+/// A member did not report what it has.
+struct NoResponse;
 
 impl ClusterOutputs {
     pub(in crate::raft) fn new(core: Arc<NodeCore>) -> Self {
         Self(core)
     }
 
-    /// Those of this node.
+    /// The store of this node.
     pub fn files(&self) -> &Arc<Outputs> {
         &self.0.options.outputs
     }
 
-    /// Looks for the member that has most of a stream from byte `from` on. A stream of `total` bytes is found once somebody
-    /// has its end.
+    /// Finds the member that has the most of a stream from offset `from`. If the length `total` is known, the search
+    /// ends at the first member that has all the rest.
     pub async fn find(&self, run: Run, stream: Stream, from: u64, total: Option<u64>) -> OutputPlace {
         self.0.find_output(run, stream, from, total).await
     }
 
-    /// A piece of the stream from member `node`. `None` if that member has none, or can't be asked.
+    /// Reads a piece from member `node`. Returns `None` if that member has nothing or does not respond.
     pub async fn read(&self, node: u64, run: Run, stream: Stream, from: u64, most: u32) -> Option<Piece> {
-        self.0.output_of(node, OutputQuestion { run, stream, from, most }).await
+        self.0.output_of(node, OutputQuestion { run, stream, from, most }, READ_TIMEOUT).await.ok()?
     }
 
-    /// Gives another member a copy of what this node has of a run, at a pace that disturbs nobody. Returns whether one took
-    /// it.
-    pub async fn copy(&self, run: Run) -> bool {
-        self.0.copy_output(run, &self.0.keepers(None).await).await
+    /// The members that can store second copies.
+    pub fn other_members(&self) -> BTreeSet<u64> {
+        self.0.copy_targets(None)
+    }
+
+    /// Verifies or creates the second copies of one batch of due runs. Returns whether more runs are due.
+    pub async fn replicate(&self) -> bool {
+        let _replicating = self.files().replication_lock().lock().await;
+        self.0.replicate_batch(None).await.has_more
+    }
+}
+
+impl OutputPlace {
+    /// Keeps the better of the current copy and the one that member `id` reported.
+    fn consider(&mut self, id: u64, response: Result<Option<Piece>, NoResponse>, from: u64) {
+        match response {
+            Ok(Some(piece)) if self.kept.as_ref().is_none_or(|kept| rank(&piece, from) > rank(kept, from)) => {
+                (self.node, self.kept) = (Some(id), Some(piece));
+            }
+            Ok(_) => {}
+            Err(NoResponse) => {
+                self.unasked.insert(id);
+            }
+        }
+    }
+
+    /// Whether no other member can have a better copy. An open copy without the next byte is not enough, because its
+    /// worker may have switched to another member.
+    fn is_sufficient(&self, from: u64, total: Option<u64>) -> bool {
+        let Some(piece) = self.kept.as_ref().filter(|piece| piece.begins <= from) else { return false };
+        (piece.is_open && piece.whole_to > from) || total.is_some_and(|total| piece.whole_to >= total)
     }
 }
 
 impl NodeCore {
     pub(in crate::raft) async fn own_output(&self, question: OutputQuestion) -> Result<Option<Piece>, PeerRefusal> {
-        let outputs = self.options.outputs.clone();
         let OutputQuestion { run, stream, from, most } = question;
         let most = (most as usize).min(PIECE_BYTES_MAX);
-        let read = spawn_blocking(move || outputs.read(run, stream, from, most)).await;
-        read.map_err(|error| error.to_string())
-            .and_then(|piece| piece.map_err(|error| error.to_string()))
-            .map_err(PeerRefusal::Failed)
-    }
-
-    async fn output_of(&self, node: u64, question: OutputQuestion) -> Option<Piece> {
-        let answer = if node == self.options.id {
-            self.own_output(question).await.map_err(|error| error.to_string())
-        } else {
-            let membership = self.membership();
-            let member = membership.membership().get_node(&node)?;
-            self.ask((node, member), Topic::Output, &question, ASK_TIMEOUT).await.map_err(|error| error.to_string())
-        };
-        answer.unwrap_or_else(|error| {
-            tracing::debug!(node, %error, "no output from this member");
-            None
-        })
+        let reading = self.options.outputs.run_blocking(Lane::Read, move |store| store.read(run, stream, from, most));
+        reading.await.map_err(|error| PeerRefusal::Failed(error.to_string()))
     }
 
     async fn find_output(&self, run: Run, stream: Stream, from: u64, total: Option<u64>) -> OutputPlace {
-        let question = OutputQuestion { run, stream, from, most: 0 };
-        // Whoever had the beginning may still wait for what its worker now sends to another member.
-        let is_enough = |piece: &Piece| {
-            let has_next = piece.begins <= from && piece.whole_to > from;
-            piece.is_open && has_next || total.is_some_and(|total| piece.whole_to >= total)
-        };
+        let (outputs, question) = (&self.options.outputs, OutputQuestion { run, stream, from, most: 0 });
         let mut place = OutputPlace::default();
-        if let Ok(Some(own)) = self.own_output(question).await {
-            place = OutputPlace { node: Some(self.options.id), kept: Some(own), ..place };
-        }
-        if place.kept.as_ref().is_some_and(is_enough) {
+        let (own_id, own) = self.look_up(self.options.id, question).await;
+        place.consider(own_id, own, from);
+        let is_upload_current = total.is_none() && place.kept.is_some() && outputs.was_just_compared(run);
+        if place.is_sufficient(from, total) || outputs.is_local(run) || is_upload_current {
             return place;
         }
-        let membership = self.membership();
-        let others = membership.membership().nodes().filter(|(id, _)| **id != self.options.id);
-        let asked = others.map(|(&id, member)| async move {
-            (id, self.ask::<_, Option<Piece>>((id, member), Topic::Output, &question, LOOK_TIMEOUT).await)
-        });
-        let mut asked: FuturesUnordered<_> = asked.collect();
-        while let Some((id, answer)) = asked.next().await {
-            match answer {
-                Ok(Some(piece)) => {
-                    if place.kept.as_ref().is_none_or(|kept| reach(&piece, from) > reach(kept, from)) {
-                        (place.node, place.kept) = (Some(id), Some(piece));
-                    }
-                    if place.kept.as_ref().is_some_and(is_enough) {
-                        return place;
-                    }
-                }
-                Ok(None) => {}
-                // It is away, or its version keeps no files.
-                Err(error) => {
-                    tracing::debug!(id, %error, "a member could not be asked for output");
-                    place.unasked.insert(id);
-                }
+        let mut lookups = FuturesUnordered::new();
+        for id in self.copy_targets(None) {
+            lookups.push(self.look_up(id, question));
+        }
+        while let Some((id, response)) = lookups.next().await {
+            place.consider(id, response, from);
+            if place.is_sufficient(from, total) {
+                return place;
             }
+        }
+        if place.node == Some(own_id) {
+            outputs.mark_compared(run);
+        }
+        let reaches_end = place.kept.as_ref().zip(total).is_some_and(|(kept, total)| kept.end >= total);
+        if let Some(holder) = place.node
+            && reaches_end
+            && !place.unasked.is_empty()
+            && self.is_trimmed(holder, run, stream).await
+        {
+            // The stream limit dropped the missing part, so the unreachable members do not have it either.
+            place.unasked.clear();
         }
         place
     }
-}
 
-impl NodeCore {
-    /// Takes a piece of the second copy of an output.
-    pub(in crate::raft) async fn keep_output(&self, from: u64, parcel: Parcel) -> Result<u64, PeerRefusal> {
-        let outputs = self.options.outputs.clone();
-        let kept = spawn_blocking(move || {
-            let next = outputs.take(&parcel).map_err(|error| error.to_string())?;
-            if parcel.last {
-                outputs.has_copy(parcel.run, from).map_err(|error| error.to_string())?;
-            }
-            Ok(next)
-        });
-        kept.await.map_err(|error| error.to_string()).flatten().map_err(PeerRefusal::Failed)
-    }
-
-    /// The members that may take copies of this node's outputs, without member `leaving`, and in the order in which to ask
-    /// them. Each node has another first one. A frozen member costs seconds for each output, so whoever is silent comes last.
-    pub(in crate::raft) async fn keepers(&self, leaving: Option<u64>) -> Vec<u64> {
-        let (membership, own) = (self.membership(), self.options.id);
-        let members = membership.membership().nodes().map(|(&id, _)| id);
-        let others = members.filter(|id| *id != own && Some(*id) != leaving);
-        let mut keepers = join_all(others.map(|id| async move { (!self.answers(id).await, id < own, id) })).await;
-        keepers.sort_unstable();
-        keepers.into_iter().map(|(_, _, id)| id).collect()
-    }
-
-    /// As [`ClusterOutputs::copy`], for one of these members.
-    pub(in crate::raft) async fn copy_output(&self, run: Run, keepers: &[u64]) -> bool {
-        let membership = self.membership();
-        for &id in keepers {
-            let Some(member) = membership.membership().get_node(&id) else { continue };
-            let mut next = [0; 2];
-            let hand = |parcel: Parcel| async move {
-                let kept = self.ask((id, member), Topic::KeepOutput, &parcel, ASK_TIMEOUT).await;
-                tokio::time::sleep(pause_after(parcel.bytes.len())).await;
-                kept
-            };
-            let copied = loop {
-                match self.options.outputs.send((run, false), &mut next, hand).await {
-                    Ok(false) => {}
-                    copied => break copied,
-                }
-            };
-            match copied {
-                Ok(_) => {
-                    self.note_copy(run, (id, member)).await;
-                    return true;
-                }
-                Err(error) => tracing::debug!(id, job = run.job.0, %error, "a member took no copy of an output"),
-            }
-        }
-        false
-    }
-
-    /// Notes here who has the copy, and there how old it is.
-    async fn note_copy(&self, run: Run, (id, member): (u64, &Member)) {
-        let outputs = Arc::clone(&self.options.outputs);
-        let noting = spawn_blocking(move || {
-            // Without the note another copy is made some time, which changes nothing.
-            drop(outputs.has_copy(run, id));
-            outputs.written_ms(run)
-        });
-        let Ok(Some(written_ms)) = noting.await else { return };
-        let date = OutputDate { run, written_ms };
-        let dated: Result<(), _> = self.ask((id, member), Topic::DateOutput, &date, ASK_TIMEOUT).await;
-        // An older version takes the copy for new.
-        if let Err(error) = dated {
-            tracing::debug!(id, %error, "the copy of an output was not dated");
+    /// Asks a member what it has, unless it is known to be silent. This node counts as silent while its disk hangs.
+    async fn look_up(&self, id: u64, question: OutputQuestion) -> (u64, Result<Option<Piece>, NoResponse>) {
+        let normal = if id == self.options.id { READ_TIMEOUT } else { LOOKUP_TIMEOUT };
+        match self.reachability.timeout(id, normal) {
+            Some(within) => (id, self.output_of(id, question, within).await),
+            None => (id, Err(NoResponse)),
         }
     }
 
-    pub(in crate::raft) async fn date_output(
+    async fn output_of(
         &self,
-        OutputDate { run, written_ms }: OutputDate,
-    ) -> Result<(), PeerRefusal> {
-        let outputs = self.options.outputs.clone();
-        let dated = spawn_blocking(move || outputs.was_written(run, written_ms)).await;
-        dated.map_err(io::Error::other).flatten().map_err(|error| PeerRefusal::Failed(error.to_string()))
+        id: u64,
+        question: OutputQuestion,
+        within: Duration,
+    ) -> Result<Option<Piece>, NoResponse> {
+        let response = if id == self.options.id {
+            let Ok(response) = timeout(within, self.own_output(question)).await else {
+                self.reachability.timed_out(id);
+                return Err(NoResponse);
+            };
+            self.reachability.responded(id);
+            response.map_err(|error| error.to_string())
+        } else {
+            let membership = self.membership();
+            let member = membership.membership().get_node(&id).ok_or(NoResponse)?;
+            self.ask((id, member), Topic::Output, &question, within).await.map_err(|error| error.to_string())
+        };
+        response.map_err(|error| {
+            tracing::debug!(member = id, %error, "cannot read output from a member");
+            NoResponse
+        })
+    }
+
+    /// Whether the only gap in a member's copy is the middle that the stream limit dropped.
+    async fn is_trimmed(&self, id: u64, run: Run, stream: Stream) -> bool {
+        let request = InventoryRequest { runs: vec![run] };
+        let inventory: Option<Inventory> = if id == self.options.id {
+            timeout(LOOKUP_TIMEOUT, self.own_inventory(request.runs)).await.ok().and_then(Result::ok)
+        } else {
+            let membership = self.membership();
+            let Some(member) = membership.membership().get_node(&id) else { return false };
+            self.ask((id, member), Topic::OutputInventory, &request, LOOKUP_TIMEOUT).await.ok()
+        };
+        inventory.is_some_and(|inventory| inventory.holdings.iter().any(|holding| holding.stream(stream).is_trimmed))
     }
 }
 
-/// Of two copies the one that has the next bytes from `from` on is better, and then the longer one. One that ends before has
-/// none of them.
-fn reach(piece: &Piece, from: u64) -> (Option<Reverse<u64>>, u64, u64) {
+/// The better copy has the earliest bytes at or after `from`. Among equals, the longer one is better.
+fn rank(piece: &Piece, from: u64) -> (Option<Reverse<u64>>, u64, u64) {
     ((piece.whole_to > from).then_some(Reverse(piece.begins)), piece.whole_to, piece.end)
-}
-
-fn pause_after(bytes: usize) -> Duration {
-    COPY_PAUSE * bytes as u32 / PIECE_BYTES_MAX as u32
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn copies_pause_by_their_size_and_not_by_their_number() {
-        let pause = |copies: u32, bytes| (0..copies).map(|_| pause_after(bytes)).sum::<Duration>();
-        assert!(pause(1000, 2000) < Duration::from_millis(100));
-        assert_eq!(pause(20, PIECE_BYTES_MAX), Duration::from_secs(1));
-        assert_eq!(pause(80, PIECE_BYTES_MAX / 4), Duration::from_secs(1));
-    }
 }

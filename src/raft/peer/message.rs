@@ -59,6 +59,8 @@ pub enum Topic {
     Departure,
     /// As [`Self::Departure`].
     DateOutput,
+    /// Releases up to cc494421 reject this topic. The sender then falls back to [`Self::Output`].
+    OutputInventory,
 }
 
 /// Is part of every request. A node answers only requests for its own cluster, id and disk.
@@ -254,6 +256,12 @@ pub struct OutputQuestion {
     pub from: u64,
     /// How many bytes are wanted at most.
     pub most: u32,
+}
+
+/// Asks a member which parts of these outputs it stores intact. The response is a [`crate::output::Inventory`].
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct InventoryRequest {
+    pub runs: Vec<Run>,
 }
 
 /// Tells a member that another one, or it itself, is to be removed. It copies what would then be on one member only.

@@ -30,6 +30,72 @@ fn own(node: &Node, run: Run) -> Vec<u8> {
     text
 }
 
+/// Copies a node's output, and returns the member that received `run`.
+async fn replicated(cluster: &Cluster, node: &Node, run: Run) -> Node {
+    until("the output has a second copy", async || {
+        node.outputs().files().recheck_all();
+        node.outputs().replicate().await;
+        node.outputs().files().unreplicated() == 0
+    })
+    .await;
+    let holder = cluster.running().find(|other| other.id() != node.id() && !own(other, run).is_empty());
+    holder.expect("a member has it").clone()
+}
+
+/// Overwrites the only file of the first job with other bytes of the same length.
+fn corrupt(node: &Node) {
+    let mut files = std::fs::read_dir(node.outputs().files().root().join("0/1")).expect("readable");
+    let path = files.next().expect("a file").expect("readable").path();
+    let bytes: Vec<u8> = std::fs::read(&path).expect("readable").into_iter().map(|byte| !byte).collect();
+    std::fs::write(path, bytes).expect("written");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn removal_after_second_copy_was_deleted_copies_it_again() {
+    let cluster = Cluster::formed(3, RaftOptions::test()).await;
+    let (leader, gone) = (cluster.leader().await, cluster.follower().await);
+    written(&gone, run(1), b"text");
+    let holder = replicated(&cluster, &gone, run(1)).await;
+    std::fs::remove_dir_all(holder.outputs().files().root()).expect("removed");
+    assert_eq!(leader.remove(gone.id(), soon()).await, Ok(None));
+    assert!(cluster.running().any(|node| node.id() != gone.id() && own(node, run(1)) == b"text"));
+    drop((leader, gone, holder));
+    cluster.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn corrupt_copy_is_skipped_and_repaired() {
+    let cluster = Cluster::formed(3, RaftOptions::test()).await;
+    let node = cluster.leader().await;
+    written(&node, run(1), b"text");
+    let holder = replicated(&cluster, &node, run(1)).await;
+    corrupt(&node);
+    assert_eq!(own(&node, run(1)), b"");
+    assert_eq!(node.outputs().find(run(1), Stream::Stdout, 0, Some(4)).await.node, Some(holder.id()));
+    until("the copy is repaired", async || {
+        node.outputs().replicate().await;
+        own(&node, run(1)) == b"text"
+    })
+    .await;
+    drop((node, holder));
+    cluster.shutdown().await;
+}
+
+/// A member that was asked would be reported as unreachable.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn lookup_of_open_local_output_asks_no_member() {
+    let mut cluster = Cluster::formed(3, RaftOptions::test()).await;
+    cluster.halt(3).await;
+    let outputs = cluster.node(1).outputs();
+    outputs.files().put(run(1), Stream::Stdout, 0, b"text").expect("stored");
+    outputs.files().mark_local(run(1));
+    assert_eq!(outputs.find(run(1), Stream::Stdout, 4, None).await.unasked, BTreeSet::new());
+    outputs.files().end(run(1));
+    assert_eq!(outputs.find(run(1), Stream::Stdout, 4, None).await.unasked, BTreeSet::from([3]));
+    drop(outputs);
+    cluster.shutdown().await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn removed_member_leaves_its_outputs_to_those_that_stay() {
     let cluster = Cluster::formed(3, RaftOptions::test()).await;
@@ -37,9 +103,8 @@ async fn removed_member_leaves_its_outputs_to_those_that_stay() {
     let other = cluster.node(6 - leader.id() - gone.id()).clone();
     let (alone, shared) = (run(1), run(2));
     written(&gone, alone, b"only there");
-    for (node, copy) in [(&gone, &other), (&other, &gone)] {
+    for node in [&gone, &other] {
         written(node, shared, b"on two members");
-        node.outputs().files().has_copy(shared, copy.id()).expect("noted");
     }
     assert_eq!(leader.remove(gone.id(), soon()).await, Ok(None));
     let has_alone = [&leader, &other].map(|node| own(node, alone) == b"only there");
@@ -47,9 +112,8 @@ async fn removed_member_leaves_its_outputs_to_those_that_stay() {
     assert_eq!(own(&other, shared), b"on two members");
     // It may not have come to this one until then, and goes on by itself.
     until("there is a second copy", async || {
-        for single in other.outputs().files().singles(|id| id == leader.id()) {
-            other.outputs().copy(single.run).await;
-        }
+        other.outputs().files().recheck_unreplicated(&other.outputs().other_members());
+        other.outputs().replicate().await;
         own(&leader, shared) == b"on two members"
     })
     .await;
@@ -63,9 +127,8 @@ async fn removed_member_waits_for_its_own_outputs_only() {
     let cluster = Cluster::formed(3, RaftOptions::test()).await;
     let (leader, gone) = (cluster.leader().await, cluster.follower().await);
     let other = cluster.node(6 - leader.id() - gone.id()).clone();
-    for (node, copy) in [(&gone, &other), (&other, &gone)] {
+    for node in [&gone, &other] {
         written(node, run(1), b"on two members");
-        node.outputs().files().has_copy(run(1), copy.id()).expect("noted");
     }
     std::fs::write(leader.outputs().files().root(), "in the way").expect("written");
     let removing = leader.remove(gone.id(), Instant::now() + PATIENCE * 10);

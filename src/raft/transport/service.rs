@@ -9,7 +9,8 @@ use tokio::sync::Semaphore;
 use crate::raft::{
     core::NodeCore,
     peer::message::{
-        Departure, HasFile, Head, Leave, LevelQuestion, PeerRefusal, Probe, StatusQuestion, Topic, VersionQuestion,
+        Departure, HasFile, Head, InventoryRequest, Leave, LevelQuestion, PeerRefusal, Probe, StatusQuestion, Topic,
+        VersionQuestion,
     },
     transport::server::{encoded, failed, respond},
 };
@@ -32,11 +33,12 @@ pub async fn handle(core: Arc<NodeCore>, Head { envelope, topic }: Head, request
         }
         Topic::HasFile => respond(request, has_file).await,
         Topic::Output => respond(request, |range| core.own_output(range)).await,
-        Topic::KeepOutput => respond(request, |parcel| core.keep_output(envelope.from, parcel)).await,
+        Topic::KeepOutput => respond(request, |parcel| core.keep_output(parcel)).await,
         Topic::Departure => {
             respond(request, |departure: Departure| async move { Ok(core.copy_before(departure).await) }).await
         }
         Topic::DateOutput => respond(request, |date| core.date_output(date)).await,
+        Topic::OutputInventory => respond(request, |InventoryRequest { runs }| core.own_inventory(runs)).await,
         Topic::Append | Topic::Vote | Topic::PreVote | Topic::Transfer | Topic::ReadIndex | Topic::Snapshot => {
             encoded::<()>(&Err(failed("Raft requests are handled on the consensus thread")))
         }

@@ -1,0 +1,123 @@
+//! Verifies closed segments against the checksums in their names.
+//!
+//! A checksum covers a whole segment, but readers request small pieces. The first read therefore verifies the whole
+//! segment and caches a checksum for each chunk. Later reads verify only the chunks that they return. Caching just the
+//! result would serve bytes that were corrupted after the first read.
+
+use std::{
+    collections::HashMap,
+    fs::File,
+    io,
+    os::unix::fs::FileExt,
+    path::{Path, PathBuf},
+    sync::{Arc, Mutex, MutexGuard},
+};
+
+use bytes::Bytes;
+
+use super::layout::{Seal, Segment};
+
+const CHUNK_BYTES: u64 = 64 << 10;
+const CACHED_SEGMENTS_MAX: usize = 4096;
+
+#[derive(Debug, Default)]
+pub struct Verifier {
+    cache: Mutex<HashMap<PathBuf, Verification>>,
+}
+
+#[derive(Clone, Debug)]
+struct Verification {
+    /// The result applies only while the file has this change time.
+    changed: (i64, i64),
+    /// The checksum of each chunk, or `None` if the segment is corrupt.
+    chunks: Option<Arc<[u32]>>,
+}
+
+impl Verifier {
+    /// Whether the segment is known to be corrupt. Does not read the file.
+    pub fn is_corrupt(&self, segment: &Segment) -> bool {
+        let Some(seal) = segment.name.seal else { return false };
+        seal.bytes != segment.usage.length || self.cached(segment).is_some_and(|cached| cached.chunks.is_none())
+    }
+
+    /// Reads the segment unless a result is cached. Afterward, [`Self::is_corrupt`] is accurate.
+    pub fn verify(&self, segment: &Segment) -> io::Result<()> {
+        segment.name.seal.map_or(Ok(()), |seal| self.chunks(segment, seal).map(drop))
+    }
+
+    /// Reads `length` bytes at position `start` of the file. Returns `None` if the segment is corrupt.
+    pub fn read(&self, segment: &Segment, start: u64, length: u64) -> io::Result<Option<Bytes>> {
+        let Some(seal) = segment.name.seal else { return read_at(&segment.path, start, length).map(Some) };
+        let Some(chunks) = self.chunks(segment, seal)? else { return Ok(None) };
+        let first = start / CHUNK_BYTES;
+        let (from, to) = (first * CHUNK_BYTES, (start + length).next_multiple_of(CHUNK_BYTES).min(seal.bytes));
+        let bytes = read_at(&segment.path, from, to - from).inspect_err(|_| self.forget(segment))?;
+        let mut pairs = bytes.chunks(CHUNK_BYTES as usize).zip(&chunks[first as usize..]);
+        if !pairs.all(|(chunk, crc)| crc32c::crc32c(chunk) == *crc) {
+            self.remember(segment, None);
+            return Ok(None);
+        }
+        let skipped = (start - from) as usize;
+        Ok(Some(bytes.slice(skipped..skipped + length as usize)))
+    }
+
+    pub fn forget(&self, segment: &Segment) {
+        self.cache().remove(&segment.path);
+    }
+
+    fn chunks(&self, segment: &Segment, seal: Seal) -> io::Result<Option<Arc<[u32]>>> {
+        if let Some(cached) = self.cached(segment) {
+            return Ok(cached.chunks);
+        }
+        let mut chunks: Option<Arc<[u32]>> = None;
+        if seal.bytes == segment.usage.length {
+            let (crc, of_chunks) = checksums(&segment.path, seal.bytes)?;
+            chunks = (crc == seal.crc).then(|| Arc::from(of_chunks));
+        }
+        self.remember(segment, chunks.clone());
+        Ok(chunks)
+    }
+
+    fn cached(&self, segment: &Segment) -> Option<Verification> {
+        self.cache().get(&segment.path).filter(|cached| cached.changed == segment.changed).cloned()
+    }
+
+    fn remember(&self, segment: &Segment, chunks: Option<Arc<[u32]>>) {
+        if chunks.is_none() {
+            tracing::warn!(file = %segment.path.display(), "output file is corrupt and is treated as missing");
+        }
+        let mut cache = self.cache();
+        if cache.len() >= CACHED_SEGMENTS_MAX {
+            // Corrupt segments stay known until they are repaired, unless there are too many.
+            cache.retain(|_, cached| cached.chunks.is_none());
+            if cache.len() > CACHED_SEGMENTS_MAX / 2 {
+                cache.clear();
+            }
+        }
+        cache.insert(segment.path.clone(), Verification { changed: segment.changed, chunks });
+    }
+
+    fn cache(&self) -> MutexGuard<'_, HashMap<PathBuf, Verification>> {
+        self.cache.lock().expect("no holder of this lock panics")
+    }
+}
+
+/// The checksum of the first `length` bytes of a file, and the checksum of each chunk.
+pub fn checksums(path: &Path, length: u64) -> io::Result<(u32, Vec<u32>)> {
+    let file = File::open(path)?;
+    let mut buffer = vec![0; CHUNK_BYTES.min(length) as usize];
+    let (mut crc, mut chunks) = (0, Vec::new());
+    for start in (0..length).step_by(CHUNK_BYTES as usize) {
+        let chunk = &mut buffer[..CHUNK_BYTES.min(length - start) as usize];
+        file.read_exact_at(chunk, start)?;
+        crc = crc32c::crc32c_append(crc, chunk);
+        chunks.push(crc32c::crc32c(chunk));
+    }
+    Ok((crc, chunks))
+}
+
+fn read_at(path: &Path, start: u64, length: u64) -> io::Result<Bytes> {
+    let mut bytes = vec![0; length as usize];
+    File::open(path)?.read_exact_at(&mut bytes, start)?;
+    Ok(bytes.into())
+}

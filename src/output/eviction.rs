@@ -1,0 +1,193 @@
+//! Frees space by deleting the oldest output.
+//!
+//! Free space comes from [`disk_room`], which counts blocks and inodes. The queue uses the same measure, and has the
+//! lowest threshold. On a large disk:
+//!
+//! | free space | effect |
+//! |---|---|
+//! | below 1 GiB (the reserve) | a write must evict older output, and is rejected if there is none |
+//! | below 768 MiB (the floor) | output is evicted until the reserve is free again, even if nothing is written |
+//! | below 512 MiB | the queue rejects new jobs |
+
+use std::{io, sync::atomic::Ordering, time::Duration};
+
+use super::{
+    Capacity, Outputs, Run,
+    index::{AgeKey, Usage},
+    layout::BLOCK_BYTES,
+    store::lock,
+};
+use crate::storage::{DiskSpace, disk_room, disk_space};
+
+const RESERVE_BYTES_MAX: u64 = 1 << 30;
+/// Keeps the floor above the three log files that the queue needs on even the smallest disk.
+const RESERVE_BYTES_MIN: u64 = 80 << 20;
+/// Running commands may exceed the default size limit. This gives their readers and the second copy time to finish.
+const DEFAULT_LIMIT_GRACE: Duration = Duration::from_secs(30);
+/// On a read-only disk every deletion fails, so one eviction does not try them all.
+const FAILURES_MAX: usize = 16;
+
+/// Output that was deleted because of its age or to free space.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Evicted {
+    pub runs: usize,
+    pub bytes: u64,
+}
+
+/// The position of one eviction. It moves past runs that cannot be deleted.
+#[derive(Default)]
+struct Cursor {
+    after: Option<AgeKey>,
+    errors: Vec<io::Error>,
+}
+
+impl Outputs {
+    /// Evicts output that is too old, exceeds the size limit, or uses space that the queue needs. `now_ms` is the wall
+    /// clock. Continues after an error, and returns the first one.
+    pub fn enforce_limits(&self, now_ms: u64) -> io::Result<()> {
+        let limit = self.size_limit();
+        let grace = if self.limits.all_bytes.is_some() { Duration::ZERO } else { DEFAULT_LIMIT_GRACE };
+        let short_disk = self.disk().filter(|disk| disk.free < floor(*disk));
+        let mut deficit = short_disk.map_or(0, |disk| reserve(disk) - disk.free);
+        let mut cursor = Cursor::default();
+        loop {
+            // Locked per run, so that writes continue during a long eviction.
+            let writers = self.write_lock();
+            let Some((run, usage)) = self.next_victim(&cursor) else { break };
+            let age = Duration::from_millis(now_ms.saturating_sub(usage.written_ms));
+            let is_short = deficit > 0 && self.disk().is_some_and(|disk| disk.free < reserve(disk));
+            let is_over_limit = self.bytes() > limit && age >= grace;
+            if !is_short && !is_over_limit && age <= self.limits.age {
+                break;
+            }
+            deficit = deficit.saturating_sub(self.evict(run, usage, &mut cursor));
+            drop(writers);
+            std::thread::yield_now();
+        }
+        cursor.errors.into_iter().next().map_or(Ok(()), Err)
+    }
+
+    /// Returns what was evicted since the last call.
+    pub fn take_evicted(&self) -> Evicted {
+        std::mem::take(&mut *lock(&self.evicted))
+    }
+
+    /// Evicts output until a write of `bytes` fits. The caller holds the write lock.
+    pub(super) fn make_room(&self, bytes: u64) -> io::Result<()> {
+        // The write may create a directory and start a block.
+        let needed = bytes + 2 * BLOCK_BYTES;
+        let mut cursor = Cursor::default();
+        while let Some(limit) = self.limits.all_bytes.filter(|limit| self.bytes() + needed > *limit) {
+            let Some((run, usage)) = self.next_victim(&cursor) else {
+                let error = format!("running commands use all {} MB that output.node_mb allows", limit >> 20);
+                return Err(io::Error::other(error));
+            };
+            self.evict(run, usage, &mut cursor);
+        }
+        while let Some(disk) = self.disk() {
+            if let Some(credit) = admit(disk, needed, self.credit.load(Ordering::Relaxed)) {
+                self.credit.store(credit, Ordering::Relaxed);
+                break;
+            }
+            let Some((run, usage)) = self.next_victim(&cursor) else { return Err(no_space(disk)) };
+            let freed = self.evict(run, usage, &mut cursor);
+            self.credit.fetch_add(freed, Ordering::Relaxed);
+        }
+        Ok(())
+    }
+
+    /// What this store can accept as second copies.
+    pub(super) fn capacity(&self, now_ms: u64) -> Capacity {
+        if self.limits.stream_bytes == 0 {
+            return Capacity::default();
+        }
+        // The margins keep a copy from being evicted and sent again whenever usage fluctuates.
+        let below_limit = (self.size_limit() / 10 * 9).saturating_sub(self.bytes());
+        let on_disk = self.disk().map_or(u64::MAX, |disk| disk.free.saturating_sub(reserve(disk) / 8 * 9));
+        let oldest_ms = self.index().oldest(None).map(|(_, usage)| usage.written_ms);
+        Capacity {
+            free_bytes: below_limit.min(on_disk),
+            used_bytes: self.bytes(),
+            oldest_ms,
+            expired_ms: now_ms.saturating_sub(u64::try_from(self.limits.age.as_millis()).unwrap_or(u64::MAX)),
+        }
+    }
+
+    fn next_victim(&self, cursor: &Cursor) -> Option<(Run, Usage)> {
+        if cursor.errors.len() >= FAILURES_MAX { None } else { self.index().oldest(cursor.after) }
+    }
+
+    /// Returns the freed bytes.
+    fn evict(&self, run: Run, usage: Usage, cursor: &mut Cursor) -> u64 {
+        cursor.after = Some((usage.written_ms, run));
+        if let Err(error) = self.delete_files(run) {
+            cursor.errors.push(error);
+            return 0;
+        }
+        let mut evicted = lock(&self.evicted);
+        evicted.runs += 1;
+        evicted.bytes = evicted.bytes.saturating_add(usage.length);
+        usage.disk_bytes
+    }
+
+    fn size_limit(&self) -> u64 {
+        // The size in bytes. The total that `disk_room` reports shrinks when inodes become scarce.
+        let disk = || self.root().ancestors().find_map(|path| disk_space(path).ok()).filter(|disk| disk.total > 0);
+        self.limits.all_bytes.unwrap_or_else(|| disk().map_or(u64::MAX, |disk| disk.total / 10))
+    }
+
+    /// Measures the closest existing directory. Returns `None` if the file system reports no size.
+    fn disk(&self) -> Option<DiskSpace> {
+        self.root().ancestors().find_map(|path| disk_room(path).ok()).filter(|disk| disk.total > 0)
+    }
+}
+
+/// Decides whether a write fits, and returns the credit that remains after it.
+///
+/// Between the floor and the reserve, a write may use as much space as earlier writes have evicted. Requiring the full
+/// reserve would evict everything on file systems such as Btrfs and ZFS, which report freed space only seconds later.
+fn admit(disk: DiskSpace, needed: u64, credit: u64) -> Option<u64> {
+    if disk.free >= reserve(disk) + needed {
+        return Some(0);
+    }
+    credit.checked_sub(needed).filter(|_| disk.free >= floor(disk) + needed)
+}
+
+fn reserve(disk: DiskSpace) -> u64 {
+    (disk.total / 4).clamp(RESERVE_BYTES_MIN, RESERVE_BYTES_MAX).min(disk.total / 3 * 2)
+}
+
+fn floor(disk: DiskSpace) -> u64 {
+    reserve(disk) / 4 * 3
+}
+
+fn no_space(disk: DiskSpace) -> io::Error {
+    io::Error::other(match disk.files_left {
+        Some(inodes) => format!("the disk has only {inodes} free inodes"),
+        None => format!("the disk has less than {} MB free", reserve(disk) >> 20),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn disk(total_mb: u64, free_mb: u64) -> DiskSpace {
+        DiskSpace { free: free_mb << 20, total: total_mb << 20, files_left: None }
+    }
+
+    #[test]
+    fn floor_on_any_disk_is_above_the_threshold_of_the_queue() {
+        for (total_mb, queue_mb) in [(100, 48), (200, 48), (400, 50), (1024, 128), (4096, 512), (100_000, 512)] {
+            assert!(floor(disk(total_mb, 0)) > queue_mb << 20, "{total_mb} MB");
+        }
+    }
+
+    #[test]
+    fn write_below_the_reserve_needs_credit_and_stops_at_the_floor() {
+        assert_eq!(admit(disk(400, 101), 1000, 5000), Some(0));
+        assert_eq!(admit(disk(400, 100), 1000, 0), None);
+        assert_eq!(admit(disk(400, 90), 1000, 5000), Some(4000));
+        assert_eq!(admit(disk(400, 75), 1000, 5000), None);
+    }
+}

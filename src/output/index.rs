@@ -1,0 +1,272 @@
+//! An in-memory summary of the stored output, so that eviction, replication and metrics need no directory scan.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound,
+    time::{Duration, Instant},
+};
+
+use super::Run;
+use crate::queue::ids::{JobId, LeaseId};
+
+/// How long a comparison with the other members stays valid for a run that is being uploaded.
+const COMPARISON_LIFETIME: Duration = Duration::from_secs(2);
+
+/// The size and age of a segment, or of all segments of a run.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+pub struct Usage {
+    /// The allocated blocks, in bytes.
+    pub disk_bytes: u64,
+    pub length: u64,
+    /// When the last byte was written, in milliseconds since the Unix epoch.
+    pub written_ms: u64,
+}
+
+/// A closed run whose second copy needs to be verified or created.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DueRun {
+    pub run: Run,
+    pub usage: Usage,
+    /// The member that had a copy at the last check.
+    pub holder: Option<u64>,
+}
+
+/// Orders runs from oldest to newest.
+pub type AgeKey = (u64, Run);
+
+#[derive(Debug, Default)]
+pub struct Index {
+    entries: BTreeMap<Run, Entry>,
+    /// Runs that can still grow. They are neither evicted nor replicated.
+    open: BTreeMap<Run, Activity>,
+    by_age: BTreeSet<AgeKey>,
+    due: BTreeSet<AgeKey>,
+    /// Jobs with new output since [`Self::take_changed`].
+    changed: BTreeSet<JobId>,
+    disk_bytes: u64,
+    /// The number of entries without a second copy, including open ones.
+    unreplicated: usize,
+}
+
+#[derive(Clone, Copy, Debug, Default)]
+struct Entry {
+    usage: Usage,
+    holder: Option<u64>,
+    /// A hash of the file metadata at the time when all checksums last matched.
+    fingerprint: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Activity {
+    written_at: Instant,
+    /// The command runs on this machine.
+    is_local: bool,
+    /// When the other members last had nothing newer.
+    compared_at: Option<Instant>,
+}
+
+impl Entry {
+    fn is_unreplicated(&self) -> bool {
+        self.holder.is_none() && self.usage.length > 0
+    }
+}
+
+/// Stored files.
+impl Index {
+    pub fn disk_bytes(&self) -> u64 {
+        self.disk_bytes
+    }
+
+    pub fn run_count(&self) -> usize {
+        self.entries.len()
+    }
+
+    /// Each run with files, and whether it is open.
+    pub fn runs(&self) -> Vec<(Run, bool)> {
+        self.entries.keys().map(|run| (*run, self.is_open(*run))).collect()
+    }
+
+    pub fn jobs(&self) -> BTreeSet<JobId> {
+        self.entries.keys().map(|run| run.job).collect()
+    }
+
+    pub fn usage_of(&self, job: JobId) -> BTreeMap<LeaseId, Usage> {
+        let runs = self.entries.range(Run { job, lease: LeaseId(0) }..=Run { job, lease: LeaseId(u64::MAX) });
+        runs.map(|(run, entry)| (run.lease, entry.usage)).collect()
+    }
+
+    /// Replaces the entries of a job with the result of a listing.
+    pub fn set_usage(&mut self, job: JobId, attempts: &BTreeMap<LeaseId, Usage>) {
+        for lease in self.usage_of(job).into_keys().filter(|lease| !attempts.contains_key(lease)) {
+            self.remove(Run { job, lease });
+        }
+        for (&lease, &usage) in attempts {
+            let run = Run { job, lease };
+            let (entry, is_due) = self.remove(run).unwrap_or_default();
+            if entry.usage.length == usage.length {
+                self.insert(run, Entry { usage, ..entry }, is_due);
+            } else {
+                self.insert(run, Entry { usage, ..Entry::default() }, true);
+                self.changed.insert(job);
+            }
+        }
+        if attempts.is_empty() {
+            self.changed.remove(&job);
+        }
+    }
+
+    /// Accounts for a write that changed the size of a stream from `before` to `after`.
+    pub fn resize(&mut self, run: Run, before: u64, after: u64) {
+        if before != after {
+            let (mut entry, is_due) = self.remove(run).unwrap_or_default();
+            entry.usage.disk_bytes = (entry.usage.disk_bytes + after).saturating_sub(before);
+            self.insert(run, entry, is_due);
+        }
+    }
+
+    /// The oldest closed run that is newer than `after`.
+    pub fn oldest(&self, after: Option<AgeKey>) -> Option<(Run, Usage)> {
+        let start = after.map_or(Bound::Unbounded, Bound::Excluded);
+        let (_, run) = self.by_age.range((start, Bound::Unbounded)).find(|(_, run)| !self.is_open(*run))?;
+        Some((*run, self.entries.get(run)?.usage))
+    }
+
+    pub fn take_changed(&mut self) -> BTreeSet<JobId> {
+        std::mem::take(&mut self.changed)
+    }
+
+    pub fn clear(&mut self) {
+        *self = Self::default();
+    }
+
+    /// Returns the entry, and whether it was due for a check.
+    fn remove(&mut self, run: Run) -> Option<(Entry, bool)> {
+        let entry = self.entries.remove(&run)?;
+        let key = (entry.usage.written_ms, run);
+        self.by_age.remove(&key);
+        self.disk_bytes -= entry.usage.disk_bytes;
+        self.unreplicated -= usize::from(entry.is_unreplicated());
+        Some((entry, self.due.remove(&key)))
+    }
+
+    fn insert(&mut self, run: Run, entry: Entry, is_due: bool) {
+        let key = (entry.usage.written_ms, run);
+        self.by_age.insert(key);
+        if is_due {
+            self.due.insert(key);
+        }
+        self.disk_bytes += entry.usage.disk_bytes;
+        self.unreplicated += usize::from(entry.is_unreplicated());
+        self.entries.insert(run, entry);
+    }
+}
+
+/// Open runs.
+impl Index {
+    pub fn is_open(&self, run: Run) -> bool {
+        self.open.contains_key(&run)
+    }
+
+    /// Opens the run if necessary, and records a write.
+    pub fn touch(&mut self, run: Run) {
+        let written_at = Instant::now();
+        let new = Activity { written_at, is_local: false, compared_at: None };
+        self.open.entry(run).or_insert(new).written_at = written_at;
+    }
+
+    pub fn close(&mut self, run: Run) {
+        self.open.remove(&run);
+        if self.entries.contains_key(&run) {
+            self.changed.insert(run.job);
+        }
+    }
+
+    /// Each open run, and the time since its last write.
+    pub fn open_runs(&self) -> Vec<(Run, Duration)> {
+        self.open.iter().map(|(run, activity)| (*run, activity.written_at.elapsed())).collect()
+    }
+
+    pub fn mark_local(&mut self, run: Run) {
+        if let Some(activity) = self.open.get_mut(&run) {
+            activity.is_local = true;
+        }
+    }
+
+    pub fn mark_compared(&mut self, run: Run) {
+        if let Some(activity) = self.open.get_mut(&run) {
+            activity.compared_at = Some(Instant::now());
+        }
+    }
+
+    pub fn is_local(&self, run: Run) -> bool {
+        self.open.get(&run).is_some_and(|activity| activity.is_local)
+    }
+
+    pub fn was_just_compared(&self, run: Run) -> bool {
+        let compared_at = self.open.get(&run).and_then(|activity| activity.compared_at);
+        compared_at.is_some_and(|at| at.elapsed() < COMPARISON_LIFETIME)
+    }
+}
+
+/// Second copies.
+impl Index {
+    /// The number of closed runs without a verified second copy.
+    pub fn unreplicated(&self) -> usize {
+        let open = self.open.keys().filter_map(|run| self.entries.get(run));
+        self.unreplicated - open.filter(|entry| entry.is_unreplicated()).count()
+    }
+
+    /// The closed runs that need a check, newest first.
+    pub fn due(&self) -> impl Iterator<Item = DueRun> {
+        let closed = self.due.iter().rev().map(|(_, run)| *run).filter(move |run| !self.is_open(*run));
+        closed.filter_map(move |run| {
+            let entry = self.entries.get(&run)?;
+            Some(DueRun { run, usage: entry.usage, holder: entry.holder })
+        })
+    }
+
+    /// Records the result of a check. Returns false, and leaves the run due, if its length has changed meanwhile.
+    pub fn record_holder(&mut self, checked: &DueRun, holder: Option<u64>) -> bool {
+        let Some((entry, is_due)) = self.remove(checked.run) else { return true };
+        let is_current = entry.usage.length == checked.usage.length;
+        if is_current {
+            self.insert(checked.run, Entry { holder, ..entry }, false);
+        } else {
+            self.insert(checked.run, entry, is_due);
+        }
+        is_current
+    }
+
+    pub fn recheck_all(&mut self) {
+        self.due = self.by_age.clone();
+    }
+
+    /// Schedules a check of every run that has no copy on one of `members`.
+    pub fn recheck_unreplicated(&mut self, members: &BTreeSet<u64>) {
+        self.unreplicated = 0;
+        for (run, entry) in &mut self.entries {
+            entry.holder = entry.holder.filter(|holder| members.contains(holder));
+            if entry.is_unreplicated() {
+                self.unreplicated += 1;
+                self.due.insert((entry.usage.written_ms, *run));
+            }
+        }
+    }
+
+    /// Schedules a check, which repairs the run.
+    pub fn mark_corrupt(&mut self, run: Run) {
+        if let Some((entry, _)) = self.remove(run) {
+            self.insert(run, Entry { fingerprint: None, ..entry }, true);
+        }
+    }
+
+    pub fn fingerprint(&self, run: Run) -> Option<u64> {
+        self.entries.get(&run)?.fingerprint
+    }
+
+    pub fn set_fingerprint(&mut self, run: Run, fingerprint: u64) {
+        if let Some(entry) = self.entries.get_mut(&run) {
+            entry.fingerprint = Some(fingerprint);
+        }
+    }
+}

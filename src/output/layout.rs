@@ -1,0 +1,205 @@
+//! The names of segment files and their directories.
+
+use std::{
+    collections::BTreeMap,
+    fs, io,
+    os::unix::fs::MetadataExt,
+    path::{Path, PathBuf},
+    time::Duration,
+};
+
+use nix::sys::{stat::futimens, time::TimeSpec};
+
+use super::{Stream, index::Usage};
+use crate::queue::ids::{JobId, LeaseId};
+
+/// The block size for estimates. Scans use the blocks that the file system reports.
+pub const BLOCK_BYTES: u64 = 4096;
+/// Job directories are grouped, because some file systems limit the number of subdirectories.
+const JOBS_PER_GROUP: u64 = 1000;
+/// The unit of `st_blocks`, regardless of the file system.
+const STAT_BLOCK_BYTES: u64 = 512;
+
+/// The length and checksum of a closed segment. They are part of the file name, so they cost no inode and survive any
+/// tool that copies files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Seal {
+    pub bytes: u64,
+    pub crc: u32,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct SegmentName {
+    pub lease: LeaseId,
+    pub stream: Stream,
+    pub offset: u64,
+    pub seal: Option<Seal>,
+}
+
+/// A segment file at the time of a listing.
+#[derive(Clone, Debug, Hash)]
+pub struct Segment {
+    pub name: SegmentName,
+    pub path: PathBuf,
+    pub usage: Usage,
+    /// The inode change time in seconds and nanoseconds, which reveals that something modified the file.
+    pub changed: (i64, i64),
+}
+
+/// The files in one job's directory.
+#[derive(Debug, Default)]
+pub struct Listing {
+    /// Sorted by offset.
+    pub segments: Vec<Segment>,
+    /// `LEASE.copy.MEMBER` files, in which older versions recorded second copies.
+    pub markers: Vec<PathBuf>,
+}
+
+impl SegmentName {
+    pub fn path_in(&self, directory: &Path) -> PathBuf {
+        let name = format!("{}.{}.{}", self.lease, self.stream.name(), self.offset);
+        match self.seal {
+            Some(Seal { bytes, crc }) => directory.join(format!("{name}.{bytes}-{crc:08x}")),
+            None => directory.join(name),
+        }
+    }
+
+    fn parse(name: &str) -> Option<Self> {
+        let mut parts = name.splitn(4, '.');
+        let lease = LeaseId(parts.next()?.parse().ok()?);
+        let stream = parts.next()?;
+        let stream = Stream::BOTH.into_iter().find(|known| known.name() == stream)?;
+        let offset = parts.next()?.parse().ok()?;
+        let seal = match parts.next() {
+            Some(seal) => {
+                let (bytes, crc) = seal.split_once('-')?;
+                Some(Seal { bytes: bytes.parse().ok()?, crc: u32::from_str_radix(crc, 16).ok()? })
+            }
+            None => None,
+        };
+        Some(Self { lease, stream, offset, seal })
+    }
+}
+
+impl Segment {
+    pub fn end(&self) -> u64 {
+        self.name.offset.saturating_add(self.usage.length)
+    }
+
+    fn new(name: SegmentName, path: PathBuf, metadata: &fs::Metadata) -> Self {
+        let usage = Usage {
+            disk_bytes: metadata.blocks() * STAT_BLOCK_BYTES,
+            length: metadata.len(),
+            written_ms: milliseconds(metadata.mtime(), metadata.mtime_nsec()),
+        };
+        Self { name, path, usage, changed: (metadata.ctime(), metadata.ctime_nsec()) }
+    }
+}
+
+impl Listing {
+    /// The usage of each attempt. The blocks of the directory count toward the first one.
+    pub fn usage(&self, directory: &Path) -> BTreeMap<LeaseId, Usage> {
+        let mut attempts = BTreeMap::<LeaseId, Usage>::new();
+        for segment in &self.segments {
+            let usage = attempts.entry(segment.name.lease).or_default();
+            usage.disk_bytes += segment.usage.disk_bytes;
+            usage.length = usage.length.saturating_add(segment.usage.length);
+            usage.written_ms = usage.written_ms.max(segment.usage.written_ms);
+        }
+        if let Some(first) = attempts.values_mut().next() {
+            first.disk_bytes += fs::metadata(directory).map_or(0, |metadata| metadata.blocks() * STAT_BLOCK_BYTES);
+        }
+        attempts
+    }
+}
+
+pub fn job_directory(root: &Path, job: JobId) -> PathBuf {
+    root.join((job.0 / JOBS_PER_GROUP).to_string()).join(job.to_string())
+}
+
+/// Lists the segments that `is_wanted` selects. Unknown files are ignored, and a missing directory is empty.
+pub fn list(directory: &Path, is_wanted: impl Fn(&SegmentName) -> bool) -> io::Result<Listing> {
+    'listing: loop {
+        let mut listing = Listing::default();
+        for entry in entries(directory)? {
+            let file_name = entry.file_name();
+            let Some(file_name) = file_name.to_str() else { continue };
+            if is_marker(file_name) {
+                listing.markers.push(entry.path());
+            }
+            let Some(name) = SegmentName::parse(file_name).filter(&is_wanted) else { continue };
+            match entry.metadata() {
+                Ok(metadata) if metadata.is_file() => {
+                    listing.segments.push(Segment::new(name, entry.path(), &metadata))
+                }
+                Ok(_) => {}
+                // A writer may have renamed the segment. Skipping it would show a gap that does not exist.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => continue 'listing,
+                Err(error) => return Err(error),
+            }
+        }
+        listing.segments.sort_by_key(|segment| segment.name.offset);
+        return Ok(listing);
+    }
+}
+
+/// The directories that contain job directories.
+pub fn groups(root: &Path) -> io::Result<Vec<fs::DirEntry>> {
+    let mut groups = entries(root)?;
+    groups.retain(|group| number(group).is_some());
+    Ok(groups)
+}
+
+pub fn jobs(group: &Path) -> io::Result<Vec<JobId>> {
+    Ok(entries(group)?.iter().filter_map(number).map(JobId).collect())
+}
+
+/// Removes a job's directory and its group, if they are empty.
+pub fn remove_empty_directories(job_directory: &Path) {
+    for directory in job_directory.ancestors().take(2) {
+        // The call fails if the directory is not empty, which is the check that is needed.
+        drop(fs::remove_dir(directory));
+    }
+}
+
+/// When a file or directory last changed, in milliseconds since the Unix epoch.
+pub fn changed_ms(path: &Path) -> Option<u64> {
+    fs::metadata(path).ok().map(|metadata| milliseconds(metadata.ctime(), metadata.ctime_nsec()))
+}
+
+/// Sets the modification time, which decides the order of eviction.
+pub fn set_written(path: &Path, written_ms: u64) -> io::Result<()> {
+    let at = TimeSpec::from(Duration::from_millis(written_ms));
+    Ok(futimens(fs::File::open(path)?, &TimeSpec::UTIME_OMIT, &at)?)
+}
+
+/// Treats the removal of something that does not exist as a success.
+pub fn ignore_missing(removed: io::Result<()>) -> io::Result<()> {
+    match removed {
+        Err(error) if is_missing(&error) => Ok(()),
+        removed => removed,
+    }
+}
+
+fn is_marker(name: &str) -> bool {
+    name.split_once(".copy.").is_some_and(|(lease, member)| lease.parse::<u64>().and(member.parse::<u64>()).is_ok())
+}
+
+fn number(entry: &fs::DirEntry) -> Option<u64> {
+    entry.file_name().to_str()?.parse().ok()
+}
+
+fn entries(directory: &Path) -> io::Result<Vec<fs::DirEntry>> {
+    match fs::read_dir(directory).and_then(|entries| entries.collect::<io::Result<Vec<_>>>()) {
+        Err(error) if is_missing(&error) => Ok(Vec::new()),
+        entries => entries,
+    }
+}
+
+fn is_missing(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::NotADirectory)
+}
+
+fn milliseconds(seconds: i64, nanoseconds: i64) -> u64 {
+    u64::try_from(seconds.saturating_mul(1000).saturating_add(nanoseconds / 1_000_000)).unwrap_or(0)
+}

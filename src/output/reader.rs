@@ -1,0 +1,110 @@
+//! Reads streams, and skips their corrupt segments.
+
+use std::{
+    io,
+    time::{Duration, Instant},
+};
+
+use super::{Outputs, Piece, Run, Stream, layout::Segment};
+
+/// How long a lookup verifies the segments that its caller is about to read. A response can then announce the right
+/// length. The budget keeps lookups fast on a slow disk, and reads verify their bytes in any case.
+const LOOKAHEAD_TIME: Duration = Duration::from_millis(200);
+/// Verifying a larger segment could exceed [`LOOKAHEAD_TIME`] by too much.
+const LOOKAHEAD_SEGMENT_BYTES_MAX: u64 = 16 << 20;
+
+impl Outputs {
+    /// Reads at most `most` bytes of a stream, starting at `from` or at the next stored byte. Returns `None` if nothing
+    /// of the stream is here. With `most` of 0, this is a lookup of the stored range.
+    pub fn read(&self, run: Run, stream: Stream, from: u64, most: usize) -> io::Result<Option<Piece>> {
+        // Checked first, so that a run that is reported as closed has all its bytes in the listing.
+        let is_open = self.index().is_open(run);
+        loop {
+            match self.read_listed(run, stream, from, most as u64) {
+                // A writer renamed or dropped a segment after the listing.
+                Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+                piece => return Ok(piece?.map(|piece| Piece { is_open, ..piece })),
+            }
+        }
+    }
+
+    /// Records that the command of an open run executes on this machine.
+    pub fn mark_local(&self, run: Run) {
+        self.index().mark_local(run);
+    }
+
+    /// Whether the run is open and its command executes on this machine. No other member can have more of it.
+    pub fn is_local(&self, run: Run) -> bool {
+        self.index().is_local(run)
+    }
+
+    /// Records that no other member has more of an open run.
+    pub fn mark_compared(&self, run: Run) {
+        self.index().mark_compared(run);
+    }
+
+    /// Whether [`Self::mark_compared`] was called recently. It expires, because a worker can switch to another node.
+    pub fn was_just_compared(&self, run: Run) -> bool {
+        self.index().was_just_compared(run)
+    }
+
+    pub(super) fn is_usable(&self, segment: &Segment) -> bool {
+        segment.usage.length > 0 && !self.verifier.is_corrupt(segment)
+    }
+
+    fn read_listed(&self, run: Run, stream: Stream, from: u64, most: u64) -> io::Result<Option<Piece>> {
+        let mut segments = self.segments(run)?;
+        segments.retain(|segment| segment.name.stream == stream);
+        if most == 0 {
+            self.verify_ahead(&segments, from)?;
+        }
+        if segments.iter().any(|segment| self.verifier.is_corrupt(segment)) {
+            self.index().mark_corrupt(run);
+        }
+        segments.retain(|segment| self.is_usable(segment));
+        loop {
+            let Some(piece) = locate(&segments, from) else { return Ok(None) };
+            let next = segments.iter().position(|segment| segment.end() > from);
+            let Some(next) = next.filter(|_| most > 0) else { return Ok(Some(piece)) };
+            let segment = &segments[next];
+            let (start, length) = (piece.begins - segment.name.offset, most.min(segment.end() - piece.begins));
+            if let Some(bytes) = self.verifier.read(segment, start, length)? {
+                return Ok(Some(Piece { bytes, ..piece }));
+            }
+            self.index().mark_corrupt(run);
+            segments.remove(next);
+        }
+    }
+
+    fn verify_ahead(&self, segments: &[Segment], from: u64) -> io::Result<()> {
+        let started = Instant::now();
+        for segment in segments.iter().filter(|segment| segment.end() > from) {
+            if started.elapsed() > LOOKAHEAD_TIME || segment.usage.length > LOOKAHEAD_SEGMENT_BYTES_MAX {
+                break;
+            }
+            self.verifier.verify(segment)?;
+        }
+        Ok(())
+    }
+}
+
+/// The start and end of each contiguous range. Segments can overlap if an operator merged the files of two nodes.
+pub(super) fn ranges(segments: &[Segment]) -> Vec<(u64, u64)> {
+    let mut ranges: Vec<(u64, u64)> = Vec::new();
+    for segment in segments {
+        match ranges.last_mut() {
+            Some((_, end)) if segment.name.offset <= *end => *end = segment.end().max(*end),
+            _ => ranges.push((segment.name.offset, segment.end())),
+        }
+    }
+    ranges
+}
+
+/// Describes the stored range at or after `from`, without its bytes.
+fn locate(segments: &[Segment], from: u64) -> Option<Piece> {
+    let ranges = ranges(segments);
+    let &(_, end) = ranges.last()?;
+    let next = ranges.into_iter().find(|(_, to)| *to > from);
+    let (begins, whole_to) = next.map_or((end, end), |(start, to)| (start.max(from), to));
+    Some(Piece { begins, whole_to, end, ..Piece::default() })
+}

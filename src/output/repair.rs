@@ -1,0 +1,59 @@
+//! Overwrites corrupt segments with bytes from another copy.
+//!
+//! The repair happens in place. An interrupted or wrong repair leaves a segment that still fails its checksum.
+
+use std::{fs::OpenOptions, io, ops::Range, os::unix::fs::FileExt};
+
+use super::{
+    Outputs, Run, Stream,
+    checksum::checksums,
+    layout::{self, Seal, Segment},
+};
+
+#[derive(Clone, Debug)]
+pub struct CorruptSegment {
+    run: Run,
+    segment: Segment,
+    seal: Seal,
+}
+
+impl CorruptSegment {
+    pub fn stream(&self) -> Stream {
+        self.segment.name.stream
+    }
+
+    /// The part of the stream that the segment should contain.
+    pub fn range(&self) -> Range<u64> {
+        self.segment.name.offset..self.segment.name.offset.saturating_add(self.seal.bytes)
+    }
+}
+
+impl Outputs {
+    /// The segments of a run that are known to be corrupt.
+    pub fn corrupt_segments(&self, run: Run) -> io::Result<Vec<CorruptSegment>> {
+        let corrupt = self.segments(run)?.into_iter().filter(|segment| self.verifier.is_corrupt(segment));
+        Ok(corrupt.filter_map(|segment| segment.name.seal.map(|seal| CorruptSegment { run, segment, seal })).collect())
+    }
+
+    /// Writes the bytes at stream offset `offset`, which must lie in [`CorruptSegment::range`].
+    pub fn overwrite(&self, corrupt: &CorruptSegment, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        let _writers = self.write_lock();
+        if offset + bytes.len() as u64 > corrupt.segment.end() {
+            self.make_room(bytes.len() as u64)?;
+        }
+        let file = OpenOptions::new().write(true).open(&corrupt.segment.path)?;
+        file.write_all_at(bytes, offset - corrupt.segment.name.offset)
+    }
+
+    /// Completes a repair, and returns whether the segment matches its checksum now.
+    pub fn finish_repair(&self, corrupt: &CorruptSegment) -> io::Result<bool> {
+        let CorruptSegment { run, segment, seal } = corrupt;
+        let writers = self.write_lock();
+        OpenOptions::new().write(true).open(&segment.path)?.set_len(seal.bytes)?;
+        layout::set_written(&segment.path, segment.usage.written_ms)?;
+        self.refresh(run.job)?;
+        drop(writers);
+        self.verifier.forget(segment);
+        Ok(checksums(&segment.path, seal.bytes)?.0 == seal.crc)
+    }
+}

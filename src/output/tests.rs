@@ -1,0 +1,367 @@
+//! Tests of the store through its public methods and its files.
+
+use std::{
+    collections::BTreeSet,
+    fs,
+    os::unix::fs::{FileExt, MetadataExt, PermissionsExt},
+    path::{Path, PathBuf},
+    sync::{Arc, RwLock},
+};
+
+use futures::FutureExt;
+use tempfile::TempDir;
+
+use super::*;
+
+const RUN: Run = Run { job: JobId(12_345), lease: LeaseId(678) };
+const SEGMENT: u64 = 100_000;
+
+fn outputs(limits: Limits) -> (TempDir, Outputs) {
+    let directory = TempDir::new().expect("a directory");
+    let outputs = Outputs::new(directory.path().join("output"), limits);
+    (directory, outputs)
+}
+
+fn numbered(number: u64) -> Run {
+    Run { job: JobId(number), lease: LeaseId(number) }
+}
+
+/// Everything that is stored, with the size of each gap in brackets.
+fn text(outputs: &Outputs, run: Run, stream: Stream) -> String {
+    let (mut text, mut at) = (String::new(), 0);
+    while let Some(piece) = outputs.read(run, stream, at, 7).expect("readable") {
+        if piece.begins > at {
+            text += &format!("[{}]", piece.begins - at);
+        }
+        if piece.bytes.is_empty() {
+            break;
+        }
+        text += std::str::from_utf8(&piece.bytes).expect("text");
+        at = piece.begins + piece.bytes.len() as u64;
+    }
+    text
+}
+
+fn finish(outputs: &Outputs, run: Run, bytes: &[u8]) {
+    outputs.put(run, Stream::Stdout, 0, bytes).expect("stored");
+    outputs.end(run);
+}
+
+/// Bytes that a compressing file system cannot shrink.
+fn noise(length: u64) -> Vec<u8> {
+    (0..length).map(|_| rand::random()).collect()
+}
+
+/// A store with three closed segments of [`RUN`], and their content.
+fn three_segments() -> (TempDir, Outputs, Vec<u8>) {
+    let (directory, outputs) = outputs(Limits { stream_bytes: 16 * SEGMENT, ..Limits::default() });
+    let bytes = noise(3 * SEGMENT - 5);
+    finish(&outputs, RUN, &bytes);
+    (directory, outputs, bytes)
+}
+
+fn segment_path(outputs: &Outputs, offset: u64) -> PathBuf {
+    let segments = outputs.segments(RUN).expect("readable");
+    segments.into_iter().find(|segment| segment.name.offset == offset).expect("it exists").path
+}
+
+fn flip_byte(path: &Path, position: u64) {
+    let byte = fs::read(path).expect("readable")[position as usize];
+    let file = fs::OpenOptions::new().write(true).open(path).expect("writable");
+    file.write_all_at(&[!byte], position).expect("written");
+}
+
+fn holding(outputs: &Outputs) -> Holding {
+    outputs.inventory(&[RUN], 0).holdings.remove(0)
+}
+
+fn stored_jobs(outputs: &Outputs) -> Vec<u64> {
+    outputs.jobs().into_iter().map(|job| job.0).collect()
+}
+
+#[test]
+fn pieces_that_come_twice_or_overlap_change_nothing() {
+    let (_directory, outputs) = outputs(Limits::default());
+    for (offset, bytes) in [(0, "one "), (4, "two "), (0, "one "), (2, "e two three "), (4, "two ")] {
+        outputs.put(RUN, Stream::Stdout, offset, bytes.as_bytes()).expect("kept");
+    }
+    outputs.put(RUN, Stream::Stderr, 0, b"other").expect("kept");
+    assert_eq!(text(&outputs, RUN, Stream::Stdout), "one two three ");
+    assert_eq!(text(&outputs, RUN, Stream::Stderr), "other");
+    assert!(outputs.read(RUN, Stream::Stdout, 0, 1).expect("readable").expect("there").is_open);
+    outputs.end(RUN);
+    assert!(!outputs.read(RUN, Stream::Stdout, 0, 1).expect("readable").expect("there").is_open);
+    // After a restart of the process.
+    outputs.put(RUN, Stream::Stdout, 8, b"three four").expect("kept");
+    assert_eq!(text(&outputs, RUN, Stream::Stdout), "one two three four");
+}
+
+#[test]
+fn missing_piece_leaves_a_gap_of_its_size() {
+    let (_directory, outputs) = outputs(Limits::default());
+    outputs.put(RUN, Stream::Stdout, 3, b"begin").expect("kept");
+    outputs.put(RUN, Stream::Stdout, 18, b"end").expect("kept");
+    assert_eq!(text(&outputs, RUN, Stream::Stdout), "[3]begin[10]end");
+    let piece = outputs.read(RUN, Stream::Stdout, 0, 100).expect("readable").expect("there");
+    assert_eq!((piece.begins, piece.whole_to, piece.end), (3, 8, 21));
+}
+
+#[test]
+fn long_stream_keeps_its_beginning_and_its_end() {
+    const SEGMENT_BYTES: u64 = 100_000;
+    let (_directory, outputs) = outputs(Limits { stream_bytes: 16 * SEGMENT_BYTES, ..Limits::default() });
+    let chunk: Vec<u8> = (0..130_000).map(|at: u32| (at % 251) as u8).collect();
+    let total = 100 * SEGMENT_BYTES + 5;
+    let mut at = 0;
+    while at < total {
+        let length = (chunk.len() as u64).min(total - at);
+        outputs.put(RUN, Stream::Stdout, at, &chunk[..length as usize]).expect("kept");
+        at += length;
+    }
+    let first = outputs.read(RUN, Stream::Stdout, 0, 3).expect("readable").expect("there");
+    assert_eq!((&first.bytes[..], first.whole_to, first.end), (&[0, 1, 2][..], 8 * SEGMENT_BYTES, total));
+    let next = outputs.read(RUN, Stream::Stdout, first.whole_to, 1).expect("readable").expect("there");
+    assert_eq!((next.begins, next.whole_to), (93 * SEGMENT_BYTES, total));
+}
+
+#[test]
+fn only_the_nodes_user_can_read_it_and_it_goes_with_its_job() {
+    let (_directory, outputs) = outputs(Limits::default());
+    outputs.put(RUN, Stream::Stdout, 0, b"secret").expect("kept");
+    let file = outputs.root().join("12/12345/678.stdout.0");
+    let mode = |path: &Path| fs::metadata(path).expect("there").permissions().mode() & 0o777;
+    assert_eq!((mode(&file), mode(file.parent().expect("a directory"))), (0o600, 0o700));
+    for _ in 0..2 {
+        outputs.job_is_deleted(RUN.job);
+        outputs.tidy().expect("removed");
+    }
+    assert_eq!(outputs.read(RUN, Stream::Stdout, 0, 1).expect("readable"), None);
+}
+
+#[test]
+fn streams_that_grow_keep_no_file_open() {
+    let (_directory, outputs) = outputs(Limits::default());
+    let run = |number| Run { job: JobId(number), lease: LeaseId(number) };
+    for (offset, part) in [(0, "one "), (4, "two")] {
+        for number in 1..=100 {
+            outputs.put(run(number), Stream::Stdout, offset, part.as_bytes()).expect("kept");
+        }
+    }
+    let root = outputs.root().canonicalize().expect("there");
+    let open = fs::read_dir("/proc/self/fd").expect("readable").flatten();
+    let open = open.filter_map(|file| fs::read_link(file.path()).ok()).filter(|path| path.starts_with(&root));
+    assert_eq!((open.count(), text(&outputs, run(100), Stream::Stdout)), (0, "one two".to_owned()));
+}
+
+#[test]
+fn last_bytes_for_a_deleted_job_are_no_failure() {
+    let (_directory, outputs) = outputs(Limits::default());
+    outputs.put(RUN, Stream::Stdout, 0, b"one ").expect("kept");
+    outputs.job_is_deleted(RUN.job);
+    outputs.tidy().expect("removed");
+    outputs.put(RUN, Stream::Stdout, 4, b"two").expect("no failure");
+    assert_eq!((outputs.read(RUN, Stream::Stdout, 0, 1).expect("readable"), outputs.why_not()), (None, None));
+}
+
+#[test]
+fn what_cannot_be_written_is_news_once() {
+    let (directory, outputs) = outputs(Limits::default());
+    fs::write(directory.path().join("output"), "in the way").expect("written");
+    let is_news = |result: Result<(), NotKept>| result.expect_err("in the way").is_news;
+    assert!(is_news(outputs.put(RUN, Stream::Stdout, 0, b"one")));
+    assert!(!is_news(outputs.put(RUN, Stream::Stdout, 3, b"two")));
+    let why = outputs.why_not().expect("a moment ago");
+    assert!(why.starts_with(&format!("{}: ", outputs.root().display())), "{why}");
+    fs::remove_file(directory.path().join("output")).expect("out of the way");
+    let other = Run { lease: LeaseId(1), ..RUN };
+    outputs.put(other, Stream::Stdout, 0, b"one").expect("kept");
+    assert_eq!(outputs.why_not(), None);
+}
+
+#[test]
+fn read_of_corrupt_segment_reports_a_gap() {
+    for offset in [0, SEGMENT] {
+        let (_directory, outputs, bytes) = three_segments();
+        flip_byte(&segment_path(&outputs, offset), 70_000);
+        let piece = outputs.read(RUN, Stream::Stdout, offset + 1, 10).expect("readable").expect("stored");
+        let next = (offset + SEGMENT) as usize;
+        assert_eq!((piece.begins, &piece.bytes[..]), (offset + SEGMENT, &bytes[next..next + 10]));
+        assert!(holding(&outputs).has_corrupt_segments);
+    }
+}
+
+#[test]
+fn read_after_successful_verification_still_detects_corruption() {
+    let (_directory, outputs, bytes) = three_segments();
+    let read = || outputs.read(RUN, Stream::Stdout, 65_000, 6000).expect("readable").expect("stored");
+    assert_eq!(&read().bytes[..], &bytes[65_000..71_000]);
+    flip_byte(&segment_path(&outputs, 0), 70_000);
+    assert_eq!(read().begins, SEGMENT);
+}
+
+#[test]
+fn repair_of_truncated_segment_accepts_only_the_original_bytes() {
+    let (_directory, outputs, bytes) = three_segments();
+    fs::write(segment_path(&outputs, SEGMENT), b"short").expect("written");
+    assert_eq!(holding(&outputs).stdout.ranges, [(0, SEGMENT), (2 * SEGMENT, 3 * SEGMENT - 5)]);
+    let corrupt = outputs.corrupt_segments(RUN).expect("readable").remove(0);
+    assert_eq!(corrupt.range(), SEGMENT..2 * SEGMENT);
+    let size = SEGMENT as usize;
+    for (content, is_repaired) in [(&bytes[..size], false), (&bytes[size..2 * size], true)] {
+        outputs.overwrite(&corrupt, SEGMENT, content).expect("written");
+        assert_eq!(outputs.finish_repair(&corrupt).expect("readable"), is_repaired);
+    }
+    assert_eq!(holding(&outputs).stdout.ranges, [(0, 3 * SEGMENT - 5)]);
+}
+
+#[test]
+fn put_after_close_extends_the_checksum() {
+    let (_directory, outputs) = outputs(Limits::default());
+    finish(&outputs, RUN, b"12345");
+    finish(&outputs, RUN, b"123456789");
+    // The standard check value of CRC-32C.
+    assert_eq!(segment_path(&outputs, 0), outputs.root().join("12/12345/678.stdout.0.9-e3069283"));
+}
+
+/// The layout of release cc494421.
+#[test]
+fn scan_of_files_without_checksums_serves_them_and_removes_markers() {
+    let (_directory, outputs) = outputs(Limits::default());
+    let directory = outputs.root().join("12/12345");
+    fs::create_dir_all(&directory).expect("created");
+    for (name, content) in
+        [("678.stdout.0", "one "), ("678.stdout.4", "two"), ("678.stderr.0", "e"), ("678.copy.2", "")]
+    {
+        fs::write(directory.join(name), content).expect("written");
+    }
+    assert_eq!(Stream::BOTH.map(|stream| text(&outputs, RUN, stream)), ["one two", "e"]);
+    outputs.scan(0).expect("readable");
+    assert_eq!((outputs.unreplicated(), directory.join("678.copy.2").exists()), (1, false));
+    outputs.put(RUN, Stream::Stdout, 7, b" three").expect("stored");
+    outputs.end(RUN);
+    assert_eq!(text(&outputs, RUN, Stream::Stdout), "one two three");
+}
+
+#[test]
+fn put_after_files_were_deleted_continues_behind_a_gap() {
+    let (_directory, outputs) = outputs(Limits::default());
+    outputs.put(RUN, Stream::Stdout, 0, b"one ").expect("stored");
+    fs::remove_dir_all(outputs.root()).expect("removed");
+    outputs.put(RUN, Stream::Stdout, 4, b"two").expect("stored");
+    assert_eq!(text(&outputs, RUN, Stream::Stdout), "[4]two");
+}
+
+#[test]
+fn put_at_the_limit_evicts_the_oldest_closed_run() {
+    let (_directory, outputs) = outputs(Limits { all_bytes: Some(5 * SEGMENT), ..Limits::default() });
+    outputs.put(numbered(1), Stream::Stdout, 0, &noise(SEGMENT)).expect("stored");
+    for (number, written_ms) in [(2, 3000), (3, 1000), (4, 2000)] {
+        finish(&outputs, numbered(number), &noise(SEGMENT));
+        outputs.was_written(numbered(number), written_ms).expect("dated");
+    }
+    finish(&outputs, numbered(5), &noise(SEGMENT));
+    assert_eq!(stored_jobs(&outputs), [1, 2, 4, 5]);
+    assert_eq!(outputs.take_evicted(), Evicted { runs: 1, bytes: SEGMENT });
+}
+
+/// No piece starts at a segment boundary.
+#[test]
+fn running_stream_with_nothing_to_evict_stops_at_the_limit() {
+    let limit = 5 * SEGMENT;
+    let (_directory, outputs) =
+        outputs(Limits { stream_bytes: 16 * SEGMENT, all_bytes: Some(limit), ..Limits::default() });
+    let piece = noise(30_001);
+    let rejected = (0..50_u64).find(|count| outputs.put(RUN, Stream::Stdout, count * 30_001, &piece).is_err());
+    assert!(rejected.is_some_and(|count| count > 10), "{rejected:?}");
+    assert!(outputs.bytes() <= limit, "{}", outputs.bytes());
+}
+
+#[test]
+fn enforce_limits_evicts_expired_runs_only() {
+    let limits = Limits::default();
+    let (_directory, outputs) = outputs(limits);
+    for number in 1..=2 {
+        finish(&outputs, numbered(number), b"text");
+        outputs.was_written(numbered(number), number * 1000).expect("dated");
+    }
+    outputs.enforce_limits(limits.age.as_millis() as u64 + 1500).expect("deleted");
+    assert_eq!(stored_jobs(&outputs), [2]);
+}
+
+#[test]
+fn usage_counts_blocks_and_deletion_leaves_nothing() {
+    let (_directory, outputs) = outputs(Limits::default());
+    finish(&outputs, RUN, b"ab");
+    let paths = [segment_path(&outputs, 0), outputs.root().join("12/12345")];
+    let blocks: u64 = paths.iter().map(|path| fs::metadata(path).expect("it exists").blocks()).sum();
+    assert_eq!(outputs.bytes(), blocks * 512);
+    finish(&outputs, numbered(1), b"ab");
+    outputs.job_is_deleted(RUN.job);
+    outputs.tidy().expect("deleted");
+    outputs.remove_run(numbered(1)).expect("deleted");
+    assert_eq!((outputs.bytes(), outputs.unreplicated()), (0, 0));
+    assert_eq!(fs::read_dir(outputs.root()).expect("readable").count(), 0);
+}
+
+#[test]
+fn scan_after_manual_changes_corrects_the_index_and_removes_empty_directories() {
+    let (_directory, outputs) = outputs(Limits::default());
+    finish(&outputs, numbered(1), b"text");
+    fs::remove_dir_all(outputs.root().join("0/1")).expect("removed");
+    for directory in ["5/5000", "6", "7/7000"] {
+        fs::create_dir_all(outputs.root().join(directory)).expect("created");
+    }
+    fs::write(outputs.root().join("7/7000/1.stdout.0"), "copied in").expect("written");
+    outputs.scan(0).expect("readable");
+    assert_eq!((stored_jobs(&outputs), fs::read_dir(outputs.root()).expect("readable").count()), (vec![7000], 1));
+
+    let copying = outputs.root().join("8/8000");
+    fs::create_dir_all(&copying).expect("created");
+    outputs.scan(0).expect("readable");
+    assert!(copying.exists(), "a new directory may be about to receive files");
+    outputs.scan(u64::MAX).expect("readable");
+    assert!(!outputs.root().join("8").exists());
+}
+
+#[test]
+fn copy_on_a_former_member_becomes_due_again() {
+    let (_directory, outputs) = outputs(Limits::default());
+    outputs.put(RUN, Stream::Stdout, 0, b"text").expect("stored");
+    assert_eq!((outputs.unreplicated(), outputs.due_runs(10).len()), (0, 0), "it is still open");
+    outputs.end(RUN);
+    assert!(outputs.record_holder(&outputs.due_runs(10)[0], Some(2)));
+    for (member, count) in [(2, 0), (3, 1)] {
+        outputs.recheck_unreplicated(&BTreeSet::from([member]));
+        assert_eq!((outputs.unreplicated(), outputs.due_runs(10).len()), (count, count));
+    }
+}
+
+#[test]
+fn full_member_accepts_only_copies_newer_than_its_oldest_output() {
+    let full = Capacity { free_bytes: 0, used_bytes: 1000, oldest_ms: Some(50), expired_ms: 10 };
+    let usage = |length, written_ms| Usage { disk_bytes: length, length, written_ms };
+    assert_eq!([usage(100, 60), usage(100, 40), usage(2000, 60)].map(|copy| full.accepts(copy)), [true, false, false]);
+    let roomy = Capacity { free_bytes: 100, ..full };
+    assert_eq!([usage(100, 40), usage(100, 5)].map(|copy| roomy.accepts(copy)), [true, false]);
+}
+
+#[test]
+fn hung_writes_leave_threads_for_reads_and_other_work() {
+    let (_directory, outputs) = outputs(Limits::default());
+    let (outputs, disk) = (Arc::new(outputs), Arc::new(RwLock::new(())));
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().max_blocking_threads(4).build();
+    let runtime = runtime.expect("a runtime");
+    let frozen = disk.write().expect("not poisoned");
+    let is_read = runtime.block_on(async {
+        for _ in 0..40 {
+            let disk = Arc::clone(&disk);
+            let writing = outputs.run_blocking(Lane::Write, move |_| Ok(disk.read().is_ok()));
+            // The caller gives up, as after a timeout.
+            assert!(writing.now_or_never().is_none());
+        }
+        let reading = outputs.run_blocking(Lane::Read, |_| Ok(()));
+        tokio::time::timeout(std::time::Duration::from_secs(30), reading).await.is_ok()
+    });
+    drop(frozen);
+    assert!(is_read);
+}

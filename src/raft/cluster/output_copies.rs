@@ -1,0 +1,311 @@
+//! Makes sure that a second member has an intact copy of each output.
+//!
+//! ```text
+//!   batch of due runs ──► inventory of every member ──► repair local corruption ──► copy what nobody else has
+//! ```
+
+use std::{collections::BTreeSet, time::Duration};
+
+use futures::future::join_all;
+use tokio::time::{Instant, sleep};
+
+use crate::{
+    output::{Capacity, CorruptSegment, DueRun, Holding, Inventory, Lane, Parcel, Piece, Run, Stream, StreamHolding},
+    raft::{
+        core::NodeCore,
+        peer::{
+            connections::CallError,
+            message::{InventoryRequest, OutputDate, OutputQuestion, PeerRefusal, StatusQuestion, StatusReply, Topic},
+        },
+        types::Member,
+    },
+};
+
+const BATCH_RUNS: usize = 512;
+/// A batch ends after this time, because its inventories become stale and newer output may be waiting.
+const BATCH_TIME: Duration = Duration::from_secs(1);
+const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
+/// Long enough for one piece on a slow link.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// The pause after each MiB, which limits copying to 20 MiB per second.
+const PAUSE_PER_MIB: Duration = Duration::from_millis(50);
+const REPAIR_PIECE_BYTES: u64 = 1 << 18;
+/// How long a copy on an unreachable member still counts. A quick restart then causes no copying.
+const DOWNTIME_MAX: Duration = Duration::from_secs(30);
+/// A member that rejects this many copies gets no more in the same batch.
+const REJECTIONS_MAX: u32 = 3;
+/// Older versions do not report their capacity.
+const UNKNOWN_CAPACITY: Capacity = Capacity { free_bytes: u64::MAX, used_bytes: 0, oldest_ms: None, expired_ms: 0 };
+
+/// The result of one batch.
+#[derive(Clone, Copy, Debug, Default)]
+pub(in crate::raft) struct BatchOutcome {
+    pub has_more: bool,
+    /// The length of the output that no member accepted.
+    pub rejected_bytes: u64,
+}
+
+/// A member that responded with its inventory for the current batch.
+struct Target {
+    id: u64,
+    member: Member,
+    inventory: Inventory,
+    rejections: u32,
+}
+
+impl NodeCore {
+    /// The other members, without member `leaving`.
+    pub(in crate::raft) fn copy_targets(&self, leaving: Option<u64>) -> BTreeSet<u64> {
+        let membership = self.membership();
+        let members = membership.membership().nodes().map(|(&id, _)| id);
+        members.filter(|id| *id != self.options.id && Some(*id) != leaving).collect()
+    }
+
+    /// Verifies or creates the second copies of one batch of due runs. Copies on member `leaving` do not count. The
+    /// caller holds the replication lock.
+    pub(in crate::raft) async fn replicate_batch(&self, leaving: Option<u64>) -> BatchOutcome {
+        let (outputs, members) = (&self.options.outputs, self.copy_targets(leaving));
+        let batch = if members.is_empty() { Vec::new() } else { outputs.due_runs(BATCH_RUNS) };
+        if batch.is_empty() {
+            return BatchOutcome::default();
+        }
+        let mut runs: Vec<Run> = batch.iter().map(|due| due.run).collect();
+        let Ok(own) = self.own_inventory(runs.clone()).await else {
+            return BatchOutcome { has_more: false, rejected_bytes: outputs.due_bytes() };
+        };
+        runs.truncate(own.holdings.len());
+        let mut targets = self.query_targets(&members, &runs).await;
+        let count = targets.iter().map(|target| target.inventory.holdings.len()).fold(runs.len(), usize::min);
+
+        let mut outcome = BatchOutcome { has_more: count < batch.len() || count == BATCH_RUNS, rejected_bytes: 0 };
+        let deadline = Instant::now() + BATCH_TIME;
+        for (position, (due, own)) in batch.into_iter().zip(own.holdings).take(count).enumerate() {
+            if Instant::now() > deadline {
+                outcome.has_more = true;
+                break;
+            }
+            if own.has_corrupt_segments && self.repair(due.run, &targets).await {
+                // The run stays due, and the next batch compares its repaired files.
+                outcome.has_more = true;
+                continue;
+            }
+            let mut holder = None;
+            if !own.is_empty() {
+                let verified = targets.iter().find(|target| target.inventory.holdings[position].covers(&own));
+                holder = verified.map(|target| target.id);
+                if holder.is_none() && leaving.is_none() {
+                    holder = due.holder.filter(|id| members.contains(id) && self.is_briefly_down(*id));
+                }
+                if holder.is_none() {
+                    holder = self.place_copy(&due, &own, position, &mut targets).await;
+                }
+                if holder.is_none() {
+                    outcome.rejected_bytes += due.usage.length;
+                }
+            }
+            outcome.has_more |= !outputs.record_holder(&due, holder);
+        }
+        outcome
+    }
+
+    /// Copies what exists so far of the open runs, without verifying the result.
+    pub(in crate::raft) async fn copy_open_runs(&self) {
+        let mut runs = self.options.outputs.runs();
+        runs.retain(|(_, is_open)| *is_open);
+        let Some(&(first, _)) = runs.first() else { return };
+        let members = self.copy_targets(None);
+        let targets = self.query_targets(&members, &[first]).await;
+        for (run, _) in runs {
+            for target in &targets {
+                if self.send_copy(run, (target.id, &target.member)).await.is_ok() {
+                    break;
+                }
+            }
+        }
+    }
+
+    pub(in crate::raft) async fn own_inventory(&self, runs: Vec<Run>) -> Result<Inventory, PeerRefusal> {
+        let now_ms = self.options.clock.wall_ms();
+        let listing =
+            self.options.outputs.run_blocking(Lane::Background, move |outputs| Ok(outputs.inventory(&runs, now_ms)));
+        listing.await.map_err(|error| PeerRefusal::Failed(error.to_string()))
+    }
+
+    /// Stores a piece of a second copy.
+    pub(in crate::raft) async fn keep_output(&self, parcel: Parcel) -> Result<u64, PeerRefusal> {
+        self.options.outputs.receive(parcel).await.map_err(|error| PeerRefusal::Failed(error.to_string()))
+    }
+
+    pub(in crate::raft) async fn date_output(&self, date: OutputDate) -> Result<(), PeerRefusal> {
+        let OutputDate { run, written_ms } = date;
+        let dating =
+            self.options.outputs.run_blocking(Lane::Write, move |outputs| outputs.was_written(run, written_ms));
+        dating.await.map_err(|error| PeerRefusal::Failed(error.to_string()))
+    }
+
+    fn is_briefly_down(&self, id: u64) -> bool {
+        self.reachability.downtime(id).is_some_and(|downtime| downtime < DOWNTIME_MAX)
+    }
+
+    /// Returns the members that respond. The order starts after this node's ID, which spreads copies over the cluster.
+    async fn query_targets(&self, members: &BTreeSet<u64>, runs: &[Run]) -> Vec<Target> {
+        let mut queries = Vec::new();
+        for &id in members {
+            queries.push(self.query_target(id, runs));
+        }
+        let mut targets: Vec<Target> = join_all(queries).await.into_iter().flatten().collect();
+        targets.sort_by_key(|target| (target.id < self.options.id, target.id));
+        targets
+    }
+
+    async fn query_target(&self, id: u64, runs: &[Run]) -> Option<Target> {
+        let member = self.membership().membership().get_node(&id)?.clone();
+        // A status request detects a frozen member sooner than the inventory, which may take seconds.
+        let within = self.reachability.timeout(id, STATUS_TIMEOUT)?;
+        self.ask::<_, StatusReply>((id, &member), Topic::Status, &StatusQuestion, within).await.ok()?;
+        let inventory = self.inventory_of((id, &member), runs).await.ok()?;
+        (!inventory.holdings.is_empty()).then_some(Target { id, member, inventory, rejections: 0 })
+    }
+
+    async fn inventory_of(&self, peer: (u64, &Member), runs: &[Run]) -> Result<Inventory, CallError> {
+        let request = InventoryRequest { runs: runs.to_vec() };
+        match self.ask::<_, Inventory>(peer, Topic::OutputInventory, &request, REQUEST_TIMEOUT).await {
+            // An older version rejects the topic.
+            Err(CallError::Refused { refusal: PeerRefusal::Failed(_), .. }) => self.probe_inventory(peer, runs).await,
+            inventory => inventory,
+        }
+    }
+
+    /// Builds an inventory from one lookup per range, which older versions support.
+    async fn probe_inventory(&self, peer: (u64, &Member), runs: &[Run]) -> Result<Inventory, CallError> {
+        let deadline = Instant::now() + BATCH_TIME;
+        let mut holdings = Vec::new();
+        for &run in runs {
+            let stdout = self.probe_stream(peer, run, Stream::Stdout).await?;
+            let stderr = self.probe_stream(peer, run, Stream::Stderr).await?;
+            holdings.push(Holding { stdout, stderr, has_corrupt_segments: false });
+            if Instant::now() > deadline {
+                break;
+            }
+        }
+        Ok(Inventory { holdings, capacity: UNKNOWN_CAPACITY })
+    }
+
+    async fn probe_stream(&self, peer: (u64, &Member), run: Run, stream: Stream) -> Result<StreamHolding, CallError> {
+        let (mut holding, mut from) = (StreamHolding::default(), 0);
+        loop {
+            let question = OutputQuestion { run, stream, from, most: 0 };
+            let piece: Option<Piece> = self.ask(peer, Topic::Output, &question, REQUEST_TIMEOUT).await?;
+            let Some(piece) = piece.filter(|piece| piece.whole_to > from) else { return Ok(holding) };
+            holding.ranges.push((piece.begins, piece.whole_to));
+            if piece.whole_to >= piece.end {
+                return Ok(holding);
+            }
+            from = piece.whole_to;
+        }
+    }
+
+    /// Copies a run to the first target that accepts it, and returns that member. `position` is its index in the batch.
+    async fn place_copy(&self, due: &DueRun, own: &Holding, position: usize, targets: &mut [Target]) -> Option<u64> {
+        // Completing a partial copy is cheaper than starting another.
+        let mut order: Vec<usize> = (0..targets.len()).collect();
+        order.sort_by_key(|index| targets[*index].inventory.holdings[position].is_empty());
+        for index in order {
+            let target = &mut targets[index];
+            if target.rejections >= REJECTIONS_MAX || !target.inventory.capacity.accepts(due.usage) {
+                continue;
+            }
+            match self.copy_and_verify(due, own, (target.id, &target.member)).await {
+                Ok(true) => {
+                    let capacity = &mut target.inventory.capacity;
+                    capacity.free_bytes = capacity.free_bytes.saturating_sub(due.usage.disk_bytes);
+                    return Some(target.id);
+                }
+                // The member's copy has a gap, which appending cannot fill.
+                Ok(false) => {}
+                Err(error) => {
+                    tracing::debug!(member = target.id, job = due.run.job.0, %error, "cannot copy output");
+                    let is_rejection = matches!(error, CallError::Refused { .. });
+                    target.rejections = if is_rejection { target.rejections + 1 } else { REJECTIONS_MAX };
+                }
+            }
+        }
+        None
+    }
+
+    async fn copy_and_verify(&self, due: &DueRun, own: &Holding, peer: (u64, &Member)) -> Result<bool, CallError> {
+        self.send_copy(due.run, peer).await?;
+        let date = OutputDate { run: due.run, written_ms: due.usage.written_ms };
+        if let Err(error) = self.ask::<_, ()>(peer, Topic::DateOutput, &date, REQUEST_TIMEOUT).await {
+            tracing::debug!(member = peer.0, %error, "cannot set the age of an output copy");
+        }
+        let inventory = self.inventory_of(peer, &[due.run]).await?;
+        Ok(inventory.holdings.first().is_some_and(|copy| copy.covers(own)))
+    }
+
+    async fn send_copy(&self, run: Run, peer: (u64, &Member)) -> Result<(), CallError> {
+        let mut next = [0; 2];
+        let send = |parcel: Parcel| async move {
+            let stored = self.ask::<_, u64>(peer, Topic::KeepOutput, &parcel, REQUEST_TIMEOUT).await;
+            sleep(pause_after(parcel.bytes.len())).await;
+            stored
+        };
+        while !self.options.outputs.send((run, false), &mut next, send).await? {}
+        Ok(())
+    }
+
+    /// Repairs the corrupt segments of a run from other copies. Returns whether any segment was repaired.
+    async fn repair(&self, run: Run, targets: &[Target]) -> bool {
+        let listing = self.options.outputs.run_blocking(Lane::Background, move |outputs| outputs.corrupt_segments(run));
+        let mut is_repaired = false;
+        for corrupt in listing.await.unwrap_or_default() {
+            for target in targets {
+                if self.repair_segment(run, &corrupt, (target.id, &target.member)).await == Some(true) {
+                    tracing::info!(job = run.job.0, member = target.id, "repaired a corrupt output file from a member");
+                    is_repaired = true;
+                    break;
+                }
+            }
+        }
+        is_repaired
+    }
+
+    /// Returns whether the segment is intact now, or `None` if its bytes could not be fetched or written.
+    async fn repair_segment(&self, run: Run, corrupt: &CorruptSegment, peer: (u64, &Member)) -> Option<bool> {
+        let (outputs, range) = (&self.options.outputs, corrupt.range());
+        let mut from = range.start;
+        while from < range.end {
+            let most = REPAIR_PIECE_BYTES.min(range.end - from) as u32;
+            let question = OutputQuestion { run, stream: corrupt.stream(), from, most };
+            let piece: Option<Piece> = self.ask(peer, Topic::Output, &question, REQUEST_TIMEOUT).await.ok()?;
+            let piece = piece.filter(|piece| piece.begins == from && piece.whole_to >= range.end)?;
+            let (segment, length) = (corrupt.clone(), piece.bytes.len());
+            if length == 0 {
+                return None;
+            }
+            let writing = outputs.run_blocking(Lane::Write, move |store| store.overwrite(&segment, from, &piece.bytes));
+            writing.await.ok()?;
+            sleep(pause_after(length)).await;
+            from += length as u64;
+        }
+        let segment = corrupt.clone();
+        outputs.run_blocking(Lane::Background, move |store| store.finish_repair(&segment)).await.ok()
+    }
+}
+
+fn pause_after(bytes: usize) -> Duration {
+    PAUSE_PER_MIB * bytes as u32 / (1 << 20)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn pause_for_many_small_copies_depends_on_their_size() {
+        let pause = |copies: u32, bytes| (0..copies).map(|_| pause_after(bytes)).sum::<Duration>();
+        assert!(pause(1000, 2000) < Duration::from_millis(100));
+        assert_eq!(pause(20, 1 << 20), Duration::from_secs(1));
+        assert_eq!(pause(80, 1 << 18), Duration::from_secs(1));
+    }
+}

@@ -1,0 +1,97 @@
+//! Tracks which members have stopped responding, so that optional requests do not wait for them.
+//!
+//! Every node polls the status of all members, so this stays current without requests of its own.
+
+use std::{
+    collections::BTreeMap,
+    sync::{Mutex, MutexGuard},
+    time::{Duration, Instant},
+};
+
+use crate::raft::peer::{connections::CallError, message::Topic};
+
+/// A silent member gets one short attempt per interval, because the next status poll can be seconds away.
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(250);
+
+#[derive(Debug, Default)]
+pub struct Reachability {
+    outages: Mutex<BTreeMap<u64, Outage>>,
+}
+
+#[derive(Debug)]
+struct Outage {
+    since: Instant,
+    /// Requests time out. A member that rejects connections fails fast, so there is no need to skip it.
+    is_silent: bool,
+    probed_at: Option<Instant>,
+}
+
+impl Reachability {
+    /// Records the outcome of a request to a member.
+    pub fn record(&self, id: u64, topic: Topic, error: Option<&CallError>) {
+        match error {
+            Some(CallError::Timeout { .. }) if matches!(topic, Topic::Status | Topic::Output) => self.timed_out(id),
+            // Other requests can take long on a healthy member.
+            Some(CallError::Timeout { .. }) => {}
+            Some(CallError::Unreachable { .. }) => self.outages().entry(id).or_insert_with(outage).is_silent = false,
+            _ => self.responded(id),
+        }
+    }
+
+    pub fn responded(&self, id: u64) {
+        self.outages().remove(&id);
+    }
+
+    pub fn timed_out(&self, id: u64) {
+        self.outages().entry(id).or_insert_with(outage).is_silent = true;
+    }
+
+    /// The timeout for an optional request, or `None` if the member should be skipped.
+    pub fn timeout(&self, id: u64, normal: Duration) -> Option<Duration> {
+        let mut outages = self.outages();
+        let Some(outage) = outages.get_mut(&id).filter(|outage| outage.is_silent) else { return Some(normal) };
+        if outage.probed_at.is_some_and(|at| at.elapsed() < PROBE_INTERVAL) {
+            return None;
+        }
+        outage.probed_at = Some(Instant::now());
+        Some(PROBE_TIMEOUT)
+    }
+
+    /// How long the member has been unreachable, or `None` if it responds.
+    pub fn downtime(&self, id: u64) -> Option<Duration> {
+        self.outages().get(&id).map(|outage| outage.since.elapsed())
+    }
+
+    fn outages(&self) -> MutexGuard<'_, BTreeMap<u64, Outage>> {
+        self.outages.lock().expect("no holder of this lock panics")
+    }
+}
+
+fn outage() -> Outage {
+    Outage { since: Instant::now(), is_silent: false, probed_at: None }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const NORMAL: Duration = Duration::from_secs(1);
+
+    #[test]
+    fn timeout_for_silent_member_allows_one_probe_until_it_responds() {
+        let members = Reachability::default();
+        members.record(2, Topic::Status, Some(&CallError::Timeout { address: String::new(), within: NORMAL }));
+        assert_eq!([2, 2, 3].map(|id| members.timeout(id, NORMAL)), [Some(PROBE_TIMEOUT), None, Some(NORMAL)]);
+        members.record(2, Topic::Status, None);
+        assert_eq!((members.timeout(2, NORMAL), members.downtime(2)), (Some(NORMAL), None));
+    }
+
+    #[test]
+    fn timeout_after_rejected_connection_is_normal() {
+        let members = Reachability::default();
+        let error = CallError::Unreachable { address: String::new(), reason: String::new() };
+        members.record(2, Topic::Status, Some(&error));
+        assert_eq!((members.timeout(2, NORMAL), members.downtime(2).is_some()), (Some(NORMAL), true));
+    }
+}
