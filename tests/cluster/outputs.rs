@@ -17,12 +17,12 @@ use crate::{
 
 const SOON: Duration = Duration::from_secs(30);
 
-fn numbers(count: u32) -> String {
+pub fn numbers(count: u32) -> String {
     (1..=count).map(|number| format!("{number}\n")).collect()
 }
 
 #[track_caller]
-fn assert_same(text: &str, expected: &str, what: &str) {
+pub fn assert_same(text: &str, expected: &str, what: &str) {
     let same_to = || text.bytes().zip(expected.bytes()).position(|(one, other)| one != other);
     assert!(text == expected, "{what}: {} bytes of {}, the same up to {:?}", text.len(), expected.len(), same_to());
 }
@@ -51,19 +51,29 @@ fn every_line_of_a_fast_command_is_printed_and_kept() {
 }
 
 /// The files of the first job on this node.
-fn files(node: &Node) -> PathBuf {
+pub fn files(node: &Node) -> PathBuf {
     node.data_dir().join("output/0/1")
 }
 
+/// The total length of a job's files on a node.
+pub fn stored_bytes(node: &Node, job: u64) -> u64 {
+    let files = fs::read_dir(node.data_dir().join(format!("output/0/{job}"))).into_iter().flatten().flatten();
+    files.map(|file| file.metadata().map_or(0, |metadata| metadata.len())).sum()
+}
+
+pub fn metric(cluster: &Cluster, node: &Node, name: &str) -> Option<u64> {
+    let text = cluster.client_of(node).get("/metrics").text;
+    text.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
+}
+
 /// Waits until another member than the leader has all that the first job has written, and returns it.
-fn copied(cluster: &Cluster) -> &Node {
+pub fn copied(cluster: &Cluster) -> &Node {
     let leader = cluster.leader();
     let has_copy = || cluster.nodes.iter().find(|node| node.id != leader.id && files(node).exists());
     let holder = eventually("another member has a copy", SOON, has_copy);
-    // The copy is whole once the first member says who has it.
-    let noted = || fs::read_dir(files(leader)).ok().into_iter().flatten();
-    let is_noted = || noted().flatten().any(|file| file.file_name().to_string_lossy().contains(".copy."));
-    eventually("the copy is whole", SOON, || is_noted().then_some(()));
+    let is_verified = || metric(cluster, leader, "raftq_output_unreplicated") == Some(0);
+    let is_whole = || stored_bytes(holder, 1) == stored_bytes(leader, 1);
+    eventually("the copy is whole", SOON, || (is_whole() && is_verified()).then_some(()));
     holder
 }
 
@@ -305,18 +315,14 @@ fn removal_waits_until_outputs_are_copied_and_goes_on_when_it_is_repeated() {
     assert!(said.contains("run the command again to continue") && gone.exited().is_none(), "{said}");
     let (code, said) = Process::said(&cluster, &remove);
     assert_eq!(code, Some(0), "{said}");
-    let bytes = |node: &Node, job: u64| -> u64 {
-        let files = fs::read_dir(node.data_dir().join(format!("output/0/{job}"))).into_iter().flatten().flatten();
-        files.map(|file| file.metadata().map_or(0, |metadata| metadata.len())).sum()
-    };
     for job in [1, 2] {
         let others = cluster.nodes.iter().filter(|node| node.id != gone.id);
-        assert_eq!(others.map(|node| bytes(node, job)).max(), Some(60_000_000), "job {job}");
+        assert_eq!(others.map(|node| stored_bytes(node, job)).max(), Some(60_000_000), "job {job}");
     }
 }
 
 /// Three nodes of the last release, and its program. `None` in a clone without its history.
-fn released_cluster(release: &[&str]) -> Option<(Cluster, PathBuf)> {
+pub fn released_cluster(release: &[&str]) -> Option<(Cluster, PathBuf)> {
     let Some(released) = released_program(release) else {
         eprintln!("skipped: this clone lacks the released commit; git fetch --unshallow brings it");
         return None;

@@ -1,0 +1,151 @@
+//! The output store under stress: full disks, corrupt files, lost copies and stopping nodes.
+
+use std::{fs, os::unix::fs::FileExt, time::Duration};
+
+use nix::sys::statvfs::statvfs;
+use serde_json::json;
+
+use crate::{
+    harness::{Call, Cluster, Fault, Node, Process, World, eventually},
+    outputs::{assert_same, copied, files, metric, numbers, released_cluster, stored_bytes},
+    upgrade::restart_with,
+};
+
+const SOON: Duration = Duration::from_secs(60);
+const LINES: u32 = 200_000;
+
+fn run_verbose_job(cluster: &Cluster) -> String {
+    assert_eq!(Process::output(cluster, &["submit", "--wait", "--shell", &format!("seq {LINES}")]).0, Some(0));
+    numbers(LINES)
+}
+
+/// The number of `nodes` that store all `length` bytes of the first job.
+fn copies<'a>(nodes: impl IntoIterator<Item = &'a Node>, length: usize) -> usize {
+    nodes.into_iter().filter(|node| stored_bytes(node, 1) == length as u64).count()
+}
+
+/// Less free space than output needs, and more than the queue needs.
+fn little_space(cluster: &Cluster) -> Fault {
+    let disk = statvfs(cluster.directory()).expect("the directory exists");
+    Fault::LittleSpace((1_u64 << 30).min(disk.blocks() * disk.fragment_size() / 4) / 3 * 2)
+}
+
+#[test]
+fn running_stream_on_a_disk_that_fills_up_stops_growing() {
+    let Some(cluster) = Cluster::failing() else { return };
+    let world = World::new(&cluster, "default");
+    let line = "seq 5000; until test -e go; do sleep 0.05; done; seq 2000000";
+    let id = world.submit(&json!({ "shell": line, "cwd": cluster.directory() }));
+    let (leader, length) = (cluster.leader(), numbers(5000).len() as u64);
+    eventually("the first lines are stored", SOON, || (stored_bytes(leader, 1) == length).then_some(()));
+    leader.fail(little_space(&cluster));
+    fs::write(cluster.directory().join("go"), "").expect("written");
+    world.wait_status(id, "success");
+    let lost = Some(numbers(2_000_000).len() as u64);
+    eventually("the rest is dropped", SOON, || {
+        (metric(&cluster, leader, "raftq_output_lost_bytes_total") == lost).then_some(())
+    });
+}
+
+#[test]
+fn idle_node_with_little_space_evicts_output_and_accepts_jobs() {
+    let Some(cluster) = Cluster::failing() else { return };
+    run_verbose_job(&cluster);
+    copied(&cluster);
+    cluster.nodes.iter().for_each(|node| node.fail(little_space(&cluster)));
+    let is_evicted = |node: &Node| !node.data_dir().join("output/0").exists();
+    eventually("the output is evicted", SOON, || cluster.nodes.iter().all(is_evicted).then_some(()));
+    assert_eq!(Process::output(&cluster, &["submit", "--wait", "true"]).0, Some(0));
+}
+
+#[test]
+fn corrupt_file_is_never_served_and_is_repaired() {
+    let cluster = Cluster::start();
+    let expected = run_verbose_job(&cluster);
+    copied(&cluster);
+    let path = fs::read_dir(files(cluster.leader())).expect("readable").flatten().next().expect("a file").path();
+    for node in &cluster.nodes {
+        let file = fs::OpenOptions::new().write(true).open(&path).expect("writable");
+        file.write_all_at(b"X", 500_001).expect("written");
+        let range = Call::get("/v1/jobs/1/output/stdout").header("range", "bytes=500000-500009");
+        assert_eq!(cluster.client_of(node).call(range).text, expected[500_000..500_010]);
+        assert_same(&Process::output(&cluster, &["logs", "1", "--server", &node.api]).1, &expected, "logs");
+        let is_repaired = || fs::read(&path).is_ok_and(|bytes| bytes == expected.as_bytes());
+        eventually("the file is repaired", SOON, || is_repaired().then_some(()));
+    }
+}
+
+#[test]
+fn deleted_second_copy_is_created_again() {
+    let cluster = Cluster::start();
+    let expected = run_verbose_job(&cluster);
+    fs::remove_dir_all(copied(&cluster).data_dir().join("output")).expect("removed");
+    eventually("there are two copies", SOON, || (copies(&cluster.nodes, expected.len()) >= 2).then_some(()));
+}
+
+#[test]
+fn graceful_stop_copies_output_that_finishes_during_it() {
+    let cluster = Cluster::start();
+    let (world, leader) = (World::new(&cluster, "default"), cluster.leader());
+    let line = format!(
+        "touch started; until grep -q 'stopping in order' {}; do sleep 0.05; done; seq {LINES}",
+        leader.log_path().display()
+    );
+    world.submit(&json!({ "shell": line, "cwd": cluster.directory() }));
+    eventually("the command starts", SOON, || cluster.directory().join("started").exists().then_some(()));
+    assert!(leader.terminate(SOON).success());
+    assert_eq!(copies(&cluster.nodes, numbers(LINES).len()), 2);
+}
+
+#[test]
+fn new_member_receives_the_output_of_a_sole_node() {
+    let mut cluster = Cluster::of_one();
+    let expected = run_verbose_job(&cluster);
+    let unreplicated = |cluster: &Cluster| metric(cluster, cluster.node(1), "raftq_output_unreplicated");
+    eventually("the gauge counts it", SOON, || (unreplicated(&cluster) == Some(1)).then_some(()));
+    cluster.enlist(2).start_with(&[]);
+    let new = cluster.node(2);
+    let add = ["cluster", "add", "2", "--api", &new.api, "--peer", &new.peer, "--server", &cluster.node(1).api];
+    eventually("the node is added", SOON, || (Process::said(&cluster, &add).0 == Some(0)).then_some(()));
+    eventually("the gauge falls", SOON, || (unreplicated(&cluster) == Some(0)).then_some(()));
+    assert_eq!(copies(&cluster.nodes, expected.len()), 2);
+}
+
+#[test]
+fn usage_after_restart_and_deletion_is_accurate() {
+    let cluster = Cluster::of_one();
+    let (node, length) = (cluster.node(1), run_verbose_job(&cluster).len() as u64);
+    eventually("the output is stored", SOON, || (stored_bytes(node, 1) == length).then_some(()));
+    node.kill();
+    node.start();
+    cluster.wait_ready(node);
+    let usage = || metric(&cluster, node, "raftq_output_bytes");
+    eventually("the files are counted", SOON, || (usage() > Some(0)).then_some(()));
+    assert_eq!(Process::output(&cluster, &["delete", "1"]).0, Some(0));
+    let is_empty = || usage() == Some(0) && !node.data_dir().join("output/0").exists();
+    eventually("nothing remains", SOON, || is_empty().then_some(()));
+}
+
+#[test]
+fn job_with_many_retries_retains_the_files_of_ten_attempts() {
+    let cluster = Cluster::of_one();
+    let spec = json!({ "shell": "seq 5000; exit 1", "retries": 24, "backoff": { "base_ms": 1, "cap_ms": 1 } });
+    let id = World::new(&cluster, "default").submit(&spec).to_string();
+    Process::output(&cluster, &["wait", &id]);
+    let count = || fs::read_dir(files(cluster.node(1))).map_or(0, Iterator::count);
+    eventually("ten files remain", SOON, || (count() == 10).then_some(()));
+    assert_same(&Process::output(&cluster, &["logs", &id, "--attempt", "16"]).1, &numbers(5000), "the oldest attempt");
+}
+
+#[test]
+fn copy_on_a_member_of_an_older_version_is_verified() {
+    let Some((cluster, _)) = released_cluster(&[]) else { return };
+    let expected = run_verbose_job(&cluster);
+    eventually("there are two copies", SOON, || (copies(&cluster.nodes, expected.len()) == 2).then_some(()));
+    let upgraded = cluster.leader();
+    restart_with(&cluster, upgraded, None);
+    let value = |name: &str| metric(&cluster, upgraded, name);
+    let is_verified = || value("raftq_output_bytes") > Some(0) && value("raftq_output_unreplicated") == Some(0);
+    eventually("the copy is verified", SOON, || is_verified().then_some(()));
+    assert_eq!(fs::read_dir(files(upgraded)).expect("readable").count(), 1, "the marker file is gone");
+}
