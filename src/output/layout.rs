@@ -130,7 +130,7 @@ pub fn list(directory: &Path, is_wanted: impl Fn(&SegmentName) -> bool) -> io::R
             let Some(name) = SegmentName::parse(file_name).filter(&is_wanted) else { continue };
             match entry.metadata() {
                 Ok(metadata) if metadata.is_file() => {
-                    listing.segments.push(Segment::new(name, entry.path(), &metadata))
+                    listing.segments.push(Segment::new(name, entry.path(), &metadata));
                 }
                 Ok(_) => {}
                 // A writer may have renamed the segment. Skipping it would show a gap that does not exist.

@@ -37,6 +37,8 @@ pub enum Act {
     SetClock(usize, i64),
     /// Each write to the log takes so many milliseconds.
     SlowDisk(usize, u64),
+    /// The disks of a majority stall together for this many milliseconds, as on shared storage.
+    StallMajority(usize, u64),
     BreakDisk(usize),
     /// The leader hears that most disks are nearly full.
     FillDisks,
@@ -44,6 +46,8 @@ pub enum Act {
     Upgrade(usize),
     /// Somebody submits a request of so many MiB.
     Large(usize),
+    /// A command on this node writes this many MiB of output.
+    LargeOutput(usize, usize),
     /// Nothing, for so many milliseconds.
     Rest(u64),
 }
@@ -54,12 +58,14 @@ const CLOCKS: [i64; 7] = [0, HOUR, -HOUR, 3 * DAY, -3 * DAY, 36_500 * DAY, -20_0
 
 /// The last two are too large: just so, and as much as nodes once could write and not read.
 const LARGE_MIB: [usize; 4] = [1, 8, 49, 70];
+const OUTPUT_MIB: [usize; 3] = [1, 9, 24];
+const STALL_MS: [u64; 3] = [500, 1_500, 3_000];
 const SLOW_MS: [u64; 4] = [5, 50, 400, 1_000];
 
 impl Act {
     pub fn draw(rng: &mut StdRng) -> Self {
         let (one, other) = (rng.random_range(0..12), rng.random_range(0..12));
-        match rng.random_range(0..106) {
+        match rng.random_range(0..116) {
             0..12 => Self::Halt(one),
             12..14 => Self::HaltAll,
             14..17 => Self::Stop(one),
@@ -83,6 +89,8 @@ impl Act {
             96..98 => Self::Upgrade(one),
             98..100 => Self::Large(*LARGE_MIB.choose(rng).expect("there are some")),
             100..104 => Self::Rest(rng.random_range(100..3_000)),
+            104..109 => Self::StallMajority(one, *STALL_MS.choose(rng).expect("there are some")),
+            109..114 => Self::LargeOutput(one, *OUTPUT_MIB.choose(rng).expect("there are some")),
             _ => Self::ReplaceBy(one, other),
         }
     }

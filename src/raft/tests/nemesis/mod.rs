@@ -25,6 +25,7 @@ mod client;
 mod found;
 mod known;
 mod operator;
+mod outputs;
 mod patience;
 mod roles;
 mod tally;
@@ -128,6 +129,7 @@ async fn run(setting: Setting, acts: &[Act]) -> Result<usize, String> {
         }
         note("all nodes are read");
         world.look_around().await?;
+        world.check_outputs().await?;
         let told = world.shared.history.told();
         judge::judge(&told).map(|()| told.waits.len())
     };

@@ -60,6 +60,8 @@ impl World {
             | Act::Backup(n)
             | Act::CutOff(n)
             | Act::SlowDisk(n, _)
+            | Act::StallMajority(n, _)
+            | Act::LargeOutput(n, _)
             | Act::BreakDisk(n) => nth(self.running().map(|(id, _)| id), n),
             Act::HaltAll | Act::Add | Act::Restore(_) | Act::Mend | Act::FillDisks | Act::Large(_) | Act::Rest(_) => {
                 nth(self.running().map(|(id, _)| id), 0)
@@ -132,6 +134,8 @@ impl World {
                 }
             }
             Act::SlowDisk(_, ms) => self.set_disk_fault(id, Some(DiskFault::Slow(Duration::from_millis(ms)))),
+            Act::StallMajority(_, ms) => self.stall_majority(id, Duration::from_millis(ms)).await,
+            Act::LargeOutput(_, mib) => self.write_output(id, mib).await?,
             Act::BreakDisk(_) => self.set_disk_fault(id, Some(DiskFault::Broken)),
             Act::FillDisks => {
                 self.running().for_each(|(_, node)| _ = node.core().space.send_replace(DiskState::Full));
@@ -166,6 +170,20 @@ impl World {
         self.apply_cuts();
         let ids: Vec<u64> = self.hosts.keys().copied().collect();
         ids.into_iter().for_each(|id| self.set_disk_fault(id, None));
+    }
+
+    /// Stalls the disks of the smallest majority that starts at node `first`, and then restores their previous faults.
+    async fn stall_majority(&mut self, first: u64, stall: Duration) {
+        let voters: BTreeSet<u64> = self.voters().into_iter().flatten().collect();
+        let majority = voters.range(first..).chain(voters.range(..first)).take(voters.len() / 2 + 1);
+        let before: Vec<_> = majority.filter_map(|id| Some((*id, self.hosts.get(id)?.disk_fault))).collect();
+        for (id, _) in &before {
+            self.set_disk_fault(*id, Some(DiskFault::Slow(stall)));
+        }
+        within(stall, pending::<()>()).await;
+        for (id, fault) in before {
+            self.set_disk_fault(id, fault);
+        }
     }
 
     fn correct_clocks(&mut self) {

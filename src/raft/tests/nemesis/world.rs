@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{super::*, client::Shared, patience::Patience};
+use super::{super::*, client::Shared, outputs::WrittenOutput, patience::Patience};
 use crate::{
     raft::transport::losses::{self, Lost},
     storage::{self, DiskFault, StorageError},
@@ -19,6 +19,7 @@ pub struct World {
     /// The messages that are lost, by who sends them and who should get them.
     pub cuts: BTreeSet<(u64, u64)>,
     pub backups: Vec<Vec<u8>>,
+    pub outputs: Vec<WrittenOutput>,
     /// Operators ask until it is done.
     pub insists: bool,
     /// The newest membership that any node has known.
@@ -66,6 +67,7 @@ impl World {
             shared: Shared::default(),
             cuts: BTreeSet::new(),
             backups: Vec::new(),
+            outputs: Vec::new(),
             insists: false,
             membership: Members::default(),
         };
