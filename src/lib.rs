@@ -42,6 +42,7 @@ pub mod connect;
 pub mod descriptors;
 pub mod json;
 pub mod judge;
+mod runtime_thread;
 mod small_file;
 pub mod stderr;
 pub mod systemd;

@@ -87,7 +87,7 @@ impl Duties {
             condition,
             stop: stop.clone(),
         };
-        let leading = term::watch_leadership(queue.clone(), runner, leader_term, stop.clone());
+        let leading = term::watch_leadership(queue.clone(), runner.clone(), leader_term, stop.clone());
         let ticks = tick::run(queue.clone(), clock.clone(), term_now.clone());
         let schedules = schedule::run(queue.clone(), clock, term_now.clone());
         let notices = notices::run(queue.clone(), term_now.clone());
@@ -99,7 +99,7 @@ impl Duties {
             initial_settings::run(founding, seed, leader_terms).await;
         };
         let mut tasks = JoinSet::new();
-        tasks.spawn(queue.clone().watch_over("the task that knows who leads", leading));
+        tasks.spawn_on(queue.clone().watch_over("the task that knows who leads", leading), runner.link_runtime());
         tasks.spawn(queue.clone().watch_over("the leader's clock", ticks));
         tasks.spawn(queue.clone().watch_over("the leader's duty for schedules", schedules));
         tasks.spawn(queue.clone().watch_over("the leader's duty for notices of failures", notices));

@@ -55,7 +55,7 @@ pub type Raft = openraft::Raft<TypeConfig, StateMachine>;
 pub struct NodeCore {
     pub options: NodeOptions,
     pub raft: Raft,
-    /// The runtime of the [consensus thread](crate::raft::consensus_thread).
+    /// The runtime of the consensus thread, which runs openraft and the peer port.
     pub consensus: Handle,
     pub replica: Arc<Replica>,
     pub snapshots: Arc<Snapshots>,

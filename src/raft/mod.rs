@@ -50,6 +50,9 @@
 //!   and an invitation.
 //! - **A request is proposed at most once**, and only in the leader term that it was stamped in. Its caller learns that
 //!   it was committed, that it was never proposed, or that the outcome is unknown.
+//! - **Nothing delays a heartbeat.** openraft and the peer port run on the consensus thread, which never waits for the state
+//!   lock, a disk or a request. Followers elect a new leader after a few hundred milliseconds of silence, and a failover
+//!   interrupts every command in the pool.
 //! - **Readers see rows and state at one index.** A reader holds the read lock while it pins the rows.
 //! - **Nothing is repaired by guessing.** A failed disk, an unreadable log, or a state that differs from the majority's
 //!   stops the node ([`StopReason`]) with its data kept.
@@ -60,7 +63,6 @@
 //! `leader` does. It forwards no client's request: a node that does not lead names the leader.
 
 mod cluster;
-mod consensus_thread;
 mod core;
 mod disk_space;
 mod introductions;

@@ -26,7 +26,6 @@ use crate::raft::{
     cluster::error::MembershipError,
     cluster::maintenance::Maintenance,
     cluster::outputs::ClusterOutputs,
-    consensus_thread::ConsensusThread,
     core::{NodeCore, Raft},
     disk_space::DiskState,
     introductions::Introductions,
@@ -58,6 +57,7 @@ use crate::{
     clock::Clock,
     connect::Listener,
     queue::{command::Request, feature_level::FeatureLevel},
+    runtime_thread::RuntimeThread,
     storage::{ClusterId, DataDir, StorageError, StoreUsage},
 };
 
@@ -90,7 +90,7 @@ pub struct Node {
 
 /// The threads that a node owns, in the order in which they stop.
 struct Threads {
-    consensus: ConsensusThread,
+    consensus: RuntimeThread,
     log: LogWriter,
     apply: ApplyThread,
 }
@@ -108,7 +108,11 @@ impl Node {
         let stopping = stop.clone();
         let opened = tokio::task::spawn_blocking(move || Opened::open(&opening, id, knows, program, stopping)).await;
         let opened = opened.map_err(|e| OpenError::Raft(e.to_string()))??;
-        let threads = Threads { consensus: ConsensusThread::start()?, log: opened.writer, apply: opened.apply_thread };
+        let threads = Threads {
+            consensus: RuntimeThread::start("raft-consensus")?,
+            log: opened.writer,
+            apply: opened.apply_thread,
+        };
         let consensus = threads.consensus.handle().clone();
         let identity = Arc::new(Mutex::new(opened.stores.identity));
         let snapshots = Arc::new(Snapshots::new(

@@ -31,6 +31,7 @@ use crate::{
         ids::{JobId, LeaseId},
     },
     raft::{Exposure, Founder, Node, NodeOptions, Program, RaftOptions, StopReason},
+    runtime_thread::RuntimeThread,
     systemd,
     tls::{Mode, Port, Ports},
     worker::{self, ClusterAccess, Runner, Supervisor},
@@ -47,6 +48,8 @@ pub struct Running {
     pub(super) node: Node,
     duties: Duties,
     runner: Runner,
+    /// Runs the connection to the supervisor, so that no request can delay the renewal of the commands' deadline.
+    _link_thread: Arc<RuntimeThread>,
     clients: JoinHandle<()>,
     clients_stop: CancellationToken,
 }
@@ -58,8 +61,9 @@ impl Running {
         supervisor: Supervisor,
         changeable: Changeable,
     ) -> Result<Self, ServerError> {
-        let runner = Runner::new(supervisor);
-        match Self::open(config, listeners, runner.clone(), changeable).await {
+        let link_thread = Arc::new(RuntimeThread::start("pool-link").map_err(ServerError::Runtime)?);
+        let runner = Runner::on(link_thread.handle().clone(), supervisor);
+        match Self::open(config, listeners, runner.clone(), Arc::clone(&link_thread), changeable).await {
             Ok(running) => Ok(running),
             Err(error) => {
                 runner.stop().await;
@@ -72,6 +76,7 @@ impl Running {
         config: &Config,
         listeners: Listeners,
         runner: Runner,
+        link_thread: Arc<RuntimeThread>,
         changeable: Changeable,
     ) -> Result<Self, ServerError> {
         let clock = Clock::system();
@@ -116,7 +121,7 @@ impl Running {
         tracing::info!(node = config.id, api = %config.advertise.api, peer = %config.advertise.peer, "node serves");
         // Not only once a leader is known: the first of three nodes would never be ready.
         systemd::tell("READY=1");
-        Ok(Self { node, duties, runner, clients, clients_stop })
+        Ok(Self { node, duties, runner, _link_thread: link_thread, clients, clients_stop })
     }
 
     /// Runs until the node is told to stop or must not go on. Then stops all parts, in order.

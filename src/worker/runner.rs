@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use tokio::runtime;
 use tokio::sync::{oneshot, watch};
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -96,6 +97,7 @@ pub struct StillRunning(pub usize);
 #[derive(Clone)]
 pub struct Runner {
     shared: Arc<Shared>,
+    link_runtime: runtime::Handle,
     keeper: Arc<Mutex<Option<JoinHandle<()>>>>,
 }
 
@@ -125,6 +127,11 @@ pub(super) struct Shared {
 impl Runner {
     /// Must be called within a tokio runtime.
     pub fn new(supervisor: Supervisor) -> Self {
+        Self::on(runtime::Handle::current(), supervisor)
+    }
+
+    /// Creates a runner whose connection to the supervisor is served by `link_runtime`.
+    pub fn on(link_runtime: runtime::Handle, supervisor: Supervisor) -> Self {
         let shared = Arc::new(Shared {
             options: supervisor.options.clone(),
             marker: supervisor.marker.clone(),
@@ -144,8 +151,13 @@ impl Runner {
         });
         shared.drivers.spawn(vital(FAILURE, stop_signal::watch(shared.clone())));
         shared.drivers.spawn(vital(FAILURE, show_life(shared.clone())));
-        let keeper = tokio::spawn(vital(FAILURE, keep(shared.clone(), supervisor)));
-        Self { shared, keeper: Arc::new(Mutex::new(Some(keeper))) }
+        let keeper = link_runtime.spawn(vital(FAILURE, keep(shared.clone(), supervisor)));
+        Self { shared, link_runtime, keeper: Arc::new(Mutex::new(Some(keeper))) }
+    }
+
+    /// The runtime for the task that calls [`Self::alive`].
+    pub fn link_runtime(&self) -> &runtime::Handle {
+        &self.link_runtime
     }
 
     /// What this machine has for jobs.

@@ -1,9 +1,6 @@
-//! The thread that runs openraft and the peer transport.
+//! An async runtime on a dedicated thread, for tasks that must meet deadlines however busy the rest of the process is.
 //!
-//! Followers elect a new leader when heartbeats stop for a few hundred milliseconds, and a failover interrupts every command
-//! in the pool. Consensus therefore has a runtime that nothing else shares. A task on this runtime must never wait for the
-//! state lock, touch a disk, or do work whose cost a client controls. Such work belongs on the log thread, the apply thread
-//! or the runtime that serves requests.
+//! A task on such a runtime must never wait for the state lock, touch a disk, or do work whose cost a client controls.
 
 use std::{io, thread::JoinHandle, time::Duration};
 
@@ -13,18 +10,19 @@ use tokio::{runtime::Handle, sync::oneshot};
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Owns the thread. Dropping this value stops the thread without waiting for it.
-pub struct ConsensusThread {
+pub struct RuntimeThread {
     handle: Handle,
     shutdown: oneshot::Sender<()>,
     thread: JoinHandle<()>,
 }
 
-impl ConsensusThread {
-    pub fn start() -> io::Result<Self> {
-        let runtime = tokio::runtime::Builder::new_current_thread().thread_name("raft-io").enable_all().build()?;
+impl RuntimeThread {
+    pub fn start(name: &str) -> io::Result<Self> {
+        let runtime =
+            tokio::runtime::Builder::new_current_thread().thread_name(format!("{name}-io")).enable_all().build()?;
         let handle = runtime.handle().clone();
         let (shutdown, requested) = oneshot::channel();
-        let thread = std::thread::Builder::new().name("raft-consensus".to_owned()).spawn(move || {
+        let thread = std::thread::Builder::new().name(name.to_owned()).spawn(move || {
             _ = runtime.block_on(requested);
             runtime.shutdown_timeout(SHUTDOWN_TIMEOUT);
         })?;
@@ -39,7 +37,7 @@ impl ConsensusThread {
     pub fn join(self) {
         drop(self.shutdown);
         if self.thread.join().is_err() {
-            tracing::error!("the consensus thread panicked");
+            tracing::error!("the thread of a dedicated runtime panicked");
         }
     }
 }
