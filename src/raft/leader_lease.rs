@@ -10,8 +10,10 @@ use tokio::time::Instant;
 
 use crate::clock::Clock;
 
-/// Samples are taken ten times a second, so this covers more time than any confirmation that still counts.
+/// A sample is stored only after a suspend, so this limit is about the number of suspends that are remembered.
 const SAMPLES_MAX: usize = 64;
+/// Rounding makes the two clocks differ by up to this much.
+const ROUNDING_MS: u64 = 2;
 
 /// Pairs of readings: the monotonic clock, and the boot-time clock in milliseconds.
 #[derive(Debug, Default)]
@@ -19,11 +21,16 @@ pub struct LeaderLeaseClock(Mutex<VecDeque<(Instant, u64)>>);
 
 impl LeaderLeaseClock {
     pub fn sample(&self, clock: &Clock) {
+        // In this order, a delay between the two readings can only shorten a lease.
+        let (boot_ms, now) = (clock.monotonic_ms(), Instant::now());
+        if self.boot_ms(now).is_some_and(|expected_ms| boot_ms <= expected_ms + ROUNDING_MS) {
+            return;
+        }
         let mut samples = self.0.lock().expect("no holder of this lock panics");
         if samples.len() == SAMPLES_MAX {
             samples.pop_front();
         }
-        samples.push_back((Instant::now(), clock.monotonic_ms()));
+        samples.push_back((now, boot_ms));
     }
 
     /// Converts a past instant to milliseconds of [`Clock::monotonic_ms`]. `None` if there is no sample from before it.
@@ -48,6 +55,16 @@ mod tests {
         lease.sample(&clock);
         let end = lease.boot_ms(asked).expect("sampled before it was asked");
         assert!(end < 60_000, "{end}");
+    }
+
+    /// Commands can run for up to an hour after the last acknowledgment.
+    #[test]
+    fn old_instant_can_still_be_converted_after_many_samples() {
+        let (lease, clock) = (LeaderLeaseClock::default(), Clock::manual(0));
+        lease.sample(&clock);
+        let asked = Instant::now();
+        (0..SAMPLES_MAX * 10).for_each(|_| lease.sample(&clock));
+        assert!(lease.boot_ms(asked).is_some());
     }
 
     #[test]
