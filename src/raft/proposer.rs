@@ -210,7 +210,7 @@ impl Proposer {
         }
         let monotonic_ms = self.core.options.clock.monotonic_ms();
         let Clocks { cluster, wall } = self.last_stamp(leader).await?;
-        self.core.choose_initial_level(leader).await;
+        self.core.choose_initial_level(leader).await?;
         self.know_the_time().await;
         let (cluster_ms, wall_ms) = (cluster.0, wall.0);
         self.term_clock = Some(TermClock { leader, cluster_ms, monotonic_ms, wall_ms, wall_at_ms: monotonic_ms });

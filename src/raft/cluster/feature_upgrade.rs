@@ -60,18 +60,17 @@ impl NodeCore {
     /// Raises the level of a new cluster, and waits until the level is applied. The leader calls this before it proposes the
     /// first request, so that no job is created under the rules of the first release. If a member does not respond, its
     /// version is unknown and the level stays.
-    pub(in crate::raft) async fn choose_initial_level(&self, leader: LeaderId) {
+    ///
+    /// Returns `None` if the level could not be written. The caller must then try again before it proposes anything.
+    pub(in crate::raft) async fn choose_initial_level(&self, leader: LeaderId) -> Option<()> {
         if !self.is_choosing_initial_level() {
-            return;
+            return Some(());
         }
-        let Some(level) = self.level_to_raise(&self.member_statuses(BOOTSTRAP_TIMEOUT).await) else { return };
-        let (done, applied) = oneshot::channel();
-        let responder = Callback::new(move |_| _ = done.send(()));
-        let write = self.raft.write(Payload::new(Body::FeatureLevel(level))).responder(responder).with_leader(leader);
-        // If the write fails, this node is no longer the leader, and its successor starts over.
-        if write.await.is_ok() {
-            _ = applied.await;
-        }
+        let Some(level) = self.level_to_raise(&self.member_statuses(BOOTSTRAP_TIMEOUT).await) else { return Some(()) };
+        let (done, result) = oneshot::channel();
+        let responder = Callback::new(move |result| drop(done.send(result)));
+        self.raft.write(Payload::new(Body::FeatureLevel(level))).responder(responder).with_leader(leader).await.ok()?;
+        result.await.ok()?.ok().map(drop)
     }
 
     /// Waits until the leader has chosen the level of a new cluster, or until `deadline`.
