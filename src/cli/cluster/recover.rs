@@ -34,9 +34,8 @@ pub struct RecoverArgs {
 }
 
 pub async fn recover(context: &Context, args: &RecoverArgs) -> Outcome {
-    // A client for one node: a retry on another node would create a second cluster.
-    let survivor = context.client.for_node(&find_survivor(context).await?, PATIENCE_DEFAULT)?;
-    context.output.note(&check(context, &survivor).await?);
+    let (survivor, consequences) = choose_survivor(context).await?;
+    context.output.note(&consequences);
     if !args.yes {
         if !confirm::is_typed() {
             return Err(Failure::usage("cannot recover without confirmation: repeat the command with --yes"));
@@ -54,6 +53,29 @@ pub async fn recover(context: &Context, args: &RecoverArgs) -> Outcome {
     Ok(Exit::Ok)
 }
 
+/// Returns a client for the surviving node with the newest log, and that node's description of the recovery.
+async fn choose_survivor(context: &Context) -> Result<(Client, String), Failure> {
+    let (mut server, mut untried) = (find_survivor(context).await?, context.servers());
+    loop {
+        untried.retain(|other| *other != server);
+        // A client for one node: a retry on another node would create a second cluster.
+        let survivor = context.client.for_node(&server, PATIENCE_DEFAULT)?;
+        let error = match check(context, &survivor).await {
+            Ok(consequences) => return Ok((survivor, consequences)),
+            Err(error) => error,
+        };
+        match newer_node(&error).filter(|newer| untried.iter().any(|other| other == newer)) {
+            Some(newer) => server = newer.to_owned(),
+            None => return Err(error.into()),
+        }
+    }
+}
+
+fn newer_node(error: &ClientError) -> Option<&str> {
+    let ClientError::Refused(error) = error else { return None };
+    error.details.get("newer_node")?.as_str()
+}
+
 /// Returns the address of the responding member that has applied the most entries.
 async fn find_survivor(context: &Context) -> Result<String, Failure> {
     let servers = context.servers();
@@ -69,18 +91,18 @@ async fn find_survivor(context: &Context) -> Result<String, Failure> {
 }
 
 /// Lets the node check its preconditions. Returns its description of what a recovery would do.
-async fn check(context: &Context, survivor: &Client) -> Result<String, Failure> {
+async fn check(context: &Context, survivor: &Client) -> Result<String, ClientError> {
     let call = Call::write(Method::POST, PATH, &json!({}), context.deadline())?.without_key().waiting(CHECK_WAIT);
     match survivor.call(call).await {
         Err(ClientError::Refused(error)) if needs_confirmation(&error) => Ok(error.message),
         Err(ClientError::Refused(error)) if error.code == "not_found" => {
             let message = "cannot recover: the node runs an older version of raftq; upgrade it, restart it, and retry";
-            Err(ClientError::Refused(ErrorBody::new("not_found", message)).into())
+            Err(ClientError::Refused(ErrorBody::new("not_found", message)))
         }
-        Err(error) => Err(error.into()),
+        Err(error) => Err(error),
         Ok(_) => {
             let message = "a recovery without confirmation succeeded".to_owned();
-            Err(ClientError::Protocol { server: survivor.current(), message }.into())
+            Err(ClientError::Protocol { server: survivor.current(), message })
         }
     }
 }

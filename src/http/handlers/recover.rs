@@ -32,10 +32,12 @@ fn failure(error: RecoverError) -> Failure {
         RecoverError::Unconfirmed { .. } => {
             Failure::Error(ErrorBody::new("invalid", message).with("field", "accept_data_loss"))
         }
-        RecoverError::NotMember
-        | RecoverError::HasLeader
-        | RecoverError::HasMajority { .. }
-        | RecoverError::Outdated { .. } => Failure::new("conflict", message),
+        RecoverError::NotMember | RecoverError::HasLeader | RecoverError::HasMajority { .. } => {
+            Failure::new("conflict", message)
+        }
+        RecoverError::Outdated { api, .. } => {
+            Failure::Error(ErrorBody::new("conflict", message).with("newer_node", api))
+        }
         RecoverError::Restore(error) => backup::refusal(error),
     }
 }

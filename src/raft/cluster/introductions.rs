@@ -198,14 +198,16 @@ impl NodeCore {
         let others = membership.membership().nodes().filter(|(id, _)| **id != self.options.id);
         let asking = others.map(|(&id, member)| async move {
             let peer = self.peers.moved_to(member.disk).unwrap_or_else(|| member.peer.clone());
-            Some((id, self.introduce(&peer, Look::ForSender).await.ok()?))
+            let answer = self.introduce(&peer, Look::ForSender).await.ok()?;
+            // Do not wait for slower members: the old majority could elect a leader during that time.
+            self.stop_if_superseded(&answer.receiver);
+            Some((id, answer))
         });
         let answers: Vec<(u64, Introduced)> = join_all(asking).await.into_iter().flatten().collect();
         let mut leaders = answers.iter().filter_map(|(_, answer)| answer.leader.as_ref());
         self.note_leader_elsewhere(leaders.find(|(id, _)| *id == self.options.id).map(|(_, at)| at.clone()));
         let mut remarks = Vec::new();
         for (id, answer) in answers {
-            self.stop_if_superseded(&answer.receiver);
             self.note(&answer.receiver).await;
             remarks.extend(self.judge(id, answer.found)?);
         }

@@ -29,10 +29,11 @@ use crate::{
         cluster::restore::{HighWaterMarks, RestoreError, RestoreOptions, blocking, failed, restoration},
         cluster::voters::is_majority,
         core::NodeCore,
+        peer::connections::CallError,
         peer::message::{StatusQuestion, StatusReply, Topic},
         state::{apply::Applier, replica::Replica},
         stop::Stop,
-        types::Member,
+        types::{LogId, Member},
         voter_change::Named,
     },
     storage::{ClusterId, Store},
@@ -131,24 +132,34 @@ impl NodeCore {
             return Err(RecoverError::NotMember);
         }
         let others = self.other_members();
-        let requests = others.iter().map(|(&id, member)| async move {
-            let response: Result<StatusReply, _> =
-                self.ask((id, member), Topic::Status, &StatusQuestion, RESPONSE_TIMEOUT).await;
-            response.ok().map(|status| (id, status.applied))
-        });
-        let applied: BTreeMap<u64, u64> = join_all(requests).await.into_iter().flatten().collect();
-        let running: BTreeSet<u64> = applied.keys().copied().chain([self.options.id]).collect();
+        let requests =
+            others.iter().map(|(&id, member)| async move { Some((id, self.has_newer_log(id, member).await?)) });
+        let is_newer: BTreeMap<u64, bool> = join_all(requests).await.into_iter().flatten().collect();
+        let running: BTreeSet<u64> = is_newer.keys().copied().chain([self.options.id]).collect();
         let membership = self.membership();
         if membership.membership().get_joint_config().iter().all(|voters| is_majority(voters, &running)) {
             return Err(RecoverError::HasMajority { running });
         }
-        let own_index = self.metrics().last_log_index.unwrap_or(0);
-        if let Some((&id, &index)) = applied.iter().max_by_key(|(_, index)| **index)
-            && index > own_index
-        {
+        if let Some((&id, _)) = is_newer.iter().find(|(_, is_newer)| **is_newer) {
             return Err(RecoverError::Outdated { id, api: others[&id].api.clone() });
         }
         Ok(others.into_keys().filter(|id| !running.contains(id)).collect())
+    }
+
+    /// Whether a member's log is more up to date than this node's, by Raft's rule for elections. `None` if the member does
+    /// not respond. The applied index would not do: after a restart without a leader, it is as old as the last flush.
+    async fn has_newer_log(&self, id: u64, member: &Member) -> Option<bool> {
+        let own = self.log.last_id();
+        match self.ask::<_, Option<LogId>>((id, member), Topic::LastLogId, &(), RESPONSE_TIMEOUT).await {
+            Ok(theirs) => Some(theirs > own),
+            // An older version reports only what it has applied.
+            Err(CallError::Refused { .. }) => {
+                let status: StatusReply =
+                    self.ask((id, member), Topic::Status, &StatusQuestion, RESPONSE_TIMEOUT).await.ok()?;
+                Some(Some(status.applied) > own.index())
+            }
+            Err(_) => None,
+        }
     }
 
     fn other_members(&self) -> BTreeMap<u64, Member> {

@@ -91,6 +91,10 @@ impl LogStore {
         self.newest.subscribe()
     }
 
+    pub fn last_id(&self) -> Option<LogId> {
+        self.tail().last
+    }
+
     /// Whether the entry at `index` is on this node's disk.
     pub fn is_durable(&self, index: u64) -> bool {
         index < self.tail().durable_below()

@@ -61,6 +61,8 @@ pub enum Topic {
     DateOutput,
     /// Releases up to cc494421 reject this topic. The sender then falls back to [`Self::Output`].
     OutputInventory,
+    /// Requests the ID of the member's last log entry. Releases up to cc494421 reject this topic.
+    LastLogId,
 }
 
 /// Is part of every request. A node answers only requests for its own cluster, id and disk.

@@ -64,6 +64,29 @@ async fn recover_with_running_majority_is_rejected() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn recover_on_survivor_with_older_log_names_the_other_survivor() {
+    let mut cluster = Cluster::formed(5, RaftOptions::test()).await;
+    crate::storage::forget_unflushed(&cluster.directory(1));
+    cluster.halt(1).await;
+    cluster.restart(1).await;
+    let leader = cluster.led_by(1).await;
+    cluster.halt(2).await;
+    leader.propose(submit(10), soon()).await.expect("commits");
+    drop(leader);
+    for id in [1, 3, 4, 5] {
+        cluster.halt(id).await;
+    }
+    // Node 1 has the longer log, but without a leader it does not apply the entries again.
+    cluster.restart(1).await;
+    cluster.restart(2).await;
+    let error = cluster.node(2).recover(CONFIRMED).await.expect_err("node 1 has an acknowledged write");
+    assert!(matches!(error, RecoverError::Outdated { id: 1, .. }), "{error}");
+    cluster.node(1).recover(CONFIRMED).await.expect("recovers");
+    assert_eq!(jobs_of(cluster.node(1)).len(), 1);
+    cluster.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn recover_with_crash_before_the_log_has_the_new_id_completes_on_restart() {
     let mut cluster = Cluster::formed(3, RaftOptions::test()).await;
     let job = submitted(&cluster.led_by(1).await.propose(submit(10), soon()).await.expect("commits"));
