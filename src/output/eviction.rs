@@ -72,7 +72,8 @@ impl Outputs {
         std::mem::take(&mut *lock(&self.evicted))
     }
 
-    /// Evicts output until a write of `bytes` fits. The caller holds the write lock.
+    /// Evicts output until a write of `bytes` fits, or fails with [`io::ErrorKind::StorageFull`]. The caller holds the
+    /// write lock.
     pub(super) fn make_room(&self, bytes: u64) -> io::Result<()> {
         // The write may create a directory and start a block.
         let needed = bytes + 2 * BLOCK_BYTES;
@@ -80,7 +81,7 @@ impl Outputs {
         while let Some(limit) = self.limits.all_bytes.filter(|limit| self.bytes() + needed > *limit) {
             let Some((run, usage)) = self.next_victim(&cursor) else {
                 let error = format!("running commands use all {} MB that output.node_mb allows", limit >> 20);
-                return Err(io::Error::other(error));
+                return Err(io::Error::new(io::ErrorKind::StorageFull, error));
             };
             self.evict(run, usage, &mut cursor);
         }
@@ -162,10 +163,11 @@ fn floor(disk: DiskSpace) -> u64 {
 }
 
 fn no_space(disk: DiskSpace) -> io::Error {
-    io::Error::other(match disk.files_left {
+    let cause = match disk.files_left {
         Some(inodes) => format!("the disk has only {inodes} free inodes"),
         None => format!("the disk has less than {} MB free", reserve(disk) >> 20),
-    })
+    };
+    io::Error::new(io::ErrorKind::StorageFull, cause)
 }
 
 #[cfg(test)]

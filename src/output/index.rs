@@ -167,11 +167,15 @@ impl Index {
         self.open.contains_key(&run)
     }
 
-    /// Opens the run if necessary, and records a write.
+    pub fn open(&mut self, run: Run) {
+        self.open.entry(run).or_insert(Activity { written_at: Instant::now(), is_local: false, compared_at: None });
+    }
+
+    /// Records that a piece was accepted. Rejected pieces must not count, or their retries would keep the run open.
     pub fn touch(&mut self, run: Run) {
-        let written_at = Instant::now();
-        let new = Activity { written_at, is_local: false, compared_at: None };
-        self.open.entry(run).or_insert(new).written_at = written_at;
+        if let Some(activity) = self.open.get_mut(&run) {
+            activity.written_at = Instant::now();
+        }
     }
 
     pub fn close(&mut self, run: Run) {

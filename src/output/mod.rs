@@ -43,7 +43,7 @@ pub use copies::{Capacity, Holding, Inventory, StreamHolding};
 pub use eviction::Evicted;
 pub use index::{DueRun, Usage};
 pub use repair::CorruptSegment;
-pub use sending::Parcel;
+pub use sending::{Origin, Parcel};
 pub use store::{Limits, NotKept, Outputs};
 pub use threads::Lane;
 

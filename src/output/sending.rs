@@ -30,10 +30,20 @@ pub struct Parcel {
     pub bytes: Bytes,
 }
 
+/// Who sent a piece. This decides what happens if the store fills up in the middle of a run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Origin {
+    /// The piece is acknowledged and counted as lost. After a rejection, the worker would start over on the next node
+    /// and evict all output there too.
+    Worker,
+    /// The piece is rejected. It belongs to a second copy, so nothing is lost.
+    Member,
+}
+
 impl Outputs {
-    /// Stores a piece from a worker or another member. Returns the offset of the first byte that is still missing here.
-    pub async fn receive(self: &Arc<Self>, parcel: Parcel) -> Result<u64, NotKept> {
-        let taking = self.run_blocking(Lane::Write, move |outputs| Ok(outputs.take(&parcel)));
+    /// Stores a piece from a worker or another member. Returns the offset at which the sender should continue.
+    pub async fn receive(self: &Arc<Self>, parcel: Parcel, origin: Origin) -> Result<u64, NotKept> {
+        let taking = self.run_blocking(Lane::Write, move |outputs| Ok(outputs.take(&parcel, origin)));
         let error = match timeout(RECEIVE_TIMEOUT, taking).await {
             Ok(Ok(taken)) => return taken,
             Ok(Err(error)) => error.to_string(),
@@ -43,15 +53,29 @@ impl Outputs {
         Err(NotKept { error, is_news: true })
     }
 
-    fn take(&self, parcel: &Parcel) -> Result<u64, NotKept> {
+    fn take(&self, parcel: &Parcel, origin: Origin) -> Result<u64, NotKept> {
         let Parcel { run, stream, from, skip, last, bytes } = parcel;
         let read = self.read(*run, *stream, u64::MAX, 0);
         let end = read.map_err(|error| NotKept { error: error.to_string(), is_news: true })?;
-        let (end, next) = (end.map_or(0, |piece| piece.end), from + bytes.len() as u64);
+        let (mut end, next) = (end.map_or(0, |piece| piece.end), from + bytes.len() as u64);
+        if origin == Origin::Worker {
+            end = end.max(self.dropped_to(*run, *stream));
+        }
+        let was_open = self.index().is_open(*run);
         // A store that discards everything must not ask for the same bytes forever.
         let is_next = *from <= end || *skip || self.limits.stream_bytes == 0;
-        if is_next && next > end {
-            self.put(*run, *stream, *from, bytes)?;
+        if is_next
+            && next > end
+            && let Err(rejection) = self.put(*run, *stream, *from, bytes)
+        {
+            let is_dropped = origin == Origin::Worker && self.drop_if_full(*run, *stream, end.max(*from)..next);
+            if !is_dropped {
+                if !was_open {
+                    // An open run is neither evicted nor replicated, and this sender may never return.
+                    self.end(*run);
+                }
+                return Err(rejection);
+            }
         }
         if *last {
             self.end(*run);
@@ -116,7 +140,7 @@ mod tests {
         let to = |receiver: &Arc<Outputs>, parcel: Parcel| {
             count.set(count.get() + 1);
             // Each third answer is lost, and the sender believes what it knew.
-            let taken = receiver.take(&parcel).expect("kept");
+            let taken = receiver.take(&parcel, Origin::Worker).expect("kept");
             Ok::<_, Infallible>(if count.get() % 3 == 0 { parcel.from } else { taken })
         };
         let sent = sender.send((run, true), &mut next, |parcel| async { to(&first, parcel) }).await;

@@ -3,6 +3,7 @@
 use std::{
     collections::{BTreeSet, HashMap},
     fs, io,
+    ops::Range,
     path::{Path, PathBuf},
     sync::{
         Arc, Mutex, MutexGuard,
@@ -81,10 +82,18 @@ pub struct NotKept {
 #[derive(Debug, Default)]
 pub(super) struct RunWriter {
     streams: [Option<Writer>; 2],
-    /// The last error, and when to retry.
-    failure: Option<(String, Instant)>,
+    failure: Option<WriteFailure>,
+    /// For each stream, the end of the last piece that was acknowledged but not stored.
+    dropped_to: [u64; 2],
     /// The job was deleted while its last pieces were in transit.
     is_deleted: bool,
+}
+
+#[derive(Debug)]
+struct WriteFailure {
+    error: String,
+    kind: io::ErrorKind,
+    retry_at: Instant,
 }
 
 impl Outputs {
@@ -125,13 +134,15 @@ impl Outputs {
     /// The piece cannot be written, or another piece of this run has just failed.
     pub fn put(&self, run: Run, stream: Stream, offset: u64, bytes: &[u8]) -> Result<(), NotKept> {
         let mut writers = self.write_lock();
-        self.index().touch(run);
+        // Opened first, so that the write cannot evict earlier parts of its own run.
+        self.index().open(run);
         let state = writers.entry(run).or_default();
         if self.limits.stream_bytes == 0 || state.is_deleted {
+            self.index().touch(run);
             return Ok(());
         }
-        if let Some((error, _)) = state.failure.as_ref().filter(|(_, retry_at)| Instant::now() < *retry_at) {
-            return Err(NotKept { error: error.clone(), is_news: false });
+        if let Some(failure) = state.failure.as_ref().filter(|failure| Instant::now() < failure.retry_at) {
+            return Err(NotKept { error: failure.error.clone(), is_news: false });
         }
         let writer = &mut state.streams[stream as usize];
         let written = match self.write(writer, run, stream, offset, bytes) {
@@ -141,11 +152,13 @@ impl Outputs {
         };
         let Err(error) = written else {
             state.failure = None;
+            self.index().touch(run);
             *lock(&self.problem) = None;
             return Ok(());
         };
-        let error = self.describe(&error);
-        let is_news = state.failure.replace((error.clone(), Instant::now() + RETRY_AFTER)).is_none();
+        let (kind, error) = (error.kind(), self.describe(&error));
+        let failure = WriteFailure { error: error.clone(), kind, retry_at: Instant::now() + RETRY_AFTER };
+        let is_news = state.failure.replace(failure).is_none();
         self.report_problem(error.clone());
         Err(NotKept { error, is_news })
     }
@@ -161,7 +174,7 @@ impl Outputs {
         self.index().close(run);
     }
 
-    /// Each open run, and the time since its last piece arrived.
+    /// Each open run, and the time since its last piece was accepted.
     pub fn open_runs(&self) -> Vec<(Run, Duration)> {
         self.index().open_runs()
     }
@@ -217,6 +230,27 @@ impl Outputs {
 
     pub fn root(&self) -> &Path {
         &self.root
+    }
+
+    /// Counts a piece that [`Self::put`] has just rejected as lost, if the store is full and already holds part of the
+    /// run. Returns whether it did.
+    pub(super) fn drop_if_full(&self, run: Run, stream: Stream, piece: Range<u64>) -> bool {
+        let mut writers = self.write_lock();
+        let Some(state) = writers.get_mut(&run) else { return false };
+        let is_full = state.failure.as_ref().is_some_and(|failure| failure.kind == io::ErrorKind::StorageFull);
+        if !is_full || !self.segments(run).is_ok_and(|stored| stored.iter().any(|segment| self.is_usable(segment))) {
+            return false;
+        }
+        let dropped_to = &mut state.dropped_to[stream as usize];
+        self.lose(piece.end.saturating_sub(piece.start.max(*dropped_to)));
+        *dropped_to = piece.end.max(*dropped_to);
+        self.index().touch(run);
+        true
+    }
+
+    /// The end of the last piece that [`Self::drop_if_full`] dropped from an open stream, or 0.
+    pub(super) fn dropped_to(&self, run: Run, stream: Stream) -> u64 {
+        self.write_lock().get(&run).map_or(0, |state| state.dropped_to[stream as usize])
     }
 
     pub(super) fn report_problem(&self, error: String) {

@@ -365,3 +365,41 @@ fn hung_writes_leave_threads_for_reads_and_other_work() {
     drop(frozen);
     assert!(is_read);
 }
+
+fn parcel(run: Run, from: u64) -> Parcel {
+    Parcel { run, stream: Stream::Stdout, from, skip: false, last: false, bytes: noise(SEGMENT).into() }
+}
+
+/// A store with room for two pieces from [`parcel`].
+fn small_store() -> (TempDir, Arc<Outputs>) {
+    let (directory, outputs) = outputs(Limits { all_bytes: Some(5 * SEGMENT / 2), ..Limits::default() });
+    (directory, Arc::new(outputs))
+}
+
+#[tokio::test]
+async fn upload_larger_than_the_store_is_acknowledged_and_counted_as_lost() {
+    let (_directory, outputs) = small_store();
+    // Each piece arrives twice, as after a lost response.
+    for from in (0..10).map(|count| count / 2 * SEGMENT) {
+        assert_eq!(outputs.receive(parcel(RUN, from), Origin::Worker).await, Ok(from + SEGMENT));
+    }
+    assert_eq!((outputs.lost_bytes(), outputs.why_not().is_some()), (3 * SEGMENT, true));
+    assert_eq!(holding(&outputs).stdout.ranges, [(0, 2 * SEGMENT)]);
+
+    let other = outputs.receive(parcel(numbered(1), 0), Origin::Worker).await;
+    assert!(other.is_err(), "another node may have room for a run that has not started here");
+    assert_eq!((outputs.lost_bytes(), outputs.open_runs().len()), (3 * SEGMENT, 1));
+}
+
+#[tokio::test]
+async fn copy_larger_than_the_store_is_rejected_and_becomes_idle() {
+    let (_directory, outputs) = small_store();
+    for from in [0, SEGMENT] {
+        assert_eq!(outputs.receive(parcel(RUN, from), Origin::Member).await, Ok(from + SEGMENT));
+    }
+    let accepted_at = std::time::Instant::now();
+    assert!(outputs.receive(parcel(RUN, 2 * SEGMENT), Origin::Member).await.is_err());
+    let since_accepted = accepted_at.elapsed();
+    assert!(outputs.open_runs()[0].1 >= since_accepted, "the rejected piece counted as activity");
+    assert_eq!(outputs.lost_bytes(), 0);
+}

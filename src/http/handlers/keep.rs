@@ -13,7 +13,7 @@ use crate::{
         params::{JobPath, Params},
         reply::Reply,
     },
-    output::{NotKept, Parcel, Run, Stream},
+    output::{NotKept, Origin, Parcel, Run, Stream},
     queue::{
         access::denial::Denial,
         ids::{JobId, LeaseId},
@@ -61,7 +61,7 @@ async fn keep(job: JobId, stream: Stream, params: PieceParams, call: Call) -> Re
     }
     let parcel = Parcel { run, stream, from, skip, last, bytes: call.body.clone() };
     let outputs = call.http.node.outputs();
-    let next = outputs.files().receive(parcel).await.map_err(|NotKept { error, .. }| {
+    let next = outputs.files().receive(parcel, Origin::Worker).await.map_err(|NotKept { error, .. }| {
         tracing::warn!(%job, %error, "cannot store the output of a worker");
         // The worker then tries another node, which may have space.
         Failure::new("busy", format!("this node keeps no output for now: {error}"))

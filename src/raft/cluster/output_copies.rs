@@ -10,7 +10,9 @@ use futures::future::join_all;
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    output::{Capacity, CorruptSegment, DueRun, Holding, Inventory, Lane, Parcel, Piece, Run, Stream, StreamHolding},
+    output::{
+        Capacity, CorruptSegment, DueRun, Holding, Inventory, Lane, Origin, Parcel, Piece, Run, Stream, StreamHolding,
+    },
     raft::{
         core::NodeCore,
         peer::{
@@ -133,7 +135,11 @@ impl NodeCore {
 
     /// Stores a piece of a second copy.
     pub(in crate::raft) async fn keep_output(&self, parcel: Parcel) -> Result<u64, PeerRefusal> {
-        self.options.outputs.receive(parcel).await.map_err(|error| PeerRefusal::Failed(error.to_string()))
+        self.options
+            .outputs
+            .receive(parcel, Origin::Member)
+            .await
+            .map_err(|error| PeerRefusal::Failed(error.to_string()))
     }
 
     pub(in crate::raft) async fn date_output(&self, date: OutputDate) -> Result<(), PeerRefusal> {
