@@ -32,6 +32,8 @@ pub struct Sender<'a> {
     outputs: Arc<Outputs>,
     /// The next byte of each stream that a node lacks.
     next: BTreeMap<Run, [u64; 2]>,
+    /// The run that was tried last.
+    last_tried: Option<Run>,
     /// The last problem that was printed, while it lasts.
     problem: Option<String>,
 }
@@ -44,7 +46,7 @@ struct Kept {
 impl<'a> Sender<'a> {
     pub fn new(context: &'a Context, outputs: Arc<Outputs>) -> Result<Self, ClientError> {
         let client = context.client.apart(ATTEMPT)?;
-        Ok(Self { context, client, outputs, next: BTreeMap::new(), problem: None })
+        Ok(Self { context, client, outputs, next: BTreeMap::new(), last_tried: None, problem: None })
     }
 
     /// Never returns.
@@ -91,7 +93,8 @@ impl<'a> Sender<'a> {
             return Ok(());
         }
         self.client.learn_from(&self.context.client);
-        for (run, is_open) in runs {
+        for (run, is_open) in starting_after(runs, self.last_tried) {
+            self.last_tried = Some(run);
             match self.send(run, is_open).await {
                 // The job was deleted, or its lease ended long ago.
                 Err(ClientError::Refused(error)) if is_gone(&error) => self.forget(run).await,
@@ -149,6 +152,15 @@ impl<'a> Sender<'a> {
     }
 }
 
+/// Rotates the sorted `runs` so that `last` comes last. A run that is always rejected then cannot block the others.
+///
+/// Continuing within the same pass would delay the warning and eviction by [`SEND_TIMEOUT`] for each rejected run.
+fn starting_after(mut runs: Vec<(Run, bool)>, last: Option<Run>) -> Vec<(Run, bool)> {
+    let tried = runs.partition_point(|(run, _)| Some(*run) <= last);
+    runs.rotate_left(tried);
+    runs
+}
+
 /// Returns the first byte that the node lacks.
 async fn put(client: &Client, parcel: Parcel) -> Result<u64, ClientError> {
     let Parcel { run, stream, from, skip, last, bytes } = parcel;
@@ -175,6 +187,16 @@ fn is_unknown(error: &ErrorBody) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::queue::ids::{JobId, LeaseId};
+
+    #[test]
+    fn pass_after_a_rejected_run_sends_the_others_first() {
+        let run = |number| Run { job: JobId(number), lease: LeaseId(number) };
+        let runs = |numbers: [u64; 3]| numbers.map(|number| (run(number), false)).to_vec();
+        for (last, order) in [(None, [1, 3, 5]), (Some(1), [3, 5, 1]), (Some(4), [5, 1, 3]), (Some(5), [1, 3, 5])] {
+            assert_eq!(starting_after(runs([1, 3, 5]), last.map(run)), runs(order), "after {last:?}");
+        }
+    }
 
     #[test]
     fn output_is_forgotten_for_a_job_that_is_gone_and_for_no_old_node() {
