@@ -42,7 +42,7 @@ pub async fn bulk(call: Call) -> Result<Reply, Failure> {
     // An invalid verb is refused even if no job is selected.
     let verb = request.act.command(Vec::new())?;
     call.leader_only().await?;
-    let cursor = Cursor::parse(request.after.as_deref(), &verb)?;
+    let cursor = Cursor::parse(&request, &verb)?;
     let mut selection = Selected::read(&request, &verb, cursor, &call.times())?;
     selection.selection.sight = call.sight();
     selection.selection.veil = call.veil();

@@ -3,11 +3,14 @@
 //! Most verbs go from the oldest job to the newest, and their cursor is the last ID. A delete goes the other way,
 //! because a job cannot be deleted before the jobs that depend on it. Its cursor is `AFTER..BEFORE`. For every verb, a
 //! plain ID selects the jobs above it.
+//!
+//! A delete with a `limit` starts with the oldest jobs, because clients use it to remove the N oldest.
 
 use std::fmt;
 
 use crate::{
     answers::select::Start,
+    api::BulkRequest,
     http::failure::Failure,
     queue::{command::Command, ids::JobId},
 };
@@ -29,15 +32,15 @@ pub struct Cursor {
 }
 
 impl Cursor {
-    pub fn parse(text: Option<&str>, verb: &Command) -> Result<Self, Failure> {
+    pub fn parse(request: &BulkRequest, verb: &Command) -> Result<Self, Failure> {
         let invalid = || Failure::invalid("after", "give `next` of the piece before");
         let id = |text: &str| text.parse().map(JobId).map_err(|_| invalid());
-        let text = text.unwrap_or("0");
+        let text = request.after.as_deref().unwrap_or("0");
         let is_delete = matches!(verb, Command::Delete { .. });
         let (after, before) = match text.split_once("..") {
             Some((after, before)) if is_delete => (id(after)?, Some(id(before)?)),
             Some(_) => return Err(invalid()),
-            None => (id(text)?, is_delete.then_some(JobId(u64::MAX))),
+            None => (id(text)?, (is_delete && request.limit.is_none()).then_some(JobId(u64::MAX))),
         };
         Ok(Self { after, before, is_aside: text.starts_with(ASIDE_PREFIX) })
     }

@@ -89,3 +89,18 @@ async fn set_delete_age_below_the_archive_age_lowers_it_and_reports_that() {
     assert_eq!(invalid.json()["error"]["details"]["field"], "delete_after_ms");
     stage.end().await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn bulk_delete_with_a_limit_takes_the_oldest_jobs() {
+    let stage = Stage::formed(1).await;
+    for _ in 0..7 {
+        stage.submit(r#"{"kind": "x"}"#).await;
+    }
+    let oldest = json!({ "do": "delete", "select": {}, "limit": 2 });
+    assert_eq!(stage.post(0, "/v1/jobs/bulk", &oldest.to_string()).await.ok()["next"], "2");
+    // A cursor from a call without a limit keeps its direction.
+    let continued = json!({ "do": "delete", "select": {}, "limit": 2, "after": "0..7" });
+    assert_eq!(stage.post(0, "/v1/jobs/bulk", &continued.to_string()).await.ok()["next"], "0..5");
+    assert_eq!(stage.get(0, "/v1/jobs?fields=id").await.ok()["jobs"], json!([{ "id": 3 }, { "id": 4 }, { "id": 7 }]));
+    stage.end().await;
+}
