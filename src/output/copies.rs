@@ -23,6 +23,8 @@ use super::{
 const INVENTORY_TIME: Duration = Duration::from_millis(250);
 /// A removal that is retried within this time continues its audit. Starting over might never finish on a large store.
 const AUDIT_LIFETIME: Duration = Duration::from_secs(300);
+/// How long other members are preferred after a copy to one member has failed.
+const FAILURE_LIFETIME: Duration = Duration::from_secs(60);
 
 /// What a member stores of the requested runs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -129,6 +131,19 @@ impl Outputs {
     /// Records which member has a second copy. Returns false if the run has changed since the check and is still due.
     pub fn record_holder(&self, checked: &DueRun, holder: Option<u64>) -> bool {
         self.index().record_holder(checked, holder)
+    }
+
+    /// Records that a member could not list or store copies. Further failures do not extend the record, so a slow member
+    /// regularly gets the normal timeouts again.
+    pub fn record_failed_target(&self, member: u64) {
+        if !self.has_target_failed(member) {
+            lock(&self.failed_targets).insert(member, Instant::now());
+        }
+    }
+
+    /// Whether a member has failed recently.
+    pub fn has_target_failed(&self, member: u64) -> bool {
+        lock(&self.failed_targets).get(&member).is_some_and(|at| at.elapsed() < FAILURE_LIFETIME)
     }
 
     /// Schedules a check of every run.

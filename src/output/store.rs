@@ -67,6 +67,8 @@ pub struct Outputs {
     pub(super) is_sweep_requested: AtomicBool,
     /// The leaving member of an unfinished audit, and when that audit was last requested.
     pub(super) audit: Mutex<Option<(u64, Instant)>>,
+    /// When a copy to each member failed.
+    pub(super) failed_targets: Mutex<HashMap<u64, Instant>>,
     pub(super) replication: tokio::sync::Mutex<()>,
 }
 
@@ -114,6 +116,7 @@ impl Outputs {
             is_scanned: AtomicBool::new(false),
             is_sweep_requested: AtomicBool::new(false),
             audit: Mutex::default(),
+            failed_targets: Mutex::default(),
             replication: tokio::sync::Mutex::default(),
         }
     }

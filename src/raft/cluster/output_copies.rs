@@ -29,6 +29,8 @@ const BATCH_TIME: Duration = Duration::from_secs(1);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Long enough for one piece on a slow link.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// The time for the inventory of a member that has failed recently. Its disk may hang, and every batch waits for it.
+const FAILED_TARGET_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause after each MiB, which limits copying to 20 MiB per second.
 const PAUSE_PER_MIB: Duration = Duration::from_millis(50);
 const REPAIR_PIECE_BYTES: u64 = 1 << 18;
@@ -157,25 +159,30 @@ impl NodeCore {
     async fn query_targets(&self, members: &BTreeSet<u64>, runs: &[Run]) -> Vec<Target> {
         let mut queries = Vec::new();
         for &id in members {
-            queries.push(self.query_target(id, runs));
+            let is_avoided = members.len() > 1 && self.options.outputs.has_target_failed(id);
+            let within = if is_avoided { FAILED_TARGET_TIMEOUT } else { REQUEST_TIMEOUT };
+            queries.push(self.query_target(id, runs, within));
         }
         let mut targets: Vec<Target> = join_all(queries).await.into_iter().flatten().collect();
         targets.sort_by_key(|target| (target.id < self.options.id, target.id));
         targets
     }
 
-    async fn query_target(&self, id: u64, runs: &[Run]) -> Option<Target> {
+    async fn query_target(&self, id: u64, runs: &[Run], within: Duration) -> Option<Target> {
         let member = self.membership().membership().get_node(&id)?.clone();
         // A status request detects a frozen member sooner than the inventory, which may take seconds.
-        let within = self.reachability.timeout(id, STATUS_TIMEOUT)?;
-        self.ask::<_, StatusReply>((id, &member), Topic::Status, &StatusQuestion, within).await.ok()?;
-        let inventory = self.inventory_of((id, &member), runs).await.ok()?;
+        let status_timeout = self.reachability.timeout(id, STATUS_TIMEOUT)?;
+        self.ask::<_, StatusReply>((id, &member), Topic::Status, &StatusQuestion, status_timeout).await.ok()?;
+        let Ok(inventory) = self.inventory_of((id, &member), runs, within).await else {
+            self.options.outputs.record_failed_target(id);
+            return None;
+        };
         (!inventory.holdings.is_empty()).then_some(Target { id, member, inventory, rejections: 0 })
     }
 
-    async fn inventory_of(&self, peer: (u64, &Member), runs: &[Run]) -> Result<Inventory, CallError> {
+    async fn inventory_of(&self, peer: (u64, &Member), runs: &[Run], within: Duration) -> Result<Inventory, CallError> {
         let request = InventoryRequest { runs: runs.to_vec() };
-        match self.ask::<_, Inventory>(peer, Topic::OutputInventory, &request, REQUEST_TIMEOUT).await {
+        match self.ask::<_, Inventory>(peer, Topic::OutputInventory, &request, within).await {
             // An older version rejects the topic.
             Err(CallError::Refused { refusal: PeerRefusal::Failed(_), .. }) => self.probe_inventory(peer, runs).await,
             inventory => inventory,
@@ -213,9 +220,14 @@ impl NodeCore {
 
     /// Copies a run to the first target that accepts it, and returns that member. `position` is its index in the batch.
     async fn place_copy(&self, due: &DueRun, own: &Holding, position: usize, targets: &mut [Target]) -> Option<u64> {
-        // Completing a partial copy is cheaper than starting another.
+        let outputs = &self.options.outputs;
+        // A member that has failed is the last resort, because its disk may hang. Among the others, completing a partial
+        // copy is cheaper than starting another.
         let mut order: Vec<usize> = (0..targets.len()).collect();
-        order.sort_by_key(|index| targets[*index].inventory.holdings[position].is_empty());
+        order.sort_by_key(|index| {
+            let target = &targets[*index];
+            (outputs.has_target_failed(target.id), target.inventory.holdings[position].is_empty())
+        });
         for index in order {
             let target = &mut targets[index];
             if target.rejections >= REJECTIONS_MAX || !target.inventory.capacity.accepts(due.usage) {
@@ -231,6 +243,7 @@ impl NodeCore {
                 Ok(false) => {}
                 Err(error) => {
                     tracing::debug!(member = target.id, job = due.run.job.0, %error, "cannot copy output");
+                    outputs.record_failed_target(target.id);
                     let is_rejection = matches!(error, CallError::Refused { .. });
                     target.rejections = if is_rejection { target.rejections + 1 } else { REJECTIONS_MAX };
                 }
@@ -245,7 +258,7 @@ impl NodeCore {
         if let Err(error) = self.ask::<_, ()>(peer, Topic::DateOutput, &date, REQUEST_TIMEOUT).await {
             tracing::debug!(member = peer.0, %error, "cannot set the age of an output copy");
         }
-        let inventory = self.inventory_of(peer, &[due.run]).await?;
+        let inventory = self.inventory_of(peer, &[due.run], REQUEST_TIMEOUT).await?;
         Ok(inventory.holdings.first().is_some_and(|copy| copy.covers(own)))
     }
 

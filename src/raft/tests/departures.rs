@@ -224,3 +224,18 @@ async fn outputs_that_nobody_can_take_keep_no_member() {
     drop((leader, gone));
     cluster.shutdown().await;
 }
+
+/// Node 1 normally prefers node 2.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn copy_in_a_later_batch_avoids_a_member_that_failed() {
+    let cluster = Cluster::formed(3, RaftOptions::test()).await;
+    let (node, obstacle) = (cluster.node(1).clone(), cluster.node(2).outputs().files().root().to_owned());
+    std::fs::write(&obstacle, "in the way").expect("written");
+    written(&node, run(1), b"text");
+    assert_eq!(replicated(&cluster, &node, run(1)).await.id(), 3);
+    std::fs::remove_file(&obstacle).expect("removed");
+    written(&node, run(2), b"text");
+    assert_eq!(replicated(&cluster, &node, run(2)).await.id(), 3);
+    drop(node);
+    cluster.shutdown().await;
+}
