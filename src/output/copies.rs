@@ -55,7 +55,6 @@ pub struct StreamHolding {
 pub struct Capacity {
     /// What fits without an eviction.
     pub free_bytes: u64,
-    pub used_bytes: u64,
     /// When the output that would be evicted next was written.
     pub oldest_ms: Option<u64>,
     /// Output from before this time exceeds the age limit.
@@ -90,12 +89,14 @@ impl StreamHolding {
 }
 
 impl Capacity {
-    /// Whether a copy fits, either in free space or in place of older output.
-    pub fn accepts(&self, usage: Usage) -> bool {
-        let bytes = usage.disk_bytes.max(usage.length);
-        let displaces_older = self.oldest_ms.is_some_and(|oldest_ms| oldest_ms < usage.written_ms)
-            && bytes <= self.free_bytes.saturating_add(self.used_bytes);
-        usage.written_ms >= self.expired_ms && (bytes <= self.free_bytes || displaces_older)
+    /// Whether a copy fits without an eviction.
+    pub fn fits(&self, copy: Usage) -> bool {
+        copy.written_ms >= self.expired_ms && copy.disk_bytes.max(copy.length) <= self.free_bytes
+    }
+
+    /// Whether the member has output that a copy may replace. [`Outputs::has_room_for`] checks if there is enough of it.
+    pub fn has_older_than(&self, copy: Usage) -> bool {
+        copy.written_ms >= self.expired_ms && self.oldest_ms.is_some_and(|oldest_ms| oldest_ms < copy.written_ms)
     }
 }
 

@@ -97,6 +97,25 @@ impl Outputs {
         Ok(())
     }
 
+    /// Whether a second copy of `run` fits if only output that is older than the copy is evicted.
+    pub fn has_room_for(&self, run: Run, copy: Usage, now_ms: u64) -> bool {
+        let bytes = copy.disk_bytes.max(copy.length);
+        // Each piece asks `make_room` for slightly more than its length.
+        let needed = bytes.saturating_add(bytes / 16 + 2 * BLOCK_BYTES);
+        let already_stored = self.index().usage_of(run.job).get(&run.lease).map_or(0, |usage| usage.disk_bytes);
+        let mut room = self.capacity(now_ms).free_bytes.saturating_add(already_stored);
+        let mut cursor = Cursor::default();
+        while room < needed {
+            let older = self.next_victim(&cursor).filter(|(_, usage)| usage.written_ms < copy.written_ms);
+            let Some((victim, usage)) = older else { return false };
+            cursor.after = Some((usage.written_ms, victim));
+            if victim != run {
+                room = room.saturating_add(usage.disk_bytes);
+            }
+        }
+        true
+    }
+
     /// What this store can accept as second copies.
     pub(super) fn capacity(&self, now_ms: u64) -> Capacity {
         if self.limits.stream_bytes == 0 {
@@ -108,7 +127,6 @@ impl Outputs {
         let oldest_ms = self.index().oldest(None).map(|(_, usage)| usage.written_ms);
         Capacity {
             free_bytes: below_limit.min(on_disk),
-            used_bytes: self.bytes(),
             oldest_ms,
             expired_ms: now_ms.saturating_sub(u64::try_from(self.limits.age.as_millis()).unwrap_or(u64::MAX)),
         }

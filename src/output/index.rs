@@ -6,6 +6,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use serde::{Deserialize, Serialize};
+
 use super::Run;
 use crate::queue::ids::{JobId, LeaseId};
 
@@ -13,7 +15,7 @@ use crate::queue::ids::{JobId, LeaseId};
 const COMPARISON_LIFETIME: Duration = Duration::from_secs(2);
 
 /// The size and age of a segment, or of all segments of a run.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct Usage {
     /// The allocated blocks, in bytes.
     pub disk_bytes: u64,

@@ -338,11 +338,24 @@ fn copy_on_a_former_member_becomes_due_again() {
 
 #[test]
 fn full_member_accepts_only_copies_newer_than_its_oldest_output() {
-    let full = Capacity { free_bytes: 0, used_bytes: 1000, oldest_ms: Some(50), expired_ms: 10 };
+    let full = Capacity { free_bytes: 0, oldest_ms: Some(50), expired_ms: 10 };
     let usage = |length, written_ms| Usage { disk_bytes: length, length, written_ms };
-    assert_eq!([usage(100, 60), usage(100, 40), usage(2000, 60)].map(|copy| full.accepts(copy)), [true, false, false]);
+    assert_eq!([usage(100, 60), usage(100, 40)].map(|copy| full.has_older_than(copy)), [true, false]);
     let roomy = Capacity { free_bytes: 100, ..full };
-    assert_eq!([usage(100, 40), usage(100, 5)].map(|copy| roomy.accepts(copy)), [true, false]);
+    assert_eq!([usage(100, 40), usage(101, 40), usage(100, 5)].map(|copy| roomy.fits(copy)), [true, false, false]);
+}
+
+#[test]
+fn room_for_a_copy_counts_only_older_output() {
+    let (_directory, outputs) = outputs(Limits { all_bytes: Some(9 * SEGMENT / 2), ..Limits::default() });
+    for number in 1..=4 {
+        finish(&outputs, numbered(number), &noise(SEGMENT));
+        outputs.was_written(numbered(number), number * 1000).expect("dated");
+    }
+    let has_room = |length, written_ms| outputs.has_room_for(RUN, Usage { disk_bytes: length, length, written_ms }, 0);
+    assert_eq!([500, 1500].map(|written_ms| has_room(SEGMENT / 2, written_ms)), [false, true]);
+    assert_eq!([1500, 2500, 5000].map(|written_ms| has_room(2 * SEGMENT + 50_000, written_ms)), [false, false, true]);
+    assert!(!has_room(5 * SEGMENT, 5000), "it is larger than the store");
 }
 
 #[test]

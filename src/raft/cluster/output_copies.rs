@@ -17,7 +17,10 @@ use crate::{
         core::NodeCore,
         peer::{
             connections::CallError,
-            message::{InventoryRequest, OutputDate, OutputQuestion, PeerRefusal, StatusQuestion, StatusReply, Topic},
+            message::{
+                InventoryRequest, OutputDate, OutputQuestion, PeerRefusal, RoomRequest, StatusQuestion, StatusReply,
+                Topic,
+            },
         },
         types::Member,
     },
@@ -39,7 +42,7 @@ const DOWNTIME_MAX: Duration = Duration::from_secs(30);
 /// A member that rejects this many copies gets no more in the same batch.
 const REJECTIONS_MAX: u32 = 3;
 /// Older versions do not report their capacity.
-const UNKNOWN_CAPACITY: Capacity = Capacity { free_bytes: u64::MAX, used_bytes: 0, oldest_ms: None, expired_ms: 0 };
+const UNKNOWN_CAPACITY: Capacity = Capacity { free_bytes: u64::MAX, oldest_ms: None, expired_ms: 0 };
 
 /// The result of one batch.
 #[derive(Clone, Copy, Debug, Default)]
@@ -55,6 +58,8 @@ struct Target {
     member: Member,
     inventory: Inventory,
     rejections: u32,
+    /// A copy in this batch may have evicted output that the inventory still lists.
+    has_evicted: bool,
 }
 
 impl NodeCore {
@@ -96,6 +101,11 @@ impl NodeCore {
             let mut holder = None;
             if !own.is_empty() {
                 let verified = targets.iter().find(|target| target.inventory.holdings[position].covers(&own));
+                if leaving.is_some() && verified.is_some_and(|target| target.has_evicted) {
+                    // A removal has no later sweep to correct a stale result, so the next batch checks this run again.
+                    outcome.has_more = true;
+                    continue;
+                }
                 holder = verified.map(|target| target.id);
                 if holder.is_none() && leaving.is_none() {
                     holder = due.holder.filter(|id| members.contains(id) && self.is_briefly_down(*id));
@@ -133,6 +143,13 @@ impl NodeCore {
         let listing =
             self.options.outputs.run_blocking(Lane::Background, move |outputs| Ok(outputs.inventory(&runs, now_ms)));
         listing.await.map_err(|error| PeerRefusal::Failed(error.to_string()))
+    }
+
+    pub(in crate::raft) async fn has_room_for_copy(&self, request: RoomRequest) -> Result<bool, PeerRefusal> {
+        let (RoomRequest { run, usage }, now_ms) = (request, self.options.clock.wall_ms());
+        let checking =
+            self.options.outputs.run_blocking(Lane::Read, move |outputs| Ok(outputs.has_room_for(run, usage, now_ms)));
+        checking.await.map_err(|error| PeerRefusal::Failed(error.to_string()))
     }
 
     /// Stores a piece of a second copy.
@@ -177,7 +194,7 @@ impl NodeCore {
             self.options.outputs.record_failed_target(id);
             return None;
         };
-        (!inventory.holdings.is_empty()).then_some(Target { id, member, inventory, rejections: 0 })
+        (!inventory.holdings.is_empty()).then_some(Target { id, member, inventory, rejections: 0, has_evicted: false })
     }
 
     async fn inventory_of(&self, peer: (u64, &Member), runs: &[Run], within: Duration) -> Result<Inventory, CallError> {
@@ -230,16 +247,12 @@ impl NodeCore {
         });
         for index in order {
             let target = &mut targets[index];
-            if target.rejections >= REJECTIONS_MAX || !target.inventory.capacity.accepts(due.usage) {
+            if target.rejections >= REJECTIONS_MAX {
                 continue;
             }
-            match self.copy_and_verify(due, own, (target.id, &target.member)).await {
-                Ok(true) => {
-                    let capacity = &mut target.inventory.capacity;
-                    capacity.free_bytes = capacity.free_bytes.saturating_sub(due.usage.disk_bytes);
-                    return Some(target.id);
-                }
-                // The member's copy has a gap, which appending cannot fill.
+            match self.copy_and_verify(due, own, target).await {
+                Ok(true) => return Some(target.id),
+                // The member has no room, or its copy has a gap, which appending cannot fill.
                 Ok(false) => {}
                 Err(error) => {
                     tracing::debug!(member = target.id, job = due.run.job.0, %error, "cannot copy output");
@@ -252,13 +265,24 @@ impl NodeCore {
         None
     }
 
-    async fn copy_and_verify(&self, due: &DueRun, own: &Holding, peer: (u64, &Member)) -> Result<bool, CallError> {
+    async fn copy_and_verify(&self, due: &DueRun, own: &Holding, target: &mut Target) -> Result<bool, CallError> {
+        let (peer, capacity) = ((target.id, &target.member), target.inventory.capacity);
+        if !capacity.fits(due.usage) {
+            let request = RoomRequest { run: due.run, usage: due.usage };
+            let has_room = capacity.has_older_than(due.usage)
+                && self.ask::<_, bool>(peer, Topic::OutputRoom, &request, REQUEST_TIMEOUT).await?;
+            if !has_room {
+                return Ok(false);
+            }
+            target.has_evicted = true;
+        }
         self.send_copy(due.run, peer).await?;
         let date = OutputDate { run: due.run, written_ms: due.usage.written_ms };
         if let Err(error) = self.ask::<_, ()>(peer, Topic::DateOutput, &date, REQUEST_TIMEOUT).await {
             tracing::debug!(member = peer.0, %error, "cannot set the age of an output copy");
         }
         let inventory = self.inventory_of(peer, &[due.run], REQUEST_TIMEOUT).await?;
+        target.inventory.capacity = inventory.capacity;
         Ok(inventory.holdings.first().is_some_and(|copy| copy.covers(own)))
     }
 

@@ -10,7 +10,7 @@ use crate::raft::{
     types::{SnapshotMeta, Vote},
 };
 use crate::{
-    output::{Run, Stream},
+    output::{Run, Stream, Usage},
     queue::command::Request,
     storage::{ClusterId, DiskId},
 };
@@ -63,6 +63,8 @@ pub enum Topic {
     OutputInventory,
     /// Requests the ID of the member's last log entry. Releases up to cc494421 reject this topic.
     LastLogId,
+    /// Sent only to members that support [`Self::OutputInventory`].
+    OutputRoom,
 }
 
 /// Is part of every request. A node answers only requests for its own cluster, id and disk.
@@ -264,6 +266,13 @@ pub struct OutputQuestion {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct InventoryRequest {
     pub runs: Vec<Run>,
+}
+
+/// Asks a full member whether evicting only older output makes room for a copy. The response is a `bool`.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub struct RoomRequest {
+    pub run: Run,
+    pub usage: Usage,
 }
 
 /// Tells a member that another one, or it itself, is to be removed. It copies what would then be on one member only.

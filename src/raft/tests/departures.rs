@@ -239,3 +239,34 @@ async fn copy_in_a_later_batch_avoids_a_member_that_failed() {
     drop(node);
     cluster.shutdown().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn copy_to_a_full_member_evicts_only_older_output() {
+    let mut cluster = Cluster::formed(2, RaftOptions::test()).await;
+    cluster.halt(2).await;
+    let options = cluster.options(2);
+    let files =
+        Arc::new(Outputs::new(options.outputs.root(), Limits { all_bytes: Some(1_000_000), ..Limits::default() }));
+    let listener = TcpListener::bind(&options.peer).await.expect("the port is free again");
+    let full = Node::open(NodeOptions { outputs: files, ..options }).await.expect("opens");
+    full.serve_peers(listener);
+    cluster.nodes.push(Some(full.clone()));
+    let node = cluster.node(1).clone();
+    let now_ms = node.clock().wall_ms();
+    // A higher number is newer. Run 2 would need the space of run 3.
+    for (owner, number, length) in [(&full, 1, 300_000), (&node, 2, 500_000), (&full, 3, 600_000), (&node, 4, 200_000)]
+    {
+        let noise: Vec<u8> = (0..length).map(|_| rand::random()).collect();
+        written(owner, run(number), &noise);
+        owner.outputs().files().was_written(run(number), now_ms - 10_000 + number * 1000).expect("dated");
+    }
+    until("the newest output has a second copy", async || {
+        node.outputs().files().recheck_all();
+        while node.outputs().replicate().await {}
+        node.outputs().files().unreplicated() < 2
+    })
+    .await;
+    assert_eq!([1, 2, 3, 4].map(|number| own(&full, run(number)).len()), [0, 0, 600_000, 200_000]);
+    drop((node, full));
+    cluster.shutdown().await;
+}

@@ -39,6 +39,7 @@ pub async fn handle(core: Arc<NodeCore>, Head { envelope, topic }: Head, request
         }
         Topic::DateOutput => respond(request, |date| core.date_output(date)).await,
         Topic::OutputInventory => respond(request, |InventoryRequest { runs }| core.own_inventory(runs)).await,
+        Topic::OutputRoom => respond(request, |copy| core.has_room_for_copy(copy)).await,
         Topic::LastLogId => respond(request, |()| async { Ok(core.log.last_id()) }).await,
         Topic::Append | Topic::Vote | Topic::PreVote | Topic::Transfer | Topic::ReadIndex | Topic::Snapshot => {
             encoded::<()>(&Err(failed("Raft requests are handled on the consensus thread")))
