@@ -6,13 +6,14 @@ use std::{
     collections::BTreeSet,
     hash::{DefaultHasher, Hash, Hasher},
     io,
+    sync::Arc,
     time::{Duration, Instant},
 };
 
 use serde::{Deserialize, Serialize};
 
 use super::{
-    DueRun, Outputs, Run, Stream, Usage,
+    DueRun, Lane, Outputs, Run, Stream, Usage,
     layout::{self, Segment},
     reader::ranges,
     store::lock,
@@ -163,15 +164,21 @@ impl Outputs {
     }
 
     /// Scans the disk and schedules a check of every run, unless an audit for member `leaving` is already in progress.
-    pub fn begin_audit(&self, leaving: u64, now_ms: u64) -> io::Result<()> {
-        let mut audit = lock(&self.audit);
-        let mut scanned = Ok(());
-        if !audit.is_some_and(|(member, at)| member == leaving && at.elapsed() < AUDIT_LIFETIME) {
-            scanned = self.scan(now_ms);
-            self.recheck_all();
+    ///
+    /// A scan that has started continues if the caller times out. A retry waits for it without occupying a thread.
+    pub async fn begin_audit(self: &Arc<Self>, leaving: u64, now_ms: u64) -> io::Result<()> {
+        let mut audit = Arc::clone(&self.audit).lock_owned().await;
+        if audit.is_some_and(|(member, at)| member == leaving && at.elapsed() < AUDIT_LIFETIME) {
+            *audit = Some((leaving, Instant::now()));
+            return Ok(());
         }
-        *audit = Some((leaving, Instant::now()));
-        scanned
+        let scanning = self.run_blocking(Lane::Background, move |outputs| {
+            let scanned = outputs.scan(now_ms);
+            outputs.recheck_all();
+            *audit = Some((leaving, Instant::now()));
+            scanned
+        });
+        scanning.await
     }
 
     pub fn end_audit(&self) {

@@ -66,7 +66,7 @@ pub struct Outputs {
     pub(super) is_scanned: AtomicBool,
     pub(super) is_sweep_requested: AtomicBool,
     /// The leaving member of an unfinished audit, and when that audit was last requested.
-    pub(super) audit: Mutex<Option<(u64, Instant)>>,
+    pub(super) audit: Arc<tokio::sync::Mutex<Option<(u64, Instant)>>>,
     /// When a copy to each member failed.
     pub(super) failed_targets: Mutex<HashMap<u64, Instant>>,
     pub(super) replication: tokio::sync::Mutex<()>,
@@ -115,7 +115,7 @@ impl Outputs {
             credit: AtomicU64::new(0),
             is_scanned: AtomicBool::new(false),
             is_sweep_requested: AtomicBool::new(false),
-            audit: Mutex::default(),
+            audit: Arc::default(),
             failed_targets: Mutex::default(),
             replication: tokio::sync::Mutex::default(),
         }

@@ -416,3 +416,25 @@ async fn copy_larger_than_the_store_is_rejected_and_becomes_idle() {
     assert!(outputs.open_runs()[0].1 >= since_accepted, "the rejected piece counted as activity");
     assert_eq!(outputs.lost_bytes(), 0);
 }
+
+#[test]
+fn audit_retries_during_a_slow_scan_use_one_thread() {
+    let (_directory, outputs) = outputs(Limits::default());
+    let outputs = Arc::new(outputs);
+    // The scan needs the write lock to add this file to the index.
+    fs::create_dir_all(outputs.root().join("0/1")).expect("created");
+    fs::write(outputs.root().join("0/1/1.stdout.0"), "text").expect("written");
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
+    let frozen = outputs.write_lock();
+    let is_thread_free = runtime.block_on(async {
+        for _ in 0..10 {
+            assert!(outputs.begin_audit(3, 0).now_or_never().is_none());
+        }
+        let other = outputs.run_blocking(Lane::Background, |_| Ok(()));
+        tokio::time::timeout(std::time::Duration::from_secs(30), other).await.is_ok()
+    });
+    drop(frozen);
+    assert!(is_thread_free);
+    runtime.block_on(outputs.begin_audit(3, 0)).expect("readable");
+    assert_eq!(outputs.due_runs(10).len(), 1);
+}

@@ -12,14 +12,11 @@ use std::time::Duration;
 use futures::{StreamExt, stream::FuturesUnordered};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::{
-    output::Lane,
-    raft::{
-        cluster::error::{MembershipError, Outcome},
-        core::NodeCore,
-        peer::connections::CallError,
-        peer::message::{Departure, SingleOutputs, Topic},
-    },
+use crate::raft::{
+    cluster::error::{MembershipError, Outcome},
+    core::NodeCore,
+    peer::connections::CallError,
+    peer::message::{Departure, SingleOutputs, Topic},
 };
 
 /// If no member takes an output, when to ask them again: perhaps one only starts.
@@ -85,8 +82,10 @@ impl NodeCore {
             return unfinished();
         };
         let now_ms = self.options.clock.wall_ms();
-        let auditing = outputs.run_blocking(Lane::Background, move |store| store.begin_audit(leaving, now_ms));
-        if let Err(error) = auditing.await {
+        let Ok(scanned) = timeout_at(deadline, outputs.begin_audit(leaving, now_ms)).await else {
+            return unfinished();
+        };
+        if let Err(error) = scanned {
             tracing::warn!(%error, "cannot list all output; unreadable files are not copied");
         }
         let Some(bytes) = self.copy_until(leaving, deadline).await else { return unfinished() };

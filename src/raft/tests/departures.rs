@@ -1,8 +1,10 @@
 //! Members that go while they have output of commands.
 
+use futures::FutureExt;
+
 use super::*;
 use crate::{
-    output::{Run, Stream},
+    output::{Lane, Run, Stream},
     queue::ids::LeaseId,
 };
 
@@ -268,5 +270,25 @@ async fn copy_to_a_full_member_evicts_only_older_output() {
     .await;
     assert_eq!([1, 2, 3, 4].map(|number| own(&full, run(number)).len()), [0, 0, 600_000, 200_000]);
     drop((node, full));
+    cluster.shutdown().await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn removal_during_a_slow_scan_reports_unfinished_copying() {
+    let cluster = Cluster::formed(3, RaftOptions::test()).await;
+    let (leader, gone) = (cluster.leader().await, cluster.follower().await);
+    written(&gone, run(1), b"only there");
+    // Occupies every thread that could scan, until the senders are dropped.
+    let (files, mut senders) = (Arc::clone(gone.outputs().files()), Vec::new());
+    for _ in 0..8 {
+        let (sender, receiver) = std::sync::mpsc::channel::<()>();
+        assert!(files.run_blocking(Lane::Background, move |_| Ok(receiver.recv().is_ok())).now_or_never().is_none());
+        senders.push(sender);
+    }
+    let early = leader.remove(gone.id(), Instant::now() + Duration::from_secs(2)).await;
+    assert_eq!(early, Err(MembershipError::SingleOutputs { id: gone.id(), mb: 1 }));
+    drop(senders);
+    assert_eq!(leader.remove(gone.id(), soon()).await, Ok(None));
+    drop((leader, gone));
     cluster.shutdown().await;
 }
