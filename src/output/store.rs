@@ -26,6 +26,8 @@ use crate::queue::ids::JobId;
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// How long a failure is reported if nothing has been written since.
 const PROBLEM_AGE_MAX: Duration = Duration::from_secs(600);
+/// Limits one call of [`Outputs::tidy`], so that a mass deletion delays neither writes nor eviction.
+pub(super) const TIDY_JOBS_MAX: u64 = 64;
 
 /// How much output is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -205,10 +207,21 @@ impl Outputs {
         }
     }
 
-    /// Deletes the files of deleted jobs. Continues after an error, and returns the first one.
+    /// Deletes the files of a limited number of deleted jobs. Continues after an error, and returns the first one.
     pub fn tidy(&self) -> io::Result<()> {
-        let deleted = std::mem::take(&mut *lock(&self.deleted));
-        deleted.into_iter().map(|job| self.remove_job(job)).fold(Ok(()), io::Result::and)
+        let mut removed = Ok(());
+        for _ in 0..TIDY_JOBS_MAX {
+            let Some(job) = lock(&self.deleted).pop_first() else { break };
+            removed = removed.and(self.remove_job(job));
+            // The write lock is not fair, so give a waiting write the chance to take it.
+            std::thread::yield_now();
+        }
+        removed
+    }
+
+    /// Whether [`Self::tidy`] has more to do.
+    pub fn has_deleted_jobs(&self) -> bool {
+        !lock(&self.deleted).is_empty()
     }
 
     /// Why output could not be stored recently.

@@ -438,3 +438,16 @@ fn audit_retries_during_a_slow_scan_use_one_thread() {
     runtime.block_on(outputs.begin_audit(3, 0)).expect("readable");
     assert_eq!(outputs.due_runs(10).len(), 1);
 }
+
+#[test]
+fn tidy_after_a_mass_deletion_works_in_batches() {
+    let (_directory, outputs) = outputs(Limits::default());
+    for number in 0..=store::TIDY_JOBS_MAX {
+        finish(&outputs, numbered(number), b"text");
+        outputs.job_is_deleted(JobId(number));
+    }
+    for remaining in [1, 0] {
+        outputs.tidy().expect("deleted");
+        assert_eq!((outputs.run_count(), outputs.has_deleted_jobs()), (remaining, remaining > 0));
+    }
+}

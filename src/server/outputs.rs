@@ -16,6 +16,8 @@ use crate::{
 
 /// Shorter than the interval at which the leader checks free space, so that eviction usually comes first.
 const EVICT_INTERVAL: Duration = Duration::from_millis(250);
+/// The pause between two batches of deleted jobs, in which writes get the disk.
+const TIDY_PAUSE: Duration = Duration::from_millis(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The pause between two batches of copy checks, which leaves the disks time for other work.
 const BATCH_PAUSE: Duration = Duration::from_millis(100);
@@ -108,8 +110,8 @@ pub async fn flush(node: &Node) {
 async fn evict(node: &Node) {
     let (outputs, mut warnings) = (store(node), Warnings::default());
     loop {
-        sleep(EVICT_INTERVAL).await;
-        if outputs.run_count() > 0 {
+        sleep(if outputs.has_deleted_jobs() { TIDY_PAUSE } else { EVICT_INTERVAL }).await;
+        if outputs.run_count() > 0 || outputs.has_deleted_jobs() {
             let now_ms = node.clock().wall_ms();
             // Deleted jobs first, because their files may free enough space.
             let evicting =
@@ -138,7 +140,7 @@ async fn sweep(node: &Node) {
     }
 }
 
-/// Deletes the output of those `jobs` that no longer exist, and of attempts that their job no longer records.
+/// Leaves those `jobs` that no longer exist to [`evict`], and deletes attempts that their job no longer records.
 async fn remove_obsolete(node: &Node, jobs: BTreeSet<JobId>) -> io::Result<()> {
     if jobs.is_empty() {
         return Ok(());
@@ -156,7 +158,7 @@ async fn remove_obsolete(node: &Node, jobs: BTreeSet<JobId>) -> io::Result<()> {
                 removed = removed.and(files.remove_attempts(job, |lease| is_forgotten(lease, &recorded)));
             }
         }
-        removed.and(files.tidy())
+        removed
     });
     removing.await
 }
