@@ -95,7 +95,7 @@ impl Capacity {
         copy.written_ms >= self.expired_ms && copy.disk_bytes.max(copy.length) <= self.free_bytes
     }
 
-    /// Whether the member has output that a copy may replace. [`Outputs::has_room_for`] checks if there is enough of it.
+    /// Whether the member has output that a copy may replace. [`Outputs::has_room_for`] checks the amount.
     pub fn has_older_than(&self, copy: Usage) -> bool {
         copy.written_ms >= self.expired_ms && self.oldest_ms.is_some_and(|oldest_ms| oldest_ms < copy.written_ms)
     }
@@ -135,8 +135,8 @@ impl Outputs {
         self.index().record_holder(checked, holder)
     }
 
-    /// Records that a member could not list or store copies. Further failures do not extend the record, so a slow member
-    /// regularly gets the normal timeouts again.
+    /// Records that a member could not list or store copies. Further failures do not extend the record, so a slow
+    /// member regularly gets the normal timeouts again.
     pub fn record_failed_target(&self, member: u64) {
         if !self.has_target_failed(member) {
             lock(&self.failed_targets).insert(member, Instant::now());

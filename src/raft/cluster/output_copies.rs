@@ -238,8 +238,8 @@ impl NodeCore {
     /// Copies a run to the first target that accepts it, and returns that member. `position` is its index in the batch.
     async fn place_copy(&self, due: &DueRun, own: &Holding, position: usize, targets: &mut [Target]) -> Option<u64> {
         let outputs = &self.options.outputs;
-        // A member that has failed is the last resort, because its disk may hang. Among the others, completing a partial
-        // copy is cheaper than starting another.
+        // A member that has failed is the last resort, because its disk may hang. Among the others, completing a
+        // partial copy is cheaper than starting another.
         let mut order: Vec<usize> = (0..targets.len()).collect();
         order.sort_by_key(|index| {
             let target = &targets[*index];
