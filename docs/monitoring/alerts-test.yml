@@ -252,6 +252,30 @@ tests:
         eval_time: 31m
         exp_samples: []
 
+  # Node a cannot copy its output. Node b restarts, and verifies its copies within ten minutes.
+  - name: output without a second copy is reported only if it lasts
+    interval: 1m
+    input_series:
+      - { series: 'up{job="raftq",instance="a"}', values: "1x90" }
+      - { series: 'up{job="raftq",instance="b"}', values: "1x90" }
+      - { series: 'raftq_output_unreplicated{instance="a"}', values: "12x90" }
+      - { series: 'raftq_output_unreplicated{instance="b"}', values: "0x59 5000x10 0x19" }
+    promql_expr_test:
+      - expr: count by (alertname, instance) (ALERTS{alertstate="firing"})
+        eval_time: 65m
+        exp_samples:
+          - { labels: '{alertname="RaftqOutputUnreplicated",instance="a"}', value: 1 }
+
+  - name: a single node needs no second copy of its output
+    interval: 1m
+    input_series:
+      - { series: 'up{job="raftq",instance="a"}', values: "1x90" }
+      - { series: 'raftq_output_unreplicated{instance="a"}', values: "1+1x90" }
+    promql_expr_test:
+      - expr: count(ALERTS)
+        eval_time: 90m
+        exp_samples: []
+
   - name: no backup for hours, and the node that knew of the last one is down
     interval: 1m
     input_series:

@@ -79,6 +79,15 @@ groups:
           summary: "{{ $labels.instance }} has no room for what commands write, and has dropped {{ $value | humanize1024 }}B of it."
           help: "configuration.md#outputs"
 
+      - alert: RaftqOutputUnreplicated
+        # A single node has nowhere to copy its output, and a restarted node needs time to verify its copies.
+        expr: raftq_output_unreplicated > 0 and on () count(up{job="raftq"}) > 1
+        for: 1h
+        labels: { severity: ticket }
+        annotations:
+          summary: "The output of {{ $value | humanize }} attempts on {{ $labels.instance }} has no verified copy on another node."
+          help: "configuration.md#second-copies"
+
       - alert: RaftqWorkerLosesOutput
         expr: max(raftq_workers_losing_output and on (instance) raftq_has_leader == 1) > 0
         for: 5m
