@@ -48,7 +48,7 @@ fn level_is_held_on_the_way_there_and_back_until_the_operator_lets_go() {
     restart_all(&cluster, None);
     is_held(&cluster, &hold);
 
-    page_says(&cluster, holder, "To let go");
+    page_says(&cluster, holder, "To unpin the level");
     is_at(&cluster, newest);
     load.iter().for_each(Load::goes_on);
     load.into_iter().for_each(Load::end);
