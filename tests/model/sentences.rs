@@ -1,78 +1,108 @@
-//! Each sentence of docs/security.md has its tests: an operator reads that page once, and then trusts it for years.
+//! Checks that every claim in docs/security.md is mapped to the tests that verify it, because operators read that page
+//! once and then rely on it for years.
 //!
-//! `security.tsv` has a line for each: how the sentence begins, and the tests that fail if it is wrong, by name or by
-//! path. In their place stands `-` for advice, for what follows from other sentences and for what Linux or systemd does,
-//! and `?` if only a packaged or contained node would show it.
+//! Every paragraph, list item and table row on the page ends with a stable ID, written as `<!-- claim: ID -->`, so the
+//! text can be reworded without changing the mapping. In a table row, the marker goes inside the last cell. Elsewhere
+//! it follows the text on the same line, because Markdown treats a comment at the start of a line as a separate block.
+//!
+//! Each line of `security.tsv` contains an ID, a tab, and a space-separated list of the tests that fail if the claim is
+//! false. A test is a function name or a path. `-` replaces the list for advice, consequences of other claims, and the
+//! behavior of Linux or systemd. `?` replaces it if only a packaged or containerized node could demonstrate the claim.
+//! When you add a statement to an existing paragraph, add its tests to that paragraph's line.
 
 use std::{collections::BTreeSet, fs};
 
 use crate::tidy::{root, sources};
 
 const PAGE: &str = "docs/security.md";
-const LIST: &str = "tests/model/security.tsv";
+const TABLE: &str = "tests/model/security.tsv";
+const MARKER_START: &str = "<!-- claim: ";
+const MARKER_END: &str = " -->";
+const PLACEHOLDERS: [&str; 2] = ["-", "?"];
+
+#[test]
+fn every_security_claim_is_mapped_to_tests() {
+    let (claims, table) = (claims(&read(PAGE)), read(TABLE));
+    let unmarked: Vec<&String> = claims.iter().filter(|claim| claim_id(claim).is_none()).collect();
+    assert!(unmarked.is_empty(), "{PAGE}: each claim must end with one `{MARKER_START}ID{MARKER_END}`: {unmarked:#?}");
+
+    let page_ids = unique_ids(PAGE, claims.iter().filter_map(|claim| claim_id(claim)));
+    let table_ids = unique_ids(TABLE, table.lines().map(|row| columns(row).0));
+    let unmapped: Vec<_> = page_ids.difference(&table_ids).collect();
+    assert!(unmapped.is_empty(), "{TABLE} lists no tests for these claims in {PAGE}: {unmapped:?}");
+    let obsolete: Vec<_> = table_ids.difference(&page_ids).collect();
+    assert!(obsolete.is_empty(), "{TABLE} lists claims that are not in {PAGE}: {obsolete:?}");
+}
+
+#[test]
+fn every_mapped_security_test_exists() {
+    let files = [sources("tests"), sources("src")].concat();
+    let definitions = files.iter().flat_map(|file| file.text.split("fn ").skip(1));
+    let functions: BTreeSet<&str> = definitions.filter_map(|code| Some(code.split_once('(')?.0)).collect();
+    let exists = |test: &str| match test.contains('/') {
+        true => root().join(test).exists(),
+        false => !test.is_empty() && (functions.contains(test) || PLACEHOLDERS.contains(&test)),
+    };
+
+    let table = read(TABLE);
+    let tests = table.lines().flat_map(|row| columns(row).1.split(' '));
+    let missing: BTreeSet<&str> = tests.filter(|test| !exists(test)).collect();
+    assert!(missing.is_empty(), "{TABLE} lists tests that do not exist: {missing:?}");
+}
 
 fn read(path: &str) -> String {
     fs::read_to_string(root().join(path)).unwrap_or_else(|error| panic!("{path}: {error}"))
 }
 
-/// The sentences of a page, and the rows of its tables, without headings and examples.
-fn sentences(page: &str) -> Vec<String> {
-    let (mut found, mut text, mut is_code) = (Vec::new(), String::new(), false);
+/// Splits a line of the table into the claim ID and the list of tests.
+fn columns(row: &str) -> (&str, &str) {
+    row.split_once('\t').unwrap_or_else(|| panic!("{TABLE}: expected two tab-separated columns in `{row}`"))
+}
+
+/// Returns the paragraphs, list items and table rows of a page, skipping headings, table headers and code blocks.
+fn claims(page: &str) -> Vec<String> {
+    let mut claims: Vec<String> = Vec::new();
+    let (mut in_code, mut in_paragraph) = (false, false);
     for line in page.lines().map(str::trim) {
-        is_code ^= line.starts_with("```");
-        if is_code {
-            continue;
-        }
-        let (first, rest) = line.split_once(' ').unwrap_or((line, ""));
-        let is_item = first == "-" || first.strip_suffix('.').is_some_and(|number| number.parse::<u8>().is_ok());
-        let is_apart = ["#", "|", "```"].iter().any(|mark| line.starts_with(mark));
-        if line.is_empty() || is_item || is_apart {
-            found.extend(split(&std::mem::take(&mut text)));
-        }
-        if line.starts_with("|---") {
-            // The row above it is the head of the table.
-            found.pop();
+        let is_fence = line.starts_with("```");
+        in_code ^= is_fence;
+        if in_code || is_fence || line.is_empty() || line.starts_with('#') {
+            in_paragraph = false;
+        } else if line.starts_with("|---") {
+            // The previous row was the table header.
+            claims.pop();
         } else if line.starts_with('|') {
-            found.push(line.to_owned());
-        } else if !is_apart {
-            text = format!("{text} {}", if is_item { rest } else { line });
+            claims.push(line.trim_end_matches(['|', ' ']).to_owned());
+            in_paragraph = false;
+        } else if in_paragraph && !starts_list_item(line) {
+            let paragraph = claims.last_mut().expect("the paragraph has a first line");
+            paragraph.push(' ');
+            paragraph.push_str(line);
+        } else {
+            claims.push(line.to_owned());
+            in_paragraph = true;
         }
     }
-    found.extend(split(&text));
-    found
+    claims
 }
 
-fn split(text: &str) -> Vec<String> {
-    let (mut sentences, mut words) = (Vec::new(), text.split_whitespace().peekable());
-    let mut sentence = Vec::new();
-    while let Some(word) = words.next() {
-        sentence.push(word);
-        let begins = |next: &&str| next.starts_with(|char: char| char.is_ascii_uppercase() || "`*[".contains(char));
-        if words.peek().is_none_or(|next| word.ends_with(['.', ':', '?', '!']) && begins(next)) {
-            sentences.push(std::mem::take(&mut sentence).join(" "));
-        }
+fn starts_list_item(line: &str) -> bool {
+    line.starts_with("- ") || line.split_once(". ").is_some_and(|(number, _)| number.parse::<u8>().is_ok())
+}
+
+/// Returns the claim's ID, or `None` unless the claim has exactly one marker, at the end.
+fn claim_id(claim: &str) -> Option<&str> {
+    let (_, rest) = claim.split_once(MARKER_START)?;
+    let id = rest.strip_suffix(MARKER_END)?;
+    let is_valid = !id.is_empty() && id.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
+    is_valid.then_some(id)
+}
+
+/// Collects the IDs of a file, and panics if an ID occurs twice.
+fn unique_ids<'a>(path: &str, ids: impl Iterator<Item = &'a str>) -> BTreeSet<&'a str> {
+    let mut unique = BTreeSet::new();
+    for id in ids {
+        assert!(unique.insert(id), "{path}: duplicate claim ID `{id}`");
     }
-    sentences
-}
-
-#[test]
-fn each_sentence_about_security_has_its_tests() {
-    let (page, list) = (sentences(&read(PAGE)), read(LIST));
-    let rows: Vec<(&str, &str)> = list.lines().map(|row| row.split_once('\t').expect("two columns")).collect();
-    let untested: Vec<_> =
-        page.iter().filter(|said| !rows.iter().any(|(begins, _)| said.starts_with(begins))).collect();
-    assert!(untested.is_empty(), "{PAGE} says this, and {LIST} names no test for it: {untested:#?}");
-    let gone: Vec<_> = rows.iter().filter(|(begins, _)| !page.iter().any(|said| said.starts_with(begins))).collect();
-    assert!(gone.is_empty(), "{PAGE} does not say this any more: {gone:#?}");
-
-    let files = [sources("tests"), sources("src")].concat();
-    let functions = files.iter().flat_map(|file| file.text.split("fn ").skip(1));
-    let known: BTreeSet<&str> = functions.filter_map(|code| Some(code.split_once('(')?.0)).collect();
-    let is_there = |test: &&str| match test.contains('/') {
-        true => root().join(test).exists(),
-        false => known.contains(test) || ["-", "?"].contains(test),
-    };
-    let tests = rows.iter().flat_map(|(_, tests)| tests.split(' '));
-    let missing: BTreeSet<&str> = tests.filter(|test| !is_there(test)).collect();
-    assert!(missing.is_empty(), "{LIST} names tests that are not there: {missing:?}");
+    unique
 }
