@@ -22,7 +22,6 @@ use crate::queue::{
     applied::Answer, brings_many_jobs, command::Request, feature_level::FeatureLevel, refusal::Refusal, shorten,
 };
 use crate::raft::{
-    cluster::command_permit::{PermitTerms, sets_pool_timeout},
     disk_space::{DiskState, FreeSpace, accepts},
     introductions::Introductions,
     last_backup::LastBackup,
@@ -33,6 +32,7 @@ use crate::raft::{
     peer::message::{
         Envelope, Invitation, LevelReply, PROTOCOL, PeerRefusal, ProbeReply, Propose, Removed, StatusReply, Topic,
     },
+    permit::{PermitTerms, sets_pool_timeout},
     propose::{self, Committed, Proposals, ProposeError, Proposed},
     reachability::Reachability,
     snapshot::Snapshots,

@@ -21,7 +21,6 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::raft::{
     cluster::backup::{Backup, BackupError},
-    cluster::command_permit::CommandPermit,
     cluster::data_check,
     cluster::error::MembershipError,
     cluster::maintenance::Maintenance,
@@ -36,6 +35,7 @@ use crate::raft::{
     log::store::{LogStore, LogWriter},
     options::{IfOpen, NodeOptions},
     peer::connections::Peers,
+    permit::CommandPermit,
     propose::{self, Committed, ProposeError},
     proposer::{IN_FLIGHT, Proposer},
     snapshot::Snapshots,

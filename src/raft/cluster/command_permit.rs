@@ -11,17 +11,15 @@
 use std::{sync::Arc, time::Duration};
 
 use openraft::{ChangeMembers, Instant as _};
-use tokio::{
-    sync::OwnedRwLockReadGuard,
-    time::{Instant, MissedTickBehavior, timeout_at},
-};
+use tokio::time::{Instant, MissedTickBehavior, timeout_at};
 
 use crate::{
-    queue::command::{Command, Request},
+    queue::command::Request,
     raft::{
         cluster::error::{MembershipError, Outcome},
         core::NodeCore,
         options::KILL_BUDGET_MS,
+        permit::{CommandPermit, PermitExtension, PermitGuard},
         propose::{Committed, Proposals, ProposeError},
         types::Member,
     },
@@ -30,43 +28,6 @@ use crate::{
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 /// Longer than any leader term that cannot commit.
 const UNTIL_DECIDED: Duration = Duration::from_secs(365 * 86_400);
-
-/// How long the leader's pool can run commands. Times are in milliseconds of [`crate::clock::Clock::monotonic_ms`].
-#[derive(Debug)]
-pub struct CommandPermit {
-    /// The end of the leader lease. This deadline is always safe.
-    pub until_ms: u64,
-    /// A later deadline. `None` while the voters or the pool timeout are being changed.
-    pub extension: Option<PermitExtension>,
-}
-
-#[derive(Debug)]
-pub struct PermitExtension {
-    /// `None` if commands have no deadline.
-    pub until_ms: Option<u64>,
-    pub guard: PermitGuard,
-}
-
-/// Prevents the changes that would invalidate a [`PermitExtension`].
-#[derive(Debug)]
-pub struct PermitGuard {
-    _terms: OwnedRwLockReadGuard<PermitTerms>,
-}
-
-#[derive(Debug, Default)]
-pub struct PermitTerms {
-    /// Only a membership at this log index or later proves that this node is the sole voter.
-    sole_voter_from: u64,
-}
-
-/// Whether the command must be proposed with [`NodeCore::propose_pool_timeout`].
-pub fn sets_pool_timeout(command: &Command) -> bool {
-    match command {
-        Command::Policy(change) | Command::PolicyAndFailureCommand(change, _) => change.pool_timeout_ms.is_some(),
-        Command::As(_, command) | Command::IfVersion { command, .. } => sets_pool_timeout(command),
-        _ => false,
-    }
-}
 
 impl NodeCore {
     pub fn command_permit(&self) -> Option<CommandPermit> {

@@ -197,12 +197,10 @@ mod tests {
     fn assert_released<R, M>(message: M, released: &str)
     where
         M: Serialize + DeserializeOwned + From<R> + Into<R>,
-        R: Serialize,
     {
         let bytes = codec::encode(Format::PEER, &message);
         assert_eq!(bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>(), released);
         let converted: R = codec::decode::<M>(Format::PEER, &bytes).expect("decodes").into();
-        assert_eq!(codec::encode(Format::PEER, &converted), bytes, "TEMPORARY");
         assert_eq!(codec::encode(Format::PEER, &M::from(converted)), bytes);
     }
 
