@@ -327,9 +327,10 @@ fn members_that_answer_are_compared_and_the_missing_one_is_named() {
 fn follower_that_lacks_what_the_leader_has_is_not_ready() {
     let Some(cluster) = Cluster::failing() else { return };
     let late = cluster.followers()[0];
-    // The new node receives entries from the leader, but can't write them to its disk.
+    // The follower acknowledges no entry, so the leader keeps resending the first 64 and never sends the rest.
     late.fail(Fault::HungDisk);
-    World::new(&cluster, "q").submit(&json!({"body": "on"}));
+    let leader = cluster.client_of(cluster.leader());
+    (0..80).for_each(|_| drop(leader.post("/v1/jobs", &json!({"body": "on"})).ok()));
     eventually("it is not ready", SOON, || {
         let answer = cluster.client().once(&late.api, &Call::get("/readyz")).ok()?;
         (answer.status == 503 && answer.text.contains("catching up")).then_some(())
