@@ -279,7 +279,7 @@ impl Selected {
         let (view, selection, is_named) = (call.view().await?, self.selection.clone(), self.named.is_some());
         // A job may have failed, or been put aside, since it was chosen.
         let (kicks, passes_failed) = (self.kicks.filter(|_| !is_named), self.passes_failed);
-        let looking = tokio::task::spawn_blocking(move || {
+        off_the_runtime(move || {
             let mut seen = read::jobs(&view, &ids, &[]);
             selection.hide(&*seen.rows, &mut seen.value);
             let chosen = ids.into_iter().zip(&mut seen.value).filter_map(|(id, parts)| match parts {
@@ -288,9 +288,9 @@ impl Selected {
                 Some(parts) => selection.fits(&*seen.rows, parts).then_some((id, parts.job.version)),
                 None => is_named.then_some((id, Index(0))),
             });
-            Chunk { index: seen.index, chosen: chosen.collect(), passed: 0, next: None }
-        });
-        looking.await.map_err(|_| Failure::internal())
+            Ok(Chunk { index: seen.index, chosen: chosen.collect(), passed: 0, next: None })
+        })
+        .await
     }
 }
 
