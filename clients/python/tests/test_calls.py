@@ -171,6 +171,17 @@ def test_write_whose_answer_a_load_balancer_lost_is_repeated(mock: Mock) -> None
     assert mock.requests[0].key == mock.requests[1].key
 
 
+def test_read_that_fails_on_one_node_is_retried_on_the_next(mock: Mock) -> None:
+    with Mock() as corrupt:
+        corrupt.otherwise = lambda _: refusal("internal", 500)
+        mock.otherwise = lambda _: refusal("not_found", 404, id=1)
+        with pytest.raises(raftq.NotFound):
+            raftq.Client([corrupt.address, mock.address]).job(1)
+        with pytest.raises(raftq.Internal):
+            raftq.Client(corrupt.address).job(1)
+        assert (len(corrupt.requests), len(mock.requests)) == (2, 1)
+
+
 def test_end_of_a_token_is_believed_only_if_all_nodes_say_it(mock: Mock) -> None:
     with Mock() as wrong:
         wrong.otherwise = lambda _: refusal("unauthorized", 401, reason="expired")

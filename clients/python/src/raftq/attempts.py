@@ -99,8 +99,8 @@ class Attempts(Generic[T]):
         self._failures = 0
         self._follows = 0
         self._may_be_done = False
-        # How many nodes have said that the token has ended.
-        self._ended_at = 0
+        # How many nodes have returned an error that another node might not return.
+        self._doubted = 0
         self._last: Exception | None = None
         self._leaderless: errors.ApiError | None = None
         self._led_to: str | None = None
@@ -178,11 +178,12 @@ class Attempts(Generic[T]):
         return isinstance(error, passing) or (self._call.is_write and isinstance(error, errors.Internal))
 
     def _doubts(self, error: errors.ApiError) -> bool:
-        """Whether to ask another node as well. That a token has ended is judged by a node's clock, which may be wrong."""
-        if error.details.get("reason") != "expired":
+        """Whether to try another node: this node's clock may have expired the token, or its disk may have failed a read."""
+        is_failed_read = not self._call.is_write and isinstance(error, errors.Internal)
+        if error.details.get("reason") != "expired" and not is_failed_read:
             return False
-        self._ended_at += 1
-        return self._ended_at < len(self._nodes)
+        self._doubted += 1
+        return self._doubted < len(self._nodes)
 
     def _is_from_log(self, error: errors.ApiError) -> bool:
         # Without details it is the path that the node does not know. Calls about the members have no key in the log.
