@@ -26,7 +26,8 @@ pub fn ignored() -> Vec<c_int> {
 type Action = [usize; 8];
 
 /// The size of the kernel's signal set.
-const SET_BYTES: usize = 8;
+pub const SET_BYTES: usize = 8;
+pub static DEFAULT_ACTION: Action = [libc::SIG_DFL; 8];
 
 fn is_ignored(signal: c_int) -> bool {
     let mut action: Action = [0; 8];
@@ -41,9 +42,8 @@ fn is_ignored(signal: c_int) -> bool {
 /// # Safety
 /// No handler that is still needed may be installed for the signal.
 pub unsafe fn take_default(signal: c_int) {
-    static DEFAULT: Action = [libc::SIG_DFL; 8];
     // SAFETY: the call only reads, and at most the size of `Action`.
-    unsafe { libc::syscall(libc::SYS_rt_sigaction, signal, DEFAULT.as_ptr(), ptr::null::<Action>(), SET_BYTES) };
+    unsafe { libc::syscall(libc::SYS_rt_sigaction, signal, DEFAULT_ACTION.as_ptr(), ptr::null::<Action>(), SET_BYTES) };
 }
 
 /// Ends this process by a signal that a handler has caught. Its parent then sees the signal, and not an exit code.

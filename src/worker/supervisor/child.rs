@@ -4,7 +4,7 @@
 //! The child first releases the supervisor's descriptors and becomes killable. It then switches to the command's user,
 //! if there is one, and only then touches the job's paths, so that the kernel checks that user's permissions.
 
-use std::ffi::{CString, c_int, c_uint};
+use std::ffi::{CStr, CString, c_int, c_uint};
 use std::fs::{self, File};
 use std::io;
 use std::os::fd::{AsRawFd, OwnedFd, RawFd};
@@ -26,16 +26,18 @@ use super::{as_user, env_file, interpreter, paths};
 /// How much higher the nice value of commands is than the node's.
 const NICE: i32 = 5;
 /// The lowest descriptor that is not a standard stream.
-const FIRST_EXTRA_DESCRIPTOR: RawFd = 3;
+pub const FIRST_EXTRA_DESCRIPTOR: RawFd = 3;
+/// Distinguishes a stuck start from the supervisor in `ps`.
+pub const STARTING_NAME: &CStr = c"raftq-starting";
 
 /// The settings that all commands share.
 pub struct ChildSettings {
-    dev_null: OwnedFd,
-    nice: i32,
+    pub dev_null: OwnedFd,
+    pub nice: i32,
     /// The signals that the supervisor ignores. `execve` resets handlers, but ignored signals would stay ignored.
-    ignored_signals: Vec<c_int>,
+    pub ignored_signals: Vec<c_int>,
     /// Lower than the supervisor's own limit.
-    open_files: libc::rlimit,
+    pub open_files: libc::rlimit,
 }
 
 /// The write ends of a child's pipes.
@@ -113,10 +115,7 @@ fn detach(settings: &ChildSettings, pipes: &ChildPipes) -> io::Result<()> {
         libc::setpriority(libc::PRIO_PROCESS, 0, settings.nice);
         libc::setrlimit(libc::RLIMIT_NOFILE, &raw const settings.open_files);
     }
-    // Distinguishes a stuck start from the supervisor in `ps`.
-    _ = prctl::set_name(c"raftq-starting");
-    // A node disables huge pages, and its descendants inherit that. If this call fails, so did the node's.
-    _ = prctl::set_thp_disable(false);
+    _ = prctl::set_name(STARTING_NAME);
     for signal in &settings.ignored_signals {
         // SAFETY: this process has no handlers for ignored signals.
         unsafe { signals::take_default(*signal) };

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, HashMap};
 use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream;
+use std::rc::Rc;
 
 use nix::sys::epoll::EpollTimeout;
 use nix::sys::signal::Signal;
@@ -21,7 +22,7 @@ use super::node_end::NodeEnd;
 use super::output_end::OutputEnd;
 use super::plumbing::{LEASE_MAX, Plumbing, Source};
 use super::signals::oom_kills;
-use super::spawn::spawn;
+use super::spawn::Method;
 use crate::output::Stream;
 
 /// The longest sleep of the loop while commands run. epoll's timeout does not count suspend, but deadlines do.
@@ -35,7 +36,7 @@ pub struct EventLoop {
     pub memory: MemoryWatch,
     pub node_deadline: NodeDeadline,
     alive_serial: u64,
-    child_settings: ChildSettings,
+    child_settings: Rc<ChildSettings>,
     pub node: NodeEnd,
     outputs: OutputEnd,
     /// Some long streams wait in their pipes.
@@ -80,7 +81,7 @@ impl EventLoop {
             memory: MemoryWatch::new(meminfo),
             node_deadline: NodeDeadline { alive_until: Boottime::ZERO, loss_grace_ms },
             alive_serial: 0,
-            child_settings: ChildSettings::new(dev_null, open_files),
+            child_settings: Rc::new(ChildSettings::new(dev_null, open_files)),
             node: NodeEnd::new(node),
             outputs: OutputEnd::new(outputs),
             holds_back: false,
@@ -170,7 +171,7 @@ impl EventLoop {
 
     fn handle_message(&mut self, message: ToSupervisor) {
         match message {
-            ToSupervisor::Start(start) => self.start(*start),
+            ToSupervisor::Start(start) => self.start(*start, Method::Cheapest),
             ToSupervisor::Stop { lease, reason, grace_ms } => {
                 self.collect_exits();
                 if let Some(job) = self.jobs.get_mut(&lease) {
@@ -200,14 +201,23 @@ impl EventLoop {
         self.jobs.values_mut().for_each(|job| job.stop(Some(reason), kill_at));
     }
 
-    fn start(&mut self, mut start: Start) {
-        match self.try_start(&mut start) {
-            Ok(pid) => self.node.send(&FromSupervisor::Started { lease: start.lease, pid }),
-            Err(end) => self.node.send(&FromSupervisor::Ended(Box::new(Ended::unseen(start.lease, end)))),
+    fn start(&mut self, start: Start, method: Method) {
+        let lease = start.lease;
+        match self.try_start(start, method) {
+            Ok(pid) => self.node.send(&FromSupervisor::Started { lease, pid }),
+            Err(end) => self.node.send(&FromSupervisor::Ended(Box::new(Ended::unseen(lease, end)))),
         }
     }
 
-    fn try_start(&mut self, start: &mut Start) -> Result<i32, End> {
+    /// Replaces a job whose direct start gave up.
+    pub fn restart_with_fork(&mut self, start: Start) {
+        if let Some(mut job) = self.jobs.remove(&start.lease) {
+            job.drain(&mut self.plumbing, &mut self.outputs);
+        }
+        self.start(start, Method::Fork);
+    }
+
+    fn try_start(&mut self, start: Start, method: Method) -> Result<i32, End> {
         let refuse = |reason, error: &str| Err(End::Refused { reason, error: error.into() });
         if Boottime::now() >= self.node_deadline.lapses(start.until) || !self.node.is_open() {
             return refuse(Reason::Interrupted, "the right to run it has ended");
@@ -215,11 +225,10 @@ impl EventLoop {
         if start.lease == 0 || start.lease > LEASE_MAX || self.jobs.contains_key(&start.lease) {
             return refuse(Reason::StartFailed, "its lease is in use, or no lease");
         }
-        let spawned = spawn(&self.child_settings, start)?;
-        let pid = spawned.pid;
-        let job = Job::new(start, spawned, Boottime::now());
-        self.mains.insert(pid, start.lease);
-        self.jobs.insert(start.lease, job);
+        let job = Job::spawn(&self.child_settings, start, method)?;
+        let pid = job.pid;
+        self.mains.insert(pid, job.lease);
+        self.jobs.insert(job.lease, job);
         Ok(pid)
     }
 

@@ -1,5 +1,6 @@
 //! One running command, as the supervisor sees it.
 
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use nix::sys::signal::{Signal, kill};
@@ -10,10 +11,11 @@ use super::super::output::Directives;
 use super::super::protocol::{End, Ended, Output, Start};
 use super::super::reason::Reason;
 use super::super::stop_signal::Traces;
+use super::child::ChildSettings;
 use super::output_end::OutputEnd;
 use super::plumbing::{Plumbing, Stream};
 use super::reap::Usage;
-use super::spawn::Spawned;
+use super::spawn::{Method, spawn};
 use super::start_status::StartStatus;
 use crate::output::{Run, Stream as Name};
 use crate::queue::ids::{JobId, LeaseId};
@@ -93,26 +95,31 @@ const STOPPED_DURING_START: &str =
     "stopped while starting; check that the file systems with the command's program, directory and files respond";
 
 impl Job {
-    pub fn new(start: &Start, spawned: Spawned, now: Boottime) -> Self {
-        let run = Run { job: JobId(start.job), lease: LeaseId(start.lease) };
-        Self {
+    /// Starts the command's process.
+    pub fn spawn(settings: &Rc<ChildSettings>, start: Start, method: Method) -> Result<Self, End> {
+        let Start { job, lease, max_ram_mb, needs_ram_mb, grace_ms, until, timeout_ms, keep_output, .. } = start;
+        let user = start.account.as_ref().map(|account| account.uid);
+        let run = Run { job: JobId(job), lease: LeaseId(lease) };
+        let spawned = spawn(settings, start, method)?;
+        let now = Boottime::now();
+        Ok(Self {
             run,
-            lease: start.lease,
+            lease,
             pid: spawned.pid,
-            user: start.account.as_ref().map(|account| account.uid),
+            user,
             started: now,
             stop: None,
             cpu: Duration::ZERO,
             peak_bytes: 0,
             mapped_bytes: 0,
-            max_bytes: start.max_ram_mb.map(|megabytes| megabytes.saturating_mul(MIB)),
+            max_bytes: max_ram_mb.map(|megabytes| megabytes.saturating_mul(MIB)),
             resident_bytes: 0,
-            needs_bytes: start.needs_ram_mb.saturating_mul(MIB),
-            grace_ms: start.grace_ms,
-            until: start.until,
+            needs_bytes: needs_ram_mb.saturating_mul(MIB),
+            grace_ms,
+            until,
             // One millisecond more, because `now` was rounded down: a timeout never comes early.
-            times_out_at: start.timeout_ms.map_or(Boottime::NEVER, |limit| now.after_ms(limit + 1)),
-            keep_output: start.keep_output,
+            times_out_at: timeout_ms.map_or(Boottime::NEVER, |limit| now.after_ms(limit + 1)),
+            keep_output,
             started_at: Instant::now(),
             is_listened_to: false,
             main_end: None,
@@ -123,7 +130,14 @@ impl Job {
             stdout: Stream::new(spawned.stdout, run, Name::Stdout),
             stderr: Stream::new(spawned.stderr, run, Name::Stderr),
             directives: Directives::default(),
-        }
+        })
+    }
+
+    /// Returns the command with what is left of its limits, if its process has exited and it must be started again.
+    pub fn take_retry(&mut self, now: Boottime) -> Option<Start> {
+        let start = self.start_status.take_retry().filter(|_| self.stop.is_none())?;
+        let timeout_ms = start.timeout_ms.map(|limit| limit.saturating_sub(now.ms_since(self.started)));
+        Some(Start { until: self.until, timeout_ms, ..start })
     }
 
     /// Ends the process tree. A second stop may bring KILL forward. The first reason counts, unless the command had

@@ -14,7 +14,7 @@
 //! ```
 //!
 //! **The loop never touches a job's paths and never waits for `execve`,** because either can block indefinitely. It only
-//! forks. The child does the rest, and counts as the job's main process from the fork on.
+//! creates a child, which does the rest and counts as the job's main process from the start.
 //!
 //! **Which job does a process belong to?** This process is a child subreaper, so it inherits the processes that
 //! commands orphan. Each of its children that is no command itself is an orphan of some job. The supervisor finds the
@@ -25,6 +25,7 @@
 
 mod as_user;
 mod child;
+mod direct;
 mod env_file;
 mod event_loop;
 mod interpreter;
@@ -122,8 +123,8 @@ fn serve(orders: Orders) -> io::Result<()> {
     let _already_leads = setsid();
     prctl::set_child_subreaper(true)?;
     prctl::set_name(c"raftq-commands")?;
-    // Every fork would have to split and copy huge pages. Each child enables them again for its command.
-    _ = prctl::set_thp_disable(true);
+    // A node disables huge pages, and its commands must not inherit that. If this call fails, so did the node's.
+    _ = prctl::set_thp_disable(false);
     yield_to_the_node();
     // Only now: the files in /proc of such a process belong to root.
     _ = prctl::set_dumpable(false);

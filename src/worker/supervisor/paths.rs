@@ -1,7 +1,7 @@
 //! Resolves and opens the paths that a job names, and explains why one is unusable.
 //!
-//! Every function here can block indefinitely. Call them only from the forked [child](super::child), never from the
-//! supervisor's loop.
+//! Every function that accesses a path can block indefinitely. Call those functions only from the forked
+//! [child](super::child), never from the supervisor's loop.
 
 use std::fs::{File, Metadata};
 use std::io;
@@ -25,16 +25,25 @@ impl Start {
             line = Some(format!("the job was submitted in {missing}, which is not on this machine; it runs in /"));
             self.cwd = "/".into();
         }
-        self.name_directory();
+        if let Some(directory) = self.missing_pwd().map(str::to_owned) {
+            self.env.push(&["PWD=", &directory]);
+        }
         line
     }
 
-    /// Sets `PWD`, as `cd` does. Otherwise the command's shell, and a `raftq submit` in it, would see the target of a
-    /// symbolic link instead of the path that the job named.
-    fn name_directory(&mut self) {
-        let is_named = self.env.iter().any(|variable| variable.starts_with("PWD="));
-        if let Some(directory) = self.cwd.to_str().filter(|directory| directory.starts_with('/') && !is_named) {
-            self.env.push(&["PWD=", directory]);
+    /// The value for `PWD`, unless the job sets that variable. Without `PWD`, the command's shell and a `raftq submit` in it
+    /// would see the target of a symbolic link instead of the job's path. Accesses no path.
+    pub fn missing_pwd(&self) -> Option<&str> {
+        let is_set = self.env.iter().any(|variable| variable.starts_with("PWD="));
+        self.cwd.to_str().filter(|directory| directory.starts_with('/') && !is_set)
+    }
+
+    /// The paths at which `execvp` would look for the program. Accesses no path.
+    pub fn program_candidates(&self) -> Vec<PathBuf> {
+        match self.argv.first() {
+            "" => Vec::new(),
+            name if name.contains('/') => vec![name.into()],
+            name => self.path.split(':').map(|directory| self.cwd.join(directory).join(name)).collect(),
         }
     }
 }
@@ -94,8 +103,7 @@ pub fn find_program(start: &Start) -> Result<PathBuf, End> {
     if name.contains('/') {
         return Ok(PathBuf::from(name));
     }
-    let candidates = start.path.split(':').map(|directory| start.cwd.join(directory).join(name));
-    let mut existing = candidates.filter(|path| !name.is_empty() && path.is_file()).peekable();
+    let mut existing = start.program_candidates().into_iter().filter(|path| path.is_file()).peekable();
     let first = existing.peek().cloned();
     match (existing.find(|path| access(path, AccessFlags::X_OK).is_ok()), first) {
         (Some(path), _) => Ok(path),

@@ -65,6 +65,9 @@ impl EventLoop {
         let is_killed = matches!(end, End::Signaled(libc::SIGKILL) | End::Exited(KILLED_IN_A_SHELL));
         let is_out_of_memory = is_killed && self.has_kernel_killed_for_memory();
         let Some(job) = self.jobs.get_mut(&lease) else { return };
+        if let Some(start) = job.take_retry(Boottime::now()) {
+            return self.restart_with_fork(start);
+        }
         if is_out_of_memory {
             job.stop(Some(Reason::Ram), Boottime::now());
         }

@@ -1,17 +1,18 @@
-//! Forks the process for a command, and returns without waiting for it.
+//! Creates the process for a command, and returns without waiting for it.
 //!
-//! Any path that a job names can block indefinitely, for example on a hung network share, and so can `execve`. All of
-//! that work therefore happens in the [child](super::child). From the fork on, the child is the job's main process, so
-//! cancellation, time limits and deadlines apply to a stuck start just as they do to a running command.
+//! Any path in a job can block indefinitely, for example on a hung network share, and so can `execve`. All of that work
+//! therefore happens in the child. The child is the job's main process from the start, so cancellation, time limits and
+//! deadlines apply to a stuck start just as they do to a running command.
 //!
-//! The supervisor has a single thread, which makes this safe: the child inherits no held lock and may allocate, no two
-//! starts overlap, and the child is registered before the loop can reap it.
+//! The supervisor has a single thread, so a forked [child] inherits no held lock and can allocate, no two starts overlap,
+//! and each child is registered before the loop can reap it. Simple commands try the cheaper [`DirectStart`] first.
 //!
-//! Rejected alternatives: `vfork` and `posix_spawn` are cheaper but suspend the caller until `execve` completes. A thread
-//! for each start cannot be killed when its job is canceled.
+//! Rejected alternatives: `vfork` and `posix_spawn` suspend the caller until `execve` completes. A thread for each start
+//! cannot be killed when its job is canceled.
 
 use std::io;
 use std::os::fd::OwnedFd;
+use std::rc::Rc;
 
 use nix::fcntl::{FcntlArg, OFlag, fcntl};
 use nix::unistd::{ForkResult, fork, pipe2};
@@ -19,9 +20,17 @@ use nix::unistd::{ForkResult, fork, pipe2};
 use super::super::protocol::{End, Start};
 use super::super::reason::Reason;
 use super::child::{self, ChildPipes, ChildSettings};
+use super::direct::DirectStart;
 use super::start_status::StartStatus;
 
-/// A forked child, and the supervisor's ends of its pipes.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Method {
+    /// A [`DirectStart`] if the command allows it, and otherwise a fork.
+    Cheapest,
+    Fork,
+}
+
+/// A child, and the supervisor's ends of its pipes.
 pub struct Spawned {
     pub pid: i32,
     pub stdout: OwnedFd,
@@ -30,18 +39,22 @@ pub struct Spawned {
 }
 
 /// Fails only for lack of processes, memory or descriptors. The child reports all other errors through [`StartStatus`].
-pub fn spawn(settings: &ChildSettings, start: &mut Start) -> Result<Spawned, End> {
+pub fn spawn(settings: &Rc<ChildSettings>, mut start: Start, method: Method) -> Result<Spawned, End> {
     let (stdout, child_stdout) = pipe().map_err(start_failed)?;
     let (stderr, child_stderr) = pipe().map_err(start_failed)?;
     let (status, child_status) = pipe().map_err(start_failed)?;
     // The parent closes these on return, before the next fork, so no other child inherits a write end.
     let pipes = ChildPipes { stdout: child_stdout, stderr: child_stderr, status: child_status.into() };
+    if method == Method::Cheapest && DirectStart::supports(&start) {
+        let (pid, direct) = DirectStart::spawn(settings, start, &pipes).map_err(start_failed)?;
+        return Ok(Spawned { pid, stdout, stderr, status: StartStatus::new(status, Some(direct)) });
+    }
     // SAFETY: this process has a single thread, so no lock is held in the child.
     match unsafe { fork() }.map_err(start_failed)? {
         ForkResult::Parent { child } => {
-            Ok(Spawned { pid: child.as_raw(), stdout, stderr, status: StartStatus::new(status) })
+            Ok(Spawned { pid: child.as_raw(), stdout, stderr, status: StartStatus::new(status, None) })
         }
-        ForkResult::Child => child::run(settings, start, &pipes),
+        ForkResult::Child => child::run(settings, &mut start, &pipes),
     }
 }
 

@@ -1,4 +1,4 @@
-//! The pipe through which a forked child reports on its start. The pipe closes on `execve`, so a child that still holds
+//! The pipe through which a child reports on its start. The pipe closes on `execve`, so a child that still holds
 //! it open has not run any of the command's code.
 
 use std::fs::File;
@@ -7,7 +7,8 @@ use std::os::fd::OwnedFd;
 
 use serde::{Deserialize, Serialize};
 
-use super::super::protocol::{End, decode, encode};
+use super::super::protocol::{End, Start, decode, encode};
+use super::direct::DirectStart;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub enum StartEvent {
@@ -34,12 +35,16 @@ pub struct StartStatus {
     inbox: Vec<u8>,
     log: Vec<String>,
     failure: Option<End>,
+    /// The memory that a directly started child uses while the pipe is open.
+    direct: Option<DirectStart>,
+    /// The command, if that child gave up.
+    retry: Option<Box<Start>>,
 }
 
 impl StartStatus {
     /// The pipe must be nonblocking.
-    pub fn new(pipe: OwnedFd) -> Self {
-        Self { pipe: Some(pipe.into()), inbox: Vec::new(), log: Vec::new(), failure: None }
+    pub fn new(pipe: OwnedFd, direct: Option<DirectStart>) -> Self {
+        Self { pipe: Some(pipe.into()), inbox: Vec::new(), log: Vec::new(), failure: None, direct, retry: None }
     }
 
     /// Whether the child is alive and has not yet become the command.
@@ -60,11 +65,19 @@ impl StartStatus {
         self.failure.take()
     }
 
+    /// Returns the command if it must be started again with a fork.
+    pub fn take_retry(&mut self) -> Option<Start> {
+        self.poll();
+        self.retry.take().map(|start| *start)
+    }
+
     fn poll(&mut self) {
         let Some(pipe) = &mut self.pipe else { return };
         let is_open = pipe.read_to_end(&mut self.inbox).is_err_and(|error| error.kind() == ErrorKind::WouldBlock);
         if !is_open {
             self.pipe = None;
+            // SAFETY: on both `execve` and exit, the kernel detaches the child from this memory before it closes the pipe.
+            self.retry = self.direct.take().and_then(|direct| unsafe { direct.release() }).map(Box::new);
         }
         for event in decode::<StartEvent>(&mut self.inbox).unwrap_or_default() {
             match event {
