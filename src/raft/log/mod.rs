@@ -1,4 +1,5 @@
-//! Raft's log on disk. Read `store` first, which openraft calls; `writer` is its thread, `tail` its memory.
+//! The Raft log on disk. Start with `store`, which openraft calls. `writer` is the log's thread, and `tail` is its
+//! in-memory part.
 
 pub mod store;
 pub mod tail;

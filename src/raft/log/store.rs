@@ -1,4 +1,4 @@
-//! Raft's log on disk, as openraft wants it.
+//! Implements openraft's log storage interface.
 //!
 //! ```text
 //!  openraft core ── append ──► Tail (readable at once) ──► channel ──► writer thread ── one batch, one sync ──► disk
@@ -6,9 +6,9 @@
 //!        └───────────────────────── "these are durable" ◄──────────────────┘
 //! ```
 //!
-//! One thread writes entries, votes, truncations and purges in the order of the calls. While it syncs, further orders
-//! gather, and the next sync covers all of them: group commit without a timer. The [`Tail`] keeps the newest entries in
-//! memory, so replication and apply normally read nothing from disk.
+//! One thread writes entries, votes, truncations and purges in call order. Operations accumulate during a sync, and the
+//! next sync covers all of them, which provides group commit without a timer. The [`Tail`] caches the newest entries,
+//! so replication and apply normally do not read from disk.
 
 use std::{
     fmt::Debug,
@@ -34,10 +34,10 @@ use crate::{
 
 /// One append request to a follower carries at most this many bytes, or a single larger entry.
 const READ_BYTES_MAX: usize = 4 << 20;
-/// Orders that may wait for the writer. openraft waits when the channel is full.
+/// The capacity of the writer's queue. openraft waits when the queue is full.
 const ORDERS_MAX: usize = 4096;
 
-/// A handle on the log. Clones share it.
+/// A handle to the log. Clones refer to the same log.
 #[derive(Clone)]
 pub struct LogStore {
     journal: Arc<Journal>,
@@ -54,11 +54,10 @@ pub struct LogWriter {
 }
 
 impl LogStore {
-    /// Reads the whole log once, so that damage is found now and not during an election.
+    /// Opens the log and reads all of it, so that corruption is detected at startup rather than during an election.
     ///
     /// # Errors
-    /// An entry is missing or cannot be read. Or the state has applied an entry (`applied`) of a term that the log does
-    /// not know.
+    /// Fails if an entry is missing or unreadable, or if `applied` is from a later term than the stored vote.
     pub fn open(journal: Arc<Journal>, applied: Option<LogId>, stop: Stop) -> Result<(Self, LogWriter), StorageError> {
         let tail = load(&journal)?;
         // A vote is written before any entry of its term.
@@ -68,7 +67,7 @@ impl LogStore {
             return Err(StorageError::Corrupt { path: journal.path().to_path_buf(), reason });
         }
         let tail = Arc::new(Mutex::new(tail));
-        // This node will tell others that it has these entries, so they must be on disk for certain.
+        // This node will report these entries to its peers, so they must be durable.
         journal.settle()?;
         let pace = Arc::new(DiskPace::default());
         let (orders, waiting) = mpsc::channel(ORDERS_MAX);
@@ -81,12 +80,12 @@ impl LogStore {
         Ok((Self { journal, tail, orders, pace, newest: watch::Sender::new(0) }, writer))
     }
 
-    /// How fast the disk syncs.
+    /// The disk's sync latency statistics.
     pub fn pace(&self) -> &Arc<DiskPace> {
         &self.pace
     }
 
-    /// The index of the entry that was appended last since this node was started, on disk or not.
+    /// Subscribes to the index of the last entry appended since startup, whether or not it is durable.
     pub fn newest(&self) -> watch::Receiver<u64> {
         self.newest.subscribe()
     }
@@ -100,12 +99,13 @@ impl LogStore {
         index < self.tail().durable_below()
     }
 
-    /// About how many bytes of entries the log holds.
+    /// The approximate size of the log's entries, in bytes.
     pub fn bytes(&self) -> u64 {
         self.tail().held_bytes()
     }
 
-    /// The last index that can be purged so that about `keep_bytes` of entries stay. `None` if nothing need be purged.
+    /// The last index that can be purged while retaining about `keep_bytes` of entries. `None` if there is nothing to
+    /// purge.
     pub fn purge_point(&self, keep_bytes: u64) -> Option<u64> {
         self.tail().purge_point(keep_bytes)
     }
@@ -124,7 +124,8 @@ impl LogStore {
         waiting.await.map_err(|_| io::Error::other("the log writer has ended"))?
     }
 
-    /// Refuses a purged entry. Whoever reads on from there would take the first entry that is left for the next one.
+    /// Fails if entry `start` has been purged. The reader would otherwise mistake the first remaining entry for
+    /// `start`.
     fn must_hold(&self, start: u64) -> Result<(), io::Error> {
         let first = self.tail().first_index();
         match start < first {
@@ -133,7 +134,8 @@ impl LogStore {
         }
     }
 
-    /// Entries from `start` to before `end`. Stops once they are larger than `bytes_max`, but returns at least one.
+    /// Reads the entries in `start..end`, up to `bytes_max` bytes. The first entry is returned even if it exceeds the
+    /// limit.
     async fn read(&self, start: u64, end: u64, bytes_max: usize) -> Result<Vec<LogEntry>, io::Error> {
         let (start, end, cached_from, cached) = {
             let tail = self.tail();
@@ -154,9 +156,9 @@ impl LogStore {
 }
 
 impl LogWriter {
-    /// Ends the thread once it has written the orders that wait.
+    /// Stops the thread after it has written the queued operations.
     pub fn join(self) {
-        // If the channel is full, this waits: the thread takes orders until it reads this one.
+        // This blocks while the channel is full. The thread keeps draining the channel until it receives `End`.
         drop(self.orders.blocking_send(Order::End));
         drop(self.orders);
         if self.thread.join().is_err() {

@@ -8,10 +8,11 @@ use crate::storage::Note;
 pub(in crate::raft) const VOTE: Note = Note(1);
 pub(in crate::raft) const PURGED: Note = Note(2);
 
-/// Entries are kept in memory up to this many encoded bytes; entries that are not on disk yet are kept beyond it. They
-/// serve followers that keep up, which lack at most about the last second.
+/// The cache limit in encoded bytes. Entries that are not durable yet stay cached even beyond the limit. The cache
+/// serves followers that keep up, which are at most about one second behind.
 const CACHE_BYTES_MAX: usize = 16 << 20;
-/// The log size is noted once for each so many bytes, so that a purge point is found without reading entries.
+/// The log size is recorded at intervals of this many bytes, so that finding a purge point does not require reading
+/// entries.
 const MARK_BYTES: u64 = 1 << 20;
 
 #[derive(Default)]
@@ -32,7 +33,7 @@ pub struct Tail {
 }
 
 impl Tail {
-    /// An empty log whose entries up to `purged` are gone.
+    /// Creates an empty log whose entries up to `purged` have been purged.
     pub fn new(vote: Option<Vote>, purged: Option<LogId>) -> Self {
         Self { vote, purged, last: purged, ..Self::default() }
     }
@@ -83,9 +84,9 @@ impl Tail {
         self.durable(self.next_index());
     }
 
-    /// Notes that entries below `index` are on disk. They may leave memory now.
+    /// Records that entries below `index` are durable, which allows evicting them from the cache.
     pub fn durable(&mut self, index: u64) {
-        // Entries that were truncated meanwhile do not count: others will be written at their indexes.
+        // Exclude entries that were truncated during the write, because other entries will replace them.
         self.durable_below = index.min(self.next_index());
         while self.bytes > CACHE_BYTES_MAX
             && let Some(front) = self.entries.front()
@@ -113,7 +114,7 @@ impl Tail {
         self.last = last.max(self.purged);
     }
 
-    /// Forgets entries up to `upto`.
+    /// Removes the entries up to and including `upto`.
     pub fn purge(&mut self, upto: LogId) {
         while self.entries.front().is_some_and(|entry| entry.log_id.index <= upto.index) {
             let entry = self.entries.pop_front().expect("the loop has seen it");
@@ -126,12 +127,13 @@ impl Tail {
         self.last = self.last.max(Some(upto));
     }
 
-    /// About how many bytes the entries take on disk.
+    /// The approximate size of the entries on disk, in bytes.
     pub fn held_bytes(&self) -> u64 {
         self.marks.front().map_or(0, |&(_, before)| self.appended_bytes - before)
     }
 
-    /// The last index that can be purged so that about `keep_bytes` of entries stay. `None` if nothing need be purged.
+    /// The last index that can be purged while retaining about `keep_bytes` of entries. `None` if there is nothing to
+    /// purge.
     pub fn purge_point(&self, keep_bytes: u64) -> Option<u64> {
         let target = self.appended_bytes.checked_sub(keep_bytes)?;
         let at = self.marks.partition_point(|&(_, bytes)| bytes <= target);

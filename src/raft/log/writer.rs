@@ -22,16 +22,16 @@ use crate::{
     storage::{Frame, Journal, StorageError},
 };
 
-/// Orders that one sync may cover. More would take memory without saving syncs.
+/// The maximum number of operations per sync. A larger group would use more memory without saving syncs.
 const GROUP_MAX: usize = 1024;
-/// A write that takes longer is reported. Followers of a leader whose log stands still for this long elect another one.
+/// Writes that take longer than this are logged as slow.
 const SLOW_WRITE_MICROS: u64 = 500_000;
-/// A frame is written once it is this large. To read one entry of a frame, the whole frame is read.
+/// A frame is written once it reaches this size. Reading a single entry requires reading its entire frame.
 const FRAME_BYTES: usize = 4 << 20;
 
 pub type Done = oneshot::Sender<Result<(), io::Error>>;
 
-/// What the writer is to do. It keeps the order of the calls.
+/// An operation for the writer. Operations are executed in call order.
 pub enum Order {
     Append { entries: Vec<LogEntry>, done: IOFlushed<TypeConfig> },
     Vote { vote: Vote, done: Done },
@@ -40,7 +40,7 @@ pub enum Order {
     End,
 }
 
-/// How fast the log's disk writes.
+/// Latency statistics for the log's disk.
 #[derive(Debug, Default)]
 pub struct DiskPace {
     pub writes: StallMeter,
@@ -114,7 +114,7 @@ impl Writer {
                     }
                     done.io_completed(outcome());
                 }
-                // The caller may have gone; its order is carried out all the same.
+                // The operation is executed even if its caller is no longer waiting.
                 Order::Vote { done, .. } | Order::Truncate { done, .. } => drop(done.send(outcome())),
                 Order::Purge { .. } | Order::End => {}
             }
@@ -139,7 +139,7 @@ fn put(frame: &mut Frame, order: &Order) {
     }
 }
 
-/// A write in progress. Its duration is recorded when this drops.
+/// A write in progress. Its duration is recorded on drop.
 struct Writing<'a>(&'a DiskPace);
 
 impl<'a> Writing<'a> {
