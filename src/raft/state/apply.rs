@@ -1,11 +1,11 @@
 //! The apply thread, which is the only writer of the replicated state.
 //!
-//! Committed entries are applied in chunks. The rows, position and hash of a chunk are written in one batch, and only then
-//! are callers and listeners notified. A panic outside the core means a broken invariant or an unreadable disk. The process
-//! then aborts, because a replica that skipped an entry would be worse than none.
+//! Committed entries are applied in chunks. The rows, position and hash of a chunk are written in one batch, and only
+//! then are callers and listeners notified. A panic outside the core means a broken invariant or an unreadable disk.
+//! The process then aborts, because a replica that skipped an entry would be worse than none.
 //!
-//! Applying small entries on the consensus thread would save two thread wakeups. But the cost of an entry depends on the
-//! state and the disk, so no rule can tell in advance that an entry will not delay a heartbeat.
+//! Applying small entries on the consensus thread would save two thread wakeups. But the cost of an entry depends on
+//! the state and the disk, so no rule can tell in advance that an entry will not delay a heartbeat.
 
 use crate::queue::feature_level::FeatureLevel;
 use std::{
@@ -38,12 +38,12 @@ use crate::{
     vital::Vital,
 };
 
-/// Tasks that may wait. openraft hands over one chunk at a time.
+/// The capacity of the task queue. openraft submits one chunk at a time.
 const TASKS_MAX: usize = 4;
 
 pub type Item = (LogEntry, Option<ApplyResponder<TypeConfig>>);
 
-/// A task for the apply thread. Nothing else changes the state meanwhile.
+/// A task for the apply thread. Nothing else changes the state while a task runs.
 enum Task {
     /// Applies a chunk of entries.
     Apply {
@@ -85,11 +85,11 @@ struct Entries<'a> {
     items: &'a [Item],
 }
 
-/// What entries have brought about.
+/// The results of applying entries.
 #[derive(Default)]
 struct Done {
     count: usize,
-    /// For the entries whose callers wait.
+    /// The responses for entries that have waiting callers.
     answers: Vec<Answers>,
     entries: Vec<AppliedEntry>,
     bytes: u64,
@@ -116,7 +116,7 @@ impl Applier {
         waiting.await.map_err(|_| ended())
     }
 
-    /// Shows whether apply is stuck. A leader whose chunk takes seconds should not lead.
+    /// Measures whether apply is stalled. A leader that takes seconds to apply a chunk should transfer leadership.
     pub fn pace(&self) -> &StallMeter {
         &self.work.pace
     }
@@ -128,7 +128,7 @@ fn ended() -> io::Error {
 
 impl ApplyThread {
     pub fn join(self) {
-        // If the channel is full, this waits: the thread takes tasks until it reads this one.
+        // This blocks while the channel is full. The thread keeps draining the channel until it receives `End`.
         drop(self.tasks.blocking_send(Task::End));
         drop(self.tasks);
         if self.thread.join().is_err() {
@@ -137,12 +137,12 @@ impl ApplyThread {
     }
 }
 
-/// Ends the process at once: the state holds a part of an entry, and no reader may see that. The codes are those with
-/// which a node ends that stops in order.
+/// Exits the process immediately, because the state contains a partially applied entry that no reader may see. The exit
+/// codes match the codes of an orderly stop.
 fn end_process(reason: &StopReason) -> ! {
     _ = writeln!(io::stderr(), "raftq: {reason}");
     let code = if matches!(reason, StopReason::Damaged(_)) { 2 } else { 1 };
-    // SAFETY: the call needs nothing of this process. Destructors must not run, because other threads go on until then.
+    // SAFETY: `_exit` has no preconditions. Destructors must not run, because other threads are still running.
     unsafe { libc::_exit(code) }
 }
 
@@ -203,14 +203,14 @@ impl Work {
     fn apply_to_mark(&self, current: &mut Current, entries: &Entries<'_>) -> Result<Done, StorageError> {
         let level = current.applied.feature_level;
         let applied = self.program.apply(current, self.replica.knows, entries);
-        // The state can't be loaded again. Readers would wait for it for ever, and keep the node from stopping in order.
+        // If the state cannot be reloaded, readers would wait for it forever and prevent a graceful shutdown.
         let (done, left_out) = applied.unwrap_or_else(|error| end_process(&StopReason::of(&error)));
         let done = done?;
         let batch = self.batch(current, &done)?;
         self.stopping(current.store.write(batch))?;
         if current.applied.feature_level > level {
-            // After a crash a leader takes requests before it has read its log again, and refuses what older members could
-            // not read.
+            // Make the new level durable. After a crash, a leader accepts requests before it has replayed its log, and
+            // would reject requests that members at the old level cannot read.
             self.stopping(current.store.flush())?;
         }
         if let Some(last) = left_out.last() {
@@ -221,17 +221,17 @@ impl Work {
         Ok(done)
     }
 
-    /// Keeps the rows as they are at a hash mark, because the members compare them.
+    /// Pins the rows at a hash mark, so that the members can compare them.
     fn keep_marked(&self, current: &Current) {
         if current.applied.is_marked() {
             self.replica.mark(Some((current.applied.index(), Arc::new(current.store.pin()))));
         }
     }
 
-    /// The rows that the entries have changed.
+    /// Builds the batch of rows that the entries have changed.
     fn batch(&self, current: &mut Current, done: &Done) -> Result<Batch, StorageError> {
         let changes = current.state.take_changes();
-        // Only a leader has callers who wait for answers.
+        // Only a leader has callers that are waiting for responses.
         current.recent.note(&changes, !done.answers.is_empty());
         self.replica.deleted_since_snapshot.fetch_add(ended_rows_deleted(&changes), Ordering::Relaxed);
         let mut batch = Batch::new();
@@ -296,7 +296,7 @@ impl Work {
         }
     }
 
-    /// Puts a feature level in force. If this node does not know it, it cannot know what later entries mean, and stops.
+    /// Activates a feature level. A node that does not support the level cannot interpret later entries, so it stops.
     fn raise_feature_level(&self, current: &mut Current, level: FeatureLevel) -> Result<(), StorageError> {
         let knows = self.replica.knows;
         if level > knows {
@@ -357,7 +357,7 @@ impl Apply for Entries<'_> {
     }
 
     fn panicked(&self, entry: u64) -> Option<Entry> {
-        // The state is loaded now, which takes its time. No other member is faster.
+        // Reloading the state is slow on every member, so it must not be measured as a stall.
         self.work.pace.end();
         let (entry, _) = self.items.iter().find(|(item, _)| item.log_id.index == entry)?;
         let EntryPayload::Normal(payload) = &entry.payload else { return None };
@@ -382,7 +382,7 @@ fn ended_rows_deleted(changes: &Changes) -> u64 {
     ended.filter(|(_, row)| row.is_none()).count() as u64
 }
 
-/// The state hash after an entry: it covers the previous hash, the entry and its answers.
+/// Computes the state hash after an entry, from the previous hash, the entry and its responses.
 pub(in crate::raft) fn next_hash(hash: u128, index: u64, payload: &[u8], answers: &Answers) -> u128 {
     let mut hasher = Xxh3::new();
     hasher.update(&hash.to_le_bytes());

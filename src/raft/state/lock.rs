@@ -1,11 +1,11 @@
 //! The lock around the replicated state. Waiting for this lock never stalls an async runtime.
 //!
-//! The apply thread can hold the lock for seconds, and so can an expensive query. A reader that must wait, or that expects to
-//! take long, first hands its runtime's other tasks to another thread. Each such reader occupies a thread, so requests wait
-//! asynchronously in [`StateLock::admit`] while too many readers do.
+//! The apply thread can hold the lock for seconds, and so can an expensive query. A reader that must wait, or that
+//! expects to take long, first hands its runtime's other tasks to another thread. Each such reader occupies a thread,
+//! so requests wait asynchronously in [`StateLock::admit`] while too many readers do.
 //!
-//! An async lock would avoid those threads. But a task owns an async lock from its wakeup until it runs, so the apply thread
-//! would wait for a busy runtime after every entry.
+//! An async lock would avoid those threads. But a task owns an async lock from its wakeup until it runs, so the apply
+//! thread would wait for a busy runtime after every entry.
 
 use std::sync::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 
@@ -23,7 +23,7 @@ pub struct StateLock<T> {
     blocking_readers: watch::Sender<usize>,
 }
 
-/// Counts as a blocking reader until dropped.
+/// A guard that is included in the count of blocking readers until it is dropped.
 struct BlockingReader<'a>(&'a watch::Sender<usize>);
 
 impl<T> StateLock<T> {

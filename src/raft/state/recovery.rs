@@ -1,16 +1,17 @@
-//! Goes on after the core has panicked on an entry ([`crate::queue::faults`]).
+//! Recovers from a panic of the core while it applies an entry ([`crate::queue::faults`]).
 //!
-//! The state in memory is of no use then. But it is a function of its rows, and nothing of the chunk that is being applied
-//! is stored yet. So the state is loaded again, and the chunk is applied again. If that works, the fault was in this
-//! node's memory. If the core panics again, the piece that was under way is left out.
+//! A panic leaves the in-memory state unusable. However, the state is a function of its rows, and no part of the
+//! current chunk has been stored yet. The node therefore reloads the state and applies the chunk again. If that
+//! succeeds, the fault was in this node's memory. If the core panics again, the node skips the piece that was in
+//! progress.
 //!
-//! All members must leave out the same, or they differ from then on. They do if they run the same version, and the log
-//! says whether they do ([`crate::raft::types::Body::Version`]). If they don't, the node stops at such an entry: another
-//! version may have applied it, and may have told a client so. An operator can decide otherwise, for one entry.
+//! All members must skip the same pieces, or their states diverge. They do so if they run the same version, which the
+//! log records ([`crate::raft::types::Body::Version`]). If their versions differ, the node stops at the entry, because
+//! another version may have applied it and responded to a client. An operator can override this for a single entry.
 //!
-//! A later version may not fail on that entry any more, and must not apply it either. So the state is flushed before
-//! anybody hears of the answer, and all members purge their logs up to there (`src/raft/cluster/maintenance.rs`): who
-//! comes later gets a snapshot.
+//! A later version may no longer panic on the entry, but must not apply the skipped piece either. The state is
+//! therefore flushed before the response is published, and all members purge their logs up to the entry
+//! (`src/raft/cluster/maintenance.rs`). A node that catches up later receives a snapshot.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,24 +28,24 @@ use crate::{
 /// The program that applies the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Program {
-    /// Tests set another one by `RAFTQ_TEST_VERSION`. If it ends with `+panics`, debug builds fail on some jobs
+    /// Tests override the version with `RAFTQ_TEST_VERSION`. With the suffix `+panics`, debug builds panic on some jobs
     /// ([`crate::queue::faults::PANICS`]).
     pub version: Box<str>,
-    /// The entry of which this node leaves out what it fails on, whatever the other members run.
+    /// An entry in which this node skips the pieces that panic, regardless of the other members' versions.
     pub leave_out_of: Option<u64>,
 }
 
-/// The pieces that are left out, by entry.
+/// The skipped pieces, by entry index.
 #[derive(Debug, Default)]
 pub struct LeftOut(BTreeMap<u64, BTreeSet<u32>>);
 
-/// How a chunk of entries is applied.
+/// A chunk of entries that can be applied repeatedly.
 pub trait Apply {
     type Done;
 
     fn apply(&self, current: &mut Current, left_out: &LeftOut) -> Self::Done;
 
-    /// Hears that the core has panicked on this entry. Returns its requests.
+    /// Called after the core has panicked on this entry. Returns the entry's requests.
     fn panicked(&self, entry: u64) -> Option<Entry>;
 }
 
@@ -56,20 +57,20 @@ impl Default for Program {
 }
 
 impl LeftOut {
-    /// The last entry that lacks a piece.
+    /// The last entry with a skipped piece.
     pub fn last(&self) -> Option<u64> {
         self.0.last_key_value().map(|(entry, _)| *entry)
     }
 }
 
 impl Program {
-    /// How an entry is to be applied.
+    /// Returns which pieces to skip when applying an entry.
     pub fn pieces(&self, left_out: &LeftOut, entry: u64) -> Pieces {
         Pieces::without(left_out.0.get(&entry).cloned().unwrap_or_default(), self.version.ends_with("+panics"))
     }
 
-    /// In a debug build whose version ends with `+slow`, makes an entry with a request of the user `slow` take three
-    /// seconds to apply.
+    /// In a debug build whose version has the suffix `+slow`, delays an entry by three seconds if it contains a request
+    /// from the user `slow`.
     pub fn delay_for_tests(&self, entry: &Entry) {
         let is_slow_build = cfg!(debug_assertions) && self.version.ends_with("+slow");
         if is_slow_build && entry.requests.iter().any(|request| &*request.principal == "slow") {
@@ -77,10 +78,10 @@ impl Program {
         }
     }
 
-    /// Applies a chunk of entries, again and again if the core panics.
+    /// Applies a chunk of entries, and retries if the core panics.
     ///
     /// # Errors
-    /// The state can't be loaded again.
+    /// Fails if the state cannot be reloaded.
     pub fn apply<A: Apply>(
         &self,
         current: &mut Current,

@@ -8,8 +8,8 @@
 //!   state store
 //! ```
 //!
-//! Apply holds the write lock while it applies a chunk of entries *and* writes the batch. So a reader that pins the rows
-//! while it holds the read lock sees both at one index, and only whole entries.
+//! The apply thread holds the write lock while it applies a chunk of entries *and* writes the batch. A reader that pins
+//! the rows under the read lock therefore sees state and rows at the same index, and never a partially applied entry.
 
 use crate::queue::feature_level::FeatureLevel;
 use std::{
@@ -45,7 +45,7 @@ use crate::{
 };
 
 pub const APPLIED_KEY: &[u8] = b"applied";
-/// A listener that is more chunks behind than this misses some, and gets an error that says so.
+/// A listener that lags by more than this many chunks misses some of them and receives a lag error.
 const BATCHES_MAX: usize = 1024;
 
 /// The position of a replica. It is stored in the same batch as the rows that it describes.
@@ -53,13 +53,13 @@ const BATCHES_MAX: usize = 1024;
 pub struct Applied {
     pub log_id: Option<LogId>,
     pub membership: StoredMembership,
-    /// The rolling state hash over all entries and their answers.
+    /// The rolling state hash over all entries and their responses.
     pub hash: u128,
     /// The clocks of the last entry that had any.
     pub clocks: Clocks,
-    /// The last entry at which the hash was to be noted, and the hash there.
+    /// The index of the last hash mark, and the hash at that index.
     pub mark: Option<(u64, u128)>,
-    /// The ids of removed members. They are never given again.
+    /// The IDs of removed members. They are never reused.
     pub spent: BTreeSet<u64>,
     pub feature_level: FeatureLevel,
 }
@@ -83,7 +83,7 @@ impl From<AppliedV1> for Applied {
 }
 
 impl Applied {
-    /// Takes over a new membership. The ids of members that are not in it any more are spent.
+    /// Applies a new membership, and records the IDs of removed members as spent.
     pub fn change_members(&mut self, log_id: LogId, membership: Membership) {
         let gone = self.membership.membership().nodes().map(|(&id, _)| id);
         self.spent.extend(gone.filter(|id| membership.get_node(id).is_none()));
@@ -124,7 +124,7 @@ impl Applied {
     }
 }
 
-/// The effects of a chunk of entries. They are announced after the chunk is stored and its callers are answered.
+/// The effects of a chunk of entries. They are published after the chunk is stored and the responses are sent.
 #[derive(Debug)]
 pub struct AppliedBatch {
     /// The index of the last entry of the chunk.
@@ -167,7 +167,7 @@ pub struct Summary {
 pub type BatchesAfter = (u64, broadcast::Receiver<Arc<AppliedBatch>>);
 
 pub struct Replica {
-    /// The newest feature level that this node knows.
+    /// The newest feature level that this node supports.
     pub knows: FeatureLevel,
     current: StateLock<Current>,
     /// The store of `current`, for readers that must not wait for apply.
@@ -180,21 +180,20 @@ pub struct Replica {
     stop: Stop,
     /// Bytes of entries that were applied since the last snapshot.
     pub bytes_since_snapshot: AtomicU64,
-    /// Rows of ended jobs that were deleted, because the job was archived or deleted, since the last snapshot was
-    /// begun.
+    /// The number of finished jobs' rows that archiving or deletion has removed since the last snapshot started.
     pub deleted_since_snapshot: AtomicU64,
-    /// The last entry of which a piece was left out ([`crate::raft::state::recovery`]).
+    /// The last entry with a skipped piece ([`crate::raft::state::recovery`]).
     pub left_out_at: AtomicU64,
-    /// As the state says, for readers that must not wait for apply.
+    /// A copy of the version in the state, for readers that must not wait for apply.
     common_version: Mutex<Option<Box<str>>>,
 }
 
-/// State and rows at one index. Entries cannot be applied while it lives, so readers drop it soon; they may keep the
-/// rows.
+/// The state and rows at one index. No entry can be applied while a `Reading` exists, so drop it promptly. The rows can
+/// be retained.
 pub struct Reading<'a> {
     current: RwLockReadGuard<'a, Current>,
     stop: &'a Stop,
-    /// Pinned at the first use, because most readers need only the state.
+    /// Pinned on first use, because most readers need only the state.
     rows: OnceCell<Arc<PinnedRows>>,
 }
 
@@ -230,7 +229,7 @@ impl Replica {
         Reading { current: self.current(), stop: &self.stop, rows: OnceCell::new() }
     }
 
-    /// The last applied index; the receiver sees every change.
+    /// Subscribes to changes of the last applied index.
     pub fn index(&self) -> watch::Receiver<u64> {
         self.index.subscribe()
     }
@@ -260,7 +259,7 @@ impl Replica {
         &self.current
     }
 
-    /// The rows at the last hash mark, with its index. This never waits for apply either.
+    /// The index of the last hash mark and the rows at that index. Never waits for apply.
     pub fn marked(&self) -> Option<(u64, Arc<Pinned>)> {
         self.marked.lock().expect("no holder of this lock panics").clone()
     }
@@ -275,7 +274,7 @@ impl Replica {
         *self.summary.borrow()
     }
 
-    /// The state store in use. This never waits for apply either.
+    /// The current state store. Never waits for apply.
     pub fn store(&self) -> Arc<Store> {
         Arc::clone(&self.store.lock().expect("no holder of this lock panics"))
     }
@@ -308,7 +307,7 @@ impl Replica {
         self.index.send_replace(summary.index);
     }
 
-    /// Notes that a snapshot now covers this many bytes of entries.
+    /// Records that a snapshot now covers this many bytes of entries.
     pub(in crate::raft) fn snapshot_covers(&self, bytes: u64) {
         let less = |since: u64| Some(since.saturating_sub(bytes));
         // The closure always returns a value, so the update cannot fail.
@@ -339,9 +338,9 @@ impl Current {
         Summary { index: self.applied.index(), log_id, hash, mark, feature_level, clocks, pool_timeout_ms }
     }
 
-    /// Loads the state again from its rows.
+    /// Reloads the state from its rows.
     pub fn reload(&mut self, knows: FeatureLevel) -> Result<(), StorageError> {
-        // The old state goes first, as there may be no room for both.
+        // Drop the old state first, because there may not be enough memory for both.
         self.state = State::default();
         *self = Self::load(Arc::clone(&self.store), knows)?;
         Ok(())
@@ -353,7 +352,7 @@ impl Reading<'_> {
         self.current.applied.index()
     }
 
-    /// The members, learners included, by the last committed membership.
+    /// The members of the last committed membership, including learners.
     pub fn members(&self) -> BTreeSet<u64> {
         self.current.applied.membership.membership().nodes().map(|(&id, _)| id).collect()
     }
@@ -362,18 +361,18 @@ impl Reading<'_> {
         &self.current.state
     }
 
-    /// The spec of a live job, if it is in the cache. Otherwise it is among the rows.
+    /// The spec of a live job, if it is cached. Otherwise the caller must read it from the rows.
     pub fn recent_spec(&self, id: JobId) -> Option<Arc<Spec>> {
         self.current.recent.get(id).cloned()
     }
 
-    /// The rows at the same index. They may be kept after the reading ends.
+    /// The rows at the same index. They can outlive this `Reading`.
     pub fn rows(&self) -> &Arc<PinnedRows> {
         self.rows.get_or_init(|| Arc::new(PinnedRows::new(self.current.store.pin(), self.stop.clone())))
     }
 }
 
-/// Reads the store directly. The read lock keeps it at one index, so no rows need to be pinned.
+/// Reads from the rows at this index, which are pinned on first use.
 impl Rows for Reading<'_> {
     fn get(&self, key: &RowKey) -> Option<Row> {
         self.rows().get(key)

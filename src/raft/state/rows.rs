@@ -1,13 +1,13 @@
 //! Stores the queue's typed rows as bytes: the family, key and value of each row.
 //!
-//! | family | keys | why a family of its own |
+//! | family | keys | reason for a separate family |
 //! |---|---|---|
-//! | live | live jobs | read completely at a start |
-//! | ended, archived | jobs that have ended | listings scan them |
+//! | live | live jobs | read completely at startup |
+//! | ended, archived | finished jobs | listings scan them |
 //! | jobs | other rows of a job: kind, job, rest | read one job at a time |
 //! | index | kind, sorted text or time, job | listings and retention scan them |
-//! | keys | idempotency keys and their stored answers, but for single ones, which are in the index by time | many, short-lived |
-//! | settings | single values and small tables | read completely at a start |
+//! | keys | idempotency keys and stored responses (single keys are in the index, by time) | many, short-lived |
+//! | settings | single values and small tables | read completely at startup |
 //!
 //! Within a family a key begins with the row's kind, so a scan of one kind never reads another.
 
@@ -37,7 +37,7 @@ pub const ENDED: Family = Family::new("ended");
 pub const ARCHIVED: Family = Family::new("archived");
 pub const JOBS: Family = Family::of_runs("jobs", KIND_BYTES);
 pub const INDEX: Family = Family::of_runs("index", KIND_BYTES);
-/// Without filters: a stored answer is read only if it is known to exist, and other keys are scanned for.
+/// This family needs no filters: a stored response is read only if it is known to exist, and other keys are scanned.
 pub const KEYS: Family = Family::of_runs("keys", KEY_RUN_BYTES).unfiltered();
 pub const SETTINGS: Family = Family::new("settings");
 pub const META: Family = Family::new("meta");
@@ -45,36 +45,36 @@ pub const FAMILIES: &[Family] = &[LIVE, ENDED, ARCHIVED, JOBS, INDEX, KEYS, SETT
 
 /// Keys of one kind grow in the order of job ids, or of time, so the kind identifies the run.
 const KIND_BYTES: usize = 1;
-/// The slots of one idempotency key rise, so each key is a run. This many bytes tell most keys apart: the kind, a
-/// principal, and most of a name.
+/// The slots of an idempotency key increase, so each key is a run. A prefix of this length distinguishes most keys: it
+/// covers the kind, the principal and most of the name.
 const KEY_RUN_BYTES: usize = 24;
 
-/// Jobs whose ids are no further apart than this are deleted with one search.
+/// Jobs whose IDs are at most this far apart are deleted with a single scan.
 const NEIGHBOURS: u64 = 64;
-/// From this many jobs on, their rows are searched for and only existing ones are deleted.
+/// When at least this many jobs are deleted, a scan finds their rows and only existing rows are deleted.
 const SEARCHED_MIN: usize = 4;
 
-/// The rows that the store has now. See [`with_rows`].
+/// The store's current rows. See [`with_rows`].
 pub struct StoredRows(Arc<Store>);
 
-/// The rows as they were at one moment, for readers.
+/// A point-in-time view of the rows, for readers.
 pub struct PinnedRows {
     pinned: Pinned,
     stop: Stop,
 }
 
-/// Lets `work` use the rows that the store has now.
+/// Runs `work` on the store's current rows.
 ///
 /// # Errors
-/// A row can't be read. `work` ended there, so what it has changed is of no use.
+/// Fails if a row is unreadable. `work` is aborted at that point, so its changes must be discarded.
 pub fn with_rows<T>(store: &Arc<Store>, work: impl FnOnce(&StoredRows) -> T) -> Result<T, StorageError> {
     let rows = StoredRows(Arc::clone(store));
-    // The core expects every row to be there, so only unwinding leads out of it.
+    // The core treats row access as infallible, so unwinding is the only way to abort it.
     let worked = catch_unwind(AssertUnwindSafe(|| work(&rows)));
     worked.map_err(|panic| panic.downcast::<StorageError>().map_or_else(|other| resume_unwind(other), |error| *error))
 }
 
-/// Ends the work of [`with_rows`] if a row can't be read.
+/// Unwinds to [`with_rows`] if a row is unreadable.
 fn read<T>(result: Result<T, StorageError>) -> T {
     result.unwrap_or_else(|error| resume_unwind(Box::new(error)))
 }
@@ -88,7 +88,7 @@ impl PinnedRows {
         &self.pinned
     }
 
-    /// As [`Rows::scan`], up to `to`, which is excluded and must be a key of the same kind.
+    /// Like [`Rows::scan`], but stops before `to`, which must be a key of the same kind.
     pub fn scan_to(&self, from: &RowKey, to: &RowKey, each: &mut dyn FnMut(RowKey, Row) -> bool) {
         let (_, end) = locate(to);
         readable(scan(from, each, &mut |family, _, from, each| {
@@ -96,7 +96,7 @@ impl PinnedRows {
         }));
     }
 
-    /// As [`PinnedRows::scan_to`], from the last row down.
+    /// Like [`PinnedRows::scan_to`], but in descending order.
     pub fn scan_down(&self, from: &RowKey, to: &RowKey, each: &mut dyn FnMut(RowKey, Row) -> bool) {
         let (_, end) = locate(to);
         readable(scan(from, each, &mut |family, _, from, each| {
@@ -104,7 +104,7 @@ impl PinnedRows {
         }));
     }
 
-    /// A panic of a reader ends only its own task, so a failed read also stops the node.
+    /// Stops the node if a read failed, because a reader's panic would terminate only its own task.
     fn noted<T>(&self, result: Result<T, StorageError>) -> Result<T, StorageError> {
         result.inspect_err(|error| self.stop.because(StopReason::of(error)))
     }
@@ -160,8 +160,8 @@ pub fn put_changes(changes: &Changes, store: &Store, batch: &mut Batch) -> Resul
     Ok(())
 }
 
-/// Deletes the rows of jobs. Even the deletion of a missing row takes space in memtable and files. But for fewer than
-/// [`SEARCHED_MIN`] jobs, searching for the existing rows takes longer than it saves.
+/// Deletes the rows of jobs. Deleting a missing row still takes space in the memtable and in files. For fewer than
+/// [`SEARCHED_MIN`] jobs, however, scanning for the existing rows costs more than it saves.
 fn drop_jobs(jobs: &[JobId], store: &Store, batch: &mut Batch) -> Result<(), StorageError> {
     let keys =
         |kind| -> Vec<Vec<u8>> { jobs.iter().map(|job| KeyBytes::new().byte(kind).u64(job.0).finish()).collect() };
@@ -187,8 +187,8 @@ enum Own {
     Apart,
 }
 
-/// Makes bytes of keys, and keys of bytes, from the table in `src/queue/rows/keys.rs`. The number of a kind is the first byte
-/// of its keys.
+/// Generates key encoding and decoding from the table in `src/queue/rows/keys.rs`. A kind's number is the first byte of
+/// its keys.
 macro_rules! places {
     ($($(#[$doc:meta])* $name:ident $(($($part:ident: $type:ty),+))? = $family:ident $kind:literal $own:ident;)*) => {
         /// Family, number and owner of each kind.
@@ -205,7 +205,7 @@ macro_rules! places {
             }
         }
 
-        /// The row that a key belongs to. `None` if it is no key of this layout.
+        /// Decodes a key. Returns `None` if the bytes are not a valid key in this layout.
         pub fn identify(family: Family, key: &[u8]) -> Option<RowKey> {
             let mut parts = KeyParts(key);
             match (parts.byte()?, family) {
@@ -214,8 +214,8 @@ macro_rules! places {
             }
         }
 
-        /// How many bytes of a start key all keys of the scan share: the kind, and the job if it may have several rows of
-        /// the kind.
+        /// The length of the prefix that all keys of a scan share with the start key: the kind, plus the job ID if a
+        /// job can have several rows of that kind.
         fn scope_bytes(from: &RowKey) -> usize {
             match from {
                 $(RowKey::$name { .. } => match Own::$own {
@@ -289,12 +289,13 @@ fn scan(from: &RowKey, each: &mut dyn FnMut(RowKey, Row) -> bool, walk: Walk<'_>
     })
 }
 
-/// Panics if rows cannot be read, because a reader has nothing to go on with. The node ends and keeps its data.
+/// Panics if rows are unreadable, because the reader cannot continue. The node stops and leaves its data intact.
 fn readable<T>(result: Result<T, StorageError>) -> T {
     result.unwrap_or_else(|error| panic!("the state store cannot be read: {error}"))
 }
 
-/// Ends the work as a failed read does: a damaged row is no fault of the core, which would be left out of its entry.
+/// Decodes a row. A corrupt row is handled like a failed read, so that recovery does not mistake it for a bug in the
+/// core and skip part of the entry.
 fn row(bytes: &[u8]) -> Row {
     codec::decode(Format::ROW, bytes).unwrap_or_else(|error| {
         tracing::error!(%error, "a row of the state store can't be read");

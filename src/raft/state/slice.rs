@@ -1,8 +1,8 @@
-//! Hashes of slices of the rows. The members compare them, because the state hash covers only entries and answers: a row
-//! that was lost or changed shows there once an answer depends on it.
+//! Hashes slices of the rows for comparison between members. The state hash covers only entries and responses, so it
+//! reveals a lost or changed row only after a response depends on that row.
 //!
-//! A slice is read from rows that were pinned at a hash mark, so all members read the same state. Rows are hashed as this
-//! version writes them, because an earlier one may have stored the same row in another layout.
+//! A slice is read from rows that were pinned at a hash mark, so all members read the same state. Rows are hashed in
+//! this version's encoding, because an earlier version may have stored the same row in another layout.
 
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
@@ -14,9 +14,9 @@ use crate::{
     storage::{Family, Pinned, StorageError},
 };
 
-/// The order in which slices go through the rows. `meta` has what differs between members.
+/// The order in which slices traverse the families. `meta` is excluded because it differs between members.
 const ORDER: [Family; 7] = [LIVE, SETTINGS, INDEX, ENDED, JOBS, KEYS, ARCHIVED];
-/// A slice ends at either limit, so that it takes some milliseconds.
+/// A slice stops at whichever limit it reaches first, so that hashing takes only milliseconds.
 const ROWS_MAX: usize = 4096;
 const BYTES_MAX: usize = 4 << 20;
 
@@ -28,13 +28,14 @@ pub struct Place {
 }
 
 impl Place {
-    /// Tells slices apart for whoever compares them.
+    /// Identifies the slice when hashes are compared.
     pub fn number(&self) -> u64 {
         xxh3_64(&[&self.family.to_le_bytes(), &*self.key].concat())
     }
 }
 
-/// The hash of the slice that begins at `from`, and where the next one begins. After the last one that is the first.
+/// Returns the hash of the slice that starts at `from`, and the start of the next slice. The last slice wraps around to
+/// the first.
 pub fn hash(pinned: &Pinned, from: &Place) -> Result<(u128, Place), StorageError> {
     let (mut hasher, mut rows, mut bytes) = (Xxh3::new(), 0, 0);
     let mut start = from.key.as_slice();
@@ -59,7 +60,7 @@ pub fn hash(pinned: &Pinned, from: &Place) -> Result<(u128, Place), StorageError
 
 fn add(hasher: &mut Xxh3, family: usize, key: &[u8], value: &[u8]) {
     let row = codec::decode::<Row>(Format::ROW, value).map(|row| codec::encode(Format::ROW, &row));
-    // One that can't be read differs from those of the others.
+    // An undecodable row is hashed as stored, so its hash differs from the other members' hashes.
     let row = row.unwrap_or_else(|_| value.to_vec());
     for part in [&[family as u8][..], key, &row] {
         hasher.update(&part.len().to_le_bytes());

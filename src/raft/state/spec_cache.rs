@@ -13,13 +13,13 @@ const SLOTS: usize = 8192;
 /// Larger specs are not cached. All slots with specs of this size take 16 MiB.
 const SPEC_BYTES_MAX: usize = 2048;
 
-/// The slot of a job follows from its id. A later job with the same slot replaces the earlier one.
+/// A direct-mapped cache indexed by job ID. A later job evicts an earlier job in the same slot.
 #[derive(Default)]
 pub struct RecentSpecs(Vec<Option<(JobId, Arc<Spec>)>>);
 
 impl RecentSpecs {
-    /// Takes over the specs that a chunk of entries wrote. A node that does not lead drops the cache: it would miss
-    /// edits, and return old specs when it leads again.
+    /// Caches the specs that a chunk of entries wrote. A follower clears the cache, because it would miss edits and
+    /// return stale specs after becoming the leader again.
     pub fn note(&mut self, changes: &Changes, leads: bool) {
         if !leads {
             self.0 = Vec::new();

@@ -17,8 +17,8 @@ impl View {
         Self { replica, at_least }
     }
 
-    /// Runs a short `look` on the state and the rows at one index, which is at least the requested index. No entry can be
-    /// applied during the call, but the caller can keep the rows for more work afterward.
+    /// Runs a short `look` on the state and the rows at one index, which is at least the requested index. No entry can
+    /// be applied during the call, but the caller can keep the rows for more work afterward.
     pub fn look<T>(&self, look: impl FnOnce(&Reading<'_>) -> T) -> T {
         let reading = self.replica.read();
         assert!(reading.index() >= self.at_least, "the applied index never decreases");
