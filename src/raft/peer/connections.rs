@@ -1,8 +1,8 @@
-//! The client side of the transport between nodes: frames over TCP, with connections kept for each peer and purpose.
+//! The client side of the peer transport: frames over TCP, with a connection pool for each peer and purpose.
 //!
-//! Each purpose has its own connections, so that a large append or a snapshot never delays a heartbeat or a vote. A new
-//! connection is made when all others are in use or broken. The errors distinguish an unreachable peer from a slow one,
-//! because openraft backs off from the first and retries the second.
+//! Each purpose has separate connections, so that a large append or a snapshot never delays a heartbeat or a vote. A
+//! new connection is opened when all pooled connections are busy or broken. Errors distinguish an unreachable peer from
+//! a slow peer, because openraft backs off from the former and retries the latter.
 
 use std::{
     collections::BTreeMap,
@@ -30,12 +30,12 @@ use crate::{
     tls::{PeerStream, Port},
 };
 
-/// An append may carry tens of megabytes and gets this much more time for each MiB. So such an entry still replicates
-/// over a link of two megabits a second, but not over a slower one.
+/// The additional timeout per MiB of an append, which can carry tens of megabytes. This allows a large entry to
+/// replicate over a 2 Mbit/s link, but not over a slower link.
 const TIME_PER_MIB: Duration = Duration::from_secs(4);
-/// Idle connections that are kept for each peer and purpose.
+/// The maximum number of idle connections per peer and purpose.
 const IDLE_MAX: usize = 4;
-/// The receiver of a probe: whoever is at the address.
+/// The receiver ID of a probe, which matches any node at the address.
 const ANY_NODE: u64 = 0;
 
 /// What a connection is for.
@@ -67,15 +67,14 @@ pub enum CallError {
 #[derive(Clone, Default)]
 pub struct Peers {
     lines: Arc<Mutex<Lines>>,
-    /// The longest round trip that the timers allow. A peer that is further away is reported in the log. `None`: none
-    /// is reported.
+    /// The longest round trip that the timeouts allow. A slower peer is logged. `None` disables the warning.
     round_trip_max: Option<Duration>,
-    /// This node's own port for other nodes. It connects to theirs on the same terms.
+    /// This node's peer port. Outgoing connections use the same TLS settings.
     port: Arc<Port>,
     moved: Moved,
 }
 
-/// Where members answer that were moved. The others may learn that before the log says so.
+/// The new addresses of members that have moved. Peers can learn an address before the log records it.
 type Moved = Arc<Mutex<BTreeMap<DiskId, String>>>;
 
 /// By address and purpose.
@@ -89,7 +88,7 @@ pub struct ProcessLink {
     round_trip_max: Option<Duration>,
     port: Arc<Port>,
     moved: Moved,
-    /// Whether the log already says that this peer is too far away.
+    /// Whether the warning about this peer's round-trip time has been logged.
     is_far: AtomicBool,
     /// Open connections without a request in progress.
     idle: Mutex<Vec<Wire>>,
@@ -115,7 +114,7 @@ impl Peers {
         Arc::clone(lines.entry((address.to_owned(), purpose)).or_insert_with(|| Arc::new(new())))
     }
 
-    /// Changes the address of a peer. All [`ProcessLink`]s to it use the new one from now on.
+    /// Changes the address of a peer, including in all existing [`ProcessLink`]s.
     pub fn moved(&self, from: &str, to: &str) {
         let mut lines = self.lines.lock().expect("no holder of this lock panics");
         let of_peer: Vec<_> = lines.keys().filter(|(address, _)| address == from).cloned().collect();
@@ -126,12 +125,12 @@ impl Peers {
         }
     }
 
-    /// Requests to this disk go to another address from now on, until it no longer answers there.
+    /// Sends requests for this disk to another address, until connecting to that address fails.
     pub fn follow(&self, disk: DiskId, to: &str) {
         self.moved.lock().expect("no holder of this lock panics").insert(disk, to.to_owned());
     }
 
-    /// The address at which a member answers that has another one in the membership.
+    /// The member's new address, if it has moved from the address in the membership.
     pub fn moved_to(&self, disk: DiskId) -> Option<String> {
         self.moved.lock().expect("no holder of this lock panics").get(&disk).cloned()
     }
@@ -146,7 +145,8 @@ impl Peers {
 }
 
 impl ProcessLink {
-    /// Sends a request and waits for the answer, at most `within` in all. A large body gets more time.
+    /// Sends a request and waits for the response, with a total timeout of `within`. Large replication requests get
+    /// more time.
     pub async fn call<Q: Serialize, A: DeserializeOwned>(
         &self,
         topic: Topic,
@@ -169,7 +169,7 @@ impl ProcessLink {
         }
     }
 
-    /// Sends a request whose body comes in chunks. The caller limits the time.
+    /// Sends a request with a streamed body. The caller is responsible for the timeout.
     pub async fn send<A: DeserializeOwned>(
         &self,
         topic: Topic,
@@ -179,8 +179,8 @@ impl ProcessLink {
         let mut wire = self.wire(envelope.disk).await?;
         if let Some(other) = wire.peer.node.filter(|node| envelope.to != ANY_NODE && *node != envelope.to) {
             let reason = format!("it is to be node {}, and showed a certificate of node {other}", envelope.to);
-            // The head alone, which holds no secret. A new node learns from it that a member is expected at its address,
-            // and forms no cluster. It refuses, whatever it answers.
+            // Send only the head, which contains no secrets. It shows a new node that a member is expected at its
+            // address, so that the node does not bootstrap a cluster. The call fails regardless of the response.
             _ = ask(&mut wire, &Head { envelope, topic }, stream::empty()).await;
             return Err(CallError::Unreachable { address: self.address(), reason });
         }
@@ -188,7 +188,7 @@ impl ProcessLink {
         let outcome: Result<A, PeerRefusal> = codec::decode(Format::PEER, &answer)
             .map_err(|e| CallError::Malformed { address: self.address(), reason: e.to_string() })?;
         match &outcome {
-            // The name of the right node may lead elsewhere by now.
+            // The intended node's hostname may now resolve to another address.
             Err(refusal) if refusal.is_of_a_stranger() => self.forget_idle(),
             _ => self.keep(wire),
         }
@@ -204,7 +204,7 @@ impl ProcessLink {
         self.address.lock().expect("no holder of this lock panics").clone()
     }
 
-    /// Reports a transfer that the caller gave up because it stood still.
+    /// Returns the error for a transfer that the caller aborted because it stalled.
     pub fn stands_still(&self) -> CallError {
         self.forget_idle();
         CallError::Stuck { address: self.address() }
@@ -237,7 +237,7 @@ impl ProcessLink {
         connected
     }
 
-    /// Reports a peer that is too far away. One purpose is enough for that.
+    /// Warns if the round trip to the peer is too long. Checking the connections of one purpose is enough.
     fn look_how_far(&self, round_trip: Option<Duration>) {
         let Some(most) = self.round_trip_max.filter(|_| self.purpose == Purpose::Service) else { return };
         let Some(round_trip) = round_trip else { return };
@@ -263,8 +263,8 @@ impl ProcessLink {
         }
     }
 
-    /// Drops the idle connections after a failure. They may have failed as well: a machine that lost power closes none
-    /// of them.
+    /// Drops the idle connections after a failure. They may be broken too, because a machine that loses power does not
+    /// close its connections.
     fn forget_idle(&self) {
         self.idle.lock().expect("no holder of this lock panics").clear();
     }
@@ -313,7 +313,7 @@ mod tests {
         Envelope { protocol: PROTOCOL, cluster: None, from: 1, to: 2, disk: None }
     }
 
-    /// Reads one request from a connection and does not answer it.
+    /// Reads one request from a connection without responding.
     async fn question(wire: &mut Wire) {
         while !wire.next().await.expect("a question").expect("a frame").is_empty() {}
     }
@@ -380,7 +380,7 @@ mod tests {
         peer.await.expect("no panic");
     }
 
-    /// Its entry in the membership comes later.
+    /// The membership records the new address only later.
     #[tokio::test]
     async fn member_that_was_moved_is_found_until_it_is_gone_there() {
         let [old, new] = [TcpListener::bind("127.0.0.1:0").await, TcpListener::bind("127.0.0.1:0").await]

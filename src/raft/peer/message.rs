@@ -1,5 +1,4 @@
-//! The requests and answers between nodes: the envelope of every request, and the requests that openraft does not
-//! define.
+//! Messages between nodes: the envelope of every request, and the requests and responses that openraft does not define.
 
 use crate::queue::feature_level::FeatureLevel;
 use serde::{Deserialize, Serialize};
@@ -15,7 +14,8 @@ use crate::{
     storage::{ClusterId, DiskId},
 };
 
-/// Raised whenever a message changes its meaning. Nodes with different protocol versions refuse each other's requests.
+/// Incremented whenever a message changes its meaning. Nodes with different protocol versions reject each other's
+/// requests.
 pub const PROTOCOL: u16 = 2;
 
 /// Precedes the body of every request.
@@ -39,25 +39,26 @@ pub enum Topic {
     Invite,
     Removed,
     Propose,
-    /// The first release does not know this topic and refuses it as a request that does not decode.
+    /// The first release does not support this topic and rejects it as undecodable.
     Leave,
-    /// As [`Self::Leave`].
+    /// Has the same compatibility as [`Self::Leave`].
     Level,
-    /// Releases up to a4ce49b do.
+    /// Releases up to a4ce49b reject this topic.
     Rows,
-    /// Releases up to a4ce49b do.
+    /// Releases up to a4ce49b reject this topic.
     Introduce,
-    /// Only members of feature level 6 are asked.
+    /// Sent only to members that support feature level 6.
     Version,
-    /// Asked from feature level 7 on.
+    /// Requires feature level 7.
     HasFile,
-    /// Releases up to ded1daf do not know this topic and refuse it as a request that does not decode.
+    /// Releases up to ded1daf do not support this topic and reject it as undecodable.
     Output,
-    /// As [`Self::Output`]. The question is a [`crate::output::Parcel`], and the answer the first byte that the receiver lacks.
+    /// Has the same compatibility as [`Self::Output`]. The request is a [`crate::output::Parcel`], and the response is
+    /// the offset of the first byte that the receiver is missing.
     KeepOutput,
-    /// Releases up to bf98193 do not know this topic and refuse it as a request that does not decode.
+    /// Releases up to bf98193 do not support this topic and reject it as undecodable.
     Departure,
-    /// As [`Self::Departure`].
+    /// Has the same compatibility as [`Self::Departure`].
     DateOutput,
     /// Releases up to cc494421 reject this topic. The sender then falls back to [`Self::Output`].
     OutputInventory,
@@ -67,11 +68,11 @@ pub enum Topic {
     OutputRoom,
 }
 
-/// Is part of every request. A node answers only requests for its own cluster, id and disk.
+/// Addresses a request. A node serves only requests for its own cluster, ID and disk.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Envelope {
     pub protocol: u16,
-    /// `None` only if the sender belongs to no cluster yet, or sends to a pristine node.
+    /// `None` only if the sender does not belong to a cluster yet, or if the receiver is a pristine node.
     pub cluster: Option<ClusterId>,
     pub from: u64,
     pub to: u64,
@@ -79,7 +80,7 @@ pub struct Envelope {
     pub disk: Option<DiskId>,
 }
 
-/// Why a node refuses a request.
+/// The reason why a node rejected a request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum PeerRefusal {
     #[error("it speaks peer protocol {known}")]
@@ -102,7 +103,7 @@ pub enum PeerRefusal {
 }
 
 impl PeerRefusal {
-    /// Whether another node answered than the one that was meant.
+    /// Whether the response came from a node other than the intended receiver.
     pub fn is_of_a_stranger(&self) -> bool {
         matches!(self, Self::OtherNode { .. } | Self::OtherDisk | Self::OtherCluster | Self::Pristine)
     }
@@ -115,11 +116,11 @@ pub struct SnapshotPrologue {
     pub meta: SnapshotMeta,
 }
 
-/// Asks the leader for the index that a linearizable read must wait for.
+/// Requests the index that a linearizable read must wait for. Sent to the leader.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct ReadIndex;
 
-/// Asks a node for its identity, whatever cluster it belongs to.
+/// Requests a node's identity, regardless of its cluster.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Probe;
 
@@ -137,7 +138,7 @@ pub struct ProbeReply {
     pub your_disk: Option<DiskId>,
 }
 
-/// Makes a pristine node part of a cluster. A repeated invitation does no harm.
+/// Adds a pristine node to a cluster. Invitations are idempotent.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Invitation {
     pub cluster: ClusterId,
@@ -149,38 +150,37 @@ pub struct Removed {
     pub membership: u64,
 }
 
-/// Asks the leader to propose a request for a member that no longer leads: that member must still report what its pool
-/// ran.
+/// Forwards a request to the leader. A former leader needs this to report the results of its pool.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Propose {
     pub request: Request,
     pub within_ms: u64,
 }
 
-/// Asks the leader whether this member may stop now. The answer is yes if the leader does not need it.
+/// Requests the leader's permission to stop. The leader grants it if it does not need this member.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Leave;
 
-/// Asks a member how far it lets the feature level rise.
+/// Requests the highest feature level that a member supports and allows.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct LevelQuestion;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LevelReply {
-    /// The newest feature level that the member knows.
+    /// The newest feature level that the member supports.
     pub knows: FeatureLevel,
-    /// The newest one that it allows, if it sets a limit.
+    /// The newest level that the member allows, if it sets a limit.
     pub max: Option<FeatureLevel>,
 }
 
-/// Asks a member for the hash of a slice of its rows, as they were at hash mark `mark`.
+/// Requests the hash of a slice of a member's rows at hash mark `mark`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct RowsQuestion {
     pub mark: u64,
     pub from: Place,
-    /// Another version may write rows in another way, so only members of this one are compared.
+    /// Only members that run this version are compared, because other versions may encode rows differently.
     pub version: String,
-    /// What most members have. A member with another hash stops.
+    /// The majority's hash. A member with a different hash stops.
     pub agreed: Option<u128>,
 }
 
@@ -191,11 +191,11 @@ pub struct RowsReply {
     pub next: Place,
 }
 
-/// Tells a node who asks, and asks who is there. As a [`Probe`], it is for whoever is at the address.
+/// Identifies the sender and requests the receiver's identity. Like a [`Probe`], it addresses any node at the address.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Introduce {
     pub sender: Introduction,
-    /// Where the receiver is to look as well.
+    /// An additional address that the receiver should probe.
     pub look: Look,
 }
 
@@ -207,19 +207,19 @@ pub struct Introduced {
     pub leader: Option<(u64, String)>,
 }
 
-/// A process of a node.
+/// Describes a node's process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Introduction {
     pub node: u64,
     pub disk: DiskId,
     pub cluster: Option<ClusterId>,
-    /// Random at each start. Two processes with one disk are a node and a copy of it.
+    /// A random number chosen at startup. Two processes with the same disk ID are a node and a copy of it.
     pub process: u64,
     /// The addresses at which others reach the node.
     pub api: String,
     pub peer: String,
     pub timers: Timers,
-    /// How many more files the disk has room for, if that is what is short.
+    /// How many more files the disk can hold, if that is the limiting resource.
     pub files_left: Option<u64>,
 }
 
@@ -228,76 +228,77 @@ pub enum Look {
     Nowhere,
     /// At this address.
     At(String),
-    /// Where the receiver's log says that the sender is.
+    /// At the sender's address according to the receiver's log.
     ForSender,
 }
 
-/// Who answered where the receiver looked.
+/// The result of the receiver's additional probe.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Found {
     pub address: String,
-    /// The log entry of the membership that names the address.
+    /// The log index of the membership that contains the address.
     pub membership: Option<u64>,
     pub who: Result<Introduction, String>,
 }
 
-/// Asks a member which version it runs.
+/// Requests the version that a member runs.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct VersionQuestion;
 
-/// Asks a member whether its machine has one of these files or directories. The leader's pool lacks them all.
+/// Checks whether a member's machine has any of these files or directories. The leader's pool found none of them.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct HasFile {
     pub paths: Vec<String>,
 }
 
-/// Asks a member for what it keeps of a command's output. The answer is an optional [`crate::output::Piece`].
+/// Requests a range of a command's output from a member. The response is an optional [`crate::output::Piece`].
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct OutputQuestion {
     pub run: Run,
     pub stream: Stream,
-    /// The first byte that is wanted.
+    /// The offset of the first requested byte.
     pub from: u64,
-    /// How many bytes are wanted at most.
+    /// The maximum number of bytes to return.
     pub most: u32,
 }
 
-/// Asks a member which parts of these outputs it stores intact. The response is a [`crate::output::Inventory`].
+/// Queries which parts of these outputs a member stores intact. The response is a [`crate::output::Inventory`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct InventoryRequest {
     pub runs: Vec<Run>,
 }
 
-/// Asks a full member whether evicting only older output makes room for a copy. The response is a `bool`.
+/// Queries whether a full member can fit a copy by evicting only older output. The response is a `bool`.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct RoomRequest {
     pub run: Run,
     pub usage: Usage,
 }
 
-/// Tells a member that another one, or it itself, is to be removed. It copies what would then be on one member only.
+/// Announces that a member, possibly the receiver, is about to be removed. The receiver copies the output that would
+/// otherwise remain on only one member.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct Departure {
     pub leaving: u64,
     pub within_ms: u64,
 }
 
-/// What a member could not copy in time.
+/// The output that a member could not copy in time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SingleOutputs {
     pub bytes: u64,
-    /// No other member takes it.
+    /// Whether all other members rejected the copy.
     pub is_refused: bool,
 }
 
-/// Tells a member that has just taken a copy of an output when its last byte was written.
+/// Sends the time of an output's last write to a member that has just received a copy.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct OutputDate {
     pub run: Run,
     pub written_ms: u64,
 }
 
-/// Asks a member for its status.
+/// Requests a member's status.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct StatusQuestion;
 
@@ -309,6 +310,6 @@ pub struct StatusReply {
     pub disk_free: u64,
     pub disk_total: u64,
     pub wall_ms: u64,
-    /// The newest feature level that the member knows and allows.
+    /// The newest feature level that the member supports and allows.
     pub knows: FeatureLevel,
 }

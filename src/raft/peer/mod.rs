@@ -1,5 +1,4 @@
-//! Requests between nodes. `message` says what they contain, `wire` how they are framed, `connections` how they are
-//! sent.
+//! Requests between nodes. `message` defines their content, `wire` frames them, and `connections` sends them.
 
 pub mod connections;
 pub mod message;

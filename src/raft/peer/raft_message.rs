@@ -1,8 +1,8 @@
 //! Raft's requests and responses as they are sent between nodes.
 //!
-//! The encoding has no field names, and nodes of different versions communicate during a rolling upgrade. openraft changes
-//! its message types between versions, so raftq defines the wire format here and converts at the boundary. Votes, log IDs and
-//! entries have the same encoding as in the log on disk.
+//! The encoding has no field names, and nodes of different versions communicate during a rolling upgrade. openraft
+//! changes its message types between versions, so raftq defines the wire format here and converts at the boundary.
+//! Votes, log IDs and entries have the same encoding as in the log on disk.
 
 use openraft::raft;
 use serde::{Deserialize, Serialize};
@@ -191,8 +191,8 @@ mod tests {
         LogId { leader_id: LeaderId { term: 7, node_id: 2 }, index }
     }
 
-    /// Checks that the message is encoded as the released versions encode it, also after decoding and after a conversion to
-    /// openraft's type `R` and back.
+    /// Checks that the message is encoded as the released versions encode it, also after decoding and after a
+    /// conversion to openraft's type `R` and back.
     #[track_caller]
     fn assert_released<R, M>(message: M, released: &str)
     where

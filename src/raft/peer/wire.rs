@@ -1,11 +1,11 @@
-//! One connection between nodes. Each message is a frame with its length before it.
+//! A connection between nodes. Each message is a length-prefixed frame.
 //!
 //! ```text
-//! question: head · chunks of the body · an empty frame          answer: one frame
+//! request: head · chunks of the body · an empty frame          response: one frame
 //! ```
 //!
-//! A connection carries one request at a time. The tasks that send and answer it use the socket themselves: every entry
-//! passes here four times, and a task in between would have to be woken each time.
+//! A connection carries one request at a time. The sending and responding tasks use the socket directly, because every
+//! entry passes through here four times and an intermediate task would have to be woken each time.
 
 use std::{io, time::Duration};
 
@@ -20,38 +20,39 @@ use tokio_util::codec::{Framed, LengthDelimitedCodec};
 
 use crate::tls::{PeerFacts, PeerStream, Stream};
 
-/// The largest frame. A longer body takes several, see [`frames`].
+/// The maximum frame size. A longer body is split into several frames (see [`frames`]).
 const FRAME_BYTES_MAX: usize = 64 << 20;
-/// The largest head of a request. A node reads no more before it knows that the request is meant for it.
+/// The maximum size of a request head. A node reads at most this much before it has checked that it is the receiver.
 const HEAD_BYTES_MAX: usize = 4 << 10;
-/// Bytes that are gathered before they are written. Most messages leave in one system call.
+/// The number of bytes to buffer before writing. Most messages are sent with a single system call.
 const GATHER_BYTES: usize = 1 << 20;
 /// Larger buffers are released after each request, because a connection is idle most of the time.
 const BUFFER_BYTES_KEPT: usize = 1 << 20;
-/// TCP keepalive. After this many seconds of silence the kernel probes the peer [`ASKED_TIMES`] times, every
-/// [`ASKED_EVERY_S`] seconds. So a machine that vanished does not hold up a snapshot or occupy a connection for longer.
+/// TCP keepalive. After this many idle seconds, the kernel probes the peer [`ASKED_TIMES`] times, every
+/// [`ASKED_EVERY_S`] seconds. This limits how long a vanished machine can block a snapshot or occupy a connection.
 const SILENCE_S: u32 = 5;
 const ASKED_EVERY_S: u32 = 2;
 const ASKED_TIMES: u32 = 3;
-/// How long sent bytes may stay unacknowledged. If this is set, the kernel uses it for a silent peer too, instead of
-/// [`ASKED_TIMES`].
+/// How long sent bytes can stay unacknowledged. When this option is set, the kernel also applies it to keepalive
+/// probes, in place of [`ASKED_TIMES`].
 const UNHEARD: Duration = Duration::from_secs((SILENCE_S + ASKED_EVERY_S * ASKED_TIMES) as u64);
-/// The receiver of a snapshot accepts no bytes while its disk is busy. With the shorter limit the transfer would break
-/// and begin anew.
+/// The receiver of a snapshot stops reading while its disk is busy. With the shorter timeout, the transfer would fail
+/// and restart.
 const UNHEARD_IN_SNAPSHOT: Duration = Duration::from_secs(60);
-/// The answer to an HTTP client. The first bytes of an HTTP request, read as a length, are larger than any frame.
+/// The response to an HTTP client. Interpreted as a length, the first bytes of an HTTP request exceed the frame limit.
 const NOT_HTTP: &[u8] = b"HTTP/1.1 400 Bad Request\r\nconnection: close\r\ncontent-type: text/plain\r\n\r\n\
     this is the door for raftq nodes; clients use the api address\n";
 
-/// Cuts the body of a request into frames that a peer accepts.
+/// Splits a request body into frames that a peer accepts.
 pub fn frames(mut body: Bytes) -> impl Iterator<Item = Bytes> {
     std::iter::from_fn(move || Some(body.split_to(body.len().min(FRAME_BYTES_MAX))).filter(|frame| !frame.is_empty()))
 }
 
-/// One connection. If a call is cancelled, a message may be half sent or half read, and the connection must be dropped.
+/// A peer connection. A canceled call can leave a message partially sent or read, so the connection must then be
+/// dropped.
 pub struct Wire {
     frames: Framed<Stream, LengthDelimitedCodec>,
-    /// Who is at the other end.
+    /// The identity of the remote side.
     pub peer: PeerFacts,
     /// The largest frame since the buffers were last released.
     largest: usize,
@@ -59,12 +60,12 @@ pub struct Wire {
 
 impl Wire {
     /// # Errors
-    /// The socket refuses its options because it is already closed.
+    /// Fails if the socket options cannot be set because the socket is already closed.
     pub fn new(stream: impl Into<PeerStream>) -> io::Result<Self> {
         Self::within(stream.into(), UNHEARD)
     }
 
-    /// A connection for a snapshot.
+    /// Creates a connection with the longer timeout for snapshots.
     pub fn patient(stream: impl Into<PeerStream>) -> io::Result<Self> {
         Self::within(stream.into(), UNHEARD_IN_SNAPSHOT)
     }
@@ -83,12 +84,13 @@ impl Wire {
         Ok(Self { frames, peer: facts, largest: 0 })
     }
 
-    /// Adds a frame, which [`Self::end`] sends at the latest. It must not be empty: the empty frame ends a request.
+    /// Queues a frame, which [`Self::end`] flushes at the latest. The frame must not be empty, because an empty frame
+    /// terminates the request.
     pub async fn feed(&mut self, frame: Bytes) -> io::Result<()> {
         debug_assert!(!frame.is_empty(), "an empty frame means the end");
         self.largest = self.largest.max(frame.len());
         if (GATHER_BYTES + 1..=FRAME_BYTES_MAX).contains(&frame.len()) {
-            // Written directly, because in the buffer the frame would be in memory twice.
+            // Write directly, because buffering would keep a second copy of the frame in memory.
             SinkExt::<Bytes>::flush(&mut self.frames).await?;
             let length = u32::try_from(frame.len()).expect("a frame is far below 4 GiB").to_be_bytes();
             return self.frames.get_mut().write_all_buf(&mut length.as_slice().chain(frame)).await;
@@ -96,12 +98,12 @@ impl Wire {
         self.frames.feed(frame).await
     }
 
-    /// Ends a request.
+    /// Terminates and flushes a request.
     pub async fn end(&mut self) -> io::Result<()> {
         self.frames.send(Bytes::new()).await
     }
 
-    /// Sends the answer to a request.
+    /// Sends the response to a request.
     pub async fn answer(&mut self, frame: Bytes) -> io::Result<()> {
         self.largest = self.largest.max(frame.len());
         self.frames.send(frame).await
@@ -110,7 +112,7 @@ impl Wire {
     /// The head of the next request. `None` once the other side has closed the connection.
     ///
     /// # Errors
-    /// [`io::ErrorKind::InvalidData`] if the other side speaks another protocol.
+    /// Returns [`io::ErrorKind::InvalidData`] if the other side uses another protocol.
     pub async fn head(&mut self) -> io::Result<Option<Bytes>> {
         self.give_back();
         self.frames.codec_mut().set_max_frame_length(HEAD_BYTES_MAX);
@@ -122,18 +124,18 @@ impl Wire {
     /// The next frame. `None` once the other side has closed the connection between two frames.
     ///
     /// # Errors
-    /// [`io::ErrorKind::InvalidData`] if the other side speaks another protocol.
+    /// Returns [`io::ErrorKind::InvalidData`] if the other side uses another protocol.
     pub async fn next(&mut self) -> io::Result<Option<Bytes>> {
         let frame = self.frames.next().await.transpose()?;
         self.largest = self.largest.max(frame.as_ref().map_or(0, BytesMut::len));
         Ok(frame.map(Into::into))
     }
 
-    /// As [`Self::next`], but fails if no bytes at all arrive for `time_limit`. A frame may take longer over a slow
+    /// Like [`Self::next`], but fails if no bytes arrive for `time_limit`. A complete frame can take longer on a slow
     /// link.
     ///
     /// # Errors
-    /// As [`Self::next`], and [`io::ErrorKind::TimedOut`].
+    /// Returns the errors of [`Self::next`], or [`io::ErrorKind::TimedOut`].
     pub async fn next_while_moving(&mut self, time_limit: Duration) -> io::Result<Option<Bytes>> {
         loop {
             let arrived = self.frames.read_buffer().len();
@@ -145,8 +147,8 @@ impl Wire {
         }
     }
 
-    /// Releases the buffers of a large request. Must be called between two requests. Frames that were read share the
-    /// buffer as long as they live.
+    /// Releases the buffers after a large request. Must be called between requests. Received frames share the buffer
+    /// until they are dropped.
     pub fn give_back(&mut self) {
         let is_quiet = self.frames.read_buffer().is_empty() && self.frames.write_buffer().is_empty();
         if self.largest > BUFFER_BYTES_KEPT && is_quiet {
@@ -161,10 +163,9 @@ impl Wire {
         self.frames.get_mut().write_all(NOT_HTTP).await
     }
 
-    /// Returns once the other side has closed the connection, or has sent something before it was answered.
-    /// Cancel-safe.
+    /// Waits until the other side closes the connection or sends data before it has received its response. Cancel-safe.
     pub async fn hung_up(&self) {
-        // Bytes or an end both mean that the answer is not wanted any more.
+        // Both data and EOF mean that the sender no longer wants the response.
         _ = self.frames.get_ref().socket().peek(&mut [0]).await;
     }
 
@@ -173,7 +174,7 @@ impl Wire {
         !self.frames.get_ref().is_silent() || !self.frames.read_buffer().is_empty()
     }
 
-    /// Ends the connection between two requests. The other side sees that before it sends the next one.
+    /// Closes the connection between requests. The other side detects this before it sends its next request.
     pub async fn close(mut self) -> io::Result<()> {
         self.frames.get_mut().shutdown().await
     }
@@ -188,7 +189,7 @@ mod tests {
 
     use super::*;
 
-    /// Both ends of one connection.
+    /// Returns both sides of a new connection.
     async fn pair() -> (Wire, TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("listening");
         let other = TcpStream::connect(listener.local_addr().expect("an address")).await.expect("connected");
@@ -291,7 +292,7 @@ mod tests {
         near.refuse_http().await.expect("written");
         drop(near);
         let mut told = String::new();
-        // Unread bytes of the request may reset the connection after the answer.
+        // Unread bytes of the request may reset the connection after the response.
         _ = far.read_to_string(&mut told).await;
         assert!(told.starts_with("HTTP/1.1 400 ") && told.contains("clients use the api address"), "{told}");
     }
