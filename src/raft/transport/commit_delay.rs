@@ -1,16 +1,16 @@
-//! Under load, tells followers of a commit together with the next entry.
+//! Under load, piggybacks commit notifications on the next entry.
 //!
-//! openraft sends a follower two requests for each entry: one with the entry, and one without entries once a majority
-//! has it. Each costs both sides two system calls and a pass through openraft. Under load the next entry follows within
-//! milliseconds, and its request says what is committed as well. So if two entries came soon after each other, the
-//! next request is delayed until there is another entry, or until [`HOLD`] has passed.
+//! openraft sends a follower two requests for each entry: the first carries the entry, and an empty request follows
+//! once a majority has stored it. Each request costs both sides two system calls and a pass through openraft. Under
+//! load, the next entry follows within milliseconds and also carries the commit index. After two entries in quick
+//! succession, the next request is therefore delayed until another entry exists or [`HOLD`] has elapsed.
 //!
-//! Applying a chunk of entries costs a follower about the same whatever the chunk holds. So a request with entries names
-//! the same commit as the one before, if the follower was told of that less than [`HOLD`] ago. Raft allows this.
+//! Applying a chunk of entries costs a follower about the same regardless of its size. A request with entries therefore
+//! repeats the previous commit index if that index was sent less than [`HOLD`] ago. Raft allows this.
 //!
-//! A follower then applies an entry a little later, and a new leader applies a few more entries before it serves. The
-//! leader's answers are not delayed. Heartbeats have their own connection and always name the newest commit, so a
-//! linearizable read, which makes the leader send them, does not wait longer.
+//! As a result, a follower applies entries slightly later, and a new leader applies a few more entries before it serves
+//! requests. The leader's responses are not delayed. Linearizable reads are not delayed either, because they trigger
+//! heartbeats, which use a separate connection and always carry the newest commit index.
 
 use std::time::Duration;
 
@@ -23,9 +23,9 @@ use tokio::{
 
 use crate::raft::types::{LogId, TypeConfig};
 
-/// How long a follower may not know of a commit. Entries that are closer together than this come "soon after each
-/// other". With one submission in flight this saves a sixth of the leader's work. With 64 in flight entries can be 4 ms
-/// apart, and 10 ms gave 1.1 to 1.2 times the rate of 3 ms.
+/// The maximum delay of a commit notification. Entries that are closer together than this are in quick succession. With
+/// one submission in flight, the delay saves a sixth of the leader's work. With 64 in flight, entries can be 4 ms
+/// apart, and 10 ms gave 1.1 to 1.2 times the throughput of 3 ms.
 const HOLD: Duration = Duration::from_millis(10);
 
 type Request = AppendEntriesRequest<TypeConfig>;
@@ -38,12 +38,12 @@ struct Held<S> {
     sent: u64,
     sent_at: Option<Instant>,
     is_busy: bool,
-    /// The newest commit that the follower was told of, and when.
+    /// The newest commit that was sent to the follower, and when it was sent.
     told: Option<(LogId, Instant)>,
     hold: Duration,
 }
 
-/// Returns `requests` with delayed commits. Each request is made when the stream is polled for it.
+/// Wraps `requests` to delay commit notifications. Each request is created when the stream is polled.
 pub fn held<S>(requests: S, newest: watch::Receiver<u64>) -> impl Stream<Item = Request> + Send + Unpin + 'static
 where
     S: Stream<Item = Request> + Send + Unpin + 'static,
@@ -68,7 +68,7 @@ where
     async fn next_entry(&mut self) {
         if self.is_busy {
             let sent = self.sent;
-            // All three outcomes are fine (an entry, a timeout, a closed log): openraft then makes the right request.
+            // After any outcome (a new entry, a timeout or a closed log), openraft creates the appropriate request.
             drop(timeout(self.hold, self.newest.wait_for(|&newest| newest > sent)).await);
         }
     }
@@ -82,8 +82,9 @@ where
         }
     }
 
-    /// Leaves out a commit if the follower has just heard of another one. openraft takes it for told, and makes a new
-    /// request only for the next commit. So one must be to come, which is that of the last entry in the request.
+    /// Withholds a commit if the follower was recently notified of another. openraft assumes that the commit was sent,
+    /// and creates a new request only for the next commit. Withholding is therefore safe only if another commit will
+    /// follow, which is the case if the request's last entry is still uncommitted.
     fn name_commit(&mut self, request: &mut Request) {
         let now = Instant::now();
         let last = request.entries.last().map(|entry| entry.log_id);
@@ -111,7 +112,7 @@ mod tests {
         LogId { leader_id: LeaderId { term: 1, node_id: 1 }, index }
     }
 
-    /// The request with entry `index`. With 0, a request without entries.
+    /// Builds a request with entry `index`, or an empty request if `index` is 0.
     fn request(index: u64) -> Request {
         let entry = LogEntry { log_id: log_id(index), payload: EntryPayload::Blank };
         let entries = (index > 0).then_some(entry).into_iter().collect();
@@ -127,7 +128,7 @@ mod tests {
         Held { requests, newest, sent: 0, sent_at: None, is_busy: false, told: None, hold }.stream()
     }
 
-    /// The commits that a follower is told of, for requests that each have a last entry and name a commit.
+    /// Returns the commit indexes that a follower receives, given each request's last entry and commit index.
     async fn told(hold: Duration, requests: &[(u64, u64)]) -> Vec<u64> {
         let named = |&(last, commit): &(u64, u64)| Request { leader_commit: Some(log_id(commit)), ..request(last) };
         let held = held_for(hold, requests.iter().map(named).collect(), &watch::Sender::new(u64::MAX));

@@ -1,4 +1,4 @@
-//! For tests: requests between nodes, and the answers to them, that get lost on their way.
+//! Test support for dropping requests and responses between nodes.
 
 use std::{
     collections::BTreeSet,
@@ -23,18 +23,18 @@ const LOOK: Duration = Duration::from_millis(200);
 pub enum Lost {
     /// A request that a node would receive.
     Request,
-    /// An answer that a node gives.
+    /// A response that a node sends.
     Answer,
 }
 
-/// By the disk of the node that receives the requests, and by the node that sends them.
+/// Keyed by the receiver's disk ID and the sender's node ID.
 static LOST: Mutex<BTreeSet<(DiskId, u64, Lost)>> = Mutex::new(BTreeSet::new());
 
 fn lost() -> MutexGuard<'static, BTreeSet<(DiskId, u64, Lost)>> {
     LOST.lock().expect("no holder of this lock panics")
 }
 
-/// Says what gets lost from now on of the requests that the node with this disk receives, by their senders.
+/// Sets which messages are dropped, per sender, for requests to the node with this disk.
 pub fn lose(receiver: DiskId, losses: impl IntoIterator<Item = (u64, Lost)>) {
     let mut lost = lost();
     lost.retain(|(disk, ..)| *disk != receiver);
@@ -46,8 +46,8 @@ pub fn is_lost(head: &[u8], core: &NodeCore, what: Lost) -> bool {
     head.is_ok_and(|head| lost().contains(&(core.identity().disk, head.envelope.from, what)))
 }
 
-/// Returns when the sender has given up, or when the link is mended: TCP then delivers what it has, or ends the
-/// connection. It never keeps a sender waiting for the minutes that the answer to a snapshot may take.
+/// Waits until the sender gives up or the link is restored. At that point, real TCP would deliver the buffered data or
+/// close the connection. It would never leave a sender waiting for the minutes that a snapshot response can take.
 pub async fn stay_silent(wire: &Wire, head: &[u8], core: &NodeCore, what: Lost) {
     while is_lost(head, core, what) && timeout(LOOK, wire.hung_up()).await.is_err() {}
 }

@@ -41,11 +41,10 @@ use crate::{
     storage::ClusterId,
 };
 
-/// The pause between two attempts to reach a node that is down. It is short, so that the node is found soon after it is
-/// back.
+/// The delay between attempts to reach a node that is down. It is short, so that a restarted node is found quickly.
 const BACKOFF: Duration = Duration::from_millis(200);
 
-/// Makes a [`Client`] for each node and purpose.
+/// Creates a [`Client`] for each node and purpose.
 pub struct Network {
     pub peers: Peers,
     pub node: u64,
@@ -59,7 +58,7 @@ pub struct Network {
     pub metrics: Metrics,
 }
 
-/// What openraft says of itself. Empty until it has started.
+/// openraft's metrics. Empty until openraft has started.
 pub type Metrics = Arc<OnceLock<WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>>>;
 
 /// The outcome of one request in a stream of appends.
@@ -169,7 +168,8 @@ impl Client {
         self.timers.silence(metrics.last_quorum_acked.map_or_else(|| self.created.elapsed(), |at| at.elapsed()))
     }
 
-    /// Stops this node if a node with a newer membership does not know it: it was removed while it was away.
+    /// Stops this node if a peer with a newer membership does not list it, which means that it was removed while
+    /// offline.
     fn heed(&self, refusal: &PeerRefusal) {
         if let PeerRefusal::NotMember { membership: Some(theirs) } = refusal
             && self.membership().is_none_or(|ours| ours < *theirs)
@@ -178,7 +178,7 @@ impl Client {
         }
     }
 
-    /// Warns if the node lacks an entry that it has acknowledged to the same leader.
+    /// Logs an error if the peer has lost an entry that it acknowledged to the same leader.
     fn compare(&mut self, rpc: &wire::AppendRequest, answer: &wire::AppendResponse) {
         let term = rpc.vote.leader_id.term;
         let before = rpc.prev_log_id.map_or(0, |id| id.index);
@@ -282,7 +282,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
             closed = cancel => Err(StreamingError::Closed(closed)),
             sent = self.send_snapshot(vote, snapshot) => sent.map_err(|error| {
                 match &error {
-                    // Repeated as long as the node is down, so not worth a warning.
+                    // This recurs for as long as the node is down, so it does not merit a warning.
                     CallError::Unreachable { .. } => tracing::debug!(%error, "snapshot not delivered"),
                     _ => tracing::warn!(to = self.envelope.to, %error, "snapshot not delivered"),
                 }

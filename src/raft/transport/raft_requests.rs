@@ -1,4 +1,5 @@
-//! Handles the Raft requests of other nodes: appends, votes and leadership transfers. This code runs on the consensus thread.
+//! Handles the Raft requests of other nodes: appends, votes and leadership transfers. This code runs on the consensus
+//! thread.
 
 use std::{
     net::IpAddr,
@@ -39,10 +40,10 @@ impl Acknowledged {
 impl NodeCore {
     /// Passes an append or a heartbeat to openraft.
     ///
-    /// openraft responds only after every accepted entry is synced, even to a heartbeat that refers to an older entry. One slow
-    /// sync on a majority would then cost the leader its lease. A success response states only that the vote is current and
-    /// that the log is durable up to the request's last entry. If this node has already acknowledged that entry to the same
-    /// leader, the response therefore does not need to wait for the disk.
+    /// openraft responds only after every accepted entry is synced, even to a heartbeat that refers to an older entry.
+    /// One slow sync on a majority would then cost the leader its lease. A success response states only that the vote
+    /// is current and that the log is durable up to the request's last entry. If this node has already acknowledged
+    /// that entry to the same leader, the response therefore does not need to wait for the disk.
     pub(super) async fn append(&self, request: AppendRequest, from: IpAddr) -> Result<AppendResponse, PeerRefusal> {
         let (vote, last) = (request.vote, request.last_log_id());
         let is_durable = self.acknowledged.covers(vote, last);
@@ -88,8 +89,9 @@ impl NodeCore {
 
     /// Rejects a candidate that missed its own removal, and that would otherwise request votes forever.
     ///
-    /// Only the candidate's log can prove the removal. An unknown node may have been added while this node was down, and a
-    /// majority can depend on this vote (Raft dissertation, 4.1). Such a node has entries after the membership known here.
+    /// Only the candidate's log can prove the removal. An unknown node may have been added while this node was down,
+    /// and a majority can depend on this vote (Raft dissertation, 4.1). Such a node has entries after the membership
+    /// known here.
     fn admit_candidate(&self, from: u64, request: &VoteRequest) -> Result<(), PeerRefusal> {
         let membership = self.metrics().committed_membership_config;
         let is_formed = membership.membership().nodes().next().is_some();

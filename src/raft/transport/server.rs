@@ -1,8 +1,8 @@
-//! The server side of the peer port. It runs on the consensus thread and passes every request that is not part of Raft to
-//! [`service`].
+//! The server side of the peer port. It runs on the consensus thread and passes every request that is not part of Raft
+//! to [`service`].
 //!
-//! A node accepts only requests for its own cluster, ID and disk ([`Envelope`]). A node without a cluster accepts only a
-//! probe, an introduction and an invitation, so an empty disk under an old ID never votes.
+//! A node accepts only requests for its own cluster, ID and disk ([`Envelope`]). A node without a cluster accepts only
+//! a probe, an introduction and an invitation, so an empty disk under an old ID never votes.
 
 use std::{
     io,
@@ -33,14 +33,14 @@ use crate::raft::{
 };
 use crate::tls::{Changes, PeerFacts, Port};
 
-/// A sender that sends nothing for this long in the middle of a request is given up.
+/// A request is aborted if its sender sends nothing for this long.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
-/// The largest question. Released versions could write entries of up to 256 MiB.
+/// The maximum request size. Released versions could write entries of up to 256 MiB.
 const QUESTION_BYTES_MAX: usize = 512 << 20;
-/// How long a connection that was made on old terms may stay unused. Other nodes use theirs every few seconds.
+/// How long a connection with outdated TLS settings can stay idle. Peers use their connections every few seconds.
 const UNUSED_AFTER_CHANGE: Duration = Duration::from_secs(20);
 
-/// What every connection needs.
+/// The state that all connections share.
 #[derive(Clone)]
 struct Server {
     core: Arc<NodeCore>,
@@ -49,8 +49,8 @@ struct Server {
     tasks: TaskTracker,
 }
 
-/// Serves other nodes until `cancel`. Requests in progress are then dropped, and all tasks have finished when this function
-/// returns.
+/// Serves other nodes until `cancel`. Requests in progress are then dropped, and all tasks have finished when this
+/// function returns.
 pub async fn serve(listener: Listener, core: Arc<NodeCore>, services: Handle, cancel: CancellationToken) {
     let listener = match listener.into_current_runtime() {
         Ok(listener) => listener,
@@ -72,7 +72,7 @@ pub async fn serve(listener: Listener, core: Arc<NodeCore>, services: Handle, ca
     server.tasks.wait().await;
 }
 
-/// Answers one connection. Other nodes keep their connections open, so only `cancel` ends it when this node stops.
+/// Serves one connection. Peers keep their connections open, so shutdown relies on `cancel` to close it.
 async fn connection(
     stream: TcpStream,
     (from, place): (SocketAddr, Arc<Place>),
@@ -92,14 +92,14 @@ async fn converse(stream: TcpStream, (from, place): (SocketAddr, &Place), server
     let core = &server.core;
     let port = &core.options.tls.peer;
     let mut changes = port.changes();
-    // Without the port, which differs each time.
+    // Omit the source port, which differs for each connection.
     let refused = || format!("a node at {} was refused", from.ip().to_canonical());
     let accepted = port.accept_peer(stream).await.inspect_err(|error| port.report(&refused(), error))?;
     let mut wire = Wire::new(accepted)?;
     loop {
         let head = match wire.peer.refusal {
             None => next_request(&mut wire, port, &mut changes).await,
-            // It may ask once, and is told why it is refused.
+            // A rejected peer can send one request, so that it receives the reason for the rejection.
             Some(_) => timeout(CHUNK_TIMEOUT, wire.head()).await?,
         };
         let head = match head {
@@ -108,7 +108,7 @@ async fn converse(stream: TcpStream, (from, place): (SocketAddr, &Place), server
             Err(error) if error.kind() == io::ErrorKind::InvalidData => return wire.refuse_http().await,
             Err(error) => return Err(error),
         };
-        // A member's connection stays, though it is idle most of the time.
+        // Keep a member's connection open, even though it is idle most of the time.
         place.rests(false);
         let mut body = Body { wire: &mut wire, from: from.ip().to_canonical(), is_over: false, is_for_another: false };
         #[cfg(test)]
@@ -126,15 +126,16 @@ async fn converse(stream: TcpStream, (from, place): (SocketAddr, &Place), server
         }
         let is_for_another = body.is_for_another;
         wire.answer(answer).await?;
-        // A sender of an older version would ask here for ever, though the other node's name leads elsewhere by now.
+        // An older sender would reuse this connection forever, even if the intended node's hostname now resolves
+        // elsewhere.
         if is_for_another || wire.peer.refusal.is_some() || !port.is_current(&wire.peer) {
             return wire.close().await;
         }
     }
 }
 
-/// The head of the next request. `None` once the connection is over: the other side has closed it, or it was made on terms
-/// that no longer hold, and nobody used it since.
+/// Reads the head of the next request. Returns `None` if the peer has closed the connection, or if the connection's TLS
+/// settings are outdated and it has stayed idle since the change.
 async fn next_request(wire: &mut Wire, port: &Port, changes: &mut Changes) -> io::Result<Option<Bytes>> {
     loop {
         tokio::select! {
@@ -150,7 +151,7 @@ struct Body<'a> {
     wire: &'a mut Wire,
     from: IpAddr,
     is_over: bool,
-    /// The sender means another node than this one.
+    /// Whether the request is addressed to a different node.
     is_for_another: bool,
 }
 
@@ -165,7 +166,7 @@ impl Body<'_> {
         Ok((!self.is_over).then_some(chunk))
     }
 
-    /// All chunks together. A request has more than one only if it is very large.
+    /// Reads and concatenates all chunks. Only very large requests have more than one chunk.
     async fn whole(&mut self) -> io::Result<Bytes> {
         let first = self.next().await?.ok_or_else(cut_short)?;
         let Some(second) = self.next().await? else { return Ok(first) };
@@ -181,7 +182,7 @@ impl Body<'_> {
         Ok(whole.freeze())
     }
 
-    /// Reads the rest of the request, because the sender reads no answer before it has sent everything.
+    /// Discards the rest of the request, because the sender reads the response only after it has sent everything.
     async fn skip(&mut self) -> io::Result<()> {
         while self.next().await?.is_some() {}
         Ok(())
@@ -207,7 +208,8 @@ async fn answer(head: &[u8], body: &mut Body<'_>, server: &Server) -> Bytes {
         Ok(request) => request,
         Err(error) => return encoded::<()>(&Err(undecodable(error))),
     };
-    // If the sender has given up, it will retry. Drop the old request, which could otherwise wait for a disk indefinitely.
+    // If the sender has given up, it will retry. Drop the old request, which could otherwise wait for a disk
+    // indefinitely.
     tokio::select! {
         response = dispatch(server, Head { envelope, topic }, request, body.from) => response,
         () = body.wire.hung_up() => encoded::<()>(&Err(failed("the sender closed the connection"))),
@@ -230,7 +232,8 @@ async fn dispatch(server: &Server, head: Head, request: Bytes, address: IpAddr) 
     }
 }
 
-/// A node may speak only for itself.
+/// Rejects a peer that the TLS layer did not accept, or whose certificate belongs to a node other than the claimed
+/// sender.
 fn refused_by_certificate(peer: &PeerFacts, envelope: &Envelope) -> Option<PeerRefusal> {
     let from = envelope.from;
     let other = peer.node.filter(|node| *node != from);
@@ -264,7 +267,7 @@ fn undecodable(error: impl std::fmt::Display) -> PeerRefusal {
     failed(format!("the question does not decode: {error}"))
 }
 
-/// Writes a snapshot to a file, checks it to its end, and only then passes it to Raft.
+/// Writes a snapshot to a file, verifies the entire file, and only then passes it to Raft.
 async fn receive_snapshot(body: &mut Body<'_>, core: &Arc<NodeCore>) -> Result<SnapshotResponse, PeerRefusal> {
     let snapshots = Arc::clone(&core.snapshots);
     let creating = tokio::task::spawn_blocking(move || {

@@ -1,5 +1,5 @@
-//! Handles the peer requests that are not part of Raft. They can read the state, use the disk or be large, so they run on
-//! the runtime that serves clients and never on the consensus thread.
+//! Handles the peer requests that are not part of Raft. They can read the state, use the disk or be large, so they run
+//! on the runtime that serves clients and never on the consensus thread.
 
 use std::{path::Path, sync::Arc};
 
@@ -47,7 +47,7 @@ pub async fn handle(core: Arc<NodeCore>, Head { envelope, topic }: Head, request
     }
 }
 
-/// Checks whether one of the paths exists. A hung file system blocks only a few threads and the nodes that asked.
+/// Checks whether any of the paths exists. A hung file system blocks only a few threads and the requesting nodes.
 async fn has_file(HasFile { paths }: HasFile) -> Result<bool, PeerRefusal> {
     static THREADS: Semaphore = Semaphore::const_new(4);
     let permit = THREADS.acquire().await.map_err(failed)?;
