@@ -1,16 +1,17 @@
-//! Fast failover after a crash. A process that died can be noticed at once, unlike a machine that is gone.
+//! Fast failover after a crash. Unlike a lost machine, a dead process can be detected immediately.
 //!
-//! Each voter keeps one idle connection to the leader. When it ends *and* a new connection is refused, the leader's
-//! process is gone. The voter then drops the lease that it granted to the leader, and asks for pre-votes. Other voters
-//! grant them only if they noticed the same, or if their timers ran out. Each node trusts only its own observation, so
-//! one firewall rule between two nodes deposes no leader. If there is no refusal (machine gone, network cut), the
-//! timers decide as usual.
+//! Each voter keeps one idle connection to the leader. If that connection closes *and* reconnecting fails with
+//! `ECONNREFUSED`, the leader's process has exited. The voter then drops the lease that it granted to the leader and
+//! requests pre-votes. Other voters grant them only if they detected the same crash or their election timeouts have
+//! expired. Each node trusts only its own observation, so a firewall rule between two nodes cannot depose a leader.
+//! Without `ECONNREFUSED` (a lost machine or a partition), the election timeouts apply as usual.
 //!
-//! A dying process closes its sockets one by one. Between the end of the connection and the first refusal, a new
-//! connection may still be accepted or reset. Neither is evidence, so the voter tries again.
+//! A dying process closes its sockets one at a time. Between the close of the idle connection and the first
+//! `ECONNREFUSED`, a new connection may still be accepted or reset. Neither outcome is evidence, so the voter retries.
 //!
-//! Reads stay linearizable, because they use the read index and not the lease. What an old leader does outside Raft
-//! ends with its [`CommandPermit`](crate::raft::CommandPermit), which does not rely on the lease that a voter drops here.
+//! Reads stay linearizable, because they use the read index and not the lease. An old leader's actions outside Raft are
+//! bounded by its [`CommandPermit`](crate::raft::CommandPermit), which does not rely on the lease that a voter drops
+//! here.
 
 use std::{
     collections::BTreeSet,
@@ -29,18 +30,18 @@ use tokio::{
 use crate::connect::{connect, connect_to};
 use crate::raft::{core::NodeCore, status::Leader, types::Vote};
 
-/// A live machine on the same network accepts or refuses within this time. Silence is no evidence.
+/// A live machine on the same network accepts or rejects a connection within this time. A timeout is not evidence.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(100);
 const RETRY: Duration = Duration::from_millis(50);
 /// The pause before the next attempt to connect to a leader that seems to be dying. It doubles each time, up to
 /// [`RETRY`].
 const FIRST_PAUSE: Duration = Duration::from_millis(1);
-/// Voters ask for votes one after the other with this distance, so that the first one is usually elected.
+/// Voters start their elections this far apart, so that the first candidate usually wins.
 const STAGGER: Duration = Duration::from_millis(10);
-/// A voter whose state is this many entries behind its log leaves the first turns to others. As leader it would have to
-/// apply them before it could answer anybody.
+/// A voter whose state lags its log by more than this many entries skips its turn. As the leader, it would have to
+/// apply those entries before it could serve any request.
 const BEHIND_MAX: u64 = 256;
-/// A voter that granted a pre-vote waits this long before it asks for votes itself. Two candidates at once would depose
+/// A voter that granted a pre-vote waits this long before it starts an election. Two concurrent candidates would depose
 /// each other.
 const PROMISE_MS: u64 = 100;
 
@@ -61,10 +62,11 @@ pub async fn watch(core: Arc<NodeCore>) {
     }
 }
 
-/// True once the leader's process is gone, which was alive when this was called. False if the leader changed meanwhile.
+/// Returns true once the leader's process, which was alive at the start of the call, has exited. Returns false if the
+/// leader changes first or the initial connection fails.
 async fn process_died(core: &NodeCore, leader: &Leader, vote: Vote) -> bool {
     let Ok(line) = connect(&leader.member.peer).await else {
-        // This node has never seen the process alive, so a refusal now is no evidence.
+        // This node has never seen the process alive, so a failed connection is not evidence of a crash.
         sleep(RETRY).await;
         return false;
     };
@@ -74,8 +76,8 @@ async fn process_died(core: &NodeCore, leader: &Leader, vote: Vote) -> bool {
     died
 }
 
-/// Keeps a connection open and replaces it when it ends, until a new one is refused. False once the other node does not
-/// lead any more.
+/// Keeps a connection open and reconnects whenever it closes. Returns true on `ECONNREFUSED`, and false once the other
+/// node is no longer the leader.
 async fn is_refused_after(mut line: TcpStream, leads: impl Fn() -> bool) -> bool {
     let Ok(address) = line.peer_addr() else { return false };
     let mut pause = FIRST_PAUSE;
@@ -104,7 +106,7 @@ async fn pause_longer(pause: &mut Duration) {
     *pause = RETRY.min(*pause * 2);
 }
 
-/// Waits for the end of the connection. False if another node leads before that.
+/// Waits until the connection closes. Returns false if the leader changes first.
 async fn has_ended(line: &mut TcpStream, leads: impl Fn() -> bool) -> bool {
     let mut byte = [0];
     loop {
@@ -122,10 +124,10 @@ async fn ask_for_votes(core: &NodeCore, leader: &Leader, vote: Vote) {
     if !voters.contains(&own) {
         return;
     }
-    // No warning: another node leads within a second, and a leader that was stopped in order ends like this too.
+    // This is not a warning: failover takes under a second, and a graceful shutdown of the leader looks the same.
     tracing::info!(leader = leader.id, term = vote.leader_id.term, "the leader's process is gone");
     let begun = Instant::now();
-    // At once, so that this node can grant its vote to the first candidate.
+    // Drop the lease immediately, so that this node can vote for the first candidate.
     drop_lease(core, leader, vote).await;
     let timers = Duration::from_millis(core.options.raft.timers.election_max_ms);
     for after in election_delays(own, leader.id, &voters).take_while(|after| *after < timers) {
@@ -136,7 +138,7 @@ async fn ask_for_votes(core: &NodeCore, leader: &Leader, vote: Vote) {
         if has_granted_pre_vote(core) || is_behind(core) {
             continue;
         }
-        // Again, because a heartbeat that the leader sent before it died may have renewed the lease.
+        // Drop the lease again, because a heartbeat that the leader sent before it died may have renewed it.
         drop_lease(core, leader, vote).await;
         if let Err(error) = core.raft.trigger().elect(true).await {
             tracing::debug!(%error, "election not begun");
@@ -154,8 +156,8 @@ fn is_behind(core: &NodeCore) -> bool {
     newest.saturating_sub(*core.replica.index().borrow()) > BEHIND_MAX
 }
 
-/// Drops the lease that this node granted to the old leader. A transfer of leadership to another node has that effect,
-/// and no other one here.
+/// Drops the lease that this node granted to the old leader. A leadership transfer that targets another node has
+/// exactly this effect on this node.
 async fn drop_lease(core: &NodeCore, leader: &Leader, vote: Vote) {
     let lift = TransferLeaderRequest::new(vote, leader.id, None);
     if let Err(error) = core.raft.handle_transfer_leader(lift).await {
@@ -163,9 +165,9 @@ async fn drop_lease(core: &NodeCore, leader: &Leader, vote: Vote) {
     }
 }
 
-/// The delays after which a voter asks for votes, counted from when it noticed the crash. Even the first voter waits,
-/// so that the others can notice it too. Each voter asks again in its next turn: an earlier candidate may lack entries
-/// that this voter has, or may have asked a node that had not noticed the crash.
+/// The delays after which a voter starts an election, measured from when it detected the crash. Even the first voter
+/// waits, so that the other voters can detect the crash too. Each voter retries in its next turn, because an earlier
+/// candidate may have had a shorter log or may have contacted a node that had not detected the crash yet.
 fn election_delays(own: u64, dead: u64, voters: &BTreeSet<u64>) -> impl Iterator<Item = Duration> + use<> {
     let left: Vec<u64> = voters.iter().copied().filter(|id| *id != dead).collect();
     let place = left.iter().filter(|id| **id < own).count();

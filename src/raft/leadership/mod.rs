@@ -1,4 +1,4 @@
-//! What depends on who leads: linearizable reads, and elections that do not wait for a timer.
+//! Features that depend on the current leader: linearizable reads, and elections that do not wait for a timeout.
 
 pub mod crash_hint;
 pub mod reads;

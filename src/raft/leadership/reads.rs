@@ -1,11 +1,11 @@
 //! Linearizable reads on any node.
 //!
-//! A linearizable read sees everything that was acknowledged before it began. The leader confirms with a round of
-//! heartbeats that it still leads, and returns its commit index (ReadIndex). The reading node waits until it has
-//! applied that index. Rejected: leases, which would save the round but trust clocks and delay a failover.
+//! A linearizable read sees everything that was acknowledged before it began. The leader confirms its leadership with a
+//! round of heartbeats and returns its commit index (ReadIndex). The reading node waits until it has applied that
+//! index. Lease-based reads would save the round trip, but they would trust clocks and delay failover.
 //!
-//! One request to the leader is in progress at a time. Reads that begin meanwhile share the next one, because an answer
-//! only covers reads that began before its request.
+//! Only one request to the leader is in flight at a time. Reads that start during that request share the next request,
+//! because a response covers only reads that began before its request was sent.
 
 use std::{sync::Arc, time::Duration};
 
@@ -23,25 +23,25 @@ use crate::raft::{
 
 const WAITING_MAX: usize = 16_384;
 const SHARED_MAX: usize = 4_096;
-/// The pause before a failed request is repeated. An election ends soon.
+/// The delay before a failed request is retried. It is short because elections finish quickly.
 const RETRY: Duration = Duration::from_millis(50);
-/// The leader answers within a round of heartbeats, or not at all.
+/// The leader responds within one round of heartbeats, or not at all.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Consistency {
     /// The read sees everything that was acknowledged before it began.
     Linearizable,
-    /// The read sees the state that this node has applied, and says at which index.
+    /// The read sees the state that this node has applied, and reports its index.
     Local,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// No node could confirm before the deadline that it leads.
+    /// No node could confirm its leadership before the deadline.
     #[error("no leader was found before the deadline")]
     NoLeader,
-    /// The deadline passed while this node asked the leader. There may be one, but there was no time for its answer.
+    /// The deadline passed while this node was waiting for a response. A leader may exist.
     #[error("no leader answered before the deadline")]
     Unanswered,
     /// The leader confirmed the index, but this node did not apply it before the deadline.
@@ -58,7 +58,7 @@ type Question = oneshot::Sender<Result<u64, ReadError>>;
 #[derive(Clone)]
 pub struct ReadIndexes(mpsc::Sender<Question>);
 
-/// The task that asks the leader on behalf of all reads.
+/// The task that requests the read index on behalf of all reads.
 pub struct Asker {
     core: Arc<NodeCore>,
     questions: mpsc::Receiver<Question>,
@@ -129,7 +129,7 @@ impl Asker {
 }
 
 impl NodeCore {
-    /// Confirms that this node leads, and returns the index that a linearizable read must wait for.
+    /// Confirms that this node is the leader, and returns the index that a linearizable read must wait for.
     pub(in crate::raft) async fn own_read_index(&self) -> Result<u64, PeerRefusal> {
         match self.raft.get_read_log_id(ReadPolicy::ReadIndex).await {
             Ok((read, _)) => Ok(read.index()),
