@@ -7,9 +7,9 @@
 //! trailer = rows written, and a hash over all of them
 //! ```
 //!
-//! Numbers are little-endian. Rows and header come from the same pinned view of the state store. If the header said
-//! index 1000 and the rows were at 1400, a follower would apply 400 entries twice. A file is read to its end and every
-//! checksum compared before it replaces anything.
+//! Numbers are little-endian. The rows and the header come from the same pinned view of the state store. If the header
+//! recorded index 1000 and the rows were at index 1400, a follower would apply 400 entries twice. A file is read
+//! completely, and every checksum is verified, before the file replaces anything.
 
 use std::{
     fs::File,
@@ -31,7 +31,7 @@ use crate::{
 };
 
 const MAGIC: &[u8; 8] = b"RAFTQSNP";
-/// A frame ends with the row that makes it larger than this. A row may have any size.
+/// A frame is closed by the row that fills it to this size. A row can have any size.
 const FRAME_BYTES: usize = 1 << 20;
 const BUFFER_BYTES: usize = 1 << 20;
 
@@ -96,14 +96,15 @@ pub fn read_header(path: &Path) -> Result<Header, SnapshotError> {
     header(&mut BufReader::new(File::open(path)?))
 }
 
-/// Reads the whole file and passes each row to `each`. The checksums are known to be right only when this returns.
+/// Reads the entire file and passes each row to `each`. The rows are fully verified only when this returns
+/// successfully.
 pub fn read(path: &Path, each: EachRow<'_>) -> Result<(Header, Trailer), SnapshotError> {
     let mut input = Input::new(File::open(path)?);
     let header = input.header()?;
     Ok((header, input.rows(each)?))
 }
 
-/// A snapshot that is read once, from its beginning to its end.
+/// Reads a snapshot in a single sequential pass.
 pub struct Input<R>(BufReader<Counted<R>>);
 
 impl<R: Read> Input<R> {
@@ -116,7 +117,7 @@ impl<R: Read> Input<R> {
         header(&mut self.0)
     }
 
-    /// Reads all rows, after the header. The checksums are known to be right only when this returns.
+    /// Reads all rows that follow the header. The rows are fully verified only when this returns successfully.
     pub fn rows(&mut self, each: EachRow<'_>) -> Result<Trailer, SnapshotError> {
         rows(&mut self.0, each)
     }
@@ -166,7 +167,7 @@ fn applied(pinned: &Pinned) -> Result<Applied, SnapshotError> {
     Ok(applied.map_err(io::Error::other)?.unwrap_or_default())
 }
 
-/// Whether a row belongs into a snapshot: all do, except the disk's own identity.
+/// Whether a row belongs in a snapshot. Only the disk's own identity is excluded.
 fn travels(family: Family, key: &[u8]) -> bool {
     family != rows::META || key == crate::raft::state::replica::APPLIED_KEY
 }
@@ -253,7 +254,7 @@ fn write_frame(out: &mut impl Write, content: &[u8]) -> io::Result<()> {
 fn read_frame(input: &mut impl Read) -> Result<Vec<u8>, SnapshotError> {
     let length = read_u32(input)? as usize;
     let sum = read_u32(input)?;
-    // Memory is reserved for what arrives, as a damaged length may say anything.
+    // Limit the preallocation, because a corrupt length can have any value.
     let mut content = Vec::with_capacity(length.min(2 * FRAME_BYTES));
     input.take(length as u64).read_to_end(&mut content)?;
     if content.len() < length {

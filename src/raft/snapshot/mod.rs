@@ -1,9 +1,9 @@
-//! Snapshots. They are built by flushing the state store, sent as a file of all rows, and installed as a new state
-//! store beside the old one.
+//! Snapshots are built by flushing the state store, sent as a file of all rows, and installed as a new state store next
+//! to the old store.
 //!
-//! Raft needs snapshots to purge its log, and a flushed state store is enough for that. A file of all rows is only made
-//! for a follower or a backup. So a snapshot costs as much as has changed since the last one, however many jobs are
-//! archived, and nothing is written to disk twice.
+//! Raft needs snapshots in order to purge its log, and a flushed state store is sufficient for that. A file of all rows
+//! is created only for a follower or a backup. The cost of a snapshot therefore depends on the changes since the last
+//! snapshot, not on the number of archived jobs, and nothing is written to disk twice.
 
 pub mod file;
 pub mod paced_file;
@@ -41,14 +41,14 @@ use crate::raft::{
 };
 use crate::storage::{DataDir, Identity, Pinned, StateName, StorageError, Store};
 
-/// A file is removed in chunks of this size. On a disk that is told of each freed block, removing gigabytes at once
-/// would delay every fsync.
+/// A file is truncated in steps of this size before removal. On a disk that discards each freed block, removing
+/// gigabytes in one step would delay every fsync.
 const REMOVED_BYTES: u64 = 64 << 20;
 const BETWEEN_REMOVALS: Duration = Duration::from_millis(20);
-/// Concurrent backups of one node. Each one occupies a blocking thread.
+/// The maximum number of concurrent backups per node. Each backup occupies a blocking thread.
 const BACKUPS_MAX: usize = 8;
 
-/// A whole snapshot in a file of its own. The file is removed with the last clone of this.
+/// A complete snapshot in a dedicated file. The file is removed when the last clone is dropped.
 #[derive(Clone, Debug)]
 pub struct SnapshotFile {
     file: Arc<File>,
@@ -82,7 +82,7 @@ pub struct Snapshots {
     pub(in crate::raft) replica: Arc<Replica>,
     applier: Applier,
     state_name: Mutex<StateName>,
-    /// The last entry whose effects are on disk for certain. The log may be purged up to here.
+    /// The last entry whose effects are known to be durable. The log can be purged up to this entry.
     flushed: Mutex<Option<LogId>>,
     pub(in crate::raft) taken: SnapshotReaders,
     incoming: AtomicU64,
@@ -92,7 +92,7 @@ pub struct Snapshots {
     stopping: CancellationToken,
 }
 
-/// A file of this node for one snapshot. It is removed when this drops, unless it was renamed.
+/// A temporary file for one snapshot. The file is removed on drop, unless it was renamed.
 #[derive(Debug)]
 pub struct Incoming(PathBuf);
 
@@ -102,7 +102,7 @@ pub struct Builder {
 }
 
 impl SnapshotFile {
-    /// The content of the file, read off the runtime's threads.
+    /// Streams the file's content. Reads run on blocking threads.
     pub fn chunks(self) -> impl Stream<Item = io::Result<Bytes>> + use<> {
         stream::try_unfold(0, move |at| {
             let file = self.clone();
@@ -131,8 +131,8 @@ impl SnapshotFile {
 }
 
 impl Contents {
-    /// Keeps the log behind this snapshot while a receiver reads it, until the returned value is dropped: the receiver
-    /// asks for these entries after it has installed the snapshot.
+    /// Retains the log entries after this snapshot until the returned guard is dropped. The receiver needs these
+    /// entries once it has installed the snapshot.
     pub fn keep_log(&self, meta: &SnapshotMeta) -> Option<SnapshotReader> {
         match self {
             Contents::File(_) => None,
@@ -169,7 +169,7 @@ impl Frozen {
         self.clone().chunks().try_fold(0_u64, |bytes, chunk| ok(bytes + chunk.len() as u64)).await
     }
 
-    /// Stops writing when the caller gives up.
+    /// Writes the snapshot to a file. Dropping the future stops the write.
     pub async fn into_file(self) -> io::Result<SnapshotFile> {
         let incoming = self.snapshots.incoming();
         let mut file = self.snapshots.receiving(&incoming)?;
@@ -207,7 +207,7 @@ impl Snapshots {
             replica,
             applier,
             state_name: Mutex::new(state_name),
-            // The state that was read from disk at the start is on disk.
+            // The state that was loaded at startup is already durable.
             flushed: Mutex::new(flushed),
             taken: SnapshotReaders::default(),
             incoming: AtomicU64::new(0),
@@ -251,8 +251,8 @@ impl Snapshots {
         (current.applied.meta(), Frozen { snapshots: Arc::clone(self), pinned, _backup_slot: None })
     }
 
-    /// The last entry whose effects are on disk for certain. The log is purged no further, which makes a state store
-    /// without a write-ahead log safe.
+    /// The last entry whose effects are known to be durable. The log is never purged beyond it, which is why the state
+    /// store is safe without a write-ahead log.
     pub fn flushed(&self) -> Option<LogId> {
         *self.lock_flushed()
     }
@@ -272,7 +272,7 @@ impl Snapshots {
         Ok(PacedFile::new(File::create(incoming.path())?, self.stopping.clone()))
     }
 
-    /// Checks a received file to its end.
+    /// Verifies an entire received file, including its cluster ID.
     pub fn verify(&self, path: &Path) -> Result<Header, SnapshotError> {
         let (header, _) = file::read(path, &mut |_, _, _| Ok(()))?;
         let wanted = self.cluster();
@@ -282,8 +282,8 @@ impl Snapshots {
         Ok(header)
     }
 
-    /// Replaces the state by that of `file`. A new store is made beside the old one, filled, verified and flushed; then
-    /// the pointer to the store in use is changed.
+    /// Replaces the state with the contents of `file`. Creates a new store next to the old store, then fills, verifies
+    /// and flushes it, and finally switches the pointer to the current store.
     pub async fn install(self: &Arc<Self>, meta: &SnapshotMeta, file: SnapshotFile) -> io::Result<()> {
         let reach = meta.last_log_id;
         let (this, meta) = (Arc::clone(self), meta.clone());
@@ -332,7 +332,7 @@ impl Snapshots {
         Ok(header)
     }
 
-    /// An empty state store that is never in use. If it is left over, the next start removes it.
+    /// Creates an empty state store that never becomes the current store. The next startup removes a leftover store.
     pub(in crate::raft) fn scratch_store(&self) -> Result<Store, StorageError> {
         let identity = self.identity.lock().expect("no holder of this lock panics").clone();
         self.data.create_state(StateName::SCRATCH, &identity, FAMILIES)
@@ -369,7 +369,7 @@ impl Incoming {
 impl Drop for Incoming {
     fn drop(&mut self) {
         let path = std::mem::take(&mut self.0);
-        // The snapshot was installed or sent, or is of no use. If the removal fails, the next start removes the file.
+        // The snapshot has been installed, sent or abandoned. If the removal fails, the next startup removes the file.
         let remove = move || drop(remove_in_chunks(&path));
         match tokio::runtime::Handle::try_current() {
             Ok(runtime) => drop(runtime.spawn_blocking(remove)),

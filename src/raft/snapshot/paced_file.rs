@@ -1,8 +1,8 @@
 //! Writes a large file without delaying requests.
 //!
-//! If hundreds of megabytes were left in the page cache, the log's next fsync would wait for them. So each stretch of
-//! the file is on disk before the next one is written. When the node stops, the next write fails, so that the node need
-//! not wait for the whole file.
+//! If hundreds of megabytes were dirty in the page cache, the log's next fsync would wait for them. Each section of the
+//! file is therefore written to disk before the next section starts. When the node stops, the next write fails, so that
+//! shutdown does not wait for the entire file.
 
 use std::{
     fs::File,
@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::raft::stop::node_stops;
 
-/// Bytes that may be in the page cache and not on disk.
+/// The number of dirty bytes that triggers writeback.
 const STRETCH_BYTES: u64 = 1 << 20;
 
 pub struct PacedFile {
@@ -30,7 +30,7 @@ impl PacedFile {
         Self { file, written: 0, stretch: 0, stopping }
     }
 
-    /// Writes a chunk, off the runtime's threads.
+    /// Writes a chunk on a blocking thread.
     pub async fn put(mut self, chunk: Bytes) -> io::Result<Self> {
         let writing = move || self.write(&chunk).map(|()| self);
         tokio::task::spawn_blocking(writing).await.map_err(io::Error::other)?
@@ -50,13 +50,13 @@ impl PacedFile {
         Ok(())
     }
 
-    /// Waits until the kernel has written the stretch to disk. That does not make the file durable, and it need not be:
-    /// it is read at once and is of no use after a crash.
+    /// Waits until the kernel has written the current section to disk. This does not make the file durable. Durability
+    /// is unnecessary, because the file is read immediately and is discarded after a crash.
     fn put_down(&self) {
         let flags = libc::SYNC_FILE_RANGE_WAIT_BEFORE | libc::SYNC_FILE_RANGE_WRITE | libc::SYNC_FILE_RANGE_WAIT_AFTER;
         let (from, bytes) = ((self.written - self.stretch).cast_signed(), self.stretch.cast_signed());
-        // SAFETY: the descriptor is open as long as `self.file` is, and no memory is involved. A failure can be
-        // ignored: the reader of the file would meet the same fault of the disk.
+        // SAFETY: the descriptor stays open as long as `self.file` does, and the call does not access memory. A failure
+        // can be ignored, because the file's reader would hit the same disk error.
         unsafe { libc::sync_file_range(self.file.as_raw_fd(), from, bytes, flags) };
     }
 }

@@ -1,7 +1,7 @@
-//! Keeps the log behind snapshots that are being sent.
+//! Retains the log entries that follow a snapshot while the snapshot is being sent.
 //!
-//! A follower that has installed a snapshot asks for the entries behind it. If the log were purged meanwhile, the
-//! follower would need another snapshot, and under steady load another one after that.
+//! A follower that has installed a snapshot needs the subsequent entries. If they were purged during the transfer, the
+//! follower would need another snapshot, and under steady load this would repeat indefinitely.
 
 use std::{
     collections::BTreeMap,
@@ -11,7 +11,7 @@ use std::{
 
 use tokio::time::Instant;
 
-/// How long the log is kept after a transfer. By then Raft knows the follower's index, and the log is kept for that.
+/// How long the log is retained after a transfer. By then Raft knows the follower's index, which protects the entries.
 const LINGER: Duration = Duration::from_secs(2);
 
 /// All transfers in progress.
@@ -20,12 +20,12 @@ pub struct SnapshotReaders(Arc<Mutex<Indices>>);
 
 #[derive(Debug, Default)]
 struct Indices {
-    /// By transfer number: the index of the snapshot and, once the transfer has ended, when it stops counting.
+    /// Maps each transfer number to the snapshot's index and, once the transfer has finished, an expiration time.
     taken: BTreeMap<u64, (u64, Option<Instant>)>,
     last: u64,
 }
 
-/// A transfer in progress. It ends when this drops.
+/// A guard for a transfer in progress. Dropping it marks the transfer as finished.
 #[derive(Debug)]
 pub struct SnapshotReader {
     number: u64,
@@ -41,7 +41,7 @@ impl SnapshotReaders {
         SnapshotReader { number, all: self.clone() }
     }
 
-    /// The lowest index behind which entries must be kept.
+    /// The lowest snapshot index whose subsequent entries must be retained.
     pub fn lowest(&self, now: Instant) -> Option<u64> {
         let mut indices = self.0.lock().expect("no holder of this lock panics");
         indices.taken.retain(|_, (_, until)| until.is_none_or(|until| now < until));

@@ -1,8 +1,8 @@
-//! Sends a snapshot while it is made from pinned rows, so that it takes no space on this node's disk.
+//! Streams a snapshot while encoding it from pinned rows, so that it needs no space on this node's disk.
 //!
-//! Making a snapshot keeps a core busy for seconds, while requests need it as well. So the writer rests between chunks.
-//! It is at most [`AHEAD`] chunks ahead of the connection. It ends when the receiver disconnects or stalls, or when
-//! the node stops.
+//! Encoding a snapshot keeps a core busy for seconds and competes with requests, so the writer sleeps between chunks.
+//! The writer is at most [`AHEAD`] chunks ahead of the connection. It exits when the receiver disconnects or stalls, or
+//! when the node stops.
 
 use std::{
     io::{self, Write},
@@ -22,9 +22,9 @@ pub const CHUNK_BYTES: usize = 1 << 20;
 pub const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Chunks that may wait for the receiver.
 const AHEAD: usize = 4;
-/// The writer rests this many times as long as it worked, so it uses at most a third of a core.
+/// The writer sleeps this many times as long as it worked, so it uses at most a third of a core.
 const RESTS: u32 = 2;
-/// The longest rest. If a chunk took longer, the writer itself had to wait.
+/// The longest sleep. If a chunk took longer than that, the writer was itself waiting.
 const REST_MAX: Duration = Duration::from_millis(100);
 
 /// Gathers written bytes into chunks.
@@ -37,8 +37,8 @@ pub struct Outgoing {
     runtime: Handle,
 }
 
-/// The chunks that `write` makes, off the runtime's threads. It starts when the first chunk is requested. The stream
-/// ends with an error unless `write` succeeds.
+/// Runs `write` on a blocking thread and streams its output in chunks. Writing starts when the first chunk is
+/// requested. If `write` fails, the stream's last item is an error.
 pub fn chunks(
     tasks: TaskTracker,
     stopping: CancellationToken,

@@ -1,7 +1,7 @@
-//! The state machine as openraft calls it: apply entries, build a snapshot, install one.
+//! Implements openraft's state machine interface: applying entries, and building and installing snapshots.
 //!
-//! These methods run on the consensus thread. They take the state lock only for reading and only between two chunks, when
-//! the apply thread neither holds the lock nor waits for it, so they never wait for the lock.
+//! These methods run on the consensus thread. They take the state lock only for reading and only between two chunks,
+//! when the apply thread neither holds the lock nor waits for it, so they never wait for the lock.
 
 use std::{io, sync::Arc};
 
