@@ -1,4 +1,4 @@
-//! [`NodeCore`]: what the parts of a running node share. Transport, leadership, cluster and the proposer work on it.
+//! [`NodeCore`] holds the state that the transport, leadership, cluster and proposer modules share.
 
 use std::{
     collections::BTreeMap,
@@ -50,8 +50,8 @@ use crate::storage::{ClusterId, DataDir, DiskId, Identity, Journal, disk_room};
 
 pub type Raft = openraft::Raft<TypeConfig, StateMachine>;
 
-/// Everything that lives as long as the node, grouped by when it is needed. Types for these groups would only lengthen
-/// the paths to the fields.
+/// The state that lives as long as the node. Fields are grouped by the role that needs them. Separate types for the
+/// groups would only lengthen the field paths.
 pub struct NodeCore {
     pub options: NodeOptions,
     pub raft: Raft,
@@ -66,28 +66,28 @@ pub struct NodeCore {
     pub identity: Arc<Mutex<Identity>>,
     pub peers: Peers,
     pub stop: Stop,
-    /// Random at each start of the process. It is part of the leader term that entries are stamped with, and tells a copy of
-    /// this node from itself.
+    /// A random number chosen at process start. It is part of the leader term stamped on entries, and distinguishes
+    /// this node from a copy of it.
     pub incarnation: u64,
-    /// When this process began to listen for other nodes.
+    /// When this process started listening for peers.
     pub opened: Instant,
     pub leadership: watch::Sender<Leadership>,
-    /// Why this node does not serve requests, if it knows.
+    /// The reason why this node is not serving requests, if known.
     pub problem: watch::Sender<Option<String>>,
-    /// What this node knows of the members' wall clocks.
+    /// The latest comparison of the members' wall clocks.
     pub wall_clock: watch::Sender<WallClock>,
     pub introductions: Introductions,
     pub reachability: Reachability,
-    /// The last slice of its rows that this node was asked for.
+    /// The most recently requested slice of this node's rows.
     pub rows: watch::Sender<Option<SliceStatus>>,
     pub last_backup: LastBackup,
     /// Held while the membership is being changed.
     pub changing: tokio::sync::Mutex<()>,
 
-    // While it leads. What it knows of members comes from their last answers.
-    /// The queue of the proposer. Set once the proposer is there.
+    // Leader state. Information about members comes from their latest responses.
+    /// The proposer's queue. Set when the proposer is created.
     pub proposals: OnceLock<Proposals>,
-    /// How many more entries may be proposed before an earlier one is answered.
+    /// Limits the number of proposed entries in flight.
     pub in_flight: Arc<Semaphore>,
     pub proposed: Proposed,
     pub lease: LeaderLeaseClock,
@@ -96,26 +96,27 @@ pub struct NodeCore {
     pub space: watch::Sender<DiskState>,
     /// The free disk space of the members.
     pub disks: watch::Sender<BTreeMap<u64, FreeSpace>>,
-    /// How far the members let the feature level rise.
+    /// The highest feature level that each member supports and allows.
     pub levels: watch::Sender<BTreeMap<u64, LevelReply>>,
-    /// Members that want to stop.
+    /// Members that have requested permission to stop.
     pub stop_requests: StopRequests,
 
-    // While it follows.
+    // Follower state.
     pub acknowledged: Acknowledged,
-    /// The leader to whose process this node holds a connection (see [`crate::raft::leadership::crash_hint`]).
+    /// The leader whose process this node is connected to (see [`crate::raft::leadership::crash_hint`]).
     pub line_to: watch::Sender<Option<u64>>,
-    /// When a leader last sent something, in milliseconds of the boot-time clock.
+    /// When this node last accepted a message from a leader, in milliseconds of the boot-time clock.
     pub heard_leader_ms: AtomicU64,
-    /// The machine from which that came.
+    /// The source address of that message.
     pub leader_at: Mutex<Option<IpAddr>>,
     /// When this node last granted a pre-vote, on the same clock.
     pub promised_ms: AtomicU64,
 
-    // While it belongs to no cluster.
-    /// The member that other nodes look for at this node's address.
+    // State of a node that does not belong to a cluster yet.
+    /// The member that other nodes expect at this node's address.
     pub expected_member: watch::Sender<Option<ExpectedMember>>,
-    /// Whether a backup is being restored here, or was. Changed and read under the lock of `identity`.
+    /// Whether a restore is in progress or has completed on this node. Access it only while holding the `identity`
+    /// lock.
     pub restoring: AtomicBool,
 }
 
@@ -142,20 +143,21 @@ impl NodeCore {
         Some(Leader { id, member })
     }
 
-    /// Raft remembers a leader until there is another. After a silence of two election timeouts clients are no longer
-    /// sent to that leader: without a majority no other one will follow it.
+    /// Whether a leader has contacted this node within two election timeouts. Raft remembers a leader until another is
+    /// elected, which never happens without a majority, so clients could otherwise be redirected to a dead leader
+    /// forever.
     fn hears_leader(&self) -> bool {
         let silent_ms = self.options.clock.monotonic_ms().saturating_sub(self.heard_leader_ms.load(Ordering::Relaxed));
         silent_ms <= self.options.raft.timers.election_max_ms * 2
     }
 
-    /// Notes that this node accepted something from a leader.
+    /// Records that this node accepted a message from a leader.
     pub(super) fn heard_leader(&self, from: IpAddr) {
         *self.leader_at.lock().expect("no holder of this lock panics") = Some(from);
         self.heard_leader_ms.store(self.options.clock.monotonic_ms(), Ordering::Relaxed);
     }
 
-    /// The Raft term in which this node leads, if it leads.
+    /// This node's leader ID and Raft term, or `None` if it is not the leader.
     pub fn leading(&self) -> Option<LeaderId> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
@@ -165,7 +167,7 @@ impl NodeCore {
         Some(metrics.vote.leader_id)
     }
 
-    /// Proposes a request. This is the only way into the log, whoever made the request.
+    /// Proposes a request. Every request enters the log through this method, regardless of its origin.
     pub fn propose(
         &self,
         request: Request,
@@ -184,7 +186,8 @@ impl NodeCore {
         }
     }
 
-    /// The request and the queue of the proposer, unless this node must not propose it or a member could not read it.
+    /// Returns the proposer's queue and the request. Fails if this node must not propose the request, or if a member
+    /// could not decode it.
     fn admitted(&self, mut request: Request) -> Result<Result<(&Proposals, Request), Refusal>, ProposeError> {
         let not_leader = || {
             let leader = self.leader().filter(|leader| leader.id != self.options.id);
@@ -208,11 +211,11 @@ impl NodeCore {
         Ok(Ok((proposals, request)))
     }
 
-    /// Proposes here if this node leads, else through the leader.
+    /// Proposes locally if this node is the leader, and otherwise forwards the request to the leader.
     pub async fn propose_anywhere(&self, request: Request, deadline: Instant) -> Result<Committed, ProposeError> {
         match self.propose(request.clone(), deadline).await {
             Err(ProposeError::NotLeader { leader: Some(leader) }) => {
-                // The leader could only say that it failed.
+                // Check the size locally, because the leader could only report a generic failure.
                 let (request, _) = propose::encode(request).await?;
                 let within = deadline.saturating_duration_since(Instant::now());
                 let within_ms = u64::try_from(within.as_millis()).unwrap_or(u64::MAX);
@@ -235,7 +238,7 @@ impl NodeCore {
         })
     }
 
-    /// Sends a member a request and waits for the answer.
+    /// Sends a request to a member and waits for the response.
     pub async fn ask<Q: serde::Serialize, A: serde::de::DeserializeOwned>(
         &self,
         (id, member): (u64, &Member),
@@ -250,7 +253,7 @@ impl NodeCore {
         response
     }
 
-    /// Asks the node at an address for its identity.
+    /// Queries the identity of the node at an address.
     pub async fn probe(&self, peer: &str, within: Duration) -> Result<ProbeReply, CallError> {
         let envelope = self.envelope(0, None);
         let line = self.peers.line(peer, Purpose::Service);
@@ -261,7 +264,7 @@ impl NodeCore {
         Envelope { protocol: PROTOCOL, cluster: self.identity().cluster, from: self.options.id, to, disk }
     }
 
-    /// Records for good which cluster this disk belongs to.
+    /// Permanently records which cluster this disk belongs to.
     pub fn join(&self, cluster: ClusterId) -> Result<(), PeerRefusal> {
         self.change_identity(|identity| match identity.cluster.replace(cluster) {
             Some(own) if own != cluster => Err(PeerRefusal::OtherCluster),
@@ -269,8 +272,9 @@ impl NodeCore {
         })
     }
 
-    /// As [`NodeCore::join`], for an invitation by another node. A node refuses while it restores a cluster, and once
-    /// it is a voter of one: an invitation that still arrives then was begun earlier, and its sender must not go on.
+    /// Like [`NodeCore::join`], but for an invitation from another node. A node rejects invitations while it is
+    /// restoring a cluster and once it is a voter. An invitation that arrives then is stale, and its sender must not
+    /// continue.
     fn accept(&self, invitation: Invitation) -> Result<(), PeerRefusal> {
         self.change_identity(|identity| match identity.cluster.replace(invitation.cluster) {
             Some(own) if own != invitation.cluster => Err(PeerRefusal::OtherCluster),
@@ -331,9 +335,9 @@ impl NodeCore {
         Ok(())
     }
 
-    /// Marks this node's id as spent. Every later start under this id is refused.
+    /// Marks this node's ID as removed, so that the node cannot start with that ID again.
     pub(super) fn retire(&self) {
-        // If this cannot be written, the members will report the removal again at the next start.
+        // If this write fails, the members report the removal again at the next start.
         drop(self.change_identity(|identity| {
             identity.removed = true;
             Ok(())

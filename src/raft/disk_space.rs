@@ -1,5 +1,5 @@
-//! Which commands are accepted when a majority of the disks is nearly full. New jobs are refused first; commands that
-//! free space are always accepted.
+//! Decides which commands are accepted when a majority of the disks is nearly full. New jobs are rejected first.
+//! Commands that free space are always accepted.
 
 use crate::raft::options::RaftOptions;
 use crate::{
@@ -7,31 +7,31 @@ use crate::{
     storage::DiskSpace,
 };
 
-/// The limits apply to disks of this size and more. A smaller disk has proportionally lower ones, or it might never
-/// accept a job.
+/// The limits apply in full to disks of at least this size. A smaller disk has proportionally lower limits, because it
+/// might otherwise never accept a job.
 const FULL_SIZE_MB: u64 = 4096;
-/// The size of a file of the log. A node that has no space for the next one ends, so the limits are never lower than
-/// two and three files.
+/// The size of a log file. A node exits if it cannot allocate the next file, so the limits are never lower than two
+/// files (full) and three files (low).
 const LOG_FILE_BYTES: u64 = 16 << 20;
 
-/// How much free space a majority of the disks has, as the leader knows.
+/// The leader's view of the free space on a majority of the disks.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DiskState {
     #[default]
     Plenty,
-    /// New jobs are refused.
+    /// New jobs are rejected.
     Low,
     /// Only commands that free space, or hold back work, are accepted.
     Full,
 }
 
-/// The free bytes of a node's disk, and the limits below which commands are refused.
+/// The free bytes on a node's disk, and the thresholds below which commands are rejected.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FreeSpace {
     pub free: u64,
-    /// If a majority of the disks has less, new jobs are refused.
+    /// New jobs are rejected if a majority of the disks has less free space than this.
     pub low: u64,
-    /// If a majority of the disks has less, workers' results are refused as well.
+    /// Workers' results are also rejected if a majority of the disks has less free space than this.
     pub full: u64,
 }
 
@@ -54,7 +54,7 @@ impl FreeSpace {
     }
 }
 
-/// Whether a command is accepted in this state of the disks.
+/// Whether a command is accepted in the given disk state.
 pub fn accepts(space: DiskState, command: &Command) -> bool {
     match (space, command) {
         (_, Command::Chunk { command, .. } | Command::IfVersion { command, .. } | Command::As(_, command)) => {
@@ -66,8 +66,8 @@ pub fn accepts(space: DiskState, command: &Command) -> bool {
     }
 }
 
-/// Whether a command brings new jobs or makes jobs larger. A schedule that is refused stays as it is, and its slots
-/// count as missed.
+/// Whether a command creates jobs or makes jobs larger. A schedule whose command is rejected stays unchanged, and its
+/// runs are treated as missed.
 fn brings_jobs(command: &Command) -> bool {
     match command {
         Command::Submit { .. }

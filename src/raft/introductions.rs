@@ -1,5 +1,5 @@
-//! What a node knows of the members' processes. [`cluster::introductions`](crate::raft::cluster::introductions) asks
-//! them.
+//! Information about the members' processes, collected by
+//! [`cluster::introductions`](crate::raft::cluster::introductions).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,11 +15,11 @@ pub struct Introductions(Mutex<Known>);
 
 #[derive(Debug, Default)]
 pub struct Known {
-    /// The last process of each other member.
+    /// The most recently seen process of each other member.
     pub members: BTreeMap<u64, Introduction>,
-    /// What a person should know about how the nodes are set up, a sentence each.
+    /// Warnings for the operator about the nodes' configuration, one sentence each.
     pub remarks: Vec<String>,
-    /// Since when members have followed another process with this node's disk, and where it is.
+    /// When members started following another process that has this node's disk ID, and that process's address.
     pub leads_elsewhere: Option<(Instant, String)>,
 }
 
@@ -30,13 +30,13 @@ impl Introductions {
 }
 
 impl Known {
-    /// How long a leader with these timers may believe in itself after a majority has answered. After that, the voter with
-    /// the shortest timers may have elected another one.
+    /// How long a leader with timeouts `own` can assume that it is still the leader after a majority has responded.
+    /// After that, the voter with the shortest timeouts may have elected a new leader.
     pub fn leader_lease_ms(&self, own: Timers, voters: &BTreeSet<u64>) -> u64 {
         self.timers(voters).map(|(_, timers)| timers.election_max_ms).fold(own.election_max_ms, u64::min)
     }
 
-    /// A voter whose timers differ from these.
+    /// Finds a voter whose timeouts differ from `own`.
     pub fn other_timers(&self, own: Timers, voters: &BTreeSet<u64>) -> Option<(u64, Timers)> {
         self.timers(voters).find(|(_, timers)| *timers != own)
     }

@@ -1,7 +1,7 @@
-//! When a client last said that it holds a whole backup.
+//! Records when a client last confirmed that it received a complete backup.
 //!
-//! Only the node that was told knows it, and keeps it in a file of its own in the data directory. Rejected: an entry in
-//! the log, because backups are also made when nobody leads.
+//! Only the node that received the confirmation knows the time, and stores it in a separate file in the data directory.
+//! A log entry would not work, because backups are also taken when there is no leader.
 
 use std::{
     fs, io,
@@ -14,7 +14,7 @@ const FILE: &str = "last-backup";
 #[derive(Debug)]
 pub struct LastBackup {
     path: PathBuf,
-    /// Milliseconds since 1970. 0 if there was none.
+    /// Milliseconds since the Unix epoch, or 0 if no backup has been confirmed.
     at: AtomicU64,
 }
 
@@ -37,7 +37,7 @@ impl LastBackup {
         Some(self.at.load(Ordering::Relaxed)).filter(|at| *at > 0)
     }
 
-    /// Notes that there is a backup. If the disk is full, the node forgets it at its next start.
+    /// Records a backup. If the disk is full, the record is lost at the next restart.
     pub fn confirm(&self, at: u64) {
         self.at.store(at, Ordering::Relaxed);
         let incoming = self.path.with_extension("new");
@@ -47,7 +47,7 @@ impl LastBackup {
         }
     }
 
-    /// Forgets a backup of another cluster, to which this data directory belonged before.
+    /// Clears the record, which refers to a cluster that this data directory previously belonged to.
     pub fn forget(&self) {
         self.at.store(0, Ordering::Relaxed);
         if let Err(error) = fs::remove_file(&self.path)

@@ -1,8 +1,9 @@
-//! How long a leader can be sure that no other node leads, on a clock that goes on during suspend.
+//! Converts the leader lease to a clock that keeps running during suspend.
 //!
-//! Raft uses a monotonic clock that stands still while a machine sleeps. The commands that a leader runs must end in
-//! real time, so its lease is converted to the boot-time clock. Each sample holds a reading of both clocks. The
-//! confirmation of a quorum is converted with the sample from before the question, not with the newest one.
+//! The lease is the period in which a leader can be sure that no other leader exists. Raft measures it on a monotonic
+//! clock that stops while the machine is suspended. The leader's commands must stop in real time, so the lease is
+//! converted to the boot-time clock. Each sample holds a reading of both clocks. A quorum acknowledgment is converted
+//! with the sample taken before the request was sent, not with the newest sample.
 
 use std::{collections::VecDeque, sync::Mutex};
 

@@ -1,5 +1,5 @@
-//! The hold of the feature level. An operator sets it on a node before an upgrade, and the way back stays open until he
-//! lets go (docs/operations.md, Upgrade).
+//! Pinning of the feature level. An operator pins the level on a node before an upgrade, and rollback remains possible
+//! until the level is unpinned (docs/operations.md, Upgrade).
 
 use std::sync::{
     Arc,
@@ -8,12 +8,12 @@ use std::sync::{
 
 use crate::queue::feature_level::FeatureLevel;
 
-/// The newest feature level that this node lets its cluster use, if it sets a limit. Clones share it, and it may change
-/// while the node runs.
+/// The highest feature level that this node allows its cluster to use, if it sets a limit. Clones share the value,
+/// which can change at runtime.
 #[derive(Clone, Debug, Default)]
 pub struct LevelMax(Arc<AtomicU32>);
 
-/// Stands for no limit: the first level is 1.
+/// Represents the absence of a limit. Valid levels start at 1.
 const NONE: u32 = 0;
 
 impl LevelMax {
@@ -26,18 +26,19 @@ impl LevelMax {
     }
 }
 
-/// Who holds the feature level, as far as a node knows.
+/// The nodes that pin the feature level, as far as this node knows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LevelHold {
     /// The newest level that these nodes allow.
     pub max: FeatureLevel,
     pub nodes: Vec<u64>,
-    /// The newest level that every member knows. `None` if not every member has said so, or this node doesn't lead.
+    /// The newest level that every member supports. `None` if a member has not reported its level, or if this node is
+    /// not the leader.
     pub possible: Option<FeatureLevel>,
 }
 
 impl LevelHold {
-    /// The level that would be in force without the hold, if that is another one.
+    /// The level that would be active without the pin, if it is higher than the active level.
     pub fn held_back(&self, in_force: FeatureLevel) -> Option<FeatureLevel> {
         self.possible.filter(|possible| *possible > in_force)
     }

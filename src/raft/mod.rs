@@ -1,5 +1,5 @@
-//! Replication: the log that all nodes agree on (openraft), the state that it makes, and the cluster's members. No
-//! other module uses openraft. [`Node`] is what the rest of the program uses of this module.
+//! Replication: the Raft log (openraft), the state built from it, and cluster membership. No other module uses
+//! openraft. The rest of the program uses this module through [`Node`].
 //!
 //! ```text
 //!    propose                                 other nodes                        view
@@ -19,7 +19,7 @@
 //!    journal        snapshot file          state store
 //! ```
 //!
-//! # Where to read
+//! # Reading order
 //!
 //! Read in this order. Each line imports only from the lines above it.
 //!
@@ -32,35 +32,36 @@
 //! | `propose` | the callers' side of a proposal |
 //! | `snapshot` | builds, sends and installs snapshots |
 //! | `core` | `NodeCore`: what all parts of a running node share |
-//! | `transport` | openraft's requests to other nodes, and the answers to theirs |
+//! | `transport` | openraft's requests to other nodes, and the handlers for their requests |
 //! | `proposer` | puts waiting requests into one entry |
 //! | `leadership` | linearizable reads, fast failover after a crash |
-//! | `cluster` | members, upkeep, backup, restore |
+//! | `cluster` | membership, maintenance, backup, restore |
 //! | `node` | [`Node`]: opens the stores, starts Raft and the tasks |
 //!
-//! # What must stay true
+//! # Invariants
 //!
-//! - **An acknowledged write is synced on a majority.** One thread writes the log, in the order of the calls. The apply
-//!   thread answers callers after the entry is committed and its rows are written.
-//! - **The log is purged only up to a snapshot, and a snapshot counts only once the state store is flushed.** So the
-//!   state store needs no write-ahead log: a crash loses its last batches, and the log restores them.
-//! - **A node with a new disk is not the same voter.** Votes and acknowledgements are stored on a disk, and are lost
-//!   with it. So every request between nodes names the cluster, the sender, the receiver and the receiver's disk. A
-//!   node answers only requests that are meant for it. A node without a cluster answers only a probe, an introduction
-//!   and an invitation.
-//! - **A request is proposed at most once**, and only in the leader term that it was stamped in. Its caller learns that
-//!   it was committed, that it was never proposed, or that the outcome is unknown.
-//! - **Nothing delays a heartbeat.** openraft and the peer port run on the consensus thread, which never waits for the state
-//!   lock, a disk or a request. Followers elect a new leader after a few hundred milliseconds of silence, and a failover
-//!   interrupts every command in the pool.
+//! - **An acknowledged write is synced on a majority.** One thread writes the log, in call order. The apply thread
+//!   responds to callers after the entry is committed and its rows are written.
+//! - **The log is purged only up to a snapshot, and a snapshot is valid only after the state store is flushed.** The
+//!   state store therefore needs no write-ahead log: a crash loses its last batches, and replaying the log restores
+//!   them.
+//! - **A node with a new disk is not the same voter.** Votes and acknowledgments are stored on a disk and are lost with
+//!   it. Every peer request therefore identifies the cluster, the sender, the receiver and the receiver's disk, and a
+//!   node serves only requests addressed to it. A node without a cluster serves only probes, introductions and
+//!   invitations.
+//! - **A request is proposed at most once**, and only in the leader term that it was stamped in. The caller learns that
+//!   the request was committed, that it was never proposed, or that the outcome is unknown.
+//! - **Nothing delays a heartbeat.** openraft and the peer port run on the consensus thread, which never waits for the
+//!   state lock, a disk or a request. Followers elect a new leader after a few hundred milliseconds of silence, and a
+//!   failover interrupts every command in the pool.
 //! - **Readers see rows and state at one index.** A reader holds the read lock while it pins the rows.
 //! - **Nothing is repaired by guessing.** A failed disk, an unreadable log, or a state that differs from the majority's
-//!   stops the node ([`StopReason`]) with its data kept.
+//!   stops the node ([`StopReason`]) and leaves its data intact.
 //!
-//! # What belongs elsewhere
+//! # Out of scope
 //!
-//! This module knows no command of the queue, except which ones are accepted when disks are full. It submits no ticks;
-//! `leader` does. It forwards no client's request: a node that does not lead names the leader.
+//! This module does not interpret queue commands, except to decide which are accepted when disks are full. Ticks are
+//! submitted by `leader`. This module does not forward client requests: a follower returns the leader's identity.
 
 mod cluster;
 mod core;

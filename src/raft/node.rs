@@ -1,5 +1,5 @@
-//! [`Node`]: everything that other modules use of replication. [`Node::open`] builds the parts; the methods delegate to
-//! them. So this page lists all that others may ask for, and [`NodeCore`] is open to the parts of this module alone.
+//! [`Node`] is the interface between replication and the other modules. [`Node::open`] builds the components, and the
+//! methods delegate to them. This file therefore lists every available operation, and [`NodeCore`] stays internal.
 
 mod founding;
 
@@ -61,7 +61,7 @@ use crate::{
     storage::{ClusterId, DataDir, StorageError, StoreUsage},
 };
 
-/// How long a leader that stops in order waits for another node to lead.
+/// How long a leader waits for the leadership transfer during a graceful shutdown.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, thiserror::Error)]
@@ -78,7 +78,7 @@ pub enum OpenError {
     Thread(#[from] std::io::Error),
 }
 
-/// A running member of the cluster. Clones share it.
+/// A running member of the cluster. Clones refer to the same node.
 #[derive(Clone)]
 pub struct Node {
     core: Arc<NodeCore>,
@@ -96,10 +96,10 @@ struct Threads {
 }
 
 impl Node {
-    /// Opens the data directory and starts Raft. Other nodes get answers only after [`Node::serve_peers`].
+    /// Opens the data directory and starts Raft. The node responds to peers only after [`Node::serve_peers`] is called.
     ///
     /// # Errors
-    /// The data directory belongs to another node, lacks a part, or cannot be read. Nothing was changed.
+    /// Fails without changing anything if the data directory belongs to another node, is incomplete, or is unreadable.
     pub async fn open(options: NodeOptions) -> Result<Self, OpenError> {
         let data = DataDir::new(&options.data_dir);
         let (opening, id, knows) = (data.clone(), options.id, options.raft.feature_level);
@@ -143,7 +143,7 @@ impl Node {
         // openraft spawns its tasks on the runtime that creates it.
         let raft = consensus.spawn(Raft::new(options.id, config, network, opened.log.clone(), machine)).await;
         let raft = raft.map_err(|e| OpenError::Raft(e.to_string()))?.map_err(|e| OpenError::Raft(e.to_string()))?;
-        // Only once openraft has answered do its metrics show what it read from the disk.
+        // openraft's metrics reflect the state on disk only after it has responded to a first call.
         raft.is_initialized().await.map_err(|e| OpenError::Raft(e.to_string()))?;
         drop(metrics.set(raft.metrics()));
         let leadership = Leadership { role: Role::Pristine, term: 0, leader: None };
@@ -214,7 +214,7 @@ impl Node {
         node
     }
 
-    /// Runs a part of the node until its end.
+    /// Spawns a component that runs until it finishes or the node stops.
     fn spawn(&self, part: &'static str, task: impl Future<Output = ()> + Send + 'static) {
         let (cancel, watched) = (self.cancel.clone(), self.watch_over(part, task));
         self.tasks.spawn(async move { cancel.run_until_cancelled(watched).await });
@@ -226,26 +226,27 @@ impl Node {
         self.spawn(part, task);
     }
 
-    /// Runs a part without which the node would only seem to work. If the part panics, the node stops.
+    /// Wraps a task that the node cannot work without. If the task panics, the node stops.
     pub fn watch_over<T: Future<Output = ()>>(&self, part: &'static str, task: T) -> impl Future<Output = ()> + use<T> {
         self.core.stop.clone().watch_over(part, task)
     }
 
-    /// Where the node keeps its files.
+    /// The node's data directory.
     pub fn data_dir(&self) -> &std::path::Path {
         &self.core.options.data_dir
     }
 
-    /// Serves the peer port on the consensus thread until [`Node::shutdown`]. Requests that are not part of Raft run on the
-    /// caller's runtime.
+    /// Serves the peer port on the consensus thread until [`Node::shutdown`]. Requests that are not part of Raft run on
+    /// the caller's runtime.
     pub fn serve_peers(&self, listener: impl Into<Listener>) {
         let serving = server::serve(listener.into(), Arc::clone(&self.core), Handle::current(), self.cancel.clone());
         self.tasks.spawn_on(self.watch_over("the listener for other nodes", serving), &self.core.consensus);
     }
 
-    /// Looks after the cluster that this node belongs to. Without a cluster: finds out whether the disk was wiped and,
-    /// with `form_if_new`, forms a cluster with the founding members if that is this node's task. With a cluster:
-    /// checks that the other nodes belong to the same one, and that no copy of this node runs.
+    /// Starts the tasks that find and verify this node's cluster. A node without a cluster determines whether its disk
+    /// was wiped. With `form_if_new`, it also bootstraps a cluster of the initial members if it is responsible for
+    /// doing so. A node with a cluster checks that its peers belong to the same cluster and that no copy of this node
+    /// is running.
     pub fn seek_cluster(&self, form_if_new: bool) {
         self.spawn("the search for the cluster", Arc::clone(&self.core).wait_for_cluster(form_if_new));
         self.spawn("the check of the cluster's identity", Arc::clone(&self.core).watch_identity());
@@ -255,7 +256,7 @@ impl Node {
     /// Proposes a request and waits until it is committed on a majority and applied here, or until `deadline`.
     ///
     /// # Errors
-    /// Each error says whether the request was proposed.
+    /// Each error indicates whether the request was proposed.
     pub fn propose(
         &self,
         request: Request,
@@ -264,10 +265,10 @@ impl Node {
         self.core.propose(request, deadline)
     }
 
-    /// Proposes here if this node leads, else through the leader.
+    /// Proposes locally if this node is the leader, and otherwise forwards the request to the leader.
     ///
     /// # Errors
-    /// [`ProposeError::Unknown`] if the leader was asked and did not answer.
+    /// Returns [`ProposeError::Unknown`] if the request was forwarded and the leader did not respond.
     pub async fn propose_anywhere(&self, request: Request, deadline: Instant) -> Result<Committed, ProposeError> {
         self.core.propose_anywhere(request, deadline).await
     }
@@ -286,7 +287,7 @@ impl Node {
     /// this call.
     ///
     /// # Errors
-    /// Before `deadline` no leader confirmed the index, or this node did not catch up.
+    /// Fails if no leader confirmed the index, or this node did not catch up, before `deadline`.
     pub async fn view(&self, consistency: Consistency, min_index: u64, deadline: Instant) -> Result<View, ReadError> {
         let read = match consistency {
             Consistency::Linearizable => self.read_indexes.get(deadline).await?,
@@ -315,7 +316,7 @@ impl Node {
         self.core.status()
     }
 
-    /// Which rules are in force here.
+    /// The active feature level on this node.
     pub fn feature_level(&self) -> FeatureLevel {
         self.core.replica.summary().feature_level
     }
@@ -325,7 +326,7 @@ impl Node {
         self.core.is_choosing_initial_level() && self.core.leader().is_some()
     }
 
-    /// Waits for that decision, but not past `deadline`.
+    /// Waits until the initial feature level is chosen, or until `deadline`.
     pub async fn wait_for_initial_level(&self, deadline: Instant) {
         self.core.wait_for_initial_level(deadline).await;
     }
@@ -335,51 +336,51 @@ impl Node {
         self.core.replica.store().usage()
     }
 
-    /// Why this node does not serve requests, if it knows.
+    /// The reason why this node is not serving requests, if known.
     pub fn problem(&self) -> Option<String> {
         self.core.problem()
     }
 
-    /// Why nobody leads, as far as this node can tell. `None` if somebody does.
+    /// This node's diagnosis of why there is no leader. `None` if there is a leader.
     pub fn trouble(&self) -> Option<String> {
         self.core.trouble()
     }
 
-    /// Role, term and leader; the receiver sees every change.
+    /// Subscribes to changes of the role, term and leader.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.core.leadership.subscribe()
     }
 
-    /// The leader term with which this node stamps its entries, if it leads.
+    /// The leader term that this node stamps on its entries, or `None` if it is not the leader.
     pub fn leader_term(&self) -> Option<crate::queue::job::LeaderTerm> {
         let leader = self.core.leading()?;
         let incarnation = self.core.incarnation;
         Some(crate::queue::job::LeaderTerm { term: leader.term, node: leader.node_id, incarnation })
     }
 
-    /// Whether this node leads and has applied everything that earlier leaders wrote. Before that its state may be old:
-    /// after a crash of all nodes, as old as the last flush.
+    /// Whether this node is the leader and has applied all entries of earlier leaders. Until then its state can be
+    /// stale. After a crash of all nodes, the state can be as old as the last flush.
     pub fn has_taken_over(&self) -> bool {
         let metrics = self.core.raft.metrics();
         let metrics = metrics.borrow_watched();
-        // A new leader first writes an entry of its own term.
+        // A new leader first writes an entry in its new term.
         let applied = metrics.last_applied.as_ref().map(|last| last.committed_leader_id().term);
         metrics.state.is_leader() && applied == Some(metrics.vote.leader_id.term)
     }
 
-    /// How long this node's pool can run commands. `None` if this node is not the leader, or if no majority has responded
-    /// to it yet.
+    /// How long this node's pool can run commands. `None` if this node is not the leader, or if no majority has
+    /// responded to it yet.
     pub fn command_permit(&self) -> Option<CommandPermit> {
         self.core.command_permit()
     }
 
-    /// Whether this node leads but no longer hears a majority. Another node may lead by now.
+    /// Whether this node is the leader but has lost contact with the majority. Another leader may have been elected.
     pub fn is_cut_off(&self) -> bool {
         self.core.is_cut_off()
     }
 
-    /// Whether everything that wall time triggers must wait. That is so if this node does not lead, if its clock is more
-    /// than 10 s off what most voters show, or if no majority of them agrees.
+    /// Whether actions triggered by wall time must wait. They wait if this node is not the leader, if its clock differs
+    /// from most voters' clocks by more than 10 s, or if no majority of the voters agrees on the time.
     pub fn is_wall_clock_off(&self) -> bool {
         self.core.leading().is_none() || self.core.wall_clock.borrow().is_off(&self.core.options.clock)
     }
@@ -389,17 +390,17 @@ impl Node {
         self.core.options.raft.timers.pool_timeout_min_ms()
     }
 
-    /// The clock of this node. It shows the right time as far as the members know it.
+    /// This node's clock, corrected by comparison with the members' clocks.
     pub fn clock(&self) -> &Clock {
         &self.core.options.clock
     }
 
-    /// The last applied index; the receiver sees every change.
+    /// Subscribes to changes of the last applied index.
     pub fn applied(&self) -> watch::Receiver<u64> {
         self.core.replica.index()
     }
 
-    /// The effects of each chunk of entries from now on. They are sent after the callers were answered.
+    /// Subscribes to the effects of each future batch of entries. Effects are sent after the callers' responses.
     pub fn applied_batches(&self) -> broadcast::Receiver<Arc<AppliedBatch>> {
         self.core.replica.batches()
     }
@@ -409,12 +410,12 @@ impl Node {
         self.core.replica.take_startup_batches()
     }
 
-    /// The reason why this node must not go on, once there is one. The process should then end with it.
+    /// Subscribes to the reason why this node must stop. Once a reason is set, the process should exit and report it.
     pub fn stopped(&self) -> watch::Receiver<Option<StopReason>> {
         self.core.stop.watch()
     }
 
-    /// What commands have written, here and on the other members.
+    /// Provides access to command output on this node and on the other members.
     pub fn outputs(&self) -> ClusterOutputs {
         ClusterOutputs::new(Arc::clone(&self.core))
     }
@@ -424,7 +425,7 @@ impl Node {
         self.core.membership().membership().get_node(&id).cloned()
     }
 
-    /// Forms a cluster of the founding members.
+    /// Bootstraps a cluster of the initial members.
     pub async fn init(&self, if_open: IfOpen) -> Result<ClusterId, MembershipError> {
         self.core.form(if_open).await
     }
@@ -438,14 +439,14 @@ impl Node {
         self.core.promote(id, deadline).await
     }
 
-    /// Removes a member, after others have copied the output that only it has. Returns why some stays behind, and how to
-    /// keep that.
+    /// Removes a member after other members have copied the output that only it stores. If some output was not copied,
+    /// returns a message that explains why and how to preserve it.
     pub async fn remove(&self, id: u64, deadline: Instant) -> Result<Option<String>, MembershipError> {
         self.core.remove(id, deadline).await
     }
 
-    /// Replaces member `old` by the pristine node at `peer`. Returns the new node's id, which is `id` if that is given,
-    /// and the same as [`Self::remove`].
+    /// Replaces member `old` with the pristine node at `peer`. Returns the new node's ID (`id`, if given) and the same
+    /// message as [`Self::remove`].
     pub async fn replace(
         &self,
         old: u64,
@@ -456,36 +457,36 @@ impl Node {
         self.core.replace(old, id, peer, deadline).await
     }
 
-    /// Hands leadership to voter `to`, or to the voter that lags least. Returns the id of the new leader.
+    /// Transfers leadership to voter `to`, or to the voter with the least lag. Returns the ID of the new leader.
     pub async fn transfer(&self, to: Option<u64>, deadline: Instant) -> Result<u64, MembershipError> {
         self.core.hand_over(to, deadline).await
     }
 
-    /// Checks that the remaining voters could go on without `id`.
+    /// Checks that the remaining voters could continue without `id`.
     ///
     /// # Errors
-    /// They could not, or this node does not lead.
+    /// Fails if they could not, or if this node is not the leader.
     pub async fn can_remove(&self, id: u64) -> Result<(), MembershipError> {
         self.core.can_remove(id).await
     }
 
-    /// Whether this node may stop. It may not if the leader would lose its majority, and with it its running jobs.
+    /// Whether this node can stop without the leader losing its majority, and therefore its running jobs.
     pub async fn may_stop(&self) -> bool {
         self.core.may_stop().await
     }
 
-    /// Whether another voter could lead that does not want to stop itself.
+    /// Whether another voter, which is not itself trying to stop, could become the leader.
     pub fn has_successor(&self) -> bool {
         self.core.has_successor()
     }
 
-    /// Returns once a member has asked to stop that this leader needs for its majority.
+    /// Waits for a stop request from a member that this leader needs for its majority.
     pub async fn needed_member_asks_to_stop(&self) {
         self.core.stop_requests.refused().await;
     }
 
-    /// Permits such members to stop, until none has asked for a while. Call this when no jobs run here that could be
-    /// lost.
+    /// Permits members that are needed for the majority to stop, until no stop request has arrived for a while. Call
+    /// this only when this node is not running jobs that could be lost.
     pub async fn let_members_stop(&self) {
         self.core.stop_requests.permit_waiting().await;
     }
@@ -497,29 +498,29 @@ impl Node {
         Ok(applied)
     }
 
-    /// Starts a backup that is as current as `consistency` says. `deadline` bounds only the read at the beginning.
+    /// Starts a backup with the given `consistency`. `deadline` applies only to the initial read.
     ///
     /// # Errors
-    /// No leader confirmed the read before `deadline`, or the state is unreadable.
+    /// Fails if no leader confirmed the read before `deadline`, or if the state is unreadable.
     pub async fn backup(&self, consistency: Consistency, deadline: Instant) -> Result<Backup, BackupError> {
         self.view(consistency, 0, deadline).await?;
         self.core.backup().await
     }
 
-    /// Notes that a client holds a whole backup. Returns the time.
+    /// Records that a client has received a complete backup. Returns the recorded time.
     pub async fn confirm_backup(&self) -> u64 {
         let (core, at) = (Arc::clone(&self.core), self.core.options.clock.wall_ms());
-        // A failure was logged, and changes nothing for the client.
+        // A failure has already been logged and does not affect the client.
         drop(tokio::task::spawn_blocking(move || core.last_backup.confirm(at)).await);
         at
     }
 
-    /// When a client last told this node that it holds a whole backup, in milliseconds since 1970.
+    /// When a client last confirmed a complete backup to this node, in milliseconds since the Unix epoch.
     pub fn last_backup(&self) -> Option<u64> {
         self.core.last_backup.at()
     }
 
-    /// Stops in order: hands over leadership, ends Raft, then the threads, then the databases.
+    /// Shuts down gracefully: transfers leadership, then stops Raft, the threads and the databases, in that order.
     pub async fn shutdown(self) {
         if self.core.leading().is_some() && self.core.voters().len() > 1 {
             let deadline = Instant::now() + HAND_OVER_TIMEOUT;
@@ -530,13 +531,13 @@ impl Node {
         self.halt().await;
     }
 
-    /// Stops without handing over leadership.
+    /// Stops without transferring leadership.
     pub async fn halt(self) {
         self.core.stop.end_raft();
         if let Err(error) = self.core.raft.shutdown().await {
             tracing::warn!(%error, "raft did not end in order");
         }
-        // After Raft, which would take an aborted snapshot for a storage failure.
+        // Raft must stop first, because it would treat an aborted snapshot as a storage failure.
         self.core.snapshots.end().await;
         self.cancel.cancel();
         self.tasks.close();
@@ -553,7 +554,7 @@ impl Node {
             tracing::error!("a thread of the node panicked");
         }
         let core = self.core;
-        // Other clones of this node may still be alive, but the database's own threads end here.
+        // Other clones of this node may still be alive, but the database's background threads stop here.
         if tokio::task::spawn_blocking(move || core.replica.store().quiesce()).await.is_err() {
             tracing::error!("the state store did not close in order");
         }
@@ -578,14 +579,14 @@ impl Opened {
         }
         let replica = Arc::new(Replica::load(Arc::clone(&stores.state), knows, stop.clone())?);
         let (log, writer) = LogStore::open(Arc::clone(&stores.log), replica.current().applied.log_id, stop.clone())?;
-        // What the log holds was not purged, so all of it counts towards the next snapshot.
+        // Nothing that remains in the log has been purged, so all of it counts toward the next snapshot.
         replica.bytes_since_snapshot.store(log.bytes(), Ordering::Relaxed);
         let (applier, apply_thread) = Applier::start(Arc::clone(&replica), node, program, stop)?;
         Ok(Self { stores, log, writer, replica, applier, apply_thread })
     }
 }
 
-/// Publishes a change of leadership as soon as Raft knows of it, and stops the node if Raft's task has panicked.
+/// Publishes leadership changes as soon as Raft reports them, and stops the node if Raft's task has panicked.
 async fn watch_raft(core: Arc<NodeCore>) {
     let mut metrics = core.raft.server_metrics();
     while metrics.changed().await.is_ok() {

@@ -12,7 +12,7 @@ use crate::raft::level_hold::LevelMax;
 use crate::raft::state::recovery::Program;
 use crate::tls::Ports;
 
-/// What a node must know before it can start.
+/// The settings that a node needs in order to start.
 #[derive(Clone, Debug)]
 pub struct NodeOptions {
     pub id: u64,
@@ -20,29 +20,29 @@ pub struct NodeOptions {
     /// The addresses at which other nodes and clients reach this node.
     pub api: String,
     pub peer: String,
-    /// The founding members, this node included. Empty if the node waits to be added.
+    /// The initial members, including this node. Empty if the node waits to be added.
     pub founders: Vec<Founder>,
     pub exposure: Exposure,
-    /// Whether this node's ports speak TLS.
+    /// Whether this node's ports use TLS.
     pub tls: Ports,
     pub raft: RaftOptions,
-    /// What commands have written on this node.
+    /// The command output stored on this node.
     pub outputs: Arc<Outputs>,
-    /// How far this node lets the feature level rise.
+    /// The highest feature level that this node allows.
     pub level_max: LevelMax,
     pub clock: Clock,
 }
 
-/// Whether programs on other machines reach the cluster.
+/// Whether the cluster is reachable from other machines.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Exposure {
-    /// An address that they reach, if there is one.
+    /// An externally reachable address, if there is one.
     pub address: Option<String>,
-    /// The operator allows a new cluster to be formed although nothing protects that address.
+    /// Whether the operator allows bootstrapping a cluster even though that address is unsecured.
     pub is_allowed: bool,
 }
 
-/// What to do if a new cluster would be open to everybody who reaches it.
+/// What to do if a new cluster would be open to any client that can reach it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum IfOpen {
     Refuse,
@@ -56,52 +56,55 @@ pub struct Founder {
     pub peer: String,
 }
 
-/// The timers that an operator may set, as sets that fit together. Members tell them each other.
+/// The heartbeat interval and election timeouts, which an operator selects as a consistent set. Members exchange these
+/// values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Timers {
     pub heartbeat_ms: u64,
     pub election_min_ms: u64,
-    /// Also the leader lease: a leader without a majority's answer for this long may have a successor.
+    /// Also the leader lease: a leader that has not heard from a majority for this long may have been replaced.
     pub election_max_ms: u64,
 }
 
 /// How long it can take to kill the processes of a command.
 pub(super) const KILL_BUDGET_MS: u64 = 1_000;
-/// A leader keeps sending heartbeats for at least this long without responses. If it fell silent when its lease expires, a
-/// brief pause of the leader or of a majority would cause the election that the followers had not yet started.
+/// A leader keeps sending heartbeats for at least this long without responses. If it fell silent when its lease
+/// expires, a brief pause of the leader or of a majority would cause the election that the followers had not yet
+/// started.
 const SILENT_AFTER_MS_MIN: u64 = 1_000;
 
 impl Timers {
-    /// The shortest time that a new leader gives the previous leader's pool to stop its commands: the leader lease, and the
-    /// time to kill them.
+    /// The shortest time that a new leader gives the previous leader's pool to stop its commands: the leader lease, and
+    /// the time to kill them.
     pub fn pool_timeout_min_ms(&self) -> u64 {
         self.election_max_ms + KILL_BUDGET_MS
     }
 
     /// How much longer a leader must stay silent, given the time since a majority last responded.
     ///
-    /// A leader that has lost its majority can still reach a follower whose vote the other members need. The leader therefore
-    /// alternates between silence, for long enough to allow an election, and probing whether the majority is back.
+    /// A leader that has lost its majority can still reach a follower whose vote the other members need. The leader
+    /// therefore alternates between silence, for long enough to allow an election, and probing whether the majority is
+    /// back.
     pub fn silence(&self, since_quorum: Duration) -> Option<Duration> {
         let overdue = since_quorum.checked_sub(Duration::from_millis(self.election_max_ms.max(SILENT_AFTER_MS_MIN)))?;
         let (overdue, period) = (overdue.as_micros() as u64, (self.election_max_ms * 2 + 1) * 1_000);
         (overdue / period).is_multiple_of(2).then(|| Duration::from_micros(period - overdue % period))
     }
 
-    /// One network and fast disks. Another node leads within a second.
+    /// For a single network and fast disks. Failover takes less than a second.
     pub const LAN: Self = Self { heartbeat_ms: 100, election_min_ms: 200, election_max_ms: 320 };
-    /// Members in different places, or slow disks.
+    /// For members at different sites, or for slow disks.
     pub const WAN: Self = Self { heartbeat_ms: 250, election_min_ms: 1_000, election_max_ms: 2_000 };
-    /// Three nodes and their load on one small, busy machine.
+    /// For three nodes and their load on one small, busy machine.
     pub const TEST: Self = Self { heartbeat_ms: 100, election_min_ms: 500, election_max_ms: 1_000 };
 }
 
-/// A leader that has made no progress for so many leader leases should not lead.
+/// A leader that has made no progress for this many leader leases should transfer leadership.
 const STALL_LEASES: u64 = 5;
 
-/// How many orders to apply entries may wait. A node that was killed applies its log anew after its start, for seconds
-/// if it is long. openraft's core waits while this many orders do, and answers neither appends nor votes until then. An
-/// order takes about 100 bytes.
+/// The capacity of openraft's queue of apply commands. A node that was killed replays its log at startup, which takes
+/// seconds for a long log. While the queue is full, openraft's core blocks and responds to neither append nor vote
+/// requests. Each queued command takes about 100 bytes.
 const APPLY_BACKLOG_MAX: u64 = 1 << 18;
 
 /// Timers and limits.
@@ -112,26 +115,26 @@ pub struct RaftOptions {
     pub snapshot_bytes: u64,
     /// A snapshot is due this long after the last one, if anything was applied since.
     pub snapshot_interval: Duration,
-    /// About this many bytes of entries stay in the log behind a snapshot, so that a follower that was away for a
-    /// moment needs no snapshot. Eight times as many stay while a follower catches up.
+    /// Approximately how many bytes of entries the log retains before a snapshot, so that a briefly disconnected
+    /// follower can catch up without a snapshot. The log retains eight times as much while a follower is catching up.
     pub log_keep_bytes: u64,
     /// A leader whose log has been stuck behind the other voters' logs for this long transfers leadership.
     pub stall_ms: u64,
-    /// Whether a voter asks for votes at once when it sees that the leader's process is gone, without waiting for its
-    /// timer.
+    /// Whether a voter starts an election as soon as it detects that the leader's process has exited, without waiting
+    /// for the election timeout.
     pub crash_hint: bool,
     /// How often the members' state hashes are compared.
     pub hash_interval: Duration,
-    /// The newest feature level that this node knows. Always [`FeatureLevel::NEWEST`], except in tests of other
-    /// versions.
+    /// The newest feature level that this node supports. Always [`FeatureLevel::NEWEST`], except in tests that simulate
+    /// other versions.
     pub feature_level: FeatureLevel,
     pub program: Program,
-    /// New jobs are refused if a majority of the disks has less free space than this. Below `space_full_bytes` workers'
-    /// results are refused as well.
+    /// New jobs are rejected if a majority of the disks has less free space than this. Below `space_full_bytes`,
+    /// workers' results are also rejected.
     pub space_low_bytes: u64,
     pub space_full_bytes: u64,
-    /// No other node knows this node's address. So it forms its cluster at once, without listening for members that may
-    /// look for it.
+    /// Whether no other node knows this node's address. If so, the node bootstraps immediately instead of first
+    /// listening for members that may be looking for it.
     pub is_alone: bool,
 }
 
@@ -164,13 +167,13 @@ impl RaftOptions {
         Self::with(Timers::TEST)
     }
 
-    /// How long an append waits for the follower's disk before it is sent again.
+    /// How long an append request waits for the follower's disk before it is retried.
     pub fn append_timeout(&self) -> Duration {
         Duration::from_millis(self.timers.election_max_ms.max(1_000))
     }
 
-    /// The longest round trip to a member that the timers allow. A heartbeat that has to connect first takes two round
-    /// trips, and must arrive before the next one is due.
+    /// The longest round trip to a member that the timeouts allow. A heartbeat that has to connect first takes two
+    /// round trips, and must arrive before the next heartbeat is due.
     pub fn round_trip_max(&self) -> Duration {
         Duration::from_millis(self.timers.heartbeat_ms) / 2
     }
@@ -182,11 +185,11 @@ impl RaftOptions {
             election_timeout_min: self.timers.election_min_ms,
             election_timeout_max: self.timers.election_max_ms,
             enable_pre_vote: Some(true),
-            // A restarted leader asks for votes like any other node: its state may be behind what it acknowledged.
+            // A restarted leader must win a new election, because its state may be behind what it acknowledged.
             enable_leader_restore: Some(false),
             // The transport does this instead, and starts later (`Timers::silence`).
             quorum_loss_probe_interval: None,
-            // A follower whose disk lost the end of the log gets those entries again. What was committed stays
+            // A follower whose disk lost the tail of the log receives those entries again. Committed entries stay
             // committed.
             allow_log_reversion: Some(true),
             // Entries carry many requests each.

@@ -1,18 +1,18 @@
-//! Whether the proposer waits for the clients that its last entry has answered.
+//! Decides whether the proposer waits for the clients of the previous entry to send their next requests.
 //!
-//! Clients that ask again after each answer fall into two groups: while the requests of one are written, those of the other
-//! gather. Each entry then carries half of them, and costs as much as one with all. They share an entry again if the
-//! proposer waits a moment for those whom it has just answered. Whoever does something else first is not back by then. So
-//! after waits in vain, the proposer waits less often.
+//! Clients that send a new request after each response split into two groups: while one group's requests are being
+//! written, the other group's requests accumulate. Each entry then carries half of the clients but costs as much as a
+//! full entry. The groups merge if the proposer briefly waits for the clients that just received a response. Clients
+//! that do other work first do not return in time, so the proposer backs off after unsuccessful waits.
 
-/// So many entries may follow a wait in vain before the next try.
+/// The maximum number of entries between an unsuccessful wait and the next attempt.
 const PAUSE_MAX: u32 = 63;
 
 #[derive(Debug, Default)]
 pub struct Patience {
-    /// Entries until the next try.
+    /// The number of entries until the next attempt.
     left: u32,
-    /// Their number after the last wait.
+    /// The value of `left` immediately after the last wait.
     pause: u32,
 }
 
@@ -24,7 +24,7 @@ impl Patience {
         waits
     }
 
-    /// Notes how many of the missing clients came in time.
+    /// Records how many of the missing clients returned in time.
     pub fn note(&mut self, missing: usize, came: usize) {
         let was_in_vain = came * 2 < missing;
         self.pause = if was_in_vain { (self.pause * 2 + 1).min(PAUSE_MAX) } else { 0 };
@@ -36,7 +36,7 @@ impl Patience {
 mod tests {
     use super::*;
 
-    /// For each of `entries`, whether the proposer waits, if `came` of ten clients come back each time.
+    /// Returns whether the proposer waits before each of `entries` entries, if `came` of ten clients return each time.
     fn waits(entries: usize, came: usize) -> Vec<bool> {
         let mut patience = Patience::default();
         let mut wait = || {

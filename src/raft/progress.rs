@@ -1,4 +1,4 @@
-//! A limit on how long a transfer may stand still. It does not limit the whole transfer: gigabytes over a slow link may
+//! An inactivity timeout for transfers. The total duration is unlimited, because sending gigabytes over a slow link can
 //! take hours.
 
 use std::{future::ready, io, time::Duration};
@@ -10,20 +10,20 @@ use tokio::{
     time::{Instant, sleep_until},
 };
 
-/// How long the receiver of a transfer may take.
+/// Timeouts for the receiver of a transfer.
 #[derive(Clone, Copy, Debug)]
 pub struct Limits {
-    /// To accept the next chunk.
+    /// The time allowed to accept the next chunk.
     pub chunk: Duration,
-    /// To answer once everything is sent. By then the receiver has checked the data, loaded it into a store and synced
-    /// it.
+    /// The time allowed to respond after the last chunk. This includes verifying the data, loading it into a store and
+    /// syncing it.
     pub answer: Duration,
     /// Added to `answer` for each MiB.
     pub answer_per_mib: Duration,
 }
 
 impl Limits {
-    /// Allows for a disk that writes 10 MB a second or more.
+    /// Allows for a disk that writes at least 10 MB per second.
     pub const SNAPSHOT: Self = Self {
         chunk: Duration::from_secs(60),
         answer: Duration::from_secs(600),
@@ -35,7 +35,7 @@ impl Limits {
     }
 }
 
-/// Returns the same chunks, and a future that ends when the next chunk, or the final answer, is overdue.
+/// Returns the same chunks, and a future that completes when the next chunk or the final response is overdue.
 pub fn watched(
     chunks: impl Stream<Item = io::Result<Bytes>>,
     limits: Limits,
@@ -70,7 +70,7 @@ mod tests {
     const SOME: Duration = Duration::from_millis(200);
     const LIMITS: Limits = Limits { chunk: SOME, answer: SOME, answer_per_mib: SOME };
 
-    /// Takes the chunks and answers after `answered_after`. False if the transfer is given up.
+    /// Consumes the chunks and responds after `answered_after`. Returns false if the transfer times out.
     async fn arrives(chunks: impl Stream<Item = io::Result<Bytes>>, answered_after: Duration) -> bool {
         let (chunks, overdue) = watched(chunks, LIMITS);
         let sent = async {

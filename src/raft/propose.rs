@@ -1,5 +1,5 @@
-//! Group propose: one log entry carries many requests. This module is the callers' side, [`crate::raft::proposer`] the
-//! other.
+//! Batched proposals: one log entry carries many requests. This module is the callers' side, and
+//! [`crate::raft::proposer`] consumes the queue.
 //!
 //! ```text
 //!  callers ──► bounded queue ──► proposer: takes a permit, then all that waits, stamps both clocks ──► Raft
@@ -7,10 +7,10 @@
 //!     └───────────── one answer each, or why there is none ◄────────── apply ◄── committed ◄────────────┘
 //! ```
 //!
-//! There is no timer: while one entry is being committed, requests gather for the next. An entry is written only in the
-//! leader term that it was stamped in, so an entry of a deposed leader never is. A request is handed to Raft at most
-//! once. If it has no answer, it either was never proposed or its outcome is unknown; an unknown outcome is never
-//! reported as a failure.
+//! Batching needs no timer, because requests accumulate while the previous entry is being committed. An entry is
+//! written only in the leader term that it was stamped in, so a deposed leader's entry is never written. A request is
+//! passed to Raft at most once. A request without a response either was never proposed or has an unknown outcome. An
+//! unknown outcome is never reported as a failure.
 
 use std::sync::{
     Arc,
@@ -33,32 +33,32 @@ use crate::{
     raft::status::Leader,
 };
 
-/// Limits on the requests that wait: their number, and their memory. Further requests are refused as busy.
+/// Limits on the number and memory of waiting requests. Further requests are rejected as busy.
 const WAITING_MAX: usize = 16_384;
 const WAITING_KIB_MAX: usize = 256 << 10;
-/// The largest encoded request. A body of 16 MiB fits, with the environments that are written into its jobs. Released
-/// versions refuse to read an entry of more than 64 MiB, and every member has to read it.
+/// The maximum size of an encoded request. A 16 MiB body fits, including the environments that are copied into its
+/// jobs. Every member has to read the entry, and released versions reject entries larger than 64 MiB.
 pub const REQUEST_BYTES_MAX: usize = 48 << 20;
 /// A larger request is encoded on a blocking thread, so that other requests don't wait for it.
 const ENCODED_AT_ONCE_BYTES_MAX: usize = 1 << 20;
 
-/// The answer to a request that is committed and applied.
+/// The response to a request that has been committed and applied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Committed {
     pub index: u64,
     pub answer: Answer,
 }
 
-/// Why a request has no answer.
+/// The reason why a request did not produce a response.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// The request was never proposed. `leader` is the node to ask, if known.
+    /// The request was never proposed. `leader` is the node to retry on, if known.
     #[error("this node does not lead")]
     NotLeader { leader: Option<Leader> },
     /// The request was never proposed: its deadline passed while it waited.
     #[error("the request was not proposed before its deadline")]
     Deadline,
-    /// The request was never proposed: too many requests wait.
+    /// The request was never proposed: too many requests are waiting.
     #[error("too many requests wait")]
     Busy,
     /// The request was never proposed: too little disk space is left on a majority of the members.
@@ -67,13 +67,13 @@ pub enum ProposeError {
     /// The request was never proposed, and never will be.
     #[error("the request takes more than {} MiB in the log", REQUEST_BYTES_MAX >> 20)]
     TooLarge,
-    /// The request may have been committed, or may be later. The caller learns the outcome by repeating it under the
-    /// same idempotency key.
+    /// The request may have been committed, or may be committed later. The caller learns the outcome by retrying with
+    /// the same idempotency key.
     #[error("the outcome is unknown; repeat the request under the same idempotency key")]
     Unknown,
 }
 
-/// Counts of what this node has proposed since its start. Requests divided by entries show how well grouping works.
+/// Counts this node's proposals since startup. The ratio of requests to entries shows how effective batching is.
 #[derive(Debug, Default)]
 pub struct Proposed {
     pub entries: AtomicU64,
@@ -94,7 +94,7 @@ pub struct Proposal {
 
 pub type Reply = oneshot::Sender<Result<Committed, ProposeError>>;
 
-/// What a caller holds until its request is answered.
+/// The caller's handle to a pending request.
 pub struct Asked {
     answer: oneshot::Receiver<Result<Committed, ProposeError>>,
     fate: Arc<AtomicU8>,
@@ -109,7 +109,7 @@ pub struct Proposals {
     memory: Arc<Semaphore>,
 }
 
-/// Makes the callers' handle, and the receiver for the proposer.
+/// Creates the callers' handle and the proposer's receiver.
 pub fn channel() -> (Proposals, mpsc::Receiver<Proposal>) {
     let (sender, waiting) = mpsc::channel(WAITING_MAX);
     (Proposals { waiting: sender, memory: Arc::new(Semaphore::new(WAITING_KIB_MAX)) }, waiting)
@@ -152,7 +152,7 @@ impl Proposals {
     }
 }
 
-/// Encodes a large request on a blocking thread, and gives it back.
+/// Encodes a large request on a blocking thread. Returns the request together with its encoding.
 ///
 /// # Errors
 /// [`ProposeError::TooLarge`]
@@ -164,7 +164,7 @@ pub async fn encode(request: Request) -> Result<(Request, Vec<u8>), ProposeError
         let encoded = codec::encode_part_within(&request, most);
         encoded.map(|encoded| (request, encoded)).ok_or(ProposeError::TooLarge)
     });
-    // It ends without a result only if the node stops.
+    // The task fails to return a result only if the node is stopping.
     encoding.await.unwrap_or(Err(ProposeError::NotLeader { leader: None }))
 }
 
@@ -179,7 +179,8 @@ impl Asked {
     }
 }
 
-/// What to report for a request without an answer. If it was not proposed yet, it never will be.
+/// Returns the error for a request without a response. A request that has not been proposed yet is abandoned, so it
+/// never will be.
 fn fate_of(fate: &AtomicU8) -> ProposeError {
     match fate.compare_exchange(WAITING, ABANDONED, Ordering::AcqRel, Ordering::Acquire) {
         Ok(_) | Err(ABANDONED) => ProposeError::Deadline,
@@ -188,7 +189,7 @@ fn fate_of(fate: &AtomicU8) -> ProposeError {
 }
 
 impl Proposal {
-    /// Marks the request as proposed. False if its caller's deadline passed first.
+    /// Marks the request as proposed. Returns false if the caller's deadline has already passed.
     pub fn claim(&self) -> bool {
         self.fate.compare_exchange(WAITING, PROPOSED, Ordering::AcqRel, Ordering::Acquire).is_ok()
     }

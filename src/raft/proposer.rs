@@ -28,35 +28,36 @@ use crate::{
     },
 };
 
-/// How many entries may be in flight. With one, the requests that arrive meanwhile make the next entry, and each
-/// request costs less the larger entries are. A second entry would hide the round trip to the followers, which is short
-/// on one network. With two, 64 submissions in flight gave 38 000 a second instead of 47 000, and 16 gave 22 000
-/// instead of 24 000; the slowest request took longer as well.
+/// The maximum number of entries in flight. With a single entry, requests that arrive during its commit form the next
+/// entry, and larger entries cost less per request. A second entry would hide the round trip to the followers, but that
+/// is short on a local network. With two entries, throughput fell from 47,000 to 38,000 submissions per second with 64
+/// submissions in flight, and from 24,000 to 22,000 with 16. The maximum latency also rose.
 pub const IN_FLIGHT: usize = 1;
 const REQUESTS_MAX: usize = 2048;
-/// How long the proposer lets other tasks poll the sockets before it closes an entry, while clients that the last entry
-/// answered are not back ([`Patience`]). An entry takes about as long.
+/// How long the proposer lets other tasks poll the sockets before it closes an entry, while it waits for the previous
+/// entry's clients to return ([`Patience`]). Committing an entry takes about as long.
 const POLLING_MAX: Duration = Duration::from_millis(1);
-/// How many of these polls in a row may bring no request. A poll is a system call of a microsecond, not a wait. A client
-/// has to get its answer and send its next request first, which takes 50 to 100 microseconds.
+/// The maximum number of consecutive polls that yield no request. A poll is a nonblocking system call that takes about
+/// a microsecond. A client needs 50 to 100 microseconds to receive its response and send its next request.
 const EMPTY_POLLS_MAX: usize = 64;
 /// An entry is closed once its requests are larger than this. A single request may be larger.
 const BYTES_MAX: usize = 1 << 20;
-/// A new leader has heard a majority, so that it soon knows their clocks. If not, its own clock has to do.
+/// How long a new leader waits for the clock comparison before it falls back to its own clock. The leader has just
+/// heard from a majority, so the comparison normally completes quickly.
 const COMPARISON_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The task that proposes entries. It ends when no [`Proposals`](crate::raft::propose::Proposals) are left.
+/// The task that proposes entries. It exits when every [`Proposals`](crate::raft::propose::Proposals) is dropped.
 pub struct Proposer {
     core: Arc<NodeCore>,
     waiting: mpsc::Receiver<Proposal>,
     gathered: VecDeque<Proposal>,
-    /// The number of requests in the last entry, which are answered by the time the next entry may begin.
+    /// The number of requests in the previous entry. All have received their responses before the next entry can start.
     answered: usize,
     patience: Patience,
     term_clock: Option<TermClock>,
 }
 
-/// The leader term of this node, and the readings from which its cluster clock runs on.
+/// This node's leader term, and the clock readings from which the cluster clock advances in that term.
 #[derive(Clone, Copy)]
 struct TermClock {
     leader: LeaderId,
@@ -75,7 +76,7 @@ impl Proposer {
     /// Runs until every [`Proposals`](crate::raft::propose::Proposals) is dropped.
     pub async fn run(mut self) {
         while self.gather().await {
-            // Whoever asks while an entry is written is not among its clients.
+            // Requests that arrive while an entry is in flight come from clients that are not part of that entry.
             let is_busy = self.core.in_flight.available_permits() == 0;
             let Ok(permit) = Arc::clone(&self.core.in_flight).acquire_owned().await else { return };
             self.gather_waiting();
@@ -103,7 +104,7 @@ impl Proposer {
         true
     }
 
-    /// Waits a moment for clients that the last entry answered, until as many requests are here as there are clients.
+    /// Briefly waits for the previous entry's clients, until there is one request per client.
     async fn gather_returning(&mut self, clients: usize) {
         let clients = clients.min(REQUESTS_MAX);
         let missing = clients.saturating_sub(self.gathered.len());
@@ -116,12 +117,12 @@ impl Proposer {
             tokio::task::yield_now().await;
             self.gather_waiting();
             if self.gathered.len() > before {
-                // Clients with a connection each come back one by one.
+                // Clients on separate connections return one at a time.
                 empty_polls = 0;
             } else {
                 empty_polls += 1;
-                // If all cores are busy, the clients that are about to send need this one. Others may take it for
-                // milliseconds, and then the time is over.
+                // If all cores are busy, the clients that are about to send need this core. Other threads may hold it
+                // for milliseconds, in which case the polling time expires.
                 std::thread::yield_now();
             }
         }
@@ -140,12 +141,12 @@ impl Proposer {
         self.answered = 0;
         let leader = self.core.leader().filter(|leader| leader.id != self.core.options.id);
         for proposal in self.gathered.drain(..) {
-            // A caller that has gone needs no answer.
+            // Sending fails only if the caller is no longer waiting.
             drop(proposal.reply.send(Err(ProposeError::NotLeader { leader: leader.clone() })));
         }
     }
 
-    /// Takes the requests of the next entry. Requests whose callers have gone are dropped, and none is taken twice.
+    /// Takes the requests for the next entry. Abandoned requests are dropped, and no request is taken twice.
     fn take_group(&mut self) -> Vec<Proposal> {
         let (mut group, mut bytes) = (Vec::new(), 0);
         while bytes < BYTES_MAX
@@ -202,7 +203,7 @@ impl Proposer {
         LeaderTerm { term: leader.term, node: leader.node_id, incarnation: self.core.incarnation }
     }
 
-    /// The leader term of this node, once it has applied the last clock reading in the log that it took over.
+    /// Returns the clock for this node's leader term, after applying the last clock reading in the inherited log.
     async fn term_clock(&mut self) -> Option<TermClock> {
         let leader = self.core.leading()?;
         if let Some(term_clock) = self.term_clock.filter(|term_clock| term_clock.leader == leader) {
@@ -217,14 +218,15 @@ impl Proposer {
         self.term_clock
     }
 
-    /// Waits until this node has compared its clock with the members'. It has long done so, unless it has just started.
+    /// Waits until this node has compared its clock with the members' clocks. Only a node that just started has to
+    /// wait.
     async fn know_the_time(&self) {
         let mut wall_clock = self.core.wall_clock.subscribe();
         drop(timeout(COMPARISON_TIMEOUT, wall_clock.wait_for(WallClock::is_known)).await);
     }
 
-    /// Waits for the last clock reading in the log. A new leader begins with an empty entry; once that is applied, all
-    /// earlier entries are as well.
+    /// Waits for the last clock reading in the log. A new leader starts with an empty entry. Once that entry is
+    /// applied, all earlier entries have been applied too.
     async fn last_stamp(&self, leader: LeaderId) -> Option<Clocks> {
         let mut index = self.core.replica.index();
         let mut metrics = self.core.raft.server_metrics();

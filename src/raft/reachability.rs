@@ -1,6 +1,6 @@
 //! Tracks which members have stopped responding, so that optional requests do not wait for them.
 //!
-//! Every node polls the status of all members, so this stays current without requests of its own.
+//! Every node polls the status of all members, so this information stays current without additional requests.
 
 use std::{
     collections::BTreeMap,
@@ -10,7 +10,7 @@ use std::{
 
 use crate::raft::peer::{connections::CallError, message::Topic};
 
-/// A silent member gets one short attempt per interval, because the next status poll can be seconds away.
+/// An unresponsive member gets one short attempt per interval, because the next status poll can be seconds away.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 const PROBE_TIMEOUT: Duration = Duration::from_millis(250);
 
@@ -22,7 +22,7 @@ pub struct Reachability {
 #[derive(Debug)]
 struct Outage {
     since: Instant,
-    /// Requests time out. A member that rejects connections fails fast, so there is no need to skip it.
+    /// Whether requests time out. A member that rejects connections fails fast, so there is no need to skip it.
     is_silent: bool,
     probed_at: Option<Instant>,
 }

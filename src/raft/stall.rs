@@ -1,4 +1,4 @@
-//! Shows whether a thread stands still: how long what it does now has taken.
+//! Detects a stalled thread by measuring how long its current operation has been running.
 
 use std::{
     sync::atomic::{AtomicU64, Ordering},
@@ -8,7 +8,7 @@ use std::{
 #[derive(Debug)]
 pub struct StallMeter {
     origin: Instant,
-    /// When the current work began, in microseconds since `origin`, plus 1. 0 if there is none.
+    /// When the current operation began, in microseconds since `origin`, plus 1. Zero means that the thread is idle.
     since: AtomicU64,
 }
 

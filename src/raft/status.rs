@@ -1,4 +1,4 @@
-//! What a node reports about itself and its cluster.
+//! The status that a node reports about itself and its cluster.
 
 use std::collections::BTreeMap;
 
@@ -21,14 +21,14 @@ pub enum Role {
     Follower,
     Candidate,
     Learner,
-    /// The node belongs to no cluster yet.
+    /// The node does not belong to a cluster yet.
     #[default]
     Pristine,
-    /// Raft has ended.
+    /// Raft has stopped.
     Stopped,
 }
 
-/// Role, term and leader. [`Status`] has more, but a change of this is cheap to watch.
+/// The role, term and leader. This subset of [`Status`] is cheap to watch for changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Leadership {
     pub role: Role,
@@ -49,35 +49,35 @@ pub struct Status {
     pub role: Role,
     pub term: u64,
     pub leader: Option<LeaderInfo>,
-    /// Why this node does not serve requests, if it knows.
+    /// The reason why this node is not serving requests, if known.
     pub problem: Option<String>,
-    /// What a person should know about how the nodes are set up, a sentence each.
+    /// Warnings for the operator about the nodes' configuration, one sentence each.
     pub remarks: Vec<String>,
-    /// An address of the cluster that other machines reach, if nothing protects this node.
+    /// A cluster address that is reachable from other machines. Set only if this node is unsecured.
     pub open_address: Option<String>,
-    /// An address of the cluster that other machines reach, however this node is protected.
+    /// A cluster address that is reachable from other machines, whether or not this node is secured.
     pub reachable_address: Option<String>,
     pub applied: u64,
     pub committed: u64,
     /// How long ago a quorum last confirmed this leader. `None` on other nodes.
     pub quorum_acked_age_ms: Option<u64>,
     pub members: Vec<MemberStatus>,
-    /// How far the wall clocks of the members that answer are ahead of the right time.
+    /// How far each responding member's wall clock is ahead of the agreed time.
     pub clocks_ahead_ms: BTreeMap<u64, i64>,
-    /// Whether this node's wall clock is wrong, or may be. A leader then triggers nothing that depends on it.
+    /// Whether this node's wall clock is or may be wrong. If so, a leader suspends actions triggered by wall time.
     pub is_wall_clock_off: bool,
-    /// A change of the voters that is not finished.
+    /// The voter change in progress, if any.
     pub voter_change: Option<VoterChange>,
     /// The last applied index, and the state hash at that index.
     pub hash: (u64, u128),
-    /// The last entry at which all members note their state hash, and this node's hash there.
+    /// The last entry at which all members record their state hash, and this node's hash at that entry.
     pub mark: Option<(u64, u128)>,
     /// The last slice of the rows that the members have compared.
     pub rows: Option<SliceStatus>,
-    /// The feature level that is in force. `knows` is the newest that this node knows.
+    /// The active feature level. `knows` is the newest level that this node supports.
     pub feature_level: FeatureLevel,
     pub knows: FeatureLevel,
-    /// Who holds the feature level. A node that does not lead knows only of its own hold.
+    /// The nodes that pin the feature level. Only the leader knows about other nodes' pins.
     pub level_hold: Option<LevelHold>,
     pub disk: FreeSpace,
     /// The disk state of a majority. Only the leader knows it.
@@ -90,7 +90,7 @@ pub struct Status {
     pub snapshot: Option<u64>,
 }
 
-/// The hash of a slice of a node's rows. Others compare with it only if they have the same slice at the same index.
+/// The hash of a slice of a node's rows. Hashes are comparable only for the same slice at the same index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SliceStatus {
     pub index: u64,
@@ -113,14 +113,14 @@ pub struct MemberStatus {
     pub api: String,
     pub peer: String,
     pub voter: bool,
-    /// Whether the member has answered lately. Only the leader knows it.
+    /// Whether the member has responded recently. Only the leader knows this.
     pub reachable: Option<bool>,
-    /// The last entry that is known to be in the member's log. Only the leader knows it.
+    /// The last entry that is known to be in the member's log. Only the leader knows this.
     pub applied: Option<u64>,
     pub lag: Option<u64>,
-    /// The member's free disk space. Only the leader knows it of other nodes.
+    /// The member's free disk space. Only the leader knows the value for other nodes.
     pub disk: Option<FreeSpace>,
-    /// How far the member's wall clock is ahead of the right time. Only the leader tells it.
+    /// How far the member's wall clock is ahead of the agreed time. Only the leader reports this.
     pub clock_ahead_ms: Option<i64>,
 }
 
@@ -137,12 +137,13 @@ impl From<Leader> for LeaderInfo {
     }
 }
 
-/// A member that the nodes of a cluster expect at this node's address. It has another disk than this node.
+/// A member that a cluster's nodes expect at this node's address, but whose disk ID differs from this node's.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExpectedMember {
     pub cluster: ClusterId,
     pub node: u64,
     pub disk: DiskId,
-    /// When a node last called for it. If that is long ago, the callers were stopped or have removed the member.
+    /// When a request for that member last arrived. An old value means that the senders have stopped or have removed
+    /// the member.
     pub at: Instant,
 }

@@ -1,4 +1,5 @@
-//! How a node stops itself. Any part may give a reason; the first one counts, and the owner of the process acts on it.
+//! Lets a node stop itself. Any component can set a reason. The first reason wins, and the owner of the process acts on
+//! it.
 
 use std::{
     io,
@@ -16,7 +17,7 @@ use tokio::sync::watch;
 use crate::queue::feature_level::FeatureLevel;
 use crate::storage::{ClusterId, StorageError};
 
-/// Why a node must not go on.
+/// The reason why a node must stop.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StopReason {
     #[error("the disk failed: {0}")]
@@ -47,14 +48,14 @@ pub enum StopReason {
          new id: raftq cluster replace (docs/operations.md, `Replace a node`)", path.display()
     )]
     OtherCluster { path: PathBuf, own: ClusterId, other: ClusterId, at: String },
-    /// A member of this node's cluster has founded a new one with the same disk.
+    /// A member of this node's cluster has bootstrapped a new cluster from the same disk.
     #[error(
         "cannot rejoin: node {survivor} replaced this node's cluster with cluster {cluster} (raftq cluster recover). Move {} \
          aside, restart this node, and add it with `raftq cluster add` (docs/operations.md, `Two of three are down`)",
         path.display()
     )]
     Superseded { survivor: u64, cluster: ClusterId, path: PathBuf },
-    /// The members reach another process that has the disk of this node.
+    /// The members are connected to another process that has this node's disk ID.
     #[error(
         "node {node} runs twice: another process answers at {at} with the same data, and the members reach that one. One of the two is \
          a forgotten copy, and this one stops. If the copy is here, disable the service on this machine and delete {}. If it is \
@@ -88,21 +89,22 @@ impl StopReason {
     }
 }
 
-/// Whether a node of this process has ended Raft.
+/// Whether any node in this process has started shutting down Raft.
 static RAFT_ENDS: AtomicBool = AtomicBool::new(false);
 
-/// Holds the first reason to stop. Clones share it.
+/// Holds the first reason to stop. Clones share the reason.
 #[derive(Clone, Debug, Default)]
 pub struct Stop(Arc<Shared>);
 
 #[derive(Debug, Default)]
 struct Shared {
     reason: watch::Sender<Option<StopReason>>,
-    /// Set once this node ends Raft itself.
+    /// Set when this node deliberately shuts down Raft.
     ends_raft: AtomicBool,
 }
 
-/// Whether Raft was told to end in this process. The library then reports as errors that it no longer answers.
+/// Whether this process has started shutting down Raft. From then on, the library logs errors because it no longer
+/// responds.
 pub fn raft_ends() -> bool {
     RAFT_ENDS.load(Ordering::Relaxed)
 }
@@ -112,20 +114,20 @@ impl Stop {
         Self::default()
     }
 
-    /// Notes that this node is about to end Raft.
+    /// Records that this node is about to shut down Raft.
     pub fn end_raft(&self) {
         self.0.ends_raft.store(true, Ordering::SeqCst);
         RAFT_ENDS.store(true, Ordering::Relaxed);
     }
 
-    /// Notes the reason if Raft has ended without being told to.
+    /// Records the reason if Raft has stopped unexpectedly.
     pub fn raft_has_ended(&self, reason: StopReason) {
         if !self.0.ends_raft.load(Ordering::SeqCst) {
             self.because(reason);
         }
     }
 
-    /// Notes the reason. A later reason changes nothing.
+    /// Records the reason, unless a reason is already set.
     pub fn because(&self, reason: StopReason) {
         self.0.reason.send_if_modified(|first| {
             if first.is_some() {
@@ -141,7 +143,7 @@ impl Stop {
         self.0.reason.subscribe()
     }
 
-    /// Runs a part without which the node would only seem to work. If the part panics, the node stops.
+    /// Runs a task that the node cannot work without. If the task panics, the node stops.
     pub async fn watch_over(self, part: &'static str, task: impl Future<Output = ()>) {
         if AssertUnwindSafe(task).catch_unwind().await.is_err() {
             self.because(StopReason::PartPanicked { part });
@@ -153,8 +155,7 @@ impl Stop {
     }
 }
 
-/// The error of file work that was in progress when the node stopped. It is no fault of the disk and is not reported as
-/// one.
+/// The error for file operations that the node's shutdown interrupted. It is not reported as a disk failure.
 pub fn node_stops() -> io::Error {
     io::Error::other("the node stops")
 }

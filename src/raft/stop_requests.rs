@@ -1,23 +1,23 @@
-//! Members that have asked this leader whether they may stop.
+//! Tracks the members that have requested this leader's permission to stop.
 
 use std::{collections::BTreeMap, sync::Mutex, time::Duration};
 
 use tokio::{sync::watch, time::Instant};
 
-/// How long a member may take to stop after it got permission. If the leader hears from it later, it has started again.
+/// How long a member can take to stop after receiving permission. A member that responds later than this has restarted.
 const STOP_TIME_MAX: Duration = Duration::from_secs(1);
-/// A request counts for this long. A member that waits for permission repeats it several times within this.
+/// How long a request stays valid. A member that is waiting for permission retries several times within this period.
 const REQUEST_LIFETIME: Duration = Duration::from_secs(1);
 
-/// What a leader knows about members that want to stop.
+/// The leader's record of stop requests.
 pub struct StopRequests {
-    /// When each member last asked.
+    /// When each member last requested permission.
     pub asked_at: Mutex<BTreeMap<u64, Instant>>,
     /// When each member was last permitted to stop.
     pub permitted_at: Mutex<BTreeMap<u64, Instant>>,
-    /// When any member was last refused permission, because the leader needs it for its majority.
+    /// When the leader last denied permission to a member that it needs for its majority.
     pub refused_at: watch::Sender<Option<Instant>>,
-    /// The leader runs no jobs that it would lose with its majority, so every member may stop.
+    /// Whether every member can stop, because the leader is not running jobs that it would lose with its majority.
     pub permit_all: watch::Sender<bool>,
 }
 
@@ -33,13 +33,13 @@ impl Default for StopRequests {
 }
 
 impl StopRequests {
-    /// Returns once a member was refused permission.
+    /// Waits until a member has been denied permission.
     pub async fn refused(&self) {
         // `refused_at` lives as long as `self`, so the wait cannot fail.
         drop(self.refused_at.subscribe().wait_for(|at| at.is_some_and(|at| at.elapsed() < REQUEST_LIFETIME)).await);
     }
 
-    /// Permits every member to stop, until none has been refused for a while.
+    /// Permits every member to stop, until no request has been denied for a while.
     pub async fn permit_waiting(&self) {
         self.permit_all.send_replace(true);
         while self.refused_at.borrow().is_some_and(|at| at.elapsed() < REQUEST_LIFETIME) {
@@ -53,7 +53,7 @@ impl StopRequests {
         asked_at.get(&id).is_some_and(|at| at.elapsed() < REQUEST_LIFETIME)
     }
 
-    /// Whether `id`, which has been silent for `silent`, is still the process that was permitted to stop.
+    /// Whether member `id`, which has not responded for `silent`, is still the process that was permitted to stop.
     pub fn has_stopped(&self, id: u64, silent: Duration) -> bool {
         let permitted_at = self.permitted_at.lock().expect("no holder of this lock panics");
         permitted_at.get(&id).is_some_and(|at| at.elapsed() < silent + STOP_TIME_MAX)

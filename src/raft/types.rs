@@ -1,4 +1,4 @@
-//! openraft's type parameters: entries, answers, members and what follows from them.
+//! openraft's type parameters (entries, responses and members) and the types derived from them.
 
 use std::{
     fmt,
@@ -16,7 +16,7 @@ use crate::{
     storage::{DiskId, Journal},
 };
 
-/// Configures openraft for this project's entries, answers and members.
+/// Configures openraft with this project's entry, response and member types.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct TypeConfig;
 
@@ -42,9 +42,9 @@ impl RaftTypeConfig for TypeConfig {
     type ErrorSource = openraft::impls::BoxedErrorSource;
 }
 
-/// Passes the outcome of a proposal straight to the callers, on the thread that applied it. So each caller is woken
-/// once, and no task stands in between. If it is dropped without a call, what the callers wait on is dropped too, which
-/// tells them that the outcome is unknown.
+/// Passes the outcome of a proposal directly to the callers, on the thread that applied it. Each caller is woken once,
+/// without an intermediate task. Dropping the callback without calling it closes the callers' channels, which signals
+/// that the outcome is unknown.
 pub struct Callback<T>(Box<dyn FnOnce(T) + Send>);
 
 impl<T> Callback<T> {
@@ -74,18 +74,19 @@ pub struct Member {
     pub api: String,
     /// The address for other nodes.
     pub peer: String,
-    /// The disk that made this member's promises to Raft. A node with the same id and another disk is not this member.
+    /// The disk that stores this member's votes and log. A node with the same ID but another disk is not this member.
     pub disk: DiskId,
 }
 
-/// The content of a log entry. It is encoded once, by the proposing node. The log, the followers and apply share these
-/// bytes. A follower decodes them once, when it applies the entry.
+/// The content of a log entry. The proposing node encodes it once, and the log, replication and the apply thread share
+/// the bytes. A follower decodes them once, when it applies the entry.
 #[derive(Clone)]
 pub struct Payload(Arc<Inner>);
 
 struct Inner {
     bytes: Bytes,
-    /// Kept only until the entry is applied. The newest entries stay in memory for followers, who need only the bytes.
+    /// Retained only until the entry is applied. The newest entries stay in memory for followers, which need only the
+    /// bytes.
     decoded: Mutex<Option<Body>>,
 }
 
@@ -94,13 +95,13 @@ struct Inner {
 pub enum Body {
     /// Requests for the queue.
     Queue(Entry),
-    /// Every node notes its state hash at this entry, for a comparison.
+    /// Every node records its state hash at this entry, for later comparison.
     HashMark,
     /// The members' state hashes at the entry `mark`.
     HashVerdict { mark: u64, hashes: Vec<(u64, u128)> },
-    /// From the next entry on this feature level is in force.
+    /// Activates this feature level, starting with the next entry.
     FeatureLevel(FeatureLevel),
-    /// The version that all members run now, `None` if they differ. From feature level 6 on.
+    /// The version that all members run, or `None` if their versions differ. Requires feature level 6.
     Version(Option<Box<str>>),
 }
 
@@ -110,7 +111,7 @@ impl Payload {
         Self(Arc::new(Inner { bytes, decoded: Mutex::new(Some(body)) }))
     }
 
-    /// An entry for the queue, from requests that their callers have encoded.
+    /// Builds a queue entry from requests that their callers have already encoded.
     pub fn of_requests(entry: Entry, requests: &[Vec<u8>]) -> Self {
         /// The index of the variant `Queue` in [`Body`].
         const QUEUE: u32 = 0;
@@ -118,10 +119,10 @@ impl Payload {
         Self(Arc::new(Inner { bytes: Bytes::from(bytes), decoded: Mutex::new(Some(Body::Queue(entry))) }))
     }
 
-    /// Takes the decoded content. The thread that applies the entry calls this; a second call has to decode again.
+    /// Takes the decoded content. The apply thread calls this once. A second call has to decode the bytes again.
     ///
     /// # Errors
-    /// The bytes were written by a newer version, or are no entry.
+    /// Fails if the bytes were written by a newer version or are not a valid entry.
     pub fn take_body(&self) -> Result<Body, CodecError> {
         let decoded = self.0.decoded.lock().expect("no holder of this lock panics").take();
         decoded.map_or_else(|| codec::decode(Format::ENTRY, &self.0.bytes), Ok)
@@ -163,7 +164,7 @@ impl<'de> Deserialize<'de> for Payload {
     }
 }
 
-/// The result of applying an entry: one answer for each request in it.
+/// The result of applying an entry: one response per request.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Answers(pub Vec<Answer>);
 
@@ -173,7 +174,7 @@ impl fmt::Display for Answers {
     }
 }
 
-/// About how many bytes an entry takes in the log.
+/// The approximate size of an entry in the log, in bytes.
 pub fn entry_bytes(entry: &LogEntry) -> usize {
     const OVERHEAD: usize = 64;
     match &entry.payload {
@@ -182,7 +183,7 @@ pub fn entry_bytes(entry: &LogEntry) -> usize {
     }
 }
 
-/// As [`entry_bytes`], but on disk, where a write fills whole blocks and may hold only this entry.
+/// Like [`entry_bytes`], but rounded up to full disk blocks, because a write may contain only this entry.
 pub fn entry_disk_bytes(entry: &LogEntry) -> u64 {
     (entry_bytes(entry) as u64).next_multiple_of(Journal::BLOCK_BYTES)
 }

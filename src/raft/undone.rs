@@ -1,5 +1,5 @@
-//! For tests: repairs that a process does without, so that the search for faults is seen to find what each of them ended
-//! (`src/raft/tests/nemesis/known.rs`). `RAFTQ_WITHOUT` names one of them.
+//! Test support for disabling individual bug fixes, to verify that the randomized fault-injection test detects each
+//! original bug (`src/raft/tests/nemesis/known.rs`). `RAFTQ_WITHOUT` selects the fix to disable.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,17 +12,17 @@ pub const VARIABLE: &str = "RAFTQ_WITHOUT";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Repair {
-    /// A node refuses requests that it could write and not read again.
+    /// A node rejects requests that it could write but not read back.
     LimitOfRequests,
-    /// A node votes for a candidate that joined while it was away.
+    /// A node votes for a candidate that joined while the node was down.
     VotesForNewMembers,
-    /// Each restore of a backup begins with other numbers.
+    /// Each restore of a backup starts with different job and lease IDs.
     NumbersOfRestores,
-    /// The clock of a member that is down still counts.
+    /// The last known clock of a member that is down still takes part in the comparison.
     ClocksOfSilentMembers,
-    /// Entries get the right time, whatever the leader's clock shows.
+    /// Entries are stamped with the agreed time, regardless of the leader's clock.
     StampsOfWrongClocks,
-    /// Only voters get the lead.
+    /// Leadership is transferred only to voters.
     TransfersToVoters,
 }
 
@@ -36,7 +36,7 @@ impl Repair {
         Self::TransfersToVoters,
     ];
 
-    /// What this process does without.
+    /// The fix that is disabled in this process, if any.
     pub fn undone() -> Option<Self> {
         static UNDONE: LazyLock<Option<Repair>> = LazyLock::new(|| {
             let name = std::env::var(VARIABLE).ok()?;
@@ -51,7 +51,7 @@ impl Repair {
     }
 }
 
-/// Refuses an entry that was too large to be read.
+/// Reproduces the bug that made very large entries unreadable.
 pub fn check_entry(bytes: &[u8]) -> Result<(), CodecError> {
     const READABLE: usize = 64 << 20;
     match Repair::LimitOfRequests.is_undone() && bytes.len() > READABLE {
@@ -60,14 +60,15 @@ pub fn check_entry(bytes: &[u8]) -> Result<(), CodecError> {
     }
 }
 
-/// Who got no vote: nodes that the newest membership in the asked node's log does not name. What is committed there is no
-/// measure, because a node that has just started does not know it yet.
+/// Reproduces the bug that denied votes to nodes missing from the newest membership in the voter's log. The committed
+/// membership cannot be used, because a node that has just started does not know it yet.
 pub fn is_stranger(membership: &StoredMembership, candidate: u64) -> bool {
     let mut members = membership.membership().nodes().map(|(id, _)| *id).peekable();
     Repair::VotesForNewMembers.is_undone() && members.peek().is_some() && members.all(|id| id != candidate)
 }
 
-/// What counted as the right time: the later one of two clocks, if two members answered.
+/// Reproduces the bug that used the median of only the responding members' clocks, which is the later clock if two
+/// members responded.
 pub fn middle_clock(members: &BTreeMap<u64, i64>, answered: &BTreeSet<u64>) -> Option<i64> {
     let heard = members.iter().filter(|(id, _)| Repair::ClocksOfSilentMembers.is_undone() && answered.contains(id));
     let mut clocks: Vec<i64> = heard.map(|(_, clock)| *clock).collect();

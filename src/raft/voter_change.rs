@@ -1,13 +1,13 @@
-//! How an unfinished change of the voters, and a missing majority, are explained to users.
+//! User-facing explanations of an unfinished voter change and of a missing majority.
 
 use std::{collections::BTreeSet, fmt};
 
-/// A change of the voters that is not finished. Until it is, each entry needs a majority of both lists.
+/// A voter change in progress. Until it completes, each entry needs a majority of both voter sets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VoterChange {
     pub from: BTreeSet<u64>,
     pub to: BTreeSet<u64>,
-    /// Voters that do not answer, from each list without a majority that answers. Only the leader knows them.
+    /// The unreachable voters of each set that has no reachable majority. Only the leader knows them.
     pub waits_for: BTreeSet<u64>,
 }
 
@@ -43,14 +43,14 @@ impl fmt::Display for Named<'_> {
     }
 }
 
-/// Explains which voters lack a majority, and what to do about it.
+/// Explains which voters are missing for a majority, and what the operator can do.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Shortage {
     /// The voter that was to be removed.
     pub without: Option<u64>,
     pub answering: BTreeSet<u64>,
     pub silent: BTreeSet<u64>,
-    /// The one silent voter, if the cluster can remove that one now instead.
+    /// The only unreachable voter, if the cluster could remove that voter instead.
     pub instead: Option<u64>,
 }
 

@@ -1,16 +1,17 @@
-//! What time it is, if the members' wall clocks differ. What wall time triggers cannot be undone (docs/operations.md, A
-//! clock is wrong).
+//! Determines the time when the members' wall clocks disagree. Actions triggered by wall time cannot be undone
+//! (docs/operations.md, A clock is wrong).
 //!
-//! Every node compares its clock with the other members', a leader once a second. The right time is what more than half
-//! of the voters show. A voter that is silent counts with what it showed last, so a wrong clock wins nothing when others
-//! go down. Each clock is kept as its difference to this node's monotonic clock, which never jumps.
+//! Every node compares its clock with the other members' clocks, and the leader does so once per second. The agreed
+//! time is the time that a majority of the voters reports. An unreachable voter is represented by its last reading, so
+//! a wrong clock gains no weight when other voters go down. Each clock is stored as an offset from this node's
+//! monotonic clock, which never jumps.
 //!
-//! - [`Clock::wall_ms`] shows the right time from then on, also if this node's own clock is wrong. So entries are stamped
-//!   with it, and tokens end by it.
-//! - A leader whose own clock is wrong, or that doesn't know the right time, triggers nothing by it
+//! - After a comparison, [`Clock::wall_ms`] returns the agreed time, even if this node's own clock is wrong. Entry
+//!   timestamps and token expiration use that time.
+//! - A leader suspends actions triggered by wall time if its own clock is wrong or the agreed time is unknown
 //!   ([`WallClock::is_off`]).
-//! - Time does not go back within the log ([`WallClock::next_stamp`]). A job whose end is stamped with a day long past
-//!   would be deleted as soon as the clocks are right.
+//! - Timestamps in the log are protected from going backward ([`WallClock::next_stamp`]). A job whose finish time is
+//!   far in the past would be deleted as soon as the clocks are corrected.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,29 +20,29 @@ use std::{
 
 use crate::clock::{Clock, OFF_MS};
 
-/// A machine without a battery for its clock starts in the past, until NTP has set it. So for this long after its start
-/// a node believes the log, if all clocks are behind it.
+/// A machine without a clock battery boots with a time in the past until NTP sets its clock. For this long after
+/// startup, a node therefore trusts the log if all clocks are behind it.
 const SETTLING_TIME: Duration = Duration::from_secs(300);
 
-/// The clocks of the members, each minus this node's monotonic clock, in milliseconds.
+/// The members' clocks, as offsets in milliseconds from this node's monotonic clock.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WallClock {
-    /// What each member showed when it last answered.
+    /// Each member's most recent reading.
     members: BTreeMap<u64, i64>,
-    /// Who has answered this time.
+    /// The members that responded in the latest comparison.
     answered: BTreeSet<u64>,
     voters: BTreeSet<u64>,
-    /// What more than half of the voters show now, and what they last agreed on.
+    /// The time that a majority of the voters reports now, and the last time that a majority agreed on.
     majority: Option<i64>,
     agreed: Option<i64>,
-    /// The time to go by.
+    /// The time that this node uses.
     time: i64,
-    /// Most clocks were set while this node ran, so somebody has corrected them.
+    /// Whether the majority's time jumped while this node was running, which indicates that the clocks were corrected.
     was_set: bool,
 }
 
 impl WallClock {
-    /// Adds the answers of the members to what is known. `logged` is the newest stamp in the log.
+    /// Merges the members' responses into the known readings. `logged` is the newest timestamp in the log.
     pub fn compare(&self, answers: BTreeMap<u64, i64>, voters: BTreeSet<u64>, own: i64, logged: i64) -> Self {
         let (mut members, answered) = (self.members.clone(), answers.keys().copied().collect());
         members.extend(answers);
@@ -55,7 +56,7 @@ impl WallClock {
         Self { members, answered, voters, majority, agreed, time, was_set }
     }
 
-    /// Whether more than half of the voters have said what their clocks show.
+    /// Whether a majority of the voters has reported a clock reading.
     pub fn is_known(&self) -> bool {
         let known = self.voters.iter().filter(|id| self.members.contains_key(id)).count();
         known * 2 > self.voters.len()
@@ -66,21 +67,22 @@ impl WallClock {
         self.majority.is_none_or(|majority| is_far(majority, clock.own_ahead_ms()))
     }
 
-    /// The right time, minus this node's monotonic clock.
+    /// The agreed time, as an offset from this node's monotonic clock.
     pub fn time(&self) -> i64 {
         self.time
     }
 
-    /// How far the clock of each member that answers is ahead of the right time, in milliseconds.
+    /// How far each responding member's clock is ahead of the agreed time, in milliseconds.
     pub fn ahead_ms(&self) -> BTreeMap<u64, i64> {
         let answered = self.members.iter().filter(|(id, _)| self.answered.contains(id));
         answered.map(|(&id, clock)| (id, clock.saturating_sub(self.time))).collect()
     }
 
-    /// The stamp of the next entry, at `now`, `since_ms` after one with the stamp `last`. `uptime` is this node's.
+    /// Returns the timestamp for an entry created at `now`. The previous entry was stamped `last`, `since_ms` ago.
+    /// `uptime` is this node's uptime.
     pub fn next_stamp(&self, now: u64, (last, since_ms): (u64, u64), uptime: Duration) -> u64 {
         match last.saturating_sub(now) {
-            // As much as two clocks may differ that both count as right.
+            // This is the largest possible difference between two clocks that are both considered correct.
             back if back <= 2 * OFF_MS => now.max(last),
             _ if self.was_set || uptime >= SETTLING_TIME => now,
             _ => last + since_ms,
@@ -92,7 +94,7 @@ fn is_far(one: i64, other: i64) -> bool {
     one.abs_diff(other) > OFF_MS
 }
 
-/// The middle one of those clocks that agree with more than half of the voters.
+/// The median of the clocks that agree with a majority of the voters.
 fn majority(clocks: &[i64], voters: usize) -> Option<i64> {
     let agreeing = |clock: i64| clocks.iter().filter(|other| !is_far(**other, clock)).count();
     let mut right: Vec<i64> = clocks.iter().copied().filter(|clock| agreeing(*clock) * 2 > voters).collect();
@@ -100,8 +102,8 @@ fn majority(clocks: &[i64], voters: usize) -> Option<i64> {
     right.get(right.len() / 2).copied()
 }
 
-/// What to go by if no majority ever agreed: a clock that is behind the log is wrong, and of the others the one closest
-/// to the log is the likeliest.
+/// Picks a clock if no majority has ever agreed. A clock that is behind the log is wrong. Of the remaining clocks, the
+/// closest to the log is the most likely to be correct.
 fn likeliest(clocks: &[i64], own: i64, logged: i64) -> i64 {
     let possible = clocks.iter().copied().filter(|clock| *clock >= logged || !is_far(*clock, logged));
     possible.min().unwrap_or(own)
@@ -113,7 +115,7 @@ mod tests {
 
     const HOUR: i64 = 3_600_000;
 
-    /// The clocks of voters 1, 2, …; `None` for those that never answered.
+    /// Compares the clocks of voters 1, 2, and so on. `None` represents a voter that never responded.
     fn compared(known: &WallClock, clocks: &[Option<i64>], logged: i64) -> WallClock {
         let answers = (1..).zip(clocks).filter_map(|(id, clock)| Some((id, (*clock)?))).collect();
         known.compare(answers, (1..=clocks.len() as u64).collect(), clocks[0].expect("the own one"), logged)
@@ -123,7 +125,7 @@ mod tests {
         known.is_off(&Clock::manual(u64::try_from(own + 10 * HOUR).expect("after 1970")))
     }
 
-    /// Clocks are relative to 10 h after 1970, which is right.
+    /// Clocks are relative to the correct time, which is 10 hours after the Unix epoch.
     #[track_caller]
     fn check(clocks: &[Option<i64>], logged: i64, off: bool, time: i64) {
         let clocks: Vec<_> = clocks.iter().map(|clock| clock.map(|clock| clock + 10 * HOUR)).collect();
