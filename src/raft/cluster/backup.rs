@@ -1,4 +1,4 @@
-//! Makes and checks backups. A backup is a snapshot file outside its node, in the format of
+//! Creates and verifies backups. A backup is a snapshot file stored outside its node, in the format of
 //! [`crate::raft::snapshot::file`].
 //!
 //! [`examine`] reads a backup to its end without a store. It checks the frames, the checksums, every row, and the
@@ -85,10 +85,10 @@ pub enum BackupError {
     Io(#[from] io::Error),
 }
 
-/// Reads a backup to its end and returns what it holds. `progress` is called with the bytes of each row.
+/// Reads an entire backup and summarizes its contents. Calls `progress` with the size of each row.
 ///
 /// # Errors
-/// The file is no backup, is incomplete or damaged, or its rows contradict each other.
+/// The file is not a backup, is incomplete or corrupt, or its rows contradict each other.
 pub fn examine(path: &Path, progress: &mut dyn FnMut(u64)) -> Result<BackupSummary, SnapshotError> {
     examine_stream(File::open(path)?, progress)
 }
@@ -124,7 +124,7 @@ pub fn examine_stream(input: impl Read, progress: &mut dyn FnMut(u64)) -> Result
 #[derive(Default)]
 struct Held {
     rows: BTreeMap<RowKey, Row>,
-    /// The position of the rows, as stored beside them.
+    /// The encoded applied position, which is stored with the rows.
     applied: Vec<u8>,
 }
 
@@ -134,7 +134,7 @@ struct Counts {
     /// Live jobs without a row of their own, which are made from their specs. The rows that list them come before the
     /// specs.
     from_specs: Spans,
-    /// Live jobs that wait for others.
+    /// Live jobs that wait for dependencies.
     waiting: Spans,
     ended: u64,
     archived: u64,

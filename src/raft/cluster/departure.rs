@@ -1,11 +1,12 @@
-//! Copies the output of commands that a member would take along, before it is removed or replaced.
+//! Copies command output off a member before that member is removed or replaced.
 //!
 //! ```text
 //!   leader ──► all members: node 3 goes ──► what would then be on one member only? ──► copy it to another
 //! ```
 //!
-//! So node 3 gives away what it alone has, and waits for that. The others copy what they share with it, as far as they come
-//! until then: they stay, and go on afterwards.
+//! The departing member (node 3) copies the output that only it has, and the leader waits for the result. The remaining
+//! members copy the output that they share with node 3. The leader does not wait for them, because they can continue
+//! afterward.
 
 use std::time::Duration;
 
@@ -19,17 +20,17 @@ use crate::raft::{
     peer::message::{Departure, SingleOutputs, Topic},
 };
 
-/// If no member takes an output, when to ask them again: perhaps one only starts.
+/// The retry delay when no member accepts a copy. A member may still be starting.
 const COPY_AGAIN: Duration = Duration::from_millis(500);
-/// How long after its time a member may answer.
+/// How long the leader waits for a response after the member's time for copying has expired.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl NodeCore {
-    /// Has the members copy what would go with member `leaving`, for half of the time that is left. Returns what the operator
-    /// should know of output that stays behind.
+    /// Tells the members to copy the output that would be lost with member `leaving`, within half of the remaining
+    /// time. Returns a warning for the operator if output is left behind.
     ///
     /// # Errors
-    /// There was too little time. A repeated call goes on where this one stopped.
+    /// The time was too short. A retry resumes where this call stopped.
     pub(in crate::raft) async fn save_outputs(&self, leaving: u64, deadline: Instant) -> Outcome<Option<String>> {
         if !self.answers(leaving).await {
             return Ok(Some(left_behind(leaving, "does not answer")));
@@ -38,7 +39,7 @@ impl NodeCore {
         let departure = Departure { leaving, within_ms: within.as_millis() as u64 };
         let membership = self.membership();
         let asking = membership.membership().nodes().map(|(&id, member)| async move {
-            // One that is frozen would only cost time.
+            // Skip a frozen member, which would only delay the removal.
             if !self.answers(id).await {
                 return (id, None);
             }

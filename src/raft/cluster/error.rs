@@ -1,4 +1,4 @@
-//! Why a change of the members is refused, or has not finished.
+//! Errors for membership changes that were rejected or have not finished.
 
 use std::collections::BTreeSet;
 

@@ -1,4 +1,4 @@
-//! Keeps a cluster from becoming open to everybody by accident.
+//! Prevents a cluster from being exposed to the network by accident.
 //!
 //! Anyone who can reach a node can run commands on it. A node is *open* if other machines can reach it and its ports do
 //! not require TLS. The operator must consent with `--insecure` before an open node forms a cluster, and before a
@@ -35,7 +35,7 @@ pub enum ExposureError {
 }
 
 impl NodeCore {
-    /// An address that other machines reach, if nothing protects this node.
+    /// This node's externally reachable address, if it has one and does not require TLS.
     pub fn open_address(&self) -> Option<&str> {
         self.options.exposure.address.as_deref().filter(|_| !self.options.tls.require_tls())
     }

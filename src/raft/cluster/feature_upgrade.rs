@@ -1,12 +1,13 @@
-//! Decides when the leader raises the feature level. [`crate::queue::feature_level`] says what each level means.
+//! Decides when the leader raises the feature level. [`crate::queue::feature_level`] describes each level.
 //!
-//! The replicated position holds the level that is in force. The leader raises it by an entry once every member,
-//! learners included, has reported that it knows the next level. A member that does not answer is waited for. A node
-//! that meets a level beyond its own cannot interpret what follows, and stops with its data kept.
+//! The active level is part of the replicated position. The leader raises it with a log entry once every member,
+//! including learners, has reported support for the new level. An unreachable member delays the upgrade. A node that
+//! encounters an unsupported level cannot interpret the entries that follow, so it stops and keeps its data.
 //!
-//! A node may hold the level: it then reports that it knows no more than its operator allows, so leaders of every
-//! version wait for it. What the node itself can read stays the same. Rejected: a command in the log. The last release
-//! could not read it, and the way back to that release is what the hold is for.
+//! An operator can pin (hold) the level on a node. The node then reports at most the pinned level, so leaders of every
+//! version wait for it. Pinning does not change what the node can read. A command in the log was rejected as an
+//! alternative: the previous release could not read it, and the purpose of pinning is to allow a rollback to that
+//! release.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -41,11 +42,11 @@ impl LevelReply {
     }
 }
 
-/// What this node's hold does.
+/// The effect of the feature level pin on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OwnHold {
     Holds(FeatureLevel),
-    /// The cluster was beyond that level already.
+    /// The cluster was already past the pinned level.
     TooLate(FeatureLevel),
 }
 
@@ -80,18 +81,19 @@ impl NodeCore {
         drop(timeout_at(deadline.min(Instant::now() + BOOTSTRAP_TIMEOUT), chosen).await);
     }
 
-    /// The newest level that every member knows and allows, if it is not in force yet.
+    /// The newest level that every member supports and allows, if that level is not active yet.
     pub(in crate::raft) fn level_to_raise(&self, replies: &BTreeMap<u64, StatusReply>) -> Option<FeatureLevel> {
         let membership = self.membership();
-        // A leader that has replaced itself leads on for a moment, and may not know what its successors do.
+        // A leader that has replaced itself remains the leader briefly, and may not support the same levels as its
+        // successors.
         membership.membership().get_node(&self.options.id)?;
         let known = membership.membership().nodes().map(|(id, _)| Some(replies.get(id)?.knows));
         let known_by_all = known.collect::<Option<Vec<_>>>()?.into_iter().min()?;
         (known_by_all > self.replica.summary().feature_level).then_some(known_by_all)
     }
 
-    /// Asks the members that have just answered how far they let the level rise. What the others said before still
-    /// counts.
+    /// Queries the members in `replies` for the highest level that they allow. The remaining members keep their last
+    /// reported values.
     pub(in crate::raft) async fn ask_levels(&self, replies: &BTreeMap<u64, StatusReply>) {
         let membership = self.membership();
         let members = membership.membership().nodes().filter(|(id, _)| **id != self.options.id);
@@ -99,7 +101,7 @@ impl NodeCore {
         let asking = asking.map(|(id, member, reply)| async move {
             match self.ask((id, member), Topic::Level, &LevelQuestion, ASK_TIMEOUT).await {
                 Ok(level) => Some((id, level)),
-                // Its version does not know the question, and holds nothing.
+                // The member's version supports neither this request nor pinning.
                 Err(CallError::Refused { .. }) => Some((id, LevelReply { knows: reply.knows, max: None })),
                 Err(_) => None,
             }
@@ -122,7 +124,7 @@ impl NodeCore {
         Some(LevelHold { max, nodes, possible })
     }
 
-    /// Says in the log what this node's hold does, whenever that changes.
+    /// Logs the effect of this node's pin whenever it changes.
     pub(in crate::raft) fn tell_own_hold(&self, told: &mut Option<OwnHold>) {
         let in_force = self.replica.summary().feature_level;
         let now = self.options.level_max.get().map(|max| match max < in_force {

@@ -1,19 +1,20 @@
-//! Checks whether this node and the addresses that it knows belong to one cluster.
+//! Checks that this node and its known peers belong to the same cluster.
 //!
-//! A data directory of another cluster opens like any other, but then no node answers this one, because every request
-//! names its cluster. So a node that hears no leader probes the nodes that it knows: the founding members of its
-//! configuration, and the members in its own log.
+//! A data directory from another cluster opens normally, but peers then reject this node's requests, because every
+//! request carries a cluster ID. A node without a leader therefore probes the nodes that it knows: the initial members
+//! in its configuration, and the members in its log.
 //!
 //! ```text
 //!   a node belongs to another cluster          reported in log, /readyz and /v1/cluster: that node may be wrong
 //!   a majority of a list, to the same other    no node at these addresses will ever lead this node: it stops
 //! ```
 //!
-//! A node that has heard a leader since its start is in the right cluster, and this check never stops it.
+//! A node that has had a leader since it started is in the right cluster, and this check never stops it.
 //!
-//! The opposite case is a node with an empty disk, which can't know that it was a member. But the other members call
-//! its address all the time, and name their cluster and the disk that they expect. So an empty node that is the only
-//! founder listens for a while before it forms a cluster. A node that gets such calls never forms one.
+//! The opposite case is a node with an empty disk, which cannot know that it was a member. However, the other members
+//! keep sending requests to its address, with their cluster ID and the disk ID that they expect. An empty node that is
+//! the only initial member therefore listens for a while before it forms a cluster, and does not form one while it
+//! receives such requests.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -34,24 +35,25 @@ use crate::raft::{
 use crate::storage::{ClusterId, Identity};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
-/// How many election timeouts pass without a leader before this node asks others. After a start there is no leader for
-/// a moment.
+/// The number of election timeouts without a leader before this node probes its peers. A short time without a leader is
+/// normal after startup.
 const ELECTIONS_MAX: u32 = 3;
-/// How long a sole founder listens. Members try a member that is down five times a second, and a candidate asks for
-/// votes in each election.
+/// How long a sole initial member listens. Members retry an unreachable peer five times per second, and a candidate
+/// requests votes in every election.
 const LISTEN_TIME: Duration = Duration::from_secs(2);
-/// A debug build with this variable does not listen: its addresses were made up for a test, and no member knows them.
+/// Setting this variable makes a debug build skip listening, because no member knows the addresses that a test
+/// generates.
 const UNKNOWN_TO_ALL: &str = "RAFTQ_TEST_UNKNOWN_TO_ALL";
-/// Members that have not called for so long were stopped, or have removed the member that they looked for.
+/// Members that have sent no request for this long have either stopped or removed the member that they expected.
 const EXPECTED_MAX: Duration = Duration::from_secs(10);
 
-/// By address: the cluster to which the node there belongs.
+/// Maps each peer address to the cluster of the node at that address.
 type Answers = BTreeMap<String, ClusterId>;
 
 impl NodeCore {
-    /// Remembers for which member a request was meant, if this node belongs to no cluster and has another disk.
+    /// Records the intended recipient of a request, if this node belongs to no cluster and has a different disk.
     pub(in crate::raft) fn note_caller(&self, own: &Identity, envelope: &Envelope, topic: Topic) {
-        // The inviting node may name a disk that has been wiped since, and its cluster may not exist yet.
+        // An invitation can refer to a disk that has since been wiped, and its cluster may not exist yet.
         if topic == Topic::Invite {
             return;
         }
@@ -66,7 +68,7 @@ impl NodeCore {
         }
     }
 
-    /// Stops this node if members look for its own id with another disk: then its disk was wiped.
+    /// Stops this node if members expect its ID with a different disk, which means that its disk was wiped.
     pub(in crate::raft) fn stop_if_wiped(&self) {
         let is_missed = self.expected_member.borrow().as_ref().is_some_and(|member| member.node == self.options.id);
         if let Some(error) = self.other_member_expected().filter(|_| is_missed) {
@@ -74,7 +76,7 @@ impl NodeCore {
         }
     }
 
-    /// Why this node must not form a cluster, if members of another cluster look for a member at its address.
+    /// Returns the error that prevents forming a cluster, if an existing cluster expects a member at this address.
     pub(in crate::raft) fn other_member_expected(&self) -> Option<MembershipError> {
         let member = self.expected_member.borrow().clone().filter(|member| member.at.elapsed() < EXPECTED_MAX);
         let ExpectedMember { cluster, node, disk, .. } = member?;
@@ -93,14 +95,14 @@ impl NodeCore {
         )))
     }
 
-    /// Waits until a sole founder has listened long enough. Fails if members of a cluster look for a member at its
-    /// address.
+    /// Waits until a sole initial member has listened long enough. Fails if an existing cluster expects a member at
+    /// this address.
     pub(in crate::raft) async fn must_not_be_expected(&self) -> Outcome<()> {
         let is_unknown = cfg!(debug_assertions) && std::env::var_os(UNKNOWN_TO_ALL).is_some();
         if self.options.founders.len() == 1 && !self.options.raft.is_alone && !is_unknown {
             let listen = LISTEN_TIME.max(Duration::from_millis(self.options.raft.timers.election_max_ms * 2));
             let mut calls = self.expected_member.subscribe();
-            // An error means that the time has passed without a call.
+            // A timeout means that no request arrived.
             drop(timeout_at(self.opened + listen, calls.wait_for(Option::is_some)).await);
         }
         self.other_member_expected().map_or(Ok(()), Err)

@@ -1,8 +1,8 @@
-//! What nodes tell each other about their processes, and what follows from it.
+//! Exchanges process information between nodes to detect cloned, moved and recovered members.
 //!
-//! Every request names a node, its disk and its cluster, and a copy of a node's machine has all three. With both, the
-//! node would vote twice. But each process draws a number when it starts. So a node asks who answers at its own
-//! addresses, and asks the members whom they reach there:
+//! Every request identifies a node, its disk and its cluster, but a clone of a node's machine has the same three IDs.
+//! If both ran, the node would vote twice. Each process therefore picks an incarnation number at startup. A node checks
+//! which process responds at its own addresses, and has the members check which process they reach there:
 //!
 //! ```text
 //!   this process                            all is well
@@ -10,14 +10,15 @@
 //!   nobody, or another node                 reported in /v1/cluster and /v1/health
 //! ```
 //!
-//! A member that answers at another address than its entry in the membership was moved. Each node follows it there at
-//! once, and the leader corrects the entry. Without that, two healthy nodes may never find each other.
+//! A member that responds at a different address than the one in the membership has moved. Each node switches to the
+//! new address immediately, and the leader updates the membership. Otherwise, two healthy nodes might never find each
+//! other.
 //!
 //! A member that responds with its known disk but another cluster ID was recovered. Its former peers stop when they
-//! learn this, because two of them could otherwise serve clients and run the same jobs beside the new cluster.
+//! learn this, because two of them could otherwise serve clients and run the same jobs as the new cluster.
 //!
-//! Members with shorter timers elect a new leader earlier than this one would. So a leader trusts the shortest
-//! ([`Known::leader_lease_ms`](crate::raft::introductions::Known::leader_lease_ms)).
+//! Members with shorter election timeouts elect a new leader earlier than this node would, so a leader bases its lease
+//! on the shortest timeout ([`Known::leader_lease_ms`](crate::raft::introductions::Known::leader_lease_ms)).
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -41,13 +42,13 @@ use crate::storage::disk_room;
 const SEEKING: Duration = Duration::from_millis(100);
 const LEADING: Duration = Duration::from_secs(1);
 const FOLLOWING: Duration = Duration::from_secs(5);
-/// Longer than it takes to connect, because the other node looks at an address as well.
+/// Longer than the connection timeout, because the peer also probes an address before it responds.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
 const LOOK_TIMEOUT: Duration = Duration::from_millis(1_500);
-/// How long a copy that leads waits for another node to take over.
+/// How long a clone that is the leader waits for the leadership transfer.
 const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A member takes the last process of a node for its leader for a while after that has ended.
+/// Members still regard a node's previous process as their leader for a while after that process has exited.
 const LEADS_ELSEWHERE_AFTER: Duration = Duration::from_secs(10);
 
 impl NodeCore {
@@ -66,29 +67,29 @@ impl NodeCore {
                 Some(leader) if leader.id == self.options.id => LEADING,
                 Some(_) => FOLLOWING,
             };
-            // An error means that the time has passed without a change.
+            // A timeout means that leadership has not changed.
             drop(timeout(pause, leadership.changed()).await);
-            // A change comes with several others.
+            // Leadership changes arrive in bursts.
             sleep(SEEKING).await;
         }
     }
 
-    /// How long this leader may believe in itself after a majority has answered.
+    /// How long this node can assume that it is the leader after an acknowledgment from a majority.
     pub(in crate::raft) fn leader_lease_ms(&self) -> u64 {
         self.introductions.lock().leader_lease_ms(self.options.raft.timers, &self.voters())
     }
 
-    /// Whether members expect heartbeats more often than this node's own timers send them.
+    /// Whether some members expect more frequent heartbeats than this node is configured to send.
     pub(in crate::raft) fn hears_shorter_timers(&self) -> bool {
         self.leader_lease_ms() < self.options.raft.timers.election_max_ms
     }
 
-    /// What a person should know about how the nodes are set up. Only the leader asks all of them.
+    /// Warnings for the operator about the nodes' configuration. Only a leader regularly queries all members.
     pub(in crate::raft) fn remarks(&self) -> Vec<String> {
         self.introductions.lock().remarks.clone()
     }
 
-    /// Why this node has no leader, if another process with its disk leads the others.
+    /// Explains why this node has no leader, if the members follow another process that has this node's disk.
     pub(in crate::raft) fn leads_elsewhere(&self) -> Option<String> {
         let elsewhere = self.introductions.lock().leads_elsewhere.clone();
         let (_, from) = elsewhere.filter(|(since, _)| since.elapsed() >= LEADS_ELSEWHERE_AFTER)?;
@@ -99,7 +100,7 @@ impl NodeCore {
         ))
     }
 
-    /// Answers a node that introduces itself.
+    /// Handles an introduction from another node.
     pub(in crate::raft) async fn introduced(&self, Introduce { sender, look }: Introduce) -> Introduced {
         let found = match look {
             Look::Nowhere => None,
@@ -124,7 +125,7 @@ impl NodeCore {
         Found { address, membership, who }
     }
 
-    /// Whom the node at `peer` finds at an address.
+    /// Introduces this node to `peer`, which reports the process that it finds at the address that `look` selects.
     pub(in crate::raft) async fn introduce(&self, peer: &str, look: Look) -> Result<Introduced, CallError> {
         let question = Introduce { sender: self.introduction(), look };
         let line = self.peers.line(peer, Purpose::Service);
@@ -145,7 +146,7 @@ impl NodeCore {
         }
     }
 
-    /// The entry of another member in the membership.
+    /// The membership record of `who`, if `who` is another member of this cluster.
     fn other_member(&self, who: &Introduction) -> Option<Member> {
         let membership = self.membership();
         let member = membership.membership().get_node(&who.node)?;
@@ -153,7 +154,7 @@ impl NodeCore {
         is_it.then(|| member.clone())
     }
 
-    /// Remembers a member's process, and follows a member that was moved.
+    /// Records a member's process, and switches to its new address if it has moved.
     async fn note(&self, who: &Introduction) {
         let Some(member) = self.other_member(who) else { return };
         self.introductions.lock().members.insert(who.node, who.clone());
@@ -164,7 +165,8 @@ impl NodeCore {
         }
     }
 
-    /// Whether the process answers at its new address, and no other one with the same disk at the old address.
+    /// Whether the process responds at its new address, and no other process with the same disk responds at the old
+    /// address.
     async fn has_moved(&self, member: &Member, who: &Introduction) -> bool {
         let (old, new) = tokio::join!(self.found_at(member.peer.clone(), None), self.found_at(who.peer.clone(), None));
         let stays = old.who.is_ok_and(|old| old.disk == who.disk && old.process != who.process);
@@ -191,8 +193,7 @@ impl NodeCore {
         }
     }
 
-    /// Introduces this node to all members. Returns what is remarkable, or where another process with
-    /// this node's disk answers.
+    /// Introduces this node to all members and returns warnings. The error is the address of a clone of this node.
     async fn ask_members(&self) -> Result<Vec<String>, String> {
         let membership = self.membership();
         let others = membership.membership().nodes().filter(|(id, _)| **id != self.options.id);
@@ -235,20 +236,19 @@ impl NodeCore {
         *known = at.map(|at| (known.as_ref().map_or_else(Instant::now, |(since, _)| *since), at));
     }
 
-    /// Looks who answers at the addresses at which the members look for this node. An error is an address where another
-    /// process with this node's disk does.
+    /// Probes this node's recorded and configured peer addresses. The error is the address of a clone of this node.
     async fn look_at_own_addresses(&self) -> Result<(), String> {
         let listed = self.membership().membership().get_node(&self.options.id).map(|member| member.peer.clone());
         let addresses: BTreeSet<String> = listed.into_iter().chain([self.options.peer.clone()]).collect();
         for address in addresses {
             let is_double = match timeout(LOOK_TIMEOUT, self.introduce(&address, Look::Nowhere)).await {
                 Ok(Ok(answer)) => self.is_double(&answer.receiver),
-                // This process knows the question, so the one there is of an older version.
+                // This process supports the request, so a rejection comes from another process with an older version.
                 Ok(Err(CallError::Refused { .. })) => {
                     let there = self.probe(&address, LOOK_TIMEOUT).await;
                     there.is_ok_and(|there| there.disk == self.identity().disk)
                 }
-                // A node may not reach its own address from inside.
+                // A node cannot always reach its own external address.
                 Ok(Err(_)) | Err(_) => false,
             };
             if is_double {
@@ -258,11 +258,11 @@ impl NodeCore {
         Ok(())
     }
 
-    /// What follows from whom member `id` has found where it looks for this node. An error is an address where another
-    /// process with this node's disk answers.
+    /// Evaluates what member `id` found at this node's address, and returns a warning if needed. The error is the
+    /// address of a clone of this node.
     fn judge(&self, id: u64, found: Option<Found>) -> Result<Option<String>, String> {
         let Some(found) = found else { return Ok(None) };
-        // The entry of a member that lags may be older than a move.
+        // A lagging member may still have the address from before a move.
         let is_current = found.membership >= self.membership().log_id().index();
         let own = self.options.id;
         match &found.who {
@@ -283,8 +283,8 @@ impl NodeCore {
         who.disk == own.disk && who.cluster == own.cluster && who.process != self.incarnation
     }
 
-    /// Stops this node, because the members reach another process with its disk. What a majority has acknowledged to
-    /// this one must not be lost, so another member leads first.
+    /// Stops this node because the members reach another process with its disk. A leader transfers leadership first, so
+    /// that the entries that a majority has acknowledged are not lost.
     async fn yield_to(&self, at: String) {
         self.raft.runtime_config().elect(false);
         if self.leading().is_some() {
@@ -302,7 +302,7 @@ impl NodeCore {
         });
     }
 
-    /// Records the addresses of members that were moved, this leader among them.
+    /// Records the new addresses of members that have moved, including this leader.
     async fn correct_addresses(self: &Arc<Self>) {
         let membership = self.membership();
         let known = self.introductions.lock().members.clone();
@@ -320,7 +320,7 @@ impl NodeCore {
         }
     }
 
-    /// Whether all members that answer reach member `id` at a new address.
+    /// Whether every responding member can reach member `id` at its new address.
     async fn is_reached_by_all(&self, id: u64, peer: &str) -> bool {
         let membership = self.membership();
         let others = membership.membership().nodes().filter(|(other, _)| **other != id && **other != self.options.id);
@@ -346,7 +346,7 @@ impl NodeCore {
         ))
     }
 
-    /// Addresses by which each machine reaches itself, in a cluster on several machines.
+    /// Warnings about loopback addresses in a cluster that spans several machines.
     fn loopbacks(&self) -> Vec<String> {
         let membership = self.membership();
         let members = || membership.membership().nodes();
@@ -363,7 +363,7 @@ impl NodeCore {
         members().filter_map(of).collect()
     }
 
-    /// Members whose disks have room for few more files, however many bytes are free.
+    /// Warnings about members that are running out of inodes, regardless of how many bytes are free.
     fn short_of_files(&self) -> Vec<String> {
         let members = self.introductions.lock().members.clone();
         let disks = self.disks.borrow().clone();

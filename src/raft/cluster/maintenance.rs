@@ -1,5 +1,5 @@
-//! What each node checks by itself at short intervals: whether Raft makes progress, whether a snapshot or a purge of
-//! the log is due, and, as leader, the members' state hashes, clocks and disk space.
+//! Periodic checks that run on every node: whether Raft is making progress, and whether a snapshot or log purge is due.
+//! The leader also checks the members' state hashes, clocks and disk space.
 
 use std::{
     collections::BTreeMap,
@@ -26,25 +26,25 @@ use crate::raft::{
 use crate::storage::DiskSpace;
 
 const TICK: Duration = Duration::from_millis(100);
-/// How often the leader asks the members for their status.
+/// How often the leader requests the members' status.
 const STATUS_INTERVAL: Duration = Duration::from_secs(1);
-/// How often the others do, for the members' clocks.
+/// How often other nodes request the members' status to compare clocks.
 const CLOCKS_INTERVAL: Duration = Duration::from_secs(5);
 const STATUS_TIMEOUT: Duration = Duration::from_millis(800);
-/// Listings step over the rows of ended jobs that were archived or deleted, until the store is flushed and compacted.
-/// This many such rows are a reason for a snapshot, which flushes the store, if the last one was
-/// [`DELETED_ROWS_INTERVAL`] ago. With five times as many, every page took 20 ms.
+/// List queries must skip the rows of archived and deleted jobs until the store is flushed and compacted. This many
+/// deleted rows trigger a snapshot, which flushes the store, at most once per [`DELETED_ROWS_INTERVAL`]. With five
+/// times as many rows, every page took 20 ms.
 pub(in crate::raft) const DELETED_ROWS_MAX: u64 = 20_000;
 const DELETED_ROWS_INTERVAL: Duration = Duration::from_secs(5);
-/// When disk space is short, a snapshot is due this long after the last one: deleted rows free space only after a
-/// flush. A flush takes space as well.
+/// The snapshot interval when disk space is low. Deleted rows free space only after a flush, but a flush also needs
+/// space.
 const LOW_SPACE_INTERVAL: Duration = Duration::from_secs(5);
 /// While a follower catches up, the log may grow to this many times `log_keep_bytes`.
 const CATCH_UP_FACTOR: u64 = 8;
-/// A follower that has not answered for so long does not count as catching up.
+/// A follower that has not responded for this long is no longer considered to be catching up.
 const SILENCE_MAX: Duration = Duration::from_secs(10);
 
-/// What the task remembers between its rounds.
+/// The state of the maintenance task.
 pub struct Maintenance {
     core: Arc<NodeCore>,
     last_snapshot: Instant,
@@ -59,7 +59,7 @@ pub struct Maintenance {
     next_rows: Place,
     was_member: bool,
     stall: StallCheck,
-    /// What the log says about this node's hold of the feature level.
+    /// The last logged state of this node's feature level pin.
     told_hold: Option<OwnHold>,
 }
 
@@ -103,7 +103,7 @@ impl Maintenance {
         }
     }
 
-    /// Stops the node if Raft has ended by itself, or if a committed membership does not include this node.
+    /// Stops the node if Raft has terminated, or if a committed membership no longer includes this node.
     async fn check_raft(&mut self) {
         let metrics = self.core.metrics();
         if let Err(error) = &metrics.running_state {
@@ -112,7 +112,7 @@ impl Maintenance {
         let member = metrics.committed_membership_config.membership().get_node(&self.core.options.id).is_some();
         if self.was_member && !member {
             let core = Arc::clone(&self.core);
-            // If that task fails nothing more can be done, and the node stops all the same.
+            // The node stops even if this task fails, because there is no other remedy.
             drop(tokio::task::spawn_blocking(move || core.retire()).await);
             self.core.stop.because(StopReason::Removed);
         }
@@ -132,7 +132,7 @@ impl Maintenance {
                 && disk.space() != DiskState::Plenty
                 && bytes < disk.free / 4
         };
-        // What was left out of an entry must not be done by a later version, so the entry has to go.
+        // A later version must not replay an entry of which a part was skipped. A snapshot allows purging that entry.
         let left_out_at = core.replica.left_out_at.load(Ordering::Relaxed);
         let covers_left_out = core.snapshots.flushed().is_some_and(|flushed| flushed.index >= left_out_at);
         if bytes >= options.snapshot_bytes
@@ -146,7 +146,7 @@ impl Maintenance {
         }
     }
 
-    /// Purges the log behind the last snapshot, except for entries that a follower may still need.
+    /// Purges the log up to the last snapshot, except for entries that a follower may still need.
     async fn check_log(&mut self) {
         let core = &self.core;
         let Some(upto) = core.purge_limit() else { return };
@@ -159,7 +159,8 @@ impl Maintenance {
         }
     }
 
-    /// Compares the clocks, so that this node knows the time when it has to lead, and when a token ends.
+    /// Compares the members' clocks. A follower needs the correct time to expire tokens, and in case it becomes the
+    /// leader.
     async fn follow(&mut self) {
         let interval = if self.core.wall_clock.borrow().is_known() { CLOCKS_INTERVAL } else { STATUS_INTERVAL };
         if self.core.is_formed() && self.last_clocks.is_none_or(|last| last.elapsed() >= interval) {
@@ -192,12 +193,12 @@ impl Maintenance {
         if self.last_mark.elapsed() >= self.core.options.raft.hash_interval && applied > self.marked_at {
             self.last_mark = Instant::now();
             self.write(Body::HashMark).await;
-            // The mark and its verdict are no reason for another mark.
+            // The mark and verdict entries must not trigger another mark.
             self.marked_at = applied + 2;
         }
     }
 
-    /// Writes the members' hashes at the last mark into the log, once all members that answer have applied it.
+    /// Logs the members' hashes at the last mark, once every responding member has applied that mark.
     async fn compare_hashes(&mut self, replies: &BTreeMap<u64, StatusReply>) {
         let own = replies.get(&self.core.options.id).and_then(|reply| reply.mark);
         let Some((mark, _)) = own.filter(|&(mark, _)| mark > self.compared_mark) else { return };
@@ -208,7 +209,7 @@ impl Maintenance {
         self.write(Body::HashVerdict { mark, hashes }).await;
     }
 
-    /// Compares the next slice of the members' rows, as often as their hashes.
+    /// Compares the next slice of the members' rows, at the same interval as the state hashes.
     async fn compare_rows(&mut self) {
         if self.last_rows.elapsed() < self.core.options.raft.hash_interval {
             return;
@@ -228,8 +229,8 @@ impl Maintenance {
     }
 }
 
-/// The lowest index that a reachable follower has. Each follower comes with the time since its last answer, and its
-/// last index. A follower that needs entries before `first` is left out, because it needs a snapshot in any case.
+/// The lowest last index among reachable followers. Each item is the time since a follower's last response and that
+/// follower's last index. Followers that need entries before `first` are ignored, because they need a snapshot anyway.
 fn lowest_reachable(followers: impl Iterator<Item = (Duration, u64)>, first: u64) -> Option<u64> {
     followers.filter(|&(silent, at)| silent < SILENCE_MAX && at + 1 >= first).map(|(_, at)| at).min()
 }
@@ -271,8 +272,7 @@ impl NodeCore {
         }
     }
 
-    /// The lowest index behind which entries will still be requested, by followers that lag and by receivers of
-    /// snapshots.
+    /// The lowest index after which lagging followers and snapshot receivers still need entries.
     fn needed_after(&self, first: u64) -> Option<u64> {
         let metrics = self.metrics();
         let heard = metrics.heartbeat.iter().flatten().filter_map(|(id, at)| Some((id, at.as_ref()?.elapsed())));
@@ -308,8 +308,8 @@ impl NodeCore {
         }
     }
 
-    /// Finds out what time it is. While this leader's clock is off, nothing that wall time triggers happens
-    /// (docs/operations.md, A clock is wrong).
+    /// Determines the time from the members' clocks. While the leader's clock is wrong, actions triggered by wall time
+    /// are suspended (docs/operations.md, A clock is wrong).
     fn compare_wall_clocks(&self, replies: &BTreeMap<u64, StatusReply>) {
         let clock = &self.options.clock;
         let ahead_ms =

@@ -1,7 +1,7 @@
 //! Forms the cluster, and adds, promotes, removes and replaces members.
 //!
-//! There is one change at a time, and each is committed before the next begins. An id belongs to one disk and is never
-//! given to another: what a member promised to Raft is on its disk.
+//! Changes run one at a time, and each is committed before the next begins. A node ID belongs to one disk and is never
+//! reused, because a member's Raft votes and acknowledged entries are stored on that disk.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -28,17 +28,18 @@ use crate::raft::{
 use crate::storage::ClusterId;
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
-/// The answer of a node that belongs to no cluster.
+/// The problem that a node reports while it belongs to no cluster.
 const UNFORMED: &str = "this node belongs to no cluster yet; form one with raftq cluster init or restore, or add it to one with raftq cluster add";
 const POLL: Duration = Duration::from_millis(50);
-/// A new learner or address is one entry. If no majority is left, nobody commits it.
+/// The timeout for the single entry that adds a learner or changes an address. Without a majority, the entry never
+/// commits.
 const ENTRY_TIMEOUT: Duration = Duration::from_secs(5);
-/// A learner may become a voter once it can fetch, within this time, all entries that were there when it began. As a
-/// voter it then delays commits by no more than that.
+/// A learner can be promoted once it completes a catch-up round within this time. As a voter, it then delays commits by
+/// no more than this.
 const ROUND_MAX: Duration = Duration::from_secs(1);
 
 impl NodeCore {
-    /// Forms the cluster of the founding members, once. All of them must answer and be pristine.
+    /// Bootstraps the cluster from the initial members, all of which must be reachable and pristine.
     pub async fn form(self: &Arc<Self>, if_open: IfOpen) -> Outcome<ClusterId> {
         let _changing = self.changing.try_lock().map_err(|_| MembershipError::Busy)?;
         if self.is_formed() {
@@ -51,10 +52,10 @@ impl NodeCore {
         if begun.is_none() && if_open == IfOpen::Refuse {
             self.must_be_closed()?;
         }
-        // An interrupted formation goes on with the cluster id that it chose.
+        // An interrupted bootstrap resumes with the cluster ID that it chose.
         let cluster = begun.unwrap_or_else(|| ClusterId(rand::random()));
-        // Every node invites the founder with the lowest id first. So if two nodes form a cluster at once, one is
-        // refused before it has changed anything.
+        // Every node invites the member with the lowest ID first. If two nodes bootstrap concurrently, one is therefore
+        // rejected before it has changed anything.
         for (&id, member) in &members {
             self.invite(id, member, Invitation { cluster }).await?;
         }
@@ -63,8 +64,8 @@ impl NodeCore {
         Ok(cluster)
     }
 
-    /// What a node without a cluster does until it belongs to one. It finds out whether its disk was wiped. With
-    /// `form_if_new`, the founder with the lowest id forms the cluster.
+    /// Runs until this node belongs to a cluster, and checks whether its disk was wiped. With `form_if_new`, the
+    /// initial member with the lowest ID bootstraps the cluster.
     pub async fn wait_for_cluster(self: Arc<Self>, form_if_new: bool) {
         let lowest = self.options.founders.iter().map(|founder| founder.id).min();
         let forms = form_if_new && lowest == Some(self.options.id);
@@ -107,7 +108,7 @@ impl NodeCore {
         self.change(ChangeMembers::AddVoterIds(BTreeSet::from([id])), deadline).await
     }
 
-    /// Whether `id` may be removed. The remaining voters must have a majority that answers.
+    /// Checks that `id` can be removed: a majority of the remaining voters must be reachable.
     pub async fn can_remove(&self, id: u64) -> Outcome<()> {
         self.must_know(id)?;
         let mut voters = self.voters();
@@ -120,8 +121,8 @@ impl NodeCore {
         }
     }
 
-    /// Removes a member and tells it. A leader that is to be removed hands over first, and the new leader removes it.
-    /// Returns what the operator should know of output that the member takes along.
+    /// Removes a member and notifies it. To remove itself, the leader transfers leadership and leaves the removal to
+    /// the new leader. Returns a warning for the operator if output is left behind on the member.
     pub async fn remove(self: &Arc<Self>, id: u64, deadline: Instant) -> Outcome<Option<String>> {
         let _changing = self.changing.try_lock().map_err(|_| MembershipError::Busy)?;
         let member = self.must_know(id)?;
@@ -132,7 +133,7 @@ impl NodeCore {
             return Err(MembershipError::NotLeader { leader: self.leader() });
         }
         let left_behind = self.save_outputs(id, deadline).await?;
-        // Another voter may have died meanwhile.
+        // Another voter may have failed while the output was copied.
         self.can_remove(id).await?;
         let ids = BTreeSet::from([id]);
         let votes = self.voters().contains(&id);
@@ -142,8 +143,9 @@ impl NodeCore {
         Ok(left_behind)
     }
 
-    /// Replaces an old member by a new node, in one joint change. The old one need not be alive. A repeated call
-    /// continues where the last one stopped. Returns the new node's id, and the same as [`Self::remove`].
+    /// Replaces a member with a new node in one joint consensus change. The old member does not have to be running. A
+    /// retry resumes where the previous call stopped. Returns the new node's ID and the same warning as
+    /// [`Self::remove`].
     pub async fn replace(
         self: &Arc<Self>,
         old: u64,
@@ -159,7 +161,7 @@ impl NodeCore {
         }
         let member = self.must_know(old)?;
         let new = self.add_learner(id, peer).await?;
-        // The change would remove the old member and add none.
+        // If the new node is already a voter or is the old member, the change would remove a member without adding any.
         let mut voters = self.voters();
         if new == old || voters.contains(&new) {
             return Err(MembershipError::NotPristine { id: new, peer: peer.to_owned() });
@@ -178,7 +180,7 @@ impl NodeCore {
         Ok((new, left_behind))
     }
 
-    /// Whether Raft has a membership. Then this node belongs to a cluster for good.
+    /// Whether Raft has a membership, which means that this node permanently belongs to a cluster.
     pub fn is_formed(&self) -> bool {
         self.membership().membership().nodes().next().is_some()
     }
@@ -207,8 +209,8 @@ impl NodeCore {
         membership.get_node(&id).cloned().ok_or_else(|| MembershipError::Unknown { id, members: members() })
     }
 
-    /// The founders, and the cluster id that they were already invited to, if any. All of them must answer, and none
-    /// may have a membership.
+    /// Returns the initial members, and the cluster ID that they were already invited to, if any. Fails if any of them
+    /// is unreachable or has a membership.
     pub(in crate::raft) async fn unformed_founders(&self) -> Outcome<(BTreeMap<u64, Member>, Option<ClusterId>)> {
         let own = self.identity();
         let (mut members, mut begun) = (BTreeMap::new(), own.cluster);
@@ -261,7 +263,8 @@ impl NodeCore {
         })
     }
 
-    /// Asks the founders whether they know this node's id with another disk. Then this disk was wiped or swapped.
+    /// Checks whether the initial members know this node's ID with another disk, which means that the disk was wiped or
+    /// swapped.
     async fn look_for_old_self(&self) {
         let own = self.identity();
         for founder in self.options.founders.iter().filter(|founder| founder.id != own.node) {
@@ -279,7 +282,7 @@ impl NodeCore {
         let (id, own) = (reply.node, self.identity());
         let member = Member { api: reply.api, peer: reply.peer, disk: reply.disk };
         match self.membership().membership().get_node(&id) {
-            // The caller repeats a request whose answer was lost.
+            // The caller is retrying a request whose response was lost.
             Some(known) if *known == member => return Ok(id),
             Some(known) if known.disk == member.disk => return self.move_member(id, &known.peer, member.clone()).await,
             Some(_) => return Err(MembershipError::IdSpent { id }),
@@ -300,8 +303,8 @@ impl NodeCore {
         Ok(id)
     }
 
-    /// Refuses a new node that finds somebody else, or nobody, at the address of this leader. A node of an older version
-    /// can't say it.
+    /// Rejects a new node that cannot reach this process at the leader's address. Older versions cannot run this check
+    /// and are accepted.
     async fn must_be_reached_from(&self, peer: &str) -> Outcome<()> {
         let own = &self.options.peer;
         let looked = self.introduce(peer, Look::At(own.clone())).await;
@@ -318,7 +321,8 @@ impl NodeCore {
         })
     }
 
-    /// Records the new address of a member whose disk is the same. This leader's own connections go there from now on.
+    /// Records the new address of a member whose disk is unchanged, and redirects this leader's connections to that
+    /// address.
     async fn move_member(&self, id: u64, from: &str, member: Member) -> Outcome<u64> {
         tracing::info!(node = id, from, to = %member.peer, api = %member.api, "a member has moved");
         self.peers.moved(from, &member.peer);
@@ -327,9 +331,9 @@ impl NodeCore {
         Ok(id)
     }
 
-    /// Waits until learner `id` has caught up. In each round it fetches the entries that were there when the round
-    /// began; it has caught up after a short round (Raft dissertation, 4.2.1). The number of missing entries would say
-    /// little: they differ in size, and a snapshot may have to come first.
+    /// Waits until learner `id` has caught up. In each round, the learner fetches the entries that existed when the
+    /// round began, and a short round means that it has caught up (Raft dissertation, 4.2.1). The number of missing
+    /// entries would be a poor measure, because entries vary in size and a snapshot may be needed first.
     pub(in crate::raft) async fn caught_up(&self, id: u64, deadline: Instant) -> Outcome<()> {
         loop {
             let (begun, last) = (Instant::now(), self.metrics().last_log_index);
@@ -363,7 +367,8 @@ impl NodeCore {
     }
 
     async fn change(&self, change: ChangeMembers<u64, Member>, deadline: Instant) -> Outcome<()> {
-        // A leader that has replaced itself leads on for a moment, and Raft does not expect a change from it.
+        // A leader that has replaced itself remains the leader briefly, but Raft does not expect it to propose a
+        // change.
         if self.membership().membership().get_node(&self.options.id).is_none() {
             return Err(MembershipError::NotLeader { leader: None });
         }
@@ -383,7 +388,7 @@ impl NodeCore {
             Err(RaftError::APIError(ClientWriteError::ChangeMembershipError(ChangeMembershipError::InProgress(_)))) => {
                 Err(self.voter_change().map_or(MembershipError::Busy, MembershipError::Unfinished))
             }
-            // Another leader may commit it.
+            // Another leader may still commit the entry.
             Err(RaftError::APIError(ClientWriteError::LogEntryDiscarded(_))) => {
                 Err(MembershipError::Deadline("the leader changed, and the change was not seen to be written"))
             }

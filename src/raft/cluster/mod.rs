@@ -1,4 +1,4 @@
-//! Members, backup, restore, and each node's upkeep.
+//! Cluster membership, backup, restore and periodic node maintenance.
 
 pub mod backup;
 pub mod command_permit;

@@ -1,4 +1,4 @@
-//! What the machines of the other members have.
+//! Checks whether files exist on the machines of other members.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::{
     },
 };
 
-/// A member that doesn't say in this time whether it has a file counts as having none.
+/// A member that does not respond within this time is assumed not to have the file.
 const ASK_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl NodeCore {

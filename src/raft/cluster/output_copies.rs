@@ -27,12 +27,12 @@ use crate::{
 };
 
 const BATCH_RUNS: usize = 512;
-/// A batch ends after this time, because its inventories become stale and newer output may be waiting.
+/// The time limit for a batch, because its inventories become stale and newer output may be waiting.
 const BATCH_TIME: Duration = Duration::from_secs(1);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Long enough for one piece on a slow link.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
-/// The time for the inventory of a member that has failed recently. Its disk may hang, and every batch waits for it.
+/// The inventory timeout for a member that failed recently. Its disk may be hung, which would delay every batch.
 const FAILED_TARGET_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause after each MiB, which limits copying to 20 MiB per second.
 const PAUSE_PER_MIB: Duration = Duration::from_millis(50);
@@ -238,8 +238,8 @@ impl NodeCore {
     /// Copies a run to the first target that accepts it, and returns that member. `position` is its index in the batch.
     async fn place_copy(&self, due: &DueRun, own: &Holding, position: usize, targets: &mut [Target]) -> Option<u64> {
         let outputs = &self.options.outputs;
-        // A member that has failed is the last resort, because its disk may hang. Among the others, completing a
-        // partial copy is cheaper than starting another.
+        // A member that has failed is the last resort, because its disk may be hung. Otherwise, prefer a member with a
+        // partial copy, which is cheaper to complete.
         let mut order: Vec<usize> = (0..targets.len()).collect();
         order.sort_by_key(|index| {
             let target = &targets[*index];
@@ -252,7 +252,7 @@ impl NodeCore {
             }
             match self.copy_and_verify(due, own, target).await {
                 Ok(true) => return Some(target.id),
-                // The member has no room, or its copy has a gap, which appending cannot fill.
+                // The member has no space, or its copy has a gap that appending cannot fill.
                 Ok(false) => {}
                 Err(error) => {
                     tracing::debug!(member = target.id, job = due.run.job.0, %error, "cannot copy output");

@@ -1,5 +1,5 @@
-//! Finds the output of commands in the cluster. No record says which member has an attempt's files, so a node checks its
-//! own store first and then queries the other members.
+//! Finds command output in the cluster. Nothing records which member has an attempt's files, so a node checks its own
+//! store first and then queries the other members.
 
 use std::{cmp::Reverse, collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -49,7 +49,7 @@ impl ClusterOutputs {
     }
 
     /// Finds the member that has the most of a stream from offset `from`. If the length `total` is known, the search
-    /// ends at the first member that has all the rest.
+    /// stops at the first member that has all remaining bytes.
     pub async fn find(&self, run: Run, stream: Stream, from: u64, total: Option<u64>) -> OutputPlace {
         self.0.find_output(run, stream, from, total).await
     }
@@ -135,7 +135,8 @@ impl NodeCore {
         place
     }
 
-    /// Asks a member what it has, unless it is known to be silent. This node counts as silent while its disk hangs.
+    /// Queries a member for its range, unless it is known to be unreachable. This node is treated as unreachable while
+    /// its disk hangs.
     async fn look_up(&self, id: u64, question: OutputQuestion) -> (u64, Result<Option<Piece>, NoResponse>) {
         let normal = if id == self.options.id { READ_TIMEOUT } else { LOOKUP_TIMEOUT };
         match self.reachability.timeout(id, normal) {

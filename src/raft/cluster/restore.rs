@@ -1,4 +1,4 @@
-//! Restores a backup: pristine founders form a new cluster that begins with the backup's state.
+//! Restores a backup: pristine initial members form a new cluster that starts from the backup's state.
 //!
 //! ```text
 //!   backup ─► examined ─► scratch store ─► queue::State::restore ─► founding snapshot ─► invite ─► install ─► elect
@@ -8,20 +8,20 @@
 //!                                                                                        the one point of no return
 //! ```
 //!
-//! **Nothing has happened until the founding snapshot is installed on this node.** That is one rename: the new state
-//! store brings the id of the new cluster with it. A node that dies before the rename is as pristine as it was. A node
-//! that dies after it is a member, and at its next start asks for votes by itself.
+//! **Nothing changes until the founding snapshot is installed on this node.** The installation is a single rename, and
+//! the new state store contains the new cluster ID. A node that crashes before the rename is still pristine. A node
+//! that crashes after the rename is a member, and starts an election when it restarts.
 //!
-//! The counters jump in the founding snapshot and not by an entry in the log. With an entry there would be a moment in
-//! which the cluster serves requests and gives an old id again. The index jumps as well. So positions of event streams
-//! and versions from the old log are recognised, because they are lower than the new log's first index.
+//! The counters advance in the founding snapshot rather than through a log entry. With an entry, the cluster could
+//! briefly serve requests and reissue an old ID. The log index jumps too, so event stream positions and versions from
+//! the old log can be recognized: they are lower than the first index of the new log.
 //!
-//! If two nodes restore or form a cluster at once, at most one succeeds, as in [`super::membership`]: each invites all
-//! founders first, and a node that restores refuses invitations.
+//! If two nodes restore or bootstrap concurrently, at most one succeeds, as in [`super::membership`]. Each invites all
+//! initial members first, and a restoring node rejects invitations.
 //!
-//! A node can also install a founding snapshot over the cluster that it belongs to, and becomes the only member of the
-//! new one. A restore does this to an unused cluster, and [`super::recover`] does it after the loss of a majority. The
-//! same rename switches the state, the members and the cluster ID at once.
+//! A node can also install a founding snapshot over its current cluster, and becomes the only member of the new
+//! cluster. A restore does this to an unused cluster, and [`super::recover`] does it after the loss of a majority. The
+//! same rename switches the state, the members and the cluster ID atomically.
 
 use std::{
     collections::BTreeMap,
@@ -62,18 +62,18 @@ use crate::{
 
 /// Ids jump by at least this much.
 const JUMP: u64 = 1_000_000_000;
-/// Ids also jump by this much for each millisecond since the backup was taken: no cluster gives a million ids a second.
-/// So another restore of the same backup begins behind all numbers that the cluster of the first one gave.
+/// IDs also jump by this much per millisecond since the backup was taken, because no cluster issues a million IDs per
+/// second. A second restore of the same backup therefore starts above every ID that the first restored cluster issued.
 const JUMP_PER_MS: u64 = 1_000;
-/// Ids jump by a random part of this as well, for restores at the same moment, by the clocks of their machines. It is
-/// what a quarter of a second adds, and no restore is repeated that soon.
+/// The range of an additional random jump, which separates restores whose clocks show the same time. It equals the jump
+/// for 250 ms, and a restore is never repeated that quickly.
 const SPREAD: u64 = 250 * JUMP_PER_MS;
-/// Ids stay below half of the largest allowed number, 2^53, so that as many again are left.
+/// A jump must stay below half of the limit of 2^53, so that the other half remains available.
 const JUMP_LIMIT: u64 = NUMBER_LIMIT / 2;
 /// Files of about the backup's size: the backup, the scratch store, the founding snapshot and the new store. The first
 /// two are removed before the last one is complete.
 const SPACE_FACTOR: u64 = 3;
-/// A client that sends nothing for this long has gone.
+/// A client that sends nothing for this long is considered disconnected.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long a restore waits for a leader. The cluster exists by then, or will once more of its members are up, and no
 /// longer depends on this call.
@@ -87,12 +87,12 @@ const NOBODY: u64 = 0;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RestoreOptions {
-    /// The highest job id that the old cluster is known to have given. Without it, a number is assumed that no cluster
-    /// reaches.
+    /// The highest job ID that the old cluster is known to have issued. The default is a number that the old cluster
+    /// cannot have reached.
     pub after_job: Option<JobId>,
     /// Whether all queues are paused until an operator resumes them.
     pub paused: bool,
-    /// Whether the tokens of the backup count in the new cluster.
+    /// Whether the tokens in the backup remain valid in the new cluster.
     pub tokens: bool,
 }
 
@@ -114,7 +114,7 @@ pub struct Restored {
 
 #[derive(Debug, thiserror::Error)]
 pub enum RestoreError {
-    /// The received data is no whole backup.
+    /// The received data is not a complete backup.
     #[error("{0}")]
     Backup(#[from] SnapshotError),
     #[error("{0}")]
@@ -149,7 +149,7 @@ pub(in crate::raft) struct HighWaterMarks {
     pub last_lease: LeaseId,
 }
 
-/// Where the new log begins, and with which members.
+/// The starting point and the members of the new log.
 #[derive(Clone)]
 pub(in crate::raft) struct Founding {
     pub cluster: ClusterId,
@@ -244,7 +244,8 @@ impl NodeCore {
         let snapshot = self.founding_from_backup(backup, &founding).await?;
         let leases_ended = snapshot.leases_ended;
         for (&id, member) in founding.members.iter().filter(|(id, _)| **id != self.options.id) {
-            // The envelope names the new cluster, because an interrupted restore may have invited this founder already.
+            // The envelope carries the new cluster ID, because an interrupted restore may have invited this member
+            // already.
             let envelope = Envelope { cluster: Some(cluster), ..self.envelope(id, Some(member.disk)) };
             self.invite_as(&envelope, member, Invitation { cluster }).await?;
         }
@@ -278,7 +279,8 @@ impl NodeCore {
         if self.membership().membership().nodes().any(|(&id, _)| id != self.options.id) {
             return Err(MembershipError::NotPristine { id: self.options.id, peer: self.options.peer.clone() }.into());
         }
-        // After a restart, the state lacks acknowledged entries until this node leads and has applied its log.
+        // After a restart, acknowledged entries are missing from the state until this node is the leader and has
+        // applied its log.
         let deadline = Instant::now() + LEADER_TIMEOUT;
         let wait = self.raft.wait(Some(LEADER_TIMEOUT));
         wait.metrics(|metrics| metrics.state.is_leader(), "leadership").await.map_err(|_| MembershipError::Busy)?;
@@ -357,12 +359,12 @@ impl NodeCore {
         let wanted = backup_bytes.saturating_mul(SPACE_FACTOR);
         match disk_space(self.data.path()) {
             Ok(space) if space.free < wanted => Err(RestoreError::NoSpace { wanted, free: space.free }),
-            // If the free space is unknown, the restore is tried.
+            // If the free space is unknown, attempt the restore anyway.
             _ => Ok(()),
         }
     }
 
-    /// Makes this node refuse invitations from now on, unless the restore fails.
+    /// Makes this node reject invitations from now on, unless the restore fails.
     fn refuse_invitations(&self) -> Result<RefusedInvitations<'_>, RestoreError> {
         let identity = self.identity.lock().expect("no holder of this lock panics");
         if identity.cluster.is_some() {
@@ -396,7 +398,7 @@ impl NodeCore {
         if let Err(error) = self.raft.trigger().elect(false).await {
             tracing::warn!(%error, "no election yet");
         }
-        // The first leader begins with an entry of its own.
+        // The first leader starts its term by appending an entry.
         self.applied(index + 1, Instant::now() + LEADER_TIMEOUT).await.is_ok()
     }
 
@@ -406,7 +408,7 @@ impl NodeCore {
     }
 }
 
-/// When this drops, the node accepts invitations again, unless the restore has succeeded.
+/// Dropping this guard lets the node accept invitations again, unless the restore has succeeded.
 struct RefusedInvitations<'a> {
     core: &'a NodeCore,
     is_final: bool,
@@ -464,7 +466,7 @@ impl Snapshots {
         applied.put(&mut batch);
         store.write(batch).map_err(failed)?;
         let incoming = self.incoming();
-        // Without pauses, because this node serves no requests yet.
+        // The write is not throttled, because this node is not serving requests yet.
         let mut file = std::fs::File::create(incoming.path()).map_err(SnapshotError::Io)?;
         let header = file::write(&mut file, founding.cluster, &store.pin())?;
         file.sync_all().map_err(SnapshotError::Io)?;
@@ -472,8 +474,8 @@ impl Snapshots {
     }
 }
 
-/// The first numbers of the new cluster. They are higher than any that the old cluster can have given since the backup,
-/// and than those of a cluster that was restored from it before.
+/// Chooses the initial counters of the new cluster. They exceed every number that the old cluster, or a cluster
+/// previously restored from the same backup, can have issued.
 pub(in crate::raft) fn restoration(
     marks: HighWaterMarks,
     options: RestoreOptions,
@@ -548,7 +550,7 @@ mod tests {
         let all: std::collections::BTreeSet<_> = [first, second].into_iter().flatten().collect();
         assert!(all.len() >= 5, "{all:?}");
         assert!(first.iter().zip(later).all(|(first, later)| *first < later), "{first:?} {later:?}");
-        // Whoever sets the clock back repeats nothing either.
+        // Setting the clock back does not repeat numbers either.
         assert_ne!(numbers(TAKEN - 1), numbers(TAKEN - 1_000));
     }
 }

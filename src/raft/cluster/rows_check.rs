@@ -1,5 +1,6 @@
-//! Compares the members' rows, one slice after the other (docs/guarantees.md, P9). The leader asks all members for the hash
-//! of the same slice. A member whose rows are not those of most others stops, as one whose state hash differs.
+//! Compares the members' rows one slice at a time (docs/guarantees.md, P9). The leader requests the hash of the same
+//! slice from every member. A member whose rows differ from the majority stops, just as it does for a differing state
+//! hash.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -36,7 +37,7 @@ impl NodeCore {
         Ok(RowsReply { hash, next })
     }
 
-    /// Compares one slice. Returns where the next one begins, or `None` if there was nobody to compare with.
+    /// Compares one slice. Returns the start of the next slice, or `None` if no comparison was possible.
     pub(in crate::raft) async fn compare_rows(self: &Arc<Self>, from: Place) -> Option<Place> {
         let (mark, _) = self.replica.marked()?;
         let question = RowsQuestion { mark, from, version: VERSION.to_owned(), agreed: None };
@@ -61,7 +62,7 @@ impl NodeCore {
         let asking = membership.membership().nodes().map(|(&id, member)| async move {
             let reply = match id == self.options.id {
                 true => self.hash_rows(question.clone()).await.ok(),
-                // Members that are behind, or run another version, are left out.
+                // Members that lag or run another version are skipped.
                 false => self.ask((id, member), Topic::Rows, question, TIMEOUT).await.ok(),
             };
             Some((id, reply?))

@@ -9,10 +9,10 @@ use crate::raft::{
     status::{LeaderInfo, Leadership, MemberStatus, Role, Status, SyncStatus},
 };
 
-/// What a node says that knows no leader and has no better explanation.
+/// The default explanation when no leader is known.
 const NO_LEADER: &str = "no leader is known: more than half of the members must be up and reach each other";
 
-/// What a leader says that has lost its majority.
+/// The explanation from a leader that has lost its majority.
 const CUT_OFF: &str = "too few members answer this node: more than half of them must be up and reach each other";
 
 impl NodeCore {
@@ -22,7 +22,7 @@ impl NodeCore {
         known.or_else(|| self.is_cut_off().then(|| CUT_OFF.to_owned()))
     }
 
-    /// Why nobody leads, as far as this node can tell. `None` if somebody does.
+    /// Explains why there is no leader, as far as this node can tell. Returns `None` if there is a leader.
     pub fn trouble(&self) -> Option<String> {
         let is_led = self.leader().is_some() && !self.is_cut_off();
         (!is_led).then(|| self.problem().unwrap_or_else(|| NO_LEADER.to_owned()))
@@ -38,12 +38,12 @@ impl NodeCore {
     pub fn status(&self) -> Status {
         let metrics = self.metrics();
         let Leadership { role, term, leader } = self.leadership();
-        // A leader that hears no majority may already have a successor, so it is not reported.
+        // A leader that cannot reach a majority may already have a successor, so it is not reported.
         let leader = leader.filter(|_| !self.is_cut_off());
         let summary = self.replica.summary();
         let hash = (summary.index, summary.hash);
         let problem = self.problem().filter(|_| leader.is_none());
-        // In an expression of their own: what is borrowed twice at the same time waits for ever if somebody wants to change it
+        // Release the borrow before building the status. Borrowing a watch channel twice deadlocks if a writer arrives
         // in between.
         let (clocks_ahead_ms, is_wall_clock_off) = {
             let wall_clock = self.wall_clock.borrow();

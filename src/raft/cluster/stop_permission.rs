@@ -1,4 +1,4 @@
-//! Decides which node may stop, and when. A leader that loses its majority loses its running jobs with it.
+//! Coordinates node shutdowns, because a leader that loses its majority also loses its running jobs.
 //!
 //! ```text
 //!   follower is told to stop ──► may I stop? ──► leader ──┬── the rest is a majority ──► yes
@@ -6,8 +6,9 @@
 //!                                    └── a little later ──┴── else: not yet, and the leader lets its jobs end
 //! ```
 //!
-//! So if three nodes are told to stop together, one follower stops at once. The other stops when the leader has
-//! stopped, or when the leader's jobs have ended. A leader of a version without this request holds back no node.
+//! If three nodes are stopped together, one follower stops immediately. The other follower waits until the leader has
+//! stopped or the leader's jobs have finished. A leader whose version does not support this request never delays a
+//! shutdown.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,16 +28,16 @@ use crate::raft::{
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl NodeCore {
-    /// Asks the leader whether this node may stop.
+    /// Requests the leader's permission to stop.
     pub async fn may_stop(&self) -> bool {
         let Some(leader) = self.leader().filter(|leader| leader.id != self.options.id) else { return true };
         let asked = self.ask((leader.id, &leader.member), Topic::Leave, &Leave, ASK_TIMEOUT).await;
-        // If the leader is gone, it needs no follower. A leader that only times out may still be there, so this node
-        // asks again.
+        // A leader that is gone needs no followers. After a timeout the leader may still be running, so this node must
+        // retry.
         asked.unwrap_or_else(|error| !matches!(error, CallError::Timeout { .. }))
     }
 
-    /// Answers a member that wants to stop.
+    /// Decides whether member `id` can stop now.
     pub(in crate::raft) fn permits_stop(&self, id: u64) -> bool {
         let Some(heard) = self.heard_ago().filter(|_| self.leading().is_some()) else { return true };
         let requests = &self.stop_requests;
@@ -56,19 +57,20 @@ impl NodeCore {
         is_permitted
     }
 
-    /// Whether another voter could lead that does not want to stop itself.
+    /// Whether another reachable voter that is not shutting down could become the leader.
     pub fn has_successor(&self) -> bool {
         self.best_successor(None).is_some()
     }
 
-    /// How long ago each member last answered this leader, which is included itself. `None` on other nodes.
+    /// The time since each member last responded to this leader, with zero for the leader itself. `None` on other
+    /// nodes.
     pub(in crate::raft) fn heard_ago(&self) -> Option<BTreeMap<u64, Duration>> {
         let metrics = self.metrics();
         let others = metrics.heartbeat.as_ref()?.iter().filter_map(|(&id, at)| Some((id, at.as_ref()?.elapsed())));
         Some(others.chain([(self.options.id, Duration::ZERO)]).collect())
     }
 
-    /// The members that have answered this leader lately.
+    /// The members that have responded to this leader recently.
     pub(in crate::raft) fn heard_lately(&self) -> Option<BTreeSet<u64>> {
         let heard = self.heard_ago()?;
         Some(heard.into_iter().filter(|(_, silent)| *silent <= self.silence_max()).map(|(id, _)| id).collect())

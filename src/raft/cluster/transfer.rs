@@ -1,8 +1,8 @@
-//! Hands leadership to another voter.
+//! Transfers leadership to another voter.
 //!
-//! The leader stops proposing for a moment, so that the other voter has the whole log, and tells it to ask for votes. If
-//! that fails, the leader leads on and proposes what has waited. openraft's own transfer is not used: its leader refuses
-//! writes from then on until there is another one, which may never be.
+//! The leader briefly pauses proposals so that the target has the entire log, and then tells the target to start an
+//! election. If the transfer fails, the leader resumes and proposes the waiting requests. openraft's built-in transfer
+//! is not used, because it makes the leader reject writes until another leader is elected, which may never happen.
 
 use std::{cmp::Reverse, sync::Arc, time::Duration};
 
@@ -16,21 +16,21 @@ use crate::raft::{
     types::{LogId, Vote},
 };
 
-/// How long a new leader waits for a voter that answers, before it reports that none does.
+/// How long a new leader waits for a voter to respond before it reports that there is no successor.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY: Duration = Duration::from_millis(50);
-/// A voter that lacks more entries than this first gets them, while writes go on.
+/// A voter that lags by more entries than this must catch up first, while writes continue.
 const LAG_MAX: u64 = 256;
 
 impl NodeCore {
-    /// Hands leadership to voter `to`, or to the voter that lags least. Returns who leads then.
+    /// Transfers leadership to voter `to`, or to the voter with the least lag. Returns the ID of the resulting leader.
     pub async fn hand_over(&self, to: Option<u64>, deadline: Instant) -> Outcome<u64> {
         self.must_lead()?;
         #[cfg(test)]
         if let Some(to) = to.filter(|_| crate::raft::undone::Repair::TransfersToVoters.is_undone()) {
             drop(self.raft.trigger().transfer_leader(to).await);
         }
-        // Once this node no longer leads, its part is done, however late the next leader is heard of.
+        // Stop retrying once this node has stepped down, however long it takes to learn of the next leader.
         while self.leading().is_some() && Instant::now() < deadline {
             let next = self.next_leader(to, deadline).await?;
             if next == self.options.id {
@@ -44,7 +44,7 @@ impl NodeCore {
         self.another_leader(left).await.ok_or(MembershipError::Deadline("no other node led"))
     }
 
-    /// The voter that is to lead: it answers, and has nearly all entries.
+    /// Selects a reachable voter as the successor, and waits until it has nearly all entries.
     async fn next_leader(&self, to: Option<u64>, deadline: Instant) -> Outcome<u64> {
         let voters = self.voters();
         match to {
@@ -60,7 +60,7 @@ impl NodeCore {
         if to == Some(self.options.id) {
             return Ok(self.options.id);
         }
-        // A new leader has heard of no other voter yet.
+        // A newly elected leader may not have heard from any voter yet.
         let answering = || self.best_successor(to).is_some();
         let wait = self.raft.wait(Some(ANSWER_TIMEOUT.min(deadline.saturating_duration_since(Instant::now()))));
         drop(wait.metrics(|_| answering(), "a voter that answers").await);
@@ -71,8 +71,8 @@ impl NodeCore {
         Ok(next)
     }
 
-    /// The voter that lags least, of those that answer. Only `wanted` counts if it is given; if not, those that want to
-    /// stop don't.
+    /// The reachable voter with the least lag. If `wanted` is set, it is the only candidate. Otherwise, voters that are
+    /// shutting down are excluded.
     pub(in crate::raft) fn best_successor(&self, wanted: Option<u64>) -> Option<u64> {
         let there = self.heard_lately()?;
         let may_lead = |id: &u64| match wanted {
@@ -83,15 +83,15 @@ impl NodeCore {
         voters.min_by_key(|&id| Reverse(self.matched(id)))
     }
 
-    /// Tells a voter to ask for votes, if its leader has this vote, and waits for a moment. Returns who leads, unless it is
-    /// still this node.
+    /// Tells voter `next` to start an election if its leader has `vote`, and waits briefly. Returns the new leader, if
+    /// another node took over.
     pub(in crate::raft) async fn let_lead(&self, next: u64, vote: Vote) -> Outcome<Option<u64>> {
         let lease = Duration::from_millis(self.options.raft.timers.election_max_ms);
-        // If the entry in flight is stuck, no other one follows it either.
+        // A timeout is harmless, because a stuck entry in flight also blocks further proposals.
         let _paused = timeout(lease, Arc::clone(&self.in_flight).acquire_owned()).await;
         let Some(leader_id) = self.leading() else { return Ok(None) };
         let member = self.must_know(next)?;
-        // A leader begins with an entry of its own, so the last one is its own as well.
+        // A leader starts its term by appending an entry, so the last entry always belongs to this leader.
         let last = self.metrics().last_log_index.map(|index| LogId { leader_id, index });
         let request = TransferRequest { from_leader: vote, to: next, last_log_id: last };
         let asked: Result<TransferResponse, _> = self.ask((next, &member), Topic::Transfer, &request, lease).await;

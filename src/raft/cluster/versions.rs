@@ -1,5 +1,5 @@
-//! Says in the log whether all members run the same version. Only then do they leave out what they fail on
-//! ([`crate::raft::state::recovery`]).
+//! Records in the log whether all members run the same version. Only then can they skip the part of an entry that
+//! causes a panic ([`crate::raft::state::recovery`]).
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -25,8 +25,8 @@ enum Version {
 }
 
 impl NodeCore {
-    /// The version that all members run, or `None` if they differ, unless the log says so already. The members that have
-    /// just answered are asked.
+    /// Queries the members in `replies` and returns the value to record, or `None` if the log is up to date. The value
+    /// is the version that all members run, or `None` if their versions differ.
     pub(in crate::raft) async fn version_to_note(
         &self,
         replies: &BTreeMap<u64, StatusReply>,
@@ -43,7 +43,7 @@ impl NodeCore {
             let asked = self.ask((id, member), Topic::Version, &VersionQuestion, ASK_TIMEOUT).await;
             match asked.map(|version: Box<str>| version == self.options.raft.program.version) {
                 Ok(true) => Version::Same,
-                // An older version does not know the question.
+                // An older version rejects the request.
                 Ok(false) | Err(CallError::Refused { .. }) => Version::Other,
                 Err(_) => Version::Unknown,
             }
@@ -55,7 +55,7 @@ impl NodeCore {
     }
 }
 
-/// Whether all members run this node's version. A member that does not answer ran it if all did when it was last asked.
+/// Whether all members run this node's version. An unreachable member is assumed to run it if all members did before.
 fn common(others: &[Version], all_did: bool) -> bool {
     let is_known = !others.contains(&Version::Unknown);
     !others.contains(&Version::Other) && (is_known || all_did)

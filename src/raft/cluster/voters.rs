@@ -1,13 +1,13 @@
-//! Checks whether the voters that answer have a majority, and finishes interrupted changes of the voters.
+//! Checks that a majority of the voters is reachable, and finishes interrupted voter changes.
 //!
 //! ```text
 //!   {1,2,3} ──► {1,2,3} and {1,3} ──► {1,3}
 //!               an entry needs a majority of both lists
 //! ```
 //!
-//! Raft uses a new list of voters as soon as it is in the log, committed or not. If no majority of that list answered,
-//! the change could not even be undone. So such a change is refused before it begins. Voters may still die during a
-//! change. Then both lists stay in force until a majority of each answers, and the leader of that time finishes the
+//! Raft uses a new voter set as soon as it is in the log, whether or not it is committed. Without a reachable majority
+//! of that set, the change could not even be undone, so it is rejected before it begins. Voters can still fail during a
+//! change. Both sets then stay active until a majority of each is reachable, and the leader at that time finishes the
 //! change.
 
 use std::{collections::BTreeSet, time::Duration};
@@ -24,7 +24,7 @@ use crate::raft::{
     voter_change::{Shortage, VoterChange},
 };
 
-/// A live voter answers within this time. A slower one does not help to form a majority now.
+/// A healthy voter responds within this time. A slower voter cannot currently help to form a majority.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long to wait for the second half of a change, which is one entry.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -35,7 +35,7 @@ pub fn is_majority(voters: &BTreeSet<u64>, answering: &BTreeSet<u64>) -> bool {
 }
 
 impl NodeCore {
-    /// The change that is not finished, if there is one.
+    /// The voter change in progress, if any.
     pub fn voter_change(&self) -> Option<VoterChange> {
         let membership = self.membership();
         let [from, .., to] = membership.membership().get_joint_config().as_slice() else { return None };
@@ -47,8 +47,8 @@ impl NodeCore {
         Some(VoterChange { from: from.clone(), to: to.clone(), waits_for })
     }
 
-    /// As [`NodeCore::voter_change`], for a time without a leader. Only a leader knows which voters answer, so this
-    /// node asks them itself.
+    /// Like [`NodeCore::voter_change`], but works without a leader. Only a leader tracks which voters are reachable, so
+    /// this node queries them directly.
     pub(in crate::raft) async fn asked_voter_change(&self) -> Option<VoterChange> {
         let change = self.voter_change()?;
         let mut waits_for = BTreeSet::new();
@@ -60,7 +60,7 @@ impl NodeCore {
         Some(VoterChange { waits_for, ..change })
     }
 
-    /// Refuses a list of voters if no majority of it answers now.
+    /// Rejects a voter set unless a majority of it responds.
     pub(in crate::raft) async fn must_have_majority(&self, voters: BTreeSet<u64>, without: Option<u64>) -> Outcome<()> {
         let asking = voters.iter().map(|&id| async move { self.answers(id).await.then_some(id) });
         let answering: BTreeSet<u64> = join_all(asking).await.into_iter().flatten().collect();
@@ -104,8 +104,8 @@ impl NodeCore {
         self.voter_change().map_or(Ok(()), |change| Err(MembershipError::Unfinished(change)))
     }
 
-    /// As [`NodeCore::finish_previous_change`], for the leader's regular checks. Does nothing during another change of
-    /// the members.
+    /// Like [`NodeCore::finish_previous_change`], for the leader's periodic checks. Does nothing during another
+    /// membership change.
     pub(in crate::raft) async fn finish_interrupted_change(&self) {
         if self.voter_change().is_none() {
             return;
@@ -115,8 +115,8 @@ impl NodeCore {
         }
     }
 
-    /// Writes the second half of a change whose first half is committed. If the first half is not committed, Raft
-    /// commits it by itself as soon as the majorities answer.
+    /// Writes the second half of a change whose first half is committed. Raft commits a pending first half
+    /// automatically once both majorities are reachable.
     async fn finish_voter_change(&self) {
         let metrics = self.metrics();
         let [_, .., to] = metrics.committed_membership_config.membership().get_joint_config().as_slice() else {
@@ -126,7 +126,7 @@ impl NodeCore {
             return;
         }
         let removed_voters: Vec<(u64, Member)> = self.removed_voters(to);
-        // Adding no voters leaves only the new list in force.
+        // An empty change makes Raft leave the joint configuration for the new voter set.
         let change = self.raft.change_membership(ChangeMembers::AddVoterIds(BTreeSet::new()), false);
         match timeout(FINISH_TIMEOUT, change).await {
             Ok(Ok(_)) => tracing::info!(voters = ?to, "a change of the voters that was cut short is finished"),
