@@ -1,4 +1,4 @@
-//! The data directory: where the stores are, and whether they belong together.
+//! The layout of the data directory, and the checks that its stores belong together.
 
 use std::{
     fs::{self, File},
@@ -23,11 +23,11 @@ const CURRENT: &str = "CURRENT";
 #[derive(Clone, Debug)]
 pub struct DataDir(PathBuf);
 
-/// The number of a state store. Each installed snapshot makes a new store with the next number.
+/// The number of a state store. Each installed snapshot creates a store with the next number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct StateName(pub u64);
 
-/// Reads from a state store how far its rows go: the last record of the log that they include.
+/// Reads the number of the last log record that a state store includes.
 pub type Reach = fn(&Store) -> Result<Option<u64>, StorageError>;
 
 /// Both stores, opened, and checked to belong together.
@@ -59,7 +59,7 @@ impl DataDir {
         self.0.join("snapshot")
     }
 
-    /// Opens both stores of `node`. The very first start makes them.
+    /// Opens both stores of `node`, creating them on the first start.
     ///
     /// # Errors
     /// A store is missing or cannot be read, or the stores do not belong together or to this node. Nothing was changed.
@@ -68,7 +68,7 @@ impl DataDir {
         self.make_private();
         self.prepare_creation()?;
         let current = self.current_state()?;
-        // The caller keeps other nodes out of the directory, so nobody writes this log.
+        // The caller keeps other nodes out of the directory, so this log has no other writer.
         let log = Journal::open(&self.log())?;
         let identity = self.identify(&log, current, node, reach)?;
         self.make(&self.states())?;
@@ -102,7 +102,7 @@ impl DataDir {
         identity.write_to_state(state)
     }
 
-    /// Makes an empty state store beside the one in use, into which a snapshot is loaded.
+    /// Creates an empty state store next to the active store, for loading a snapshot.
     pub fn create_state(
         &self,
         name: StateName,
@@ -119,8 +119,8 @@ impl DataDir {
         Ok(store)
     }
 
-    /// Makes `name` the state store, also after every restart. This is atomic: after a crash either the old or the new
-    /// store is in use.
+    /// Atomically and durably makes `name` the active state store. After a crash, either the old or the new store is
+    /// active.
     pub fn point_at(&self, name: StateName) -> Result<(), StorageError> {
         #[cfg(test)]
         super::fault::count_write();
@@ -138,8 +138,8 @@ impl DataDir {
         self.0.join("state")
     }
 
-    /// Refuses if only one of the two stores exists. If neither does, this marks a first start. So if the first start is
-    /// interrupted between the stores, the next one does not take the missing store for a lost one.
+    /// Fails if only one of the two stores exists. If neither exists, writes a marker, so that an interrupted first
+    /// start is not mistaken for the loss of a store.
     fn prepare_creation(&self) -> Result<(), StorageError> {
         let marker = self.0.join(CREATING);
         let (log, state) = (self.log().exists(), self.states().join(CURRENT).exists());
@@ -164,8 +164,8 @@ impl DataDir {
         sync_dir(&self.0).map_err(|e| StorageError::from_io(&self.0, &e))
     }
 
-    /// Finds out whose the stores are, and whether they belong together. This only looks at the state store: once it is
-    /// opened for use, RocksDB deletes all files that its MANIFEST does not name.
+    /// Determines the identity of the stores and checks that they belong together. The state store is opened read-only,
+    /// because a normal open makes RocksDB delete every file that the MANIFEST does not list.
     fn identify(
         &self,
         log: &Journal,
@@ -197,7 +197,7 @@ impl DataDir {
                 Identity { cluster: state.cluster, ..log }
             }
             (Some(log), Some(state)) if log.disk == state.disk => log,
-            // The last start stopped while it gave the directory a new disk id.
+            // The previous start was interrupted while it assigned a new disk ID.
             (Some(log), Some(state)) if log.is_unused() && state.is_unused() => log,
             (Some(_), Some(_)) => {
                 let reason = "they carry different disk ids".to_owned();
@@ -210,9 +210,8 @@ impl DataDir {
                 log_identity.or(state_identity).unwrap_or_else(|| Identity::fresh(node))
             }
         };
-        // A directory that never belonged to a cluster has promised nothing under its ids. A wiped node leaves one at its
-        // first start, and is then started under a new id. An image of a machine has one, and all nodes made from it would
-        // have the same disk.
+        // A directory that never belonged to a cluster has no Raft commitments, so its IDs can be replaced. This lets a
+        // wiped node restart under a new node ID, and keeps nodes cloned from one machine image from sharing a disk ID.
         if identity.is_unused() {
             identity = Identity::fresh(node);
         }
@@ -240,7 +239,7 @@ impl DataDir {
         Ok(Some(name))
     }
 
-    /// Removes state stores that a later snapshot replaced, and unfinished ones that were never in use.
+    /// Removes state stores that a later snapshot replaced or that were never completed.
     fn remove_superseded(&self, current: StateName) {
         let Ok(entries) = fs::read_dir(self.states()) else { return };
         for entry in entries.flatten() {
@@ -253,8 +252,8 @@ impl DataDir {
         }
     }
 
-    /// Takes away the rights of other users that an older version or a copy left. Some file systems do not allow it,
-    /// and the node runs all the same.
+    /// Removes permissions for other users that an older version or a copy left behind. A failure is not fatal, because
+    /// some file systems do not allow the change.
     fn make_private(&self) {
         let stores = [self.log(), self.states(), self.snapshots()];
         let made = make_own_private(&self.0)
@@ -278,7 +277,7 @@ impl StateName {
     }
 }
 
-/// Refuses a state that ends before the log begins: the entries between them are not here any more.
+/// Rejects a state that is older than the start of the log, because the entries in between are gone.
 fn check_reach(log: &Journal, state: &Store, reach: Reach) -> Result<(), StorageError> {
     let (next, first) = (reach(state)?.map_or(0, |last| last + 1), log.first());
     if next >= first {
@@ -287,7 +286,7 @@ fn check_reach(log: &Journal, state: &Store, reach: Reach) -> Result<(), Storage
     Err(ends_early(state, &format!("the state needs entry {next} next, and the log begins at {first}")))
 }
 
-/// RocksDB takes a MANIFEST that has lost its end for a whole one, and then knows only the older files.
+/// RocksDB accepts a truncated MANIFEST as complete, and then sees only the older files.
 fn ends_early(state: &Store, shown_by: &str) -> StorageError {
     StorageError::corrupt(&manifest(state.path()), &format!("its end is missing, or it is an old copy: {shown_by}"))
 }

@@ -1,4 +1,4 @@
-//! What can go wrong with the disk. Each message says what to do about it.
+//! Storage errors. Each message tells the operator what to do.
 
 use std::path::{Path, PathBuf};
 
@@ -49,7 +49,7 @@ pub enum StorageError {
 }
 
 impl StorageError {
-    /// Chooses the error by what the operator should do.
+    /// Classifies the error by the action that the operator should take.
     pub(super) fn from_rocksdb(path: &Path, error: &rocksdb::Error) -> Self {
         let reason = error.to_string();
         // RocksDB's message contains the file's path, which may contain any words.
@@ -97,8 +97,8 @@ impl StorageError {
     }
 }
 
-/// Whether another process, or another store of this process, holds the lock. It is a different error if the lock file
-/// cannot be made, for lack of space or rights.
+/// Whether another process, or another store in this process, holds the lock. This excludes failures to create the lock
+/// file because of missing space or permissions.
 fn is_locked(message: &str) -> bool {
     let by_another = message.contains("While lock file") && message.contains("Resource temporarily unavailable");
     by_another || message.contains("lock hold by current process")

@@ -1,5 +1,5 @@
-//! For tests: makes a process die just before one of its writes, the disk of a journal slow or broken, and a state store
-//! forget what it has not flushed.
+//! Fault injection for tests: aborts the process before a write, makes a journal's disk slow or broken, or makes a
+//! state store lose unflushed data.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -40,15 +40,15 @@ static DISKS: Mutex<BTreeMap<PathBuf, DiskFault>> = Mutex::new(BTreeMap::new());
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskFault {
-    /// Each write takes so much longer.
+    /// Delays each write by this duration.
     Slow(Duration),
     Broken,
 }
 
-/// What a broken disk says.
+/// The error message of a broken disk.
 pub const BROKEN: &str = "a test has broken this disk";
 
-/// Changes the disk of the journal in this directory from its next write on.
+/// Sets or clears the fault for the journal in this directory, starting with its next write.
 pub fn set_disk_fault(journal: &Path, fault: Option<DiskFault>) {
     let mut disks = DISKS.lock().expect("no holder of this lock panics");
     match fault {
@@ -57,7 +57,7 @@ pub fn set_disk_fault(journal: &Path, fault: Option<DiskFault>) {
     }
 }
 
-/// Does to a write to this file what befalls its disk.
+/// Applies the disk's fault, if any, to a write to `file`.
 pub(super) fn meet(file: &Path) -> io::Result<()> {
     let fault = DISKS.lock().expect("no holder of this lock panics").get(file.parent().unwrap_or(file)).copied();
     if let Some(DiskFault::Slow(by)) = fault {
@@ -69,11 +69,11 @@ pub(super) fn meet(file: &Path) -> io::Result<()> {
     }
 }
 
-/// The data directories whose state stores are as after a crash when they are opened again.
+/// The data directories whose state stores lose unflushed data when they are closed.
 static FORGETFUL: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
 
-/// From their next opening on, the state stores in this data directory lose what was not flushed, as if their process had
-/// been killed or its machine had lost its power. RocksDB flushes a store that is closed.
+/// Makes state stores that are subsequently opened in this data directory lose unflushed data, as in a crash or power
+/// failure. By default, RocksDB flushes a store when it is closed.
 pub fn forget_unflushed(data_dir: &Path) {
     FORGETFUL.lock().expect("no holder of this lock panics").insert(data_dir.to_path_buf());
 }

@@ -13,18 +13,18 @@ use crate::codec::{self, Format};
 
 /// The layout of keys and records in both stores.
 pub const FORMAT_VERSION: u32 = 1;
-/// The family of the identity in the state store. The log store has it as a note.
+/// The family that holds the identity in the state store. The log store keeps the identity in a note.
 pub(super) const META: Family = Family::new("meta");
 const KEY: &[u8] = b"identity";
 const NOTE: Note = Note(0);
 
-/// A random id, made at each start of a disk until it belongs to a cluster. Raft's promises belong to a disk: an empty disk under an old node id
-/// has promised nothing, so it must not vote as that node.
+/// A random ID that is regenerated at every start until the disk belongs to a cluster. Raft's votes and acknowledgments
+/// are tied to a disk. An empty disk has none of them, so it must not vote under an old node ID.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct DiskId(pub u128);
 
-/// A random id, made when a cluster is formed.
+/// A random ID that is generated when a cluster is formed.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct ClusterId(pub u128);

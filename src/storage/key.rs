@@ -1,7 +1,7 @@
 //! Encodes keys as bytes that sort like the values.
 //!
-//! Numbers are big-endian. In text, `00` becomes `00 ff`, and `00 00` ends the text. So no text is a prefix of another:
-//! a scan of `g1` never reads `g10`.
+//! Numbers are big-endian. In strings, `00` is escaped as `00 ff`, and `00 00` is the terminator. No encoded string is
+//! therefore a prefix of another, so a scan of `g1` never reads `g10`.
 
 /// Most keys fit without growing.
 const KEY_BYTES: usize = 64;

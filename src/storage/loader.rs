@@ -1,8 +1,8 @@
-//! Fills an empty store with the rows of a snapshot, which come in order. The loader writes them as RocksDB's own
-//! files, which the store takes over as they are. Through memtables each row would be written three times, and
-//! compactions would delay the store's writers for minutes.
+//! Bulk-loads the sorted rows of a snapshot into an empty store. The loader writes SST files, which RocksDB ingests
+//! unchanged. Loading through memtables would write each row three times, and compactions would stall the store's
+//! writers for minutes.
 //!
-//! Taking over a file needs hard links. If the file system has none, RocksDB copies the files.
+//! Ingestion uses hard links. If the file system does not support them, RocksDB copies the files.
 
 use std::{
     fs,
@@ -16,14 +16,14 @@ use super::{
     store::{Family, Store},
 };
 
-/// About how many bytes of rows a file gets.
+/// The approximate number of row bytes per file.
 const FILE_BYTES: usize = 32 << 20;
 
 pub struct Loader<'a> {
     store: &'a Store,
     file: Option<Loading<'a>>,
     files: u64,
-    /// `None` until it was tried.
+    /// Whether the file system supports hard links. `None` until the first attempt.
     has_links: Option<bool>,
 }
 
@@ -40,7 +40,7 @@ impl<'a> Loader<'a> {
         Self { store, file: None, files: 0, has_links: None }
     }
 
-    /// Adds a row. The rows of a family come in the order of their keys, and one family after the other.
+    /// Adds a row. Rows must arrive one family at a time, sorted by key.
     ///
     /// # Errors
     /// The disk failed, or the rows are not in order.

@@ -1,11 +1,12 @@
-//! Bytes on disk: a journal of our own, and the only module that uses RocksDB. It knows neither Raft nor the queue.
+//! On-disk storage: a custom journal and a RocksDB store. No other module uses RocksDB, and this module is independent
+//! of Raft and the queue.
 //!
 //! A node keeps two stores, because they have opposite needs:
 //!
-//! | store | holds | durable | a broken record |
+//! | Store | Contents | Durability | On corruption |
 //! |---|---|---|---|
-//! | log ([`Journal`]) | Raft's entries, vote | each write is synced before it is acknowledged | refuses to open, except for a torn last record |
-//! | state ([`Store`], RocksDB) | the rows that entries became | flushed as a whole before the log is purged | refuses to open |
+//! | log ([`Journal`]) | Raft entries, vote | synced before acknowledgment | fails to open, except for a torn tail |
+//! | state ([`Store`], RocksDB) | applied rows | flushed atomically before the log is purged | fails to open |
 //!
 //! ```text
 //! DATA_DIR/
@@ -54,8 +55,8 @@ pub fn disk_space(path: &std::path::Path) -> std::io::Result<DiskSpace> {
     Ok(DiskSpace { free: stat.blocks_available() * unit, total: stat.blocks() * unit, files_left: None })
 }
 
-/// What a node can still write there. A disk may have room for few more files, however many bytes are free, so each file
-/// that fits counts as [`FILE_BYTES`].
+/// The usable space at `path`. A disk can run out of inodes while it has free bytes, so the result is limited to
+/// [`FILE_BYTES`] per free inode.
 ///
 /// # Errors
 /// As [`disk_space`].
@@ -64,19 +65,19 @@ pub fn disk_room(path: &std::path::Path) -> std::io::Result<DiskSpace> {
     Ok(bytes.or_files(stat.files_available(), stat.files()))
 }
 
-/// With this, a disk is low on space when a thousand more files fit, and full at 256.
+/// With this value, a disk is low on space at about 1,000 free inodes, and full at 256.
 const FILE_BYTES: u64 = 512 << 10;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiskSpace {
     pub free: u64,
     pub total: u64,
-    /// How many more files fit, if that is what is short.
+    /// The number of free inodes, if they are the limiting resource.
     pub files_left: Option<u64>,
 }
 
 impl DiskSpace {
-    /// File systems without a limit say that they have no files at all.
+    /// File systems without an inode limit report a total of zero.
     fn or_files(self, left: u64, total: u64) -> Self {
         let free = left.saturating_mul(FILE_BYTES);
         if total == 0 || free >= self.free {

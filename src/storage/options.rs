@@ -8,23 +8,22 @@ use super::store::Family;
 const MIB: usize = 1 << 20;
 /// Memory for blocks read from disk.
 const CACHE_BYTES: usize = 64 * MIB;
-/// Rows that are not in files yet. Rejected: memory blocks that go back to the kernel each time. They save 50 to 90 MB
-/// under load, but cost 800 kernel instructions for each job.
+/// The memtable size. Memory blocks that are returned to the kernel after each use were rejected: they save 50 to 90 MB
+/// under load, but cost 800 kernel instructions per job.
 const MEMTABLE_BYTES: usize = 32 * MIB;
-/// A file is compacted at once if it has this many deletions among so many neighbouring entries.
+/// A file is marked for compaction if a window of this many consecutive entries contains `DELETIONS_MAX` deletions.
 const DELETIONS_WINDOW: usize = 8192;
 const DELETIONS_MAX: usize = 4096;
-/// After a snapshot is released, the data that only it needed may stay this long, unless its file is rewritten for
-/// another reason.
+/// How long data that only a released snapshot needed can remain, unless its file is rewritten for another reason.
 const REMAINS_S: u64 = 24 * 3600;
-/// While a file is written, it is synced in chunks of this size. Rejected: direct writes, with which the slowest
-/// requests took longer.
+/// Files are synced in chunks of this size while they are written. Direct I/O was rejected because it increased tail
+/// latency.
 const CHUNK_BYTES: u64 = 1 << 20;
 /// Limits for RocksDB's own information log, which helps to explain a failure afterwards.
 const INFO_LOG_FILES: usize = 4;
 const INFO_LOG_BYTES: usize = 4 * MIB;
 
-/// With a lower limit of open files, the store keeps an eighth of them open, but at least [`FILES_MIN`].
+/// If the open file limit is below this value, the store uses an eighth of the limit, but at least [`FILES_MIN`].
 const FILES_FEW: u64 = 8_192;
 const FILES_MIN: i32 = 32;
 
@@ -46,13 +45,13 @@ pub(super) fn with(options: &Options, setting: &str) -> Options {
     options.clone().get_options_from_string(setting).expect("RocksDB knows its own option")
 }
 
-/// How many of its files the store may keep open: all, unless this process may have few open.
+/// The number of files that the store can keep open: unlimited, unless the process has a low open file limit.
 fn files_max() -> i32 {
     let limit = getrlimit(Resource::RLIMIT_NOFILE).map_or(FILES_FEW, |(soft, _)| soft);
     if limit >= FILES_FEW { -1 } else { i32::try_from(limit / 8).unwrap_or(i32::MAX).max(FILES_MIN) }
 }
 
-/// A flush writes all families at one point in time, so after a crash the store holds only whole batches.
+/// Flushes are atomic across all families, so the store holds only complete batches after a crash.
 pub(super) fn options() -> Options {
     let mut options = Options::default();
     options.create_if_missing(true);
@@ -60,7 +59,7 @@ pub(super) fn options() -> Options {
     options.set_paranoid_checks(true);
     options.set_compression_type(DBCompressionType::None);
     options.set_max_background_jobs(2);
-    // Each store has one writer. Without this setting its memtables would support several.
+    // Each store has a single writer, so its memtables do not need to support concurrent writes.
     options.set_allow_concurrent_memtable_write(false);
     options.set_keep_log_file_num(INFO_LOG_FILES);
     options.set_max_log_file_size(INFO_LOG_BYTES);
@@ -69,16 +68,16 @@ pub(super) fn options() -> Options {
     let mut table = BlockBasedOptions::default();
     table.set_block_cache(&Cache::new_lru_cache(CACHE_BYTES));
     table.set_bloom_filter(10.0, false);
-    // Otherwise indexes and filters would stay in memory, and grow with each job that was ever archived. They are split
-    // into partitions, because those of a whole file have hundreds of kilobytes. With ten million archived jobs, every
-    // read would load some of them into the cache and push others out.
+    // Keep indexes and filters in the block cache, or their memory would grow with every archived job. They are
+    // partitioned because they take hundreds of kilobytes per file. Without partitions, every read among ten million
+    // archived jobs would load some into the cache and evict others.
     table.set_cache_index_and_filter_blocks(true);
     table.set_index_type(BlockBasedIndexType::TwoLevelIndexSearch);
     table.set_partition_filters(true);
     table.set_pin_l0_filter_and_index_blocks_in_cache(true);
     options.set_block_based_table_factory(&table);
-    // Otherwise a flush would leave tens of megabytes to be written at its end, and the log's next sync would wait for
-    // them.
+    // Without incremental syncs, a flush would finish by writing tens of megabytes, which would delay the log's next
+    // sync.
     options.set_bytes_per_sync(CHUNK_BYTES);
     let mut options = with(&options, "strict_bytes_per_sync=true");
     // Retention deletes from the front of the indexes by time. Files that are mostly deletions are compacted soon, so
@@ -87,8 +86,8 @@ pub(super) fn options() -> Options {
     options.set_atomic_flush(true);
     options.set_write_buffer_size(MEMTABLE_BYTES);
     options.set_max_write_buffer_number(4);
-    // Every read pins a snapshot. When a snapshot is released, RocksDB rewrites each file of the last level that is
-    // older than it, to drop what the snapshot may have kept. The leader reads with each entry, so without a delay this
-    // would happen all the time.
+    // Every read pins a snapshot. When a snapshot is released, RocksDB rewrites each older file in the bottommost level
+    // to drop the data that the snapshot retained. The leader reads for every entry, so without a delay these
+    // compactions would run constantly.
     with(&options, &format!("bottommost_file_compaction_delay={REMAINS_S}"))
 }

@@ -10,10 +10,10 @@ use super::{
     store::{Family, Store},
 };
 
-/// How much is read ahead when a whole family is read.
+/// The readahead size for scans of an entire family.
 const READ_AHEAD_BYTES: usize = 1 << 20;
 
-/// The store as it was when this was made, as long as this lives.
+/// A point-in-time view of a store.
 pub struct Pinned {
     // Declared before `store`: fields drop in this order, and the snapshot must go before the database that it points
     // into.
@@ -38,13 +38,13 @@ impl Pinned {
         self.snapshot.get_cf(self.store.handle(family), key).map_err(|e| self.store.error(&e))
     }
 
-    /// Passes all entries of `family` to `each`, in order, until `each` returns false. They are not put into the cache,
-    /// where they would replace blocks that are in use.
+    /// Passes all entries of `family` to `each`, in order, until `each` returns false. The scan does not fill the
+    /// cache, so it does not evict blocks that are in use.
     pub fn scan_all(&self, family: Family, each: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> Result<(), StorageError> {
         self.walk(family, without_caching(), &[], each)
     }
 
-    /// As [`Pinned::scan_all`], from `from` on.
+    /// Like [`Pinned::scan_all`], but starts at `from`.
     pub fn scan_from(
         &self,
         family: Family,
@@ -56,8 +56,8 @@ impl Pinned {
         self.walk(family, options, from, each)
     }
 
-    /// Passes the entries of `family` from `from` to before `to` to `each`, in order, until `each` returns false.
-    /// Deleted entries from `to` on are not read.
+    /// Passes the entries of `family` in `from..to` to `each`, in order, until `each` returns false. Tombstones at or
+    /// after `to` are not read.
     pub fn scan_to(
         &self,
         family: Family,
@@ -70,7 +70,7 @@ impl Pinned {
         self.walk(family, options, from, each)
     }
 
-    /// As [`Pinned::scan_to`], from the last entry down.
+    /// Like [`Pinned::scan_to`], but in descending order.
     pub fn scan_down(
         &self,
         family: Family,
@@ -92,8 +92,8 @@ impl Pinned {
         entries.status().map_err(|e| self.store.error(&e))
     }
 
-    /// Passes the entries of `family` whose key begins with `prefix` to `each`, from `from` on, in order, until `each`
-    /// returns false.
+    /// Passes the entries of `family` whose key starts with `prefix` to `each`, in order and starting at `from`, until
+    /// `each` returns false.
     pub fn scan(
         &self,
         family: Family,
@@ -124,8 +124,8 @@ pub(super) fn without_caching() -> ReadOptions {
     options
 }
 
-/// Options for an iterator that ends after `prefix`. Without this limit, the iterator would read past all deleted
-/// entries behind the prefix that are not compacted yet, before it could be stopped.
+/// Options for an iterator that stops at the end of `prefix`. Without the bound, the iterator would step over all
+/// uncompacted tombstones after the prefix before the caller could stop it.
 pub(super) fn within(prefix: &[u8]) -> ReadOptions {
     let mut options = ReadOptions::default();
     if let Some(end) = after_prefix(prefix) {
@@ -156,8 +156,8 @@ pub(super) fn walk(
     entries.status()
 }
 
-/// Passes the keys that begin with one of `prefixes` to `each`. The prefixes come in order. The iterator seeks only if
-/// it is not at or behind the next prefix already.
+/// Passes the keys that start with any of the sorted `prefixes` to `each`. The iterator seeks only if it has not
+/// reached the next prefix yet.
 pub(super) fn walk_prefixes(
     mut entries: DBRawIteratorWithThreadMode<'_, DB>,
     prefixes: &[Vec<u8>],
@@ -186,8 +186,8 @@ mod tests {
     const ROWS: Family = Family::new("rows");
     const DELETED: u32 = 20_000;
 
-    /// Retention has just deleted the entries behind a prefix, and they are not compacted yet. A scan of the prefix
-    /// once read past all of them, each time, to find that nothing more belonged to it.
+    /// Retention leaves uncompacted tombstones after a prefix. A scan of the prefix must not step over them to find its
+    /// end.
     #[test]
     fn scan_of_a_prefix_never_reads_what_was_deleted_behind_it() {
         let directory = tempfile::tempdir().expect("a directory");
@@ -212,7 +212,7 @@ mod tests {
         assert!(rows == 1 && read >= u64::from(DELETED), "nothing was there to wade through: {read}");
     }
 
-    /// A node that had read its whole log at its start kept the cache full of it as long as it ran.
+    /// A full scan, as at startup, must not fill the cache with blocks that are never read again.
     #[test]
     fn scan_of_everything_leaves_the_cache_to_what_is_in_use() {
         let directory = tempfile::tempdir().expect("a directory");

@@ -9,8 +9,8 @@ use std::{
 
 const OTHERS: u32 = 0o077;
 
-/// Takes all rights of other users from `path` and, if it is a directory, from everything in it. Files that a running
-/// node makes have no such rights, because the server sets the `umask`.
+/// Recursively removes group and other permissions from `path`. Files that a running node creates never have these
+/// permissions, because the server sets the `umask`.
 pub fn make_private(path: &Path) -> io::Result<()> {
     make_own_private(path)?;
     if path.is_dir() {
@@ -21,7 +21,7 @@ pub fn make_private(path: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// As [`make_private`], but without the content of a directory.
+/// Like [`make_private`], but not recursive.
 pub fn make_own_private(path: &Path) -> io::Result<()> {
     let mode = fs::metadata(path)?.permissions().mode();
     if mode & OTHERS == 0 { Ok(()) } else { fs::set_permissions(path, Permissions::from_mode(mode & !OTHERS)) }

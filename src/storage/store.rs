@@ -1,4 +1,4 @@
-//! The state store: one RocksDB with families of ordered keys, and batches that are written as a whole.
+//! The state store: a RocksDB database with families of ordered keys and atomic write batches.
 
 use std::{
     ops::Range,
@@ -19,17 +19,17 @@ use super::{
     pinned::{self, Pinned},
 };
 
-/// How many files stay open while a store is only looked at.
+/// The open file limit for a store that is opened read-only.
 const LOOK_FILES_MAX: i32 = 16;
 
 /// A named, ordered key space of a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Family {
     pub name: &'static str,
-    /// How many first bytes of a key identify its run, if the keys form several runs that each grow at the end. `None`
-    /// if all keys come in one order.
+    /// The length of the key prefix that identifies a run, if the keys form several append-only runs. `None` if they
+    /// form a single sequence.
     pub(super) run_bytes: Option<usize>,
-    /// Whether the files have filters, which tell that a key is not there.
+    /// Whether the files have Bloom filters, which speed up lookups of missing keys.
     pub(super) filtered: bool,
 }
 
@@ -52,18 +52,18 @@ pub struct StoreUsage {
     pub cache_bytes: u64,
     /// Indexes and filters of the files.
     pub index_bytes: u64,
-    /// Files that are not compacted yet. RocksDB slows down writes at twenty of them.
+    /// Files that are not compacted yet. RocksDB throttles writes at 20 such files.
     pub level_0_files: u64,
     pub compaction_bytes_due: u64,
 }
 
-/// Set once another store has replaced this one. The directory is then removed with the last user of the store.
+/// Set once another store has replaced this store. The directory is then removed when the store is dropped.
 struct Superseded {
     path: PathBuf,
     set: AtomicBool,
 }
 
-/// Changes that are written as a whole or not at all.
+/// Changes that are written atomically.
 #[derive(Default)]
 pub struct Batch {
     changes: Vec<Change>,
@@ -76,7 +76,7 @@ struct Change {
     kind: ChangeKind,
     /// The position of the key in `bytes`.
     key: Range<usize>,
-    /// The position of the value, or of the end of a range of keys.
+    /// The position of the value in `bytes`. Empty for a deletion.
     value: Range<usize>,
 }
 
@@ -90,24 +90,24 @@ impl Family {
         Self { name, run_bytes: None, filtered: true }
     }
 
-    /// For keys that form several runs, each of which grows at its end. The first `run_bytes` of a key identify its
-    /// run. An insert then begins to search where the last insert of its run ended, and not at the top of the whole
-    /// table.
+    /// Creates a family whose keys form several append-only runs, each identified by the first `run_bytes` of the key.
+    /// An insert then starts its search at the previous insert of its run instead of at the top of the memtable.
     pub const fn of_runs(name: &'static str, run_bytes: usize) -> Self {
         Self { name, run_bytes: Some(run_bytes), filtered: true }
     }
 
-    /// For keys that exist whenever they are looked up. Filters would then be made with each flush and save no read.
+    /// Disables filters, for keys that always exist when they are looked up. Every flush would build filters that never
+    /// save a read.
     pub const fn unfiltered(self) -> Self {
         Self { filtered: false, ..self }
     }
 }
 
 impl Store {
-    /// Opens the store in directory `path`. Makes it if it does not exist.
+    /// Opens the store in directory `path`, creating it if necessary.
     ///
     /// # Errors
-    /// The store is in use, damaged or unreadable. Nothing is repaired or deleted.
+    /// The store is in use, corrupt or unreadable. Nothing is repaired or deleted.
     pub fn open(path: &Path, families: &'static [Family]) -> Result<Self, StorageError> {
         let options = options();
         #[cfg(test)]
@@ -123,7 +123,7 @@ impl Store {
         Ok(Self { db, options, path: path.to_path_buf(), directory, families, superseded })
     }
 
-    /// Opens an existing store to read some of its families. Nothing on disk is changed, and no other process kept out.
+    /// Opens some families of an existing store read-only, without changing any file or locking out other processes.
     pub(super) fn look(path: &Path, families: &'static [Family]) -> Result<Self, StorageError> {
         let mut options = options();
         // Otherwise RocksDB would open all files, here and once more when the store is opened for use.
@@ -131,7 +131,7 @@ impl Store {
         let names = families.iter().map(|family| family.name).chain(["default"]);
         let descriptors = names.map(|name| rocksdb::ColumnFamilyDescriptor::new(name, options.clone()));
         let db = DB::open_cf_descriptors_read_only(&options, path, descriptors, false).map_err(|e| match e.kind() {
-            // Every store has these families from its beginning on.
+            // Every store is created with these families.
             rocksdb::ErrorKind::InvalidArgument => {
                 StorageError::corrupt(&manifest(path), &format!("its end is missing: {e}"))
             }
@@ -142,7 +142,7 @@ impl Store {
         Ok(Self { db, options, path: path.to_path_buf(), directory, families, superseded })
     }
 
-    /// Notes that another store has replaced this one for good. Its files are removed once nobody uses it any more.
+    /// Marks this store as permanently replaced. Its files are removed when the store is dropped.
     pub fn supersede(&self) {
         self.superseded.set.store(true, Ordering::Relaxed);
     }
@@ -181,10 +181,10 @@ impl Store {
     /// Writes the whole batch. It is durable after the next [`Store::flush`].
     ///
     /// # Errors
-    /// The disk failed. What is on it is then unknown, and the only safe reaction is to stop.
+    /// The disk failed. Its contents are then unknown, so the caller must stop.
     pub fn write(&self, batch: Batch) -> Result<(), StorageError> {
         let mut write = WriteBatch::with_capacity_bytes(batch.written_bytes());
-        // Neighbouring changes mostly belong to one family, which is then looked up once.
+        // Adjacent changes usually belong to the same family, so its handle is looked up once per group.
         for run in batch.changes.chunk_by(|one, next| one.family == next.family) {
             self.append(&mut write, run, &batch.bytes);
         }
@@ -208,8 +208,8 @@ impl Store {
         }
     }
 
-    /// Passes the entries of `family` whose key begins with `prefix` to `each`, from `from` on, in order, until `each`
-    /// returns false.
+    /// Passes the entries of `family` whose key starts with `prefix` to `each`, in order and starting at `from`, until
+    /// `each` returns false.
     pub fn scan(
         &self,
         family: Family,
@@ -221,8 +221,8 @@ impl Store {
             .map_err(|e| self.error(&e))
     }
 
-    /// Passes the keys of `family` that begin with one of `prefixes` to `each`. The prefixes come in order and should
-    /// lie close together, because deleted entries between the first and the last may be read as well.
+    /// Passes the keys of `family` that start with any of `prefixes` to `each`. The prefixes must be sorted and should
+    /// be close together, because tombstones between the first and the last may be read too.
     pub fn keys_within(
         &self,
         family: Family,
@@ -234,8 +234,8 @@ impl Store {
         pinned::walk_prefixes(entries, prefixes, each).map_err(|e| self.error(&e))
     }
 
-    /// Passes all entries of `family` from `from` on to `each`, as [`Store::scan`] does. They are not put into the
-    /// cache, where they would replace blocks that are in use.
+    /// Like [`Store::scan`], but for all entries of `family` starting at `from`. The scan does not fill the cache, so
+    /// it does not evict blocks that are in use.
     pub fn scan_all(
         &self,
         family: Family,
@@ -251,12 +251,12 @@ impl Store {
         Pinned::new(Arc::clone(self))
     }
 
-    /// Loads the first rows of an empty store.
+    /// Returns a bulk loader for an empty store.
     pub fn loader(&self) -> Loader<'_> {
         Loader::new(self)
     }
 
-    /// Makes everything durable that was written before, in all families at one point in time.
+    /// Makes all previous writes durable, atomically across all families.
     pub fn flush(&self) -> Result<(), StorageError> {
         #[cfg(test)]
         super::fault::count_write();
@@ -266,7 +266,7 @@ impl Store {
         self.db.flush_cfs_opt(&handles, &options).map_err(|e| self.error(&e))
     }
 
-    /// The memory that the store uses, and how far its compactions are behind.
+    /// The memory usage and the compaction backlog of the store.
     pub fn usage(&self) -> StoreUsage {
         let of = |family: &Family, property: &str| {
             self.db.property_int_value_cf(self.handle(*family), property).ok().flatten().unwrap_or(0)
@@ -290,8 +290,8 @@ impl Store {
         self.db.set_options_cf(self.handle(self.families[0]), &options).expect("RocksDB knows its own option");
     }
 
-    /// Ends the background threads, which would abort the process if they outlived its main thread. From now on nothing
-    /// is flushed or compacted.
+    /// Stops the background threads, which would abort the process if they outlived the main thread. Nothing is flushed
+    /// or compacted afterward.
     pub fn quiesce(&self) {
         self.db.cancel_all_background_work(true);
     }
@@ -313,7 +313,7 @@ impl Store {
     }
 }
 
-/// The file of a store that names the others.
+/// The path of the MANIFEST, which lists the other files of a store.
 pub(super) fn manifest(store: &Path) -> PathBuf {
     let named = std::fs::read_to_string(store.join("CURRENT"));
     named.map_or_else(|_| store.to_path_buf(), |name| store.join(name.trim()))
@@ -368,8 +368,8 @@ impl Batch {
         self.changes.is_empty()
     }
 
-    /// At most how many bytes RocksDB needs for the batch: a header, and for each change its kind, its family and two
-    /// lengths.
+    /// An upper bound on the size of the RocksDB batch: a header, plus the kind, family and two lengths for each
+    /// change.
     fn written_bytes(&self) -> usize {
         const HEAD: usize = 12;
         const CHANGE: usize = 16;

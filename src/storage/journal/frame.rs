@@ -1,5 +1,5 @@
-//! A frame is one write of the journal. Its header shows whether it is complete, and to which use of the file it
-//! belongs.
+//! A frame is one write to the journal. Its header shows whether the frame is complete, and to which segment (use of
+//! the file) it belongs.
 //!
 //! ```text
 //! | magic | version | journal | segment | number | file bytes | kind | body bytes | checksum | body | zeros to a whole block |
@@ -12,12 +12,12 @@ use std::ops::Range;
 
 use xxhash_rust::xxh3::Xxh3;
 
-/// A write begins at a block boundary and fills its last block. So no write touches a block with acknowledged data, and
-/// the kernel need not read a block before it is written.
+/// Writes are block-aligned and padded to full blocks. A write therefore never touches a block with acknowledged data,
+/// and the kernel does not have to read a block before writing it.
 pub const BLOCK: usize = 4096;
 const MAGIC: [u8; 4] = *b"rqlg";
 pub const VERSION: u32 = 1;
-/// Higher version numbers will not be used. A frame with one is damaged.
+/// Higher versions will never be used, so they indicate corruption.
 const VERSION_MAX: u32 = 255;
 /// The offset of the checksum in the header.
 const SUM_AT: usize = 48;
@@ -25,14 +25,13 @@ pub const HEADER: usize = SUM_AT + size_of::<u64>();
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header {
-    /// Random, and the same in all frames of a journal. So data that a client wrote into a job can't be taken for a
-    /// frame.
+    /// A random ID shared by all frames of a journal, so that client data in a job cannot be mistaken for a frame.
     pub journal: u64,
-    /// The number of this use of the file. Frames of earlier uses do not count.
+    /// The segment number, which identifies this use of the file. Frames from earlier uses are ignored.
     pub segment: u64,
-    /// The number of frames before this one in this use of the file.
+    /// The number of preceding frames in this segment.
     pub number: u64,
-    /// The size of the file that was certain when the frame was written. A shorter file was cut.
+    /// The durable file size when the frame was written. A shorter file was truncated.
     pub file_bytes: u64,
     pub kind: Kind,
     pub body_bytes: u32,
@@ -46,16 +45,16 @@ pub enum Kind {
     Continued = 1,
 }
 
-/// The name of a small value that is stored beside the records.
+/// The key of a small value that is stored alongside the records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Note(pub u64);
 
 /// One change in a frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change<'a> {
-    /// Adds the next record. Existing records from this number on are removed.
+    /// Appends a record, after removing existing records with this or a higher number.
     Record(u64, &'a [u8]),
-    /// Removes the records from this number on.
+    /// Removes the records with this or a higher number.
     Cut(u64),
     /// Releases the records below this number: they are no longer needed.
     Release(u64),
@@ -63,21 +62,21 @@ pub enum Change<'a> {
     Note(Note, &'a [u8]),
     /// Sets the number of the next record.
     Next(u64),
-    /// Names earlier records that are in another file.
+    /// Refers to earlier records that are in another file.
     Elsewhere(Part),
 }
 
 /// Records that are in one file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Part {
-    /// The number of the file's use.
+    /// The segment number of the file.
     pub segment: u64,
     pub records: Range<u64>,
     /// The offset of the frame with the last of these records.
     pub offset: u64,
 }
 
-/// Changes that are written as a whole or not at all.
+/// Changes that are written atomically.
 pub struct Frame {
     /// Space for the header, then the body.
     bytes: Vec<u8>,
@@ -137,12 +136,12 @@ impl Frame {
         self.bytes.len() == HEADER
     }
 
-    /// The bytes of header and changes. On disk the frame takes this, rounded up to whole blocks.
+    /// The size of the header and the changes, before padding to full blocks.
     pub fn len(&self) -> usize {
         self.bytes.len()
     }
 
-    /// Completes the frame with this header, whose size is filled in here.
+    /// Completes the frame with `header`, and fills in the body size and the checksum.
     pub fn seal(self, header: Header) -> Sealed {
         let mut blocks = self.bytes;
         let body_bytes = u32::try_from(blocks.len() - HEADER).expect("the writer keeps frames far below 4 GiB");
@@ -172,8 +171,7 @@ impl Sealed {
         &self.blocks
     }
 
-    /// The changes in their order. `None` if they cannot be decoded, which does not happen to frames that this code
-    /// wrote.
+    /// Decodes the changes in order. Returns `None` for a malformed body, which this code never writes.
     pub fn changes(&self) -> Option<Vec<Change<'_>>> {
         let mut body = &self.blocks[HEADER..HEADER + self.header.body_bytes as usize];
         let mut changes = Vec::new();
@@ -200,7 +198,7 @@ impl Sealed {
     }
 }
 
-/// What was found at the beginning of a block.
+/// The result of parsing the start of a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Found {
     Frame(Header),
@@ -244,14 +242,14 @@ impl Header {
         Found::Frame(Self { journal, segment, number, file_bytes, kind, body_bytes: u32_of(&mut at) })
     }
 
-    /// Whether a block begins like the header of this frame, even if a part is missing. Frames from earlier uses of the
-    /// file belong to the same journal, and some have the same number, so all three numbers are compared.
+    /// Whether a block starts with at least a partial header of this frame. Frames from earlier uses of the file have
+    /// the same journal ID and can have the same frame number, so the segment number must match too.
     pub fn resembles(block: &[u8], (journal, segment, number): (u64, u64, u64)) -> bool {
         let is_at = |at: usize, value: u64| block[at..at + size_of::<u64>()] == value.to_le_bytes();
         is_at(16, segment) && (is_at(8, journal) || is_at(24, number) && block.starts_with(&MAGIC))
     }
 
-    /// The bytes that the frame takes on disk.
+    /// The size of the frame on disk.
     pub fn disk_bytes(&self) -> usize {
         (HEADER + self.body_bytes as usize).next_multiple_of(BLOCK)
     }

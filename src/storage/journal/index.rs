@@ -1,5 +1,5 @@
-//! What a journal holds, and in which frame each record is. The same code follows the frames when they are written and
-//! when they are read again at the next start.
+//! The in-memory index of a journal, which maps records to frames. The same code updates the index when frames are
+//! written and when they are replayed at startup.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -19,7 +19,8 @@ pub struct Index {
     next: u64,
     /// The frames that hold records, in the order of the records.
     places: VecDeque<Place>,
-    /// Earlier records of which only the file is known. Empty except while a journal is opened.
+    /// Earlier records whose file is known, but whose frames are not indexed yet. Empty except while the journal is
+    /// opening.
     elsewhere: Vec<Part>,
     notes: BTreeMap<Note, Vec<u8>>,
 }
@@ -37,7 +38,7 @@ impl Index {
         self.first
     }
 
-    /// The number that the next record gets.
+    /// The number of the next record.
     pub fn next(&self) -> u64 {
         self.next
     }
@@ -52,7 +53,7 @@ impl Index {
         self.places.range(first..).take_while(|place| place.records.start < records.end).cloned().collect()
     }
 
-    /// Which records are in which file.
+    /// The range of records in each file.
     pub fn parts(&self) -> Vec<Part> {
         let mut parts: Vec<Part> = Vec::new();
         for Place { segment, records, offset } in &self.places {
@@ -110,12 +111,12 @@ impl Index {
         self.next = self.next.max(below);
     }
 
-    /// Takes the list of records in other files, the last ones first.
+    /// Takes the list of records that are in other files, newest first.
     pub fn take_elsewhere(&mut self) -> impl Iterator<Item = Part> + use<> {
         std::mem::take(&mut self.elsewhere).into_iter().rev().filter(|part| !part.records.is_empty())
     }
 
-    /// Takes over `records` from the index of the file that holds them. They come before all records that are here.
+    /// Moves `records` here from the index of the file that holds them. They must precede all records in this index.
     pub fn adopt(&mut self, mut file: Index, records: &Range<u64>) {
         file.cut(records.end);
         file.release(records.start);

@@ -1,4 +1,4 @@
-//! Numbered records on disk, for a log that grows at one end and is released at the other.
+//! Stores numbered records on disk, for a log that grows at the tail and is released from the head.
 //!
 //! ```text
 //!  00000001.log   | frame | frame | … | continued |     a frame is one write: records, cuts, releases, notes
@@ -6,19 +6,19 @@
 //!                                 ▲ the next write
 //! ```
 //!
-//! Files are reused once nothing in them is needed. For a write over existing blocks the file system has no new blocks
-//! to record, so a sync takes half the time, and less than half the processor time, of one after a write that makes a
-//! file grow. There is one write at a time, and each is on disk before the next begins. So after a crash at most the
-//! last frame is torn, and it was never acknowledged. An unreadable frame with others after it is damage, and the
-//! journal does not open.
+//! Files are reused once none of their contents are needed. Overwriting existing blocks requires no block allocation,
+//! so a sync takes half the time, and less than half the CPU time, of a sync after a write that extends the file.
+//! Writes are sequential, and each is durable before the next begins. A crash can therefore tear only the last frame,
+//! which was never acknowledged. An unreadable frame that is followed by other frames is corruption, and the journal
+//! fails to open.
 //!
-//! Besides records there are notes: a few small named values. Each file begins with all notes, and with a list of which
-//! records are in which other file. Whatever is in a file and not in such a list is no longer needed.
+//! The journal also stores notes, which are a few small named values. Each file starts with all notes and a list of the
+//! records that are in other files. Records in older files that this list omits are no longer needed.
 //!
-//! Rejected: RocksDB, which held the log before. It writes a log twice, once for safety and once sorted. And if it
-//! reuses its log files, it can't tell a torn last record from damage (`recycle_log_file_num` excludes every strict
-//! recovery mode). It also frees files of 64 MiB. A file system that is mounted with `discard` tells the disk of each
-//! free block, and syncs wait for that.
+//! RocksDB was rejected for the log. It writes the data twice, once for durability and once sorted. When it reuses its
+//! log files, it cannot distinguish a torn last record from corruption (`recycle_log_file_num` excludes every strict
+//! recovery mode). It also deletes 64 MiB files, and on a file system mounted with `discard`, syncs wait while the
+//! freed blocks are reported to the disk.
 
 mod frame;
 mod index;
@@ -43,12 +43,12 @@ use self::{
 };
 use super::{disk_room, error::StorageError};
 
-/// The next file is begun when a frame would make the current one larger than this. A larger frame gets a file of its
-/// own. The limit is small in tests, so that all nodes reuse files there.
+/// A new file is started when a frame would grow the current file beyond this size. A larger frame gets a dedicated
+/// file. Tests use a small limit so that every node reuses files.
 const SEGMENT_BYTES: u64 = if cfg!(test) { 64 << 10 } else { 16 << 20 };
 const SEGMENT_SUFFIX: &str = "log";
-/// The most free files that are kept for reuse: about as many as one purge releases. Together they take at most one
-/// part in [`FREE_PARTS`] of the free disk space.
+/// The maximum number of free files kept for reuse, which is about what one purge releases. Their total size is also
+/// limited to the free disk space divided by [`FREE_PARTS`].
 const SPARE_MAX: u64 = 12;
 const FREE_PARTS: u64 = 8;
 
@@ -68,23 +68,23 @@ struct WritePosition {
     last: u64,
     /// The number of frames in the current file.
     frames: u64,
-    /// All files. One without another reference to it is free.
+    /// All files. A file with no other references is free.
     files: Vec<Arc<Segment>>,
-    /// Whether the frames that were read at the start are on disk for certain.
+    /// Whether the frames that were read at startup are known to be durable.
     is_settled: bool,
     /// Set by a failed write. The state of the disk is then unknown, so all later writes fail too.
     failed: Option<String>,
 }
 
 impl Journal {
-    /// Each write takes a whole number of blocks of this size.
+    /// The size of every write is a multiple of this block size.
     pub const BLOCK_BYTES: u64 = frame::BLOCK as u64;
 
-    /// Reads all frames once, so that damage is found now. An empty directory is an empty journal. Nothing is written
-    /// before [`Journal::settle`] or the first write.
+    /// Opens the journal and reads every frame, so that corruption is detected at startup. An empty directory is an
+    /// empty journal. Nothing is written before [`Journal::settle`] or the first write.
     ///
     /// # Errors
-    /// There is damage anywhere but in the last frame, a file is missing, or the format is another one.
+    /// A frame other than the last is corrupt, a file is missing, or the format is unsupported.
     pub fn open(path: &Path) -> Result<Self, StorageError> {
         fs::create_dir_all(path).map_err(|e| StorageError::from_io(path, &e))?;
         let (position, index) = replay(path)?;
@@ -108,7 +108,7 @@ impl Journal {
     /// Writes a frame. When this returns, the whole frame is on disk and its records can be read.
     ///
     /// # Errors
-    /// The disk failed. What is on it is then unknown, and the only safe reaction is to stop.
+    /// The disk failed. Its contents are then unknown, so the caller must stop.
     pub fn write(&self, frame: Frame) -> Result<(), StorageError> {
         if frame.is_empty() {
             return Ok(());
@@ -118,7 +118,7 @@ impl Journal {
         })
     }
 
-    /// Makes sure that everything that was read at the start is on disk. Must be called before anybody relies on it.
+    /// Makes everything that was read at startup durable. Call this before relying on that data.
     ///
     /// # Errors
     /// As [`Journal::write`].
@@ -126,8 +126,8 @@ impl Journal {
         self.with_position(|position| position.settle(&self.path))
     }
 
-    /// Writes an empty frame, because nothing else will be written for a while. Damage to the last frame looks like a
-    /// torn write and is not noticed, and from now on the last frame is the empty one.
+    /// Appends an empty frame before a period without writes. Corruption of the last frame is indistinguishable from a
+    /// torn write, so the last frame should hold no data.
     ///
     /// # Errors
     /// As [`Journal::write`].
@@ -158,13 +158,13 @@ impl Journal {
         write(&mut position).inspect_err(|error| position.failed = Some(error.to_string()))
     }
 
-    /// Passes the records from `from` to before `to` to `each`, in order, until `each` returns false.
+    /// Passes the records in `from..to` to `each`, in order, until `each` returns false.
     ///
     /// # Errors
-    /// A frame cannot be read as it was written.
+    /// A frame is unreadable or corrupt.
     pub fn read(&self, from: u64, to: u64, each: &mut dyn FnMut(u64, &[u8]) -> bool) -> Result<(), StorageError> {
-        // All places are looked up at once. They keep their files from being reused, so records that are released or
-        // cut meanwhile can still be read.
+        // Look up all frames first. The references prevent their files from being reused, so records that are released
+        // or truncated concurrently remain readable.
         let places = self.index().places(from..to);
         for place in places {
             let read = place.segment.read(place.offset).map_err(|e| StorageError::from_io(place.segment.path(), &e))?;
@@ -188,7 +188,7 @@ fn lock(index: &Mutex<Index>) -> MutexGuard<'_, Index> {
     index.lock().expect("no holder of this lock panics")
 }
 
-/// The records of the frame at `place`. If a number occurs twice, the later record counts.
+/// The records of the frame at `place`. If a number occurs twice, the later record wins.
 fn records<'a>(frame: &'a Sealed, place: &Place) -> Option<Vec<(u64, &'a [u8])>> {
     let mut records: Vec<(u64, &[u8])> = Vec::new();
     for change in frame.changes()? {
@@ -202,7 +202,7 @@ fn records<'a>(frame: &'a Sealed, place: &Place) -> Option<Vec<(u64, &'a [u8])>>
 }
 
 impl WritePosition {
-    /// For a journal into which nothing was ever written.
+    /// The position in a journal that has never been written.
     fn new(files: Vec<Arc<Segment>>) -> Self {
         Self {
             journal: rand::random_range(1..=u64::MAX),
@@ -216,11 +216,11 @@ impl WritePosition {
         }
     }
 
-    /// Makes sure that everything that was read at the start is on disk:
-    /// - Writes the last frame again. It could be read, but if its sync had failed it is not on disk, though the kernel
-    ///   believes so.
-    /// - Appends an empty frame. Otherwise a torn frame could become whole, if only a part of the next write over it
-    ///   were on disk at the next crash. And damage to the last frame is noticed only if another one follows.
+    /// Makes everything that was read at startup durable:
+    /// - Rewrites the last frame. If its sync failed, the frame is readable but not on disk, although the kernel
+    ///   considers it written.
+    /// - Appends an empty frame. Otherwise, another crash during the next write could complete a torn frame by
+    ///   overwriting only part of it. Also, corruption of a frame is detected only if another frame follows.
     fn settle(&mut self, path: &Path) -> Result<(), StorageError> {
         let Some(newest) = self.segment.as_ref().filter(|_| !self.is_settled) else { return Ok(()) };
         let failed = |error: io::Error| StorageError::from_io(path, &error);
@@ -230,7 +230,7 @@ impl WritePosition {
             segment.clear_beginning().map_err(failed)?;
         }
         sync_directory(path).map_err(failed)?;
-        // The crash may have come before the previous file got its last frame, which says that the journal continues.
+        // The crash may have occurred before the previous file was marked as continued.
         if self.frames == 1
             && let Some(before) = self.files.iter().find(|segment| segment.number + 1 == newest.number)
             && let End { offset, frames, continued: false, .. } = replay::end(before, self.journal)?
@@ -271,8 +271,8 @@ impl WritePosition {
         Ok(frame)
     }
 
-    /// Continues in another file. The previous file gets its last frame only once the new one is on disk. After a crash
-    /// in between, the journal ends where it did.
+    /// Switches to another file. The previous file is marked as continued only after the new file is durable, so a
+    /// crash in between does not move the end of the journal.
     fn begin_segment(&mut self, path: &Path, beginning: Frame) -> Result<(), StorageError> {
         let failed = |error: io::Error| StorageError::from_io(path, &error);
         let number = self.segment.as_ref().map_or(0, |segment| segment.number) + 1;
@@ -288,7 +288,7 @@ impl WritePosition {
         left.write(offset, &self.continued(&left, frames)).map_err(failed)
     }
 
-    /// The last frame of a file that another file continues.
+    /// The final frame of a file, which marks that the journal continues in another file.
     fn continued(&self, segment: &Segment, frames: u64) -> Sealed {
         Frame::default().seal(self.header(segment, frames, Kind::Continued))
     }
@@ -298,7 +298,7 @@ impl WritePosition {
         Header { journal: self.journal, segment: segment.number, number, file_bytes, kind, body_bytes: 0 }
     }
 
-    /// A free file, or a new one.
+    /// Returns a free file, or creates one.
     fn free_segment(&mut self, path: &Path) -> io::Result<Segment> {
         let mut free = self.take_free();
         let segment = free.pop();

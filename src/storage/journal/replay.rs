@@ -1,14 +1,14 @@
-//! Reads a journal when a node starts. The newest file says which records it holds, and which records are in other
-//! files. Files are reused, so old frames may follow the newest one.
+//! Replays a journal at startup. The newest file lists its own records and the records in other files. Because files
+//! are reused, stale frames can follow the newest frame.
 //!
-//! | what is found | what it means |
+//! | Finding | Meaning |
 //! |---|---|
-//! | an unreadable frame, and none after it | a crash tore the frame: the journal ends before it |
-//! | the same with others after it, or an unreadable beginning of a file with newer frames after it | damage |
-//! | a file that is shorter than its frames state, and ends where a frame would end | damage: the file was cut |
-//! | no newer file, though the last frame says that the journal continues | damage |
-//! | a missing record | damage |
-//! | records to which no newer file refers | no longer needed |
+//! | an unreadable frame with no frames after it | a torn write: the journal ends before that frame |
+//! | an unreadable frame or start of a file, followed by newer frames | corruption |
+//! | a file that is shorter than its frames record, and ends on a frame boundary | corruption: the file was truncated |
+//! | no newer file, although the last frame is marked as continued | corruption |
+//! | a missing record | corruption |
+//! | records that no newer file refers to | no longer needed |
 
 use std::{
     fs, io,
@@ -24,14 +24,14 @@ use super::{
 };
 use crate::storage::error::StorageError;
 
-/// Where the frames of a file end.
+/// The end of the frames in a file.
 #[derive(Default)]
 pub struct End {
     pub offset: u64,
     /// The offset of the last frame.
     pub last: u64,
     pub frames: u64,
-    /// The file size that the frames state.
+    /// The largest file size recorded in the frames.
     pub file_bytes: u64,
     /// Whether the journal continues in another file.
     pub continued: bool,
@@ -42,7 +42,7 @@ pub fn end(segment: &Arc<Segment>, journal: u64) -> Result<End, StorageError> {
 }
 
 pub fn replay(path: &Path) -> Result<(WritePosition, Index), StorageError> {
-    // A RocksDB directory has this file, and its logs have names like ours.
+    // This file identifies a RocksDB directory, whose log files are named like journal files.
     if path.join("CURRENT").exists() {
         return Err(StorageError::OlderFormat { path: path.to_path_buf() });
     }
@@ -60,8 +60,8 @@ pub fn replay(path: &Path) -> Result<(WritePosition, Index), StorageError> {
     let mut index = Index::default();
     let newest = files.iter().max_by_key(|segment| segment.number).filter(|segment| segment.number > 0).map(Arc::clone);
     let Some(newest) = newest else {
-        // The very first write has one block. If it was torn by a crash, nothing is readable. If there is more than one
-        // block, the first write was acknowledged.
+        // The very first write is a single block, so nothing is readable if a crash tore it. Data beyond that block
+        // means that the first write was acknowledged.
         for segment in &files {
             if segment.is_written_behind(BLOCK as u64).map_err(|error| StorageError::from_io(segment.path(), &error))? {
                 return Err(damaged(segment, 0));
@@ -76,7 +76,7 @@ pub fn replay(path: &Path) -> Result<(WritePosition, Index), StorageError> {
     }
     check_format(&newest, offset)?;
     check_length(&newest, &end)?;
-    // Searches for newer frames behind the end of the newest file, and in files whose beginning cannot be read.
+    // Search for newer frames after the end of the newest file, and in files whose first frame is unreadable.
     let is_later = |found: &Header| found.journal == journal && found.segment >= newest.number;
     let unread = files.iter().filter(|segment| segment.number == 0).map(|segment| (segment, 0));
     for (segment, end) in unread.chain([(&newest, offset)]) {
@@ -127,7 +127,7 @@ fn beginning(segment: &Segment) -> Result<Option<Header>, StorageError> {
     Ok(read.map(|frame| frame.header))
 }
 
-/// Refuses a frame of a newer version, which would otherwise look torn.
+/// Rejects a frame with a newer format version, which would otherwise look like a torn write.
 fn check_format(segment: &Segment, offset: u64) -> Result<(), StorageError> {
     match segment.find(offset).map_err(|error| StorageError::from_io(segment.path(), &error))? {
         Found::Newer { version } => {
@@ -138,8 +138,8 @@ fn check_format(segment: &Segment, offset: u64) -> Result<(), StorageError> {
     }
 }
 
-/// Refuses a file that was cut, because a crash makes no file shorter. A cut file is accepted if no frame is missing:
-/// then a block follows the last frame and does not begin the next one.
+/// Rejects a truncated file, because a crash never shortens a file. Truncation is tolerated if no frame is missing,
+/// which is the case when the last frame is followed by a block that does not start the next frame.
 fn check_length(segment: &Segment, end: &End) -> Result<(), StorageError> {
     let next = segment.find(end.offset).map_err(|error| StorageError::from_io(segment.path(), &error))?;
     let is_next = matches!(next, Found::Frame(next) if (next.segment, next.number) == (segment.number, end.frames));
@@ -150,7 +150,7 @@ fn check_length(segment: &Segment, end: &End) -> Result<(), StorageError> {
     Err(StorageError::corrupt(segment.path(), &cut))
 }
 
-/// Logs a warning if the log ends with the remains of a frame. That is usually the trace of a crash, but may be damage.
+/// Warns if the log ends with a partial frame. The usual cause is a crash, but it can also be corruption.
 fn warn_if_torn(segment: &Segment, journal: u64, end: &End) -> Result<(), StorageError> {
     let next = (journal, segment.number, end.frames);
     let is_torn =
@@ -165,7 +165,7 @@ fn warn_if_torn(segment: &Segment, journal: u64, end: &End) -> Result<(), Storag
     Ok(())
 }
 
-/// Applies the frames of a file to the index, up to the first one that does not belong to this use of the file.
+/// Applies the frames of a file to the index, stopping at the first frame that is not part of this segment.
 fn follow(segment: &Arc<Segment>, journal: u64, index: &mut Index) -> Result<End, StorageError> {
     let failed = |error: io::Error| StorageError::from_io(segment.path(), &error);
     let mut end = End::default();

@@ -1,4 +1,4 @@
-//! One use of a file of the journal. The file is reused when nothing in it is needed any more.
+//! A segment is one use of a journal file. The file is reused once none of its contents are needed.
 
 use std::{
     fs::File,
@@ -19,17 +19,17 @@ pub struct Segment {
     file: File,
     path: PathBuf,
     id: FileId,
-    /// The size of the file. The file system is not asked for it: after that it would note the time of the next write,
-    /// and write this with each sync.
+    /// The cached file size. Querying the file system would make it update the timestamp on the next write, which adds
+    /// a metadata write to each sync.
     bytes: AtomicU64,
-    /// The size that is on disk for certain, because a sync followed.
+    /// The file size at the last sync, which is known to be durable.
     synced_bytes: AtomicU64,
-    /// The number of this use, or 0 for a file that was not used yet.
+    /// The segment number, or 0 for an unused file.
     pub number: u64,
 }
 
 impl Segment {
-    /// Opens the file. Makes it if it does not exist.
+    /// Opens the file, creating it if necessary.
     pub fn open(path: &Path) -> io::Result<Self> {
         let file = File::options().read(true).write(true).create(true).truncate(false).open(path)?;
         let bytes = AtomicU64::new(file.metadata()?.len());
@@ -69,7 +69,7 @@ impl Segment {
         Ok(())
     }
 
-    /// Overwrites the first block, so that no frame begins there any more.
+    /// Zeroes the first block, so that the file no longer starts with a frame.
     pub fn clear_beginning(&self) -> io::Result<()> {
         self.file.write_all_at(&[0; BLOCK], 0)?;
         self.file.sync_data()
@@ -82,7 +82,7 @@ impl Segment {
         Ok(blocks.iter().any(|byte| *byte != 0))
     }
 
-    /// What the block at `offset` begins with. Nothing if the file ends before it.
+    /// Parses the header at `offset`. Finds nothing if the block is beyond the end of the file.
     pub fn find(&self, offset: u64) -> io::Result<Found> {
         let mut block = [0; BLOCK];
         match self.file.read_exact_at(&mut block, offset) {
@@ -92,8 +92,8 @@ impl Segment {
         }
     }
 
-    /// Whether the write of this frame was begun at `offset`, even if only a part is there. The frame is given as
-    /// journal, use of the file, and number.
+    /// Whether the block at `offset` contains at least a partial header of `frame`, which is a tuple of journal ID,
+    /// segment number and frame number.
     pub fn has_remains(&self, offset: u64, frame: (u64, u64, u64)) -> io::Result<bool> {
         let mut block = [0; BLOCK];
         match self.file.read_exact_at(&mut block, offset) {

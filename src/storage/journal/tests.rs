@@ -1,4 +1,4 @@
-//! Compares the journal with a plain model through restarts, crashes in the middle of any write, and damage.
+//! Compares the journal with a simple model across restarts, torn writes and corruption.
 
 use std::{
     cell::RefCell,
@@ -18,7 +18,7 @@ use super::{
 };
 use crate::storage::StorageError;
 
-/// A disk writes this many bytes as a whole.
+/// The number of bytes that a disk writes atomically.
 const SECTOR: usize = 512;
 
 thread_local! {
@@ -44,7 +44,7 @@ pub fn crash(file: &File, offset: u64, blocks: &[u8]) -> io::Result<()> {
     })
 }
 
-/// What a journal should hold.
+/// The expected contents of a journal.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Model {
     first: u64,
@@ -108,7 +108,7 @@ struct Stage {
 
 impl Stage {
     fn new(seed: u64) -> Self {
-        // These tests decide themselves what reaches the disk, so it may be one in memory.
+        // These tests simulate what reaches the disk, so an in-memory file system is sufficient.
         let directory = TempDir::new_in("/dev/shm").or_else(|_| TempDir::new()).expect("a directory");
         Self { directory, rng: StdRng::seed_from_u64(seed) }
     }
@@ -117,7 +117,7 @@ impl Stage {
         Journal::open(self.directory.path())
     }
 
-    /// Makes a journal, writes to it some times, and returns the model.
+    /// Creates a journal, writes `writes` random frames, and returns the model.
     fn written(&mut self, writes: usize) -> Model {
         let (journal, mut model) = (self.open().expect("opens"), Model::default());
         for _ in 0..writes {
@@ -160,8 +160,8 @@ fn journal_holds_what_a_map_would_through_restarts() {
     }
 }
 
-/// A power failure may leave any part of a write on disk. The journal then opens either as it was before, or with the
-/// whole write. Which of the two may change until the journal is settled, but not afterwards.
+/// A power failure can leave any part of a write on disk. The journal then opens either without the write or with all
+/// of it. The outcome can change until the journal is settled, but not afterward.
 #[test]
 fn write_that_a_crash_tears_is_whole_or_gone() {
     for seed in 0..400 {
@@ -184,7 +184,7 @@ fn write_that_a_crash_tears_is_whole_or_gone() {
     }
 }
 
-/// Only damage to the last frame may go unnoticed, because it looks like a torn write, which was never acknowledged.
+/// Only corruption of the last frame can go undetected, because it looks like a torn, unacknowledged write.
 #[test]
 fn damage_is_refused_wherever_something_would_be_missing() {
     let mut refused = 0;
@@ -221,7 +221,7 @@ fn damage_is_refused_wherever_something_would_be_missing() {
     assert!(refused > 20, "only {refused} flips met what is in use");
 }
 
-/// What is logged while `act` runs.
+/// Captures the log output of `act`.
 fn logged(act: impl FnOnce()) -> String {
     let (mut reader, writer) = io::pipe().expect("a pipe");
     let out = move || writer.try_clone().expect("a descriptor can be duplicated");
@@ -251,8 +251,8 @@ fn damaged_last_record_is_told_and_what_an_earlier_use_left_is_not() {
     }
 }
 
-/// A crash may come after the beginning of a file was written, and before the previous file says that the journal
-/// continues.
+/// A crash can occur after the first frame of a new file is written, but before the previous file is marked as
+/// continued.
 #[test]
 fn damaged_beginning_is_refused_though_no_file_refers_to_it() {
     let stage = Stage::new(1);
@@ -262,7 +262,7 @@ fn damaged_beginning_is_refused_though_no_file_refers_to_it() {
         journal.write(frame)
     };
     let journal = stage.open().expect("opens");
-    // With the beginning, these records fill the first file.
+    // Together with the first frame, these records fill the first file.
     (0..SEGMENT_BYTES / BLOCK as u64 - 1).for_each(|number| write(&journal, number).expect("writes"));
     CRASH.set(Some((1, StdRng::seed_from_u64(1))));
     write(&journal, 7).expect_err("the power fails in the second write, after the beginning of the next file");
@@ -275,7 +275,7 @@ fn damaged_beginning_is_refused_though_no_file_refers_to_it() {
     assert!(matches!(error, StorageError::Corrupt { .. }), "{error}");
 }
 
-/// If a file is cut, acknowledged records are missing, and what is left looks like the end of the log.
+/// A truncated file is missing acknowledged records, although the remainder looks like a normal end of the log.
 #[test]
 fn file_that_was_cut_is_refused_unless_nothing_is_missing() {
     let mut refused = 0;
@@ -284,7 +284,7 @@ fn file_that_was_cut_is_refused_unless_nothing_is_missing() {
         let model = stage.written(40);
         let files = stage.files();
         let file = File::options().write(true).open(&files[stage.rng.random_range(0..files.len())]).expect("opens");
-        // If a file was never longer than its first frame, a cut cannot be noticed.
+        // Truncation cannot be detected if the file was never longer than its first frame.
         let bytes = file.metadata().expect("there").len();
         file.set_len(stage.rng.random_range(2 * BLOCK as u64..=bytes)).expect("cut");
         match stage.open() {
@@ -371,7 +371,7 @@ fn frame_larger_than_a_file_has_one_of_its_own() {
     assert_eq!(records.into_values().collect::<Vec<_>>(), vec![(7, large); 3]);
 }
 
-/// A reader may be slower than the log is released and its files are reused.
+/// A slow reader can still be active when its records are released and files are reused.
 #[test]
 fn file_that_is_read_is_not_written_over() {
     let stage = Stage::new(1);
