@@ -102,7 +102,7 @@ impl Capacity {
 }
 
 impl Outputs {
-    /// Lists and verifies the files of `runs`. A run that cannot be read counts as missing.
+    /// Lists and verifies the files of `runs`. An unreadable run is reported as missing.
     pub fn inventory(&self, runs: &[Run], now_ms: u64) -> Inventory {
         let started = Instant::now();
         let mut holdings = Vec::new();

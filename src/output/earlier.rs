@@ -1,4 +1,4 @@
-//! Output that another cluster has left here.
+//! Moves aside output that a previous cluster left on this node.
 
 use std::{
     fs::{self, DirBuilder},
@@ -10,8 +10,9 @@ use std::{
 use super::{Outputs, layout};
 
 impl Outputs {
-    /// Puts all files away, at a node that belongs to no cluster yet: the next one gives the same numbers to its jobs. Returns
-    /// where the files are now. They are not deleted, because the next cluster may be a restored one, and they its own.
+    /// Moves all output into a subdirectory, and returns its path. This is for a node that belongs to no cluster yet,
+    /// because the next cluster reuses the same job IDs. The files are not deleted, because they may belong to a
+    /// cluster that is about to be restored.
     pub fn put_away(&self) -> io::Result<Option<PathBuf>> {
         let groups = layout::groups(self.root())?;
         if groups.is_empty() {

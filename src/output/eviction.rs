@@ -100,7 +100,7 @@ impl Outputs {
     /// Whether a second copy of `run` fits if only output that is older than the copy is evicted.
     pub fn has_room_for(&self, run: Run, copy: Usage, now_ms: u64) -> bool {
         let bytes = copy.disk_bytes.max(copy.length);
-        // Each piece asks `make_room` for slightly more than its length.
+        // Each piece requests slightly more than its length from `make_room`.
         let needed = bytes.saturating_add(bytes / 16 + 2 * BLOCK_BYTES);
         let already_stored = self.index().usage_of(run.job).get(&run.lease).map_or(0, |usage| usage.disk_bytes);
         let mut room = self.capacity(now_ms).free_bytes.saturating_add(already_stored);

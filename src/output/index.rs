@@ -231,7 +231,7 @@ impl Index {
         })
     }
 
-    /// Records the result of a check. Returns false, and leaves the run due, if its length has changed meanwhile.
+    /// Records the result of a check. Returns false, and leaves the run due, if its length has changed since the check.
     pub fn record_holder(&mut self, checked: &DueRun, holder: Option<u64>) -> bool {
         let Some((entry, is_due)) = self.remove(checked.run) else { return true };
         let is_current = entry.usage.length == checked.usage.length;

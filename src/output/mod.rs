@@ -1,5 +1,5 @@
-//! Stores the output of commands in files on this machine. A job's record holds both ends of each stream, which is enough
-//! for most commands. Longer or binary streams are stored here, from their first byte.
+//! Stores command output in files on this machine. A job's record holds the head and tail of each stream, which is
+//! enough for most commands. Longer or binary streams are stored here, from their first byte.
 //!
 //! ```text
 //!   ROOT/12/12345/678.stdout.0.4194304-1c291ca3    job 12345, lease 678: a closed segment with its length and CRC-32C
@@ -12,8 +12,8 @@
 //! **The files are the only durable record.** An in-memory index caches their sizes and ages, and a periodic scan
 //! corrects it. Operators may delete files or copy them in at any time.
 //!
-//! **A corrupt segment counts as missing.** Nothing here is synced, so the checksum also detects what a power failure
-//! damaged. A segment without a checksum, left by a crash or by an older version, is served as it is.
+//! **A corrupt segment is treated as missing.** Nothing here is synced, so the checksum also detects corruption from a
+//! power failure. A segment without a checksum, left by a crash or by an older version, is served unverified.
 //!
 //! **Output never matters more than the command or the queue.** When space is short, the oldest output is evicted. If
 //! that is not enough, new pieces are dropped until there is space again.
@@ -71,17 +71,17 @@ impl Stream {
     }
 }
 
-/// What is kept of a stream from some byte on.
+/// The stored part of a stream, starting at some offset.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Piece {
-    /// Where the bytes begin: where they were asked from, or later if some are missing.
+    /// The offset of `bytes`: the requested offset, or a later offset if there is a gap.
     pub begins: u64,
-    /// No more than were asked for.
+    /// The data, up to the requested length.
     pub bytes: Bytes,
-    /// From `begins` up to here nothing is missing.
+    /// The end of the contiguous range that starts at `begins`.
     pub whole_to: u64,
-    /// Where the stream ends, as far as it is kept.
+    /// The offset after the last stored byte of the stream.
     pub end: u64,
-    /// More may follow.
+    /// Whether the stream can still grow.
     pub is_open: bool,
 }

@@ -1,5 +1,5 @@
-//! Sends the files of a run to somebody else who keeps them, piece by piece. Each answer says how far the receiver has come,
-//! so neither a lost answer nor another receiver needs any care.
+//! Sends the files of a run to another store, piece by piece. Each response contains the receiver's next offset, so
+//! neither a lost response nor a change of receiver needs special handling.
 
 use std::{sync::Arc, time::Duration};
 
@@ -9,23 +9,23 @@ use tokio::time::timeout;
 
 use super::{Lane, NotKept, Outputs, Piece, Run, Stream};
 
-/// A slow link carries one in a second, so nobody takes it for broken.
+/// Small enough for a slow link to transfer in a second, so that the link is not mistaken for a broken connection.
 const PIECE_BYTES: usize = 1 << 18;
-/// So many pieces of one stream, then those of others.
+/// The number of pieces sent from one stream before other streams get a turn.
 const PIECES_AT_ONCE: usize = 64;
 /// Shorter than the timeouts of the senders, so that they learn the cause and try another node.
 const RECEIVE_TIMEOUT: Duration = Duration::from_secs(4);
 
-/// A piece on its way.
+/// A piece in transit.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct Parcel {
     pub run: Run,
     pub stream: Stream,
-    /// The place of the first byte.
+    /// The stream offset of the first byte.
     pub from: u64,
-    /// The sender itself has no more of what comes before.
+    /// The sender does not have the bytes before `from`, so the receiver must accept a gap.
     pub skip: bool,
-    /// Nothing follows, of neither stream.
+    /// This is the final parcel of the run, for both streams.
     pub last: bool,
     pub bytes: Bytes,
 }
@@ -62,7 +62,7 @@ impl Outputs {
             end = end.max(self.dropped_to(*run, *stream));
         }
         let was_open = self.index().is_open(*run);
-        // A store that discards everything must not ask for the same bytes forever.
+        // A store that discards everything must not request the same bytes forever.
         let is_next = *from <= end || *skip || self.limits.stream_bytes == 0;
         if is_next
             && next > end
@@ -83,8 +83,9 @@ impl Outputs {
         Ok(if is_next { next.max(end) } else { end })
     }
 
-    /// Sends what is new of a run. `next` says how far the receiver has come, and `send` returns that for one stream.
-    /// Returns whether the receiver has everything. `is_open` must have been asked before.
+    /// Sends the new bytes of a run, and returns whether the receiver has the complete run. `next` holds the receiver's
+    /// offset for each stream, and `send` returns the updated offset. The caller must determine `is_open` before the
+    /// call.
     pub async fn send<E, F: Future<Output = Result<u64, E>>>(
         self: &Arc<Self>,
         (run, is_open): (Run, bool),
@@ -108,7 +109,7 @@ impl Outputs {
         Ok(is_sent)
     }
 
-    /// What comes next, if there is any.
+    /// Reads the next non-empty piece at or after `from`.
     async fn piece(self: &Arc<Self>, run: Run, stream: Stream, from: u64) -> Option<Piece> {
         let reading = self.run_blocking(Lane::Read, move |outputs| outputs.read(run, stream, from, PIECE_BYTES));
         let piece = reading.await.ok()??;
@@ -139,14 +140,14 @@ mod tests {
         let (mut next, count) = ([0; 2], Cell::new(0));
         let to = |receiver: &Arc<Outputs>, parcel: Parcel| {
             count.set(count.get() + 1);
-            // Each third answer is lost, and the sender believes what it knew.
+            // Every third response is lost, so the sender keeps its previous offset.
             let taken = receiver.take(&parcel, Origin::Worker).expect("kept");
             Ok::<_, Infallible>(if count.get() % 3 == 0 { parcel.from } else { taken })
         };
         let sent = sender.send((run, true), &mut next, |parcel| async { to(&first, parcel) }).await;
         assert_eq!((sent, next[0]), (Ok(false), 9_000_000));
         sender.put(run, Stream::Stdout, 9_000_000, &text[9_000_000..]).expect("kept");
-        // The first receiver has gone.
+        // The first receiver is no longer available.
         while !sender.send((run, false), &mut next, |parcel| async { to(&second, parcel) }).await.expect("sent") {}
         let mut kept = Vec::new();
         while let Some(piece) = second.piece(run, Stream::Stdout, kept.len() as u64).await {

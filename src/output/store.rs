@@ -101,7 +101,7 @@ struct WriteFailure {
 }
 
 impl Outputs {
-    /// Does not access the disk. Existing files are readable at once, and [`Self::scan`] adds them to the index.
+    /// Does not access the disk. Existing files are readable immediately, and [`Self::scan`] adds them to the index.
     pub fn new(root: impl Into<PathBuf>, limits: Limits) -> Self {
         Self {
             root: root.into(),
