@@ -4,10 +4,10 @@ use futures::future::join_all;
 
 use super::*;
 
-/// Longer than any follower waits for a leader.
+/// Longer than any follower's election timeout.
 const HELD: Duration = Duration::from_secs(2);
 
-/// Hinders the leader in applying, then a follower, while clients submit.
+/// Blocks applying on the leader and then on a follower, while clients submit jobs.
 async fn deposes_no_leader(hinder: fn(&Node)) {
     let cluster = Cluster::formed(3, RaftOptions::test()).await;
     let leader = cluster.leader().await;

@@ -5,7 +5,7 @@ use super::*;
 const HOUR_MS: i64 = 3_600_000;
 const DAY_MS: i64 = 24 * HOUR_MS;
 
-/// A cluster that is led by a node whose clock is off by so much.
+/// A cluster whose leader's wall clock is off by `off_ms`.
 async fn led_by_a_wrong_clock(size: u64, off_ms: i64) -> (Cluster, Node) {
     let mut cluster = Cluster::formed(size, RaftOptions::test()).await;
     let wrong = cluster.follower().await.id();
@@ -17,14 +17,14 @@ async fn led_by_a_wrong_clock(size: u64, off_ms: i64) -> (Cluster, Node) {
     (cluster, leader)
 }
 
-/// How far the stamp of a new entry is off.
+/// The error in the wall timestamp of a new entry.
 async fn off_ms(leader: &Node) -> i64 {
     leader.propose(tick(), soon()).await.expect("commits");
     let right = Clock::system().wall_ms() as i64;
     leader.inner_clocks().wall.0 as i64 - right
 }
 
-/// The leader's clock decides nothing, and its entries have the right time, also when only a majority is left.
+/// Checks that the leader's clock is distrusted and its entries have the correct time, even with only a bare majority.
 async fn check_wrong_leader(size: u64, wrong_ms: i64) {
     let (mut cluster, leader) = led_by_a_wrong_clock(size, wrong_ms).await;
     loop {
@@ -69,7 +69,7 @@ async fn leader_whose_clock_is_right_goes_by_it_beside_a_wrong_one_and_a_dead_me
     cluster.shutdown().await;
 }
 
-/// A machine without a battery for its clock starts in the past. What ends there would soon be deleted as old.
+/// A machine without a clock battery starts in the past. Jobs that finish with that time would soon be deleted as old.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stamps_go_on_from_the_log_when_all_clocks_start_in_the_past() {
     let mut cluster = Cluster::formed(1, RaftOptions::test()).await;
@@ -82,12 +82,12 @@ async fn stamps_go_on_from_the_log_when_all_clocks_start_in_the_past() {
     cluster.shutdown().await;
 }
 
-/// Whoever reads something twice at the same time waits for ever, if somebody wants to change it in between.
+/// Taking a read lock twice deadlocks if a writer arrives in between.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn status_is_told_while_the_clocks_are_compared() {
     let cluster = Cluster::formed(1, RaftOptions::test()).await;
     let (telling, comparing) = (cluster.leader().await, cluster.leader().await);
-    // Threads of their own, as the runtime could not end if one of its threads hung.
+    // Use dedicated threads, because the runtime could not shut down if one of its threads hung.
     let told = std::thread::spawn(move || (0..20_000).for_each(|_| drop(telling.status())));
     let compared =
         std::thread::spawn(move || (0..200_000).for_each(|_| comparing.core().wall_clock.send_modify(|_| {})));

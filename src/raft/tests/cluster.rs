@@ -45,7 +45,7 @@ async fn propose_on_follower_names_the_leader() {
 async fn leader_that_went_with_the_majority_is_named_no_longer() {
     let mut cluster = Cluster::formed(3, RaftOptions::test()).await;
     let (leader, alone) = (cluster.leader().await.id(), cluster.follower().await);
-    // The leader is stopped last, because the other two would elect a new one.
+    // The leader is stopped last, because the other two nodes would elect a successor.
     let other = (1..=3).find(|id| ![leader, alone.id()].contains(id)).expect("there are three");
     for id in [other, leader] {
         cluster.halt(id).await;
@@ -96,7 +96,7 @@ async fn propose_while_leaders_change_loses_nothing_acknowledged_and_doubles_not
     let clients: Vec<_> = (0..4).map(|_| tokio::spawn(client(cluster.nodes.clone(), stop.clone()))).collect();
     for _ in 0..5 {
         let leader = cluster.leader().await;
-        // Under load the hand-over may need a second try.
+        // Under load, the leadership transfer may need a retry.
         drop(leader.transfer(None, Instant::now() + Duration::from_secs(2)).await);
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
@@ -124,7 +124,7 @@ async fn propose_while_leaders_change_loses_nothing_acknowledged_and_doubles_not
     cluster.shutdown().await;
 }
 
-/// Submits one job after another to the leader. Returns the acknowledged ids, and how many outcomes are unknown.
+/// Submits jobs to the leader sequentially. Returns the acknowledged IDs and the number of unknown outcomes.
 async fn client(nodes: Vec<Option<Node>>, stop: tokio_util::sync::CancellationToken) -> (Vec<JobId>, usize) {
     let (mut jobs, mut unknown) = (Vec::new(), 0);
     while !stop.is_cancelled() {
@@ -148,7 +148,7 @@ async fn propose_for_a_caller_that_went_away_is_not_proposed() {
     for id in (1..=3).filter(|&id| id != leader.id()) {
         cluster.halt(id).await;
     }
-    // Nothing commits now. These requests fill the entry in flight and the one that waits behind it.
+    // Nothing can commit now. These requests fill the entry in flight and the next entry.
     let short = Instant::now() + Duration::from_millis(300);
     let mut stuck = Vec::new();
     for _ in 0..8 {
@@ -241,13 +241,13 @@ async fn leader_whose_apply_is_stuck_hands_over() {
     until("another leads", async || others().any(|node| node.status().role == Role::Leader)).await;
     drop(release);
     looking.join().expect("ends");
-    // The request was committed; only its answer had to wait.
+    // The request was committed, and only its response was delayed.
     pending.await.expect("ends").expect("applied in the end");
     cluster.agree().await;
     cluster.shutdown().await;
 }
 
-/// The next leader would have the same work before it, and so would a node that is alone, after a restart.
+/// A new leader would face the same work, and so would a single node after a restart.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_leads_on_while_an_entry_takes_all_members_long() {
     const STALL_MS: u64 = 100;
@@ -255,7 +255,7 @@ async fn leader_leads_on_while_an_entry_takes_all_members_long() {
         let cluster = Cluster::formed(size, RaftOptions { stall_ms: STALL_MS, ..RaftOptions::test() }).await;
         let leader = cluster.leader().await;
         cluster.agree().await;
-        // Each has a reader that never drops the read lock.
+        // Each node gets a reader that keeps holding the read lock.
         let hold = |node: &Node| {
             let (release, held) = std::sync::mpsc::channel::<()>();
             let (begin, begun) = std::sync::mpsc::channel();
@@ -285,7 +285,7 @@ async fn leader_leads_on_while_an_entry_takes_all_members_long() {
     }
 }
 
-/// openraft queues 1 024 orders to apply by default, and its core stands still when the queue is full.
+/// By default, openraft queues 1,024 apply commands, and its core blocks when the queue is full.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn follower_that_is_far_behind_in_applying_votes_for_the_next_leader() {
     let mut cluster = Cluster::formed(3, RaftOptions::test()).await;
@@ -312,7 +312,7 @@ async fn follower_that_is_far_behind_in_applying_votes_for_the_next_leader() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_whose_process_died_is_followed_before_any_timer_runs_out() {
-    // These timers are too long to decide anything during the test.
+    // These timeouts are too long to expire during the test.
     let timers = Timers { heartbeat_ms: 1_000, election_min_ms: 60_000, election_max_ms: 90_000 };
     let slow = RaftOptions { timers, ..RaftOptions::test() };
     let mut cluster = Cluster::formed(3, slow).await;
@@ -329,7 +329,7 @@ async fn leader_whose_process_died_is_followed_before_any_timer_runs_out() {
     cluster.shutdown().await;
 }
 
-/// The state hash covers entries and answers. No answer depends on this row.
+/// The state hash covers entries and responses, and no response depends on this row.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_with_another_row_stops_and_the_others_go_on() {
     let raft = RaftOptions { hash_interval: Duration::from_millis(200), ..RaftOptions::test() };

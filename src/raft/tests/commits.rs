@@ -1,4 +1,4 @@
-//! Under load, clients share entries, and followers hear of commits late. Nobody may see either.
+//! Under load, clients share entries and followers learn of commits late. Neither may be visible to clients.
 
 use std::sync::atomic::Ordering;
 
@@ -7,7 +7,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::*;
 
-/// Submits one job after another to whoever leads.
+/// Submits jobs sequentially to the current leader.
 async fn load(nodes: Vec<Node>, stop: CancellationToken) {
     while !stop.is_cancelled() {
         let Some(leader) = nodes.iter().find(|node| node.status().role == Role::Leader) else {
@@ -27,7 +27,7 @@ async fn linearizable_reads_under_load_see_all_that_was_acknowledged() {
         let leader = cluster.leader().await;
         let Ok(committed) = leader.propose(submit(10), soon()).await else { continue };
         if round % 20 == 19 {
-            // The next leader has not heard of all commits.
+            // The next leader has not learned of all commits.
             drop(leader.transfer(None, Instant::now() + Duration::from_secs(2)).await);
         }
         let job = submitted(&committed);
@@ -40,13 +40,14 @@ async fn linearizable_reads_under_load_see_all_that_was_acknowledged() {
     for client in clients {
         client.await.expect("ends");
     }
-    // No entry follows the last one, and all hear of it.
+    // All nodes must learn of the last commit, although no entry follows it.
     cluster.agree().await;
     drop(nodes);
     cluster.shutdown().await;
 }
 
-/// In two groups they would take two entries for each request. On a busy machine they may do so for a while.
+/// Clients that split into two groups would need two entries per round of requests. On a busy machine, that can happen
+/// temporarily.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn clients_that_wait_for_each_answer_share_entries() {
     const CLIENTS: u64 = 8;

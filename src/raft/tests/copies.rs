@@ -20,7 +20,7 @@ fn copy(from: &Path, to: &Path) {
 }
 
 impl Cluster {
-    /// Starts a node with other options than its own, at an address of its own.
+    /// Starts a node with custom options on the given listener.
     async fn start_at(&mut self, listener: TcpListener, options: NodeOptions) -> Node {
         let node = Node::open(options).await.expect("opens");
         node.serve_peers(listener);
@@ -50,7 +50,7 @@ async fn copy_of_a_node_gives_way_to_the_one_that_members_reach() {
     }
     let data_dir = cluster.directory.path().join("copy");
     copy(&cluster.directory(3), &data_dir);
-    // The copy has the addresses of its node, and listens elsewhere.
+    // The copy is configured with the original's addresses, but listens elsewhere.
     let options = NodeOptions { data_dir, ..cluster.options(3) };
     let copy = cluster.start_at(listener().await.0, options).await;
     cluster.start_again(1).await;
@@ -78,7 +78,7 @@ async fn copy_of_a_node_gives_way_to_the_one_that_members_reach() {
 async fn moved_node_is_followed_and_its_address_recorded() {
     let mut cluster = Cluster::formed(3, RaftOptions::test()).await;
     cluster.running().for_each(|node| node.seek_cluster(false));
-    // The leader itself: nobody finds it at its old address.
+    // Move the leader itself, so that it is unreachable at its old address.
     let moved = cluster.leader().await.id();
     cluster.halt(moved).await;
     let (listener, peer) = listener().await;
@@ -94,8 +94,8 @@ async fn moved_node_is_followed_and_its_address_recorded() {
     cluster.shutdown().await;
 }
 
-/// The service has run once on the machine of which the image was made. Nobody could tell such nodes apart, and one that is
-/// made anew would not count as wiped.
+/// The service ran once on the machine that the image was taken from. With a shared disk ID, the nodes would be
+/// indistinguishable, and a recreated node would not be detected as wiped.
 #[test]
 fn nodes_from_one_image_have_disks_of_their_own() {
     let directory = TempDir::new().expect("temporary directory");
@@ -114,7 +114,7 @@ fn nodes_from_one_image_have_disks_of_their_own() {
     assert_eq!(distinct.len(), disks.len(), "{disks:?}");
 }
 
-/// As with the file of the package, which names 127.0.0.1.
+/// This happens with the packaged configuration file, which specifies 127.0.0.1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_that_does_not_reach_the_leader_is_not_added() {
     let mut cluster = Cluster::formed(1, RaftOptions::test()).await;

@@ -1,6 +1,6 @@
 //! A process that dies at any of its writes loses nothing that it acknowledged (docs/guarantees.md, P1).
 //!
-//! The test starts itself again as a child, which writes and aborts. Then it opens what the child left.
+//! The test runs itself as a child process that writes and aborts, and then opens the child's data directory.
 
 use std::{
     io::{BufRead, BufReader, Write},

@@ -1,4 +1,4 @@
-//! Members that go while they have output of commands.
+//! Tests the removal of members that store command output.
 
 use futures::FutureExt;
 
@@ -12,13 +12,13 @@ fn run(number: u64) -> Run {
     Run { job: JobId(number), lease: LeaseId(number) }
 }
 
-/// A command has ended, and this node has its output.
+/// Stores the output of a finished command on `node`.
 fn written(node: &Node, run: Run, text: &[u8]) {
     node.outputs().files().put(run, Stream::Stdout, 0, text).expect("kept");
     node.outputs().files().end(run);
 }
 
-/// All that a node itself has of an output.
+/// Reads a run's output from the node's local store.
 fn own(node: &Node, run: Run) -> Vec<u8> {
     let mut text = Vec::new();
     while let Some(piece) = node.outputs().files().read(run, Stream::Stdout, text.len() as u64, 1 << 20).expect("reads")
@@ -83,7 +83,7 @@ async fn corrupt_copy_is_skipped_and_repaired() {
     cluster.shutdown().await;
 }
 
-/// A member that was asked would be reported as unreachable.
+/// If the lookup queried the stopped member, it would report that member as unreachable.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lookup_of_open_local_output_asks_no_member() {
     let mut cluster = Cluster::formed(3, RaftOptions::test()).await;
@@ -112,7 +112,7 @@ async fn removed_member_leaves_its_outputs_to_those_that_stay() {
     let has_alone = [&leader, &other].map(|node| own(node, alone) == b"only there");
     assert!(has_alone.contains(&true), "it has gone");
     assert_eq!(own(&other, shared), b"on two members");
-    // It may not have come to this one until then, and goes on by itself.
+    // The member may not have copied this run before the removal, but it continues afterward.
     until("there is a second copy", async || {
         other.outputs().files().recheck_unreplicated(&other.outputs().other_members());
         other.outputs().replicate().await;
@@ -123,7 +123,7 @@ async fn removed_member_leaves_its_outputs_to_those_that_stay() {
     cluster.shutdown().await;
 }
 
-/// What the other member shares with it finds no room.
+/// There is no space for another copy of the output that the other member shares with the removed member.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn removed_member_waits_for_its_own_outputs_only() {
     let cluster = Cluster::formed(3, RaftOptions::test()).await;
@@ -139,13 +139,13 @@ async fn removed_member_waits_for_its_own_outputs_only() {
     cluster.shutdown().await;
 }
 
-/// The new node is the only one that could take it.
+/// The new node is the only member that can accept the output.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replaced_member_leaves_its_outputs_to_the_new_one() {
     let mut cluster = Cluster::formed(2, RaftOptions::test()).await;
     let (leader, gone) = (cluster.leader().await, cluster.follower().await);
     written(&gone, run(1), b"only there");
-    // Nobody can write here.
+    // Make the leader's output directory unwritable.
     std::fs::write(leader.outputs().files().root(), "in the way").expect("written");
     let new = cluster.join(3).await;
     assert_eq!(leader.replace(gone.id(), None, &new.peer_address(), soon()).await, Ok((3, None)));
@@ -166,7 +166,7 @@ async fn leader_that_is_removed_leaves_its_outputs_too() {
     cluster.shutdown().await;
 }
 
-/// More than can be copied in the time of the first call.
+/// The output is too large to copy before the first call's deadline.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn member_stays_until_its_outputs_are_copied() {
     let cluster = Cluster::formed(3, RaftOptions::test()).await;
@@ -183,7 +183,7 @@ async fn member_stays_until_its_outputs_are_copied() {
     cluster.shutdown().await;
 }
 
-/// A frozen member takes connections and answers nothing. If each output waited for it, none of these nodes could go.
+/// A frozen member accepts connections but never responds. If every copy waited for it, no node could be removed.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn outputs_do_not_wait_for_a_member_that_is_frozen() {
     const OUTPUTS: u64 = 30;
@@ -192,7 +192,7 @@ async fn outputs_do_not_wait_for_a_member_that_is_frozen() {
     assert_eq!(cluster.leader().await.add(None, &frozen).await, Ok(4));
     cluster.halt(4).await;
     let _frozen = TcpListener::bind(&frozen).await.expect("the port is free again");
-    // Its outputs go to node 4 first.
+    // Node 3 tries node 4 first for its copies.
     (1..=OUTPUTS).for_each(|number| written(cluster.node(3), run(number), b"only there"));
     until("it is removed", async || cluster.leader().await.remove(3, soon()).await == Ok(None)).await;
     let stays = [cluster.node(1), cluster.node(2)];
@@ -213,7 +213,7 @@ async fn outputs_that_nobody_can_take_keep_no_member() {
     let told = leader.remove(gone.id(), Instant::now() + Duration::from_secs(3)).await.expect("removed");
     assert!(told.as_ref().is_some_and(|told| told.contains("finds no other node")), "{told:?}");
 
-    // One that is dead can't say what it has.
+    // A stopped member cannot report its output.
     let new = cluster.join(4).await;
     assert_eq!(leader.add(None, &new.peer_address()).await, Ok(4));
     drop(new);

@@ -1,4 +1,4 @@
-//! Disks that are damaged, swapped, used by another process, or written by a newer version.
+//! Tests disks that are corrupt, swapped, used by another process, or written by a newer version.
 
 use std::{fs, os::unix::fs::FileExt, path::Path};
 
@@ -35,7 +35,7 @@ async fn open_log_with_a_flipped_bit_is_refused_and_nothing_is_deleted() {
     let whole = fs::read(&path).expect("reads");
     let end = whole.iter().rposition(|&byte| byte != 0).expect("not empty");
     for part in 1..10 {
-        // Well before the last record: a torn last record is no damage, as it was never acknowledged.
+        // Stay well before the last record, where corruption would look like a torn, unacknowledged write.
         let at = end * part / 12;
         let file = fs::OpenOptions::new().write(true).open(&path).expect("opens");
         file.write_all_at(&[whole[at] ^ 0x04], at as u64).expect("writes");
@@ -107,7 +107,7 @@ async fn open_log_that_has_forgotten_its_vote_is_refused() {
     assert!(error.to_string().contains("its end is missing"), "{error}");
 }
 
-/// The library tells of a panic only those who ask it for something.
+/// The Raft library reports a panic only to callers that send it a request.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_stops_if_raft_panics_and_not_because_it_was_told_to_end() {
     let cluster = Cluster::formed(1, RaftOptions::test()).await;
@@ -126,7 +126,7 @@ async fn node_stops_if_raft_panics_and_not_because_it_was_told_to_end() {
     assert_eq!(*stopped.borrow(), None);
 }
 
-/// The other two are a majority, whether the slow disk is the leader's or not.
+/// The other two nodes form a majority, even if the slow disk is the leader's.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_slow_disk_of_three_delays_no_write_and_deposes_no_leader() {
     const WRITES: u32 = 10;

@@ -57,8 +57,8 @@ fn full_spec() -> Arc<Spec> {
     })
 }
 
-/// Job 1 is worked on and submits 12, 2 is archived, 3 stays as it is, 4 depends on 3 and 2, 5 is not due, 6 is held, 7
-/// is delayed, 8 is buried, 9 is run by the pool, 10 and 11 are only claimed.
+/// Job 1 is processed and submits job 12, 2 is archived, 3 is unchanged, 4 depends on 3 and 2, 5 is not due, 6 is held,
+/// 7 is delayed, 8 is buried, 9 is run by the pool, and 10 and 11 are only claimed.
 fn jobs() -> Command {
     let jobs = [
         spec(|spec| {
@@ -170,7 +170,7 @@ async fn succeed(leader: &Node, job: JobId, result: &str, jobs: Vec<Result<Arc<S
     call(leader, job, lease, action).await;
 }
 
-/// Three jobs that a worker may not start again for now, because its machine may lack something.
+/// Three jobs that a worker is temporarily barred from retrying, because its machine may be missing something.
 async fn left_to_others(leader: &Node) -> Vec<(JobId, LeaseId)> {
     let resources = Free { cores_milli: Some(1), ram_mb: Some(1), disk_mb: Some(1), time_s: Some(1) };
     for id in ["w", "other"] {
@@ -188,7 +188,7 @@ async fn left_to_others(leader: &Node) -> Vec<(JobId, LeaseId)> {
     held
 }
 
-/// Submits one more job, which its finish deletes.
+/// Submits one more job, which is deleted when it finishes.
 async fn removed(leader: &Node) {
     let answer = ask(leader, Command::Submit { jobs: vec![Ok(spec(|_| {}))], atomic: false }).await;
     let Answer::Submitted(submitted) = answer else { panic!("{answer:?}") };
@@ -218,7 +218,7 @@ async fn fill(leader: &Node) {
         Command::Bury { ids: vec![JobId(8)], reason: None },
         Command::Kick { ids: vec![JobId(8)] },
         Command::Bury { ids: vec![JobId(8)], reason: None },
-        // Job 5 has a value in every field, but gets a row of its own only once it has changed.
+        // Job 5 has a value in every field, but gets a dedicated row only after a change.
         Command::Priority { ids: vec![JobId(5)], priority: Priority(4) },
         Command::Pause { queue: Some("q".into()), paused: true },
         Command::PauseFor { queue: Some("r".into()), for_ms: 9_000_000 },
@@ -248,11 +248,11 @@ async fn fill(leader: &Node) {
     call(leader, parent, lease, LeaseAction::Release { delay_ms: 0, reason: None }).await;
     let lease = claim(leader, parent, false).await;
     removed(leader).await;
-    // The node fails on this claim, and holds the job.
+    // This claim causes a panic, so the node puts the job on hold.
     ask(leader, Command::Submit { jobs: vec![Ok(spec(|spec| spec.queue = PANICS.into()))], atomic: false }).await;
     ask(leader, Command::Claim(Claim::of("w", Wanted::Queues(vec![PANICS.into()])))).await;
     let held = left_to_others(leader).await;
-    // The last changes of the state: later submissions are refused and only make the log grow.
+    // These are the last state changes. Later submissions are rejected and only grow the log.
     ask(leader, Command::Drain { drained: true, reason: Some("enough".into()) }).await;
     let jobs = vec![Ok(spec(|_| {}))];
     let action = LeaseAction::SuccessKeepingJobs { result: None, jobs, report: report() };
@@ -263,7 +263,7 @@ async fn fill(leader: &Node) {
     }
 }
 
-/// Makes two tokens. One is revoked, and the other has held a job and holds it again.
+/// Creates two tokens. One is revoked, and the other has held a job and holds it again.
 async fn tokens(leader: &Node) {
     let token = NewToken {
         name: "n".into(),
@@ -357,11 +357,11 @@ fn kinds(node: &Node) -> BTreeSet<String> {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn snapshot_of_every_row_and_field_is_the_live_state() {
     let program = Program { version: "1+panics".into(), leave_out_of: None };
-    // Raft stands still while a panic prints its stack, which must not cost the leader its place.
+    // Raft stalls while a panic prints its backtrace, which must not cause a failover.
     let timers = Timers { heartbeat_ms: 1_000, election_min_ms: 60_000, election_max_ms: 90_000 };
     let mut cluster = Cluster::formed(3, RaftOptions { timers, program, ..snapshots::small_logs() }).await;
     let leader = cluster.leader().await;
-    // Notices of failures are written from level 3 on, and the level waits for members that are away.
+    // Failure notices require level 3, and the level cannot rise while a member is down.
     until("all rows may be written", async || leader.status().feature_level == FeatureLevel::NEWEST).await;
     until("the members know their version", async || leader.core().replica.common_version().is_some()).await;
     let away = cluster.follower().await.id();
@@ -372,7 +372,7 @@ async fn snapshot_of_every_row_and_field_is_the_live_state() {
     let missing: Vec<_> = rows::every_kind()
         .iter()
         .map(kind)
-        // This one exists only while ten thousand jobs are being woken.
+        // This kind of row exists only while 10,000 jobs are being woken.
         .filter(|kind| kind != "Waking" && !found.contains(kind))
         .collect();
     assert!(missing.is_empty(), "no row of {missing:?} among {found:?}");

@@ -1,4 +1,5 @@
-//! The core panics on an entry: on all members, on members of different versions, and on one that comes later.
+//! Tests entries on which the core panics: on all members, on members of different versions, and on a member that
+//! applies the entry later.
 
 use std::{
     cell::Cell,
@@ -43,7 +44,7 @@ async fn cancel(node: &Node, ids: Vec<JobId>) -> Committed {
     node.propose(request(cancel), soon()).await.expect("commits")
 }
 
-/// Waits until the log says that all members run this version.
+/// Waits until the log records that all members run this version.
 async fn until_all_run(cluster: &Cluster, version: &str) {
     let noted = |node: &Node| node.core().replica.common_version().as_deref() == Some(version);
     until("the log names the version", async || cluster.running().all(noted)).await;
@@ -67,7 +68,7 @@ async fn what_the_core_fails_on_is_refused_by_all_members_and_never_done_later()
     cluster.agree().await;
     drop(leader);
 
-    // The entry goes, so that no other version ever applies it. The next versions do not fail on it.
+    // The entry is purged so that no other version applies it, because later versions do not panic on it.
     until("the entry is purged", async || {
         cluster.running().all(|node| node.status().purged.is_some_and(|purged| purged >= index))
     })

@@ -1,4 +1,4 @@
-//! Nodes of different versions in one cluster. In these tests a version is the feature level that a node knows.
+//! Tests mixed-version clusters. A node's version is simulated by the highest feature level that it supports.
 
 use openraft::{EntryPayload, storage::RaftLogReader};
 
@@ -11,7 +11,7 @@ use crate::queue::{
 };
 use crate::raft::types::{Body, LogEntry};
 
-/// The leader writes a mark after it has asked the members, so a new mark shows that it knows their feature levels.
+/// The leader writes a mark after it queries the members, so a new mark shows that it knows their feature levels.
 fn knowing(level: u32) -> RaftOptions {
     RaftOptions { feature_level: FeatureLevel(level), hash_interval: Duration::from_secs(2), ..RaftOptions::test() }
 }
@@ -87,7 +87,7 @@ async fn level_in_force_is_known_right_after_a_crash() {
     node.halt().await;
 }
 
-/// All members know level 3 at last, and node 2 allows only 2.
+/// All members eventually support level 3, but node 2 pins level 2.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_node_holds_the_level_until_it_lets_go() {
     let mut cluster = Cluster::formed(3, knowing(1)).await;
@@ -105,7 +105,7 @@ async fn one_node_holds_the_level_until_it_lets_go() {
         |cluster: &Cluster, level| cluster.running().all(|node| node.status().feature_level == FeatureLevel(level));
     until("the leader knows who holds it", async || is_held(&cluster, 3).await && is_at(&cluster, 2)).await;
 
-    // The way back is open, and forward again.
+    // A node can roll back and then upgrade again.
     cluster.level_max = LevelMax::default();
     upgrade(&mut cluster, 1, 2).await;
     until("one node is old again", async || is_held(&cluster, 2).await).await;
@@ -115,7 +115,7 @@ async fn one_node_holds_the_level_until_it_lets_go() {
 
     hold.set(None);
     until("the level rises", async || is_at(&cluster, 3)).await;
-    // Too late: the node goes on, and so it does after a restart.
+    // Pinning too late does not stop the node, even after a restart.
     hold.set(Some(FeatureLevel(2)));
     cluster.level_max = hold;
     upgrade(&mut cluster, 2, 3).await;
@@ -151,7 +151,7 @@ async fn what_an_old_member_cannot_read_stays_out_of_the_log_whichever_way_it_co
     cluster.shutdown().await;
 }
 
-/// Up to level 5 members give each of these jobs all reasons of its parent.
+/// Up to level 5, each of these jobs inherits all of its parent's reasons.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn jobs_of_a_finish_stay_small_while_an_old_level_is_held() {
     const JOBS: usize = 200;

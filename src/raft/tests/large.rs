@@ -1,4 +1,4 @@
-//! A node reads, replicates and restores whatever was once written, however large it is.
+//! A node can read, replicate and restore anything that was ever written, regardless of size.
 
 use tokio::sync::oneshot;
 
@@ -12,17 +12,17 @@ use crate::{
     raft::types::{Body, Callback, Payload as Content},
 };
 
-/// More than a frame between nodes holds.
+/// Larger than the maximum frame between nodes.
 const BYTES: usize = 70 << 20;
 
-/// A request whose answer is as long as itself, and is kept under its key.
+/// A request whose response is just as large, and is stored under its idempotency key.
 fn large() -> Request {
     let refusal = Refusal::TooLarge { message: "x".repeat(BYTES).into() };
     let key = Some(Key { name: "large".into(), number: 1, digest: 1 });
     Request { key, ..request(Command::Submit { jobs: vec![Err(refusal)], atomic: false }) }
 }
 
-/// Writes a request without asking for its size, as released versions did.
+/// Writes a request without checking its size, as released versions did.
 async fn write_unchecked(leader: &Node, request: Request) -> Answer {
     let core = leader.core();
     let led = core.leading().expect("leads");
@@ -42,7 +42,7 @@ async fn request_that_is_too_large_for_the_log_is_refused_before_it() {
     assert_eq!(leader.propose(large(), soon()).await, Err(ProposeError::TooLarge));
     assert_eq!(follower.propose_anywhere(large(), soon()).await, Err(ProposeError::TooLarge));
     assert!(leader.log_bytes() < 1 << 20, "nothing of it is in the log");
-    // One that is only long gets there, although it is encoded elsewhere.
+    // A large request within the limit commits, although it takes a different encoding path.
     let refusal = Refusal::TooLarge { message: "x".repeat(4 << 20).into() };
     let long = || request(Command::Submit { jobs: vec![Err(refusal.clone())], atomic: false });
     for node in [&leader, &follower] {

@@ -113,7 +113,7 @@ async fn promote_waits_until_nobody_relies_on_the_sole_voter() {
     cluster.shutdown().await;
 }
 
-/// The leader does not know yet that it is alone, and nobody commits the change.
+/// The leader has not yet noticed that it lost its majority, so the change never commits.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn add_without_a_majority_ends_with_an_error() {
     let mut cluster = Cluster::formed(3, RaftOptions::test()).await;
@@ -143,7 +143,7 @@ async fn promote_of_a_node_that_lags_is_refused() {
     cluster.shutdown().await;
 }
 
-/// The learner always lacks the newest entries, and is promoted nevertheless.
+/// The learner is promoted although it is always missing the newest entries.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn promote_while_jobs_are_submitted_succeeds() {
     let mut cluster = Cluster::formed(3, snapshots::small_logs()).await;
@@ -205,7 +205,7 @@ async fn leader_whose_transfer_fails_leads_on() {
     let cluster = Cluster::formed(3, RaftOptions::test()).await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     let term = leader.status().term;
-    // It answers heartbeats, and is told to ask for votes under a leader that is no longer.
+    // The follower responds to heartbeats, but the transfer request carries the vote of an earlier term.
     let asked = leader.core().let_lead(follower.id(), openraft::Vote::new_committed(term - 1, leader.id())).await;
     assert_eq!(asked, Ok(None));
     leader.propose(tick(), soon()).await.expect("it leads on");
@@ -276,7 +276,7 @@ async fn replace_repeated_after_an_interruption_completes_it() {
         let metrics = leader.core().metrics();
         metrics.committed_membership_config.membership().get_joint_config().len() == 2
     };
-    // The leader finishes the change by itself in its next round, at the latest.
+    // The leader finishes the change automatically, in its next maintenance round at the latest.
     until("the first half is done", async || is_half_done() || leader.core().voters() == voters).await;
     for _ in 0..2 {
         assert_eq!(leader.replace(old, Some(4), &peer, soon()).await, Ok((4, None)));
@@ -303,7 +303,7 @@ async fn leader_that_has_replaced_itself_leaves_the_next_change_to_its_successor
     cluster.shutdown().await;
 }
 
-/// Older versions began such a change, because they did not check which voters answer.
+/// Older versions could start this change, because they did not check which voters were reachable.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn change_blocked_by_a_dead_voter_is_reported_and_completes_when_it_is_back() {
     let mut cluster = Cluster::formed(3, RaftOptions::test()).await;
@@ -342,8 +342,8 @@ async fn change_blocked_by_a_dead_voter_is_reported_and_completes_when_it_is_bac
     cluster.shutdown().await;
 }
 
-/// Replaces voters while one is away, then loses the leader. The newest node and the one that was away are two of three
-/// voters.
+/// Replaces voters while one voter is down, and then stops the leader. The newest node and the returning node are two
+/// of the three voters.
 async fn elects_the_newest_after(replacements: u64) {
     let mut cluster = Cluster::formed(3, RaftOptions::test()).await;
     let away = cluster.follower().await.id();
@@ -389,7 +389,7 @@ async fn voter_that_missed_its_removal_hears_it_when_it_asks_for_votes() {
     cluster.shutdown().await;
 }
 
-/// A node of the first release does not know this request.
+/// The first release does not support this request.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn follower_that_the_leader_needs_may_stop_only_after_its_jobs() {
     let mut cluster = Cluster::formed(3, RaftOptions::test()).await;
@@ -409,7 +409,7 @@ async fn follower_that_the_leader_needs_may_stop_only_after_its_jobs() {
     drop(leader);
     let last = others[1].clone();
     drop(others);
-    // Else it might lead next, and need the last one.
+    // Otherwise, this node could become the leader and need the last node.
     cluster.halt(permitted).await;
     cluster.halt(leading).await;
     until("there is no leader that needs it", async || last.may_stop().await).await;
@@ -454,7 +454,7 @@ async fn request_for_another_node_disk_or_cluster_is_refused() {
     cluster.shutdown().await;
 }
 
-/// Sends a vote request in this envelope and returns the refusal.
+/// Sends a vote request in this envelope and returns the rejection.
 async fn refusal(address: &str, envelope: &Envelope) -> PeerRefusal {
     let vote = openraft::raft::VoteRequest::<super::types::TypeConfig>::new(openraft::Vote::new(99, 2), None);
     let line = Peers::default().line(address, Purpose::Vote);

@@ -94,14 +94,14 @@ struct Cluster {
     founders: Vec<Founder>,
     nodes: Vec<Option<Node>>,
     raft: RaftOptions,
-    /// How far nodes that are started from now on let the feature level rise.
+    /// The feature level pin for nodes that are started from now on.
     level_max: LevelMax,
-    /// How far the wall clocks of nodes are ahead that are opened from now on.
+    /// The wall clock offset for nodes that are opened from now on.
     wall_offset_ms: i64,
 }
 
 impl Cluster {
-    /// Starts `size` founders and forms their cluster.
+    /// Starts `size` initial members and bootstraps their cluster.
     async fn formed(size: u64, raft: RaftOptions) -> Self {
         let cluster = Self::started(size, raft).await;
         cluster.node(1).init(IfOpen::Refuse).await.expect("forms");
@@ -129,7 +129,7 @@ impl Cluster {
         cluster
     }
 
-    /// Starts a node that is no founder, on a port of its own.
+    /// Starts a node that is not an initial member, on a new port.
     async fn join(&mut self, id: u64) -> Node {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("free port");
         let peer = listener.local_addr().expect("bound").to_string();
@@ -172,7 +172,7 @@ impl Cluster {
         self.nodes.iter().flatten()
     }
 
-    /// Stops a node without a hand-over. The others have to notice it.
+    /// Stops a node without a leadership transfer, so that its peers must detect the failure.
     async fn halt(&mut self, id: u64) {
         let slot = self.nodes.iter_mut().find(|slot| slot.as_ref().is_some_and(|node| node.id() == id)).expect("runs");
         let node = slot.take().expect("just seen");
@@ -187,7 +187,7 @@ impl Cluster {
         self.nodes.push(Some(node));
     }
 
-    /// The leader, once there is one and it commits.
+    /// Waits for a leader that can commit, and returns it.
     async fn leader(&self) -> Node {
         let deadline = soon();
         loop {
@@ -203,7 +203,7 @@ impl Cluster {
         }
     }
 
-    /// Lets node `id` lead.
+    /// Transfers leadership to node `id`.
     async fn led_by(&self, id: u64) -> Node {
         until("the wanted node leads", async || {
             drop(self.leader().await.transfer(Some(id), Instant::now() + Duration::from_secs(2)).await);

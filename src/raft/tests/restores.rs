@@ -1,4 +1,4 @@
-//! Makes backups, examines them, and restores them as new clusters.
+//! Tests creating backups, verifying them, and restoring them as new clusters.
 
 use futures::TryStreamExt;
 
@@ -94,7 +94,7 @@ async fn restored_cluster_begins_with_the_backup_and_goes_on_beyond_it() {
     new.shutdown().await;
 }
 
-/// The first cluster is given up, and its workers still know their leases.
+/// The first restored cluster is abandoned, but its workers still hold their leases.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn second_restore_of_a_backup_gives_no_number_of_the_first_again() {
     let old = Cluster::formed(1, RaftOptions::test()).await;
@@ -238,7 +238,7 @@ async fn restore_repeated_after_its_invitations_goes_on_under_the_same_cluster()
     let begun = crate::storage::ClusterId(7);
     new.node(2).core().join(begun).expect("written");
     let backup = std::fs::read(STORED).expect("reads");
-    // The node that invited this one may rely on it.
+    // The inviting node may rely on the accepted invitation.
     let invited = new.node(2).restore(sent_to(new.node(2), &backup).await, AT_ONCE).await.expect_err("refused");
     assert!(matches!(invited, RestoreError::Members(MembershipError::FormingBegun)), "{invited}");
     let restored = new.node(1).restore(sent_to(new.node(1), &backup).await, AT_ONCE).await.expect("restored");
@@ -268,7 +268,7 @@ async fn backup_of_stored_old_bytes_still_reads_and_restores() {
     new.shutdown().await;
 }
 
-/// A backup with one ended job, one running job and one waiting job, while submissions are closed.
+/// A backup of a drained cluster with one finished, one running and one waiting job.
 async fn small_backup() -> Vec<u8> {
     let cluster = Cluster::formed(1, RaftOptions::test()).await;
     let leader = cluster.leader().await;

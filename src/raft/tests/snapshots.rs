@@ -1,4 +1,4 @@
-//! Builds, sends, verifies and installs snapshots, and checks that the log is purged behind them.
+//! Tests building, sending, verifying and installing snapshots, and the log purges that follow.
 
 use std::{path::Path, sync::atomic::Ordering};
 
@@ -16,7 +16,7 @@ pub(super) fn small_logs() -> RaftOptions {
     RaftOptions { snapshot_bytes: 256 << 10, log_keep_bytes: 64 << 10, ..RaftOptions::test() }
 }
 
-/// Writes until the log no longer holds the entry at `seen`. With small logs that is soon.
+/// Writes until the entry at `seen` is purged, which happens quickly with small log limits.
 pub(super) async fn write_until_cut(leader: &Node, seen: u64) {
     until("the log is cut", async || {
         for _ in 0..16 {
@@ -57,7 +57,7 @@ async fn log_stays_bounded_whatever_was_written() {
     for _ in 0..200 {
         leader.propose(submit(20_000), soon()).await.expect("commits");
     }
-    // Four times the bytes that make a snapshot due, plus what is kept behind it, plus what came while it was built.
+    // The bound is four times the snapshot threshold, plus the retained entries and the writes during a snapshot.
     until("the log is short", async || leader.log_bytes() <= 1536 << 10).await;
     cluster.shutdown().await;
 }
@@ -125,7 +125,7 @@ async fn log_is_cut_no_further_than_the_state_is_flushed() {
     let leader = cluster.leader().await;
     until("all of it is applied anew", async || leader.status().applied >= written).await;
     let core = leader.core();
-    // Since the feature level rose, nothing was flushed into the store's files.
+    // Nothing has been flushed since the feature level was raised.
     let flushed = core.snapshots.flushed().map(|log_id| log_id.index);
     assert!(core.log.purge_point(1).is_some_and(|point| point > 1), "otherwise all of it would go");
     assert!(flushed < Some(10) && core.purge_limit() == flushed, "{flushed:?}");

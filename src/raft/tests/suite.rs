@@ -24,7 +24,7 @@ use crate::storage::DataDir;
 
 struct Builder;
 
-/// Ends the threads, then removes the directory.
+/// Joins the threads and then removes the directory when dropped.
 struct Guard {
     threads: Option<(LogWriter, ApplyThread)>,
     _directory: TempDir,

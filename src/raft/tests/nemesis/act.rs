@@ -1,54 +1,54 @@
-//! What operators do to a cluster, and what befalls it.
+//! Operator actions and injected faults.
 
 use rand::{Rng, rngs::StdRng, seq::IndexedRandom};
 
-/// A number chooses one of the nodes (or backups) that there are at that moment, so an act means something also if
-/// others before it are left out.
+/// A number selects among the nodes (or backups) that exist at that time, so an action remains meaningful when earlier
+/// actions are removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Act {
-    /// A process dies. Of the state there is only what was flushed.
+    /// Crashes a process. Only the flushed state survives.
     Halt(usize),
     HaltAll,
-    /// A process ends in order.
+    /// Shuts down a process gracefully.
     Stop(usize),
     Start(usize),
-    /// The same node, and a second later another one.
+    /// Crashes a process and starts it again.
     Restart(usize),
     /// Starts a new node and adds it.
     Add,
     Promote(usize),
     Remove(usize),
-    /// Replaces a member by a new node.
+    /// Replaces a member with a new node.
     Replace(usize),
-    /// The operator takes a node for new that is a member, was one, or does not run.
+    /// The operator mistakes a current member, a former member or a stopped node for a new node.
     ReplaceBy(usize, usize),
     Transfer(usize),
     Snapshot(usize),
     Backup(usize),
-    /// Restores a backup as a rehearsal, while the cluster goes on.
+    /// Rehearses a restore while the cluster keeps running.
     Restore(usize),
-    /// All requests and answers from one node to another are lost.
+    /// Drops all requests and responses from one node to another.
     Cut(usize, usize),
-    /// The same in both directions, and for all other nodes.
+    /// Drops messages in both directions between one node and all other nodes.
     CutOff(usize),
-    /// The network and the disks are as they should be again.
+    /// Repairs the network and the disks.
     Mend,
-    /// A machine's wall clock is wrong by so many minutes.
+    /// Offsets a machine's wall clock by this many minutes.
     SetClock(usize, i64),
-    /// Each write to the log takes so many milliseconds.
+    /// Delays each log write by this many milliseconds.
     SlowDisk(usize, u64),
     /// The disks of a majority stall together for this many milliseconds, as on shared storage.
     StallMajority(usize, u64),
     BreakDisk(usize),
-    /// The leader hears that most disks are nearly full.
+    /// Makes the leader believe that most disks are nearly full.
     FillDisks,
-    /// A node of an older version starts again with this one.
+    /// Restarts a node of an older version with the current version.
     Upgrade(usize),
-    /// Somebody submits a request of so many MiB.
+    /// Submits a request of this many MiB.
     Large(usize),
     /// A command on this node writes this many MiB of output.
     LargeOutput(usize, usize),
-    /// Nothing, for so many milliseconds.
+    /// Does nothing for this many milliseconds.
     Rest(u64),
 }
 
@@ -56,7 +56,7 @@ const HOUR: i64 = 60;
 const DAY: i64 = 24 * HOUR;
 const CLOCKS: [i64; 7] = [0, HOUR, -HOUR, 3 * DAY, -3 * DAY, 36_500 * DAY, -20_000 * DAY];
 
-/// The last two are too large: just so, and as much as nodes once could write and not read.
+/// The last two sizes exceed the limit: one barely, and one by so much that older nodes could write but not read it.
 const LARGE_MIB: [usize; 4] = [1, 8, 49, 70];
 const OUTPUT_MIB: [usize; 3] = [1, 9, 24];
 const STALL_MS: [u64; 3] = [500, 1_500, 3_000];

@@ -1,4 +1,4 @@
-//! What must hold after every act, and at the end.
+//! The invariants that are checked after every action and at the end of a run.
 
 use std::{
     collections::BTreeMap,
@@ -18,7 +18,7 @@ use crate::{
     storage::{BROKEN, DiskFault},
 };
 
-/// A voter with a slower disk than this can't take part in an election within its timers.
+/// A voter with a slower disk cannot take part in an election within the timeouts.
 const SLOW: Duration = Duration::from_millis(30);
 const ATTEMPT: Duration = Duration::from_secs(3);
 /// If a majority is up, a write commits within this time.
@@ -26,12 +26,12 @@ const COMMIT: Duration = Duration::from_secs(10);
 
 impl World {
     /// # Errors
-    /// A node has stopped for no good reason, or a majority is up and takes no write.
+    /// A node stopped unexpectedly, or a majority is up but cannot commit a write.
     pub async fn check(&mut self) -> Result<(), String> {
         self.write(Command::Tick { hold_wall: true }).await.map(drop)
     }
 
-    /// Ended jobs go after some days. None may do so during a test, whatever the clocks show.
+    /// Sets retention periods of days. No finished job may expire during a test, whatever the clocks show.
     pub async fn set_rules(&mut self) -> Result<(), String> {
         const DAY_MS: u64 = 24 * 3_600_000;
         let (archive_after_ms, delete_after_ms) = (Some(Some(DAY_MS)), Some(Some(2 * DAY_MS)));
@@ -46,7 +46,7 @@ impl World {
         }
     }
 
-    /// Ends the processes whose nodes say that they must not go on.
+    /// Shuts down the nodes that have reported a stop reason.
     async fn end_stopped_nodes(&mut self) -> Result<(), String> {
         let reason = |node: &Node| node.stopped().borrow().clone();
         let stopped: Vec<_> = self.running().filter_map(|(id, node)| Some((id, reason(node)?))).collect();
@@ -65,7 +65,7 @@ impl World {
         Ok(())
     }
 
-    /// Running voters that reach each other and are a majority, if there are any.
+    /// A majority of running voters that can reach each other, if there is one.
     fn majority(&mut self) -> Option<Vec<u64>> {
         let lists = self.voters();
         let is_fast = |id: &u64| match self.hosts[id].disk_fault {
@@ -83,7 +83,7 @@ impl World {
         let outvotes = |group: &[u64], voters: &BTreeSet<u64>| {
             voters.iter().filter(|id| group.contains(id)).count() > voters.len() / 2
         };
-        // The end of a change may be in no log but that of a node which is down. Then both lists still count.
+        // The final entry of a change may exist only on a node that is down. Both voter sets then still apply.
         let own_lists = |group: &[u64]| {
             let known = group.iter().filter_map(|id| Some(self.node(*id)?.core().membership()));
             let newest = known.max_by_key(|known| known.log_id().map(|id| id.index));
@@ -121,7 +121,7 @@ impl World {
     /// Starts everything that was ever a member, and waits until all members have the same state.
     ///
     /// # Errors
-    /// One does not start, or differs.
+    /// A member fails to start, or its state differs.
     pub async fn recover(&mut self) -> Result<(), String> {
         self.mend();
         let ids: Vec<u64> = self.hosts.keys().copied().collect();
@@ -131,14 +131,14 @@ impl World {
         self.check().await
     }
 
-    /// Lets time pass until no member has a job any more that a dead worker holds.
+    /// Waits until no member has a job that is leased to a dead worker.
     async fn outlive_workers(&mut self) -> Result<(), String> {
         let mortal = self.shared.history.told().mortal.clone();
         let (mut patience, held) = (Patience::new(), Some(Status::Running));
         let is_held = |node: &Node| node.look(|reading| mortal.iter().any(|id| status(reading, *id) == held));
         loop {
             self.check().await?;
-            // A node that does not know of its removal keeps what it had.
+            // A node that has not learned of its removal keeps its stale state.
             let holding = self.members().into_iter().find(|id| self.node(*id).is_some_and(is_held));
             match holding {
                 None => return Ok(()),
@@ -150,15 +150,15 @@ impl World {
         }
     }
 
-    /// Reads each job that there is or was at each node, and notes what the nodes hold once they have applied the same.
+    /// Reads every past and present job on every node, and records the nodes' contents once they have converged.
     ///
     /// # Errors
-    /// One does not answer.
+    /// A node does not respond.
     pub async fn look_around(&mut self) -> Result<(), String> {
         self.outlive_workers().await?;
         let history = Arc::clone(&self.shared.history);
         let mut patience = Patience::new();
-        // An operator may have given up on a change that the leader finishes by itself, and then a voter goes.
+        // The leader may still finish a change that an operator abandoned, which can remove a voter.
         while self.voters().len() > 1 {
             if !patience.pause().await {
                 return Err(format!(

@@ -1,4 +1,4 @@
-//! Clients that ask any node for anything, all the time, and write down what they were told.
+//! Clients that continuously send random requests to random nodes and record the responses.
 
 use std::{
     collections::BTreeMap,
@@ -26,17 +26,17 @@ use crate::queue::{
     rows::{Row, RowKey, Rows},
 };
 
-/// How long one node gets for an answer. Then another one is asked.
+/// How long a client waits for a response before it tries another node.
 const ANSWER: Duration = Duration::from_millis(700);
 const PAUSE_MS: u64 = 25;
-/// Calls concern the newest jobs, so that they meet each other.
+/// Requests target the newest jobs, so that they conflict with each other.
 const NEWEST: usize = 6;
 const HALF_AN_HOUR_MS: u64 = 1_800_000;
 /// The jobs of this queue are for workers that die.
 const MORTAL: &str = "mortal";
-/// As many as one claim may get, and about as many as a program submits at once.
+/// The maximum size of a claim, and roughly the size of a bulk submission.
 const MANY: u32 = 1_000;
-/// Clocks of entries are in whole ms.
+/// Entry timestamps have millisecond resolution.
 const CLOCK_MS: u64 = 2;
 
 /// What clients and the nemesis share.
@@ -44,9 +44,9 @@ const CLOCK_MS: u64 = 2;
 pub struct Shared {
     pub running: Arc<Mutex<BTreeMap<u64, Node>>>,
     pub history: Arc<History>,
-    /// No client begins another call.
+    /// Once set, clients start no more calls.
     pub is_over: Arc<AtomicBool>,
-    /// Clients may show the tokens of [`roles`].
+    /// Whether clients can use the tokens of [`roles`].
     pub has_tokens: Arc<AtomicBool>,
 }
 
@@ -55,13 +55,13 @@ impl Shared {
         self.running.lock().expect("no holder of this lock panics").values().cloned().collect()
     }
 
-    /// Where each node stands, for whoever looks into a fault.
+    /// Describes the state of each node, for diagnosing a failure.
     pub fn progress(&self) -> String {
         let stands = |node: &Node| format!("level {}, {}", node.feature_level(), node.core().metrics());
         self.nodes().iter().map(stands).collect::<Vec<_>>().join("; ")
     }
 
-    /// The feature level that the cluster has at least.
+    /// A lower bound on the cluster's feature level.
     fn level(&self) -> FeatureLevel {
         self.nodes().iter().map(Node::feature_level).max().unwrap_or_default()
     }
@@ -70,7 +70,7 @@ impl Shared {
         self.nodes().into_iter().choose(rng)
     }
 
-    /// Asks a node, and writes down how long it took. `None`: it has not answered at all.
+    /// Runs a request and records its duration. Returns `None` if the node never responds.
     async fn timed<T>(&self, ask: impl Future<Output = T>) -> Option<T> {
         let (answer, took) = within(EVER, ask).await;
         self.history.told().waits.push(Wait { allowed: ANSWER, took });
@@ -108,7 +108,7 @@ impl Client {
         }
     }
 
-    /// Half of the requests come with a token, as soon as there are any.
+    /// Adds a token to half of the requests, once tokens exist.
     fn signed(&mut self, command: Command) -> Command {
         match self.shared.has_tokens.load(Ordering::SeqCst) && self.rng.random() {
             true => {
@@ -119,7 +119,8 @@ impl Client {
         }
     }
 
-    /// Repeats the command under its key until some node answers. `None`: none did, or the command is too large.
+    /// Retries the command with the same idempotency key until a node responds. Returns `None` if no node responds or
+    /// the command is too large.
     async fn ask(&mut self, command: Command) -> Option<(Answer, Span)> {
         let command = self.signed(command);
         self.ask_exactly(command).await
@@ -132,7 +133,7 @@ impl Client {
         let begun = self.shared.history.now();
         let answer = self.answer(&request).await?;
         let span = (begun, self.shared.history.now());
-        // A claim that got nothing is no answer yet: the node that was asked proposes it again once there are jobs.
+        // An empty claim is not final, because the node proposes it again once there are jobs.
         let is_final = !matches!(&answer, Answer::Claimed(claimed) if claimed.is_empty());
         if is_final
             && self.rng.random_ratio(1, 10)
@@ -143,7 +144,7 @@ impl Client {
         Some((answer, span))
     }
 
-    /// As [`Self::ask`], but now and then the client gives up after one attempt, and never learns what came of it.
+    /// Like [`Self::ask`], but the client occasionally gives up after one attempt and never learns the outcome.
     async fn ask_patiently_or_not(&mut self, command: Command) -> Option<(Option<Answer>, Span)> {
         if !self.rng.random_ratio(1, 8) {
             return self.ask(command).await.map(|(answer, span)| (Some(answer), span));
@@ -169,7 +170,7 @@ impl Client {
             match asked.unwrap_or(Err(ProposeError::Unknown)) {
                 Ok(committed) if !is_too_early(&committed.answer) => return Some(committed.answer),
                 Err(ProposeError::TooLarge) => return None,
-                // While the nemesis is at work nobody has to answer.
+                // Nodes are not required to respond while faults are being injected.
                 _ if !self.shared.is_over.load(Ordering::SeqCst) => patience = Patience::new(),
                 _ => {}
             }
@@ -206,7 +207,7 @@ impl Client {
                             told.due.extend(wait_ms.map(|ms| (job.id, span.0 + (ms - CLOCK_MS) * 1_000)));
                             told.mortal.extend(is_mortal.then_some(job.id));
                         }
-                        // Some member is too old for it.
+                        // A member's version is too old for this job.
                         Err(Refusal::Busy { .. }) => {}
                         Err(refusal) => told.faults.push(format!("a job was refused: {refusal}")),
                     }
@@ -220,7 +221,7 @@ impl Client {
     fn spec(&mut self, queue: &str, wait_ms: Option<u64>) -> Spec {
         let mut op = OpSpec::new("sleep", Payload::Args(Json("{\"seconds\":1}".into())));
         if self.rng.random_ratio(1, 10) {
-            // It has no members, so nothing is waited for. Members of an older version could not read this.
+            // The group is empty, so the job does not wait. Older versions cannot decode this dependency.
             op.depends = vec![Depends { on: JobRef::Group("nobody".into()), accept: FinalStatuses::default() }];
         }
         let now = || Clock::system().wall_ms();
@@ -253,7 +254,7 @@ impl Client {
         }
     }
 
-    /// One of the newest jobs, and one of its leases, which may have ended long ago.
+    /// Picks one of the newest jobs and one of its leases, which may no longer be active.
     fn some_job(&mut self) -> Option<(JobId, Option<LeaseId>)> {
         let told = self.shared.history.told();
         let jobs = told.jobs.iter().rev().filter(|(id, _)| told.is_changed(**id)).take(NEWEST);
@@ -302,10 +303,10 @@ impl Client {
         self.ask_about(job, ask, command).await;
     }
 
-    /// Leaves a mark in the spec, which it takes from whatever a node has.
+    /// Reads a job's spec from a random node and writes it back with a marker.
     async fn edit(&mut self) {
         let Some((job, _)) = self.some_job() else { return };
-        // A node that is held can't start again, so it is let go before the edit waits for anybody.
+        // A node cannot restart while a handle to it exists, so drop the handle before waiting for the edit.
         let old = self.shared.some_node(&mut self.rng).and_then(|node| node.look(|reading| live_spec(reading, job)));
         let Some(old) = old else { return };
         let mark = self.shared.history.now();
@@ -317,7 +318,7 @@ impl Client {
     async fn ask_about(&mut self, job: JobId, ask: Ask, command: Command) {
         let Some((answer, span)) = self.ask_patiently_or_not(command).await else { return };
         if matches!(&answer, Some(Answer::Jobs(results)) if matches!(results[0], Err(Refusal::Busy { .. }))) {
-            // The node has not read yet that all members know what the spec asks for.
+            // The node has not yet learned that all members support this spec.
             return;
         }
         let outcome = answer.map(|answer| match answer {
@@ -344,7 +345,7 @@ impl Client {
         }
     }
 
-    /// What a token does not allow never happens, whoever leads.
+    /// Checks that a request that its token does not allow has no effect, whichever node is the leader.
     async fn trespass(&mut self) {
         let has_tokens = self.shared.has_tokens.load(Ordering::SeqCst);
         let Some((job, _)) = self.some_job().filter(|_| has_tokens) else { return };
@@ -361,7 +362,7 @@ impl Client {
         }
     }
 
-    /// Closes the door for a moment.
+    /// Briefly drains the cluster, so that it rejects submissions.
     async fn drain(&mut self) {
         for drained in [true, false] {
             let asked = self.ask(Command::Drain { drained, reason: None }).await;
@@ -371,7 +372,7 @@ impl Client {
     }
 }
 
-/// Whether nothing was done, and will be if the client asks again: a node has not read yet what all members know.
+/// Whether the request had no effect and can be retried, because the node has not yet learned what all members support.
 fn is_too_early(answer: &Answer) -> bool {
     matches!(answer, Answer::Refused(Refusal::Busy { .. }))
 }
@@ -382,7 +383,7 @@ fn live_spec(reading: &Reading, id: JobId) -> Option<Arc<Spec>> {
     Some(spec)
 }
 
-/// The status of a job, live or ended, archived or not.
+/// The status of a live, finished or archived job.
 pub fn status(reading: &Reading, id: JobId) -> Option<Status> {
     if let Some(job) = reading.state().job(id) {
         return Some(job.status());

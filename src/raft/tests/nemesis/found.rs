@@ -1,15 +1,15 @@
-//! Faults that the search has found: the seed, and the shortest list of acts that led to each.
+//! Regression cases from the randomized test: the seed and the shortest list of actions that reproduced each bug.
 
 use super::{Setting, act::Act, run};
 
 const FOUND: &[(u64, &[Act])] = &[
-    // A leader that had just lost its majority waited for ever until somebody committed the new member.
+    // A leader that had just lost its majority waited forever for the new member to be committed.
     (112, &[Act::Halt(7), Act::Halt(11), Act::Replace(10)]),
-    // A leader whose requests arrived, and whose answers were lost, kept the others from electing another one.
+    // A leader whose requests arrived, but whose responses were lost, prevented the election of a new leader.
     (1_363_604_351, &[Act::Cut(4, 8), Act::Cut(11, 0)]),
-    // A leader of an older version that had just replaced itself raised the level to one that it did not know.
+    // A leader of an older version that had just replaced itself raised the feature level beyond what it supported.
     (695, &[Act::Replace(3)]),
-    // Such a leader began the next change of members, which Raft does not expect of it.
+    // A leader that had replaced itself started another membership change, which Raft does not expect.
     (3_502_210_327, &[Act::Transfer(0), Act::Replace(0), Act::Add]),
 ];
 

@@ -1,7 +1,7 @@
-//! Faults that ended clusters before there was this search. Without its repair each of them comes back, and the search
-//! finds it: what misses known faults finds no unknown ones.
+//! Verifies that the randomized test detects known bugs. Each case disables one fix and expects the test to find the
+//! bug, because a test that misses known bugs would also miss unknown bugs.
 //!
-//! The process that does without a repair is another one, so that the other tests keep it.
+//! The fix is disabled in a child process, so that other tests are unaffected.
 
 use std::process::{Child, Command as Process, Stdio};
 
@@ -12,52 +12,52 @@ use crate::raft::undone::{self, Repair};
 
 struct Known {
     without: Repair,
-    /// How many nodes there are at first.
+    /// The initial number of nodes.
     size: u64,
     acts: &'static [Act],
-    /// What the search says of it, in one of these ways.
+    /// The failure message must contain one of these strings.
     signs: &'static [&'static str],
 }
 
 const HOUR: i64 = 60;
 const THREE_DAYS: i64 = 3 * 24 * HOUR;
 static KNOWN: [Known; 6] = [
-    // A request of 70 MiB was written, and no node could read it again, not at its next start either.
+    // A 70 MiB request was written, but no node could read it back, even after a restart.
     Known {
         without: Repair::LimitOfRequests,
         size: 3,
         acts: &[Act::Large(70), Act::Restart(0)],
         signs: &["stopped", "does not start", "no write commits"],
     },
-    // Node 4 joins while node 2 is away. Then node 1 dies, and node 2 refuses its vote to a stranger.
+    // Node 4 joins while node 2 is down. Node 1 then crashes, and node 2 denies its vote to the unknown node.
     Known {
         without: Repair::VotesForNewMembers,
         size: 3,
         acts: &[Act::Halt(1), Act::Replace(2), Act::Halt(0), Act::Start(1)],
         signs: &["no write commits"],
     },
-    // Two restores of a backup gave the same job and the same lease.
+    // Two restores of a backup issued the same job ID and lease ID.
     Known {
         without: Repair::NumbersOfRestores,
         size: 3,
         acts: &[Act::Restore(0), Act::Restore(0)],
         signs: &["was given twice"],
     },
-    // Of two clocks the one that was ahead counted as right, so jobs ran before their time.
+    // Of two clocks, the one that was ahead was trusted, so jobs ran early.
     Known {
         without: Repair::ClocksOfSilentMembers,
         size: 3,
         acts: &[Act::Transfer(0), Act::SetClock(0, HOUR), Act::Halt(1), Act::Rest(5_000)],
         signs: &["P10"],
     },
-    // Results that a leader with an old clock had stamped were deleted by the next one.
+    // Results stamped by a leader whose clock was behind were deleted by the next leader.
     Known {
         without: Repair::StampsOfWrongClocks,
         size: 3,
         acts: &[Act::Transfer(0), Act::SetClock(0, -THREE_DAYS), Act::Rest(2_000), Act::Transfer(1), Act::Rest(3_000)],
         signs: &["is gone"],
     },
-    // A leader that was told to hand over to a learner took no more writes.
+    // A leader stopped accepting writes after a request to transfer leadership to a learner.
     Known {
         without: Repair::TransfersToVoters,
         size: 1,
@@ -66,11 +66,11 @@ static KNOWN: [Known; 6] = [
     },
 ];
 
-/// The operators of a busy machine may be too late, and then nothing comes of their acts.
+/// On a busy machine, operator actions can time out and have no effect.
 const TRIES: usize = 3;
 
 impl Known {
-    /// Seeds of other tests are lower, so none has the same address.
+    /// Other tests use lower seeds, so the addresses do not collide.
     async fn play(&self, seed: u64) -> Result<usize, String> {
         let level = FeatureLevel::NEWEST;
         run(Setting { seed, size: self.size, level, ends_dark: false, insists: true }, self.acts).await
@@ -87,7 +87,7 @@ impl Known {
     }
 }
 
-/// What the other process plays. It fails unless the search finds the fault.
+/// The child process, which fails unless the bug is detected.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn life_without_a_repair() {
     let Some(undone) = Repair::undone() else { return };

@@ -1,4 +1,5 @@
-//! Looks for the next fault: operators' acts and accidents in random order, while clients ask all nodes for everything.
+//! A randomized fault-injection test: runs operator actions and faults in random order while clients send requests to
+//! all nodes.
 //!
 //! ```text
 //!   seed ──► acts ──► operator ──► world: nodes, disks, links, clocks ◄── clients ──► history
@@ -6,13 +7,14 @@
 //!                        └──► checks ──────────┘                          judge ◄───────┘
 //! ```
 //!
-//! After each act: if a majority is up, a write commits; no node stops for no reason; each node starts again. At the end
-//! [`judge`] judges what the clients were told.
+//! After each action, the test checks that a write commits if a majority is up, that no node stops unexpectedly, and
+//! that every node can restart. At the end, [`judge`] validates the responses that the clients received.
 //!
-//! A seed repeats the acts and what the clients ask for, but not which of two nodes is faster. A fault that
-//! was found stays as a list of acts in [`found`]. [`known`] shows that the search would find faults that were repaired.
+//! A seed determines the actions and the client requests, but not the timing between nodes. Bugs that the test has
+//! found are kept as action lists in [`found`]. [`known`] verifies that the test detects bugs that were already fixed.
 //!
-//! Clusters mostly wait, so one process plays several seeds at once, and begins another only while the machine is in time.
+//! Clusters are mostly idle, so one process runs several seeds concurrently. It starts another seed only while the
+//! machine is not overloaded.
 //!
 //! ```console
 //! $ RAFTQ_SEED=17 cargo test --lib nemesis_finds_no_fault            # one again
@@ -53,18 +55,18 @@ use self::{
 use super::*;
 use crate::{descriptors, judge, raft::undone::Repair};
 
-/// Few enough for every run of the tests.
+/// The default number of seeds, which is small enough for every test run.
 const SEEDS: u64 = 5;
-/// How many seeds are played at once for each processor, unless `RAFTQ_AT_ONCE` says how many in all.
+/// The number of concurrent seeds per CPU, unless `RAFTQ_AT_ONCE` sets the total.
 const AT_ONCE: usize = 3;
 const CLIENTS: u64 = 3;
 /// Far more than any run takes.
 const RUN_MAX: Duration = Duration::from_secs(120);
 const TICK: Duration = Duration::from_millis(100);
-/// How often a shorter list of acts is tried before it counts as harmless.
+/// How often a shorter list of actions is tried before it is assumed not to reproduce the failure.
 const TRIES: u64 = 2;
 
-/// What a life begins and ends with.
+/// The parameters of one run.
 #[derive(Clone, Copy, Debug)]
 struct Setting {
     seed: u64,
@@ -72,7 +74,8 @@ struct Setting {
     level: FeatureLevel,
     /// Whether all nodes stop before the end.
     ends_dark: bool,
-    /// Operators ask until it is done. On a busy machine they would often be too late, and nothing would come of an act.
+    /// Whether operators retry until their requests succeed. On a busy machine, their actions would otherwise often
+    /// time out and have no effect.
     insists: bool,
 }
 
@@ -92,10 +95,10 @@ fn acts(seed: u64) -> Vec<Act> {
     (0..rng.random_range(5..16)).map(|_| Act::draw(&mut rng)).collect()
 }
 
-/// Returns how often a client has asked a node.
+/// Returns the number of client requests.
 ///
 /// # Errors
-/// What was found, and what was done before.
+/// A description of the failure and the actions that preceded it.
 async fn run(setting: Setting, acts: &[Act]) -> Result<usize, String> {
     let Setting { seed, size, level, ends_dark, insists } = setting;
     let done = RefCell::new(format!("{size} nodes of feature level {level}"));
@@ -133,7 +136,7 @@ async fn run(setting: Setting, acts: &[Act]) -> Result<usize, String> {
         let told = world.shared.history.told();
         judge::judge(&told).map(|()| told.waits.len())
     };
-    // On a machine that is always late no limit is ever reached, and this tells where a life hangs.
+    // On a permanently overloaded machine, no timeout ever expires, so report where the run hangs.
     let is_overdue = || eprintln!("{}\nseed {seed} is still there: {}", done.borrow(), shared.progress());
     let outcome = match ever(RUN_MAX, AssertUnwindSafe(Box::pin(life)).catch_unwind(), is_overdue).await {
         Some(Ok(outcome)) => outcome,
@@ -141,17 +144,17 @@ async fn run(setting: Setting, acts: &[Act]) -> Result<usize, String> {
         None => Err("something blocks for ever".to_owned()),
     };
     clients.shutdown().await;
-    // If a node blocks, the fault is known already.
+    // If a node hangs here, the failure is already known.
     within(RUN_MAX, world.halt_all()).await;
     let done = done.into_inner();
     if Repair::undone().is_some() {
-        // If no fault is found, this tells why.
+        // This output helps to explain why an expected failure was not found.
         eprintln!("{done}");
     }
     outcome.map_err(|fault| format!("{done}\n{fault}"))
 }
 
-/// Lets time pass in the queue, as the leader's duty does.
+/// Proposes ticks to advance the queue's time, as the leader's background task does.
 async fn tick_on(shared: Shared) {
     while !shared.is_over.load(Ordering::SeqCst) {
         tokio::time::sleep(TICK).await;
@@ -162,7 +165,7 @@ async fn tick_on(shared: Shared) {
     }
 }
 
-/// Plays a seed. If it finds a fault of a new kind, looks for fewer acts that do.
+/// Runs a seed. If it finds a new kind of failure, shrinks the list of actions.
 async fn play(seed: u64, tally: &Mutex<Tally>) {
     let tally = || tally.lock().expect("no holder of this lock panics");
     until_there_is_room().await;
@@ -181,7 +184,7 @@ async fn play(seed: u64, tally: &Mutex<Tally>) {
     tally().end(seed, lived, outcome);
 }
 
-/// Leaves out acts as long as the fault still comes.
+/// Removes actions as long as the failure still reproduces.
 async fn shortened(seed: u64, mut acts: Vec<Act>, mut fault: String) -> (Vec<Act>, String) {
     for at in (0..acts.len()).rev() {
         let mut fewer = acts.clone();
@@ -201,7 +204,7 @@ async fn shortened(seed: u64, mut acts: Vec<Act>, mut fault: String) -> (Vec<Act
 #[tokio::test(flavor = "multi_thread")]
 async fn nemesis_finds_no_fault() {
     let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
-    // Each node has some forty files and connections.
+    // Each node uses about 40 file descriptors.
     descriptors::raise_limit();
     let minutes = number("RAFTQ_MINUTES").map(|minutes| Duration::from_secs(minutes * 60));
     let seeds = match (number("RAFTQ_SEED"), minutes) {
@@ -217,7 +220,7 @@ async fn nemesis_finds_no_fault() {
     let seeds = Mutex::new(seeds.take_while(|_| minutes.is_none_or(|minutes| begun.elapsed() < minutes)));
     let next = || seeds.lock().expect("no holder of this lock panics").next();
     let runtime = Handle::current();
-    // A thread for each life: the judge of one must not hold up the operators of the others.
+    // Each run has a thread, so that checking one run's history does not delay the operators of other runs.
     let play_on = || iter::from_fn(next).for_each(|seed| runtime.block_on(play(seed, &tally)));
     thread::scope(|scope| (0..at_once).for_each(|_| drop(scope.spawn(play_on))));
     tally.into_inner().expect("no holder of this lock panics").conclude();

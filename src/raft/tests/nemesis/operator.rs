@@ -1,4 +1,4 @@
-//! Carries out acts, as operators and accidents do.
+//! Performs operator actions and injects faults.
 
 use std::future::pending;
 
@@ -16,12 +16,12 @@ use crate::{
     storage::DiskFault,
 };
 
-/// How long an operator waits for an answer.
+/// How long an operator waits for a response.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// The same for a request that takes seconds to send, on a busy machine.
+/// The timeout for a large request, which takes seconds to send on a busy machine.
 const PATIENCE_WITH_LARGE: Duration = Duration::from_secs(6);
 const HOSTS_MAX: usize = 6;
-/// With fewer voters nobody can tell which clock is wrong.
+/// With fewer voters, the cluster cannot determine which clock is wrong.
 const VOTERS_TO_KNOW_THE_TIME: usize = 3;
 const MIB: usize = 1 << 20;
 
@@ -29,7 +29,7 @@ fn soon() -> Instant {
     Instant::now() + PATIENCE
 }
 
-/// Whether it is useless to ask again: a member that has gone is unknown, and a learner never leads.
+/// Whether a retry is pointless: a removed member stays unknown, and a learner cannot become the leader.
 fn is_final(error: &MembershipError) -> bool {
     matches!(error, MembershipError::Unknown { .. } | MembershipError::Learner { .. })
 }
@@ -40,7 +40,7 @@ fn nth(ids: impl Iterator<Item = u64>, n: usize) -> Option<u64> {
 }
 
 impl World {
-    /// The node that an act is about. `None` if there is no such node now.
+    /// The node that an action targets, or `None` if no node qualifies.
     fn target(&self, act: Act) -> Option<u64> {
         let stopped = self.hosts.iter().filter(|(_, host)| host.node.is_none()).map(|(id, _)| *id);
         match act {
@@ -69,10 +69,10 @@ impl World {
         }
     }
 
-    /// Returns what came of it.
+    /// Performs an action and describes its outcome.
     ///
     /// # Errors
-    /// What never should.
+    /// The action revealed a bug.
     pub async fn perform(&mut self, act: Act) -> Result<String, String> {
         let Some(id) = self.target(act) else { return Ok("nobody is there for it".to_owned()) };
         let mut outcome = Ok(());
@@ -158,7 +158,7 @@ impl World {
         }
     }
 
-    /// All at once, as if the power had failed.
+    /// Halts all nodes concurrently, as in a power failure.
     pub async fn halt_all(&mut self) {
         let ids: Vec<u64> = self.hosts.keys().copied().collect();
         let nodes: Vec<Node> = ids.into_iter().filter_map(|id| self.take(id)).collect();
@@ -191,7 +191,7 @@ impl World {
         ids.into_iter().for_each(|id| self.set_clock(id, 0));
     }
 
-    /// Asks whoever leads, as the command line does.
+    /// Sends a request to the current leader, as the CLI does.
     async fn at_leader(&self, ask: impl AsyncFn(&Node) -> Result<(), MembershipError>) -> Result<(), MembershipError> {
         let (deadline, mut patience) = (soon(), Patience::new());
         loop {
@@ -210,7 +210,7 @@ impl World {
         }
     }
 
-    /// The address of a node that does not vote: a new one, if there is none or room for more.
+    /// The address of a node that is not a voter. This is either a running spare node or a new node.
     async fn newcomer(&mut self) -> Result<String, String> {
         let voters: BTreeSet<u64> = self.voters().into_iter().flatten().collect();
         let spare = self.running().find(|(id, _)| !voters.contains(id)).map(|(id, _)| id);
@@ -227,7 +227,7 @@ impl World {
         let node = self.node(id).expect("it runs");
         let mut backup = node.backup(Consistency::Linearizable, soon()).await;
         if backup.is_err() && is_voter {
-            // Where no majority is left, there is what one node knows.
+            // Without a majority, fall back to the node's local state.
             backup = node.backup(Consistency::Local, soon()).await;
         }
         let Ok(backup) = backup else { return };
@@ -235,7 +235,7 @@ impl World {
         self.backups.push(bytes);
     }
 
-    /// Restores a backup into a cluster of its own, which gives a job and a lease.
+    /// Restores a backup into a separate cluster, and records the job ID and lease ID that this cluster issues.
     async fn rehearse_restore(&mut self, id: u64, n: usize) -> Result<(), String> {
         if self.backups.is_empty() {
             self.back_up(id).await;
@@ -258,7 +258,7 @@ impl World {
     }
 }
 
-/// Asks the only node of a restored cluster until it answers.
+/// Retries a request on the only node of a restored cluster until it commits.
 async fn committed(node: &Node, request: Request) -> Result<Committed, String> {
     let mut patience = Patience::new();
     loop {

@@ -1,8 +1,9 @@
-//! How long to wait on a machine that others keep busy.
+//! Timeouts that tolerate an overloaded machine.
 //!
-//! All of this counts pauses, and not what a clock shows: a process that gets no processor time sleeps longer, and its
-//! nodes have no more time than this counts. After a pause that was so long that members may have missed each other, all
-//! patience gets back the time of an election. Not more, or no limit would be reached beside clusters that hold up the process.
+//! These timeouts count pauses instead of elapsed time. A process that is starved of CPU time sleeps longer, but its
+//! nodes get no more time than is counted here. After a pause so long that members may have missed heartbeats, every
+//! timeout is extended by the duration of an election. With a larger extension, no timeout would ever expire while
+//! other clusters slow down the process.
 
 use std::{
     pin::pin,
@@ -12,17 +13,17 @@ use std::{
 
 use crate::raft::undone::Repair;
 
-/// What takes as long blocks for ever.
+/// An operation that takes this long is considered hung.
 pub const EVER: Duration = Duration::from_secs(20);
 const PAUSE: Duration = Duration::from_millis(10);
-/// Half of what the nodes wait for their leader, at least.
+/// Half of the nodes' minimum election timeout.
 const MISSED: Duration = Duration::from_millis(250);
-/// Two rounds with the timers of tests.
+/// Two election rounds with the test timeouts.
 const ELECTION: Duration = Duration::from_secs(4);
-/// While pauses take no longer, the machine can carry one more cluster.
+/// The machine has capacity for another cluster while pauses take no longer than this.
 const PUNCTUAL: Duration = Duration::from_millis(30);
 const PUNCTUAL_PAUSES: u32 = 5;
-/// After so many pauses the machine counts as one that is always late.
+/// After this many pauses, the machine is considered permanently overloaded.
 const PAUSES_MAX: u32 = 300;
 
 /// How often members may have missed each other, in all clusters of this process.
@@ -36,7 +37,7 @@ pub struct Patience {
 
 impl Patience {
     pub fn new() -> Self {
-        // A fault that is expected shows after less time as well.
+        // An expected failure also shows up with a shorter timeout.
         Self::of(Duration::from_secs(if Repair::undone().is_some() { 8 } else { 30 }))
     }
 
@@ -44,12 +45,12 @@ impl Patience {
         Self { whole, left: whole, times_missed: TIMES_MISSED.load(Ordering::Relaxed) }
     }
 
-    /// False if it has run out.
+    /// Pauses briefly. Returns false if the timeout has expired.
     pub async fn pause(&mut self) -> bool {
         self.pause_after(Duration::ZERO).await
     }
 
-    /// The same after an attempt that took so long, as [`within`] counts.
+    /// Like `pause`, but also deducts the duration of an attempt, as measured by [`within`].
     pub async fn pause_after(&mut self, attempt: Duration) -> bool {
         let begun = Instant::now();
         tokio::time::sleep(PAUSE).await;
@@ -62,7 +63,7 @@ impl Patience {
     }
 }
 
-/// What came of the attempt, unless it took longer, and how long it took.
+/// Returns the result of the attempt, or `None` if it exceeds `limit`, and the time that it took.
 pub async fn within<T>(limit: Duration, attempt: impl Future<Output = T>) -> (Option<T>, Duration) {
     let (mut attempt, mut took) = (pin!(attempt), Duration::ZERO);
     while took < limit {
@@ -76,8 +77,8 @@ pub async fn within<T>(limit: Duration, attempt: impl Future<Output = T>) -> (Op
     (None, took)
 }
 
-/// What comes of it. `None` if it takes longer, though the machine was never late meanwhile. If it was,
-/// `is_overdue` is called, and the time begins anew.
+/// Returns the result of the attempt, or `None` if it exceeds `limit` while the machine is not overloaded. After an
+/// overload, calls `is_overdue` and restarts the timeout.
 pub async fn ever<T>(limit: Duration, attempt: impl Future<Output = T>, is_overdue: impl Fn()) -> Option<T> {
     let mut attempt = pin!(attempt);
     loop {
@@ -96,7 +97,7 @@ fn note(begun: Instant) {
     }
 }
 
-/// Waits until the machine can carry one more cluster. Whoever waits does so alone.
+/// Waits until the machine has capacity for another cluster. Callers are admitted one at a time.
 pub async fn until_there_is_room() {
     static NEXT: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
     let _next = NEXT.lock().await;

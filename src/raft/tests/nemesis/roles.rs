@@ -1,4 +1,5 @@
-//! Tokens of the clients, one for each role. Mostly they show one that may do what they ask, and now and then another.
+//! Client tokens, one per role. Clients usually present a token that allows their request, and occasionally one that
+//! does not.
 
 use std::sync::atomic::Ordering;
 
@@ -9,7 +10,7 @@ use crate::queue::{
     refusal::Refusal,
 };
 
-/// The roles that allow a command of the clients, as docs/security.md says it.
+/// The roles that allow a client command, according to docs/security.md.
 pub fn allowing(command: &Command) -> &'static [Role] {
     match command {
         Command::Claim(_) | Command::Leases { .. } => &[Role::Work, Role::Admin],
@@ -18,7 +19,7 @@ pub fn allowing(command: &Command) -> &'static [Role] {
     }
 }
 
-/// The command as it comes with the token of this role.
+/// Wraps the command as if it were sent with this role's token.
 pub fn signed(role: Role, command: Command) -> Command {
     Command::As(id(role).into(), Box::new(command))
 }
@@ -27,7 +28,7 @@ fn id(role: Role) -> String {
     format!("tokenaa{}", char::from(b'a' + role as u8))
 }
 
-/// Makes the tokens and lets them count, once all members know what tokens are.
+/// Creates the tokens and enables authentication, once all members support tokens.
 pub async fn hand_out(shared: Shared) {
     for step in Role::ALL.map(create).into_iter().chain([Command::AuthMode(AuthMode::Require)]) {
         while !is_done(&shared, &step).await {
@@ -41,18 +42,19 @@ pub async fn hand_out(shared: Shared) {
 }
 
 async fn is_done(shared: &Shared, step: &Command) -> bool {
-    // Versions before level 4 have no route for tokens. A node that only plays one would make them.
+    // Versions before level 4 have no route for tokens, but a node that only simulates an old version would create
+    // them.
     let makes_tokens = |node: &Node| node.has_taken_over() && node.feature_level() >= FeatureLevel(4);
     let Some(leader) = shared.nodes().into_iter().find(makes_tokens) else { return false };
     let asked = leader.propose(request(step.clone()), Instant::now() + TICK * 10).await;
-    // A conflict: an attempt before this one has made the token.
+    // A conflict means that an earlier attempt created the token.
     asked.is_ok_and(|committed| matches!(committed.answer, Answer::Done | Answer::Refused(Refusal::Conflict { .. })))
 }
 
 fn create(role: Role) -> Command {
     let token = NewToken {
         name: role.name().into(),
-        // All requests here are of this user, with a token or without one.
+        // All requests in this test belong to this user, with or without a token.
         user: "test".into(),
         roles: Roles::of([role]),
         queues: Vec::new(),

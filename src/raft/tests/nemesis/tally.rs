@@ -1,4 +1,5 @@
-//! What the search has done and found so far. The last line that it prints says so, also if the process dies.
+//! Tracks the progress and findings of the randomized test. The last printed line is a summary, even if the process
+//! dies.
 
 use std::{
     collections::BTreeSet,
@@ -9,12 +10,12 @@ use std::{
 
 pub struct Tally {
     begun: Instant,
-    /// Somebody asked for a search and wants to see how it goes.
+    /// Whether the user requested this run explicitly and wants progress output.
     is_watched: bool,
     seeds: u64,
-    /// How long all clusters have lived together.
+    /// The total running time of all clusters.
     lived: Duration,
-    /// How often a client has asked a node.
+    /// The number of client requests.
     requests: usize,
     findings: u64,
     playing: BTreeSet<u64>,
@@ -62,14 +63,15 @@ impl Tally {
         self.requests += outcome.unwrap_or(0);
     }
 
-    /// Sums up, and fails if anything was found.
+    /// Prints the summary, and fails if any bug was found.
     pub fn conclude(self) {
         say(&self);
         assert!(self.findings == 0, "{}\n{self}", self.reports.join("\n\n"));
     }
 }
 
-/// Test runners keep what `eprintln` writes to themselves if the test passes, and lose it if the process dies.
+/// Writes to stderr directly. Test runners capture `eprintln` output, hide it if the test passes, and lose it if the
+/// process dies.
 fn say(what: &impl Display) {
     drop(writeln!(std::io::stderr(), "{what}"));
 }
@@ -86,7 +88,7 @@ impl Display for Tally {
     }
 }
 
-/// What a fault is about: how its last line begins, without the numbers.
+/// Classifies a failure by the first letters of its last line, ignoring numbers.
 pub fn kind(fault: &str) -> String {
     const LETTERS: usize = 30;
     fault.lines().last().unwrap_or_default().chars().filter(|char| char.is_alphabetic()).take(LETTERS).collect()

@@ -13,14 +13,14 @@ pub struct World {
     /// An address that no other test uses, so that a node finds its port free when it starts again.
     address: std::net::Ipv4Addr,
     pub hosts: BTreeMap<u64, Host>,
-    /// No id is used twice.
+    /// IDs are never reused.
     last_id: u64,
     pub shared: Shared,
-    /// The messages that are lost, by who sends them and who should get them.
+    /// The links that drop messages, as pairs of sender and recipient.
     pub cuts: BTreeSet<(u64, u64)>,
     pub backups: Vec<Vec<u8>>,
     pub outputs: Vec<WrittenOutput>,
-    /// Operators ask until it is done.
+    /// Whether operators retry until their requests succeed.
     pub insists: bool,
     /// The newest membership that any node has known.
     membership: Members,
@@ -29,9 +29,9 @@ pub struct World {
 #[derive(Default)]
 struct Members {
     index: u64,
-    /// The lists of voters that are in force: two during a change.
+    /// The active voter sets. There are two during a change.
     voters: Vec<BTreeSet<u64>>,
-    /// Learners as well.
+    /// Voters and learners.
     all: BTreeSet<u64>,
 }
 
@@ -48,15 +48,15 @@ fn raft() -> RaftOptions {
         snapshot_bytes: 64 << 10,
         log_keep_bytes: 16 << 10,
         hash_interval: Duration::from_secs(1),
-        // A slow disk is no reason to end, and a busy machine none either.
+        // Neither a slow disk nor a busy machine should stop a node.
         stall_ms: 20_000,
         ..RaftOptions::test()
     }
 }
 
 impl World {
-    /// A cluster with so many founders, whose nodes know this feature level. No seed that is played at the same time has
-    /// its address.
+    /// Forms a cluster of `size` initial members that support feature level `level`. Seeds that run concurrently use
+    /// different addresses.
     pub async fn formed(seed: u64, size: u64, level: FeatureLevel) -> Self {
         let [low, high] = (seed as u16 ^ std::process::id() as u16).to_le_bytes();
         let mut world = Self {
@@ -79,11 +79,11 @@ impl World {
         }
         let first = world.node(1).expect("it was started").clone();
         let mut patience = Patience::new();
-        // On a busy machine a founder may be too late.
+        // On a busy machine, a member may respond too late.
         while let Err(error) = first.init(IfOpen::Refuse).await {
             assert!(patience.pause().await, "no cluster is formed: {error}");
         }
-        // A founder that dies before it has heard of the cluster would come back as a new node.
+        // A member that crashes before it learns of the cluster would restart as a new node.
         while !world.running().all(|(_, node)| node.core().is_formed()) {
             assert!(patience.pause().await, "a founder does not hear of its cluster");
         }
@@ -94,7 +94,7 @@ impl World {
         format!("{}:{}", self.address, 7000 + id)
     }
 
-    /// A machine on which nothing ran yet.
+    /// Adds a machine with an empty disk.
     pub fn new_host(&mut self) -> u64 {
         self.last_id += 1;
         self.add_host(self.last_id, Vec::new(), FeatureLevel::NEWEST);
@@ -135,7 +135,7 @@ impl World {
             return Ok(());
         }
         if self.hosts[&id].disk_fault == Some(DiskFault::Broken) {
-            // Nobody starts a node on a disk that is still broken.
+            // An operator would repair the disk before starting the node.
             self.set_disk_fault(id, None);
         }
         let host = self.hosts.get_mut(&id).expect("it is there");
@@ -166,14 +166,14 @@ impl World {
         Ok(())
     }
 
-    /// Takes the node of a host from everybody.
+    /// Takes a node out of its host and out of the clients' list of running nodes.
     pub fn take(&mut self, id: u64) -> Option<Node> {
         self.observe_members();
         self.shared.running.lock().expect("no holder of this lock panics").remove(&id);
         self.hosts.get_mut(&id)?.node.take()
     }
 
-    /// Has a node of the newest version at the next start.
+    /// Upgrades a host to the newest version at its next start.
     pub fn upgrade(&mut self, id: u64) {
         self.hosts.get_mut(&id).expect("it is there").options.raft.feature_level = FeatureLevel::NEWEST;
     }
@@ -190,7 +190,7 @@ impl World {
         storage::set_disk_fault(&host.options.data_dir.join("log"), fault);
     }
 
-    /// Loses the messages of all cuts, and no others.
+    /// Drops messages on exactly the links in `cuts`.
     pub fn apply_cuts(&self) {
         for (id, node) in self.running() {
             let requests = self.cuts.iter().filter(|(_, to)| *to == id).map(|(from, _)| (*from, Lost::Request));
@@ -199,7 +199,7 @@ impl World {
         }
     }
 
-    /// The lists of voters that are in force.
+    /// The active voter sets.
     pub fn voters(&mut self) -> Vec<BTreeSet<u64>> {
         self.observe_members();
         self.membership.voters.clone()
