@@ -1,5 +1,5 @@
-//! The socket in the data directory. Whoever can open it owns the node's files, and so is an administrator without a
-//! token: the first token is made here, and a lost one replaced.
+//! The admin socket in the data directory. A user who can open the socket owns the node's files, and is therefore an
+//! administrator without a token. The socket is used to create the first token and to replace a lost token.
 
 use std::{sync::Arc, time::Duration};
 
@@ -12,13 +12,13 @@ use super::{disconnect::Caller, middleware::Middleware, visitor::Visitor};
 
 /// The name of the socket in the data directory.
 pub const SOCKET: &str = "admin.sock";
-/// The pause after a failed accept, which would fail again at once.
+/// The delay after a failed accept, because an immediate retry would fail again.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
-/// How long requests under way may take to end at shutdown.
+/// How long in-flight requests have to complete at shutdown.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
 
-/// Serves until `shutdown`. There is no limit on connections: an administrator gets in, however many clients
-/// there are.
+/// Serves requests until `shutdown`. There is no connection limit, so an administrator can connect regardless of the
+/// number of clients.
 pub async fn serve(listener: UnixListener, middleware: Middleware, shutdown: CancellationToken) {
     let connections = TaskTracker::new();
     loop {
@@ -35,7 +35,7 @@ pub async fn serve(listener: UnixListener, middleware: Middleware, shutdown: Can
         }
     }
     connections.close();
-    // A request that still waits then ends with the process.
+    // Requests that outlast the grace period are dropped when the process exits.
     _ = tokio::time::timeout(SHUTDOWN_GRACE, connections.wait()).await;
 }
 

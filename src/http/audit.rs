@@ -1,8 +1,8 @@
-//! The lines that say who has done what: one in the node's log for each administrative act, and for each refusal
+//! The audit log: one line in the node's log for each administrative action and each denied request
 //! (docs/security.md, Who did what).
 //!
-//! They never have a secret, a body, an environment or an argument. Of a request they tell the path without its
-//! parameters, and of an answer the fields in [`TOLD`].
+//! Audit lines never contain a secret, a body, an environment or an argument. They include the request path without the
+//! query string, and the response fields listed in [`TOLD`].
 
 use std::sync::{Arc, Mutex, OnceLock};
 
@@ -21,17 +21,18 @@ use tokio::time::Instant;
 use super::{HttpState, access::Who, context::Context, disconnect::Caller, failure::Failure};
 use crate::queue::refusal::Refusal;
 
-/// Refusals with a line of their own in one second. The others are counted, so that strangers can't fill the disk.
+/// The maximum number of denied requests logged per second. The rest are only counted, so that unauthenticated clients
+/// cannot fill the disk.
 const REFUSALS_A_SECOND: u32 = 10;
-/// Answers to acts are small. A longer one is a backup.
+/// The largest response that is parsed. Responses to administrative actions are small, except for backups.
 const ANSWER_BYTES_MAX: u64 = 1 << 20;
-/// Clients choose paths, and may choose long ones.
+/// Logged paths are truncated to this length, because clients control them.
 const PATH_CHARS_MAX: usize = 200;
-/// What a line tells of an answer.
+/// The response fields that an audit line includes.
 const TOLD: [&str; 10] =
     ["id", "mode", "drained", "paused", "active", "size", "leader", "matched", "changed", "refused"];
 
-/// Who has sent a request for an act. The call fills it in once it is admitted.
+/// The sender of an audited request. The call sets this value after the request is admitted.
 #[derive(Debug, Default)]
 pub struct Author(OnceLock<Names>);
 
@@ -49,12 +50,13 @@ impl Author {
             Who::Anybody | Who::Token(_) => Some(context.principal.to_string()),
         };
         let token = who.known().map(|known| known.id.to_string());
-        // A request has one call, so nobody else has set this.
+        // A request has only one call, so the value is still unset.
         _ = self.0.set(Names { user, token, address: caller.address() });
     }
 }
 
-/// An act. Its line is written when this goes, so also if the client goes before the answer.
+/// An administrative action. The audit line is written on drop, so the action is logged even if the client disconnects
+/// before the response.
 struct Act {
     author: Arc<Author>,
     verb: String,
@@ -62,7 +64,7 @@ struct Act {
     outcome: &'static str,
     reason: Option<String>,
     result: Option<String>,
-    /// Another line tells of it.
+    /// Whether another audit line already covers this request.
     is_told: bool,
 }
 
@@ -87,7 +89,7 @@ impl Drop for Act {
     }
 }
 
-/// Notes the acts of a route. Looks are none, but for a backup, which hands out everything.
+/// Middleware that audits a route. Reads are not audited, except for backups, which expose all data.
 pub async fn record(mut request: Request, next: Next) -> Response {
     let (method, path) = (request.method().clone(), request.uri().path());
     if matches!(method, Method::GET | Method::HEAD) && !path.ends_with("/backup") {
@@ -108,7 +110,7 @@ pub async fn record(mut request: Request, next: Next) -> Response {
     let error = &answer["error"];
     let reason = error["details"]["reason"].as_str();
     let is_refused = matches!(response.status(), StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
-    // The leader's log has what the client was sent there for, and `refused` has noted what a token lacks.
+    // The leader logs redirected requests, and `refused` has already logged token denials.
     act.is_told = response.status().is_redirection() || (is_refused && reason.is_some());
     act.outcome = outcome(response.status());
     act.reason = error["code"].as_str().map(str::to_owned);
@@ -125,7 +127,7 @@ fn outcome(status: StatusCode) -> &'static str {
     }
 }
 
-/// What the path of a request names, by the pattern of its route.
+/// Extracts the path parameters of a request, using the route's pattern.
 fn named(route: &str, path: &str) -> String {
     let parts = route.split('/').zip(path.split('/')).filter(|(pattern, _)| pattern.starts_with('{'));
     cut(&parts.map(|(_, part)| part).collect::<Vec<_>>().join("/"))
@@ -135,7 +137,7 @@ fn cut(text: &str) -> String {
     text.chars().take(PATH_CHARS_MAX).collect()
 }
 
-/// Reads a small answer in JSON.
+/// Parses the response body as JSON if the body is small.
 async fn read(response: Response) -> (Response, Value) {
     if response.body().size_hint().exact().is_none_or(|bytes| bytes > ANSWER_BYTES_MAX) {
         return (response, Value::Null);
@@ -146,7 +148,7 @@ async fn read(response: Response) -> (Response, Value) {
     (Response::from_parts(parts, Body::from(body)), answer)
 }
 
-/// `changed=12 refused=1`
+/// Formats the audited response fields, for example `changed=12 refused=1`.
 fn told(answer: &Value) -> Option<String> {
     let told = TOLD.iter().filter_map(|name| match &answer[*name] {
         Value::String(text) => Some(format!("{name}={}", cut(text))),
@@ -156,7 +158,7 @@ fn told(answer: &Value) -> Option<String> {
     Some(told.collect::<Vec<_>>().join(" ")).filter(|told| !told.is_empty())
 }
 
-/// How many refusals this second had.
+/// Rate-limits the audit lines for denied requests.
 #[derive(Debug, Default)]
 pub struct Refusals(Mutex<Second>);
 
@@ -168,7 +170,7 @@ struct Second {
 }
 
 impl Refusals {
-    /// Whether this refusal gets a line.
+    /// Counts a denial and returns whether to log it.
     fn may_tell(&self, now: Instant) -> bool {
         self.settle(now);
         let mut second = self.0.lock().expect("nothing panics under this lock");
@@ -181,7 +183,7 @@ impl Refusals {
         may
     }
 
-    /// Ends a second that is over, and tells how many refusals had no line.
+    /// Closes the one-second window if it has elapsed, and logs the number of suppressed denials.
     pub fn settle(&self, now: Instant) {
         let mut second = self.0.lock().expect("nothing panics under this lock");
         if second.began.is_none_or(|began| now.saturating_duration_since(began).as_secs() == 0) {
@@ -195,11 +197,11 @@ impl Refusals {
     }
 }
 
-/// Notes that a request is refused for what its token is or lacks. Other failures are none of this.
+/// Logs a request that was denied because of a missing, invalid or insufficient token. Ignores other failures.
 pub fn refused(http: &HttpState, context: &Context, address: Option<String>, failure: &Failure) {
     let Some(reason) = reason(failure).filter(|_| http.refusals.may_tell(Instant::now())) else { return };
     let token = context.credentials.secret().map(|secret| secret.id().to_owned());
-    // The user of a token counts only for whoever has its secret.
+    // Attribute the request to the token's user only if the client presented the correct secret.
     let owner = token.as_deref().filter(|_| reason != "unknown").and_then(|id| http.door.user(id));
     let path = context.path.split('?').next().unwrap_or_default();
     tracing::info!(

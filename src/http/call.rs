@@ -1,4 +1,4 @@
-//! An API request as handlers see it. A handler does one of two things with it: propose a command, or read the state.
+//! An API request as handlers see it. A handler uses the request either to propose a command or to read the state.
 
 use std::{
     ops::Range,
@@ -43,16 +43,16 @@ use crate::{
     text,
 };
 
-/// The largest request body (docs/http.md, Limits). It holds 10 000 jobs of the usual size, and many such bodies fit in
-/// memory at once.
+/// The maximum request body size (docs/http.md, Limits). This is enough for 10,000 typical jobs, and many bodies of
+/// this size fit in memory concurrently.
 pub const BODY_BYTES_MAX: usize = 16 << 20;
-/// The same for requests that need no token, which only log in or out. A stranger could fill this node's memory
-/// otherwise.
+/// The maximum body size for requests that need no token. Only login and logout have a body, and a higher limit would
+/// let unauthenticated clients exhaust this node's memory.
 const BODY_WITHOUT_TOKEN_BYTES_MAX: usize = 1 << 10;
-/// How much of a too large body is still read and thrown away, so that the client gets to read the refusal.
+/// How much of an oversized body is read and discarded, so that the client can still receive the error.
 const DISCARDED_BYTES_MAX: usize = 256 << 20;
 
-/// Larger bodies are decoded on a blocking thread: decoding takes milliseconds, and other requests would wait.
+/// Larger bodies are decoded on a blocking thread, because decoding takes milliseconds and would delay other requests.
 pub const DECODED_AT_ONCE_BYTES_MAX: usize = 128 << 10;
 
 pub struct Call {
@@ -63,12 +63,12 @@ pub struct Call {
     pub body: Bytes,
     pub caller: Caller,
     pub who: Who,
-    /// Set once the command is queued for the log. The fast path waits for this before it begins the connection's next
-    /// request.
+    /// Set once the command is queued for the log. The fast path waits for this flag before starting the connection's
+    /// next request.
     is_queued: Option<Arc<AtomicBool>>,
 }
 
-/// A request whose body is no JSON but bytes.
+/// A request whose body is raw bytes instead of JSON.
 pub struct BytesCall(pub Call);
 
 #[derive(Clone, Copy)]
@@ -90,7 +90,7 @@ pub const BYTES: &str = "application/octet-stream";
 /// leave no threads for the rest of the node.
 static BLOCKING_REQUESTS: Semaphore = Semaphore::const_new(32);
 
-/// Does long work on a blocking thread.
+/// Runs long-running work on a blocking thread.
 pub async fn off_the_runtime<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
 ) -> Result<T, Failure> {
@@ -101,7 +101,7 @@ pub async fn off_the_runtime<T: Send + 'static>(
     };
     match tokio::task::spawn_blocking(work).await.map_err(tokio::task::JoinError::try_into_panic) {
         Ok(done) => done,
-        // The middleware answers the panic, and logs the route.
+        // The middleware converts the panic into a response and logs the route.
         Err(Ok(panic)) => std::panic::resume_unwind(panic),
         Err(Err(_)) => Err(Failure::internal()),
     }
@@ -115,7 +115,7 @@ impl FromRequest<Arc<HttpState>> for Call {
     }
 }
 
-/// Reads the small body of a request that needs no token. Nothing of a larger one is read.
+/// Reads the body of a request that needs no token. Reading stops as soon as the body exceeds the limit.
 async fn read_small_body(context: &Context, body: axum::body::Body) -> Result<Bytes, Failure> {
     let collected = Limited::new(body, BODY_WITHOUT_TOKEN_BYTES_MAX).collect();
     match tokio::time::timeout_at(context.deadline, collected).await {
@@ -142,7 +142,7 @@ async fn read_body(context: &Context, mut body: axum::body::Body) -> Result<Byte
         Err(_) => Err(late_body()),
         Ok(Ok(body)) => Ok(body.to_bytes()),
         Ok(Err(error)) if error.is::<LengthLimitError>() => {
-            // If the deadline passes here, the answer is the same.
+            // The response is the same if the deadline expires here.
             let _ = tokio::time::timeout_at(context.deadline, discard(body)).await;
             Err(too_large())
         }
@@ -150,15 +150,15 @@ async fn read_body(context: &Context, mut body: axum::body::Body) -> Result<Byte
     }
 }
 
-/// Whether a client that sent `Expect: 100-continue` announced a body that is too large. It is refused before it sends
-/// the body.
+/// Returns whether a client that sent `Expect: 100-continue` declared an oversized body. The request is then rejected
+/// before the client sends the body.
 fn is_announced_too_large(headers: &HeaderMap) -> bool {
     let announced = headers.get(header::CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse::<u64>().ok());
     headers.contains_key(header::EXPECT) && announced.is_some_and(|length| length > BODY_BYTES_MAX as u64)
 }
 
-/// Reads the rest of the body: if the connection were closed while the client still sends, the client would lose the
-/// answer.
+/// Discards the rest of the body. Closing the connection while the client is still sending would make the client lose
+/// the response.
 async fn discard(mut body: axum::body::Body) {
     let mut discarded = 0;
     while discarded < DISCARDED_BYTES_MAX {
@@ -175,7 +175,7 @@ fn too_large() -> Failure {
     Failure::new("too_large", "a request has at most 16 MiB; send it in pieces")
 }
 
-/// Refuses other types than JSON: a web page can make a browser send those without a preflight request.
+/// Rejects unexpected media types, because a web page can make a browser send some of them without a preflight request.
 fn check_media_type(method: &Method, headers: &HeaderMap, body: &Bytes, takes_bytes: bool) -> Result<(), Failure> {
     if body.is_empty() || method == Method::GET || method == Method::HEAD {
         return Ok(());
@@ -197,7 +197,7 @@ pub fn is_json(media_type: &str) -> bool {
     media.eq_ignore_ascii_case("application/json")
 }
 
-/// Refuses encoded bodies: a compressed body would be read as if it were plain.
+/// Rejects encoded bodies, because a compressed body would be parsed as if it were uncompressed.
 pub fn check_coding(headers: &HeaderMap) -> Result<(), Failure> {
     match is_only(headers, &header::CONTENT_ENCODING, "identity")
         && is_only(headers, &header::TRANSFER_ENCODING, "chunked")
@@ -216,7 +216,8 @@ fn is_only(headers: &HeaderMap, name: &HeaderName, coding: &str) -> bool {
 }
 
 impl Call {
-    /// Splits the request before the future is made: a future that held the whole request would hold its parts twice.
+    /// Reads and admits a request. The request is split before the future is created, because a future that captured
+    /// the entire request would store the parts twice.
     pub fn read(request: Request, http: Arc<HttpState>) -> impl Future<Output = Result<Self, Failure>> + Send {
         let (mut parts, body) = request.into_parts();
         let context = Context::read(&parts.method, &parts.uri, &parts.headers);
@@ -224,12 +225,13 @@ impl Call {
         let caller: Caller = parts.extensions.remove().unwrap_or_default();
         let author: Option<Arc<Author>> = parts.extensions.remove();
         let takes_bytes = parts.extensions.remove::<TakesBytes>().is_some();
-        // Each route says what it needs. If one is forgotten, only administrators may use it.
+        // Every route declares a required permission. If the declaration is missing, only administrators can use the
+        // route.
         let need = parts.extensions.remove().unwrap_or(Need::Act(Act::AdministerAll));
         async move {
             let mut context = context?;
             context.take_cookie(&headers, http.cluster());
-            // Before the body is read: a stranger can't make this node hold it.
+            // Authenticate before reading the body, so that unauthenticated clients cannot make this node buffer it.
             let who = http.admit(&mut context, &caller, need).await?;
             if let Some(author) = author {
                 author.is(&who, &context, &caller);
@@ -248,20 +250,20 @@ impl Call {
         }
     }
 
-    /// Makes a call of a request that the fast path has read completely. `is_queued` is set once the command is queued
+    /// Creates a call from a request that the fast path has fully read. `is_queued` is set once the command is queued
     /// for the log.
     pub fn of_fast_path(http: Arc<HttpState>, context: Context, body: &[u8], is_queued: Arc<AtomicBool>) -> Self {
         let (headers, body) = (HeaderMap::new(), Bytes::copy_from_slice(body));
         Self { http, context, headers, body, caller: Caller::default(), who: Who::Anybody, is_queued: Some(is_queued) }
     }
 
-    /// What the fast path leaves to do before the call can begin.
+    /// Admits a fast-path request and waits for the index in `raftq-min-index`.
     pub async fn prepare(&mut self, need: Need) -> Result<(), Failure> {
         self.who = self.http.admit(&mut self.context, &self.caller, need).await?;
         self.http.await_token(&self.context).await
     }
 
-    /// Decodes the body and refuses unknown fields.
+    /// Decodes the body and rejects unknown fields.
     pub async fn decode<T: DeserializeOwned + Send + 'static>(&self) -> Result<T, Failure> {
         self.decode_with(|body| Ok(api::decode(body)?)).await
     }
@@ -286,24 +288,25 @@ impl Call {
         }
     }
 
-    /// Refuses a command that a member of an older version could not read.
+    /// Rejects a command that a member running an older version could not decode.
     pub fn check_level(&self, command: &Command) -> Result<(), Failure> {
         Ok(command.check_level(self.http.node.feature_level())?)
     }
 
-    /// Puts a command into the log and waits until it is applied. A refusal of the whole call is a failure.
+    /// Appends a command to the log and waits until the command is applied. A rejection of the entire command is
+    /// returned as a failure.
     pub fn propose(&self, command: Command) -> impl Future<Output = Result<Committed, Failure>> {
         self.propose_with_key(self.context.key(&self.body), command)
     }
 
-    /// Proposes a command under another idempotency key than the request's own.
+    /// Proposes a command with the given idempotency key instead of the request's key.
     pub fn propose_with_key(
         &self,
         key: Option<Key>,
         command: Command,
     ) -> impl Future<Output = Result<Committed, Failure>> {
         let proposed = self.propose_until(key, command, self.context.deadline);
-        // If this one has to be forwarded after all, the next one could overtake it.
+        // If this request might still be forwarded, the next request must wait, or the two could be reordered.
         if let Some(is_queued) = self.is_queued.as_ref().filter(|_| self.context.if_not_leader != NotLeader::Forward) {
             is_queued.store(true, Ordering::Relaxed);
         }
@@ -313,7 +316,8 @@ impl Call {
         })
     }
 
-    /// As [`Self::propose_with_key`], with a deadline of its own. A refusal is returned as the answer.
+    /// Like [`Self::propose_with_key`], but with an explicit deadline. A rejection is returned in the committed result,
+    /// not as a failure.
     pub fn propose_until(
         &self,
         key: Option<Key>,
@@ -331,19 +335,20 @@ impl Call {
             .inspect_ok(|committed| self.note_denial(&committed.answer))
     }
 
-    /// Whether the leader is asked at its address for nodes, because its address for clients does not help.
+    /// Returns whether to reach the leader through the peer port, because the client port is not usable.
     fn asks_between_nodes(&self) -> bool {
         match self.who {
-            // The administrator's socket is on this machine, and can't lead him to another.
+            // The admin socket is local, so the client cannot be redirected to another machine.
             Who::Administrator => true,
-            // The leader's address may be one of a network that neither the client nor this node reaches.
+            // The leader's client address may be on a network that neither the client nor this node can reach.
             Who::Anybody | Who::Token(_) => {
                 self.context.if_not_leader == NotLeader::Forward && self.http.forwarder.has_failed()
             }
         }
     }
 
-    /// The log may refuse what the door has let in, such as a queue out of the token's reach.
+    /// Audits denials from the state machine, which can reject an admitted request, for example for a queue outside the
+    /// token's scope.
     fn note_denial(&self, answer: &Answer) {
         let denied = match answer {
             Answer::Refused(refusal) => Some(refusal),
@@ -351,7 +356,7 @@ impl Call {
             Answer::Submitted(results) => first_denial(results),
             Answer::Jobs(results) => first_denial(results),
             Answer::Leases { results, .. } => first_denial(results),
-            // A call for a chunk of jobs has a line that counts its refusals.
+            // A bulk call has a separate audit line that counts the rejections.
             _ => None,
         };
         if let Some(refusal @ Refusal::Denied(_)) = denied {
@@ -370,7 +375,7 @@ impl Call {
         }
     }
 
-    /// Names the nodes that are short of disk space, with what each has free and what it needs.
+    /// Builds an error that lists the nodes that are low on disk space, with the free and required space of each.
     fn no_space(&self) -> Failure {
         let members = self.http.node.status().members;
         let disks = members.iter().filter(|member| member.voter).filter_map(|member| Some((member.id, member.disk?)));
@@ -386,8 +391,8 @@ impl Call {
         Failure::Error(ErrorBody::new("no_space", message).with("nodes", nodes))
     }
 
-    /// For calls that read before they propose: only the leader can propose, so the read would be wasted on another
-    /// node.
+    /// Redirects or forwards the request if another node is the leader. Handlers that read before they propose call
+    /// this first, because only the leader can propose and the read would be wasted elsewhere.
     pub async fn leader_only(&self) -> Result<(), Failure> {
         match self.http.other_leader().filter(|_| !self.asks_between_nodes()) {
             Some(leader) => Err(self.send_to_leader(leader).await),
@@ -395,8 +400,7 @@ impl Call {
         }
     }
 
-    /// For a request that only the leader can answer. Redirects the client to the leader, or forwards the request if
-    /// the client asked for that.
+    /// Redirects the client to the leader, or forwards the request if the client requested forwarding.
     pub async fn send_to_leader(&self, leader: LeaderInfo) -> Failure {
         match self.context.if_not_leader {
             NotLeader::Refuse => Failure::no_leader(),
@@ -412,7 +416,7 @@ impl Call {
         }
     }
 
-    /// The leader's answer with its whole body, as the fast path needs it.
+    /// Buffers the entire body of the leader's response, as the fast path requires.
     async fn whole(&self, response: Response) -> Failure {
         let (head, body) = response.into_parts();
         match tokio::time::timeout(self.context.timeout, body.collect()).await {
@@ -421,14 +425,14 @@ impl Call {
         }
     }
 
-    /// Copies the body and the headers before a long wait. They are slices of the connection's read buffer and would
-    /// keep all of it.
+    /// Copies the body and the headers before a long wait. Both are slices of the connection's read buffer and would
+    /// keep the entire buffer allocated.
     pub fn release_read_buffer(&mut self) {
         self.body = Bytes::copy_from_slice(&self.body);
         self.headers = forwarded_headers(&self.headers);
     }
 
-    /// Awaits `coming` until the deadline. `None` if the deadline passes or the client stops sending.
+    /// Awaits `coming`. Returns `None` if the deadline expires, the client stops sending, or the token loses access.
     pub async fn wait<T>(&self, until: Instant, coming: impl Future<Output = T>) -> Option<T> {
         // `timeout_at` prefers a ready future to an expired deadline, so a polling loop would never end on a busy cluster.
         if Instant::now() >= until {
@@ -442,22 +446,22 @@ impl Call {
         }
     }
 
-    /// What the token of this request reaches. `None`: everything.
+    /// Returns the scope of the request's token, or `None` if the scope is unrestricted.
     pub fn sight(&self) -> Option<Sight> {
         self.who.sight()
     }
 
-    /// The answer about a job that does not exist, or looks so to the request's token.
+    /// Returns the error for a job that does not exist or is hidden from the request's token.
     pub fn missing(&self, id: JobId) -> Failure {
         self.sight().map_or(Failure::Refused(Refusal::NotFound { id }), |sight| Failure::Error(sight.missing(id)))
     }
 
-    /// What the user of this request does not see of others' jobs.
+    /// Returns the redaction to apply to other users' jobs.
     pub fn veil(&self) -> Veil {
         self.who.veil(&self.context.principal)
     }
 
-    /// Reads times as the client's user writes them: in his time zone, if his client says it.
+    /// Returns a parser for human-written times, which uses the client's time zone if the request specifies a zone.
     pub fn times(&self) -> impl Fn(&str, bool) -> Option<Range<u64>> + use<> {
         let now = WallMs(self.http.node.clock().wall_ms());
         let zone = self.headers.get(TIME_ZONE).and_then(|zone| zone.to_str().ok());
@@ -469,7 +473,7 @@ impl Call {
         }
     }
 
-    /// One pinned view of the whole state, as fresh as the request asks for.
+    /// Returns a pinned view of the entire state at the requested consistency level.
     pub async fn view(&self) -> Result<View, Failure> {
         self.http.view(self.context.consistency, 0, self.context.deadline).await
     }

@@ -1,4 +1,4 @@
-//! What a request's headers say: deadline, index token, idempotency key, consistency, forwarding (docs/http.md,
+//! Parses the common request headers: deadline, index token, idempotency key, consistency and forwarding (docs/http.md,
 //! Headers).
 
 use std::{
@@ -27,21 +27,21 @@ pub const CONSISTENCY: &str = "raftq-consistency";
 pub const KEY: &str = "idempotency-key";
 const AUTHORIZATION: &str = "authorization";
 pub const FORWARD: &str = "raftq-forward";
-/// Set by the node that forwards a request, so that no request is forwarded in a circle.
+/// Set by the node that forwards a request, to prevent forwarding loops.
 pub const FORWARDED: &str = "raftq-forwarded";
-/// Sent with answers while the request's token ends soon: when, in milliseconds since 1970.
+/// A response header with the token's expiry time in Unix milliseconds. Sent only if the token expires soon.
 pub const TOKEN_EXPIRES: &str = "raftq-token-expires";
-/// The user's name, as the client gives it. It is not verified.
+/// The user name that the client reports. The name is not verified.
 pub const USER: &str = "raftq-user";
 
-/// Sent with the output in touches: how many bytes each command has written in all, as `LEASE:STDOUT:STDERR,...`. This
-/// is a header because nodes of the first version refuse unknown fields.
+/// The total number of bytes that each command has written, as `LEASE:STDOUT:STDERR,...`. Sent with the output in
+/// touches. This is a header because nodes running the first version reject unknown fields.
 pub const OUTPUT_BYTES: &str = "raftq-output-bytes";
 
-/// Sent with lease calls: if the queue accepts no new jobs, the jobs that a finish submits are kept.
+/// Sent with lease calls to keep the jobs that a finish submits even if the queue is not accepting new jobs.
 pub const KEEP_JOBS: &str = "raftq-keep-jobs";
 
-/// The client's time zone, in which `yesterday` and `06:10` of a filter are read.
+/// The client's time zone, used to interpret filter values such as `yesterday` and `06:10`.
 pub const TIME_ZONE: &str = "raftq-time-zone";
 
 /// The client's headers that a forwarding node passes on to the leader.
@@ -49,7 +49,7 @@ const FORWARDED_HEADERS: [&str; 10] =
     [KEY, MIN_INDEX, CONSISTENCY, USER, OUTPUT_BYTES, KEEP_JOBS, TIME_ZONE, "content-type", "range", "if-range"];
 
 const TIMEOUT_MS_DEFAULT: u64 = 10_000;
-/// Longer than any election. A client that wants to wait longer should ask again.
+/// Longer than any election. A client that wants to wait longer should retry.
 const TIMEOUT_MS_MAX: u64 = 120_000;
 /// The same limit as for other names (docs/jobs.md, Limits).
 const NAME_BYTES_MAX: usize = 200;
@@ -65,7 +65,7 @@ pub struct IndexToken {
 #[derive(Clone, Debug)]
 pub struct Context {
     pub deadline: Instant,
-    /// The same as a duration. A call that waits gives each of its steps this long.
+    /// The deadline as a duration. A long poll applies this timeout to each step.
     pub timeout: Duration,
     /// How long a call may wait for work or for a change, in addition to `timeout`.
     pub wait: Duration,
@@ -86,7 +86,7 @@ pub struct Context {
 pub enum NotLeader {
     Redirect,
     Forward,
-    /// Another node forwarded the request here, but the leader has changed again. The client must ask again.
+    /// Another node forwarded the request here, but the leader has changed again. The client must retry.
     Refuse,
 }
 
@@ -117,27 +117,27 @@ impl Context {
         })
     }
 
-    /// Takes the token from the cookie of this cluster, if no header has one.
+    /// Reads the token from this cluster's cookie, unless a header already provided credentials.
     pub fn take_cookie(&mut self, headers: &HeaderMap, cluster: &str) {
         if matches!(self.credentials, Credentials::None) {
             self.credentials = Credentials::of_cookies(&self.method, headers, cluster);
         }
     }
 
-    /// Takes the token that somebody logs in with. It says who he is, whatever his client calls him.
+    /// Uses the token of a login request. The token determines the user, regardless of the name that the client
+    /// reports.
     pub fn log_in(&mut self, token: &str) {
         self.credentials = Credentials::of_header(format!("Bearer {token}").as_bytes());
         self.principal = Arc::clone(&ANONYMOUS);
     }
 
-    /// What is left of the request's time when another node does the work. A call that waits has the full `timeout` for
-    /// each step.
+    /// Returns the time budget for a forwarded request. A long poll gets the full `timeout` for each step.
     pub fn time_left(&self) -> Duration {
         if self.wait.is_zero() { self.deadline.saturating_duration_since(Instant::now()) } else { self.timeout }
     }
 
-    /// Takes the user of the request's token as its principal. Only some tokens may speak for others: while none is
-    /// required, whoever names another user stays that one.
+    /// Sets the principal to the token's user. Only some tokens can act on behalf of other users. While tokens are
+    /// optional, a request that specifies another user keeps that user.
     pub fn sign_as(&mut self, who: &Who) -> Result<(), Failure> {
         let Some(known) = who.known() else { return Ok(()) };
         let token = &known.token;
@@ -150,7 +150,7 @@ impl Context {
         Ok(())
     }
 
-    /// The idempotency key with a digest of everything that the request asks for.
+    /// Returns the idempotency key, with a digest of the request's method, path and body.
     pub fn key(&self, body: &[u8]) -> Option<Key> {
         let (name, number) = self.key.clone()?;
         let mut digest = Xxh3::new();
@@ -162,7 +162,7 @@ impl Context {
         Some(Key { name, number, digest: digest.digest128() })
     }
 
-    /// A key for the rest of a request of which a part is done. No client can send a key with such a name.
+    /// Derives a key for the remainder of a partially completed request. Clients cannot send a key with this name.
     pub fn key_of_part(&self, part: u64, body: &[u8]) -> Option<Key> {
         let Key { name, number, digest } = self.key(body)?;
         let whole = xxh3_128(format!("{name}/{number}").as_bytes());
@@ -174,7 +174,7 @@ impl Context {
     }
 }
 
-/// The headers that any request may have, as they arrived.
+/// The raw values of the headers that any request can have.
 #[derive(Debug, Default)]
 pub struct RequestHeaders<'h> {
     timeout: Option<&'h [u8]>,
@@ -188,7 +188,7 @@ pub struct RequestHeaders<'h> {
 }
 
 impl<'h> RequestHeaders<'h> {
-    /// Goes once through the headers that are present. Looking up each possible header takes three times as long.
+    /// Iterates once over the headers that are present. Looking up each possible header takes three times as long.
     fn read(headers: &'h HeaderMap) -> Result<Self, Failure> {
         let mut known = Self::default();
         for (name, value) in headers {
@@ -197,7 +197,7 @@ impl<'h> RequestHeaders<'h> {
         Ok(known)
     }
 
-    /// Notes a header. `name` is in lower case; unknown headers are ignored.
+    /// Records a header. `name` must be lowercase. Unknown headers are ignored.
     pub fn note(&mut self, name: &str, value: &'h [u8]) -> Result<(), Failure> {
         let place = match name {
             TIMEOUT => &mut self.timeout,
@@ -216,7 +216,7 @@ impl<'h> RequestHeaders<'h> {
         }
     }
 
-    /// Whether a follower would forward the request. With a token the client has to say if not.
+    /// Returns whether a follower would forward the request. Forwarding is the default for requests with a token.
     pub fn wants_forwarding(&self) -> bool {
         self.forward.map_or(self.authorization.is_some(), |forward| forward != b"0")
     }
@@ -226,7 +226,7 @@ impl<'h> RequestHeaders<'h> {
         self.forwarded.is_some()
     }
 
-    /// As [`forwarded_headers`], for a request with a body of JSON whose other headers are not kept.
+    /// Like [`forwarded_headers`], but for a JSON request whose other headers were not retained.
     pub fn to_forward(&self) -> HeaderMap {
         let known = [(KEY, self.key), (MIN_INDEX, self.min_index), (CONSISTENCY, self.consistency), (USER, self.user)];
         let copied = |(name, value): (&'static str, Option<&[u8]>)| {
@@ -257,7 +257,7 @@ fn consistency(text: Option<&str>) -> Result<Consistency, Failure> {
     }
 }
 
-/// Parses `CLUSTER.N`, the form that every answer has in `raftq-index`.
+/// Parses `CLUSTER.N`, the format of the `raftq-index` response header.
 fn index_token(text: &str) -> Result<IndexToken, Failure> {
     let token = text.rsplit_once('.').filter(|(cluster, _)| !cluster.is_empty());
     let token = token.and_then(|(cluster, index)| Some((cluster, index.parse().ok()?)));
@@ -270,7 +270,7 @@ fn if_not_leader(known: &RequestHeaders<'_>) -> Result<NotLeader, Failure> {
         return Ok(NotLeader::Refuse);
     }
     match text(FORWARD, known.forward)? {
-        // HTTP clients leave `authorization` out when they are led to another host.
+        // HTTP clients drop `authorization` when they follow a redirect to another host.
         None if known.authorization.is_some() => Ok(NotLeader::Forward),
         None | Some("0") => Ok(NotLeader::Redirect),
         Some("1") => Ok(NotLeader::Forward),
@@ -355,7 +355,7 @@ mod tests {
                 other => panic!("{name}: {value}: {other:?}"),
             }
         }
-        // Two keys are refused: it would be unclear which of them guards against a repeat.
+        // Two keys are rejected, because it would be unclear which key deduplicates a retry.
         assert!(matches!(read(&[(KEY, "a"), (KEY, "b")]), Err(Failure::Refused(Refusal::Invalid { .. }))));
     }
 }

@@ -1,4 +1,5 @@
-//! The client that has sent a request. Notices that it stops sending, so that nothing waits for a client that has gone.
+//! The client that sent a request. Detects when the client stops sending, so that no handler waits on behalf of a
+//! disconnected client.
 
 use std::sync::Arc;
 
@@ -9,7 +10,7 @@ use super::visitor::Visitor;
 /// The client's side of the connection.
 #[derive(Clone, Debug, Default)]
 pub struct Caller {
-    /// `None` where the connection itself ends waiting requests of a client that has gone: HTTP/2, TLS and
+    /// `None` if the connection itself cancels waiting requests when the client disconnects, as with HTTP/2, TLS and
     /// [`super::fast_path`].
     stream: Option<Arc<TcpStream>>,
     visitor: Option<Arc<Visitor>>,
@@ -21,12 +22,12 @@ impl Caller {
         Self { stream: Some(stream), visitor: Some(visitor), ..Self::default() }
     }
 
-    /// A client whose connection ends its waiting requests.
+    /// Creates a caller whose connection cancels waiting requests on disconnect.
     pub fn unwatched(is_secure: bool, visitor: Arc<Visitor>) -> Self {
         Self { is_secure, visitor: Some(visitor), ..Self::default() }
     }
 
-    /// A client of the socket in the data directory.
+    /// Returns whether the client is connected through the admin socket.
     pub fn is_administrator(&self) -> bool {
         self.visitor.as_ref().is_some_and(|visitor| visitor.address().is_none())
     }
@@ -39,23 +40,23 @@ impl Caller {
         self.visitor.as_ref().is_some_and(|visitor| visitor.is_on_this_machine())
     }
 
-    /// Where the request comes from.
+    /// Returns the client's address.
     pub fn address(&self) -> Option<String> {
         self.visitor.as_ref().map(ToString::to_string)
     }
 
-    /// Whether [`Self::sending_has_ended`] notices anything.
+    /// Returns whether [`Self::sending_has_ended`] can detect a disconnect.
     pub fn is_watched(&self) -> bool {
         self.stream.is_some()
     }
 
-    /// How the client asked. Redirects lead it to the leader in the same way.
+    /// Returns the URL scheme that the client used. Redirects to the leader use the same scheme.
     pub fn scheme(&self) -> &'static str {
         if self.is_secure { "https" } else { "http" }
     }
 
-    /// Returns when the client has closed its sending side. It may be gone, or may still read its answer, as `nc -N`
-    /// does. So the request is answered with what is there, without further waiting.
+    /// Completes when the client has closed its sending side. The client may have disconnected, or may still be
+    /// reading, as `nc -N` does. The handler should therefore stop waiting and respond with the current result.
     pub async fn sending_has_ended(&self) {
         match &self.stream {
             Some(stream) if !matches!(stream.peek(&mut [0]).await, Ok(1..)) => {}

@@ -1,5 +1,5 @@
-//! The ways in which a request may fail, and their answers: one JSON shape, one HTTP status for each code, no internal
-//! text.
+//! Request failures and their responses. All errors share one JSON shape, each code maps to one HTTP status, and
+//! internal error text is never exposed.
 
 use axum::{
     http::{HeaderValue, StatusCode, header},
@@ -13,21 +13,22 @@ use crate::{
     raft::LeaderInfo,
 };
 
-/// At the usual timers an election takes less than this.
+/// With the default timeouts, an election takes less time than this.
 const RETRY_AFTER_S: &str = "1";
 
-/// How a client shows who it is (RFC 6750, 3). Browsers know no such scheme, and so ask nobody for a password.
+/// The authentication challenge (RFC 6750, section 3). Browsers do not recognize this scheme, so they do not prompt for
+/// a password.
 const CHALLENGE: &str = r#"Bearer realm="raftq""#;
 
 #[derive(Debug)]
 pub enum Failure {
-    /// The queue refuses the command.
+    /// The queue rejected the command.
     Refused(Refusal),
-    /// The HTTP layer refuses the request.
+    /// The HTTP layer rejected the request.
     Error(ErrorBody),
-    /// Only the leader can do this. The client is redirected there.
+    /// Only the leader can handle the request, so the client is redirected.
     Redirect { leader: LeaderInfo, scheme: &'static str, path: String },
-    /// The leader's answer to a request that this node forwarded. It may be a success.
+    /// The leader's response to a request that this node forwarded. The response can be a success.
     Answered(Box<Response>),
 }
 
@@ -56,13 +57,14 @@ impl Failure {
         Self::new("timeout", "no answer by the deadline; ask again, or give more time with raftq-timeout-ms")
     }
 
-    /// The core answered with another command's kind of answer. This is a bug in raftq; the command was carried out.
+    /// The state machine returned a result that belongs to a different command type. This is a bug in raftq, and the
+    /// command was applied.
     pub fn odd_answer() -> Self {
         tracing::error!("a command was answered with another command's answer");
         Self::internal()
     }
 
-    /// An error whose details the client doesn't need. The caller has logged them.
+    /// An error whose details the client does not need. The caller must have logged them.
     pub fn internal() -> Self {
         Self::new("internal", "this node failed to answer; its log says why")
     }

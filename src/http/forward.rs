@@ -26,26 +26,28 @@ use crate::{
     tls::{Connector, Port},
 };
 
-/// How long to wait for the answer of a leader that is handing over: it still answers, or says that nothing was
-/// changed. Also how long a claim's first attempt may take once its client has stopped sending.
+/// How long to wait for a response from a leader that is transferring leadership. That node still completes the request
+/// or reports that nothing changed. This is also how long a claim's first attempt can take after the client has stopped
+/// sending.
 const LATE_ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How long writes then go through the port between nodes.
+/// How long writes use the peer port after the leader's client port was unreachable.
 const OUT_OF_REACH: Duration = Duration::from_secs(30);
 
 /// A pool of connections to the API addresses of other nodes.
 pub struct Forwarder {
     client: Client<Connector, Full<Bytes>>,
-    /// This node's id, for the header that prevents circles.
+    /// This node's ID, for the header that prevents forwarding loops.
     id: u64,
-    /// Each request takes a connection, and a node that has too many open can't open its own files.
+    /// Limits concurrent forwards. Each request uses a connection, and too many connections would prevent the node from
+    /// opening files.
     places: Semaphore,
-    /// When the leader's address for clients could last not be reached.
+    /// The last time that the leader's client address was unreachable.
     failed_at: Mutex<Option<Instant>>,
 }
 
 impl Forwarder {
-    /// `port` is this node's own api port. The others are asked on the same terms.
+    /// `port` is this node's API port. Connections to other nodes use the same TLS settings.
     pub fn new(id: u64, port: Arc<Port>) -> Self {
         let places = Semaphore::new(Shares::of(descriptors::limit()).forwards);
         Self {
@@ -56,7 +58,7 @@ impl Forwarder {
         }
     }
 
-    /// Whether the leader could not be reached lately at its address for clients. Nodes reach each other at another one.
+    /// Returns whether the leader's client address was recently unreachable. The peer address may still work.
     pub fn has_failed(&self) -> bool {
         self.failed_at.lock().expect("nothing panics under this lock").is_some_and(|at| at.elapsed() < OUT_OF_REACH)
     }
@@ -75,9 +77,9 @@ impl Forwarder {
         };
         match answered {
             Err(_) => Err(Failure::outcome_unknown()),
-            // The connection was refused before a byte was sent: the leader has just stopped.
+            // The connection failed before any byte was sent, typically because the leader has just stopped.
             Ok(Err(error)) if error.is_connect() => {
-                // Other members are asked as well, and say nothing about the leader.
+                // Requests also go to other members, whose failures imply nothing about the leader.
                 if call.http.other_leader().is_none_or(|now| now.id == leader.id) {
                     *self.failed_at.lock().expect("nothing panics under this lock") = Some(Instant::now());
                 }
@@ -107,7 +109,8 @@ impl Forwarder {
     }
 }
 
-/// Returns once another node leads: the asked one may be frozen or cut off, and the client need not wait for it.
+/// Completes once another node is the leader. The original target may be frozen or partitioned, and the client should
+/// not have to wait for that node.
 async fn until_another_leads(call: &Call, asked: u64) {
     let mut leadership = call.http.leadership();
     let changed = leadership.wait_for(|now| now.leader.as_ref().is_some_and(|leader| leader.id != asked)).await.is_ok();
@@ -117,13 +120,13 @@ async fn until_another_leads(call: &Call, asked: u64) {
     tokio::time::sleep(LATE_ANSWER_TIMEOUT).await;
 }
 
-/// Returns once the client of a waiting claim stops sending. Otherwise the leader would go on waiting and grant jobs to
-/// nobody.
+/// Completes once the client of a waiting claim stops sending. Otherwise the leader would keep waiting and grant jobs
+/// to a disconnected client.
 async fn until_client_has_gone(call: &Call, asked_at: Instant) {
     if call.context.wait.is_zero() {
         return std::future::pending().await;
     }
     call.caller.sending_has_ended().await;
-    // The client may have closed only its sending side. It still gets what the leader found at the first attempt.
+    // The client may have closed only its sending side, so allow time for the result of the leader's first attempt.
     tokio::time::sleep_until(asked_at + LATE_ANSWER_TIMEOUT).await;
 }

@@ -1,39 +1,42 @@
-//! Who may ask a node while its cluster does not exist yet, or was formed a moment ago.
+//! Access control for a node whose cluster does not exist yet or has only just been initialized.
 //!
-//! There are no tokens then, and whoever reaches a node can run commands there. So a cluster begins as it is reached:
+//! No tokens exist at that point, and any client that can reach a node can run commands there. The initial access mode
+//! therefore depends on how the cluster is exposed:
 //!
-//! | other machines reach it | it is formed or restored | it begins |
+//! | Reachable from other machines | Initialized or restored | Initial access |
 //! |---|---|---|
-//! | no, or `insecure` is set | by anybody | open |
+//! | no, or `insecure` is set | by any client | open |
 //! | yes, without TLS | on the machine of a founding member, with `--insecure` (`src/raft/cluster/exposure.rs`) | open |
-//! | yes, and both ports require TLS | on the machine of a founding member | with tokens, before it serves anybody (`src/leader/initial_settings.rs`) |
+//! | yes, and both ports require TLS | on a founding member's machine | tokens (`src/leader/initial_settings.rs`) |
 //!
-//! Each of these places has its own part of the configuration, and not all of it in one value: TLS can be reloaded, so
-//! Raft looks at the ports again when the cluster is formed.
+//! In the last case, tokens are required before any client is served. Each of these modules has a separate part of the
+//! configuration. A single value would not work, because TLS can be reloaded, so Raft checks the ports again when the
+//! cluster is initialized.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::{HttpState, access::Need, context::Context, disconnect::Caller, failure::Failure};
 use crate::queue::rows::has_initial_settings;
 
-/// The calls that make a cluster.
+/// The routes that create a cluster.
 const FORMING: [&str; 3] = ["/v1/cluster/init", "/v1/cluster/restore", "/v1/cluster/recover"];
 
-/// What the configuration says of that.
+/// The configuration that controls cluster initialization.
 #[derive(Clone, Debug, Default)]
 pub struct Beginning {
-    /// Only somebody on the machine of a founding member may form the cluster.
+    /// Only a client on the machine of a founding member can initialize the cluster.
     pub is_formed_here: bool,
     /// The addresses of the founding members.
     pub founders: Vec<String>,
-    /// The cluster requires tokens before it serves anybody.
+    /// The cluster requires tokens before serving any client.
     pub requires_tokens: bool,
 }
 
 #[derive(Debug)]
 pub struct Founding {
     beginning: Beginning,
-    /// The cluster has its initial settings, and never loses them. Whether it requires tokens was decided before.
+    /// Set once the cluster has initial settings, which are never removed. By then the authentication mode has been
+    /// decided.
     is_over: AtomicBool,
 }
 
@@ -49,7 +52,7 @@ impl Founding {
 }
 
 impl HttpState {
-    /// Refuses to form a cluster for somebody on a machine that is no node of it.
+    /// Rejects a request to initialize the cluster from a machine that does not host a founding member.
     pub async fn check_forming(&self, context: &Context, caller: &Caller) -> Result<(), Failure> {
         let Beginning { is_formed_here, founders, .. } = &self.founding.beginning;
         if !is_formed_here || !is_forming(context) || self.has_settings() || caller.is_on_this_machine() {
@@ -57,7 +60,7 @@ impl HttpState {
         }
         let address = caller.visitor().and_then(|visitor| visitor.address());
         for founder in founders {
-            // The client may have asked another node than its own.
+            // The client may be on one member's machine and connect to another member.
             let mut found = tokio::net::lookup_host(founder).await.into_iter().flatten();
             if found.any(|found| Some(found.ip().to_canonical()) == address) {
                 return Ok(());
@@ -66,12 +69,12 @@ impl HttpState {
         Err(Failure::new("forbidden", FORM_IT_THERE))
     }
 
-    /// Refuses what must not be asked of a cluster that is being formed.
+    /// Rejects requests that are not allowed while the cluster is being initialized.
     pub fn check_founding(&self, context: &Context, need: Need) -> Result<(), Failure> {
         let has_settings = self.node.look(|reading| {
             let has_settings = has_initial_settings(&**reading.rows());
             if has_settings {
-                // The request is judged by the tokens that the cluster begins with.
+                // Authorize the request against the cluster's initial tokens.
                 self.door.refresh(reading.state());
             }
             has_settings

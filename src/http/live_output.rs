@@ -1,5 +1,5 @@
-//! The latest output of commands that remote workers run. It arrives with their touches; only the leader keeps it, and
-//! only for a short time.
+//! The latest output of commands that run on remote workers. The output arrives with touches. Only the leader stores
+//! the output, and only briefly.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -9,16 +9,16 @@ use std::{
 use super::local_pool::{LiveOutput, LiveText};
 use crate::queue::ids::{JobId, LeaseId};
 
-/// Several times what a report keeps of the end of one stream.
+/// Several times the size of the stream tail that a report retains.
 const STREAM_BYTES_MAX: usize = 32 << 10;
-/// When there are more leases than this, the oldest one's output is dropped. That bounds the memory to 64 MiB.
+/// Above this number of leases, the output of the oldest lease is evicted. This bounds memory use to 64 MiB.
 const LEASES_MAX: usize = 1_024;
-/// How many of these leases may have ended. Clients that follow a command still read its last output.
+/// How many finished leases are retained, so that clients following a command can still read the final output.
 const ENDED_MAX: usize = 128;
 
 #[derive(Default)]
 pub struct LiveOutputs {
-    // Held for moments, never across an await.
+    // Held briefly, and never across an await.
     kept: Mutex<Kept>,
 }
 
@@ -29,7 +29,7 @@ struct Kept {
 }
 
 impl LiveOutputs {
-    /// Stores the end of what the command has written so far.
+    /// Stores the tail of the command's output so far.
     pub fn put(&self, job: JobId, lease: LeaseId, output: LiveOutput) {
         let LiveOutput { stdout, stderr, ram_mb } = output;
         let output = LiveOutput { stdout: end_of(stdout), stderr: end_of(stderr), ram_mb };
@@ -44,7 +44,7 @@ impl LiveOutputs {
         self.lock().by_lease.get(&lease).map(|(_, output)| output.clone())
     }
 
-    /// The job's command has ended.
+    /// Marks the job's command as finished.
     pub fn ended(&self, job: JobId) {
         let mut kept = self.lock();
         let Kept { by_lease, ended } = &mut *kept;

@@ -1,5 +1,5 @@
-//! What the HTTP layer needs of the worker pool on its own node. This trait keeps it independent of the pool, which is
-//! one of the leader's tasks.
+//! The interface from the HTTP layer to the node's worker pool. The trait keeps this layer independent of the pool,
+//! which is one of the leader's tasks.
 
 use std::time::Duration;
 
@@ -7,19 +7,20 @@ use futures::future::BoxFuture;
 
 use crate::queue::ids::{JobId, LeaseId};
 
-/// The pool of this node. It runs commands only while the node leads.
+/// This node's worker pool, which runs commands only while the node is the leader.
 pub trait LocalPool: Send + Sync {
-    /// Whether its commands can read what the node can, its keys and tokens among it, and nobody has accepted that.
+    /// Returns whether commands can read the node's files, including keys and tokens, and the operator has not accepted
+    /// that risk.
     fn exposes_the_node(&self) -> bool;
 
-    /// The end of what the job's command has written so far. `None` if no command runs here under this lease. A command
-    /// that has ended is still found for a while if it wrote more than its report keeps.
+    /// Returns the tail of the command's output so far, or `None` if no command runs here under this lease. A finished
+    /// command remains available for a while if it wrote more than its report retains.
     fn output(&self, job: JobId, lease: LeaseId) -> BoxFuture<'_, Option<LiveOutput>>;
 
-    /// Stops claiming, gives running commands up to `wait` to end, and returns the jobs that were interrupted then.
+    /// Stops claiming, gives running commands up to `wait` to finish, and returns the jobs that had to be interrupted.
     fn finish_jobs(&self, wait: Duration) -> BoxFuture<'_, Vec<JobId>>;
 
-    /// The handover is over or has failed. The pool works as before if this node leads.
+    /// Resumes normal operation, if this node is the leader, after a leadership transfer has completed or failed.
     fn resume(&self);
 }
 
@@ -27,14 +28,14 @@ pub trait LocalPool: Send + Sync {
 pub struct LiveOutput {
     pub stdout: LiveText,
     pub stderr: LiveText,
-    /// The memory that the command holds now, if it runs in this node's pool.
+    /// The command's current memory use, if the command runs in this node's pool.
     pub ram_mb: Option<u64>,
 }
 
-/// The end of a stream.
+/// The tail of an output stream.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LiveText {
     pub text: String,
-    /// How many bytes were written in all, if the worker reports it.
+    /// The total number of bytes written, if the worker reports it.
     pub total: Option<u64>,
 }

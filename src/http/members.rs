@@ -1,4 +1,4 @@
-//! Asks the other members what this node was asked, for answers that each node can give only for itself.
+//! Sends a request to the other members, for data that each node has only about itself.
 
 use std::time::Duration;
 
@@ -10,11 +10,11 @@ use serde::de::DeserializeOwned;
 use super::{call::Call, context::NotLeader};
 use crate::raft::{Consistency, LeaderInfo};
 
-/// A member that takes longer is left out: the answer should come soon even if one is down.
+/// Slower members are omitted, so that the response is prompt even if a member is down.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The answers of those that give one. Nobody is asked if another node has passed the request on, or if the client asks
-/// for what this node knows.
+/// Returns the responses of the members that respond in time. No member is queried if another node forwarded the
+/// request, or if the client requested a local read.
 pub async fn ask_others<T: DeserializeOwned>(call: &Call) -> Vec<T> {
     if call.context.if_not_leader == NotLeader::Refuse || call.context.consistency == Consistency::Local {
         return Vec::new();

@@ -1,4 +1,4 @@
-//! Counts answered requests. [`crate::answers::metrics`] tells the rest of `/metrics`.
+//! HTTP request metrics. [`crate::answers::metrics`] provides the rest of `/metrics`.
 
 use std::{
     collections::BTreeMap,
@@ -16,7 +16,7 @@ const BOUNDS_US: [u64; 10] = [250, 500, 1_000, 2_500, 5_000, 10_000, 50_000, 250
 
 /// Submissions are posted to this path.
 const SUBMISSIONS: &str = "/v1/jobs";
-/// Listings have the same path, and may wait for a minute. So they are counted apart, under this name.
+/// List requests share the submission path but can wait for a minute, so they are counted separately under this name.
 const LISTINGS: &str = "GET /v1/jobs";
 
 /// The name under which the router's requests are counted.
@@ -26,7 +26,7 @@ pub fn name_of_route(path: &str) -> &str {
 
 #[derive(Default)]
 pub struct Metrics {
-    // Written once for each pair of route and status. Each request takes the read lock for a moment.
+    // Write-locked once for each pair of route and status. Each request takes the read lock briefly.
     routes: RwLock<BTreeMap<String, BTreeMap<u16, Answered>>>,
     /// How many of these requests took the fast path.
     plain: AtomicU64,
@@ -40,7 +40,7 @@ struct Answered {
     buckets: [AtomicU64; BOUNDS_US.len()],
 }
 
-/// What [`Answered`] holds at one moment.
+/// A snapshot of [`Answered`].
 #[derive(Default)]
 struct Counted {
     total: u64,
@@ -61,7 +61,7 @@ impl Metrics {
         }
     }
 
-    /// Counts a request. False if it is the first of its route and status, for which there is no counter yet.
+    /// Counts a request. Returns false if no counter exists yet for this route and status.
     fn add(&self, route: &str, status: u16, took: Duration) -> bool {
         let routes = self.routes.read().expect("nothing panics under this lock");
         let known = routes.get(route).and_then(|statuses| statuses.get(&status));

@@ -1,8 +1,8 @@
-//! What every request passes through: the origin check, the common headers of all answers, and the answer to a panic.
+//! The processing common to all requests: the origin check, common response headers and panic handling.
 //!
-//! The most frequent calls go from here straight to their handlers, unless [`super::fast_path`] has taken them before.
-//! That one reads neither HTTP/2 nor what browsers send, and both make the same calls. The router has the rest: it
-//! copies its routes and boxes its futures for each request.
+//! The most frequent calls go directly from here to their handlers, unless [`super::fast_path`] has already handled
+//! them. The fast path does not parse HTTP/2 or browser requests, which make the same calls. All other requests go
+//! through the router, which is slower because it clones routes and boxes futures for each request.
 
 use std::{convert::Infallible, net::IpAddr, panic::AssertUnwindSafe, sync::Arc};
 
@@ -41,12 +41,12 @@ use super::{
     visitor::Visitor,
 };
 
-/// The route in the metrics of requests to unknown paths. Clients choose those paths, so they must not become labels.
+/// The metrics label for requests to unknown paths. Clients control those paths, so the paths must not become labels.
 const NO_ROUTE: &str = "none";
 static INDEX: HeaderName = HeaderName::from_static(context::INDEX);
 static TOKEN_EXPIRES: HeaderName = HeaderName::from_static(context::TOKEN_EXPIRES);
 
-/// Answers the requests of a connection.
+/// Handles the requests of a connection.
 #[derive(Clone)]
 pub struct Middleware {
     pub http: Arc<HttpState>,
@@ -54,8 +54,8 @@ pub struct Middleware {
 }
 
 impl Middleware {
-    /// Composed of futures, not an `async fn`: that would hold its arguments twice, in each of ten thousand waiting
-    /// requests.
+    /// Handles a request. This uses future combinators because an `async fn` would store the arguments twice, in each
+    /// of ten thousand waiting requests.
     pub fn answer(
         self,
         request: hyper::Request<Incoming>,
@@ -68,7 +68,8 @@ impl Middleware {
         let visitor = request.extensions().get::<Caller>().and_then(Caller::visitor).cloned();
         visitor.iter().for_each(|visitor| {
             visitor.asks();
-            // For good: nobody says when the client has read a long answer. hyper ends connections that are idle.
+            // The connection stays marked as active, because there is no signal for when the client has read a long
+            // response. hyper closes idle connections.
             visitor.rests(false);
         });
         let fast_route = fast_route(&request);
@@ -88,7 +89,7 @@ impl Middleware {
         })
     }
 
-    /// The response, and the index that it was made at.
+    /// Returns the response and the log index that the response reflects.
     fn dispatch(
         self,
         fast_route: Option<(&'static str, FastRoute)>,
@@ -117,7 +118,7 @@ fn fast_route(request: &Request) -> Option<(&'static str, FastRoute)> {
     known.into_iter().find(|(known, _)| *known == path)
 }
 
-/// For the router's requests: notes the matched route in the response, for the metrics.
+/// Records the matched route in the router's response, for use in metrics.
 pub async fn note_route(request: Request, next: Next) -> Response {
     let route = request.extensions().get::<MatchedPath>().cloned();
     let path = route.as_ref().map_or(NO_ROUTE, MatchedPath::as_str);
@@ -128,7 +129,7 @@ pub async fn note_route(request: Request, next: Next) -> Response {
     response
 }
 
-/// Answers a panic of the handler with status 500. The panic hook has logged where and why.
+/// Converts a handler panic into status 500. The panic hook has already logged the location and message.
 pub fn caught<T>(
     route: &str,
     answer: impl Future<Output = Result<T, Failure>>,
@@ -141,9 +142,9 @@ pub fn caught<T>(
     })
 }
 
-/// Sets `raftq-index`: the index that the answer was made at, or this node's applied index for errors.
+/// Sets `raftq-index` to the index that the response reflects, or to this node's applied index for errors.
 fn stamp(http: &HttpState, response: &mut Response, made_at: Option<u64>) {
-    // An answer that was forwarded from the leader has one already.
+    // A response forwarded from the leader already has the header.
     let Entry::Vacant(place) = response.headers_mut().entry(&INDEX) else { return };
     let index = made_at.unwrap_or_else(|| http.applied());
     if let Ok(value) = HeaderValue::try_from(format!("{}.{index}", http.cluster())) {
@@ -151,24 +152,24 @@ fn stamp(http: &HttpState, response: &mut Response, made_at: Option<u64>) {
     }
 }
 
-/// Sets `raftq-token-expires` if the request's token ends soon.
+/// Sets `raftq-token-expires` if the request's token expires soon.
 fn stamp_token_end(visitor: Option<&Visitor>, response: &mut Response) {
     if let Some(at) = visitor.and_then(Visitor::token_ends_at) {
         response.headers_mut().insert(&TOKEN_EXPIRES, HeaderValue::from(at));
     }
 }
 
-/// Browsers and proxies may keep an answer on disk unless it forbids that, and jobs can hold secrets. The page's own
-/// files say something else.
+/// Disables caching, because browsers and proxies could otherwise store a response on disk, and jobs can contain
+/// secrets. The web UI's static files set a different policy.
 fn forbid_copies(response: &mut Response) {
     if let Entry::Vacant(place) = response.headers_mut().entry(header::CACHE_CONTROL) {
         place.insert(HeaderValue::from_static("no-store"));
     }
 }
 
-/// Keeps web pages from making a browser submit commands. `Host` must be an address or a known name, because a page's
-/// own name could resolve to this node. An `Origin` must be this node. Load balancers check a node in HTTP/1.0, which needs
-/// no `Host`; browsers always send one.
+/// Prevents web pages from making a browser submit commands. `Host` must be an IP address or a known name, because a
+/// page's own hostname could resolve to this node. `Origin`, if present, must be this node. Load balancer health checks
+/// use HTTP/1.0, which does not require `Host`. Browsers always send the header.
 fn check_origin(http: &HttpState, uri: &Uri, version: Version, headers: &HeaderMap) -> Result<(), Failure> {
     let mut hosts = headers.get_all(header::HOST).iter();
     // HTTP/2 has the host in the request's target.
@@ -179,7 +180,7 @@ fn check_origin(http: &HttpState, uri: &Uri, version: Version, headers: &HeaderM
         (None, _) => asked(),
         (Some(_), Some(_)) => None,
     };
-    // With two Host headers, a proxy before this node might have checked the other one (RFC 9112, 3.2).
+    // With two Host headers, a proxy in front of this node might have checked the other header (RFC 9112, 3.2).
     let Some(host) = host else { return Err(Failure::invalid("host", "send one Host header, no more and no fewer")) };
     let is_ours = |host: &str| is_known_host(host, &http.names) || is_certified(http, host);
     if !asked().is_none_or(is_ours) || !is_ours(host) {
@@ -206,7 +207,7 @@ pub fn is_known_host(host: &str, names: &[String]) -> bool {
         || names.iter().any(|known| known.eq_ignore_ascii_case(name))
 }
 
-/// A name that the node's certificate is for. Nobody else could have got one for it.
+/// Returns whether the node's certificate covers the host. A third party could not obtain a certificate for that name.
 fn is_certified(http: &HttpState, host: &str) -> bool {
     let (terms, host) = (http.tls.api.terms(), without_port(host));
     let names = terms.credentials.as_ref().map_or(&[][..], |own| &own.own.names);
@@ -242,7 +243,7 @@ mod tests {
         }
     }
 
-    /// The size of what a function returns, without calling it.
+    /// Returns the size of a function's return type without calling the function.
     fn bytes_of_given<A, B, R>(_: impl Fn(A, B) -> R) -> usize {
         size_of::<R>()
     }

@@ -9,10 +9,10 @@
 //!   applied batches ─► waiters ─► waiting claims, waits for a job, event streams
 //! ```
 //!
-//! A handler decodes the request, makes one call and encodes the answer. It has no policy of its own, so another API
-//! can stand beside this one. What the queue says is worked out in [`crate::answers`], which knows no HTTP. Handlers know
-//! who leads only in order to send writes there. [`crate::waiters`] wakes waiting requests when log entries are applied,
-//! so ten thousand waiting requests cost nothing while nothing happens.
+//! A handler decodes the request, makes one call and encodes the response. Handlers contain no policy, so another API
+//! can exist alongside this API. Response content is computed in [`crate::answers`], which is independent of HTTP.
+//! Handlers know the leader only in order to send writes there. [`crate::waiters`] wakes waiting requests when log
+//! entries are applied, so ten thousand waiting requests cost nothing while the queue is idle.
 
 mod access;
 mod administrators;
@@ -62,14 +62,14 @@ pub use founding::Beginning;
 pub use local_pool::{LiveOutput, LiveText, LocalPool};
 pub use state::{Deps, HttpState};
 
-/// Serves the API address until `shutdown`, then lets requests under way end.
+/// Serves the API until `shutdown`, then lets in-flight requests complete.
 pub async fn run(listener: impl Into<Listener>, mut deps: Deps, shutdown: CancellationToken) {
     let administrators = deps.administrators.take();
     let port = Arc::clone(&deps.tls.api);
     let http = Arc::new(HttpState::new(deps));
-    // Before the first request: until then nobody would need a token.
+    // Load the tokens before the first request, which would otherwise be admitted without a token.
     http.node.look(|reading| http.door.refresh(reading.state()));
-    // The waiters run longer than the listener: requests under way may still wait for them.
+    // The waiters outlive the listener, because in-flight requests may still depend on them.
     let waiters_stop = CancellationToken::new();
     let node = http.node.clone();
     let hear = {
@@ -97,7 +97,7 @@ pub async fn run(listener: impl Into<Listener>, mut deps: Deps, shutdown: Cancel
     }
 }
 
-/// Ends long polls at shutdown, which would hold it up. Their clients ask another node.
+/// Completes long polls at shutdown, because they would delay it. Their clients retry on another node.
 async fn end_waits(http: Arc<HttpState>, shutdown: CancellationToken) {
     shutdown.cancelled().await;
     http.waiters.end();

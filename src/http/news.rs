@@ -1,4 +1,4 @@
-//! What the API takes over from applied entries, before any request wakes by them.
+//! Updates the API's state from applied entries, before those entries wake any waiting request.
 
 use std::time::Duration;
 
@@ -34,7 +34,7 @@ impl HttpState {
             self.refresh_door();
         }
         if batch.skipped {
-            // A snapshot does not say which jobs were deleted.
+            // A snapshot does not record which jobs were deleted.
             self.node.outputs().files().request_sweep();
         }
         self.history.note_slots(batch);
@@ -46,15 +46,15 @@ impl HttpState {
                     self.live_output.ended(*job);
                 }
                 Effect::Removed { job, .. } => self.node.outputs().files().job_is_deleted(*job),
-                // Members tell their refusals together, so one of them counts it.
+                // The members' reports are merged, so only the leader counts the denial.
                 Effect::Observed(observed) if self.leads() => self.door.note_observed(observed),
                 _ => {}
             }
         }
     }
 
-    /// Takes over the tokens of the state. If it has changed whether tokens are required, that is written to disk at once:
-    /// after a crash this node would else begin with the old answer, until it has applied its log again.
+    /// Reloads the tokens from the state. A change of the authentication mode is flushed to disk immediately.
+    /// Otherwise, after a crash, this node would use the old mode until it had replayed the log.
     fn refresh_door(&self) {
         let before = self.door.access().mode;
         self.node.look(|reading| self.door.refresh(reading.state()));

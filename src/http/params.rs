@@ -24,7 +24,7 @@ pub struct NumberPath(pub u64);
 /// `{name}` in a path, percent-decoded.
 pub struct NamePath(pub String);
 
-/// The query string. Unknown names are refused.
+/// The query string. Unknown parameters are rejected.
 pub struct Params<T>(pub T);
 
 impl<S: Send + Sync> FromRequestParts<S> for JobPath {
@@ -61,14 +61,15 @@ impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for Params<T> {
     }
 }
 
-/// For routes without parameters: refuses any, because the client meant something by it (`cancel?kill=true`).
+/// Rejects any query parameter, for routes that have none. Ignoring a parameter such as `cancel?kill=true` would
+/// silently disregard the client's intent.
 pub fn refuse_any(path_and_query: &str) -> Result<(), Failure> {
     let Some((_, query)) = path_and_query.split_once('?').filter(|(_, query)| !query.is_empty()) else { return Ok(()) };
     let name = query.split(['=', '&']).next().unwrap_or_default();
     Err(Failure::invalid(name, NOT_HERE))
 }
 
-/// The same as a middleware for routes.
+/// The middleware form of `refuse_any`.
 pub async fn none(request: Request, next: Next) -> Response {
     let path = request.uri().path_and_query().map_or("", |path| path.as_str());
     match refuse_any(path) {
@@ -79,7 +80,7 @@ pub async fn none(request: Request, next: Next) -> Response {
 
 const NOT_HERE: &str = "there is no such parameter here";
 
-/// Decodes a query string. A refusal names the wrong parameter.
+/// Decodes a query string. The error identifies the invalid parameter.
 fn decode<T: DeserializeOwned>(query: &str) -> Result<T, Refusal> {
     let pairs = serde_urlencoded::Deserializer::new(form_urlencoded::parse(query.as_bytes()));
     serde_path_to_error::deserialize(pairs).map_err(|error| refusal(error.path(), &error.inner().to_string()))

@@ -1,4 +1,4 @@
-//! The answer to a client that asks in clear where this node accepts only TLS.
+//! The response to a plaintext request on a port that requires TLS.
 
 use std::time::Duration;
 
@@ -11,8 +11,8 @@ use tokio::{
 use crate::api::{ErrorBody, ErrorEnvelope, status_of};
 
 const CODE: &str = "tls_required";
-/// How long the client may take to read the answer. If the connection were closed while a part of the request is
-/// unread, the client would lose the answer.
+/// How long the client has to read the response. Closing the connection while part of the request is unread would make
+/// the client lose the response.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 const UNREAD_BYTES_MAX: u64 = 1 << 20;
 
@@ -22,7 +22,7 @@ pub async fn answer(mut stream: TcpStream) {
         stream.shutdown().await?;
         tokio::io::copy(&mut stream.take(UNREAD_BYTES_MAX), &mut tokio::io::sink()).await
     };
-    // The client may be gone, or may never end its request. Neither matters any more.
+    // The client may have disconnected or may never complete the request. Neither case needs handling.
     _ = timeout(READ_TIMEOUT, answered).await;
 }
 

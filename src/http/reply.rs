@@ -1,4 +1,4 @@
-//! A JSON answer and the log index that it was made at.
+//! A JSON response and the log index that the response reflects.
 
 use axum::{
     body::Body,
@@ -7,20 +7,20 @@ use axum::{
 };
 use serde::Serialize;
 
-/// A handler's answer. It is encoded once, into one buffer.
+/// A handler's response, encoded once into a single buffer.
 #[derive(Debug)]
 pub struct Reply {
     pub(super) status: StatusCode,
-    /// The log index that the answer was made at.
+    /// The log index that the response reflects.
     pub(super) index: Option<u64>,
     pub(super) body: Vec<u8>,
 }
 
-/// The log index that an answer of the router was made at. The middleware writes it into `raftq-index`.
+/// The log index that a router response reflects. The middleware writes the index to `raftq-index`.
 #[derive(Clone, Copy, Debug)]
 pub struct AnswerIndex(pub u64);
 
-/// The buffer's first size. A small answer fits without growing it.
+/// The initial buffer capacity. A small response fits without reallocation.
 const BODY_BYTES: usize = 256;
 
 impl Reply {
@@ -44,7 +44,7 @@ impl Reply {
         self
     }
 
-    /// The response, and the log index that it was made at.
+    /// Returns the response and the log index that the response reflects.
     pub fn into_parts(self) -> (Response, Option<u64>) {
         let mut response = Response::new(Body::from(self.body));
         *response.status_mut() = self.status;

@@ -1,4 +1,4 @@
-//! All routes. The middleware and [`super::fast_path`] answer a few of them before the router, for speed.
+//! All routes. For speed, the middleware and [`super::fast_path`] handle a few routes without the router.
 
 use std::sync::Arc;
 
@@ -47,7 +47,7 @@ pub fn routes() -> Routes {
         .merge(for_anybody())
 }
 
-/// Routes that take query parameters. Their handlers know which.
+/// Routes that accept query parameters. Each handler validates the parameters.
 fn with_parameters() -> Routes {
     use handlers::{backup, demand, events, failures, job, keep, list, schedules, stats, stream, wait};
     Routes::default()
@@ -139,7 +139,8 @@ fn for_anybody() -> Routes {
         .route("/metrics", needs(READ, get(health::metrics)))
 }
 
-/// The most frequent calls. The router never sees their POST requests, but answers other methods with the allowed ones.
+/// The most frequent calls. Their POST requests never reach the router, but the router responds to other methods with
+/// the list of allowed methods.
 fn fast_routes() -> Routes {
     FAST_ROUTES.into_iter().fold(Routes::default(), |routes, (path, fast_route)| {
         routes.route(path, needs(fast_route.need(), post(move |call: Call| fast_route.answer(call))))

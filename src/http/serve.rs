@@ -1,4 +1,4 @@
-//! The listener: HTTP/1 and HTTP/2 on one port, with a limit on connections and an orderly end.
+//! The listener: HTTP/1 and HTTP/2 on one port, with a connection limit and graceful shutdown.
 
 use std::{io, pin::Pin, sync::Arc, time::Duration};
 
@@ -25,20 +25,21 @@ use crate::{
     tls::{self, Mode, Port, Stream},
 };
 
-/// Requests under way on one HTTP/2 connection.
+/// The maximum number of in-flight requests on one HTTP/2 connection.
 const STREAMS_MAX: u32 = 4_096;
 /// The first bytes of every HTTP/2 connection.
 const HTTP2_PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
-/// The pause before the first bytes are checked again if there were too few. They normally arrive together.
+/// The delay before peeking again if too few bytes have arrived. The first bytes normally arrive together.
 const BEGINNING_PAUSE: Duration = Duration::from_millis(10);
-/// A client that has not sent a whole request head by then is disconnected.
+/// A client that has not sent a complete request head within this time is disconnected.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long requests under way may take to end at shutdown.
+/// How long in-flight requests have to complete at shutdown.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
-/// How often the listener looks for strangers who take too long.
+/// How often the listener checks for unauthenticated connections that have timed out.
 const STRANGERS_POLL: Duration = Duration::from_secs(1);
 
-/// Serves until `shutdown`, then lets requests under way end. `port` says whether clients may or must speak TLS.
+/// Serves until `shutdown`, then lets in-flight requests complete. `port` determines whether TLS is allowed or
+/// required.
 pub async fn serve(listener: Listener, port: Arc<Port>, middleware: Middleware, shutdown: CancellationToken) {
     let connections = TaskTracker::new();
     let ending = Ending { shutdown, closing: Arc::default() };
@@ -76,7 +77,7 @@ pub async fn serve(listener: Listener, port: Arc<Port>, middleware: Middleware, 
     }
 }
 
-/// Tells both kinds of connections that they should end.
+/// Signals shutdown to both fast-path and hyper connections.
 #[derive(Clone)]
 struct Ending {
     shutdown: CancellationToken,
@@ -84,7 +85,7 @@ struct Ending {
 }
 
 impl Ending {
-    /// For some of the connections, which may have to end before the others.
+    /// Creates a child signal for a subset of the connections, which may have to close earlier than the rest.
     fn part(&self) -> Self {
         Self { shutdown: self.shutdown.child_token(), closing: Arc::default() }
     }
@@ -95,7 +96,7 @@ impl Ending {
     }
 }
 
-/// Which of them counts is known once the first bytes have arrived.
+/// The shutdown signals for plaintext and TLS connections. The first bytes determine which signal applies.
 struct Endings {
     plain: Ending,
     secure: Ending,
@@ -118,10 +119,10 @@ async fn connection(
     let Endings { plain: ending, secure } = endings;
     let is_plain = matches!(&beginning, Ok(Ok(beginning)) if !matches!(beginning, Beginning::Tls | Beginning::Nothing));
     let _seen = is_plain.then(|| port.note_plain(&stream));
-    // The other kinds are boxed: their futures are much larger than a plain connection's, of which there may be ten
-    // thousand.
+    // The other branches are boxed, because their futures are much larger than the fast path's future, and there can be
+    // ten thousand fast-path connections.
     match beginning {
-        // A load balancer looks whether this port is open.
+        // A load balancer is checking whether this port is open.
         Ok(Ok(Beginning::Nothing)) => {}
         Ok(Ok(Beginning::Tls)) => Box::pin(serve_tls((stream, visitor), port, middleware, secure)).await,
         Ok(Ok(_)) if port.mode() == Mode::Require => Box::pin(plain_refused::answer(stream)).await,
@@ -136,21 +137,21 @@ async fn connection(
     }
 }
 
-/// The protocol of a connection, by its first bytes.
+/// The protocol of a connection, detected from the first bytes.
 #[derive(Debug, PartialEq, Eq)]
 enum Beginning {
-    /// The connection ended before its first byte.
+    /// The connection closed before sending any bytes.
     Nothing,
     Tls,
     Http2,
-    /// It may be for [`fast_path`].
+    /// The request may qualify for [`fast_path`].
     Plain,
     Other,
 }
 
 impl Beginning {
-    /// Peeks, so the bytes stay in the socket. If they were taken out, they would have to be put back before the rest,
-    /// and each connection would keep a buffer of twice the size.
+    /// Peeks, so the bytes stay in the socket. Bytes that were read would have to be prepended to the rest of the
+    /// stream, and each connection would keep a buffer of twice the size.
     async fn of(stream: &TcpStream) -> io::Result<Self> {
         let mut bytes = [0; HTTP2_PREFACE.len()];
         loop {
@@ -197,7 +198,7 @@ async fn serve_tls(
     }
 }
 
-/// Serves HTTP/1, and begins with the fast path.
+/// Serves HTTP/1, starting with the fast path.
 async fn serve_plain(stream: Stream, visitor: Arc<Visitor>, middleware: Middleware, ending: Ending) {
     let time_limit = IdleLimit { idle: HEAD_TIMEOUT, closing: SHUTDOWN_GRACE };
     let (http, client) = (Arc::clone(&middleware.http), Arc::clone(&visitor));
@@ -213,8 +214,8 @@ async fn serve_http1(stream: HandedOver, visitor: Arc<Visitor>, middleware: Midd
         builder.max_buf_size(visitor::HEAD_BYTES_MAX);
     }
     let caller = stream.caller(visitor);
-    // A client that closes its sending side still gets its answer. Handlers that wait learn of it from `caller`. Over
-    // TLS nobody does that, and the end of the connection ends its requests.
+    // A client that closes its sending side still receives the response. Waiting handlers detect the half-close through
+    // `caller`. TLS clients do not half-close, so closing a TLS connection cancels the requests.
     builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).half_close(caller.is_watched());
     let service = service_fn(move |mut request: hyper::Request<_>| {
         request.extensions_mut().insert(caller.clone());
@@ -250,7 +251,7 @@ async fn until_end<C: Future<Output = hyper::Result<()>>>(
         Some(ended) => ended,
         None => {
             end_in_order(served.as_mut());
-            // Only long polls are still waiting then. Their clients ask another node.
+            // Only long polls outlast the grace period. Their clients retry on another node.
             tokio::time::timeout(SHUTDOWN_GRACE, served).await.unwrap_or(Ok(()))
         }
     };
@@ -265,7 +266,7 @@ mod tests {
 
     use super::*;
 
-    /// What is recognized if the first bytes arrive in two chunks, the first of which is too short to tell.
+    /// Detects the protocol when the first bytes arrive in two chunks and the first chunk is ambiguous.
     async fn made_of(first: &[u8], second: &[u8]) -> Beginning {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("listening");
         let mut client = TcpStream::connect(listener.local_addr().expect("an address")).await.expect("connected");

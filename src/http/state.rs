@@ -37,14 +37,14 @@ use crate::{
     waiters::Waiters,
 };
 
-/// What the HTTP layer is started with.
+/// The dependencies of the HTTP layer.
 pub struct Deps {
     pub node: Node,
     pub pool: Box<dyn LocalPool>,
     /// Names that a `Host` header may have, in addition to addresses and localhost.
     pub names: Vec<String>,
     pub tls: Ports,
-    /// The socket for whoever may open the data directory.
+    /// The admin socket, for users who can open the data directory.
     pub administrators: Option<UnixListener>,
     pub beginning: Beginning,
 }
@@ -101,8 +101,8 @@ impl HttpState {
         }
     }
 
-    /// Whether the cluster's initial settings have been applied here. The first leader proposes those of its
-    /// configuration file, and they would undo a change that was made before.
+    /// Returns whether this node has applied the cluster's initial settings. The first leader proposes the settings
+    /// from its configuration file, which would overwrite any earlier change.
     pub fn has_settings(&self) -> bool {
         // Settings are never removed, so readiness probes need the state lock only until the settings exist.
         if !self.has_settings.load(Ordering::Relaxed)
@@ -113,7 +113,7 @@ impl HttpState {
         self.has_settings.load(Ordering::Relaxed)
     }
 
-    /// For waiting until the leadership changes.
+    /// Returns a receiver for leadership changes.
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.leadership.clone()
     }
@@ -142,18 +142,18 @@ impl HttpState {
         self.leadership.borrow().role == Role::Leader
     }
 
-    /// The leader, if it is another node, with the address for clients.
+    /// Returns the leader and its client address, if the leader is another node.
     pub fn other_leader(&self) -> Option<LeaderInfo> {
         let leader = self.leadership.borrow().leader.clone();
         leader.filter(|leader| leader.id != self.node.id())
     }
 
-    /// A view that is not older than `index`.
+    /// Returns a view that is at least as recent as `index`.
     pub async fn view(&self, consistency: Consistency, index: u64, deadline: Instant) -> Result<View, Failure> {
         self.node.view(consistency, index, deadline).await.map_err(|error| self.read_failure(error))
     }
 
-    /// Who has connected. Where tokens are required, strangers have less room.
+    /// Creates the visitor for a new connection. If tokens are required, unauthenticated clients have stricter limits.
     pub fn visitor(&self, stream: &TcpStream, address: SocketAddr) -> Visitor {
         let has_strangers = self.door.access().mode == AuthMode::Require;
         let visitor = Visitor::remote(address, has_strangers.then_some(&self.strangers));
@@ -163,7 +163,7 @@ impl HttpState {
         }
     }
 
-    /// Who sent a request, if he may send it. His token's user becomes the request's principal.
+    /// Authenticates and authorizes a request. The token's user becomes the request's principal.
     pub async fn admit(&self, context: &mut Context, caller: &Caller, need: Need) -> Result<Who, Failure> {
         if self.must_wait_for_level(context) {
             Box::pin(self.node.wait_for_initial_level(context.deadline)).await;
@@ -176,7 +176,7 @@ impl HttpState {
         }
         match self.admit_at_once(context, caller, need) {
             Some(admitted) => admitted,
-            // Boxed: hardly any request waits here.
+            // Boxed, because few requests wait here.
             None => Box::pin(self.admit_late(context, caller, need)).await,
         }
     }
@@ -187,7 +187,8 @@ impl HttpState {
         !context.method().is_safe() && self.node.is_choosing_initial_level()
     }
 
-    /// `None` if the token is unknown here. It may have been made a moment ago.
+    /// Admits a request without waiting. Returns `None` if this node does not know the token, which may have just been
+    /// created.
     pub fn admit_at_once(&self, context: &mut Context, caller: &Caller, need: Need) -> Option<Result<Who, Failure>> {
         if !self.founding.is_over()
             && let Err(failure) = self.check_founding(context, need)
@@ -223,7 +224,7 @@ impl HttpState {
         signed
     }
 
-    /// Notes what would be refused to the request's token, if tokens are observed.
+    /// In observe mode, records that the request would be denied.
     pub fn observe(&self, context: &Context, who: &Who, reason: &'static str) {
         self.door.observe(asked(context, Need::AnyToken), who, reason);
     }
@@ -235,7 +236,7 @@ impl HttpState {
             return Err(Failure::new("gone", "raftq-min-index is of another cluster; ask without it"));
         }
         if *index > self.applied() {
-            // Boxed: hardly any request waits here, and all would hold the memory for it.
+            // Boxed, because few requests wait here, but every request's future would otherwise reserve the memory.
             Box::pin(self.view(Consistency::Local, *index, context.deadline)).await?;
         }
         Ok(())

@@ -1,7 +1,8 @@
-//! Request bodies that nobody has read to their end, because the request was refused before.
+//! Drains request bodies that were not fully read because the request was rejected early.
 //!
-//! In HTTP/2 a node that drops such a body tells the client to stop sending, behind the answer. That is allowed, but
-//! some versions of curl then show an error in the place of the answer. So the rest of a small body is read first.
+//! In HTTP/2, dropping an unread body makes the node signal the client to stop sending, after the response. The
+//! protocol allows this, but some versions of curl then show an error instead of the response. The rest of a small body
+//! is therefore read first.
 
 use std::{
     pin::Pin,
@@ -12,7 +13,7 @@ use std::{
 use http_body_util::BodyExt;
 use hyper::body::{Body, Buf, Frame, SizeHint};
 
-/// A client that goes on for longer is told to stop.
+/// A client that sends more than this is signaled to stop.
 const BYTES_MAX: usize = 64 * 1024;
 const TIME_MAX: Duration = Duration::from_secs(2);
 
@@ -50,7 +51,7 @@ impl<B: Body + Send + Unpin + 'static> Body for Unread<B> {
 impl<B: Body + Send + Unpin + 'static> Drop for Unread<B> {
     fn drop(&mut self) {
         let Some(body) = self.0.take().filter(|body| !body.is_end_stream()) else { return };
-        // Without a runtime the node is ending, and its connections with it.
+        // Without a runtime, the node is shutting down and the connections are closing anyway.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
             runtime.spawn(async move { tokio::time::timeout(TIME_MAX, read_on(body)).await });
         }
@@ -78,7 +79,7 @@ mod tests {
 
     use super::*;
 
-    /// How many of these pieces are taken after the body was dropped.
+    /// Returns how many pieces are consumed after the body is dropped.
     async fn taken(piece: usize, pieces: usize) -> usize {
         let (mut sender, receiver) = mpsc::channel::<Bytes>(0);
         let frames = receiver.map(|bytes| Ok::<_, Infallible>(Frame::data(bytes)));

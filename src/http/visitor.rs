@@ -1,9 +1,9 @@
-//! Who is at the other end of a connection, and the limits for those who have shown no token.
+//! The client of a connection, and the limits for unauthenticated clients.
 //!
-//! A cluster that requires tokens answers strangers too: with a refusal, and with the page that asks for a token. So
-//! that they can't use up a node, there are limits for them: [`CONNECTIONS_MAX`], [`TIMEOUT`], [`HEAD_BYTES_MAX`], and
-//! five seconds for the greeting of TLS. They end for a connection with its first valid token. Programs on this machine
-//! are no strangers, and without required tokens nobody is.
+//! A cluster that requires tokens still responds to unauthenticated clients, with an error or the login page. Limits
+//! prevent these clients from exhausting a node's resources: [`CONNECTIONS_MAX`], [`TIMEOUT`], [`HEAD_BYTES_MAX`], and
+//! five seconds for the TLS handshake. The first valid token on a connection lifts the limits. They do not apply to
+//! local programs, or if tokens are not required.
 
 use std::{
     collections::BTreeMap,
@@ -20,36 +20,36 @@ use tokio::{task::AbortHandle, time::Instant};
 
 use crate::connect::Place as Seat;
 
-/// Strangers' connections at once. The oldest one is closed for a new one: a client shows its token with its first
-/// request, so only those who show none are there for long. Refusing the new one would let strangers keep everybody
-/// out.
+/// The maximum number of concurrent unauthenticated connections. A new connection evicts the oldest connection. A
+/// client presents a token with the first request, so only clients without a token stay in the list for long. Rejecting
+/// the new connection instead would let unauthenticated clients lock out all other clients.
 pub const CONNECTIONS_MAX: usize = 1_024;
-/// A stranger's next request must have arrived by then, and its answer been read. A request fits into one packet, and
-/// the page into a few.
+/// The time in which an unauthenticated client must read the response and send the next request. A request fits in one
+/// packet, and the web UI in a few.
 pub const TIMEOUT: Duration = Duration::from_secs(10);
-/// The head of a stranger's request. That is room for a token and the ids of a thousand jobs.
+/// The maximum size of an unauthenticated request head. This is enough for a token and a thousand job IDs.
 pub const HEAD_BYTES_MAX: usize = 16 << 10;
 
 /// The client's side of a connection. All requests of the connection share it.
 #[derive(Debug)]
 pub struct Visitor {
     origin: Origin,
-    /// One of the port's places.
+    /// This connection's slot in the port's connection limit.
     seat: Option<Seat>,
     place: Option<Place>,
     is_on_this_machine: bool,
-    /// When the token of the last request ends, if that is soon, else 0.
+    /// The expiry time of the last request's token if the token expires soon, otherwise 0.
     token_ends_at: AtomicU64,
 }
 
 #[derive(Clone, Copy, Debug)]
 enum Origin {
     Network(IpAddr),
-    /// The socket in the data directory, and which user has opened it.
+    /// The admin socket, with the client's UID.
     Socket(Option<u32>),
 }
 
-/// A stranger's place in the list.
+/// An entry in the list of unauthenticated connections.
 #[derive(Debug)]
 struct Place {
     strangers: Arc<Strangers>,
@@ -84,21 +84,22 @@ impl Visitor {
         self
     }
 
-    /// Notes whether nothing is asked on the connection now. Then it may have to go for another one.
+    /// Marks the connection as idle or active. An idle connection can be evicted in favor of a new connection.
     pub fn rests(&self, rests: bool) {
         if let Some(seat) = &self.seat {
             seat.rests(rests);
         }
     }
 
-    /// Notes the address at which the connection has arrived. Only a program on this machine comes from the same.
+    /// Compares the connection's local address with the client's address. They are equal only for a program on this
+    /// machine.
     pub fn reaches(mut self, local: Option<SocketAddr>) -> Self {
         let Origin::Network(address) = self.origin else { return self };
         self.is_on_this_machine |= local.is_some_and(|local| local.ip().to_canonical() == address.to_canonical());
         self
     }
 
-    /// `None`: the socket in the data directory.
+    /// Returns the client's IP address, or `None` for the admin socket.
     pub fn address(&self) -> Option<IpAddr> {
         match self.origin {
             Origin::Network(address) => Some(address.to_canonical()),
@@ -110,7 +111,7 @@ impl Visitor {
         self.is_on_this_machine
     }
 
-    /// Names the task that serves the connection, so that it can be ended.
+    /// Registers the task that serves the connection, so that the task can be aborted.
     pub fn is_served_by(&self, task: AbortHandle) {
         if let Some(seat) = &self.seat {
             seat.is_served_by(task.clone());
@@ -128,14 +129,14 @@ impl Visitor {
         self.place.as_ref().filter(|place| !place.has_token.load(Ordering::Relaxed))
     }
 
-    /// The head of a request has arrived.
+    /// Records that a request head has arrived.
     pub fn asks(&self) {
         if let Some(place) = self.strange_place() {
             place.strangers.asks(place.number, Instant::now());
         }
     }
 
-    /// A request has shown a valid token. `ends_at` is when it ends, if that is soon.
+    /// Records that a request presented a valid token. `ends_at` is the expiry time, if the token expires soon.
     pub fn shows_token(&self, ends_at: Option<u64>) {
         self.token_ends_at.store(ends_at.unwrap_or(0), Ordering::Relaxed);
         if let Some(place) = self.strange_place() {
@@ -144,7 +145,7 @@ impl Visitor {
         }
     }
 
-    /// When the token of the last request ends, if that is soon.
+    /// Returns the expiry time of the last request's token, if the token expires soon.
     pub fn token_ends_at(&self) -> Option<u64> {
         Some(self.token_ends_at.load(Ordering::Relaxed)).filter(|at| *at > 0)
     }
@@ -174,7 +175,7 @@ fn is_local(address: IpAddr) -> bool {
     address.to_canonical().is_loopback() && !is_stranger_in_tests(address)
 }
 
-/// From this address, tests come as strangers.
+/// The loopback address that tests use to connect as a remote client.
 #[cfg(test)]
 pub const STRANGER: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(127, 0, 0, 46));
 
@@ -188,20 +189,20 @@ fn is_stranger_in_tests(_: IpAddr) -> bool {
     false
 }
 
-/// The connections on which no valid token was shown.
+/// The connections that have not presented a valid token.
 #[derive(Debug, Default)]
 pub struct Strangers(Mutex<Connections>);
 
 #[derive(Debug, Default)]
 struct Connections {
     next: u64,
-    /// The oldest first.
+    /// Ordered from oldest to newest.
     open: BTreeMap<u64, Connection>,
 }
 
 #[derive(Debug)]
 struct Connection {
-    /// When it began, or its last request came.
+    /// When the connection was opened or last received a request.
     active: Instant,
     task: Option<AbortHandle>,
 }
@@ -223,7 +224,7 @@ impl Strangers {
     fn is_served_by(&self, number: u64, task: AbortHandle) {
         match self.lock().open.get_mut(&number) {
             Some(connection) => connection.task = Some(task),
-            // A thousand others have come since.
+            // Newer connections have already evicted this connection.
             None => task.abort(),
         }
     }
@@ -238,7 +239,7 @@ impl Strangers {
         self.lock().open.remove(&number);
     }
 
-    /// Closes the connections of those who have taken too long.
+    /// Closes the connections that have timed out.
     pub fn close_late(&self, now: Instant) {
         self.lock().open.retain(|_, connection| {
             let is_late = now.saturating_duration_since(connection.active) >= TIMEOUT;
@@ -258,7 +259,7 @@ impl Strangers {
 mod tests {
     use super::*;
 
-    /// A stranger whose connection never ends by itself.
+    /// Creates an unauthenticated connection that stays open until aborted.
     fn stranger(strangers: &Arc<Strangers>) -> (Visitor, tokio::task::JoinHandle<()>) {
         let visitor = Visitor::remote((STRANGER, 1).into(), Some(strangers));
         let serving = tokio::spawn(std::future::pending());

@@ -1,5 +1,5 @@
-//! One stream of an attempt, byte for byte, put together from wherever its parts are: the files of the members, the
-//! attempt's record, and what the leader hears of a command while it runs.
+//! Reassembles one output stream of an attempt, byte for byte, from the members' files, the attempt's record, and the
+//! live output that the leader receives while the command runs.
 
 use std::{char::REPLACEMENT_CHARACTER, collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -14,29 +14,30 @@ use crate::{
     raft::{OutputPlace, PIECE_BYTES_MAX},
 };
 
-/// An attempt that a client asks for.
+/// The attempt that a client requested.
 #[derive(Clone, Debug)]
 pub struct Chosen {
     pub run: Run,
     pub op: u32,
     pub number: u32,
-    /// Its record, once it has ended.
+    /// The attempt's record, once the attempt has finished.
     pub record: Option<Attempt>,
 }
 
 impl Chosen {
-    /// The attempt that runs, or else the newest that is recorded, among those that are meant. The job is read with its
+    /// Selects the matching attempt that is running, or else the newest recorded match. `parts` must include the job's
     /// ops.
     pub fn of(parts: &JobParts, op: Option<u32>, number: Option<u32>) -> Option<Self> {
         let is_meant = |of: u32, is: u32| op.is_none_or(|op| op == of) && number.is_none_or(|number| number == is);
         let running = Self::running(parts).filter(|running| is_meant(running.op, running.number));
-        // One that was interrupted has number 0: the next one takes its own. Until then it is what has run last.
+        // An interrupted attempt has number 0, because the next attempt reuses the number. Until then, the interrupted
+        // attempt is the most recent run.
         let has_run =
             |attempt: &Attempt| attempt.number > 0 || (number.is_none() && attempt.wall_ms.is_some_and(|ms| ms > 0));
         running.or_else(|| Self::newest(parts, |op, attempt| has_run(attempt) && is_meant(op, attempt.number)))
     }
 
-    /// The same attempt at a later time. `None` if its record has made room for newer ones.
+    /// Looks up the same attempt again. Returns `None` if newer records have evicted the attempt's record.
     pub fn again(parts: &JobParts, run: Run) -> Option<Self> {
         let running = Self::running(parts).filter(|running| running.run == run);
         running.or_else(|| Self::newest(parts, |_, attempt| attempt.lease == run.lease))
@@ -58,27 +59,27 @@ impl Chosen {
     }
 }
 
-/// What can be read from some byte on.
+/// The range of a stream that is readable from a given offset.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Extent {
-    /// The first byte that is there.
+    /// The offset of the first available byte.
     pub begins: u64,
-    /// Nothing is missing up to here.
+    /// There are no gaps up to this offset.
     pub whole_to: u64,
-    /// How long the stream is, as far as anybody knows.
+    /// The known length of the stream.
     pub end: u64,
-    /// How far the files go.
+    /// The end offset of the data in the files.
     kept: u64,
-    /// They may still grow.
+    /// Whether the files can still grow.
     is_open: bool,
 }
 
-/// How long after its end a worker may take to send the first bytes of what its command wrote.
+/// How long a worker can take to send the first output bytes after a command has finished.
 const FIRST_BYTES_MS: u64 = 3_000;
-/// How long the last bytes of a command that has ended may stand still on their way to a file.
+/// How long the upload of a finished command's last bytes can stall before the reader stops waiting.
 const LAST_BYTES: Duration = Duration::from_secs(5);
 const LOOK_AGAIN: Duration = Duration::from_millis(25);
-/// While a member does not answer, how often to ask the others for what a running command has written.
+/// How often to poll for a running command's new output while a member is not responding.
 const NEWS_EVERY: Duration = Duration::from_millis(100);
 
 #[derive(Clone)]
@@ -87,12 +88,12 @@ pub struct Reading {
     run: Run,
     stream: Stream,
     is_running: bool,
-    /// When the attempt ended, by the wall clock.
+    /// The wall-clock time at which the attempt finished.
     ended_ms: u64,
     texts: Texts,
     /// The member with the files.
     holder: Option<u64>,
-    /// Members that could not be asked for files.
+    /// Members that could not be queried for files.
     pub unasked: BTreeSet<u64>,
 }
 
@@ -104,7 +105,7 @@ impl Reading {
         Self { http, run: chosen.run, stream, is_running, ended_ms, texts, holder: None, unasked: BTreeSet::new() }
     }
 
-    /// Goes on after another reading of the same attempt: whoever had the stream is asked first.
+    /// Continues an earlier read of the same attempt, querying the member that had the stream first.
     pub fn after(self, before: Option<&Self>) -> Self {
         Self { holder: before.and_then(|before| before.holder), ..self }
     }
@@ -117,13 +118,13 @@ impl Reading {
         self.stream
     }
 
-    /// Whether anybody has been found who knows of this stream.
+    /// Returns whether any source for this stream has been found.
     pub fn is_known(&self) -> bool {
         self.holder.is_some() || self.texts.total.is_some()
     }
 
-    /// Looks for the bytes from `from` on. Those of a command that has ended may still be on their way to a file: this waits
-    /// for the first ones for a moment, and then as long as they move.
+    /// Locates the bytes starting at `from`. A finished command's output may still be in transit to a file, so this
+    /// method waits briefly for the first bytes, and then for as long as the transfer makes progress.
     pub async fn extent(&mut self, from: u64) -> Extent {
         let (mut extent, mut moved_at) = (self.look(from).await, Instant::now());
         while !self.is_running
@@ -170,7 +171,8 @@ impl Reading {
         Extent { begins, whole_to, end, kept: kept.end, is_open: kept.is_open }
     }
 
-    /// Looks for the files on all members. Of a running command it waits for no silent member once another has news.
+    /// Searches all members for the files. For a running command, stops waiting for unresponsive members once another
+    /// source has new output.
     async fn find(&self, from: u64) -> OutputPlace {
         let outputs = self.http.node.outputs();
         if !self.is_running {
@@ -182,7 +184,8 @@ impl Reading {
         }
     }
 
-    /// Waits until the next byte is where those before it were. Only [`Self::find`] tells of gaps.
+    /// Waits until the next byte is available from the same source as the previous bytes. Only [`Self::find`] reports
+    /// gaps.
     async fn news(&self, from: u64) -> OutputPlace {
         loop {
             tokio::time::sleep(NEWS_EVERY).await;
@@ -192,7 +195,7 @@ impl Reading {
                     let is_news = kept.as_ref().is_some_and(|kept| kept.begins <= from && kept.whole_to > from);
                     (is_news, OutputPlace { node: Some(holder), kept, unasked: self.unasked.clone() })
                 }
-                // What is short is in no file yet.
+                // Short output is not in a file yet.
                 None => {
                     let texts = Texts::of_running(&self.http, self.run, self.stream).await;
                     (texts.read(from, 1).is_some(), OutputPlace::default())
@@ -204,7 +207,7 @@ impl Reading {
         }
     }
 
-    /// At most `most` bytes from `at` on, or from the next byte that is there. `None` if there is no more.
+    /// Reads up to `most` bytes starting at `at`, or at the next available byte. Returns `None` if no bytes remain.
     pub async fn next(&mut self, at: u64, most: u64) -> Option<(u64, Bytes)> {
         if let Some(bytes) = self.read(at, most).await {
             return Some((at, bytes));
@@ -226,14 +229,14 @@ impl Reading {
     }
 }
 
-/// What records and live output say of a stream.
+/// The parts of a stream that are known from the record or from live output.
 #[derive(Clone, Debug, Default)]
 struct Texts {
-    /// Known bytes, each with the place of the first.
+    /// The known byte ranges, each with a start offset.
     parts: Vec<(u64, Bytes)>,
-    /// How many bytes were written in all.
+    /// The total number of bytes written.
     total: Option<u64>,
-    /// The stream has ended, and the parts are all of it.
+    /// Whether the stream is finished and `parts` contains all of it.
     is_whole: bool,
 }
 
@@ -243,7 +246,7 @@ impl Texts {
             Stream::Stdout => &record.stdout,
             Stream::Stderr => &record.stderr,
         };
-        // Without an exit code nobody has seen the command's end, and the record has nothing of what it wrote.
+        // Without an exit code, the command's exit was not observed, so missing text does not imply empty output.
         let Some(text) = text else {
             let is_whole = record.exit_code.is_some();
             return Self { parts: Vec::new(), total: is_whole.then_some(0), is_whole };
@@ -258,7 +261,8 @@ impl Texts {
         let Some(LiveOutput { stdout, stderr, .. }) = live else { return Self::default() };
         let LiveText { text, total } = if stream == Stream::Stdout { stdout } else { stderr };
         let begins = total.unwrap_or(0).saturating_sub(text.chars().map(bytes_behind).sum());
-        // A character may be cut at the end, and the next look has all of it. What is no text is in a file.
+        // The last character may be truncated, in which case the next poll returns it in full. Non-text output is read
+        // from a file.
         let known = text.split(REPLACEMENT_CHARACTER).next().unwrap_or_default();
         Self { parts: vec![(begins, bytes_of(known))], total: Some(begins + known.len() as u64), is_whole: false }
     }
@@ -271,7 +275,7 @@ impl Texts {
     }
 }
 
-/// Where the record replaced a byte that is no text, a question mark takes its place.
+/// Converts text to bytes, with a question mark for each non-text byte that the record replaced.
 fn bytes_of(text: &str) -> Bytes {
     match text.contains(REPLACEMENT_CHARACTER) {
         true => text.replace(REPLACEMENT_CHARACTER, "?").into(),

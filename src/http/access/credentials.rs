@@ -1,29 +1,29 @@
-//! Reads the token of a request: from `authorization`, or from the cookie that the page's login has set.
+//! Reads a request's token from `authorization`, or from the cookie set by the web UI's login.
 
 use axum::http::{HeaderMap, Method, header};
 
 use crate::token::{NoSecret, Secret};
 
-/// The name of the cookie, or its beginning: the cluster's id may follow, because a browser doesn't tell ports apart,
-/// and there may be two clusters on one machine.
+/// The cookie name or name prefix. The cluster ID can follow, because browsers do not separate cookies by port and one
+/// machine can host two clusters.
 const COOKIE: &str = "raftq-token";
-/// Before the name of a cookie, this makes the browser take it over TLS only, and from this host only.
+/// This cookie name prefix makes the browser accept the cookie only over TLS and only from this host.
 const OVER_TLS: &str = "__Host-";
 const SCHEME: &str = "bearer ";
 
-/// What a request shows.
+/// The credentials that a request presents.
 #[derive(Clone, Debug, Default)]
 pub enum Credentials {
     #[default]
     None,
     Token(Box<Secret>),
-    /// Something that is no token.
+    /// A value that is not a well-formed token.
     Malformed(NoSecret),
 }
 
 impl Credentials {
-    /// The token in the cookie of this cluster. For a write it counts only if the browser doesn't say that another
-    /// site's page sends it.
+    /// Reads the token from this cluster's cookie. For writes, the cookie is ignored if the browser reports that the
+    /// request is not same-origin.
     pub fn of_cookies(method: &Method, headers: &HeaderMap, cluster: &str) -> Self {
         let site = headers.get("sec-fetch-site").filter(|_| method != Method::GET);
         if site.is_some_and(|site| site != "same-origin") {
@@ -35,7 +35,8 @@ impl Credentials {
         tokens.max_by_key(|(is_own, _)| *is_own).map(|(_, token)| parse(token)).unwrap_or_default()
     }
 
-    /// Reads the value of `authorization`. Schemes other than `Bearer` are for a proxy before this node.
+    /// Parses the value of `authorization`. Schemes other than `Bearer` are assumed to be for a proxy in front of this
+    /// node.
     pub fn of_header(value: &[u8]) -> Self {
         let scheme = value.get(..SCHEME.len()).filter(|scheme| scheme.eq_ignore_ascii_case(SCHEME.as_bytes()));
         match scheme {
@@ -57,7 +58,7 @@ pub fn cookie_name(cluster: &str, is_secure: bool) -> String {
     format!("{}{COOKIE}-{cluster}", if is_secure { OVER_TLS } else { "" })
 }
 
-/// The token, and whether the cookie names this cluster.
+/// Returns whether the cookie name includes this cluster's ID, and the token.
 fn of_cookie<'c>(cookie: &'c [u8], cluster: &str) -> Option<(bool, &'c [u8])> {
     let cookie = cookie.strip_prefix(OVER_TLS.as_bytes()).unwrap_or(cookie).strip_prefix(COOKIE.as_bytes())?;
     let own = cookie.strip_prefix(b"-").and_then(|rest| rest.strip_prefix(cluster.as_bytes()));

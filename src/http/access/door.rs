@@ -1,4 +1,4 @@
-//! Finds out whose token a request shows, and whether it has what the route needs.
+//! Authenticates a request's token and checks that the token has the permission that the route requires.
 
 use std::{
     collections::BTreeMap,
@@ -31,37 +31,40 @@ use crate::{
     token::Secret,
 };
 
-/// From so long before its end on, answers say when a token ends. That is time for somebody who is on holiday.
+/// How long before a token expires that responses start to report the expiry time. This is long enough to cover a
+/// vacation.
 const ENDS_SOON_MS: u64 = 14 * 86_400_000;
 
 pub struct Door {
     clock: Clock,
-    /// The tokens as this node has applied them. A write replaces the whole, so readers hold the lock for a moment.
+    /// The tokens that this node has applied. A write replaces the entire value, so readers hold the lock only briefly.
     known: RwLock<Arc<Access>>,
     changed: watch::Sender<()>,
     report: Report,
-    /// When each token was last used here. It is no part of the replicated state, or each read would become a write.
+    /// When each token was last used on this node. This is not replicated, because every read would then become a
+    /// write.
     used: Mutex<BTreeMap<TokenId, WallMs>>,
 }
 
-/// What a request asks for, for the report.
+/// The request details that the denial report needs.
 #[derive(Clone, Copy, Debug)]
 pub struct Asked<'a> {
     pub need: Need,
     pub method: &'a str,
     pub path: &'a str,
     pub user: &'a str,
-    /// Set once the request has shown the secret of this token.
+    /// Set once the request has presented this token's secret.
     pub token: Option<&'a TokenId>,
 }
 
-/// Why a request is refused.
+/// The reason for denying a request.
 #[derive(Debug)]
 enum Problem {
     Nothing,
     Malformed(crate::token::NoSecret),
     Denied(Denial),
-    /// The token has ended or was revoked. Whoever has its secret may know which one it is, and since when.
+    /// The token has expired or was revoked. A client that has the secret is allowed to learn the token's identity and
+    /// the date.
     Ended {
         reason: &'static str,
         told: String,
@@ -69,7 +72,7 @@ enum Problem {
 }
 
 impl Door {
-    /// `clock` is the node's, which shows the right time even on a machine where the wall clock is wrong.
+    /// `clock` is the node's clock, which is correct even if the machine's wall clock is wrong.
     pub fn new(clock: Clock) -> Self {
         Self {
             clock,
@@ -80,7 +83,7 @@ impl Door {
         }
     }
 
-    /// Takes over the tokens of the state.
+    /// Reloads the tokens from the state.
     pub fn refresh(&self, state: &State) {
         let access = Arc::new(state.access().clone());
         *self.known.write().expect("nothing panics under this lock") = access;
@@ -91,7 +94,8 @@ impl Door {
         Arc::clone(&self.known.read().expect("nothing panics under this lock"))
     }
 
-    /// Who asks, if he may. `None`: the token is unknown here, and may have been made a moment ago.
+    /// Authenticates and authorizes a request. Returns `None` if this node does not know the token, which may have just
+    /// been created.
     pub fn admit(&self, credentials: &Credentials, asked: Asked<'_>) -> Option<Result<Who, Failure>> {
         let access = self.access();
         let secret = match credentials {
@@ -113,7 +117,7 @@ impl Door {
         Some(self.judge(&access, who, asked))
     }
 
-    /// As [`Self::admit`], once the node has caught up with everything that was acknowledged before.
+    /// Like [`Self::admit`], but first waits until the node has applied all previously acknowledged writes.
     pub async fn admit_late(
         &self,
         node: &Node,
@@ -122,11 +126,11 @@ impl Door {
         deadline: Instant,
     ) -> Result<Who, Failure> {
         let consistency = match self.access().mode {
-            // It may be a token of another cluster, and nobody should wait for a leader because of that.
+            // The token may belong to another cluster, which is no reason to make the request wait for a leader.
             AuthMode::Off => Consistency::Local,
             _ => Consistency::Linearizable,
         };
-        // Without a leader this node can't know more than it does.
+        // Without a leader, fall back to the tokens that this node already knows.
         if let Ok(view) = node.view(consistency, 0, deadline).await {
             view.look(|reading| self.refresh(reading.state()));
         }
@@ -138,13 +142,13 @@ impl Door {
 
     fn recognize(&self, secret: &Secret, (token, mode): (&Arc<Token>, AuthMode), need: Need) -> Result<Who, Denial> {
         if !secret.has(&token.digest) {
-            // Not told apart from an unknown id, which would help somebody who guesses.
+            // Return the same error as for an unknown ID, because a distinct error would help an attacker guess tokens.
             return Err(Denial::Unknown);
         }
         let now = WallMs(self.clock.wall_ms());
         match token.state_at(now) {
             Validity::Valid => {}
-            // The log lets a worker finish what it holds.
+            // The state machine lets a worker with an expired token finish the leases that the worker holds.
             Validity::Expired if need == Need::Act(Act::Work) => {}
             Validity::Expired => return Err(Denial::Expired { at: token.expires_at.unwrap_or_default() }),
             Validity::Revoked => return Err(Denial::Revoked { at: token.revoked_at.unwrap_or_default() }),
@@ -174,7 +178,7 @@ impl Door {
         if access.mode == AuthMode::Observe { Ok(Who::Anybody) } else { Err(problem.into()) }
     }
 
-    /// Notes what the log would refuse, whichever member was asked.
+    /// Records a command that the state machine would deny, regardless of which member received the request.
     pub fn note_observed(&self, observed: &Observed) {
         let Observed { token, verb, reason } = observed;
         let (method, path) = request_of(verb);
@@ -188,7 +192,7 @@ impl Door {
         self.report.note(refused, WallMs(self.clock.wall_ms()));
     }
 
-    /// For waiting until the tokens have changed.
+    /// Returns a receiver for token changes.
     pub(super) fn changes(&self) -> watch::Receiver<()> {
         self.changed.subscribe()
     }
@@ -197,7 +201,7 @@ impl Door {
         WallMs(self.clock.wall_ms())
     }
 
-    /// Notes what would be refused to this token, if tokens are observed.
+    /// In observe mode, records that this token would be denied.
     pub fn observe(&self, asked: Asked<'_>, who: &Who, reason: &'static str) {
         let Some(known) = who.known().filter(|_| self.access().mode == AuthMode::Observe) else { return };
         let refused = Refused {
@@ -210,7 +214,7 @@ impl Door {
         self.report.note(refused, self.now());
     }
 
-    /// Whose token this is.
+    /// Returns the user that owns the token.
     pub fn user(&self, id: &str) -> Option<String> {
         self.access().tokens.get(id).map(|token| token.user.to_string())
     }
@@ -235,7 +239,7 @@ fn check_need(token: &Token, need: Need) -> Result<(), Denial> {
     }
 }
 
-/// The request by which clients mostly give this command.
+/// Returns the method and path that clients typically use for this command.
 fn request_of(verb: &str) -> (&'static str, &'static str) {
     match verb {
         "submit" => ("POST", "/v1/jobs"),
@@ -253,7 +257,7 @@ fn request_of(verb: &str) -> (&'static str, &'static str) {
     }
 }
 
-/// The path with `*` for what begins with a digit, without parameters.
+/// Strips the query string and replaces each path segment that starts with a digit with `*`.
 fn pattern(path: &str) -> String {
     let path = path.split('?').next().unwrap_or_default();
     let plain = |part: &str| if part.starts_with(|first: char| first.is_ascii_digit()) { "*" } else { part }.to_owned();

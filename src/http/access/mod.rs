@@ -1,4 +1,4 @@
-//! Who asks, and whether he may.
+//! Authentication and authorization.
 //!
 //! ```text
 //!   headers ─► credentials ─► door: whose token, and is it valid? ─► the route's need ─► handler
@@ -6,12 +6,12 @@
 //!                                                             writes: Command::As ─► log ─► judged in apply
 //! ```
 //!
-//! The door refuses early and cheaply. For writes the last word is the log's, so that all members decide alike. Reads
-//! are restricted by [`Who::sight`]: what a token does not reach looks as if it did not exist.
+//! `Door` rejects requests early and cheaply. For writes, the state machine makes the final decision, so that all
+//! members agree. Reads are restricted by [`Who::sight`]: anything outside a token's scope appears not to exist.
 //!
-//! Each step has a type of its own, because it lasts for another time: a [`Visitor`](super::visitor::Visitor) as long
-//! as the connection, [`Credentials`] until the door has checked them, [`Who`] as long as the request. In one type for
-//! all, most fields would be empty most of the time.
+//! Each step has a separate type because the lifetimes differ. A [`Visitor`](super::visitor::Visitor) lasts as long as
+//! the connection, [`Credentials`] until they are checked, and [`Who`] as long as the request. In a combined type, most
+//! fields would be empty most of the time.
 
 mod credentials;
 mod door;
@@ -37,27 +37,27 @@ use crate::{
     },
 };
 
-/// Who sent a request.
+/// The identity of a request's sender.
 #[derive(Clone, Debug, Default)]
 pub enum Who {
-    /// Nobody known. The cluster requires no token, or the route needs none.
+    /// An anonymous client. Either the cluster or the route does not require a token.
     #[default]
     Anybody,
     Token(Arc<Known>),
-    /// Whoever can open the socket in this node's data directory.
+    /// A client of the admin socket in this node's data directory.
     Administrator,
 }
 
-/// A valid token, as the state had it.
+/// A valid token, as stored in the state when the request was admitted.
 #[derive(Clone, Debug)]
 pub struct Known {
     pub id: TokenId,
     pub token: Arc<Token>,
-    /// The user for whom the request speaks, if that is another one.
+    /// The user on whose behalf the request acts, if different from the token's user.
     pub speaks_for: Option<Arc<str>>,
-    /// When it ends, if that is soon.
+    /// The expiry time, if the token expires soon.
     pub ends_soon_at: Option<u64>,
-    /// Whether everybody needs a token. If not, nothing is hidden from those who show one.
+    /// Whether the cluster requires tokens. If not, nothing is hidden from clients that present a token.
     pub is_required: bool,
 }
 
@@ -69,7 +69,7 @@ impl Who {
         }
     }
 
-    /// Known by his token, or by the socket in the data directory.
+    /// Returns whether the client has an administrator's token or uses the admin socket.
     pub fn is_administrator(&self) -> bool {
         match self {
             Self::Administrator => true,
@@ -78,7 +78,7 @@ impl Who {
         }
     }
 
-    /// The same token, for a request of this user.
+    /// Returns this identity acting on behalf of `user`, if the token allows that.
     pub fn speaking_for(self, user: &Arc<str>) -> Self {
         match self {
             Self::Token(known) if known.token.speaks_for_others && known.token.user != *user => {
@@ -88,35 +88,35 @@ impl Who {
         }
     }
 
-    /// What the token lets its owner see. `None`: everything. Whoever shows a token before one is required sees no less than
-    /// without it.
+    /// Returns the token's read scope, or `None` if the scope is unrestricted. While tokens are optional, a client with
+    /// a token sees no less than a client without a token.
     pub fn sight(&self) -> Option<Sight> {
         self.sight_once_required().filter(Sight::is_required)
     }
 
-    /// The same, as it will be once tokens are required.
+    /// Returns the read scope that will apply once tokens are required.
     pub fn sight_once_required(&self) -> Option<Sight> {
         let known = self.known()?;
         let user = known.speaks_for.as_ref().unwrap_or(&known.token.user);
         Sight::of(&known.token, user, known.is_required)
     }
 
-    /// What `user` does not see of others' jobs.
+    /// Returns the redaction to apply when `user` reads other users' jobs.
     pub fn veil(&self, user: &Arc<str>) -> Veil {
         Veil { user: self.lacks(Role::Operate).then(|| Arc::clone(user)), sight: self.sight() }
     }
 
-    /// Whether this is hidden from whoever has not this role.
+    /// Returns whether tokens are required and the token does not have `role`.
     pub fn lacks(&self, role: Role) -> bool {
         self.known().is_some_and(|known| known.is_required && !known.token.roles.allow(role))
     }
 
-    /// The user as whom all commands of the token run, if it names one.
+    /// Returns the user that all of the token's commands run as, if the token specifies a user.
     pub fn run_as(&self) -> Option<&str> {
         self.known().and_then(|known| known.token.run_as.as_deref())
     }
 
-    /// The command as the log judges it.
+    /// Attaches the token to the command, so that the state machine can authorize the command.
     pub fn sign(&self, mut command: Command) -> Command {
         match self {
             Self::Token(known) => {

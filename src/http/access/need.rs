@@ -1,4 +1,4 @@
-//! What each route needs. The router takes no route without saying so.
+//! The permission that each route requires. A route cannot be added without declaring a permission.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -12,14 +12,14 @@ use crate::{
 /// What a token must have for a route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Need {
-    /// Not even a token: the route shows no data.
+    /// No token is required, because the route exposes no data.
     Nothing,
     AnyToken,
-    /// A token that may do this.
+    /// A token that permits this action.
     Act(Act),
 }
 
-/// The methods of a route, with what they need.
+/// The methods of a route, with their required permissions.
 pub struct Guarded(MethodRouter<Arc<HttpState>>);
 
 pub fn needs(need: Need, methods: MethodRouter<Arc<HttpState>>) -> Guarded {
@@ -31,18 +31,18 @@ pub fn needs(need: Need, methods: MethodRouter<Arc<HttpState>>) -> Guarded {
 }
 
 impl Guarded {
-    /// Each write has a line in the log.
+    /// Writes an audit line for each write request.
     pub fn audited(self) -> Self {
         Self(self.0.layer(from_fn(audit::record)))
     }
 
-    /// Further methods of the same route.
+    /// Adds more methods to the same route.
     pub fn and(self, other: Self) -> Self {
         Self(self.0.merge(other.0))
     }
 }
 
-/// A router whose routes say what they need.
+/// A router in which every route declares a required permission.
 #[derive(Default)]
 pub struct Routes {
     router: Router<Arc<HttpState>>,
@@ -60,12 +60,12 @@ impl Routes {
         Self { router: self.router.merge(other.router), ..self }
     }
 
-    /// The same routes, which refuse any query parameter.
+    /// Makes these routes reject all query parameters.
     pub fn without_parameters(self) -> Self {
         Self { router: self.router.route_layer(from_fn(params::none)), ..self }
     }
 
-    /// The paths, with names in braces for their parts that vary.
+    /// Returns the route patterns, with path parameters in braces.
     #[cfg(test)]
     pub fn paths(&self) -> &BTreeSet<String> {
         &self.paths

@@ -1,5 +1,5 @@
-//! Who was refused, or would be if tokens were required: `GET /v1/auth` shows it, so that an operator knows when it is
-//! safe to require them.
+//! A report of the requests that were denied, or would be denied if tokens were required. `GET /v1/auth` shows the
+//! report, so that an operator knows when requiring tokens is safe.
 
 use std::{collections::BTreeMap, sync::Mutex};
 
@@ -7,14 +7,14 @@ use serde::Serialize;
 
 use crate::queue::{access::TokenId, ids::WallMs};
 
-/// Clients choose users and paths, so they must not fill the memory.
+/// Bounds memory use, because clients control the user names and paths.
 const ENTRIES_MAX: usize = 1_000;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct Refused {
-    /// The user of the token, or else the name that the client gives itself.
+    /// The token's user, or else the name that the client reports.
     pub user: String,
-    /// The token that was shown, if it is one of this cluster.
+    /// The presented token, if the token belongs to this cluster.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub token: Option<TokenId>,
     pub method: String,

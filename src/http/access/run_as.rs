@@ -1,5 +1,6 @@
-//! A token may say as whom its commands run. Every write of a token passes here, so no way of bringing in a command is
-//! forgotten. A worker's finish may bring jobs as well: the worker gives them the user of the command that wrote them.
+//! Applies a token's `run_as` user to commands. Every write made with a token passes through here, so no way of
+//! submitting a command is missed. A worker's finish can also submit jobs. The worker assigns those jobs the user of
+//! the command that created them.
 
 use crate::{
     api::run_as,

@@ -1,4 +1,5 @@
-//! Whether a request still has the right with which it was let in. Streams and long polls ask this while they go on.
+//! Checks whether a request still has the permissions with which it was admitted. Streams and long polls check this
+//! while they run.
 
 use std::time::Duration;
 
@@ -8,12 +9,13 @@ use crate::queue::{
     ids::WallMs,
 };
 
-/// A token's end is looked up again after this time, in case the clock was set.
+/// A token's expiry is rechecked at this interval, in case the clock was adjusted.
 const LOOK_AGAIN: Duration = Duration::from_secs(60);
 
 impl Door {
-    /// Returns once the request would be judged differently: tokens are required or no longer, or its token has ended,
-    /// was revoked or has other rights. Its client asks again, and is judged anew.
+    /// Completes once the request would be authorized differently: the token requirement was enabled or disabled, or
+    /// the token has expired, was revoked or has different permissions. The client then retries and is authorized
+    /// again.
     pub async fn until_over(&self, who: &Who) {
         let mut changes = self.changes();
         while self.stands(who) {
@@ -30,7 +32,7 @@ impl Door {
         }
     }
 
-    /// Whether the request would be let in again, with the same rights.
+    /// Returns whether the request would be admitted again with the same permissions.
     pub fn stands(&self, who: &Who) -> bool {
         let access = self.access();
         let is_required = access.mode == AuthMode::Require;

@@ -22,14 +22,14 @@ use crate::{
 /// The `date` header is formatted again after this long.
 const DATE_AGE_MAX: Duration = Duration::from_millis(500);
 const DATE_BYTES: usize = "Sun, 22 Nov 2026 18:34:26 GMT".len();
-/// The head of a reply is no longer, unless it says when a token ends.
+/// The maximum size of a reply's head, not counting the token expiry header.
 const HEAD_BYTES: usize = 208;
 
 thread_local! {
     static DATE: Cell<Option<(Instant, [u8; DATE_BYTES])>> = const { Cell::new(None) };
 }
 
-/// Appends the response to `out` and returns its status. `ends` says that it is the connection's last.
+/// Appends the response to `out` and returns the status. `ends` marks the connection's last response.
 pub fn put(
     out: &mut Vec<u8>,
     answer: Result<Reply, Failure>,
@@ -67,17 +67,17 @@ fn put_response(
             out.extend_from_slice(chunk);
         }
     }
-    // The answer of the leader has it.
+    // A response forwarded from the leader already has the header.
     if !head.headers.contains_key(context::INDEX) {
         put_index(out, http, None);
     }
-    // The body of a failure of this node is complete at once, and so is an answer that `Call::send_to_leader` passes on.
+    // The body is available immediately, both for local failures and for responses that `Call::send_to_leader` relays.
     let body = body.collect().now_or_never().and_then(Result::ok).unwrap_or_default();
     put_body(out, &body.to_bytes());
     head.status
 }
 
-/// Whether each answer has this header from here, and not from another node.
+/// Returns whether this node always sets the header, instead of copying it from another node's response.
 fn is_own(name: &str) -> bool {
     matches!(name, "date" | "cache-control" | "connection" | "content-length" | "transfer-encoding")
         || name == context::TOKEN_EXPIRES
@@ -88,14 +88,14 @@ fn put_head(out: &mut Vec<u8>, status: StatusCode, ends: bool, now: Instant) {
         out.extend_from_slice(chunk.as_bytes());
     }
     out.extend_from_slice(&date(now));
-    // As the middleware says of all answers (`forbid_copies`).
+    // Matches the middleware's `forbid_copies`.
     out.extend_from_slice(b"\r\ncache-control: no-store\r\n");
     if ends {
         out.extend_from_slice(b"connection: close\r\n");
     }
 }
 
-/// Writes `raftq-index`: the index that the answer was made at, or this node's applied index.
+/// Writes `raftq-index`: the index that the response reflects, or else this node's applied index.
 fn put_index(out: &mut Vec<u8>, http: &HttpState, made_at: Option<u64>) {
     let index = made_at.unwrap_or_else(|| http.applied());
     write!(out, "{}: {}.{index}\r\n", context::INDEX, http.cluster()).expect("writing to memory succeeds");

@@ -1,8 +1,8 @@
 //! A connection that the fast path serves for as long as its requests are plain.
 //!
-//! One task does everything in rounds: it writes answers that are ready, reads what has arrived and begins those
-//! requests, until neither makes progress. An idle connection has no buffer: it reads into a buffer of the thread and
-//! keeps only the bytes of incomplete requests.
+//! A single task works in rounds. Each round writes the responses that are ready, reads new bytes and starts the
+//! requests in them, until no step makes progress. An idle connection has no buffer, because reads go into a
+//! thread-local buffer and only the bytes of incomplete requests are retained.
 
 use std::{
     cell::Cell,
@@ -38,29 +38,29 @@ use crate::{
     tls::Stream,
 };
 
-/// How many bytes one read takes at most.
+/// The maximum size of one read.
 const READ_BYTES: usize = 64 << 10;
-/// How many bytes of requests that can't begin yet are kept. The rest waits in the kernel and in the client.
+/// How many bytes are buffered for requests that cannot start yet. The rest waits in the kernel and in the client.
 const KEPT_BYTES_MAX: usize = 256 << 10;
-/// Once a client has left this many bytes of answers unread, its next answers and requests wait.
+/// Once a client has this many unread response bytes, further responses and requests wait.
 const UNSENT_BYTES_MAX: usize = 256 << 10;
-/// How many requests one connection may have under way.
+/// The maximum number of in-flight requests per connection.
 const UNDER_WAY_MAX: usize = 128;
-/// The queue of requests keeps its memory while it is empty, up to this capacity.
+/// An empty request queue keeps its allocation up to this capacity.
 const UNDER_WAY_KEPT: usize = 32;
-/// After this many rounds a busy connection lets others have their turn.
+/// A busy connection yields to other tasks after this many rounds.
 const ROUNDS_MAX: usize = 4;
-/// A request that is incomplete for this long is handed over to hyper, which has rules for slow requests.
+/// A request that stays incomplete for this long is passed to hyper, which handles slow requests.
 const PART_TIMEOUT: Duration = Duration::from_secs(1);
 
 thread_local! {
     static READ: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
-/// Tells all connections that the listener is closing.
+/// Notifies all connections that the listener is closing.
 #[derive(Debug, Default)]
 pub struct Closing {
-    // Checked in each round; checking the token there would cost more.
+    // Checked in every round, because the flag is cheaper to check than the cancellation token.
     begun: AtomicBool,
     closing_notice: CancellationToken,
 }
@@ -72,44 +72,44 @@ impl Closing {
     }
 }
 
-/// How long a connection may be without a request, and how long its requests may take once the listener is closing.
+/// How long a connection can be idle, and how long requests have to complete once the listener is closing.
 #[derive(Clone, Copy, Debug)]
 pub struct IdleLimit {
     pub idle: Duration,
     pub closing: Duration,
 }
 
-/// How the fast path is done with a connection.
+/// The way in which a connection leaves the fast path.
 #[derive(Debug)]
 pub enum End {
     Closed,
-    /// hyper serves the rest of the connection. It gets the bytes that were read and not begun.
+    /// hyper serves the rest of the connection, starting with the buffered bytes of requests that have not started.
     Unusual(HandedOver),
 }
 
 pub struct Connection {
-    /// `Some` until the connection ends or is handed over.
+    /// `Some` until the connection is closed or passed to hyper.
     stream: Option<Stream>,
     is_secure: bool,
     visitor: Arc<Visitor>,
     http: Arc<HttpState>,
-    /// Bytes that were read and belong to requests that have not begun.
+    /// Buffered bytes of requests that have not started.
     kept: Vec<u8>,
-    /// Answers that are ready to be sent. The first `sent` bytes of them have been sent.
+    /// Encoded responses, of which the first `sent` bytes have been sent.
     unsent: Vec<u8>,
     sent: usize,
-    /// Nothing of what was sent waits in the TLS layer.
+    /// Whether the TLS layer has flushed all sent bytes.
     is_flushed: bool,
-    /// The client has closed its sending side. It may still wait for answers.
+    /// The client has closed its sending side, but may still be waiting for responses.
     is_at_end: bool,
-    /// Requests that have begun, in the order in which they arrived. They are answered in this order.
+    /// The started requests in arrival order, which is also the order of the responses.
     under_way: VecDeque<UnderWay>,
     /// Set by the last request once its command is queued for the log.
     is_queued: Arc<AtomicBool>,
     next_is_unusual: bool,
-    /// The client has asked for the connection to end after the last request that has begun.
+    /// The client has requested that the connection close after the most recently started request.
     has_last: bool,
-    /// The time of the last activity: a request arrived, was answered, or the client read an answer.
+    /// The last time that a request arrived, a request completed, or the client read a response.
     active: Instant,
     /// Since when `kept` has held an incomplete request.
     part_since: Option<Instant>,
@@ -170,7 +170,7 @@ impl Connection {
         Pin::new(self.stream.as_mut().expect("the stream stays until the connection ends"))
     }
 
-    /// Writes the answers that are ready, in order, to `unsent`. True if there were any.
+    /// Appends the responses that are ready to `unsent`, in order. Returns whether there were any.
     fn answer(&mut self, task: &mut Task<'_>) -> bool {
         let mut now = None;
         while self.may_answer()
@@ -188,19 +188,20 @@ impl Connection {
         now.is_some()
     }
 
-    /// A claim that waits for work is polled even if the client reads no answers: when it is woken, the job it is woken
-    /// for would otherwise be claimed by nobody.
+    /// A waiting claim is polled even if the client is not reading responses. Otherwise no worker would claim the job
+    /// for which the claim was woken.
     fn may_answer(&self) -> bool {
         self.unsent.len() - self.sent < UNSENT_BYTES_MAX || self.waits_for_work()
     }
 
-    /// Whether the last request is a claim that waits for work. Nothing begins behind it.
+    /// Returns whether the last request is a claim that is waiting for work. No later request starts until the claim
+    /// completes.
     fn waits_for_work(&self) -> bool {
         let last = self.under_way.back();
         last.is_some_and(|last| last.fast_route == FastRoute::Claim && !last.begun.lets_next_begin(self.is_queued()))
     }
 
-    /// Writes to the socket. True if any bytes were written.
+    /// Writes to the socket. Returns whether any bytes were written.
     fn send(&mut self, task: &mut Task<'_>) -> io::Result<bool> {
         let unsent = std::mem::take(&mut self.unsent);
         let mut sent = self.sent;
@@ -217,12 +218,12 @@ impl Connection {
             self.active = Instant::now();
         }
         self.is_flushed = self.stream().poll_flush(task)?.is_ready();
-        // Once all is sent, the buffer is freed.
+        // Free the buffer once everything is sent.
         (self.unsent, self.sent) = if sent < unsent.len() { (unsent, sent) } else { (Vec::new(), 0) };
         Ok(any)
     }
 
-    /// Reads once and begins the requests that are complete. True if anything arrived; an error if the connection is
+    /// Reads once and starts the complete requests. Returns whether anything arrived, or an error if the connection is
     /// broken.
     fn read(&mut self, task: &mut Task<'_>) -> io::Result<bool> {
         if self.kept.len() >= KEPT_BYTES_MAX || self.is_at_end {
@@ -236,7 +237,7 @@ impl Connection {
             Poll::Ready(Err(error)) => Err(error),
             Poll::Ready(Ok(())) if read.filled().is_empty() => {
                 self.is_at_end = true;
-                // The client may be gone, and nobody would run a job that is granted to it now.
+                // The client may have disconnected, in which case a job granted now would not run.
                 if self.waits_for_work() {
                     self.under_way.pop_back();
                 }
@@ -271,7 +272,7 @@ impl Connection {
         }
     }
 
-    /// Begins the complete requests in `bytes` and returns how many bytes they have.
+    /// Starts the complete requests in `bytes` and returns the number of bytes consumed.
     fn begin_those_in(&mut self, bytes: &[u8], task: &mut Task<'_>) -> usize {
         let http = Arc::clone(&self.http);
         let mut begun = 0;
@@ -280,10 +281,10 @@ impl Connection {
                 Parsed::Incomplete => break,
                 Parsed::Unusual => self.next_is_unusual = true,
                 Parsed::Plain(plain) if self.must_forward(&plain) => self.next_is_unusual = true,
-                // TLS has an end of its own, which hyper sends.
+                // TLS requires a closing message, which hyper sends.
                 Parsed::Plain(plain) if plain.is_last && self.is_secure => self.next_is_unusual = true,
-                // A claim that arrives with the end of the stream is not begun, just as a waiting claim is dropped
-                // there.
+                // Do not start a claim after the end of the stream, for the same reason that a waiting claim is
+                // dropped.
                 Parsed::Plain(plain) if plain.fast_route == FastRoute::Claim && self.is_at_end => break,
                 Parsed::Plain(plain)
                     if self.last_begun().is_some_and(|last| !last.goes_with(plain.fast_route.is_read())) =>
@@ -313,12 +314,13 @@ impl Connection {
         in_turn && has_room && !self.next_is_unusual && !self.is_ending()
     }
 
-    /// Whether no further request begins here.
+    /// Returns whether the connection has stopped starting new requests.
     fn is_ending(&self) -> bool {
         self.has_last || self.closing_since.is_some()
     }
 
-    /// Whether the leader has to be asked. A claim may wait for work until another node leads, so hyper has it at once.
+    /// Returns whether the request may have to be forwarded to the leader. The leader can change while a claim waits
+    /// for work, so a claim that allows forwarding always goes to hyper.
     fn must_forward(&self, plain: &Plain<'_>) -> bool {
         match plain.fast_route {
             FastRoute::Show(_) => false,
@@ -327,7 +329,7 @@ impl Connection {
         }
     }
 
-    /// The call, and whether it can begin at once.
+    /// Returns the call, and whether the call can start immediately.
     fn call(&self, plain: &Plain<'_>) -> Result<(Call, bool), Failure> {
         let mut context = Context::of(&plain.method, plain.path, &plain.known)?;
         let caller = Caller::unwatched(self.is_secure, Arc::clone(&self.visitor));
@@ -335,7 +337,7 @@ impl Connection {
         let admitted = self.http.admit_at_once(&mut context, &caller, plain.fast_route.need()).transpose()?;
         let mut call = Call::of_fast_path(Arc::clone(&self.http), context, plain.body, Arc::clone(&self.is_queued));
         call.caller = caller;
-        // Another node may lead by the time the command is proposed.
+        // Another node may be the leader by the time the command is proposed.
         if plain.known.wants_forwarding() && !plain.fast_route.is_read() {
             call.headers = plain.known.to_forward();
         }
@@ -363,7 +365,7 @@ impl Connection {
         self.under_way.push_back(UnderWay { route, fast_route, began: self.active, begun, answer });
     }
 
-    /// Makes all progress that is possible now, for a limited number of rounds. An error if the connection is broken.
+    /// Makes as much progress as possible within a limited number of rounds. Fails if the connection is broken.
     fn move_on(&mut self, task: &mut Task<'_>) -> io::Result<()> {
         for _ in 0..ROUNDS_MAX {
             let answered = self.answer(task);
@@ -380,8 +382,8 @@ impl Connection {
         Ok(())
     }
 
-    /// Called when nothing more can be done for now. Sets the timer, and returns the end of the connection if it has
-    /// come.
+    /// Called when no more progress is possible. Sets the timer, and returns `Some` if the fast path is done with the
+    /// connection.
     fn pause(&mut self, task: &mut Task<'_>) -> Option<End> {
         let is_at_rest = self.under_way.is_empty() && self.unsent.is_empty() && self.is_flushed;
         self.visitor.rests(is_at_rest);
@@ -415,8 +417,8 @@ impl Connection {
         None
     }
 
-    /// `None` while requests are under way: they have their own deadlines. A client that does not read its answers is
-    /// idle too.
+    /// Returns `None` while requests are in flight, because requests have separate deadlines. A client that does not
+    /// read the responses is treated as idle.
     fn deadline(&self) -> Option<Instant> {
         let closing = self.closing_since.map(|since| since + self.time_limit.closing);
         let part = self.part_since.map(|since| since + PART_TIMEOUT);
@@ -435,11 +437,12 @@ impl Connection {
         Some(End::Unusual(HandedOver::new(self.stream.take()?, std::mem::take(&mut self.kept))))
     }
 
-    /// Registers this task with the timer and the closing notice. They remember it, so once is enough.
+    /// Registers this task's waker with the timer and the closing notice. Both retain the waker, so registering once is
+    /// enough.
     fn listen(&mut self, task: &mut Task<'_>) {
         if self.woken.as_ref().is_none_or(|woken| !woken.will_wake(task.waker())) {
             self.woken = Some(task.waker().clone());
-            // Their results don't matter here: each round checks both.
+            // The results are ignored here, because each round checks both conditions.
             let _ = self.closing_notice.as_mut().poll(task);
             let _ = self.timer.as_mut().poll(task);
         }

@@ -1,4 +1,4 @@
-//! A connection that hyper reads. Bytes that the fast path has read already come first.
+//! A connection served by hyper. Bytes that the fast path has already read are replayed first.
 
 use std::{
     io::{self, IoSlice},
@@ -19,7 +19,7 @@ use crate::{
     tls::{Secure, Stream},
 };
 
-/// Reads the bytes in `prefix` first, frees them, and goes on with the connection.
+/// A stream that yields the bytes in `prefix`, frees them, and then reads from the connection.
 #[derive(Debug)]
 pub struct HandedOver {
     prefix: Vec<u8>,
@@ -110,7 +110,7 @@ impl AsyncWrite for HandedOver {
     }
 }
 
-/// Repeats an operation that reports `WouldBlock`: a socket that was ready may no longer be.
+/// Retries an operation that returns `WouldBlock`, because socket readiness can be stale.
 fn once_ready<T>(
     mut is_ready: impl FnMut() -> Poll<io::Result<()>>,
     mut act: impl FnMut() -> io::Result<T>,

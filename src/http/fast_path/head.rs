@@ -14,36 +14,36 @@ use crate::{
     queue::ids::JobId,
 };
 
-/// hyper reads requests with more headers.
+/// Requests with more headers go to hyper.
 const HEADERS_MAX: usize = 32;
-/// hyper reads requests with longer heads.
+/// Requests with longer heads go to hyper.
 const HEAD_BYTES_MAX: usize = 16 << 10;
 const WRITES: &[u8] = b"POST /v1/";
 const READS: &[u8] = b"GET /v1/jobs/";
-/// No job id has more digits.
+/// The maximum number of digits in a job ID.
 const ID_DIGITS_MAX: usize = 16;
 
-/// What the first bytes of a connection are.
+/// The result of parsing the buffered bytes of a connection.
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "it lives for as long as it takes to look at it")]
 pub enum Parsed<'b> {
-    /// Incomplete. It may become a plain request.
+    /// The request is incomplete, and may still turn out to be plain.
     Incomplete,
     Plain(Plain<'b>),
-    /// The fast path doesn't handle it; hyper does.
+    /// The request must be passed to hyper.
     Unusual,
 }
 
-/// A request that the fast path can answer: no header asks for special treatment.
+/// A request that the fast path can handle, because no header requires special treatment.
 #[derive(Debug)]
 pub struct Plain<'b> {
     pub method: Method,
     pub path: &'b str,
-    /// The path as the metrics name it.
+    /// The route label for metrics.
     pub route: &'static str,
     pub fast_route: FastRoute,
     pub known: RequestHeaders<'b>,
-    /// The client asks for no more on this connection.
+    /// The client sent `Connection: close`.
     pub is_last: bool,
     pub body: &'b [u8],
     /// The number of bytes of head and body.
@@ -56,8 +56,8 @@ pub fn may_be_plain(bytes: &[u8]) -> bool {
         let common = bytes.len().min(with.len());
         bytes[..common] == with[..common]
     };
-    // Waits for a job (`/v1/jobs/ID/wait`) go to hyper from the start. Handing each over from here would cost memory
-    // for as long as it waits.
+    // Job waits (`/v1/jobs/ID/wait`) go directly to hyper. Passing them on from the fast path would cost extra memory
+    // for the duration of the wait.
     let behind_id = bytes.get(READS.len()..).and_then(|path| path.iter().find(|byte| !byte.is_ascii_digit()));
     begins(WRITES) || (begins(READS) && behind_id.is_none_or(|byte| *byte == b' '))
 }
@@ -79,7 +79,8 @@ pub fn parse<'b>(bytes: &'b [u8], names: &[String]) -> Parsed<'b> {
     let Some((method, route, fast_route)) = find_route(method, path) else { return Parsed::Unusual };
     let Some(fields) = Fields::read(request.headers) else { return Parsed::Unusual };
     let Some(body_length) = fields.body_length(fast_route) else { return Parsed::Unusual };
-    // Programs that ask once may close their sending side at once. hyper answers their claims all the same.
+    // A one-shot client may close its sending side immediately. Unlike the fast path, hyper still responds to the
+    // claim.
     if fields.is_last && fast_route == FastRoute::Claim {
         return Parsed::Unusual;
     }
@@ -118,7 +119,7 @@ fn find_route(method: &str, path: &str) -> Option<(Method, &'static str, FastRou
     }
 }
 
-/// What the headers of a plain request say.
+/// The parsed headers of a plain request.
 struct Fields<'b> {
     host: &'b str,
     length: Option<&'b str>,
@@ -131,7 +132,7 @@ struct Fields<'b> {
 const NAME_BYTES_MAX: usize = 20;
 
 impl<'b> Fields<'b> {
-    /// `None` if any header is unusual, whether it is valid or not.
+    /// Returns `None` if any header is unusual, whether or not the header is valid.
     fn read(headers: &[httparse::Header<'b>]) -> Option<Self> {
         let (mut host, mut length, mut media, mut known) = (None, None, None, RequestHeaders::default());
         let mut is_last = false;
@@ -172,7 +173,7 @@ impl<'b> Fields<'b> {
         Some(Self { host: host?, length, media, known, is_last })
     }
 
-    /// The length of the body. `None` if a body is missing or out of place, or too long to be decoded at once.
+    /// Returns the body length, or `None` if the body is missing, unexpected or too large to decode inline.
     fn body_length(&self, fast_route: FastRoute) -> Option<usize> {
         if fast_route.is_read() {
             return self.length.is_none().then_some(0);

@@ -5,14 +5,14 @@
 //!              └── hyper, for the rest of the connection, with the bytes that it has not seen
 //! ```
 //!
-//! A connection that begins like one of these calls begins here ([`connection`]). The fast path takes only requests
-//! that hyper, the middleware and the router would pass on unchanged. It leaves all others to them, so requests are
-//! refused in one place only. Reading such a request with hyper takes as many instructions as everything that the
-//! leader does to apply the job in it.
+//! A connection whose first bytes match one of these calls starts here ([`connection`]). The fast path accepts only
+//! requests that hyper, the middleware and the router would pass on unchanged. All other requests are left to those
+//! layers, so that requests are rejected in only one place. Parsing one of these requests with hyper takes as many
+//! instructions as all of the leader's work to apply the submitted job.
 //!
-//! Pipelined requests (RFC 9112, 9.3.2) begin one after the other, each once the one before is queued for the log. So
-//! they have the same effects as one by one, and share a log entry. A read waits for the writes that were sent before
-//! it, and later writes wait for the read.
+//! Pipelined requests (RFC 9112, 9.3.2) start in order, each once the previous request is queued for the log. They
+//! therefore have the same effects as sequential requests, but can share a log entry. A read waits for earlier writes,
+//! and later writes wait for the read.
 
 mod answer;
 mod connection;
@@ -42,11 +42,11 @@ pub enum FastRoute {
     Show(JobId),
 }
 
-/// The paths of those that are posted. The router takes its paths from here too.
+/// The paths of the POST routes. The router uses the same list.
 pub const FAST_ROUTES: [(&str, FastRoute); 3] =
     [("/v1/jobs", FastRoute::Submit), ("/v1/claim", FastRoute::Claim), ("/v1/leases", FastRoute::Leases)];
 
-/// The route that shows one job: its pattern in the router, and the beginning of its paths.
+/// The route that returns one job, as the router's pattern and the path prefix.
 pub const SHOW_ROUTE: (&str, &str) = ("/v1/jobs/{id}", "/v1/jobs/");
 
 impl FastRoute {

@@ -1,27 +1,27 @@
-//! When the requests of one connection begin. They are answered in the order in which they arrived.
+//! Decides when the pipelined requests of a connection can start. Responses are sent in arrival order.
 
-/// A request under way, as the one behind it sees it.
+/// The state of an in-flight request that determines whether the next request can start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Begun {
     pub is_read: bool,
-    /// It had its answer as soon as it began. The answer may still have to be written.
+    /// The request completed on the first poll. The response may not have been written yet.
     pub is_answered: bool,
 }
 
 impl Begun {
-    /// Whether the next request may begin before this one's answer is written. `is_queued` tells that this one's command
-    /// is queued for the log.
+    /// Returns whether the next request can start before this request's response is written. `is_queued` indicates that
+    /// this request's command is queued for the log.
     pub fn lets_next_begin(self, is_queued: bool) -> bool {
         match self {
-            // The answer holds a job, which may be large.
+            // The response contains a job, which may be large.
             Self { is_read: true, is_answered: true } => false,
-            // It waits for its index, and reads the job only when it is its turn to be answered.
+            // A pending read is waiting for an index, and loads the job only when its response is next in line.
             Self { is_read: true, is_answered: false } | Self { is_read: false, is_answered: true } => true,
             Self { is_read: false, is_answered: false } => is_queued,
         }
     }
 
-    /// A read must see the writes before it and none behind it. So reads and writes are never under way together.
+    /// A read must observe all earlier writes and no later writes, so reads and writes are never in flight together.
     pub fn goes_with(self, next_is_read: bool) -> bool {
         self.is_read == next_is_read
     }

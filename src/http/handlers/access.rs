@@ -31,10 +31,10 @@ use crate::{
 
 const ADMINISTRATORS_ONLY: &str = "only an administrator can create and revoke tokens: use an administrator's token, or on \
                                    a node, as its user: raftq --server unix:DATA_DIR/admin.sock token create NAME --role admin";
-/// How long a browser keeps the cookie. The token may end before.
+/// How long a browser keeps the cookie. The token can expire earlier.
 const SESSION_S: u64 = 30 * 86_400;
 
-/// Whether tokens are required, whose token this request shows, and for administrators who is refused.
+/// Returns the authentication mode, the identity of the request's token and, for administrators, the denial report.
 pub async fn mode(call: Call) -> Result<Reply, Failure> {
     let view = call.view().await?;
     let mode = look(&view, |state| state.access().mode);
@@ -63,13 +63,13 @@ pub async fn set_mode(call: Call) -> Result<Reply, Failure> {
     }
     let mode = if mode == AuthMode::Require { AuthMode::requiring(level, request.same_user) } else { mode };
     let committed = call.propose(Command::AuthMode(mode)).await?;
-    // Whoever has the answer may count on it: the next request here is judged by the new mode.
+    // Refresh before responding, so that the client's next request to this node is authorized under the new mode.
     call.http.node.look(|reading| call.http.door.refresh(reading.state()));
     call.http.door.clear_report();
     Ok(Reply::json(&json!({ "mode": mode.name() })).at(committed.index))
 }
 
-/// Nobody may lock himself out, and nobody should believe in walls that aren't there.
+/// Prevents the client from being locked out, and from relying on isolation that does not exist.
 async fn check_requiring(call: &Call, same_user: bool) -> Result<(), Failure> {
     if !call.who.is_administrator() {
         let message = "without an administrator's token you would be locked out: raftq token create NAME --role admin";
@@ -104,7 +104,7 @@ pub async fn create(call: Call) -> Result<Reply, Failure> {
         let tokens = &reading.state().access().tokens;
         (tokens.len(), tokens.contains_key(&id))
     });
-    // The answer to the last one may have been lost.
+    // A retry must succeed even if the first attempt, whose response was lost, reached the limit.
     if tokens >= TOKENS_MAX && !is_made {
         let message = format!(
             "there are {tokens} tokens, the most that are allowed: remove some with `raftq token revoke ID` and \
@@ -116,7 +116,8 @@ pub async fn create(call: Call) -> Result<Reply, Failure> {
     Ok(Reply::json(&json!({ "id": id })).at(committed.index))
 }
 
-/// Changes what a token may do. Its waiting requests and streams end, and are judged anew when they are repeated.
+/// Changes a token's permissions. The token's waiting requests and streams are terminated, and are authorized again on
+/// retry.
 pub async fn edit(NamePath(id): NamePath, call: Call) -> Result<Reply, Failure> {
     let request: EditTokenRequest = call.decode().await?;
     check_token_edits(call.http.node.feature_level())?;
@@ -148,20 +149,21 @@ pub async fn forget(NamePath(id): NamePath, call: Call) -> Result<Reply, Failure
     Ok(Reply::json(&json!({ "id": id, "forgotten": true })).at(committed.index))
 }
 
-/// Also while nobody needs a token: whoever made himself an administrator then would stay one.
+/// Requires an administrator even while tokens are optional. Otherwise any client could create an administrator token
+/// that stays valid once tokens are required.
 async fn change(call: &Call, change: TokenChange) -> Result<Committed, Failure> {
     if !call.who.is_administrator() {
         return Err(Failure::new("forbidden", ADMINISTRATORS_ONLY));
     }
     let status = call.http.node.status();
-    // Otherwise the proposal says that there is none.
+    // Without a cluster, let the proposal report the error.
     if status.cluster.is_some() {
         check_tokens(status.feature_level)?;
     }
     call.propose(Command::Token(change)).await
 }
 
-/// Checks a token and gives it to the browser as a cookie, which no script can read.
+/// Validates a token and stores it in a browser cookie that scripts cannot read.
 pub async fn log_in(mut call: Call) -> Result<Response, Failure> {
     let LoginRequest { token } = call.decode().await?;
     call.context.log_in(&token);

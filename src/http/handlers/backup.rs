@@ -1,5 +1,5 @@
-//! GET /v1/cluster/backup, POST /v1/cluster/restore: the two calls whose bodies are files. And
-//! POST /v1/cluster/backup/confirm: only the client knows whether a backup has arrived whole.
+//! GET /v1/cluster/backup and POST /v1/cluster/restore, the two calls whose bodies are files. POST
+//! /v1/cluster/backup/confirm exists because only the client knows whether a backup arrived intact.
 
 use std::{sync::Arc, time::Duration};
 
@@ -34,11 +34,12 @@ use crate::{
 /// The deadline of the linearizable read that a backup begins with.
 const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Sends a snapshot of this node that is as fresh as a read. The request's deadline applies to that read only; sending
-/// the file may take longer.
+/// Streams a snapshot of this node at the requested read consistency. The request's deadline applies only to the read,
+/// so sending the file can take longer.
 pub async fn backup(call: Call) -> Result<Response, Failure> {
     let context = &call.context;
-    // A client that allows an hour means the time to read the state. Without a leader it should hear of that soon.
+    // A client sets a long timeout to allow for reading the state, but should still learn quickly that there is no
+    // leader.
     let deadline = context.deadline.min(Instant::now() + READ_TIMEOUT);
     let Backup { index, bytes, chunks } =
         call.http.node.backup(context.consistency, deadline).await.map_err(|error| failure(&call, error))?;
@@ -50,7 +51,7 @@ pub async fn backup(call: Call) -> Result<Response, Failure> {
     Ok(response)
 }
 
-/// Notes on the asked node that the client holds a whole backup.
+/// Records on this node that the client has a complete backup.
 pub async fn confirm(call: Call) -> Result<Reply, Failure> {
     let Nothing {} = call.decode_or_empty().await?;
     Ok(Reply::json(&json!({ "confirmed_at": call.http.node.confirm_backup().await })))
@@ -75,8 +76,9 @@ pub struct RestoreParams {
     tokens: Option<bool>,
 }
 
-/// Answers only once the whole body has arrived: a client that is still sending would miss the answer. It admits the
-/// request by itself, because [`Call::read`] would hold the whole backup in memory.
+/// Restores a backup. The response is sent only after the entire body has arrived, because a client that is still
+/// sending would miss the response. The handler admits the request directly, because [`Call::read`] would buffer the
+/// entire backup in memory.
 pub async fn restore(
     Params(params): Params<RestoreParams>,
     State(http): State<Arc<HttpState>>,

@@ -1,4 +1,4 @@
-//! POST /v1/jobs/bulk: one verb for many jobs, a chunk for each call.
+//! POST /v1/jobs/bulk: applies one action to many jobs, one chunk per call.
 
 use std::iter::successors;
 
@@ -28,18 +28,18 @@ use crate::{
     raft::{Consistency, View},
 };
 
-/// Jobs in one chunk. A chunk is one log entry, and longer ones would hold up the entries behind it.
+/// The number of jobs per chunk. A chunk is one log entry, and a larger entry would delay subsequent entries.
 const CHUNK_MAX: usize = 1_000;
-/// How many refusals an answer lists. All of them are counted.
+/// The maximum number of rejections that a response lists. All rejections are counted.
 const REFUSALS_MAX: usize = 100;
 
-/// The log leaves a job alone that changed after it was selected and before the entry was applied. The call then
-/// selects it again and proposes it in another round. After the last round, such a job counts as refused.
+/// The state machine skips a job that changed between selection and apply. The call then selects and proposes the job
+/// again in another round. After the last round, the job is reported as rejected.
 const ROUNDS_MAX: u64 = 8;
 
 pub async fn bulk(call: Call) -> Result<Reply, Failure> {
     let request = call.decode_with(|body| Ok(decode_bulk(body)?)).await?;
-    // An invalid verb is refused even if no job is selected.
+    // An invalid action is rejected even if no job is selected.
     let verb = request.act.command(Vec::new())?;
     call.leader_only().await?;
     let cursor = Cursor::parse(&request, &verb)?;
@@ -47,11 +47,11 @@ pub async fn bulk(call: Call) -> Result<Reply, Failure> {
     selection.selection.sight = call.sight();
     selection.selection.veil = call.veil();
     let Chunk { mut index, mut chosen, passed, next } = selection.chunk(&call, &request, cursor).await?;
-    // Refusals and results are listed in ascending order, whichever way the chunks go.
+    // Rejections and results are listed in ascending order, regardless of the direction of the chunks.
     chosen.sort_unstable_by_key(|(id, _)| *id);
     let cursor = Cursor { is_aside: selection.kicks == Some(Kicked::Aside), ..cursor };
     let next = next.map(|last| cursor.advanced_to(last));
-    // Older versions would take the bit for a part of the id, and a named id may have any bit.
+    // Older versions would treat the flag bit as part of the ID, and an explicit ID can have any bit set.
     let keeps_bit = call.http.node.feature_level() >= FeatureLevel(9) && selection.named.is_none();
     let mut key = call.context.key(&call.body);
     let mut answer = BulkAnswer { next: next.map(|next| next.to_string()), ..BulkAnswer::default() };
@@ -63,13 +63,13 @@ pub async fn bulk(call: Call) -> Result<Reply, Failure> {
     let read = |next: JobId| if keeps_bit { cursor.restored(next) } else { cursor.advanced_to(next) };
     let mut results = Vec::new();
     for round in 1..=ROUNDS_MAX {
-        // A call with an idempotency key proposes even an empty chunk: the log stores the chunk under the key, so a
-        // repeat gets the first answer, whichever jobs match by now.
+        // A call with an idempotency key proposes even an empty chunk. The result is stored under the key, so a retry
+        // gets the original response regardless of which jobs match by then.
         if chosen.is_empty() && key.is_none() {
             break;
         }
-        // After the first round some jobs are changed. So a later failure leaves the call's outcome unknown, whichever
-        // node leads.
+        // The first round has already changed some jobs, so any later failure makes the call's outcome unknown,
+        // regardless of which node is the leader.
         let failed = |failure| if round == 1 { failure } else { Failure::outcome_unknown() };
         let (ids, versions): (Vec<_>, Vec<_>) = chosen.into_iter().unzip();
         let versions = if selection.is_by_name() { Vec::new() } else { versions };
@@ -99,8 +99,8 @@ pub async fn bulk(call: Call) -> Result<Reply, Failure> {
     Ok(Reply::json(&answer).at(index))
 }
 
-/// The statuses that a verb applies to if the call selects none. Otherwise the answer would list a refusal for every
-/// job that ended long ago.
+/// Returns the statuses that an action applies to if the call does not specify any. Without this default, the response
+/// would list a rejection for every job that finished long ago.
 fn default_statuses(verb: &Command) -> Vec<Status> {
     let ended = match verb {
         Command::Delete { .. } => return Vec::new(),
@@ -115,23 +115,23 @@ struct Selected {
     named: Option<Vec<JobId>>,
     selection: Selection,
     kicks: Option<Kicked>,
-    /// A bury that names no jobs is about those that wait. What has failed stays among the failed.
+    /// A bury without explicit IDs applies to waiting jobs. Failed jobs stay failed.
     passes_failed: bool,
 }
 
-/// What a kick that names no jobs is about.
+/// The jobs that a kick without explicit IDs applies to.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Kicked {
-    /// The selection names statuses.
+    /// The selection specifies statuses.
     Chosen,
-    /// What waits for its first run, because of a delay, goes on waiting.
+    /// The default. Delayed jobs that have never run keep waiting.
     Failed,
-    /// All that there is to kick in the whole selection was put aside.
+    /// Every job that could be kicked in the entire selection is on hold.
     Aside,
 }
 
 impl Kicked {
-    /// What somebody has put aside runs only if it is named, or if nothing else is selected.
+    /// Returns whether the kick applies to `job`. A job on hold is kicked only by ID, or if nothing else is selected.
     fn means(self, job: &Job) -> bool {
         let is_planned = job.status() == Status::Delayed && !job.had_leases();
         match self {
@@ -141,7 +141,7 @@ impl Kicked {
         }
     }
 
-    /// What a kick is about whose first chunk is `page`.
+    /// Determines the scope of a kick whose first chunk is `page`.
     fn or_aside(self, selection: &Selection, view: &View, page: &Page<JobId>) -> Self {
         let has_any = |page: &Page<JobId>| page.jobs.iter().any(|parts| self.means(&parts.job));
         let after = |page: &Page<JobId>| Some(selection.page(view, Start::After(page.next?), CHUNK_MAX, &[]));
@@ -153,7 +153,7 @@ impl Kicked {
 struct Chunk {
     index: u64,
     chosen: Vec<(JobId, Index)>,
-    /// How many more match, and stay as they are.
+    /// The number of additional jobs that match but are left unchanged.
     passed: u64,
     next: Option<JobId>,
 }
@@ -186,7 +186,7 @@ impl Selected {
         Ok(Self { named, selection, kicks: matches!(verb, Command::Kick { .. }).then_some(kicked), passes_failed })
     }
 
-    /// Whether the call names its jobs and sets no other condition. Then the verb applies whatever their version is.
+    /// Returns whether the call selects jobs only by ID. The action then applies regardless of the jobs' versions.
     fn is_by_name(&self) -> bool {
         self.named.is_some() && self.selection.is_any()
     }
@@ -234,7 +234,7 @@ impl Selected {
         Ok(chunk)
     }
 
-    /// The first `limit` selected jobs from the cursor on.
+    /// Returns the first `limit` selected jobs after the cursor.
     async fn page(
         &mut self,
         call: &Call,
@@ -273,11 +273,11 @@ impl Selected {
         Ok(Chunk { next, ..self.among(call, ids).await? })
     }
 
-    /// Those of these jobs that the selection matches now. A named job that doesn't exist is kept, so that the log
-    /// refuses it by name.
+    /// Returns the subset of `ids` that the selection currently matches. An explicitly requested job that does not
+    /// exist is included, so that the state machine reports an error for that ID.
     async fn among(&self, call: &Call, ids: Vec<JobId>) -> Result<Chunk, Failure> {
         let (view, selection, is_named) = (call.view().await?, self.selection.clone(), self.named.is_some());
-        // A job may have failed, or been put aside, since it was chosen.
+        // A job may have failed or been put on hold since it was selected.
         let (kicks, passes_failed) = (self.kicks.filter(|_| !is_named), self.passes_failed);
         off_the_runtime(move || {
             let mut seen = read::jobs(&view, &ids, &[]);
@@ -297,7 +297,7 @@ impl Selected {
 /// The selection's fields that take several values.
 const LISTS: [&str; 2] = ["ids", "status"];
 
-/// Reads `select`. It has the same names as a listing's query string, with JSON values.
+/// Parses `select`, which has the same field names as a list request's query string, but JSON values.
 fn selection(fields: &Map<String, Value>) -> Result<SelectionParams, Failure> {
     let params = fields.iter().map(|(name, value)| Ok((name.clone(), param(name, value)?)));
     let params = params.collect::<Result<Map<String, Value>, Failure>>()?;
@@ -310,7 +310,7 @@ fn selection(fields: &Map<String, Value>) -> Result<SelectionParams, Failure> {
 
 fn param(name: &str, value: &Value) -> Result<Value, Failure> {
     Ok(match value {
-        // A `null`, from a client that lacks the value, must not select every job.
+        // A client may send `null` for a missing value, and that must not select every job.
         Value::Null => {
             return Err(Failure::invalid(
                 &format!("select.{name}"),
@@ -330,7 +330,7 @@ fn plain(value: &Value) -> String {
     }
 }
 
-/// Counts the results. Returns the jobs that had changed if they may be tried again; those are not counted yet.
+/// Counts the results. If another round is allowed, returns the concurrently modified jobs without counting them.
 fn count(
     answer: &mut BulkAnswer,
     ids: &[JobId],

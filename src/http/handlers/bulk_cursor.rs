@@ -26,8 +26,8 @@ pub struct Cursor {
     pub after: JobId,
     /// Set if the chunks go from the newest job to the oldest.
     pub before: Option<JobId>,
-    /// The call kicks jobs that were set aside. Later chunks and retries cannot derive this, because the jobs that
-    /// decided it have been kicked by then.
+    /// The call kicks jobs that are on hold. Later chunks and retries cannot derive this, because the jobs that decided
+    /// it have been kicked by then.
     pub is_aside: bool,
 }
 
@@ -57,7 +57,7 @@ impl Cursor {
         self.before.map_or(Start::After(self.after), Start::Before)
     }
 
-    /// The cursor after a chunk that ended with job `last`.
+    /// Returns the cursor that follows a chunk whose last job is `last`.
     pub fn advanced_to(self, last: JobId) -> Self {
         match self.before {
             Some(_) => Self { before: Some(last), ..self },
@@ -65,7 +65,7 @@ impl Cursor {
         }
     }
 
-    /// The job with which the previous chunk ended.
+    /// Returns the last job of the previous chunk.
     pub fn last_id(self) -> JobId {
         self.before.unwrap_or(self.after)
     }

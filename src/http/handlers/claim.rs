@@ -1,4 +1,4 @@
-//! POST /v1/claim: grants jobs to a worker, at once or when some become ready.
+//! POST /v1/claim: grants jobs to a worker, either immediately or when jobs become ready.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -24,12 +24,12 @@ use crate::{
     waiters::{QueuedClaim, Wake},
 };
 
-/// More jobs are described on a blocking thread. Each may have megabytes, and heartbeats must not wait for them.
+/// Larger grants are serialized on a blocking thread. Each job can be megabytes in size, and must not delay heartbeats.
 const DESCRIBED_AT_ONCE_MAX: usize = 16;
 
 pub(super) type Grants = Vec<Result<Claimed, Refusal>>;
 
-/// Proposes the claim at once. If it finds nothing and may wait, proposes it again each time jobs become ready.
+/// Proposes the claim immediately. A waiting claim that finds no jobs is proposed again whenever jobs become ready.
 pub async fn claim(mut call: Call) -> Result<Reply, Failure> {
     params::refuse_any(&call.context.path)?;
     let request: ClaimRequest = call.decode().await?;
@@ -82,13 +82,13 @@ async fn wait_for_work(
     }
 }
 
-/// Whether there may be jobs for other workers, though this one found none.
+/// Returns whether there may be jobs for other workers, although this worker found none.
 fn is_passed_over(call: &Call, claim: &Claim) -> bool {
     let Wanted::Queues(queues) = &claim.wanted else { return false };
     call.http.node.look(|reading| queues.iter().any(|queue| reading.state().passes_over(&claim.worker, queue)))
 }
 
-/// The queue of each job that was granted. One that has ended by now is left out.
+/// Returns the queue of each granted job, omitting jobs that have already finished.
 fn queues_of(call: &Call, grants: &Grants) -> Vec<Arc<str>> {
     let jobs = grants.iter().flatten().map(|claimed| claimed.job);
     call.http
@@ -96,7 +96,7 @@ fn queues_of(call: &Call, grants: &Grants) -> Vec<Arc<str>> {
         .look(|reading| jobs.filter_map(|job| reading.state().job(job).map(|job| job.shape.queue.clone())).collect())
 }
 
-/// Waits until jobs may be ready. False if the time is up or the client stops sending.
+/// Waits until jobs may be ready. Returns false if the wait times out or the client stops sending.
 async fn wait_until_ready(call: &Call, waiting: &QueuedClaim<'_>, until: Instant) -> Result<bool, Failure> {
     match call.wait(until, waiting.woken()).await {
         None => Ok(false),
@@ -109,8 +109,8 @@ async fn wait_until_ready(call: &Call, waiting: &QueuedClaim<'_>, until: Instant
     }
 }
 
-/// Proposes under the same key each time: an empty answer is not stored, and the first answer with jobs is. Each
-/// attempt has a request's usual deadline, so a claim that waits for work notices soon that the cluster has no
+/// Proposes one attempt. All attempts use the same idempotency key, because empty results are not stored and the first
+/// result with jobs is. Each attempt has the normal request timeout, so a waiting claim quickly detects a lost
 /// majority.
 async fn propose(call: &Call, claim: &Claim) -> Result<(u64, Grants), Failure> {
     let deadline = Instant::now() + call.context.timeout;
@@ -130,7 +130,7 @@ async fn reply(call: &Call, claim: &Claim, index: u64, grants: Grants) -> Result
     reply_with(call, index, claim.wanted.ids().to_vec(), grants, |jobs| ClaimAnswer { jobs }).await
 }
 
-/// Replies with what `answer` makes of the jobs that were granted at `index`, as the worker learns of them.
+/// Describes the jobs granted at `index` for the worker, and builds the response with `answer`.
 pub(super) async fn reply_with<A: Serialize>(
     call: &Call,
     index: u64,

@@ -15,7 +15,8 @@ use crate::{
 
 const SETTINGS_POLL: Duration = Duration::from_millis(10);
 
-/// What this node knows, without a linearizable read: a cluster in trouble must still be able to show its status.
+/// Returns this node's local view. A linearizable read would fail in an unhealthy cluster, which must still be able to
+/// report status.
 pub async fn status(call: Call) -> Result<Reply, Failure> {
     let view = call.http.view(Consistency::Local, 0, call.context.deadline).await?;
     let sight = call.sight();
@@ -27,8 +28,9 @@ pub async fn status(call: Call) -> Result<Reply, Failure> {
     Ok(Reply::json(&shown).at(status.applied))
 }
 
-/// Forms the cluster. Answers once the initial settings are applied, so that a client may change the pool right after.
-/// Without a leader the settings don't arrive; the cluster is formed all the same, and `/readyz` shows its progress.
+/// Initializes the cluster. Responds once the initial settings are applied, so that the client can change the pool
+/// immediately afterward. Without a leader the settings never arrive, but the cluster is still initialized and
+/// `/readyz` shows the progress.
 pub async fn init(call: Call) -> Result<Reply, Failure> {
     let InitCluster { insecure } = call.decode_or_empty().await?;
     let if_open = if insecure { IfOpen::Form } else { IfOpen::Refuse };
@@ -40,7 +42,7 @@ pub async fn init(call: Call) -> Result<Reply, Failure> {
     Ok(Reply::json(&json!({ "cluster": cluster.to_string() })))
 }
 
-/// Adds the pristine node at `peer`. If asked, promotes it or lets it replace another member.
+/// Adds the pristine node at `peer`, and optionally promotes the node or replaces another member with it.
 pub async fn add(call: Call) -> Result<Reply, Failure> {
     let request: AddMember = call.decode().await?;
     request.check()?;
@@ -55,7 +57,7 @@ pub async fn add(call: Call) -> Result<Reply, Failure> {
     Ok(gone(json!({ "id": id }), left_behind))
 }
 
-/// A member has gone, perhaps with output that no other has.
+/// Builds the response to a member's removal, noting any output that only that member had.
 fn gone(mut answer: Value, left_behind: Option<String>) -> Reply {
     if let Some(why) = left_behind {
         answer["output_left"] = why.into();
@@ -69,8 +71,8 @@ pub async fn promote(NumberPath(id): NumberPath, call: Call) -> Result<Reply, Fa
     Ok(Reply::json(&json!({ "id": id, "role": "voter" })))
 }
 
-/// Removes a member. A leader that is removed hands over first; its running jobs get some time to end, as at any
-/// handover.
+/// Removes a member. If the member is the leader, it first transfers leadership, and running jobs get time to finish as
+/// in any transfer.
 pub async fn remove(NumberPath(id): NumberPath, call: Call) -> Result<Reply, Failure> {
     let Nothing {} = call.decode_or_empty().await?;
     let (node, pool) = (&call.http.node, &call.http.pool);
@@ -87,7 +89,7 @@ pub async fn remove(NumberPath(id): NumberPath, call: Call) -> Result<Reply, Fai
     Ok(gone(json!({ "id": id, "removed": true }), left_behind))
 }
 
-/// Hands over the leadership. Running jobs may end first, within what is left of the request's time.
+/// Transfers leadership. Running jobs can finish first, within the request's remaining time.
 pub async fn transfer(call: Call) -> Result<Reply, Failure> {
     let request: Transfer = call.decode_or_empty().await?;
     let (node, pool) = (&call.http.node, &call.http.pool);
@@ -106,7 +108,7 @@ fn jobs_patience(call: &Call, now: bool) -> Duration {
     if now { Duration::ZERO } else { Transfer::time_for_jobs(left) }
 }
 
-/// Takes a snapshot on the node that is asked: each node has its own.
+/// Takes a snapshot on the node that receives the request. Snapshots are local to each node.
 pub async fn snapshot(call: Call) -> Result<Reply, Failure> {
     let Nothing {} = call.decode_or_empty().await?;
     let index = done(&call, call.http.node.snapshot_now(call.context.deadline).await).await?;

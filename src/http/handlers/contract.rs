@@ -20,12 +20,12 @@ mod tests {
     use super::*;
     use crate::http::fast_path::FAST_ROUTES;
 
-    /// Path and methods of each `.route("...")` and of the routes that the middleware answers.
+    /// Returns the path and methods of each `.route("...")` and of the routes that the middleware handles.
     fn routes() -> BTreeMap<String, Vec<String>> {
         let source = include_str!("../router.rs");
         let mut routes: BTreeMap<String, Vec<String>> = BTreeMap::new();
         for call in source.split(".route(").skip(1) {
-            // A route ends before the next call, or with its function.
+            // A route extends to the next call or to the end of the function.
             let call = call.split("\n}").next().unwrap_or(call);
             let Some((path, rest)) = call.trim_start().strip_prefix('"').and_then(|path| path.split_once('"')) else {
                 continue;

@@ -1,4 +1,4 @@
-//! GET /v1/demand: what queued jobs ask of workers that do not exist yet, for programs that start workers.
+//! GET /v1/demand: the resources that queued jobs need from additional workers, for programs that start workers.
 
 use std::{sync::Arc, time::Duration};
 
@@ -15,7 +15,7 @@ use crate::{
     raft::Consistency,
 };
 
-/// A call that waits for demand looks again at most this often, however much happens.
+/// The minimum interval between state reads while a call waits for demand.
 const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Deserialize)]
@@ -23,7 +23,7 @@ const LOOK_INTERVAL: Duration = Duration::from_millis(200);
 pub struct DemandParams {
     queues: Option<String>,
     kinds: Option<String>,
-    /// How the names of the workers begin that the caller has started.
+    /// The name prefix of the workers that the caller has started.
     workers: Option<String>,
     wait_ms: Option<u64>,
 }

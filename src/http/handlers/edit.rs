@@ -18,8 +18,8 @@ use crate::{
     raft::View,
 };
 
-/// Merges the body into the job's spec. If the job changes before the edit is applied, reads it and merges again, so
-/// that two edits at once don't undo each other. If the body has a `version`, a job that has changed since is refused
+/// Merges the body into the job's spec. If the job changes before the edit is applied, the handler reads and merges
+/// again, so that concurrent edits do not overwrite each other. If the body has a `version`, the edit is rejected
 /// instead.
 pub async fn edit(JobPath(id): JobPath, call: Call) -> Result<Reply, Failure> {
     let patch = Arc::new(call.decode_with(|body| Ok(Patch::read(body)?)).await?);
@@ -27,7 +27,7 @@ pub async fn edit(JobPath(id): JobPath, call: Call) -> Result<Reply, Failure> {
     let level = call.http.node.feature_level();
     loop {
         let (view, patch_copy) = (call.view().await?, Arc::clone(&patch));
-        // Runs aside for a large body: each level of nesting is parsed again.
+        // A large body is merged on a blocking thread, because each nesting level is parsed again.
         let edit = call.decode_with(move |_| Ok(merged(&view, id, &patch_copy, level))).await?;
         let edit = match patch.names_needs() && level >= FeatureLevel(10) {
             true => Command::EditNeeds { id, edit: Box::new(edit) },
@@ -44,8 +44,8 @@ pub async fn edit(JobPath(id): JobPath, call: Call) -> Result<Reply, Failure> {
     }
 }
 
-/// The edit to propose. An invalid one is proposed too, and refused in the log: so a repeat under its key gets the
-/// first answer, whatever the job is by now.
+/// Builds the edit to propose. An invalid edit is also proposed, and the state machine rejects it, so that a retry with
+/// the same idempotency key gets the original response regardless of the job's current state.
 fn merged(view: &View, id: JobId, patch: &Patch, level: FeatureLevel) -> Edit {
     let seen = read::job(view, id, &[]);
     let old = seen.rows.get(&RowKey::Spec(id)).and_then(Row::into_spec);
@@ -54,7 +54,7 @@ fn merged(view: &View, id: JobId, patch: &Patch, level: FeatureLevel) -> Edit {
         && patch.names_needs()
         && seen.value.as_ref().is_some_and(|parts| is_raised(&parts.job));
     let spec = match old {
-        // A patch that changes nothing is not an edit, unless failures have raised the needs that it names.
+        // A patch that changes nothing is not an edit, unless it sets resource requests that failures have raised.
         Some((old, _)) => patch
             .over(&old, read::inherited(&*seen.rows, &old))
             .map(|new| Some(new).filter(|new| *new != *old || lowers_needs).map(Arc::new)),

@@ -22,9 +22,9 @@ use crate::{
     waiters::{About, Event, Position, TooOld},
 };
 
-/// How many events are written at once.
+/// The maximum number of events per write.
 const CHUNK: usize = 512;
-/// Shorter than the time after which proxies and clients give up on a silent connection.
+/// Shorter than the idle timeouts of proxies and clients.
 const KEEP_ALIVE_INTERVAL: Duration = Duration::from_secs(15);
 /// How far the client's position can lag when this node crashes.
 const POSITION_INTERVAL: Duration = Duration::from_secs(1);
@@ -46,7 +46,7 @@ struct EventDoc<'a> {
     status: Option<StatusName>,
     #[serde(skip_serializing_if = "Option::is_none")]
     schedule: Option<&'a str>,
-    /// What became of a schedule's slot, in the same form as the schedule shows its last one.
+    /// The outcome of a scheduled run, in the format that a schedule uses for its last run.
     #[serde(skip_serializing_if = "Option::is_none")]
     slot: Option<TakenView>,
     at: WallMs,
@@ -63,8 +63,8 @@ struct Stream {
     sent_at: Instant,
     has_ended: bool,
     newest: watch::Receiver<Position>,
-    /// Sent at the beginning if the client gave no position: the current position, so that a client which loses the
-    /// connection before the first event misses none. A client that gave one would take this for another event.
+    /// The first chunk. If the client gave no position, this is the current position, so that a client that disconnects
+    /// before the first event misses nothing. A client that gave a position would mistake that for another event.
     first: Option<Bytes>,
 }
 
@@ -110,7 +110,7 @@ fn gone(TooOld { oldest: (index, number) }: TooOld) -> Failure {
     Failure::Error(ErrorBody::new("gone", message).with("oldest", format!("{index}.{number}")))
 }
 
-/// Parses `index.n`, or `index` for the position behind the whole entry.
+/// Parses `index.n`, or `index` for the position after the entire entry.
 fn position(text: &str) -> Result<Position, Failure> {
     let parsed = match text.split_once('.') {
         Some((index, number)) => index.parse().ok().zip(number.parse().ok()),
@@ -120,7 +120,7 @@ fn position(text: &str) -> Result<Position, Failure> {
 }
 
 impl Stream {
-    /// The next bytes. `None` ends the stream, and the client reconnects with the last ID that it received.
+    /// Returns the next chunk. `None` closes the stream, and the client reconnects with the last ID that it received.
     async fn next(&mut self) -> Option<Bytes> {
         loop {
             if self.has_ended || !self.http.door.stands(&self.who) {

@@ -1,4 +1,4 @@
-//! GET /v1/failures: the newest failures, or those of a time, grouped by what they have in common.
+//! GET /v1/failures: the most recent failures, or the failures in a time range, grouped by similarity.
 
 use std::ops::Range;
 

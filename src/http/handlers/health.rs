@@ -31,14 +31,14 @@ const NO_SETTINGS: &str =
 const UNCONFIRMED: &str = "cannot serve reads: the leader did not confirm its leadership in time; check that a majority of \
                            the members are up, and that this node can reach the leader's peer port";
 
-/// Answers whenever the process runs.
+/// Succeeds whenever the process is running.
 pub async fn live() -> Reply {
     Reply::json(&json!({ "ok": true }))
 }
 
-/// Ready means that writes and reads sent to this node succeed: it belongs to a cluster that has a leader and its
-/// initial settings. A leader must also have a majority that follows, and a follower must have applied what the leader
-/// has.
+/// Reports whether reads and writes sent to this node can succeed. The node must belong to a cluster that has a leader
+/// and initial settings. In addition, a leader must have a majority, and a follower must have caught up with the
+/// leader.
 pub async fn ready(State(http): State<Arc<HttpState>>, request: Request) -> Reply {
     let is_stranger = is_stranger(&http, &request);
     drop(request);
@@ -57,7 +57,8 @@ pub async fn ready(State(http): State<Arc<HttpState>>, request: Request) -> Repl
     Reply::json(&json!({ "ready": is_ready, "leader": leader, "problem": problem })).status(status)
 }
 
-/// Whether tokens are required and the request shows none. Probes of a load balancer need only the status.
+/// Returns whether tokens are required and the request has no valid token. Load balancer probes need only the status
+/// code.
 fn is_stranger(http: &HttpState, request: &Request) -> bool {
     let caller = request.extensions().get::<Caller>().cloned().unwrap_or_default();
     if http.door.access().mode != AuthMode::Require || caller.is_administrator() {

@@ -19,7 +19,7 @@ use crate::{
     raft::View,
 };
 
-/// Log lines in one answer. The next call gets the rest.
+/// The maximum number of log lines per response. The client fetches the rest with another call.
 pub const LOG_LINES_MAX: usize = 1_000;
 
 #[derive(Deserialize)]
@@ -46,7 +46,7 @@ async fn show_fields(id: JobId, fields: &[Field], call: &Call) -> Result<Reply, 
     Ok(Reply::json(&JobDoc::new(&seen.value, fields)).at(seen.index))
 }
 
-/// Reads a job that the request names. One out of its token's reach looks as if it did not exist.
+/// Reads the requested job. A job outside the token's scope appears not to exist.
 pub(super) fn find(call: &Call, view: &View, id: JobId, fields: &[Field]) -> Result<WithRows<JobParts>, Failure> {
     let WithRows { index, rows, value } = read::job(view, id, fields);
     let sight = call.sight();
@@ -61,7 +61,7 @@ pub(super) fn find(call: &Call, view: &View, id: JobId, fields: &[Field]) -> Res
     }
 }
 
-/// While tokens are observed, notes that this one would not show all of these jobs.
+/// In observe mode, records a denial if the token would hide any of these jobs.
 pub(super) fn observe(call: &Call, view: &View, ids: &[JobId]) {
     let Some(sight) = call.who.sight_once_required().filter(|sight| !sight.is_required()) else { return };
     let mut seen = read::jobs(view, ids, &[]);
@@ -70,7 +70,7 @@ pub(super) fn observe(call: &Call, view: &View, ids: &[JobId]) {
     }
 }
 
-/// Parses `id,status,ops`, and refuses a name that occurs twice.
+/// Parses a field list such as `id,status,ops`. Rejects unknown names and ignores duplicates.
 pub fn parse_fields(names: &str) -> Result<Vec<Field>, Failure> {
     let mut fields = Vec::new();
     for name in names.split(',').map(str::trim).filter(|name| !name.is_empty()) {
@@ -113,7 +113,7 @@ pub async fn log(JobPath(id): JobPath, Params(params): Params<LogParams>, call: 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct OutputParams {
-    /// Asks for all that is left of an ended command's output. The leader may have more of it than the report.
+    /// Requests all remaining output of a finished command. The leader may have more output than the report.
     #[serde(default)]
     all: bool,
 }
@@ -122,26 +122,26 @@ pub struct OutputParams {
 struct OutputAnswer {
     op: u32,
     attempt: u32,
-    /// Tells it from one that was interrupted, which had the same number. Absent if the job has not run.
+    /// Distinguishes this attempt from an interrupted attempt with the same number. Absent if the job has not run.
     #[serde(skip_serializing_if = "Option::is_none")]
     lease: Option<LeaseId>,
     /// False while the attempt still runs.
     complete: bool,
     stdout: Option<String>,
     stderr: Option<String>,
-    /// The total that the command wrote. Absent if nobody has counted it.
+    /// The total number of bytes that the command wrote. Absent if unknown.
     #[serde(skip_serializing_if = "Option::is_none")]
     stdout_bytes: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     stderr_bytes: Option<u64>,
-    /// What a command of the pool holds while it runs.
+    /// The memory use of a command that is running in the pool.
     #[serde(skip_serializing_if = "Option::is_none")]
     ram_mb: Option<u64>,
     exit_code: Option<i32>,
 }
 
-/// The output of the command that runs now, which only the leader can show. Otherwise that of the newest attempt that
-/// left any.
+/// Returns the output of the running command, which only the leader has, or else the output of the newest recorded
+/// attempt.
 pub async fn output(JobPath(id): JobPath, Params(params): Params<OutputParams>, call: Call) -> Result<Reply, Failure> {
     let view = call.view().await?;
     let mut seen = find(&call, &view, id, &[])?;
@@ -181,7 +181,7 @@ async fn live(call: &Call, id: JobId, lease: LeaseId) -> Option<LiveOutput> {
     call.http.pool.output(id, lease).await.or_else(|| call.http.live_output.of(lease))
 }
 
-/// What the leader still has of a command's output if the report left something out.
+/// Returns the output that the leader still has for a command whose report was truncated.
 async fn more(call: &Call, id: JobId, attempt: &Attempt) -> Result<LiveOutput, Failure> {
     let texts = [&attempt.stdout, &attempt.stderr];
     if texts.into_iter().flatten().all(|text| Written::kept(text).is_whole()) {
@@ -231,13 +231,13 @@ fn of_attempt(op: u32, attempt: &Attempt, more: &LiveOutput) -> OutputAnswer {
 fn of_stream(kept: Option<&str>, more: &LiveText) -> (Option<String>, Option<u64>) {
     let Some(text) = kept else { return (None, Some(0)) };
     let total = Written::total_of_kept(text);
-    // Text of another moment, or cut elsewhere, would not fit to the report.
+    // Live output captured at a different time or cut at a different offset would not line up with the report.
     let fits = total.is_some() && more.total == total;
     (Some(if fits { Written::kept(text).with_tail(&more.text).text() } else { text.to_owned() }), total)
 }
 
 impl OutputAnswer {
-    /// The answer for a job that has not run.
+    /// The response for a job that has not run.
     fn without_text(self) -> Self {
         Self { stdout: None, stderr: None, ..self }
     }

@@ -1,5 +1,5 @@
-//! PUT /v1/jobs/{id}/output/stdout and /stderr: a worker's command has written more than its record will hold. The asked
-//! node keeps it, whoever leads.
+//! PUT /v1/jobs/{id}/output/stdout and /stderr: uploads a worker's output that does not fit in the job's record. The
+//! node that receives the request stores the output, whether or not that node is the leader.
 
 use serde::Deserialize;
 use serde_json::json;
@@ -24,7 +24,8 @@ use crate::{
 
 /// Larger numbers are not exact in JSON.
 const PLACE_MAX: u64 = 1 << 53;
-/// How long the name of a worker tells whose an ended lease was. Later somebody else may have taken the name.
+/// How long a worker's name identifies the owner of a finished lease. After that, another user may have reused the
+/// name.
 const NAME_COUNTS_MS: u64 = 86_400_000;
 
 #[derive(Clone, Copy, Debug, Deserialize)]
@@ -32,13 +33,13 @@ const NAME_COUNTS_MS: u64 = 86_400_000;
 pub struct PieceParams {
     #[serde(default)]
     lease: u64,
-    /// The place of the first byte.
+    /// The offset of the first byte.
     #[serde(default)]
     from: u64,
-    /// The worker itself has no more of what comes before.
+    /// The worker no longer has the preceding bytes.
     #[serde(default)]
     skip: bool,
-    /// Nothing follows, of neither stream.
+    /// No more data follows on either stream.
     #[serde(default)]
     last: bool,
 }
@@ -51,7 +52,8 @@ pub async fn stderr(path: JobPath, Params(params): Params<PieceParams>, call: By
     keep(path.0, Stream::Stderr, params, call.0).await
 }
 
-/// Answers with the first byte that this node lacks. A worker goes on from there, whatever it has sent to another node.
+/// Stores a piece and responds with the offset of the first byte that this node is missing. The worker resumes from
+/// that offset, regardless of what it has sent to other nodes.
 async fn keep(job: JobId, stream: Stream, params: PieceParams, call: Call) -> Result<Reply, Failure> {
     let run = Run { job, lease: LeaseId(params.lease) };
     check(&call, run).await?;
@@ -69,7 +71,8 @@ async fn keep(job: JobId, stream: Stream, params: PieceParams, call: Call) -> Re
     Ok(Reply::json(&json!({ "next": next })))
 }
 
-/// Only the holder of a lease may say what its command wrote. This node may not have heard of the lease yet.
+/// Checks that the client is the lease holder, since only the holder can upload output. This node may not have applied
+/// the lease yet.
 async fn check(call: &Call, run: Run) -> Result<(), Failure> {
     let known = call.http.view(Consistency::Local, 0, call.context.deadline).await?;
     if matches!(held(call, &known, run), Held::Under) {
@@ -81,7 +84,7 @@ async fn check(call: &Call, run: Run) -> Result<(), Failure> {
             call.http.observe(&call.context, &call.who, Denial::OtherHolder.reason());
             Ok(())
         }
-        // The numbers of leases can be guessed, so both are answered alike.
+        // Lease IDs are guessable, so both cases get the same response.
         Held::ByOther | Held::Never => {
             Err(Failure::new("stale_lease", "the job was not held under this lease, or too long ago"))
         }
@@ -91,10 +94,10 @@ async fn check(call: &Call, run: Run) -> Result<(), Failure> {
 
 enum Held {
     Under,
-    /// By a worker of another user than the token's.
+    /// The lease belongs to a worker of a user other than the token's user.
     ByOther,
     Never,
-    /// There is no such job, or the token does not reach it.
+    /// The job does not exist or is outside the token's scope.
     Missing,
 }
 
@@ -118,7 +121,7 @@ fn held(call: &Call, view: &View, run: Run) -> Held {
     let Some(attempt) = parts.attempts.values().flatten().find(|attempt| attempt.lease == run.lease) else {
         return Held::Never;
     };
-    // The lease was taken before tokens counted, or ended before feature level 8.
+    // The lease was granted before tokens were in use, or finished before feature level 8.
     let now = call.http.node.clock().wall_ms();
     let is_recent = attempt.ended_at.is_some_and(|end| now < end.0 + NAME_COUNTS_MS);
     let is_own = |user: &str| look(view, |state| state.worker_owner(&attempt.worker) == Some(user)).value;

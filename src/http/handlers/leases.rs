@@ -1,4 +1,4 @@
-//! POST /v1/leases: touches, finishes and other verbs on held jobs, many in one request.
+//! POST /v1/leases: a batch of touches, finishes and other actions on leased jobs.
 
 use std::collections::BTreeMap;
 
@@ -24,7 +24,7 @@ use crate::{
     },
 };
 
-/// Proposes the verbs of lease holders, with a claim in the same log entry if there is one.
+/// Proposes the lease actions and the optional claim in a single log entry.
 pub async fn leases(call: Call) -> Result<Reply, Failure> {
     params::refuse_any(&call.context.path)?;
     let totals = totals(&call.headers);
@@ -53,10 +53,10 @@ pub async fn leases(call: Call) -> Result<Reply, Failure> {
     reply_with(&call, committed.index, named_ids, claimed, |jobs| LeasesAnswer { results, jobs }).await
 }
 
-/// What the body asks for.
+/// The decoded request body.
 struct Asked {
     items: Vec<command::LeaseItem>,
-    /// The other items, by their places.
+    /// The rejected items, by position in the request.
     refused: BTreeMap<usize, Refusal>,
     claim: Option<Claim>,
     outputs: Vec<Output>,
@@ -64,7 +64,7 @@ struct Asked {
 }
 
 impl Asked {
-    /// This may take long: each item may bring thousands of jobs.
+    /// Decodes the body. This can be slow, because each item can submit thousands of jobs.
     fn read(body: &[u8], totals: &Totals) -> Result<Self, Failure> {
         let mut request = decode_leases(body)?;
         let outputs = take_outputs(&mut request.items, totals);
@@ -75,8 +75,8 @@ impl Asked {
     }
 }
 
-/// Whether jobs that a finish submits are kept. Members of an older version could not read such a finish, so this needs
-/// its feature level.
+/// Returns whether to keep the jobs that a finish submits. This requires feature level 2, because members running an
+/// older version could not decode the command.
 fn keeps_jobs(call: &Call) -> bool {
     let is_asked = call.headers.get(KEEP_JOBS).is_some_and(|value| value == "true");
     is_asked && call.http.node.status().feature_level >= FeatureLevel(2)
@@ -87,7 +87,7 @@ type Output = (usize, JobId, LeaseId, LiveOutput);
 /// Bytes written to standard output and standard error.
 type Totals = BTreeMap<LeaseId, (u64, u64)>;
 
-/// Reads the header. An unreadable value is ignored: a lease does not depend on it.
+/// Parses the output size header. Invalid values are ignored, because no lease depends on them.
 fn totals(headers: &HeaderMap) -> Totals {
     let text = headers.get(OUTPUT_BYTES).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let read = |item: &str| {
@@ -113,8 +113,8 @@ fn take_outputs(items: &mut [LeaseItem], totals: &Totals) -> Vec<Output> {
     outputs.collect()
 }
 
-/// The claim of a lease call. It must not wait: it shares an entry with the other verbs, and their answers would wait
-/// with it.
+/// Converts the claim of a lease call. The claim must not wait, because it shares a log entry with the other actions
+/// and would delay their results.
 fn claim(request: ClaimRequest) -> Result<Claim, Failure> {
     match request.wait_ms {
         0 => Ok(request.into_queue()?),

@@ -32,7 +32,7 @@ pub async fn set_limit(NamePath(name): NamePath, call: Call) -> Result<Reply, Fa
     let LimitRequest { max } = call.decode().await?;
     let committed = call.propose(Command::Limit { name: name.as_str().into(), max }).await?;
     let view = call.http.view(Consistency::Local, committed.index, call.context.deadline).await?;
-    // `max` is the value of this call, so a repeat under its key gets the first answer.
+    // Use this call's `max`, so that a retry with the same idempotency key gets the original response.
     let seen = look(&view, |state| LimitView { max, ..limit_view(state, &name) });
     Ok(Reply::json(&seen.value).at(seen.index))
 }

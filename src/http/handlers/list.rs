@@ -1,4 +1,4 @@
-//! GET /v1/jobs: pages of jobs by id or by urgency, or a few examples of each kind of job.
+//! GET /v1/jobs: pages of jobs ordered by ID or priority, or a few examples of each kind of job.
 
 use std::time::Duration;
 
@@ -23,9 +23,9 @@ use crate::{
 };
 
 const LIMIT_DEFAULT: usize = 100;
-/// The most ids that a listing may name: as many as a page has jobs.
+/// The maximum number of IDs in a request, which equals the maximum page size.
 const IDS_MAX: usize = LIMIT_MAX;
-/// A listing that waits reads the state again at most this often, however much happens.
+/// The minimum interval between state reads while a list request waits.
 const REREAD_INTERVAL: Duration = Duration::from_millis(20);
 
 #[derive(Deserialize)]
@@ -80,7 +80,7 @@ pub async fn list(Params(params): Params<ListParams>, call: Call) -> Result<Repl
     }
 }
 
-/// Waits for a change. False if the time is up or the client stops sending.
+/// Waits for a change. Returns false if the wait times out or the client stops sending.
 async fn changed(call: &Call, newest: &mut tokio::sync::watch::Receiver<(u64, u32)>, until: Instant) -> bool {
     let soonest = Instant::now() + REREAD_INTERVAL;
     let heard = call.wait(until, newest.changed()).await;
@@ -128,8 +128,8 @@ impl ListParams {
         }
     }
 
-    /// A listing of named jobs takes no paging parameters: they are answered at once, in the order in which they are
-    /// named.
+    /// Rejects paging parameters in a request by ID, because those jobs are returned in one page and in the requested
+    /// order.
     fn only_named(&self) -> Result<(), Failure> {
         let is_ordered = self.order.as_deref().is_some_and(|order| order != "id");
         let beside = [("after", self.after.is_some()), ("order", is_ordered), ("similar", self.similar.is_some())];

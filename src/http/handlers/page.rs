@@ -1,4 +1,4 @@
-//! The web page at / and its modules and styles below /ui/, embedded in the binary.
+//! The web UI at / and its modules and styles under /ui/, embedded in the binary.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
@@ -68,7 +68,7 @@ pub async fn file(Path(name): Path<String>, headers: HeaderMap) -> Result<Respon
 }
 
 impl File {
-    /// A browser asks each time whether its copy is current, so after an upgrade it never mixes old and new files.
+    /// Browsers revalidate their cached copy on every load, so they never mix old and new files after an upgrade.
     fn answer(&self, asked: &HeaderMap) -> Response {
         let tag = self.tag();
         let known = asked.get(header::IF_NONE_MATCH).and_then(|tags| tags.to_str().ok());
@@ -87,7 +87,7 @@ impl File {
         }
     }
 
-    /// Differs whenever the text does.
+    /// Returns an ETag derived from the file's content.
     fn tag(&self) -> String {
         let mut hasher = DefaultHasher::new();
         self.text.hash(&mut hasher);
@@ -113,7 +113,7 @@ mod tests {
         assert_eq!(names, served);
     }
 
-    /// Users' text gets into the page as text. A call that parses markup would let a job's name run code.
+    /// User-provided strings must be inserted as text. A call that parses markup would let a job's name run code.
     #[test]
     fn no_module_parses_markup() {
         for file in FILES {

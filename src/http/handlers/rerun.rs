@@ -1,4 +1,4 @@
-//! POST /v1/jobs/{id}/rerun: runs a job again as a new one, whatever became of it.
+//! POST /v1/jobs/{id}/rerun: submits a copy of a job, regardless of the original's outcome.
 
 use std::sync::Arc;
 
@@ -40,7 +40,8 @@ pub async fn rerun(JobPath(id): JobPath, call: Call) -> Result<Reply, Failure> {
     }
 }
 
-/// The copy belongs to whoever asks for it, and shows him its variables.
+/// Checks that the requester is the submitter or an operator, because the requester owns the copy and can read its
+/// variables.
 fn check_submitter(call: &Call, id: JobId, spec: &Spec) -> Result<(), Failure> {
     let is_own = spec.submitted_by.as_deref() == Some(&*call.context.principal);
     let Some(known) = call.who.known().filter(|known| !is_own && !known.token.roles.allow(Role::Operate)) else {
@@ -51,15 +52,15 @@ fn check_submitter(call: &Call, id: JobId, spec: &Spec) -> Result<(), Failure> {
         audit::refused(&call.http, &call.context, call.caller.address(), &refused);
         return Err(refused);
     }
-    // What the token does not even see was noted where the job was read.
+    // If the token cannot see the job, the denial was already recorded when the job was read.
     if known.token.roles.allow(Role::Read) && known.token.reaches(&spec.queue) {
         call.http.observe(&call.context, &call.who, "submitter");
     }
     Ok(())
 }
 
-/// The new job belongs to whoever asks for it. It runs now, and waits only for `depends`: what the first one waited for
-/// is over.
+/// Builds the spec of the copy, which belongs to the requester. The copy has no delay and waits only for `depends`,
+/// because the original dependencies no longer apply.
 fn anew(mut spec: Spec, mut depends: Vec<Depends>) -> Spec {
     spec.ops.iter_mut().for_each(|op| op.depends = depends.drain(..).map(Into::into).collect());
     Spec { submitted_by: None, parent: None, batch_name: None, reasons: Vec::new(), when: When::Now, ..spec }

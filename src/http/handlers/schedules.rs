@@ -38,7 +38,7 @@ pub async fn schedules(call: Call) -> Result<Reply, Failure> {
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct ScheduleParams {
-    /// Whether the spec comes with its environment and reason too, so that it can be put back whole.
+    /// Whether to include the spec's environment and reason, so that the complete spec can be submitted again.
     #[serde(default)]
     whole: bool,
 }

@@ -16,7 +16,7 @@ use crate::{
     raft::Consistency,
 };
 
-/// Stands for every queue in `PUT /v1/queues/*`.
+/// The wildcard for all queues in `PUT /v1/queues/*`.
 const ALL_QUEUES: &str = "*";
 
 pub async fn drain(call: Call) -> Result<Reply, Failure> {
@@ -44,7 +44,7 @@ pub async fn set_pool(call: Call) -> Result<Reply, Failure> {
     let committed = call.propose(Command::Pool(PoolChange { active, size, queues })).await?;
     let Answer::Pool(pool) = committed.answer else { return Err(Failure::odd_answer()) };
     let view = call.http.view(Consistency::Local, committed.index, call.context.deadline).await?;
-    // `pool` is the value of this call, so a repeat under its key gets the first answer.
+    // Use this call's `pool`, so that a retry with the same idempotency key gets the original response.
     let seen = look(&view, |state| PoolView { running: state.pool_slots_taken() as u64, ..PoolView::from(&pool) });
     Ok(Reply::json(&seen.value).at(seen.index))
 }

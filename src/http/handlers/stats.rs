@@ -1,6 +1,6 @@
 //! GET /v1/stats: totals, rates, the estimated time until the queue is empty, the measured needs of resource groups.
-//! GET /v1/stats/history: the last hour, day, week or year, as this node has seen it, and where it has not, the others.
-//! DELETE /v1/stats/groups/{name}: forgets what a resource group has needed.
+//! GET /v1/stats/history: the last hour, day, week or year, with gaps on this node filled from other members.
+//! DELETE /v1/stats/groups/{name}: resets the measurements of a resource group.
 
 use serde::Deserialize;
 use serde_json::json;
@@ -49,8 +49,8 @@ pub async fn history(Params(params): Params<HistoryParams>, call: Call) -> Resul
     Ok(Reply::json(&call.http.history.range(range)).at(call.http.applied()))
 }
 
-/// Forgets a resource group. That frees its place if no job names it any more; if its jobs have changed, it learns
-/// their needs again.
+/// Resets a resource group. This frees the group's slot if no job refers to the group. If the group's jobs have
+/// changed, raftq learns their resource use again.
 pub async fn forget(NamePath(name): NamePath, call: Call) -> Result<Reply, Failure> {
     let Nothing {} = call.decode_or_empty().await?;
     let committed = call.propose(Command::Forget { resource_group: name.as_str().into() }).await?;

@@ -17,12 +17,12 @@ use crate::{
     raft::Committed,
 };
 
-/// Stores the environments before the jobs that refer to them. This is not part of the request under its key: storing
-/// one twice changes nothing.
+/// Stores the environments before the jobs that refer to them. This step does not use the request's idempotency key,
+/// because storing an environment twice has no effect.
 async fn keep_environments(call: &Call, submission: Submission) -> Result<Submission, Failure> {
     let mut environments = submission.environments.clone();
-    // Proposes all at once, so that they share log entries. One after the other, a few hundred would take longer than a
-    // request's deadline.
+    // Propose concurrently, so that the environments share log entries. A few hundred sequential proposals would exceed
+    // the request's deadline.
     let kept = environments.iter().map(|(digest, value)| keep_environment(call, *digest, value.clone()));
     let kept: Vec<bool> = join_all(kept).await.into_iter().collect::<Result<_, _>>()?;
     let mut kept = kept.into_iter();
@@ -30,7 +30,8 @@ async fn keep_environments(call: &Call, submission: Submission) -> Result<Submis
     write_environments(submission, environments).await
 }
 
-/// On a blocking thread, because this builds megabytes.
+/// Inlines the environments into the specs. This runs on a blocking thread, because the result can be megabytes in
+/// size.
 async fn write_environments(
     mut submission: Submission,
     environments: BTreeMap<u128, Json>,
@@ -45,8 +46,8 @@ async fn write_environments(
     .await
 }
 
-/// Submits the jobs. New environments may displace ones that no job refers to yet. If one of these was displaced
-/// meanwhile, the jobs are submitted again with the environment in each spec.
+/// Submits the jobs. New environments can evict environments that no job refers to yet. If that happened to an
+/// environment of this submission, the jobs are resubmitted with the environment inlined in each spec.
 async fn propose(call: &Call, mut submission: Submission) -> Result<Committed, Failure> {
     if submission.environments.is_empty() {
         return propose_now(call, submission).await;
@@ -75,8 +76,8 @@ fn renews_in_the_log(call: &Call) -> bool {
     call.http.node.feature_level() >= FeatureLevel(10)
 }
 
-/// False if the cluster stores the most environments that it may and none can be displaced, because ended jobs still
-/// refer to them. Then each job carries its own environment.
+/// Stores an environment. Returns false if the cluster is at the limit and nothing can be evicted, because finished
+/// jobs still refer to the stored environments. Each job then carries a copy of the environment.
 pub(super) async fn keep_environment(call: &Call, digest: u128, value: Json) -> Result<bool, Failure> {
     let command = Command::Environment { digest, value };
     match call.propose_until(None, command, call.context.deadline).await?.answer {
@@ -86,8 +87,8 @@ pub(super) async fn keep_environment(call: &Call, digest: u128, value: Json) -> 
     }
 }
 
-/// A single spec that is refused is answered with the refusal's HTTP status. A batch is answered with 200, whatever
-/// became of its jobs.
+/// Submits one job or a batch. A rejected single job gets the error's HTTP status. A batch gets status 200, regardless
+/// of the results of the individual jobs.
 pub async fn submit(call: Call) -> Result<Reply, Failure> {
     params::refuse_any(&call.context.path)?;
     let submitter = Arc::clone(&call.context.principal);

@@ -1,5 +1,5 @@
-//! A list that is given again before feature level 10, when no command of the log does all at once. Jobs are edited and
-//! canceled before the submission, so this guesses which lines will be refused.
+//! Resubmits a job list below feature level 10, where no single command can do so atomically. Jobs are edited and
+//! canceled before the submission, so this module has to predict which lines will be rejected.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -24,7 +24,7 @@ use crate::{
     raft::View,
 };
 
-/// The part of a submission that cancels outdated jobs. Others have higher numbers.
+/// The part number of the step that cancels outdated jobs. Other steps have higher numbers.
 const CANCEL_PART: u64 = 0;
 
 pub async fn renew(call: &Call, submission: &Submission) -> Result<(), Failure> {
@@ -32,11 +32,11 @@ pub async fn renew(call: &Call, submission: &Submission) -> Result<(), Failure> 
     let (view, submission) = (call.view().await?, submission.clone());
     let waits = submission.jobs.iter().flatten().any(|spec| spec.awaited().next().is_some());
     let (edits, outdated) = off_the_runtime(move || Ok(changes(&view, &submission))).await?;
-    // A repeat of this request submits nothing, so it must cancel nothing either. It finds this key, even if there is
-    // nothing to cancel now.
+    // A retry of this request submits nothing, so it must not cancel anything either. The key is stored even if there
+    // is nothing to cancel now, so that the retry finds it.
     let cancel = waits.then(|| (call.context.key_of_part(CANCEL_PART, &call.body), cancel(outdated)));
     let changes = edits.into_iter().map(|edit| (None, edit)).chain(cancel);
-    // All at once, so that they share log entries.
+    // Propose concurrently, so that the changes share log entries.
     join_all(changes.map(|(key, change)| call.propose_until(key, change, call.context.deadline))).await;
     Ok(())
 }

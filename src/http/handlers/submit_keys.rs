@@ -1,7 +1,7 @@
-//! The jobs that have the unique keys of a submission already.
+//! Handles existing jobs that already have the unique keys of a submission.
 //!
-//! 1. [`complete`] completes the keys that were made of a command.
-//! 2. [`compare`] says, once all is submitted, how the jobs that were there still differ.
+//! 1. [`complete`] completes the keys that were derived from a command.
+//! 2. [`compare`] reports, after the submission, how the existing jobs differ from the submitted specs.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -29,18 +29,18 @@ use crate::{
     raft::{Consistency, View},
 };
 
-/// Members of older versions would submit a job again that has such a key.
+/// Members running older versions would submit a duplicate of a job that has a completed key.
 const SINCE: FeatureLevel = FeatureLevel(7);
 
-/// The whole key of a job of the batch.
+/// The full key of one job in the batch.
 struct Key {
     at: usize,
     whole: Arc<str>,
     inherited: Option<Inherited>,
 }
 
-/// Gives jobs whole keys, where their submitter sent the first part. A job from before that does the same and has the
-/// first part alone keeps it, and so is found.
+/// Expands partial keys into full keys. If an equivalent existing job has only the partial key, the new spec keeps the
+/// partial key so that the existing job is found.
 pub async fn complete(call: &Call, mut submission: Submission) -> Result<Submission, Failure> {
     // Jobs are compared as they are stored.
     if let Some(user) = call.who.run_as() {
@@ -114,8 +114,9 @@ pub fn with_unique_keys(submission: &Submission) -> Vec<Option<Arc<Spec>>> {
     submission.jobs.iter().map(|spec| spec.as_ref().ok().filter(|spec| unique(spec)).cloned()).collect()
 }
 
-/// Says of each live job that existed already in which fields it differs, as far as the token shows them: whoever may guess
-/// learns everything in the end. If that can't be read, nothing is said: the jobs are submitted.
+/// Reports the fields in which each existing live job differs from the submitted spec. Only fields visible to the token
+/// are compared, because repeated guesses would otherwise reveal hidden values. Read errors are ignored, because the
+/// jobs have already been submitted.
 pub async fn compare(call: &Call, index: u64, specs: Vec<Option<Arc<Spec>>>, results: &mut [SubmitResult]) {
     let ids: Vec<Option<JobId>> = results.iter().map(|result| result.id).collect();
     let existing = specs.iter().cloned().zip(&*results).enumerate();
@@ -150,7 +151,7 @@ pub async fn compare(call: &Call, index: u64, specs: Vec<Option<Arc<Spec>>>, res
             let mut differs = differences(&new, &old);
             let [said, awaited] =
                 [&new, &old].map(|spec| spec.awaited().filter_map(|on| id_of(at, on)).collect::<BTreeSet<_>>());
-            // A script may name the job itself, as the last one that it submitted.
+            // A script can specify the job as its own dependency, because that was the last job the script submitted.
             let lacks_some = said.difference(&awaited).any(|on| *on != id);
             let waits_for_others = !said.contains(&id) && awaited.difference(&said).any(|on| is_live(rows, *on));
             let differs_in_groups = awaited_groups(&new) != awaited_groups(&old);

@@ -1,8 +1,9 @@
-//! `"unique_until": "start"`: a unique key that counts only until its holder has started. A worker that has begun to index a
-//! page may miss what was changed since, so one more job has to wait.
+//! `"unique_until": "start"`: a unique key that applies only until the job with that key starts. For example, a worker
+//! that has started to index a page may miss later changes, so one more job has to be queued.
 //!
-//! The queue keeps a key until the job has ended. So a job that comes while the holder runs gets the next form of the key,
-//! for which the same holds. Rejected: taking the key from the job that runs, which would change a job under its lease.
+//! The queue retains a key until the job finishes. A job submitted while the key's holder is running therefore gets the
+//! next form of the key, to which the same rule applies. Removing the key from the running job was rejected, because
+//! that would modify a leased job.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -14,11 +15,11 @@ use crate::{
     raft::Consistency,
 };
 
-/// The forms of a key. More jobs with one key hardly run at once.
+/// The number of forms of a key. More jobs with the same key are unlikely to run concurrently.
 const FORMS: u64 = 9;
 
-/// Submits those jobs again under the next form of their key whose holder has started. Returns the log index of the last
-/// answer.
+/// Resubmits each job whose key holder has started, using the next form of the key. Returns the log index of the last
+/// result.
 pub async fn submit_next(
     call: &Call,
     mut index: u64,
@@ -45,7 +46,7 @@ pub async fn submit_next(
         let jobs = jobs.into_iter().map(Ok).collect();
         let key = call.context.key_of_part(form, &call.body);
         let committed = call.propose_with_key(key, Command::Submit { jobs, atomic: false }).await;
-        // The others are submitted.
+        // The other jobs are already submitted, so the overall outcome is unknown.
         let committed = committed.map_err(|_| Failure::outcome_unknown())?;
         let Answer::Submitted(next) = committed.answer else { return Err(Failure::odd_answer()) };
         places.into_iter().zip(next).for_each(|(at, result)| results[at] = result.into());

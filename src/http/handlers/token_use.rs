@@ -1,4 +1,4 @@
-//! What is done with tokens: when any node last saw them, and the jobs that the workers of a token's user hold.
+//! Token usage: when any node last saw a token, and which jobs the workers of a token's user hold.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -17,7 +17,7 @@ use crate::{
     raft::{Consistency, Reading},
 };
 
-/// Leases that one log entry ends. Longer entries would hold up those behind them.
+/// The maximum number of leases released per log entry. Larger entries would delay subsequent entries.
 const RELEASED_AT_ONCE: usize = 1_000;
 
 #[derive(Deserialize)]
@@ -25,8 +25,9 @@ struct Tokens {
     tokens: Vec<TokenView>,
 }
 
-/// When the other members last saw each token. Each notes it for itself, or every read would become a write. They answer
-/// only to an administrator's token, so whoever comes through the socket learns what this node has seen.
+/// Returns when the other members last saw each token. Each member tracks this locally, because otherwise every read
+/// would become a write. The members require an administrator's token, so a client of the admin socket gets only this
+/// node's data.
 pub async fn seen_elsewhere(call: &Call) -> BTreeMap<TokenId, WallMs> {
     let mut seen = BTreeMap::new();
     if call.who.known().is_none() {
@@ -40,8 +41,8 @@ pub async fn seen_elsewhere(call: &Call) -> BTreeMap<TokenId, WallMs> {
     seen
 }
 
-/// Queues again what the workers of this token's user hold. The log lets no other user's token end their leases, so this
-/// node asks for it in its own name, for an administrator.
+/// Requeues the jobs that the workers of this token's user hold. The state machine does not let another user's token
+/// release those leases, so this node proposes the release without a token, on the administrator's behalf.
 pub async fn release_jobs(call: &Call, token: &str, revoked_at: u64) -> Result<(), Failure> {
     let view = call.http.view(Consistency::Local, revoked_at, call.context.deadline).await?;
     let held = view.look(|reading| held(reading, token));

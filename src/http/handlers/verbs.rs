@@ -37,7 +37,7 @@ pub async fn delete(JobPath(id): JobPath, call: Call) -> Result<Reply, Failure> 
     one(&call, Command::Delete { ids: vec![id] }).await
 }
 
-/// The result of a command about one job.
+/// Proposes a command for a single job and returns the result.
 pub(super) async fn one(call: &Call, command: Command) -> Result<Reply, Failure> {
     let committed = call.propose(command).await?;
     let Answer::Jobs(mut answers) = committed.answer else { return Err(Failure::odd_answer()) };

@@ -1,7 +1,7 @@
-//! GET /v1/health: whether all is well.
+//! GET /v1/health: the overall health of the cluster.
 //!
-//! Only the leader knows which members answer, so another node passes the question on. If the leader does not say, that is a
-//! problem too: all is well only if everything could be asked.
+//! Only the leader knows which members are reachable, so other nodes forward the request. A missing response from the
+//! leader is also a problem, because the cluster is healthy only if every check could run.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ use crate::{
     raft::{Consistency, LeaderInfo},
 };
 
-/// A leader that takes longer than this is a problem by itself.
+/// A leader that takes longer than this to respond is reported as a problem.
 const LEADER_TIME_MAX: Duration = Duration::from_secs(2);
 
 pub async fn verdict(call: Call) -> Result<Reply, Failure> {
@@ -36,13 +36,13 @@ pub async fn verdict(call: Call) -> Result<Reply, Failure> {
     Ok(Reply::json(&seen.value).at(seen.index))
 }
 
-/// Answers with what the leader says. If it does not say, returns that as a problem.
+/// Relays the leader's response as `Failure::Answered`. Returns a problem if the leader gives no usable response.
 async fn ask_leader(call: &Call, leader: &LeaderInfo) -> Result<Problem, Failure> {
     let asked = tokio::time::timeout(LEADER_TIME_MAX, call.http.forwarder.forward(call, leader)).await;
     match asked {
         Ok(Ok(answer)) if answer.status() == StatusCode::OK => Err(Failure::Answered(Box::new(answer))),
         Ok(Ok(answer)) if answer.status() == StatusCode::NOT_FOUND => Ok(unknown(leader, "runs an older version")),
-        // Whoever asks through this node's socket is an administrator here only.
+        // A client of the admin socket is an administrator only on this node.
         Ok(Ok(answer)) if answer.status() == StatusCode::UNAUTHORIZED => {
             Ok(unknown(leader, "tells it only to those who show a token; ask at its own socket, or with one"))
         }

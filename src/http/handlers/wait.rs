@@ -1,5 +1,5 @@
-//! GET /v1/jobs/{id}/wait: waits until a job is newer than the client knows. Works on any node and through a change of
-//! leader.
+//! GET /v1/jobs/{id}/wait: waits until a job is newer than the version that the client knows. Works on any node and
+//! across leader changes.
 
 use std::time::Duration;
 
@@ -25,7 +25,7 @@ const TIMEOUT_MS_DEFAULT: u64 = 30_000;
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct WaitParams {
-    /// The job's version that the client knows. If absent, the call answers at once.
+    /// The job version that the client knows. If absent, the call returns immediately.
     since: Option<u64>,
     /// The newest serial number of the job's log that the client knows.
     log_serial: Option<u64>,
@@ -54,12 +54,12 @@ pub async fn wait(JobPath(id): JobPath, Params(params): Params<WaitParams>, mut 
     let shown = Shown { fields: fields.unwrap_or_else(|| Field::ALL.to_vec()), veil: call.veil() };
     call.release_read_buffer();
     let waiting = call.http.waiters.jobs.register(id);
-    // The first read is as fresh as the request asks for. Later reads follow the entries that this node applies. Reads
-    // are boxed, because each waiting request would otherwise hold their memory.
+    // The first read uses the requested consistency. Later reads follow the entries that this node applies. Reads are
+    // boxed, because each waiting request would otherwise hold their memory.
     let mut index = Box::pin(call.view()).await?.at_least();
     loop {
         let mut changed = Box::pin(waiting.changed().notified());
-        // Registers before it reads, so that a change in between is noticed.
+        // Register before reading, so that no change is missed.
         changed.as_mut().enable();
         let look = call.http.view(Consistency::Local, index, call.context.deadline.max(until));
         index = match params.look(&call, &Box::pin(look).await?, id, &shown)? {
@@ -73,13 +73,14 @@ pub async fn wait(JobPath(id): JobPath, Params(params): Params<WaitParams>, mut 
     }
 }
 
-/// The result of one read. It holds no pinned rows: they would keep old data on disk for as long as the request waits.
+/// The result of one read. The result must not pin rows, because they would keep old data on disk while the request
+/// waits.
 enum Seen {
     News(Reply),
     Nothing { index: u64 },
 }
 
-/// What the answer shows of the job.
+/// The job fields and the redaction for the response.
 struct Shown {
     fields: Vec<Field>,
     veil: Veil,

@@ -1,4 +1,4 @@
-//! GET /v1/jobs/{id}/why: explains why a job is not running, or how it ended.
+//! GET /v1/jobs/{id}/why: explains why a job is not running, or how the job finished.
 
 use super::job::find;
 use crate::{

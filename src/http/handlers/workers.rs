@@ -42,8 +42,8 @@ pub async fn put(NamePath(id): NamePath, call: Call) -> Result<Reply, Failure> {
     Ok(Reply::json(&json!({ "id": id })).at(committed.index))
 }
 
-/// Removes a worker from the registry. A living one registers again: a remote worker with its next heartbeat, a pool
-/// within a second while its node leads, or else when its node leads next.
+/// Removes a worker from the registry. A live worker registers again. A remote worker does so with the next heartbeat,
+/// and a pool within a second if its node is the leader, or else when the node next becomes the leader.
 pub async fn remove(NamePath(id): NamePath, call: Call) -> Result<Reply, Failure> {
     let Nothing {} = call.decode_or_empty().await?;
     let committed = call.propose(Command::Worker(WorkerChange::Remove { id: id.as_str().into() })).await?;

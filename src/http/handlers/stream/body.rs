@@ -15,7 +15,7 @@ use crate::http::{
 /// What to do when bytes are missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnGap {
-    /// Insert a line that says how many.
+    /// Insert a line with the number of missing bytes.
     Mark,
     /// Abort the response, because it has promised exact offsets.
     Abort,
@@ -38,7 +38,7 @@ impl BodyReader {
         Self { call, cursor, on_gap, subscription: None, catch_up_to: 0, pending: None }
     }
 
-    /// Reads from `from` until the attempt ends. The stream is known to have at least `length` bytes.
+    /// Reads from `from` until the attempt finishes. The stream is known to have at least `length` bytes.
     pub fn following(call: Call, reading: Reading, from: u64, length: u64) -> Self {
         let key = (reading.run(), reading.stream());
         let contents = Cursor::following(&call.http, reading.clone(), length).into_contents();

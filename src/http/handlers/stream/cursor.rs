@@ -43,7 +43,7 @@ impl Cursor {
         Self { end: Some(end), member_timeout: Duration::ZERO, ..Self::following(http, reading, offset) }
     }
 
-    /// Reads from `offset` until the attempt ends.
+    /// Reads from `offset` until the attempt finishes.
     pub fn following(http: &Arc<HttpState>, reading: Reading, offset: u64) -> Self {
         let http = Arc::clone(http);
         Self { http, reading, offset, end: None, poll_interval: POLL_INTERVAL_MIN, member_timeout: MEMBER_TIMEOUT }
@@ -82,7 +82,7 @@ impl Cursor {
         Some(content)
     }
 
-    /// Waits for one polling interval, and then checks whether the attempt has ended.
+    /// Waits for one polling interval, and then checks whether the attempt has finished.
     ///
     /// # Errors
     /// This node cannot continue. The response must be aborted, so that the client does not mistake it for complete.

@@ -57,7 +57,7 @@ pub struct StreamParams {
     /// The offset of the first byte.
     #[serde(default)]
     from: u64,
-    /// Keeps the response open until the attempt ends.
+    /// Keeps the response open until the attempt finishes.
     #[serde(default)]
     follow: bool,
 }
@@ -67,7 +67,7 @@ enum Lookup {
     Found(Box<Chosen>),
     /// There is no such attempt, but the job can still run.
     Pending,
-    /// There is no such attempt, and the job has ended.
+    /// There is no such attempt, and the job has finished.
     Ended,
 }
 
@@ -144,7 +144,8 @@ async fn follow_first_attempt(
     Ok(Some(BodyReader::following(call, reading, params.from, 0)))
 }
 
-/// Waits, without polling, until the job starts. Returns `None` if it ends or is deleted first, or the client leaves.
+/// Waits, without polling, until the job starts. Returns `None` if the job finishes or is deleted first, or if the
+/// client disconnects.
 async fn wait_for_attempt(call: &Call, id: JobId, params: StreamParams) -> io::Result<Option<Box<Chosen>>> {
     let registration = call.http.waiters.jobs.register(id);
     loop {
