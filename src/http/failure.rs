@@ -13,7 +13,7 @@ use crate::{
     raft::LeaderInfo,
 };
 
-/// With the default timeouts, an election takes less time than this.
+/// With typical timeouts, an election takes less time than this.
 const RETRY_AFTER_S: &str = "1";
 
 /// The authentication challenge (RFC 6750, section 3). Browsers do not recognize this scheme, so they do not prompt for

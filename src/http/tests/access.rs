@@ -1,4 +1,4 @@
-//! Tokens at the door: which route needs what, and what a token sees.
+//! Token authorization: the role that each route requires, and the data that a token can see.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +23,7 @@ use crate::{
     token::Secret,
 };
 
-/// Every route that needs anything, with the least role for it. `openapi.json` has the same routes.
+/// Every route that requires a role, with the minimum role. `openapi.json` has the same routes.
 const NEEDS: &[(&str, &str, &str)] = &[
     ("GET", "/v1/jobs", "submit"),
     ("POST", "/v1/jobs", "submit"),
@@ -95,9 +95,9 @@ const NEEDS: &[(&str, &str, &str)] = &[
     ("GET", "/v1/cluster/backup", "admin"),
     ("POST", "/v1/cluster/backup/confirm", "admin"),
 ];
-/// These need any token.
+/// Routes that accept any valid token.
 const ANY_TOKEN: &[(&str, &str)] = &[("GET", "/v1/cluster"), ("GET", "/v1/auth")];
-/// These show no data, or are the way to a token.
+/// Routes that expose no data or are needed to log in.
 const OPEN: &[(&str, &str)] = &[
     ("GET", "/"),
     ("GET", "/ui/{file}"),
@@ -108,7 +108,7 @@ const OPEN: &[(&str, &str)] = &[
     ("DELETE", "/v1/session"),
 ];
 
-/// The body that makes a token with this secret.
+/// Builds the request body that creates a token with this secret.
 pub fn request_for(secret: &Secret, name: &str, roles: &[&str], queues: &[&str]) -> String {
     let sha256: String = secret.digest().iter().map(|byte| format!("{byte:02x}")).collect();
     json!({ "id": secret.id(), "name": name, "roles": roles, "queues": queues, "sha256": sha256 }).to_string()
@@ -167,7 +167,7 @@ async fn each_route_asks_for_its_role() {
             || (role == "read" && needs == "see")
     };
     for (method, route, needs) in NEEDS {
-        // Everybody who may read sees jobs; submitters see their own.
+        // Readers see all jobs, and submitters see their own jobs.
         let sees_jobs = *method == "GET" && route.starts_with("/v1/jobs");
         let path = route.replace("{id}", "4711").replace("{name}", "x").replace("{queue}", "x");
         let method: Method = method.parse().expect("a method");
@@ -175,7 +175,7 @@ async fn each_route_asks_for_its_role() {
         assert_eq!((refused.status.as_u16(), refused.code().as_str()), (401, "unauthorized"), "{method} {route}");
         for (role, secret) in &tokens {
             let allowed = includes(role, needs) || (sees_jobs && includes(role, "see"));
-            // Broken JSON: whoever is let in gets no further, so nothing changes, and no stream begins.
+            // Malformed JSON stops an admitted request, so nothing changes and no stream starts.
             let broken = if method == Method::GET { "" } else { "{" };
             if allowed && matches!(*route, "/v1/events" | "/v1/cluster/backup") {
                 continue;
@@ -206,7 +206,7 @@ async fn every_route_of_the_router_is_listed_here() {
     let routes = routes();
     let mut found = BTreeSet::new();
     for path in routes.paths() {
-        // No route takes this method, so the answer names those that it takes.
+        // No route accepts this method, so the response lists the allowed methods.
         let refused = guarded.ask(&guarded.admin, Method::TRACE, &path.replace(['{', '}'], ""), "").await;
         let allowed = refused.headers["allow"].to_str().expect("text").to_owned();
         let methods = allowed.split(',').filter(|method| *method != "HEAD");
@@ -236,7 +236,7 @@ async fn token_sees_and_changes_what_it_reaches() {
     let build = guarded.token("build", &["submit", "read"], &["build"]).await;
     let own = guarded.token("own", &["submit"], &[]).await;
     let submit = async |secret: &Secret, queue: &str| {
-        // A follower forwards what carries a token: HTTP clients would leave it out after a redirect.
+        // A follower forwards requests with a token, because HTTP clients would drop the token after a redirect.
         let spec = json!({ "queue": queue, "kind": "x", "args": {} }).to_string();
         guarded.ask_at(follower, secret, Method::POST, "/v1/jobs", &spec).await.json()["results"][0].clone()
     };
@@ -250,7 +250,7 @@ async fn token_sees_and_changes_what_it_reaches() {
             assert_eq!(answer.status.as_u16(), expected, "{id}{path}: {}", answer.text);
         }
     }
-    // Every way to write the id of a job leads to the same answer.
+    // Every spelling of a job ID gets the same response.
     let missing = guarded.ask_at(follower, &build, Method::GET, "/v1/jobs/4711", "").await.text;
     for id in [format!("%3{other}"), format!("+{other}"), format!("0{other}"), format!("%2b%30{other}")] {
         for path in ["", "?fields=id", "/log", "/why", "/wait?timeout_ms=1", "/output"] {
@@ -290,7 +290,7 @@ async fn revoked_token_ends_what_waits_and_wrong_ones_are_named() {
         answer.json()["error"]["details"]["reason"].as_str().expect("a reason").to_owned()
     };
     assert_eq!(reason(&format!("Bearer {}", worker.reveal())).await, "revoked");
-    // The fast path refuses in the same way, and both say which token it was.
+    // The fast path rejects the request in the same way, and the error identifies the token.
     let refused = guarded.ask(&worker, Method::GET, "/v1/jobs/1", "").await;
     assert!(refused.text.contains(&format!("the token {} (w) was revoked on ", worker.id())), "{}", refused.text);
     assert_eq!(refused.header("www-authenticate"), r#"Bearer realm="raftq""#);
@@ -380,13 +380,13 @@ async fn whoever_logs_in_is_whom_the_token_names() {
     let guarded = Guarded::of(1).await;
     let reader = guarded.token("r", &["read"], &[]).await;
     let login = json!({ "token": reader.reveal() }).to_string();
-    // Clients of the first versions say the name of their machine's user here.
+    // Early client versions send the local user name here.
     let answer = guarded.stage.send(0, Method::POST, "/v1/session", &[("raftq-user", "ann")], &login).await;
     assert_eq!(answer.ok()["you"]["user"], "r");
     guarded.stage.end().await;
 }
 
-/// Whoever may only read learns which variables there are, and nowhere what they hold.
+/// A read-only user can see the names of variables, but no route reveals their values.
 #[tokio::test]
 async fn values_of_variables_are_for_their_owner_and_operators() {
     let guarded = Guarded::of(1).await;
@@ -424,7 +424,7 @@ async fn values_of_variables_are_for_their_owner_and_operators() {
     let wrong = r#"{"shell":"true","env":{"A=B":"canary"}}"#;
     told += &guarded.ask(&ci, Method::POST, "/v1/jobs", wrong).await.text;
     assert!(told.contains("invalid") && !told.contains("canary"), "{told}");
-    // Nor can he guess them.
+    // The reader cannot guess the values with a filter either.
     let filter = r#"{"do":"cancel","dry_run":true,"select":{"filter":"ops.args.env.KEY = canary"}}"#;
     assert_eq!(guarded.ask(&reader, Method::POST, "/v1/jobs/bulk", filter).await.ok()["matched"], 0);
     assert_eq!(
@@ -433,7 +433,7 @@ async fn values_of_variables_are_for_their_owner_and_operators() {
     );
     assert_eq!(guarded.ask(&operator, Method::POST, "/v1/jobs/bulk", filter).await.ok()["matched"], 1);
 
-    // Whose worker holds the job has got them with it.
+    // The worker that holds the job has already received the values with the claim.
     let claim = r#"{"worker":{"id":"w"},"queues":["q"]}"#;
     assert!(guarded.ask(&worker, Method::POST, "/v1/claim", claim).await.ok().to_string().contains("canary"));
     assert!(guarded.ask(&worker, Method::GET, "/v1/jobs/1", "").await.ok().to_string().contains("canary"));
@@ -462,11 +462,11 @@ async fn nobody_learns_more_of_the_cluster_than_his_token_allows() {
         );
     }
 
-    // Its secrets belong into a file.
+    // Readers can see the failure command, so its secrets belong in a file.
     guarded.ask(&guarded.admin, Method::PUT, "/v1/policy", r#"{"on_failure_run":"notify"}"#).await.ok();
     assert_eq!(guarded.ask(&builder, Method::GET, "/v1/policy", "").await.ok()["on_failure_run"], "notify");
 
-    // Clients ask for the members whatever they may do otherwise.
+    // Clients need the member list regardless of their role.
     let submitter = guarded.token("submitter", &["submit"], &[]).await;
     let (short, whole) = (
         guarded.ask(&submitter, Method::GET, "/v1/cluster", "").await.ok(),
@@ -480,7 +480,7 @@ async fn nobody_learns_more_of_the_cluster_than_his_token_allows() {
     let fields = |answer: &Value| answer.as_object().expect("fields").keys().cloned().collect::<BTreeSet<_>>();
     assert_eq!(fields(&whole), fields(&short));
 
-    // Without required tokens, whoever reaches a node can run commands there.
+    // Unless tokens are required, any client that can reach a node can run commands there.
     let mut status = stage.nodes[0].node.as_ref().expect("it runs").status();
     assert!(!is_open(&status, AuthMode::Off));
     status.reachable_address = Some("n1.example.org:7401".to_owned());
@@ -538,7 +538,7 @@ async fn observing_tells_what_the_log_would_refuse_and_whose_token_it_was() {
         };
         guarded.stage.until(reason, is_told).await;
     }
-    // Nobody else has counted it as well.
+    // No other node has counted the same denial.
     let mut told = 0;
     for at in 0..3 {
         let report = guarded.ask_at(at, &guarded.admin, Method::GET, "/v1/auth", "").await.ok();

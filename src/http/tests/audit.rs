@@ -1,4 +1,4 @@
-//! What the log says about administrative acts and refusals.
+//! The audit log of administrative actions and denied requests.
 
 use std::{
     io::Write,
@@ -12,7 +12,7 @@ use tracing::subscriber::DefaultGuard;
 
 use super::access::Guarded;
 
-/// What the nodes of a test log.
+/// The captured log output of a test's nodes.
 #[derive(Clone, Default)]
 struct Log(Arc<Mutex<Vec<u8>>>);
 
@@ -28,7 +28,7 @@ impl Write for Log {
 }
 
 impl Log {
-    /// Listens to this thread as long as the guard lives.
+    /// Captures this thread's log output until the guard is dropped.
     fn listens() -> (Self, DefaultGuard) {
         let log = Self::default();
         let writer = log.clone();
@@ -63,7 +63,7 @@ async fn act_is_unknown_if_its_client_goes_before_the_answer() {
     let (log, _guard) = Log::listens();
     let mut guarded = Guarded::of(3).await;
     let leader = guarded.stage.leader().expect("there is a leader");
-    // Without a majority nothing is done, and there is no answer for a while.
+    // Without a majority nothing commits, so the response is delayed.
     for at in (0..3).filter(|at| *at != leader) {
         guarded.stage.halt(at).await;
     }

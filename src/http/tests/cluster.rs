@@ -1,4 +1,4 @@
-//! A cluster of three nodes answers correctly, whichever node the client asks.
+//! A three-node cluster responds correctly, regardless of which node the client contacts.
 
 use super::*;
 use crate::raft::FeatureLevel;
@@ -66,7 +66,8 @@ async fn scenario_49_minority_refuses_in_time_and_local_reads_answer() {
     let id = stage.submit(r#"{"kind": "x"}"#).await;
     let last = stage.follower();
     stage.get(last, &format!("/v1/jobs/{id}")).await.ok();
-    // The leader stops last. Otherwise `last` might lead in between, and the outcome of its write would be unknown.
+    // The leader stops last. Otherwise `last` might briefly become the leader, and the outcome of the write would be
+    // unknown.
     let leader = stage.leader().expect("leads");
     for at in (0..3).filter(|at| ![last, leader].contains(at)).chain([leader]) {
         stage.halt(at).await;
@@ -114,7 +115,7 @@ async fn transfer_to_who_leads_already_interrupts_nothing() {
     stage.end().await;
 }
 
-/// These calls are not in the log, so a repeat is carried out again.
+/// These calls bypass the log, so a retry is executed again.
 #[tokio::test(flavor = "multi_thread")]
 async fn changes_of_the_cluster_offer_no_idempotency_key() {
     let stage = Stage::of(1).await;

@@ -7,7 +7,7 @@ use super::*;
 /// More than two chunks.
 const CHAIN_LENGTH: u64 = 2_100;
 
-/// Submits a chain in which each job waits for the one `step` places away, and returns the IDs.
+/// Submits a chain in which each job depends on the job `step` positions away, and returns the IDs.
 async fn submit_chain(stage: &Stage, step: i64) -> Vec<u64> {
     let spec = |index: i64| {
         let mut spec = json!({ "kind": "x", "queue": "q", "groups": ["g"], "as": format!("j{index}") });

@@ -1,4 +1,4 @@
-//! What programs that start workers ask for.
+//! The demand endpoint, used by programs that start workers.
 
 use serde_json::json;
 

@@ -1,4 +1,4 @@
-//! A cluster that other machines reach, from before it is formed until it requires tokens.
+//! A cluster that other machines can reach, from before initialization until tokens are required.
 
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -12,7 +12,7 @@ const HEADERS: &str = "host: 127.0.0.1\r\nconnection: close\r\nraftq-timeout-ms:
 const BEGINNING: Beginning = Beginning { is_formed_here: true, founders: Vec::new(), requires_tokens: true };
 
 impl Stage {
-    /// The status of an answer to somebody on another machine.
+    /// Sends a request as a client on another machine, and returns the raw response.
     async fn asked_from_outside(&self, path: &str) -> String {
         let socket = TcpSocket::new_v4().expect("a socket");
         socket.bind((STRANGER, 0).into()).expect("an address of this machine");

@@ -1,4 +1,4 @@
-//! Submitting jobs, reading them, and the verbs on one job.
+//! Submitting jobs, reading jobs, and actions on a single job.
 
 use super::*;
 
@@ -103,7 +103,7 @@ async fn listing_pages_are_stable_and_select() {
     stage.end().await;
 }
 
-/// The types of fields in filters are defined apart from the fields of jobs, and have to match them.
+/// The field types for filters are defined separately from the job fields, and the two must match.
 #[tokio::test(flavor = "multi_thread")]
 async fn filters_know_every_field_and_what_it_holds() {
     let stage = Stage::formed(1).await;
@@ -200,7 +200,7 @@ async fn repeat_under_a_key_has_one_effect_and_the_first_answer() {
     stage.end().await;
 }
 
-/// A listing of a million jobs shows the last fifty at the price of fifty.
+/// Listing the newest fifty of a million jobs should cost no more than listing fifty jobs.
 #[tokio::test(flavor = "multi_thread")]
 async fn newest_jobs_come_first_and_pages_go_both_ways() {
     let stage = Stage::formed(1).await;
@@ -240,7 +240,8 @@ async fn newest_jobs_come_first_and_pages_go_both_ways() {
     stage.end().await;
 }
 
-/// The first job has ended meanwhile, so a list that is given anew has another one there.
+/// The first job has finished in the meantime, so a fresh submission of the list creates a different job in that
+/// position.
 #[tokio::test]
 async fn list_that_is_repeated_under_its_key_replaces_no_job() {
     let stage = Stage::formed(1).await;

@@ -5,7 +5,8 @@ use serde_json::json;
 
 use super::*;
 
-/// Asks the only node, which runs on this thread. Processor time is compared, so a busy machine changes nothing.
+/// Sends a request to the only node, which runs on this thread. The check compares CPU time, so machine load does not
+/// affect the result.
 async fn mostly_elsewhere(stage: &Stage, path: &str, body: &Value) -> Answer {
     let used = |clock| Duration::from(clock_gettime(clock).expect("Linux has this clock"));
     let clocks = || [ClockId::CLOCK_THREAD_CPUTIME_ID, ClockId::CLOCK_PROCESS_CPUTIME_ID].map(used);

@@ -1,4 +1,4 @@
-//! /metrics, and the pages and files that name them.
+//! /metrics, and the documentation and monitoring files that refer to metrics.
 
 use std::{collections::BTreeMap, fs, path::Path};
 
@@ -6,7 +6,7 @@ use serde_json::json;
 
 use super::*;
 
-/// How the names of files end in which metrics may be named.
+/// The extensions of the files that can refer to metrics.
 const PAGES: [&str; 3] = ["md", "yml", "json"];
 /// The name of a package in docs/http.md.
 const GENERATED_CLIENT: &str = "raftq_api";
@@ -32,7 +32,7 @@ async fn leader_tells_which_members_answer() {
     assert!(!metrics(&stage, lost).await.contains_key(&reachable(lost)), "only the leader tells");
     stage.halt(lost).await;
     stage.until("one is lost", async || metrics(&stage, leader).await.get(&reachable(lost)) == Some(&0.0)).await;
-    // Without a majority this leader can't tell whether the fault is its own.
+    // Without a majority, the leader cannot determine which side is at fault.
     let last = (0..3).find(|at| ![leader, lost].contains(at)).expect("three nodes");
     stage.halt(last).await;
     stage.until("silence", async || !metrics(&stage, leader).await.contains_key(&reachable(leader))).await;
@@ -66,7 +66,7 @@ async fn given_up_jobs_are_counted_by_reason() {
 #[tokio::test(flavor = "multi_thread")]
 async fn each_metric_that_a_page_names_is_told() {
     let stage = Stage::formed(1).await;
-    // This one is told only once it is known.
+    // The backup metric is reported only after a backup has been confirmed.
     assert_eq!(stage.post(0, "/v1/cluster/backup/confirm", "").await.status, StatusCode::OK);
     let text = stage.get(0, "/metrics").await.text;
     let mut told: Vec<String> = Vec::new();
@@ -88,7 +88,7 @@ async fn each_metric_that_a_page_names_is_told() {
         let page = fs::read_to_string(&path).expect("the page can be read");
         let words = page.split(|char: char| !(char.is_ascii_alphanumeric() || char == '_'));
         let words = words.filter(|word| *word != GENERATED_CLIENT);
-        // A digit follows in the names of packages.
+        // In package names, a digit follows the prefix.
         let is_metric =
             |word: &&str| word.strip_prefix("raftq_").is_some_and(|rest| rest.starts_with(char::is_alphabetic));
         let unknown: Vec<_> = words.filter(is_metric).filter(|word| !told.iter().any(|name| name == word)).collect();

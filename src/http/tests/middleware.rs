@@ -29,7 +29,7 @@ async fn whatever_is_wrong_with_a_request_is_said_in_json() {
     let plain = [("content-encoding", "Identity")];
     stage.send(0, Method::POST, "/v1/jobs", &plain, r#"{"sleep": 1}"#).await.ok();
     check(Method::POST, "/v1/jobs", &[], &"x".repeat((16 << 20) + 1), 413, "too_large").await;
-    // Far larger than any socket buffer: the client has to finish sending before it reads the answer.
+    // Far larger than any socket buffer, so the client must finish sending before reading the response.
     check(Method::POST, "/v1/jobs", &[], &"x".repeat(48 << 20), 413, "too_large").await;
     check(Method::GET, "/v1/jobs", &[("host", "evil.example")], "", 403, "forbidden").await;
     check(Method::POST, "/v1/jobs", &[("origin", "http://evil.example")], "{}", 403, "forbidden").await;
@@ -87,7 +87,7 @@ async fn one_host_is_asked_and_no_other_number() {
     stage.end().await;
 }
 
-/// Sends these bytes and returns the answer. The connection ends with it.
+/// Sends a raw request and reads the response until the connection closes.
 async fn raw(stage: &Stage, request: &str) -> String {
     let mut stream = tokio::net::TcpStream::connect(&stage.nodes[0].api).await.expect("connects");
     stream.write_all(request.as_bytes()).await.expect("the node reads the request");
@@ -97,7 +97,7 @@ async fn raw(stage: &Stage, request: &str) -> String {
     answer
 }
 
-/// `printf ... | nc -N` closes its sending side like this. A client that has gone does so too, so the node does not
+/// `printf ... | nc -N` closes its sending side like this. A disconnected client looks the same, so the node does not
 /// wait.
 #[tokio::test(flavor = "multi_thread")]
 async fn client_that_sends_no_more_is_answered_at_once() {
@@ -136,7 +136,7 @@ async fn client_that_sends_no_more_is_answered_at_once() {
     stage.end().await;
 }
 
-/// Bytes that are not a request never reach the middleware: hyper answers with the status alone, and closes the
+/// Bytes that are not a request never reach the middleware. hyper responds with only a status and closes the
 /// connection.
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_no_request_is_answered_by_a_status_and_closed() {
@@ -151,7 +151,7 @@ async fn what_is_no_request_is_answered_by_a_status_and_closed() {
         stream.write_all(request.as_bytes()).await.expect("the node reads the request");
         let mut answer = Vec::new();
         let read = stream.read_to_end(&mut answer);
-        // Unread bytes of the request may reset the connection after the answer.
+        // Unread request bytes may cause a connection reset after the response.
         let _ = tokio::time::timeout(PATIENCE, read).await.expect("it is closed");
         let answer = String::from_utf8(answer).expect("text");
         assert!(answer.starts_with(&format!("HTTP/1.1 {status} ")), "{answer}");
@@ -235,7 +235,7 @@ async fn metrics_count_what_was_asked() {
     stage.end().await;
 }
 
-/// `?kill=true` was once ignored, and the answer was that the job can't be canceled.
+/// Ignoring `?kill=true` would produce a misleading error that the job cannot be canceled.
 #[tokio::test(flavor = "multi_thread")]
 async fn parameters_that_nobody_reads_are_refused_by_name() {
     let stage = Stage::formed(1).await;

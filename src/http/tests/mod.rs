@@ -67,7 +67,7 @@ struct Running {
     middleware: JoinHandle<()>,
 }
 
-/// An answer to a request.
+/// An HTTP response.
 #[derive(Debug)]
 struct Answer {
     status: StatusCode,
@@ -84,7 +84,7 @@ impl Answer {
         self.json()["error"]["code"].as_str().unwrap_or_else(|| panic!("no error: {}", self.text)).to_owned()
     }
 
-    /// The JSON of an answer that must have status 200.
+    /// Asserts status 200 and returns the JSON body.
     fn ok(&self) -> Value {
         assert_eq!(self.status, StatusCode::OK, "{}", self.text);
         self.json()
@@ -175,7 +175,7 @@ impl Stage {
         self.nodes.iter().position(|running| running.node.as_ref().is_some_and(|node| node.leader_term().is_some()))
     }
 
-    /// A node that does not lead.
+    /// Returns a running node that is not the leader.
     fn follower(&self) -> usize {
         let leader = self.leader().expect("there is a leader");
         (0..self.nodes.len()).find(|at| *at != leader && self.nodes[*at].node.is_some()).expect("there is a follower")
@@ -217,13 +217,13 @@ impl Stage {
         Answer { status: parts.status, headers: parts.headers, text: String::from_utf8_lossy(&body).into_owned() }
     }
 
-    /// Submits one job to the first node and gives its id.
+    /// Submits one job to the leader and returns the job's ID.
     async fn submit(&self, spec: &str) -> u64 {
         let answer = self.post(self.leader().expect("there is a leader"), "/v1/jobs", spec).await.ok();
         answer["results"][0]["id"].as_u64().unwrap_or_else(|| panic!("{answer}"))
     }
 
-    /// Stops a node without telling the others.
+    /// Stops a node without notifying the other nodes.
     async fn halt(&mut self, at: usize) {
         let running = &mut self.nodes[at];
         running.stop.cancel();
@@ -243,7 +243,7 @@ impl Stage {
 /// These nodes run no commands.
 struct NoPool;
 
-/// The job that this pool reports as interrupted, to show that it was asked to leave.
+/// The job that this pool reports as interrupted, which shows that `finish_jobs` was called.
 const INTERRUPTED: JobId = JobId(77);
 
 impl LocalPool for NoPool {

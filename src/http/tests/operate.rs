@@ -1,4 +1,4 @@
-//! What operators do: verbs on many jobs, edits, limits, the policy, workers, events.
+//! Operator tasks: bulk actions, edits, limits, the policy, workers and events.
 
 use serde_json::json;
 
@@ -35,7 +35,7 @@ async fn bulk_does_a_bounded_chunk_and_says_where_to_go_on() {
         (json!({ "do": { "verb": "kick", "kill": true }, "select": {} }), "do.kill"),
         (json!({ "do": "kick", "select": { "colour": 1 } }), "select.colour"),
         (json!({ "do": "kick", "select": { "status": "happy" } }), "status"),
-        // An empty choice must not select all jobs.
+        // An empty selection must not match all jobs.
         (json!({ "do": "kick", "select": { "status": [] } }), "status"),
         (json!({ "do": "kick", "select": { "status": "" } }), "status"),
         (json!({ "do": "kick", "select": { "queue": null } }), "select.queue"),
@@ -95,7 +95,7 @@ async fn bulk_repeated_under_its_key_gives_the_first_answer_again() {
     stage.end().await;
 }
 
-/// There are more ended jobs than one call examines.
+/// There are more finished jobs than one call examines.
 #[tokio::test(flavor = "multi_thread")]
 async fn listing_finds_the_one_job_of_a_queue_behind_thousands_that_ended() {
     let stage = Stage::formed(1).await;
@@ -305,7 +305,7 @@ async fn failures_are_those_of_the_time_that_is_asked_for() {
     ] {
         let groups = found(&query).await;
         assert_eq!(groups.as_array().map(Vec::len), Some(count), "{query}: {groups}");
-        // What selects the group selects the jobs that were counted.
+        // The group's selection matches the jobs that were counted.
         if count > 0 {
             let select = json!({ "do": "kick", "dry_run": true, "select": groups[0]["select"] });
             assert_eq!(stage.post(0, "/v1/jobs/bulk", &select.to_string()).await.ok()["matched"], 1, "{query}");
@@ -366,7 +366,7 @@ async fn events_go_on_at_another_node_without_gap_or_double() {
     let rest = events(&stage, follower, &format!("/v1/events?from={position}"), |text| text.contains("removed")).await;
     assert_eq!(rest.matches("event:").count(), 1, "{rest}");
     assert!(!rest.contains(position), "{rest}");
-    // These nodes have all events from the first log entry on.
+    // These nodes have all events since the first log entry.
     for at in [leader, follower] {
         let all = events(&stage, at, "/v1/events?from=0.0", |text| text.contains("removed")).await;
         assert_eq!(all.matches("event:").count(), 3, "{all}");
@@ -455,7 +455,7 @@ async fn repeated_chunk_of_a_kick_goes_on_as_the_first_would_have() {
         let id = stage.submit(r#"{"kind": "x"}"#).await;
         stage.post(0, &format!("/v1/jobs/{id}/bury"), "").await.ok();
     }
-    // The answer to the first chunk is lost, so it is asked for again.
+    // Simulate a lost response to the first chunk by retrying the request.
     let kick_all = async |key: &str| {
         let mut request = json!({ "do": "kick", "select": { "status": "buried" }, "limit": 1 });
         let (headers, body) = ([("idempotency-key", key)], request.to_string());

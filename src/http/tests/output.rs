@@ -1,4 +1,4 @@
-//! What commands have written, read from any node, wherever the files are.
+//! Reading command output from any node, regardless of which node has the files.
 
 use hyper::body::Incoming;
 use serde_json::json;
@@ -11,7 +11,7 @@ use crate::{
     token::Secret,
 };
 
-/// A job that a worker runs.
+/// Submits a job and claims it for a worker.
 async fn held(stage: &Stage) -> Run {
     let id = stage.submit(r#"{"kind": "x", "retries": 1}"#).await;
     claim(stage, JobId(id)).await
@@ -23,7 +23,7 @@ async fn claim(stage: &Stage, job: JobId) -> Run {
     Run { job, lease: LeaseId(granted["jobs"][0]["lease"].as_u64().expect("a lease")) }
 }
 
-/// What a client gets as it reads on.
+/// Follows the job's standard output and returns the streaming body.
 async fn follow(stage: &Stage, at: usize, run: Run) -> Incoming {
     let uri = format!("http://{}/v1/jobs/{}/output/stdout?follow=true", stage.nodes[at].api, run.job);
     let request = Request::builder().uri(uri).body(Full::default()).expect("a request");
@@ -52,7 +52,7 @@ fn end(stage: &Stage, at: usize, run: Run) {
     stage.nodes[at].node.as_ref().expect("runs").outputs().files().end(run);
 }
 
-/// The report of a command that wrote this, as raftq's own workers make it.
+/// Builds the report that raftq's workers send for a command with this output.
 fn report(text: &str) -> Value {
     let (omitted, last) = (text.len() - 4096, &text[text.len() - 4096..]);
     json!({ "stdout": format!("... omitting {omitted} bytes ...\n{last}") })
@@ -97,7 +97,8 @@ async fn whole_output_is_read_from_every_node_whoever_has_it() {
     stage.end().await;
 }
 
-/// A worker turns to another member half way, and begins there anew. The first one still waits for more.
+/// A worker switches to another member halfway through and restarts the upload. The first member is still waiting for
+/// more data.
 #[tokio::test(flavor = "multi_thread")]
 async fn member_with_a_part_hides_nothing() {
     let stage = Stage::formed(3).await;
@@ -148,7 +149,7 @@ async fn short_output_needs_no_file() {
     stage.end().await;
 }
 
-/// The record has the end, and the files may have gone with a node.
+/// The record has the tail of the output, but the files can be lost with a node.
 #[tokio::test(flavor = "multi_thread")]
 async fn what_nobody_has_any_more_is_counted() {
     let stage = Stage::formed(1).await;
@@ -193,7 +194,7 @@ async fn follower_gets_every_byte_until_the_attempt_has_ended() {
     stage.end().await;
 }
 
-/// A member that accepts connections and says nothing, as one that is frozen does.
+/// Simulates a frozen member, which accepts connections but never responds.
 #[tokio::test(flavor = "multi_thread")]
 async fn silent_member_delays_no_line() {
     const LINES: usize = 10;
@@ -213,17 +214,17 @@ async fn silent_member_delays_no_line() {
         let frame = tokio::time::timeout(PATIENCE, followed.frame()).await.expect("in time").expect("more follows");
         let line = frame.expect("unbroken").into_data().expect("bytes");
         assert_eq!(line, format!("line {number}\n"));
-        // Until the follower waits for more.
+        // Give the reader time to start waiting for more output.
         tokio::time::sleep(Duration::from_millis(50)).await;
         put(&stage, holder, run, (number as u64 + 1) * 7, &format!("line {}\n", number + 1));
     }
-    // Each member is given a second for its answer.
+    // The timeout for each member's response is one second.
     assert!(started.elapsed() < Duration::from_millis(700) * LINES as u32, "{:?}", started.elapsed());
     drop(followed);
     stage.end().await;
 }
 
-/// What they are to read is far more than lies in the sockets.
+/// The output is far larger than the socket buffers.
 #[tokio::test(flavor = "multi_thread")]
 async fn readers_that_stand_still_hold_up_nothing() {
     let stage = Stage::formed(1).await;
@@ -248,12 +249,12 @@ async fn readers_that_stand_still_hold_up_nothing() {
     stage.end().await;
 }
 
-/// The client reads slowly, and the job runs again before it comes to the end. After a release the next attempt has the same
-/// number.
+/// The client reads slowly, and the job is retried before the client finishes. After a release, the next attempt has
+/// the same number.
 #[tokio::test(flavor = "multi_thread")]
 async fn follower_gets_the_attempt_that_it_began_with() {
     let stage = Stage::formed(1).await;
-    // More than lies in the sockets.
+    // Larger than the socket buffers.
     let (text, other) = ("x".repeat(16 << 20), "y".repeat(17 << 20));
     let failure = json!({ "do": "finish", "outcome": "failure", "fail_reason": "mine", "delay_ms": 0 });
     for end_of_first in [failure, json!({ "do": "release" })] {
@@ -350,7 +351,7 @@ async fn send_output(guarded: &Guarded, at: usize, secret: &Secret, run: Run, te
     guarded.stage.send(at, Method::PUT, &path, &headers, text).await
 }
 
-/// The numbers of leases can be guessed, and names of workers that have left can be taken.
+/// Lease IDs are guessable, and the names of departed workers can be reused.
 #[tokio::test]
 async fn worker_writes_no_output_of_other_users_jobs() {
     let guarded = Guarded::of(3).await;
@@ -361,7 +362,7 @@ async fn worker_writes_no_output_of_other_users_jobs() {
     assert_eq!(put(0, &other, "forged").await.code(), "stale_lease");
     assert_eq!(put(0, &hands, "te").await.ok(), json!({ "next": 2 }));
 
-    // The last bytes may come after the end, and to any node. This worker has never registered.
+    // The last bytes can arrive after the job has finished, and at any node. This worker has never registered.
     finish_by(&guarded, &hands, run).await;
     assert_eq!(put(0, &other, "forged").await.code(), "stale_lease");
     guarded.ask(&other, Method::PUT, "/v1/workers/w", r#"{"ttl_ms":60000}"#).await.ok();
@@ -377,7 +378,8 @@ async fn worker_writes_no_output_of_other_users_jobs() {
     guarded.stage.end().await;
 }
 
-/// The queue does not know whose token took it. So the name of its worker counts, while the end is recent.
+/// The queue does not know which token claimed the job, so the worker's name determines the owner for a limited time
+/// after the job finishes.
 #[tokio::test]
 async fn late_output_of_a_job_from_before_tokens_comes_from_its_workers_owner() {
     let guarded = Guarded::of(1).await;

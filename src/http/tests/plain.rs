@@ -1,4 +1,4 @@
-//! The fast path must answer exactly as hyper does. Only the speed may differ.
+//! The fast path must respond exactly as hyper does. Only the speed can differ.
 
 use std::collections::BTreeMap;
 
@@ -104,7 +104,7 @@ async fn plain_requests(stage: &Stage) -> u64 {
     line.and_then(|count| count.parse().ok()).expect("it is counted")
 }
 
-/// If a request behind a waiting claim were begun, the claim could be granted the job that it submits.
+/// If a request after a waiting claim were started, the claim could be granted the job that the later request submits.
 #[tokio::test(flavor = "multi_thread")]
 async fn claim_that_waits_holds_up_what_was_sent_behind_it() {
     let stage = Stage::formed(1).await;
@@ -116,7 +116,7 @@ async fn claim_that_waits_holds_up_what_was_sent_behind_it() {
     stage.end().await;
 }
 
-/// A read must not begin while earlier writes are under way: it would miss them.
+/// A read must not start while earlier writes are in flight, because the read would miss them.
 #[tokio::test(flavor = "multi_thread")]
 async fn read_sees_what_was_sent_before_it_and_not_what_comes_behind() {
     let stage = Stage::formed(1).await;
@@ -182,7 +182,7 @@ async fn answers_are_those_that_hyper_the_guard_and_the_router_give() {
     stage.end().await;
 }
 
-/// As programs send them that open a connection for each request.
+/// Programs that open a connection for each request behave like this.
 #[tokio::test(flavor = "multi_thread")]
 async fn request_that_ends_its_connection_is_answered_as_by_hyper() {
     let stage = Stage::formed(1).await;
@@ -207,7 +207,7 @@ async fn request_that_ends_its_connection_is_answered_as_by_hyper() {
     stage.end().await;
 }
 
-/// Such a node led when the request came, and no longer when it was to be proposed.
+/// The node was the leader when the request arrived, but no longer when the request was proposed.
 #[tokio::test(flavor = "multi_thread")]
 async fn request_behind_a_handover_gets_the_whole_answer_of_the_next_leader() {
     let stage = Stage::formed(3).await;
@@ -221,7 +221,7 @@ async fn request_behind_a_handover_gets_the_whole_answer_of_the_next_leader() {
             wire.send(&request("/v1/jobs", "raftq-forward: 1\r\n", r#"{"sleep": 1}"#)).await;
             let (status, _, body) = wire.answer().await;
             let said: Value = serde_json::from_str(&body).unwrap_or_else(|error| panic!("{error}: {body:?}"));
-            // For a moment nobody leads.
+            // There is briefly no leader.
             assert!(status == 200 || said["error"]["code"].is_string(), "{status}: {body}");
         }
         handing.await.expect("no panic");
@@ -229,7 +229,7 @@ async fn request_behind_a_handover_gets_the_whole_answer_of_the_next_leader() {
     stage.end().await;
 }
 
-/// The answers have 15 MB, more than all buffers between node and client hold.
+/// The responses total 15 MB, which exceeds all buffers between the node and the client.
 #[tokio::test(flavor = "multi_thread")]
 async fn client_that_reads_late_gets_all_its_answers() {
     let stage = Stage::formed(1).await;
@@ -284,7 +284,7 @@ async fn client_that_sends_no_more_gets_its_answers() {
     stage.end().await;
 }
 
-/// A client that closes its sending side may have gone, and nobody would run the jobs that its claim is granted.
+/// A client that closes its sending side may have disconnected, in which case the granted jobs would not run.
 #[tokio::test(flavor = "multi_thread")]
 async fn claim_of_who_sends_no_more_does_not_wait() {
     let stage = Stage::formed(1).await;
@@ -301,7 +301,7 @@ async fn claim_of_who_sends_no_more_does_not_wait() {
     stage.end().await;
 }
 
-/// The job has a megabyte. A node makes at most one answer before the client has read the previous one.
+/// The job is one megabyte. A node builds at most one response ahead of what the client has read.
 #[tokio::test(flavor = "multi_thread")]
 async fn large_answers_are_made_as_they_are_taken() {
     let stage = Stage::formed(1).await;
@@ -312,7 +312,7 @@ async fn large_answers_are_made_as_they_are_taken() {
     wire.send(&read(&format!("/v1/jobs/{id}"), "raftq-consistency: local\r\n").repeat(count)).await;
     for taken in 0..count as u64 {
         assert!(wire.ok().await["ops"][0]["body"].as_str().is_some_and(|said| said.len() == body.len()));
-        // The answers in the sockets' buffers have been made too.
+        // The count includes the responses in the socket buffers.
         let made = plain_requests(&stage).await;
         assert!(made <= taken + 30, "{made} are made, {taken} were taken");
     }
@@ -327,7 +327,7 @@ async fn who_is_gone_waits_no_more() {
         let line = format!("raftq_waiting_claims {count}\n");
         stage.until(&line, async || stage.get(leader, "/metrics").await.text.contains(&line)).await;
     };
-    // By the fast path, by hyper, and by another node.
+    // Covers the fast path, hyper and forwarding.
     for (at, header) in [(leader, ""), (leader, "te: trailers\r\n"), (follower, "raftq-forward: 1\r\n")] {
         let mut wire = Wire::to(&stage, at).await;
         wire.send(&request("/v1/claim", header, &CLAIM.replace("\"max\": 5", "\"wait_ms\": 60000"))).await;

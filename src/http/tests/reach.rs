@@ -1,4 +1,4 @@
-//! Who reaches which jobs, by every route: what docs/security.md says, asked of a running node.
+//! Checks against a running node, for every route, that access to jobs matches docs/security.md.
 
 use std::collections::BTreeMap;
 
@@ -11,10 +11,10 @@ use super::{
 };
 use crate::token::Secret;
 
-/// Ways to look at a job.
+/// The routes that read a job.
 const LOOKS: [&str; 8] =
     ["", "?fields=id", "/log", "/output", "/output/stdout", "/output/stderr", "/why", "/wait?timeout_ms=1"];
-/// Ways to change one.
+/// The routes that modify a job.
 const CHANGES: [(Method, &str, &str); 7] = [
     (Method::POST, "/cancel", r#"{"kill":true}"#),
     (Method::POST, "/kick", ""),
@@ -25,7 +25,7 @@ const CHANGES: [(Method, &str, &str); 7] = [
     (Method::DELETE, "", ""),
 ];
 const STATES: [&str; 5] = ["queued", "running", "buried", "canceled", "archived"];
-/// The roles of ann's tokens, which reach the queue `build`.
+/// The roles of ann's tokens, which are scoped to the queue `build`.
 const ROLES: [&[&str]; 5] = [&["read"], &["submit"], &["submit", "read"], &["work"], &["operate"]];
 const MISSING: u64 = 4_000_000;
 
@@ -33,13 +33,13 @@ const MISSING: u64 = 4_000_000;
 enum Whose {
     Own,
     Colleagues,
-    /// Her own, in a queue that her token does not reach.
+    /// Ann's job, in a queue outside her token's scope.
     Elsewhere,
 }
 
 const WHOSE: [Whose; 3] = [Whose::Own, Whose::Colleagues, Whose::Elsewhere];
 
-/// What the page says: the roles that see or change a job of this owner.
+/// Returns whether, according to the documentation, these roles can read or modify a job of this owner.
 fn may(roles: &[&str], changes: bool, whose: Whose) -> bool {
     let has = |role: &str| roles.contains(&role);
     let for_all = if changes { has("operate") } else { has("operate") || has("read") };
@@ -52,7 +52,7 @@ fn may(roles: &[&str], changes: bool, whose: Whose) -> bool {
 
 struct Cast {
     guarded: Guarded,
-    /// Those of ann, by their roles.
+    /// Ann's tokens, by role.
     tokens: Vec<(&'static [&'static str], Secret)>,
     owners: BTreeMap<Whose, (Secret, &'static str)>,
 }
@@ -100,7 +100,7 @@ impl Cast {
         ids
     }
 
-    /// Asks everything with every token, each time about another job.
+    /// Sends every request with every token, using a different job for each modification.
     async fn ask_all(&self, mut each: impl AsyncFnMut(&Asked<'_>, &Secret, Answer)) {
         for (whose, state) in WHOSE.into_iter().flat_map(|whose| STATES.map(|state| (whose, state))) {
             let mut jobs = self.jobs(whose, state, self.tokens.len() * (CHANGES.len() + 1)).await;
@@ -158,7 +158,8 @@ async fn job_is_reached_by_whom_the_page_says_and_else_looks_missing() {
             assert!(!matches!(status, 401 | 403 | 404), "{asked:?}: {}", answer.text);
             return;
         }
-        // Whoever sees the job is told that it is somebody else's. All others can't tell it from one that never was.
+        // A submitter who can see the job gets an ownership error. For all other clients, the job is indistinguishable
+        // from a missing job.
         let is_seen = may(asked.roles, false, asked.whose);
         if is_seen && asked.roles.contains(&"submit") {
             assert!(status == 403 && answer.text.contains("is not yours"), "{asked:?}: {}", answer.text);
@@ -188,7 +189,7 @@ async fn observing_tells_exactly_what_is_refused_once_tokens_are_required() {
         }
     })
     .await;
-    // Lists are not noted.
+    // List requests are not recorded in the report.
     guarded.ask(&cast.tokens[0].1, Method::GET, "/v1/jobs?fields=id", "").await.ok();
     let told = async || {
         let report = guarded.ask(&guarded.admin, Method::GET, "/v1/auth", "").await.ok();
@@ -204,7 +205,7 @@ async fn observing_tells_exactly_what_is_refused_once_tokens_are_required() {
     let mut last = BTreeMap::new();
     let deadline = tokio::time::Instant::now() + PATIENCE;
     while last != expected && tokio::time::Instant::now() < deadline {
-        // The log tells of a write a moment after it was answered.
+        // A write appears in the report shortly after the response.
         tokio::time::sleep(std::time::Duration::from_millis(20)).await;
         last = told().await;
     }
@@ -212,7 +213,7 @@ async fn observing_tells_exactly_what_is_refused_once_tokens_are_required() {
     cast.guarded.stage.end().await;
 }
 
-/// The copy would show its variables.
+/// The copy would reveal the job's variables.
 #[tokio::test]
 async fn only_operators_run_the_jobs_of_others_again_as_their_own() {
     let cast = Cast::of().await;
@@ -237,7 +238,7 @@ async fn only_operators_run_the_jobs_of_others_again_as_their_own() {
     cast.guarded.stage.end().await;
 }
 
-/// Once tokens are required it changes fewer jobs, and refuses none.
+/// Once tokens are required, the selection changes fewer jobs but produces no errors.
 #[tokio::test]
 async fn observing_tells_of_a_selection_that_reaches_more() {
     let cast = Cast::of().await;
@@ -277,10 +278,10 @@ async fn job_in_reach_tells_nothing_of_those_that_are_not() {
         let whole = guarded.ask(&guarded.admin, Method::GET, &path, "").await.ok().to_string();
         assert!(whole.contains(&format!("waits for job {hidden}")), "{path}: {whole}");
     }
-    // Its submitter has written this id, and it tells nothing of that job.
+    // The submitter supplied this ID, which reveals nothing about the other job.
     let spec = guarded.ask(&reader, Method::GET, &format!("/v1/jobs/{id}?fields=ops"), "").await.ok();
     assert_eq!(spec["ops"][0]["depends"][0][0], hidden);
-    // The same holds for what the result says of jobs that it has submitted.
+    // The same applies to the IDs of child jobs in a result.
     let parent = cast.jobs(Whose::Colleagues, "queued", 1).await[0];
     let claim = json!({ "worker": { "id": "w" }, "ids": [parent], "start": true }).to_string();
     let lease = guarded.ask(&guarded.admin, Method::POST, "/v1/claim", &claim).await.ok()["jobs"][0]["lease"].clone();
@@ -296,7 +297,7 @@ async fn job_in_reach_tells_nothing_of_those_that_are_not() {
     let listed = guarded.ask(&reader, Method::GET, &listed, "").await.ok();
     assert_eq!(listed["jobs"], json!([{ "id": hidden, "missing": true }, { "id": MISSING, "missing": true }]));
 
-    // Who waits for a job learns how it ends, so ann's token may not name bob's.
+    // A dependency reveals a job's outcome, so ann's token cannot depend on bob's job.
     let colleagues = cast.jobs(Whose::Colleagues, "queued", 1).await[0];
     let submitter = token_of(guarded, "ann", &["submit"], &["build"]).await;
     let mut refusals = Vec::new();
@@ -310,7 +311,7 @@ async fn job_in_reach_tells_nothing_of_those_that_are_not() {
         "{refusals:?}"
     );
 
-    // So does a verb for many jobs.
+    // A bulk action also treats hidden and missing jobs identically.
     let mut answers = Vec::new();
     for id in [colleagues, hidden, MISSING] {
         let cancel = json!({ "do": "cancel", "select": { "ids": [id] } }).to_string();
@@ -325,7 +326,7 @@ async fn job_in_reach_tells_nothing_of_those_that_are_not() {
     cast.guarded.stage.end().await;
 }
 
-/// Whoever submits a job with the key of a colleague's could otherwise guess the values of its variables.
+/// Otherwise a user could guess the values of a colleague's variables by submitting a job with the same unique key.
 #[tokio::test]
 async fn submission_tells_of_the_job_with_its_key_what_the_token_shows() {
     let guarded = Guarded::of(1).await;
@@ -391,7 +392,7 @@ async fn gateway_may_do_with_a_job_what_its_user_may() {
     guarded.ask(&guarded.admin, Method::POST, &format!("/v1/tokens/{}/revoke", own.id()), "").await.ok();
     ask("alice", Method::POST, "/v1/jobs", r#"{"kind":"x"}"#).await.ok();
 
-    // Other tokens name nobody else, but while they are observed nobody is refused for it.
+    // Other tokens cannot act on behalf of another user, but observe mode does not reject the request.
     let token = format!("Bearer {}", guarded.token("ci", &["read"], &[]).await.reveal());
     let headers = [("authorization", &*token), ("raftq-user", "alice")];
     let status = async || guarded.stage.send(0, Method::GET, "/v1/stats", &headers, "").await.status;

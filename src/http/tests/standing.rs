@@ -1,4 +1,4 @@
-//! Streams and long polls end with the right with which they began.
+//! Streams and long polls terminate when the client loses the permissions with which they started.
 
 use hyper::Method;
 use serde_json::{Value, json};
@@ -10,7 +10,7 @@ use super::{
 };
 use crate::{clock::Clock, token::Secret};
 
-/// Opens a stream, and returns it with what has come so far.
+/// Opens a stream and returns it with the data received so far.
 async fn open(guarded: &Guarded, path: &str, token: Option<&Secret>) -> (TcpStream, String) {
     let mut stream = TcpStream::connect(&guarded.stage.nodes[0].api).await.expect("connected");
     let token = token.map(|token| format!("authorization: Bearer {}\r\n", token.reveal())).unwrap_or_default();
@@ -84,7 +84,7 @@ async fn stream_ends_with_its_token_and_when_that_gets_other_rights() {
     guarded.stage.end().await;
 }
 
-/// The silence of a command must not keep it open.
+/// A command that writes nothing must not keep the stream open.
 #[tokio::test]
 async fn output_is_followed_as_long_as_the_token_is_valid() {
     let guarded = Guarded::of(1).await;
@@ -99,7 +99,7 @@ async fn output_is_followed_as_long_as_the_token_is_valid() {
     guarded.stage.end().await;
 }
 
-/// Also of what happened before it was opened.
+/// The scope also applies to events from before the stream was opened.
 #[tokio::test]
 async fn stream_has_the_events_that_the_token_reaches() {
     let guarded = Guarded::of(1).await;

@@ -1,4 +1,4 @@
-//! What whoever shows no token can do, and what he can't keep others from.
+//! What unauthenticated clients can do, and the limits that keep them from locking out other clients.
 
 use std::net::SocketAddr;
 
@@ -46,7 +46,7 @@ async fn strangers_keep_nobody_out() {
     guarded.stage.end().await;
 }
 
-/// As HAProxy and Nagios ask. Browsers always send a host.
+/// HAProxy and Nagios send health checks like this. Browsers always send a host.
 #[tokio::test]
 async fn load_balancer_may_check_a_node_without_naming_a_host() {
     let stage = Stage::formed(1).await;
@@ -69,7 +69,7 @@ async fn login_of_a_stranger_takes_no_large_body() {
     let guarded = Guarded::of(1).await;
     let node: SocketAddr = guarded.stage.nodes[0].api.parse().expect("an address");
     let mut connection = TcpStream::connect(node).await.expect("connected");
-    // The answer comes although nearly all of the body is still to be sent.
+    // The response arrives although most of the body has not been sent.
     let head = "POST /v1/session HTTP/1.1\r\nhost: 127.0.0.1\r\ncontent-type: application/json\r\n";
     let text = format!("{head}content-length: 15000000\r\n\r\n{}", " ".repeat(2_000));
     assert!(answer(&mut connection, &text).await.starts_with("HTTP/1.1 413"));
@@ -86,7 +86,7 @@ async fn stranger_makes_no_token_while_nobody_needs_one() {
     stage.end().await;
 }
 
-/// What is no HTTP, no TLS and no frame of another node harms nobody.
+/// Bytes that are not HTTP, TLS or a peer frame are harmless.
 #[tokio::test]
 async fn any_first_bytes_leave_both_ports_as_they_were() {
     let guarded = Guarded::of(1).await;

@@ -1,4 +1,4 @@
-//! Tokens that end, on nodes whose wall clocks are wrong, and so many of them that there is room for no more.
+//! Token expiry on nodes with wrong wall clocks, and the limit on the number of tokens.
 
 use futures::future::join_all;
 use hyper::Method;
@@ -20,7 +20,7 @@ async fn token_ends_by_the_right_time_on_a_node_whose_clock_is_wrong() {
         let end = json!({ "at": end }).to_string();
         guarded.ask(&guarded.admin, Method::POST, &format!("/v1/tokens/{}/revoke", token.id()), &end).await.ok();
     }
-    // A node knows the others' clocks only to within the time that their answers take.
+    // A node knows the other nodes' clocks only to within the round-trip time.
     let long_ended = Clock::system().wall_ms() + 1000;
     for (at, node) in guarded.stage.nodes.iter().enumerate() {
         let node = node.node.as_ref().expect("it runs");
@@ -51,7 +51,7 @@ async fn token_ends_by_the_right_time_on_a_node_whose_clock_is_wrong() {
 async fn last_token_for_which_there_is_room_may_be_asked_for_again() {
     let guarded = Guarded::of(1).await;
     let body = || request_for(&Secret::draw(), "build", &["submit"], &[]);
-    // The administrator has one, and one is left.
+    // One token belongs to the administrator, and one slot stays free.
     let others = (0..TOKENS_MAX - 2).map(|_| {
         let made: TokenRequest = serde_json::from_str(&body()).expect("JSON");
         guarded.stage.propose(Command::Token(made.try_into().expect("valid")))

@@ -1,4 +1,4 @@
-//! GET /v1/health: one answer on whether all is well.
+//! GET /v1/health: the overall health of the cluster.
 
 use serde_json::json;
 
@@ -13,7 +13,7 @@ fn codes(health: &Value) -> Vec<&str> {
     problems.iter().map(|problem| problem["code"].as_str().expect("a code")).collect()
 }
 
-/// Only the leader knows which members answer, so the others ask it.
+/// Only the leader knows which members are reachable, so followers forward the request.
 #[tokio::test(flavor = "multi_thread")]
 async fn health_is_the_same_on_every_node_and_never_ok_unasked() {
     let mut stage = Stage::formed(3).await;

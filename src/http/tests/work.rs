@@ -139,7 +139,8 @@ async fn scenario_08_waiting_claim_gets_the_job_at_once_and_nobody_else() {
     stage.end().await;
 }
 
-/// A client that lost its connection claims again under its key while the first claim may still wait.
+/// A client that lost its connection retries the claim with the same idempotency key while the first claim may still be
+/// waiting.
 #[tokio::test(flavor = "multi_thread")]
 async fn promise_07_claim_repeated_while_the_first_waits_gets_its_answer() {
     let stage = Stage::formed(1).await;
@@ -266,8 +267,8 @@ async fn output_of_a_remote_worker_is_shown_while_it_runs() {
     stage.end().await;
 }
 
-/// With a touch, a worker also sends how many bytes were written in all. The end of the output can still be read after
-/// the command has ended.
+/// A touch also carries the total number of bytes written. The tail of the output remains readable after the command
+/// has finished.
 #[tokio::test(flavor = "multi_thread")]
 async fn output_that_a_report_leaves_out_is_still_shown() {
     let stage = Stage::formed(1).await;
@@ -373,7 +374,8 @@ async fn attempts_stand_in_the_order_in_which_they_happened() {
     stage.end().await;
 }
 
-/// A worker packs jobs by these needs, so they must be the learned or raised ones, not the requested ones.
+/// A worker packs jobs by these resource values, so they must be the learned or raised values, not the requested
+/// values.
 #[tokio::test(flavor = "multi_thread")]
 async fn needs_of_a_granted_job_are_those_that_count() {
     let stage = Stage::formed(1).await;
