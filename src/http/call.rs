@@ -86,8 +86,8 @@ impl FromRequest<Arc<HttpState>> for BytesCall {
 /// A web page can't make a browser send this type to another origin without a preflight request.
 pub const BYTES: &str = "application/octet-stream";
 
-/// How many requests can use a blocking thread at the same time. More would only queue at the disk or the CPU, and would
-/// leave no threads for the rest of the node.
+/// Limits how many requests use a blocking thread concurrently. Additional requests would only queue for the disk or
+/// the CPU, and would leave no threads for the rest of the node.
 static BLOCKING_REQUESTS: Semaphore = Semaphore::const_new(32);
 
 /// Runs long-running work on a blocking thread.
@@ -434,7 +434,8 @@ impl Call {
 
     /// Awaits `coming`. Returns `None` if the deadline expires, the client stops sending, or the token loses access.
     pub async fn wait<T>(&self, until: Instant, coming: impl Future<Output = T>) -> Option<T> {
-        // `timeout_at` prefers a ready future to an expired deadline, so a polling loop would never end on a busy cluster.
+        // `timeout_at` prefers a ready future to an expired deadline, so a polling loop would never terminate on a busy
+        // cluster.
         if Instant::now() >= until {
             return None;
         }

@@ -6,7 +6,7 @@
 //! | Reachable from other machines | Initialized or restored | Initial access |
 //! |---|---|---|
 //! | no, or `insecure` is set | by any client | open |
-//! | yes, without TLS | on the machine of a founding member, with `--insecure` (`src/raft/cluster/exposure.rs`) | open |
+//! | yes, without TLS | on a founding member's machine, with `--insecure` (`src/raft/cluster/exposure.rs`) | open |
 //! | yes, and both ports require TLS | on a founding member's machine | tokens (`src/leader/initial_settings.rs`) |
 //!
 //! In the last case, tokens are required before any client is served. Each of these modules has a separate part of the

@@ -181,8 +181,8 @@ impl HttpState {
         }
     }
 
-    /// Whether the request is a write to a new cluster that has not chosen its feature level. Handlers build their commands
-    /// for the active level, so they must not run yet.
+    /// Returns whether the request is a write to a new cluster that has not chosen its feature level. Handlers build
+    /// their commands for the active level, so they must not run yet.
     pub fn must_wait_for_level(&self, context: &Context) -> bool {
         !context.method().is_safe() && self.node.is_choosing_initial_level()
     }
