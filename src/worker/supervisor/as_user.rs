@@ -1,7 +1,8 @@
 //! Switches a forked [child](super::child) to the user that its command runs as.
 //!
-//! Such a command needs no cgroup of its own. Its orphans become children of the supervisor like all others, and root
-//! may kill them. If root cannot read their environment, their user identifies their job, or they are killed as strays.
+//! A command that runs as another user does not need a dedicated cgroup. Its orphans become children of the supervisor
+//! like all other orphans, and root can kill them. If root cannot read an orphan's environment, the supervisor
+//! identifies the job by the orphan's user, or kills the orphan as a stray.
 
 use nix::sys::prctl;
 use nix::unistd::{Gid, Uid, setgroups};
@@ -11,8 +12,8 @@ use super::super::account::Account;
 /// The version and size of the kernel's capability sets (`capset`).
 const CAPABILITY_VERSION: u32 = 0x2008_0522;
 
-/// Drops every privilege that the user does not have. The order matters: each step needs privileges that the next one
-/// removes. An error names the step that failed.
+/// Drops every privilege that the user does not have. The order matters: each step needs privileges that the next step
+/// removes. An error identifies the step that failed.
 pub fn switch_to(account: &Account) -> Result<(), (&'static str, nix::Error)> {
     let groups: Vec<Gid> = account.groups.iter().copied().map(Gid::from_raw).collect();
     let (uid, gid) = (Uid::from_raw(account.uid), Gid::from_raw(account.gid));

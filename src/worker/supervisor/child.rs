@@ -47,7 +47,7 @@ pub struct ChildPipes {
     pub status: File,
 }
 
-/// Ends the child if it panics, so that it cannot unwind into its copy of the supervisor's loop.
+/// Exits the child if it panics, so that it cannot unwind into its copy of the supervisor's loop.
 struct ExitOnUnwind;
 
 impl ChildSettings {
@@ -108,8 +108,8 @@ fn detach(settings: &ChildSettings, pipes: &ChildPipes) -> io::Result<()> {
     dup2_stdout(&pipes.stdout)?;
     dup2_stderr(&pipes.stderr)?;
     close_all_except(pipes.status.as_raw_fd())?;
-    // SAFETY: these calls only read the limit. None can fail: the child leads no session, and the priority and the limit
-    // only go down.
+    // SAFETY: these calls only read the limit. None can fail: the child is not a session leader, and the priority and
+    // the limit only decrease.
     unsafe {
         libc::setpgid(0, 0);
         libc::setpriority(libc::PRIO_PROCESS, 0, settings.nice);
@@ -161,7 +161,7 @@ fn redirect(start: &Start) -> Result<(), End> {
     stderr.map_or(Ok(()), dup2_stderr).map_err(start_failed)
 }
 
-/// Returns only on failure. Like `execvp`, runs a text file that names no interpreter with `sh`.
+/// Returns only on failure. Like `execvp`, uses `sh` to run a text file that has no `#!` line.
 fn execute(start: &Start) -> End {
     let program = match paths::find_program(start) {
         Ok(program) => program,

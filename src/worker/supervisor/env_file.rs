@@ -1,5 +1,5 @@
-//! Reads the file with more variables for a command. It stays on the machine that runs the command, so secrets in it
-//! are in no log and no backup. No message here shows any of it.
+//! Reads a command's `env_file`. The file stays on the machine that runs the command, so its secrets never reach a log
+//! or a backup. Error messages in this module never include the file's contents.
 
 use std::fs::File;
 use std::io::Read;
@@ -9,7 +9,7 @@ use super::super::reason::Reason;
 
 const BYTES_MAX: u64 = 1 << 20;
 
-/// Adds the variables to those of the command. This can block, so call it only from the forked child.
+/// Adds the file's variables to the command's environment. This can block, so call it only from the forked child.
 pub fn read(start: &mut Start) -> Result<(), End> {
     let Some(file) = &start.env_file else { return Ok(()) };
     let path = start.cwd.join(&file.path);
@@ -43,8 +43,8 @@ pub fn read(start: &mut Start) -> Result<(), End> {
     Ok(())
 }
 
-/// Reads lines like `NAME=value`, `NAME="two words"` and `export NAME=value`. Nothing is expanded. If a name occurs
-/// twice, its last value counts.
+/// Parses lines like `NAME=value`, `NAME="two words"` and `export NAME=value`, without expanding anything. If a name
+/// occurs twice, the last value wins.
 fn variables(text: &str) -> Result<Vec<(&str, &str)>, String> {
     let mut variables: Vec<(&str, &str)> = Vec::new();
     for (number, line) in text.trim_start_matches('\u{feff}').lines().enumerate() {

@@ -1,4 +1,4 @@
-//! The supervisor's loop. It handles messages from the node, output of commands, ends of children, and deadlines.
+//! The supervisor's event loop. It handles messages from the node, command output, child exits and deadlines.
 
 use std::collections::{BTreeMap, HashMap};
 use std::io;
@@ -28,7 +28,8 @@ use crate::output::Stream;
 /// The longest sleep of the loop while commands run. epoll's timeout does not count suspend, but deadlines do.
 const WAIT_MS_MAX: u64 = 200;
 
-/// When the node is gone, how long the supervisor kills tree by tree. Then it kills the cgroup, and with it itself.
+/// How long after the loss grace period the supervisor keeps killing individual trees once the node is gone. The
+/// supervisor then kills the cgroup, which includes the supervisor itself.
 const TREES_MS: u64 = 500;
 
 pub struct EventLoop {
@@ -39,7 +40,7 @@ pub struct EventLoop {
     child_settings: Rc<ChildSettings>,
     pub node: NodeEnd,
     outputs: OutputEnd,
-    /// Some long streams wait in their pipes.
+    /// Whether reading is paused for any long stream.
     holds_back: bool,
     is_waiting_to_keep: bool,
     child_signal: SignalFd,
@@ -52,16 +53,16 @@ pub struct EventLoop {
     pub orphans: HashMap<i32, u64>,
     /// Other children whose job is unknown, and when to kill each.
     pub strays: HashMap<i32, Boottime>,
-    /// All descendants at the last look, with their leases. It may be old, because the loop looks only while there is a
-    /// job to measure or signal.
+    /// All descendants found by the last scan of /proc, with their leases. This can be stale, because the loop scans
+    /// only while there is a job to measure or signal.
     pub seen: HashMap<i32, u64>,
     pub next_look: Boottime,
     pub next_kill: Boottime,
     /// When the supervisor gives up on trees that outlive the node, and kills the cgroup.
     cgroup_kill_at: Boottime,
-    /// When this process, or the node, last got a signal to stop.
+    /// When this process or the node last received a stop signal.
     pub told_to_stop: Option<Boottime>,
-    /// The kernel's count of processes killed for lack of memory, when last read.
+    /// The kernel's count of out-of-memory kills at the last read.
     pub oom_kills: u64,
 }
 
@@ -102,7 +103,7 @@ impl EventLoop {
         })
     }
 
-    /// Returns when the node is gone, and every process that it started.
+    /// Runs until the node and all processes of its commands are gone.
     pub fn run(mut self, cgroup: Option<&Cgroup>) -> io::Result<()> {
         while self.node.is_open() || !self.jobs.is_empty() {
             let news = self.plumbing.wait(self.time_to_wait())?;
@@ -120,7 +121,7 @@ impl EventLoop {
     }
 
     fn time_to_wait(&self) -> EpollTimeout {
-        // What epoll can't watch is tried again soon.
+        // If epoll cannot watch the output socket, the loop must wake up to retry the write.
         let is_unwatched = self.outputs.has_unsent() && !self.is_waiting_to_keep;
         if self.jobs.is_empty() && self.strays.is_empty() && !is_unwatched {
             return EpollTimeout::NONE;
@@ -247,7 +248,8 @@ impl EventLoop {
         }
     }
 
-    /// Forwards what children logged during their start. A silent command would otherwise delay that until it ends.
+    /// Forwards the lines that children logged during startup. For a silent command, these lines would otherwise be
+    /// delayed until it exits.
     pub fn send_start_logs(&mut self) {
         let logs: Vec<_> = self.jobs.values_mut().map(|job| (job.lease, job.start_status.take_log())).collect();
         for (lease, lines) in logs {
@@ -271,7 +273,7 @@ impl EventLoop {
         self.node.send(&FromSupervisor::Tail { lease, stdout, stderr, ram_mb: job.ram_mb(), is_last: false });
     }
 
-    /// The process tree is gone: sends the report, with what was left in the pipes.
+    /// Sends the report for a job whose process tree is gone, including the output that remained in the pipes.
     pub fn finish(&mut self, lease: u64) {
         let Some(mut job) = self.jobs.remove(&lease) else { return };
         job.traces.told_at = self.told_to_stop;
@@ -282,7 +284,7 @@ impl EventLoop {
             self.node.send(&FromSupervisor::Tail { lease, stdout, stderr, ram_mb: job.ram_mb(), is_last: true });
         }
         let ended = job.into_ended(&mut self.outputs);
-        // The node forgets the run with its end.
+        // This must precede `Ended`, after which the node discards the run.
         self.send_dropped();
         self.node.send(&FromSupervisor::Ended(Box::new(ended)));
     }
@@ -311,7 +313,7 @@ impl EventLoop {
         if let Some(socket) = self.outputs.socket()
             && self.outputs.has_unsent() != self.is_waiting_to_keep
         {
-            // Commands must not end for their output. Without a watch the next turn of the loop writes more.
+            // An output problem must not terminate commands. If the watch fails, the next iteration retries the write.
             self.is_waiting_to_keep =
                 self.outputs.has_unsent() && self.plumbing.wait_for_room(socket, Source::Outputs).is_ok();
             if !self.is_waiting_to_keep {
@@ -337,7 +339,7 @@ mod tests {
     use crate::output::Run;
     use crate::queue::ids::{JobId, LeaseId};
 
-    /// As if the kernel had no watches left.
+    /// Simulates a kernel that has run out of epoll watches.
     #[test]
     fn output_that_cannot_be_watched_is_sent_and_stops_nothing() {
         let pair = || {

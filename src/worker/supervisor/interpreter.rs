@@ -1,5 +1,5 @@
-//! Explains why a program can't be run when the fault is in its interpreter. The kernel's error then seems to be about
-//! the program, which exists, so it misleads users.
+//! Explains why a program cannot run when its interpreter is at fault. The kernel's error misleads users in that case,
+//! because it appears to refer to the program, which exists.
 
 use std::fs::File;
 use std::io::Read;
@@ -9,15 +9,15 @@ use nix::unistd::{AccessFlags, access};
 
 use super::super::protocol::{Start, Strings};
 
-/// Runs scripts that name no interpreter.
+/// Runs scripts that have no `#!` line.
 pub const SH: &str = "/bin/sh";
 
 /// Enough to find the interpreter: the kernel reads 256 bytes of a script, and the name of a program's loader is in its
 /// first page.
 const BEGINNING_BYTES: u64 = 4096;
 
-/// The arguments with which `sh` runs the program. `None` if the program is no text, but, say, built for another
-/// machine. Like other shells, this checks the first line only.
+/// Returns the arguments for running the program with `sh`, or `None` if the program is not a plain text file (for
+/// example, a binary for another architecture). Like shells, this checks only the first line.
 pub fn argv_for_sh(start: &Start, program: &Path) -> Option<Strings> {
     let beginning = beginning(&start.cwd.join(program))?;
     if beginning.starts_with(b"#!") || first_line(&beginning).contains(&0) {
@@ -32,7 +32,7 @@ pub fn argv_for_sh(start: &Start, program: &Path) -> Option<Strings> {
     Some(argv)
 }
 
-/// What is wrong with the program's interpreter, if that is why the program can't be run.
+/// Describes the problem with the program's interpreter, if the interpreter is why the program cannot run.
 pub fn fault(program: &Path) -> Option<String> {
     let beginning = beginning(program)?;
     let name = of_script(&beginning).or_else(|| of_program(&beginning))?;
@@ -59,14 +59,14 @@ fn first_line(text: &[u8]) -> &[u8] {
     text.split(|byte| *byte == b'\n').next().unwrap_or_default()
 }
 
-/// The interpreter of a script: `/bin/sh` for `#!/bin/sh -e`. Only a space or a tab ends the name.
+/// Returns a script's interpreter: `/bin/sh` for `#!/bin/sh -e`. Only a space or a tab terminates the name.
 fn of_script(beginning: &[u8]) -> Option<String> {
     let line = String::from_utf8_lossy(first_line(beginning.strip_prefix(b"#!")?)).into_owned();
     line.trim_start_matches([' ', '\t']).split([' ', '\t']).next().map(str::to_owned).filter(|name| !name.is_empty())
 }
 
-/// The loader that a 64-bit program names (ELF, program header of type `PT_INTERP`). It is missing if the program was
-/// built for another C library.
+/// Returns the dynamic loader of a 64-bit ELF program (the `PT_INTERP` program header). The loader can be missing if
+/// the program was built for another C library.
 fn of_program(beginning: &[u8]) -> Option<String> {
     const INTERPRETER: u64 = 3;
     const SIXTY_FOUR_BITS: u8 = 2;

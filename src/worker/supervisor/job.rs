@@ -21,35 +21,35 @@ use crate::output::{Run, Stream as Name};
 use crate::queue::ids::{JobId, LeaseId};
 
 const MIB: u64 = 1024 * 1024;
-/// The loop watches the pipes of a job only when it is this old. Most commands end sooner, and their output is then
-/// read from the pipes at once. Watching them from the start costs more than the rest of a short job.
+/// The age at which the loop starts to watch a job's pipes. Most commands exit sooner, and their output is then read in
+/// a single pass. Watching the pipes from the start costs more than the rest of a short job.
 const UNHEARD_MS: u64 = 5;
-/// What a command of this age has written goes to a file, however little it is. The report that would hold it is lost
-/// with the machine, and a file costs nothing beside such a run.
+/// The age at which a command's output goes to a file, however short the output is. If the machine fails, the report
+/// that would hold the output is lost, and the cost of a file is negligible for a run of this length.
 const KEPT_AFTER_MS: u64 = 5_000;
-/// How many lines addressed to raftq are kept from one read. If there are more, the oldest are dropped.
+/// The maximum number of directive lines to keep from one read. The oldest lines are dropped first.
 const LINES_MAX: usize = 256;
-/// How long to wait for a child that was killed during its start before its job ends without it.
+/// How long to wait for a child that was killed during startup before finishing its job without it.
 const KILLED_START_WAIT_MS: u64 = 1_000;
 
 pub struct Job {
     run: Run,
     pub lease: u64,
     pub pid: i32,
-    /// Under whom it runs, if not under the supervisor's own user.
+    /// The command's user ID, unless the command runs as the supervisor's user.
     pub user: Option<u32>,
     pub started: Boottime,
     pub stop: Option<Stop>,
     pub cpu: Duration,
     pub peak_bytes: u64,
-    /// The most of mapped files that one of its processes held when they were measured.
+    /// The largest amount of mapped file memory measured in a single process of the tree.
     mapped_bytes: u64,
     pub max_bytes: Option<u64>,
     /// The memory of the whole tree when it was last measured.
     resident_bytes: u64,
     needs_bytes: u64,
     pub grace_ms: u64,
-    /// `None` if the command may run as long as the node leads.
+    /// `None` if the command can run for as long as the node is the leader.
     pub until: Option<Boottime>,
     times_out_at: Boottime,
     keep_output: bool,
@@ -66,7 +66,7 @@ pub struct Job {
     directives: Directives,
 }
 
-/// Until when commands without a deadline of their own may run, and the time from TERM to KILL after that.
+/// The deadline for commands that have no individual deadline, and the time from TERM to KILL after a deadline expires.
 #[derive(Clone, Copy)]
 pub struct NodeDeadline {
     pub alive_until: Boottime,
@@ -79,10 +79,10 @@ impl NodeDeadline {
     }
 }
 
-/// The process tree is being ended. It gets TERM now, and KILL from `kill_at` on.
+/// A pending termination of the process tree, which receives TERM immediately and KILL starting at `kill_at`.
 #[derive(Clone, Copy)]
 pub struct Stop {
-    /// `None` if the command has ended by itself and this is about what it left behind.
+    /// `None` if the command has already exited and only its leftover processes are being terminated.
     pub reason: Option<Reason>,
     pub kill_at: Boottime,
     pub is_told: bool,
@@ -133,15 +133,15 @@ impl Job {
         })
     }
 
-    /// Returns the command with what is left of its limits, if its process has exited and it must be started again.
+    /// Returns the command with its remaining time limits, if its direct start gave up and must be retried.
     pub fn take_retry(&mut self, now: Boottime) -> Option<Start> {
         let start = self.start_status.take_retry().filter(|_| self.stop.is_none())?;
         let timeout_ms = start.timeout_ms.map(|limit| limit.saturating_sub(now.ms_since(self.started)));
         Some(Start { until: self.until, timeout_ms, ..start })
     }
 
-    /// Ends the process tree. A second stop may bring KILL forward. The first reason counts, unless the command had
-    /// ended by itself before.
+    /// Terminates the process tree. A later call can move KILL to an earlier time. The first reason wins, and no reason
+    /// is recorded if the command has already exited.
     pub fn stop(&mut self, reason: Option<Reason>, kill_at: Boottime) {
         let reason = reason.filter(|_| self.main_end.is_none());
         let stop = self.stop.get_or_insert(Stop { reason, kill_at, is_told: false });
@@ -161,12 +161,12 @@ impl Job {
             && self.start_status.is_pending()
     }
 
-    /// Whether [`Self::check_time`] is about to stop a command that is not known to have ended.
+    /// Whether [`Self::check_time`] is about to stop a command that is not known to have exited.
     pub fn is_overdue(&self, now: Boottime, node_deadline: NodeDeadline) -> bool {
         self.stop.is_none() && self.main_end.is_none() && now >= self.times_out_at.min(node_deadline.lapses(self.until))
     }
 
-    /// Kills the command, so that the machine has memory for the others.
+    /// Kills the command to free memory for other commands.
     pub fn give_way(&mut self, now: Boottime) {
         self.gave_way = true;
         self.stop(Some(Reason::Ram), now);
@@ -176,7 +176,7 @@ impl Job {
         self.gave_way
     }
 
-    /// Starts to watch the pipes if it is time, and stops the command if it may no longer run or has timed out.
+    /// Starts watching the pipes when that is due, and stops the command if its permit has expired or it has timed out.
     pub fn check_time(&mut self, now: Boottime, node_deadline: NodeDeadline, plumbing: &Plumbing) {
         if !self.is_listened_to && now >= self.listen_at() {
             self.is_listened_to = true;
@@ -193,7 +193,7 @@ impl Job {
         }
     }
 
-    /// Gives short streams their files once the command is old enough.
+    /// Sends short streams to files once the command is old enough.
     pub fn keep_if_old(&mut self, now: Boottime, outputs: &mut OutputEnd) {
         if now >= self.started.after_ms(KEPT_AFTER_MS) {
             let written =
@@ -235,12 +235,12 @@ impl Job {
         self.mapped_bytes = self.mapped_bytes.max(bytes);
     }
 
-    /// By how much the tree exceeded its needs when it was last measured.
+    /// Returns how far the tree exceeded its memory request at the last measurement.
     pub fn excess_bytes(&self) -> u64 {
         self.resident_bytes.saturating_sub(self.needs_bytes)
     }
 
-    /// Adds what a reaped process of this tree has used.
+    /// Adds the resource usage of a reaped process of this tree.
     pub fn used(&mut self, usage: &Usage) {
         self.cpu += usage.cpu;
         // The kernel's peak includes mapped files.
@@ -256,7 +256,7 @@ impl Job {
         self.main_end.is_some()
     }
 
-    /// Reads the command's output. Returns the lines addressed to raftq, and how many more were dropped.
+    /// Reads standard output. Returns the directive lines and the number of dropped lines.
     pub fn read_stdout(&mut self, plumbing: &mut Plumbing, outputs: &mut OutputEnd) -> (Vec<String>, u64) {
         let mut lines = self.start_status.take_log();
         let (stdout, directives) = (&mut self.stdout, &mut self.directives);
@@ -268,7 +268,8 @@ impl Job {
         self.stderr.read(plumbing, outputs, |_| ());
     }
 
-    /// Leaves this stream in its pipe for now if it is long and the node has no room for it. Returns whether it does.
+    /// Pauses reading if the stream is long and the node cannot accept more output. Returns whether the stream is
+    /// paused.
     pub fn holds_back(&mut self, stream: Name, plumbing: &Plumbing, outputs: &mut OutputEnd) -> bool {
         match stream {
             Name::Stdout => self.stdout.hold_back(plumbing, outputs),
@@ -276,7 +277,7 @@ impl Job {
         }
     }
 
-    /// Reads on where streams were held back, once they need not be. Returns whether some still are.
+    /// Resumes reading paused streams if possible. Returns whether any stream is still paused.
     pub fn listen_again(&mut self, plumbing: &Plumbing, outputs: &mut OutputEnd) -> bool {
         let is_held_back = self.stdout.is_held_back() || self.stderr.is_held_back();
         if !is_held_back || outputs.holds_back(self.run) {
@@ -301,7 +302,7 @@ impl Job {
         (self.stdout.capture().live_tail(), self.stderr.capture().live_tail())
     }
 
-    /// Whether the report may leave out output that the live tail still has.
+    /// Whether the report might omit output that the live tail still holds.
     pub fn wrote_much(&self) -> bool {
         [&self.stdout, &self.stderr].into_iter().any(|stream| stream.capture().is_long())
     }
@@ -342,7 +343,8 @@ impl Job {
 }
 
 impl Job {
-    /// Streams that have a file are complete there. Others get one now if the report does not say every byte of them.
+    /// Sends a stream to a file if the report cannot reproduce it exactly. A stream that already has a file is complete
+    /// there.
     fn keep_what_the_report_lacks(&mut self, keeps_one_end: bool, outputs: &mut OutputEnd) {
         let streams = [&mut self.stdout, &mut self.stderr];
         for stream in streams {

@@ -1,10 +1,10 @@
-//! The process that owns the commands. It starts what the node asks for, and makes sure that no process of a command
-//! outlives the node's permission to run it. It has one thread, one loop over epoll, no runtime and no log. It leaves
-//! the loop only when no process tree is left.
+//! The process that owns the commands. The supervisor starts commands at the node's request, and ensures that no
+//! process of a command outlives the node's permit to run it. The supervisor has one thread, one epoll loop, no async
+//! runtime and no log. It leaves the loop only when no process tree remains.
 //!
-//! The permission ends when the socket to the node closes (the node is dead), or when the time that the node sent last
-//! has passed (the node is stopped, or no longer leads). That time is on a clock that both processes read. So messages
-//! that waited in the socket while both were frozen extend nothing.
+//! The permit expires when the socket to the node closes (the node is dead), or when the last deadline from the node
+//! passes (the node is stopped, or is no longer the leader). The deadline is an absolute time on a clock that both
+//! processes read, so messages that waited in the socket while both were frozen cannot extend the permit.
 //!
 //! ```text
 //!   Start ──► running ──main process ends──► only leftovers? ──none──► Ended
@@ -13,15 +13,15 @@
 //!                └──────────► TERM ──grace──► KILL, again and again ───┘
 //! ```
 //!
-//! **The loop never touches a job's paths and never waits for `execve`,** because either can block indefinitely. It only
-//! creates a child, which does the rest and counts as the job's main process from the start.
+//! **The loop never touches a job's paths and never waits for `execve`,** because either can block indefinitely. The
+//! loop only creates a child, which does the rest and is the job's main process from the start.
 //!
-//! **Which job does a process belong to?** This process is a child subreaper, so it inherits the processes that
-//! commands orphan. Each of its children that is no command itself is an orphan of some job. The supervisor finds the
-//! job by an earlier look at the tree, by the process group, by the marker in the environment, or by a user who has
-//! only this job. It kills a process that hides from all of these. A child stays a child until it is reaped here, so
-//! "no child belongs to this job" is exact, and costs one small read of /proc. The supervisor reads all of /proc only
-//! for jobs older than 100 ms, to measure them, and to signal trees.
+//! **Which job does a process belong to?** The supervisor is a child subreaper, so it inherits the processes that
+//! commands orphan. Every child that is not a command is an orphan of some job. The supervisor identifies that job from
+//! an earlier scan of the tree, the process group, the marker in the environment, or a user who has only this job. It
+//! kills a process that matches none of these. A child remains a child until the supervisor reaps it, so "no child
+//! belongs to this job" is exact, and costs one small read of /proc. The supervisor scans whole trees only to measure
+//! jobs older than 100 ms and to send signals.
 
 mod as_user;
 mod child;
@@ -57,7 +57,8 @@ use super::cgroup::Cgroup;
 use super::procfs;
 use event_loop::EventLoop;
 
-/// The first argument that makes the binary a supervisor: `raftq __supervisor MARKER LOSS_GRACE_MS MEMINFO OPEN_FILES`.
+/// The first argument that makes the binary a supervisor: `raftq __supervisor MARKER LOSS_GRACE_MS MEMINFO OPEN_FILES
+/// UMASK`.
 pub const ARGUMENT: &str = "__supervisor";
 
 /// Makes the kernel kill commands first when memory runs out. The supervisor has the same value, but is far smaller.
@@ -113,23 +114,23 @@ fn serve(orders: Orders) -> io::Result<()> {
     let dev_null = OwnedFd::from(fs::File::options().read(true).write(true).open("/dev/null")?);
     let node = take_socket(&io::stdin())?;
     nix::unistd::dup2_stdin(&dev_null)?;
-    // A node that keeps no files of outputs gives none.
+    // A node that does not store output files passes no socket here.
     let outputs = take_socket(&io::stdout()).ok().filter(|socket| socket.peer_addr().is_ok());
     nix::unistd::dup2_stdout(&dev_null)?;
     orders.umask.map(umask);
     let child_signal = prepare_signals()?;
-    // A session of its own, so that neither Ctrl-C nor the hang-up of a terminal reaches the commands. This fails only
-    // if the process leads a session already.
+    // A new session keeps Ctrl-C and terminal hangups from reaching the commands. This fails only if the process is
+    // already a process group leader.
     let _already_leads = setsid();
     prctl::set_child_subreaper(true)?;
     prctl::set_name(c"raftq-commands")?;
     // A node disables huge pages, and its commands must not inherit that. If this call fails, so did the node's.
     _ = prctl::set_thp_disable(false);
     yield_to_the_node();
-    // Only now: the files in /proc of such a process belong to root.
+    // This must come after the writes to /proc, because the /proc files of a non-dumpable process belong to root.
     _ = prctl::set_dumpable(false);
-    // Each command needs up to three pipes, and the usual limit is 1024. If the limit can't be raised, fewer commands run at
-    // once.
+    // Each command needs up to three pipes, and the usual limit is 1024. If the limit cannot be raised, fewer commands
+    // can run concurrently.
     _ = getrlimit(Resource::RLIMIT_NOFILE).and_then(|(_, hard)| setrlimit(Resource::RLIMIT_NOFILE, hard, hard));
     let cgroup = Cgroup::of_supervisor(&orders.marker).filter(|cgroup| cgroup.enter().is_ok());
     EventLoop::new(orders, dev_null, (node, outputs), child_signal)?.run(cgroup.as_ref())?;
@@ -148,9 +149,9 @@ fn take_socket(stream: &impl AsFd) -> io::Result<UnixStream> {
     Ok(socket)
 }
 
-/// Makes this process ignore signals to stop. It must end after its node, not when somebody signals a whole group or
-/// service, because the commands would be orphans. It still reads these signals, because the commands may have got them
-/// as well.
+/// Makes this process ignore stop signals. The supervisor must outlive its node even when a whole process group or
+/// service is signaled, because the commands would otherwise be orphaned. The supervisor still reads these signals,
+/// because the commands may have received them too.
 fn prepare_signals() -> io::Result<SignalFd> {
     let stops = [Signal::SIGTERM, Signal::SIGINT, Signal::SIGUSR2];
     for ignored in stops.into_iter().chain([Signal::SIGHUP, Signal::SIGQUIT, Signal::SIGPIPE]) {
@@ -163,8 +164,8 @@ fn prepare_signals() -> io::Result<SignalFd> {
     Ok(SignalFd::with_flags(&heard, SfdFlags::SFD_NONBLOCK | SfdFlags::SFD_CLOEXEC)?)
 }
 
-/// Lowers the priority of this process and its commands. If a kernel lacks these files, or a container hides them,
-/// commands run all the same.
+/// Lowers the priority of this process and its commands. Commands still run if the kernel does not provide these files
+/// or a container hides them.
 fn yield_to_the_node() {
     let inherited = procfs::read("/proc/self/oom_score_adj").ok().and_then(|text| text.trim().parse::<i32>().ok());
     let raised = inherited.unwrap_or(0).saturating_add(OOM_SCORE_ADJ).min(1000);

@@ -6,8 +6,8 @@ use std::os::unix::net::UnixStream;
 
 use super::super::protocol::{FromSupervisor, ToSupervisor, decode, encode};
 
-/// Above this size, lines and tails are dropped, so that a stopped node does not make this process grow. Ends are
-/// always kept: there is at most one for each running command.
+/// Above this size, lines and tails are dropped, so that a stopped node cannot make this process grow. `Ended` messages
+/// are never dropped, because there is at most one for each running command.
 const OUTBOX_BYTES: usize = 1024 * 1024;
 
 const READ_BYTES: usize = 64 * 1024;
@@ -49,8 +49,8 @@ impl NodeEnd {
         }
     }
 
-    /// All complete messages that have arrived. If the node closes its end or sends something invalid, it counts as
-    /// gone.
+    /// Returns the complete messages that have arrived. The node is considered gone if it closes the socket or sends
+    /// invalid data.
     pub fn receive(&mut self) -> Vec<ToSupervisor> {
         loop {
             match self.socket.read(&mut self.chunk) {

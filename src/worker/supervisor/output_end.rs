@@ -1,6 +1,6 @@
-//! The supervisor's end of the socket for long outputs. Writing never blocks. While the node's disk is slow, commands
-//! that write much wait as if they wrote to that disk themselves, but only for a while. Then they go on, and what has no
-//! room is dropped. Whatever is dropped is counted.
+//! The supervisor's end of the socket for long outputs. Writing never blocks the supervisor. While the node's disk is
+//! slow, commands with a lot of output block as if they were writing to that disk themselves, but only for a limited
+//! time. After that they continue, and output that does not fit is dropped. All dropped bytes are counted.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::io::{self, Write};
@@ -12,15 +12,15 @@ use crate::output::{Run, Stream};
 
 /// Above this size, long streams wait in their pipes.
 const OUTBOX_BYTES: usize = 1024 * 1024;
-/// How long commands wait for a node that takes nothing at all. A disk that is only busy takes something sooner.
+/// How long commands wait for a node that reads nothing at all. A disk that is merely busy makes progress sooner.
 const STANDSTILL_MS_MAX: u64 = 5_000;
-/// How long one command waits in all for a node that is only slow.
+/// The total time that one command waits for a slow node.
 const WAIT_MS_MAX: u64 = 30_000;
-/// It may wait for this part of the time since it first had to as well. So a service can run for months.
+/// A command can additionally wait for 1/N of the time since its first wait, so that a service can run for months.
 const WAIT_PART: u64 = 10;
 
 pub struct OutputEnd {
-    /// `None` if nobody keeps outputs.
+    /// `None` if the node does not store output.
     socket: Option<UnixStream>,
     is_open: bool,
     outbox: VecDeque<Frame>,
@@ -28,15 +28,15 @@ pub struct OutputEnd {
     unsent: usize,
     /// How much of the first frame is written.
     written: usize,
-    /// Since when the node has taken nothing.
+    /// The time since which the node has read nothing.
     stuck_since: Option<Boottime>,
-    /// The commands that had to wait, until they end.
+    /// The running commands that have had to wait.
     waits: BTreeMap<Run, Wait>,
     /// How many bytes were dropped since [`Self::take_dropped`].
     dropped: BTreeMap<Run, u64>,
 }
 
-/// A head, and the bytes that belong to it.
+/// An encoded header and its payload.
 struct Frame {
     run: Run,
     bytes: Vec<u8>,
@@ -46,7 +46,7 @@ struct Frame {
 struct Wait {
     first: Boottime,
     waited_ms: u64,
-    /// Since when it waits now.
+    /// When the current wait began.
     since: Option<Boottime>,
 }
 
@@ -71,7 +71,8 @@ impl OutputEnd {
         }
     }
 
-    /// What follows a dropped piece leaves a gap in the file, which shows how much is missing.
+    /// Queues a chunk, or drops it. Chunks after a dropped chunk leave a gap in the file, which shows how much is
+    /// missing.
     pub fn send(&mut self, run: Run, stream: Stream, offset: u64, bytes: &[u8]) {
         if self.socket.is_none() || bytes.is_empty() {
             return;
@@ -158,7 +159,7 @@ impl OutputEnd {
         }
     }
 
-    /// The node takes nothing any more.
+    /// Discards the unsent frames after the socket has failed.
     fn close(&mut self) {
         self.is_open = false;
         (self.unsent, self.written) = (0, 0);
@@ -181,7 +182,7 @@ mod tests {
         Run { job: JobId(lease), lease: LeaseId(lease) }
     }
 
-    /// An end with more than it may hold, and the node's end.
+    /// Returns an `OutputEnd` with an overfull outbox, and the node's socket.
     fn full() -> (OutputEnd, UnixStream) {
         let (socket, node) = UnixStream::pair().expect("a pair");
         socket.set_nonblocking(true).expect("set");
@@ -225,7 +226,7 @@ mod tests {
         end.waits.get_mut(&run(1)).expect("it waits").waited_ms = u64::MAX / 2;
         assert!(!end.holds_back(run(1)) && end.holds_back(run(2)));
         end.send(run(1), Stream::Stdout, 0, PIECE);
-        // The rest of a command that has ended.
+        // The remaining output of a command that has exited.
         end.send(run(2), Stream::Stdout, 0, PIECE);
         assert_eq!(end.take_dropped(), BTreeMap::from([(run(1), PIECE.len() as u64)]));
         take_all(&mut end, &mut node);

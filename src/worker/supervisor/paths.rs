@@ -1,4 +1,4 @@
-//! Resolves and opens the paths that a job names, and explains why one is unusable.
+//! Resolves and opens a job's paths, and explains why a path is unusable.
 //!
 //! Every function that accesses a path can block indefinitely. Call those functions only from the forked
 //! [child](super::child), never from the supervisor's loop.
@@ -140,7 +140,7 @@ pub fn explain_exec_error(start: &Start, program: &Path, error: &io::Error) -> O
     Some(refused(reason, text))
 }
 
-/// Names the longest argument or variable, for a command that is too long for the kernel.
+/// Describes the longest argument or variable of a command that exceeds the kernel's size limit.
 fn longest(start: &Start) -> String {
     let longest = |texts: &Strings| texts.iter().max_by_key(|text| text.len()).unwrap_or_default().to_owned();
     let (argument, variable) = (longest(&start.argv), longest(&start.env));

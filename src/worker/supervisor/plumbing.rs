@@ -1,7 +1,7 @@
 //! The pipes of the commands, and the epoll instance that watches them.
 //!
-//! Each command has pipes of its own. If they were kept for the next command, a process that still holds the other end
-//! would write into another job's output.
+//! Each command gets new pipes. If pipes were reused, a process that still holds the write end could write into another
+//! job's output.
 
 use std::fs::File;
 use std::io::Read;
@@ -15,11 +15,11 @@ use crate::output::{Run, Stream as Name};
 
 /// The limit for packing a lease into a [`Source`]. Leases are below 2^53, like all numbers in JSON.
 pub const LEASE_MAX: u64 = 1 << 61;
-/// The largest pipe that a process can ask for without privilege.
+/// The largest pipe size that an unprivileged process can request.
 const PIPE_BYTES_MAX: usize = 1024 * 1024;
 const READ_BYTES: usize = 64 * 1024;
 
-/// What an epoll event is about. The kernel stores it as one number.
+/// The source of an epoll event. The kernel stores it as a single integer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Source {
     Node,
@@ -30,7 +30,7 @@ pub enum Source {
     Stderr {
         lease: u64,
     },
-    /// The node takes more of long outputs.
+    /// The socket for long outputs is writable.
     Outputs,
 }
 
@@ -72,19 +72,19 @@ impl Plumbing {
         self.epoll.add(to, EpollEvent::new(EpollFlags::EPOLLIN, source.pack()))
     }
 
-    /// Whether epoll also reports that `to` can be written to.
+    /// Sets whether epoll also reports that `to` is writable.
     pub fn listen_for_room(&self, to: impl AsFd, source: Source, is_wanted: bool) -> nix::Result<()> {
         let room = if is_wanted { EpollFlags::EPOLLOUT } else { EpollFlags::empty() };
         self.epoll.modify(to, &mut EpollEvent::new(EpollFlags::EPOLLIN | room, source.pack()))
     }
 
-    /// Reports once `to` can be written to.
+    /// Registers `to` for writability events.
     pub fn wait_for_room(&self, to: impl AsFd, source: Source) -> nix::Result<()> {
         self.epoll.add(to, EpollEvent::new(EpollFlags::EPOLLOUT, source.pack()))
     }
 
-    /// Removes a descriptor from epoll. Closing it is not enough: a child that was just forked holds copies of our
-    /// descriptors until it closes them. epoll would go on reporting the end of a closed pipe.
+    /// Removes a descriptor from epoll. Closing the descriptor is not enough: a newly forked child still holds a copy,
+    /// so epoll would keep reporting the end of the closed pipe.
     pub fn forget(&self, what: impl AsFd) {
         let _is_known_to_be_there = self.epoll.delete(what);
     }
@@ -128,7 +128,8 @@ impl Stream {
         self.is_listened_to = self.pipe.as_ref().is_some_and(|pipe| plumbing.listen(pipe, self.source).is_ok());
     }
 
-    /// Leaves a long stream in its pipe until [`Self::listen`], if the node has no room for it. Returns whether it does.
+    /// Pauses a long stream until [`Self::listen`] if the node cannot accept more output. Returns whether the stream is
+    /// paused.
     pub fn hold_back(&mut self, plumbing: &Plumbing, outputs: &mut OutputEnd) -> bool {
         let holds_back = self.is_long && outputs.holds_back(self.run);
         if holds_back
@@ -169,7 +170,7 @@ impl Stream {
         }
     }
 
-    /// Makes a single read, so that no command keeps the loop from the others. Returns how many bytes there were.
+    /// Performs a single read, so that one command cannot starve other commands. Returns the number of bytes read.
     pub fn read(&mut self, plumbing: &mut Plumbing, outputs: &mut OutputEnd, mut also: impl FnMut(&[u8])) -> usize {
         let Some(pipe) = &mut self.pipe else { return 0 };
         match pipe.read(&mut plumbing.buffer) {

@@ -1,16 +1,17 @@
-//! Reaps children: finds the job of each, counts what it has used, and ends the job if this was its last process.
+//! Reaps children, attributes each child and its resource usage to a job, and finishes a job after its last process
+//! exits.
 //!
-//! A process whose parent has ended becomes a child of the supervisor. Its job is found by the first of these traces:
+//! A process whose parent has exited becomes a child of the supervisor. The first matching rule identifies its job:
 //!
-//! | trace | missing if |
+//! | Rule | Fails if |
 //! |---|---|
-//! | it was below the job's command at the last look | it began after that |
-//! | its process group is that of the command | it has begun a session or group of its own |
-//! | the lease in its environment | it has cleared that, has ended, or the supervisor may not read it |
-//! | its user has no other job | the command runs as the node does, or its user has several |
+//! | The last scan found the process in the job's tree | The process started after that scan |
+//! | The process is in the command's process group | The process created a new session or group |
+//! | The environment contains the lease | The process cleared it or exited, or the supervisor cannot read it |
+//! | The process's user has exactly one job | The command runs as the node's user, or the user has several jobs |
 //!
-//! Without any, it is killed. Rejected: a process for each job that takes its orphans. It would cost more than a short
-//! command.
+//! A process that matches no rule is a stray, and is killed. Rejected alternative: a subreaper process for each job,
+//! which would cost more than a short command.
 
 use std::io;
 use std::mem::MaybeUninit;
@@ -28,7 +29,7 @@ use super::super::tree::{lease_in_environment, own_children, process, user};
 use super::event_loop::EventLoop;
 use super::signals::oom_kills;
 
-/// How long a child with an unknown job may live before it is killed. The same time passes before it is killed again.
+/// How long a child with an unknown job can live before it is killed, and the interval between repeated kills.
 const STRAY_MS: u64 = 10;
 /// The kernel counts the pages of a process in batches, so its figures may be off by this much.
 const COUNTED_LATE_KIB: u64 = 1024;
@@ -38,8 +39,8 @@ const KILLED_IN_A_SHELL: i32 = 128 + libc::SIGKILL;
 const STRAY_WAIT: Duration = Duration::from_millis(5);
 
 impl EventLoop {
-    /// Reaps every child that has ended. It first looks up the child's job, because /proc shows a process only until it
-    /// is reaped.
+    /// Reaps every child that has exited. The child's job is looked up first, because reaping removes the process from
+    /// /proc.
     pub fn reap(&mut self) {
         let mut may_be_over = false;
         while let Some(pid) = next_ended_child() {
@@ -75,8 +76,8 @@ impl EventLoop {
         job.main_ended(end);
     }
 
-    /// Records whether the command handled TERM. Call this before the process is reaped. It costs nothing for most
-    /// commands, because they are short and nobody has told the node to stop.
+    /// Records whether the command handled TERM. Call this before the process is reaped. The check is skipped for short
+    /// commands unless a stop signal has arrived.
     fn trace_signal(&mut self, pid: i32, lease: u64) {
         let told = self.told_to_stop.is_some();
         let job = self.jobs.get_mut(&lease);
@@ -97,13 +98,13 @@ impl EventLoop {
         if let Some(job) = lease.and_then(|lease| self.jobs.get_mut(&lease)) {
             job.used(&usage);
             if job.stop.is_some() {
-                // The children of this process are ours now, and must be killed next.
+                // The supervisor has inherited this process's children, and must kill them next.
                 self.next_kill = Boottime::now();
             }
         }
     }
 
-    /// The job that an orphan came from, if it is known and not over.
+    /// Returns the lease of the job that an orphan belongs to, if that job is known and has not finished.
     pub fn responsible_for(&self, pid: i32) -> Option<u64> {
         let by_look = self.seen.get(&pid).copied().filter(|lease| self.jobs.contains_key(lease));
         let by_group = || {
@@ -115,15 +116,15 @@ impl EventLoop {
         self.jobs.contains_key(&lease).then_some(lease)
     }
 
-    /// The job of the process's user, if he has no other. In a container without `CAP_SYS_PTRACE`, even root can't read
-    /// the environment of other users' processes.
+    /// Returns the lease of the only job of the process's user. In a container without `CAP_SYS_PTRACE`, even root
+    /// cannot read the environment of other users' processes.
     fn only_job_of_user(&self, pid: i32) -> Option<u64> {
         let mut jobs = self.jobs.values().filter_map(|job| Some((job.user?, job.lease))).peekable();
         jobs.peek()?;
         only_lease_of(user(pid)?, jobs)
     }
 
-    /// Ends each job whose main process has ended and that has no orphans among our children.
+    /// Finishes each job whose main process has exited and that has no remaining orphans.
     pub fn finish_jobs_without_children(&mut self) {
         let ended: Vec<u64> = self.jobs.values().filter(|job| job.has_main_ended()).map(|job| job.lease).collect();
         if ended.is_empty() {
@@ -146,9 +147,9 @@ impl EventLoop {
         }
     }
 
-    /// Finds the jobs of new children. A child that hides from every trace is killed, because its job must not be
-    /// reported as over while it runs, and must not delay the end of other jobs. It is not killed at first sight: while
-    /// a process becomes another program, its environment can't be read for a moment.
+    /// Attributes new children to jobs. A child that matches no rule is killed, because its job must not be reported as
+    /// finished while the child runs, and the child must not delay other jobs. The kill is delayed because a process's
+    /// environment is briefly unreadable during `execve`.
     pub fn adopt_orphans(&mut self) {
         let now = Boottime::now();
         for pid in own_children() {
@@ -181,24 +182,23 @@ impl EventLoop {
     }
 }
 
-/// The lease of this user's job, if he has one alone.
+/// Returns the lease of the user's job, if the user has exactly one job.
 fn only_lease_of(user: u32, jobs: impl Iterator<Item = (u32, u64)>) -> Option<u64> {
     let mut his = jobs.filter(|(of, _)| *of == user).map(|(_, lease)| lease);
     his.next().filter(|_| his.next().is_none())
 }
 
-/// Kills a child. Call this only for children that are not reaped, because only then does the process id belong to no
-/// other process.
+/// Kills a child. The child must not have been reaped yet, because its process ID could then have been reused.
 fn kill_child(pid: i32) {
     let _may_be_a_zombie = kill(Pid::from_raw(pid), Signal::SIGKILL);
 }
 
-/// A child that has ended and is not reaped. This uses the system call itself, because nix's `waitid` knows no
-/// real-time signals: it returns EINVAL for a child that died of one, and would return that child again and again.
+/// Returns a child that has exited, without reaping it. This calls libc directly, because nix's `waitid` does not
+/// support real-time signals: it would fail with EINVAL on every call once a child has died of such a signal.
 fn next_ended_child() -> Option<i32> {
     let mut info = MaybeUninit::<libc::siginfo_t>::zeroed();
     let flags = libc::WEXITED | libc::WNOHANG | libc::WNOWAIT;
-    // SAFETY: the call writes the information, or leaves the zeros, which say that no child has ended.
+    // SAFETY: the call either fills in `info` or leaves it zeroed, which means that no child has exited.
     let (failed, pid) = unsafe {
         let failed = libc::waitid(libc::P_ALL, 0, info.as_mut_ptr(), flags) < 0;
         (failed, info.assume_init().si_pid())
@@ -211,7 +211,7 @@ fn next_ended_child() -> Option<i32> {
     }
 }
 
-/// What a process has used, including the children that it had waited for.
+/// The resource usage of a process, including the children that it waited for.
 pub struct Usage {
     pub cpu: Duration,
     /// The peak of the largest single process, or 0 if it is unknown.
@@ -219,8 +219,8 @@ pub struct Usage {
 }
 
 impl Usage {
-    /// A child has a copy of this process's memory until `execve`, so the kernel's figure can be as high as this
-    /// process's peak. A figure that is no larger says nothing about the command.
+    /// A child copies or shares the supervisor's memory until `execve`, so the kernel's figure can be as high as the
+    /// supervisor's peak. A figure up to that peak reveals nothing about the command.
     fn new(usage: &libc::rusage) -> Self {
         let time = |time: libc::timeval| Duration::new(time.tv_sec as u64, time.tv_usec as u32 * 1000);
         let kib = usage.ru_maxrss.max(0) as u64;
@@ -233,7 +233,7 @@ fn own_peak_kib() -> u64 {
     getrusage(UsageWho::RUSAGE_SELF).map_or(0, |own| own.max_rss().max(0) as u64)
 }
 
-/// The status of a child that has ended, and what it used. No status if other code has reaped the child.
+/// Reaps a child, and returns its status and resource usage. The status is `None` if the child was already reaped.
 fn wait4(pid: i32) -> (Option<i32>, Usage) {
     let mut status = 0;
     let mut usage = MaybeUninit::zeroed();
@@ -249,7 +249,7 @@ fn wait4(pid: i32) -> (Option<i32>, Usage) {
 mod tests {
     use super::*;
 
-    /// A process that nobody can tell from those of other jobs is killed as a stray.
+    /// A process that cannot be attributed to a single job is killed as a stray.
     #[test]
     fn orphan_that_shows_nothing_belongs_to_the_only_job_of_its_user() {
         let (etl, web, nobody) = (1001, 1002, 1003);

@@ -1,4 +1,4 @@
-//! Measures whole process trees, asks them to end, and kills them. All three need a look at /proc, so they share one.
+//! Measures, terminates and kills process trees. All three operations share a single scan of /proc.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -15,15 +15,16 @@ use super::super::tree::{Process, all_processes, by_lease, descendants, proporti
 use super::event_loop::EventLoop;
 use super::job::Job;
 
-/// Jobs younger than this are not measured. Most end sooner, and a look at /proc costs as much as a start.
+/// Jobs younger than this are not measured. Most jobs finish sooner, and a scan of /proc costs as much as starting a
+/// command.
 const UNSEEN_MS: u64 = 100;
-/// The time between two looks that only measure.
+/// The interval between scans that only measure.
 const LOOK_MS: u64 = 250;
-/// Measuring takes at most one part in this many of one core. If commands have very many processes, looks become rarer.
+/// Measuring uses at most 1/N of one core. Scans become less frequent when commands have very many processes.
 const LOOK_SHARE: u64 = 20;
-/// A command that exceeds its needs by less than this is not killed when the machine runs short of memory.
+/// A command that exceeds its memory request by less than this is not killed when the machine runs low on memory.
 const EXCESS_BYTES_MIN: u64 = 32 << 20;
-/// The time between two rounds of KILL on a tree that does not end, because it forks or waits in the kernel.
+/// The interval between rounds of KILL for a tree that survives because it forks or is blocked in the kernel.
 const KILL_AGAIN_MS: u64 = 20;
 
 impl EventLoop {
@@ -56,8 +57,9 @@ impl EventLoop {
         }
     }
 
-    /// Ends the jobs whose child was killed during its start but is in an uninterruptible wait. The pending SIGKILL keeps
-    /// such a child from ever running the command, so its slot can be freed. It stays in `mains` until it is reaped.
+    /// Finishes the jobs whose child was killed during startup but is in an uninterruptible wait. The pending SIGKILL
+    /// prevents the child from ever running the command, so its slot can be freed. The child stays in `mains` until it
+    /// is reaped.
     fn abandon_unkillable_starts(&mut self, now: Boottime) {
         let mut abandoned = Vec::new();
         for job in self.jobs.values_mut() {
@@ -77,19 +79,21 @@ impl EventLoop {
 
     fn look(&mut self, now: Boottime, is_signal_due: bool) {
         let cpu_before_ms = cpu_ms();
-        // A command that forks without end leaves this process hardly any time to read /proc, so its own group goes first. Until
-        // the command is reaped, no other group can have its number.
+        // A fork bomb leaves the supervisor hardly any time to read /proc, so kill the command's process group first.
+        // The group ID cannot be reused until the command is reaped.
         let is_to_die = |job: &&Job| !job.has_main_ended() && job.stop.is_some_and(|stop| now >= stop.kill_at);
         self.jobs.values().filter(is_to_die).for_each(|job| send(-job.pid, Signal::SIGKILL));
         self.adopt_orphans();
         let own = std::process::id() as i32;
-        // TERM is sent once, so it must miss no process. Measuring only leads to KILL, which is sent until none is left,
-        // and to the first of several traces of an orphan.
+        // TERM is sent only once, so it needs the complete process list. An incomplete list is enough for measuring,
+        // which only triggers KILL (repeated until no process remains) and provides one of several ways to attribute an
+        // orphan.
         let processes = if is_signal_due { all_processes() } else { descendants(own) };
         let owner = |pid: &i32| self.mains.get(pid).or_else(|| self.orphans.get(pid)).copied();
         let trees = by_lease(&processes, own, |child| owner(&child.pid));
         self.seen = trees.iter().flat_map(|(lease, tree)| tree.iter().map(|process| (process.pid, *lease))).collect();
-        // Signals don't wait for a measurement. A tree may have thousands of processes, which leave this one little time.
+        // Signals take priority over measuring, because a tree with thousands of processes leaves the supervisor little
+        // CPU time.
         let measures = now >= self.next_look && !is_signal_due;
         if measures {
             self.send_start_logs();
@@ -101,8 +105,8 @@ impl EventLoop {
         }
         self.signal(&trees, now);
         if measures {
-            // The time that has passed counts only twice. That leaves half of it to the node's messages on a machine that is
-            // overloaded, and after one stall commands don't grow unseen for many times as long.
+            // Elapsed time is only doubled, unlike CPU time. On an overloaded machine, this leaves half of the time for
+            // the node's messages, and a single stall does not leave commands unmeasured for many times its length.
             let (cpu_ms, passed_ms) = (cpu_ms().saturating_sub(cpu_before_ms), Boottime::now().ms_since(now));
             self.next_look = now.after_ms(LOOK_MS.max(LOOK_SHARE * cpu_ms).max(2 * passed_ms));
         }
@@ -127,14 +131,14 @@ impl EventLoop {
             let is_over = is_over(bytes);
             job.measured(bytes);
             if is_over {
-                // No grace, because the command could go on growing meanwhile.
+                // Skip the grace period, during which the command could keep growing.
                 job.stop(Some(Reason::Ram), now);
             }
         }
     }
 
-    /// If the machine runs short of memory, kills the command that exceeds its needs by most, before the kernel makes a
-    /// choice of its own. One command at a time, because only its end shows how much memory that frees.
+    /// Kills the command that exceeds its memory request the most, before the kernel's OOM killer chooses a victim.
+    /// Only one command is killed at a time, because the amount of freed memory is known only after it exits.
     fn relieve(&mut self, now: Boottime) {
         if self.jobs.values().any(Job::is_giving_way) {
             return;
@@ -161,7 +165,7 @@ impl EventLoop {
     }
 }
 
-/// The processor time that this thread has used.
+/// Returns the CPU time that this thread has used.
 fn cpu_ms() -> u64 {
     ClockId::CLOCK_THREAD_CPUTIME_ID.now().map_or(0, |time| Duration::from(time).as_millis() as u64)
 }
@@ -186,7 +190,7 @@ fn kill_tree(tree: &[Process], main: i32) {
 }
 
 fn send(target: i32, signal: Signal) {
-    // The process may have ended since the look. A setuid program may refuse our signals; the next round tries again.
+    // The process may have exited since the scan. Signaling a setuid program can fail, and the next round retries.
     let _ = kill(Pid::from_raw(target), signal);
 }
 
