@@ -1,6 +1,6 @@
-//! The holder of leases: it runs the jobs, collects what their commands send, and reports to the queue. It keeps each
-//! call until the queue has accepted it, and tells a lost lease from all other failures. The built-in pool and remote
-//! workers (`raftq worker`) both use it, so each fault is fixed in one place.
+//! The lease holder, which runs jobs, collects updates from their commands, and reports to the queue. The holder
+//! retains each call until the queue accepts it, and distinguishes a lost lease from all other failures. The built-in
+//! pool and remote workers (`raftq worker`) share this code, so each bug is fixed in one place.
 //!
 //! ```text
 //!              Grant                    RunEvent
@@ -9,13 +9,13 @@
 //!          LeaseCall                 stop, interrupt
 //! ```
 //!
-//! Three things differ, and are left to the pool and the remote worker:
+//! The pool and the remote worker each handle three things differently:
 //!
-//! | | pool on the leader | remote worker |
+//! | | Pool on the leader | Remote worker |
 //! |---|---|---|
-//! | how long a lease lasts | as long as the node leads | until its deadline, which each touch renews |
-//! | after a lost answer | the pool looks at the state | the client repeats the request under the same key |
-//! | when a granted job may start | at once, or once a slot is free | after a long poll, once the queue has confirmed the start |
+//! | Lease duration | While the node is the leader | Until a deadline, which each touch renews |
+//! | After a lost response | The pool reads the state | The client retries with the same idempotency key |
+//! | A granted job starts | As soon as a slot is free | After a long poll, once the queue confirms the start |
 
 mod refusal;
 mod request;
@@ -48,15 +48,15 @@ use crate::queue::{
 /// How long to collect log lines and progress before a touch carries them.
 const GATHER: Duration = Duration::from_millis(100);
 
-/// One call under a lease. The holder keeps it until the queue has answered.
+/// One call under a lease. The holder retains the call until the queue responds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LeaseCall {
     pub job: JobId,
     pub lease: LeaseId,
-    /// The specs of a success are not in here but in `children`.
+    /// For a success, the specs of child jobs are in `children` instead of the action.
     pub action: LeaseAction,
-    /// Specs of jobs that a successful command left, one text each. The pool and the remote worker encode them
-    /// differently.
+    /// The specs of the jobs that a successful command submitted, one string each. The pool and the remote worker
+    /// encode them differently.
     pub children: Vec<String>,
 }
 
@@ -65,38 +65,38 @@ impl LeaseCall {
         matches!(self.action, LeaseAction::Touch { .. })
     }
 
-    /// Whether the lease ends when the queue accepts this call.
+    /// Whether accepting this call terminates the lease.
     fn ends_lease(&self) -> bool {
         !matches!(self.action, LeaseAction::Touch { .. } | LeaseAction::Start { .. })
     }
 }
 
-/// What has ended since the last call of [`LeaseHolder::hear`].
+/// The runs that have finished since the last call to [`LeaseHolder::hear`].
 #[derive(Debug, Default)]
 pub struct Ended {
     pub leases: Vec<LeaseId>,
     /// A slot or memory was freed, so a job that did not fit before may fit now.
     pub leaves_room: bool,
-    /// For whoever looks after this machine.
+    /// A warning for the machine's operator.
     pub complaint: Option<String>,
 }
 
-/// So many jobs in a row could not be started here when the holder complains, and again after as many more.
+/// The holder warns each time this many consecutive jobs fail to start.
 const COMPLAINT_EVERY: u32 = 3;
 
 pub struct LeaseHolder {
     table: LeaseTable,
     runs: LeaseRuns,
-    /// Leases whose commands have sent something that the next touch is to carry.
+    /// Leases with updates for the next touch.
     talking: BTreeSet<LeaseId>,
     /// Leases for whose next touch the holder itself has something to add.
     noted: BTreeSet<LeaseId>,
     touch_at: Option<Instant>,
-    /// How many jobs in a row could not be started, perhaps because this machine lacks something.
+    /// The number of consecutive jobs that failed to start, possibly because something is missing on this machine.
     not_started: u32,
     /// From TERM to KILL for a command whose lease is lost.
     loss_grace: Duration,
-    /// Touches carry what commands write to their streams.
+    /// Whether touches carry command output.
     sends_output: bool,
 }
 
@@ -114,13 +114,13 @@ impl LeaseHolder {
         }
     }
 
-    /// Asks others about what a command lacked, before the queue is told of the failure.
+    /// Makes the holder check whether another machine has a command's missing files before reporting the failure.
     pub fn asking_others(self, runner: Runner, ask_others: AskOthers) -> Self {
         Self { runs: LeaseRuns::new(runner, Some(ask_others)), ..self }
     }
 
-    /// Lets touches carry output, for a worker that the leader can't ask for it. A last touch beside the finish carries
-    /// what the report leaves out.
+    /// Makes touches carry output, for a worker from which the leader cannot request it. A final touch, sent with the
+    /// finish, carries the output that the report omits.
     pub fn sending_output(self) -> Self {
         Self { sends_output: true, ..self }
     }
@@ -129,7 +129,7 @@ impl LeaseHolder {
         &self.table
     }
 
-    /// Runs a job that [`Instruction::Run`] named.
+    /// Runs a job in response to [`Instruction::Run`].
     pub fn start(&mut self, task: Task) -> Handle {
         self.runs.start(task)
     }
@@ -155,7 +155,7 @@ impl LeaseHolder {
         self.table.wait(lease);
     }
 
-    /// See [`LeaseTable::begin`]. [`Self::start`] is to follow.
+    /// See [`LeaseTable::begin`]. Call [`Self::start`] next.
     pub fn begin(&mut self, lease: LeaseId) {
         self.table.begin(lease, std::process::id());
     }
@@ -165,13 +165,13 @@ impl LeaseHolder {
         self.table.decline(lease);
     }
 
-    /// The next event of a command. Waits for ever while none runs.
+    /// Returns the next event of a command. Waits indefinitely while no command is running.
     pub async fn next_event(&mut self) -> RunEvent {
         self.runs.next().await
     }
 
-    /// Handles an event and all that have arrived with it. The supervisor reports many ends at once, and one request is
-    /// to report them to the queue.
+    /// Handles an event and all other events that are ready. The supervisor reports exits in batches, and a single
+    /// request should report each batch to the queue.
     pub async fn hear(&mut self, event: RunEvent) -> Ended {
         let mut ended = Ended::default();
         self.hear_one(event, &mut ended);
@@ -182,7 +182,7 @@ impl LeaseHolder {
         ended
     }
 
-    /// Handles an event alone, for a holder whose next job should not wait until others have arrived.
+    /// Handles a single event, for a holder whose next job should not wait for further events.
     pub fn hear_at_once(&mut self, event: RunEvent) -> Ended {
         let mut ended = Ended::default();
         self.hear_one(event, &mut ended);
@@ -201,7 +201,7 @@ impl LeaseHolder {
         }
     }
 
-    /// The holder itself has something to add to the next touch of this lease.
+    /// Schedules a touch because the holder itself has something to report for this lease.
     pub fn has_news(&mut self, lease: LeaseId) {
         self.noted.insert(lease);
         self.will_touch(lease);
@@ -250,7 +250,7 @@ impl LeaseHolder {
         })
     }
 
-    /// Reports the process of the command. The claim could only name the holder's own process.
+    /// Reports the command's process ID. The claim could only include the holder's process ID.
     fn name(&mut self, lease: LeaseId) {
         if let Some(pid) = self.runs.pid(lease) {
             self.table.name(lease, pid);
@@ -262,7 +262,7 @@ impl LeaseHolder {
         self.touch_at
     }
 
-    /// Builds touches from what commands have sent, if a touch is due or if a request goes anyway. Returns whether
+    /// Builds touches from the commands' updates, if a touch is due or a request is being sent anyway. Returns whether
     /// there is anything to send.
     pub fn gather(&mut self) -> bool {
         if self.touch_at.is_some_and(|at| at <= Instant::now()) || self.table.has_mail() {
@@ -295,19 +295,19 @@ impl LeaseHolder {
         self.table.touch(lease, |number| lease_actions::touch(updates, number));
     }
 
-    /// Takes the next request. Pass its answer to [`Self::answered`], [`Self::refused`] or [`Self::unanswered`].
+    /// Takes the next request. Pass the outcome to [`Self::answered`], [`Self::refused`] or [`Self::unanswered`].
     pub fn send(&mut self) -> Vec<LeaseCall> {
         self.table.send()
     }
 
-    /// Handles the answers: stops the commands that are to be stopped, and returns the other instructions.
+    /// Handles a response. Stops commands as instructed, and returns the remaining instructions.
     pub fn answered(&mut self, results: &[Result<LeaseState, Refused>], granted: &[Grant]) -> Vec<Instruction> {
         let instructions = self.table.answered(results, granted);
         self.rearm();
         self.obey(instructions)
     }
 
-    /// The queue refused the request as a whole.
+    /// Handles the rejection of an entire request.
     pub fn refused(&mut self, refused: &Refused) -> Vec<Instruction> {
         let instructions = self.table.refused(refused);
         self.rearm();
@@ -318,7 +318,7 @@ impl LeaseHolder {
         self.table.unanswered();
     }
 
-    /// Touches that waited for the answer to an earlier one are due now.
+    /// Schedules the touches that were waiting for the response to an earlier touch.
     fn rearm(&mut self) {
         if !self.talking.is_empty() {
             self.touch_at.get_or_insert_with(Instant::now);
@@ -331,19 +331,19 @@ impl LeaseHolder {
         self.obey(instructions)
     }
 
-    /// A user wants this job stopped.
+    /// Stops a job at a user's request.
     pub fn stop(&mut self, lease: LeaseId, signal: CancelSignal) {
         let instruction = self.table.stop(lease, signal);
         self.obey(instruction);
     }
 
-    /// The lease has ended, and not by a call of this holder.
+    /// Handles a lease that was terminated by something other than this holder's calls.
     pub fn lost(&mut self, lease: LeaseId) {
         let instruction = self.table.lost(lease);
         self.obey(instruction);
     }
 
-    /// Stops a run because its holder stops. The queue is told that the run was interrupted.
+    /// Stops a run because the holder is shutting down. The run is reported as interrupted.
     pub fn interrupt(&self, lease: LeaseId, grace: Duration) {
         self.runs.interrupt(lease, grace);
     }

@@ -1,17 +1,17 @@
-//! What a refused call means for the holder of the lease. The built-in pool and remote workers share these rules.
+//! How a lease holder handles a rejected call. The built-in pool and remote workers share these rules.
 //!
-//! | the refusal is about | the holder |
+//! | Cause of the rejection | The holder |
 //! |---|---|
-//! | the lease | stops the command and reports nothing: another worker runs the job, or none may |
-//! | the moment: no leader, no space, busy | keeps the call and sends it again later |
-//! | a part of the call | sends the call again without that part, and says so in the job's log |
+//! | The lease is lost | Stops the command and reports nothing: another worker runs the job, or no worker may |
+//! | Temporary: no leader, no space, busy | Retains the call and retries later |
+//! | Part of the call is invalid | Retries without that part, and notes this in the job's log |
 //!
-//! So output that is too long, or wrong, costs at most that output. Three parts of a success are different: the outcome
-//! itself, its result, and the jobs that the command submits. Without them others would go on with less than there was.
-//! If the queue refuses one of these, the attempt fails and says why.
+//! Oversized or invalid output therefore costs at most that output. Three parts of a success are exceptions: the
+//! outcome itself, the result, and the jobs that the command submits. Without them, later work would proceed with
+//! incomplete data. If the queue rejects any of these, the attempt fails with an explanation.
 //!
-//! A call is fitted to the limits in the same steps before it is sent. Rejected: fewer and larger steps. A command that
-//! reports too long a checkpoint would lose its progress, and one that writes too long a line its whole log.
+//! The same steps fit a call to the limits before it is sent. Rejected alternative: fewer, coarser steps. A command
+//! would then lose its progress because of an oversized checkpoint, or its entire log because of one oversized line.
 
 use super::LeaseCall;
 use crate::{
@@ -26,12 +26,12 @@ use crate::{
     },
 };
 
-/// Why a call was refused, whether the answer came over HTTP or from the log.
+/// Why a call was rejected, whether the response came over HTTP or from the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Refused {
     /// The error code of the HTTP API.
     pub code: Box<str>,
-    /// The field at fault, if the answer names one.
+    /// The invalid field, if the response identifies it.
     pub field: Option<Box<str>>,
     pub message: Box<str>,
 }
@@ -40,7 +40,7 @@ pub struct Refused {
 pub enum Meaning {
     /// The holder no longer has the lease.
     LeaseLost,
-    /// The cluster accepts no calls, or not this one, at the moment.
+    /// The cluster temporarily rejects this call or all calls.
     NotNow,
     /// The cluster will never accept the call as it is.
     Content,
@@ -61,23 +61,25 @@ impl Refused {
         match &*self.code {
             "stale_lease" | "not_claimed" | "not_found" | "finished" => Meaning::LeaseLost,
             "invalid" | "too_large" | "aborted" | "conflict" => Meaning::Content,
-            // Codes of later versions count as temporary. If the call never succeeds, the lease ends by itself.
+            // Unknown codes from later versions are treated as temporary. If the call never succeeds, the lease
+            // expires.
             _ => Meaning::NotNow,
         }
     }
 
-    /// Which call is at fault if the whole request was refused: `items[3].log` names the fourth.
+    /// Returns the index of the call that caused the entire request to be rejected, such as 3 for `items[3].log`.
     pub fn item(&self) -> Option<usize> {
         let rest = self.field.as_deref()?.strip_prefix("items[")?;
         rest.split_once(']')?.0.parse().ok()
     }
 
-    /// Whether this part of a call may be at fault. A refusal without a field is about the size of the whole call.
+    /// Whether this part of a call might be the cause. A rejection without a field refers to the size of the entire
+    /// call.
     fn may_mean(&self, part: &str) -> bool {
         self.field.as_deref().is_none_or(|field| field.split(['.', '[', ']']).any(|name| name == part))
     }
 
-    /// A log line for the job: which part was left out or cut, and why.
+    /// Builds a line for the job's log that explains which part was omitted or truncated, and why.
     fn remark(&self, what: &str) -> (Box<str>, Box<str>) {
         let text = format!("{REMARK}{what}: {}", self.message);
         (LOG_MESSAGE.into(), limits::fit(&text, limits::LOG_LINE_BYTES_MAX).into())
@@ -88,7 +90,7 @@ impl Refused {
 const REMARK: &str = "raftq did not take all of ";
 
 impl LeaseCall {
-    /// Cuts or removes whatever is above a limit, and says so in the job's log.
+    /// Truncates or removes every part that exceeds a limit, and notes this in the job's log.
     pub fn fitted(mut self) -> Self {
         while let Err(refusal) = self.check() {
             let lesser = self.clone().without_refused_part(&Refused::from(&refusal));
@@ -103,7 +105,7 @@ impl LeaseCall {
         self.action.check()
     }
 
-    /// The call without the refused part. `None` if nothing is left that the queue could accept.
+    /// Returns the call without the rejected part, or `None` if nothing acceptable remains.
     pub fn without_refused_part(mut self, refused: &Refused) -> Option<Self> {
         self.action = match self.action {
             LeaseAction::Start { host: None, pid: None } | LeaseAction::Bury { reason: None } => return None,
@@ -129,7 +131,7 @@ impl LeaseCall {
 
 fn touch_without(mut touch: LeaseAction, refused: &Refused) -> Option<LeaseAction> {
     let LeaseAction::Touch { log, progress, checkpoint, .. } = &mut touch else { return None };
-    // Live output is not kept for a second try.
+    // Live output is not retained for a retry.
     let is_output = refused.field.is_some() && refused.may_mean("output");
     if refused.may_mean("checkpoint") && checkpoint.take().is_some() {
         log.push(refused.remark("the checkpoint"));
@@ -163,8 +165,8 @@ fn success_without(mut success: LeaseAction, children: &mut Vec<String>, refused
     outcome_refused("the command succeeded, and its outcome was refused", refused, std::mem::take(&mut **report))
 }
 
-/// The attempt has run and must end, but the queue refuses its outcome. So it ends as a failure that says why and is
-/// not retried.
+/// Replaces a rejected outcome with a non-retryable failure that explains the rejection. The attempt has already run,
+/// so it must finish somehow.
 fn outcome_refused(what: &str, refused: &Refused, report: Report) -> LeaseAction {
     let error = format!("{what}: {}", refused.message);
     let error = Some(limits::fit(&error, limits::TEXT_BYTES_MAX).into());
@@ -182,7 +184,7 @@ fn bury(refused: &Refused) -> LeaseAction {
     LeaseAction::Bury { reason: Some(limits::fit(&reason, limits::TEXT_BYTES_MAX).into()) }
 }
 
-/// Cuts or removes the refused part. Returns false if there is no such part.
+/// Truncates or removes the rejected part. Returns false if the report does not have that part.
 fn shorten_report(report: &mut Report, refused: &Refused) -> bool {
     let texts = [
         ("stdout", &mut report.stdout, limits::OUTPUT_BYTES_MAX),
@@ -206,14 +208,15 @@ fn shorten_report(report: &mut Report, refused: &Refused) -> bool {
     shorten_log(&mut report.log, refused)
 }
 
-/// Cuts a text to its limit, or removes it if it is within the limit. Returns false if there is none.
+/// Truncates a string to its limit, or removes it if it is already within the limit. Returns false if there is no
+/// string.
 fn shorten(text: &mut Option<Box<str>>, max: usize) -> bool {
     let Some(long) = text.take() else { return false };
     *text = (long.len() > max).then(|| limits::fit(&long, max).into());
     true
 }
 
-/// Cuts lines that are too long. If none is, removes all lines and leaves a remark in their place.
+/// Truncates oversized lines. If no line is oversized, replaces all lines with a note.
 fn shorten_log(log: &mut Lines, refused: &Refused) -> bool {
     let has_own_lines = log.iter().any(|(_, text)| !text.starts_with(REMARK));
     if !refused.may_mean("log") || !has_own_lines {
@@ -269,7 +272,7 @@ mod tests {
         Refused { code: code.into(), field: field.map(Into::into), message: "because".into() }
     }
 
-    /// Names the parts that are left of a call.
+    /// Lists the remaining parts of a call.
     fn parts(call: Option<&LeaseCall>) -> String {
         let Some(call) = call else { return "nothing".into() };
         let mut parts = Vec::new();
@@ -325,8 +328,8 @@ mod tests {
         assert_eq!(parts(Some(&many.fitted())), told);
     }
 
-    /// A call that is refused again and again loses all its parts in the end. An outcome ends as one that the queue can
-    /// accept.
+    /// A call that is rejected repeatedly eventually loses all of its parts. An outcome degrades to a form that the
+    /// queue can accept.
     #[test]
     fn calls_refused_for_ever_run_out_of_parts() {
         for (call, last) in [(touch(), "Touch"), (success(), "Bury { reason: None }")] {

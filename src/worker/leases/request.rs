@@ -9,10 +9,10 @@ use crate::queue::{
 /// One log entry holds the whole request, and must reach the other nodes within a heartbeat or two.
 const REQUEST_BYTES_MAX: usize = 1 << 20;
 pub const REQUEST_CALLS_MAX: usize = 1_000;
-/// An estimate of what a call takes besides its texts.
+/// The estimated size of a call, excluding its strings.
 const CALL_BYTES: usize = 200;
 
-/// How many of the first calls fit into one request of at most `most` calls. At least one.
+/// Returns how many of the first calls fit into one request of at most `most` calls. The first call always fits.
 pub fn first_request(calls: &[LeaseCall], most: usize) -> usize {
     let mut bytes = 0;
     let fit = calls.iter().take(most).take_while(|call| {
@@ -32,8 +32,7 @@ fn weight(call: &LeaseCall) -> usize {
     let texts = match &call.action {
         LeaseAction::Start { .. } => 0,
         LeaseAction::Touch { log, progress, checkpoint, .. } => lines(log) + json(progress) + json(checkpoint),
-        // A small spec grows in the log, where it has a hundred fields. So jobs of a command go in a request of their
-        // own.
+        // A small spec expands to a hundred fields in the log, so a call that submits jobs gets a separate request.
         LeaseAction::Success { .. } | LeaseAction::SuccessKeepingJobs { .. } if !call.children.is_empty() => {
             REQUEST_BYTES_MAX
         }

@@ -12,27 +12,27 @@ use crate::{
     worker::{Cancel, Handle, Outcome, Reason, Report, Runner, Task, Updates},
 };
 
-/// How long a command runs before the queue is told its process id.
+/// How long a command runs before its process ID is reported to the queue.
 const NAMED_AFTER: Duration = Duration::from_millis(100);
 /// How long a failed command's report waits for [`AskOthers`], which checks the job's paths and can block on them.
 const ASK_OTHERS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// An event of a running command.
 pub enum RunEvent {
-    /// The command has had a process for a while ([`NAMED_AFTER`]). Most commands end sooner, and their report names
-    /// the process.
+    /// The command has been running for [`NAMED_AFTER`]. Most commands exit sooner, and their report includes the
+    /// process ID.
     LivesOn(LeaseId),
     /// The command has sent log lines, progress or a checkpoint.
     Told(LeaseId),
-    /// The command's whole process tree is gone. Another machine may have what it lacked here.
+    /// The command's entire process tree is gone. Another machine may have the files that were missing here.
     Ended(LeaseId, Arc<Report>, HadElsewhere),
 }
 
-/// Whether another machine is known to have what a command lacked.
+/// Whether another machine is known to have the files that a command could not find.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HadElsewhere(pub bool);
 
-/// Finds that out, for an op that has failed for this reason.
+/// Checks whether another machine has the missing files of an op that failed for the given reason.
 pub type AskOthers = Arc<dyn Fn(JobId, u32, Reason) -> BoxFuture<'static, bool> + Send + Sync>;
 
 pub struct LeaseRuns {
@@ -71,7 +71,7 @@ impl LeaseRuns {
         handle
     }
 
-    /// The next event. Waits for ever while no command runs.
+    /// Returns the next event. Waits indefinitely while no command is running.
     pub async fn next(&mut self) -> RunEvent {
         let Some(event) = self.events.next().await else { return std::future::pending().await };
         match &event {
@@ -93,7 +93,7 @@ impl LeaseRuns {
         u32::try_from(self.handles.get(&lease)?.pid()?).ok()
     }
 
-    /// Whether a command that has ended wrote more than its report keeps.
+    /// Whether a finished command wrote more output than its report holds.
     pub fn wrote_much(&self, lease: LeaseId) -> bool {
         self.runner.last_tail(lease).is_some()
     }

@@ -1,9 +1,9 @@
-//! The leases that a holder has, and the calls that the queue has not answered yet. This table does no I/O and starts
-//! no process.
+//! Tracks a holder's leases and the calls that are awaiting a response from the queue. The table performs no I/O and
+//! does not start processes.
 //!
-//! One request is under way at a time. Whatever happens meanwhile (starts, log lines, finishes) goes with the next one,
-//! in order. If no answer comes, the same calls go again, and the queue answers an identical repeat in the same way.
-//! [`super::refusal`] decides what a refusal means.
+//! Only one request is in flight at a time. Starts, log lines and finishes that occur during that time go into the next
+//! request, in order. If no response arrives, the same calls are retried, and the queue responds identically to an
+//! identical retry. [`super::refusal`] decides how to handle a rejection.
 
 #[cfg(test)]
 mod tests;
@@ -30,10 +30,10 @@ pub struct LeaseTable {
     held: BTreeMap<LeaseId, Held>,
     /// Calls that wait for the next request, in order.
     outbox: Vec<LeaseCall>,
-    /// The calls of the one request that is under way.
+    /// The calls of the request in flight.
     sent: Vec<LeaseCall>,
-    /// How many calls the next request may carry. After a request that was refused whole, this shrinks until the call
-    /// at fault is found.
+    /// The maximum number of calls in the next request. After an entire request is rejected, this shrinks until the
+    /// invalid call is found.
     request_max: usize,
 }
 
@@ -48,7 +48,7 @@ impl Default for LeaseTable {
 struct Held {
     grant: Grant,
     stage: Stage,
-    /// The number of the last touch. With it the queue drops the log lines of a repeated touch.
+    /// The sequence number of the last touch. The queue uses it to deduplicate the log lines of a retried touch.
     touches: u64,
     /// A call with the process id has been made.
     named: bool,
@@ -62,24 +62,24 @@ enum Stage {
     Waiting,
     /// The command's process tree is alive and takes a slot.
     Running,
-    /// The lease has been lost and the command was told to die. Its end is not reported.
+    /// The lease is lost and the command is being killed. The outcome will not be reported.
     Disowned,
-    /// The process tree is gone. A call with the outcome waits or is under way.
+    /// The process tree is gone. A call with the outcome is queued or in flight.
     Reported,
 }
 
-/// What the holder must do after an answer or a comparison.
+/// What the holder must do after a response or a comparison.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Instruction {
     /// The queue granted the lease and confirmed its start: run the job.
     Run(Grant),
-    /// A user wants the job stopped: send TERM and later KILL, or KILL at once.
+    /// A user canceled the job: send TERM and later KILL, or KILL immediately.
     Stop(LeaseId, CancelSignal),
     /// The lease has been lost: kill the command.
     Kill(LeaseId),
     /// The queue accepted a touch: the lease is renewed.
     Renewed(LeaseId),
-    /// The cluster will accept some call only later: pause before the next request.
+    /// The cluster temporarily rejected a call: pause before the next request.
     Pause,
 }
 
@@ -90,9 +90,9 @@ pub struct Grant {
     pub op: u32,
     pub lease: LeaseId,
     pub attempt: u32,
-    /// The needs by which the queue packed the job: requested, learned, or raised.
+    /// The resources that the queue used to place the job: requested, learned or raised.
     pub needs: Needs,
-    /// The job may run again after a loss. False if the holder does not know.
+    /// Whether the job can be rerun after a lost attempt. False if the holder does not know.
     pub reruns: bool,
 }
 
@@ -107,7 +107,8 @@ impl Grant {
 pub struct GrantState {
     pub grant: Grant,
     pub stop: Option<CancelSignal>,
-    /// It ends unless the holder finishes it soon: it is the pool's, and another node has led since the grant.
+    /// Whether the lease expires unless the holder finishes it soon. This applies to a pool lease if another node has
+    /// been the leader since the grant.
     pub ends: bool,
 }
 
@@ -117,7 +118,7 @@ impl LeaseTable {
         self.needs().count()
     }
 
-    /// The needs of the jobs that take a slot.
+    /// Returns the resource requests of the jobs that occupy a slot.
     pub fn needs(&self) -> impl Iterator<Item = Needs> + '_ {
         let takes_a_slot = |held: &&Held| !matches!(held.stage, Stage::Waiting | Stage::Reported);
         self.held.values().filter(takes_a_slot).map(|held| held.grant.needs)
@@ -142,7 +143,7 @@ impl LeaseTable {
         self.held.keys().copied().collect()
     }
 
-    /// Whether no command is left, and no call.
+    /// Whether no commands or calls remain.
     pub fn is_settled(&self) -> bool {
         self.held.is_empty() && self.outbox.is_empty() && self.sent.is_empty()
     }
@@ -184,7 +185,7 @@ impl LeaseTable {
         self.held.values().filter(|held| held.stage == Stage::Waiting).map(|held| held.grant)
     }
 
-    /// A job that has waited runs now. The next request says so, and names the holder's process.
+    /// Marks a waiting job as running. The next request reports the start with the holder's process ID.
     pub fn begin(&mut self, lease: LeaseId, pid: u32) {
         let Some(held) = self.held.get_mut(&lease).filter(|held| held.stage == Stage::Waiting) else { return };
         held.stage = Stage::Running;
@@ -208,8 +209,8 @@ impl LeaseTable {
         }
     }
 
-    /// Leases with a touch that the queue has not answered yet. Their next touch waits for the answer, so that touches
-    /// don't pile up in an outage.
+    /// Returns the leases with an unacknowledged touch. Their next touch waits for the response, so that touches do not
+    /// pile up during an outage.
     pub fn with_touch(&self) -> BTreeSet<LeaseId> {
         let calls = self.outbox.iter().chain(&self.sent);
         calls.filter(|call| call.is_touch()).map(|call| call.lease).collect()
@@ -238,8 +239,7 @@ impl LeaseTable {
         leaves_room
     }
 
-    /// Handles the answers to the calls that were sent, in their order, and what the claim in the same request was
-    /// granted.
+    /// Handles the results of the sent calls, in order, and the leases granted to the claim in the same request.
     pub fn answered(&mut self, results: &[Result<LeaseState, Refused>], granted: &[Grant]) -> Vec<Instruction> {
         self.request_max = REQUEST_CALLS_MAX;
         let mut sent = std::mem::take(&mut self.sent);
@@ -257,8 +257,8 @@ impl LeaseTable {
         instructions
     }
 
-    /// Handles a request that was refused as a whole. If the answer names a call, or there was only one, that call is
-    /// at fault. Otherwise half of the calls go next, until the call at fault is alone.
+    /// Handles the rejection of an entire request. If the error identifies a call, or the request had only one call,
+    /// that call is the cause. Otherwise the request size is halved until the invalid call is isolated.
     pub fn refused(&mut self, refused: &Refused) -> Vec<Instruction> {
         let named = refused.item().filter(|item| *item < self.sent.len());
         let alone = (self.sent.len() == 1).then_some(0);
@@ -276,13 +276,13 @@ impl LeaseTable {
         instructions
     }
 
-    /// No answer came, so the calls may or may not have been applied. They go again, before later ones.
+    /// Requeues the sent calls ahead of later calls. No response arrived, so they may or may not have been applied.
     pub fn unanswered(&mut self) {
         let sent = std::mem::take(&mut self.sent);
         self.send_again(sent);
     }
 
-    /// The lease has ended, and not by a call of this holder.
+    /// Handles a lease that was terminated by something other than this holder's calls.
     pub fn lost(&mut self, lease: LeaseId) -> Option<Instruction> {
         let held = self.held.get_mut(&lease)?;
         match held.stage {
@@ -299,18 +299,17 @@ impl LeaseTable {
         }
     }
 
-    /// A user wants this job stopped. If it waits for a slot, it never runs.
+    /// Stops a job at a user's request. A job that is waiting for a slot never runs.
     pub fn stop(&mut self, lease: LeaseId, signal: CancelSignal) -> Option<Instruction> {
         self.decline(lease);
         let held = self.held.get(&lease)?;
         (held.stage == Stage::Running).then_some(Instruction::Stop(lease, signal))
     }
 
-    /// Compares the table with every lease that this holder has in the state. Call this only while no request is under
-    /// way.
+    /// Reconciles the table with this holder's leases in the state. Call this only while no request is in flight.
     ///
-    /// A lease that only the state has was granted in an answer that got lost: its job is run. A lease that only the
-    /// table has is over.
+    /// A lease that is only in the state was granted in a lost response, so its job is run. A lease that is only in the
+    /// table is treated as lost.
     pub fn compare(&mut self, states: &[GrantState]) -> Vec<Instruction> {
         let gone: Vec<LeaseId> =
             self.held.keys().filter(|lease| !states.iter().any(|s| s.grant.lease == **lease)).copied().collect();
@@ -340,7 +339,7 @@ impl LeaseTable {
         }
     }
 
-    /// Puts calls back before later ones, without those whose lease has ended since.
+    /// Requeues calls ahead of later calls, except for calls whose lease is no longer held.
     fn send_again(&mut self, calls: Vec<LeaseCall>) {
         let is_ours = |call: &LeaseCall| self.held.get(&call.lease).is_some_and(|held| held.stage != Stage::Disowned);
         let mut calls: Vec<_> = calls.into_iter().filter(is_ours).collect();
@@ -357,7 +356,7 @@ impl LeaseTable {
         instructions.extend(state.cancel.and_then(|signal| self.stop(call.lease, signal)));
     }
 
-    /// A reserved job may run. Its start counted one attempt more than there was when the job was granted.
+    /// Lets a reserved job run. The start has incremented the attempt count since the grant.
     fn started(&mut self, lease: LeaseId) -> Option<Instruction> {
         let held = self.held.get_mut(&lease).filter(|held| held.stage == Stage::Reserved)?;
         held.stage = Stage::Running;
@@ -365,7 +364,7 @@ impl LeaseTable {
         Some(Instruction::Run(held.grant))
     }
 
-    /// Returns the call that is to be sent in place of a refused one.
+    /// Returns the call to send in place of a rejected call.
     fn judge(&mut self, call: LeaseCall, refused: &Refused, instructions: &mut Vec<Instruction>) -> Option<LeaseCall> {
         tracing::info!(job = call.job.0, lease = call.lease.0, refusal = %refused.message, "lease call refused");
         match refused.meaning() {

@@ -172,7 +172,7 @@ fn outcome_refused_in_every_form_ends_the_lease_here() {
     assert!(table.is_settled());
 }
 
-/// A finish in the same request has ended the lease, so what is left of the touch is dropped.
+/// A finish in the same request has terminated the lease, so the rest of the touch is dropped.
 #[test]
 fn touch_refused_beside_an_accepted_finish_is_over() {
     let mut table = running(&[1]);
@@ -195,7 +195,7 @@ fn calls_that_the_cluster_takes_only_later_are_kept() {
     assert_eq!(leases(&table.send()), [2]);
 }
 
-/// A server that cannot parse one call refuses the whole request.
+/// A server that cannot parse one call rejects the entire request.
 #[test]
 fn request_refused_whole_costs_only_the_call_at_fault() {
     let mut table = running(&[1, 2, 3, 4]);
