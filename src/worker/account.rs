@@ -1,7 +1,7 @@
-//! The user of the operating system under which commands run: that of this process, or another.
+//! The operating system user that commands run as: the user of this process, or another user.
 //!
-//! A command of another user can't read what this process can: keys, tokens, other jobs. So whatever such a command
-//! leaves in its files is read with care: it may have put a link to somebody else's file there.
+//! A command that runs as another user cannot read this process's keys, tokens or other jobs. Its output files must
+//! therefore be read with care, because the command could replace them with links to another user's files.
 
 use std::collections::BTreeMap;
 use std::ffi::CString;
@@ -20,7 +20,7 @@ use super::procfs;
 /// `CAP_CHOWN`, `CAP_DAC_OVERRIDE`, `CAP_FOWNER`, `CAP_KILL`, `CAP_SETGID` and `CAP_SETUID`.
 const CAPABILITIES: [u32; 6] = [0, 1, 3, 5, 6, 7];
 
-/// A user, as the machine that runs the command knows him.
+/// A user account on the machine that runs the command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Account {
     pub name: String,
@@ -31,7 +31,7 @@ pub struct Account {
 }
 
 impl Account {
-    /// Looks the user up. The error is a sentence that names him.
+    /// Looks up the user. The error message includes the user name.
     pub fn find(name: &str) -> Result<Self, String> {
         let unknown = |error: &dyn std::fmt::Display| format!("user {name} can't be looked up: {error}");
         let user = User::from_name(name).map_err(|error| unknown(&error))?;
@@ -57,7 +57,8 @@ impl Account {
             .into()
     }
 
-    /// Gives this user a directory and the files in it. Until now nobody else could enter it.
+    /// Transfers ownership of a directory and its files to this user. Until then, no other user could enter the
+    /// directory.
     pub fn take_over(&self, directory: &Path) -> io::Result<()> {
         for entry in fs::read_dir(directory)? {
             lchown(entry?.path(), Some(self.uid), Some(self.gid))?;
@@ -65,10 +66,10 @@ impl Account {
         lchown(directory, Some(self.uid), Some(self.gid))
     }
 
-    /// Reads a file in a directory of this user. `None` if there is none.
+    /// Reads a file in a directory of this user. Returns `None` if the file does not exist.
     ///
     /// # Errors
-    /// It is no regular file of his own, or can't be read.
+    /// Fails if the file is unreadable, or is not a regular file that this user owns.
     pub fn read(&self, path: &Path, limit: u64) -> io::Result<Option<Vec<u8>>> {
         // A pipe without a writer would block this thread.
         let file = match File::options().read(true).custom_flags(O_NOFOLLOW | O_NONBLOCK).open(path) {
@@ -92,12 +93,12 @@ impl Account {
     }
 }
 
-/// Under which users a runner's commands run.
+/// The users that a runner's commands can run as.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Users {
-    /// `None`: under that of this process.
+    /// `None` means the user of this process.
     pub default: Option<String>,
-    /// The users that a job may name, besides the default.
+    /// The users that a job can request in addition to the default.
     pub others: Vec<String>,
 }
 
@@ -107,7 +108,7 @@ impl Users {
         self.default.is_some()
     }
 
-    /// The user for a command that names this one, or none. An error says who is allowed.
+    /// Chooses the user for a command, given the user that it requests, if any. The error lists the allowed users.
     pub fn choose<'a>(&'a self, named: Option<&'a str>) -> Result<Option<&'a str>, String> {
         let Some(named) = named else { return Ok(self.default.as_deref()) };
         let mut allowed = self.default.iter().chain(&self.others);
@@ -132,8 +133,8 @@ impl Users {
     }
 }
 
-/// Whether this process has the capabilities that its supervisor needs. If the kernel doesn't tell, the first command
-/// will.
+/// Whether this process has the capabilities that its supervisor needs. If the kernel does not report them, this
+/// returns true and the first command reveals any problem.
 pub(super) fn may_change_users() -> bool {
     let status = procfs::read("/proc/self/status").unwrap_or_default();
     let has = status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("CapEff:")?.trim(), 16).ok());

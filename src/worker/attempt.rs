@@ -40,9 +40,10 @@ pub async fn drive(shared: &Arc<Shared>, task: Task, run: &Arc<Run>, ended: ones
     }
 }
 
-/// Waits until the task may run. A task with a lease of its own may start at once: the supervisor checks its deadline.
-/// The leader's tasks may have to wait a moment: after a stall, a leader can be granted jobs before a majority has
-/// confirmed its leadership again. Returns `Err` if the task was stopped meanwhile; then nothing ran.
+/// Waits until the task is permitted to run. A task with an individual lease deadline can start immediately, because
+/// the supervisor checks that deadline. The leader's tasks may have to wait briefly: after a stall, a leader can be
+/// granted jobs before a majority has reconfirmed its leadership. Returns `Err` if the task is stopped first, in which
+/// case nothing ran.
 async fn permitted(shared: &Shared, run: &Run) -> Result<(), Report> {
     if run.until().is_some() {
         return Ok(());
@@ -110,7 +111,7 @@ async fn execute(
             return report;
         }
         match until_ended(run, &scratch, ended).await {
-            // The permission to run ended before the supervisor got the message.
+            // The permit expired before the supervisor received the message.
             Some(refused) if is_too_late(&refused) && run.until().is_none() && run.stop_reason().is_none() => {
                 ended = run.expect_end();
             }
@@ -126,14 +127,14 @@ async fn execute(
     if let What::Shell(_) = exec.what { run_by(&shared.options.shell, report) } else { report }
 }
 
-/// Adds the shell's name to the report, and what the shell means by an exit code that few readers know.
+/// Adds the shell's name to the report, and explains the shell's lesser-known exit codes.
 fn run_by(shell: &Shell, report: Report) -> Report {
     let code = report.exit_code.filter(|_| report.outcome == Outcome::Failure(Reason::ExitNonzero));
     let error = report.error.or_else(|| shell.explain(code?));
     Report { shell: Some(shell.to_string()), error, ..report }
 }
 
-/// Asks the supervisor to start the process.
+/// Sends the start request to the supervisor.
 async fn start(shared: &Shared, task: &Task, exec: &Exec, run: &Run, scratch: &Scratch) -> Result<(), Report> {
     let start = |until| Box::new(start_message(shared, task, exec, scratch, until));
     loop {
@@ -143,7 +144,7 @@ async fn start(shared: &Shared, task: &Task, exec: &Exec, run: &Run, scratch: &S
         if let Some(reason) = stopped {
             return Err(Report::failure(reason, false, "stopped before its start"));
         }
-        // If the supervisor has died, another one starts within a moment.
+        // If the supervisor has died, a replacement starts shortly.
         if !shared.outbox.takes_messages().await {
             return Err(Report::failure(Reason::StartFailed, false, "there is no supervisor"));
         }
@@ -154,7 +155,7 @@ fn is_too_late(ended: &Ended) -> bool {
     matches!(ended.end, End::Refused { reason: Reason::Interrupted, .. })
 }
 
-/// Finds out under which user the command runs, and takes a directory for it.
+/// Resolves the command's user and acquires a scratch directory.
 async fn prepared(shared: &Arc<Shared>, task: &Task, exec: &Exec) -> Result<Scratch, Report> {
     let refused = |error| Report::failure(Reason::EnvInvalid, false, error);
     let failed = |error| Report::failure(Reason::StartFailed, false, error);
@@ -171,8 +172,7 @@ async fn prepared(shared: &Arc<Shared>, task: &Task, exec: &Exec) -> Result<Scra
     scratch.map_err(|error| failed(format!("scratch directory{whose}: {error}")))
 }
 
-/// Takes a directory and writes the files that the command is to find in it. Most commands find none, and cost nothing
-/// here.
+/// Acquires a scratch directory and writes the command's input files. Most commands have none, and need no I/O here.
 async fn take_scratch(
     shared: &Arc<Shared>,
     task: &Task,
@@ -221,7 +221,7 @@ async fn abandoned(run: &Run, stopped: Option<Reason>) -> Reason {
     stopped.or(run.stop_reason()).unwrap_or(Reason::Interrupted)
 }
 
-/// Waits for the end of the command, and reads its checkpoint meanwhile. A slow read does not delay the end.
+/// Waits for the command to exit, and reads its checkpoint periodically. A slow read does not delay the result.
 async fn until_ended(run: &Run, scratch: &Arc<Scratch>, mut ended: oneshot::Receiver<Ended>) -> Option<Ended> {
     loop {
         let read_checkpoint = async {
@@ -297,7 +297,7 @@ async fn space_error(shared: &Shared, report: &Report) -> Option<String> {
     is_disk_full.then(|| format!("{NO_SPACE}{} on this machine", shared.options.scratch.display()))
 }
 
-/// A file system without a size says that it has no blocks at all.
+/// A file system without a fixed size reports zero blocks in total.
 fn is_full(directory: &Path) -> bool {
     statvfs(directory).is_ok_and(|disk| disk.blocks() > 0 && disk.blocks_available() == 0)
 }
@@ -369,7 +369,8 @@ fn argv(shared: &Shared, exec: &Exec, scratch: &Scratch) -> Strings {
     argv
 }
 
-/// Later variables replace earlier ones. raftq's own come last, so that no job can pass for another.
+/// Later variables override earlier variables. raftq's variables come last, so that a job cannot impersonate another
+/// job.
 fn environment<'a>(
     given: &[&'a BTreeMap<String, String>],
     own: &'a [(&'static str, String)],
@@ -404,7 +405,8 @@ fn own_variables(shared: &Shared, task: &Task) -> Vec<(&'static str, String)> {
     own.into_iter().chain(ca).collect()
 }
 
-/// The variables of this process that commands inherit: none that could differ between nodes by accident.
+/// Returns the variables that commands inherit from this process. The set is minimal, so that environments do not
+/// differ between nodes by accident.
 pub fn base_env() -> BTreeMap<String, String> {
     let inherited = |name: &str, otherwise: &str| {
         let value = std::env::var_os(name).as_deref().and_then(OsStr::to_str).unwrap_or(otherwise).to_owned();

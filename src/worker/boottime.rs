@@ -1,6 +1,6 @@
-//! The clock for deadlines of leadership and of leases. It includes suspend and never jumps, and two processes of one
-//! machine read the same value. So the node can tell the supervisor *until when* a command may run, and not *for how
-//! long*. A message that lay in a socket while everything was frozen then allows nothing new.
+//! The clock for leadership and lease deadlines. The clock includes suspend, never jumps, and is shared by all
+//! processes on a machine. The node can therefore send the supervisor an absolute deadline instead of a duration, so a
+//! message that waited in a socket while everything was frozen cannot extend a permit.
 
 use nix::time::{ClockId, clock_gettime};
 use serde::{Deserialize, Serialize};

@@ -1,7 +1,7 @@
-//! What a machine has for jobs, and what is left of it. The pool and remote workers pack jobs in the same way.
+//! A machine's total and remaining capacity for jobs. The pool and remote workers pack jobs in the same way.
 //!
-//! Packing goes by needs, not by what commands use at the moment. A job without needs takes a slot and nothing else,
-//! unless its resource group has learned needs.
+//! Packing uses resource requests, not current usage. A job without requests occupies only a slot, unless its resource
+//! group has learned values.
 
 use std::path::Path;
 
@@ -33,13 +33,14 @@ impl Capacity {
         }
     }
 
-    /// The same with the space that the disk has now. Of that, running jobs may have used up as much as they need.
+    /// Updates the disk capacity from the current free space. Running jobs may already have used up to their requested
+    /// space.
     pub fn with_disk(self, free_mb: u64, held: impl Iterator<Item = Needs>) -> Self {
         let used_mb = held.map(|needs| needs.disk_mb).fold(0, u64::saturating_add);
         Self { disk_mb: self.disk_mb.clamp(free_mb, free_mb.saturating_add(used_mb)), ..self }
     }
 
-    /// What is left if jobs with these needs run.
+    /// Returns the capacity that remains while jobs with these requests are running.
     pub fn beside(self, held: impl Iterator<Item = Needs>) -> Self {
         held.fold(self, |room, needs| Self {
             slots: room.slots.saturating_sub(1),
@@ -55,8 +56,8 @@ impl Capacity {
     }
 }
 
-/// Adds the fraction of a core that a cgroup allows. Never less than one core, or a job that asks for one would wait
-/// for ever.
+/// Adds the fraction of a core that a cgroup allows. The result is at least one core, because a job that requests one
+/// core would otherwise wait forever.
 fn cores_milli(whole: u64, limit: Option<u64>) -> u64 {
     match limit {
         Some(limit) if limit / 1000 * 1000 == whole => limit,
@@ -64,8 +65,8 @@ fn cores_milli(whole: u64, limit: Option<u64>) -> u64 {
     }
 }
 
-/// The space that is free now. If the system doesn't say, the disk counts as endless, because the worker would
-/// otherwise take no jobs.
+/// Returns the free disk space. If the query fails, the space is treated as unlimited, because the worker would
+/// otherwise accept no jobs.
 pub fn free_disk_mb(directory: &Path) -> u64 {
     match nix::sys::statvfs::statvfs(directory) {
         Ok(disk) => disk.blocks_available().saturating_mul(disk.fragment_size()) >> 20,

@@ -1,10 +1,9 @@
-//! One cgroup for all commands of a supervisor, where this user may create one: in version 2 of the hierarchy, as root
-//! or in a part that was delegated to the user.
+//! A single cgroup for all commands of a supervisor. This requires cgroup v2, and either root or a delegated subtree.
 //!
-//! It is a safety net for processes that escape from their tree. No process leaves a cgroup by forking, daemonizing or
-//! clearing its environment, and the kernel kills a whole cgroup in one step. The supervisor enters the cgroup itself,
-//! so its commands start there at no cost. Rejected: a cgroup for each job, which costs more than a short job does. So
-//! the cgroup is killed only when the supervisor is to die as well, or is dead.
+//! The cgroup is a safety net for processes that escape from their tree. A process cannot leave a cgroup by forking,
+//! daemonizing or clearing its environment, and the kernel kills an entire cgroup atomically. The supervisor enters the
+//! cgroup itself, so its commands start there at no cost. As a result, the cgroup is killed only when the supervisor is
+//! dead or should die too. Rejected alternative: a cgroup for each job, which costs more than a short job.
 
 use std::fs;
 use std::io;
@@ -61,7 +60,7 @@ impl Cgroup {
         list.lines().filter_map(|line| line.parse().ok()).collect()
     }
 
-    /// Removes the cgroup. The kernel refuses while a process is in it.
+    /// Removes the cgroup. This fails while the cgroup contains a process.
     pub fn remove(&self) {
         let _may_be_in_use = fs::remove_dir(&self.directory);
     }

@@ -1,8 +1,8 @@
-//! How much memory and processor time cgroups allow this process. Containers, and services with `MemoryMax` or
-//! `CPUQuota`, have less than `/proc/meminfo` says.
+//! Reads the cgroup memory and CPU limits of this process. Containers, and services with `MemoryMax` or `CPUQuota`,
+//! have less than `/proc/meminfo` reports.
 //!
-//! Each cgroup on the way up may set a limit, and the smallest one holds. This module reads both versions of the
-//! hierarchy: where both are mounted, each controller belongs to one of them.
+//! Every ancestor cgroup can set a limit, and the smallest limit applies. This module reads both cgroup v1 and v2. If
+//! both are mounted, each controller belongs to one of them.
 
 use std::path::{Path, PathBuf};
 
@@ -24,8 +24,7 @@ impl Limits {
     fn read(mounts: &str, memberships: &str) -> Self {
         let second = cgroups(mounts, memberships, None);
         let (memory, cpu) = (cgroups(mounts, memberships, Some("memory")), cgroups(mounts, memberships, Some("cpu")));
-        // Above `memory.high` the kernel kills nothing, but slows all processes of the cgroup down until they stand
-        // still.
+        // Above `memory.high`, the kernel kills nothing, but throttles the cgroup's processes until they stall.
         let second_ram = second.iter().flat_map(|cgroup| [number(cgroup, "memory.max"), number(cgroup, "memory.high")]);
         let first_ram = memory.iter().map(|cgroup| number(cgroup, "memory.limit_in_bytes"));
         let second_cpu = second.iter().map(|cgroup| share(&text(cgroup, "cpu.max")?));
@@ -71,7 +70,7 @@ pub fn memory_groups(mounts: &str, memberships: &str) -> Vec<MemoryGroup> {
         cgroups(mounts, memberships, controller).into_iter().map(move |directory| MemoryGroup { directory, files })
     };
     let all = groups(None, &SECOND).chain(groups(Some("memory"), &FIRST));
-    // The uppermost one has none of the files, and no limit.
+    // The root cgroup has neither these files nor a limit.
     all.filter(|group| group.directory.join(group.files.used).exists()).collect()
 }
 
@@ -81,7 +80,7 @@ impl MemoryGroup {
         Self { directory, files: &SECOND }
     }
 
-    /// In bytes, as everything here.
+    /// Returns the limit. All sizes in this type are in bytes.
     pub fn limit(&self) -> Option<u64> {
         self.files.limits.iter().filter_map(|file| number(&self.directory, file)).min()
     }
@@ -90,7 +89,7 @@ impl MemoryGroup {
         number(&self.directory, self.files.used).unwrap_or(0)
     }
 
-    /// The part of it that holds contents of files, which the kernel can free.
+    /// Returns the page cache's share of the usage, which the kernel can reclaim.
     pub fn cached(&self) -> u64 {
         let statistics = text(&self.directory, "memory.stat").unwrap_or_default();
         let number = |name: &&str| statistics.lines().find_map(|line| line.strip_prefix(*name)?.parse::<u64>().ok());
@@ -107,8 +106,8 @@ fn number(cgroup: &Path, file: &str) -> Option<u64> {
     text(cgroup, file)?.trim().parse().ok()
 }
 
-/// `150000 100000` means 150 000 µs of processor time in each period of 100 000 µs. `max` or a negative number is no
-/// limit.
+/// Parses a CPU quota into millicores. `150000 100000` means 150,000 µs of CPU time in each period of 100,000 µs. `max`
+/// or a negative number means no limit.
 fn share(text: &str) -> Option<u64> {
     let (quota, period) = text.trim().split_once(' ')?;
     let (quota, period): (u64, u64) = (quota.parse().ok()?, period.trim().parse().ok()?);

@@ -1,8 +1,8 @@
-//! Jobs that a command submits run in the directory of their parent if they name none, as they would if the command had
-//! started them itself.
+//! Passes a command's directory and user on to the jobs that it submits. A child job that specifies no directory runs
+//! in its parent's directory, as it would if the command had started it directly.
 //!
-//! The directory is passed on as a variable of the op. A worker that knows the variable runs the command there if it
-//! can. Workers of the first release, which refuse unknown fields, pass the variable on and use `/`.
+//! The directory is passed as an environment variable of the op. A worker that recognizes the variable runs the command
+//! there if possible. Workers of the first release, which reject unknown fields, pass the variable through and use `/`.
 
 use std::{fmt, path::Path};
 
@@ -16,12 +16,12 @@ use crate::{args::SUBMIT_DIR, queue::job::is_command};
 
 const FAILURE_COMMAND: &str = "on_failure_run";
 
-/// The spec of a job that a command submits. If the command's job names a user, each command of the new job gets the
-/// same, so that nobody becomes another user in this way. As with tokens that name a user, a command for failures needs
-/// another command beside it.
+/// Adjusts the spec of a job that a command submits. If the parent job specifies a user, every command of the new job
+/// gets the same user, so that submitting a job cannot be used to switch users. As with tokens that specify a user,
+/// `on_failure_run` is allowed only if the job has another command.
 pub fn by_command(spec: &str, directory: &Path, run_as: Option<&str>) -> String {
     let placed = submitted_in(spec, directory);
-    // A spec that can't be read is refused by the queue, whatever it names.
+    // The queue rejects an unparsable spec, whichever user it specifies.
     run_as.and_then(|user| of_user(&placed, user)).unwrap_or(placed)
 }
 
@@ -39,8 +39,8 @@ fn of_user(spec: &str, user: &str) -> Option<String> {
     serde_json::to_string(&job).ok()
 }
 
-/// Adds the directory to each op that is a command without one. A spec that can't be read stays as it is; the queue
-/// then says what is wrong.
+/// Adds the directory to each command op that has none. An unparsable spec is returned unchanged, and the queue reports
+/// the error.
 fn submitted_in(spec: &str, directory: &Path) -> String {
     let directory = directory.to_str().filter(|directory| *directory != "/");
     let placed = directory.and_then(|directory| with_each_op(spec, |op| place(op, directory)));

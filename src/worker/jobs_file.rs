@@ -1,11 +1,10 @@
-//! Reads the specs in the file that a command leaves: one a line, each over several lines as `jq` prints them, or in a
-//! list.
+//! Parses the job specs in a command's jobs file. Specs can be one per line, pretty-printed as by `jq`, or in an array.
 
 use serde_json::value::RawValue;
 
 use crate::json;
 
-/// Returns the text of each spec. An error says in which line reading stopped, and why.
+/// Returns the text of each spec. An error includes the line number and the cause.
 pub fn specs(text: &str) -> Result<Vec<String>, String> {
     // Files that were concatenated may have a byte order mark before each part.
     let text = text.replace("\n\u{feff}", "\n");
@@ -23,7 +22,7 @@ pub fn specs(text: &str) -> Result<Vec<String>, String> {
     Ok(specs)
 }
 
-/// Explains why this text is no valid JSON.
+/// Explains why this text is not valid JSON.
 pub fn mistake(text: &str, error: &serde_json::Error) -> String {
     let mistake = json::explain(text, error);
     format!("line {}: this is not JSON: {}", mistake.line, mistake.what)

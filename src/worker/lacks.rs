@@ -1,5 +1,5 @@
-//! Which files or directories a command lacked on this machine, after a failure that may be the machine's fault. Another
-//! machine may have them.
+//! Finds the files or directories that a failed command needed but that are missing on this machine. Another machine
+//! may have them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,11 +14,12 @@ use super::{
 };
 use crate::args::{in_file_name, is_of_shell};
 
-/// Looks at the disk, so call it where that may take time. The paths are alternatives: one of them would have helped.
+/// Returns the missing paths, which are alternatives: any one of them might have helped. This accesses the disk and can
+/// block.
 pub fn lacks(task: &Task, reason: Reason) -> Vec<String> {
     let Ok(Work::Exec(exec)) = Work::parse(&task.kind, &task.args) else { return Vec::new() };
     let wanted = match reason {
-        // The directory is missing before anything in it is.
+        // A missing directory takes precedence over missing files inside it.
         _ if !exec.cwd.path().is_dir() => vec![exec.cwd.path().to_owned()],
         Reason::NotFound | Reason::NotExecutable => programs(task, &exec),
         Reason::EnvInvalid => files(task, &exec),
@@ -28,11 +29,11 @@ pub fn lacks(task: &Task, reason: Reason) -> Vec<String> {
     missing.filter_map(|path| path.into_os_string().into_string().ok()).collect()
 }
 
-/// How many words of a command are looked for.
+/// The maximum number of words of a command to look up.
 const WORDS_MAX: usize = 32;
 
-/// Where the programs would be that are nowhere here, and the missing paths among their arguments. A wrong guess names a file
-/// that no other machine has, or lets a typing error wait for some minutes.
+/// Returns the candidate paths of missing programs, and the missing paths among their arguments. A wrong guess either
+/// yields a file that no other machine has, or delays the failure of a mistyped command by a few minutes.
 fn programs(task: &Task, exec: &Exec) -> Vec<PathBuf> {
     let inherited: BTreeMap<String, String> =
         task.environment.as_deref().and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
@@ -56,7 +57,7 @@ fn programs(task: &Task, exec: &Exec) -> Vec<PathBuf> {
             )
         }
     };
-    // Programs such as `bash` and `timeout` run what an argument names, and `PATH=/share/bin:...` names a directory.
+    // Programs such as `bash` and `timeout` run one of their arguments, and `PATH=/share/bin:...` contains a directory.
     let paths =
         words.into_iter().flat_map(|word| word.split(['=', ':'])).filter_map(plain).filter(|word| word.contains('/'));
     let each = programs.into_iter().chain(paths).take(WORDS_MAX).map(places);
@@ -67,8 +68,8 @@ fn programs(task: &Task, exec: &Exec) -> Vec<PathBuf> {
         .collect()
 }
 
-/// The commands of a line up to the first that runs a program. A line that lacks a later one has had effects, and would have
-/// them again each minute while it waits for another leader.
+/// Returns the commands of a shell line up to the first that runs a program. If a later program is missing, the line
+/// has already had side effects, and would repeat them every minute while waiting for another leader.
 fn first_commands(line: &str) -> Vec<&str> {
     let mut commands: Vec<&str> = line.split([';', '&', '|', '(', ')', '\n']).collect();
     if let Some(first) = commands.iter().position(|command| program(command).is_some()) {
@@ -77,19 +78,19 @@ fn first_commands(line: &str) -> Vec<&str> {
     commands
 }
 
-/// The program that a command of a shell line begins with. `None` if the shell does it itself.
+/// Returns the program that a shell command starts with, or `None` for a shell builtin.
 fn program(command: &str) -> Option<&str> {
     let is_before = |word: &&str| word.contains('=') || ["!", "{", "if", "time", "exec"].contains(word);
     let first = command.split_whitespace().find(|word| !is_before(word))?;
     (!is_of_shell(first)).then(|| plain(first).unwrap_or(first))
 }
 
-/// The word without its quotes, unless the shell makes something else of it.
+/// Returns the word without its quotes, or `None` if it contains an expansion or a redirection.
 fn plain(word: &str) -> Option<&str> {
     Some(word.trim_matches(['"', '\''])).filter(|word| !word.contains(['$', '`', '<', '>']))
 }
 
-/// The files that are read, and the directories of those that are written.
+/// Returns the input files and the directories of the output files.
 fn files(task: &Task, exec: &Exec) -> Vec<PathBuf> {
     let read = [&exec.stdin_file, &exec.env_file].into_iter().flatten().cloned();
     let written = [&exec.stdout_file, &exec.stderr_file].into_iter().flatten();

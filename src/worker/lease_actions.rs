@@ -1,5 +1,5 @@
-//! Builds the calls that a lease holder, pool or remote worker, makes for its runs: touches while a command runs, and a
-//! finish when it has ended. Also builds what a command reads of earlier ops and attempts.
+//! Builds the calls that a lease holder (the pool or a remote worker) makes for its runs: touches while a command runs,
+//! and a finish after it exits. Also builds a command's input from earlier ops and attempts.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
 use serde_json::value::RawValue;
@@ -35,12 +35,12 @@ pub fn start(host: &str, pid: u32) -> LeaseAction {
     LeaseAction::Start { host: Some(host.into()), pid: Some(pid) }
 }
 
-/// Gives back a granted job that the holder won't start.
+/// Releases a granted job that the holder will not start.
 pub fn release() -> LeaseAction {
     LeaseAction::Release { delay_ms: 0, reason: Some(Reason::Interrupted.as_str().into()) }
 }
 
-/// The end of an attempt, as the queue is told.
+/// The call that reports the outcome of an attempt to the queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finish {
     pub action: LeaseAction,
@@ -48,10 +48,10 @@ pub struct Finish {
     pub children: Vec<String>,
 }
 
-/// Reports how the attempt ended, with the log lines that no touch has carried yet. **Every finish of raftq's own
-/// runners is built here.**
+/// Builds the call that reports an attempt's outcome, with the log lines that no touch has carried yet. **Every finish
+/// of raftq's own runners is built here.**
 ///
-/// `reruns` says that the job may run again after a loss.
+/// `reruns` is true if the job can be rerun after a lost attempt.
 pub fn finish(report: &Report, rest: Updates, number: u64, reruns: bool) -> Finish {
     let told = Box::new(command::Report {
         exit_code: report.exit_code,
@@ -78,11 +78,11 @@ pub fn finish(report: &Report, rest: Updates, number: u64, reruns: bool) -> Fini
     Finish { action, children: report.jobs.clone() }
 }
 
-/// The end of a job that the claim marked as started but that never ran. It must count neither as an attempt nor as a
-/// loss, even if the job must not run twice.
+/// Builds the outcome of a job that the claim marked as started but that never ran. It must count neither as an attempt
+/// nor as a lost attempt, even if the job must not run twice.
 ///
-/// The queue treats an interruption as a release, which counts nothing, but counts it as a loss for a job that must not
-/// run twice. For such a job the reason is `start_failed`, which the queue accepts five times in a row.
+/// The queue normally treats an interruption as a release, which is not counted, but treats it as a lost attempt for a
+/// job that must not run twice. In that case the reason is `start_failed`, which the queue accepts five times in a row.
 pub fn unstarted(report: Box<command::Report>, reruns: bool) -> LeaseAction {
     let reason = if reruns { Reason::Interrupted } else { Reason::StartFailed };
     LeaseAction::Failure { fail_reason: reason.as_str().into(), retryable: Some(true), delay_ms: Some(0), report }
@@ -90,13 +90,13 @@ pub fn unstarted(report: Box<command::Report>, reruns: bool) -> LeaseAction {
 
 /// A failed attempt. The queue treats the reason `interrupted` as a release.
 fn failure(reason: Reason, report: Box<command::Report>) -> LeaseAction {
-    // Some commands end with 128 whatever was wrong.
+    // Some commands exit with 128 for any error.
     let retryable = Some(reason.is_retryable() || (reason == Reason::InvalidExit && report.exit_code == Some(128)));
     LeaseAction::Failure { fail_reason: reason.as_str().into(), retryable, delay_ms: None, report }
 }
 
-/// The text of an output, `None` if it is empty. If only the last part was kept, a mark says how many bytes are missing
-/// before it.
+/// Returns the text of an output, or `None` if it is empty. If only the tail was kept, a marker shows how many bytes
+/// precede it.
 fn output_text(output: &Output) -> Option<Box<str>> {
     let Output { text, total } = output;
     let omitted = total.saturating_sub(END_BYTES as u64);
@@ -143,9 +143,9 @@ fn begin_of_json(text: &str, max: usize) -> &str {
     &text[..end.map_or(text.len(), |(at, _)| at)]
 }
 
-/// Encodes a checkpoint, which is bytes to a command and JSON to the queue: as a string, or as `{"base64": ...}` if it
-/// is no text. Text also goes in base64 if the JSON string would be too long, because each newline and quotation mark
-/// takes two bytes there.
+/// Encodes a checkpoint, which is bytes to a command and JSON to the queue. Text becomes a string, and binary data
+/// becomes `{"base64": ...}`. Text also uses base64 if the JSON string would be too long, because each newline and
+/// quotation mark takes two bytes there.
 fn checkpoint_to_json(bytes: &[u8]) -> Json {
     let text = std::str::from_utf8(bytes).ok().map(|text| serde_json::Value::from(text).to_string());
     let short = text.filter(|json| json.len() <= limits::CHECKPOINT_BYTES_MAX);

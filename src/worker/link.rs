@@ -1,4 +1,4 @@
-//! The node's side of the supervisor: starts it, talks to it, and replaces it if it dies.
+//! The node's link to the supervisor. Starts the supervisor, exchanges messages with it, and replaces it if it dies.
 
 use std::collections::HashSet;
 use std::io::{self, Read, Write};
@@ -30,21 +30,22 @@ use super::spec::Shell;
 use super::supervisor::ARGUMENT;
 use crate::output::{Limits, Outputs};
 
-/// If more than this is unread, the supervisor does not read. New messages are then refused.
+/// A backlog above this size means that the supervisor is not reading, so new messages are rejected.
 const OUTBOX_BYTES: usize = 32 * 1024 * 1024;
 const INBOX_BYTES: usize = 64 * 1024;
-/// The pause before the next write to a full socket. It holds some hundred kilobytes, so that is rare.
+/// The delay before retrying a write to a full socket. The socket holds a few hundred kilobytes, so this is rare.
 const FULL_PAUSE: Duration = Duration::from_millis(1);
-/// How long to wait for a supervisor that has closed its socket. It is about to end.
+/// How long to wait for a supervisor to exit after it has closed its socket.
 const CRASH_TIMEOUT: Duration = Duration::from_secs(1);
-/// How long the supervisor may take to end after the node has closed the socket, beyond the grace of the commands.
+/// How long the supervisor can take to exit after the node closes the socket, in addition to the commands' grace
+/// period.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 const PING_EVERY: Duration = Duration::from_millis(500);
-/// Ten seconds in all. A machine that is only busy answers sooner.
+/// Ten seconds in total. A machine that is merely busy responds sooner.
 const UNANSWERED_MAX: u32 = 20;
 const RESTART_WAIT_MIN: Duration = Duration::from_millis(50);
 const RESTART_WAIT_MAX: Duration = Duration::from_secs(5);
-/// If a supervisor has run for this long, the next one is started without a longer wait.
+/// The restart backoff is reset after a supervisor has run for this long.
 const HEALTHY_AFTER: Duration = Duration::from_secs(10);
 
 /// The soft limit of nearly every system.
@@ -54,17 +55,18 @@ const OPEN_FILES_USUAL: u64 = 1024;
 pub struct Options {
     /// The raftq binary. Its `main` must call [`super::supervisor::run_if_asked`] first.
     pub program: PathBuf,
-    /// The directory for the files of attempts. It is created if missing. Each process has one of its own inside.
+    /// The directory for the files of attempts, which is created if missing. Each process uses a separate subdirectory.
     pub scratch: PathBuf,
     pub shell: Shell,
     /// From TERM to KILL for timeouts, cancellations, and processes that commands leave behind.
     pub grace_ms: u64,
-    /// From TERM to KILL when commands may no longer run. All must be dead before the new leader starts their jobs
-    /// again.
+    /// The time from TERM to KILL after the permit expires. All commands must be dead before the new leader reruns
+    /// their jobs.
     pub loss_grace_ms: u64,
-    /// After so many pings without an answer, one each half second, the supervisor is replaced.
+    /// The supervisor is replaced after this many consecutive pings without a response. Pings are sent twice per
+    /// second.
     pub unanswered_max: u32,
-    /// The file that says how much memory the machine has and how much of it is available.
+    /// The file that reports the machine's total and available memory.
     pub meminfo: PathBuf,
     /// The umask of the commands, in octal digits. A node sets a stricter one for itself once it has started the first
     /// supervisor.
@@ -73,7 +75,7 @@ pub struct Options {
     /// before it raised its own, because programs that call `select` can't use more.
     pub open_files: u64,
     pub users: Users,
-    /// Where to keep what reports can't hold of the commands' output.
+    /// Where to store command output that does not fit into reports.
     pub outputs: KeepOutputs,
 }
 
@@ -82,7 +84,7 @@ pub struct Options {
 pub enum KeepOutputs {
     Nowhere,
     In(Arc<Outputs>),
-    /// Into the directory of this process. They are gone when it ends.
+    /// In this process's scratch directory, which is removed when the process exits.
     InScratch(Limits),
 }
 
@@ -120,8 +122,8 @@ fn own_umask() -> Option<String> {
     Some(status.lines().find_map(|line| line.strip_prefix("Umask:"))?.trim().to_owned())
 }
 
-/// A handle for the process that owns the commands. Start it before any thread, so that it inherits as little as
-/// possible, and then pass it to a [`super::Runner`]. Dropping the handle ends the process.
+/// A handle for the process that owns the commands. Start the supervisor before any thread, so that it inherits as
+/// little as possible, and then pass the handle to a [`super::Runner`]. Dropping the handle makes the process exit.
 pub struct Supervisor {
     pub(super) options: Options,
     pub(super) marker: String,
@@ -174,7 +176,7 @@ impl Supervisor {
     }
 }
 
-/// Messages to the supervisor. Those that are sent during a write go out with the next write.
+/// Messages to the supervisor. Messages that are queued during a write go out with the next write.
 pub(super) struct Outbox {
     state: Mutex<OutboxState>,
     filled: Notify,
@@ -214,12 +216,12 @@ impl Outbox {
         }
     }
 
-    /// Whether a supervisor takes messages. If there is none, waits for the next one.
+    /// Whether a supervisor accepts messages. If none is running, waits for its replacement.
     pub(super) async fn takes_messages(&self) -> bool {
         let connected = self.connected.notified();
         {
             let state = self.state.lock().expect("no holder of this lock panics");
-            // The next one may have come since the last message was refused.
+            // A new supervisor may have connected since the last message was rejected.
             if state.is_connected {
                 return state.bytes.len() <= OUTBOX_BYTES;
             }
@@ -261,9 +263,9 @@ pub(super) async fn keep(shared: Arc<Shared>, mut supervisor: Supervisor) {
     }
 }
 
-/// Exchanges messages with the supervisor. Returns when either side has ended.
+/// Exchanges messages with the supervisor until either side stops.
 async fn converse(shared: &Shared, socket: UnixStream) {
-    // Not for writing too: the kernel would wake this process whenever the supervisor has read a message.
+    // Do not register for writability: the kernel would wake this process whenever the supervisor reads a message.
     // SAFETY: the stream owns its descriptor, and nothing replaces or closes it while it is in there.
     let socket = match unsafe { AsyncFd::register_with_interest(socket, Interest::READABLE) } {
         Ok(socket) => socket,
@@ -315,8 +317,8 @@ async fn write_all(mut socket: &UnixStream, mut bytes: &[u8]) -> io::Result<()> 
     Ok(())
 }
 
-/// Returns when the supervisor's loop has stopped turning: for example, somebody stopped the process.
-/// This counts pings and not time, so that a node that was stopped itself doesn't blame the supervisor.
+/// Returns when the supervisor stops responding, for example after SIGSTOP. This counts pings instead of time, so that
+/// a node that was itself stopped does not blame the supervisor.
 async fn until_silent(shared: &Shared) {
     shared.unanswered.store(0, Ordering::Relaxed);
     let mut pings = tokio::time::interval(PING_EVERY);
@@ -327,12 +329,12 @@ async fn until_silent(shared: &Shared) {
     }
 }
 
-/// Waits until the supervisor and all its processes are gone, and then ends their runs.
+/// Waits until the supervisor and all its processes are gone, and then finishes their runs.
 async fn lose(shared: &Arc<Shared>, process: Child) {
     let (time_limit, reason) = match shared.shutdown.is_cancelled() {
         true => (STOP_TIMEOUT + Duration::from_millis(shared.options.loss_grace_ms), Reason::Interrupted),
-        // Not `interrupted`, which is a release and is not counted. A command that kills its supervisor each time must
-        // fail in the end.
+        // `interrupted` would be a release, which is not counted. A command that kills its supervisor every time must
+        // eventually fail.
         false => (CRASH_TIMEOUT, Reason::LostContact),
     };
     let groups: HashSet<i32> = shared.runs().iter().filter_map(|(_, run)| run.pid()).collect();
@@ -348,7 +350,7 @@ async fn lose(shared: &Arc<Shared>, process: Child) {
     }
 }
 
-/// Starts another supervisor. `None` if the runner is stopped meanwhile.
+/// Starts a new supervisor. Returns `None` if the runner is stopped first.
 async fn restart(shared: &Arc<Shared>, mut wait: Duration) -> Option<Supervisor> {
     loop {
         tokio::select! {

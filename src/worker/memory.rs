@@ -6,8 +6,7 @@ use super::procfs;
 
 pub const MEMINFO: &str = "/proc/meminfo";
 
-/// A machine is short of memory if less than one part in this many is available. With less, the kernel would soon kill
-/// processes of its own choice.
+/// A machine is low on memory if less than 1/N of its memory is available. The kernel's OOM killer would soon step in.
 pub const SHORT_PART: u64 = 32;
 
 /// In megabytes.
@@ -37,7 +36,7 @@ impl Memory {
     }
 }
 
-/// The memory of this machine. Unlimited if the kernel does not say.
+/// Returns the machine's total memory, or `u64::MAX` if the kernel does not report it.
 pub fn total_mb() -> u64 {
     Memory::read(Path::new(MEMINFO)).map_or(u64::MAX, |memory| memory.total_mb)
 }

@@ -1,8 +1,8 @@
-//! Says when memory runs short: on the whole machine, or in a cgroup with a limit, such as a container.
+//! Detects low memory on the machine or in a cgroup with a limit, such as a container.
 //!
-//! In a container the kernel may kill all processes together once the limit is reached (Kubernetes asks for that), and a
-//! command can fill it within a second. So the fuller a cgroup is, the more often a glance at it is due, and it counts how
-//! fast the cgroup fills. A look at all processes would cost too much.
+//! When a container reaches its limit, the kernel may kill all of its processes together (Kubernetes configures this),
+//! and a command can reach the limit within a second. The watch therefore polls a cgroup more often as it fills up, and
+//! takes its growth rate into account. Scanning all processes that often would be too expensive.
 
 use std::path::PathBuf;
 
@@ -13,9 +13,9 @@ use super::{
     procfs,
 };
 
-/// A command can fill so many megabytes in a millisecond.
+/// The fastest rate at which a command can fill memory, in megabytes per millisecond.
 const FASTEST_MB: u64 = 2;
-/// So many glances are due until a cgroup can be full.
+/// The number of polls to make before a cgroup can fill up.
 const GLANCES: u64 = 4;
 const GLANCE_MS_MIN: u64 = 20;
 const GLANCE_MS_MAX: u64 = 250;
@@ -23,7 +23,7 @@ const GLANCE_MS_MAX: u64 = 250;
 const KILL_MS: u64 = 30;
 
 pub struct MemoryWatch {
-    /// The file that says how much memory the machine has.
+    /// The file that reports the machine's memory.
     meminfo: PathBuf,
     groups: Vec<Seen>,
     next_glance: Boottime,
@@ -31,7 +31,7 @@ pub struct MemoryWatch {
 
 struct Seen {
     group: MemoryGroup,
-    /// At the last glance, with the cache.
+    /// The usage at the last poll, including the page cache.
     used: u64,
     at: Boottime,
     is_short: bool,
@@ -77,7 +77,7 @@ impl MemoryWatch {
 }
 
 impl Seen {
-    /// Returns how many bytes are left. Without a limit there is no end to them.
+    /// Returns the number of bytes remaining, or `u64::MAX` if there is no limit.
     fn glance(&mut self, now: Boottime) -> u64 {
         self.is_short = false;
         let Some(limit) = self.group.limit() else { return u64::MAX };
@@ -86,7 +86,7 @@ impl Seen {
         let passed_ms = now.ms_since(std::mem::replace(&mut self.at, now)).max(1);
         let reserve = limit / SHORT_PART + grown.saturating_mul(KILL_MS) / passed_ms;
         let left = limit.saturating_sub(used);
-        // The kernel frees the cache before it kills. That takes a larger file to read, so it comes second.
+        // The kernel reclaims the cache before it kills. The cache size is in a larger file, so it is checked second.
         self.is_short = left < reserve && limit.saturating_sub(used.saturating_sub(self.group.cached())) < reserve;
         left
     }

@@ -11,16 +11,15 @@
 //!        │ Report
 //! ```
 //!
-//! **Why a process of its own.** Commands must be dead before another worker runs their jobs again, even if the node
-//! was killed by SIGKILL or stopped by SIGSTOP and can do nothing itself. So the commands belong to the [`supervisor`],
-//! a child subreaper that holds one end of a socket. It kills every tree when the socket closes, or when the time runs
-//! out until which the node may run commands ([`Runner::alive`], for a remote worker [`Runner::extend`]). Rejected:
-//! PR_SET_PDEATHSIG, which kills only the shell and not what the shell started, fires when the *thread* that spawned
-//! ends, and is cleared by setuid programs.
+//! **Why a separate process.** Commands must be dead before another worker reruns their jobs, even if the node received
+//! SIGKILL or SIGSTOP and cannot act. The commands therefore belong to the [`supervisor`], a child subreaper that holds
+//! one end of a socket. The supervisor kills every tree when the socket closes or the node's permit expires
+//! ([`Runner::alive`], or [`Runner::extend`] for a remote worker). Rejected alternative: PR_SET_PDEATHSIG, which kills
+//! only the shell and not its children, fires when the spawning *thread* exits, and is cleared by setuid programs.
 //!
-//! **When a job is over.** When its whole process tree is gone. The supervisor ends what a command leaves in the
-//! background (TERM, grace, KILL) and reaps it before the report is made. So after a report, no process of that lease
-//! is running.
+//! **When a job finishes.** A job finishes when its entire process tree is gone. The supervisor terminates a command's
+//! background processes (TERM, grace period, KILL) and reaps them before reporting. After a report, no process of that
+//! lease is running.
 //!
 //! **What this module does not do**: decide about retries, talk to the queue, or trust a clock that can jump
 //! ([`Boottime`] includes suspend and never jumps).

@@ -1,5 +1,5 @@
-//! Kills the commands of a supervisor that was itself killed. Its commands then become children of the node, which is a
-//! child subreaper for this case alone. The node finds them by their supervisor's marker.
+//! Kills the commands of a supervisor that was itself killed. These commands become children of the node, which is a
+//! child subreaper only for this purpose. The node identifies them by the supervisor's marker.
 
 use std::collections::HashSet;
 use std::process::Child;
@@ -15,18 +15,18 @@ use super::cgroup::Cgroup;
 use super::tree::{Process, all_processes, by_lease, children_of, is_starting_command, lease_in_environment, user};
 
 const POLL: Duration = Duration::from_millis(5);
-/// How long to go on killing. Only a process that waits in the kernel can survive KILL for so long.
+/// How long to keep killing. Only a process that is blocked in the kernel can survive KILL for this long.
 const PATIENCE: Duration = Duration::from_secs(10);
 
 pub fn adopt_orphans_of_supervisors() -> std::io::Result<()> {
     Ok(prctl::set_child_subreaper(true)?)
 }
 
-/// Waits until the supervisor has ended, and kills it if it does not. Then kills all processes that it left: those in
-/// its cgroup (if it has one), those with its marker, and the process groups of its commands.
+/// Waits for the supervisor to exit, and kills it after the time limit. Then kills the processes that it left behind:
+/// members of its cgroup, processes with its marker, and the process groups of its commands.
 pub fn bury(mut supervisor: Child, time_limit: Duration, marker: &str, groups: HashSet<i32>) -> std::io::Result<()> {
     let give_up = Instant::now() + time_limit;
-    // An error means that the supervisor is no longer a child of this process, so it has ended.
+    // An error means that the supervisor is no longer a child of this process, so it has exited.
     while let Ok(None) = supervisor.try_wait() {
         if Instant::now() >= give_up {
             supervisor.kill()?;
@@ -86,8 +86,8 @@ impl Orphans<'_> {
     }
 }
 
-/// Whether a child of this process is a command under another user. Nothing else that a node or worker starts is. A
-/// process that can't start such commands may have setuid programs as children, which it can't kill.
+/// Whether a child of this process is a command that runs as another user. A node or worker starts nothing else as
+/// another user. A process that cannot switch users may still have setuid children, which it cannot kill.
 fn is_of_another_user(child: i32) -> bool {
     user(child).is_some_and(|user| user != geteuid().as_raw()) && may_change_users()
 }

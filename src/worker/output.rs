@@ -1,5 +1,5 @@
-//! Keeps a bounded part of what a command writes. A [`Capture`] keeps the beginning and the end of one stream;
-//! [`Directives`] finds the lines in it that are addressed to raftq.
+//! Captures a bounded part of a command's output. A [`Capture`] holds the head and tail of one stream, and
+//! [`Directives`] extracts the lines that are addressed to raftq.
 
 use std::char::REPLACEMENT_CHARACTER;
 use std::collections::VecDeque;
@@ -7,12 +7,12 @@ use std::collections::VecDeque;
 use super::protocol::Output;
 use crate::queue::limits::LOG_LINE_BYTES_MAX;
 
-/// How many bytes of each end of a stream a report keeps.
+/// The size of the head and of the tail of a stream in a report.
 pub const END_BYTES: usize = 4096;
 /// How many bytes of a stream the live tail keeps. The two streams of a running job take at most 64 KiB.
 pub const TAIL_BYTES: usize = 32 * 1024;
-/// The longest line addressed to raftq that is read. A little more than is kept, so that the text is cut later, between
-/// two characters.
+/// The maximum length of a directive line. This slightly exceeds the stored length, so that the text can later be
+/// truncated at a character boundary.
 const LINE_BYTES: usize = LOG_LINE_BYTES_MAX + 64;
 
 /// The prefix of lines that are addressed to raftq (docs/commands.md, Lines for raftq).
@@ -52,29 +52,29 @@ impl Capture {
         self.tail.iter().copied().collect()
     }
 
-    /// Whether the stream with these bytes behind it would fit into a report that keeps both ends.
+    /// Whether the stream would still fit into a report's head and tail after appending these bytes.
     pub fn would_fit(&self, more: &[u8]) -> bool {
         self.total + more.len() as u64 <= 2 * END_BYTES as u64
             && (more.is_ascii() || is_text_so_far(&[&self.whole()[..], more].concat()))
     }
 
-    /// Whether the report of a command that succeeded has the whole stream, byte for byte. It then keeps the last end.
+    /// Whether the report of a successful command, which holds only the tail, reproduces the stream exactly.
     pub fn fits_into_one_end(&self) -> bool {
         !self.is_long() && self.is_text()
     }
 
-    /// Whether a text says exactly what these bytes are.
+    /// Whether the stream converts to text without loss.
     pub fn is_text(&self) -> bool {
         let whole = self.whole();
         is_text_so_far(&whole) && std::str::from_utf8(&whole).is_ok()
     }
 
-    /// Whether the stream is longer than one kept end.
+    /// Whether the stream is longer than a report's tail.
     pub fn is_long(&self) -> bool {
         self.total > END_BYTES as u64
     }
 
-    /// Both ends, and between them the exact number of bytes that were left out.
+    /// Returns the head and tail, separated by the exact number of omitted bytes.
     pub fn both_ends(&self) -> Output {
         let kept = 2 * END_BYTES as u64;
         if self.total <= kept {
@@ -99,8 +99,8 @@ impl Capture {
     }
 }
 
-/// Whether these bytes are the beginning of a text. The last character may be cut. U+FFFD stands for bytes that are no
-/// text, so a text must not have it itself.
+/// Whether these bytes are a prefix of valid text. The last character can be incomplete. U+FFFD represents invalid
+/// bytes, so the text must not contain that character.
 fn is_text_so_far(bytes: &[u8]) -> bool {
     match std::str::from_utf8(bytes) {
         Ok(text) => !text.contains(REPLACEMENT_CHARACTER),
@@ -108,9 +108,8 @@ fn is_text_so_far(bytes: &[u8]) -> bool {
     }
 }
 
-/// Makes text of bytes, because reports end up in JSON. Each byte that isn't UTF-8, or belongs to a character that was
-/// cut, becomes one U+FFFD. So [`bytes_behind`] can tell how many bytes a text stands for, which
-/// `String::from_utf8_lossy` would not allow.
+/// Converts bytes to text, because reports are JSON. Each invalid byte, including each byte of a truncated character,
+/// becomes one U+FFFD. Unlike `String::from_utf8_lossy`, this lets [`bytes_behind`] recover the original length.
 fn to_text(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
@@ -120,13 +119,14 @@ fn to_text(bytes: &[u8]) -> String {
     text
 }
 
-/// How many bytes of a stream the text of an [`Output`] stands for. They are the last of its [`Output::total`] bytes.
+/// Returns how many stream bytes the text of an [`Output`] represents. These are the last of its [`Output::total`]
+/// bytes.
 pub fn bytes_behind(text: &str) -> usize {
     text.chars().map(|char| if char == REPLACEMENT_CHARACTER { 1 } else { char.len_utf8() }).sum()
 }
 
-/// Finds lines that begin with `::raftq ` in a stream that comes in chunks, without keeping any other line. A carriage
-/// return also ends a line: progress bars are drawn with it, and programs from Windows write it before the newline.
+/// Extracts lines that begin with `::raftq ` from a chunked stream, without buffering other lines. A carriage return
+/// also terminates a line, because progress bars use it and Windows programs write it before the newline.
 #[derive(Default)]
 pub struct Directives {
     line: Vec<u8>,
@@ -145,7 +145,7 @@ impl Directives {
         }
     }
 
-    /// The stream has ended. A last line without a newline counts as well.
+    /// Completes the current line. Call this at the end of the stream to handle a last line without a newline.
     pub fn end(&mut self, found: &mut impl FnMut(String)) {
         if let Some(text) = self.line.strip_prefix(PREFIX) {
             found(String::from_utf8_lossy(text).into_owned());

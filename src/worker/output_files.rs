@@ -15,10 +15,10 @@ use super::{
 };
 use crate::output::{NotKept, Outputs, Run};
 
-/// No piece is longer: the supervisor sends what it reads at once.
+/// The maximum chunk size. The supervisor forwards each read as a separate chunk.
 const PIECE_BYTES_MAX: u64 = 1 << 20;
 
-/// Takes what a supervisor sends until it closes the socket.
+/// Starts a thread that stores a supervisor's output until the socket closes.
 pub fn keep(shared: &Arc<Shared>, socket: UnixStream, outputs: Arc<Outputs>) {
     let shared = Arc::clone(shared);
     let started = thread::Builder::new().name("output".to_owned()).spawn(move || {

@@ -1,5 +1,6 @@
-//! What the supervisor sends of long outputs: pieces of streams, each after a head of fixed size. They have a socket of
-//! their own, so that a flood of output delays no other message, and reach a thread that writes them to files.
+//! The wire format for long outputs: chunks of streams, each preceded by a fixed-size header. The supervisor sends them
+//! over a dedicated socket, so that a flood of output cannot delay other messages. A thread in the node writes them to
+//! files.
 
 use crate::{
     output::{Run, Stream},
@@ -16,7 +17,7 @@ pub struct Head {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum What {
-    /// So many bytes of a stream follow, which begin at `offset`.
+    /// A chunk of `bytes` bytes follows, which starts at `offset` in the stream.
     Piece { stream: Stream, offset: u64, bytes: u64 },
     /// Nothing of this run follows.
     End,
@@ -40,7 +41,7 @@ impl Head {
         head
     }
 
-    /// `None` if this is no head.
+    /// Returns `None` if the header is invalid.
     pub fn decode(head: &[u8; HEAD_BYTES]) -> Option<Self> {
         let mut numbers =
             head.chunks_exact(8).map(|bytes| u64::from_le_bytes(bytes.try_into().expect("chunks of eight")));

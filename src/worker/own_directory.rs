@@ -1,11 +1,13 @@
-//! The directory in which one process keeps the files of its commands.
+//! The directory in which one process stores the files of its commands.
 //!
-//! Several processes may name one directory for such files: workers on one machine, nodes with a common configuration,
-//! or machines with a common file system. So each makes a directory of its own inside, and removes those whose owner is
-//! surely gone. A lock, which ends with the process, shows whether the owner is alive. A pid would not do: another
-//! process may have it since, or have it in another container. Not every file system shows the locks of other machines.
-//! So an owner that ran on another machine, or before the last start of this one, must also have been silent for a day.
-//! The commands of a killed process live for another half second; what they write then is lost.
+//! Several processes can share a scratch directory: workers on one machine, nodes with a common configuration, or
+//! machines with a shared file system. Each process therefore creates a private subdirectory, and removes
+//! subdirectories whose owner is certainly dead. A file lock, which is released when the process exits, shows whether
+//! the owner is alive. A process ID would not work, because it can be reused or belong to another container.
+//!
+//! Some file systems do not show the locks of other machines. An owner that ran on another machine, or before the last
+//! reboot, must therefore also have been inactive for a day. The commands of a killed process live for another half
+//! second, and anything they write during that time is lost.
 
 use std::{
     ffi::OsStr,
@@ -29,24 +31,24 @@ const NAME: &str = "raftq-worker-";
 const LOCK: &str = "lock";
 /// Differs after each start of a machine, and between machines.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
-/// How often an owner says that it is there.
+/// How often an owner updates the modification time of its lock file.
 pub const SIGN_OF_LIFE_EVERY: Duration = Duration::from_secs(3600);
 const SILENCE_MAX: Duration = Duration::from_secs(24 * 3600);
-/// Others may pass through a directory with this right, and can't list it.
+/// The permission bits that let other users traverse a directory without listing it.
 const PASS: u32 = 0o011;
 
 pub struct OwnDirectory {
     path: PathBuf,
     /// Held until the process ends.
     lock: File,
-    /// systemd-tmpfiles removes files from `/tmp` that nobody has used for ten days, but skips locked directories.
+    /// systemd-tmpfiles removes files in `/tmp` that have been unused for ten days, but skips locked directories.
     _kept: Option<File>,
 }
 
 impl OwnDirectory {
     /// Makes a new directory in `all`, which is created if it is missing.
     pub fn make_in(all: &Path) -> io::Result<Self> {
-        // Only the directory itself is private: commands under other users have to pass through those above it.
+        // Only the directory itself is private, because commands of other users must traverse its ancestors.
         all.parent().map_or(Ok(()), fs::create_dir_all)?;
         DirBuilder::new().recursive(true).mode(0o700).create(all)?;
         let path = all.join(format!("{NAME}{}-{:08x}", std::process::id(), rand::random::<u32>()));
@@ -86,7 +88,7 @@ impl OwnDirectory {
 
 impl Drop for OwnDirectory {
     fn drop(&mut self) {
-        // Else the next process does it.
+        // If this fails, the next process removes the directory.
         drop(self.remove());
     }
 }
@@ -96,7 +98,7 @@ fn lock(directory: &Path) -> io::Result<File> {
     let unnamed = directory.join("lock.new");
     let mut lock = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&unnamed)?;
     lock.write_all(boot_id().as_bytes())?;
-    // Where nothing can be locked, nobody can find the file unlocked either.
+    // If the file system does not support locks, no other process can acquire this lock either.
     drop(lock.lock());
     fs::rename(unnamed, directory.join(LOCK))?;
     Ok(lock)
@@ -106,7 +108,7 @@ fn boot_id() -> String {
     super::procfs::read(BOOT_ID).unwrap_or_default()
 }
 
-/// Removes directories whose owner is dead. Those that can't be checked or removed stay, and do no harm.
+/// Removes directories whose owner is dead. Directories that cannot be checked or removed are harmless and remain.
 fn remove_left_behind(all: &Path, own: &File) {
     for entry in fs::read_dir(all).into_iter().flatten().flatten() {
         if is_left_behind(&entry.path(), &entry.file_name(), own) {
@@ -114,8 +116,8 @@ fn remove_left_behind(all: &Path, own: &File) {
             drop(fs::remove_dir_all(entry.path()));
         }
     }
-    // Older versions had no directory of their own in here, and locked this one as long as they ran. They never did so in
-    // the machine's directory for temporary files, which holds those of other programs.
+    // Older versions used no subdirectory, and locked this directory while they ran. They never used the system's
+    // temporary directory this way, and it contains other programs' files.
     if all != std::env::temp_dir() && File::open(all).is_ok_and(|all| all.try_lock().is_ok()) {
         drop(scratch::remove_all(all));
     }

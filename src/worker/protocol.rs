@@ -1,7 +1,7 @@
-//! The messages between node and supervisor. They go over a socket pair, encoded by [`crate::codec`], each after its
-//! length. Both ends are the same binary, so no version ever reads another's messages. Rejected: JSON. `strace` shows
-//! it better, but with a string for each environment variable the supervisor needed 19 000 more instructions for a
-//! short command.
+//! The messages between the node and the supervisor. They are encoded by [`crate::codec`], prefixed with their length,
+//! and sent over a socket pair. Both processes run the same binary, so the format needs no compatibility between
+//! versions. Rejected alternative: JSON. It is easier to read in `strace`, but with a string for each environment
+//! variable, the supervisor needed 19,000 more instructions for a short command.
 
 use std::ffi::c_char;
 use std::path::PathBuf;
@@ -25,8 +25,8 @@ const LENGTH_BYTES: usize = 4;
 #[derive(Debug, Serialize, Deserialize)]
 pub enum ToSupervisor {
     Start(Box<Start>),
-    /// Send TERM now and KILL after the grace. A grace of 0 kills at once. If several stops come, the first reason
-    /// counts.
+    /// Sends TERM now and KILL after the grace period. A grace period of 0 kills immediately. The first stop's reason
+    /// wins.
     Stop {
         lease: u64,
         reason: Reason,
@@ -36,13 +36,13 @@ pub enum ToSupervisor {
         reason: Reason,
         grace_ms: u64,
     },
-    /// Commands without a deadline of their own may run until then. The last message counts.
+    /// Sets the deadline for commands that have no individual deadline. The latest message wins.
     Alive {
         until: Boottime,
         /// Increases with each message.
         serial: u64,
     },
-    /// This command may run until then.
+    /// Extends one command's deadline.
     Extend {
         lease: u64,
         until: Boottime,
@@ -50,9 +50,9 @@ pub enum ToSupervisor {
     Tail {
         lease: u64,
     },
-    /// The node got a signal to stop.
+    /// The node received a stop signal.
     ToldToStop,
-    /// Asks for an answer, which shows that the supervisor's loop turns.
+    /// Requests a `Pong`, which shows that the supervisor's loop is responsive.
     Ping,
 }
 
@@ -70,7 +70,8 @@ pub struct Start {
     /// The PATH in which `argv[0]` is looked up.
     pub path: String,
     pub cwd: PathBuf,
-    /// Whether the command fails if the directory is missing. Otherwise it then runs in `/`, and the job's log says so.
+    /// Whether the command fails if the directory is missing. Otherwise the command runs in `/`, with a note in the
+    /// job's log.
     pub needs_cwd: bool,
     /// The directory for the command's files.
     pub scratch: PathBuf,
@@ -82,11 +83,11 @@ pub struct Start {
     /// From TERM to KILL after a timeout, and for processes that the command leaves behind.
     pub grace_ms: u64,
     pub max_ram_mb: Option<u64>,
-    /// The memory by which the job was packed. When the machine runs short, the command that exceeds this by most is
+    /// The job's memory request. When the machine runs low on memory, the command that exceeds its request the most is
     /// killed first.
     pub needs_ram_mb: u64,
     pub keep_output: bool,
-    /// `None` if the command may run as long as `Alive` says.
+    /// `None` if the deadline from `Alive` applies.
     pub until: Option<Boottime>,
 }
 
@@ -114,7 +115,7 @@ pub enum FromSupervisor {
         lines: Vec<String>,
         dropped: u64,
     },
-    /// The node took the command's output too slowly, and so many more bytes of it were dropped.
+    /// This many additional bytes of output were dropped because the node read too slowly.
     Dropped {
         lease: u64,
         bytes: u64,
@@ -123,9 +124,9 @@ pub enum FromSupervisor {
         lease: u64,
         stdout: Output,
         stderr: Output,
-        /// The memory of its whole tree when it was last measured. 0: not yet.
+        /// The memory of the command's tree at the last measurement, or 0 before the first measurement.
         ram_mb: u64,
-        /// This is the last tail. It is sent before the end of a command that wrote more than its report keeps.
+        /// Whether this is the final tail, which precedes `Ended` if the command wrote more than its report holds.
         is_last: bool,
     },
     Ended(Box<Ended>),
@@ -144,7 +145,7 @@ pub struct Output {
 pub struct Ended {
     pub lease: u64,
     pub end: End,
-    /// Why the command was stopped, if it was. `end` then only says how it died.
+    /// Why the command was stopped, if it was. `end` then only describes how the process died.
     pub stopped: Option<Reason>,
     /// More about the stop, if the reason alone does not explain it.
     pub note: Option<String>,
@@ -185,17 +186,16 @@ pub enum End {
         reason: Reason,
         error: String,
     },
-    /// Made by the node: the supervisor died, so it is unknown how the command ended, or whether it started.
+    /// Created by the node after the supervisor dies. It is unknown how the command exited, or whether it started.
     Lost,
 }
 
-/// Many short texts in one buffer, each ended by a zero byte, as `execve` wants them.
+/// A list of null-terminated strings in one buffer, as `execve` expects them.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub struct Strings(String);
 
 impl Strings {
-    /// Adds one text that is made of these parts. It ends at the first zero byte in them, as any string of the
-    /// operating system does.
+    /// Appends the concatenation of `parts` as one string. Like any C string, it is truncated at the first null byte.
     pub fn push(&mut self, parts: &[&str]) {
         let begins = self.0.len();
         parts.iter().for_each(|part| self.0.push_str(part));
@@ -205,7 +205,7 @@ impl Strings {
         self.0.push('\0');
     }
 
-    /// The first text, or an empty one if there is none.
+    /// Returns the first string, or an empty string if the list is empty.
     pub fn first(&self) -> &str {
         self.iter().next().unwrap_or_default()
     }
@@ -214,7 +214,7 @@ impl Strings {
         self.0.split_terminator('\0')
     }
 
-    /// A table for `execve`: a pointer to each text, and a null at the end. Valid as long as these texts live.
+    /// Returns a null-terminated pointer table for `execve`. The pointers are valid while these strings are alive.
     pub fn pointers(&self) -> Vec<*const c_char> {
         self.iter().map(|text| text.as_ptr().cast()).chain([ptr::null()]).collect()
     }

@@ -27,7 +27,7 @@ pub enum Reason {
     CwdMissing,
     EnvInvalid,
     StartFailed,
-    /// The worker was told to stop, or lost its permission to run commands.
+    /// The worker is shutting down, or lost its permit to run commands.
     Interrupted,
     /// The supervisor died, and its commands with it.
     LostContact,
@@ -85,7 +85,7 @@ impl Reason {
         }
     }
 
-    /// Whether another machine may have what this one lacks.
+    /// Whether the failure might be specific to this machine.
     pub fn may_be_the_machine(self) -> bool {
         match self {
             Self::CwdMissing | Self::EnvInvalid | Self::NotFound | Self::NotExecutable | Self::StartFailed => true,

@@ -11,7 +11,7 @@ pub enum Outcome {
     Failure(Reason),
 }
 
-/// How an attempt ended. Its whole process tree is gone.
+/// The outcome of an attempt whose entire process tree is gone.
 #[derive(Clone, Debug)]
 pub struct Report {
     pub outcome: Outcome,
@@ -94,7 +94,7 @@ impl Report {
     }
 }
 
-/// The reason for a failure, the exit code, and a text that explains what neither of them says.
+/// Returns the failure reason, the exit code, and a message with any further detail.
 fn judge(ended: &Ended) -> (Option<Reason>, Option<i32>, Option<String>) {
     let stopped = |otherwise: Option<Reason>| ended.stopped.or(otherwise);
     match &ended.end {

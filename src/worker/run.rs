@@ -48,7 +48,7 @@ impl Updates {
         match line.split_once(' ').unwrap_or((line, "")) {
             ("log", text) => self.log(text.to_owned()),
             ("progress", rest) => self.progress = parse_progress(rest).or(self.progress.take()),
-            // A directive of a later version, or a mistake. The line still stands in the output.
+            // This is a directive from a later version, or a mistake. The line still appears in the output.
             _ => {}
         }
     }
@@ -77,12 +77,12 @@ fn parse_progress(told: &str) -> Option<Progress> {
     (0.0..=1.0).contains(&fraction).then(|| Progress { fraction, text: text.trim_start().to_owned() })
 }
 
-/// The end of both streams while the command runs.
+/// The tails of both streams of a running command.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tail {
     pub stdout: Output,
     pub stderr: Output,
-    /// The memory that it holds. 0: not measured yet.
+    /// The command's memory usage, or 0 before the first measurement.
     pub ram_mb: u64,
 }
 
@@ -92,13 +92,13 @@ pub struct Run {
     pub changed: Notify,
     /// Notified when the command has a process.
     pub started: Notify,
-    /// Cancelled when the run is stopped. The supervisor stops a process. This stops whatever has no process: a run
-    /// that waits for its start, and a `sleep`.
+    /// Canceled when the run is stopped. The supervisor stops processes, while this token stops runs that have no
+    /// process: a run that is waiting to start, and a `sleep`.
     pub stopped: CancellationToken,
 }
 
 struct State {
-    /// Whether the supervisor was asked to start the command. Only then can it be asked to stop it.
+    /// Whether the start request was sent to the supervisor. A stop request can only be sent after that.
     is_sent: bool,
     stop_reason: Option<Reason>,
     pid: Option<i32>,
@@ -140,8 +140,8 @@ impl Run {
         self.state.lock().expect("no holder of this lock panics")
     }
 
-    /// Calls `send`, which asks the supervisor to start the command, unless the run has been stopped. The lock makes
-    /// this one step, so a stop comes either before or after it.
+    /// Calls `send` to request the start from the supervisor, unless the run has been stopped. The lock makes this
+    /// atomic with respect to a stop.
     pub fn start(&self, send: impl FnOnce(Option<Boottime>) -> bool) -> Result<(), Option<Reason>> {
         let mut state = self.state();
         if state.stop_reason.is_some() {
@@ -151,15 +151,15 @@ impl Run {
         if state.is_sent { Ok(()) } else { Err(None) }
     }
 
-    /// Prepares a second start, and returns the receiver for its end. The supervisor refused the first start, because
-    /// the permission to run had ended for a moment.
+    /// Prepares a second start after the supervisor rejected the first because the permit had briefly expired. Returns
+    /// the receiver for the outcome.
     pub fn expect_end(&self) -> oneshot::Receiver<Ended> {
         let (waiter, ended) = oneshot::channel();
         self.state().ended = Some(waiter);
         ended
     }
 
-    /// Stops the run. `send` tells the supervisor. It is called only if the supervisor was asked to start the command.
+    /// Stops the run. Calls `send` to notify the supervisor only if the start request was sent.
     pub fn stop(&self, reason: Reason, send: impl FnOnce()) {
         let mut state = self.state();
         state.stop_reason.get_or_insert(reason);
@@ -190,7 +190,7 @@ impl Run {
         std::mem::take(&mut self.state().updates)
     }
 
-    /// Keeps a new checkpoint. If the checkpoint can't be read, the job's log says why, once for each cause.
+    /// Records a new checkpoint. If the checkpoint is unreadable, adds the cause to the job's log, once for each cause.
     pub fn checkpoint_read(&self, checkpoint: Result<Option<Vec<u8>>, String>) {
         let mut state = self.state();
         match checkpoint {
@@ -208,7 +208,7 @@ impl Run {
         self.changed.notify_one();
     }
 
-    /// `None` if too many callers wait already, if the command has not started, or if it has ended.
+    /// Returns `None` if too many callers are already waiting, or if the command has not started or has finished.
     pub fn wait_for_tail(&self) -> Option<oneshot::Receiver<Tail>> {
         let mut state = self.state();
         state.tails.retain(|waiter| !waiter.is_closed());
@@ -236,7 +236,7 @@ impl Run {
             }
             FromSupervisor::Ended(ended) => {
                 let mut state = self.state();
-                // The supervisor answers no more requests for this tail.
+                // The supervisor no longer responds to tail requests for this run.
                 state.tails.clear();
                 let dropped = std::mem::take(&mut state.dropped_bytes);
                 if dropped > 0 {
@@ -257,7 +257,7 @@ impl Run {
         self.changed.notify_one();
     }
 
-    /// The supervisor has died. Runs that it had not been asked to start are not affected.
+    /// Finishes the run after the supervisor has died, unless the start request was never sent.
     pub fn supervisor_lost(&self, lease: u64, reason: Reason) {
         let pid = {
             let state = self.state();

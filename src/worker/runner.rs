@@ -1,4 +1,5 @@
-//! The interface of this module: takes tasks, lets the supervisor run them, and returns reports.
+//! The public interface of the worker module. A runner accepts tasks, runs them through the supervisor, and returns
+//! reports.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::path::PathBuf;
@@ -28,7 +29,7 @@ use crate::output::Outputs;
 use crate::queue::ids::{JobId, LeaseId};
 use crate::vital::vital;
 
-/// Printed before the process ends because it can't reach its commands any more.
+/// Printed before the process exits because it can no longer reach its commands.
 const FAILURE: &str = "the link to the supervisor of commands has failed; the process ends, and its jobs run again";
 const TAIL_TIMEOUT: Duration = Duration::from_secs(2);
 /// How many last tails are kept, of at most 64 KiB each.
@@ -51,12 +52,12 @@ pub struct Task {
     /// replaces them.
     pub environment: Option<String>,
     pub cluster: ClusterAccess,
-    /// The checkpoint of the attempt before.
+    /// The checkpoint of the previous attempt.
     pub checkpoint: Option<Vec<u8>>,
     /// The results of the earlier ops, as [`super::lease_actions::results`] writes them. `None` for the first op.
     pub results: Option<String>,
     pub keep_output: bool,
-    /// The memory by which the job was packed. A command that exceeds it is killed only if the machine runs short.
+    /// The job's memory request. A command that exceeds it is killed only if the machine runs low on memory.
     pub needs_ram_mb: u64,
     pub permit: RunPermit,
 }
@@ -66,29 +67,30 @@ pub struct Task {
 pub struct ClusterAccess {
     /// The value of `RAFTQ_SERVER` in its environment.
     pub servers: String,
-    /// The CAs by which it knows the nodes, if they have their own (`RAFTQ_CA`).
+    /// The CA file for verifying the nodes, if they use a custom CA (`RAFTQ_CA`).
     pub ca: Option<PathBuf>,
 }
 
 /// Until when a task may run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RunPermit {
-    /// As long as this node leads, as [`Runner::alive`] says.
+    /// While this node is the leader, as reported through [`Runner::alive`].
     Leadership,
-    /// Until this time, or a later one from [`Runner::extend`]. The command then gets TERM, and KILL `loss_grace_ms`
-    /// later. Both must fit before the lease ends.
+    /// Until this time, or a later time from [`Runner::extend`]. The command then receives TERM, and KILL
+    /// `loss_grace_ms` later. Both must happen before the lease expires.
     Lease(Boottime),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cancel {
-    /// TERM, and KILL after the grace.
+    /// Sends TERM, and KILL after the grace period.
     Term,
-    /// KILL at once.
+    /// Sends KILL immediately.
     Kill,
 }
 
-/// Process trees that did not end in time. The supervisor goes on killing them, and their runs end when they are gone.
+/// Some process trees did not exit in time. The supervisor keeps killing them, and their runs finish when they are
+/// gone.
 #[derive(Debug, thiserror::Error)]
 #[error("{0} process trees do not end")]
 pub struct StillRunning(pub usize);
@@ -106,13 +108,13 @@ pub(super) struct Shared {
     pub(super) marker: String,
     pub(super) outbox: Outbox,
     pub(super) shutdown: CancellationToken,
-    /// How many pings in a row the supervisor has not answered.
+    /// The number of consecutive pings without a response.
     pub(super) unanswered: AtomicU32,
     pub(super) scratches: Scratches,
     pub(super) base_env: BTreeMap<String, String>,
     runs: Mutex<HashMap<u64, Arc<Run>>>,
-    /// The last tails of commands that ended lately and wrote more than their reports keep, oldest first. They are for
-    /// clients that follow the output.
+    /// The final tails of recent commands that wrote more than their reports hold, oldest first. These serve clients
+    /// that follow the output.
     last_tails: Mutex<VecDeque<(u64, Tail)>>,
     running: watch::Sender<usize>,
     alive_until: watch::Sender<Boottime>,
@@ -160,12 +162,12 @@ impl Runner {
         &self.link_runtime
     }
 
-    /// What this machine has for jobs.
+    /// Returns this machine's capacity for jobs.
     pub fn machine(&self) -> Capacity {
         Capacity::of_machine(&self.shared.options.scratch)
     }
 
-    /// The space for jobs that the disk has now.
+    /// Returns the current free space on the scratch disk.
     pub fn free_disk_mb(&self) -> u64 {
         free_disk_mb(&self.shared.options.scratch)
     }
@@ -174,7 +176,7 @@ impl Runner {
     /// later deadline once it has passed. Returns a serial number for [`Self::confirmed_deadline`].
     pub fn alive(&self, until: Boottime) -> u64 {
         let mut serial = 0;
-        // Notify the supervisor first, before the waiting tasks request it to start their commands.
+        // Notify the supervisor before waking the waiting tasks, so that the deadline precedes their start requests.
         self.shared.alive_until.send_modify(|known| {
             *known = until;
             serial = self.shared.send_alive(until);
@@ -196,7 +198,7 @@ impl Runner {
         }
     }
 
-    /// Starts a task. If anything is wrong with the task, its report says so.
+    /// Starts a task. An invalid task produces a report that describes the error.
     pub fn run(&self, task: Task) -> Handle {
         let (ended, when_ended) = oneshot::channel();
         let until = match task.permit {
@@ -216,7 +218,7 @@ impl Runner {
         self.shared.drivers.spawn(async move {
             let lease = task.lease.0;
             let done = drive(&shared, task, &run, when_ended).await;
-            // First the report, then the count: a caller that waits until nothing runs then finds every report.
+            // Publish the report before updating the count, so that a caller that waits for zero finds every report.
             report.send_replace(Some(Arc::new(done)));
             shared.forget(lease);
         });
@@ -228,7 +230,7 @@ impl Runner {
         self.shared.options.outputs.files()
     }
 
-    /// The last 32 KiB of each stream of a command that has ended lately. `None` if its report has as much.
+    /// Returns the last 32 KiB of each stream of a recently finished command, or `None` if the report holds as much.
     pub fn last_tail(&self, lease: LeaseId) -> Option<Tail> {
         let tails = self.shared.last_tails.lock().expect("no holder of this lock panics");
         tails.iter().rfind(|(of, _)| *of == lease.0).map(|(_, tail)| tail.clone())
@@ -254,7 +256,7 @@ impl Runner {
         *self.shared.running.borrow()
     }
 
-    /// Kills all commands, ends the supervisor, and waits for both.
+    /// Kills all commands, stops the supervisor, and waits for both.
     pub async fn stop(&self) {
         let loss_grace = Duration::from_millis(self.shared.options.loss_grace_ms);
         if let Err(error) = self.kill_everything(loss_grace).await {
@@ -275,7 +277,7 @@ impl Runner {
     }
 }
 
-/// Keeps machines that share the file system from taking this runner's directory for one that is left behind.
+/// Prevents machines that share the file system from treating this runner's directory as abandoned.
 async fn show_life(shared: Arc<Shared>) {
     loop {
         tokio::select! {
@@ -287,7 +289,7 @@ async fn show_life(shared: Arc<Shared>) {
     }
 }
 
-/// A task that runs or has ended. Clones are the same task. Dropping them does not stop it.
+/// A handle for a running or finished task. Clones refer to the same task, and dropping them does not stop it.
 #[derive(Clone)]
 pub struct Handle {
     shared: Arc<Shared>,
@@ -326,7 +328,8 @@ impl Handle {
         self.run.pid()
     }
 
-    /// Waits until there is a process, or for ever if there never is one. Ready only once, cancel-safe, for one waiter.
+    /// Waits until the command has a process, which may never happen. Completes only once, is cancel-safe, and supports
+    /// one waiter.
     pub async fn started(&self) {
         self.run.started.notified().await;
     }
@@ -341,8 +344,8 @@ impl Handle {
         self.run.changed.notified().await;
     }
 
-    /// The last 32 KiB of each stream while the command runs. `None` once it has ended, or if the supervisor does not
-    /// answer.
+    /// Returns the last 32 KiB of each stream of the running command, or `None` if the command has finished or the
+    /// supervisor does not respond.
     pub async fn tail(&self) -> Option<Tail> {
         let tail = self.run.wait_for_tail()?;
         self.shared.outbox.send(&ToSupervisor::Tail { lease: self.lease });
@@ -386,7 +389,7 @@ impl Shared {
         *self.alive_until.borrow()
     }
 
-    /// Waits until the node knows that it leads. After a stall of the node this takes some milliseconds.
+    /// Waits until the node has confirmed its leadership. After a stall of the node, this takes a few milliseconds.
     pub(super) async fn leads(&self) {
         if Boottime::now() >= self.alive_until() {
             let mut alive_until = self.alive_until.subscribe();
@@ -395,9 +398,9 @@ impl Shared {
         }
     }
 
-    /// Tells a new supervisor until when this node leads.
+    /// Sends the current leadership deadline to a new supervisor.
     pub(super) fn repeat_alive(&self) {
-        // Borrowed until it is sent, so that a later time comes later.
+        // Hold the borrow while sending, so that a newer deadline cannot be sent before this one.
         let until = self.alive_until.borrow();
         self.send_alive(*until);
     }

@@ -1,8 +1,8 @@
-//! The files through which a command reads what came before it, and reports back. They are in a private directory.
+//! The private directory with the files through which a command receives input and returns results.
 //!
-//! Most commands write no files. So the directories are reused: creating and removing one costs a write to the file
-//! system's journal each, and the replicated log would have to wait for these writes. Rejected: telling by the times of
-//! a directory whether anything is in it. On a file system with coarse times, results would be lost.
+//! Most commands write no files, so directories are reused. Creating and removing a directory each cost a write to the
+//! file system's journal, and the replicated log would have to wait for these writes. Rejected alternative: using a
+//! directory's timestamps to detect new files. Results would be lost on a file system with coarse timestamps.
 
 use std::fs::{self, DirBuilder, File};
 use std::io::{self, Read};
@@ -31,7 +31,7 @@ const CHECKPOINT: &str = "checkpoint";
 const RESULTS: &str = "results";
 const SCRIPT: &str = "script";
 
-/// All directories of a runner: as many as there were attempts at the same time.
+/// A runner's scratch directories, one for each concurrent attempt.
 pub struct Scratches {
     pub(super) all: Arc<OwnDirectory>,
     made: AtomicU64,
@@ -41,7 +41,7 @@ pub struct Scratches {
 /// The directory of one attempt.
 pub struct Scratch {
     directory: PathBuf,
-    /// Whose it is, if the command runs under another user.
+    /// The directory's owner, if the command runs as another user.
     owner: Option<Account>,
     variables: [(&'static str, String); 4],
 }
@@ -72,12 +72,13 @@ impl Scratches {
         Ok(scratch)
     }
 
-    /// A new directory for a command under another user. It is used once: a process of his may still know it.
+    /// Creates a directory for a command that runs as another user. The directory is never reused, because a process of
+    /// that user may still know the path.
     pub fn create_for(&self, owner: Account) -> io::Result<Scratch> {
         Ok(Scratch { owner: Some(owner), ..self.create()? })
     }
 
-    /// The directory must be empty, or gone if it had an owner of its own.
+    /// Returns a directory for reuse. The directory must be empty, or already removed if another user owned it.
     pub fn give_back(&self, scratch: Scratch) {
         if scratch.owner.is_some() {
             return;
@@ -123,12 +124,12 @@ impl Scratch {
         self.owner.as_ref()
     }
 
-    /// Gives the directory to its owner, with the files that he is to find in it.
+    /// Transfers the directory and its input files to the owner.
     pub fn hand_over(&self) -> io::Result<()> {
         self.owner.as_ref().map_or(Ok(()), |owner| owner.take_over(&self.directory))
     }
 
-    /// The environment variables that name the files.
+    /// Returns the environment variables that hold the file paths.
     pub fn variables(&self) -> &[(&'static str, String)] {
         &self.variables
     }
@@ -164,7 +165,7 @@ impl Scratch {
         ensure_directory(&self.directory)
     }
 
-    /// What a successful command wrote. An error says which file breaks its rules, and how.
+    /// Reads the files of a successful command. An error identifies the invalid file and the problem.
     pub fn written(&self) -> Result<Written, String> {
         let result =
             self.read_text("result file", &self.result_file(), RESULT_BYTES_MAX)?.filter(|text| !is_blank(text));
@@ -176,7 +177,7 @@ impl Scratch {
         Ok(Written { result, jobs })
     }
 
-    /// The checkpoint, if there is one. An error says why it can't be kept. The command may go on nevertheless.
+    /// Reads the checkpoint, if there is one. An error explains why it cannot be stored, but does not stop the command.
     pub fn checkpoint(&self) -> Result<Option<Vec<u8>>, String> {
         self.read(&self.checkpoint_file(), CHECKPOINT_BYTES_MAX as u64)
             .map_err(|error| format!("checkpoint file: {error}"))
@@ -219,8 +220,8 @@ fn is_blank(text: &str) -> bool {
     text.trim().is_empty()
 }
 
-/// `None` if there is no such file. Reads only regular files, because reading a FIFO could block for ever, and one byte
-/// more than the limit, which shows that the file is larger.
+/// Returns `None` if the file does not exist. Reads only regular files, because reading a FIFO could block forever.
+/// Reads one byte past the limit, so that the caller can detect an oversized file.
 fn read(path: &Path, limit: u64) -> io::Result<Option<Vec<u8>>> {
     match fs::metadata(path) {
         Ok(metadata) if metadata.is_file() => {}

@@ -1,8 +1,8 @@
 //! The signal settings that a process inherits from its parent: which signals are ignored, and which are blocked.
 //!
 //! Both survive `execve`. Many parents ignore SIGCHLD (daemons that never wait for their children) or start their
-//! children while signals are blocked. A node with such settings would never learn that a command has ended, or get
-//! SIGTERM.
+//! children while signals are blocked. A node with these settings would never learn that a child has exited, or would
+//! never receive SIGTERM.
 
 use std::{ffi::c_int, process, ptr};
 
@@ -16,8 +16,8 @@ pub fn settle_inherited() {
     _ = sigprocmask(SigmaskHow::SIG_SETMASK, Some(&SigSet::empty()), None);
 }
 
-/// The signals that this process ignores. This asks the kernel directly, because the C library hides the signals that
-/// it uses itself.
+/// Returns the signals that this process ignores. This queries the kernel directly, because the C library hides the
+/// signals that it uses internally.
 pub fn ignored() -> Vec<c_int> {
     (1..=libc::SIGRTMAX()).filter(|signal| is_ignored(*signal)).collect()
 }
@@ -46,12 +46,13 @@ pub unsafe fn take_default(signal: c_int) {
     unsafe { libc::syscall(libc::SYS_rt_sigaction, signal, DEFAULT_ACTION.as_ptr(), ptr::null::<Action>(), SET_BYTES) };
 }
 
-/// Ends this process by a signal that a handler has caught. Its parent then sees the signal, and not an exit code.
+/// Terminates this process with a signal that a handler has caught, so that the parent sees the signal instead of an
+/// exit code.
 #[allow(clippy::exit, reason = "nothing may run after the signal")]
 pub fn end_by(signal: Signal) -> ! {
-    // SAFETY: the process ends here, so nobody needs the handler any more.
+    // SAFETY: the process is about to exit, so the handler is no longer needed.
     unsafe { take_default(signal as c_int) };
     _ = raise(signal);
-    // The signal's default action ends no process, or is blocked.
+    // The signal is blocked, or its default action does not terminate the process.
     process::exit(128 + signal as c_int)
 }

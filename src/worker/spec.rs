@@ -1,5 +1,5 @@
-//! Reads the args of `exec` and `sleep`, the kinds that the built-in runner knows. All other kinds are opaque here and
-//! need a worker of the user's own. [`crate::args`] defines the format, here and at submission.
+//! Parses the args of `exec` and `sleep`, the kinds that the built-in runner supports. All other kinds are opaque here
+//! and need a custom worker. [`crate::args`] defines the format, both here and at submission.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -14,7 +14,7 @@ use crate::queue::job::{KIND_EXEC, KIND_EXEC_AS, KIND_EXEC_TO_FILES, KIND_SLEEP,
 /// The kinds that the pool and `raftq worker` claim.
 pub const KINDS: [&str; 4] = [KIND_EXEC, KIND_EXEC_TO_FILES, KIND_EXEC_AS, KIND_SLEEP];
 
-/// The kinds to claim for a runner that runs only these. `exec` stands for all kinds of commands.
+/// Returns the kinds to claim for a runner that is restricted to `allowed`. `exec` includes all command kinds.
 pub fn kinds_of(allowed: &[String]) -> Vec<&'static str> {
     let is_allowed = |kind: &str| allowed.iter().any(|one| one == kind || (one == KIND_EXEC && is_command(kind)));
     KINDS.into_iter().filter(|kind| is_allowed(kind)).collect()
@@ -44,7 +44,7 @@ pub(super) struct Exec {
 /// In which directory a command runs.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum Cwd {
-    /// The job names the directory, and fails if it is missing.
+    /// The job specifies the directory, and fails if it is missing.
     Given(PathBuf),
     /// The directory in which the job was submitted, if this machine has it.
     OfSubmitter(PathBuf),
@@ -154,7 +154,7 @@ impl Shell {
         Self::at(bash.unwrap_or("/bin/sh"))
     }
 
-    /// A shell that the operator chose. `pipefail` is used if the name is that of a shell that knows it.
+    /// A shell that the operator chose. `pipefail` is enabled if the file name identifies a shell that supports it.
     pub fn at(program: impl Into<PathBuf>) -> Self {
         let program = program.into();
         let pipefail =
@@ -165,7 +165,7 @@ impl Shell {
     pub(super) fn argv(&self, line: &str) -> Vec<String> {
         let program = self.program.to_string_lossy().into_owned();
         let options: &[&str] = if self.pipefail { &["-o", "pipefail", "-c"] } else { &["-c"] };
-        // Only if needed, because the operator's shell may not know `--` and run it as the line.
+        // Add `--` only when needed, because the operator's shell may not support it and would run it as the command.
         let end_of_options = line.starts_with(['-', '+']).then_some("--");
         let words = options.iter().copied().chain(end_of_options).chain([line]);
         std::iter::once(program).chain(words.map(str::to_owned)).collect()

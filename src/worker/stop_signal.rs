@@ -1,20 +1,21 @@
-//! Tells a command that ended by itself from one that ended because the whole machine or service was told to stop.
+//! Distinguishes a command that exited normally from a command that exited because the machine or service is shutting
+//! down.
 //!
-//! A shutdown, and `systemctl stop` by default, send TERM to all processes at once: to the node, its supervisor, and
-//! the commands. A command may then end before the node has decided anything, and may even exit with 0, because `trap
-//! 'exit 0' TERM` is common. Its work is not finished, so it counts as interrupted and runs again.
+//! A shutdown, and `systemctl stop` by default, send TERM to all processes simultaneously: the node, its supervisor and
+//! the commands. A command can then exit before the node reacts, even with status 0, because `trap 'exit 0' TERM` is
+//! common. The command's work is incomplete, so it is treated as interrupted and rerun.
 //!
-//! | the command | is interrupted |
+//! | The command | Interrupted? |
 //! |---|---|
-//! | died of TERM, INT or USR2 | if the node or its supervisor got a signal to stop as well, before or just after |
-//! | ended in another way, and had caught or ignored TERM | if that was within a second of the signal |
-//! | ended in another way, and would have died of TERM | no: it never got one |
+//! | Died of TERM, INT or USR2 | If the node or its supervisor also received a stop signal, before or just after |
+//! | Exited otherwise, and caught or ignored TERM | If it exited within a second of the signal |
+//! | Exited otherwise, and would have died of TERM | No, because it never received TERM |
 //!
-//! LSF sends USR2 where others send TERM: to all processes of a job whose time is over.
+//! LSF sends USR2 instead of TERM to all processes of a job that reaches its time limit.
 //!
-//! `/proc` shows how a process handles a signal until the process is reaped. The supervisor reads it only where it may
-//! matter: after a signal to stop, and for commands that ran for more than a second. If the supervisor has not read it,
-//! the second line of the table applies.
+//! `/proc` shows a process's signal dispositions until the process is reaped. The supervisor reads them only when they
+//! might matter: after a stop signal, and for commands that ran for more than a second. If the supervisor has not read
+//! them, the second row of the table applies.
 
 use std::{sync::Arc, time::Duration};
 
@@ -30,7 +31,7 @@ use super::{
     runner::Shared,
 };
 
-/// A command that takes longer than this to end after a signal has finished its work first.
+/// A command that takes longer than this to exit after a signal is assumed to have finished its work.
 const WINDOW_MS: u64 = 1000;
 /// How far apart signals may arrive that were sent at the same moment.
 const SKEW_MS: u64 = 200;
@@ -40,9 +41,9 @@ pub const LONG_MS: u64 = 1000;
 /// What the supervisor knows of a signal that may have ended a command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Traces {
-    /// When the command's main process ended.
+    /// When the command's main process exited.
     pub ended_at: Option<Boottime>,
-    /// When the supervisor last got a signal to stop, or heard that the node got one.
+    /// When the supervisor last received a stop signal, or learned that the node had.
     pub told_at: Option<Boottime>,
     /// Whether the command caught or ignored TERM. `None` if the supervisor did not check.
     pub handled_term: Option<bool>,
@@ -63,8 +64,8 @@ impl Traces {
         }
     }
 
-    /// How long to wait for the node to get the same signal. Only commands that may have got one wait, and not
-    /// noticeably long.
+    /// Returns how long to wait for the node to receive the same signal. The wait is short, and applies only to
+    /// commands that may have been signaled.
     fn doubt(self, end: &End, wall_ms: u64) -> Duration {
         Duration::from_millis(match end {
             End::Signaled(SIGTERM | SIGINT | SIGUSR2) => SKEW_MS,
@@ -74,7 +75,7 @@ impl Traces {
     }
 }
 
-/// Whether an ended process that is not reaped yet had caught or ignored TERM.
+/// Whether an exited but unreaped process caught or ignored TERM.
 pub fn handles_term(pid: i32) -> Option<bool> {
     let status = procfs::read(format!("/proc/{pid}/status")).ok()?;
     let set =
@@ -82,8 +83,8 @@ pub fn handles_term(pid: i32) -> Option<bool> {
     Some((set("SigCgt:")? | set("SigIgn:")?) & (1 << (SIGTERM - 1)) != 0)
 }
 
-/// Records when this process gets a signal to stop, and tells the supervisor. What else the signal causes is up to
-/// other code.
+/// Records when this process receives a stop signal, and notifies the supervisor. Other code handles the shutdown
+/// itself.
 pub async fn watch(shared: Arc<Shared>) {
     let signals =
         (signal(SignalKind::terminate()), signal(SignalKind::interrupt()), signal(SignalKind::user_defined2()));

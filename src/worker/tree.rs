@@ -1,5 +1,5 @@
-//! Reads process trees from /proc. Processes start and end while /proc is read, so the picture is not of one moment. It
-//! is exact where it matters: a child of this subreaper stays listed until it is reaped here. So a tree without such a
+//! Reads process trees from /proc. Processes start and exit during a scan, so the result is not a consistent snapshot.
+//! It is exact where it matters: a child of this subreaper stays listed until it is reaped here, so a tree with no such
 //! child is gone.
 
 use std::collections::{HashMap, HashSet};
@@ -35,16 +35,16 @@ pub fn all_processes() -> Vec<Process> {
     pids.filter_map(process).collect()
 }
 
-/// The processes below `root`, at a cost that does not grow with the other processes of the machine. The kernel may leave a
-/// child out while its siblings end, so this is good for measuring and not for signals. On kernels without
-/// CONFIG_PROC_CHILDREN these are all processes.
+/// Returns the descendants of `root`, at a cost that is independent of the machine's other processes. The kernel can
+/// omit a child while its siblings exit, so the result is suitable for measuring but not for signaling. On kernels
+/// without CONFIG_PROC_CHILDREN, this returns all processes.
 pub fn descendants(root: i32) -> Vec<Process> {
     if !Path::new(&format!("/proc/{root}/task/{root}/children")).exists() {
         return all_processes();
     }
     let (mut pending, mut found) = (vec![root], HashSet::new());
     while let Some(parent) = pending.pop() {
-        // Each thread has children of its own.
+        // The kernel lists children separately for each thread.
         for thread in fs::read_dir(format!("/proc/{parent}/task")).into_iter().flatten().flatten() {
             let children = listed(&thread.path().join("children")).unwrap_or_default();
             pending.extend(children.into_iter().filter(|child| found.insert(*child)));
@@ -75,10 +75,11 @@ fn parse_stat(pid: i32, stat: &str) -> Option<Process> {
     })
 }
 
-/// A quick sum of the processes' memory. Shared memory counts for each process, which is too much for forked workers.
+/// Returns a cheap sum of the processes' memory. Shared memory is counted once per process, which overestimates forked
+/// workers.
 pub fn quick_memory(tree: &[Process]) -> Memory {
     tree.iter().fold(Memory::default(), |sum, process| {
-        // A process that has ended meanwhile holds nothing.
+        // A process that has exited since the scan holds no memory.
         let status = procfs::read(format!("/proc/{}/status", process.pid)).unwrap_or_default();
         let is_alive = status.contains("VmRSS:");
         let resident = if is_alive { process.resident_bytes } else { 0 };
@@ -88,7 +89,7 @@ pub fn quick_memory(tree: &[Process]) -> Memory {
     })
 }
 
-/// The sum of the amounts that the kernel tells in lines such as `RssAnon:   1234 kB`.
+/// Sums the values of lines such as `RssAnon:   1234 kB`, in bytes.
 fn sum_of(text: &str, names: &[&str]) -> Option<u64> {
     let kib = |name: &str| {
         let amount = text.lines().find_map(|line| line.strip_prefix(name)?.trim().strip_suffix(" kB"))?;
@@ -97,9 +98,9 @@ fn sum_of(text: &str, names: &[&str]) -> Option<u64> {
     names.iter().map(|name| kib(name)).sum::<Option<u64>>().map(|kib| kib * 1024)
 }
 
-/// The exact sum, in which each process has its part of a shared page. The kernel walks through all page tables for it. A
-/// process counts with its whole memory if that can't be told, and not at all if it has ended meanwhile:
-/// forked processes often end together, and each would count the memory that they shared.
+/// Returns the exact sum, which divides each shared page among its processes. This makes the kernel walk all page
+/// tables. If a process's share is unavailable, its full resident size is used. A process that has exited is not
+/// counted: forked processes often exit together, and each would add the memory that they shared.
 pub fn proportional_bytes(tree: &[Process]) -> u64 {
     tree.iter().map(|process| proportional(process.pid).unwrap_or(process.resident_bytes)).sum()
 }
@@ -108,11 +109,11 @@ fn proportional(pid: i32) -> Option<u64> {
     let process = Path::new("/proc").join(pid.to_string());
     let sums = match procfs::read(process.join("smaps_rollup")) {
         Ok(sums) => sums,
-        // The first is a zombie.
+        // ESRCH indicates a zombie.
         Err(error) if error.raw_os_error() == Some(libc::ESRCH) || !process.exists() => return Some(0),
         Err(_) => return None,
     };
-    // Kernels before 5.4 tell only the whole.
+    // Kernels before 5.4 report only the total.
     sum_of(&sums, &["Pss_Anon:", "Pss_Shmem:"]).or_else(|| sum_of(&sums, &["Pss:"]))
 }
 
@@ -133,7 +134,7 @@ pub fn children_of(parent: i32, processes: &[Process]) -> impl Iterator<Item = &
     processes.iter().filter(move |process| process.parent == parent)
 }
 
-/// The user under whom the process runs. Unlike its environment, anybody may read that.
+/// Returns the process's user ID, which, unlike its environment, any user can read.
 pub fn user(pid: i32) -> Option<u32> {
     let status = procfs::read(format!("/proc/{pid}/status")).ok()?;
     status.lines().find_map(|line| line.strip_prefix("Uid:"))?.split_ascii_whitespace().next()?.parse().ok()
@@ -151,14 +152,14 @@ pub fn lease_in_environment(pid: i32, marker: &str) -> Option<u64> {
     value(LEASE_VARIABLE)?.parse().ok()
 }
 
-/// Whether the process is a child of the supervisor with this marker that has not yet become its command. Such a child
-/// still has the supervisor's command line, and none of the command's environment.
+/// Whether the process is a child of the supervisor with this marker and has not yet become its command. At that stage,
+/// the child still has the supervisor's command line and none of the command's environment.
 pub fn is_starting_command(pid: i32, marker: &str) -> bool {
     let command_line = procfs::read(format!("/proc/{pid}/cmdline")).unwrap_or_default();
     command_line.split('\0').skip(1).take(2).eq([ARGUMENT, marker])
 }
 
-/// Groups the living descendants of `root` by lease. `lease_of` names the lease of each child of `root`.
+/// Groups the living descendants of `root` by lease. `lease_of` returns the lease of each child of `root`.
 pub fn by_lease(
     processes: &[Process],
     root: i32,
@@ -214,7 +215,7 @@ mod tests {
     fn descendants_are_found_whichever_thread_started_them() {
         use std::{io::BufRead, process::Stdio};
 
-        // A test has a thread of its own.
+        // Each test runs on a separate thread.
         let mut shell = std::process::Command::new("sh");
         shell.args(["-c", "sleep 60 & echo $!; wait"]).stdout(Stdio::piped());
         let mut child = shell.spawn().unwrap();
