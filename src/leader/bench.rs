@@ -1,5 +1,5 @@
-//! A queue for tests of the leader's duties: the bare core. A test decides whether the node leads, and can lose the
-//! answers.
+//! A test queue for the leader's duties, backed by the state machine alone. A test controls whether the node is the
+//! leader and can drop responses.
 
 use std::{
     collections::{BTreeSet, VecDeque},
@@ -31,14 +31,14 @@ use crate::{
     worker::{self, Capacity, ClusterAccess, Runner, Supervisor},
 };
 
-/// What a test does to the next proposal instead of letting it through.
+/// A fault that a test injects into the next lease proposal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mishap {
     /// The queue doesn't get the proposal, and the caller knows it.
     Never,
-    /// The queue applies the proposal, but the answer is lost.
+    /// The queue applies the proposal, but the response is lost.
     AnswerLost,
-    /// Like [`Self::AnswerLost`], and another node leads by then.
+    /// Like [`Self::AnswerLost`], and another node has become the leader.
     TermLost,
     /// Like [`Self::AnswerLost`], and no majority is left by then.
     MajorityLost,
@@ -63,7 +63,7 @@ struct Core {
     clock: Clock,
     leader_term: LeaderTerm,
     leads: bool,
-    /// No node leads, so no request is answered.
+    /// The cluster has no leader, so no request receives a response.
     leaderless: bool,
     asked_in_vain: bool,
     members: BTreeSet<u64>,
@@ -174,8 +174,8 @@ impl Bench {
         Self(Arc::new(Inner { core: Mutex::new(core), applied: broadcast::Sender::new(1024) }))
     }
 
-    /// Starts the duties over this queue, with a pool that can run `sleep` and nothing else. In place of the supervisor
-    /// runs a process that reads and does nothing.
+    /// Starts the duties on this queue, with a pool that can only run `sleep`. A process that only reads its input
+    /// replaces the supervisor.
     pub fn duties(&self, scratch: &std::path::Path, size: u32) -> Duties {
         let supervisor = worker::Options { program: "/bin/cat".into(), ..worker::Options::new(scratch) };
         let runner = Runner::new(Supervisor::start(supervisor).expect("a process"));
@@ -204,13 +204,13 @@ impl Bench {
         core.leaderless = false;
     }
 
-    /// The node has lost its majority, and no other has one.
+    /// Simulates a loss of quorum: no node is the leader.
     pub fn nobody_leads(&self) {
         self.lead(false);
         self.core().leaderless = true;
     }
 
-    /// Whether somebody has asked for a leader when there was none.
+    /// Whether a proposal was sent while the cluster had no leader.
     pub fn was_asked_in_vain(&self) -> bool {
         self.core().asked_in_vain
     }
@@ -256,7 +256,7 @@ impl Bench {
             entries: vec![AppliedEntry { index, clocks, effects: applied.effects }],
             skipped: false,
         };
-        // Sent under the lock, and so in the order of the log. An error only means that nobody listens.
+        // Sending under the lock preserves log order. An error only means that there are no subscribers.
         drop(self.0.applied.send(Arc::new(batch)));
         Proposed::Answered { index, answer: applied.answers.remove(0) }
     }

@@ -1,7 +1,8 @@
-//! The first token of a new cluster, for whoever can't open a shell on a node to make one (docs/security.md, Tokens).
+//! Creates the first token of a new cluster, for operators who cannot open a shell on a node (docs/security.md,
+//! Tokens).
 //!
-//! It comes before the first settings, and these say that the cluster exists. From then on it is ignored: an old file
-//! must not bring back a token that was revoked and deleted.
+//! The token is created before the initial settings, which mark the cluster as bootstrapped. After that the token file
+//! is ignored, because an old file must not restore a token that was revoked and deleted.
 
 use std::time::Duration;
 
@@ -19,13 +20,14 @@ use crate::queue::{
     job::LeaderTerm,
 };
 
-/// Reads the token, or says why it can't.
+/// Reads the token, or returns an error message.
 pub type FirstToken = Box<dyn Fn() -> Result<TokenChange, String> + Send + Sync>;
 
-/// A new cluster learns within a second that all members know tokens. If one runs an old version, it never does.
+/// A new cluster learns within a second that all members support tokens. That never happens if a member runs an old
+/// version.
 const LEVEL_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Returns once this node has led and there is nothing more to do.
+/// Creates the token, if one is configured, when this node becomes the leader. Returns when nothing is left to do.
 pub async fn run<Q: QueueHandle>(
     queue: &Q,
     first: Option<FirstToken>,
@@ -71,7 +73,7 @@ async fn propose<Q: QueueHandle>(queue: &Q, change: TokenChange) -> Result<(), S
     }
 }
 
-/// Whether an earlier proposal, whose outcome was unknown, has created it.
+/// Whether an earlier proposal with an unknown outcome has already created the token.
 fn is_there<Q: QueueHandle>(queue: &Q, change: &TokenChange) -> bool {
     let TokenChange::Create { id, .. } = change else { return false };
     queue.look(|state, _| state.access().tokens.contains_key(id))

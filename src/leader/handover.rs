@@ -1,4 +1,5 @@
-//! A planned handover: the pool claims nothing new, running jobs get some time to end, and then another node leads.
+//! Planned leadership transfer: the pool stops claiming jobs, running jobs get time to finish, and then another node
+//! becomes the leader.
 
 use std::time::{Duration, Instant};
 
@@ -7,17 +8,18 @@ use tokio::sync::watch;
 use super::pool::{Condition, Mode};
 use crate::queue::{ids::JobId, job::LeaderTerm};
 
-/// Added to the time that running jobs get: for TERM, the grace, KILL, and the reports to the queue.
+/// Extra time after the wait for running jobs. It covers SIGTERM, the grace period, SIGKILL and reporting the results.
 const INTERRUPT_TIME: Duration = Duration::from_secs(5);
 
-/// What became of the pool's jobs.
+/// The outcome of draining the pool.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HandedOver {
-    /// Jobs whose time ran out. They were interrupted and run again at the next leader; this counts as no loss.
+    /// Jobs that were interrupted because they did not finish in time. The next leader reruns them without recording a
+    /// lost attempt.
     pub interrupted: Vec<JobId>,
 }
 
-/// Tells the pool to finish its jobs, or to work again. All clones control the same pool.
+/// Drains or resumes the pool. All clones control the same pool.
 #[derive(Clone)]
 pub struct Handover {
     leader_term: watch::Receiver<Option<LeaderTerm>>,
@@ -34,8 +36,9 @@ impl Handover {
         Self { leader_term, mode, condition }
     }
 
-    /// Returns when no job runs here and the queue has all reports: at the latest `wait` and some seconds from now. May
-    /// be called again meanwhile, with another `wait`. The pool claims nothing until [`Self::resume`].
+    /// Drains the pool. Returns when no job is running here and the queue has all reports, or a few seconds after
+    /// `wait` at the latest. Can be called again with a different `wait` while draining. The pool stops claiming jobs
+    /// until [`Self::resume`].
     pub async fn finish_jobs(&self, wait: Duration) -> HandedOver {
         self.mode.send_replace(Mode::FinishJobs { until: Instant::now() + wait });
         if self.leader_term.borrow().is_none() {
@@ -55,11 +58,11 @@ impl Handover {
         HandedOver { interrupted }
     }
 
-    /// Returns once this node has not led for `time_limit`, as far as it knows.
+    /// Returns once this node has not been the leader for `time_limit`, according to its local view.
     pub async fn deposed(&self, time_limit: Duration) {
         let mut leader_term = self.leader_term.clone();
         loop {
-            // An error means that the duties have ended, and the leader term with them.
+            // An error means that the duties have stopped, so the leader term is over too.
             drop(leader_term.wait_for(Option::is_none).await);
             let again = tokio::time::timeout(time_limit, leader_term.wait_for(Option::is_some)).await;
             if !matches!(again, Ok(Ok(_))) {
@@ -68,7 +71,8 @@ impl Handover {
         }
     }
 
-    /// Lets the pool work again, if this node leads: the handover failed or is over.
+    /// Lets the pool claim jobs again after the transfer has failed or completed, provided that this node is the
+    /// leader.
     pub fn resume(&self) {
         self.mode.send_replace(Mode::Work);
     }

@@ -1,8 +1,9 @@
-//! The first settings of a cluster. The first leader that finds no settings in the state proposes those of its
-//! configuration file. From then on the file no longer counts (docs/configuration.md, What the file decides only once).
+//! The initial settings of a cluster. The first leader that finds no settings in the state proposes the settings from
+//! its configuration file. After that, these values in the file are ignored (docs/configuration.md, What the file
+//! decides only once).
 //!
-//! Forming the cluster and applying these settings are two steps. After a crash between them, the next leader applies
-//! the settings.
+//! Bootstrapping the cluster and applying the settings are separate steps. After a crash between them, the next leader
+//! applies the settings.
 
 use std::time::Duration;
 
@@ -23,7 +24,8 @@ use crate::queue::{
 };
 
 pub(super) const RETRY_AFTER: Duration = Duration::from_millis(100);
-/// On Monday people look for what failed on Friday. Clusters of older versions keep the default, which is less.
+/// One week, so that Friday's failures are still listed on Monday. Clusters created by older versions keep the shorter
+/// default.
 const ARCHIVE_AFTER_MS: u64 = 7 * 86_400_000;
 
 /// The settings that a new cluster starts with.
@@ -31,7 +33,7 @@ const ARCHIVE_AFTER_MS: u64 = 7 * 86_400_000;
 pub struct InitialSettings {
     pub pool: PoolChange,
     pub pool_timeout_ms: u64,
-    /// Other machines reach the cluster, and the operator has not said that this may be so without tokens.
+    /// The cluster is reachable from other machines, and the operator has not allowed access without tokens.
     pub requires_tokens: bool,
 }
 
@@ -43,9 +45,9 @@ pub async fn run<Q: QueueHandle>(queue: Q, seed: InitialSettings, leader_term: w
     .await;
 }
 
-/// Proposes the settings, again and again, until the state has some.
+/// Proposes the settings and retries until the state contains settings.
 async fn apply<Q: QueueHandle>(queue: &Q, seed: &InitialSettings) {
-    // The general settings come last: their row marks all of this as done.
+    // The general settings come last, because their row marks the initialization as complete.
     let settings = PolicyChange {
         pool_timeout_ms: Some(seed.pool_timeout_ms),
         archive_after_ms: Some(Some(ARCHIVE_AFTER_MS)),
@@ -64,8 +66,9 @@ async fn apply<Q: QueueHandle>(queue: &Q, seed: &InitialSettings) {
     }
 }
 
-/// Before the settings: nobody is served until they are there (`src/http/founding.rs`), so nobody is served without a
-/// token. A new cluster learns within a second that all members know tokens.
+/// Enables token authentication. This must precede the settings: clients are served only once the settings exist
+/// (`src/http/founding.rs`), so no request is served without a token. A new cluster learns within a second that all
+/// members support tokens.
 async fn require_tokens<Q: QueueHandle>(queue: &Q, seed: &InitialSettings) {
     let is_undecided = |_: &State, rows: &dyn Rows| rows.get(&RowKey::AuthMode).is_none();
     let mut is_told = false;

@@ -1,23 +1,24 @@
-//! Duties of the leader: the work that only the leader does. The duties start when this node knows that it leads. They
-//! end together when it no longer knows that: another node leads, this node is cut off, or it was told to hand over.
+//! The leader's duties: background tasks that run only on the leader. The duties start when this node has confirmed its
+//! leadership. They stop together when another node becomes the leader, this node is partitioned, or it transfers
+//! leadership.
 //!
 //! ```text
-//!   Node ──► term: does this node lead, by a majority's last answer?
+//!   Node ──► term: does a majority still confirm this node as the leader?
 //!             │
-//!             ├──► tick               lets time pass in the log
-//!             ├──► schedule           submits the jobs of schedules
-//!             ├──► notices            submits the jobs that tell of failures
+//!             ├──► tick               advances time in the log
+//!             ├──► schedule           submits scheduled jobs
+//!             ├──► notices            submits failure notification jobs
 //!             ├──► pool               runs the jobs of its queues
-//!             ├──► old_tokens         removes tokens that have ended
+//!             ├──► old_tokens         removes expired and revoked tokens
 //!             ├──► initial_settings   proposes the settings of a new cluster
-//!             ├──► register           keeps the pools in the registry of workers
-//!             └──► supervisor         until when its commands may run
+//!             ├──► register           maintains the pools in the worker registry
+//!             └──► supervisor         receives the deadline for its commands
 //! ```
 //!
-//! Each duty derives its work from the state when a leader term begins. The effects of applied entries only tell it
-//! when to look at the state again. So a new leader needs nothing but the log, and a lost effect does no harm.
+//! Each duty derives its work from the state when a leader term begins. The effects of applied entries only signal when
+//! to read the state again. A new leader therefore needs only the log, and losing an effect is harmless.
 //!
-//! The duties only propose. What happens to a job is decided by the core ([`crate::queue`]).
+//! The duties only propose commands. The state machine ([`crate::queue`]) decides what happens to a job.
 
 mod first_token;
 mod handover;
@@ -50,7 +51,7 @@ pub use first_token::FirstToken;
 pub use handover::{HandedOver, Handover};
 pub use initial_settings::InitialSettings;
 
-/// All duties of one node. They are idle while the node doesn't lead.
+/// All duties of one node. They are idle while the node is not the leader.
 pub struct Duties {
     stop: CancellationToken,
     tasks: JoinSet<()>,
@@ -58,14 +59,14 @@ pub struct Duties {
     live: LiveOutput,
 }
 
-/// What the duties are built from.
+/// The dependencies and settings of the duties.
 pub struct Setup {
     pub clock: Clock,
     pub runner: Runner,
     pub pool: Options,
     /// The pool settings of a cluster that has none yet.
     pub seed: InitialSettings,
-    /// The token of an administrator that a new cluster begins with.
+    /// The administrator token that a new cluster starts with.
     pub first_token: Option<FirstToken>,
 }
 
@@ -119,7 +120,7 @@ impl Duties {
         self.handover.clone()
     }
 
-    /// Ends all duties. When this returns, no command runs any more.
+    /// Stops all duties. No command is running when this returns.
     pub async fn stop(mut self) {
         self.stop.cancel();
         while let Some(ended) = self.tasks.join_next().await {

@@ -16,9 +16,9 @@ use crate::{
     raft::{AppliedBatch, Committed, Node, ProposeError},
 };
 
-/// After this time the outcome counts as unknown, and the caller looks it up in the state.
+/// After this timeout the outcome is unknown, and the caller must look it up in the state.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The same for a proposal to another node. If that node has died, a new leader is elected soon.
+/// The timeout for a proposal to another node. If that node has crashed, a new leader is elected soon.
 const ELSEWHERE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The principal of all requests that the duties propose.
 const PRINCIPAL: &str = "raftq";

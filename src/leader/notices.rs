@@ -1,9 +1,9 @@
-//! Notices: the leader submits a job for each failure that somebody wants to hear of.
+//! Failure notifications: the leader submits a job for each failure that has a notification command.
 //!
-//! The job runs the command that the failed job names, or the cluster's. It gets what happened as variables and on its
-//! standard input, so that a command which sends mail needs no more than an address. The core removes a notice in the
-//! entry that submits the job ([`crate::queue::notice`]), so the leader can propose a notice again if it does not know
-//! the outcome.
+//! The job runs the failed job's notification command, or the cluster's default. The command receives the details in
+//! environment variables and on standard input, so a mail command needs only an address. The state machine removes a
+//! notice in the entry that submits the job ([`crate::queue::notice`]), so the leader can safely retry a proposal whose
+//! outcome is unknown.
 
 mod report;
 
@@ -30,17 +30,17 @@ use crate::queue::{
 
 /// How often the leader looks for notices.
 const LOOK_EVERY: Duration = Duration::from_millis(200);
-/// The pause after notices have stayed, because the queue is full or drained.
+/// The backoff when notices remain pending because the queue is full or drained.
 const PAUSE: Duration = Duration::from_secs(2);
-/// The most notices that are proposed at once.
+/// The maximum number of notices in one proposal.
 const CHUNK: usize = 100;
-/// No more notices are read once the specs of the failed jobs are larger than this together.
+/// A batch is complete once the total size of the failed jobs' specs exceeds this limit.
 const CHUNK_BYTES: usize = 4 << 20;
-/// The longest that a command may take. Some programs for mail try for ever, and each failure would take a slot.
+/// The time limit for a notification command. Some mail programs retry forever, so each failure would occupy a slot.
 const TIME_LIMIT_S: u32 = 300;
 const REASON_SOURCE: &str = "on_failure";
 
-/// Turns notices into jobs in every leader term of this node. Returns when the node stops leading for good.
+/// Turns notices into jobs in every leader term of this node. Returns when the duties stop.
 pub async fn run<Q: QueueHandle>(queue: Q, leader_term: watch::Receiver<Option<LeaderTerm>>) {
     in_each(&leader_term, || tell_for_ever(&queue)).await;
 }
@@ -74,10 +74,10 @@ fn next(state: &State, rows: &dyn Rows) -> Vec<Told> {
     told
 }
 
-/// The job that runs the command for this failure. `None` if there is no command any more.
+/// Builds the notification job for a failure. Returns `None` if a command is no longer configured.
 fn job(state: &State, report: &Report) -> Option<Spec> {
     let queue = report.queue.clone().unwrap_or_else(|| QUEUE_DEFAULT.into());
-    // Whoever may not submit to that queue must not get a command there by a job that fails.
+    // A user who cannot submit to this queue must not be able to run a command there through a failing job.
     let own = report.rule.command().filter(|command| {
         command.trim().is_empty() || state.access().lets_submit(report.submitted_by.as_deref(), &queue)
     });
@@ -85,14 +85,14 @@ fn job(state: &State, report: &Report) -> Option<Spec> {
     let mut args = json!({ "shell": with_input(command), "env": report.variables(), "timeout_s": TIME_LIMIT_S });
     let (mut environment, mut submitted_by) = (None, None);
     if own.is_some() {
-        // The command was typed beside the job, so it runs in the same place.
+        // The command was submitted with the job, so it runs in the same environment and directory.
         environment = report.environment;
-        // What it submits in turn is judged as his.
+        // Jobs that the command submits are authorized against the original submitter.
         submitted_by.clone_from(&report.submitted_by);
         if let Some(directory) = &report.directory {
             args["cwd"] = directory.as_str().into();
         }
-        // And as the same user.
+        // The command also runs as the same user.
         if let Some(user) = &report.run_as {
             args["run_as"] = user.as_str().into();
         }
@@ -103,13 +103,14 @@ fn job(state: &State, report: &Report) -> Option<Spec> {
     spec.parent = report.job;
     (spec.environment, spec.submitted_by) = (environment, submitted_by);
     spec.reasons = vec![Reason { source: REASON_SOURCE.into(), text: report.headline().into(), at: WallMs(0) }];
-    // A failure of this job is not told in turn.
+    // A failed notification job must not trigger another notification.
     spec.policy.on_failure = FailureRule::BuryAndRun("".into());
     spec.queue = queue;
     Some(spec)
 }
 
-/// The shell expands the variable once, so nothing in its text is run.
+/// Passes the report to `command` on standard input. The shell expands the variable only once, so its content is never
+/// executed.
 fn with_input(command: &str) -> String {
     format!("{{\n{command}\n}} <<RAFTQ_FAILURE_ENDS\n${}\nRAFTQ_FAILURE_ENDS\n", report::TEXT)
 }

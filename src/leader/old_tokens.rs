@@ -1,8 +1,9 @@
-//! Removes tokens that have expired or were revoked, once there are many. Whoever makes a token for each build would otherwise reach the
-//! limit some day, and nobody could make or renew any.
+//! Removes expired and revoked tokens once there are many. Otherwise, creating a token for each build would eventually
+//! reach the limit, and no token could be created or renewed.
 //!
-//! The jobs of a user are judged by his tokens, also when these have ended ([`crate::queue::access`]). So his last ones
-//! stay as long as he has live jobs or schedules, and those of a gateway always: they count for people without tokens.
+//! A user's jobs are authorized against that user's tokens, even if the tokens are no longer valid
+//! ([`crate::queue::access`]). A user's last tokens are therefore retained while the user has live jobs or schedules. A
+//! gateway's last tokens are always retained, because they apply to users without tokens.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,12 +25,12 @@ use crate::queue::{
 };
 
 const LOOK_EVERY: Duration = Duration::from_secs(5);
-/// With more tokens, those go that ended first.
+/// Above this number of tokens, invalid tokens are removed, starting with the earliest expiry or revocation.
 const KEPT: usize = TOKENS_MAX / 2;
-/// How many jobs are read at once. Nothing is applied meanwhile.
+/// The number of jobs to read per batch. No entry is applied while a batch is being read.
 const CHUNK: usize = 200;
 
-/// Looks in every leader term of this node. Returns when the node stops leading for good.
+/// Removes old tokens in every leader term of this node. Returns when the duties stop.
 pub async fn run<Q: QueueHandle>(queue: Q, leader_term: watch::Receiver<Option<crate::queue::job::LeaderTerm>>) {
     in_each(&leader_term, || remove_for_ever(&queue)).await;
 }
@@ -42,7 +43,7 @@ async fn remove_for_ever<Q: QueueHandle>(queue: &Q) {
 }
 
 async fn remove<Q: QueueHandle>(queue: &Q) {
-    // By a wrong clock, tokens would have ended that are needed.
+    // A wrong clock could make tokens that are still needed appear expired.
     if queue.is_wall_clock_off() || queue.look(|state, _| state.access().tokens.len()) <= KEPT {
         return;
     }
@@ -52,12 +53,12 @@ async fn remove<Q: QueueHandle>(queue: &Q) {
         tracing::info!(count = ended.len(), "tokens that have ended are removed");
     }
     for id in ended {
-        // What is not done now is done the next time.
+        // If the proposal fails, the next pass retries it.
         queue.propose(Command::Token(TokenChange::Forget { id })).await;
     }
 }
 
-/// Who has live jobs or schedules.
+/// Returns the users who have live jobs or schedules.
 async fn busy_users<Q: QueueHandle>(queue: &Q) -> BTreeSet<Box<str>> {
     let mut users: BTreeSet<Box<str>> =
         queue.look(|state, _| state.schedules().known().values().map(|schedule| schedule.created_by.clone()).collect());
@@ -79,11 +80,11 @@ fn submitter(rows: &dyn Rows, id: JobId) -> Option<Box<str>> {
     spec.submitted_by.clone()
 }
 
-/// Ended tokens beyond those that are kept, the oldest first.
+/// Returns the expired or revoked tokens to remove, oldest first.
 fn superfluous(state: &State, busy: &BTreeSet<Box<str>>) -> Vec<TokenId> {
     let (tokens, now) = (&state.access().tokens, state.position().clocks.wall);
     let end = |token: &Token| token.revoked_at.or(token.expires_at).unwrap_or(WallMs(u64::MAX));
-    // For each user and reach, the token that ends last. Revoked ones reach nothing.
+    // Find the token that expires last for each user and scope. Revoked tokens have no scope.
     let mut last = BTreeMap::new();
     for (id, token) in tokens {
         let reach = token.revoked_at.is_none().then_some((token.roles.0, &token.queues, &token.run_as));

@@ -1,5 +1,5 @@
-//! The few calls that the duties make to the replicated queue. In a node [`crate::raft::Node`] implements them
-//! ([`super::node`]), in tests the bare core does.
+//! The interface between the duties and the replicated queue. [`crate::raft::Node`] implements it in production
+//! ([`super::node`]). Tests implement it on the state machine alone.
 
 use std::{collections::BTreeSet, future::Future, sync::Arc};
 
@@ -13,8 +13,8 @@ use crate::{
 /// The outcome of a proposal.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Proposed {
-    /// The command was committed and applied here, at this index. If it was refused as too large for the log, the index
-    /// is 0: the same command would be refused for ever.
+    /// The command was committed and applied locally at `index`. The index is 0 if the command was rejected as too
+    /// large for the log, which a retry cannot change.
     Answered { index: u64, answer: Answer },
     /// The command is not in the log and never will be.
     Never,
@@ -22,7 +22,7 @@ pub enum Proposed {
     Unknown,
 }
 
-/// Proof that this node led when it last checked.
+/// Proof that this node was the leader when it last checked.
 #[derive(Debug)]
 pub struct Leadership {
     pub leader_term: LeaderTerm,
@@ -30,7 +30,7 @@ pub struct Leadership {
 }
 
 pub trait QueueHandle: Clone + Send + Sync + 'static {
-    /// Proposes on this node, which must lead. Returns within a deadline of the queue's own.
+    /// Proposes on this node, which must be the leader. The implementation enforces a timeout.
     fn propose(&self, command: Command) -> impl Future<Output = Proposed> + Send;
 
     /// Proposes to the current leader, whichever node that is.
@@ -49,15 +49,15 @@ pub trait QueueHandle: Clone + Send + Sync + 'static {
     /// Subscribes to the applied entries.
     fn applied(&self) -> broadcast::Receiver<Arc<AppliedBatch>>;
 
-    /// `None` while this node doesn't lead, can't know whether it does, or has not yet applied the entries of earlier
-    /// leaders.
+    /// Returns `None` if this node is not the leader, cannot confirm its leadership, or has not yet applied the entries
+    /// of earlier leaders.
     fn leadership(&self) -> Option<Leadership>;
 
     /// True if this node's wall clock differs too much from the other members' clocks, or has not been compared with
     /// them. Then nothing that depends on wall time may happen.
     fn is_wall_clock_off(&self) -> bool;
 
-    /// Runs a duty, and stops the node if it panics: a leader that lacks one would not be missed by anybody.
+    /// Runs a duty and stops the node if the duty panics. Otherwise, the failure would go unnoticed on the leader.
     fn watch_over(
         self,
         duty: &'static str,

@@ -1,9 +1,10 @@
-//! Keeps the members' pools in the registry of workers, from which the queue tells which jobs fit on no machine.
+//! Maintains the members' pools in the worker registry, which the queue uses to detect jobs that fit on no machine.
 //!
-//! A new leader registers its own pool, with the capacity of its machine, unless the registry already has exactly that.
-//! It does so again when its disk has much more or less for jobs. A pool's entry doesn't expire. If a user removes the leader's pool from the registry, the leader registers it again.
-//! The queue would count on the pool of a removed node for ever, so the leader removes such pools. It finds them by
-//! comparing the members with the registry.
+//! A new leader registers its pool with the capacity of its machine, unless the registry is already up to date. The
+//! leader registers the pool again if the disk space for jobs changes significantly, or if a user removes the pool.
+//!
+//! A pool's entry does not expire, so the queue would rely on the pool of a removed node forever. The leader therefore
+//! compares the registry with the members and removes those pools.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -28,8 +29,8 @@ use crate::queue::{
 use crate::worker::Capacity;
 
 const RETRY_AFTER: Duration = Duration::from_millis(100);
-/// How often the leader looks at the members. It looks at the registry for removed nodes only when the members have
-/// changed.
+/// How often the leader checks the membership. It searches the registry for removed nodes only after a membership
+/// change.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 pub async fn run<Q: QueueHandle>(queue: Q, pool: Options, leader_term: watch::Receiver<Option<LeaderTerm>>) {
@@ -45,7 +46,7 @@ async fn keep_registered<Q: QueueHandle>(queue: &Q, pool: &Options) {
     let mut registered = is_registered(queue, pool);
     loop {
         polls.tick().await;
-        // A pool that the registry refused, because it is full, is not proposed again and again.
+        // Do not keep retrying a pool that the registry rejected because it is full.
         if registered && !is_registered(queue, pool) {
             register(queue, pool).await;
         }
@@ -58,7 +59,7 @@ async fn keep_registered<Q: QueueHandle>(queue: &Q, pool: &Options) {
     }
 }
 
-/// Returns once the registry has this pool's capacity, or refuses it.
+/// Returns once the registry has recorded or rejected this pool's capacity.
 async fn register<Q: QueueHandle>(queue: &Q, pool: &Options) {
     if !is_registered(queue, pool) {
         let (id, info, resources) = (Arc::clone(&pool.worker), info(pool), resources(pool));
@@ -74,13 +75,13 @@ fn is_registered<Q: QueueHandle>(queue: &Q, pool: &Options) -> bool {
     })
 }
 
-/// What jobs may have in all: what those that run need is theirs and not gone.
+/// The total resources for jobs, including the resources that running jobs use.
 fn resources(pool: &Options) -> Free {
     let machine = pool.machine;
     Capacity { disk_mb: machine.disk_mb.max((pool.free_disk_mb)()), ..machine }.free(None)
 }
 
-/// Whether the disk differs by a tenth at most, and nothing else.
+/// Whether the disk space differs by at most 10% and all other resources are equal.
 fn is_about(known: Free, now: Free) -> bool {
     let disk = |free: Free| free.disk_mb.unwrap_or(u64::MAX);
     let differs = disk(known).abs_diff(disk(now)) > disk(now) / 10;
@@ -104,12 +105,12 @@ fn pools(state: &State) -> BTreeSet<Arc<str>> {
     pools.map(|(id, _)| Arc::clone(id)).collect()
 }
 
-/// Proposes the change until it is in the log or refused. Applying it twice does no harm.
+/// Proposes the change until it is committed or rejected. The change is idempotent.
 async fn propose_until_decided<Q: QueueHandle>(queue: &Q, change: WorkerChange) {
     let command = Command::Worker(change);
     loop {
         match queue.propose(command.clone()).await {
-            // Somebody else has removed the worker already.
+            // The worker has already been removed.
             Proposed::Answered { answer: Answer::Refused(Refusal::NoWorker { .. }), .. } => return,
             Proposed::Answered { answer: Answer::Refused(refusal), .. } => {
                 return tracing::warn!(%refusal, "the registry of workers does not take this node's pool");
@@ -123,7 +124,7 @@ async fn propose_until_decided<Q: QueueHandle>(queue: &Q, change: WorkerChange) 
 fn info(pool: &Options) -> Json {
     let mut info = serde_json::json!({ "kind": "pool", "host": &*pool.host, "version": env!("CARGO_PKG_VERSION") });
     if pool.exposes_the_node {
-        // Every node can say then why no command runs, also one that doesn't lead.
+        // This lets every node, including followers, explain why no command runs.
         info[EXPOSES_THE_NODE] = true.into();
     }
     Json(info.to_string().into())

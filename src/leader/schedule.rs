@@ -1,8 +1,8 @@
-//! Schedules: the leader computes the next slot of each schedule, and submits the job when the slot's time has come.
+//! Schedules: the leader computes the next slot of each schedule and submits the job when the slot is due.
 //!
-//! The state says which schedules need a step, so a new leader goes on from there. Each step names the slot that it
-//! starts from, and the core applies no step twice. So the leader can simply propose a step again if it doesn't know
-//! the outcome.
+//! The state records which schedules need to advance, so a new leader resumes from there. Each step specifies the slot
+//! that it starts from, and the state machine never applies a step twice. The leader can therefore retry a step whose
+//! outcome is unknown.
 //!
 //! The leader pauses all schedules while its wall clock differs too much from the other members' clocks, or has not
 //! been compared with them (docs/schedules.md, Clocks that are off).
@@ -34,18 +34,18 @@ use crate::{
     },
 };
 
-/// How often the leader looks for due slots, and so how late a job may be submitted on a healthy cluster. A look that
-/// finds nothing costs next to nothing.
+/// How often the leader checks for due slots, which bounds the submission delay on a healthy cluster. A check that
+/// finds nothing is very cheap.
 const LOOK_EVERY: Duration = Duration::from_millis(50);
-/// The most steps that are proposed at once. Many schedules have a slot on the hour.
+/// The maximum number of steps per batch. Many schedules are due on the hour.
 const CHUNK: usize = 256;
-/// A slot counts as missed if its job is not submitted within this time. A change of the leader takes less.
+/// A slot is missed if its job is not submitted within this time. A failover takes less time.
 const LATE_MS_MAX: u64 = 60_000;
-/// If the wall clock has moved by more than this against the monotonic clock, somebody has set it. NTP adjusts a clock
-/// in smaller steps.
+/// If the wall clock moves by more than this relative to the monotonic clock, the clock was set. NTP adjusts a clock in
+/// smaller steps.
 const CLOCK_CHANGE_MS: u128 = 1_000;
 
-/// Advances the schedules in every leader term of this node. Returns when the node stops leading for good.
+/// Advances the schedules in every leader term of this node. Returns when the duties stop.
 pub async fn run<Q: QueueHandle>(queue: Q, clock: Clock, leader_term: watch::Receiver<Option<LeaderTerm>>) {
     in_each(&leader_term, || advance_for_ever(&queue, &clock)).await;
 }
@@ -73,8 +73,8 @@ async fn advance_for_ever<Q: QueueHandle>(queue: &Q, clock: &Clock) {
     }
 }
 
-/// Plans the slots to come again, after a change of the leader and after a change of its wall clock. Another leader may
-/// have planned them with another version, or with a clock that was wrong. Mostly the result is the same slot.
+/// Recomputes upcoming slots after a leader change or a jump of the wall clock. The previous leader might have computed
+/// them with another version or a wrong clock. The result is usually the same slot.
 #[derive(Default)]
 struct Review {
     /// Wall time minus monotonic time when this review began.
@@ -91,7 +91,7 @@ impl Review {
         }
     }
 
-    /// The next schedules to review. Paused ones and those whose slot is due are left out.
+    /// Returns the next schedules to review, skipping schedules that are paused or due.
     fn next_chunk(&mut self, schedules: &Schedules, now: WallMs) -> Vec<(Arc<str>, Schedule)> {
         let Some(after) = self.after.take() else { return Vec::new() };
         let rest = schedules.known().range((Bound::Excluded(after), Bound::Unbounded));
@@ -145,8 +145,8 @@ fn step(name: &Arc<str>, schedule: &Schedule, now: WallMs, level: FeatureLevel) 
 /// again.
 fn next(schedule: &Schedule, calendar: &Calendar, now: WallMs, level: FeatureLevel) -> Option<WallMs> {
     if level < FeatureLevel(2) {
-        // Before feature level 2 a schedule remembers only the last slot that was taken, and the core refuses slots
-        // before it.
+        // Before feature level 2, a schedule records only the last slot taken, and the state machine rejects earlier
+        // slots.
         let taken = schedule.last.as_ref().map_or(now, |last| last.slot);
         return calendar.after(now.max(taken));
     }
@@ -195,7 +195,7 @@ mod tests {
         }
     }
 
-    /// Checks which slot the step takes, whether it counts as missed, and which slot is next.
+    /// Checks which slot the step takes, whether that slot was missed, and which slot is next.
     #[track_caller]
     fn check(schedule: &Schedule, now: u64, slot: Option<(u64, bool)>, to: u64) {
         let step = step(&"s".into(), schedule, WallMs(now), FeatureLevel::NEWEST);

@@ -23,7 +23,7 @@ use crate::{
 /// reads.
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
 
-/// Watches until it is told to stop.
+/// Publishes this node's leader term and renews the supervisor's deadline until `stop` is canceled.
 pub async fn watch_leadership<Q: QueueHandle>(
     queue: Q,
     runner: Runner,
@@ -91,7 +91,7 @@ fn announce(sender: &watch::Sender<Option<LeaderTerm>>, leader_term: Option<Lead
     });
 }
 
-/// Does a duty in every leader term of this node. It ends with the term. Returns when the node stops leading for good.
+/// Runs a duty in every leader term of this node and cancels it when the term is over. Returns when the duties stop.
 pub async fn in_each<F: Future<Output = ()>>(leader_term: &watch::Receiver<Option<LeaderTerm>>, duty: impl Fn() -> F) {
     while let Some(mut term) = ActiveTerm::next(leader_term).await {
         tokio::select! {
@@ -115,17 +115,17 @@ impl ActiveTerm {
         Some(Self { leader_term, term_now })
     }
 
-    /// Returns once this node leads, and never if there will be no other leader term.
+    /// Returns once this node is the leader. Never returns if there will be no further leader term.
     pub async fn begun(term_now: &watch::Receiver<Option<LeaderTerm>>) {
         if Self::next(term_now).await.is_none() {
             std::future::pending::<()>().await;
         }
     }
 
-    /// Returns when this node no longer leads, or leads in another leader term.
+    /// Returns when this node is no longer the leader in this term.
     pub async fn ended(&mut self) {
         let leader_term = Some(self.leader_term);
-        // An error means that the watcher has ended, and the leader term with it.
+        // An error means that the watcher has stopped, so the leader term is over too.
         drop(self.term_now.wait_for(|now| *now != leader_term).await);
     }
 }

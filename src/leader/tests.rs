@@ -31,7 +31,7 @@ use crate::queue::{
     schedule::Next,
 };
 
-/// A bench that leads, with a pool of the given size.
+/// A bench that is the leader, with a pool of the given size.
 struct Stage {
     bench: Bench,
     duties: Duties,
@@ -102,7 +102,7 @@ async fn pool_runs_no_more_than_its_size_and_obeys_changes() {
     stage.duties.stop().await;
 }
 
-/// The jobs end a millisecond apart. A request for each end would make as many entries as jobs.
+/// The jobs finish a millisecond apart. Without batching, each job would produce a separate entry.
 #[tokio::test]
 async fn pool_that_is_busy_tells_of_many_ends_at_once() {
     let stage = Stage::new(32);
@@ -408,7 +408,7 @@ async fn slots_of_a_schedule_become_jobs_each_once_through_a_change_of_leader() 
     stage.duties.stop().await;
 }
 
-/// Lets these jobs fail for good.
+/// Fails these jobs permanently.
 fn fail(bench: &Bench, ids: Vec<JobId>, error: Option<Box<str>>) {
     let claim = Claim { start: true, ..Claim::of("remote", Wanted::Ids(ids)) };
     let Proposed::Answered { answer: Answer::Claimed(claimed), .. } = bench.apply(Command::Claim(claim)) else {
@@ -439,7 +439,7 @@ async fn failure_is_told_by_one_job() {
     stage.duties.stop().await;
 }
 
-/// Whatever a job is made of, its failure is told, by a proposal that the log takes.
+/// Every failure produces a notification that fits in the log, regardless of the job's size.
 #[tokio::test]
 async fn failures_of_large_jobs_are_told_in_short() {
     let stage = Stage::new(0);
@@ -483,7 +483,7 @@ async fn failure_with_the_longest_error_is_told() {
     stage.duties.stop().await;
 }
 
-/// A job that is no command tells of its failure in the queue `default`.
+/// The notification for a job that is not a command runs in the `default` queue.
 #[tokio::test]
 async fn cluster_tells_of_a_failure_where_its_submitter_may_run_nothing() {
     let stage = Stage::new(0);

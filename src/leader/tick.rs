@@ -1,11 +1,11 @@
-//! The tick: an entry that lets time pass in the queue. Deadlines expire only through the log.
+//! Ticks are log entries that advance time in the queue. Deadlines expire only through the log.
 //!
-//! The leader proposes a tick when the next deadline of the state has passed, and once a second while any deadline is
-//! pending. So when a leader dies, the cluster clock in the log is at most about a second behind.
+//! The leader proposes a tick when the next deadline in the state has passed, and once per second while any deadline is
+//! pending. When a leader crashes, the cluster clock in the log is therefore at most about a second behind.
 //!
-//! After a stall of this process (a stop, a suspend, an overloaded machine), deadlines have passed while requests still
-//! wait unread in the sockets. Some of those are touches that renew leases. So the tick first gives these requests time
-//! to reach the log.
+//! After this process stalls (because it was stopped or suspended, or the machine was overloaded), deadlines have
+//! passed while requests are still unread in the sockets. Some of these requests renew leases, so the leader gives them
+//! time to reach the log before it proposes a tick.
 
 use std::time::Duration;
 
@@ -28,17 +28,17 @@ use crate::{
 
 /// The longest time between two ticks while any deadline is pending.
 const TICK_INTERVAL_MS: u64 = 1_000;
-/// How often the leader checks the next deadline. A delay or lease that is shorter ends at most this much late.
+/// How often the leader checks the next deadline. A shorter delay or lease expires at most this late.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
-/// The least time between two checks. The leader checks again when the next deadline comes, and one tick then serves
-/// all deadlines of this time.
+/// The minimum interval between two checks. The leader checks again at the next deadline, and one tick covers all
+/// deadlines within this interval.
 const POLL_INTERVAL_MIN: Duration = Duration::from_millis(5);
 /// A check that comes this late means that the process has stalled.
 const STALL_MS: u64 = 200;
 /// How long a tick waits after a stall, so that requests from before it reach the log first.
 const STALL_PAUSE: Duration = Duration::from_millis(100);
 
-/// Proposes ticks in every leader term of this node. Returns when the node stops leading for good.
+/// Proposes ticks in every leader term of this node. Returns when the duties stop.
 pub async fn run<Q: QueueHandle>(queue: Q, clock: Clock, leader_term: watch::Receiver<Option<LeaderTerm>>) {
     in_each(&leader_term, || propose_ticks(&queue, &clock)).await;
 }
@@ -50,7 +50,7 @@ async fn propose_ticks<Q: QueueHandle>(queue: &Q, clock: &Clock) {
         pause_between_checks(pause).await;
         let (next, logged, is_held) =
             queue.look(|state, _| (state.next_deadline(), state.position().clocks, !state.faults().held().is_empty()));
-        // Time does not go back in the log. So after a clock that was ahead, a tick would come too early.
+        // Time never moves backward in the log. If an earlier clock was ahead, a tick would expire deadlines too early.
         let is_ahead = logged.wall.0 > clock.wall_ms();
         let (newest, hold_wall) = (logged.cluster, is_ahead || queue.is_wall_clock_off());
         let next = if hold_wall { NextDeadline { wall: None, ..next } } else { next };
@@ -58,7 +58,7 @@ async fn propose_ticks<Q: QueueHandle>(queue: &Q, clock: &Clock) {
             estimate = ClockEstimate::of(newest);
         }
         let now = Clocks { cluster: estimate.now(), wall: WallMs(clock.wall_ms()) };
-        // While a chore is held, the state can't say what else is due. Other entries must not put the tick off then.
+        // While a chore is held, the state cannot report what else is due, so other entries must not postpone the tick.
         if is_wanted(next, now, if is_held { ticked } else { newest }) {
             ticked = now.cluster;
             if queue.propose(Command::Tick { hold_wall }).await == Proposed::Unknown {

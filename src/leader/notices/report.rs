@@ -1,4 +1,4 @@
-//! What is told of a failure: which job, why, and the last lines that it wrote.
+//! The content of a failure notification: the job, the reason and the last lines of output.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -16,29 +16,29 @@ use crate::{
     },
 };
 
-/// The variable with the whole report, which is the command's standard input too.
+/// The variable that holds the full report, which is also the command's standard input.
 pub const TEXT: &str = "RAFTQ_FAILURE";
-/// How much of the output is told.
+/// The maximum amount of output in a report.
 const LINES_MAX: usize = 20;
 const OUTPUT_BYTES_MAX: usize = 4 << 10;
-/// How much of the command is told. It may be as long as a spec.
+/// The maximum length of the command in a report. The original command can be as long as a spec.
 const COMMAND_BYTES_MAX: usize = 4 << 10;
-/// No directory has a longer path, so the failed command never was there.
+/// No directory has a longer path, so the failed command cannot have run in one.
 const PATH_BYTES_MAX: usize = 4 << 10;
 
-/// A failure, as far as its rows are still there.
+/// The details of a failure, read from the rows that still exist.
 pub struct Report {
     pub rule: FailureRule,
     pub job: Option<JobId>,
-    /// Where to run a command: where the failed command ran. `None`: the default queue.
+    /// The queue for the notification job, which is the failed command's queue. `None` selects the default queue.
     pub queue: Option<Arc<str>>,
     pub directory: Option<String>,
     pub environment: Option<u128>,
-    /// The user whom a command of the failed job names.
+    /// The `run_as` user of a command in the failed job.
     pub run_as: Option<String>,
-    /// Who has submitted the failed job.
+    /// The user who submitted the failed job.
     pub submitted_by: Option<Box<str>>,
-    /// The size of what was read.
+    /// The size of the spec that was read.
     pub spec_bytes: usize,
     schedule: Option<Arc<str>>,
     name: Option<Box<str>>,
@@ -90,7 +90,7 @@ impl Report {
         }
     }
 
-    /// The name of the job that tells of it.
+    /// The name of the notification job.
     pub fn title(&self) -> String {
         match (self.job, &self.schedule) {
             (Some(id), _) => format!("failure of job {id}"),
@@ -99,7 +99,8 @@ impl Report {
         }
     }
 
-    /// `job 17 (backup): buried: exit code 1`. It is the reason of the job that tells of it, so it has the length of one.
+    /// A summary such as `job 17 (backup): buried: exit code 1`. It becomes the reason of the notification job, so it
+    /// is truncated to the maximum length of a reason.
     pub fn headline(&self) -> String {
         let name = self.name.as_ref().map(|name| format!(" ({name})")).unwrap_or_default();
         let what = match (self.job, &self.schedule) {
@@ -149,7 +150,7 @@ fn user(op: &OpSpec) -> Option<String> {
     args(op)["run_as"].as_str().map(str::to_owned)
 }
 
-/// The last attempt that an op had by itself: ops behind a failed one only record that failure.
+/// Returns the last attempt that actually ran. Ops after a failed op only record the preceding failure.
 fn last_attempt(rows: &dyn Rows, id: JobId) -> Option<Box<Attempt>> {
     if let Some(Row::Done(_, attempt)) = rows.get(&RowKey::Ended(id)) {
         return Some(attempt);
@@ -179,7 +180,7 @@ fn reason(attempt: &Attempt) -> String {
     format!("{why}{details}")
 }
 
-/// The last lines of standard error, or of standard output if the command wrote nothing else.
+/// The last lines of standard error, or of standard output if standard error is empty.
 fn output(attempt: &Attempt) -> String {
     let said = |text: &Option<Box<str>>| text.as_deref().map(str::trim_end).unwrap_or_default().to_owned();
     let text = Some(said(&attempt.stderr)).filter(|text| !text.is_empty()).unwrap_or_else(|| said(&attempt.stdout));

@@ -1,5 +1,5 @@
-//! How many jobs the pool holds ahead of its slots: as many as the slots take in a twentieth of a second, and none while
-//! commands take longer.
+//! Decides how many jobs the pool prefetches: enough to keep its slots busy for about 50 ms, and none while commands
+//! are slow.
 
 use std::{
     collections::BTreeMap,
@@ -9,28 +9,29 @@ use std::{
 use super::supply::Supply;
 use crate::queue::ids::LeaseId;
 
-/// For how long the jobs that wait keep the slots busy. They must last until the next claim is answered. A job that is
-/// more urgent may wait as long for them.
+/// How long the prefetched jobs should keep the slots busy. They must last until the response to the next claim
+/// arrives. A higher-priority job can be delayed by the same amount.
 const COVERED: Duration = Duration::from_millis(48);
-/// Longer commands lose little while their slot waits for the log.
+/// The threshold for prefetching. Longer commands lose little throughput while their slot waits for the log.
 const SHORT: Duration = Duration::from_millis(16);
-/// The most that wait for each slot.
+/// The maximum number of prefetched jobs per slot.
 const FOR_EACH_SLOT_MAX: u32 = 48;
-/// If no job has started for this long, those that wait are given back.
+/// Prefetched jobs are released if no job has started for this long.
 const PATIENCE: Duration = Duration::from_millis(50);
-/// And if one has waited this long: the commands take longer than those for which the jobs were claimed.
+/// Prefetched jobs are also released if one has waited this long, because commands are then slower than estimated at
+/// the time of the claim.
 const WAIT_MAX: Duration = Duration::from_millis(200);
 
 pub struct Ahead {
-    /// Whether a claim may find jobs that can wait here.
+    /// Whether a claim might find jobs to prefetch.
     pub supply: Supply,
-    /// When each running command began.
+    /// The start time of each running command.
     began: BTreeMap<LeaseId, Instant>,
-    /// How long commands take. The last ones count most, and none counts for more than [`PATIENCE`].
+    /// The exponential moving average of command durations. Each sample is capped at [`PATIENCE`].
     usual: Duration,
-    /// When a job last began, or came to wait.
+    /// When a job last started or was prefetched.
     moved_at: Instant,
-    /// When jobs came to wait, by the last lease of each claim.
+    /// When jobs were prefetched, keyed by the last lease of each claim.
     came_at: BTreeMap<LeaseId, Instant>,
 }
 
@@ -62,24 +63,24 @@ impl Ahead {
         self.usual = (self.usual * 7 + time.min(PATIENCE)) / 8;
     }
 
-    /// Jobs have come to wait for a slot, up to this lease.
+    /// Records that jobs up to lease `last` were prefetched.
     pub fn came(&mut self, last: LeaseId) {
         self.moved_at = Instant::now();
         self.came_at.insert(last, self.moved_at);
     }
 
-    /// Whether the first of the jobs that wait has done so for too long.
+    /// Whether the oldest prefetched job has waited too long.
     pub fn is_overdue(&mut self, first: LeaseId) -> bool {
         self.came_at.retain(|last, _| *last >= first);
         self.came_at.values().next().is_some_and(|came| came.elapsed() >= WAIT_MAX)
     }
 
-    /// When to give back the jobs that wait, if none starts before.
+    /// When to release the prefetched jobs, unless a job starts before then.
     pub fn patience_ends(&self) -> Instant {
         self.moved_at + PATIENCE
     }
 
-    /// The slots are busy with long commands.
+    /// Whether the slots are occupied by long commands. If so, this also resets the duration estimate.
     pub fn is_stuck(&mut self) -> bool {
         let is_stuck = self.moved_at.elapsed() >= PATIENCE;
         if is_stuck {
@@ -88,7 +89,7 @@ impl Ahead {
         is_stuck
     }
 
-    /// How many jobs should wait for these slots. A slot with a long command needs none.
+    /// Returns how many jobs to prefetch for `slots` slots. Slots that run a long command are excluded.
     pub fn wanted(&self, slots: u32) -> u32 {
         if self.usual > SHORT {
             return 0;

@@ -1,4 +1,4 @@
-//! Translates the pool's lease calls into log requests, and the queue's answers into what the lease holder reads.
+//! Converts the pool's lease calls into log requests, and the queue's responses into the lease holder's types.
 
 use std::sync::Arc;
 
@@ -16,16 +16,15 @@ use crate::{
     worker::leases::{LeaseCall, Refused},
 };
 
-/// Reads one job spec as a command wrote it. The HTTP API's own reader is passed here, so that both accept the same
-/// specs.
+/// Parses a job spec that a command wrote. This is the HTTP API's parser, so that both accept the same specs.
 pub type ReadSpec = fn(&[u8]) -> Result<Arc<Spec>, Refusal>;
 
-/// Writes the result of an op. The HTTP API's own writer is passed here, so that commands find the same JSON wherever
-/// they run.
+/// Serializes the result of an op. This is the HTTP API's serializer, so that commands see the same JSON wherever they
+/// run.
 pub type WriteResult = fn(&OpResult) -> Option<Box<RawValue>>;
 
-/// From feature level 2 on, a success can ask the queue to keep the jobs that its command left while submissions are
-/// refused.
+/// Converts lease calls into log items. Since feature level 2, a success report can request that the queue retain the
+/// command's child jobs while submissions are being rejected.
 pub fn items(calls: Vec<LeaseCall>, read_spec: ReadSpec, level: FeatureLevel) -> Vec<LeaseItem> {
     let item = |LeaseCall { job, lease, mut action, children }| {
         if let LeaseAction::Success { jobs, .. } = &mut action {

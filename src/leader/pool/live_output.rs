@@ -29,7 +29,7 @@ impl LiveOutput {
         self.handles().remove(&lease);
     }
 
-    /// The lock is held for a look-up, never over an await.
+    /// The lock is held only for a lookup, never across an await.
     fn handles(&self) -> MutexGuard<'_, BTreeMap<LeaseId, (JobId, Handle)>> {
         self.0.lock().expect("no holder of this lock panics")
     }

@@ -1,4 +1,4 @@
-//! The built-in worker pool: the leader runs the jobs of the pool's queues, under the replicated settings.
+//! The built-in worker pool. The leader runs the jobs in the pool's queues according to the replicated settings.
 //!
 //! ```text
 //!   state ──effects──► PoolSession ──Leases{items, claim}──► log      one request at a time;
@@ -8,26 +8,27 @@
 //!                      LeaseHolder ─► commands
 //! ```
 //!
-//! A [`session::PoolSession`] is the pool's work in one leader term. The same
-//! [`LeaseHolder`] as in remote workers judges what becomes of its runs. The pool's
-//! leases are bound to (term, node, incarnation). They have no deadline while the leader term lasts, so the pool needs
-//! no touches, and a stall can't lose a lease (docs/jobs.md, Lost workers).
+//! A [`session::PoolSession`] is the pool's work in one leader term. The outcome of each run is determined by the same
+//! [`LeaseHolder`] that remote workers use. The pool's leases are bound to (term, node, incarnation). They have no
+//! deadline during the leader term, so the pool does not renew them and a stall cannot cause a lease to expire
+//! (docs/jobs.md, Lost workers).
 //!
-//! While commands are short, the pool also holds some jobs ahead of its slots, so that no slot waits for the log between
-//! two of them (`session/waiting.rs`).
+//! While commands are short, the pool also prefetches jobs, so that no slot waits for the log between two commands
+//! (`session/waiting.rs`).
 //!
-//! When the leader term ends, the pool stops every command, with at most [`LOSS_GRACE`] between TERM and KILL. Once the
-//! process trees are gone, it reports to the new leader what the queue doesn't know yet: outcomes that came too late,
-//! and interruptions. The new leader accepts these leases until the pool's timeout after its first entry, and treats
-//! those of which it hears nothing as lost, as it does when a node has died.
+//! When the leader term is over, the pool stops every command, with at most [`LOSS_GRACE`] between SIGTERM and SIGKILL.
+//! Once the process trees have exited, the pool reports late outcomes and interruptions to the new leader. The new
+//! leader accepts reports for these leases until the pool timeout has elapsed after its first entry. It treats
+//! unreported leases as lost, as it does after a node crash.
 //!
-//! If this node leads again, its leases go on, and the next session begins with the reports that are left. **The pool
-//! never drops a report while its process lives**: the queue would take a job that has run for one that has yet to run.
-//! So one [`LeaseHolder`] serves all leader terms. A claim whose answer came too late may have been granted: such jobs
-//! never ran, and are run now, or given back if another node led meanwhile.
+//! If this node becomes the leader again, its leases remain valid, and the next session starts with the pending
+//! reports. **The pool never drops a report while its process is alive**, because the queue would treat a job that has
+//! run as not yet run. A single [`LeaseHolder`] therefore serves all leader terms. A claim whose response arrived too
+//! late might have been granted. Those jobs never ran, so the pool runs them now, or releases them if another node was
+//! the leader in between.
 //!
-//! Effects are hints. After any doubt (a missing answer, missed effects) the pool compares its table of leases with the
-//! state, which is the truth.
+//! Effects are only hints. After a missing response or missed effects, the pool reconciles its lease table with the
+//! state, which is authoritative.
 
 mod ahead;
 mod calls;
@@ -69,10 +70,10 @@ pub use live_output::LiveOutput;
 use session::{PoolSession, Untold, grant_states};
 use work::Work;
 
-/// From TERM to KILL when the leader term has ended. All commands must be dead well before the new leader's pool
+/// The time between SIGTERM and SIGKILL after a leader term. All commands must exit well before the new leader's pool
 /// timeout.
 pub const LOSS_GRACE: Duration = Duration::from_millis(500);
-/// How long a node that is told to stop tries to report to the new leader.
+/// How long a node that is shutting down tries to report to the new leader.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 const HAND_BACK_EVERY: Duration = Duration::from_millis(100);
 
@@ -81,50 +82,51 @@ pub fn name(node: u64) -> Arc<str> {
     format!("pool-{node}").into()
 }
 
-/// The pool's identity, and what it is built from.
+/// The pool's identity and dependencies.
 #[derive(Clone)]
 pub struct Options {
     /// The node's [`name`].
     pub worker: Arc<str>,
     pub host: Arc<str>,
-    /// How commands that start now reach the cluster. A reload of certificates may change it.
+    /// Returns the connection settings for a command that starts now. A certificate reload can change them.
     pub cluster: Arc<dyn Fn() -> ClusterAccess + Send + Sync>,
     pub read_spec: ReadSpec,
     pub write_result: WriteResult,
     /// The kinds of ops that run here.
     pub kinds: Vec<Arc<str>>,
-    /// Whether commands that run here can read what the node can, its keys among it, and nobody has accepted that.
+    /// Whether commands can read the node's files, including its keys, without the operator having accepted that risk.
     pub exposes_the_node: bool,
-    /// The capacity of this node's machine. The number of slots in it is not used: that is a replicated setting.
+    /// The capacity of this node's machine. The slot count is ignored, because the pool size is a replicated setting.
     pub machine: Capacity,
-    /// What its disk has for jobs now.
+    /// Returns the disk space that is currently available to jobs.
     pub free_disk_mb: Arc<dyn Fn() -> u64 + Send + Sync>,
 }
 
 impl Options {
-    /// The kinds that the pool claims. Where tokens are required, nobody must become administrator by a command.
+    /// The kinds that the pool claims. When tokens are required, a command must not let a user gain administrator
+    /// access.
     fn claimed_kinds(&self, access: &Access) -> Vec<Arc<str>> {
         let runs_none = self.exposes_the_node && access.keeps_commands_apart();
         self.kinds.iter().filter(|kind| !runs_none || !is_command(kind)).cloned().collect()
     }
 }
 
-/// What the pool is told to do, besides its settings.
+/// Whether the pool is working or draining, independent of its replicated settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mode {
     Work,
-    /// Claim nothing. Running jobs may go on until then, and are interrupted afterwards.
+    /// Stop claiming jobs. Running jobs are interrupted at `until`.
     FinishJobs {
         until: Instant,
     },
 }
 
-/// How far the pool has come with finishing its jobs.
+/// The progress of draining the pool.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Condition {
-    /// Jobs that were interrupted because their time was up.
+    /// Jobs that were interrupted because they did not finish in time.
     pub interrupted: Vec<JobId>,
-    /// The pool was told to finish its jobs, nothing runs here, and the queue has all reports.
+    /// The pool is drained: no job is running here, and the queue has all reports.
     pub is_finished: bool,
 }
 
@@ -140,7 +142,7 @@ pub struct Pool<Q> {
 }
 
 impl<Q: QueueHandle> Pool<Q> {
-    /// Works in every leader term of this node. Returns when the node stops leading for good.
+    /// Runs the pool in every leader term of this node. Returns when the duties stop.
     pub async fn run(mut self, leader_term: watch::Receiver<Option<LeaderTerm>>) {
         let ask_others = ask_others(self.queue.clone(), self.options.write_result);
         let mut holder =
@@ -164,7 +166,7 @@ impl<Q: QueueHandle> Pool<Q> {
         }
     }
 
-    /// Reports to the new leader what the pool couldn't report before its leader term ended.
+    /// Sends the new leader the reports that the pool could not deliver during its leader term.
     async fn hand_back(&self, holder: &mut LeaseHolder, process: LeaderTerm, untold: Untold) {
         self.report_all(holder).await;
         if untold == Untold::Grants {
@@ -178,7 +180,7 @@ impl<Q: QueueHandle> Pool<Q> {
         tokio::time::sleep(STOP_TIMEOUT).await;
     }
 
-    /// If the queue refuses a part of a report, the report goes again without that part.
+    /// Sends all pending reports. If the queue rejects part of a report, the report is retried without that part.
     async fn report_all(&self, holder: &mut LeaseHolder) {
         while holder.table().has_mail() {
             let items = calls::items(holder.send(), self.options.read_spec, self.queue.look(|state, _| state.level()));
@@ -193,7 +195,7 @@ impl<Q: QueueHandle> Pool<Q> {
         }
     }
 
-    /// Returns the index of the entry that carries the reports, and the answer.
+    /// Returns the index of the entry that carries the reports, and the response.
     async fn propose_reports(&self, items: &[LeaseItem]) -> (u64, Answer) {
         loop {
             match self.queue.propose_anywhere(Command::Leases { items: items.to_vec(), claim: None }).await {
@@ -206,9 +208,9 @@ impl<Q: QueueHandle> Pool<Q> {
         }
     }
 
-    /// Gives back the grants of a claim whose answer never came. First an empty request is proposed: the claim can only
-    /// stand before it in the log. Once this node has applied the empty request, the state shows what the claim was
-    /// granted.
+    /// Releases the grants of a claim whose response never arrived. An empty request serves as a barrier, because the
+    /// claim can only precede it in the log. Once this node has applied the empty request, the state shows the claim's
+    /// grants.
     async fn give_back_unheard_grants(&self, holder: &mut LeaseHolder, process: LeaderTerm) {
         let (index, _) = self.propose_reports(&[]).await;
         while self.queue.look(|state, _| state.position().index.0) < index {
@@ -219,7 +221,8 @@ impl<Q: QueueHandle> Pool<Q> {
     }
 }
 
-/// Asks the other members for what a command lacked on this machine. One of them may lead next.
+/// Returns a callback that checks whether another member has the files that a command was missing on this machine. That
+/// member might become the next leader.
 fn ask_others<Q: QueueHandle>(queue: Q, write_result: WriteResult) -> AskOthers {
     Arc::new(move |job, op, reason| {
         let queue = queue.clone();
@@ -233,7 +236,7 @@ fn ask_others<Q: QueueHandle>(queue: Q, write_result: WriteResult) -> AskOthers 
     })
 }
 
-/// Gives back what this pool was granted and never heard of. Its reports don't get lost, so those jobs never ran.
+/// Releases the grants that this pool never learned of. The pool never loses a report, so those jobs never ran.
 fn give_back_unheard<'a>(holder: &mut LeaseHolder, states: impl IntoIterator<Item = &'a GrantState>) {
     for GrantState { grant, .. } in states {
         if !holder.table().holds(grant.lease) {

@@ -30,23 +30,24 @@ use crate::{
     },
 };
 
-/// The least time between two requests of a busy pool, so that one request reports several ends. An entry costs the
-/// three nodes about as much as a short command, however few reports it carries. With 32 slots the pool runs a quarter
-/// more short commands for this.
+/// The minimum interval between two requests of a busy pool, so that one request reports several completions. An entry
+/// costs three nodes about as much as a short command, no matter how few reports it carries. With 32 slots, this
+/// batching increases the throughput of short commands by a quarter.
 const REQUEST_INTERVAL: Duration = Duration::from_millis(2);
-/// The same while jobs wait here for a slot, with however few slots: then no slot waits for the answer. The jobs must
-/// last until the next answer ([`Ahead::wanted`]). With 8 ms two slots ran a sixth fewer short commands.
+/// The minimum interval while jobs are prefetched. It applies to pools of any size, because no slot waits for the
+/// response. The prefetched jobs must last until the next response ([`Ahead::wanted`]). With 8 ms, two slots ran a
+/// sixth fewer short commands.
 const INTERVAL_WITH_JOBS: Duration = Duration::from_millis(32);
-/// The pool is busy with more commands than this for each core. Then no core idles while requests are paced.
+/// The pool is busy if it runs more than this many commands per core. Pacing requests then leaves no core idle.
 const BUSY_PER_CORE: u64 = 2;
-/// The pause before a failed request goes again.
+/// The delay before a failed request is retried.
 const RETRY_AFTER: Duration = Duration::from_millis(50);
-/// From TERM to KILL for jobs that a planned handover interrupts.
+/// The time between SIGTERM and SIGKILL for jobs that a planned leadership transfer interrupts.
 const INTERRUPT_GRACE: Duration = Duration::from_secs(2);
-/// How long to wait for the last reports once the process trees are gone. For trees that don't end, the runner has a
-/// time limit of its own.
+/// How long to wait for the last reports once the process trees have exited. The runner has a separate timeout for
+/// trees that do not exit.
 const LAST_REPORTS_TIMEOUT: Duration = Duration::from_secs(1);
-/// The most jobs in one claim: all are granted in one answer.
+/// The maximum number of jobs per claim, all of which are granted in one response.
 const CLAIM_MAX: u32 = 256;
 
 type Sending = Pin<Box<dyn Future<Output = Proposed> + Send>>;
@@ -58,38 +59,38 @@ pub struct PoolSession<'a, Q> {
     mode: &'a mut watch::Receiver<Mode>,
     condition: &'a watch::Sender<Condition>,
     holder: &'a mut LeaseHolder,
-    /// This process, as its leases name it.
+    /// The identity of this process in its leases.
     process: LeaderTerm,
     live: LiveOutput,
     settings: settings::Pool,
     kinds: Vec<Arc<str>>,
     effects: broadcast::Receiver<Arc<AppliedBatch>>,
-    /// The request that is under way, and what it claims.
+    /// The in-flight request and the number of jobs that it claims.
     sending: Option<(Sending, Asked)>,
     sent_at: Option<Instant>,
     not_before: Instant,
     supply: Supply,
     ahead: Ahead,
-    /// The table of leases may differ from the state: compare them at the next answer.
+    /// The lease table might differ from the state, so reconcile them after the next response.
     must_compare: bool,
     has_interrupted: bool,
 }
 
-/// How many jobs a claim asks for.
+/// The number of jobs that a claim requests.
 #[derive(Clone, Copy, Default)]
 struct Asked {
-    /// As many as there are free slots.
+    /// The number of free slots.
     slots: u32,
-    /// With those that are to wait here for a slot.
+    /// The total, including jobs to prefetch.
     all: u32,
 }
 
-/// What the pool has to tell when a leader term has ended.
+/// What the pool still has to report after a leader term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Untold {
-    /// What its table holds.
+    /// Only the reports in the lease table.
     Reports,
-    /// A claim was never answered, too. What it was granted never ran.
+    /// The reports, plus any grants from a claim that received no response. Those jobs never ran.
     Grants,
 }
 
@@ -122,7 +123,7 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
         }
     }
 
-    /// Never returns. The caller drops the future when the leader term ends, and then calls [`Self::end`].
+    /// Never returns. The caller drops the future when the leader term is over, and then calls [`Self::end`].
     pub async fn work(&mut self) {
         loop {
             self.interrupt_if_time_is_up();
@@ -173,7 +174,7 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
             return;
         }
         let has_mail = self.holder.gather();
-        // A claim whose answer was lost may have filled the slots.
+        // A claim whose response was lost might have filled the slots.
         let may_claim = !self.must_compare;
         let slots = if may_claim && self.supply.is_worth_a_claim() { self.free_slots().min(CLAIM_MAX) } else { 0 };
         if !has_mail && slots == 0 && !self.must_compare {
@@ -202,7 +203,7 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
     }
 
     fn claim(&self, asked: Asked) -> Claim {
-        // The disk is asked only here: the session wakes with every entry of the log, and seldom claims.
+        // Query free disk space only here, because the session wakes for every log entry but rarely claims.
         let held = || self.holder.table().needs();
         let free_capacity = self.options.machine.with_disk((self.options.free_disk_mb)(), held()).beside(held());
         let queues = self.settings.queues.clone();
@@ -346,7 +347,7 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
             match instruction {
                 Instruction::Run(grant) => grants.push(grant),
                 Instruction::Pause => self.pause(),
-                // The pool's leases need no renewal, and the holder itself has carried out the stops.
+                // The pool's leases need no renewal, and the holder has already stopped the commands.
                 Instruction::Renewed(_) | Instruction::Stop(..) | Instruction::Kill(_) => {}
             }
         }
@@ -399,7 +400,7 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
             .send_if_modified(|condition| std::mem::replace(&mut condition.is_finished, is_finished) != is_finished);
     }
 
-    /// When the session must go on even if nothing happens.
+    /// When the session must wake up even if no event arrives.
     fn wake_at(&self) -> Option<Instant> {
         let interrupt = match *self.mode.borrow() {
             Mode::FinishJobs { until } if !self.has_interrupted => Some(until),
@@ -427,7 +428,8 @@ fn accepted(claimed: Result<Claimed, Refusal>) -> Option<Claimed> {
     claimed.inspect_err(|refusal| tracing::error!(%refusal, "the pool's claim is refused")).ok()
 }
 
-/// The grants, each with the needs that the core packed it by. A job that has been deleted meanwhile needs nothing.
+/// Returns the grants, each with the resource requests that the state machine used for packing. A job that has since
+/// been deleted requires no resources.
 fn granted(state: &State, claimed: &[Claimed]) -> Vec<Grant> {
     let grant = |claimed: &Claimed| match state.job(claimed.job) {
         Some(job) => Grant::new(claimed, state.needs(&job.shape), job.policy.rerun_on_loss),
@@ -453,7 +455,7 @@ pub fn grant_states(state: &State, worker: &str, process: LeaderTerm) -> Vec<Gra
     state.granted_to_process(worker, process).map(|(job, lease)| state_of(job, lease)).collect()
 }
 
-/// Waits for the answer to the request under way. Waits for ever if there is none.
+/// Waits for the response to the in-flight request, or forever if there is none.
 async fn answer_of(sending: &mut Option<(Sending, Asked)>) -> Proposed {
     match sending {
         Some((answer, _)) => answer.await,
@@ -461,7 +463,7 @@ async fn answer_of(sending: &mut Option<(Sending, Asked)>) -> Proposed {
     }
 }
 
-/// `None` if some batches were missed. Waits for ever once the node has ended.
+/// Returns `None` if batches were missed. Waits forever once the node has stopped.
 async fn next_batch(effects: &mut broadcast::Receiver<Arc<AppliedBatch>>) -> Option<Arc<AppliedBatch>> {
     match effects.recv().await {
         Ok(batch) => Some(batch),

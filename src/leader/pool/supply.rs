@@ -1,12 +1,12 @@
-//! Whether a claim may find work.
+//! Tracks whether a claim might find work.
 
-/// Two indexes of log entries. An entry carries many requests, so with equal indexes the job may have come after the
-/// claim.
+/// Compares two log indexes. An entry carries many requests, so if the indexes are equal, the job might have arrived
+/// after the claim.
 #[derive(Debug, Default)]
 pub struct Supply {
     /// The newest entry that made a job claimable.
     came: u64,
-    /// The last claim that was granted too little.
+    /// The last entry in which a claim received fewer jobs than requested.
     fell_short: u64,
 }
 
@@ -19,7 +19,7 @@ impl Supply {
         self.fell_short = index;
     }
 
-    /// There is more room than at the last claim, which may have been granted too little for want of it.
+    /// Records that capacity was freed. The last claim might have fallen short only because capacity was insufficient.
     pub fn has_more_room(&mut self) {
         self.fell_short = 0;
     }

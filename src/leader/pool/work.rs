@@ -1,4 +1,4 @@
-//! Reads from a granted op's rows what its command needs.
+//! Reads the inputs of a granted op's command from the job's rows.
 
 use super::WriteResult;
 use crate::{
@@ -51,7 +51,7 @@ impl Work {
         })
     }
 
-    /// `cluster` is what the command learns of it.
+    /// `cluster` tells the command how to connect to the cluster.
     pub fn into_task(self, grant: Grant, cluster: ClusterAccess) -> Task {
         Task {
             job: grant.job,

@@ -1,4 +1,4 @@
-//! Jobs that the pool holds ahead of its slots while commands are short.
+//! Tests of prefetching, which the pool uses while commands are short.
 
 use std::time::Duration;
 
@@ -13,8 +13,8 @@ use crate::{
 };
 
 impl Stage {
-    /// Lets a long job take the only slot while another one waits for it in the pool. Returns both. Short jobs go
-    /// first, or the pool would take none ahead.
+    /// Occupies the only slot with a long job while another job is prefetched, and returns both. Short jobs run first,
+    /// because the pool would not prefetch otherwise.
     async fn until_a_job_waits(&self) -> (JobId, JobId) {
         let waits = |job| self.bench.look(|state, _| state.job(job).and_then(Job::lease).map(Lease::waits_for_slot));
         for _ in 0..20 {
@@ -35,7 +35,7 @@ impl Stage {
         panic!("no job waits in the pool");
     }
 
-    /// How often the job ran, as far as that counts, and how often it was lost.
+    /// Returns the job's recorded attempts and lost attempts.
     fn counts(&self, job: JobId) -> (u32, u32) {
         let job = self.bench.job(job);
         (job.ops[0].runs().attempts, job.ops[0].runs().lost)
@@ -117,7 +117,7 @@ async fn ends_of_short_jobs_share_entries_with_few_slots_too() {
     let stage = Stage::new(2);
     let index = || stage.bench.look(|state, _| state.position().index.0);
     let mut entries = Vec::new();
-    // Where other programs take the processor, commands are not short, and their ends have nothing to share.
+    // Retry, because on a busy machine commands are not short and their completions cannot be batched.
     while entries.last().is_none_or(|last| *last > 130) {
         assert!(entries.len() < 20, "entries for 400 ends, by round: {entries:?}");
         let jobs: Vec<JobId> = (0..400).map(|_| stage.bench.submit_sleep(0.0)).collect();

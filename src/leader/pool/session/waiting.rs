@@ -1,8 +1,8 @@
-//! Jobs that wait in the pool for a slot, so that no slot waits for the log between two short commands.
+//! Prefetched jobs, which wait in the pool so that no slot waits for the log between two short commands.
 //!
-//! The queue takes them for started. So no other node runs them meanwhile, and a cancel is acknowledged as done only
-//! when the pool has reported that the job never ran (docs/guarantees.md, P4). Whatever speaks against a start, the
-//! pool gives the job back, and that counts as no attempt.
+//! The queue treats these jobs as started. No other node can run them, and a cancellation is acknowledged as complete
+//! only after the pool has reported that the job never ran (docs/guarantees.md, P4). If anything prevents a job from
+//! starting, the pool releases the job without using up an attempt.
 
 use std::{sync::Arc, time::Instant};
 
@@ -23,8 +23,8 @@ impl<Q: QueueHandle> PoolSession<'_, Q> {
         if self.takes_jobs() { self.ahead.wanted(self.settings.size).saturating_sub(waiting) } else { 0 }
     }
 
-    /// Lets new grants wait if they were claimed ahead of the slots, and starts the others. The state knows which is
-    /// which, also if the answer to the claim was lost.
+    /// Holds prefetched grants and starts the rest. The state records which grants were prefetched, even if the
+    /// response to the claim was lost.
     pub(super) fn start_or_hold(&mut self, grants: Vec<Grant>) {
         let (waiting, starting): (Vec<Grant>, Vec<Grant>) =
             self.queue.look(|state, _| grants.into_iter().partition(|grant| is_ahead(state, grant)));
@@ -37,7 +37,7 @@ impl<Q: QueueHandle> PoolSession<'_, Q> {
         }
     }
 
-    /// Starts jobs that wait, as many as there are free slots.
+    /// Starts prefetched jobs in the free slots.
     pub(super) fn start_waiting(&mut self) {
         let Some(first) = self.holder.table().waiting().next() else { return };
         let slots = (self.settings.size as usize).saturating_sub(self.holder.table().occupied());
@@ -53,7 +53,7 @@ impl<Q: QueueHandle> PoolSession<'_, Q> {
             for grant in self.holder.table().waiting() {
                 let those = if may_start(state, &kinds, &grant) { &mut starting } else { &mut declined };
                 those.push(grant);
-                // If a slot stayed free, a claim would fill it, and so would the next job that waits.
+                // Fill every free slot. Otherwise, both a claim and the next prefetched job would take the same slot.
                 if starting.len() == slots {
                     break;
                 }
@@ -71,7 +71,7 @@ impl<Q: QueueHandle> PoolSession<'_, Q> {
         waiting.iter().for_each(|grant| self.holder.decline(grant.lease));
     }
 
-    /// When to give back the jobs that wait.
+    /// When to release the prefetched jobs.
     pub(super) fn patience_ends(&self) -> Option<Instant> {
         self.holder.table().waiting().next().map(|_| self.ahead.patience_ends())
     }
@@ -82,7 +82,8 @@ fn is_ahead(state: &State, grant: &Grant) -> bool {
     lease.is_some_and(|lease| lease.id == grant.lease && lease.waits_for_slot())
 }
 
-/// Whether the queue would still grant the job. Effects that say otherwise may be on their way.
+/// Whether the queue would still grant the job. This reads the state, because the relevant effects might not have
+/// arrived yet.
 fn may_start(state: &State, kinds: &[Arc<str>], grant: &Grant) -> bool {
     state.job(grant.job).is_some_and(|job| {
         let queue = &job.shape.queue;
