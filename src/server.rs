@@ -1,16 +1,17 @@
-//! The composition root: the parts of a node, the order in which they start, and the order in which they stop.
+//! The composition root, which starts and stops the components of a node in order.
 //!
 //! ```text
 //!   start   listeners ─► data directory ─► supervisor ─► runtime ─► Node ─► peers ─► leader duties ─► clients
-//!   stop    leader duties (running jobs end, another node leads) ─► clients ─► peers and Node ─► supervisor
-//!           (a follower without which the leader has no majority waits for the leader first)
+//!   stop    leader duties (drain jobs, transfer leadership) ─► clients ─► peers and Node ─► supervisor
+//!           (a follower that the leader needs for its majority waits for the leader first)
 //! ```
 //!
-//! The listeners come first: a port in use is the most common mistake, and is found before anything on disk changes.
-//! The supervisor comes before the runtime, because it must start before any thread ([`crate::worker`]).
+//! The listeners come first, so that the most common mistake, a port in use, is detected before anything on disk
+//! changes. The supervisor precedes the runtime because it must start before any thread ([`crate::worker`]).
 //!
-//! A node stops in the reverse order, once the leader's duties have ended, while the node can still write. RocksDB's
-//! threads must end before `main` returns, so every part is stopped by a call, not by its destructor.
+//! Shutdown runs in reverse order, except that the leader's duties stop first, while the node can still write.
+//! RocksDB's threads must exit before `main` returns, so every component is stopped explicitly instead of by its
+//! destructor.
 
 mod admin_socket;
 mod alone;
@@ -63,17 +64,17 @@ const WORKER_THREADS_VARIABLE: &str = "TOKIO_WORKER_THREADS";
 /// How long to wait for ports and files of a killed process. The kernel frees its memory first, which takes a second
 /// for a few gigabytes.
 const LAST_OWNER_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long to wait for blocking calls at the end. Whatever still blocks then ends with the process.
+/// How long to wait for blocking calls at shutdown. Calls that are still blocked terminate with the process.
 const RUNTIME_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Runs a node until it is told to stop (SIGTERM, SIGINT), is removed from its cluster, or cannot go on.
+/// Runs a node until it receives SIGTERM or SIGINT, is removed from its cluster, or fails.
 ///
-/// The first signal stops the node in order: it claims no more jobs, running jobs get some time to end, and another
-/// node leads. A second signal skips the waiting. Call this before any thread is started. `reread` gives the
-/// configuration anew when the node is told to reload it (SIGHUP).
+/// The first signal starts a graceful shutdown: the node stops claiming jobs, gives running jobs time to finish, and
+/// transfers leadership. A second signal skips the waiting. Call this before any thread is started. `reread` reloads
+/// the configuration on SIGHUP.
 ///
 /// # Errors
-/// The node could not start, or had to stop. The error says what to do.
+/// Returns an error if the node could not start or had to stop. The message suggests a fix.
 pub fn serve(config: Config, reread: Reread) -> Result<(), ServerError> {
     logging::start(&config.log);
     logging::without_effect(&config);
@@ -83,13 +84,13 @@ pub fn serve(config: Config, reread: Reread) -> Result<(), ServerError> {
     start(config, listeners, reread, None)
 }
 
-/// The rest of the start, from the data directory on. `beside` runs in the same process.
+/// Continues startup from the data directory. The `beside` program runs in the same process.
 fn start(config: Config, listeners: Listeners, reread: Reread, beside: Option<Beside>) -> Result<(), ServerError> {
     let _lock = WaitLimit::of(LAST_OWNER_TIMEOUT).until_free(|| DataLock::take(&config.data_dir))?;
     let supervisor = start_supervisor(&config)?;
-    // Only now, so that the supervisor keeps the old umask for the files of its commands.
+    // Set the umask after starting the supervisor, so that commands create their files with the original umask.
     umask(Mode::S_IRWXG | Mode::S_IRWXO);
-    // Only now, so that the supervisor keeps the old limit for its commands.
+    // Raise the limit after starting the supervisor, so that commands keep the original limit.
     let limit = descriptors::raise_limit();
     let clients = descriptors::Shares::of(limit).clients;
     if clients < descriptors::CLIENTS_FEW && beside.is_none() {

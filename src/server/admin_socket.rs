@@ -1,4 +1,4 @@
-//! Makes the administrator's socket in the data directory ([`http::ADMIN_SOCKET`]).
+//! Creates the admin socket in the data directory ([`http::ADMIN_SOCKET`]).
 
 use std::{fs::File, io, os::fd::AsRawFd, path::Path};
 
@@ -6,7 +6,8 @@ use tokio::net::UnixListener;
 
 use crate::http;
 
-/// `None` if it can't be made, on a file system without sockets for example. The node works without it.
+/// Returns `None` if the socket cannot be created, for example on a file system without socket support. The node works
+/// without the socket.
 pub fn open(data_dir: &Path) -> Option<UnixListener> {
     match bind(data_dir) {
         Ok(listener) => Some(listener),
@@ -17,13 +18,13 @@ pub fn open(data_dir: &Path) -> Option<UnixListener> {
     }
 }
 
-/// The data directory is private, and so is the socket: the process's umask lets nobody else in.
+/// The socket is private like the data directory, because the process's umask denies access to other users.
 fn bind(data_dir: &Path) -> io::Result<UnixListener> {
     let directory = File::open(data_dir)?;
     // The address of a socket has at most 107 bytes, but a data directory may have any length.
     let short = Path::new("/proc/self/fd").join(directory.as_raw_fd().to_string()).join(http::ADMIN_SOCKET);
     match std::fs::remove_file(&short) {
-        // This process holds the lock of the directory, so the socket is of a process that has ended.
+        // This process holds the directory lock, so the socket was left by a process that has exited.
         Ok(()) => {}
         Err(error) if error.kind() == io::ErrorKind::NotFound => {}
         Err(error) => return Err(error),

@@ -1,6 +1,6 @@
-//! A node that is a cluster of its own, and a program beside it in the same process that uses it.
+//! Runs an embedded single-node cluster and a companion program in the same process.
 //!
-//! The program reaches the node as any client does. At the end it stops first.
+//! The program connects to the node like any other client. At shutdown, the program stops first.
 
 use std::{net::TcpListener, path::PathBuf, time::Duration};
 
@@ -15,26 +15,26 @@ use crate::{
     worker::Supervisor,
 };
 
-/// What runs beside the node. It ends when the phase is no longer [`Phase::Serve`].
+/// The companion program. It exits when the phase is no longer [`Phase::Serve`].
 pub type Beside = Box<dyn FnOnce(Inside) -> BoxFuture<'static, ()> + Send>;
 
-/// What the program beside a node knows of it.
+/// The companion program's view of the node.
 pub struct Inside {
     /// The `host:port` at which the node serves clients.
     pub api: String,
-    /// Becomes true when the node serves them. Opening its data takes a moment, and the program can use that time.
+    /// Becomes true when the node serves clients. The program can do other work while the node opens its data.
     pub serves: watch::Receiver<bool>,
     pub phase: watch::Receiver<Phase>,
 }
 
-/// How often to look whether the node leads. That takes it some tens of milliseconds.
+/// How often to check whether the node has become the leader, which takes tens of milliseconds.
 const POLL: Duration = Duration::from_millis(1);
 
-/// Runs a node in `data_dir` for `beside` alone, until the process is told to stop. Call this before any thread is
-/// started.
+/// Runs a private node in `data_dir` for `beside` until the process receives a stop signal. Call this before any thread
+/// is started.
 ///
 /// # Errors
-/// The node could not start, or had to stop.
+/// Returns an error if the node could not start or had to stop.
 pub fn serve_alone(data_dir: PathBuf, log_level: &str, beside: Beside) -> Result<(), ServerError> {
     let any: Address = "127.0.0.1:0".parse().expect("an address");
     let listeners = Listeners::open(&Addresses { api: any.clone(), peer: any })?;
@@ -45,7 +45,7 @@ pub fn serve_alone(data_dir: PathBuf, log_level: &str, beside: Beside) -> Result
     start(config, listeners, Box::new(move || Ok(same.clone())), Some(beside))
 }
 
-/// Runs both until the end, and stops the node last.
+/// Runs the node and the companion program until shutdown, and stops the node last.
 pub(super) async fn run(
     config: &Config,
     listeners: Listeners,
@@ -80,7 +80,8 @@ pub(super) async fn run(
     outcome
 }
 
-/// Waits until the node serves clients. It has other addresses after each start, and its cluster must know them.
+/// Waits until the node can serve clients. The node's addresses change on every start, so this also updates them in the
+/// membership.
 async fn until_it_leads(node: &Node, own: &Addresses) {
     while !node.has_taken_over() {
         sleep(POLL).await;

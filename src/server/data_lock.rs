@@ -22,7 +22,7 @@ use super::error::ServerError;
 
 const FILE: &str = "LOCK";
 
-/// Held as long as the node runs. The kernel releases it however the process ends.
+/// Held while the node runs. The kernel releases the lock no matter how the process exits.
 pub struct DataLock {
     _directory: Flock<File>,
     _file: Flock<File>,
@@ -39,7 +39,7 @@ impl DataLock {
     }
 }
 
-/// Creates the directory for the node's own user alone. Those above it are made as usual.
+/// Creates the directory with access for the node's user only. Parent directories get the default permissions.
 fn create_private(data_dir: &Path) -> io::Result<()> {
     if let Some(parent) = data_dir.parent() {
         std::fs::create_dir_all(parent)?;

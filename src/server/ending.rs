@@ -1,12 +1,13 @@
-//! The signals that ask a program to end.
+//! The signals that request termination.
 
 use std::io;
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
-/// TERM and INT. From `listen` on they no longer end the process by themselves.
+/// Receives SIGTERM and SIGINT. After `listen`, these signals no longer terminate the process.
 ///
-/// `worker::stop_signal` does not use this: it also hears USR2, and goes on if it can hear none.
+/// `worker::stop_signal` does not use this type, because it also handles SIGUSR2 and continues if it cannot install any
+/// handler.
 pub struct Ending {
     terminate: Signal,
     interrupt: Signal,
@@ -17,7 +18,7 @@ impl Ending {
         Ok(Self { terminate: signal(SignalKind::terminate())?, interrupt: signal(SignalKind::interrupt())? })
     }
 
-    /// Waits for the next one. Nothing is lost if the wait is given up.
+    /// Waits for the next signal. This method is cancel safe.
     pub async fn next(&mut self) -> SignalKind {
         tokio::select! {
             _ = self.terminate.recv() => SignalKind::terminate(),

@@ -37,13 +37,13 @@ pub enum ServerError {
 }
 
 impl ServerError {
-    /// 2 if the same start would fail again, 1 if something failed that may work next time.
+    /// Returns 2 if a restart would fail in the same way, and 1 if the failure might be transient.
     pub fn exit_code(&self) -> u8 {
         match self {
-            // While a machine starts, its address may come later than the node, and the right time too.
+            // During boot, the node can start before the machine has its address or the correct time.
             Self::Bind { source, .. } if !is_wrong(source) => 1,
             Self::Tls(TlsError::NotYet { .. }) => 1,
-            // Its disk may be mounted later than the node starts. Until then the directory is missing or empty.
+            // The disk might be mounted after the node starts. Until then, the directory is missing or empty.
             Self::DataDirUnusable { path, .. } if !path.exists() => 1,
             Self::Stopped(StopReason::Wiped(_)) => 1,
             Self::Bind { .. } | Self::DataDirInUse { .. } | Self::DataDirUnusable { .. } | Self::Tls(_) => 2,
@@ -62,7 +62,7 @@ impl ServerError {
         }
     }
 
-    /// True if another process holds a port or the data directory. That process may be about to end.
+    /// Whether another process holds a port or the data directory. That process might be about to exit.
     pub fn is_in_use(&self) -> bool {
         match self {
             Self::Bind { source, .. } => source.kind() == io::ErrorKind::AddrInUse,

@@ -1,4 +1,4 @@
-//! Where the first token of a new cluster comes from: a file that `raftq token draw` has written.
+//! Reads the first token of a new cluster from a file that `raftq token draw` wrote.
 
 use std::path::Path;
 
@@ -12,16 +12,16 @@ use crate::{
 
 const VARIABLE: &str = "RAFTQ_BOOTSTRAP_TOKEN_FILE";
 const NAME: &str = "bootstrap";
-/// As long as other tokens, unless their makers say otherwise.
+/// The same as the default lifetime of other tokens.
 const LIFE_MS: u64 = 365 * 86_400_000;
 
-/// The file is read only when a cluster is formed, so it may be gone later.
+/// The file is read only when a cluster is bootstrapped, so it can be deleted afterward.
 pub fn first_token() -> Option<FirstToken> {
     let path = std::env::var_os(VARIABLE).filter(|path| !path.is_empty())?;
     Some(Box::new(move || read(Path::new(&path))))
 }
 
-/// Whether a new node could make it. Otherwise the cluster is formed, and nobody has a token.
+/// Checks that the token file is valid. Otherwise, a new node would bootstrap a cluster without any token.
 pub fn check() -> Result<(), String> {
     first_token().map_or(Ok(()), |read| read().map(drop))
 }

@@ -12,8 +12,8 @@ use crate::{
 };
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
-/// How long a state must last before it is reported, unless the node is ready. Within this time, an election ends, and
-/// a node with a wiped disk learns that it must stop.
+/// How long a state must last before it is reported, unless the node is ready. Within this time, an election completes,
+/// and a node with a wiped disk learns that it must stop.
 const SETTLE_TIME: Duration = Duration::from_secs(1);
 /// The address that commands try first if they are given none.
 const DEFAULT_SERVER: &str = "127.0.0.1:7401";
@@ -51,7 +51,7 @@ pub async fn run(node: Node, config: Config) {
         {
             let data = config.data_dir.display();
             let text = format!("{text}\nData: {data}. Press Ctrl-C to stop the node; it keeps its data.\n\n");
-            // If standard error is not writable, nobody is reading it.
+            // If standard error is not writable, the message has no reader anyway.
             let _dropped = stderr::put(text.as_bytes());
             reported = state.clone();
         }

@@ -1,7 +1,8 @@
-//! Binds the sockets of the two ports, before anything else starts.
+//! Binds the sockets of the two ports before anything else starts.
 //!
-//! A name may have several addresses, and clients take any of them. So the node listens at all. On many machines the own
-//! name means 127.0.1.1, and then nobody else reaches the node: it says so.
+//! A host name can resolve to several addresses, and clients can use any of them, so the node listens on all of them.
+//! On many machines the local host name resolves to 127.0.1.1. The node logs a warning in that case, because other
+//! machines cannot reach it.
 
 use std::{
     io,
@@ -16,8 +17,8 @@ use crate::{
     connect::Listener,
 };
 
-/// Connections that may wait to be accepted. With the standard library's 128, some are dropped when a thousand clients
-/// find a new leader.
+/// The length of the accept queue. With the standard library's 128, connections are dropped when a thousand clients
+/// switch to a new leader.
 const BACKLOG: i32 = 4096;
 
 /// The sockets of each port.
@@ -32,7 +33,7 @@ impl Listeners {
     }
 }
 
-/// Hands the sockets of a port to the runtime.
+/// Registers the sockets of a port with the runtime.
 pub fn serving(sockets: Vec<TcpListener>, places: usize) -> io::Result<Listener> {
     let sockets = sockets.into_iter().map(tokio::net::TcpListener::from_std).collect::<io::Result<_>>()?;
     Ok(Listener::new(sockets, places))
@@ -45,7 +46,7 @@ fn bind(door: &'static str, address: &Address) -> Result<Vec<TcpListener>, Serve
     for one in &found {
         match TcpListener::bind(one).and_then(|socket| prepare(&socket).map(|()| socket)) {
             Ok(socket) => sockets.push(socket),
-            // A machine without IPv6 may still name such an address.
+            // A name can resolve to an IPv6 address even on a machine without IPv6.
             Err(error) if error.kind() == io::ErrorKind::AddrNotAvailable => failed = Some(error),
             Err(error) => return Err(refused(error)),
         }
@@ -67,7 +68,8 @@ fn bind(door: &'static str, address: &Address) -> Result<Vec<TcpListener>, Serve
     Ok(sockets)
 }
 
-/// All addresses of a host. Programs on this machine take either one of localhost's, whatever /etc/hosts says.
+/// Returns all addresses of a host. Local programs can use either loopback address for localhost, regardless of
+/// /etc/hosts.
 fn addresses(address: &Address) -> io::Result<Vec<SocketAddr>> {
     if let Ok(number) = address.as_str().parse() {
         return Ok(vec![number]);
@@ -79,7 +81,7 @@ fn addresses(address: &Address) -> io::Result<Vec<SocketAddr>> {
     }
     found.sort_unstable();
     found.dedup();
-    // Each socket would get another port.
+    // With port 0, each socket would get a different port.
     found.truncate(if port == 0 { 1 } else { found.len() });
     Ok(found)
 }
@@ -111,7 +113,7 @@ mod tests {
         assert_eq!(error.exit_code(), 2);
     }
 
-    /// 192.0.2.1 is kept for documentation, so no machine has it.
+    /// 192.0.2.1 is reserved for documentation, so no machine has this address.
     #[test]
     fn address_that_this_machine_does_not_have_yet_is_worth_another_start() {
         let address = |text: &str| text.parse().expect("an address");

@@ -17,7 +17,7 @@ use crate::{
 pub fn start(log: &Log) {
     let filter = EnvFilter::new(quieted(&log.level));
     let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| LogLine);
-    // Whoever names the Raft library hears all of it.
+    // If the filter mentions the Raft library, do not suppress any of its messages.
     let ends = if log.level.contains(RAFT_LOG_TARGET) { || false } else { raft_ends };
     let started = match log.format {
         LogFormat::Text => {
@@ -30,12 +30,12 @@ pub fn start(log: &Log) {
     }
 }
 
-/// The same for another program of this process, whose level is valid.
+/// Starts text logging for another program in this process. `level` must be a valid filter.
 pub fn start_at(level: &str) {
     start(&Log { level: level.to_owned(), format: LogFormat::Text });
 }
 
-/// Warns of what looks like a setting and is none.
+/// Warns about files and variables that look like settings but have no effect.
 pub fn without_effect(config: &Config) {
     config.without_effect.iter().for_each(|told| tracing::warn!("{told}"));
 }
@@ -57,23 +57,23 @@ impl Write for LogLine {
     }
 }
 
-/// Lowers the Raft library to errors, unless the filter names it. The library logs at info what a node logs at debug,
-/// and warns at each heartbeat that a dead member misses. Who did what is logged at every level, unless the filter
-/// names that.
+/// Limits the Raft library to errors, unless the filter mentions it. The library logs at info what a node logs at
+/// debug, and warns about each heartbeat that a dead member misses. The audit log is enabled at every level, unless the
+/// filter mentions it.
 fn quieted(level: &str) -> String {
     let others =
         [(RAFT_LOG_TARGET, "error"), ("audit", "info")].into_iter().filter(|(target, _)| !level.contains(target));
     others.map(|(target, own)| format!("{target}={own},")).collect::<String>() + level
 }
 
-/// Leaves out what the Raft library says once it was told to end: an error for each request that it answers no more. If
-/// a disk fails at that time, the node itself says so.
+/// Suppresses the Raft library's messages during its shutdown, when it logs an error for each request that it no longer
+/// handles. The node reports a disk failure during that time separately.
 fn without_end_of_raft<S>(ends: fn() -> bool) -> impl Layer<S>
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
 {
     let is_raft = |of: &Metadata<'_>| of.target().starts_with(RAFT_LOG_TARGET);
-    // Nothing else is asked about each time.
+    // Evaluate the filter per event only for the Raft library's call sites.
     let interest = move |of: &Metadata<'_>| if is_raft(of) { Interest::sometimes() } else { Interest::always() };
     dynamic_filter_fn(move |of, _| !(is_raft(of) && ends())).with_callsite_filter(interest)
 }

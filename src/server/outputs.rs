@@ -140,7 +140,7 @@ async fn sweep(node: &Node) {
     }
 }
 
-/// Leaves those `jobs` that no longer exist to [`evict`], and deletes attempts that their job no longer records.
+/// Marks deleted `jobs` for removal by [`evict`], and deletes attempts that their job no longer records.
 async fn remove_obsolete(node: &Node, jobs: BTreeSet<JobId>) -> io::Result<()> {
     if jobs.is_empty() {
         return Ok(());
@@ -205,7 +205,7 @@ async fn close_idle_runs(node: &Node, idle: Duration) -> io::Result<()> {
     Ok(())
 }
 
-/// The open runs whose lease has ended, each with the time since its last piece.
+/// Returns the open runs whose lease is no longer active, each with the time since its last piece.
 fn finished_open_runs(node: &Node) -> Vec<(Run, Duration)> {
     let mut runs = store(node).open_runs();
     if !runs.is_empty() {

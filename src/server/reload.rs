@@ -1,6 +1,5 @@
-//! What a running node takes over from its configuration without a restart: certificates, the modes of its ports, and
-//! how far it lets the feature level rise. At SIGHUP the node reads its configuration again. It also looks by itself
-//! whether the files of its certificates have changed.
+//! Reloads the settings that can change without a restart: certificates, the TLS modes of the ports, and the maximum
+//! feature level. The node rereads its configuration on SIGHUP. It also polls its certificate files for changes.
 
 use std::time::Duration;
 
@@ -34,10 +33,11 @@ pub struct Changeable {
     pub level_max: LevelMax,
 }
 
-/// Reads the certificates, and keeps the settings current until the task is aborted. A node that only its own process
-/// knows has no such task, and ends at SIGHUP.
+/// Loads the certificates and keeps the settings current until the returned task is aborted. An embedded node has no
+/// reload task, so SIGHUP terminates it.
 ///
-/// Call this before the node opens its data: that may take minutes, and a SIGHUP must not end the node meanwhile.
+/// Call this before the node opens its data. Opening can take minutes, and SIGHUP must not terminate the node during
+/// that time.
 pub fn open(config: &Config, reread: Reread) -> Result<(Changeable, Option<Watching>), ServerError> {
     let level_max = LevelMax::default();
     if config.is_alone {
@@ -69,7 +69,7 @@ impl Watcher {
             let settings = tokio::select! {
                 () = sleep(LOOK_EVERY) => None,
                 Some(()) = hangup.recv() => {
-                    // A node with certificates goes on, as it always did.
+                    // For backward compatibility, a node with certificates keeps running when its terminal closes.
                     if self.certificates.is_none() && self.terminal.is_gone() {
                         tracing::info!("the terminal is closed in which this node was started");
                         nix::sys::signal::raise(nix::sys::signal::Signal::SIGTERM).expect("a process may signal itself");
@@ -79,7 +79,7 @@ impl Watcher {
                 }
             };
             let Some(mut certificates) = self.certificates.take() else { continue };
-            // The files may lie on a slow disk.
+            // The files might be on a slow disk.
             let looked = spawn_blocking(move || {
                 match settings {
                     Some(settings) => certificates.set(settings, now()),
@@ -91,7 +91,7 @@ impl Watcher {
         }
     }
 
-    /// Returns the settings for TLS, if the node can take them over.
+    /// Rereads the configuration and returns its TLS settings. Returns `None` if it is invalid or has no TLS settings.
     fn read_again(&self) -> Option<Settings> {
         let config = match (self.reread)() {
             Ok(config) => config,
@@ -114,7 +114,7 @@ impl Watcher {
     }
 }
 
-/// In seconds since 1970.
+/// The current Unix time in seconds.
 fn now() -> u64 {
     Clock::system().wall_ms() / 1_000
 }

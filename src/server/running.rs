@@ -39,9 +39,9 @@ use crate::{
 
 /// How long to wait for another node to become leader. That takes milliseconds, or fails.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long a node takes at most to stop after one of its parts has panicked.
+/// The maximum time that a node takes to stop after a component has panicked.
 const FAILED_TIMEOUT: Duration = Duration::from_secs(20);
-/// How long to wait for news of another leader once the leader term has ended.
+/// How long to wait for another leader after this node's leader term is over.
 const DEPOSED_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub struct Running {
@@ -119,12 +119,12 @@ impl Running {
             tracing::warn!(%address, "whoever reaches this address can run commands here: nothing protects this node");
         }
         tracing::info!(node = config.id, api = %config.advertise.api, peer = %config.advertise.peer, "node serves");
-        // Not only once a leader is known: the first of three nodes would never be ready.
+        // Do not wait for a leader, because the first of three nodes would never become ready.
         systemd::tell("READY=1");
         Ok(Self { node, duties, runner, _link_thread: link_thread, clients, clients_stop })
     }
 
-    /// Runs until the node is told to stop or must not go on. Then stops all parts, in order.
+    /// Runs until the node receives a stop signal or must stop. Then stops all components in order.
     pub async fn until_end(self, mut phase: watch::Receiver<Phase>) -> Result<(), ServerError> {
         let mut stopped = self.node.stopped();
         let permitting = stop_order::let_needed_members_stop(self.node.clone(), self.duties.handover(), phase.clone());
@@ -154,7 +154,7 @@ impl Running {
         tidying.abort();
         permitting.abort();
         match reason {
-            // The other parts may wait for the one that has failed.
+            // The other components might be waiting for the failed component.
             Some(StopReason::PartPanicked { .. }) => drop(timeout(FAILED_TIMEOUT, self.stop()).await),
             _ => self.stop().await,
         }
@@ -168,8 +168,8 @@ impl Running {
         }
     }
 
-    /// Waits for running jobs, on this node or on a leader that needs this node for its majority. Then lets another
-    /// node lead.
+    /// Waits for running jobs, on this node or on a leader that needs this node for its majority. Then transfers
+    /// leadership.
     async fn hand_over(&self, mut phase: watch::Receiver<Phase>) {
         let handover = self.duties.handover();
         let in_order = async {
@@ -196,7 +196,7 @@ impl Running {
                 Ok(to) => tracing::info!(to, "leadership handed over"),
                 Err(error) => tracing::warn!(%error, "leadership not handed over"),
             },
-            // The other nodes stop as well, or cannot be reached. So no node can take over.
+            // The other nodes are also stopping or are unreachable, so no node can take over.
             () = handover.deposed(DEPOSED_TIMEOUT) => tracing::info!("no longer leading"),
             _ = phase.wait_for(|phase| *phase >= Phase::Now) => {}
         }
@@ -307,15 +307,15 @@ fn setup(config: &Config, clock: Clock, runner: Runner, tls: &Ports) -> Setup {
     Setup { clock, runner, pool, seed, first_token: first_token() }
 }
 
-/// What a new cluster needs that other machines reach, unless the operator says that it may be open.
+/// The bootstrap requirements for a cluster that other machines can reach, unless the operator has set `insecure`.
 fn beginning(config: &Config, tls: &Ports) -> http::Beginning {
     let is_formed_here = config.reachable_from_outside().is_some() && !config.insecure;
     let founders = config.members.iter().map(|member| member.addresses.peer.to_string()).collect();
     http::Beginning { is_formed_here, founders, requires_tokens: is_formed_here && tls.require_tls() }
 }
 
-/// How commands reach this cluster at this moment. A client that is given a CA speaks TLS. Without one the addresses have
-/// to say it.
+/// Returns the current connection settings for commands. A client that is given a CA uses TLS. Without a CA, the
+/// addresses need an explicit scheme.
 fn access(servers: &[String], port: &Port) -> ClusterAccess {
     let terms = port.terms();
     let ca = terms.credentials.as_ref().and_then(|credentials| credentials.authorities_path.as_deref());
@@ -347,7 +347,7 @@ mod tests {
         let ca = place.path("node1/api-ca.pem");
         assert_eq!(access(), ClusterAccess { servers: "a:1,b:2".to_owned(), ca: Some(ca.clone()) });
 
-        // Without a CA of their own, nodes and commands trust those of the system.
+        // Without a private CA, nodes and commands trust the system's CAs.
         let mut terms = (*ports.api.terms()).clone();
         terms.credentials.as_mut().expect("it speaks TLS").authorities_path = None;
         let access = super::access(&servers, &Port::new(terms));

@@ -7,12 +7,12 @@ use std::{
     path::Path,
 };
 
-/// Others may pass through a directory with this right, and can't list it.
+/// The execute bits, which let other users traverse a directory without listing it.
 const PASS: u32 = 0o011;
 const OTHERS: u32 = 0o077;
 
-/// Does nothing if the scratch directory lies elsewhere. Call this when everything else in the data directory has been
-/// made: it is closed one by one.
+/// Does nothing if the scratch directory is elsewhere. Call this after everything else in the data directory has been
+/// created, because each entry's permissions are restricted individually.
 pub fn open(data_dir: &Path, scratch_dir: &Path) {
     if scratch_dir.parent() != Some(data_dir) {
         return;

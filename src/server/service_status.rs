@@ -1,4 +1,4 @@
-//! Tells `systemctl status` who leads, and the log if nobody does for long.
+//! Reports the current leader to `systemctl status`, and logs a warning if the cluster has no leader for a long time.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::{
 
 /// The node may find out more about a problem while nothing else changes.
 const LOOK_EVERY: Duration = Duration::from_secs(5);
-/// Every election ends sooner, and so does the start of a cluster whose machines boot together.
+/// Longer than any election, and longer than the startup of a cluster whose machines boot together.
 const LONG: Duration = Duration::from_secs(30);
 
 pub async fn keep(node: Node) {
@@ -26,7 +26,7 @@ pub async fn keep(node: Node) {
             Some(leader) => format!("follows node {} at {}", leader.id, leader.api),
             None => "follows a new leader".to_owned(),
         });
-        // A node without a cluster waits for somebody to add it.
+        // A node without a cluster is only waiting to be added.
         if now.role == Role::Pristine || is_led {
             (led_at, has_warned) = (Instant::now(), false);
         } else if led_at.elapsed() > LONG && !std::mem::replace(&mut has_warned, true) {

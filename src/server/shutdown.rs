@@ -1,4 +1,4 @@
-//! Turns signals into phases: serve, stop in order, stop now.
+//! Maps signals to phases: serving, graceful shutdown and immediate shutdown.
 
 use std::io;
 
@@ -6,12 +6,12 @@ use tokio::{signal::unix::SignalKind, sync::watch, task::JoinHandle};
 
 use super::ending::Ending;
 
-/// How far the shutdown has come. The phase never goes back.
+/// The progress of the shutdown. The phase never moves backward.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Phase {
     #[default]
     Serve,
-    /// Running jobs get some time to end.
+    /// Running jobs get time to finish.
     Orderly,
     /// The node waits for nothing.
     Now,

@@ -1,8 +1,8 @@
-//! Decides which node waits for which when several nodes are told to stop at once.
+//! Orders the shutdown of several nodes that stop concurrently.
 //!
-//! A leader gives its running jobs time to end, and needs a majority for that. So a follower that the leader needs for
-//! its majority runs on until the leader has stopped or has no running jobs. All other followers stop at once
-//! ([`Node::may_stop`]).
+//! A leader needs a majority while it gives its running jobs time to finish. A follower that is required for this
+//! majority therefore keeps running until the leader has stopped or has no running jobs. All other followers stop
+//! immediately ([`Node::may_stop`]).
 
 use std::time::Duration;
 
@@ -14,13 +14,13 @@ use tokio::{
 use super::Phase;
 use crate::{leader::Handover, raft::Node};
 
-/// How long running jobs may take to end when the node is told to stop (docs/operations.md, Restart).
+/// How long running jobs can take to finish during a graceful shutdown (docs/operations.md, Restart).
 pub(super) const JOBS_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a follower waits for permission. A leader needs less to let jobs end, interrupt the rest, and hand over.
+/// How long a follower waits for permission. A leader needs less time to drain its pool and transfer leadership.
 const PERMISSION_TIMEOUT: Duration = Duration::from_secs(18);
 const ASK_EVERY: Duration = Duration::from_millis(200);
 
-/// Returns once this node may stop. A leader may stop at once.
+/// Returns once this node is allowed to stop. A leader can stop immediately.
 pub async fn wait_for_permission(node: &Node) {
     let until = Instant::now() + PERMISSION_TIMEOUT;
     let mut is_logged = false;
@@ -32,8 +32,8 @@ pub async fn wait_for_permission(node: &Node) {
     }
 }
 
-/// Runs beside the leader's duties. If a member wants to stop that this leader needs for its majority, gives running
-/// jobs time to end, and then lets the member stop. The pool works again when no member has asked for a while.
+/// Runs alongside the leader's duties. If a member that is required for the majority wants to stop, this drains the
+/// pool and then permits the stop. The pool resumes when no member has requested permission for a while.
 pub async fn let_needed_members_stop(node: Node, handover: Handover, phase: watch::Receiver<Phase>) {
     loop {
         node.needed_member_asks_to_stop().await;

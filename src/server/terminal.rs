@@ -1,5 +1,5 @@
-//! The terminal in which a node was started. SIGHUP tells a service to read its configuration again. It also tells the
-//! programs of a terminal that the terminal is closed, and then they end.
+//! The terminal in which a node was started. SIGHUP has two meanings: it tells a service to reload its configuration,
+//! and it tells the programs in a terminal to exit because the terminal has closed.
 
 use std::fs::File;
 
@@ -8,7 +8,7 @@ use nix::sys::signal::Signal;
 use crate::worker::signals;
 
 pub struct Terminal {
-    /// Whether the node is to end with a terminal.
+    /// Whether the node should exit when its terminal closes.
     binds: bool,
 }
 
@@ -24,7 +24,7 @@ impl Terminal {
     }
 }
 
-/// The kernel takes the terminal from all its processes before it tells them.
+/// The kernel detaches the terminal from all of its processes before it sends them SIGHUP.
 fn is_there() -> bool {
     File::open("/dev/tty").is_ok()
 }

@@ -1,8 +1,8 @@
-//! Waits a short while for ports and files that a killed node still holds.
+//! Waits briefly for ports and files that a killed node still holds.
 //!
-//! The process of a killed node is no longer listed, but the kernel frees its memory before its ports and files. A
-//! restart right after the kill should work all the same. A port that a living program holds is reported as in use,
-//! only a little later.
+//! A killed process is no longer listed, but the kernel frees its memory before its ports and files. A restart
+//! immediately after the kill should still succeed. A port that a live process holds is reported as in use after a
+//! short delay.
 
 use std::time::{Duration, Instant};
 
