@@ -1,12 +1,12 @@
-//! The configuration of a node. [`typed`] has the values as the user wrote them, [`Config`] their meaning.
+//! The configuration of a node. [`typed`] holds the raw values, and [`Config`] holds the validated result.
 //!
-//! Each node has one TOML file (docs/configuration.md). Files in a directory beside it override it ([`drop_ins`]),
-//! `RAFTQ_*` variables override both, and flags override all: each of them says its part as [`Overrides`]. Unknown
-//! names are refused when the values are read; [`Config::load`] checks everything else. Every refusal is one sentence
-//! that says what to do ([`ConfigError`]). Until then nothing on disk has changed.
+//! Each node has one TOML file (docs/configuration.md). Drop-in files override that file ([`drop_ins`]), `RAFTQ_*`
+//! variables override both, and flags take the highest precedence. Each source is parsed into [`Overrides`]. Parsing
+//! rejects unknown keys, and [`Config::load`] validates everything else before anything on disk changes. Every error
+//! message is one sentence that suggests a fix ([`ConfigError`]).
 //!
-//! Relative paths are relative to the current directory, as on any command line, and not to the file. So one file can
-//! serve a checkout and an installation.
+//! Relative paths are resolved against the current directory, as on a command line, and not against the file's
+//! location. The same file therefore works in a checkout and in an installation.
 
 mod alone;
 mod commands;
@@ -49,28 +49,29 @@ pub struct Config {
     pub data_dir: PathBuf,
     /// The addresses on which the node listens: one for clients, one for other nodes.
     pub listen: Addresses,
-    /// The addresses that others are given. They differ from `listen` behind address translation, or if the node
-    /// listens on every interface.
+    /// The addresses advertised to clients and peers. They differ from `listen` behind NAT, or if the node listens on
+    /// every interface.
     pub advertise: Addresses,
-    /// Host names under which clients may reach this node, in addition to addresses and localhost. Requests for other
-    /// names are refused, because a web page may have caused them. The host names in the members' API addresses are
-    /// included.
+    /// The host names that clients can use for this node, in addition to IP addresses and localhost. Requests for other
+    /// names are rejected, because a web page might have triggered them. Includes the host names in the members' API
+    /// addresses.
     pub names: BTreeSet<String>,
-    /// The founding members by rising id, with this node among them. If empty, the node waits until it is added to a
+    /// The initial members in ascending ID order, including this node. If empty, the node waits to be added to a
     /// cluster.
     pub members: Vec<Member>,
-    /// `None` if both ports are plain.
+    /// `None` if both ports use plaintext.
     pub tls: Option<Settings>,
-    /// Whether this node may form a cluster that other machines reach and that nothing protects, or open its cluster in
-    /// that way.
+    /// Whether this node is allowed to bootstrap an unsecured cluster that other machines can reach, or to expose its
+    /// existing cluster in that way.
     pub insecure: bool,
     /// The newest feature level that this node lets its cluster use. It may change while the node runs.
     pub feature_level_max: Option<FeatureLevel>,
-    /// The entry of the log of which this node leaves out what it fails on, whatever the other members run.
+    /// The index of a log entry in which this node skips whatever causes a panic, regardless of the versions that the
+    /// other members run.
     pub leave_out_of: Option<u64>,
-    /// Form the cluster if this node has the lowest founding id and all founders are pristine.
+    /// Bootstrap the cluster if this node has the lowest ID of the initial members and all of them are pristine.
     pub init_if_new: bool,
-    /// The node is a cluster of its own, which only its own process knows.
+    /// Whether the node is an embedded single-node cluster that only this process uses.
     pub is_alone: bool,
     pub pool: PoolSeed,
     pub timing: Timers,
@@ -81,10 +82,10 @@ pub struct Config {
     pub scratch_dir: PathBuf,
     pub shell: Shell,
     pub commands: CommandSettings,
-    /// How much of the commands' output the node keeps.
+    /// The retention limits for command output.
     pub output: Limits,
     pub log: Log,
-    /// A sentence for each file or variable that looks like a setting and is none.
+    /// A warning for each file or variable that looks like a setting but has no effect.
     pub without_effect: Vec<String>,
     /// Whether the node prints its state and the next steps, for a person who started it by hand.
     pub greets: bool,
@@ -97,20 +98,20 @@ pub struct Addresses {
     pub peer: Address,
 }
 
-/// A founding member.
+/// An initial member of the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Member {
     pub id: u64,
     pub addresses: Addresses,
 }
 
-/// The first values of the replicated pool settings. They are read only if the cluster has none yet.
+/// The initial values of the replicated pool settings. They apply only if the cluster has no settings yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PoolSeed {
     pub active: bool,
     pub size: u32,
     pub queues: Vec<String>,
-    /// After a change of leader, the leases of the old leader's pool end this long after the new leader's first entry.
+    /// After a leader change, the leases of the old leader's pool expire this long after the new leader's first entry.
     pub timeout_ms: u64,
 }
 
@@ -141,8 +142,8 @@ pub enum LogFormat {
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Address(String);
 
-/// Sets of timers that fit together. `test` is for busy machines: there a node may get no processor time for longer
-/// than a short election timeout.
+/// Consistent sets of timeouts. `test` is for busy machines, where a node can be starved of CPU time for longer than a
+/// short election timeout.
 const PROFILES: [(&str, Timers, u64); 3] =
     [("lan", Timers::LAN, 2_000), ("wan", Timers::WAN, 5_000), ("test", Timers::TEST, 2_500)];
 
@@ -203,15 +204,15 @@ impl Config {
         })
     }
 
-    /// An address of this node or of a founder that other machines can reach. `None` if the whole cluster is on this
-    /// machine.
+    /// Returns an address of this node or an initial member that other machines can reach. Returns `None` if the entire
+    /// cluster is on this machine.
     pub fn reachable_from_outside(&self) -> Option<&Address> {
         let own = [&self.advertise.api, &self.advertise.peer, &self.listen.api, &self.listen.peer];
         let founders = self.members.iter().flat_map(|member| [&member.addresses.api, &member.addresses.peer]);
         own.into_iter().chain(founders).find(|address| !address.is_loopback())
     }
 
-    /// Whether this node forms the cluster if `--init-if-new` is given.
+    /// Whether this node bootstraps the cluster if `--init-if-new` is given.
     pub fn is_lowest_founder(&self) -> bool {
         self.members.first().is_some_and(|lowest| lowest.id == self.id)
     }
@@ -235,8 +236,8 @@ impl Address {
         (host, port.parse().expect("parsed with a port"))
     }
 
-    /// Whether only programs on this machine reach the host. A name counts only if it is one of localhost's: what
-    /// others mean may change.
+    /// Whether the host is reachable only from this machine. Among host names, only localhost and its subdomains
+    /// qualify, because other names can resolve differently later.
     pub fn is_loopback(&self) -> bool {
         let host = self.host().trim_start_matches('[').trim_end_matches(']');
         let is_name = |name: &str| name == "localhost" || name.ends_with(".localhost");
@@ -333,7 +334,8 @@ fn founding_member(typed: &typed::Member) -> Result<Member, ConfigError> {
     Ok(Member { id: typed.id, addresses })
 }
 
-/// This node's entry among the founders. `None` only if there are no founders: then the node waits until it is added.
+/// Returns this node's entry among the initial members. Returns `None` only if the list is empty, in which case the
+/// node waits to be added.
 fn own_member(id: u64, members: &[Member]) -> Result<Option<&Member>, ConfigError> {
     let own = members.iter().find(|member| member.id == id);
     if own.is_none() && !members.is_empty() {
@@ -359,8 +361,8 @@ fn check_distinct(listen: &Addresses) -> Result<(), ConfigError> {
     Ok(())
 }
 
-/// The address that others are given: the configured one, else the one that the node listens on. If this node is a
-/// founder, its entry must have the same address.
+/// Returns the advertised address, which defaults to the listen address. If this node is an initial member, its entry
+/// must have the same address.
 fn advertised(
     door: &'static str,
     typed: Option<String>,
@@ -385,7 +387,8 @@ fn names(typed: Vec<String>, members: &[Member], advertise: &Addresses) -> BTree
     typed.into_iter().chain(known.map(|address| address.host().to_owned())).collect()
 }
 
-/// The timers and the pool timeout of the profile. Timers that are set individually override the profile's.
+/// Returns the Raft timeouts and the pool timeout of the profile. Individually configured timeouts override the
+/// profile.
 fn timing(typed: &typed::Raft) -> Result<(Timers, u64), ConfigError> {
     let name = typed.profile.clone().unwrap_or_else(|| "lan".to_owned());
     let Some((_, base, pool_timeout_ms)) = PROFILES.iter().find(|(known, ..)| *known == name) else {
@@ -450,8 +453,8 @@ fn shell(typed: Option<String>) -> Result<Shell, ConfigError> {
     }
 }
 
-/// Whether this part of the filter is not a level. A word such as `loud` would be taken for a module's name: that
-/// module would log everything and all others nothing.
+/// Whether this filter directive is a bare word that is not a level. A word such as `loud` would be parsed as a module
+/// name, which would disable logging for all other modules.
 fn is_no_level(part: &str) -> bool {
     !part.contains('=') && part.trim().parse::<LevelFilter>().is_err()
 }

@@ -1,15 +1,15 @@
-//! The configuration of a node that is a cluster of its own, inside a program that needs one.
+//! The configuration of a single-node cluster that is embedded in another program.
 
 use std::{net::SocketAddr, path::PathBuf};
 
 use super::{Address, Addresses, CommandSettings, Config, Log, LogFormat, Member, PoolSeed, Shell};
 use crate::{output::Limits, raft::Timers};
 
-/// Nobody else votes, so an election needs no time for others' answers.
+/// Short timeouts suffice, because an election does not wait for other voters.
 const TIMERS: Timers = Timers { heartbeat_ms: 50, election_min_ms: 100, election_max_ms: 150 };
 
 impl Config {
-    /// A node that runs no commands and is reached on this machine only.
+    /// Configures a node that does not run commands and is reachable only from this machine.
     pub fn alone(data_dir: PathBuf, api: SocketAddr, peer: SocketAddr, log_level: &str) -> Self {
         let addresses = Addresses { api: Address(api.to_string()), peer: Address(peer.to_string()) };
         Self {

@@ -1,10 +1,10 @@
-//! The `[commands]` section: as the user wrote it, and what it means.
+//! The `[commands]` section, in raw and validated form.
 
 use super::{ConfigError, settings::settings};
 use crate::queue::job::{KIND_EXEC, KIND_SLEEP};
 
 settings! {
-    /// Which commands a node runs, and as whom, as the user wrote it.
+    /// The raw settings for which commands a node runs, and as which user.
     pub struct Commands {
         user: String = "RAFTQ_COMMANDS_USER",
         users: Vec<String> = "RAFTQ_COMMANDS_USERS",
@@ -13,16 +13,16 @@ settings! {
     }
 }
 
-/// Which commands a node runs, and as whom.
+/// Which commands a node runs, and as which user.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommandSettings {
-    /// `None`: as the node's own user.
+    /// The default user for commands. `None` selects the node's user.
     pub user: Option<String>,
-    /// The users that a job may name, besides `user`.
+    /// The users that a job can specify in addition to `user`.
     pub users: Vec<String>,
-    /// Of `exec` and `sleep`.
+    /// The enabled op kinds, a subset of `exec` and `sleep`.
     pub kinds: Vec<String>,
-    /// The operator accepts that commands can read what the node can.
+    /// The operator accepts that commands can read the node's files.
     pub same_user: bool,
 }
 
@@ -43,7 +43,7 @@ impl Commands {
 }
 
 impl CommandSettings {
-    /// Whether whoever may submit jobs can read what the node can, and nobody has accepted that.
+    /// Whether any user who can submit jobs can read the node's files, without the operator having accepted that risk.
     pub fn expose_the_node(&self) -> bool {
         self.user.is_none() && !self.same_user && self.kinds.iter().any(|kind| kind == KIND_EXEC)
     }

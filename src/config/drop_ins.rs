@@ -1,8 +1,8 @@
-//! Files that lie over a node's configuration: `node.toml.d/*.toml` beside `node.toml`, in the order of their names. They may
-//! also end with `.conf`, as systemd's do.
+//! Drop-in files that override a node's configuration: `node.toml.d/*.toml` next to `node.toml`, applied in name order.
+//! As in systemd, the extension can also be `.conf`.
 //!
-//! A setting that only some versions know can stand there. Versions without drop-ins don't look at them, while an
-//! unknown key in `node.toml` keeps a node from starting.
+//! Drop-ins can hold settings that only some versions support. Versions without drop-in support ignore these files,
+//! whereas an unknown key in `node.toml` prevents a node from starting.
 
 use std::{
     io,
@@ -11,13 +11,13 @@ use std::{
 
 use super::{ConfigError, Overrides};
 
-/// The ends of their names.
+/// The file extensions of drop-ins.
 const READ: [&str; 2] = ["toml", "conf"];
-/// What editors and package managers leave behind, and how people put a file aside.
+/// Suffixes of backup and disabled files, which are ignored without a warning.
 const ASIDE: [&str; 9] = ["~", ".bak", ".old", ".orig", ".save", ".swp", ".disabled", ".off", ".md"];
 
-/// What the drop-ins beside the file at `path` say, and a sentence for each file that is none. Later ones override earlier
-/// ones.
+/// Returns the merged drop-ins for the file at `path`, and warnings about ignored files. Later drop-ins take
+/// precedence.
 pub(super) fn read(path: &Path) -> Result<(Overrides, Vec<String>), ConfigError> {
     let mut directory = path.as_os_str().to_owned();
     directory.push(".d");

@@ -1,7 +1,7 @@
 //! Expands `~` and `$HOME` at the beginning of a path.
 //!
-//! A shell does this before a program sees the path, but not in a file, in `--data-dir=~/raftq`, or in the environment
-//! of a service. Taken literally, the path would name a directory `~` in the current directory.
+//! A shell normally does this, but not in a file, in `--data-dir=~/raftq`, or in the environment of a service. Taken
+//! literally, the path would refer to a directory called `~` in the current directory.
 
 use std::path::{Path, PathBuf};
 
@@ -9,8 +9,8 @@ use super::ConfigError;
 
 const NAMES: [&str; 3] = ["~", "$HOME", "${HOME}"];
 
-/// Replaces `~` by the home directory of the user who runs the program. `./~` is a directory with that name. So is `~`
-/// if it exists: a node that once created it has its data there.
+/// Replaces `~` with the current user's home directory. `./~` refers to a directory with that literal name. A path that
+/// exists is also left unchanged, because a node might have created it earlier and stored its data there.
 pub fn expand(path: &Path) -> Result<PathBuf, ConfigError> {
     if path.exists() { Ok(path.to_owned()) } else { within(path, std::env::home_dir()) }
 }

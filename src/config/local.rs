@@ -1,21 +1,22 @@
-//! The configuration of `raftq node` without a file: a node for this machine, with a queue of its own.
+//! The configuration of `raftq node` without a file: a local node with a standalone queue.
 //!
-//! Node 1 forms a cluster at once and runs jobs. Any other waits until `raftq cluster add` names it, so that one queue can
-//! grow to three nodes without a file either.
+//! Node 1 bootstraps a cluster immediately and runs jobs. Any other node waits to be added with `raftq cluster add`, so
+//! the cluster can also grow to three nodes without a file.
 
 use std::path::PathBuf;
 
 use super::{Config, ConfigError, Logging, Overrides, Pool, typed::Member};
 
 const HOST: &str = "127.0.0.1";
-/// Node 1 has 7401 and 7501, as in the files of a cluster. The command line looks for nodes 1 to 3 there.
+/// Node 1 uses ports 7401 and 7501, as in the cluster configuration files. The CLI looks for nodes 1 to 3 on these
+/// ports.
 const API_PORTS: u64 = 7400;
 const PEER_PORTS: u64 = 7500;
-/// Ports of nodes with higher ids would get in each other's way.
+/// With higher IDs, the API and peer port ranges would overlap.
 const IDS_MAX: u64 = 99;
 
 impl Config {
-    /// What was typed, and what suits this machine for everything else.
+    /// Combines the given overrides with defaults that suit this machine.
     pub fn local(typed: Overrides) -> Result<Self, ConfigError> {
         let id = typed.id.unwrap_or(1);
         let address = |typed: &Option<String>, ports: u64, key: &'static str| match typed {
@@ -38,7 +39,7 @@ impl Config {
             api: Some(api),
             peer: Some(peer),
             pool: Pool { size: is_first.then_some(slots), ..Pool::default() },
-            // The first lines are for whoever has just started it.
+            // Keep the log quiet, so that the user sees the startup message.
             log: Logging { level: Some("warn".to_owned()), format: None },
             init_if_new: Some(is_first),
             member: is_first.then_some(vec![member]),
@@ -48,7 +49,7 @@ impl Config {
     }
 }
 
-/// Where programs of a user keep their data (XDG base directories).
+/// Returns the default data directory, following the XDG base directory specification.
 fn data_dir(id: u64) -> Result<PathBuf, ConfigError> {
     let named = std::env::var_os("XDG_DATA_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
     let home = || std::env::home_dir().filter(|home| home.is_absolute()).map(|home| home.join(".local/share"));

@@ -1,4 +1,4 @@
-//! The reasons why a configuration is refused. Each is a sentence that says what is wrong and what to do.
+//! Configuration errors. Each message describes the problem and suggests a fix.
 
 use std::path::PathBuf;
 

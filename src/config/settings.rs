@@ -5,7 +5,7 @@ use std::{path::PathBuf, str::FromStr};
 
 use super::ConfigError;
 
-/// A section of the file. A setting that one source leaves out is `None`, and the next source counts.
+/// Declares a section of the file. A setting that one source omits is `None`, so the next source applies.
 macro_rules! settings {
     (
         $(#[$about:meta])*
@@ -23,7 +23,7 @@ macro_rules! settings {
         }
 
         impl $name {
-            /// The values of `self`, and those of `below` where `self` has none.
+            /// Merges two sources. Values in `self` take precedence over values in `below`.
             pub fn or(self, below: Self) -> Self {
                 Self {
                     $($setting: self.$setting.or(below.$setting),)*
@@ -44,9 +44,9 @@ macro_rules! settings {
 }
 pub(super) use settings;
 
-/// What a setting can be.
+/// A setting type that can be parsed from an environment variable.
 pub trait Kind: Sized {
-    /// `name` is that of the variable.
+    /// Parses `text`. `name` identifies the variable in error messages.
     fn parse(name: &'static str, text: &str) -> Result<Self, ConfigError>;
 }
 
@@ -93,7 +93,7 @@ impl Kind for PathBuf {
     }
 }
 
-/// Separated by commas.
+/// A comma-separated list.
 impl Kind for Vec<String> {
     fn parse(_: &'static str, text: &str) -> Result<Self, ConfigError> {
         Ok(text.split(',').map(|part| part.trim().to_owned()).collect())

@@ -26,7 +26,7 @@ fn load(text: &str) -> Result<Config, ConfigError> {
     parse(text, Overrides::default())
 }
 
-/// Checks that `FILE` is refused with this sentence if `chunk` is replaced.
+/// Checks that `FILE` is rejected with this message if `chunk` is replaced.
 #[track_caller]
 fn check_refused(chunk: &str, by: &str, sentence: &str) {
     assert!(FILE.contains(chunk), "the piece is in the file");

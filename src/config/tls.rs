@@ -1,4 +1,4 @@
-//! The `[tls]` section: as the user wrote it, and what it means.
+//! The `[tls]` section and its validation.
 
 use std::path::PathBuf;
 
@@ -8,7 +8,7 @@ use super::{ConfigError, home, settings::settings};
 use crate::tls::{Mode, PeerNames, PortFiles, PortSettings, Settings};
 
 settings! {
-    /// What the ports speak, and with which files, as the user wrote it.
+    /// The raw settings for the TLS mode and files of each port.
     pub struct Tls {
         dir: PathBuf = "RAFTQ_TLS_DIR",
         api_mode: String = "RAFTQ_TLS_API_MODE",
@@ -18,19 +18,19 @@ settings! {
     }
 }
 
-/// The files of one port, where they are not those of `dir`.
+/// The files of one port, which override the defaults in `dir`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Files {
     pub certificate: Option<PathBuf>,
     pub key: Option<PathBuf>,
     pub ca: Option<PathBuf>,
-    /// How the certificates of nodes are named, for `peer` only.
+    /// The name pattern of node certificates. Valid for `peer` only.
     pub name: Option<String>,
 }
 
 impl Tls {
-    /// `None` if nothing is said about TLS. `host` is where clients ask this node.
+    /// Returns `None` if TLS is not configured. `host` is the host that clients use to connect to this node.
     pub(super) fn settings(self, host: &str) -> Result<Option<Settings>, ConfigError> {
         if self == Self::default() {
             return Ok(None);
@@ -48,14 +48,14 @@ impl Tls {
             let mode =
                 mode.map_or(Ok(Mode::Require), |text| text.parse().map_err(|()| ConfigError::TlsMode { text }))?;
             let files = match mode {
-                // Nobody reads them.
+                // A port without TLS does not read any files.
                 Mode::Off => PortFiles::default(),
                 Mode::Optional | Mode::Require => port_files(name, dir.as_deref(), files)?,
             };
             Ok(PortSettings { files, mode })
         };
         let (api, peer) = (port("api", self.api, self.api_mode)?, port("peer", self.peer, self.peer_mode)?);
-        // Whoever has a certificate of a public CA would be a node.
+        // Without an explicit CA, anyone with a certificate from a public CA could act as a node.
         if peer.files.ca.is_none() && peer.mode != Mode::Off {
             return Err(ConfigError::TlsFile { port: "peer", file: "ca" });
         }

@@ -1,5 +1,5 @@
-//! The values as the user wrote them, from the file, the variables and the flags. Unknown names are refused here; what
-//! the values mean is checked later.
+//! The raw values from the file, the environment variables and the flags. Parsing rejects unknown keys. The values are
+//! validated later.
 
 use std::{
     cell::RefCell,
@@ -13,7 +13,7 @@ use super::{ConfigError, commands::Commands, settings::settings, tls::Tls};
 use crate::{output::Limits, text};
 
 settings! {
-    /// What one source says: the file, one that lies over it, the variables or the flags.
+    /// The settings from one source: the file, a drop-in, the environment variables or the flags.
     pub struct Overrides {
         id: u64 = "RAFTQ_NODE_ID",
         data_dir: PathBuf = "RAFTQ_DATA_DIR",
@@ -28,10 +28,10 @@ settings! {
         insecure: bool = "RAFTQ_INSECURE",
         feature_level_max: u32 = "RAFTQ_FEATURE_LEVEL_MAX",
         leave_out_of: u64 = "RAFTQ_LEAVE_OUT_OF",
-        /// An act of whoever starts the node, so no file has it.
+        /// Bootstrapping is an explicit action at startup, so a file cannot set this.
         #[serde(skip)]
         init_if_new: bool = "RAFTQ_INIT_IF_NEW",
-        /// The founding members. Only the file has them.
+        /// The initial members. Only the main file can set them.
         member: Vec<Member>,
     }
     sections {
@@ -53,7 +53,7 @@ pub struct Member {
 }
 
 settings! {
-    /// The first settings of the pool.
+    /// The initial settings of the pool.
     pub struct Pool {
         active: bool = "RAFTQ_POOL_ACTIVE",
         size: u32 = "RAFTQ_POOL_SIZE",
@@ -63,7 +63,7 @@ settings! {
 }
 
 settings! {
-    /// How much of the commands' output is kept.
+    /// The retention limits for command output.
     pub struct Output {
         stream_mb: u64 = "RAFTQ_OUTPUT_STREAM_MB",
         node_mb: u64 = "RAFTQ_OUTPUT_NODE_MB",
@@ -112,11 +112,11 @@ impl Overrides {
 
     /// Reads the variables of this process. The caller gives flags precedence with [`Overrides::or`].
     pub fn from_environment() -> Result<Self, ConfigError> {
-        // An empty variable counts as one that is not set, which compose files rely on.
+        // An empty variable is treated as unset, which Compose files rely on.
         Self::from_variables(&|name| std::env::var(name).ok().filter(|value| !value.is_empty()))
     }
 
-    /// The names of the variables that [`Self::from_environment`] reads, without `RAFTQ_`, in small letters.
+    /// The names of the variables that [`Self::from_environment`] reads, in lowercase and without `RAFTQ_`.
     pub fn variables() -> Vec<String> {
         let names = RefCell::new(Vec::new());
         let asked = Self::from_variables(&|name| {
