@@ -1,26 +1,26 @@
-//! What a certificate says about itself.
+//! Parses X.509 certificates.
 
 use std::net::IpAddr;
 
 use x509_parser::{certificate::X509Certificate, extensions::GeneralName, prelude::FromDer};
 
-/// The facts that people and nodes need.
+/// The certificate fields that nodes and operators need.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Certificate {
     /// The common name.
     pub subject: String,
     /// The common name of its CA.
     pub issuer: String,
-    /// The host names and addresses that it is for.
+    /// The subject alternative names: host names and IP addresses.
     pub names: Vec<String>,
-    /// In seconds since 1970, as is `ends`.
+    /// The start of the validity period. Both bounds are Unix times in seconds.
     pub begins: u64,
     pub ends: u64,
     pub is_authority: bool,
 }
 
 impl Certificate {
-    /// `None` if these bytes are no certificate.
+    /// Returns `None` if the bytes are not a valid certificate.
     pub fn read(der: &[u8]) -> Option<Self> {
         let (_, certificate) = X509Certificate::from_der(der).ok()?;
         let names = certificate.subject_alternative_name().ok().flatten();

@@ -1,8 +1,8 @@
-//! The files of `raftq certs`: which there are, and how they are written and read.
+//! Reads and writes the files of `raftq certs`.
 //!
 //! ```text
 //!   ca/      peer-ca.pem peer-ca.key    api-ca.pem api-ca.key         stays with the operator
-//!   node1/   peer.pem peer.key peer-ca.pem    api.pem api.key api-ca.pem    goes to node 1 as a whole
+//!   node1/   peer.pem peer.key peer-ca.pem    api.pem api.key api-ca.pem    is copied to node 1
 //! ```
 
 use std::{
@@ -21,16 +21,16 @@ use super::{
 };
 use crate::small_file;
 
-/// A certificate that ends sooner than this is renewed.
+/// A certificate that expires within this time is renewed.
 pub const RENEW_WITHIN_S: u64 = 90 * 86_400;
 
-/// The two ports of a node, as the files name them.
+/// The file name prefixes for the two ports of a node.
 const PORTS: [&str; 2] = ["peer", "api"];
 const SECRET: u32 = 0o600;
 const PUBLIC: u32 = 0o644;
 
-/// Writes new CAs. Refuses to write over others, and to write into a node's data: the keys of the CAs belong to no
-/// node.
+/// Writes new CAs. Fails instead of overwriting existing CAs or writing into a node's data directory, because no node
+/// should hold the CA keys.
 pub fn write_authorities(directory: &Path, authorities: &Authorities) -> Result<(), TlsError> {
     if let Some(data) = data_directory_around(directory) {
         let advice = "a node's data; keep the keys of the CAs apart from it, best on another machine";
@@ -80,7 +80,7 @@ pub fn write_node(directory: &Path, node: &NodePairs, authorities: &Authorities)
 pub enum Renewed<'a> {
     EndingSoon,
     All,
-    /// The one for clients, which then ask the node at these hosts, and those that end soon.
+    /// The API certificate, which is reissued for these hosts, and any certificate that expires soon.
     WithHosts(&'a [String]),
 }
 
@@ -98,7 +98,7 @@ pub fn renew_node(directory: &Path, by: &Authorities, which: Renewed<'_>, now: u
         if hosts.is_none() && !matches!(which, Renewed::All) && old.ends > now + RENEW_WITHIN_S {
             continue;
         }
-        // Before the advice to append a CA that would not do.
+        // Check the name first, so that the error below does not suggest appending an unsuitable CA.
         let id = if port == "peer" { Some(renewable(&files.certificate, &old, by)?) } else { None };
         let bundle = files.ca.clone().expect("a directory has all files");
         if !read(&bundle)?.contains(ca.certificate.trim()) {
@@ -116,8 +116,8 @@ pub fn renew_node(directory: &Path, by: &Authorities, which: Renewed<'_>, now: u
     Ok(written)
 }
 
-/// The node of a peer certificate that `by` may renew. Nodes know each other by the cluster's name, too, so they would
-/// refuse the certificate of a CA with another name.
+/// Returns the node ID in a peer certificate if `by` can renew it. Peer names include the cluster name, so nodes would
+/// reject a certificate from a CA with a different name.
 fn renewable(path: &Path, old: &Certificate, by: &Authorities) -> Result<u64, TlsError> {
     let named = old.names.iter().find_map(|name| PeerNames::guess(name));
     let (id, names) = named.ok_or_else(|| TlsError::Nameless { path: path.to_owned(), names: old.names.join(", ") })?;
@@ -137,7 +137,7 @@ pub fn read_certificate(path: &Path) -> Result<Certificate, TlsError> {
     Certificate::read(&certificates[0]).ok_or_else(|| TlsError::malformed(path, "no certificate that raftq can read"))
 }
 
-/// The key first: a node that reads between the two sees that they differ, and looks again a little later.
+/// Writes the key first. A node that reads between the two writes detects the mismatch and retries later.
 fn write_pair(files: &PortFiles, pair: &Pair) -> Result<(), TlsError> {
     write(&files.key, &pair.key, SECRET)?;
     write(&files.certificate, &pair.certificate, PUBLIC)
@@ -147,7 +147,7 @@ fn authority_file(directory: &Path, port: &str) -> (PathBuf, PathBuf) {
     (directory.join(format!("{port}-ca.pem")), directory.join(format!("{port}-ca.key")))
 }
 
-/// The data directory of a node that this path lies in.
+/// Returns the node data directory that contains this path, if any.
 fn data_directory_around(path: &Path) -> Option<PathBuf> {
     let path = std::path::absolute(path).ok()?;
     let is_data = |path: &&Path| path.join("state").join("CURRENT").exists() && path.join("log").is_dir();
@@ -163,11 +163,11 @@ fn read(path: &Path) -> Result<String, TlsError> {
     small_file::read_to_string(path).map_err(|error| TlsError::unreadable(path, error))
 }
 
-/// Puts the whole file in place at once.
+/// Replaces the file atomically.
 fn write(path: &Path, text: &str, mode: u32) -> Result<(), TlsError> {
     let new = path.with_extension("new");
     let written = || -> io::Result<()> {
-        // One that was left by an interrupted command may have other rights.
+        // A temporary file left by an interrupted command might have different permissions.
         match fs::remove_file(&new) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             Ok(()) | Err(_) => {}

@@ -1,4 +1,4 @@
-//! What may be wrong with certificates: one sentence each, which says what to do.
+//! Certificate errors. Each message is one sentence that tells the operator what to do.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,4 @@
-//! Reads the files of one port, and checks that they fit together before anything uses them.
+//! Loads the files of one port and checks that they are consistent before they are used.
 
 use std::{
     path::{Path, PathBuf},
@@ -16,17 +16,17 @@ use rustls::{
 use super::{certificate::Certificate, error::TlsError, provider::provider};
 use crate::small_file;
 
-/// Where systems keep the CAs that everybody trusts: Debian and Alpine, Fedora, SUSE.
+/// The locations of the system CA bundle on Debian and Alpine, Fedora, and SUSE.
 const SYSTEM_BUNDLES: [&str; 3] =
     ["/etc/ssl/certs/ca-certificates.crt", "/etc/pki/tls/certs/ca-bundle.crt", "/etc/ssl/ca-bundle.pem"];
 
-/// The files of one port. By default it has none, as a port that is off.
+/// The files of one port. The default has no files, which suits a port with TLS off.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PortFiles {
-    /// The certificate, and behind it those between it and its CA.
+    /// The certificate, followed by any intermediate certificates.
     pub certificate: PathBuf,
     pub key: PathBuf,
-    /// The CAs to trust. `None` for those that this system trusts.
+    /// The CAs to trust. `None` selects the system's CAs.
     pub ca: Option<PathBuf>,
 }
 
@@ -42,18 +42,18 @@ impl PortFiles {
     }
 }
 
-/// What the files of one port hold. Everything in it fits together.
+/// The validated contents of one port's files.
 #[derive(Clone, Debug)]
 pub struct Credentials {
     pub certified: Arc<CertifiedKey>,
     pub roots: Arc<RootCertStore>,
     /// The node's own certificate.
     pub own: Certificate,
-    /// The trusted CAs, if they are this cluster's own.
+    /// The trusted CAs. Empty if the system's CAs are used.
     pub authorities: Vec<CertificateDer<'static>>,
-    /// The file that they are in.
+    /// The file that contains `authorities`.
     pub authorities_path: Option<PathBuf>,
-    /// When the first of them ends.
+    /// The earliest expiry time among `authorities`.
     pub ca_ends: Option<u64>,
 }
 
@@ -86,7 +86,7 @@ impl Credentials {
         })
     }
 
-    /// Whether clients that ask for this host accept the certificate.
+    /// Whether clients that connect to this host accept the certificate.
     pub fn is_for(&self, host: &str, now: u64) -> bool {
         let host = host.trim_start_matches('[').trim_end_matches(']');
         verify(&self.certified.cert, &self.roots, host, now).is_ok()
@@ -118,12 +118,12 @@ pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsErro
     if read.is_empty() { Err(TlsError::malformed(path, "no certificate in PEM form")) } else { Ok(read) }
 }
 
-/// A date for people.
+/// Formats a Unix time for display.
 pub fn date(seconds: u64) -> String {
     httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_secs(seconds))
 }
 
-/// Some systems have old CAs in their list that are no longer well-formed. They are left out.
+/// Builds a root store. Malformed CAs are skipped, because some system bundles still contain them.
 pub fn store(authorities: Vec<CertificateDer<'static>>) -> Arc<RootCertStore> {
     let mut roots = RootCertStore::empty();
     let _counts = roots.add_parsable_certificates(authorities);
@@ -173,7 +173,7 @@ fn check_chain(
     }
 }
 
-/// Checks a certificate, and those between it and its CA, as a client would that asks for `name`.
+/// Verifies a certificate chain as a client that connects to `name` would.
 pub fn verify(chain: &[CertificateDer<'_>], roots: &Arc<RootCertStore>, name: &str, now: u64) -> Result<(), Error> {
     let verifier = WebPkiServerVerifier::builder_with_provider(Arc::clone(roots), provider()).build();
     // The list of CAs is empty.
@@ -183,7 +183,7 @@ pub fn verify(chain: &[CertificateDer<'_>], roots: &Arc<RootCertStore>, name: &s
     verifier.verify_server_cert(&chain[0], &chain[1..], &name, &[], now).map(|_| ())
 }
 
-/// A certificate may be for all names of a domain, and is then checked for one of them.
+/// Parses a server name. A wildcard is replaced with an arbitrary label, so that wildcard certificates can be verified.
 pub fn server_name(name: &str) -> Result<ServerName<'static>, InvalidDnsNameError> {
     ServerName::try_from(name.replacen('*', "any", 1))
 }

@@ -1,4 +1,4 @@
-//! Makes a plain connection a TLS one, on either side, and says in a sentence why that failed.
+//! Performs the client and server sides of the TLS handshake, and turns failures into readable messages.
 
 use std::{
     io,
@@ -24,36 +24,36 @@ use super::{
     stream::Stream,
 };
 
-/// A handshake takes two round trips and a millisecond of work. Whoever takes longer holds a connection for nothing.
+/// A handshake takes two round trips and a millisecond of work. A much slower peer only ties up a connection.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// The first byte of every TLS connection. No HTTP request and no frame between nodes begins with it.
 const GREETING: u8 = 0x16;
-/// The alert that tells a client of TLS that this port does not speak it: `protocol_version`, fatal.
+/// The fatal `protocol_version` alert, which tells a TLS client that this port does not use TLS.
 const NO_TLS: [u8; 7] = [0x15, 3, 3, 0, 2, 2, 70];
 
-/// What clients may speak. Between them and a node may stand a proxy that asks for no more than 1.2.
+/// The TLS versions for clients. A proxy in front of a node might support only TLS 1.2.
 const VERSIONS: [&SupportedProtocolVersion; 2] = [&TLS13, &TLS12];
 
 const TRUSTED_HERE: &str = "that is trusted here";
 
-/// Whether a connection that begins with these bytes speaks TLS.
+/// Whether these bytes start a TLS handshake.
 pub fn is_greeting(bytes: &[u8]) -> bool {
     bytes.first() == Some(&GREETING)
 }
 
-/// Tells a client of TLS that this port does not speak it.
+/// Tells a TLS client that this port does not use TLS.
 pub async fn refuse(mut stream: TcpStream) {
-    // The client may be gone. It learns the same then.
+    // Ignore write errors, because the handshake fails either way.
     _ = stream.write_all(&NO_TLS).await;
 }
 
-/// Answers the greeting of a client.
+/// Performs the server side of the handshake.
 pub async fn accept(config: Arc<ServerConfig>, stream: TcpStream) -> io::Result<Stream> {
     let accepted = timeout(TIMEOUT, TlsAcceptor::from(config).accept(stream)).await.map_err(|_| too_slow())?;
     Ok(tokio_rustls::TlsStream::from(accepted.map_err(explained)?).into())
 }
 
-/// Greets a server that must show a certificate for `host`.
+/// Performs the client side of the handshake. The server must present a certificate for `host`.
 pub async fn greet(config: Arc<ClientConfig>, host: &str, stream: TcpStream) -> io::Result<Stream> {
     let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
     let name = ServerName::try_from(host).map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
@@ -65,7 +65,7 @@ fn too_slow() -> io::Error {
     io::Error::new(io::ErrorKind::TimedOut, "no TLS connection came about in time")
 }
 
-/// Replaces an error of the library by a sentence. Errors of the socket stay as they are.
+/// Replaces an error from the TLS library with a readable message. Socket errors are returned unchanged.
 pub fn explained(error: io::Error) -> io::Error {
     match error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) {
         Some(inner) => io::Error::new(error.kind(), sentence(inner)),
@@ -82,7 +82,7 @@ fn sentence(error: &Error) -> String {
         Error::AlertReceived(AlertDescription::CertificateExpired) => {
             "it refuses this side's certificate: ended, or not valid yet".to_owned()
         }
-        // The second comes if both CAs have the same name.
+        // The peer sends `DecryptError` if both CAs have the same name.
         Error::AlertReceived(AlertDescription::UnknownCA | AlertDescription::DecryptError) => {
             "it refuses this side's certificate: signed by a CA that it does not trust".to_owned()
         }
@@ -117,21 +117,21 @@ fn of_certificate(error: &CertificateError) -> String {
 fn plain_name(name: &str) -> String {
     let inner = name.split_once('(').map_or(name, |(_, inner)| inner.trim_end_matches(')'));
     let inner = inner.trim_matches('"');
-    // It has `0::1` for `::1`.
+    // The library formats `::1` as `0::1`.
     inner.parse::<IpAddr>().map_or_else(|_| inner.to_owned(), |address| address.to_string())
 }
 
-/// For the port of clients: they show no certificate.
+/// Builds the server configuration for the client port, which does not request client certificates.
 pub fn server(own: &Credentials) -> Result<Arc<ServerConfig>, TlsError> {
     let builder = ServerConfig::builder_with_provider(provider()).with_protocol_versions(&VERSIONS).map_err(refused)?;
     let resolver = Arc::new(rustls::sign::SingleCertAndKey::from(Arc::clone(&own.certified)));
     let mut config = builder.with_no_client_auth().with_cert_resolver(resolver);
-    // Some balancers speak HTTP/1.0 when they ask whether a node is well.
+    // Some load balancers use HTTP/1.0 for health checks.
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec(), b"http/1.0".to_vec()];
     Ok(Arc::new(config))
 }
 
-/// For whoever asks such a port.
+/// Builds the configuration for connecting to a client port.
 pub fn client(roots: Arc<RootCertStore>) -> Result<Arc<ClientConfig>, TlsError> {
     let builder = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&VERSIONS).map_err(refused)?;
     let mut config = builder.with_root_certificates(roots).with_no_client_auth();
@@ -144,7 +144,7 @@ pub fn refused(error: Error) -> TlsError {
     TlsError::Refused(format!("TLS can't be used: {error}"))
 }
 
-/// Which CAs a client trusts: those in a file, or else those that this system trusts.
+/// The CAs that a client trusts, either from a file or from the system.
 #[derive(Clone, Debug)]
 pub struct Trust {
     config: Arc<RwLock<Arc<ClientConfig>>>,
@@ -191,7 +191,7 @@ mod tests {
 
     const PAGE: &str = include_str!("../../docs/security.md");
 
-    /// Whoever gets a message looks for it on the page.
+    /// Users search the documentation for the error message, so the page must quote it exactly.
     #[test]
     fn page_quotes_what_is_wrong_with_a_connection() {
         let expected = ServerName::try_from("n1").expect("a name");

@@ -1,4 +1,4 @@
-//! Lets hyper's clients speak TLS.
+//! A connector that adds TLS support to hyper's clients.
 
 use std::{
     io,
@@ -24,8 +24,8 @@ use crate::connect::{self, connect_to_socket, socket_path};
 
 type Connecting = Pin<Box<dyn Future<Output = io::Result<TokioIo<Line>>> + Send>>;
 
-/// Connects to the host and port in a URI. The port is required, and the scheme does not matter: the connector's own
-/// terms say whether this speaks TLS.
+/// Connects to the host and port in a URI. The port is required. The scheme is ignored, because the connector's
+/// settings determine whether TLS is used.
 #[derive(Clone, Debug, Default)]
 pub struct Connector {
     terms: ClientTerms,
@@ -36,17 +36,17 @@ enum ClientTerms {
     #[default]
     Plain,
     Secure(Trust),
-    /// Those of a node's own api port at the time.
+    /// Follows the current settings of this node's API port.
     Node(Arc<Port>),
 }
 
 impl Connector {
-    /// `trust` says whose certificates are accepted. Without it the connections are plain.
+    /// `trust` determines which certificates are accepted. With `None`, connections use plaintext.
     pub fn new(trust: Option<Trust>) -> Self {
         Self { terms: trust.map_or(ClientTerms::Plain, ClientTerms::Secure) }
     }
 
-    /// Connects to the api of other nodes of a cluster, on the terms of this node's own api port.
+    /// Creates a connector for the API ports of other nodes, which uses the TLS settings of this node's API port.
     pub fn of_node(own: Arc<Port>) -> Self {
         Self { terms: ClientTerms::Node(own) }
     }
@@ -79,7 +79,7 @@ impl Service<Uri> for Connector {
 async fn like_own(own: Arc<Port>, uri: Uri) -> io::Result<TokioIo<Line>> {
     let terms = own.terms();
     let Some(config) = terms.client.clone() else { return plain(uri).await };
-    // A node that can't be reached at all says nothing about TLS.
+    // A failure to connect is unrelated to TLS, so it does not trigger the plaintext fallback.
     let socket = connect(&uri).await?;
     match greet(&Trust::of(config), &uri, socket).await {
         Err(_) if terms.mode == Mode::Optional => plain(uri).await,

@@ -1,7 +1,7 @@
 //! The two private CAs of a cluster, and the certificates that they sign (`raftq certs`).
 //!
-//! One CA signs for the port between nodes, the other one for the api. So no certificate that a client can get is ever
-//! accepted between nodes. This module makes texts only; [`super::directory`] writes them.
+//! One CA signs for the peer port and the other for the API port, so the peer port never accepts a certificate that a
+//! client can obtain. This module only generates PEM strings. [`super::directory`] writes them to disk.
 
 use std::{net::Ipv6Addr, time::Duration};
 
@@ -21,16 +21,16 @@ use super::{
 };
 
 const DAY: Duration = Duration::from_secs(86_400);
-/// As long as a cluster may live without anybody changing its CAs.
+/// Long enough that a cluster can run for its lifetime without rotating its CAs.
 const AUTHORITY_LIFE: Duration = Duration::from_secs(3650 * DAY.as_secs());
-/// Browsers refuse certificates that are valid for much longer.
+/// Browsers reject certificates that are valid for much longer.
 const NODE_LIFE: Duration = Duration::from_secs(365 * DAY.as_secs());
-/// Clocks differ, so a new certificate is valid from an hour ago.
+/// A new certificate is backdated by an hour to allow for clock skew.
 const CLOCKS_DIFFER: Duration = Duration::from_secs(3_600);
-/// The longest part between two dots of a host name.
+/// The maximum length of a DNS label.
 const LABEL_BYTES_MAX: usize = 63;
 
-/// A certificate and its key, as PEM texts.
+/// A certificate and its key in PEM format.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pair {
     pub certificate: String,
@@ -58,8 +58,8 @@ struct Authority {
 }
 
 impl Authorities {
-    /// Makes new CAs for a cluster. `now` is in seconds since 1970. With `only_for` the api CA can only sign for names
-    /// in that domain: a browser that trusts a CA trusts it for all sites.
+    /// Creates new CAs for a cluster. `now` is in seconds since 1970. `only_for` restricts the API CA to names in that
+    /// domain, because a browser otherwise trusts a CA for all sites.
     pub fn found(cluster: &str, only_for: Option<&str>, now: u64) -> Result<Self, TlsError> {
         check_cluster(cluster)?;
         let domain = names::domain(cluster);
@@ -75,7 +75,7 @@ impl Authorities {
         })
     }
 
-    /// Reads the texts that [`Self::pairs`] gave.
+    /// Parses the PEM strings that [`Self::pairs`] returned.
     pub fn read(peer: Pair, api: Pair) -> Result<Self, TlsError> {
         let peer = Authority::read(peer)?;
         let subject = first_certificate(&peer.pair.certificate).map(|certificate| certificate.subject);
@@ -84,12 +84,12 @@ impl Authorities {
         Ok(Self { cluster: cluster.to_owned(), peer, api: Authority::read(api)? })
     }
 
-    /// The CAs of the peers and of the api.
+    /// Returns the peer CA and the API CA.
     pub fn pairs(&self) -> (&Pair, &Pair) {
         (&self.peer.pair, &self.api.pair)
     }
 
-    /// Both certificates of a node. `hosts` are the names and addresses by which clients ask it.
+    /// Issues both certificates of a node. `hosts` are the names and addresses that clients connect to.
     pub fn sign_node(&self, id: u64, hosts: &[String], now: u64) -> Result<NodePairs, TlsError> {
         Ok(NodePairs { peer: self.sign_peer(id, now)?, api: self.sign_api(hosts, now)? })
     }
@@ -114,7 +114,7 @@ impl Authorities {
         }
         let first = names[0].clone();
         let signed = self.api.sign(names, &[ExtendedKeyUsagePurpose::ServerAuth], now)?;
-        // Now, and not when the node reads it.
+        // Verify the certificate now, so that an error does not first appear when the node loads it.
         files::verify(&ders(&signed)?, &files::store(ders(&self.api.pair)?), &first, now).map_err(
             |error| match error {
                 Error::InvalidCertificate(CertificateError::Other(_)) => TlsError::Refused(format!(
@@ -131,7 +131,7 @@ impl Authorities {
 impl Authority {
     fn found(name: &str, constraints: Option<NameConstraints>, now: u64) -> Result<Self, TlsError> {
         let mut params = params(name, Vec::new(), AUTHORITY_LIFE, now)?;
-        // It signs certificates of nodes and no further CAs.
+        // The CA can sign node certificates but no intermediate CAs.
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         params.name_constraints = constraints;
@@ -159,7 +159,7 @@ impl Authority {
     }
 }
 
-/// Every browser takes these keys, and a handshake costs half of what it does with longer ones.
+/// Every browser supports P-256 keys, and a handshake costs half as much as with longer keys.
 fn new_key() -> Result<KeyPair, TlsError> {
     KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(refused)
 }
@@ -173,7 +173,7 @@ fn params(subject: &str, names: Vec<String>, life: Duration, now: u64) -> Result
     Ok(params)
 }
 
-/// A host as it stands in a certificate: without the brackets that an address of IPv6 has before a port.
+/// Validates a host and converts it to its form in a certificate, which has no brackets around an IPv6 address.
 fn host_name(host: &str) -> Result<String, TlsError> {
     let address = host.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
     let name = address.filter(|address| address.parse::<Ipv6Addr>().is_ok()).unwrap_or(host);
@@ -186,7 +186,7 @@ fn host_name(host: &str) -> Result<String, TlsError> {
     }
 }
 
-/// The name stands in host names.
+/// The cluster name becomes part of host names, so it must be a valid DNS label.
 fn check_cluster(name: &str) -> Result<(), TlsError> {
     let is_plain = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit() || letter == '-';
     let is_label = (1..=LABEL_BYTES_MAX).contains(&name.len()) && name.chars().all(is_plain);

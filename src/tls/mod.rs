@@ -8,12 +8,11 @@
 //!                    connections ◄────────┘      └── reload ◄────────┘ new files
 //! ```
 //!
-//! Two private CAs sign for a cluster, one for the port between nodes and one for the api. So no certificate that a
-//! client can get is ever accepted between nodes. A node's id stands in its peer certificate ([`names`]), and no
-//! address.
+//! A cluster has two private CAs, one for the peer port and one for the API port, so the peer port never accepts a
+//! certificate that a client can obtain. A peer certificate contains the node's ID ([`names`]) instead of an address.
 //!
-//! A port is off, optional or require ([`Mode`]). The first byte of a connection says whether it speaks TLS, so a
-//! cluster gets from off to require one node after the other.
+//! The [`Mode`] of a port is `off`, `optional` or `require`. The first byte of a connection shows whether it uses TLS,
+//! so a cluster can migrate from `off` to `require` one node at a time.
 
 mod certificate;
 pub mod directory;

@@ -1,17 +1,17 @@
-//! What a port accepts, and how a node asks the others.
+//! The TLS mode of a port, which applies to incoming and outgoing connections.
 
 use std::str::FromStr;
 
-/// | mode | accepts | asks others |
+/// | mode | incoming | outgoing |
 /// |---|---|---|
-/// | off | plain | plain |
-/// | optional | both | by TLS, and plain where the other side does not speak it |
-/// | require | TLS | by TLS |
+/// | off | plaintext | plaintext |
+/// | optional | both | TLS, with a fallback to plaintext |
+/// | require | TLS | TLS |
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Mode {
     #[default]
     Off,
-    /// For the way from off to require, one node after the other. Whoever sits on the wire can talk a node out of TLS.
+    /// For a rolling migration from `off` to `require`. An on-path attacker can downgrade a connection to plaintext.
     Optional,
     Require,
 }

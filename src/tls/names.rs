@@ -1,13 +1,13 @@
-//! How a peer certificate names its node: `n3.peer.prod.raftq.internal`.
+//! The name that identifies a node in its peer certificate, such as `n3.peer.prod.raftq.internal`.
 //!
-//! The name holds the node's id and no address, because addresses change. Certificates of another PKI may be named in
-//! another way. The operator then gives the pattern, such as `node-{id}.raftq.example`.
+//! The name contains the node's ID instead of an address, because addresses change. If certificates from another PKI
+//! use different names, the operator configures a pattern such as `node-{id}.raftq.example`.
 
 use std::fmt;
 
 const ID: &str = "{id}";
 
-/// The texts before and behind the id.
+/// A name pattern, stored as the text before and after the ID.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PeerNames {
     before: String,
@@ -20,7 +20,7 @@ impl PeerNames {
         Self { before: "n".to_owned(), behind: format!(".{}", domain(cluster)) }
     }
 
-    /// Reads a pattern. `None` if `{id}` does not stand in it exactly once, or next to a digit.
+    /// Parses a pattern. Returns `None` unless `{id}` appears exactly once and is not adjacent to a digit.
     pub fn parse(pattern: &str) -> Option<Self> {
         let (before, behind) = pattern.split_once(ID)?;
         let is_clear = !behind.contains(ID)
@@ -29,7 +29,7 @@ impl PeerNames {
         is_clear.then(|| Self { before: before.to_ascii_lowercase(), behind: behind.to_ascii_lowercase() })
     }
 
-    /// The id in one name `n3.DOMAIN`, and how other nodes are named then.
+    /// Infers the node ID and the pattern from a name of the form `n3.DOMAIN`.
     pub fn guess(name: &str) -> Option<(u64, Self)> {
         let (first, _) = name.split_once('.')?;
         let id = first.strip_prefix(['n', 'N'])?;
@@ -45,7 +45,7 @@ impl PeerNames {
     pub fn id(&self, name: &str) -> Option<u64> {
         let name = name.to_ascii_lowercase();
         let id = name.strip_prefix(&self.before)?.strip_suffix(&self.behind)?.parse().ok()?;
-        // There is one way to write each id.
+        // Accept only the canonical form of each ID.
         (self.name(id) == name).then_some(id)
     }
 
@@ -60,7 +60,8 @@ impl fmt::Display for PeerNames {
     }
 }
 
-/// The domain of a cluster's peer certificates. `internal` is reserved for private use, so nobody can own such a name.
+/// The domain of a cluster's peer certificates. `internal` is reserved for private use, so the name cannot be
+/// registered.
 pub fn domain(cluster: &str) -> String {
     format!("peer.{cluster}.raftq.internal")
 }

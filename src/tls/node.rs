@@ -15,21 +15,21 @@ use super::{
     port::{Port, Terms},
 };
 
-/// With so much left, a certificate is worth a word.
+/// A certificate expires soon if it has less than this time left.
 const SOON_S: u64 = 30 * 86_400;
 
-/// What to do about a node whose certificate is not for the host at which clients ask it.
+/// The advice for a node whose certificate does not cover the host that clients connect to.
 pub const NEW_HOST: &str = "make one for this host before the node leads: `raftq certs renew --host`, or as your own CA does \
                             it (docs/operations.md, `Move a node`)";
 
-/// What a node's configuration says about TLS.
+/// The TLS settings from a node's configuration.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Settings {
     pub api: PortSettings,
     pub peer: PortSettings,
     /// How the peer certificates of another PKI are named.
     pub names: Option<PeerNames>,
-    /// Where clients ask this node.
+    /// The host that clients use to connect to this node.
     pub host: Option<String>,
 }
 
@@ -39,7 +39,7 @@ pub struct PortSettings {
     pub mode: Mode,
 }
 
-/// The ports of a node. By default both are plain.
+/// The ports of a node. By default, both use plaintext.
 #[derive(Clone, Debug, Default)]
 pub struct Ports {
     pub api: Arc<Port>,
@@ -53,15 +53,15 @@ pub struct Ports {
 pub struct InUse {
     /// `api`, `peer`, `api-ca` or `peer-ca`.
     pub of: &'static str,
-    /// Since 1970.
+    /// The expiry time, in seconds since 1970.
     pub ends: u64,
-    /// How long it is valid in all.
+    /// The total validity period.
     pub(super) life: u64,
 }
 
 impl InUse {
-    /// Whether somebody should replace it. Certificates that live for days only are replaced by a program, in time for
-    /// the last third of their life.
+    /// Whether the operator should replace the certificate. Short-lived certificates are renewed automatically before
+    /// the last third of their lifetime, so they are reported only after that point.
     pub fn ends_soon(&self, now: u64) -> bool {
         self.ends.saturating_sub(now) < SOON_S.min(self.life / 3)
     }
@@ -75,7 +75,7 @@ impl Ports {
         Ok(Self { api: Arc::new(Port::new(api)), peer: Arc::new(Port::new(peer)), reload_failed: Arc::default() })
     }
 
-    /// The host at which clients ask this node, if they refuse its certificate there.
+    /// Returns this node's advertised host if the API certificate does not cover it.
     pub fn host_without_certificate(&self) -> Option<String> {
         self.api.terms().refused_at.clone()
     }

@@ -1,7 +1,7 @@
-//! TLS between nodes: both sides show a certificate of the peer CA, and each side learns the other's id from it.
+//! Mutual TLS between nodes. Both sides present a certificate from the peer CA and read each other's node ID from it.
 //!
-//! The name that a node dials says nothing about who answers, because addresses change. So a certificate is accepted if
-//! the CA signed it and if it names some node; whoever sends a request then compares the id.
+//! Addresses change, so the dialed host name does not identify the peer. A certificate is accepted if the CA signed it
+//! and it identifies any node. The sender of a request then checks the ID.
 
 use std::{io, sync::Arc, time::Duration};
 
@@ -22,7 +22,8 @@ use super::{
     provider::provider, stream::Stream,
 };
 
-/// A node answers others, and connects to them too. Credentials are checked for the first when they are read.
+/// Checks that the certificate is valid for client authentication. A node acts as both server and client, but loading
+/// the credentials only checks server authentication.
 pub fn check_client_use(own: &Credentials, now: u64) -> Result<(), String> {
     let verifier = client_verifier(own).map_err(|error| error.to_string())?;
     let (first, between) = own.certified.cert.split_first().ok_or("there is none")?;
@@ -42,8 +43,8 @@ pub fn server(own: &Credentials) -> Result<Arc<ServerConfig>, TlsError> {
     let builder = ServerConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13]).map_err(refused)?;
     let resolver = Arc::new(SingleCertAndKey::from(Arc::clone(&own.certified)));
     let mut config = builder.with_client_cert_verifier(verifier).with_cert_resolver(resolver);
-    // Tickets would arrive unasked, and look like an answer on an idle connection. Without them nobody can go on with a
-    // session after his certificate has ended, either.
+    // Disable session tickets. They would arrive unsolicited and look like a response on an idle connection. Disabling
+    // them also prevents a peer from resuming a session after its certificate has expired.
     config.send_tls13_tickets = 0;
     config.session_storage = Arc::new(NoServerSessionStorage {});
     Ok(Arc::new(config))
@@ -61,7 +62,7 @@ pub fn client(own: &Credentials, names: &PeerNames) -> Result<Arc<ClientConfig>,
     Ok(Arc::new(config))
 }
 
-/// The id in the certificate that the other side showed.
+/// Returns the node ID in the certificate that the peer presented.
 pub fn node_of(stream: &Stream, names: &PeerNames) -> io::Result<u64> {
     let Stream::Secure(stream) = stream else { return Err(io::ErrorKind::InvalidInput.into()) };
     let shown = stream.get_ref().1.peer_certificates().and_then(|chain| Certificate::read(chain.first()?));

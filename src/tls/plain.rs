@@ -1,4 +1,5 @@
-//! Remembers who still comes without TLS to a port that takes both. Once nobody does, the port may require it.
+//! Tracks the addresses that still use plaintext on a port in `optional` mode. Once there are none, the port can
+//! require TLS.
 
 use std::{
     collections::BTreeMap,
@@ -9,7 +10,7 @@ use std::{
 
 use tokio::time::Instant;
 
-/// More addresses than that are not listed anyway.
+/// The maximum number of tracked addresses. A longer list would not be displayed anyway.
 const ADDRESSES_MAX: usize = 1_000;
 
 #[derive(Debug, Default)]
@@ -41,7 +42,7 @@ impl PlainSeen {
         PlainGuard { seen: Arc::clone(self), address }
     }
 
-    /// The addresses with an open plain connection, or one that ended less than `within` ago.
+    /// Returns the addresses with a plaintext connection that is open or was closed less than `within` ago.
     pub fn recent(&self, within: Duration) -> Vec<IpAddr> {
         let mut seen = self.lock();
         seen.retain(|_, seen| seen.open > 0 || seen.last.elapsed() < within);
@@ -53,7 +54,7 @@ impl PlainSeen {
     }
 }
 
-/// Makes room for a new address. Those with an open connection stay.
+/// Evicts the least recently seen address that has no open connection.
 fn forget_oldest(seen: &mut BTreeMap<IpAddr, Seen>) {
     let closed = seen.iter().filter(|(_, seen)| seen.open == 0);
     if let Some(oldest) = closed.min_by_key(|(_, seen)| seen.last).map(|(address, _)| *address) {

@@ -1,4 +1,4 @@
-//! What a port speaks at this moment, and with which certificate. Both may change while the node runs.
+//! The current TLS mode and certificate of a port. Both can change while the node runs.
 
 use std::{
     collections::BTreeSet,
@@ -28,34 +28,35 @@ use super::{
 };
 use crate::connect::{connect, round_trip};
 
-/// A node sends this byte to a node that connected, once it has accepted that node's certificate. In TLS 1.3 the other
-/// one would else learn of a refusal only from its first request.
+/// The byte that a node sends after accepting the certificate of a connecting node. In TLS 1.3, the connecting node
+/// would otherwise learn of a rejection only on its first request.
 const WELCOME: u8 = 1;
-/// The host that a node greets another one as. Nobody looks at it: the id in the certificate counts.
+/// The placeholder server name for peer connections. It is ignored, because the ID in the certificate identifies the
+/// node.
 const ANY_NODE: &str = "raftq.internal";
-/// How long a plain connection is used before the other node is asked again whether it speaks TLS.
+/// How long a plaintext connection is used before TLS is tried again.
 const PLAIN_FOR: Duration = Duration::from_secs(10);
-/// More causes than that are noise from outside.
+/// The maximum number of distinct errors to log. More than this indicates noise from outside the cluster.
 const REPORTED_MAX: usize = 100;
 const PLAIN_REFUSED: &str = "this node speaks only TLS with other nodes: give every node [tls], with peer_mode = \"optional\" \
                              or \"require\"";
 
-/// The terms on which a port talks.
+/// The TLS configuration of a port.
 #[derive(Clone, Debug, Default)]
 pub struct Terms {
     pub mode: Mode,
     pub server: Option<Arc<ServerConfig>>,
     pub client: Option<Arc<ClientConfig>>,
-    /// What the configurations were made of.
+    /// The credentials from which `server` and `client` were built.
     pub credentials: Option<Credentials>,
-    /// How the certificates of other nodes are named. `None` for the port of clients.
+    /// The name pattern of peer certificates. `None` for the client port.
     pub names: Option<PeerNames>,
-    /// The host at which clients ask this node, if they refuse its certificate there.
+    /// This node's advertised host, if the certificate does not cover it.
     pub refused_at: Option<String>,
 }
 
 impl Terms {
-    /// Whether a connection that was made on these terms might not come about on the new ones.
+    /// Whether a connection established under this configuration might be rejected under `new`.
     fn are_overtaken_by(&self, new: &Self, is_plain: bool) -> bool {
         self.authorities() != new.authorities() || is_plain && self.mode != new.mode
     }
@@ -65,7 +66,7 @@ impl Terms {
     }
 }
 
-/// Tells when the terms of a port change.
+/// Notifies about changes to a port's TLS configuration.
 pub type Changes = watch::Receiver<Arc<Terms>>;
 
 #[derive(Debug, Default)]
@@ -82,26 +83,26 @@ pub struct Port {
 pub struct PeerStream {
     pub stream: Stream,
     pub facts: PeerFacts,
-    /// How long a packet took to the other node and back when this node connected.
+    /// The round-trip time to the peer, measured when this node connected.
     pub round_trip: Option<Duration>,
 }
 
 /// What is known about the other side of a connection.
 #[derive(Debug, Default)]
 pub struct PeerFacts {
-    /// The node that its certificate names. `None` if it showed none.
+    /// The node ID in the peer's certificate. `None` if the peer presented no certificate.
     pub node: Option<u64>,
-    /// Why its requests are refused.
+    /// The reason for rejecting the peer's requests, if any.
     pub refusal: Option<&'static str>,
-    /// The terms on which the connection was made.
+    /// The configuration under which the connection was established.
     terms: Arc<Terms>,
-    /// The other node did not speak TLS. From then on it is asked again.
+    /// When to try TLS again, if this connection fell back to plaintext.
     plain_until: Option<Instant>,
     _seen: Option<PlainGuard>,
 }
 
 impl PeerFacts {
-    /// Those of a plain connection that is made on these terms.
+    /// Describes a plaintext connection established under `terms`.
     pub(super) fn plain(terms: &Arc<Terms>) -> Self {
         Self { terms: Arc::clone(terms), ..Self::default() }
     }
@@ -130,7 +131,7 @@ impl Port {
         self.terms.subscribe()
     }
 
-    /// New connections are made on these terms. Open ones are replaced if they might not come about on them.
+    /// Applies `terms` to new connections. Open connections are replaced if the new configuration might reject them.
     pub fn set(&self, terms: Terms) {
         self.terms.send_replace(Arc::new(terms));
     }
@@ -142,7 +143,7 @@ impl Port {
         !is_overtaken && facts.plain_until.is_none_or(|until| Instant::now() < until)
     }
 
-    /// Logs why a certificate was refused, once for each cause. A connection that just ends is not worth a word.
+    /// Logs why a certificate was rejected, once per cause. Ordinary disconnects are not logged.
     pub fn report(&self, what: &str, error: &io::Error) {
         if !matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::PermissionDenied) {
             return;
@@ -154,7 +155,7 @@ impl Port {
         }
     }
 
-    /// Notes a plain connection while this port takes both kinds.
+    /// Records a plaintext connection if this port is in `optional` mode.
     pub fn note_plain(&self, socket: &TcpStream) -> Option<PlainGuard> {
         if self.mode() != Mode::Optional {
             return None;
@@ -162,12 +163,12 @@ impl Port {
         Some(self.plain.enter(socket.peer_addr().ok()?.ip().to_canonical()))
     }
 
-    /// The addresses from which plain connections came within this time, or are open still.
+    /// Returns the addresses with a plaintext connection that is open or was closed less than `within` ago.
     pub fn plain_since(&self, within: Duration) -> Vec<IpAddr> {
         self.plain.recent(within)
     }
 
-    /// Takes a connection of another node. If this port speaks TLS, waits for the first byte.
+    /// Accepts a connection from another node. If TLS is enabled on this port, waits for the first byte.
     pub async fn accept_peer(&self, socket: TcpStream) -> io::Result<PeerStream> {
         match self.mode() {
             Mode::Off => self.identify(socket).await,
@@ -177,11 +178,11 @@ impl Port {
 
     async fn identify(&self, socket: TcpStream) -> io::Result<PeerStream> {
         let mut first = [0];
-        // A node without TLS reads the first frame at once.
+        // With TLS off, the caller reads the first frame directly.
         if self.mode() != Mode::Off && socket.peek(&mut first).await? == 0 {
             return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "it hung up before it said anything"));
         }
-        // Only now: the terms may have changed while the other side was silent.
+        // Read the configuration after waiting, because it might have changed while the peer was idle.
         let terms = self.terms();
         let facts = PeerFacts::plain(&terms);
         let (Some(server), Some(names)) = (&terms.server, &terms.names) else {

@@ -1,5 +1,5 @@
-//! The one place that names who does the cryptography. If two providers were compiled in through somebody's features,
-//! the library's own default would panic at the first connection.
+//! The only place that selects the cryptography provider. If Cargo features enabled two providers, the library's
+//! default would panic on the first connection.
 
 use std::sync::{Arc, LazyLock};
 
@@ -7,8 +7,8 @@ use rustls::crypto::{CryptoProvider, ring};
 
 static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(of_ring);
 
-/// The library calls `ring` deprecated, because it has no key exchange that withstands quantum computers. The other
-/// provider, aws-lc, takes several times longer to build, and more tools.
+/// The library deprecates `ring` because it has no post-quantum key exchange. The alternative, aws-lc, takes several
+/// times longer to build and requires more tools.
 #[expect(deprecated, reason = "chosen all the same")]
 fn of_ring() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())

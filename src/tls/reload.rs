@@ -1,8 +1,8 @@
-//! Notices that the files of certificates have changed, and uses the new ones without a restart.
+//! Detects changes to certificate files and loads the new files without a restart.
 //!
-//! New files are checked as at the start, and only a set that fits together is used. Copying two files is not atomic,
-//! so a set that does not fit is given some time before it counts as a mistake. Until then, and after it, the old set
-//! stays.
+//! New files are validated as at startup, and only a consistent set is used. Copying two files is not atomic, so an
+//! inconsistent set is reported as an error only after a grace period. The old set stays in use until a valid set
+//! appears.
 
 use std::{os::unix::fs::MetadataExt, path::Path, sync::atomic::Ordering};
 
@@ -12,24 +12,24 @@ use super::{
     node::{Ports, Settings, api_terms, peer_terms},
 };
 
-/// After so many looks at the same unfit files they count as a mistake.
+/// The number of failed checks after which invalid files are reported as an error.
 const LOOKS_MAX: u32 = 3;
 const DAY_S: u64 = 86_400;
-/// The log warns when a certificate ends within so many days.
+/// A warning is logged when a certificate expires within each of these numbers of days.
 const WARN_DAYS: [u64; 4] = [1, 3, 7, 30];
 
-/// Time of change, length and number of each file. `None` for one that is missing.
+/// The modification time, size and inode number of each file. `None` for a missing file.
 type Stamps = Vec<Option<(i64, i64, u64, u64)>>;
 
 pub struct Reloader {
     settings: Settings,
     id: u64,
     ports: Ports,
-    /// The files as they were when they were last used or given up.
+    /// The state of the files when they were last loaded or reported as invalid.
     done: Stamps,
-    /// How many times they were looked at since, and did not fit.
+    /// The number of failed checks since then.
     looks: u32,
-    /// For each use of a certificate, the last warning in days.
+    /// The threshold in days of the last warning for each certificate.
     warned: Vec<(&'static str, u64)>,
 }
 
@@ -42,7 +42,7 @@ impl Reloader {
         Ok((ports.clone(), Self { settings, id, ports, done, looks: 0, warned: Vec::new() }))
     }
 
-    /// Looks whether files have changed. `now` is in seconds since 1970.
+    /// Reloads the files if they have changed. `now` is in seconds since 1970.
     pub fn look(&mut self, now: u64) {
         self.warn(now);
         let stamps = stamps(&self.settings);
@@ -66,7 +66,7 @@ impl Reloader {
         let stamps = stamps(&self.settings);
         match self.read(now) {
             Ok(()) => self.finish(stamps),
-            // `done` stays as it is: it belongs to the old settings, which are in force again.
+            // `done` is unchanged, because it describes the old settings, which are restored here.
             Err(error) => {
                 self.settings = old;
                 self.fail(&error);
@@ -112,7 +112,7 @@ impl Reloader {
     }
 }
 
-/// How to replace a certificate of [`Ports::certificates`] that ends.
+/// Returns advice on replacing an expiring certificate from [`Ports::certificates`].
 pub fn replacement(of: &str) -> &'static str {
     match of.ends_with("-ca") {
         true => "replace this CA as in docs/security.md, `When certificates expire`",

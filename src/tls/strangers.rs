@@ -1,5 +1,5 @@
-//! Connections whose other side has yet to prove that it is a node. There is room for a few only, and the newest take
-//! the place of the oldest: so strangers can't use up a node's connections, nor keep its peers out.
+//! Limits the number of unauthenticated connections on the peer port. The newest connection evicts the oldest, so
+//! unauthenticated clients can neither exhaust a node's connections nor lock out its peers.
 
 use std::{
     collections::VecDeque,
@@ -9,14 +9,14 @@ use std::{
 
 use tokio_util::sync::CancellationToken;
 
-/// Each member connects a few times at once when it starts, and keeps one silent connection to the leader.
+/// Each member opens a few concurrent connections at startup and keeps one idle connection to the leader.
 const STRANGERS_MAX: usize = 64;
 
 #[derive(Debug, Default)]
 pub struct Strangers(Mutex<VecDeque<Arc<CancellationToken>>>);
 
 impl Strangers {
-    /// Awaits `proof`, unless so many others come meanwhile that this connection has to make room.
+    /// Awaits `proof`. Fails if newer connections evict this connection first.
     pub async fn admit<T>(&self, proof: impl Future<Output = io::Result<T>>) -> io::Result<T> {
         let guest = self.enter();
         let proved = guest.removed.run_until_cancelled(proof).await;

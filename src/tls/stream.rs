@@ -1,4 +1,4 @@
-//! A connection that is plain or speaks TLS.
+//! A plaintext or TLS connection.
 
 use std::{
     io::{self, IoSlice},
@@ -13,7 +13,7 @@ use tokio::{
 
 pub type Secure = tokio_rustls::TlsStream<TcpStream>;
 
-/// The TLS side is boxed, so that ten thousand plain connections stay as small as they were.
+/// The TLS variant is boxed, so that it does not increase the memory use of thousands of plaintext connections.
 #[derive(Debug)]
 pub enum Stream {
     Plain(TcpStream),
@@ -25,7 +25,7 @@ impl Stream {
         matches!(self, Self::Secure(_))
     }
 
-    /// Whether both sides agreed on HTTP/2 in their greeting.
+    /// Whether both sides negotiated HTTP/2 during the handshake.
     pub fn speaks_http2(&self) -> bool {
         matches!(self, Self::Secure(stream) if stream.get_ref().1.alpn_protocol() == Some(b"h2"))
     }
@@ -37,12 +37,12 @@ impl Stream {
         }
     }
 
-    /// Whether nothing has arrived that was not read, not even the end. A connection for which this is false can't be
-    /// used after that.
+    /// Whether the connection has neither unread data nor a pending EOF. If this returns false, the connection must be
+    /// discarded.
     pub fn is_silent(&self) -> bool {
         let has_read_on = match self {
             Self::Plain(_) => false,
-            // The end may have come together with the last bytes.
+            // The close notification might have arrived together with the last bytes.
             Self::Secure(stream) => !stream.get_ref().1.wants_read(),
         };
         let nothing_yet = |error: &io::Error| error.kind() == io::ErrorKind::WouldBlock;
@@ -96,7 +96,7 @@ impl AsyncWrite for Stream {
 
     fn poll_flush(self: Pin<&mut Self>, task: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
-            // The kernel sends what it was given.
+            // A plaintext socket has no user-space buffer to flush.
             Self::Plain(_) => Poll::Ready(Ok(())),
             Self::Secure(stream) => Pin::new(stream).poll_flush(task),
         }

@@ -17,7 +17,7 @@ pub fn now() -> u64 {
 pub struct Certificates(pub TempDir);
 
 impl Certificates {
-    /// For these nodes, signed by new CAs at `at`.
+    /// Creates certificates for `nodes`, signed by new CAs at time `at`.
     pub fn new(nodes: &[u64], at: u64) -> Self {
         let place = Self(tempfile::tempdir().expect("a directory"));
         let authorities = Authorities::found("prod", None, at).expect("made");

@@ -1,4 +1,4 @@
-//! Certificates as `raftq certs` makes them, what is wrong with others, and connections that use them.
+//! Tests of certificates from `raftq certs`, of invalid certificates, and of connections that use them.
 
 pub mod certificates;
 
@@ -31,7 +31,7 @@ fn node_has_a_certificate_for_each_port_by_a_ca_of_its_own() {
     assert_eq!((peer.own.ends - now()).div_ceil(DAY_S), 365);
     assert_eq!((peer.ca_ends.expect("its own CA") - now()).div_ceil(DAY_S), 3650);
 
-    // No certificate of the api is valid between nodes.
+    // The peer port does not accept an API certificate.
     fs::copy(node.join("api.pem"), node.join("peer.pem")).expect("copied");
     fs::copy(node.join("api.key"), node.join("peer.key")).expect("copied");
     assert!(matches!(load(&node, "peer"), Err(TlsError::OtherAuthority { .. })));
@@ -80,7 +80,7 @@ fn certificates_that_end_are_refused_and_renewed() {
     let refused = directory::renew_node(&node, &other, All, now()).expect_err("unknown here");
     assert!(refused.to_string().contains("Append that to the file on every node first"), "{refused}");
 
-    // They would not even if they trusted that CA: its name is a part of the node's.
+    // Trusting that CA would not help, because the cluster name is part of each node's name.
     let renamed = Authorities::found("test", None, now()).expect("made");
     let refused = directory::renew_node(&node, &renamed, All, now()).expect_err("another name");
     assert!(refused.to_string().contains("with the --name of the old one"), "{refused}");
@@ -148,7 +148,7 @@ fn hosts_are_signed_without_port_and_scheme() {
     }
 }
 
-/// Connects two nodes, and gives what each side has.
+/// Connects two nodes and returns the result for each side.
 async fn between(dials: &Port, accepts: &Arc<Port>) -> (io::Result<PeerStream>, io::Result<PeerStream>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("bound").to_string();
@@ -194,7 +194,7 @@ async fn nodes_of_another_ca_are_refused_and_both_sides_say_why() {
     assert!(accepted.contains("signed by a CA that it does not trust"), "{accepted}");
 }
 
-/// Whoever runs a client may have a certificate of the api's CA, even one that names a node.
+/// A client might hold a certificate from the API CA, even a certificate with a node's name.
 #[tokio::test]
 async fn certificates_of_the_api_open_no_port_between_nodes() {
     let place = Certificates::new(&[1, 2], now());
@@ -252,7 +252,7 @@ fn new_files_are_used_once_they_fit_together() {
     let (before, key) = (in_use(), place.path("node1/peer.key"));
     let own_key = fs::read(&key).expect("there");
 
-    // Half of a copy, which comes to its end.
+    // A partial copy that later completes.
     fs::copy(other.path("node1/peer.key"), &key).expect("copied");
     reloader.look(now());
     assert!(!ports.has_failed(), "it may still come to its end");
@@ -262,7 +262,7 @@ fn new_files_are_used_once_they_fit_together() {
     reloader.look(now());
     assert!(!ports.has_failed() && in_use() != before);
 
-    // One that does not.
+    // A partial copy that never completes.
     let before = in_use();
     fs::write(&key, own_key).expect("written");
     (0..3).for_each(|_| reloader.look(now()));
@@ -332,7 +332,7 @@ async fn connections_of_a_ca_that_is_dropped_hear_of_it() {
     let (_open, accepted) = (dialed.expect("trusted"), accepted.expect("trusted"));
     let mut changes = ports.peer.changes();
     reloader.set(other.settings(1, Mode::Require), now());
-    // Nothing more comes after the last notice, so it must not come too early.
+    // No notification follows the last change, so the change must be visible when it is announced.
     while ports.peer.is_current(&accepted.facts) {
         changes.changed().await.expect("the port lives");
     }
