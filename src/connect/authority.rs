@@ -21,7 +21,7 @@ impl Authority {
         (plain && port > 0).then(|| Self(Arc::from(rest)))
     }
 
-    /// As a URI has it.
+    /// Returns the authority as it appears in a URI.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -32,7 +32,7 @@ impl Authority {
     }
 }
 
-/// The path of a socket, if the host of a URI stands for one.
+/// Returns the socket path if the host of a URI encodes one.
 pub fn socket_path(host: &str) -> Option<PathBuf> {
     let digits = host.strip_prefix(ENCODED)?.as_bytes();
     let digit = |byte: u8| char::from(byte).to_digit(16).and_then(|digit| u8::try_from(digit).ok());

@@ -1,9 +1,9 @@
-//! A port: the addresses at which it listens, and how many connections it holds.
+//! A listener that accepts on several addresses and limits the number of connections.
 //!
-//! A process may have only so many files and connections open, and a node whose log can't open a file ends. So each port
-//! has a number of places. If there is none for a new client, the oldest connection goes on which nothing is asked.
-//! Clients that only hold connections can't keep others out. While all places are in use, new clients wait in the
-//! kernel's queue.
+//! A process has a limited number of file descriptors, and a node exits if its log cannot open a file. Each port
+//! therefore has a connection limit. At the limit, a new client evicts the oldest idle connection, so clients that only
+//! hold connections cannot lock out other clients. While all connections are active, new clients wait in the kernel's
+//! accept queue.
 
 use std::{
     collections::BTreeMap,
@@ -25,19 +25,19 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-/// The pause after a failed accept, which would fail again at once, and between looks for a free place.
+/// The delay after a failed accept, which would otherwise fail again immediately, and between checks for free capacity.
 const PAUSE: Duration = Duration::from_millis(50);
-/// A failure that lasts is reported this often.
+/// How often a persistent failure is logged.
 const TELL_EVERY: Duration = Duration::from_secs(60);
 
 pub struct Listener {
-    /// The name has these addresses.
+    /// One socket for each address of the host name.
     sockets: Vec<TcpListener>,
     places: Arc<Places>,
     told: Mutex<Option<Instant>>,
 }
 
-/// The places of a port.
+/// The open connections of a port, and their limit.
 #[derive(Debug)]
 pub struct Places {
     max: usize,
@@ -58,7 +58,7 @@ struct Connection {
     task: Option<AbortHandle>,
 }
 
-/// One connection's place, until this is dropped.
+/// A connection's share of the limit, which is released on drop.
 #[derive(Debug)]
 pub struct Place {
     places: Arc<Places>,
@@ -77,7 +77,7 @@ impl Listener {
         Ok(Self { sockets: sockets.collect::<io::Result<_>>()?, ..self })
     }
 
-    /// The next client. Cancel-safe.
+    /// Accepts the next client. This method is cancel safe.
     pub async fn accept(&self) -> (TcpStream, SocketAddr, Place) {
         loop {
             self.places.room().await;
@@ -110,7 +110,7 @@ impl Listener {
     }
 }
 
-/// A single socket without a limit worth mentioning.
+/// Creates a listener with a single socket and no practical connection limit.
 impl From<TcpListener> for Listener {
     fn from(socket: TcpListener) -> Self {
         Self::new(vec![socket], usize::MAX)
@@ -122,7 +122,8 @@ impl Places {
         Arc::new(Self { max, open: Mutex::default(), left: Notify::new() })
     }
 
-    /// Returns when another client may be let in: one more than there are places, for whom another one goes.
+    /// Waits until another client can be accepted. The limit can be exceeded by one client, which then evicts an idle
+    /// connection.
     async fn room(&self) {
         loop {
             let left = self.left.notified();
@@ -133,7 +134,7 @@ impl Places {
                 }
                 open.end_one_at_rest();
             }
-            // The time is for connections that come to rest. An error means that it has passed.
+            // Check again after the timeout, because a connection might have become idle.
             drop(timeout(PAUSE, left).await);
         }
     }
@@ -156,7 +157,7 @@ impl Places {
 }
 
 impl Open {
-    /// Ends the oldest connection on which nothing is asked. Its place is free once its task is gone.
+    /// Closes the oldest idle connection. Its capacity is released once its task has been dropped.
     fn end_one_at_rest(&self) {
         let mut at_rest = self.connections.values().filter(|connection| connection.rests.load(Ordering::Relaxed));
         if let Some(task) = at_rest.find_map(|connection| connection.task.as_ref()) {
@@ -166,14 +167,14 @@ impl Open {
 }
 
 impl Place {
-    /// Names the task that serves the connection, so that it can be ended.
+    /// Registers the task that serves the connection, so that eviction can abort the task.
     pub fn is_served_by(&self, task: AbortHandle) {
         if let Some(connection) = self.places.lock().connections.get_mut(&self.number) {
             connection.task = Some(task);
         }
     }
 
-    /// Notes whether nothing is asked on the connection now.
+    /// Marks the connection as idle or active.
     pub fn rests(&self, rests: bool) {
         self.rests.store(rests, Ordering::Relaxed);
     }
@@ -200,7 +201,7 @@ mod tests {
         (Listener::new(vec![socket], places), address)
     }
 
-    /// Accepts a client, and serves it until it is told to go.
+    /// Accepts a client and holds the connection until it is evicted.
     async fn accept(listener: &Listener) -> Arc<Place> {
         let (stream, _, place) = timeout(SOON, listener.accept()).await.expect("let in");
         let place = Arc::new(place);
@@ -219,7 +220,7 @@ mod tests {
         let mut clients = Vec::new();
         for _ in 0..2 {
             clients.push(TcpStream::connect(address).await.expect("connected"));
-            // The place is free again once the task alone had it.
+            // Drop the handle, so that only the task holds the place and eviction frees it.
             accept(&listener).await.rests(clients.len() == 2);
         }
         for expected in [1, 2] {

@@ -1,13 +1,14 @@
-//! Opens connections to nodes, which are given as `host:port`, and accepts them ([`Listener`]).
+//! Opens connections to nodes at `host:port`, and accepts connections ([`Listener`]).
 //!
-//! A plain connect relies on a healthy machine and a healthy name server. This one differs:
-//! - It refuses a connection that has reached itself. If a node is down and its port lies in the range of outgoing
-//!   connections, a connection to it may be given that very port, and would then keep the node from listening on it.
-//! - It does not wait long for a silent name server ([`names`]).
-//! - If a host has several addresses, each gets its share of the time.
+//! A plain TCP connect relies on a healthy machine and a healthy name server. This module differs in three ways:
+//! - It rejects self-connections. If a node is down and its port is in the ephemeral range, an outgoing connection to
+//!   the node can be assigned that same port, which would prevent the node from listening on it.
+//! - It does not wait long for an unresponsive name server ([`names`]).
+//! - If a host has several addresses, each address gets a share of the timeout.
 //!
-//! Two simple HTTP connections stand here too, though only the load generator uses them: releases have shown them as
-//! `raftq::client::Lane` and the like. [`RawConnection`] has one request at a time, [`PipelinedConnection`] many.
+//! The module also contains two simple HTTP connections. Only the load generator uses them, but releases have exported
+//! them under names such as `raftq::client::Lane`. [`RawConnection`] sends one request at a time, and
+//! [`PipelinedConnection`] pipelines many.
 
 mod authority;
 mod listener;
@@ -33,15 +34,15 @@ pub use self::{
     socket::connect_to_socket,
 };
 
-/// How long it may take to connect. Within one network it takes a millisecond, or is refused; within a continent, a few
-/// tens.
+/// The timeout for connecting. An attempt succeeds or fails in about a millisecond on a local network, and in tens of
+/// milliseconds within a continent.
 pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Connects to `host:port` within [`CONNECT_TIMEOUT`].
 ///
 /// # Errors
-/// [`io::ErrorKind::ConnectionRefused`] if no program listens there, [`io::ErrorKind::TimedOut`] if the host does not
-/// answer.
+/// Returns [`io::ErrorKind::ConnectionRefused`] if no program listens on the port, and [`io::ErrorKind::TimedOut`] if
+/// the host does not respond.
 pub async fn connect(address: &str) -> io::Result<TcpStream> {
     let end = Instant::now() + CONNECT_TIMEOUT;
     let found = names::addresses(address, end).await?;
@@ -57,7 +58,7 @@ pub async fn connect(address: &str) -> io::Result<TcpStream> {
     outcome
 }
 
-/// Connects to an address that is known already.
+/// Connects to a resolved address.
 pub async fn connect_to(address: SocketAddr, within: Duration) -> io::Result<TcpStream> {
     match timeout(within, TcpStream::connect(address)).await {
         Ok(connected) => connected.and_then(refuse_own),
@@ -75,8 +76,8 @@ fn refuse_own(stream: TcpStream) -> io::Result<TcpStream> {
     Err(io::ErrorKind::ConnectionRefused.into())
 }
 
-/// How long a packet took to the host and back when the connection was opened. The kernel measured it, so a busy
-/// machine does not distort it.
+/// Returns the round-trip time to the host. The kernel measures it while connecting, so a busy machine does not distort
+/// the result.
 pub fn round_trip(stream: &TcpStream) -> io::Result<Duration> {
     use std::os::fd::AsRawFd;
     // SAFETY: all bytes zero is a valid value of this struct of numbers.

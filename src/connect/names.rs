@@ -1,8 +1,8 @@
-//! Finds the addresses of a host name.
+//! Resolves host names.
 //!
-//! The C library asks a silent name server for tens of seconds, and blocks a thread meanwhile. So each name has at most
-//! one look-up at a time, on a thread of its own, and all callers wait for the same one. If the look-up is slow or
-//! fails, the last known addresses are used: a member seldom moves, and never because a name server is down.
+//! The C library blocks a thread for tens of seconds on an unresponsive name server. Each name therefore has at most
+//! one lookup in flight, on a dedicated thread, and all callers share its result. If the lookup is slow or fails, the
+//! last known addresses are used, because a member rarely moves, and never as a result of a name server outage.
 
 use std::{
     collections::BTreeMap,
@@ -18,15 +18,15 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-/// If the last addresses are known, a look-up is not waited for longer than this.
+/// How long to wait for a lookup if earlier addresses are cached.
 const PATIENCE: Duration = Duration::from_millis(100);
 
 static NAMES: LazyLock<Arc<Names>> = LazyLock::new(|| Names::new(|name| Ok(name.to_socket_addrs()?.collect())));
 
-/// The addresses of `host:port`. A numeric address needs no look-up.
+/// Resolves `host:port`. A numeric address needs no lookup.
 ///
 /// # Errors
-/// There is no such host, or no answer by `end`, and no address is known from before.
+/// Returns an error if no address is cached and the lookup fails or does not complete by `end`.
 pub async fn addresses(name: &str, end: Instant) -> io::Result<Vec<SocketAddr>> {
     match name.parse() {
         Ok(address) => Ok(vec![address]),
@@ -47,7 +47,7 @@ struct Known {
     asking: Option<Asking>,
 }
 
-/// A look-up under way.
+/// A lookup in progress.
 #[derive(Clone)]
 struct Asking {
     since: Instant,
@@ -75,11 +75,11 @@ impl Names {
         }
     }
 
-    /// The last known addresses, and the current look-up. Starts one if there is none.
+    /// Returns the last known addresses and the current lookup. Starts a lookup if none is in progress.
     fn ask(self: &Arc<Self>, name: &str) -> io::Result<(Option<Vec<SocketAddr>>, Asking)> {
         let mut known = self.lock();
         let known = known.entry(name.to_owned()).or_default();
-        // A look-up that has panicked never answers, and another one must.
+        // A lookup that has panicked never completes, so it must be replaced.
         if let Some(asking) = known.asking.as_ref().filter(|asking| asking.answer.has_changed().is_ok()) {
             return Ok((known.last.clone(), asking.clone()));
         }
@@ -123,7 +123,7 @@ mod tests {
         ([127, 0, 0, 1], port).into()
     }
 
-    /// A look-up that gives one scripted answer after another. Each waits until the test sends it.
+    /// A resolver that returns scripted results. Each lookup blocks until the test sends its result.
     fn scripted() -> (Arc<Names>, mpsc::Sender<io::Result<Vec<SocketAddr>>>, Arc<AtomicUsize>) {
         let (say, answers) = mpsc::channel::<io::Result<Vec<SocketAddr>>>();
         let (answers, asked) = (Mutex::new(answers), Arc::new(AtomicUsize::new(0)));

@@ -1,24 +1,24 @@
-//! An open connection to a node, whoever has opened it and however it is protected.
+//! An open connection to a node, independent of how it was opened and secured.
 
 use std::{io, sync::Arc};
 
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// What carries the bytes: plain or TLS.
+/// The transport, either plaintext or TLS.
 pub trait Wire: AsyncRead + AsyncWrite + Send + Sync + Unpin {}
 
 impl<T: AsyncRead + AsyncWrite + Send + Sync + Unpin> Wire for T {}
 
 pub struct Opened {
     pub wire: Box<dyn Wire>,
-    /// Its `host:port`.
+    /// The node's `host:port`.
     pub node: String,
-    /// Lines that each request has, with their ends. They may hold a token.
+    /// Header lines for every request, including their line terminators. They can contain a token.
     pub headers: Arc<str>,
 }
 
 impl Opened {
-    /// A plain connection whose requests show no token.
+    /// Opens a plaintext connection whose requests carry no token.
     pub async fn plain(node: &str) -> io::Result<Self> {
         let stream = super::connect(node).await?;
         stream.set_nodelay(true)?;

@@ -1,9 +1,9 @@
 //! A simple HTTP connection that several loops of a load generator share. Requests are sent without waiting for earlier
-//! answers, and answers arrive in the order of the requests (RFC 9112, 9.3.2).
+//! responses, and responses arrive in request order (RFC 9112, 9.3.2).
 //!
-//! The connection has no task of its own. A loop that adds a request first lets the other loops add theirs, then writes
-//! all of them. Any loop that waits for its answer also reads the answers of the others. If a loop gives up a request,
-//! the connection is closed: the next answer on it would go to the wrong loop.
+//! The connection has no dedicated task. A loop that adds a request first yields so that other loops can add requests,
+//! and then writes the entire batch. Any loop that waits for its response also reads the responses for the other loops.
+//! If a loop cancels a request, the connection is closed, because the next response would go to the wrong loop.
 
 use std::{
     cell::RefCell,
@@ -32,11 +32,11 @@ pub struct PipelinedConnection {
     headers: Arc<str>,
 }
 
-/// The answer to one request.
+/// The response to one request.
 #[derive(Debug)]
 pub struct PipelinedAnswer {
     pub status: u16,
-    /// The leader's `host:port`, if the answer is a redirect.
+    /// The leader's `host:port`, if the response is a redirect.
     pub leader: Option<String>,
     pub body: Vec<u8>,
 }
@@ -45,9 +45,9 @@ struct Shared {
     wire: Box<dyn Wire>,
     unsent: Vec<u8>,
     received: Vec<u8>,
-    /// A loop will write the requests after the others have added theirs.
+    /// Whether a loop will write the batch once the other loops have added their requests.
     is_gathering: bool,
-    /// The unanswered requests, in the order in which they were added.
+    /// The requests that await a response, in the order in which they were added.
     pending: VecDeque<Rc<RefCell<PendingAnswer>>>,
     is_broken: bool,
 }
@@ -60,7 +60,7 @@ struct PendingAnswer {
 
 impl PipelinedConnection {
     /// # Errors
-    /// The error says that the node can't be connected to.
+    /// Returns an error if the connection to the node fails.
     pub async fn connect(node: &str) -> io::Result<Self> {
         Ok(Self::over(Opened::plain(node).await?))
     }
@@ -86,10 +86,10 @@ impl PipelinedConnection {
         self.shared.borrow().is_broken
     }
 
-    /// Sends a request and waits for the answer.
+    /// Sends a request and waits for the response.
     ///
     /// # Errors
-    /// The connection has ended, or another loop has given up its request.
+    /// Returns an error if the connection has closed or another loop has canceled its request.
     pub async fn exchange(&self, request: RawRequest<'_>) -> io::Result<PipelinedAnswer> {
         let pending = Rc::new(RefCell::new(PendingAnswer::default()));
         let turn = {
@@ -146,7 +146,7 @@ impl Future for Exchange {
         }
         let Some(answer) = self.pending.borrow_mut().answer.take() else { return Poll::Pending };
         self.is_done = true;
-        // Another loop has to go on reading the socket.
+        // Another loop must take over reading the socket.
         shared.wake_last();
         Poll::Ready(Ok(answer))
     }
@@ -172,7 +172,7 @@ impl Shared {
         {
             self.unsent.drain(..sent?);
         }
-        // TLS may still hold what it has taken.
+        // The TLS layer might still have buffered data.
         if let Poll::Ready(flushed) = Pin::new(&mut self.wire).poll_flush(task) {
             flushed?;
         }
@@ -198,7 +198,7 @@ impl Shared {
         outcome.map_ok(|()| count)
     }
 
-    /// Hands complete answers to the requests that they belong to.
+    /// Delivers complete responses to their requests.
     fn deliver(&mut self) -> io::Result<()> {
         let mut delivered = 0;
         while let Some(head) = parse_head(&self.received[delivered..])? {
@@ -220,7 +220,7 @@ impl Shared {
         }
     }
 
-    /// Marks the connection as broken and wakes all loops that wait for answers.
+    /// Marks the connection as broken and wakes all loops that wait for responses.
     fn break_off(&mut self) {
         self.is_broken = true;
         for pending in self.pending.drain(..) {
@@ -274,7 +274,7 @@ mod tests {
             assert!(both_came(&mut node).await, "before either is answered, and in order");
             let answer = |body: &str| format!("HTTP/1.1 200 OK\r\ncontent-length: {}\r\n\r\n{body}", body.len());
             let both = answer("one") + &answer("another");
-            // The second answer comes in two chunks.
+            // The second response arrives in two chunks.
             for chunk in both.as_bytes().chunks(both.len() - 3) {
                 node.write_all(chunk).await.expect("open");
                 tokio::task::yield_now().await;

@@ -1,6 +1,6 @@
-//! A simple HTTP connection with one request at a time. It costs as little as possible, because load generators share
-//! their machine with the nodes that they measure. It neither follows redirects nor repeats requests, as
-//! `client::Client` does.
+//! A simple HTTP connection with one request at a time. It minimizes overhead, because load generators share their
+//! machine with the nodes that they measure. Unlike `client::Client`, it neither follows redirects nor retries
+//! requests.
 
 use std::io;
 
@@ -16,11 +16,11 @@ pub struct RawConnection {
     received: Vec<u8>,
 }
 
-/// An answer. Its body is valid until the next request.
+/// A response. Its body is valid until the next request.
 #[derive(Debug)]
 pub struct RawAnswer<'a> {
     pub status: u16,
-    /// The leader's `host:port`, if the answer is a redirect.
+    /// The leader's `host:port`, if the response is a redirect.
     pub leader: Option<String>,
     pub body: &'a [u8],
 }
@@ -60,7 +60,7 @@ impl RawRequest<'_> {
 }
 
 const HEADERS_MAX: usize = 32;
-/// The largest answer is a page of jobs. A longer one does not come from a raftq node.
+/// The largest valid response is a page of jobs. A response above this limit cannot come from a raftq node.
 pub const ANSWER_BYTES_MAX: usize = 64 << 20;
 const READ_BYTES: usize = 16 << 10;
 
@@ -77,7 +77,7 @@ impl RawConnection {
         &self.opened.node
     }
 
-    /// Sends a request and waits for the whole answer. After an error the connection can't be used any longer.
+    /// Sends a request and waits for the full response. The connection is unusable after an error.
     pub async fn exchange(&mut self, request: RawRequest<'_>) -> io::Result<RawAnswer<'_>> {
         self.sent.clear();
         request.write(&self.opened.node, &self.opened.headers, &mut self.sent);
@@ -109,7 +109,7 @@ impl RawConnection {
     }
 }
 
-/// The head of an answer.
+/// The parsed head of a response.
 pub(super) struct Head {
     pub status: u16,
     pub leader: Option<String>,
@@ -117,7 +117,7 @@ pub(super) struct Head {
     pub body_length: usize,
 }
 
-/// Parses the head of an answer. `None` if it is incomplete.
+/// Parses the head of a response. Returns `None` if the head is incomplete.
 pub(super) fn parse_head(bytes: &[u8]) -> io::Result<Option<Head>> {
     let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
     let mut response = httparse::Response::new(&mut headers);

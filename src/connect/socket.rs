@@ -4,7 +4,7 @@ use std::{fs::File, io, os::fd::AsRawFd, path::Path};
 
 use tokio::net::UnixStream;
 
-/// The address of a socket has room for a path of so many bytes. A data directory may have a longer one.
+/// The maximum path length in a socket address. The path of a data directory can be longer.
 const PATH_BYTES_MAX: usize = 107;
 
 /// Connects to the socket at this path, however long it is.
@@ -18,7 +18,7 @@ pub async fn connect_to_socket(path: &Path) -> io::Result<UnixStream> {
     let directory = File::open(directory)?;
     let short = Path::new("/proc/self/fd").join(directory.as_raw_fd().to_string()).join(name);
     let connected = UnixStream::connect(short).await;
-    // The short path leads there only as long as the directory is open.
+    // The short path is valid only while the directory is open.
     drop(directory);
     connected
 }
