@@ -56,8 +56,8 @@ pub use logging::start_at as log_to_stderr;
 pub use reload::Reread;
 pub use shutdown::Phase;
 
-/// The number of cores per thread that serves requests. Consensus, the log, the state machine and the stores have dedicated
-/// threads, and tasks that pass work to each other are cheapest on one thread.
+/// The number of cores per thread that serves requests. Consensus, the log, the state machine and the stores have
+/// dedicated threads, and tasks that pass work to each other are cheapest on one thread.
 const CORES_A_WORKER_THREAD: usize = 2;
 /// tokio's own setting for the number of threads that serve requests. It overrides the default above.
 const WORKER_THREADS_VARIABLE: &str = "TOKIO_WORKER_THREADS";
@@ -108,8 +108,8 @@ fn start(config: Config, listeners: Listeners, reread: Reread, beside: Option<Be
 
 /// Builds the runtime that serves requests.
 ///
-/// The blocking pool keeps tokio's large default size. Each kind of blocking work has a smaller limit, so that no kind can
-/// take the threads of another.
+/// The blocking pool keeps tokio's large default size. Each kind of blocking work has a smaller limit, so that no kind
+/// can take the threads of another.
 fn request_runtime() -> std::io::Result<tokio::runtime::Runtime> {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let configured = std::env::var(WORKER_THREADS_VARIABLE).ok().and_then(|threads| threads.parse().ok());

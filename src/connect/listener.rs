@@ -71,7 +71,8 @@ impl Listener {
         Self { sockets, places: Places::new(places), told: Mutex::default() }
     }
 
-    /// Registers the sockets with the current runtime, so that accepting does not depend on the runtime that created them.
+    /// Registers the sockets with the current runtime, so that accepting does not depend on the runtime that created
+    /// them.
     pub fn into_current_runtime(self) -> io::Result<Self> {
         let sockets = self.sockets.into_iter().map(|socket| TcpListener::from_std(socket.into_std()?));
         Ok(Self { sockets: sockets.collect::<io::Result<_>>()?, ..self })

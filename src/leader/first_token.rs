@@ -1,5 +1,4 @@
-//! Creates the first token of a new cluster, for operators who cannot open a shell on a node (docs/security.md,
-//! Tokens).
+//! Creates the first token of a new cluster, for operators without a shell on a node (docs/security.md, Tokens).
 //!
 //! The token is created before the initial settings, which mark the cluster as bootstrapped. After that the token file
 //! is ignored, because an old file must not restore a token that was revoked and deleted.

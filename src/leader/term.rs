@@ -1,8 +1,8 @@
 //! Watches whether this node is the leader. The duties run for one leader term and stop with it.
 //!
-//! Raft's role is not enough, because a partitioned leader keeps its role until it learns of a successor. A term therefore
-//! also ends when the node's [`CommandPermit`] expires. This module passes the permit's deadline to the supervisor, which
-//! kills the commands at that deadline even if this process is frozen.
+//! Raft's role is not enough, because a partitioned leader keeps its role until it learns of a successor. A term
+//! therefore also ends when the node's [`CommandPermit`] expires. This module passes the permit's deadline to the
+//! supervisor, which kills the commands at that deadline even if this process is frozen.
 
 use std::time::Duration;
 

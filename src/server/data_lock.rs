@@ -1,10 +1,10 @@
 //! Allows only one process to use a data directory.
 //!
-//! RocksDB locks each store itself, but other files in the directory are changed before the stores are opened. So the node
-//! locks the directory itself before it touches anything in it.
+//! RocksDB locks each store, but other files in the directory are changed before the stores are opened. The node
+//! therefore locks the directory before it touches anything inside.
 //!
-//! On NFS, other hosts don't see a lock on a directory, but they do see one on a file that is open for writing. So the
-//! node locks a file in the directory as well. It still locks the directory, because older versions lock nothing else.
+//! On NFS, other hosts do not see a lock on a directory, but they do see a lock on a file that is open for writing, so
+//! the node also locks a file in the directory. The directory lock remains because older versions lock nothing else.
 
 use std::{
     fs::{DirBuilder, File},
