@@ -13,7 +13,7 @@ use crate::queue::{
     refusal::Refusal,
 };
 
-/// POST /v1/tokens. The client draws the token, and tells only the digest of its secret.
+/// The body of POST /v1/tokens. The client generates the token and sends only the digest of its secret.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct TokenRequest {
@@ -23,12 +23,12 @@ pub struct TokenRequest {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub user: Option<Arc<str>>,
     pub roles: Vec<Box<str>>,
-    /// Names, or beginnings with `*`. Empty: all.
+    /// Queue names, or prefixes that end in `*`. An empty list allows all queues.
     #[serde(default)]
     pub queues: Vec<Arc<str>>,
     #[serde(default)]
     pub speaks_for_others: bool,
-    /// Under which user its commands run.
+    /// The user that the token's commands run as.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub run_as: Option<Box<str>>,
     /// SHA-256 of the secret, in hexadecimal.
@@ -38,7 +38,7 @@ pub struct TokenRequest {
     pub expires_at: Option<WallMs>,
 }
 
-/// PATCH /v1/tokens/{id}. What is left out stays as it is.
+/// The body of PATCH /v1/tokens/{id}. Omitted fields are unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 #[allow(clippy::option_option, reason = "absent leaves a setting, null ends it")]
@@ -57,9 +57,9 @@ pub struct EditTokenRequest {
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct RevokeRequest {
-    /// The token ends then instead of now. A renewed token's predecessor lives on for a while in this way.
+    /// Revokes the token at this time instead of now. Renewal uses this to give the old token a grace period.
     pub at: Option<WallMs>,
-    /// The jobs that workers of its user hold are queued again.
+    /// Requeues the jobs held by workers of the token's user.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub release: bool,
 }
@@ -69,7 +69,7 @@ pub struct RevokeRequest {
 #[serde(deny_unknown_fields)]
 pub struct AuthRequest {
     pub mode: Box<str>,
-    /// The pool may run commands under the node's own user, though each of them can then read what the node can.
+    /// Lets the pool run commands as the node's own user, even though they can then read everything the node can.
     #[serde(default)]
     pub same_user: bool,
 }
@@ -95,17 +95,17 @@ pub struct TokenView {
     pub created_by: Arc<str>,
     pub expires_at: Option<WallMs>,
     pub revoked_at: Option<WallMs>,
-    /// When the asked node last saw it.
+    /// When the responding node last saw the token.
     pub last_used_at: Option<WallMs>,
 }
 
-/// Whose token a request shows.
+/// The identity behind a request's token.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct UserView {
     pub token: Arc<str>,
     pub user: Arc<str>,
     pub roles: Vec<Box<str>>,
-    /// Names, or beginnings with `*`. Empty: all.
+    /// Queue names, or prefixes that end in `*`. An empty list allows all queues.
     #[serde(default)]
     pub queues: Vec<Arc<str>>,
     pub expires_at: Option<WallMs>,
@@ -201,7 +201,7 @@ impl UserView {
         }
     }
 
-    /// What each of its roles lets him do.
+    /// Describes what each of the token's roles permits.
     pub fn may(&self) -> impl Iterator<Item = &'static str> {
         Role::ALL.into_iter().filter(|role| self.roles.iter().any(|has| **has == *role.name())).map(Role::may)
     }

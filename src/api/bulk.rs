@@ -1,4 +1,4 @@
-//! One verb for many jobs, selected by their properties: a bounded chunk for each call.
+//! Bulk operations, which apply one action to jobs selected by their properties. Each call handles a bounded chunk.
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
@@ -15,13 +15,13 @@ use crate::queue::{applied, command::Command, ids::JobId, refusal::Refusal};
 pub struct BulkRequest {
     #[serde(rename = "do")]
     pub act: BulkDo,
-    /// The same names as in a listing's query string. Without a status or ids it selects the jobs that the verb applies
-    /// to: ended jobs for archive, any for delete, live ones for the others. The field is required even if it is `{}`:
-    /// a client that forgets it must not delete all jobs.
+    /// Accepts the same keys as the query string of a list request. Without a status or IDs, it selects the jobs that
+    /// the action applies to: finished jobs for archive, all jobs for delete, and live jobs otherwise. The field is
+    /// required even if it is `{}`, so that a client cannot delete all jobs by forgetting it.
     pub select: Map<String, Value>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub limit: Option<usize>,
-    /// `next` from the answer for the chunk before.
+    /// The `next` cursor from the previous response.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub after: Option<String>,
     /// Only count the jobs.
@@ -29,10 +29,11 @@ pub struct BulkRequest {
     pub dry_run: bool,
 }
 
-/// The fields that belong to the call and not to the verb.
+/// The fields that belong to the bulk request itself rather than to its action.
 const FIELDS: [&str; 5] = ["do", "select", "limit", "after", "dry_run"];
 
-/// Reads a call. The verb's fields may be inside `do`, or beside it: `{"do": "cancel", "kill": true, "select": {...}}`.
+/// Decodes a bulk request. The action's fields can be inside `do` or at the top level, as in
+/// `{"do": "cancel", "kill": true, "select": {...}}`.
 pub fn decode_bulk(body: &[u8]) -> Result<BulkRequest, Refusal> {
     let mut written: Map<String, Value> = decode(body)?;
     let names = written.keys().filter(|name| !FIELDS.contains(&name.as_str())).cloned().collect::<Vec<_>>();
@@ -50,7 +51,7 @@ pub fn decode_bulk(body: &[u8]) -> Result<BulkRequest, Refusal> {
 pub enum BulkDo {
     Verb(String),
     With(Map<String, Value>),
-    /// The verb, and its fields that were beside `do`.
+    /// The action, with the fields that were given at the top level of the request.
     #[serde(skip)]
     Beside(String, Map<String, Value>),
 }
@@ -86,7 +87,7 @@ impl BulkDo {
     }
 }
 
-/// The name of a refused field as the client wrote it: the verb is in `do` itself.
+/// Returns the name of an invalid field as the client wrote it. In this form, `do` itself holds the action.
 fn beside(field: &str) -> String {
     if field == "verb" { "do".to_owned() } else { field.to_owned() }
 }
@@ -130,7 +131,7 @@ pub struct BulkAnswer {
 }
 
 impl BulkAnswer {
-    /// An answer whose chunk is followed by `next`, with nothing counted yet.
+    /// Creates a response with the cursor `next` and all counts at zero.
     pub fn new(next: Option<JobId>) -> Self {
         Self { next: next.map(|id| id.to_string()), ..Self::default() }
     }
@@ -143,7 +144,7 @@ pub struct BulkRefusal {
     pub message: String,
 }
 
-/// What became of one job of a call that names its jobs.
+/// The result for one job of a request that lists job IDs.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct BulkResult {
     pub id: JobId,
@@ -168,12 +169,12 @@ impl BulkResult {
     }
 }
 
-/// The answer to a call that names its jobs: also what became of each.
+/// The response to a request that lists job IDs. It includes a result for each job.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub struct NamedAnswer {
     #[serde(flatten)]
     pub counts: BulkAnswer,
-    /// Nodes of earlier versions leave this out.
+    /// Older nodes omit this field.
     #[serde(default)]
     pub results: Vec<BulkResult>,
 }

@@ -1,4 +1,4 @@
-//! A claim and its answer, the granted jobs.
+//! Claim requests and their responses, which list the granted jobs.
 
 use std::sync::Arc;
 
@@ -18,8 +18,8 @@ use crate::queue::{
     refusal::Refusal,
 };
 
-/// The longest time that a request may wait for work or for a change (docs/workers.md, Claim). Proxies and clients give
-/// up on a connection that is silent for longer.
+/// The longest time that a request can wait for work or for a change (docs/workers.md, Claim). Proxies and clients drop
+/// connections that are idle for longer.
 pub const WAIT_MS_MAX: u64 = 60_000;
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -62,7 +62,7 @@ pub struct WorkerRef {
     pub pid: u32,
 }
 
-/// What the worker's machine has left. An absent field is unlimited.
+/// The free resources on the worker's machine. An absent field means unlimited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct FreeSpec {
@@ -121,7 +121,7 @@ impl ClaimRequest {
     }
 }
 
-/// Refuses a blank worker id, which would identify nobody. The core checks the other rules for names.
+/// Rejects a blank worker ID and the IDs reserved for pools. The core checks the other naming rules.
 pub(super) fn check_worker(field: &str, id: &str) -> Result<(), Refusal> {
     if id.trim().is_empty() {
         return Err(Refusal::invalid(field, "give the worker a name"));
@@ -186,7 +186,7 @@ fn is_true(value: &bool) -> bool {
     *value
 }
 
-/// The job as its worker gets it. The fields that docs/workers.md names are always present.
+/// The job as its worker receives it. The fields documented in docs/workers.md are always present.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct ClaimedSummary {
     pub id: JobId,

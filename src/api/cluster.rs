@@ -1,4 +1,4 @@
-//! Changes of the cluster's membership.
+//! Requests for membership changes.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use crate::queue::refusal::Refusal;
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct InitCluster {
-    /// Form the cluster even if other machines reach it and nothing protects it.
+    /// Initializes the cluster even if it is unsecured and reachable from other machines.
     pub insecure: bool,
 }
 
@@ -22,19 +22,19 @@ pub struct AddMember {
     /// The expected id. A node with another id is not added.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub id: Option<u64>,
-    /// The address at which the caller expects the node to serve clients. The node itself reports the one that counts.
+    /// The client address that the caller expects. The address that the node reports takes precedence.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub api: Option<String>,
-    /// Make it a voter once it has caught up.
+    /// Promotes the node to voter once it has caught up.
     #[serde(default)]
     pub promote: bool,
-    /// The member that it replaces.
+    /// The member that the new node replaces.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub replaces: Option<u64>,
 }
 
 impl AddMember {
-    /// Refuses a text that is no address. An address where no node answers is accepted: the call may be repeated.
+    /// Rejects a malformed address. An unreachable address is accepted, because the request can be retried.
     pub fn check(&self) -> Result<(), Refusal> {
         let parts = self.peer.rsplit_once(':');
         let is_host = |host: &str| !host.is_empty() && !host.contains(['/', '@', ' ']);
@@ -57,12 +57,12 @@ pub struct Transfer {
 }
 
 impl Transfer {
-    /// The longest that a planned handover waits for running jobs.
+    /// The longest time that a planned leadership transfer waits for running jobs.
     const JOBS_TIME: Duration = Duration::from_secs(10);
-    /// The part of the request's time that is reserved for the handover itself and for stopping jobs.
+    /// The part of the request's timeout that is reserved for stopping jobs and for the transfer itself.
     const HANDOVER_TIME: Duration = Duration::from_secs(4);
 
-    /// How long running jobs may take to end if the request has `left` time.
+    /// Returns how long to wait for running jobs when the request has `left` until its deadline.
     pub fn time_for_jobs(left: Duration) -> Duration {
         Self::JOBS_TIME.min(left.saturating_sub(Self::HANDOVER_TIME).max(left / 4))
     }

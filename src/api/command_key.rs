@@ -1,9 +1,10 @@
-//! The unique key of a command: whatever changes what the command does belongs to it. Limits, priority, queue and retries
-//! do not, so a list can be given again with others.
+//! Unique keys derived from commands. A key covers everything that affects what the command does. It excludes limits,
+//! priority, queue and retries, so a list can be resubmitted with different values for them.
 //!
-//! `raftq submit --once` and `--unique-command` make the first part, from the command and its directory ([`job_key`]). The
-//! node that takes the submission adds the rest ([`whole_key`]): variables, files, the user. So clients of every version get
-//! the same keys. A job from before has the first part alone, and counts if it does the same ([`does_the_same`]).
+//! `raftq submit --once` and `--unique-command` compute the first part from the command and its directory
+//! ([`job_key`]). The node that receives the submission adds the variables, files and user ([`whole_key`]), so clients
+//! of every version get the same keys. An older job has only the first part, and is a duplicate if it does the same
+//! work ([`does_the_same`]).
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -16,20 +17,21 @@ use crate::{
 };
 
 const PREFIX: &str = "command-";
-/// Begins the first part for a job with several ops. It is made of all that they say, limits too.
+/// The prefix of the first part for a job with several ops. The digest covers all fields of the ops, including limits.
 const OF_OPS: &str = "ops-";
-/// Begins the whole key of such a job.
+/// The prefix of the full key for a job with several ops.
 const OF_WORK: &str = "work-";
 
-/// The same key for the same command in the same directory, and for nothing else. `directory` is used instead of the
-/// spec's `cwd`, which may be a link to it.
+/// Returns a key that identifies a command and its directory. `directory` replaces the spec's `cwd`, which may be a
+/// link to it.
 pub fn command_key(spec: &Spec, directory: Option<&str>) -> String {
     let what = (&spec.argv, &spec.shell, directory, &spec.sleep, &spec.kind, &spec.args, &spec.body);
     let text = serde_json::to_vec(&what).expect("strings and JSON always encode");
     format!("{PREFIX}{:032x}", xxh3_128(&text))
 }
 
-/// The same for a whole job, which may have several ops. A job without a directory runs in no particular one.
+/// Returns the first part of the key for a job, which can have several ops. A job without a directory is not tied to
+/// one.
 pub fn job_key(spec: &Spec) -> String {
     match &spec.ops {
         None => command_key(spec, spec.cwd.as_deref()),
@@ -37,7 +39,8 @@ pub fn job_key(spec: &Spec) -> String {
     }
 }
 
-/// The two parts of a key that was made of a command. The second is there if the command has more to tell it from others.
+/// Splits a command key into its two parts. The second exists only if more than the command and its directory
+/// identifies the work.
 pub(super) fn parts(unique: &str) -> Option<(&str, Option<&str>)> {
     let digests = unique.strip_prefix(PREFIX)?;
     let (first, second) = digests.split_once('-').map_or((digests, None), |(first, second)| (first, Some(second)));
@@ -54,7 +57,7 @@ pub fn is_first_part(unique: &str) -> bool {
     unique.strip_prefix(OF_OPS).is_some_and(is_digest) || matches!(parts(unique), Some((_, None)))
 }
 
-/// What tells the environment that a job inherits from others. `None`: nothing does.
+/// Returns a digest of an inherited environment without its session variables, or `None` if no variables remain.
 pub fn inherited(environment: &Json) -> Option<Inherited> {
     let variables: BTreeMap<String, String> = serde_json::from_str(&environment.0).ok()?;
     let telling: BTreeMap<_, _> = variables.into_iter().filter(|(name, _)| !is_of_the_session(name)).collect();
@@ -63,7 +66,8 @@ pub fn inherited(environment: &Json) -> Option<Inherited> {
 
 pub type Inherited = u128;
 
-/// The whole key for a job whose submitter has sent the first part. `None`: the key is whole, or is no such key.
+/// Completes a key whose first part the submitter sent. Returns `None` if the key is already complete or is not a
+/// command key.
 pub fn whole_key(spec: &job::Spec, inherited: Option<Inherited>) -> Option<String> {
     let unique = spec.unique.as_deref()?;
     if unique.strip_prefix(OF_OPS).is_some_and(is_digest) {
@@ -76,7 +80,7 @@ pub fn whole_key(spec: &job::Spec, inherited: Option<Inherited>) -> Option<Strin
     }
 }
 
-/// The first part of a command's key, and what belongs to it beside the command and its directory.
+/// Appends a digest of everything other than the command and its directory to the first part of a key.
 pub(super) fn with_rest(first: &str, spec: &job::Spec, inherited: Option<Inherited>) -> String {
     match Work::of(spec, inherited, true).rest() {
         Some(rest) => format!("{first}-{:032x}", digest(&rest)),
@@ -84,8 +88,8 @@ pub(super) fn with_rest(first: &str, spec: &job::Spec, inherited: Option<Inherit
     }
 }
 
-/// Whether a job that has the first part of this one's key alone does the same. The jobs of the first release did not say
-/// where they were submitted.
+/// Returns whether `old`, whose key has only the first part, does the same work as `new`. Jobs from the first release
+/// did not record their submit directory.
 pub fn does_the_same(new: (&job::Spec, Option<Inherited>), old: (&job::Spec, Option<Inherited>)) -> bool {
     let old = Work::of(old.0, old.1, true);
     [true, false].into_iter().any(|with_directory| Work::of(new.0, new.1, with_directory) == old)
@@ -129,7 +133,7 @@ impl Work {
         Self { ops: spec.ops.iter().map(op).collect(), inherited }
     }
 
-    /// `None` if a command is told from others by its words and directory alone.
+    /// Returns `None` if the command line and directory alone identify the command.
     fn rest(self) -> Option<(ExecArgs, Option<Inherited>)> {
         let OpWork::Command(exec) = self.ops.into_iter().next()? else { return None };
         let rest = ExecArgs { argv: None, shell: None, cwd: None, ..*exec };
@@ -137,8 +141,8 @@ impl Work {
     }
 }
 
-/// Variables that a login, a terminal or a service manager sets anew each time. A list that is given again the next day is
-/// still the same list.
+/// Variables that a login, a terminal or a service manager sets for each session. They are ignored so that a list
+/// resubmitted the next day has the same keys.
 const OF_THE_SESSION: [&str; 24] = [
     "COLORTERM",
     "COLUMNS",
@@ -171,7 +175,7 @@ fn is_of_the_session(name: &str) -> bool {
     OF_THE_SESSION.contains(&name) || OF_THE_SESSION_BEGIN.iter().any(|begin| name.starts_with(begin))
 }
 
-/// The first part for a spec that was read back. Such a spec names its kind even if the submitter left it out.
+/// Returns the first part of the key for a stored spec, which has a kind even if the submitter omitted it.
 pub(super) fn key_of_stored(spec: &Spec) -> String {
     let kind = spec.kind.clone().filter(|kind| ![KIND_EXEC, KIND_SLEEP, KIND_BODY].contains(&&**kind));
     command_key(&Spec { kind, ..spec.clone() }, spec.cwd.as_deref())

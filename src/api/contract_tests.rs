@@ -21,7 +21,7 @@ fn described(name: &str) -> BTreeSet<String> {
     schema(name)["properties"].as_object().expect(name).keys().cloned().collect()
 }
 
-/// The fields that a request may have, as serde lists them when it refuses another one.
+/// Returns the fields that a request accepts, as listed in serde's error for an unknown field.
 fn read<T: DeserializeOwned>() -> BTreeSet<String> {
     let refused = serde_json::from_str::<T>(r#"{"no such field": 1}"#).err().expect("it refuses unknown fields");
     let message = refused.to_string();
@@ -62,11 +62,11 @@ fn requests_have_the_fields_that_are_described() {
     ] {
         assert_eq!(described(name), known, "{name}");
     }
-    // A field more would break programs that name all fields of this type.
+    // Adding a field would break programs that list all fields of this type.
     assert_eq!(described("Batch").symmetric_difference(&read::<SubmitRequest>()).collect::<Vec<_>>(), ["earlier"]);
 }
 
-/// The fields of a verb stand beside those of the call.
+/// An action's fields can appear at the top level of a bulk request.
 #[test]
 fn bulk_call_has_the_fields_of_its_verbs() {
     let verbs = [read::<CancelRequest>(), read::<BuryRequest>(), read::<PriorityRequest>()].into_iter().flatten();

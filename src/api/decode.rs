@@ -1,7 +1,7 @@
-//! Strict decoding. A refusal names the field that is wrong.
+//! Strict decoding with errors that identify the invalid field.
 //!
-//! A valid request is decoded in one pass of serde_json. Only if that fails is the text read again, with a path tracker
-//! and with whole numbers in any form. So valid requests don't pay for good error messages.
+//! A valid request is decoded in one pass of serde_json. Only if that fails is the text parsed again, with a path
+//! tracker and with support for integers in any notation. Valid requests therefore don't pay for good error messages.
 
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
@@ -9,9 +9,9 @@ use serde_json::value::RawValue;
 use super::{near::near, number_forms::AnyNumberForm};
 use crate::queue::{limits::quoted, refusal::Refusal};
 
-/// Decodes a request body. A refusal's field is the path to the wrong value, or `body` if the text is not JSON.
+/// Decodes a request body. The error's field is the path to the invalid value, or `body` if the text is not JSON.
 pub fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refusal> {
-    // serde would accept a list as the struct's fields in their order. No client means that.
+    // serde would accept an array as the struct's fields in order, which no client intends.
     if !is_object(body) {
         return Err(Refusal::invalid("body", "send a JSON object"));
     }
@@ -22,7 +22,7 @@ pub(super) fn is_object(body: &[u8]) -> bool {
     body.iter().find(|byte| !byte.is_ascii_whitespace()) == Some(&b'{')
 }
 
-/// Accepts whole numbers in any form, and refuses everything else with its path.
+/// Accepts integers in any notation, and reports any other error with its path.
 fn decode_again<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refusal> {
     let text: &RawValue = serde_json::from_slice(body).map_err(|error| no_json(&error))?;
     serde_path_to_error::deserialize(AnyNumberForm(text.get())).map_err(|error| {
@@ -47,7 +47,7 @@ fn no_json(error: &serde_json::Error) -> Refusal {
     Refusal::invalid("body", format!("this is not JSON: {message}"))
 }
 
-/// What serde says about the name of a field.
+/// A serde error about a field name.
 pub(crate) enum NameProblem<'m> {
     Unknown { name: &'m str, known: Vec<&'m str> },
     Missing { name: &'m str },
@@ -75,8 +75,7 @@ impl<'m> NameProblem<'m> {
     }
 }
 
-/// Rewrites serde's message. It speaks of Rust types (`expected u32`) and says what is wrong; the new one speaks of
-/// JSON and says what to do.
+/// Rewrites serde's message, which describes the problem in Rust types (`expected u32`), into advice in JSON terms.
 fn rewrite_message(message: &str) -> String {
     match NameProblem::read(message) {
         Some(NameProblem::Unknown { name, known }) => return no_such_field(name, &known),
@@ -92,7 +91,7 @@ fn rewrite_message(message: &str) -> String {
     )
 }
 
-/// Names the similar field, if there is one. A list of all known fields would be long.
+/// Suggests a similar field, if there is one. A list of all known fields would be too long.
 fn no_such_field(unknown: &str, known: &[&str]) -> String {
     match near(unknown, known) {
         Some(meant) => format!("there is no such field; perhaps {meant} is meant"),
@@ -128,7 +127,7 @@ fn found_value(found: &str) -> &str {
     }
 }
 
-/// The path to the wrong value. If the tracker stopped at its parent, the field that the message names is added.
+/// Returns the path to the invalid value. If the tracker stopped at the parent, appends the field from the message.
 fn field_at(path: &str, named: Option<&str>) -> String {
     match (path, named) {
         (".", None) => "body".to_owned(),
@@ -138,7 +137,7 @@ fn field_at(path: &str, named: Option<&str>) -> String {
     }
 }
 
-/// Removes serde_json's ` at line 1 column 2`: the path says more.
+/// Removes serde_json's ` at line 1 column 2`, because the path is more useful.
 fn strip_position(message: &str) -> String {
     message.split(" at line ").next().unwrap_or(message).to_owned()
 }

@@ -1,4 +1,4 @@
-//! The answer of GET /v1/demand: jobs that could run now if there were workers.
+//! The response to GET /v1/demand, which lists jobs that could run now if there were workers.
 
 use std::sync::Arc;
 
@@ -9,22 +9,22 @@ use crate::queue::demand::Demand;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DemandAnswer {
-    /// The most urgent first.
+    /// Sorted with the highest priority first.
     pub demand: Vec<DemandView>,
-    /// Workers that hold jobs, if the request has asked for them.
+    /// The workers that hold jobs, if requested.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub busy_workers: Option<Vec<Box<str>>>,
 }
 
-/// Jobs of one queue with the same limit groups and similar needs.
+/// Jobs in one queue with the same limit groups and similar resource requests.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DemandView {
     pub queue: Arc<str>,
     pub limits: Vec<Arc<str>>,
-    /// Rounded up: cores to whole ones, memory and disk to GB, time to half hours.
+    /// Rounded up to whole cores, to GB of memory and disk, and to half hours.
     pub needs: NeedsSpec,
     pub jobs: u64,
-    /// How long all of them take, one after the other.
+    /// How long the jobs would take if run sequentially.
     pub work_s: u64,
 }
 

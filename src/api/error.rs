@@ -16,7 +16,7 @@ pub struct ErrorBody {
     pub details: Map<String, Value>,
 }
 
-/// The whole answer of a failed request.
+/// The body of an error response.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 pub struct ErrorEnvelope {
     pub error: ErrorBody,
@@ -121,7 +121,7 @@ pub const CODES: [(&str, u16); 29] = [
     ("no_space", 507),
 ];
 
-/// The HTTP status of a code. Clients use it too: they decide by codes and only report statuses.
+/// Returns the HTTP status for a code. Clients use this too, because they branch on codes and only report statuses.
 pub fn status_of(code: &str) -> u16 {
     CODES.iter().find(|(known, _)| *known == code).map_or(500, |(_, status)| *status)
 }

@@ -5,14 +5,15 @@
 //!   priority < normal and name =~ "^night" or needs.ram_mb >= 1000
 //! ```
 //!
-//! A comparison is FIELD OPERATOR VALUE. The fields are those of a job, with dots for nested ones (`needs.cores`,
+//! A comparison is FIELD OPERATOR VALUE. The fields are the job's fields, with dots for nesting (`needs.cores`,
 //! `meta.team`). The operators are `=` `!=` `<` `<=` `>` `>=` `=~` (a regular expression) `!~` and `in (...)`. Values
-//! are numbers, true, false, null, "text", or a bare word. For a list (`groups`, `ops.kind`), a comparison holds if it
-//! holds for one member. `and` binds closer than `or`; `not` and parentheses work as usual. Case matters in names and
-//! values, but not in `and`, `or`, `not` and `in`. A comparison that no job can satisfy is refused ([`shape`]).
+//! are numbers, true, false, null, "text", or a bare word. A comparison on a list (`groups`, `ops.kind`) holds if it
+//! holds for any element. `and` binds tighter than `or`, and `not` and parentheses work as usual. Names and values are
+//! case-sensitive, but `and`, `or`, `not` and `in` are not. A comparison that no job can satisfy is rejected
+//! ([`shape`]).
 //!
-//! A time is compared with `yesterday`, `06:10` or `2h`, each of which is a span ([`Times`]): `=` holds within it, `>` from
-//! its beginning on, and `<=` up to its end.
+//! A timestamp can be compared with `yesterday`, `06:10` or `2h`, each of which is a span ([`Times`]). `=` matches
+//! within the span, `>` matches starting at its beginning, and `<=` matches up to its end.
 
 mod grammar;
 mod shape;
@@ -67,18 +68,18 @@ enum Test {
 /// The largest compiled size of one regular expression.
 const REGEX_BYTES_MAX: usize = 256 << 10;
 
-/// Reads a time as a person writes it: the milliseconds from its beginning to its end. With `true`, `06:10` is the next one
-/// and not the last.
+/// Parses a human-readable time into a range of milliseconds. If the flag is `true`, `06:10` means the next occurrence
+/// rather than the previous one.
 pub type Times<'t> = &'t dyn Fn(&str, bool) -> Option<Range<u64>>;
 
 impl Filter {
     /// # Errors
-    /// The error is a sentence that says where the expression is wrong, and what is allowed there.
+    /// Returns a message with the position of the error and what is allowed there.
     pub fn parse(text: &str) -> Result<Self, String> {
         Self::parse_at(text, &|_, _| None)
     }
 
-    /// The same for somebody who knows what time it is.
+    /// Parses a filter, using `times` to resolve human-readable times.
     ///
     /// # Errors
     /// As [`Self::parse`].
@@ -120,7 +121,7 @@ fn check(parsed: Parsed, times: Times<'_>, fields: &mut BTreeSet<Field>) -> Resu
     }
 }
 
-/// What the literals say as times. `None` if the field is no time, or if they are plain numbers.
+/// Interprets the literals as time spans. Returns `None` if the field is not a time or the literals are plain numbers.
 fn spans(named: &Named, literals: &[Literal], times: Times<'_>) -> Option<Vec<Range<u64>>> {
     let is_coming = named.is_time()?;
     let number = |text: &str| text.parse().ok().map(|at: u64| at..at + 1);
@@ -209,7 +210,7 @@ impl Comparison {
     }
 }
 
-/// Whether the test holds for the value at this path. For a list on the way, one member has to satisfy it.
+/// Returns whether the test holds for the value at this path. For a list along the path, any element can satisfy it.
 fn any(value: &Value, path: &[String], test: &dyn Fn(&Value) -> bool) -> bool {
     match (value, path) {
         (Value::Array(members), _) => members.iter().any(|member| any(member, path, test)),
@@ -387,7 +388,7 @@ mod tests {
         assert!(Filter::parse(&format!("name = {}", "x".repeat(5000))).is_err());
     }
 
-    /// The depth check once counted parentheses in quotes, and parentheses side by side.
+    /// Parentheses that are quoted or side by side must not add to the nesting depth.
     #[test]
     fn only_what_is_within_each_other_is_deep() {
         let notes: Vec<_> = (0..60).map(|number| format!("\"(note-{number}\"")).collect();
@@ -398,7 +399,7 @@ mod tests {
         }
     }
 
-    /// Such comparisons used to match nothing, without an explanation.
+    /// Without the error, these comparisons would silently match nothing.
     #[test]
     fn comparison_that_no_job_satisfies_is_refused_with_what_would_be_right() {
         for (text, message) in [

@@ -1,16 +1,16 @@
-//! Hides the values of variables from readers who may only see that a job has them.
+//! Redacts the values of environment variables for readers who are allowed to see only their names.
 
 use std::{collections::BTreeMap, sync::Arc};
 
 use super::op_args::{command_of, edit_command};
 use crate::queue::job::{OpSpec, Spec};
 
-/// Stands in place of each value. It is text, because clients read `env` as a map of texts.
+/// The placeholder for each value. It is a string because clients parse `env` as a map of strings.
 const HIDDEN: &str = "(hidden)";
 
 /// Hides the values in `env` of the spec's commands.
 pub fn hide_values(spec: &mut Arc<Spec>) {
-    // Most specs have none, and are shared.
+    // Most specs have no variables. Avoid copying them, because they are shared.
     if !spec.ops.iter().any(has_variables) {
         return;
     }

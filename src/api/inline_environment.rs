@@ -1,4 +1,4 @@
-//! Writes an inherited environment into the commands themselves. This is needed when the cluster stores no more
+//! Inlines an inherited environment into the commands. This is the fallback when the cluster cannot store more
 //! environments.
 
 use std::{collections::BTreeMap, sync::Arc};
@@ -12,14 +12,14 @@ use crate::queue::{
     refusal::Refusal,
 };
 
-/// How many bytes this may add to one request: a log entry may be about as large as a request.
+/// The most bytes that inlining can add to one request, because a log entry can be only about as large as a request.
 const ADDED_BYTES_MAX: usize = 16 << 20;
 
 impl Submission {
     /// Writes these environments into the jobs that refer to them.
     ///
     /// # Errors
-    /// The error says that this would add too much, or that a job has an op which is not a command.
+    /// Fails if this would add too many bytes, or if a job has an op that is neither a command nor a sleep.
     pub fn write_environments(&mut self, environments: &BTreeMap<u128, Json>) -> Result<(), Refusal> {
         let named = |spec: &job::Spec| spec.environment.and_then(|digest| environments.get(&digest));
         let added = self.jobs.iter().flatten().filter_map(|spec| Some(added_bytes(spec, named(spec)?)));

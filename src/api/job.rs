@@ -1,7 +1,7 @@
 //! A job as clients see it, field by field.
 //!
-//! A caller chooses fields. Each field says from which rows it is made ([`Field::source`]), and only these rows are
-//! read.
+//! The caller chooses the fields. Each field declares the rows that it needs ([`Field::source`]), and only those rows
+//! are read.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -17,12 +17,13 @@ use crate::queue::{
     needs,
 };
 
-/// Everything about one job, as far as a client asked for it and it has been read.
+/// The data of one job, limited to what the client requested and what has been read so far.
 #[derive(Clone, Debug)]
 pub struct JobParts {
     pub job: Job,
     pub spec: Option<Arc<Spec>>,
-    /// The needs that count when jobs are packed onto machines: requested, learned, or raised after a failure.
+    /// The effective resource requests used to pack jobs onto machines: as submitted, learned, or raised after a
+    /// failure.
     pub needs: Needs,
     /// By op.
     pub results: BTreeMap<u32, OpResult>,
@@ -32,12 +33,12 @@ pub struct JobParts {
     pub reasons: Vec<Reason>,
     pub progress: Option<Json>,
     pub checkpoint: Option<Json>,
-    /// The jobs that it waits for.
+    /// The jobs that this job waits for.
     pub blocked_by: Vec<Blocker>,
-    /// The reasons why it waits, as sentences.
+    /// Human-readable reasons why the job is waiting.
     pub held_by: Vec<String>,
     pub ready_at: Option<WallMs>,
-    /// When its worker was last heard of.
+    /// When the job's worker was last heard from.
     pub heard_at: Option<WallMs>,
     pub counts: JobCounts,
 }
@@ -46,7 +47,7 @@ pub struct JobParts {
 #[derive(Clone, Debug, Serialize)]
 pub struct Blocker {
     pub id: JobId,
-    /// Absent if the job ended while this answer was made.
+    /// Absent if the job finished while the response was being built.
     pub status: Option<StatusName>,
     #[serde(skip)]
     pub queue: Option<Arc<str>>,
@@ -214,7 +215,8 @@ impl<'a> JobDoc<'a> {
 impl Serialize for JobDoc<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(Some(self.fields.len()))?;
-        // Few jobs have these counts. A caller that names the field gets a 0 as well.
+        // Few jobs have these counts, so a full job omits zeros. A caller that selects the field explicitly gets the
+        // zero.
         let is_whole = self.fields.len() == Field::ALL.len();
         let is_left_out = |field: &&Field| is_whole && self.parts.count(**field) == Some(0);
         for field in self.fields.iter().filter(|field| !is_left_out(field)) {
@@ -300,7 +302,7 @@ impl JobParts {
         }
     }
 
-    /// The last attempt that an op had by itself: ops behind a failed one only record that failure.
+    /// Returns the last real attempt. Ops after a failed op only record that failure, so they are skipped.
     pub fn last_attempt(&self) -> Option<&Attempt> {
         let own = |attempt: &&Attempt| attempt.fail_reason.as_deref() != Some(PRECEDING_OP);
         self.attempts.values().rev().find_map(|attempts| attempts.iter().rev().find(own))
@@ -312,12 +314,12 @@ impl JobParts {
         self.attempts.iter().rev().find(|(_, attempts)| attempts.iter().any(own)).map(|(op, _)| *op)
     }
 
-    /// The same, unless another run is under way.
+    /// Returns the last attempt, unless another one is in progress.
     fn last_run(&self) -> Option<&Attempt> {
         self.last_attempt().filter(|_| self.job.lease().is_none())
     }
 
-    /// The last line that the last attempt wrote to standard error if it failed, or else its worker's error.
+    /// If the last attempt failed, returns the last line of its standard error, or else of the worker's error.
     pub fn error_line(&self) -> Option<&str> {
         let failed = self.last_attempt().filter(|attempt| attempt.fail_reason.is_some())?;
         failed.stderr.as_deref().and_then(last_line).or_else(|| last_line(failed.error.as_deref()?))
@@ -377,7 +379,7 @@ impl Serialize for ReasonsDoc<'_> {
         let received_at = self.0.job.received_at;
         let mut list = serializer.serialize_seq(Some(self.0.reasons.len()))?;
         for reason in &self.0.reasons {
-            // A reason that came with the submission has no time of its own. It is as old as the job.
+            // A reason given at submission has no timestamp, so it uses the job's.
             let at_ms = if reason.at == WallMs(0) { received_at } else { reason.at };
             list.serialize_element(&ReasonDoc { source: &reason.source, text: &reason.text, at_ms })?;
         }

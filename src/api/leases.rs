@@ -1,4 +1,4 @@
-//! Calls under a lease: start, touch, finish, release, bury. One request may carry many.
+//! Lease operations: start, touch, finish, release and bury. One request can carry many.
 
 use std::collections::BTreeMap;
 
@@ -56,8 +56,7 @@ pub struct LeaseItem {
     pub progress: Option<Box<RawValue>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub checkpoint: Option<Box<RawValue>>,
-    /// The end of what the command has written so far. The leader shows it while the command runs; it is not
-    /// replicated.
+    /// The tail of the command's output so far. The leader serves it while the command runs, but does not replicate it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub output: Option<OutputTail>,
     /// `success` or `failure`.
@@ -69,7 +68,7 @@ pub struct LeaseItem {
     pub jobs: Vec<Box<RawValue>>,
     #[serde(default, skip_serializing_if = "std::ops::Not::not", deserialize_with = "object::or_absent")]
     pub atomic_children: bool,
-    /// With a success: deletes the job if it ends by this call.
+    /// On success, deletes the job if this call finishes it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not", deserialize_with = "object::or_absent")]
     pub remove: bool,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -179,7 +178,7 @@ fn entries(log: Vec<(Box<str>, Box<str>)>) -> Vec<LogEntry> {
     log.into_iter().map(|(kind, text)| LogEntry { kind, text }).collect()
 }
 
-/// The end of standard output, or of both streams.
+/// The tail of standard output, or of both streams.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum OutputTail {
@@ -195,15 +194,15 @@ pub enum OutputTail {
 /// A decoded call.
 #[derive(Debug)]
 pub struct LeaseCalls {
-    /// An item that could not be read is replaced by an empty one here.
+    /// An item that failed to decode is replaced by an empty placeholder.
     pub items: Vec<LeaseItem>,
     pub claim: Option<ClaimRequest>,
     unread: BTreeMap<usize, Refusal>,
 }
 
 impl LeaseCalls {
-    /// The valid items for the core, and the refusals of the others by their positions. If no item is valid, the whole
-    /// call is refused.
+    /// Splits the items into valid items for the core and errors by position. Rejects the entire request if no item is
+    /// valid.
     pub fn apart(self) -> Result<(Vec<command::LeaseItem>, BTreeMap<usize, Refusal>), Refusal> {
         let (mut right, mut wrong) = (Vec::new(), self.unread);
         for (at, item) in self.items.into_iter().enumerate() {
@@ -224,7 +223,7 @@ impl LeaseCalls {
     }
 }
 
-/// Items that are not parsed yet, so that each can be refused on its own.
+/// A request with unparsed items, so that each item can be rejected individually.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Unread<'a> {
@@ -234,8 +233,8 @@ struct Unread<'a> {
     claim: Option<ClaimRequest>,
 }
 
-/// Decodes the calls. If there are several items, one that can't be read is refused on its own. Any other refusal is
-/// about the whole request.
+/// Decodes a lease request. If there are several items, a malformed item is rejected individually. Any other error
+/// applies to the entire request.
 pub fn decode_leases(body: &[u8]) -> Result<LeaseCalls, Refusal> {
     let mut calls = match decode::<LeasesRequest>(body) {
         Ok(LeasesRequest { items, claim }) => LeaseCalls { items, claim, unread: BTreeMap::new() },
@@ -272,10 +271,10 @@ struct Brought {
     jobs: Option<Vec<IgnoredAny>>,
 }
 
-/// The result of a successful op lists the jobs that it submitted. An empty list is shown too, so that a reader of the
-/// result can rely on it.
+/// Adds an explicitly empty `jobs` list to the result of a successful op. Results list the submitted jobs, and readers
+/// rely on the field even if the list is empty.
 fn tell_of_no_jobs(items: &mut [LeaseItem], body: &[u8]) {
-    // Few calls submit jobs. The others are not parsed twice.
+    // Few requests submit jobs, so avoid parsing the rest twice.
     if !std::str::from_utf8(body).is_ok_and(|text| text.contains("\"jobs\"")) {
         return;
     }
@@ -287,8 +286,7 @@ fn tell_of_no_jobs(items: &mut [LeaseItem], body: &[u8]) {
     }
 }
 
-/// Adds the empty list the way a result shows submitted jobs: beside its fields if it is an object, else beside the
-/// whole result.
+/// Adds an empty `jobs` list to the result. A result that is not an object is first wrapped in a `result` field.
 fn with_no_jobs(result: Option<Box<RawValue>>) -> Box<RawValue> {
     let none = to_raw_value(&[(); 0]).expect("an empty list is JSON");
     let mut fields: BTreeMap<String, Box<RawValue>> = match &result {
@@ -310,7 +308,7 @@ impl LeasesRequest {
 }
 
 impl LeaseItem {
-    /// The item for the core. A refusal names the wrong field.
+    /// Converts the item to the core's type. An error identifies the invalid field.
     pub fn into_call(self) -> Result<command::LeaseItem, Refusal> {
         self.check_fields()?;
         let (job, lease, extra) = (self.job, self.lease, self.extra());
@@ -384,7 +382,7 @@ impl LeaseItem {
         }
     }
 
-    /// Refuses a field that the verb does not use: its sender made a mistake.
+    /// Rejects fields that the operation does not use, because they indicate a mistake by the sender.
     fn check_fields(&self) -> Result<(), Refusal> {
         let verb = &*self.verb;
         let (start, touch, finish) = (verb == "start", verb == "touch", verb == "finish");

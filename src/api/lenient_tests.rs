@@ -1,4 +1,4 @@
-//! Tests how requests are read that other programs write in their own way.
+//! Tests the decoding of requests that other programs serialize in unusual ways.
 
 use std::sync::Arc;
 
@@ -40,7 +40,7 @@ fn whole_numbers_are_taken_in_any_writing() {
         assert_eq!(batch.jobs[0].as_deref(), Ok(&plain));
     }
     assert!(refused(r#"{"argv": ["a"], "retries": 2.5}"#).starts_with("retries: give a whole number"));
-    // The refusal names the wrong field, not the number in an unusual form.
+    // The error points to the unknown field, not to the number in unusual notation.
     assert!(refused(r#"{"argv": ["a"], "retries": 2.0, "colour": 1}"#).starts_with("colour: "));
 }
 
@@ -59,7 +59,7 @@ fn args_are_kept_in_a_writing_that_every_worker_reads() {
     assert_eq!(args(r#"{"kind": "x", "args": {"max_ram_mb": 1e3}}"#), r#"{"max_ram_mb": 1e3}"#);
 }
 
-/// The names of a submission's fields, from the contract.
+/// Returns the field names of a schema in the OpenAPI specification.
 fn fields(schema: &str) -> Vec<String> {
     let document: Value = serde_json::from_str(include_str!("../http/openapi.json")).expect("JSON");
     let properties = document["components"]["schemas"][schema]["properties"].as_object().expect("they are described");
@@ -113,7 +113,7 @@ fn name_that_is_meant_is_told() {
     }
 }
 
-/// The valid actions, and the positions of the refused ones.
+/// Returns the valid actions and the positions of the rejected items.
 fn actions(items: &str) -> Result<(Vec<LeaseAction>, Vec<usize>), Refusal> {
     let (right, wrong) = decode_leases(format!(r#"{{"items": [{items}]}}"#).as_bytes())?.apart()?;
     Ok((right.into_iter().map(|item| item.action).collect(), wrong.into_keys().collect()))

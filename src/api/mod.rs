@@ -1,12 +1,12 @@
 //! The public JSON types that clients and nodes exchange (docs/http.md).
 //!
-//! Client and server share these types, so they can't disagree. Requests are decoded strictly: an unknown field is
-//! refused by its name and a wrong value by its path, and each job in a batch is refused on its own. The user's JSON
-//! (args, results, meta) passes through as text. Of JSON, the core's types know only the names of plain enums; the
-//! conversions are here. The core checks ranges and counts.
+//! The client and the server share these types, so they can't disagree. Decoding is strict: an unknown field is
+//! reported by name, an invalid value by path, and each job in a batch is rejected individually. User-supplied JSON
+//! (args, results, meta) passes through as text. The core's types know nothing about JSON except the names of plain
+//! enums, so the conversions live here. The core checks ranges and counts.
 //!
-//! Each optional field says by itself that it is left out if it is absent. `serde_with` could say it once for a struct,
-//! but every build would compile one more macro for that, and the fields that are written as `null` would need marks.
+//! Each optional field has its own attribute to omit it when absent. `serde_with` could declare that once per struct,
+//! but every build would compile another macro, and fields that are serialized as `null` would need annotations.
 //!
 //! ```text
 //!   bytes ── decode ──► Spec, ClaimRequest, ... ── into ──► queue::command

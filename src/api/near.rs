@@ -1,7 +1,7 @@
-//! Suggests the right name for one that is nearly right.
+//! Suggests corrections for misspelled names.
 
-/// Names from other queues, shells and everyday use, with raftq's names for the same thing. A suggestion is made only
-/// if it is a known field here.
+/// Maps names from other queues, shells and everyday use to raftq's equivalents. An equivalent is suggested only if it
+/// is among the known fields.
 const ELSEWHERE: [(&[&str], &[&str]); 17] = [
     (&["command", "cmd", "exec", "run", "program", "script"], &["argv", "shell"]),
     (&["arguments", "params", "parameters", "payload", "data", "input"], &["args", "body"]),
@@ -22,10 +22,10 @@ const ELSEWHERE: [(&[&str], &[&str]); 17] = [
     (&["cores", "ram", "ram_mb", "disk", "disk_mb", "resources"], &["needs"]),
 ];
 
-/// No field has a longer name. Comparing takes time with the product of both lengths.
+/// No field has a longer name. The limit matters because a comparison costs the product of both lengths.
 const NAME_BYTES_MAX: usize = 64;
 
-/// The known name that `name` is a misspelling of or another word for, in backquotes. Two names if either may be meant.
+/// Returns, in backquotes, the known name that `name` is a misspelling or synonym of. Returns two names if either fits.
 pub fn near(name: &str, known: &[&str]) -> Option<String> {
     if name.len() > NAME_BYTES_MAX {
         return None;

@@ -76,7 +76,7 @@ impl de::Visitor<'_> for PriorityVisitor {
     }
 }
 
-/// `5.0` is 5, within the range in which a double represents every integer.
+/// Converts `5.0` to 5, within the range in which a double represents every integer.
 pub(super) fn whole_of(number: f64) -> Option<i64> {
     (number.fract() == 0.0 && number.abs() < ids::NUMBER_LIMIT as f64).then_some(number as i64)
 }

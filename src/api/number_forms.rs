@@ -1,9 +1,9 @@
-//! Reads whole numbers however they are written: data frames and spreadsheets write 2 as `2.0`, and some programs write
-//! 1000 as `1e3`.
+//! Parses integers in any notation. Data frames and spreadsheets write 2 as `2.0`, and some programs write 1000 as
+//! `1e3`.
 //!
-//! serde_json accepts as an integer only what is written as one. If it refuses a text, the text is read once more
-//! through this deserializer, which goes by the number's value. It leaves everything else to serde_json. The user's own
-//! JSON (args, meta, results) stays as it was written.
+//! serde_json accepts only integer notation for integers. If it rejects a text, the text is parsed again with this
+//! deserializer, which looks at the number's value and delegates everything else to serde_json. User-supplied JSON
+//! (args, meta, results) is preserved as written.
 
 use std::fmt;
 
@@ -85,7 +85,7 @@ impl<'de> Deserializer<'de> for AnyNumberForm<'de> {
     }
 
     fn deserialize_newtype_struct<V: Visitor<'de>>(self, name: &'static str, visitor: V) -> Result<V::Value, Error> {
-        // Names that begin with `$` are how serde_json asks for the unparsed text.
+        // serde_json uses names that begin with `$` to request the unparsed text.
         if name.starts_with('$') {
             return self.text().deserialize_newtype_struct(name, visitor);
         }
@@ -157,7 +157,7 @@ impl<'de> IntoDeserializer<'de, Error> for AnyNumberForm<'de> {
     }
 }
 
-/// The fields in their order. A field that occurs twice is kept twice, and the type that reads them refuses it.
+/// An object's fields in order. Duplicates are preserved so that the target type can reject them.
 struct Entries<'de>(Vec<(String, &'de RawValue)>);
 
 impl<'de> Deserialize<'de> for Entries<'de> {

@@ -1,6 +1,6 @@
 //! Fields that must be objects, and fields that may be `null`.
 //!
-//! serde would also accept a list for an object, as a struct's fields in their order. No client means that.
+//! serde would also accept an array as a struct's fields in order, which no client intends.
 
 use std::{fmt, marker::PhantomData};
 
@@ -31,7 +31,7 @@ pub fn optional_list<'de, T: Deserialize<'de>, D: Deserializer<'de>>(field: D) -
     Ok(field.map(values))
 }
 
-/// A list with no more members than a request may have. Reading stops there, before a longer list takes memory.
+/// Deserializes a list up to the per-request limit. Parsing stops at the limit, before a longer list can use memory.
 pub fn short_list<'de, T: Deserialize<'de>, D: Deserializer<'de>>(field: D) -> Result<Vec<T>, D::Error> {
     Short::deserialize(field).map(|Short(list)| list)
 }
@@ -82,7 +82,7 @@ impl<'de, T: Deserialize<'de>> Visitor<'de> for OfMembers<T> {
             if list.len() == limits::JOBS_PER_REQUEST_MAX {
                 return Err(A::Error::custom(format_args!("at most {} are allowed", list.len())));
             }
-            // Most lists have one member. A vector would begin with room for four, which is kilobytes for specs.
+            // Most lists have one element. A vector would start with capacity for four, which is kilobytes for specs.
             list.reserve_exact(usize::from(list.is_empty()));
             list.push(member);
         }

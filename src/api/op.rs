@@ -91,7 +91,7 @@ impl Serialize for ResultDoc<'_> {
     }
 }
 
-/// The same as JSON text, for answers that are assembled before they are written.
+/// Serializes a result to JSON text, for responses that are assembled before they are written.
 pub fn result_value(result: &OpResult) -> Option<Box<RawValue>> {
     serde_json::value::to_raw_value(&ResultDoc(result)).ok()
 }
@@ -118,7 +118,7 @@ impl Serialize for ChildrenDoc<'_> {
     }
 }
 
-/// `None` for an empty text: a worker may leave out its host, and an op that never ran had none.
+/// Returns `None` for an empty string. A worker can omit its host, and an op that never ran has none.
 fn given(text: &str) -> Option<&str> {
     (!text.is_empty()).then_some(text)
 }

@@ -22,7 +22,7 @@ pub fn command_of(op: &OpSpec) -> Option<ExecArgs> {
     }
 }
 
-/// Changes the arguments of this op. False: it is no command, and stays as it is.
+/// Edits the arguments of a command op. Returns false and changes nothing if the op is not a command.
 pub fn edit_command(op: &mut OpSpec, edit: impl FnOnce(&mut ExecArgs)) -> bool {
     let Some(mut command) = command_of(op) else { return false };
     edit(&mut command);

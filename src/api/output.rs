@@ -20,23 +20,24 @@ pub struct Written<'t> {
 const MARK: (&str, &str) = ("... omitting ", " bytes ...\n");
 
 impl<'t> Written<'t> {
-    /// Reads a text when the total number of written bytes is known.
+    /// Parses a text when the total number of written bytes is known.
     pub fn of(text: &'t str, total: u64) -> Self {
         let marked = Self::marked(text).filter(|written| written.total() == total && bytes_of(text) != total);
         marked.unwrap_or_else(|| Self { head: "", omitted: total.saturating_sub(bytes_of(text)), tail: text })
     }
 
-    /// Reads a text from a finished attempt. It is complete, or a mark says how much is missing.
+    /// Parses a text from a finished attempt. The text is either complete or has a mark with the number of omitted
+    /// bytes.
     pub fn kept(text: &'t str) -> Self {
-        // A command may print a line like the mark itself, but hardly at exactly this place.
+        // A command could print a line that looks like the mark, but is unlikely to do so at exactly this offset.
         let is_end = |part: &str| bytes_of(part) == END_BYTES;
         let marked =
             Self::marked(text).filter(|Self { head, tail, .. }| (head.is_empty() || is_end(head)) && is_end(tail));
         marked.unwrap_or(Self { head: "", omitted: 0, tail: text })
     }
 
-    /// The total number of bytes, by the text from a finished attempt. `None` if a node of an earlier version may have
-    /// cut the text without a mark.
+    /// Derives the total number of bytes from the text of a finished attempt. Returns `None` if an older node may have
+    /// truncated the text without a mark.
     pub fn total_of_kept(text: &'t str) -> Option<u64> {
         let written = Self::kept(text);
         (!written.is_whole() || written.total() != END_BYTES).then(|| written.total())
@@ -51,7 +52,7 @@ impl<'t> Written<'t> {
         Some(Self { head, omitted: omitted.parse().ok()?, tail })
     }
 
-    /// The known parts, each with the place of its first byte.
+    /// Returns the known parts, each with the offset of its first byte.
     pub fn parts(&self) -> [(u64, &'t str); 2] {
         [(0, self.head), (self.total() - bytes_of(self.tail), self.tail)]
     }
@@ -66,7 +67,7 @@ impl<'t> Written<'t> {
         self.omitted == 0
     }
 
-    /// How many of the bytes after the first `seen` ones are omitted.
+    /// Returns how many bytes after offset `seen` are omitted.
     pub fn omitted_since(&self, seen: u64) -> u64 {
         self.omitted.saturating_sub(seen.saturating_sub(bytes_of(self.head)))
     }
@@ -102,7 +103,7 @@ impl<'t> Written<'t> {
     }
 }
 
-/// How many bytes of each end of a long stream a finished attempt keeps.
+/// The size of the head and of the tail that a finished attempt stores of a long stream.
 const END_BYTES: u64 = 4096;
 
 fn after(text: &str, seen: u64) -> &str {

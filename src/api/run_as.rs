@@ -1,12 +1,12 @@
-//! Commands of a token that says under which user they run (`run_as`).
+//! Applies a token's `run_as` user to commands.
 
 use std::sync::Arc;
 
 use super::op_args::edit_command;
 use crate::queue::job::{FailureRule, KIND_EXEC_AS, Spec, is_command};
 
-/// Makes all commands of the spec run as this user, whomever they name. The job's own command for failures runs as the
-/// others do. If there are no others, the cluster's command for failures takes its place.
+/// Makes all commands in the spec run as `user`, overriding any user they specify. The job's failure command runs as
+/// the same user. If the job has no command ops, the cluster's failure command replaces it.
 pub fn run_as(spec: &mut Arc<Spec>, user: &str) {
     let spec = Arc::make_mut(spec);
     if !spec.ops.iter().any(|op| is_command(&op.kind)) {

@@ -13,7 +13,7 @@ use crate::queue::{
     schedule::{self, Missed, Next, Outcome, Overlap, Timing},
 };
 
-/// The time zone of a cron expression if the user names none.
+/// The default time zone of a cron expression.
 const TIME_ZONE_DEFAULT: &str = "UTC";
 
 /// PUT /v1/schedules/{name}: the whole definition, with either `cron` or `every_ms`.
@@ -33,7 +33,7 @@ pub struct ScheduleRequest {
     /// If absent, an existing schedule stays as it is, and a new one is not paused.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub paused: Option<bool>,
-    /// Refuse the definition if a schedule with this name exists.
+    /// Rejects the definition if a schedule with this name exists.
     #[serde(deserialize_with = "object::or_absent")]
     pub if_absent: bool,
     #[serde(skip_serializing_if = "Option::is_none", deserialize_with = "object::optional")]
@@ -94,14 +94,14 @@ pub struct ScheduleView {
     pub missed: Missed,
     pub overlap: Overlap,
     pub paused: bool,
-    /// The next slot. `null` while the schedule is paused, and for a moment after it was defined.
+    /// The next scheduled run. It is `null` while the schedule is paused, and briefly after it is defined.
     pub next_at: Option<u64>,
-    /// The next few slots. Not in listings.
+    /// The next few scheduled runs. Omitted from lists.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub next: Option<Vec<u64>>,
     pub last: Option<TakenView>,
     pub last_job: Option<JobId>,
-    /// Its last jobs, the newest last, as far as the asked node has seen them.
+    /// The schedule's recent jobs that the responding node has seen, newest last.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub recent_jobs: Vec<JobId>,
     /// How many slots submitted a job, and how many did not.
@@ -119,7 +119,7 @@ pub struct ScheduleView {
     pub spec: Option<Box<Spec>>,
 }
 
-/// What became of the last slot: `submitted`, `existed` (unique key), `overlapped`, `missed`, `refused`.
+/// The outcome of the last slot: `submitted`, `existed` (unique key), `overlapped`, `missed` or `refused`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct TakenView {
     pub slot_at: u64,

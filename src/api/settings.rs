@@ -49,7 +49,7 @@ pub struct PolicyRequest {
     pub delete_after_ms: Option<Option<u64>>,
     pub pool_timeout_ms: Option<u64>,
     pub bury_impossible: Option<bool>,
-    /// The command that is run when a job fails, unless the job has one of its own.
+    /// The command to run when a job fails, unless the job specifies its own.
     #[serde(deserialize_with = "given")]
     pub on_failure_run: Option<Option<Arc<str>>>,
 }
@@ -103,7 +103,7 @@ impl PolicyView {
     }
 }
 
-/// PUT /v1/workers/{id}. The worker repeats it before the entry expires.
+/// The body of PUT /v1/workers/{id}. The worker resends it before its registration expires.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct WorkerRequest {
@@ -125,10 +125,10 @@ pub struct WorkerRequest {
     pub ttl_ms: Option<u64>,
 }
 
-/// A key in the `metadata` of a `raftq worker` that could not keep some output of its commands lately.
+/// A key in the `metadata` of a `raftq worker` that recently failed to store some command output.
 pub const LOSES_OUTPUT: &str = "loses_output";
 
-/// After this long without a heartbeat a worker is forgotten, unless it has chosen another time.
+/// The default time without a heartbeat after which a worker's registration expires.
 const WORKER_TTL_MS_DEFAULT: u64 = 60_000;
 
 impl WorkerRequest {
@@ -148,7 +148,7 @@ impl WorkerRequest {
         }
     }
 
-    /// Whether a worker of the Python client names its kinds, and none is one that raftq runs itself.
+    /// Returns whether this is a Python worker that lists its kinds and handles none of raftq's built-in kinds.
     fn takes_no_commands(&self) -> bool {
         let metadata = self.metadata.as_ref().filter(|_| self.kind.as_deref() == Some("python"));
         let kinds = metadata.and_then(|metadata| metadata.get("kinds")?.as_array());
@@ -156,7 +156,7 @@ impl WorkerRequest {
         kinds.is_some_and(|kinds| !kinds.iter().filter_map(Value::as_str).any(is_own))
     }
 
-    /// The queues from which a `raftq worker` takes commands. What other workers take is not known.
+    /// Returns the queues from which a `raftq worker` claims commands. They are unknown for other workers.
     fn queues_of_commands(&self) -> Option<Vec<Arc<str>>> {
         let metadata = self.metadata.as_ref().filter(|_| self.kind.as_deref() == Some("runner"))?;
         let texts = |name: &str| {
@@ -164,7 +164,7 @@ impl WorkerRequest {
             Some(list.iter().filter_map(Value::as_str).map(Arc::from).collect::<Vec<Arc<str>>>())
         };
         let runs_commands = texts("kinds").is_none_or(|kinds| kinds.iter().any(|kind| is_command(kind)));
-        // No claim names more queues.
+        // A claim cannot list more queues than this.
         texts("queues").filter(|queues| runs_commands && (1..=CLAIM_MAX as usize).contains(&queues.len()))
     }
 }

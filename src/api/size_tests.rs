@@ -1,4 +1,4 @@
-//! Tests that a request never becomes much longer in the log than it is.
+//! Tests that a request's log entry is never much larger than the request.
 
 use proptest::prelude::*;
 
@@ -7,7 +7,7 @@ use crate::{codec, queue::limits};
 
 const USER: &str = "somebody-with-a-long-name@a-long-domain-of-some-large-institute.example.org";
 
-/// Bodies are at most 16 MiB long and have at most 10 000 jobs, so this bound is 48 MiB: what a log entry may take.
+/// A body has at most 16 MiB and 10,000 jobs, so this bound stays within 48 MiB, the limit for a log entry.
 fn most(body: usize, jobs: usize) -> usize {
     body / 2 * 5 + jobs * 800
 }
@@ -17,7 +17,7 @@ fn encoded(body: &str) -> usize {
     codec::encode_part(&submission.into_command()).len()
 }
 
-/// Short texts for which much is stored, and wrong ones, whose refusals are stored.
+/// Short inputs that expand when stored, and invalid inputs, whose errors are stored.
 const OPS: [&str; 9] = [
     r#"{"sleep":0}"#,
     r#"{"sleep":1e9}"#,

@@ -47,7 +47,7 @@ pub struct Spec {
     pub lease_ms: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on_failure: Option<OnFailure>,
-    /// The command that is run if the job fails, instead of the cluster's. An empty one: none.
+    /// The command to run if the job fails, instead of the cluster's. An empty string disables it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on_failure_run: Option<Arc<str>>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -119,8 +119,8 @@ pub struct Spec {
 
 /// One op of a job: `kind` with `args` or `body`, or the fields of `exec` or `sleep` instead of `args`.
 ///
-/// A command's fields stand here and in [`Spec`]: serde's `flatten` would copy each value, and a macro can't stand in
-/// place of fields.
+/// The command fields are duplicated in [`Spec`], because serde's `flatten` would copy each value and a macro cannot
+/// expand to fields.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct OpSpec {
@@ -160,7 +160,7 @@ pub struct OpSpec {
     pub sleep: Option<Number>,
 }
 
-/// What a job needs of the machine that runs it.
+/// A job's resource requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct NeedsSpec {
@@ -311,7 +311,7 @@ fn accepted(names: &[Box<str>]) -> Result<FinalStatuses, String> {
     Ok(accept)
 }
 
-/// Begins the name of a group in a dependency.
+/// The prefix of a group name in a dependency.
 const GROUP: &str = "group:";
 
 /// The first element of a dependency.

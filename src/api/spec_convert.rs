@@ -25,7 +25,7 @@ use crate::queue::{
     refusal::Refusal,
 };
 
-/// The kind of an op that has a `body` and names no kind.
+/// The default kind of an op that has a `body`.
 pub const KIND_BODY: &str = "body";
 
 /// The source of a reason that came with a submission.
@@ -34,13 +34,13 @@ const REASON_SOURCE: &str = "submit";
 /// The ops in the submitter's form.
 struct Written {
     ops: Vec<OpSpec>,
-    /// Else the job's own fields describe its only op.
+    /// False if the job's own fields describe its only op.
     is_list: bool,
 }
 
 impl Spec {
-    /// The spec as the core stores it. Refusals name fields as the submitter wrote them, with the path within the job:
-    /// `ops[1].argv`.
+    /// Converts the spec to the form that the core stores. Errors identify fields as the submitter wrote them, by their
+    /// path within the job, such as `ops[1].argv`.
     pub fn into_queue(mut self) -> Result<job::Spec, Refusal> {
         if self.environment.is_some() {
             return Err(Refusal::invalid("environment", "only a submission brings an environment along"));
@@ -171,21 +171,20 @@ impl Spec {
     }
 }
 
-/// A time with ten digits is in seconds, as `date +%s` and most languages give it. In milliseconds it would be in the
-/// first months of 1970, and the job would run at once.
+/// Interprets a ten-digit timestamp as seconds, which `date +%s` and most languages produce. As milliseconds, it would
+/// fall in early 1970 and the job would run immediately.
 pub(super) fn moment(at: u64) -> WallMs {
     WallMs(if (1_000_000_000..10_000_000_000).contains(&at) { at * 1000 } else { at })
 }
 
-/// Refuses a delay that is a point in time. The earliest of these is in 2001, and the number is larger than any allowed
-/// delay.
+/// Rejects a delay that looks like a timestamp. The range starts in 2001, and is above any allowed delay.
 fn check_delay(delay_ms: u64) -> Result<(), Refusal> {
     let is_moment = (1_000_000_000_000..10_000_000_000_000).contains(&delay_ms);
     let message = "this is a moment, not how long to wait; give it as run_at_ms";
     if is_moment { Err(Refusal::invalid("delay_ms", message)) } else { Ok(()) }
 }
 
-/// Checks in cores, as the user wrote them. The core counts thousandths.
+/// Checks the limit in cores, the unit that the user wrote. The state machine counts thousandths.
 fn check_cores(needs: NeedsSpec) -> Result<NeedsSpec, Refusal> {
     let most = u64::from(limits::CORES_MILLI_MAX);
     if needs.cores.milli > most {
@@ -194,8 +193,9 @@ fn check_cores(needs: NeedsSpec) -> Result<NeedsSpec, Refusal> {
     Ok(needs)
 }
 
-/// `"etl:5"` is group etl, created with a limit of 5 if it does not exist. The last colon always separates the limit:
-/// otherwise a mistyped limit would make a new group without one. So a name that contains a colon needs a limit too.
+/// Parses a limit group. `"etl:5"` is the group etl, created with a limit of 5 if it does not exist. The last colon
+/// always starts the limit, because a mistyped limit would otherwise create a new, unlimited group. A name that
+/// contains a colon therefore requires a limit.
 fn limit(text: &str) -> Result<(std::sync::Arc<str>, Option<u32>), Refusal> {
     let Some((name, max)) = text.rsplit_once(':') else { return Ok((text.into(), None)) };
     match max.parse() {
@@ -277,7 +277,7 @@ impl OpSpec {
         })
     }
 
-    /// The first field that says what the op does, if there is one.
+    /// Returns the first field that defines what the op does, if any.
     fn first_field(&self) -> Option<&'static str> {
         let others = [("body", self.body.is_some()), ("args", self.args.is_some()), ("kind", self.kind.is_some())];
         let other = others.into_iter().find_map(|(field, present)| present.then_some(field));
@@ -305,7 +305,7 @@ impl OpSpec {
         }
     }
 
-    /// A command, with the kind for workers that can run it.
+    /// Returns a command's payload, and the kind that selects workers that can run it.
     fn exec_payload(self) -> Result<(std::sync::Arc<str>, Payload), Refusal> {
         let kind = |args: &ExecArgs| match (args.has_user(), args.writes_files()) {
             (true, _) => KIND_EXEC_AS.into(),
@@ -370,8 +370,8 @@ impl OpSpec {
     }
 }
 
-/// Checks the args of a built-in kind. They are stored as they were written if every worker can read them. Otherwise
-/// they are written again: an older worker does not read `2.0` as an integer.
+/// Validates the args of a built-in kind. They are stored as written if every worker can parse them. Otherwise they are
+/// re-encoded, because older workers do not accept `2.0` as an integer.
 fn checked_args<T: DeserializeOwned + Serialize>(
     args: Box<RawValue>,
     check: fn(&T) -> Result<(), (&'static str, &'static str)>,

@@ -48,7 +48,7 @@ impl Patch {
         ["needs", "needs_override"].iter().any(|field| self.changes.contains_key(*field))
     }
 
-    /// `inherited` is what the job's key has of its environment.
+    /// Applies the patch to `old`. `inherited` is the environment's contribution to the job's unique key.
     pub fn over(&self, old: &job::Spec, inherited: Option<Inherited>) -> Result<job::Spec, Refusal> {
         let mut fields = stored_fields(old);
         let key = old.unique.as_deref().and_then(parts).filter(|_| !self.changes.contains_key("unique"));
@@ -83,8 +83,8 @@ impl Patch {
     }
 }
 
-/// The names of the fields in which two jobs with one unique key differ. Groups are added to the job that is there, and
-/// what a job waits for is written in several ways.
+/// Returns the names of the fields that differ between two jobs with the same unique key. Groups are ignored because
+/// they are added to the existing job, and dependencies because they can be written in several ways.
 pub fn differences(new: &job::Spec, old: &job::Spec) -> Vec<Box<str>> {
     let [new, old] = [new, old].map(|spec| {
         let mut spec = spec.clone();
@@ -103,9 +103,9 @@ fn read_back(fields: &Fields) -> Option<Spec> {
     serde_json::from_slice(&serde_json::to_vec(fields).ok()?).ok()
 }
 
-/// Changes a key that was made from the command along with the command. Then a new submission of the old command is a
-/// separate job, and one of the new command is a duplicate. `keys` are the first part that the job has, and those that its
-/// spec gives before and now: the job's own may name the directory in another way.
+/// Updates a command-derived key when the command changes. Resubmitting the old command then creates a separate job,
+/// and submitting the new command is a duplicate. `keys` holds the job's current first part, followed by the first
+/// parts computed from the old and new specs. The job's own key may spell the directory differently.
 fn follow_command(old: &job::Spec, new: &mut job::Spec, keys: (&str, String, String), inherited: Option<Inherited>) {
     let (first, before, now) = keys;
     let first = if now == before { first } else { &now };
@@ -233,7 +233,7 @@ impl From<&job::OpSpec> for OpSpec {
         let common =
             Self { kind: Some(op.kind.clone()), priority: op.priority.map(Into::into), depends, ..Self::default() };
         match (&*op.kind, &op.payload) {
-            // An edit may take the files away, and with them the reason for the other kind.
+            // An edit can remove the output files, and with them the reason for the specialized kind.
             (kind, Payload::Args(args)) if is_command(kind) => match serde_json::from_str::<Self>(&args.0) {
                 Ok(fields) => {
                     Self { kind: Some(KIND_EXEC.into()), priority: common.priority, depends: common.depends, ..fields }

@@ -34,35 +34,35 @@ pub struct SubmitRequest {
     pub jobs: Vec<Spec>,
     #[serde(default, deserialize_with = "object::or_absent")]
     pub atomic: bool,
-    /// Leaves out jobs whose unique key has succeeded, until the job that did so is deleted.
+    /// Skips jobs whose unique key belongs to a successful job, until that job is deleted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not", deserialize_with = "object::or_absent")]
     pub once: bool,
-    /// The environment of every job that has none of its own.
+    /// The default environment for jobs that do not specify one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub environment: Option<Environment>,
 }
 
 pub(super) type Environment = BTreeMap<String, String>;
 
-/// A decoded submission. A spec that could not be read is represented by its refusal.
+/// A decoded submission. A spec that failed to decode is represented by its error.
 #[derive(Clone, Debug)]
 pub struct Submission {
     pub jobs: Vec<Result<Arc<job::Spec>, Refusal>>,
     pub atomic: bool,
-    /// Leaves out jobs whose unique key has succeeded.
+    /// Skips jobs whose unique key belongs to a successful job.
     pub once: bool,
-    /// With `once`: jobs up to this id that these wait for stand in earlier requests of the same list.
+    /// With `once`, dependencies up to this ID were submitted by earlier requests for the same list.
     pub earlier: JobId,
     /// The environments that jobs refer to, by digest. They are stored before the jobs are submitted.
     pub environments: BTreeMap<u128, Json>,
     /// The client sent a single spec, not a batch.
     pub lone: bool,
-    /// Jobs whose unique key counts only until its holder has started.
+    /// The positions of jobs whose unique key applies only until its holder starts.
     pub until_start: BTreeSet<usize>,
 }
 
-/// [`SubmitRequest`] as a node reads it. If a spec is wrong, the batch is read again with the specs as texts, so that
-/// each can be refused on its own.
+/// [`SubmitRequest`] as a node decodes it. If a spec is invalid, the batch is decoded again with the specs as raw text,
+/// so that each can be rejected individually.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, bound = "S: Deserialize<'de>")]
 pub(super) struct Batch<S> {
@@ -93,9 +93,9 @@ fn present<'de, D: Deserializer<'de>>(jobs: D) -> Result<Option<&'de RawValue>, 
     Deserialize::deserialize(jobs).map(Some)
 }
 
-/// Decodes either form, sent by `submitter`. An error is about the whole body: it is not JSON, or has an unknown field
-/// beside `jobs`. The submitter's name is written into the specs here, before they are shared: the core would have to
-/// copy each spec to do so.
+/// Decodes a batch or a single spec from `submitter`. An error applies to the entire body, for example invalid JSON or
+/// an unknown field next to `jobs`. The submitter is written into the specs here, before they are shared, because the
+/// core would have to copy each spec to do so.
 pub fn decode_submission(body: &[u8], submitter: &str) -> Result<Submission, Refusal> {
     if !is_object(body) {
         return Err(Refusal::invalid("body", "send a JSON object: a spec, or {\"jobs\": [specs]}"));
@@ -176,7 +176,7 @@ impl Submission {
         Self { jobs, atomic: false, once: false, earlier: JobId(0), environments, lone: false, until_start }
     }
 
-    /// A job without a unique key can't be told from others, so it is refused.
+    /// With `once`, rejects jobs without a unique key, because their duplicates cannot be detected.
     fn once(mut self, once: bool) -> Self {
         self.once = once;
         let has_none = |job: &&mut Result<Arc<job::Spec>, Refusal>| job.as_ref().is_ok_and(|job| job.unique.is_none());
@@ -193,7 +193,7 @@ impl Submission {
     }
 }
 
-/// Whether the unique key of this job counts only until its holder has started.
+/// Returns whether the job's unique key applies only until its holder starts.
 fn take_until_start(spec: &mut Spec) -> Result<bool, Refusal> {
     if spec.unique_until.take() != Some(UniqueUntil::Start) {
         return Ok(false);
@@ -207,7 +207,7 @@ fn take_until_start(spec: &mut Spec) -> Result<bool, Refusal> {
     }
 }
 
-/// The names are sorted, so equal environments have equal text.
+/// Returns the digest and stored text of an environment. Variables are sorted, so equal environments have equal text.
 pub(super) fn kept(environment: &Environment) -> Result<(u128, Json), Refusal> {
     check_lengths(environment).map_err(|message| Refusal::invalid("environment", message))?;
     let text = serde_json::to_string(environment).expect("a map of strings encodes");
@@ -228,11 +228,11 @@ pub fn decode_spec(text: &[u8]) -> Result<Arc<job::Spec>, Refusal> {
     decode::<Spec>(text)?.into_queue().map(Arc::new).map_err(Refusal::short)
 }
 
-/// The answer to a submission: one result for each job, in order.
+/// The response to a submission, with one result per job, in order.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct SubmitAnswer {
     pub results: Vec<SubmitResult>,
-    /// If a single spec was refused, its error. Other failed requests have it in the same place.
+    /// The error if a single spec was rejected. Other error responses use the same field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub error: Option<ErrorBody>,
 }
@@ -245,7 +245,7 @@ pub struct SubmitResult {
     pub id: Option<JobId>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub existed: Option<bool>,
-    /// The fields of the job that existed which are not as this spec says.
+    /// The fields in which the existing job differs from this spec.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub differs: Vec<Box<str>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]

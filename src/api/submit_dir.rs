@@ -1,4 +1,4 @@
-//! Adds the directory of the submitter to commands that name none.
+//! Adds the submitter's directory to commands that do not specify one.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -37,10 +37,10 @@ impl OpSpec {
     }
 }
 
-/// The fields of a command. They may stand in an op, or in a job with one op.
+/// The fields of a command, which can belong to an op or to a job with one op.
 struct Command<'s> {
     kind: &'s Option<Arc<str>>,
-    /// The command has fields of its own instead of `args`.
+    /// The command uses inline fields instead of `args`.
     written: bool,
     cwd: &'s Option<String>,
     env: &'s mut Option<BTreeMap<String, String>>,
@@ -53,7 +53,7 @@ impl Command<'_> {
             put(self.env, directory);
         }
         let in_args = self.args.as_ref().filter(|_| self.kind.as_deref() == Some(KIND_EXEC));
-        // Unreadable args are left alone: the server refuses them.
+        // Malformed args are left unchanged for the server to reject.
         if let Some(mut exec) = in_args.and_then(|args| serde_json::from_str::<ExecArgs>(args.get()).ok())
             && exec.cwd.is_none()
         {

@@ -19,7 +19,7 @@ fn spec(text: &str) -> job::Spec {
     Arc::unwrap_or_clone(spec)
 }
 
-/// The field for which a single spec is refused.
+/// Returns the field that causes a single spec to be rejected.
 fn refused_field(text: &str) -> String {
     let refusal = match decode_submission(text.as_bytes(), "me") {
         Err(refusal) => refusal,

@@ -18,7 +18,7 @@ use crate::queue::{
     totals::Ends,
 };
 
-/// `kill` cancels a running op too. With `after_op` the running op ends by itself and the others are canceled.
+/// A cancel request. `kill` also cancels a running op. `after_op` lets the running op finish and cancels the rest.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct CancelRequest {
@@ -66,7 +66,7 @@ pub struct RerunRequest {
 #[serde(deny_unknown_fields)]
 pub struct Nothing {}
 
-/// The answer to a verb on one job.
+/// The response to an action on one job.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct JobAnswer {
     pub job: JobBrief,
@@ -97,7 +97,7 @@ pub fn parse_status(name: &str) -> Option<Status> {
     Status::ALL.into_iter().find(|status| status.name() == name)
 }
 
-/// The statuses that a word means: that of its name, or those which people call so.
+/// Returns the statuses that a word matches, either by name or as a common alias.
 pub fn statuses_meant(word: &str) -> Vec<Status> {
     match word {
         "failed" => vec![Status::Buried, Status::Error],
@@ -137,12 +137,12 @@ pub struct ArchiveRequest {
     pub all: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub limit: Option<u32>,
-    /// `next` from the answer for the chunk before.
+    /// The `next` cursor from the previous response.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub after: Option<Box<str>>,
 }
 
-/// The number of seconds since the job ended, or `"all"`.
+/// The number of seconds since the job finished, or `"all"`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ArchiveAge {
     Seconds(u64),
@@ -190,7 +190,7 @@ impl de::Visitor<'_> for AgeVisitor {
     }
 }
 
-/// How many jobs one chunk archives if the request does not say it.
+/// The default number of jobs archived per chunk.
 const ARCHIVE_LIMIT_DEFAULT: u32 = 1_000;
 
 impl ArchiveRequest {
@@ -296,11 +296,11 @@ pub struct QueueRequest {
     pub paused: bool,
 }
 
-/// [`QueueRequest`], and a pause that ends by itself. A node before feature level 4 knows only the first.
+/// Extends [`QueueRequest`] with a timed pause. Nodes before feature level 4 accept only `QueueRequest`.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct PauseRequest {
-    /// With `for_ms` this may be left out.
+    /// Optional if `for_ms` is set.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub paused: Option<bool>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -308,7 +308,7 @@ pub struct PauseRequest {
 }
 
 impl PauseRequest {
-    /// `queue`: `None` for all of them.
+    /// Converts the request to a command. A `queue` of `None` means all queues.
     pub fn into_queue(self, queue: Option<Arc<str>>) -> Result<Command, Refusal> {
         match (self.paused, self.for_ms) {
             (Some(true) | None, Some(for_ms)) => Ok(Command::PauseFor { queue, for_ms }),
@@ -322,37 +322,38 @@ impl PauseRequest {
 /// GET /v1/queues
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueueList {
-    /// All queues are paused at once.
+    /// Whether the global pause is in effect.
     pub paused: bool,
-    /// When this pause ends by itself.
+    /// When the global pause expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<WallMs>,
     pub queues: Vec<QueueView>,
-    /// The sum for queues that were forgotten, and for those beyond the number that is counted separately.
+    /// The combined totals of evicted queues and of queues beyond the number that is tracked individually.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub other_totals: Option<Ends>,
 }
 
-/// A queue that has live or ended jobs, or is paused.
+/// A queue that has live or finished jobs, or is paused.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct QueueView {
     pub name: Arc<str>,
     pub paused: bool,
-    /// When the pause ends by itself.
+    /// When the pause expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub until: Option<WallMs>,
     /// Live jobs by status.
     pub counts: BTreeMap<Box<str>, u64>,
-    /// How many of the buried jobs have not failed: somebody has put them aside, or no worker has what they need.
+    /// The number of buried jobs that did not fail: a user put them on hold, or no worker has the resources they
+    /// request.
     #[serde(default)]
     pub aside: u64,
-    /// Jobs that have ended since the cluster was formed.
+    /// Jobs that have finished since the cluster was initialized.
     #[serde(default)]
     pub totals: Ends,
-    /// Since when the job has waited that has waited longest.
+    /// When the longest-waiting job began to wait.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub waiting_since: Option<WallMs>,
-    /// How many jobs end in an hour, by the last minutes of the asked node.
+    /// Jobs finished per hour, extrapolated from the last few minutes on the responding node.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended_per_hour: Option<u64>,
 }

@@ -1,5 +1,5 @@
-//! Plain words that a job has in its name, queue, groups or command, or in its error. Of most jobs, a search by words reads only
-//! the spec.
+//! Searches for plain words in a job's name, queue, groups, command or error. For most jobs, the search reads only the
+//! spec.
 
 use regex::{Regex, RegexBuilder};
 
@@ -15,7 +15,7 @@ pub struct Words(Vec<Regex>);
 const WORDS_MAX: usize = 10;
 
 impl Words {
-    /// The words of a text, whatever stands between them. Capitals make no difference.
+    /// Splits the text at whitespace. Matching is case-insensitive.
     pub fn parse(text: &str) -> Result<Self, String> {
         let words: Vec<&str> = text.split_whitespace().collect();
         if words.is_empty() || words.len() > WORDS_MAX {
@@ -30,7 +30,7 @@ impl Words {
         self.fit_with(spec, "")
     }
 
-    /// The same, where some of the words may be in the job's error.
+    /// Like `fit`, but also searches the job's error.
     pub fn fit_with(&self, spec: &Spec, error: &str) -> bool {
         let groups = spec.groups.iter().map(|group| &**group);
         let mut texts: Vec<&str> = [&*spec.queue].into_iter().chain(spec.name.as_deref()).chain(groups).collect();
@@ -41,7 +41,7 @@ impl Words {
     }
 }
 
-/// What an op is given, as its user wrote it. Of a command, that is the command and its directory.
+/// Returns an op's input as the user wrote it. For a command, that is the command line and its directory.
 fn input(op: &OpSpec) -> Vec<String> {
     match &op.payload {
         Payload::Text(text) => vec![text.to_string()],

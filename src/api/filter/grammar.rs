@@ -52,7 +52,7 @@ impl Literal {
 }
 
 /// # Errors
-/// The error is a sentence that says where the text is wrong, and what is allowed there.
+/// Returns a message with the position of the error and what is allowed there.
 pub fn parse(text: &str) -> Result<Parsed, String> {
     if text.len() > BYTES_MAX {
         return Err(format!("a filter has at most {BYTES_MAX} bytes"));

@@ -1,7 +1,8 @@
 //! The types of a job's fields, which decide what they can be compared with.
 //!
-//! A comparison that no job can satisfy is a mistake: a number compared with a word, a status that does not exist. An
-//! empty listing would hide the mistake, so the filter is refused, with what would be right.
+//! A comparison that no job can satisfy is a mistake, such as comparing a number with a word or using an unknown
+//! status. An empty result would hide the mistake, so the filter is rejected with a message that lists the valid
+//! options.
 
 use serde_json::{Number, Value};
 
@@ -34,7 +35,7 @@ enum Kind {
     Parts(&'static [(&'static str, Shape)]),
     /// An object that the submitter defines.
     Own,
-    /// Any JSON of a user.
+    /// Arbitrary user-supplied JSON.
     Any,
 }
 
@@ -96,7 +97,8 @@ static HISTORY: [(&str, Shape); 16] = [
     ("shell", maybe(Kind::Text)),
 ];
 
-/// The table of fields in `job.rs` has no shapes: many fields share one, and are one arm here.
+/// Returns the shape of a field. Shapes are not in the field table in `job.rs`, because many fields share one match arm
+/// here.
 fn of(field: Field) -> Shape {
     match field {
         Field::Id
@@ -153,7 +155,7 @@ impl<'n> Named<'n> {
     /// `path` is the part of the name after the field's own name.
     pub fn find(name: &'n str, field: Field, path: &[String]) -> Result<Self, String> {
         let mut found = of(field);
-        // If a job may lack a field, it may lack all fields within it.
+        // If a field is optional, all fields nested in it are optional too.
         for (depth, part) in path.iter().enumerate() {
             let inner = match found.kind {
                 Kind::Parts(parts) => parts.iter().find(|(known, _)| known == part).map(|(_, shape)| *shape),
@@ -166,18 +168,18 @@ impl<'n> Named<'n> {
         Ok(Self { name, shape: found })
     }
 
-    /// For a time: whether it lies in the future.
+    /// Returns whether the field refers to the future, or `None` if it is not a time.
     pub fn is_time(&self) -> Option<bool> {
         matches!(self.shape.kind, Kind::Time).then(|| self.name == Field::ReadyAt.name())
     }
 
-    /// The statuses that a word means, if the field is one.
+    /// Returns the statuses that a word matches, if the field is a status.
     pub fn statuses(&self, literal: &Literal) -> Option<Vec<Value>> {
         let meant = matches!(self.shape.kind, Kind::Status).then(|| statuses_meant(literal.text()))?;
         (!meant.is_empty()).then(|| meant.into_iter().map(|status| status.name().into()).collect())
     }
 
-    /// The typed value as JSON. Refused if no job can have it, or if `operator` does not apply to it.
+    /// Converts the literal to JSON. Fails if no job can have the value, or if `operator` does not apply to it.
     pub fn operand(&self, operator: Operator, literal: &Literal) -> Result<Value, String> {
         let name = self.name;
         if is_pattern(operator) {
