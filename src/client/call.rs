@@ -25,7 +25,7 @@ pub fn path_with_query(path: &str, query: &[(&str, String)]) -> String {
 pub enum Consistency {
     #[default]
     Linearizable,
-    /// The state that the node has applied, however old. Works without a leader.
+    /// Reads the node's applied state, however stale. This works without a leader.
     Local,
 }
 
@@ -44,7 +44,7 @@ pub struct Call {
     consistency: Consistency,
     deadline: Instant,
     wait: Duration,
-    /// Whether the request gets an idempotency key. Reads need none, and the lease id makes lease calls safe to repeat.
+    /// Whether the request gets an idempotency key. Reads need none, and the lease ID makes lease calls safe to retry.
     keyed: bool,
     /// Sent as a header that only the node which handles the call needs.
     output_bytes: Option<String>,
@@ -61,7 +61,7 @@ pub(super) struct Headers<'a> {
     pub user: Option<&'a str>,
     pub token: Option<Arc<Secret>>,
     pub timeout: Duration,
-    /// The node is to pass the request on to the leader.
+    /// Tells the node to forward the request to the leader.
     pub forwards: bool,
 }
 
@@ -101,7 +101,7 @@ impl Call {
         Self { method, body, keyed: true, ..Self::read(path, deadline) }
     }
 
-    /// A write of bytes that are no JSON. It can be repeated without a key.
+    /// Creates a write with a binary body, which can be retried without an idempotency key.
     pub fn put_bytes(path: impl Into<String>, body: Bytes, deadline: Instant) -> Self {
         Self {
             media_type: "application/octet-stream",
@@ -114,42 +114,43 @@ impl Call {
         self
     }
 
-    /// Allows the server to hold back its answer for `wait` while nothing happens.
+    /// Lets the server delay its response for up to `wait` until something happens.
     pub fn waiting(mut self, wait: Duration) -> Self {
         self.wait = wait;
         self
     }
 
-    /// Adds to lease calls how many bytes their commands have written in all: `LEASE:STDOUT:STDERR,...`.
+    /// Reports the total output of the commands in a lease request, as `LEASE:STDOUT:STDERR,...`.
     pub fn with_output_bytes(mut self, totals: Option<String>) -> Self {
         self.output_bytes = totals;
         self
     }
 
-    /// Asks for a part of the answer, in the form of the `range` header.
+    /// Requests part of the response, in the format of the `range` header.
     pub fn with_range(mut self, range: String) -> Self {
         self.range = Some(range);
         self
     }
 
-    /// Asks that jobs which commands submit are kept while the queue accepts none.
+    /// Requests that jobs submitted by commands are retained while the queue is not accepting jobs.
     pub fn keeping_jobs(mut self) -> Self {
         self.keeps_jobs = true;
         self
     }
 
-    /// Asks the other nodes if one does not know the path: while a cluster is upgraded, some are older.
+    /// Retries on other nodes if a node does not know the path, because some nodes are older during an upgrade.
     pub fn of_new_versions(self) -> Self {
         Self { is_new: true, ..self }
     }
 
-    /// Says where the user is, for times such as `yesterday` in a filter.
+    /// Sets the user's time zone, for times such as `yesterday` in a filter.
     pub fn in_time_zone(self, name: Option<String>) -> Self {
         Self { time_zone: name, ..self }
     }
 
-    /// Sends the write without an idempotency key. A repeat after a lost answer may then be done twice, and the caller
-    /// must find out. A call that waits for long needs this if the client makes many others: they would use up the keys.
+    /// Sends the write without an idempotency key. A retry after a lost response can then be applied twice, and the
+    /// caller must detect that. A long-running call needs this if the client makes many other calls, which would use up
+    /// the keys.
     pub fn without_key(self) -> Self {
         Self { keyed: false, ..self }
     }
@@ -178,7 +179,7 @@ impl Call {
         self.wait
     }
 
-    /// The request for one node. Repeats differ only in the node and in the timeout.
+    /// Builds the HTTP request for one attempt at `node`.
     pub(super) fn request(&self, node: &Authority, headers: &Headers<'_>) -> Result<Request<Body>, ClientError> {
         let mut request = Request::builder()
             .method(&self.method)
@@ -198,7 +199,7 @@ impl Call {
         } else if let Some(user) = headers.user {
             request = request.header("raftq-user", user);
         }
-        // Else this client goes to the leader itself, and shows the token there too.
+        // Without forwarding, the client contacts the leader directly and sends the token there too.
         if headers.forwards || headers.token.is_some() {
             request = request.header("raftq-forward", if headers.forwards { "1" } else { "0" });
         }

@@ -1,5 +1,5 @@
-//! Checks that all nodes in a client's list belong to one cluster. A client uses any node that answers, so with two
-//! clusters in the list it would submit jobs to either.
+//! Checks that all nodes in a client's list belong to one cluster. A client uses any node that responds, so with two
+//! clusters in the list it could submit jobs to either.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -17,8 +17,8 @@ const NONE: &str = "none";
 const TIMEOUT: Duration = Duration::from_secs(1);
 
 impl Client {
-    /// The clusters of the nodes that this client was given, each with its nodes. Nodes that don't answer are left out.
-    /// Returns as soon as it has found two clusters.
+    /// Groups the configured nodes by cluster, skipping nodes that do not respond. Returns as soon as two clusters are
+    /// found.
     pub async fn clusters(&self) -> BTreeMap<String, Vec<String>> {
         let nodes = self.shared.nodes.all_named();
         if nodes.len() < 2 {

@@ -7,19 +7,20 @@ pub enum ClientError {
     /// Nothing was sent: the client could not connect to any node.
     #[error("cannot reach any of {servers} ({cause})")]
     Unreachable { servers: String, cause: String },
-    /// Nodes answer, but there is no leader. Nothing was done. `problem` is the reason, if a node knows it.
+    /// Nodes respond, but there is no leader. Nothing was applied. `problem` is the reason, if a node reported one.
     #[error("no leader among {servers}: {}", .problem.as_deref().unwrap_or("more than half of the members must be up"))]
     NoLeader { servers: String, problem: Option<String> },
-    /// The cluster refused the request. Nothing was done, and a repeat would be refused too.
+    /// The cluster rejected the request. Nothing was applied, and a retry would be rejected too.
     #[error("{}", .0.message)]
     Refused(ErrorBody),
-    /// A write was sent and not answered. It may have been done, or may still be done. Repeat it under the same key.
+    /// A write was sent but no response arrived. It may have been applied, or may be applied later. Retry with the same
+    /// idempotency key.
     #[error("the outcome is unknown ({cause}): it may have been done; look before repeating it (key {key})")]
     OutcomeUnknown { key: String, cause: String },
-    /// A read was not answered in time.
+    /// A read timed out.
     #[error("no answer from {servers} in time ({cause})")]
     Timeout { servers: String, cause: String },
-    /// The answer is not understood: the server is another program or a newer raftq.
+    /// The response is not understood, because the server is a different program or a newer raftq.
     #[error("{server} answered what raftq does not: {message}")]
     Protocol { server: String, message: String },
     /// The request could not be built.
@@ -28,7 +29,7 @@ pub enum ClientError {
 }
 
 impl ClientError {
-    /// The public code of a refusal, if it is one.
+    /// Returns the public error code if the cluster rejected the request.
     pub fn code(&self) -> Option<&str> {
         match self {
             ClientError::Refused(error) => Some(&error.code),

@@ -1,7 +1,7 @@
-//! The stream of events. It continues through a change of node, without a gap and without repeats.
+//! The event stream, which resumes on another node without gaps or duplicates.
 //!
-//! Each server-sent event has an id. When a connection ends, the client opens the next one, to any node, after the last
-//! id that it has seen.
+//! Each server-sent event has an ID. When a connection closes, the client reconnects to any node and resumes after the
+//! last ID that it received.
 
 use std::time::Duration;
 
@@ -39,7 +39,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(45);
 const EVENT_BYTES_MAX: usize = 4 << 20;
 
 impl Client {
-    /// All events after `from`. If that is `None`, all events from now on.
+    /// Streams all events after `from`, or all new events if `from` is `None`.
     pub fn events(&self, from: Option<String>) -> Events {
         Events { client: self.clone(), from, body: None, parser: Parser::default() }
     }
@@ -81,8 +81,8 @@ impl Events {
         }
     }
 
-    /// Opens a stream. A node that was restarted has fewer old events than the others, so the position counts as too
-    /// old only when all nodes have refused it.
+    /// Opens a stream. A restarted node retains fewer old events than its peers, so the position is treated as too old
+    /// only after all nodes have rejected it.
     async fn open(&self) -> Result<Incoming, ClientError> {
         let query: Vec<_> = self.from.iter().map(|from| ("from", from.clone())).collect();
         let nodes = &self.client.shared.nodes;
@@ -101,7 +101,7 @@ impl Events {
     }
 }
 
-/// The position after which a node that refused has all events.
+/// Returns the position after which the node that returned this error has all events.
 fn oldest(error: &ErrorBody) -> (u64, u32) {
     let kept = error.details.get("oldest").and_then(|oldest| oldest.as_str()?.split_once('.'));
     kept.and_then(|(index, number)| index.parse().ok().zip(number.parse().ok())).unwrap_or((u64::MAX, u32::MAX))

@@ -1,4 +1,4 @@
-//! Requests and answers that are too large for memory. They are sent and received in chunks.
+//! Streams requests and responses that are too large for memory.
 
 use std::{io, time::Duration};
 
@@ -18,14 +18,14 @@ use super::{
     transport::{Answer, NoAnswer, innermost},
 };
 
-/// If a node sends nothing for this long in the middle of an answer, the connection counts as broken.
+/// The connection is considered broken if a node stalls for this long in the middle of a response.
 const SILENCE_MAX: Duration = Duration::from_secs(30);
 const MEDIA_TYPE: &str = "application/octet-stream";
 
-/// An answer that arrives in chunks.
+/// A response that arrives in chunks.
 pub struct Download {
     body: Incoming,
-    /// The answer's `raftq-index`.
+    /// The response's `raftq-index` header.
     pub index: String,
     /// The total number of bytes, if the node has sent it.
     pub length: Option<u64>,
@@ -56,7 +56,7 @@ impl Download {
 }
 
 impl Client {
-    /// Requests an answer that is read in chunks, from any node that gives one.
+    /// Starts a streaming download from any node that serves it.
     pub async fn download(&self, call: Call) -> Result<Download, ClientError> {
         let response = self.open(call).await?;
         let text = |name: &str| response.headers().get(name).and_then(|value| value.to_str().ok());
@@ -65,7 +65,7 @@ impl Client {
         Ok(Download { index, length, server: self.current(), body: response.into_body() })
     }
 
-    /// Returns once the head of the answer has arrived. The body is read later.
+    /// Returns once the response headers have arrived. The body is read later.
     pub(super) async fn open(&self, call: Call) -> Result<Response<Incoming>, ClientError> {
         let shared = &self.shared;
         let mut tries = Tries::new(shared, &call, None);
@@ -104,8 +104,8 @@ impl Client {
         }
     }
 
-    /// Sends a file of `length` bytes once, to the preferred node. It is not repeated: without an answer its outcome is
-    /// unknown.
+    /// Sends a file of `length` bytes to the preferred node. The upload is never retried, so its outcome is unknown if
+    /// the response is lost.
     pub async fn upload(
         &self,
         path: &str,

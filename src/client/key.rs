@@ -11,15 +11,15 @@ pub(super) struct Keys {
 }
 
 impl Keys {
-    /// A name of 96 random bits, so that two clients never have the same. One name for each client keeps the cluster's
-    /// table of names small.
+    /// Generates a name of 96 random bits, so that clients do not collide. Using one name per client keeps the
+    /// cluster's table of names small.
     pub fn random() -> Self {
         let random: [u8; 12] = rand::random();
         let name = random.iter().map(|byte| format!("{byte:02x}")).collect();
         Self { name, next: AtomicU64::new(0) }
     }
 
-    /// The key for one more write. Repeats of that write use it again.
+    /// Returns the key for a new write. Retries of that write reuse the key.
     pub fn next(&self) -> Arc<str> {
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         Arc::from(format!("{}/{number}", self.name))

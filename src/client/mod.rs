@@ -1,23 +1,23 @@
-//! The client. It finds the leader from any node in a list, and repeats a write under one idempotency key until its
-//! outcome is known. Its errors distinguish a write that failed from one with an unknown outcome.
+//! The client library. It finds the leader from any node in a list, and retries a write with the same idempotency key
+//! until the outcome is known. Its errors distinguish a failed write from one with an unknown outcome.
 //!
 //! ```text
-//!   call ──► choose a node ──► send ──┬── an answer ────────────► done
-//!              ▲  (the last that      ├── 307, leader named ──┐ (if it is out of reach, the node has to forward)
-//!              │   led or answered)   ├── connection refused ─┤ nothing happened
+//!   call ──► choose a node ──► send ──┬── a response ───────────► done
+//!              ▲  (the last leader    ├── 307 to the leader ──┐ (if it is unreachable, the node must forward)
+//!              │   or responder)      ├── connection refused ─┤ nothing happened
 //!              │                      ├── 503, 429 busy ──────┤ nothing happened
-//!              │                      ├── 504, or no answer ──┤ a write may have happened: the same key again
+//!              │                      ├── 504 or no response ─┤ a write may have happened: reuse the key
 //!              └───── back off, with jitter ◄─────────────────┘   until the call's deadline
 //! ```
 //!
-//! Every write has a key `NAME/N`: NAME is random, one for each [`Client`], and N counts up. A repeat has the same key
-//! and the same bytes, so the cluster gives the first answer again, whichever node receives it. Reads are repeated
-//! freely.
+//! Every write has a key `NAME/N`, where NAME is random for each [`Client`] and N is a counter. A retry has the same
+//! key and the same bytes, so the cluster returns the original response regardless of which node receives it. Reads are
+//! always safe to retry.
 //!
-//! If the deadline passes, the error says what is known: nothing was sent ([`ClientError::Unreachable`]), there was no
-//! leader ([`ClientError::NoLeader`]), or a write was sent and not answered ([`ClientError::OutcomeUnknown`]).
+//! When the deadline passes, the error reports what is known: nothing was sent ([`ClientError::Unreachable`]), there
+//! was no leader ([`ClientError::NoLeader`]), or a write got no response ([`ClientError::OutcomeUnknown`]).
 //!
-//! The client does not interpret answers. A refusal is returned with its code and details, and the caller decides.
+//! The client does not interpret responses. It returns a rejection with its code and details for the caller to handle.
 
 mod call;
 mod clusters;
@@ -77,13 +77,13 @@ pub struct Options {
     pub servers: Vec<String>,
     /// How long a call may take in all, unless the call has its own deadline.
     pub timeout: Duration,
-    /// How long the first attempt at one node may take before another node is asked. The time doubles with each
-    /// attempt. So a frozen leader costs little, and a slow answer still arrives.
+    /// The timeout of the first attempt, after which the client tries another node. It doubles with each attempt, so a
+    /// frozen leader costs little and a slow response still arrives.
     pub attempt: Duration,
     /// The user's name, shown as `submitted_by` and the like. Keys are separate for each user.
     pub user: Option<String>,
-    /// How long a call keeps trying if no node has ever answered this client. A write that a node may have received is
-    /// repeated until its deadline.
+    /// How long a call keeps retrying if no node has ever responded to this client. A write that a node may have
+    /// received is retried until its deadline.
     pub patience: Duration,
 }
 
@@ -110,34 +110,34 @@ struct Shared {
     transport: Transport,
     security: Security,
     files: Files,
-    /// When the token ends, if that is soon, else 0.
+    /// When the token expires, if that is soon, and otherwise 0.
     token_ends_at: AtomicU64,
 }
 
-/// Sent with answers while the token ends soon: when, in milliseconds since 1970.
+/// The response header with the token's expiry in milliseconds since 1970. It is sent only if the token expires soon.
 const TOKEN_EXPIRES: &str = "raftq-token-expires";
-/// The code of a refusal because of the token.
+/// The error code for a rejected token.
 const UNAUTHORIZED: &str = "unauthorized";
 
 impl Client {
-    /// Makes a client without connecting to any node. Fails if a server's address is invalid.
+    /// Creates a client without connecting to any node. Fails if a server address is invalid.
     pub fn new(options: Options) -> Result<Self, ClientError> {
         Self::trusting(options, None)
     }
 
-    /// As [`Client::new`], for a cluster whose certificates are signed by a CA in the file `ca`. A client that is given
-    /// a CA speaks TLS, unless the servers are named with `http://`.
+    /// Like [`Client::new`], for a cluster whose certificates are signed by a CA in the file `ca`. With a CA, the
+    /// client uses TLS unless the server addresses start with `http://`.
     pub fn trusting(options: Options, ca: Option<&Path>) -> Result<Self, ClientError> {
         Self::with_token(options, ca, None)
     }
 
-    /// As [`Client::trusting`], and shows a token to the nodes.
+    /// Like [`Client::trusting`], but authenticates with a token.
     pub fn with_token(options: Options, ca: Option<&Path>, token: Option<Secret>) -> Result<Self, ClientError> {
         Self::with_token_of(options, ca, token, None)
     }
 
-    /// As [`Client::with_token`], for a token that was read from this file. If the file is replaced, the client shows the
-    /// new one.
+    /// Like [`Client::with_token`], for a token that was read from `file`. If the file is replaced, the client switches
+    /// to the new token.
     pub(crate) fn with_token_of(
         options: Options,
         ca: Option<&Path>,
@@ -148,7 +148,7 @@ impl Client {
         Self::with(options, security, Files::new(file, ca))
     }
 
-    /// A client for the same nodes that shows this token.
+    /// Creates a client for the same nodes that authenticates with this token.
     pub(crate) fn showing(&self, token: Secret) -> Result<Self, ClientError> {
         let security = self.shared.security.clone().showing(Some(token));
         Self::with(self.shared.options.clone(), security, Files::new(None, None))
@@ -160,8 +160,9 @@ impl Client {
         Self::with(options, self.shared.security.clone(), Files::new(None, None))
     }
 
-    /// A client with the same rights that chooses among the nodes by itself, for calls that may take long: what happens to
-    /// them makes this client leave no node. It begins with any node, so that many such clients spread over all.
+    /// Creates a client with the same credentials but independent node selection, so that failures of long-running
+    /// calls do not make this client switch nodes. The new client starts at a random node, which spreads many of them
+    /// over the cluster.
     pub(crate) fn apart(&self, attempt: Duration) -> Result<Self, ClientError> {
         let options = Options { attempt, ..self.shared.options.clone() };
         let apart = Self::with(options, self.shared.security.clone(), Files::new(None, None))?;
@@ -170,7 +171,7 @@ impl Client {
         Ok(apart)
     }
 
-    /// Takes over which nodes another client knows.
+    /// Copies the list of known nodes from another client.
     pub(crate) fn learn_from(&self, other: &Self) {
         self.shared.nodes.learn(other.shared.nodes.known());
     }
@@ -183,7 +184,7 @@ impl Client {
         Ok(Self { shared: Arc::new(shared) })
     }
 
-    /// Opens a connection of its own to a node, with the client's CA and token, for a load generator.
+    /// Opens a dedicated connection to a node with the client's CA and token, for a load generator.
     pub(crate) async fn connection_to(&self, node: &str) -> std::io::Result<Opened> {
         self.shared.security.open(node).await
     }
@@ -206,8 +207,8 @@ impl Client {
         known.join(",")
     }
 
-    /// Asks the preferred node for the members of the cluster. So the client still finds the cluster after every node
-    /// that the user gave was replaced. Without an answer by `end` the list of nodes stays as it is.
+    /// Fetches the member list from the preferred node, so that the client can still find the cluster after all
+    /// configured nodes have been replaced. The known nodes are unchanged if no response arrives by `end`.
     pub async fn learn_members(&self, end: Instant) {
         if let Some(members) = self.shared.members_seen_by(&self.shared.nodes.current(), end).await {
             self.shared.nodes.learn(members);
@@ -219,14 +220,14 @@ impl Client {
         self.shared.nodes.current().to_string()
     }
 
-    /// The id of the token, and when it ends, if the last answer said that this is soon.
+    /// Returns the token's ID and expiry if the last response reported that it expires soon.
     pub(crate) fn token_ends_soon(&self) -> Option<(String, u64)> {
         let at = self.shared.token_ends_at.load(Ordering::Relaxed);
         self.shared.security.token().filter(|_| at > 0).map(|token| (token.id().to_owned(), at))
     }
 
-    /// Since when all calls have failed because no node answers or there is no leader. `None` if the last call
-    /// succeeded.
+    /// Returns since when all calls have failed because no node responds or there is no leader, or `None` if the last
+    /// call succeeded.
     pub fn unserved_since(&self) -> Option<Instant> {
         self.shared.nodes.unserved_since()
     }
@@ -238,7 +239,7 @@ impl Client {
         }
     }
 
-    /// Sends `call`, follows redirects to the leader, and repeats until there is an answer or the deadline has passed.
+    /// Sends `call`, follows redirects to the leader, and retries until a response arrives or the deadline passes.
     pub async fn call(&self, call: Call) -> Result<Answer, ClientError> {
         let key = call.is_write().then(|| self.shared.keys.next());
         let mut tries = Tries::new(&self.shared, &call, key);
@@ -290,18 +291,20 @@ impl Client {
 }
 
 impl Client {
-    /// Asks other nodes for the leader while `node` does not answer. A frozen leader neither answers nor refuses, so
-    /// without this a write would wait for its whole attempt although there is a new leader.
-    /// Returns only when another node leads. An outdated answer does no harm: the write goes there under its key, and
-    /// is redirected back.
+    /// Polls other nodes for the leader while `node` is not responding, and returns only when a different node is the
+    /// leader.
+    ///
+    /// A frozen leader neither responds nor closes the connection, so a write would otherwise wait out its attempt even
+    /// after a failover. Stale information is harmless, because the write keeps its idempotency key and is redirected
+    /// back.
     async fn successor(&self, node: &Authority, call: &Call) -> Authority {
         let shared = &self.shared;
         let mut asked = 0;
         tokio::time::sleep(call.wait()).await;
         let silent_since = Instant::now();
         loop {
-            // The pause grows with the silence, so that the end of an outage is noticed after a short time compared to
-            // its length.
+            // The polling interval grows with the outage, so the delay in noticing a recovery is small relative to its
+            // length.
             let pause = (silent_since.elapsed() / PAUSE_DIVISOR).min(SILENCE_BEFORE_ASKING);
             tokio::time::sleep(if asked == 0 { SILENCE_BEFORE_ASKING } else { pause }).await;
             let Some(other) = shared.nodes.other_than(node, asked) else { return std::future::pending().await };
@@ -313,13 +316,13 @@ impl Client {
     }
 }
 
-/// Longer than a healthy node takes to answer, and short enough for a person who waits.
+/// Longer than a healthy node takes to respond, and short enough for interactive use.
 const SILENCE_BEFORE_ASKING: Duration = Duration::from_millis(250);
-/// The pause between two questions to other nodes is the silence so far, divided by this.
+/// The interval between polls of other nodes is the time without a response, divided by this.
 const PAUSE_DIVISOR: u32 = 8;
 
 impl Shared {
-    /// Whether there is another token by now than the one that was refused.
+    /// Returns whether the rejected token has since been replaced.
     fn has_other_token(&self, refused: Option<&Secret>) -> bool {
         self.files.have_other_token(&self.security, refused)
     }
@@ -341,7 +344,7 @@ impl Shared {
         Some(addresses).filter(|addresses| !addresses.is_empty())
     }
 
-    /// Sends the request directly and not with [`Client::call`], because a node without a leader can answer it too.
+    /// Bypasses [`Client::call`], because a node without a leader can serve this request too.
     async fn cluster_seen_by(&self, node: &Authority, end: Instant) -> Option<serde_json::Value> {
         let call = Call::read("/v1/cluster", end).local();
         let timeout = end.saturating_duration_since(Instant::now());
@@ -357,31 +360,31 @@ struct Tries<'a> {
     call: &'a Call,
     key: Option<Arc<str>>,
     started: Instant,
-    /// How many attempts ended without an answer.
+    /// The number of failed attempts.
     failures: u32,
     /// Redirects since the last failure. Two nodes that redirect to each other must not cause a busy loop.
     follows: u32,
     /// A write was sent and its outcome is unknown.
     maybe_done: bool,
-    /// How many refusals were doubted.
+    /// The number of rejections that `doubts` considered specific to one node.
     doubted: usize,
     /// The error of a node that failed to serve this read.
     node_failure: Option<ErrorBody>,
     /// Consecutive attempts that could not connect.
     unconnected: usize,
-    /// A node answered that there is no leader.
+    /// A node reported that there is no leader.
     leaderless: bool,
     /// The reason for that, if a node gave one.
     problem: Option<String>,
     last: Option<retry::Retry>,
-    /// The leader that a node named last.
+    /// The target of the last redirect.
     led_to: Option<Authority>,
-    /// The client can't reach that leader, perhaps because it reaches a load balancer only. So a node has to pass the
-    /// request on.
+    /// The client can't reach that leader, perhaps because it can only reach a load balancer, so a node must forward
+    /// the request.
     forwards: bool,
 }
 
-/// How many redirects the client follows at once. After more it waits before it goes on.
+/// The number of redirects that the client follows immediately. After that, it backs off before each one.
 const FOLLOWS_MAX: u32 = 3;
 const BACKOFF_FIRST: Duration = Duration::from_millis(15);
 const BACKOFF_MAX: Duration = Duration::from_millis(400);
@@ -407,7 +410,7 @@ impl<'a> Tries<'a> {
         }
     }
 
-    /// The headers of the next attempt. Only the timeout differs between attempts.
+    /// Returns the headers for the next attempt.
     fn headers(&self) -> Headers<'_> {
         Headers {
             key: self.key.as_deref(),
@@ -424,22 +427,22 @@ impl<'a> Tries<'a> {
         (grown + self.call.wait()).min(left)
     }
 
-    /// When the client gives up an attempt. This is shortly after the timeout that the server was given, so that the
-    /// server's own answer arrives first.
+    /// Returns when the client abandons an attempt. This is shortly after the timeout sent to the server, so that the
+    /// server's own response arrives first.
     fn attempt_end(&self) -> Instant {
         const GRACE: Duration = Duration::from_millis(100);
         Instant::now() + self.attempt_timeout() + GRACE
     }
 
-    /// The attempt is abandoned for another leader. The first node may have received the write all the same.
+    /// Abandons the attempt in favor of another leader. The first node may still have received the write.
     fn superseded(&mut self, leader: Authority) -> Verdict {
         self.maybe_done |= self.call.is_write();
         Verdict::Follow(leader)
     }
 
-    /// Whether to ask another node as well. That a token has ended is judged by a node's clock, which may be wrong. A path
-    /// that a node does not know may be newer than its version. An internal error during a read may be caused by that
-    /// node's disk.
+    /// Returns whether to retry a rejected request on another node. Token expiry depends on the node's clock, which may
+    /// be wrong. An unknown path may be newer than the node's version. An internal error during a read may be caused by
+    /// that node's disk.
     fn doubts(&mut self, refused: &ErrorBody) -> bool {
         let has_ended = refused.details.get("reason").is_some_and(|reason| reason == "expired");
         let has_failed = self.call.is_read() && refused.code == "internal";
@@ -451,7 +454,8 @@ impl<'a> Tries<'a> {
         is_doubtful && self.doubted < self.shared.nodes.count()
     }
 
-    /// A refusal says that nothing was done. If an earlier attempt may have been carried out, only the log knows that.
+    /// Converts a rejection to an error. A rejection implies that nothing was applied, but if an earlier attempt may
+    /// have succeeded, only a rejection from the log proves that.
     fn refused(&self, refused: ErrorBody) -> ClientError {
         match &self.key {
             Some(key) if self.maybe_done && !retry::is_from_log(self.call, &refused) => {

@@ -1,4 +1,5 @@
-//! Chooses the node to ask: the one that last led or answered, until it fails, then the next.
+//! Chooses the node to contact. The client stays with the last leader or responsive node until it fails, then tries the
+//! next.
 
 use std::{collections::BTreeSet, sync::Mutex, time::Duration};
 
@@ -7,11 +8,11 @@ use tokio::time::Instant;
 use super::ClientError;
 use crate::connect::Authority;
 
-/// How many nodes the list may have, with leaders learned from redirects. A cluster has at most seven members, and a
-/// wrong server must not make the list grow forever.
+/// The maximum number of known nodes, including leaders learned from redirects. A cluster has at most seven members,
+/// and a misbehaving server must not make the list grow without bound.
 const KNOWN_MAX: usize = 32;
 
-/// How long a leader is not tried again that could not be reached, as long as other nodes name it.
+/// How long the client avoids an unreachable leader that other nodes keep redirecting to.
 const OUT_OF_REACH: Duration = Duration::from_secs(30);
 
 pub(super) struct Nodes {
@@ -23,11 +24,11 @@ struct Inner {
     named: usize,
     known: Vec<Authority>,
     at: usize,
-    /// Nodes that have answered at least once.
+    /// Nodes that have responded at least once.
     heard: BTreeSet<Authority>,
     /// When the first failed attempt since the last successful call began.
     unserved_since: Option<Instant>,
-    /// The leader that other nodes named and this client could not reach, and when it tried.
+    /// The redirect target that this client could not reach, and when it tried.
     out_of_reach: Option<(Authority, Instant)>,
 }
 
@@ -60,7 +61,7 @@ impl Nodes {
         inner.known[inner.at].clone()
     }
 
-    /// Another node than `node`, a different one for each `turn`.
+    /// Returns a node other than `node`, rotating with `turn`.
     pub fn other_than(&self, node: &Authority, turn: usize) -> Option<Authority> {
         let inner = self.lock();
         let others: Vec<&Authority> = inner.known.iter().filter(|known| *known != node).collect();
@@ -93,7 +94,7 @@ impl Nodes {
         }
     }
 
-    /// `node` has carried out a request or refused it.
+    /// Records that `node` served or rejected a request.
     pub fn served(&self, node: &Authority) {
         self.reached(node);
         self.lock().unserved_since = None;
@@ -103,12 +104,12 @@ impl Nodes {
         self.lock().unserved_since
     }
 
-    /// Notes that a leader could not be reached which another node had named.
+    /// Records that the leader from a redirect was unreachable.
     pub fn is_not_reached(&self, leader: &Authority) {
         self.lock().out_of_reach = Some((leader.clone(), Instant::now()));
     }
 
-    /// Whether that was so lately.
+    /// Returns whether this leader was recently unreachable.
     pub fn is_out_of_reach(&self, leader: &Authority) -> bool {
         let known = self.lock().out_of_reach.clone();
         known.is_some_and(|(known, tried)| known == *leader && tried.elapsed() < OUT_OF_REACH)
@@ -125,8 +126,8 @@ impl Nodes {
         }
     }
 
-    /// `node` has not carried out a request. `heard` says whether it answered at all. If `node` is still the preferred
-    /// one, the next in the list takes its place.
+    /// Records that `node` failed to serve a request. `heard` is whether it responded at all. If `node` is still
+    /// preferred, the next node in the list replaces it.
     pub fn avoid(&self, node: &Authority, heard: bool) {
         if heard {
             self.reached(node);

@@ -1,5 +1,5 @@
-//! The files of a client's token and CAs. They may be replaced while the client lives, as a worker does for months: a
-//! token ends, and so does a CA. The client then goes on with what the new files hold.
+//! Reloads a client's token and CA files. A worker can run for months, during which tokens and CAs expire and their
+//! files are replaced.
 
 use std::{
     fs,
@@ -14,10 +14,10 @@ use tokio::time::Instant;
 use super::security::Security;
 use crate::token::Secret;
 
-/// How often the client looks whether the files have changed. Nodes look as often after their certificates.
+/// How often the client checks the files for changes. Nodes check their certificates at the same interval.
 const LOOK_INTERVAL: Duration = Duration::from_secs(10);
 
-/// Which file it is, and when it was changed.
+/// A file's inode and modification time.
 type Version = Option<(u64, i64, i64)>;
 
 #[derive(Debug)]
@@ -35,13 +35,13 @@ struct Seen {
 }
 
 impl Files {
-    /// `security` was just made from these files.
+    /// Records the current versions of the files, which the client's `Security` must just have been loaded from.
     pub fn new(token: Option<&Path>, ca: Option<&Path>) -> Self {
         let seen = Seen { at: Instant::now(), token: token.and_then(version), ca: ca.and_then(version) };
         Self { token: token.map(Path::to_owned), ca: ca.map(Path::to_owned), seen: Mutex::new(seen) }
     }
 
-    /// Takes over what has changed, at most once in [`LOOK_INTERVAL`]. The files are small enough to be read here.
+    /// Reloads changed files, at most once per [`LOOK_INTERVAL`]. The files are small enough to read synchronously.
     pub fn look(&self, security: &Security) {
         if self.token.is_none() && self.ca.is_none() {
             return;
@@ -63,13 +63,13 @@ impl Files {
         }
     }
 
-    /// Whether the file has another token than the one that was refused.
+    /// Rereads the token file, and returns whether the token differs from the rejected one.
     pub fn have_other_token(&self, security: &Security, refused: Option<&Secret>) -> bool {
         self.read_token(security);
         security.token().as_deref() != refused
     }
 
-    /// Keeps the old token if the file has none, because somebody may be writing it at this moment.
+    /// Keeps the old token if the file has no valid token, because another process may be writing it.
     fn read_token(&self, security: &Security) {
         let text = self.token.as_ref().and_then(|path| crate::small_file::read_to_string(path).ok());
         if let Some(secret) = text.and_then(|text| Secret::parse(&text).ok()) {

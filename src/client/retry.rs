@@ -17,21 +17,21 @@ pub(super) enum Verdict {
     Answer(Answer),
     /// Send the request to this node.
     Follow(Authority),
-    /// Repeat the request after a pause.
+    /// Retry the request after a backoff.
     Retry(Retry),
     Refused(ErrorBody),
-    /// The answer does not come from a raftq node.
+    /// The response does not come from a raftq node.
     Broken(String),
 }
 
-/// Why to repeat the request.
+/// The reason for a retry.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum Retry {
     #[error("{0}")]
     NotSent(String),
     #[error("{0}")]
     Lost(String),
-    /// The text is the reason for it, if the node knows one.
+    /// There is no leader. The string is the reason, if the node reported one.
     #[error("no leader")]
     NoLeader(Option<String>),
     #[error("the node gave up waiting")]
@@ -44,12 +44,12 @@ pub(super) enum Retry {
 }
 
 impl Retry {
-    /// Whether a write may be in the log although it was not answered.
+    /// Returns whether a write may be in the log even though it was not acknowledged.
     pub fn may_have_happened(&self) -> bool {
         matches!(self, Retry::Lost(_) | Retry::Unknown)
     }
 
-    /// Whether the node answered at all.
+    /// Returns whether the node responded at all.
     pub fn heard(&self) -> bool {
         !matches!(self, Retry::NotSent(_) | Retry::Lost(_))
     }
@@ -85,14 +85,14 @@ fn problem_of(error: &ErrorBody) -> Option<String> {
     Some(error.details.get("problem")?.as_str()?.to_owned())
 }
 
-/// The error in a node's answer.
+/// Decodes the error in a node's response.
 pub(super) fn error_of(answer: &Answer) -> Option<ErrorBody> {
     serde_json::from_slice(&answer.body).ok().map(|ErrorEnvelope { error }| error)
 }
 
-/// Whether this refusal is the log's answer, which a repeat under the same key gets again. A node refuses others before
-/// the log is asked, such as for a full disk or a token that was changed meanwhile. Calls about the members have no key in
-/// the log.
+/// Returns whether this rejection came from the log, so that a retry with the same key gets the same result. Nodes
+/// reject other requests before proposing them, for example because the disk is full or the token has changed.
+/// Membership requests have no key in the log.
 pub(super) fn is_from_log(call: &Call, refused: &ErrorBody) -> bool {
     let codes = [
         "conflict",
@@ -111,7 +111,7 @@ pub(super) fn is_from_log(call: &Call, refused: &ErrorBody) -> bool {
     (codes.contains(&&*refused.code) || is_missing) && !call.is_about_members()
 }
 
-/// Whether the node does not know the path. What it does not find there has details.
+/// Returns whether the node does not know the path. A `not_found` error for a missing resource has details.
 pub(super) fn is_of_path(refused: &ErrorBody) -> bool {
     refused.code == "not_found" && refused.details.is_empty()
 }
@@ -120,7 +120,7 @@ fn refusal(call: &Call, answer: &Answer) -> Verdict {
     let Some(error) = error_of(answer) else {
         let message = format!("status {} without an error body", answer.status.as_u16());
         let is_gateway = matches!(answer.status.as_u16(), 502..=504);
-        // A load balancer may have passed the write on, and lost the node's answer.
+        // A load balancer may have forwarded the write and lost the node's response.
         return match is_gateway && call.is_write() {
             true => Verdict::Retry(Retry::Lost(message)),
             false => Verdict::Broken(message),
@@ -131,11 +131,11 @@ fn refusal(call: &Call, answer: &Answer) -> Verdict {
             Some(leader) => Verdict::Follow(leader),
             None => Verdict::Retry(Retry::NoLeader(problem_of(&error))),
         },
-        // With details it says what takes so long. Whoever asked decides whether to wait for that.
+        // A timeout with details explains the delay, so the caller decides whether to keep waiting.
         "timeout" if error.details.is_empty() => Verdict::Retry(Retry::TimedOut),
         "busy" => Verdict::Retry(Retry::Busy(error)),
         "outcome_unknown" => Verdict::Retry(Retry::Unknown),
-        // The node itself has failed. A write is safe to repeat under its key, and only an answer shows its outcome.
+        // The node itself failed. A write is safe to retry with its key, and only a response reveals its outcome.
         "internal" if call.is_write() => Verdict::Retry(Retry::Unknown),
         _ => Verdict::Refused(error),
     }

@@ -1,4 +1,4 @@
-//! Whether a client speaks TLS, whose certificates it accepts, and the token that it shows.
+//! A client's TLS settings, trusted CAs and token.
 
 use std::{
     io,
@@ -19,18 +19,17 @@ use crate::{
 const HTTPS: &str = "https://";
 const HTTP: &str = "http://";
 
-/// A client speaks TLS with all nodes or with none, because the cluster tells it the other members' addresses without a
-/// scheme.
+/// A client uses TLS with all nodes or with none, because the cluster reports member addresses without a scheme.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Security {
     trust: Option<Trust>,
-    /// Clones share it, so a new token counts for all.
+    /// Shared between clones, so a new token applies to all of them.
     token: Arc<RwLock<Option<Arc<Secret>>>>,
 }
 
 impl Security {
-    /// A client speaks TLS if a server is named with `https://`, or if a CA is given and no server is named with
-    /// `http://`. Without a CA, it trusts the CAs that this system trusts.
+    /// Enables TLS if a server address starts with `https://`, or if a CA is given and no address starts with
+    /// `http://`. Without a CA, the client trusts the system's CAs.
     pub fn new(servers: &[String], ca: Option<&Path>) -> Result<Self, ClientError> {
         let has = |scheme| servers.iter().flat_map(|list| list.split(',')).any(|one| one.trim().starts_with(scheme));
         match (has(HTTP), has(HTTPS)) {
@@ -54,15 +53,15 @@ impl Security {
         self.token.read().expect("nothing panics under this lock").clone()
     }
 
-    /// Shows this token from now on.
+    /// Uses this token for future requests.
     pub fn show(&self, token: Secret) {
         *self.token.write().expect("nothing panics under this lock") = Some(Arc::new(token));
     }
 
-    /// Trusts the CAs in this file from now on. The old ones stay if the file has none.
+    /// Replaces the trusted CAs with the CAs in this file, unless the file has none.
     pub fn trust_those_in(&self, ca: &Path) {
         if let Some(trust) = &self.trust {
-            // Somebody may be writing the file. Its next change is noticed again.
+            // Another process may be writing the file. The next change triggers another reload.
             let _ = trust.renew(ca);
         }
     }
@@ -71,7 +70,7 @@ impl Security {
         Connector::new(self.trust.clone())
     }
 
-    /// Opens a connection to `host:port` on these terms.
+    /// Opens a connection to `host:port` with these TLS settings and this token.
     pub async fn open(&self, node: &str) -> io::Result<Opened> {
         let uri = Uri::try_from(format!("http://{node}/")).map_err(io::Error::other)?;
         let wire = Box::new(self.connector().call(uri).await?.into_inner());
@@ -79,7 +78,7 @@ impl Security {
         Ok(Opened { wire, node: node.to_owned(), headers: self.token().map(header).unwrap_or_default().into() })
     }
 
-    /// What stands before `host:port` so that another client speaks TLS too.
+    /// Returns the prefix for `host:port` that makes another client use TLS if this one does.
     pub fn scheme(&self) -> &'static str {
         if self.trust.is_some() { HTTPS } else { "" }
     }

@@ -1,4 +1,4 @@
-//! Tests the client against nodes that give scripted answers.
+//! Tests the client against nodes with scripted responses.
 
 use std::{
     collections::VecDeque,
@@ -23,7 +23,7 @@ enum Reply {
     Redirect(String),
     /// Reads the request and closes the connection.
     Drop,
-    /// Reads the request and never answers.
+    /// Reads the request and never responds.
     Hang,
 }
 
@@ -165,7 +165,7 @@ async fn redirect_is_followed_with_the_same_key_and_remembered() {
     assert_ne!(leader.keys()[0], leader.keys()[1]);
 }
 
-/// As through a load balancer: the nodes' own addresses are those of an inner network.
+/// Simulates a load balancer in front of nodes whose own addresses are on a private network.
 #[tokio::test]
 async fn node_passes_on_what_is_for_a_leader_out_of_reach() {
     let leader = nobody().await;

@@ -15,7 +15,7 @@ use tokio::time::Instant;
 use super::ClientError;
 use crate::{connect::ANSWER_BYTES_MAX, tls::Connector};
 
-/// An answer with any status.
+/// A response with any status.
 #[derive(Clone, Debug)]
 pub struct Answer {
     pub status: StatusCode,
@@ -24,7 +24,7 @@ pub struct Answer {
 }
 
 impl Answer {
-    /// Reads the rest of an answer whose head has arrived.
+    /// Reads the body of a response whose headers have arrived.
     pub(super) async fn collect(response: Response<Incoming>, end: Instant) -> Result<Self, NoAnswer> {
         let (parts, body) = response.into_parts();
         match tokio::time::timeout_at(end, Limited::new(body, ANSWER_BYTES_MAX).collect()).await {
@@ -43,7 +43,7 @@ impl Answer {
     }
 }
 
-/// Why there is no answer.
+/// The reason why no response arrived.
 #[derive(Debug)]
 pub(super) enum NoAnswer {
     /// The connection failed, so the node has not received the request.
@@ -70,7 +70,7 @@ impl Transport {
         Self { pool }
     }
 
-    /// The whole answer, or the reason why it has not arrived by `end`.
+    /// Sends the request and reads the full response, or returns why it did not arrive by `end`.
     pub async fn send(&self, request: Request<Body>, end: Instant) -> Result<Answer, NoAnswer> {
         match tokio::time::timeout_at(end, self.open(request)).await {
             Ok(response) => Answer::collect(response?, end).await,
@@ -78,7 +78,7 @@ impl Transport {
         }
     }
 
-    /// Returns once the head of the answer has arrived. The body is read later.
+    /// Returns once the response headers have arrived. The body is read later.
     pub async fn open(&self, request: Request<Body>) -> Result<Response<Incoming>, NoAnswer> {
         self.pool.request(request).await.map_err(|error| {
             let cause = innermost(&error);
