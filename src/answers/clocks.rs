@@ -1,11 +1,11 @@
-//! Reports wall clocks that differ: in the status of the cluster, on the web page and with each schedule.
+//! Reports wall clock skew in the cluster status, in the web UI and with each schedule.
 
 use crate::{
     clock::OFF_MS,
     raft::{Role, Status},
 };
 
-/// Whose clock is wrong, and what waits for it.
+/// Describes which clocks are skewed and what is delayed as a result.
 pub fn problem(status: &Status) -> Option<String> {
     let off: Vec<_> = status.clocks_ahead_ms.iter().filter(|(_, ahead)| ahead.unsigned_abs() > OFF_MS).collect();
     if off.is_empty() {

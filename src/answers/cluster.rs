@@ -1,4 +1,4 @@
-//! What a node says about its cluster.
+//! The cluster status that a node reports.
 
 use serde_json::{Value, json};
 
@@ -10,7 +10,7 @@ use crate::{
     tls::Ports,
 };
 
-/// All that a node knows of the cluster and of itself.
+/// Returns everything that a node knows about the cluster and itself.
 pub fn status(status: &Status, auth: AuthMode, ports: &Ports, pool: &PoolView) -> Value {
     let members: Vec<Value> = status.members.iter().map(member).collect();
     let hash = |(index, hash): (u64, u128)| json!({ "index": index, "value": format!("{hash:032x}") });
@@ -53,7 +53,7 @@ pub fn problem(status: &Status) -> Option<String> {
     status.problem.clone().or_else(|| change.map(ToString::to_string))
 }
 
-/// An address of the cluster that other machines reach, if they need no token there.
+/// Returns a cluster address that other machines can reach without a token, if there is one.
 pub fn open_address(status: &Status, auth: AuthMode) -> Option<&str> {
     status.reachable_address.as_deref().filter(|_| auth != AuthMode::Require)
 }

@@ -1,20 +1,20 @@
-//! What queued jobs ask of workers that do not exist yet, for programs that start workers.
+//! The demand for new workers, reported to programs that start workers.
 
 use std::sync::Arc;
 
 use super::sight::Sight;
 use crate::{api::DemandAnswer, queue::State};
 
-/// What such a program wants to know. `None` leaves a condition out.
+/// A demand query. A `None` field is ignored.
 #[derive(Debug, Default)]
 pub struct Wanted {
     pub queues: Option<Vec<Arc<str>>>,
     pub kinds: Option<Vec<Arc<str>>>,
-    /// How the names of the workers begin that the program has started.
+    /// The name prefix of the workers that the program started.
     pub workers: Option<String>,
 }
 
-/// The demand of the queues that the token reaches, and which of the program's workers are busy.
+/// Returns the demand in the queues that the token can access, and which of the program's workers are busy.
 pub fn demand(state: &State, wanted: &Wanted, sight: Option<&Sight>) -> DemandAnswer {
     let Wanted { queues, kinds, workers } = wanted;
     let demand = state.demand(queues.as_deref(), kinds.as_deref()).into_iter();

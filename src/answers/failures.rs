@@ -1,7 +1,8 @@
 //! The newest failures, grouped by what they have in common.
 //!
-//! Jobs that failed for one reason say almost the same, apart from numbers: ids, times, ports. So the digits in the
-//! last line of an error do not count, except for the number of a signal. Each group comes with the selection that a bulk call needs to act on all of it.
+//! Jobs that fail for the same reason print almost the same error, apart from numbers such as IDs, times and ports.
+//! Grouping therefore ignores digits in the last line of the error, except for a signal number. Each group includes a
+//! selection that a bulk request can use to act on all of its jobs.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,26 +27,26 @@ use crate::{
     raft::View,
 };
 
-/// After so many failed jobs, or after so long, the answer has what was found.
+/// The scan returns partial results after this many failed jobs or after `LOOK_FOR`.
 const JOBS_MAX: usize = 2_000;
 const LOOK_FOR: Duration = Duration::from_millis(200);
-/// Jobs that are read at once. Their attempts may be large, and the time is looked at between two chunks.
+/// The number of jobs read per chunk. Attempts can be large, and the deadline is checked between chunks.
 const CHUNK: usize = 50;
 const GROUPS_MAX: usize = 50;
 const QUEUES_MAX: usize = 5;
-/// How much of a line has to be the same, with `0` for each number.
+/// The length of the line prefix that must match, after each number is replaced by `0`.
 const LINE_CHARS_MAX: usize = 160;
-/// The reason of commands that a signal ended which raftq did not send.
+/// The failure reason of a command terminated by a signal that raftq did not send.
 const SIGNAL: &str = "signal";
 
-/// Status, reason, exit code, what ended it, and the line with `0` for each number.
+/// The grouping key: status, reason, exit code, signal, and the error line with each number replaced by `0`.
 type Kind = (Status, Box<str>, Option<i32>, Option<Box<str>>, Option<String>);
 
 #[derive(Serialize)]
 pub struct Failures {
     /// The largest first.
     groups: Vec<Group>,
-    /// Failed jobs up to this id were not looked at. `null` if all were.
+    /// Failed jobs up to this ID were not examined. `null` if the scan was complete.
     after: Option<String>,
 }
 
@@ -55,12 +56,12 @@ struct Group {
     status: StatusName,
     fail_reason: Box<str>,
     exit_code: Option<i32>,
-    /// `ended by signal 9`.
+    /// For example, `ended by signal 9`.
     #[serde(skip_serializing_if = "Option::is_none")]
     signal: Option<Box<str>>,
     /// The last line of the newest job's standard error.
     error_line: Option<String>,
-    /// The first few of their queues.
+    /// The first few queues that the jobs belong to.
     queues: BTreeSet<Arc<str>>,
     /// The newest job.
     example: JobId,
@@ -76,7 +77,8 @@ struct Select {
     filter: String,
 }
 
-/// Those that failed `within` these milliseconds since 1970. Reads rows, so this is for a blocking thread.
+/// Groups the jobs that failed `within` a range of milliseconds since 1970. This reads rows, so call it on a blocking
+/// thread.
 pub fn failures(view: &View, sight: Option<Sight>, within: &Range<u64>) -> AtIndex<Failures> {
     let statuses = [Status::Error, Status::Buried].into();
     let selection = Selection { statuses, sight, ..Selection::default() };
@@ -107,12 +109,12 @@ pub fn failures(view: &View, sight: Option<Sight>, within: &Range<u64>) -> AtInd
 }
 
 fn add(kinds: &mut BTreeMap<Kind, Group>, parts: &JobParts) {
-    // A job that somebody buried without an attempt has not failed, nor has one that is too large for every worker.
+    // A job has not failed if it was buried without an attempt or is too large for every worker.
     let Some(attempt) = parts.last_attempt().filter(|_| parts.job.hold != Hold::Unserved) else { return };
     let Some(reason) = &attempt.fail_reason else { return };
     let line = parts.error_line();
     let signal = attempt.error.clone().filter(|_| &**reason == SIGNAL);
-    // Without an error of its own, the signal is all that there is to say.
+    // If the command printed no error, the signal alone identifies the failure.
     let plain = line.filter(|line| signal.as_deref() != Some(*line)).map(without_numbers);
     let (status, at) = (parts.job.status(), parts.job.changed_at);
     let kind = (status, reason.clone(), attempt.exit_code, signal.clone(), plain.clone());
@@ -150,8 +152,8 @@ fn without_numbers(line: &str) -> String {
     kept.take(LINE_CHARS_MAX).collect()
 }
 
-/// The expression that finds the jobs of a group, in the language of `filter`. There a backslash stands before the
-/// quotation mark and itself, and every other character for itself.
+/// Builds the `filter` expression that selects a group's jobs. In a filter string, only quotes and backslashes need
+/// escaping.
 fn filter(reason: &str, exit_code: Option<i32>, signal: Option<&str>, line: Option<&str>) -> String {
     let quoted = |text: &str| format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""));
     let code = exit_code.map_or_else(|| "null".to_owned(), |code| code.to_string());
@@ -166,7 +168,7 @@ fn filter(reason: &str, exit_code: Option<i32>, signal: Option<&str>, line: Opti
     format!("fail_reason = {} and exit_code = {code} and {line}", quoted(reason))
 }
 
-/// What a group's filter ends with, so that it selects the jobs that were counted and no others of their kind.
+/// Returns the time conditions to append to a group's filter, so that it selects only the jobs that were counted.
 fn during(within: &Range<u64>) -> String {
     let since = (within.start > 0).then(|| format!(" and changed_at >= {}", within.start));
     let until = (within.end < u64::MAX).then(|| format!(" and changed_at < {}", within.end));
@@ -208,7 +210,7 @@ mod tests {
         assert!(loud.fits(&job(killed, "part 7")) && !loud.fits(&job(crashed, "part 7")));
     }
 
-    /// A stack trace is indented by tabs, and a coloured message has escape characters.
+    /// A stack trace is indented with tabs, and a colored message has escape characters.
     #[test]
     fn group_is_found_again_by_any_line() {
         let long = format!("job 7 {}", "x".repeat(200));

@@ -1,7 +1,7 @@
 //! Describes granted jobs to the worker that claimed them.
 //!
-//! A claim's answer in the log has only ids and leases. The rest is read here, from a view that is at least as new. A
-//! job that is gone by then (canceled and deleted at once) is left out: its lease has ended too.
+//! A claim's result in the log has only IDs and leases. The rest is read here, from a view that is at least as new. A
+//! job that has been canceled and deleted in between is omitted, because its lease is gone too.
 
 use super::read;
 use crate::{
@@ -16,7 +16,8 @@ use crate::{
     raft::View,
 };
 
-/// If the claim named its jobs, `named_ids` are their ids. Each gets a result, in this order.
+/// Describes the results of a claim. If the claim listed job IDs, `named_ids` holds them, and the results follow that
+/// order.
 pub fn describe(view: &View, named_ids: &[JobId], grants: Vec<Result<Claimed, Refusal>>) -> Vec<ClaimedJob> {
     let ids: Vec<_> = grants.iter().flatten().map(|claimed| claimed.job).collect();
     let seen = read::jobs(view, &ids, &[]);

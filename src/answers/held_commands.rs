@@ -1,4 +1,4 @@
-//! Says that the cluster's own workers run no commands, because these could read the files of their node.
+//! Warns that the built-in workers do not run commands because the commands could read their node's files.
 
 use serde_json::Value;
 
@@ -15,13 +15,13 @@ const HELD: &str = "The built-in workers don't run commands, because a command c
 const EXPOSED: &str = "Commands run as the user of their node, so they can read its keys and tokens. Set `user` under \
                        [commands] in the configuration of every node, then run `raftq auth require`.";
 
-/// Why no command of this job starts in the pool.
+/// Returns why the pool does not start this job's command.
 pub fn of_job(state: &State, job: &Job) -> Option<&'static str> {
     let is_of_pool = state.pool().queues.contains(&job.shape.queue) && is_command(&job.current_op().kind);
     of_pool(state).filter(|why| is_of_pool && *why == HELD)
 }
 
-/// What is to be said about commands in the pool, if it is in use.
+/// Returns a warning about commands in the pool, if the pool is in use.
 pub fn of_pool(state: &State) -> Option<&'static str> {
     let (pool, access) = (state.pool(), state.access());
     if access.mode != AuthMode::Require || access.same_user == Some(true) || !pool.active || pool.size == 0 {

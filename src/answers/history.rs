@@ -1,8 +1,8 @@
-//! What this node has seen of the queue in the last hour, day, week and year.
+//! The queue's history as observed by this node over the last hour, day, week and year.
 //!
-//! A task reads the replicated counters every few seconds. Nothing of this is replicated, but a [`kept`] file outlives a
-//! restart. While the node can't confirm that it is up to date, it notes nothing: what happened meanwhile would look as if
-//! it had happened at once afterwards. Such gaps are filled with what other nodes have seen, once somebody asks.
+//! A task samples the replicated counters every few seconds. The history is not replicated, but a file ([`kept`])
+//! preserves it across restarts. The node records nothing while it can't confirm that it is up to date, because the
+//! missed activity would later appear as a spike. These gaps are filled from other nodes when the history is requested.
 
 mod gaps;
 mod kept;
@@ -35,8 +35,8 @@ use crate::{
 
 pub use kept::forget;
 
-/// Each sample is a point of the hour. The day's points join 30 of them, those of the week 180, and the year has one for each
-/// day in UTC.
+/// The hour has one point per sample. A point of the day merges 30 samples, a point of the week merges 180, and the
+/// year has one point per UTC day.
 const STEP_MS: u64 = 10_000;
 const DAY_STEP_MS: u64 = 300_000;
 const WEEK_STEP_MS: u64 = 1_800_000;
@@ -45,23 +45,23 @@ const HOUR_POINTS: usize = 360;
 const DAY_POINTS: usize = 288;
 const WEEK_POINTS: usize = 336;
 const YEAR_POINTS: usize = 366;
-/// A read that takes longer is given up.
+/// The timeout for reading a sample.
 const READ_MAX: Duration = Duration::from_secs(2);
-/// Among how many jobs the one that has waited longest is looked for. The jobs with the lowest ids of each queue are
-/// almost always those.
+/// How many jobs are examined to find the longest-waiting job, which is almost always among the lowest IDs in its
+/// queue.
 const EXAMINED_MAX: usize = 1_000;
-/// So many of the last jobs of each schedule are known.
+/// How many recent jobs are retained per schedule.
 const RECENT_JOBS: usize = 20;
-/// A queue's rate is that of so many minutes.
+/// The window over which a queue's rate is measured.
 const RATE_MINUTES: usize = 10;
 const MINUTE_MS: u64 = 60_000;
 const HOUR_MS: u64 = 60 * MINUTE_MS;
-/// If nothing happens, the file is written this rarely.
+/// How often the file is written while the queue is idle.
 const QUIET_MS: u64 = 10 * MINUTE_MS;
 
 pub struct History {
     data_dir: PathBuf,
-    /// For moments only, never across an await.
+    /// Held briefly, and never across an await.
     seen: Mutex<Seen>,
 }
 
@@ -73,9 +73,9 @@ struct Seen {
     year: Series,
     /// Oldest first.
     schedules: BTreeMap<Arc<str>, BTreeSet<JobId>>,
-    /// How many jobs of each queue had ended in all, once a minute.
+    /// The total number of finished jobs per queue, sampled once per minute.
     ended: VecDeque<(u64, BTreeMap<Arc<str>, u64>)>,
-    /// What the file was last written for.
+    /// The newest point at the time the file was last written.
     written: Point,
 }
 
@@ -93,14 +93,14 @@ struct Series {
     step_ms: u64,
     max: usize,
     points: VecDeque<Point>,
-    /// Up to then the gaps have been filled as far as others could.
+    /// Gaps before this time have been filled as far as other nodes could.
     filled_until: u64,
 }
 
-/// What happened in one step, and how it was at its end.
+/// The activity during one step, and the state at its end.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Point {
-    /// When the step ended, in milliseconds since 1970.
+    /// The end of the step, in milliseconds since 1970.
     pub at: u64,
     pub submitted: u64,
     pub succeeded: u64,
@@ -112,11 +112,11 @@ pub struct Point {
     pub last_job: u64,
 }
 
-/// The answer: a list for each value, with one member for each point.
+/// The history response, which has one list per value and one element per point.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct HistoryAnswer {
-    /// Since when somebody has looked.
+    /// When recording began.
     pub since: Option<u64>,
     pub step_ms: u64,
     pub at: Vec<u64>,
@@ -129,13 +129,13 @@ pub struct HistoryAnswer {
 }
 
 impl History {
-    /// Goes on with what the data directory holds.
+    /// Loads the stored history from the data directory.
     pub fn open(data_dir: &Path, now: u64) -> Self {
         let kept::Kept { since, hour, day, week, year, schedules } = kept::Kept::read(data_dir, now);
         let series = |step_ms, max, points| Series { step_ms, max, points, filled_until: 0 };
         let (hour, day) = (series(STEP_MS, HOUR_POINTS, hour), series(DAY_STEP_MS, DAY_POINTS, day));
         let (mut week, mut year) = (series(WEEK_STEP_MS, WEEK_POINTS, week), series(YEAR_STEP_MS, YEAR_POINTS, year));
-        // Older versions have kept a day only.
+        // Older versions stored only one day.
         for longer in [&mut week, &mut year] {
             if longer.points.is_empty() {
                 day.points.iter().for_each(|point| longer.add(*point));
@@ -174,7 +174,7 @@ impl History {
         seen.year.add(point);
     }
 
-    /// Notes the jobs that schedules have submitted.
+    /// Records the jobs that schedules submitted.
     pub fn note_slots(&self, batch: &AppliedBatch) {
         for effect in batch.entries.iter().flat_map(|entry| &entry.effects) {
             if let Effect::Schedule { name, news: ScheduleNews::Taken(taken), .. } = effect
@@ -185,14 +185,15 @@ impl History {
         }
     }
 
-    /// The last jobs of a schedule, oldest first. `last` may have been asked for between two slots.
+    /// Returns a schedule's recent jobs, oldest first. `last` may have been triggered manually between two slots.
     pub fn recent_jobs(&self, schedule: &Arc<str>, last: Option<JobId>) -> Vec<JobId> {
         let mut seen = self.lock();
         last.into_iter().for_each(|job| seen.note_job(schedule, job));
         seen.schedules.get(schedule).into_iter().flatten().copied().collect()
     }
 
-    /// How many jobs of this queue end in an hour, by the last minutes. `ended` is their number up to now.
+    /// Returns the queue's finished jobs per hour, extrapolated from the last few minutes. `ended` is the current
+    /// total.
     pub fn ended_per_hour(&self, queue: &str, ended: u64, now: u64) -> Option<u64> {
         let seen = self.lock();
         let (since, before) = seen.ended.front()?;
@@ -212,7 +213,7 @@ impl History {
         }
     }
 
-    /// Drops schedules that are gone. Those that are known come by name.
+    /// Records each schedule's last job and drops deleted schedules. `known` must be sorted by name.
     fn keep_schedules(&self, known: &[(Arc<str>, Option<JobId>)]) {
         let mut seen = self.lock();
         for (name, last) in known {
@@ -223,7 +224,7 @@ impl History {
         }
     }
 
-    /// Writes the file, unless nothing has happened since.
+    /// Writes the history file. While the queue is idle, it writes only every `QUIET_MS` and at shutdown.
     async fn keep(&self, is_end: bool) {
         let kept = {
             let mut seen = self.lock();
@@ -244,7 +245,7 @@ impl History {
             }
         };
         let data_dir = self.data_dir.clone();
-        // A write that fails has been told of.
+        // `write` logs its own failures.
         drop(tokio::task::spawn_blocking(move || kept.write(&data_dir)).await);
     }
 
@@ -265,8 +266,8 @@ impl Seen {
 
     fn note_job(&mut self, schedule: &Arc<str>, job: JobId) {
         let jobs = self.schedules.entry(Arc::clone(schedule)).or_default();
-        // The state may name the last job before the entries with those before it are heard of, and a node that was
-        // restarted applies entries again.
+        // Jobs can arrive out of order or twice: the state can show the last job before earlier entries are reported,
+        // and a restarted node reapplies entries.
         jobs.insert(job);
         if jobs.len() > RECENT_JOBS {
             jobs.pop_first();
@@ -275,7 +276,7 @@ impl Seen {
 }
 
 impl Series {
-    /// Joins the point with the last one if both are of the same step.
+    /// Adds a point, merging it into the last point if both fall in the same step.
     fn add(&mut self, point: Point) {
         let end = point.at.next_multiple_of(self.step_ms);
         match self.points.back_mut().filter(|last| last.at.next_multiple_of(self.step_ms) == end) {
@@ -296,7 +297,7 @@ impl Series {
     }
 }
 
-/// The counters at one moment. They only grow.
+/// A sample of the monotonic counters.
 #[derive(Clone, Copy)]
 struct Counters {
     /// A restore or a recovery starts a new cluster and advances `submitted` without any submissions.
@@ -306,7 +307,7 @@ struct Counters {
     failed: u64,
 }
 
-/// Notes a point every few seconds, until `stop`.
+/// Records a point every few seconds until `stop` is canceled.
 pub async fn run(node: Node, waiters: Arc<Waiters>, history: Arc<History>, stop: CancellationToken) {
     let mut before = None;
     loop {
@@ -320,7 +321,7 @@ pub async fn run(node: Node, waiters: Arc<Waiters>, history: Arc<History>, stop:
     }
 }
 
-/// Notes what has changed since `before`. Returns the counters, or nothing if this node can't tell whether it is up to
+/// Records the changes since `before`. Returns the new counters, or `None` if this node can't confirm that it is up to
 /// date.
 async fn note(node: &Node, waiters: &Waiters, history: &History, before: Option<Counters>) -> Option<Counters> {
     let view = node.view(Consistency::Linearizable, 0, Instant::now() + READ_MAX).await.ok()?;
@@ -356,14 +357,14 @@ async fn note(node: &Node, waiters: &Waiters, history: &History, before: Option<
     Some(now)
 }
 
-/// Since when the job has waited that has waited longest.
+/// Returns when the longest-waiting job began to wait.
 fn oldest(state: &State) -> Option<WallMs> {
     let queues: Vec<&str> = state.queues().map(|(name, _)| &**name).take(EXAMINED_MAX).collect();
     let each = EXAMINED_MAX / queues.len().max(1);
     queues.into_iter().filter_map(|queue| oldest_in(state, queue, each)).min()
 }
 
-/// The same for one queue, among as many of its jobs.
+/// Returns when the longest-waiting of a queue's first `looked_at` queued jobs began to wait.
 pub fn oldest_in(state: &State, queue: &str, looked_at: usize) -> Option<WallMs> {
     let waiting = state.ids(Listing { queue: Some(queue), status: Some(Status::Queued) }, JobId(0), looked_at);
     waiting.into_iter().filter_map(|id| state.job(id)).map(|job| job.changed_at).min()
@@ -401,7 +402,7 @@ mod tests {
         history.add(Point { at: 10_000, submitted: 3, ..Point::default() });
         history.add(Point { at: 90_000, submitted: 9, ..Point::default() });
         let nightly: Arc<str> = "nightly".into();
-        // The newest is known before the others.
+        // The newest job is reported first.
         let submitted = std::iter::once(30).chain(1..30);
         submitted.for_each(|job| drop(history.recent_jobs(&nightly, Some(JobId(job)))));
         history.keep(true).await;

@@ -1,4 +1,4 @@
-//! Pages of jobs by id or by urgency, or a few examples of each kind of job.
+//! Lists jobs in pages ordered by ID or by priority, or lists a few examples from each group of similar jobs.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -17,11 +17,11 @@ use crate::{
 
 /// The most jobs in a page.
 pub const LIMIT_MAX: usize = 1_000;
-/// A page ends after the job with which it exceeds this.
+/// A page is cut off after the job that takes it over this size.
 const BYTES_MAX: usize = 4 << 20;
 /// How many chunks of the selection one call may count when it groups similar jobs.
 const CHUNKS_MAX: usize = 16;
-/// If a chunk has no matching job, the call goes on with the next ones for this long before it answers.
+/// How long a call keeps scanning chunks without a match before it responds.
 const SEARCH_TIME_MAX: Duration = Duration::from_millis(250);
 
 /// What to list, and what to show of it.
@@ -30,7 +30,7 @@ pub struct ListRequest {
     pub listing: Listing,
     pub selection: Selection,
     pub fields: Arc<[Field]>,
-    /// The most jobs in the answer.
+    /// The maximum number of jobs in the response.
     pub limit: usize,
 }
 
@@ -60,16 +60,16 @@ pub enum Listed {
     Missing(JobId),
 }
 
-/// A job with the fields that are asked for.
+/// A job with the requested fields.
 pub struct Shown {
     parts: JobParts,
     fields: Arc<[Field]>,
-    /// How many are of its kind.
+    /// The number of similar jobs.
     similar: Option<u64>,
 }
 
 impl ListRequest {
-    /// Reads rows, so this is for a blocking thread.
+    /// Builds the list. This reads rows, so call it on a blocking thread.
     pub fn look(&self, view: &View) -> AtIndex<JobList> {
         match &self.listing {
             Listing::Named(ids) => self.named(view, ids),
@@ -110,7 +110,7 @@ impl ListRequest {
         Listed::Job(Box::new(Shown { parts, fields: Arc::clone(&self.fields), similar: None }))
     }
 
-    /// As many jobs of a page as fit into an answer.
+    /// Returns as many jobs from the page as fit in a response.
     fn page<C>(
         &self,
         mut page: Page<C>,
@@ -135,8 +135,8 @@ impl ListRequest {
         AtIndex { index: page.index, value: JobList { jobs, next: page.next.as_ref().map(text) } }
     }
 
-    /// A few jobs of each combination of status, exit code and reason, with the number of such jobs that this call has
-    /// examined.
+    /// Returns a few jobs for each combination of status, exit code and reason, with the number of matches that this
+    /// call examined.
     fn similar(&self, view: &View, each: usize, mut start: Start) -> AtIndex<JobList> {
         let mut kinds: BTreeMap<Kind, (u64, Vec<JobParts>)> = BTreeMap::new();
         let (mut index, mut next) = (0, None);
@@ -165,8 +165,7 @@ impl ListRequest {
     }
 }
 
-/// Passes over chunks without jobs. Chunks with jobs are not joined, because the rows of a page are all of one log
-/// index.
+/// Skips empty chunks. Non-empty chunks are not merged, because all rows of a page must come from one log index.
 fn first_found<C: Copy>(mut page: Page<C>, chunk: impl Fn(C) -> Page<C>) -> Page<C> {
     let until = Instant::now() + SEARCH_TIME_MAX;
     while page.jobs.is_empty()

@@ -1,14 +1,14 @@
-//! Answers questions about the queue: from a view of it to the types of the API (docs/http.md).
+//! Read-only queries, which turn a view of the queue into API types (docs/http.md).
 //!
 //! ```text
 //!   View ─► read ─► sight, veil: what this reader may see ─► select ─► list, failures
 //!    │                                                  └──► why, schedules
 //!    ├──► State ─► verdict, queues, workers, demand, stats
-//!    └──► metrics                 history: what this node has seen of the last day
+//!    └──► metrics                 history: what this node has observed, for up to a year
 //! ```
 //!
-//! Nothing here knows how a question comes and how the answer goes, and nothing here changes the queue. So most answers are
-//! functions of the state and its rows, and tests ask them without a node (`testing`).
+//! This module is independent of the transport and never changes the queue. Most responses are therefore functions of
+//! the state and its rows, and can be tested without a node (`testing`).
 
 pub mod clocks;
 pub mod cluster;

@@ -11,17 +11,17 @@ use crate::{
     queue::{State, job::Status},
 };
 
-/// Among how many jobs of a queue the one is looked for that has waited longest. It is almost always the first.
+/// How many jobs per queue are examined to find the longest-waiting job, which is almost always the first.
 const JOBS_LOOKED_AT: usize = 3;
 
-/// The pool, with those of its queues that the token reaches.
+/// Describes the pool, listing only the queues that the token can access.
 pub fn pool_view(state: &State, sight: Option<&Sight>) -> PoolView {
     let mut pool = PoolView { running: state.pool_slots_taken() as u64, ..PoolView::from(state.pool()) };
     pool.queues.retain(|queue| sight.is_none_or(|sight| sight.reaches(queue)));
     pool
 }
 
-/// Queues that have live or ended jobs, and paused queues, as far as the token reaches. `now` is in milliseconds since 1970.
+/// Lists the accessible queues that have live or finished jobs or are paused. `now` is in milliseconds since 1970.
 pub fn queue_list(state: &State, history: &History, now: u64, sight: Option<&Sight>) -> QueueList {
     let mut queues: BTreeMap<&Arc<str>, QueueView> = BTreeMap::new();
     for (name, counts) in state.queues() {

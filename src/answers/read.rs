@@ -1,5 +1,5 @@
-//! Reads jobs at one log index: the live part from the state in memory, the rest from rows pinned at the same index.
-//! Reads only what the fields ask for.
+//! Reads jobs at one log index. The live part comes from the in-memory state, and the rest from rows pinned at the same
+//! index. Only the data for the requested fields is read.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -42,7 +42,7 @@ pub fn look_and_pin<T>(view: &View, look: impl FnOnce(&State) -> T) -> WithRows<
     })
 }
 
-/// Jobs, live or ended, with what these fields need of the state. [`complete`] reads the rest.
+/// Reads live or finished jobs with the in-memory data for these fields. [`complete`] reads the rest.
 pub fn jobs(view: &View, ids: &[JobId], fields: &[Field]) -> WithRows<Vec<Option<JobParts>>> {
     let mut seen = view.look(|reading| WithRows {
         index: reading.index(),
@@ -69,7 +69,7 @@ pub fn job(view: &View, id: JobId, fields: &[Field]) -> WithRows<Option<JobParts
     WithRows { index: seen.index, rows: seen.rows, value }
 }
 
-/// A live job with what these fields need of the state.
+/// Reads a live job with the in-memory data for these fields.
 pub fn live(state: &State, id: JobId, fields: &[Field]) -> Option<JobParts> {
     let mut parts = JobParts::new(state.job(id)?.clone());
     parts.needs = state.needs(&parts.job.shape);
@@ -97,7 +97,7 @@ pub fn ended(rows: &dyn Rows, id: JobId) -> Option<JobParts> {
     row.into_ended().map(of_ended)
 }
 
-/// A job that has ended, with the attempt that its row holds.
+/// Converts the row of a finished job, including the attempt stored in it.
 pub fn of_ended(ended: Ended) -> JobParts {
     let mut parts = JobParts::new(*ended.job);
     parts.attempts.extend(ended.attempt.map(|attempt| (0, vec![*attempt])));
@@ -122,8 +122,7 @@ pub fn complete(rows: &dyn Rows, parts: &mut JobParts, fields: &[Field]) {
                 read_spec(rows, parts);
                 parts.reasons = reasons(rows, parts);
             }
-            // A job that was never granted has none, and a lookup that finds nothing takes as long as one that finds
-            // something.
+            // A job that was never granted has neither row. Skip the lookup, because a miss costs as much as a hit.
             Source::Progress | Source::Checkpoint if !was_granted => {}
             Source::Progress => parts.progress = json(rows, &RowKey::Progress(id)),
             Source::Checkpoint => parts.checkpoint = json(rows, &RowKey::Checkpoint(id)),
@@ -156,7 +155,7 @@ fn read_ops(rows: &dyn Rows, parts: &mut JobParts) {
     rows.scan(&RowKey::Attempt(id, 0, 0), &mut |key, row| match (key, row) {
         (RowKey::Attempt(of, op, _), Row::Attempt(attempt)) if of == id => {
             let attempts = parts.attempts.entry(op).or_default();
-            // A listing of similar jobs reads them twice: once to compare them, once to show them.
+            // Listing similar jobs reads the attempts twice: once to group the jobs and once to show them.
             if attempts.iter().all(|known| known.lease != attempt.lease) {
                 attempts.push(*attempt);
             }
@@ -184,7 +183,7 @@ pub fn json(rows: &dyn Rows, key: &RowKey) -> Option<Json> {
     }
 }
 
-/// What tells the environment that a job inherits from others.
+/// Returns the digest that identifies a job's inherited environment.
 pub fn inherited(rows: &dyn Rows, spec: &Spec) -> Option<Inherited> {
     api::inherited(&json(rows, &RowKey::Environment(spec.environment?))?)
 }

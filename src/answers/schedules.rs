@@ -1,4 +1,4 @@
-//! Schedules, as they were defined and with what is to come.
+//! Describes schedules, including their definitions and upcoming runs.
 
 use std::sync::Arc;
 
@@ -21,10 +21,10 @@ use crate::{
     raft::{PinnedRows, View},
 };
 
-/// How many coming slots a schedule's answer lists.
+/// The number of upcoming runs listed for a schedule.
 const NEXT_TOLD: usize = 5;
 
-/// All schedules that the token reaches, without their specs.
+/// Lists the schedules that the token can access, without their specs.
 pub fn schedules(view: &View, history: &History, sight: Option<&Sight>) -> AtIndex<Vec<ScheduleView>> {
     let WithRows { index, rows, mut value } = look_and_pin(view, |state| {
         let known = state.schedules().known().iter();
@@ -34,7 +34,7 @@ pub fn schedules(view: &View, history: &History, sight: Option<&Sight>) -> AtInd
     AtIndex { index, value }
 }
 
-/// Whether the schedule's jobs go to a queue that the token reaches.
+/// Returns whether the token can access the queue that the schedule submits to.
 pub fn is_in_reach(rows: &dyn Rows, name: &Arc<str>, sight: &Sight) -> bool {
     let spec = rows.get(&RowKey::ScheduleSpec(Arc::clone(name)));
     matches!(spec, Some(Row::Spec(spec)) if sight.reaches(&spec.queue))
@@ -62,7 +62,8 @@ impl Found {
         is_in_reach(&*self.rows, &self.name, sight)
     }
 
-    /// The schedule with its spec and its next slots. If `is_whole`, the spec can be put back as it is.
+    /// Describes the schedule with its spec and upcoming runs. With `is_whole`, the spec is complete enough to redefine
+    /// the schedule.
     pub fn describe(&self, history: &History, veil: &Veil, is_whole: bool) -> ScheduleView {
         let Self { rows, name, schedule, now, .. } = self;
         let spec = match rows.get(&RowKey::ScheduleSpec(Arc::clone(name))) {
@@ -88,7 +89,7 @@ fn shown(history: &History, name: &Arc<str>, schedule: &Schedule) -> ScheduleVie
     ScheduleView { cron, recent_jobs, ..view }
 }
 
-/// The spec with the names of its variables only.
+/// Returns the spec with the values of its variables redacted.
 fn without_values(rows: &dyn Rows, mut spec: Arc<job::Spec>, is_whole: bool) -> Spec {
     hide_values(&mut spec);
     let shown = Spec::from(&*spec);
@@ -96,7 +97,7 @@ fn without_values(rows: &dyn Rows, mut spec: Arc<job::Spec>, is_whole: bool) -> 
     Spec { environment: shown.environment.map(hidden), ..shown }
 }
 
-/// Adds what is not shown otherwise: the environment is long, and the reason stands with each job.
+/// Adds the fields that are normally omitted: the environment, which is long, and the reason, which each job shows.
 fn with_all(rows: &dyn Rows, spec: &job::Spec, shown: Spec) -> Spec {
     let environment = spec.environment.and_then(|digest| read::json(rows, &RowKey::Environment(digest)));
     Spec {
@@ -106,8 +107,8 @@ fn with_all(rows: &dyn Rows, spec: &job::Spec, shown: Spec) -> Spec {
     }
 }
 
-/// What would change if the schedule were defined again as it is: an older version may have read its expression
-/// differently.
+/// Describes what would change if the schedule were redefined with the same expression, which an older version may have
+/// interpreted differently.
 fn reading_note(schedule: &Schedule, now: WallMs) -> Option<String> {
     let Timing::Cron { expression, time_zone } = &schedule.timing else { return None };
     let expression = match definition::stored(&definition::typed(expression)) {

@@ -1,18 +1,18 @@
-//! What GET /v1/cluster tells a token without the role `read`: who leads, and where the members are. A client needs that
-//! much of the cluster, whatever its token allows.
+//! The reduced GET /v1/cluster response for a token without the `read` role. It has the leader and the member
+//! addresses, which every client needs regardless of its permissions.
 
 use serde_json::{Value, json};
 
-/// What such a token does not learn of a member.
+/// The member fields that are hidden from these tokens.
 const OF_MEMBERS: [&str; 6] = ["reachable", "applied", "lag", "disk_free_mb", "disk_low_mb", "clock_ahead_ms"];
 
-/// Leaves all fields where they are, because clients may rely on them, and empties those that such a user may not see.
+/// Blanks the restricted fields instead of removing them, because clients may rely on their presence.
 pub fn shortened(mut status: Value) -> Value {
     for field in ["problem", "insecure", "tls", "open", "mark", "rows", "space", "clock_problem", "change"] {
         status[field] = Value::Null;
     }
     status["remarks"] = json!([]);
-    // Without an index, so that nobody takes two of these for equal states.
+    // Use an invalid index, so that two blanked hashes are not mistaken for equal states.
     status["hash"] = json!({ "index": -1, "value": "" });
     status["pool"] = json!({ "active": false, "size": 0, "queues": [], "timeout_ms": 0, "running": 0 });
     for member in status["members"].as_array_mut().into_iter().flatten() {

@@ -19,12 +19,12 @@ pub struct Sight {
     user: Arc<str>,
     /// Only jobs that the token's user has submitted.
     only_own: bool,
-    /// While tokens are not required, everything is shown.
+    /// Whether tokens are required. While they are not, everything is shown.
     is_required: bool,
 }
 
 impl Sight {
-    /// What this token shows to a user. `None`: everything.
+    /// Returns the visibility of this token for a user, or `None` if it is unrestricted.
     pub fn of(token: &Arc<Token>, user: &Arc<str>, is_required: bool) -> Option<Self> {
         let only_own = !token.roles.allow(Role::Read);
         (only_own || !token.queues.is_empty()).then(|| Self {
@@ -47,7 +47,7 @@ impl Sight {
         self.hides(rows, parts).is_none()
     }
 
-    /// Why it does not show the job, in the words of [`crate::queue::access::denial::Denial::reason`].
+    /// Returns why the job is hidden, using the values of [`crate::queue::access::denial::Denial::reason`].
     pub fn hides(&self, rows: &dyn Rows, parts: &mut JobParts) -> Option<&'static str> {
         if !self.reaches(&parts.job.shape.queue) {
             return Some("queue");
@@ -60,7 +60,7 @@ impl Sight {
         (submitter != Some(&*self.user)).then_some("submitter")
     }
 
-    /// The same for a job that another one waits for.
+    /// Returns whether a job that blocks another job is visible.
     pub fn shows_blocker(&self, rows: &dyn Rows, blocker: &Blocker) -> bool {
         let is_own = || match rows.get(&RowKey::Spec(blocker.id)).and_then(Row::into_spec) {
             Some((spec, _)) => spec.submitted_by.as_deref() == Some(&*self.user),
@@ -69,7 +69,7 @@ impl Sight {
         blocker.queue.as_ref().is_some_and(|queue| self.reaches(queue)) && (!self.only_own || is_own())
     }
 
-    /// The answer about a job that is not there, or not for this token. It is the same for both.
+    /// Returns the error for a missing or hidden job. The two cases are indistinguishable.
     pub fn missing(&self, id: JobId) -> ErrorBody {
         let hidden = match self.only_own {
             true => "it is not yours",

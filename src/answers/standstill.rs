@@ -1,6 +1,6 @@
-//! Tells of a queue in which nothing happens any more, because the jobs that run take all slots.
+//! Detects a queue that is stalled because its running jobs occupy all slots.
 //!
-//! They may hang, or be long. Only their owner knows, so this is a sentence and no problem.
+//! Only the owner knows whether the jobs are hung or just long, so this is reported as a note rather than a problem.
 
 use super::{sight::Sight, why};
 use crate::queue::{
@@ -10,12 +10,12 @@ use crate::queue::{
     query::Listing,
 };
 
-/// For so long nothing has to have begun or ended.
+/// A queue is stalled after this many minutes without a job starting or finishing.
 const STILL_MIN: u64 = 5;
-/// With more running jobs than this, one ends now and then.
+/// Queues with more running jobs than this are skipped, because some job finishes every so often.
 const RUNNING_MAX: usize = 1000;
 
-/// The sentence about the queue that has stood still for longest.
+/// Describes the queue that has been stalled the longest.
 pub fn standstill(state: &State, now: WallMs, sight: Option<&Sight>) -> Option<String> {
     let is_open = |queue: &str| !state.is_paused(queue) && sight.is_none_or(|sight| sight.reaches(queue));
     let still = state.queues().filter(|(queue, _)| is_open(queue)).filter_map(|(queue, counts)| {

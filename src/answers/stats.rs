@@ -1,4 +1,4 @@
-//! Totals, rates, the estimated time until the queue is empty, the measured needs of resource groups.
+//! Totals, rates, the estimated time until the queue is empty, and the measured resource usage of resource groups.
 
 use std::time::Duration;
 
@@ -9,10 +9,10 @@ use crate::{
     waiters::Events,
 };
 
-/// An estimate that is made sooner would be a guess.
+/// No estimate is reported before this time, because early rates are unreliable.
 const MEASURED: Duration = Duration::from_secs(120);
 
-/// `events` are those that this node has counted.
+/// Builds the statistics. The rates come from the `events` that this node has counted.
 pub fn stats(state: &State, events: &Events) -> Value {
     let rates = events.rates();
     let is_measured = events.counted() >= MEASURED;
@@ -39,7 +39,7 @@ fn live(state: &State) -> Map<String, Value> {
         .collect()
 }
 
-/// Totals since the cluster was formed.
+/// Totals since the cluster was initialized.
 fn totals(state: &State) -> Value {
     let counters = state.counters();
     json!({
@@ -52,7 +52,7 @@ fn totals(state: &State) -> Value {
     })
 }
 
-/// `null` while no jobs end. Buried jobs are not counted: they don't end by themselves.
+/// Returns `None` while no jobs are finishing. Buried jobs are excluded because they don't finish without intervention.
 fn time_to_empty_ms(state: &State, ended_per_s: f64) -> Option<u64> {
     let buried = state.counts()[Status::Buried as usize];
     let ahead = state.live_count().saturating_sub(buried);

@@ -1,4 +1,4 @@
-//! A queue without a node. Tests ask it in the JSON of the API, and read what the answers' functions make of it.
+//! A queue without a node. Tests send it API requests as JSON and inspect the results of the query functions.
 
 use std::sync::Arc;
 
@@ -30,7 +30,7 @@ impl Queue {
         &self.0.rows
     }
 
-    /// A job as a handler reads it, whatever has become of it.
+    /// Reads a live or finished job as a handler would.
     pub fn job(&self, id: JobId, fields: &[Field]) -> JobParts {
         let ended = || read::ended(self.rows(), id);
         read::live(self.state(), id, fields).or_else(ended).expect("the job exists")
@@ -47,7 +47,7 @@ impl Queue {
         jobs.into_iter().map(|job| job.expect("accepted").id).collect()
     }
 
-    /// What was granted.
+    /// Applies a claim and returns the granted leases.
     pub fn claim(&mut self, request: &Value) -> Vec<Claimed> {
         let request: ClaimRequest = decode(request.to_string().as_bytes()).expect("valid");
         let Answer::Claimed(grants) = self.apply(Command::Claim(request.into_queue().expect("valid"))) else {
@@ -56,7 +56,7 @@ impl Queue {
         grants.into_iter().map(|grant| grant.expect("granted")).collect()
     }
 
-    /// Ends the lease with this report.
+    /// Finishes the lease with this report.
     pub fn finish(&mut self, claimed: &Claimed, report: &Value) {
         let mut item = json!({ "job": claimed.job, "lease": claimed.lease, "do": "finish" });
         item.as_object_mut().expect("an object").extend(report.as_object().expect("an object").clone());
@@ -80,7 +80,7 @@ impl Queue {
         self.apply(policy.into());
     }
 
-    /// The answer to a command that is not refused.
+    /// Applies a command and asserts that it was not rejected.
     pub fn apply(&mut self, command: Command) -> Answer {
         let answer = self.0.apply("test", None, command).answers.remove(0);
         assert!(!matches!(answer, Answer::Refused(_)), "{answer:?}");
@@ -88,7 +88,7 @@ impl Queue {
     }
 }
 
-/// What a token shows that reads these queues alone.
+/// Returns the visibility of a token that can read only these queues.
 pub fn sight_of_reader(queues: &str) -> Sight {
     let token = Token {
         name: "reader".into(),

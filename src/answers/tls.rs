@@ -1,4 +1,4 @@
-//! What a node says about its TLS in `GET /v1/cluster`.
+//! The TLS status in `GET /v1/cluster`.
 
 use std::{net::IpAddr, time::Duration};
 
@@ -9,12 +9,12 @@ use crate::{
     tls::{InUse, Mode, Port, Ports},
 };
 
-/// Nodes that speak no TLS are asked again every ten seconds, so this much silence means that there is none.
+/// Nodes that use plaintext are contacted again every ten seconds, so this long without one means that none remain.
 const NODES_RECENT: Duration = Duration::from_secs(20);
 /// Scripts that run every hour should be noticed.
 const CLIENTS_RECENT: Duration = Duration::from_secs(3_660);
 
-/// `null` if both ports are plain.
+/// Returns `null` if both ports use plaintext.
 pub fn view(ports: &Ports) -> Value {
     if ports.api.mode() == Mode::Off && ports.peer.mode() == Mode::Off {
         return Value::Null;

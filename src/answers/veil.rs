@@ -1,5 +1,5 @@
-//! What a reader does not see of the jobs that he reaches: the values of other people's variables, which are often
-//! secrets, and the jobs out of his reach that they wait for.
+//! Redacts parts of the jobs that a reader can access: the values of other users' variables, which are often secrets,
+//! and dependencies that the reader cannot access.
 
 use std::sync::Arc;
 
@@ -13,11 +13,11 @@ use crate::{
     },
 };
 
-/// Shows values to the submitter of a job, to the user whose worker holds it, to operators, and to everybody while no
-/// token is needed.
+/// The redaction rules for one reader. Values are visible to the job's submitter, to the user whose worker holds the
+/// job, to operators, and to all clients while tokens are not required.
 #[derive(Clone, Debug, Default)]
 pub struct Veil {
-    /// The user who looks. `None`: he sees all values.
+    /// The user who is reading. `None` means that all values are visible.
     pub user: Option<Arc<str>>,
     pub sight: Option<Sight>,
 }
@@ -40,7 +40,7 @@ impl Veil {
         }
     }
 
-    /// Says of the jobs that this one waits for only what the token may see.
+    /// Hides the job's dependencies that the token cannot access.
     pub fn cover_blockers(&self, rows: &dyn Rows, parts: &mut JobParts) {
         let Some(sight) = &self.sight else { return };
         let held_by = &mut parts.held_by;
@@ -54,7 +54,7 @@ impl Veil {
         });
     }
 
-    /// Whether this user may not see the values of what `owner` has submitted.
+    /// Returns whether values in jobs submitted by `owner` are hidden from this user.
     pub fn hides(&self, owner: Option<&str>) -> bool {
         self.user.as_deref().is_some_and(|user| owner != Some(user))
     }

@@ -1,6 +1,6 @@
-//! Whether all is well, and if not, what is wrong, the worst first.
+//! The cluster's health, with problems sorted by severity.
 //!
-//! The web page and `raftq status` both show this answer, so they can't disagree.
+//! The web UI and `raftq status` both display this response, so they can't disagree.
 
 use std::{cmp::Reverse, sync::Arc};
 
@@ -29,27 +29,28 @@ use crate::{
     raft::{DiskState, LeaderInfo, MemberStatus, Status},
 };
 
-/// From this part of the allowed live jobs on, it is worth a word that there will soon be too many.
+/// The percentage of the live job limit or the token limit at which a warning is reported.
 const NEARLY_FULL_PERCENT: u64 = 90;
-/// A member may be this many entries behind before it is worth a word.
+/// A member that lags by more entries than this triggers a warning.
 const LAG_MAX: u64 = 5_000;
-/// How long a job may wait for a worker that nobody knows before that is a problem. Workers that were started again
-/// are back by then, and those that never register have taken it.
+/// How long a job can wait without a known worker before that is a problem. By then, restarted workers are back, and
+/// workers that never register have claimed the job.
 const UNSERVED_MS: u64 = 60_000;
-/// If the oldest job of a queue is too large for every worker, so many others tell whether the queue stands still.
+/// If a queue's oldest job is too large for every worker, this many jobs are examined to decide whether the queue is
+/// stalled.
 const OTHERS_LOOKED_AT: usize = 20;
-/// For how many queues the node looks for workers. It begins with those that have waited longest, and a queue without
-/// workers waits ever longer.
+/// How many queues are checked for missing workers. The longest-waiting queues come first, so a queue without workers
+/// is eventually checked.
 const QUEUES_LOOKED_AT_MAX: usize = 500;
-/// So many queues are named for each kind of problem. The others are counted.
+/// How many queues are listed for each kind of problem. The rest are only counted.
 const QUEUES_NAMED_MAX: usize = 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Level {
-    /// Jobs are refused or don't run, or one more failure leads to that.
+    /// Jobs are rejected or don't run, or one more failure would cause that.
     Critical,
-    /// Somebody should look at it.
+    /// An operator should investigate.
     Warning,
     Ok,
 }
@@ -57,10 +58,10 @@ pub enum Level {
 #[derive(Debug, Serialize)]
 pub struct Verdict {
     pub level: Level,
-    /// The worst problem, or that all is well. A whole sentence.
+    /// A complete sentence that describes the worst problem or reports that all is well.
     pub text: String,
     pub problems: Vec<Problem>,
-    /// As the leader's [`cluster::status`] has them.
+    /// The members, as in the leader's [`cluster::status`].
     pub members: Vec<Value>,
 }
 
@@ -70,7 +71,7 @@ pub struct Problem {
     pub code: &'static str,
     /// A whole sentence.
     pub text: String,
-    /// What it is about, if that is one member or one queue.
+    /// The affected member. `queue` and `job` likewise identify an affected queue or job.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub node: Option<u64>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -93,15 +94,15 @@ impl Problem {
     }
 }
 
-/// What counts beside the state.
+/// The inputs to the health check other than the state.
 #[derive(Debug, Default)]
 pub struct Around<'a> {
     pub now: WallMs,
     /// What the reader sees of the queues.
     pub sight: Option<&'a Sight>,
-    /// Why this node keeps no output of commands, if it can't.
+    /// Why this node cannot store command output, if it can't.
     pub no_outputs: Option<String>,
-    /// Another node leads, and has not said how it is.
+    /// Set if another node is the leader and did not report its status.
     pub unasked: Option<Problem>,
 }
 
@@ -118,7 +119,7 @@ pub fn verdict(state: &State, status: &Status, around: Around<'_>) -> Verdict {
     Verdict { level, text, problems, members: status.members.iter().map(cluster::member).collect() }
 }
 
-/// The leader does not say which members answer.
+/// Returns the problem to report when member reachability cannot be obtained from the leader.
 pub fn unknown(leader: &LeaderInfo, why: &str) -> Problem {
     let text = format!("Which members answer is not known: node {} leads, and {why}.", leader.id);
     Problem { node: Some(leader.id), ..Problem::warning("unknown", text) }
@@ -139,7 +140,7 @@ fn all_well(status: &Status, pool: &PoolView) -> String {
     format!("All is well. Node {leads} leads, {members}{slots}.{advice}{}", held_level(status).unwrap_or_default())
 }
 
-/// An operator has chosen this, so it is no problem. But nobody should forget it.
+/// Returns a reminder that the feature level is pinned. An operator chose this, so it is not reported as a problem.
 fn held_level(status: &Status) -> Option<String> {
     let hold = status.level_hold.as_ref()?;
     let (level, nodes) = (hold.held_back(status.feature_level)?, &hold.nodes);
@@ -206,7 +207,7 @@ fn members(members: &[MemberStatus]) -> Vec<Problem> {
     members.iter().filter_map(problem).collect()
 }
 
-/// A queue that the token does not reach is not named.
+/// Returns problems with the queues, without revealing queues that the token cannot access.
 fn of_queues(state: &State, now: WallMs, sight: Option<&Sight>) -> Vec<Problem> {
     let is_seen = |queue: &str| sight.is_none_or(|sight| sight.reaches(queue));
     let full = full(state.live_count() as u64, state.settings().live_jobs_max);
@@ -244,7 +245,7 @@ fn of_queues(state: &State, now: WallMs, sight: Option<&Sight>) -> Vec<Problem> 
     problems
 }
 
-/// What raftq itself fails on, and has put off. A token that doesn't reach everything is not told what that is.
+/// Reports work that raftq panicked on and postponed. The details are hidden from tokens with limited access.
 fn fails(faults: &Faults, sight: Option<&Sight>) -> Option<Problem> {
     let put_off = faults.held();
     let named: Vec<String> = match sight {
@@ -263,7 +264,7 @@ fn fails(faults: &Faults, sight: Option<&Sight>) -> Option<Problem> {
     Some(Problem::warning("fault", text))
 }
 
-/// Workers whose machines seem to lack something.
+/// Reports unhealthy workers.
 fn troubled(state: &State) -> Vec<Problem> {
     let troubles = state.workers().iter().filter_map(|(id, worker)| Some((id, trouble(state, id, worker)?)));
     let problem = |(id, trouble): (&Arc<str>, &Trouble)| {
@@ -279,7 +280,7 @@ fn closed(drain: &Drain) -> Option<Problem> {
     drain.drained.then(|| Problem::critical("closed", text()))
 }
 
-/// New jobs are refused while there are as many live ones as the policy allows.
+/// Reports that the live job limit is reached or nearly reached. New jobs are rejected at the limit.
 fn full(live: u64, max: u64) -> Option<Problem> {
     let how = "`raftq policy --live-jobs-max` allows";
     if live >= max {
@@ -290,7 +291,7 @@ fn full(live: u64, max: u64) -> Option<Problem> {
     is_near.then(|| Problem::warning("nearly_full", format!("{live} jobs have not ended yet, and {how} {max}.")))
 }
 
-/// Queues whose jobs have waited for a worker that there is not.
+/// Reports queues whose jobs are waiting for a worker that does not exist.
 fn unserved(state: &State, now: WallMs, is_seen: impl Fn(&str) -> bool) -> Vec<Problem> {
     let open = state.queues().filter(|(name, _)| !state.is_paused(name) && is_seen(name));
     let waiting = open.filter_map(|(name, counts)| {
@@ -301,7 +302,7 @@ fn unserved(state: &State, now: WallMs, is_seen: impl Fn(&str) -> bool) -> Vec<P
     waiting.sort_unstable();
     let has_workers =
         state.pool().active && state.pool().size > 0 || state.workers().values().any(|one| !one.is_pool());
-    // Queues that stand still, and single jobs for which the queue was misspelt or the needs are too large.
+    // `still` holds stalled queues. `odd` holds single jobs with a misspelled queue or excessive resource requests.
     let (mut still, mut odd) = (Vec::new(), Vec::new());
     for (_, id, name, jobs) in waiting.into_iter().take(QUEUES_LOOKED_AT_MAX) {
         let stands = |why: String| (&**name, jobs, format!("{} in queue {name}, but {why}", waits(jobs)));
@@ -323,7 +324,7 @@ fn unserved(state: &State, now: WallMs, is_seen: impl Fn(&str) -> bool) -> Vec<P
             _ => {}
         }
     }
-    // The policy has buried these at once, so there is no minute to wait for.
+    // The policy buried these jobs immediately, so there is no grace period.
     let buried = state.unserved().filter_map(|id| Some((id, &*state.job(id)?.shape.queue)));
     let buried = buried.filter(|(_, name)| is_seen(name)).take(QUEUES_NAMED_MAX);
     odd.extend(buried.map(|(id, name)| too_large(state, id, name)));
@@ -337,14 +338,14 @@ fn is_unserved(held: &HeldBy) -> bool {
     matches!(held, HeldBy::PoolInactive | HeldBy::NoWorker | HeldBy::NoFittingWorker)
 }
 
-/// Whether nothing in this queue can run, as far as its oldest jobs tell.
+/// Returns whether nothing in this queue can run, judging by its oldest jobs.
 fn are_too_large(state: &State, queue: &str) -> bool {
     let waiting = Listing { queue: Some(queue), status: Some(JobStatus::Queued) };
     let oldest = state.ids(waiting, JobId(0), OTHERS_LOOKED_AT);
     oldest.into_iter().all(|id| state.held_by(id).contains(&HeldBy::NoFittingWorker))
 }
 
-/// A queue without workers may also be a misspelt one.
+/// Suggests starting a worker, or a similar queue name in case this one is misspelled.
 fn to_serve(state: &State, queue: &str, is_seen: impl Fn(&str) -> bool) -> String {
     let served: Vec<&str> = state.pool().queues.iter().map(|name| &**name).filter(|name| is_seen(name)).collect();
     let meant = near(queue, &served).map_or_else(|| ".".to_owned(), |name| format!(", or is queue {name} meant?"));
@@ -355,7 +356,7 @@ fn of_job(id: JobId, queue: &str, code: &'static str, text: String) -> Problem {
     Problem { queue: Some(queue.to_owned()), job: Some(id), ..Problem::warning(code, text) }
 }
 
-/// One odd job, while the others of its queue go on.
+/// Reports a single oversized job in a queue that otherwise keeps running.
 fn too_large(state: &State, id: JobId, queue: &str) -> Problem {
     let lacks = state.shortfalls(id).first().map(ToString::to_string);
     let lacks = lacks.as_deref().and_then(|text| text.strip_prefix("it ")).unwrap_or("needs more than any worker has");
@@ -371,10 +372,10 @@ fn paused(state: &State, is_seen: impl Fn(&str) -> bool) -> Vec<Problem> {
     named(Level::Warning, "queue_paused", found.collect(), "queues are paused")
 }
 
-/// A problem for each queue, those with the most waiting jobs first. If they are many, the last ones are only counted.
+/// Returns one problem per queue, with the most waiting jobs first. Queues beyond the limit are only counted.
 fn named(level: Level, code: &'static str, mut queues: Vec<(&str, usize, String)>, what: &str) -> Vec<Problem> {
     queues.sort_by_key(|(_, jobs, _)| Reverse(*jobs));
-    // A single further one is named as well: that takes no more room than its number.
+    // List a single extra queue too, because that takes no more space than counting it.
     let count = if queues.len() == QUEUES_NAMED_MAX + 1 { queues.len() } else { QUEUES_NAMED_MAX };
     let others = queues.len().saturating_sub(count);
     let each = queues.into_iter().take(count);
@@ -388,7 +389,7 @@ fn waits(jobs: usize) -> String {
     if jobs == 1 { "1 job waits".to_owned() } else { format!("{jobs} jobs wait") }
 }
 
-/// An explanation as a sentence of its own.
+/// Capitalizes and punctuates an explanation.
 fn sentence(explanation: &str) -> String {
     let mut letters = explanation.chars();
     let first = letters.next().map(|letter| letter.to_uppercase().to_string()).unwrap_or_default();
@@ -406,7 +407,7 @@ mod tests {
         raft::{MemberStatus, Role},
     };
 
-    /// What the leader of a cluster with one member says of itself.
+    /// Returns the status of the leader of a single-member cluster.
     fn alone() -> Status {
         let leader = LeaderInfo { id: 1, api: "n1:7401".to_owned() };
         let member = MemberStatus { id: 1, voter: true, reachable: Some(true), ..MemberStatus::default() };

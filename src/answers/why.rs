@@ -1,4 +1,4 @@
-//! Explains why a job is not running. For a job that has ended or is buried, explains why, and what can be done.
+//! Explains why a job is not running. For a finished or buried job, it explains the outcome and what the user can do.
 
 use std::sync::Arc;
 
@@ -19,10 +19,11 @@ use crate::{
     },
 };
 
-/// What the state says of a job, beside its own record.
+/// The context from the state that explains a job, in addition to its own record.
 #[derive(Debug, Default)]
 pub struct Around {
-    /// A group may have any number of jobs, so only those are named that keep this one waiting until somebody acts.
+    /// The buried jobs in awaited groups. A group can be arbitrarily large, so only jobs that need intervention are
+    /// listed.
     buried: Vec<Blocker>,
     reasons: Vec<String>,
 }
@@ -38,7 +39,7 @@ impl Around {
     }
 }
 
-/// The answer about a job that was read with [`Field::HeldBy`].
+/// Builds the explanation for a job that was read with [`Field::HeldBy`].
 pub fn why(rows: &dyn Rows, parts: &mut JobParts, around: Around, veil: &Veil) -> Value {
     parts.blocked_by.extend(around.buried);
     veil.cover_blockers(rows, parts);
@@ -105,7 +106,7 @@ fn turn(state: &State, id: JobId) -> Vec<String> {
     held.into_iter().chain(ahead).chain(slots).chain(batch_systems(state, job)).collect()
 }
 
-/// How many slots there are for the job, and whose, if none of them is free.
+/// Returns the number and owner of the slots that could run the job, if all of them are busy.
 pub fn busy_slots(state: &State, job: &Job) -> Option<(u32, &'static str)> {
     let slots = match state.full_pool(job) {
         Some(slots) => Some((slots, "the pool")),
@@ -114,7 +115,7 @@ pub fn busy_slots(state: &State, job: &Job) -> Option<(u32, &'static str)> {
     slots.filter(|(slots, _)| *slots > 0)
 }
 
-/// What each `raftq runners` for the job's queue says about its batch system.
+/// Returns the batch system status reported by each `raftq runners` for the job's queue.
 fn batch_systems<'a>(state: &'a State, job: &'a Job) -> impl Iterator<Item = String> {
     let runners = runners_of(state, job).filter_map(|(_, runner)| runner.metadata.runners);
     runners.map(|text| format!("runners: {text}"))
@@ -138,7 +139,7 @@ struct Metadata {
     runners: Option<String>,
 }
 
-/// The workers that serve the job's queue, as far as they say so.
+/// Returns the workers that report serving the job's queue.
 fn runners_of<'a>(state: &'a State, job: &'a Job) -> impl Iterator<Item = (&'a str, Runner)> {
     // Parsing is the expensive part, so use the stored queues first. Workers registered by older versions have none.
     let can_serve = |queues: &[Arc<str>]| queues.is_empty() || queues.contains(&job.shape.queue);
@@ -157,7 +158,7 @@ fn full_workers(state: &State, job: &Job) -> Option<u32> {
     slots.sum()
 }
 
-/// How the job ended, the last reason on record, and what to do.
+/// Describes the job's outcome, the last recorded reason, and what to do next.
 fn ending(parts: &JobParts, needs: Vec<String>, is_replaced: bool) -> Vec<String> {
     let (id, status) = (parts.job.id, parts.job.status());
     let attempt = parts.last_attempt();
@@ -188,13 +189,13 @@ fn files(parts: &JobParts, attempt: &Attempt) -> Option<String> {
     let op = parts.spec.as_ref()?.ops.get(parts.last_op()? as usize)?;
     let Payload::Args(args) = &op.payload else { return None };
     let mut args: Value = serde_json::from_str(&args.0).ok().filter(|_| is_command(&op.kind))?;
-    // Not everybody who asks may see the variables.
+    // The caller may not be allowed to see the variables.
     args["env"] = Value::Null;
     let files: Vec<String> = output_files(&args, parts.job.id.0).into_iter().map(|(_, file)| file).collect();
     (!files.is_empty()).then(|| format!("its output is in {}, on {}", files.join(" and "), attempt.host))
 }
 
-/// Why the job is to be tried again.
+/// Describes the failure that caused the pending retry.
 fn last_failure(parts: &JobParts) -> Vec<String> {
     let Some(attempt) = parts.last_attempt().filter(|attempt| attempt.fail_reason.is_some()) else { return Vec::new() };
     let line = attempt.stderr.as_deref().and_then(last_line);
@@ -202,7 +203,8 @@ fn last_failure(parts: &JobParts) -> Vec<String> {
     [result(attempt)].into_iter().chain(line).chain(files(parts, attempt)).collect()
 }
 
-/// A job that outlasts each of its workers starts again and again, and no counter rises.
+/// Explains an interrupted run. A job that outlasts each of its workers restarts indefinitely without incrementing any
+/// counter.
 fn interruption(parts: &JobParts) -> Vec<String> {
     let stopped = parts.last_attempt().filter(|attempt| attempt.fail_reason.as_deref() == Some(INTERRUPTED));
     let say = |_| {

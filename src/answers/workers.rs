@@ -15,13 +15,14 @@ use crate::{
     },
 };
 
-/// Who looks at the registry, and when.
+/// The context of a registry query.
 pub struct Look<'a> {
-    /// The pool of the node that leads. It registers once, and lives as long as its node leads.
+    /// The leader's pool. It registers once, and is alive as long as its node is the leader.
     pub leading: Option<&'a str>,
     /// In milliseconds since 1970.
     pub now: u64,
-    /// What the token reaches, if it is limited. A worker also says which queues it serves, and on which job it fails.
+    /// The token's visibility, if limited. A worker's entry would otherwise reveal its queues and the job that it fails
+    /// on.
     pub sight: Option<&'a Sight>,
 }
 
@@ -49,14 +50,14 @@ fn hide_queues(fields: &mut Map<String, Value>, sight: &Sight) {
     }
 }
 
-/// A pool has as many slots as the cluster's settings say.
+/// Describes a worker. A pool's slot count comes from the cluster settings.
 fn describe(state: &State, id: &str, worker: &Worker, now: ClusterMs) -> Map<String, Value> {
     let mut fields: Map<String, Value> = serde_json::from_str(&digits::held(&worker.info.0)).unwrap_or_default();
     let resources = worker.resources.map(|free| {
         let cores = free.cores_milli.map(|milli| Cores { milli });
         json!({ "cores": cores, "ram_mb": free.ram_mb, "disk_mb": free.disk_mb, "time_s": free.time_s })
     });
-    // Health and `why` tell what follows from it.
+    // The health and `why` responses report the consequences of this flag.
     fields.remove(EXPOSES_THE_NODE);
     fields.insert("id".to_owned(), id.into());
     fields.insert("resources".to_owned(), resources.into());
@@ -70,13 +71,13 @@ fn describe(state: &State, id: &str, worker: &Worker, now: ClusterMs) -> Map<Str
     fields
 }
 
-/// What a worker in trouble lacks. A pool takes no jobs unless its node leads, so nothing is said of others.
+/// Returns why a worker is unhealthy. Only the leader's pool runs jobs, so other pools are never reported.
 pub fn trouble<'w>(state: &State, id: &str, worker: &'w Worker) -> Option<&'w Trouble> {
     let leads = || *id == format!("pool-{}", state.position().leader_term.node);
     worker.suspicion().filter(|_| !worker.is_pool() || leads())
 }
 
-/// Why a worker is in trouble.
+/// Formats the reason why a worker is unhealthy.
 pub fn trouble_text(trouble: &Trouble) -> String {
     let Trouble { jobs, job, reason, error, .. } = trouble;
     let why = error.as_deref().unwrap_or(reason);

@@ -1,16 +1,16 @@
-//! What a node has missed while it was down or cut off, from the answers of other nodes.
+//! Uses other nodes' histories to fill the gaps from when this node was down or partitioned.
 
 use std::collections::BTreeMap;
 
 use super::{History, HistoryAnswer, Point, Range, Series};
 
 impl History {
-    /// Whether there is a gap about which the others have not been asked.
+    /// Returns whether there is a gap that has not been requested from other nodes yet.
     pub fn lacks(&self, range: Range) -> bool {
         self.lock().series(range).lacks()
     }
 
-    /// Fills the gaps with what other nodes have answered.
+    /// Fills the gaps from other nodes' responses.
     pub fn fill(&self, range: Range, others: &[HistoryAnswer]) {
         if others.is_empty() {
             return;
@@ -46,7 +46,8 @@ impl Series {
         })
     }
 
-    /// Takes points for steps that have none here. What is newer than all that is here may still come.
+    /// Adds points for missing steps. Steps after the newest local point are skipped, because this node may still
+    /// record them.
     fn fill(&mut self, others: impl Iterator<Item = Point>) {
         let Some(newest) = self.points.back().map(|point| point.at) else { return };
         let step_ms = self.step_ms;

@@ -1,6 +1,6 @@
-//! The file of the history in the node's data directory, so that the charts go on after a restart.
+//! The history file in the node's data directory, which preserves the charts across restarts.
 //!
-//! It is worth nothing to anybody else, so a write that fails costs only the charts of the next start.
+//! Nothing else depends on the file, so a failed write affects only the charts after the next start.
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -16,7 +16,7 @@ use crate::queue::ids::JobId;
 
 const FILE: &str = "history.json";
 
-/// What the file holds.
+/// The contents of the file.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Kept {
@@ -30,7 +30,7 @@ pub struct Kept {
 }
 
 impl Kept {
-    /// What was kept up to now. Points of the future come from a clock that was wrong.
+    /// Reads the stored history. Points in the future came from a wrong clock and are dropped.
     pub fn read(data: &Path, now: u64) -> Self {
         let path = data.join(FILE);
         let kept = match fs::read(&path) {
@@ -58,7 +58,7 @@ impl Kept {
     }
 }
 
-/// Drops the charts of another cluster, at a node that belongs to none yet.
+/// Deletes the history of a previous cluster from a node that does not belong to a cluster yet.
 pub fn forget(data: &Path) {
     let path = data.join(FILE);
     if let Err(error) = fs::remove_file(&path)

@@ -1,4 +1,4 @@
-//! What `/metrics` tells of a node and its queue. Requests are counted where they are answered.
+//! The node and queue metrics served at `/metrics`. Request metrics are counted where the requests are served.
 
 mod operator;
 mod queues;
@@ -21,7 +21,7 @@ use crate::{
 
 pub use text::Text;
 
-/// The parts of a node that are watched.
+/// The parts of a node that metrics are collected from.
 pub struct Watched<'a> {
     pub node: &'a Node,
     pub waiters: &'a Waiters,
@@ -30,7 +30,7 @@ pub struct Watched<'a> {
     pub auth: AuthMode,
 }
 
-/// `view` is missing if the state can't be read now.
+/// Writes the metrics. `view` is `None` if the state can't be read right now.
 pub fn write(watched: &Watched<'_>, view: Option<&View>, sight: Option<&Sight>, text: &mut Text) {
     let Watched { node, waiters, tls, auth } = *watched;
     replication(node, auth, text);
@@ -57,7 +57,7 @@ pub fn write(watched: &Watched<'_>, view: Option<&View>, sight: Option<&Sight>, 
 
 fn replication(node: &Node, auth: AuthMode, text: &mut Text) {
     let status = node.status();
-    // One that has lost its majority knows no leader, not even itself.
+    // A leader that has lost its majority reports no leader, not even itself.
     let leads = f64::from(u8::from(status.role == Role::Leader && status.leader.is_some()));
     text.single("raftq_is_leader", "gauge", "1 on the node that leads", leads);
     text.single("raftq_has_leader", "gauge", "1 where a leader is known", f64::from(u8::from(status.leader.is_some())));
@@ -101,7 +101,8 @@ fn members(status: &Status, text: &mut Text) {
         }
     }
     text.family("raftq_member_reachable", "gauge", "1 if a member answers the leader; known by the leader");
-    // A leader without a majority reaches nobody, and another node may lead by now. It knows no leader then.
+    // A leader without a majority may already have been replaced. It reports no leader, and its reachability data is
+    // skipped.
     let leads = status.role == Role::Leader && status.leader.is_some();
     for member in status.members.iter().filter(|_| leads) {
         if let Some(reachable) = member.reachable {
@@ -213,7 +214,7 @@ impl ScheduleSeen {
     }
 }
 
-/// What this node has seen since it started.
+/// Writes the losses that this node has observed since it started.
 fn losses(events: &Events, text: &mut Text) {
     let losses = events.losses();
     let expired = "leases whose holder fell silent, since the start";

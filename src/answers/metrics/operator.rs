@@ -1,5 +1,5 @@
-//! The part of `/metrics` about what an operator has set and may forget: closed queues, the limit of live jobs, versions,
-//! tokens that end. Also what raftq itself fails on, and what the process takes.
+//! Metrics for settings that an operator may forget about: closed queues, the live job limit, versions and expiring
+//! tokens. This module also reports work that raftq panics on, and the process's resource usage.
 
 use std::{collections::BTreeMap, fs};
 
@@ -15,26 +15,26 @@ use crate::{
 };
 
 const DAY_MS: u64 = 86_400_000;
-/// Tokens that end within this time have a sample.
+/// Tokens that expire within this time get a sample.
 const TOKEN_ENDS_MS: u64 = 30 * DAY_MS;
-/// Tokens that were made for less are meant to end.
+/// Tokens issued for less than this are meant to expire, and get no sample.
 const TOKEN_LIFE_MS: u64 = 30 * DAY_MS;
-/// How many of them have one: those that end first.
+/// The maximum number of token samples. The tokens that expire first are reported.
 const TOKENS_MAX: usize = 20;
-/// Linux counts a process' time in hundredths of a second, whatever its clock does.
+/// Linux reports CPU time in hundredths of a second, regardless of the kernel's tick rate.
 const TICKS_A_SECOND: f64 = 100.0;
 
-/// What was read from the state, so that it is not held while the text is written.
+/// Values copied from the state, so that the state is not locked while the text is written.
 pub struct Set {
     is_drained: bool,
     is_paused: bool,
     paused_queues: usize,
     live_jobs_max: u64,
     feature_level: u32,
-    /// The last entry of which something was left out, and how much is put off.
+    /// The last log entry that was partly skipped. `put_off` is the number of postponed tasks.
     left_out: Index,
     put_off: usize,
-    /// Ids, and when each ends. They belong to no queue, so a token that reads some is not told.
+    /// Token IDs and expiry times. Tokens belong to no queue, so they are hidden from readers with limited access.
     tokens: Vec<(String, WallMs)>,
 }
 
@@ -73,7 +73,8 @@ impl Set {
     }
 }
 
-/// A token that was renewed has a successor of the same name and user.
+/// Returns long-lived tokens that expire soon and have not been renewed. A renewed token has a successor with the same
+/// name and user.
 fn ending_tokens(state: &State, now: WallMs) -> Vec<(String, WallMs)> {
     let mut newest = BTreeMap::new();
     for (id, token) in state.access().tokens.iter().filter(|(_, token)| token.state_at(now) == Validity::Valid) {
@@ -89,7 +90,7 @@ fn ending_tokens(state: &State, now: WallMs) -> Vec<(String, WallMs)> {
     ending
 }
 
-/// What this node keeps of the commands' output.
+/// Writes metrics about the command output stored on this node.
 pub fn outputs(text: &mut Text, outputs: &Outputs) {
     let kept = "disk space that the output of commands uses on this node";
     text.single("raftq_output_bytes", "gauge", kept, outputs.bytes() as f64);
@@ -99,7 +100,7 @@ pub fn outputs(text: &mut Text, outputs: &Outputs) {
     text.single("raftq_output_unreplicated", "gauge", unreplicated, outputs.unreplicated() as f64);
 }
 
-/// Under the names that every Prometheus client uses.
+/// Writes the version, and process metrics under the standard Prometheus names.
 pub fn process(text: &mut Text) {
     text.family("raftq_version", "gauge", "1, with the version that this node runs");
     text.sample("raftq_version", &Text::label("version", env!("CARGO_PKG_VERSION")), 1.0);
@@ -112,7 +113,7 @@ pub fn process(text: &mut Text) {
     }
 }
 
-/// The program's name stands in brackets and may have spaces. Behind it, the 12th and 13th fields are the times.
+/// The program name is in parentheses and can contain spaces. The 12th and 13th fields after it are the CPU times.
 fn cpu_seconds(stat: &str) -> Option<f64> {
     let (_, fields) = stat.rsplit_once(')')?;
     let times: Vec<f64> = fields.split_whitespace().skip(11).take(2).filter_map(|field| field.parse().ok()).collect();

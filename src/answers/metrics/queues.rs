@@ -1,4 +1,4 @@
-//! The part of `/metrics` about single queues and about workers.
+//! Metrics for individual queues and for workers.
 
 use super::text::Text;
 use crate::{
@@ -7,14 +7,14 @@ use crate::{
     queue::{State, job::Status},
 };
 
-/// The largest queues have samples of their own. Each sample is kept for weeks by whoever collects them, and a queue's
-/// name may be anything.
+/// Only the largest queues get separate samples, because collectors retain each series for weeks and queue names are
+/// arbitrary.
 const QUEUES_MAX: usize = 100;
-/// What the rest of the queues is summed as. A queue of this name is a part of it.
+/// The label for the sum of the remaining queues. A queue with this name is included in the sum.
 const OTHER: &str = "other";
-/// Among how many jobs of a queue the one is looked for that has waited longest. It is almost always the first.
+/// How many jobs per queue are examined to find the longest-waiting job, which is almost always the first.
 const JOBS_LOOKED_AT: usize = 10;
-/// How many of the other queues are looked at for it.
+/// How many of the remaining queues are examined to find their longest-waiting job.
 const OTHERS_LOOKED_AT: usize = 1_000;
 
 const MINUTE_MS: u64 = 60_000;
@@ -65,8 +65,8 @@ pub fn write_queues(samples: &[QueueSample], text: &mut Text) {
     }
 }
 
-/// Workers by when they were last heard of: within a minute, within an hour, longer ago. The pools of the nodes send no
-/// heartbeats and are not counted.
+/// Counts workers by when they were last heard from: within a minute, within an hour, or longer ago. Pools are excluded
+/// because they send no heartbeats.
 pub fn workers(state: &State, now_ms: u64) -> [usize; 3] {
     let mut seen = [0; 3];
     for worker in state.workers().values().filter(|worker| !worker.is_pool()) {
@@ -76,7 +76,7 @@ pub fn workers(state: &State, now_ms: u64) -> [usize; 3] {
     seen
 }
 
-/// Workers whose machines seem to lack something, the leader's pool included.
+/// Counts unhealthy workers, including the leader's pool.
 pub fn troubled(state: &State) -> usize {
     state.workers().iter().filter(|(id, worker)| trouble(state, id, worker).is_some()).count()
 }
@@ -110,7 +110,7 @@ mod tests {
     use super::*;
     use crate::answers::testing::Queue;
 
-    /// Each sample is kept for weeks by whoever collects them, so there is a bounded number.
+    /// Collectors retain each series for weeks, so the number of series must be bounded.
     #[test]
     fn large_queues_have_samples_of_their_own() {
         let mut queue = Queue::default();

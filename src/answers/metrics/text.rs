@@ -17,7 +17,7 @@ impl Text {
         }
     }
 
-    /// A label whose value a user chose, escaped.
+    /// Formats a label, escaping its user-supplied value.
     pub fn label(name: &str, value: &str) -> String {
         format!("{name}=\"{}\"", value.replace('\\', r"\\").replace('"', "\\\"").replace('\n', r"\n"))
     }

@@ -1,6 +1,6 @@
-//! Pages in the order of ids, either way. Jobs come from three places (live, ended, archived), or from an index if the
-//! selection has one. The indexes for worker, queue and status of live jobs are in memory; those for group and unique
-//! key are rows.
+//! Pages in ascending or descending ID order. Jobs come from three sources (live, finished and archived), or from an
+//! index if the selection has one. The worker, queue and status indexes of live jobs are in memory. The group and
+//! unique key indexes are rows.
 
 use std::{collections::BTreeMap, time::Instant};
 
@@ -13,12 +13,12 @@ use crate::{
 };
 
 impl Selection {
-    /// At most `limit` jobs from `start` on.
+    /// Returns at most `limit` jobs, beginning at `start`.
     pub fn page(&self, view: &View, start: Start, limit: usize, fields: &[Field]) -> Page<JobId> {
         if let Some(index) = self.index_within(start) {
             return self.indexed_page(view, &index, start, limit, fields);
         }
-        // If the index answers all conditions, every job that it gives matches. Otherwise each job has to be examined.
+        // If the index covers all conditions, every job in it matches. Otherwise, each job must be examined.
         let enough = if self.must_examine() { EXAMINED_MAX } else { limit + 1 };
         let fields = self.with_filter(fields);
         let WithRows { index, rows, value: live } =
@@ -27,7 +27,7 @@ impl Selection {
         let reached = live.last().filter(|_| live.len() >= enough).map(|parts| parts.job.id);
         found.add(live, reached);
         if self.includes_ended() {
-            // Jobs behind the last live job of this page belong to a later page.
+            // Jobs after the last live job of this page belong to a later page.
             for (from, to) in self.ended_within(start, reached) {
                 let (jobs, reached) = self.ended(&rows, start, &from, &to, limit + 1);
                 found.add(jobs, reached);
@@ -68,7 +68,7 @@ impl Selection {
         ids
     }
 
-    /// The row ranges of ended jobs, from `start` up to `last`.
+    /// Returns the row ranges of finished jobs, from `start` up to `last`.
     fn ended_within(&self, start: Start, last: Option<JobId>) -> Vec<(RowKey, RowKey)> {
         let (from, to) = start.range(last);
         let mut ranges = vec![(RowKey::Ended(from), RowKey::Ended(to))];
@@ -106,12 +106,12 @@ impl Selection {
     }
 }
 
-/// Jobs from several places, merged in the order of the page.
+/// Jobs from several sources, merged in page order.
 struct Found {
     start: Start,
     /// By their rank.
     jobs: BTreeMap<u64, JobParts>,
-    /// The last id up to which every place was read. Behind it jobs may be missing.
+    /// The last ID up to which every source was read. Jobs after it may be missing.
     reached: Option<JobId>,
 }
 
@@ -122,7 +122,7 @@ impl Found {
         self.jobs.extend(jobs.into_iter().map(|parts| (start.rank(parts.job.id), parts)));
     }
 
-    /// At most `limit` jobs that match, and the id behind which the next page begins.
+    /// Returns at most `limit` matching jobs, and the ID after which the next page begins.
     fn page(self, limit: usize, mut fits: impl FnMut(&mut JobParts) -> bool) -> (Vec<JobParts>, Option<JobId>) {
         let (mut page, mut last) = (Vec::new(), None);
         let (until, reached) = (Instant::now() + EXAMINE_TIME_MAX, self.reached.map(|id| self.start.rank(id)));

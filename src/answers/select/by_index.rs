@@ -1,8 +1,8 @@
-//! Pages of the jobs of a group, or of those that have or had a unique key. Some rows list the ids of these jobs. So
-//! the cost depends on how many ids are listed, and not on how many jobs there are.
+//! Pages of the jobs in a group, or of the jobs that have or had a unique key. Index rows list their IDs, so the cost
+//! depends on the size of the index range rather than on the total number of jobs.
 //!
-//! Live jobs have rows too, so all jobs of a page are read from the same pinned rows. Only what holds a job back is
-//! computed from the current state.
+//! Live jobs have rows too, so all jobs in a page are read from the same pinned rows. Only the reasons why a job is
+//! waiting are computed from the current state.
 
 use super::{EXAMINED_MAX, Page, Selection, Start};
 use crate::{
@@ -16,12 +16,12 @@ use crate::{
     raft::{PinnedRows, View},
 };
 
-/// The rows that list the ids: the first, and the one after the last.
+/// A half-open range of index rows.
 type Range = (RowKey, RowKey);
 
 impl Selection {
-    /// The rows that list the selected jobs from `start` on. `None` if no rows do, or if the filter needs fields that
-    /// only the state has.
+    /// Returns the index rows for the selection, beginning at `start`. Returns `None` if no index applies, or if the
+    /// filter needs fields that only the state has.
     pub(super) fn index_within(&self, start: Start) -> Option<Range> {
         if self.with_filter(&[]).iter().any(|field| field.source() == Source::State) {
             return None;
@@ -42,8 +42,8 @@ impl Selection {
         fields: &[Field],
     ) -> Page<JobId> {
         let live_with_key = |unique| view.look(|reading| reading.state().unique(unique));
-        // The unique key of a live job is in memory only. It is looked up first: if the job ends meanwhile, the rows
-        // have it.
+        // A live job's unique key is only in memory. Look it up before pinning the rows, so that a job that finishes in
+        // between is found in the rows.
         let live = self.unique.as_deref().and_then(live_with_key);
         let WithRows { index, rows, .. } = read::look_and_pin(view, |_| ());
         let (mut ids, reached) = indexed(&rows, start, range);
@@ -85,7 +85,7 @@ fn stored(rows: &dyn Rows, id: JobId) -> Option<JobParts> {
     live::job(rows, id).map(|job| JobParts::new(*job)).or_else(|| read::ended(rows, id))
 }
 
-/// Adds what holds the jobs back, computed from the state as it is now.
+/// Adds the reasons why the jobs are waiting, computed from the current state.
 fn add_holds(view: &View, jobs: &mut [JobParts], fields: &[Field]) {
     let ids: Vec<JobId> = jobs.iter().map(|parts| parts.job.id).collect();
     let seen = read::look(view, |state| ids.iter().map(|id| read::live(state, *id, fields)).collect::<Vec<_>>());

@@ -1,5 +1,5 @@
-//! Pages in the order of claims: queued jobs by priority, then by submission. Jobs that a worker holds stand among
-//! them, unless the client asks for unclaimed ones only.
+//! Pages in claim order, which is by priority and then by submission. Jobs held by workers are included unless the
+//! client requests only unclaimed jobs.
 
 use super::{EXAMINED_MAX, Page, Selection, Urgency};
 use crate::{

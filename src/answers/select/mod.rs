@@ -1,7 +1,7 @@
 //! Selects the jobs for a listing or a bulk call, one page at a time.
 //!
-//! One call reads one log index and examines a bounded number of jobs. If few of them match, the page has few rows and
-//! a cursor to go on, so no call takes long.
+//! Each call reads at one log index and examines a bounded number of jobs. If few of them match, it returns a short
+//! page with a cursor, so no call takes long.
 
 mod by_id;
 mod by_index;
@@ -21,9 +21,9 @@ use crate::{
     raft::PinnedRows,
 };
 
-/// How many jobs one call examines in each place.
+/// How many jobs one call examines in each source.
 const EXAMINED_MAX: usize = 4_096;
-/// A call that has compared jobs for this long answers with those that it has found.
+/// After examining jobs for this long, a call returns the matches found so far.
 const EXAMINE_TIME_MAX: Duration = Duration::from_millis(250);
 
 /// The conditions as text. A listing's query string and `select` of a bulk call have the same names.
@@ -56,9 +56,9 @@ pub struct Selection {
     pub words: Option<Words>,
     pub filter: Option<Filter>,
     pub archived: bool,
-    /// What the request's token reaches.
+    /// The jobs that the request's token can access.
     pub sight: Option<Sight>,
-    /// What the filter must not tell about jobs that it reaches.
+    /// Redacts jobs before filtering, so that a filter cannot reveal hidden data.
     pub veil: Veil,
 }
 
@@ -71,17 +71,17 @@ pub struct Page<C> {
     pub next: Option<C>,
 }
 
-/// Where a page in the order of ids begins, and which way it goes.
+/// The start and direction of a page in ID order.
 #[derive(Clone, Copy, Debug)]
 pub enum Start {
-    /// Rising ids above this one.
+    /// Ascending IDs above this ID.
     After(JobId),
-    /// Falling ids below this one: the newest jobs first.
+    /// Descending IDs below this ID, so the newest jobs come first.
     Before(JobId),
 }
 
 impl Start {
-    /// The same way on, behind `id`.
+    /// Continues in the same direction after `id`.
     pub fn behind(self, id: JobId) -> Self {
         match self {
             Start::After(_) => Start::After(id),
@@ -104,7 +104,7 @@ impl Start {
         }
     }
 
-    /// The ids up to `last`, or all of them: the first, and the one after the last.
+    /// Returns the half-open range of IDs through `last`, or of all remaining IDs.
     fn range(self, last: Option<JobId>) -> (JobId, JobId) {
         match self {
             Start::After(id) => {
@@ -148,8 +148,8 @@ fn filter(text: &str, times: Times<'_>) -> Result<Filter, Refusal> {
     Filter::parse_at(text, times).map_err(|message| Refusal::invalid("filter", message))
 }
 
-/// Whether a failed job has the words together with its error, which lists show beside its command. Only then its attempts are
-/// read.
+/// Returns whether a failed job matches the words when its error is included, since lists show the error next to the
+/// command. Attempts are read only for failed jobs.
 fn fits_error(words: &Words, spec: &Spec, rows: &dyn Rows, parts: &mut JobParts) -> bool {
     if !matches!(parts.job.status(), Status::Buried | Status::Error) {
         return false;
@@ -162,7 +162,8 @@ fn words(text: &str) -> Result<Words, Refusal> {
     Words::parse(text).map_err(|message| Refusal::invalid("words", message))
 }
 
-/// Refuses an empty list: a client that meant one status and sent none must not get, or cancel, all jobs.
+/// Parses a list of statuses. An empty list is rejected, so that a client that sends one by mistake does not list or
+/// cancel all jobs.
 fn statuses(names: &str) -> Result<BTreeSet<Status>, Refusal> {
     let parse = |name: &str| {
         let known: Vec<_> = Status::ALL.iter().map(|status| status.name()).collect();
@@ -185,12 +186,12 @@ pub fn parse_ids(text: &str) -> Result<Vec<JobId>, Refusal> {
 }
 
 impl Selection {
-    /// Whether the selection matches every job that the token reaches.
+    /// Returns whether the selection matches every job that the token can access.
     pub fn is_any(&self) -> bool {
         !self.has_conditions() && self.queue.is_none() && self.statuses.is_empty()
     }
 
-    /// Takes out the jobs that the token does not reach: when they are asked for by their ids, they are missing.
+    /// Removes the jobs that the token cannot access, so that they appear missing when requested by ID.
     pub fn hide(&self, rows: &dyn Rows, jobs: &mut [Option<JobParts>]) {
         let Some(sight) = &self.sight else { return };
         for job in jobs {
@@ -198,14 +199,14 @@ impl Selection {
         }
     }
 
-    /// Whether it names a queue that the token does not reach. That must look like one without jobs, however many there
-    /// are to examine.
+    /// Returns whether the selection specifies a queue that the token cannot access. That queue must look empty,
+    /// regardless of how many jobs there are to examine.
     fn is_out_of_reach(&self) -> bool {
         let queue = self.queue.as_deref();
         queue.is_some_and(|queue| self.sight.as_ref().is_some_and(|sight| !sight.reaches(queue)))
     }
 
-    /// Whether each job has to be examined because no index answers all conditions.
+    /// Returns whether each job must be examined because no index covers all conditions.
     fn must_examine(&self) -> bool {
         self.has_conditions() || self.sight.is_some()
     }
@@ -219,7 +220,7 @@ impl Selection {
             || self.filter.is_some()
     }
 
-    /// These fields, and those that the filter needs.
+    /// Returns these fields plus the fields that the filter needs.
     fn with_filter(&self, fields: &[Field]) -> Vec<Field> {
         let filter = self.filter.as_ref().map_or(&[][..], Filter::fields);
         fields.iter().chain(filter).copied().collect()

@@ -7,7 +7,7 @@ use crate::{
     },
 };
 
-/// What the answer says of a job to somebody who sees everything.
+/// Returns the explanation for a job as an unrestricted reader sees it.
 fn told(queue: &Queue, id: JobId) -> Vec<String> {
     let mut parts = queue.job(id, &[Field::HeldBy]);
     let around = Around::of(queue.state(), &parts.job);
