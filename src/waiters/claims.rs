@@ -1,16 +1,16 @@
 //! Claims that wait for work. Each queue serves them in the order of arrival.
 //!
-//! When jobs become ready, as many claims are woken as there are jobs, the oldest first. A woken claim is proposed
-//! again. If it finds nothing although it takes any job, no other claim would find anything either. If it takes only
-//! some jobs, the next claim is tried. So a job wakes one claim, not ten thousand, and a job that one claim does not
-//! take does not hold up the others.
+//! When jobs become ready, one claim per job is woken, oldest first, and proposed again. If a claim that accepts any
+//! job finds nothing, no other claim would find anything either. If a selective claim finds nothing, the next claim is
+//! tried. A job therefore wakes one claim rather than ten thousand, and a job that one claim declines does not block
+//! other claims.
 //!
-//! A claim may wait for several queues, and is woken for one of them. Its result says something about each, so after it
-//! the next claims of all these queues are looked at.
+//! A claim can wait on several queues and is woken for one of them. Its result affects all of these queues, so the next
+//! claims in each are considered afterward.
 //!
-//! A client that lost its connection repeats its claim, perhaps while the first one still waits. All claims with the
-//! same idempotency key get the same answer: when one of them takes jobs, the others are woken to fetch that answer,
-//! and only the first is counted as having taken jobs.
+//! A client that loses its connection retries its claim, possibly while the original is still waiting. All claims with
+//! the same idempotency key get the same response. When one of them takes jobs, the duplicates are woken to fetch that
+//! response, and only the first is counted as having taken jobs.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -24,11 +24,11 @@ const WAITING_MAX: usize = 20_000;
 
 #[derive(Default)]
 pub struct ClaimQueue {
-    // Held for moments, never across an await.
+    // Held briefly, and never across an await.
     inner: Mutex<WaitingClaims>,
 }
 
-/// All that is known of the waiting claims.
+/// The state of all waiting claims.
 #[derive(Default)]
 struct WaitingClaims {
     last_number: u64,
@@ -44,14 +44,14 @@ struct WaitingClaims {
 /// The idempotency key `NAME/N`.
 type KeyName = (Arc<str>, u64);
 
-/// What one queue has for the claims that wait for it.
+/// A queue's ready jobs and the claims that are waiting for them.
 #[derive(Default)]
 struct Offer {
     waiting: BTreeSet<u64>,
     /// The number of the offer.
     number: u64,
-    /// How many jobs are ready: as many as were offered, less those taken since. It is rather too high than too low: one
-    /// claim too many finds nothing, but with one too few a job is left waiting.
+    /// The number of jobs offered, minus the number taken since. It errs on the high side, because an extra claim
+    /// merely finds nothing, whereas a missing claim leaves a job waiting.
     ready: usize,
     /// Claims that were woken for this queue and have not reported a result yet.
     trying: usize,
@@ -67,12 +67,13 @@ struct Waiting {
 }
 
 struct WakeUp {
-    /// The claim counts as trying there.
+    /// The queue whose `trying` count includes this claim.
     queue: Arc<str>,
-    /// The last offer before the claim was proposed: its result says nothing about jobs that became ready later. `None`
-    /// until the claim knows that it was woken.
+    /// The last offer before the claim was proposed. The claim's result does not apply to jobs that became ready later.
+    /// `None` until the claim observes the wakeup.
     proposed_after: Option<u64>,
-    /// Another claim with its key has taken jobs, and this one gets the same answer. That says nothing about any offer.
+    /// Another claim with the same key took jobs, and this claim gets the same response. Its result does not affect any
+    /// offer.
     repeats: bool,
 }
 
@@ -92,7 +93,7 @@ pub struct QueuedClaim<'a> {
     number: u64,
     queues: BTreeSet<Arc<str>>,
     key: Option<KeyName>,
-    /// The claim takes only some kinds, resource groups or sizes of job, or some jobs are kept from its worker.
+    /// The claim accepts only some kinds, resource groups or sizes of job, or its worker is excluded from some jobs.
     is_selective: bool,
     notify: Arc<Notify>,
     outcome: Outcome,
@@ -103,7 +104,7 @@ pub struct QueuedClaim<'a> {
 pub enum Wake {
     /// Jobs may be ready: propose the claim again.
     Try,
-    /// This node no longer leads, or stops.
+    /// This node is no longer the leader, or is shutting down.
     Ended,
 }
 
@@ -131,7 +132,7 @@ impl ClaimQueue {
         Some(QueuedClaim { claims: self, number, queues, key, is_selective, notify, outcome: Outcome::Gone })
     }
 
-    /// Says that `ready` jobs may be claimed from `queue` now.
+    /// Announces that `ready` jobs can now be claimed from `queue`.
     pub fn offer(&self, queue: &Arc<str>, ready: usize) {
         let mut claims = self.lock();
         claims.offers += 1;
@@ -151,7 +152,7 @@ impl ClaimQueue {
         self.lock().queues.keys().cloned().collect()
     }
 
-    /// Wakes all claims because this node no longer leads, or stops.
+    /// Wakes all claims because this node is no longer the leader or is shutting down.
     pub fn end_all(&self) {
         let mut claims = self.lock();
         for claim in claims.waiting.values_mut() {
@@ -186,7 +187,7 @@ impl WaitingClaims {
         }
     }
 
-    /// Tells a claim why it was woken, if it was.
+    /// Returns why a claim was woken, if it was, and records the latest offer that the claim will see.
     fn tell(&mut self, number: u64) -> Option<Wake> {
         let claim = self.waiting.get_mut(&number)?;
         if claim.has_ended {
@@ -196,12 +197,12 @@ impl WaitingClaims {
         Some(Wake::Try)
     }
 
-    /// Notes the result of a woken claim, and wakes the next ones. It says something about each queue of the claim.
+    /// Applies the result of a woken claim to each of its queues, and wakes the next claims.
     fn report(&mut self, claim: &QueuedClaim<'_>, wake_up: &WakeUp, outcome: &Outcome) {
         let is_about = |offer: &Offer| !wake_up.repeats && wake_up.proposed_after >= Some(offer.number);
         if let Some(offer) = self.queues.get_mut(&wake_up.queue) {
             offer.trying -= 1;
-            // The claim takes any job, so there is none left.
+            // The claim accepts any job, so none is left.
             if *outcome == Outcome::Nothing && !claim.is_selective && is_about(offer) {
                 offer.ready = 0;
             }
@@ -238,7 +239,7 @@ impl WaitingClaims {
         }
     }
 
-    /// Removes a claim from those with its key. If it took jobs, wakes the others with the same key.
+    /// Removes a claim from the index of idempotency keys. If the claim took jobs, wakes its duplicates.
     fn remove_key(&mut self, key: &KeyName, claim: &QueuedClaim<'_>) {
         let Some(same) = self.keyed.get_mut(key) else { return };
         same.remove(&claim.number);
@@ -282,16 +283,16 @@ impl QueuedClaim<'_> {
         }
     }
 
-    /// From now on its result says nothing about what other claims would find.
+    /// Marks the claim as selective, so that its result no longer predicts what other claims would find.
     pub fn becomes_selective(&mut self) {
         self.is_selective = true;
     }
 
-    /// The claim was proposed and found nothing. It goes on waiting.
+    /// Records that the claim was proposed and found nothing. The claim keeps waiting.
     pub fn found_nothing(&self) {
         let mut claims = self.claims.lock();
         let waiting = claims.waiting.get_mut(&self.number).expect("it waits until it is dropped");
-        // If it was woken after it had been proposed, that wake-up still counts.
+        // A wakeup that arrived after the claim was proposed stays pending.
         if let Some(wake_up) = waiting.woken.take_if(|wake_up| wake_up.proposed_after.is_some()) {
             claims.report(self, &wake_up, &Outcome::Nothing);
         }
@@ -449,7 +450,7 @@ mod tests {
         assert!(claims.register(BTreeSet::from([queue()]), None, false).is_some());
     }
 
-    /// Such a claim reports nothing any more.
+    /// A claim that is in flight during a leader change never reports a result.
     #[test]
     fn claim_that_tries_as_its_leader_falls_takes_no_job_from_later_ones() {
         let claims = ClaimQueue::default();

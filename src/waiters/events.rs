@@ -1,8 +1,8 @@
 //! Recent events, for event streams and for rates.
 //!
-//! Every node derives the same events from the same log entries, so a position `index.n` means the same on each. A
-//! stream that breaks continues on another node without a gap and without repeats. Only the last [`EVENTS_MAX`] events
-//! are kept. A client that asks for older ones gets an error, not a part of them.
+//! Every node derives the same events from the same log entries, so a position `index.n` means the same on all nodes,
+//! and a broken stream can resume on another node without gaps or duplicates. Only the last [`EVENTS_MAX`] events are
+//! retained. A request for older events fails instead of returning a partial result.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -23,7 +23,7 @@ use crate::{
     raft::AppliedBatch,
 };
 
-/// A few seconds of events at the highest rates, hours at usual ones; about 5 MB.
+/// Holds a few seconds of events at peak rates and hours at typical rates, in about 5 MB.
 const EVENTS_MAX: usize = 65_536;
 /// Rates are means over this many seconds.
 const RATE_SECONDS: usize = 60;
@@ -37,7 +37,7 @@ pub struct Event {
     /// `posted`, `started`, `finished`, `removed`, or the job's new status. For schedules `schedule_...`.
     pub kind: &'static str,
     pub about: About,
-    /// That of the job or the schedule when it happened. They may be gone by now.
+    /// The queue of the job or schedule at the time of the event. The job or schedule may no longer exist.
     pub queue: Arc<str>,
     pub time: WallMs,
 }
@@ -49,7 +49,7 @@ pub enum About {
         was: Option<Status>,
         status: Option<Status>,
     },
-    /// `taken` says what became of the slot, if the event is about one.
+    /// `taken` is the outcome of the slot, if the event concerns one.
     Schedule {
         name: Arc<str>,
         taken: Option<Box<Taken>>,
@@ -57,7 +57,7 @@ pub enum About {
 }
 
 pub struct Events {
-    // Held for moments, never across an await.
+    // Held briefly, and never across an await.
     ring: Mutex<Ring>,
     newest: watch::Sender<Position>,
 }
@@ -69,11 +69,12 @@ struct Ring {
     /// Batches were missed. The next batch sets a new floor.
     has_gap: bool,
     seconds: VecDeque<Second>,
-    /// Jobs that were buried or ended in error since the node started.
+    /// Jobs that were buried or failed since the node started.
     failures: u64,
     losses: Losses,
     began: Instant,
-    /// A node that was restarted or added applies older entries first. Other nodes have counted their losses.
+    /// Losses before this time are ignored. A restarted or new node first applies older entries, whose losses other
+    /// nodes have already counted.
     losses_since: WallMs,
 }
 
@@ -81,12 +82,12 @@ struct Ring {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Losses {
     pub leases_expired: u64,
-    /// Jobs that will not be tried again, by reason (`fail_reason::OF_GIVEN_UP`).
+    /// Jobs that will not be retried, by reason (`fail_reason::OF_GIVEN_UP`).
     pub given_up: BTreeMap<&'static str, u64>,
 }
 
-/// How many jobs were submitted and ended in one second. The history of the last day has samples of ten seconds, and so no
-/// rate until there are two of them.
+/// How many jobs were submitted and finished in one second. The history is not used for rates, because it samples every
+/// ten seconds and has no rate until the second sample.
 #[derive(Clone, Copy, Default)]
 struct Second {
     number: u64,
@@ -101,7 +102,7 @@ pub struct Rates {
     pub ended: f64,
 }
 
-/// The position is older than the events that are kept. All events after `oldest` are here.
+/// The position is older than the retained events. All events after `oldest` are available.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TooOld {
     pub oldest: Position,
@@ -144,7 +145,7 @@ impl Events {
         self.newest.send_modify(|_| ());
     }
 
-    /// Notes that batches were missed.
+    /// Records that batches were missed.
     pub fn note_gap(&self) {
         self.lock().has_gap = true;
     }
@@ -174,7 +175,7 @@ impl Events {
         self.newest.send_replace((batch.index, u32::MAX));
     }
 
-    /// For waiting until there are more events.
+    /// Returns a receiver for waiting until there are more events.
     pub fn newest(&self) -> watch::Receiver<Position> {
         self.newest.subscribe()
     }
@@ -199,12 +200,12 @@ impl Events {
         Rates { posted: posted as f64 / seconds, ended: ended as f64 / seconds }
     }
 
-    /// For how long the node has counted.
+    /// Returns how long the node has been counting events.
     pub fn counted(&self) -> Duration {
         self.lock().began.elapsed()
     }
 
-    /// How many jobs were buried or ended in error since the node started.
+    /// Returns how many jobs were buried or failed since the node started.
     pub fn failures(&self) -> u64 {
         self.lock().failures
     }
@@ -357,7 +358,7 @@ mod tests {
         assert_eq!(jobs(&events, (50, u32::MAX)), Err(TooOld { oldest: (60, u32::MAX) }));
     }
 
-    /// A node that was restarted or added applies entries again whose losses were counted before.
+    /// A restarted or new node reapplies entries whose losses were already counted.
     #[test]
     fn losses_from_before_the_start_do_not_count() {
         let events = Events::default();

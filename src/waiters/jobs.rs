@@ -13,7 +13,7 @@ use crate::queue::ids::JobId;
 
 #[derive(Default)]
 pub struct JobWaits {
-    // Held for moments, never across an await.
+    // Held briefly, and never across an await.
     entries: Mutex<HashMap<JobId, Entry>>,
 }
 
@@ -23,7 +23,7 @@ struct Entry {
     waiters: usize,
 }
 
-/// A registered waiter. Dropping it ends the registration.
+/// A registered waiter. Dropping it unregisters the waiter.
 pub struct JobWait<'a> {
     waits: &'a JobWaits,
     job: JobId,
@@ -31,7 +31,7 @@ pub struct JobWait<'a> {
 }
 
 impl JobWaits {
-    /// Register first, then read the job, then wait: so no change is missed.
+    /// Registers a waiter. To avoid missing a change, register first, then read the job, then wait.
     pub fn register(&self, job: JobId) -> JobWait<'_> {
         let mut entries = self.lock();
         let entry = entries.entry(job).or_default();

@@ -1,13 +1,13 @@
 //! Requests that wait for something, and the one task that wakes them.
 //!
-//! Every node applies every log entry, so each wakes its own waiters. A wait for a job therefore works on any node and
-//! through a change of leader. Claims wait only on the leader, which alone can serve them. When it no longer leads,
-//! their clients are sent to the new leader.
+//! Every node applies every log entry and wakes its own waiters, so waiting for a job works on any node and survives a
+//! failover. Claims wait only on the leader, because no other node can serve them. When the leader steps down, their
+//! clients are redirected to the new leader.
 //!
-//! Waking is a hint: a woken request reads the state again. So when batches were missed, all waiters are woken.
+//! A wakeup is only a hint, and a woken request reads the state again. If batches were missed, all waiters are woken.
 //!
 //! ```text
-//!   applied batches ─► run ─► News, to whoever must know first: no request may go on with a right that has ended
+//!   applied batches ─► run ─► News, delivered first so that no request continues with a revoked permission
 //!                       └───► claims, jobs, events
 //! ```
 
@@ -68,7 +68,7 @@ impl Waiters {
         batches
     }
 
-    /// The node stops, and all waits end.
+    /// Terminates all waits because the node is shutting down.
     pub fn end(&self) {
         self.ended.store(true, Ordering::Release);
         self.claims.end_all();
@@ -81,13 +81,13 @@ impl Waiters {
     }
 }
 
-/// What [`run`] tells before any request wakes by it.
+/// A notification that [`run`] delivers before it wakes requests for applied entries.
 #[derive(Clone, Copy, Debug)]
 pub enum News<'a> {
     Applied(&'a AppliedBatch),
-    /// Entries were applied that nobody has told of.
+    /// Entries were applied without being reported.
     Missed,
-    /// This node no longer leads.
+    /// This node is no longer the leader.
     Deposed,
 }
 

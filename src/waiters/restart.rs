@@ -1,8 +1,9 @@
 //! Lets event streams resume on a node after its graceful restart.
 //!
-//! A node ends its streams before it stops Raft, and can apply more entries in between, such as those of a new leader.
-//! After the restart, the last position that it sent would then be older than its state. So it records which of its
-//! last entries had no events. Without the record, a client gets `gone` from this node, as it does after a crash.
+//! A node closes its streams before it stops Raft, and can apply more entries in between, such as a new leader's
+//! entries. After the restart, the last position that it sent would then be older than its state. The node therefore
+//! records which of its last entries had no events. Without the record, a client gets `gone` from this node, as it does
+//! after a crash.
 
 use std::{
     fs,
