@@ -1,14 +1,14 @@
-//! The args of `exec` and `sleep`, the two kinds that raftq runs itself, and what may be wrong with them.
+//! Arguments and validation for `exec` and `sleep`, the two op kinds that raftq runs itself.
 //!
-//! The API checks them when a job is submitted. The worker checks them again, because a job may have been submitted in
-//! another way.
+//! The API validates the arguments at submission. The worker validates them again, because a job may have been
+//! submitted by another route.
 
 use std::{borrow::Cow, collections::BTreeMap, time::Duration};
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Number, Value};
 
-/// The args of `exec`. One of `argv` and `shell` is given.
+/// The arguments of `exec`. Exactly one of `argv` and `shell` must be set.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct ExecArgs {
@@ -22,7 +22,7 @@ pub struct ExecArgs {
     pub env: Option<BTreeMap<String, String>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stdin_file: Option<String>,
-    /// `%j` stands for the job's id. See [`in_file_name`].
+    /// `%j` expands to the job ID. See [`in_file_name`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stdout_file: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -31,7 +31,7 @@ pub struct ExecArgs {
     pub timeout_s: Option<Number>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_ram_mb: Option<u64>,
-    /// More variables, in a file of the machine that runs the command.
+    /// A file with additional environment variables, on the machine that runs the command.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub env_file: Option<String>,
     /// The user under which the command runs, if the machine allows it.
@@ -39,32 +39,32 @@ pub struct ExecArgs {
     pub run_as: Option<String>,
 }
 
-/// The args of `sleep`. Decimals are allowed.
+/// The arguments of `sleep`. Fractional seconds are allowed.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct SleepArgs {
     pub seconds: Number,
 }
 
-/// A year. For a longer sleep, `run_at_ms` is meant.
+/// One year. Longer delays should use `run_at_ms`.
 const SLEEP_S_MAX: f64 = 31_536_000.0;
-/// A shorter timeout would be rounded to 0 ms, which most readers take for "no timeout". So it is refused.
+/// Shorter timeouts are rejected because they would round to 0 ms, which most readers interpret as "no timeout".
 const TIMEOUT_S_MIN: f64 = 0.001;
-/// Ten years. A longer timeout is a mistake in the unit.
+/// Ten years. A longer timeout indicates the wrong unit.
 const TIMEOUT_S_MAX: f64 = 316_224_000.0;
 
-/// The longest string that Linux passes to a command, its closing zero byte included (`MAX_ARG_STRLEN`).
+/// The longest string that Linux passes to a command, including the terminating NUL byte (`MAX_ARG_STRLEN`).
 pub const STRING_BYTES_MAX: usize = 128 << 10;
-/// The variable with the directory in which a job was submitted. The command runs there if it has no `cwd` and the
-/// directory exists. This is a variable and not a field, because workers of the first release refuse fields that they
-/// do not know.
+/// The environment variable that holds the directory from which a job was submitted. The command runs there if `cwd` is
+/// unset and the directory exists. This is a variable rather than a field because workers from the first release reject
+/// unknown fields.
 pub const SUBMIT_DIR: &str = "RAFTQ_SUBMIT_DIR";
 
 type Fault = (&'static str, &'static str);
 
-/// Checks the variables of a command, or those that it inherits.
+/// Checks the length of each environment variable that a command sets or inherits.
 pub fn check_lengths(env: &BTreeMap<String, String>) -> Result<(), &'static str> {
-    // With `=` and the zero byte.
+    // The two extra bytes are the `=` and the terminating NUL.
     match env.iter().any(|(name, value)| name.len() + value.len() + 2 > STRING_BYTES_MAX) {
         true => {
             Err("a variable has at most 128 KiB, name included: Linux passes no longer one; put the text into a file")
@@ -73,7 +73,7 @@ pub fn check_lengths(env: &BTreeMap<String, String>) -> Result<(), &'static str>
     }
 }
 
-/// A name for a file, with the job's id in place of `%j`. `None` if `%` stands before anything but `j` and `%`.
+/// Expands `%j` in a file name to the job ID. Returns `None` if a `%` is followed by anything other than `j` or `%`.
 pub fn in_file_name(name: &str, job: u64) -> Option<String> {
     let mut written = String::new();
     let mut rest = name.chars();
@@ -88,12 +88,12 @@ pub fn in_file_name(name: &str, job: u64) -> Option<String> {
     Some(written)
 }
 
-/// The words of a command as they are typed in a shell.
+/// Formats a command's arguments as a shell command line.
 pub fn typed<'w>(words: impl IntoIterator<Item = &'w str>) -> String {
     words.into_iter().map(quoted).collect::<Vec<_>>().join(" ")
 }
 
-/// A word that a shell reads back as it is. It gets no backslashes, because listings in a pipe double them.
+/// Quotes a word for the shell. The quoting avoids backslashes, because piped list output doubles them.
 fn quoted(word: &str) -> Cow<'_, str> {
     let is_plain = |char: char| char.is_alphanumeric() || "_@%+=:,./-".contains(char);
     if !word.is_empty() && word.chars().all(is_plain) {
@@ -102,19 +102,18 @@ fn quoted(word: &str) -> Cow<'_, str> {
     format!("'{}'", word.replace('\'', r#"'"'"'"#)).into()
 }
 
-/// Words that only a shell understands, and that people type as a command.
+/// Shell builtins and keywords that users may mistake for programs.
 const SHELL_WORDS: &[&str] = &[
     "cd", "export", "source", ".", "alias", "set", "unset", "ulimit", "umask", "eval", "exec", "exit", "if", "for",
     "while", "until", "case", "function", "{", "[[", "!",
 ];
 
-/// Whether a program's name is a word of the shell.
+/// Returns whether `program` is a known shell builtin or keyword.
 pub fn is_of_shell(program: &str) -> bool {
     SHELL_WORDS.contains(&program)
 }
 
-/// The files to which a command with these args writes its output, as a person finds them on the machine that runs it,
-/// with the names of their fields.
+/// Returns the field name and path of each output file, with the path resolved for the machine that runs the command.
 pub fn output_files(args: &Value, job: u64) -> Vec<(&'static str, String)> {
     let directory = args["cwd"].as_str().or_else(|| args["env"][SUBMIT_DIR].as_str());
     let directory = directory.filter(|directory| directory.starts_with('/'));
@@ -139,7 +138,7 @@ impl ExecArgs {
         self.run_as.is_some() || self.env_file.is_some()
     }
 
-    /// If the args are wrong, returns the field and what is wrong with it.
+    /// Validates the arguments. The error contains the invalid field and a message.
     pub fn check(&self) -> Result<(), Fault> {
         match (&self.argv, &self.shell) {
             (Some(_), Some(_)) => return Err(("shell", "give argv or shell, not both")),
@@ -153,7 +152,7 @@ impl ExecArgs {
         self.check_texts()
     }
 
-    /// A `shell` line may be longer, because it then runs from a file.
+    /// `shell` is exempt from the length limit, because a long shell command runs from a file.
     fn check_lengths(&self) -> Result<(), Fault> {
         if self.argv.iter().flatten().any(|argument| argument.len() >= STRING_BYTES_MAX) {
             return Err((
@@ -164,7 +163,7 @@ impl ExecArgs {
         self.env.as_ref().map_or(Ok(()), check_lengths).map_err(|message| ("env", message))
     }
 
-    /// The operating system ends a string at its first zero byte.
+    /// Validates the field values. NUL bytes are rejected because the operating system would truncate the string there.
     fn check_texts(&self) -> Result<(), Fault> {
         let zero = |text: &String| text.contains('\0');
         let message = "a zero byte cannot be passed to a command";
@@ -214,7 +213,7 @@ impl ExecArgs {
         Ok(())
     }
 
-    /// The timeout. The args must have been checked.
+    /// Returns the timeout. The arguments must have been validated.
     pub fn timeout(&self) -> Option<Duration> {
         self.timeout_s.as_ref().and_then(duration)
     }
@@ -228,7 +227,7 @@ impl SleepArgs {
         }
     }
 
-    /// How long to sleep. The args must have been checked.
+    /// Returns the sleep duration. The arguments must have been validated.
     pub fn time(&self) -> Duration {
         duration(&self.seconds).unwrap_or_default()
     }

@@ -1,29 +1,29 @@
-//! The wall clock and the monotonic clock of a node. The core reads neither: the leader stamps the entries that it
-//! proposes.
+//! A node's wall clock and monotonic clock. The state machine reads neither clock: the leader timestamps the entries
+//! that it proposes.
 //!
-//! - *Wall* time is what people read. It may jump, and it may be wrong. A node then goes by what most members' clocks
-//!   show ([`Clock::agree`]).
-//! - *Monotonic* time never jumps and includes the time that the machine was suspended (`CLOCK_BOOTTIME`). So no node
-//!   believes that a lease lasts longer than it does.
+//! - *Wall* time is shown to users. The wall clock can jump or be wrong, in which case the node uses the time that most
+//!   members report ([`Clock::agree`]).
+//! - *Monotonic* time never jumps and includes time spent suspended (`CLOCK_BOOTTIME`), so a node never overestimates
+//!   how long a lease remains valid.
 //!
-//! `RAFTQ_TEST_WALL_OFFSET_MS=OFFSET[@AFTER]` moves this process's wall clock by OFFSET ms, from AFTER ms after its
-//! start on. Only tests use it, to make the clock of one node jump.
+//! `RAFTQ_TEST_WALL_OFFSET_MS=OFFSET[@AFTER]` shifts this process's wall clock by OFFSET ms, beginning AFTER ms after
+//! startup. Tests use this variable to make one node's clock jump.
 
 use std::sync::{
     Arc,
     atomic::{AtomicI64, AtomicU64, Ordering},
 };
 
-/// Clocks that NTP keeps differ by milliseconds, so a clock that is this far off is wrong.
+/// The skew above which a clock is considered wrong. Clocks synchronized by NTP differ by only milliseconds.
 pub const OFF_MS: u64 = 10_000;
-/// Stands for a difference that is not known.
+/// The sentinel for an unknown clock offset.
 const UNKNOWN: i64 = i64::MIN;
 
-/// A source of both times. All clones show the same ones.
+/// A source of wall time and monotonic time. All clones report the same times.
 #[derive(Clone, Debug)]
 pub struct Clock {
     source: Arc<Source>,
-    /// The right wall time minus the monotonic time.
+    /// The agreed wall time minus the monotonic time.
     agreed_ms: Arc<AtomicI64>,
 }
 
@@ -50,7 +50,7 @@ struct Jump {
 }
 
 impl Clock {
-    /// The machine's clocks.
+    /// Returns a clock backed by the system clocks.
     pub fn system() -> Self {
         let typed = std::env::var("RAFTQ_TEST_WALL_OFFSET_MS").ok();
         let jump = typed.as_deref().and_then(|text| Jump::parse(text, boot_time_ms()));
@@ -61,7 +61,7 @@ impl Clock {
         Self { source: Arc::new(source), agreed_ms: Arc::new(AtomicI64::new(UNKNOWN)) }
     }
 
-    /// The machine's clocks, but the wall clock is wrong by so much.
+    /// Returns a system clock whose wall time is skewed by `offset_ms`.
     #[cfg(test)]
     pub fn off_by(offset_ms: i64) -> Self {
         let clock = Self::of(Source::Wrong { offset_ms: AtomicI64::new(0) });
@@ -80,12 +80,13 @@ impl Clock {
         Self::of(Source::Manual { monotonic_ms: AtomicU64::new(0), wall_ms: AtomicI64::new(signed(wall_ms)) })
     }
 
-    /// Tells the clock what the right wall time is, as the difference to the monotonic time.
+    /// Sets the agreed wall time, expressed as an offset from the monotonic time.
     pub fn agree(&self, ahead_ms: i64) {
         self.agreed_ms.store(ahead_ms, Ordering::Relaxed);
     }
 
-    /// Milliseconds since the Unix epoch. A machine's clock that is wrong is not believed if the right time is known.
+    /// Returns milliseconds since the Unix epoch. Uses the agreed time, if known, when the local clock differs from it
+    /// by more than `OFF_MS`.
     pub fn wall_ms(&self) -> u64 {
         let own = self.own_wall_ms();
         match self.agreed_ms.load(Ordering::Relaxed) {
@@ -97,12 +98,12 @@ impl Clock {
         }
     }
 
-    /// What the machine's clock shows, minus the monotonic time.
+    /// Returns the local wall time minus the monotonic time.
     pub fn own_ahead_ms(&self) -> i64 {
         signed(self.own_wall_ms()).saturating_sub(signed(self.monotonic_ms()))
     }
 
-    /// What the machine's clock shows, right or wrong.
+    /// Returns the local wall time without correcting for skew.
     pub fn own_wall_ms(&self) -> u64 {
         match &*self.source {
             Source::System { jump } => {
@@ -117,7 +118,7 @@ impl Clock {
         }
     }
 
-    /// Milliseconds since a fixed moment, with the time that the machine was suspended.
+    /// Returns milliseconds since an arbitrary fixed point, including time spent suspended.
     pub fn monotonic_ms(&self) -> u64 {
         match &*self.source {
             Source::System { .. } => boot_time_ms(),

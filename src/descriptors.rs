@@ -1,13 +1,13 @@
-//! Raises the limit of files and connections that this process may have open.
+//! Raises this process's file descriptor limit.
 //!
-//! The usual soft limit is 1024, for the sake of programs that call `select`. A node needs more: a connection for each
-//! waiting claim, and a file for each table of its stores. So does the load generator, which holds the other ends of
-//! the connections.
+//! The soft limit is usually 1024, for compatibility with programs that call `select`. A node needs more: one
+//! connection per waiting claim and one file per table in its stores. The load generator also needs more, because it
+//! holds the client side of those connections.
 
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 
-/// Raises the soft limit to the hard one and returns the new limit. If the system refuses, the old limit stays, and
-/// whatever needs one descriptor too many reports it then.
+/// Raises the soft limit to the hard limit and returns the resulting limit. On failure, the old limit remains, and the
+/// error surfaces when an operation runs out of descriptors.
 pub fn raise_limit() -> u64 {
     let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) else { return 0 };
     match setrlimit(Resource::RLIMIT_NOFILE, hard, hard) {
@@ -16,27 +16,27 @@ pub fn raise_limit() -> u64 {
     }
 }
 
-/// The limit that holds now.
+/// Returns the current soft limit.
 pub fn limit() -> u64 {
     getrlimit(Resource::RLIMIT_NOFILE).map_or(0, |(soft, _)| soft)
 }
 
-/// How a node shares the files and connections that it may have open.
+/// How a node divides its file descriptors among connection types.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shares {
-    /// Connections of clients.
+    /// Client connections.
     pub clients: usize,
-    /// Connections to the leader, for clients who have their requests forwarded.
+    /// Connections that forward client requests to the leader.
     pub forwards: usize,
-    /// Connections of other nodes, and of whoever else finds their port.
+    /// Connections to the peer port, whether or not they come from cluster members.
     pub members: usize,
 }
 
-/// Ten thousand waiting claims and some to spare.
+/// Allows 10,000 waiting claims plus headroom.
 const CLIENTS_MAX: u64 = 16_384;
-/// For files, other nodes and the pool. A node that can't open a file of its log ends.
+/// Descriptors reserved for files, peers and the pool. A node exits if it cannot open a log file.
 const RESERVED: u64 = 1_024;
-/// With fewer places for clients, a node should say so.
+/// A node should warn if its client connection limit is lower than this.
 pub const CLIENTS_FEW: usize = 4_096;
 
 impl Shares {

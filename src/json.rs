@@ -1,9 +1,9 @@
-//! Checks JSON that a user has made: args, meta, results, checkpoints, progress.
+//! Validates user-supplied JSON: args, meta, results, checkpoints and progress.
 //!
-//! The queue stores such text and puts it into its answers without reading it. serde_json skips values that it need not
-//! read, so text that only looks like JSON could get into a row: a number beyond all floats, or half a surrogate pair.
-//! The client could then not read a whole listing, or a worker its whole claim. So the text is read once, here, when it
-//! arrives.
+//! The queue stores this text and embeds it in responses without parsing it. serde_json does not fully validate the
+//! values that it skips, so a row could otherwise contain an out-of-range number or an unpaired surrogate. One bad
+//! value would prevent a client from parsing an entire list response, or a worker from parsing its claim. This module
+//! therefore parses the text once, on arrival.
 
 pub mod digits;
 
@@ -18,10 +18,11 @@ use serde::{
 
 pub use mistake::{Mistake, explain};
 
-/// How deep a value may nest. Answers put a few levels around it, and readers such as serde_json stop at 128.
+/// The maximum nesting depth. Responses wrap the value in a few more levels, and parsers such as serde_json stop at
+/// 128.
 pub const NESTING_MAX: usize = 100;
 
-/// Checks that every JSON reader can read this text. The error says what is wrong.
+/// Checks that any JSON parser can read `text`. The error describes the problem.
 pub fn check(text: &str) -> Result<(), String> {
     serde_json::from_str::<ValidJson>(text).map(drop).map_err(|error| error.to_string())
 }

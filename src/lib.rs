@@ -1,23 +1,23 @@
-//! raftq: a replicated job queue that goes on when its leader dies.
+//! raftq: a replicated job queue that survives the failure of its leader.
 //!
-//! Start with [`queue`], which says what happens to a job. The other modules make that durable, replicate it, and give
+//! Start with [`queue`], which defines the job lifecycle. The other modules persist the queue, replicate it and provide
 //! access to it. ARCHITECTURE.md has a map of the code.
 
-// What happens to a job.
+// The job lifecycle.
 pub mod queue;
 
-// How the members replicate it and keep it on disk.
+// Replication and persistence.
 pub mod codec;
 pub mod raft;
 pub mod storage;
 
-// What only the leader does, and how commands run.
+// Leader-only tasks and command execution.
 pub mod calendar;
 pub mod leader;
 pub mod output;
 pub mod worker;
 
-// What it says of itself, and how clients reach it.
+// Queries and client access.
 mod answers;
 pub mod api;
 pub mod http;
@@ -27,8 +27,8 @@ mod waiters;
 pub mod config;
 pub mod server;
 
-// The other side: the client library, its users (beanstalkd's protocol, what starts workers, the load generator) and the
-// command line.
+// The client side: the client library, its users (the beanstalkd bridge, the worker launcher and the load generator)
+// and the CLI.
 pub mod beanstalkd;
 pub mod cli;
 pub mod client;

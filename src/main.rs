@@ -1,17 +1,17 @@
-//! The raftq binary. It is also the supervisor process that owns a node's commands, and must find out which of the two
-//! it is before any thread starts.
+//! The raftq binary. The same binary also runs as the supervisor process that owns a node's commands, so `main` must
+//! determine its role before any thread starts.
 
 use std::process::ExitCode;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// What RocksDB was compiled for, if scripts/build-rocksdb has compiled it.
+/// Whether scripts/build-rocksdb compiled RocksDB with instructions that require SSE4.2 and PCLMULQDQ.
 #[cfg(target_arch = "x86_64")]
 const NEEDS_SSE: bool = option_env!("RAFTQ_ROCKSDB_NEEDS_SSE").is_some();
 
-/// RocksDB's own constructors run before `main`, and might already be illegal instructions. The functions of this
-/// section run before them.
+/// RocksDB's static constructors run before `main` and might already execute unsupported instructions. Functions in
+/// `.preinit_array` run before those constructors.
 #[cfg(target_arch = "x86_64")]
 #[used]
 #[unsafe(link_section = ".preinit_array")]

@@ -1,6 +1,7 @@
 //! Reads files that must be small, such as tokens and certificates, without trusting that they are.
 //!
-//! A user can name an endless file, such as `/dev/zero` or a pipe. [`std::fs::read`] would run out of memory on it.
+//! A user can specify an endless file, such as `/dev/zero` or a pipe, on which [`std::fs::read`] would run out of
+//! memory.
 
 use std::{
     fs::File,
@@ -19,7 +20,7 @@ pub fn read_to_string(path: &Path) -> io::Result<String> {
     String::from_utf8(read(path)?).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
 }
 
-/// Reads to the end. `limit` is a whole number of MiB.
+/// Reads until EOF. `limit` must be a multiple of 1 MiB.
 ///
 /// # Errors
 /// [`io::ErrorKind::FileTooLarge`] as soon as there are more than `limit` bytes.

@@ -1,8 +1,8 @@
-//! Writes to standard error for a process that must go on in any case.
+//! Best-effort writes to standard error, for processes that must keep running.
 //!
-//! `eprintln!` panics if the reader of a pipe has gone or the disk under a file is full. It waits for ever if the
-//! reader is stopped, as Ctrl-S stops a terminal. This module drops and counts the lines that it can't write. Rejected:
-//! a thread that writes, because the last lines of a dying process would be lost.
+//! `eprintln!` panics if the pipe is closed or the disk is full. It also blocks indefinitely if the reader is stopped,
+//! for example by Ctrl-S in a terminal. This module instead drops and counts the lines that it cannot write. A writer
+//! thread was rejected because the last lines of a crashing process would be lost.
 
 use std::{
     io::{self, Write},
@@ -18,22 +18,21 @@ use nix::{
     poll::{PollFd, PollFlags, PollTimeout, poll},
 };
 
-/// How long a line waits for a reader that is only busy. After a line was dropped, the next ones don't wait, until one
-/// can be written again.
+/// How long a write waits for a busy reader. After a line is dropped, later writes do not wait until one succeeds.
 const PATIENCE_MS: u8 = 20;
-/// If `poll` says that a pipe is writable, a write of this size doesn't block.
+/// A write of this size does not block once `poll` reports the pipe as writable.
 const CHUNK_BYTES: usize = libc::PIPE_BUF;
 
 static LINES: Mutex<Lines> = Mutex::new(Lines { is_stuck: false, is_torn: false, untold: 0 });
 static DROPPED: AtomicU64 = AtomicU64::new(0);
 
-/// How many lines this process has dropped.
+/// Returns the number of lines that this process has dropped.
 pub fn dropped() -> u64 {
     DROPPED.load(Ordering::Relaxed)
 }
 
-/// Writes whole lines, or drops them. If the write succeeds, returns how many lines were dropped since the last
-/// success, so that the caller can log it.
+/// Writes complete lines, or drops them. On success, returns the number of lines dropped since the previous successful
+/// write, so that the caller can log the count.
 #[must_use]
 pub fn put(line: &[u8]) -> u64 {
     let mut lines = LINES.lock().expect("no holder of this lock panics");
@@ -46,7 +45,7 @@ struct Lines {
     is_stuck: bool,
     /// Only the beginning of a line was written.
     is_torn: bool,
-    /// Dropped lines that no caller knows of yet.
+    /// The number of dropped lines not yet reported to a caller.
     untold: u64,
 }
 
@@ -141,7 +140,7 @@ mod tests {
         assert!(dropped() >= before + 2);
     }
 
-    /// A file on a disk that is full after a part of the line.
+    /// Simulates a disk that fills up partway through a line.
     struct Short(File);
 
     impl Write for Short {

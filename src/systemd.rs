@@ -1,7 +1,8 @@
-//! Tells systemd how far this process is, for units with `Type=notify` (sd_notify(3)).
+//! Reports this process's status to systemd, for units with `Type=notify` (sd_notify(3)).
 //!
-//! Each message is one datagram to the socket that `NOTIFY_SOCKET` names. Without that variable nothing is sent. The
-//! variable stays set: a unit listens to its main process alone, and commands of jobs don't inherit it.
+//! Each message is one datagram sent to the socket in `NOTIFY_SOCKET`. Nothing is sent if the variable is unset. The
+//! variable can stay set, because a unit accepts notifications only from its main process and job commands do not
+//! inherit the variable.
 
 use std::{
     env,
@@ -19,12 +20,12 @@ use std::{
 
 use tokio::time::interval;
 
-/// While a process asks this often for [`EXTENSION`], its start may take as long as it needs.
+/// How often to request an [`EXTENSION`]. Startup cannot time out while these requests continue.
 const EXTEND_EVERY: Duration = Duration::from_secs(5);
 const EXTENSION: Duration = Duration::from_secs(30);
 
-/// Sends assignments such as `READY=1`, one a line. A message that can't be sent is dropped, because the process must
-/// go on without its manager.
+/// Sends newline-separated assignments such as `READY=1`. Send failures are only logged, because the process must keep
+/// running without its service manager.
 pub fn tell(assignments: &str) {
     let Some(name) = env::var_os("NOTIFY_SOCKET") else { return };
     let address = match name.as_bytes() {
@@ -47,7 +48,7 @@ pub fn status(sentence: &str) {
     tell(&format!("STATUS={}", sentence.replace('\n', " ")));
 }
 
-/// Runs a part of the start that may take longer than the unit's `TimeoutStartSec`.
+/// Runs a startup step that may take longer than the unit's `TimeoutStartSec`.
 pub async fn take_time<T>(part: impl Future<Output = T>) -> T {
     let (mut part, mut ticks) = (pin!(part), interval(EXTEND_EVERY));
     loop {

@@ -1,8 +1,8 @@
-//! Reads text as programs save it: with or without a byte order mark, in UTF-8 or in UTF-16.
+//! Decodes UTF-8 text with an optional byte order mark (BOM), and UTF-16 text with a BOM.
 //!
-//! Editors, spreadsheets and PowerShell write a mark before the text, and some of them write UTF-16. The mark says
-//! which encoding it is, so nothing is guessed. Text in a code page (Latin-1) has no mark. It is refused, and the
-//! refusal names the line.
+//! Editors, spreadsheets and PowerShell write a BOM, and some of them use UTF-16. The BOM identifies the encoding, so
+//! no guessing is needed. Text in a legacy code page such as Latin-1 has no BOM and is rejected with an error that
+//! identifies the line.
 
 use std::borrow::Cow;
 
@@ -10,7 +10,7 @@ const UTF8_MARK: &[u8] = b"\xef\xbb\xbf";
 const UTF16_LE_MARK: &[u8] = b"\xff\xfe";
 const UTF16_BE_MARK: &[u8] = b"\xfe\xff";
 
-/// The text as UTF-8 without its mark. Bytes without a mark are returned as they are.
+/// Converts the text to UTF-8 and strips the BOM. Input without a BOM is returned unchanged.
 pub fn without_mark(bytes: &[u8]) -> Cow<'_, [u8]> {
     if let Some(text) = bytes.strip_prefix(UTF8_MARK) {
         return text.into();
@@ -28,16 +28,16 @@ pub fn without_mark(bytes: &[u8]) -> Cow<'_, [u8]> {
     }
 }
 
-/// Whether the text begins with the mark of UTF-16.
+/// Returns whether the text starts with a UTF-16 BOM.
 pub fn is_utf16(bytes: &[u8]) -> bool {
     bytes.starts_with(UTF16_LE_MARK) || bytes.starts_with(UTF16_BE_MARK)
 }
 
-/// If the bytes are not UTF-8, says what is wrong and what to do.
+/// Returns an error message with a suggested fix if `bytes` is not valid UTF-8.
 pub fn fault(bytes: &[u8]) -> Option<String> {
     let at = std::str::from_utf8(bytes).err()?.valid_up_to();
     let byte = bytes[at];
-    // The first 256 characters of Unicode are those of Latin-1, the encoding of most such files.
+    // Most non-UTF-8 files use Latin-1, which maps directly to the first 256 Unicode code points.
     let letter = char::from(byte);
     let meant = if letter.is_alphabetic() { format!(" (`{letter}` in Latin-1)") } else { String::new() };
     Some(format!("byte {byte:#04x}{meant} is no UTF-8; save the text as UTF-8, or convert it with iconv"))
@@ -57,7 +57,7 @@ mod tests {
             (b"\xff\xfe\x3d\xd8\x00\xde", "\u{1f600}".as_bytes()),
             (b"", b""),
             (b"\xef\xbb\xbf", b""),
-            // Cut in the middle of a character, and of a surrogate pair: returned as they are.
+            // Input truncated within a code unit or a surrogate pair is returned unchanged.
             (b"\xff\xfe{", b"\xff\xfe{"),
             (b"\xff\xfe\x3d\xd8", b"\xff\xfe\x3d\xd8"),
         ] {

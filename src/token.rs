@@ -1,12 +1,12 @@
-//! The text of a token: how it is made, read and checked.
+//! Generates, parses and verifies API tokens.
 //!
 //! ```text
 //!   raftq_k3f9x2ab_<52 characters: the secret><7: checksum of all before>
 //! ```
 //!
-//! All characters are `a-z`, `2-7` and `_`, so that a double click selects it. The beginning and the checksum let
-//! programs that look for leaked secrets find it without guessing. The id is public. The cluster stores only the
-//! digest of the secret, so nobody can make a token from its data or a backup.
+//! A token contains only `a-z`, `2-7` and `_`, so that a double click selects all of it. The prefix and checksum let
+//! secret scanners detect leaked tokens reliably. The ID is public. The cluster stores only a digest of the secret, so
+//! a token cannot be recovered from the cluster's data or from a backup.
 
 use ring::digest::{SHA256, digest};
 
@@ -19,7 +19,7 @@ const SECRET_CHARS: usize = 52;
 const CHECKSUM_CHARS: usize = 7;
 const CHARS: usize = PREFIX.len() + ID_CHARS + 1 + SECRET_CHARS + CHECKSUM_CHARS;
 
-/// A whole token. Its `Debug` form shows the id only.
+/// A complete token. The `Debug` output shows only the ID.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Secret {
     text: Box<str>,
@@ -36,7 +36,7 @@ pub enum NoSecret {
 }
 
 impl Secret {
-    /// Draws a new token.
+    /// Generates a random token.
     pub fn draw() -> Self {
         let mut text = String::with_capacity(CHARS);
         text.push_str(PREFIX);
@@ -63,30 +63,30 @@ impl Secret {
         }
     }
 
-    /// The public part.
+    /// Returns the token's public ID.
     pub fn id(&self) -> &str {
         &self.text[PREFIX.len()..PREFIX.len() + ID_CHARS]
     }
 
-    /// What the cluster stores.
+    /// Returns the SHA-256 digest of the secret, which the cluster stores.
     pub fn digest(&self) -> [u8; 32] {
         let start = PREFIX.len() + ID_CHARS + 1;
         let secret = &self.text[start..start + SECRET_CHARS];
         digest(&SHA256, secret.as_bytes()).as_ref().try_into().expect("SHA-256 has 32 bytes")
     }
 
-    /// [`Self::digest`] as text.
+    /// Returns [`Self::digest`] in hexadecimal.
     pub fn hexadecimal_digest(&self) -> String {
         self.digest().iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
-    /// Whether the secret has this digest. Takes the same time wherever they differ.
+    /// Compares the secret's digest with `expected` in constant time.
     pub fn has(&self, expected: &[u8; 32]) -> bool {
         let differing = self.digest().iter().zip(expected).fold(0, |bits, (own, other)| bits | (own ^ other));
         std::hint::black_box(differing) == 0
     }
 
-    /// The whole token, for its owner and for the `authorization` header. Never log it.
+    /// Returns the complete token, for its owner and for the `authorization` header. Never log this value.
     pub fn reveal(&self) -> &str {
         &self.text
     }
@@ -145,7 +145,7 @@ mod tests {
             }
         }
 
-        /// CRC-32 finds every change within four characters.
+        /// CRC-32 detects any change confined to four consecutive characters.
         #[test]
         fn changed_token_is_refused(at in PREFIX.len()..CHARS - 4, other in "[a-z2-7_]{4}") {
             let secret = Secret::draw();

@@ -1,9 +1,9 @@
-//! Parts without which a process would only seem to work: if one of them panics, the process ends at once, and whoever
-//! started it starts it again.
+//! Guards for critical threads and tasks, without which a process would only appear to work. A panic in one of them
+//! aborts the process, so that the process can be restarted.
 
 use std::io::{self, Write};
 
-/// Ends the process if the thread or the task that holds it panics. The text says what has failed, and what it means.
+/// Aborts the process if the owning thread or task panics. The message describes the failure and its consequences.
 pub struct Vital(pub &'static str);
 
 impl Drop for Vital {
@@ -15,7 +15,7 @@ impl Drop for Vital {
     }
 }
 
-/// Runs a task that is such a part.
+/// Runs a critical task, and aborts the process if the task panics.
 pub async fn vital<T>(failure: &'static str, task: impl Future<Output = T>) -> T {
     let _guard = Vital(failure);
     task.await
