@@ -1,7 +1,7 @@
-//! The calls to the cluster, over its HTTP API.
+//! Requests to the cluster's HTTP API.
 //!
-//! Puts and calls under a lease go through a [`Lane`] each, so that many sessions share a request. Everything else is
-//! asked by itself.
+//! Puts and lease operations each go through a [`Lane`], which batches many sessions into one request. All other
+//! requests are sent individually.
 
 use std::{sync::Arc, time::Duration};
 
@@ -20,10 +20,10 @@ use crate::{
     client::{Call, Client, Method, path_with_query},
 };
 
-/// How long a command waits for a leader. After that its connection is closed without an answer: clients know what to
-/// do about a lost connection, and any answer could be a lie.
+/// How long a command waits for a leader. After this timeout, the connection is closed without a response, because
+/// clients can handle a lost connection and any response could be wrong.
 pub const PATIENCE: Duration = Duration::from_secs(30);
-/// The kind of all jobs that beanstalkd's clients put, see and take. Jobs of other kinds stay with their own workers.
+/// The kind of every job that beanstalkd clients put, see or reserve. Other kinds are left to their own workers.
 pub const KIND: &str = "body";
 
 pub struct Cluster {
@@ -47,17 +47,17 @@ impl Cluster {
         }
     }
 
-    /// Lets clients' commands through to the cluster.
+    /// Allows client commands to reach the cluster.
     pub fn open(&self) {
         self.is_open.send_replace(true);
     }
 
-    /// Waits until clients' commands may go to the cluster.
+    /// Waits until client commands are allowed to reach the cluster.
     pub async fn opened(&self) {
         drop(self.is_open.subscribe().wait_for(|is_open| *is_open).await);
     }
 
-    /// The name under which the cluster knows this process.
+    /// Returns this process's worker name in the cluster.
     pub fn worker_name(&self) -> &str {
         &self.worker.id
     }
@@ -67,7 +67,7 @@ impl Cluster {
         result.id.ok_or_else(|| Trouble::Refused(result.error.unwrap_or_else(odd_answer)))
     }
 
-    /// A call under a lease.
+    /// Performs a lease operation.
     pub async fn lease(&self, item: LeaseItem) -> Outcome<()> {
         match self.leases.ask(item, 1).await?.error {
             Some(error) => Err(Trouble::Refused(error)),
@@ -75,19 +75,20 @@ impl Cluster {
         }
     }
 
-    /// A call under a lease whose outcome nobody waits for. If it is lost, the lease ends by itself.
+    /// Sends a lease operation without waiting for the result. If the request is lost, the lease eventually expires.
     pub fn tell(&self, item: LeaseItem) {
         self.leases.tell(item);
     }
 
-    /// A claim for these queues. It waits for jobs if the request says so.
+    /// Claims jobs from the requested queues, waiting up to `wait_ms` for jobs to arrive.
     pub async fn claim(&self, mut request: ClaimRequest) -> Outcome<Vec<ClaimedJob>> {
         let wait = Duration::from_millis(request.wait_ms);
         request.worker = self.worker.clone();
         request.kinds = Some(vec![Arc::from(KIND)]);
         let deadline = Instant::now() + wait + PATIENCE;
         let call = Call::write(Method::POST, "/v1/claim", &request, deadline)?.waiting(wait);
-        // Many other calls may be made while this one waits. What a lost answer has granted is found: see `strays`.
+        // A long poll has no idempotency key, because many other requests may be sent while it waits. If the response
+        // is lost, `strays` recovers the granted jobs.
         let call = if wait.is_zero() { call } else { call.without_key() };
         Ok(self.client.call(call).await?.json::<ClaimAnswer>()?.jobs)
     }

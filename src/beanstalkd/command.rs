@@ -1,13 +1,13 @@
-//! Reads one command line. Every rule here is beanstalkd's own, down to its oddities: clients depend on them.
+//! Parses a command line. The rules match beanstalkd exactly, including its quirks, because clients depend on them.
 //!
-//! A command is recognised by how its line begins, in the order of [`Verb::ALL`]. So `reservex` is a `reserve` with
-//! rubbish behind it, and `delete` without a space is no command at all.
+//! Commands are matched by prefix, in the order of [`Verb::ALL`]. For example, `reservex` is a `reserve` with trailing
+//! garbage, and `delete` without a space is an unknown command.
 
-/// The longest line, with its CRLF.
+/// The maximum line length, including the CRLF.
 pub const LINE_BYTES_MAX: usize = 224;
-/// The longest name of a tube. raftq has the same limit for queues, and the same alphabet.
+/// The maximum length of a tube name. raftq queue names have the same limit and character set.
 const TUBE_BYTES_MAX: usize = 200;
-/// The longest time that a `reserve-with-timeout` accepts, in seconds.
+/// The maximum timeout of `reserve-with-timeout`, in seconds.
 const TIMEOUT_MAX_S: u32 = i32::MAX as u32;
 
 /// A command, with its numbers as the client wrote them.
@@ -40,18 +40,18 @@ pub enum Command {
     Quit,
 }
 
-/// The line of a `put`. The body follows it, unless the line is refused.
+/// The command line of a `put`. The body follows unless the line is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Put {
     pub priority: u32,
     pub delay_s: u32,
     pub ttr_s: u32,
     pub size: u32,
-    /// Something follows the size. A body that is too large is refused before this is.
+    /// Whether the size is followed by trailing garbage. The error for an oversized body takes precedence.
     pub has_rubbish: bool,
 }
 
-/// Why a line is no command.
+/// The reason that a line failed to parse.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fault {
     BadFormat,
@@ -88,7 +88,7 @@ pub enum Verb {
 }
 
 impl Verb {
-    /// How the line of each command begins, in the order in which they are compared.
+    /// The prefix of each command, in matching order.
     pub const ALL: [(&'static str, Verb); 25] = [
         ("put ", Verb::Put),
         ("peek ", Verb::PeekJob),
@@ -119,7 +119,7 @@ impl Verb {
 }
 
 impl Command {
-    /// Reads a line without its CRLF. The verb is what the statistics count.
+    /// Parses a line without its CRLF. The returned verb is used for the command counters.
     pub fn parse(line: &[u8]) -> Result<(Verb, Command), Fault> {
         if line.contains(&0) {
             return Err(Fault::BadFormat);
@@ -131,7 +131,7 @@ impl Command {
     }
 }
 
-/// Reads what follows the name of the command. `None` if it is not what the command takes.
+/// Parses the arguments after the command name. Returns `None` if they are malformed.
 fn arguments(verb: Verb, mut rest: Rest<'_>) -> Option<Command> {
     Some(match verb {
         Verb::Put => Command::Put(rest.put()?),
@@ -182,7 +182,7 @@ impl<'a> Rest<'a> {
         Some(Put { priority, delay_s, ttr_s, size, has_rubbish: !self.0.is_empty() })
     }
 
-    /// Digits, with spaces before them allowed.
+    /// Parses digits after optional leading spaces.
     fn u64(&mut self) -> Option<u64> {
         self.skip(|byte| byte == b' ');
         let digits = self.take(|byte| byte.is_ascii_digit());
@@ -201,7 +201,7 @@ impl<'a> Rest<'a> {
         self.last_u64()?.try_into().ok()
     }
 
-    /// The count of a `kick`, which is read as C's `strtoul` reads it: with a sign, and with anything behind it.
+    /// Parses the count of a `kick` like C's `strtoul`, which allows a sign and ignores trailing characters.
     fn loose_number(&mut self) -> Option<u32> {
         self.skip(|byte| byte.is_ascii_whitespace() || byte == 0x0b);
         let is_negative = self.0.first() == Some(&b'-');
@@ -215,7 +215,7 @@ impl<'a> Rest<'a> {
         Some(if is_negative { number.wrapping_neg() } else { number } as u32)
     }
 
-    /// Letters of a tube's name, with spaces before them allowed.
+    /// Parses a tube name after optional leading spaces.
     fn word(&mut self) -> &'a [u8] {
         self.skip(|byte| byte == b' ');
         self.take(is_letter)

@@ -1,4 +1,4 @@
-//! One connection: reads commands, and sends their answers in order.
+//! Serves one connection by reading commands and sending the responses in order.
 
 use std::{io, sync::Arc};
 
@@ -16,10 +16,10 @@ use super::{
 };
 
 const BAD_FORMAT: Refusal = Refusal::Word("BAD_FORMAT");
-/// The CRLF behind a body.
+/// The CRLF that follows a body.
 const TRAILER: &[u8] = b"\r\n";
 
-/// Serves a client until it leaves, or until the process stops. What it holds is then given back.
+/// Serves a client until it disconnects or the process stops, and then releases the client's jobs.
 pub async fn serve<S: AsyncRead + AsyncWrite + Unpin>(door: Arc<Door>, stream: S, stop: CancellationToken) {
     let mut session = Session::new(Arc::clone(&door));
     let mut wire = Wire::new(stream);
@@ -27,7 +27,7 @@ pub async fn serve<S: AsyncRead + AsyncWrite + Unpin>(door: Arc<Door>, stream: S
     if let Some(Err(error)) = ended {
         tracing::debug!(%error, session = session.number, "a connection broke");
     }
-    // The client sees the end of its connection before others see its jobs.
+    // Close the connection before the client's jobs become available to other clients.
     drop(wire);
     door.release_all(session.number).await;
 }
@@ -68,7 +68,7 @@ fn parse(line: &Line) -> Result<(super::command::Verb, Command), Refusal> {
     })
 }
 
-/// Reads the body of a `put`. `None` if the connection ends within it.
+/// Reads the body of a `put` and submits the job. Returns `None` if the connection closes partway through the body.
 async fn receive<S: AsyncRead + AsyncWrite + Unpin>(
     wire: &mut Wire<S>,
     session: &mut Session,
@@ -90,7 +90,7 @@ async fn receive<S: AsyncRead + AsyncWrite + Unpin>(
     Ok(Some(session.put(put, body.slice(..size)).await))
 }
 
-/// Waits for a job. A client that closes its sending side meanwhile has waited long enough.
+/// Waits for a job. If the client closes its sending side, the wait is treated as timed out.
 async fn reserve<S: AsyncRead + AsyncWrite + Unpin>(
     wire: &mut Wire<S>,
     session: &mut Session,

@@ -1,4 +1,4 @@
-//! What all sessions share: the way to the cluster, the tubes, the held jobs, and the counters.
+//! State shared by all sessions: the cluster client, tubes, reserved jobs and counters.
 
 use std::{
     sync::{
@@ -26,24 +26,24 @@ use crate::{
     vital::vital,
 };
 
-/// How often leases are renewed whose jobs have more time than a lease can have.
+/// How often to check the leases of jobs whose time to run exceeds `LEASE_MAX`.
 const RENEWAL: Duration = Duration::from_secs(1);
 
-/// The limit of a new cluster, and the highest one.
+/// The default and maximum values of the cluster's limit on live jobs.
 const LIVE_JOBS_DEFAULT: u64 = 1_000_000;
 const LIVE_JOBS_MAX: u64 = 1_000_000_000;
 
-/// What the command line says.
+/// Options from the command line.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// How the cluster knows this process.
+    /// This process's worker identity in the cluster.
     pub worker: WorkerRef,
     /// The largest body that a client may put.
     pub job_bytes_max: u32,
     /// Deleted jobs stay in the cluster's history.
     pub keep_finished: bool,
-    /// The cluster is this process's own. It takes as many jobs as fit into memory, and what it has granted was held by
-    /// clients of an earlier process.
+    /// Whether the cluster is embedded in this process. If so, the job limit is raised so that memory is the effective
+    /// limit, and any leases found at startup belong to clients of an earlier process.
     pub owns_cluster: bool,
 }
 
@@ -53,16 +53,16 @@ pub struct Door {
     pub waiters: Waiters,
     pub counters: Counters,
     pub started: Instant,
-    /// Tells this process from others, in the statistics.
+    /// Identifies this process in the statistics.
     pub id: u64,
-    /// New jobs are refused.
+    /// Whether new jobs are rejected.
     pub is_draining: AtomicBool,
-    // Both are held for moments, never across an await.
+    // Both locks are held only briefly, and never across an await.
     held: Arc<Mutex<Holdings>>,
     tubes: Mutex<Tubes>,
 }
 
-/// Counts of this process since its start.
+/// Counters for this process since startup.
 #[derive(Default)]
 pub struct Counters {
     commands: [AtomicU64; Verb::ALL.len()],
@@ -73,14 +73,14 @@ pub struct Counters {
     pub waiting: Gauge,
 }
 
-/// A number of things that are there now.
+/// A count that can increase and decrease.
 #[derive(Default)]
 pub struct Gauge(AtomicU64);
 
-/// Counts one thing until it is dropped.
+/// A guard that decrements a gauge when dropped.
 pub struct Counted(Arc<Door>, fn(&Counters) -> &Gauge);
 
-/// Counts a session as waiting, also at each of its tubes.
+/// A guard that marks a session as waiting, both globally and in each watched tube.
 pub struct InLine {
     door: Arc<Door>,
     tubes: Vec<Arc<str>>,
@@ -115,7 +115,7 @@ impl Door {
         self.tubes.lock().expect("nothing panics under this lock")
     }
 
-    /// Lets the cluster take as many jobs as beanstalkd does, unless an operator has set another limit.
+    /// Raises the cluster's job limit to the maximum to match beanstalkd, unless an operator has changed the limit.
     pub async fn raise_limit(&self) -> Outcome<()> {
         let policy: PolicyView = self.cluster.read("/v1/policy", &[]).await?;
         if policy.live_jobs_max == LIVE_JOBS_DEFAULT {
@@ -125,7 +125,7 @@ impl Door {
         Ok(())
     }
 
-    /// Gives back what clients held when an earlier process was killed.
+    /// Releases the jobs that clients held when an earlier process was killed.
     pub async fn release_inherited(&self) -> Outcome<()> {
         loop {
             let leased = self.cluster.leased("reserved,running").await?;
@@ -139,7 +139,7 @@ impl Door {
         }
     }
 
-    /// Gives back all that a session holds. Its jobs are ready again at once.
+    /// Releases all of a session's jobs, which become ready immediately.
     pub async fn release_all(&self, session: SessionId) {
         let held = {
             let mut holdings = self.held();
@@ -192,7 +192,7 @@ impl Drop for Counted {
     }
 }
 
-/// Keeps the leases of jobs whose time to run is longer than any lease, and ends them when that time is over.
+/// Renews the leases of jobs whose time to run exceeds `LEASE_MAX`, and terminates each lease when that time expires.
 async fn renew_long(door: Arc<Door>) {
     loop {
         sleep(RENEWAL).await;

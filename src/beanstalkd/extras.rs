@@ -1,4 +1,4 @@
-//! Calls that only beanstalkd's commands need: one function for each.
+//! Helpers for the cluster operations that only beanstalkd commands need.
 
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ pub fn item(held: &Held, verb: &str) -> LeaseItem {
     LeaseItem { job: held.id, lease: held.lease, verb: verb.into(), ..LeaseItem::default() }
 }
 
-/// Ends a job well, and removes it unless it shall be kept.
+/// Finishes a job successfully, and removes the job unless `keep` is set.
 pub fn finish(held: &Held, keep: bool) -> LeaseItem {
     LeaseItem { outcome: Some("success".into()), remove: !keep, ..item(held, "finish") }
 }
@@ -31,18 +31,19 @@ pub fn bury(held: &Held, priority: u32) -> LeaseItem {
     LeaseItem { priority: Some(Priority(priority.into())), ..item(held, "bury") }
 }
 
-/// Gives a job back whose client has gone. Its reservation stays counted: frameworks give up on a job by that.
+/// Releases a job whose client disconnected. The reservation is still counted, because frameworks use that count to
+/// decide when to give up on a job.
 pub fn abandon(job: JobId, lease: LeaseId) -> LeaseItem {
     let reason = Some("its client has gone".into());
     LeaseItem { job, lease, verb: "release".into(), reason, ..LeaseItem::default() }
 }
 
-/// Gives a job back that no client has heard of. Nothing is counted.
+/// Returns a job that was never delivered to a client, without incrementing its counters.
 pub fn give_back(job: JobId, lease: LeaseId) -> LeaseItem {
     failure(LeaseItem { job, lease, verb: "finish".into(), ..LeaseItem::default() }, "interrupted")
 }
 
-/// Ends a reservation whose time has run out before its lease.
+/// Terminates a reservation whose time to run expired before its lease.
 pub fn lose(held: &Held) -> LeaseItem {
     failure(item(held, "finish"), "lost_contact")
 }
@@ -51,13 +52,13 @@ fn failure(item: LeaseItem, reason: &str) -> LeaseItem {
     LeaseItem { outcome: Some("failure".into()), fail_reason: Some(reason.into()), ..item }
 }
 
-/// Takes this job, whether it is ready, delayed or buried.
+/// Claims a specific job, whether it is ready, delayed or buried.
 pub async fn claim_one(cluster: &Cluster, id: JobId) -> Outcome<Option<ClaimedJob>> {
     let request = ClaimRequest { ids: Some(vec![id]), any_state: true, start: true, ..ClaimRequest::default() };
     Ok(cluster.claim(request).await?.into_iter().next().filter(|job| job.ok))
 }
 
-/// Holds back a queue's jobs for this long. A length of zero ends the pause.
+/// Pauses a queue for `length`. A length of zero resumes the queue.
 pub async fn pause(cluster: &Cluster, tube: &str, length: Duration) -> Outcome<()> {
     let for_ms = length.min(DELAY_MAX).as_millis() as u64;
     let request = match for_ms {

@@ -1,7 +1,8 @@
-//! The jobs that the sessions hold, with the ends of their times.
+//! Tracks the jobs that each session has reserved, and their deadlines.
 //!
-//! beanstalkd ends a reservation by its own clock, and so does this module. It counts from when the call that granted
-//! or renewed the lease was sent, so it ends each reservation a little before the cluster does.
+//! Like beanstalkd, this module expires reservations by its local clock. The time is measured from when the request
+//! that granted or renewed the lease was sent, so each reservation expires here slightly before it expires in the
+//! cluster.
 
 use std::{
     collections::{BTreeMap, HashMap},
@@ -12,7 +13,7 @@ use tokio::time::Instant;
 
 use crate::api::{JobId, LeaseId};
 
-/// How long before its end a job's holder is told `DEADLINE_SOON`.
+/// How long before a reservation expires its holder receives `DEADLINE_SOON`.
 pub const MARGIN: Duration = Duration::from_secs(1);
 /// The longest lease that the cluster grants.
 pub const LEASE_MAX: Duration = Duration::from_secs(86_400);
@@ -26,11 +27,11 @@ pub struct Held {
     pub tube: std::sync::Arc<str>,
     /// The time to run: how long a reservation lasts.
     pub ttr: Duration,
-    /// When the last call was sent that granted or renewed the lease.
+    /// When the last request that granted or renewed the lease was sent.
     pub since: Instant,
-    /// When the cluster's lease was renewed for a job whose time to run is longer than any lease.
+    /// When the cluster's lease was last renewed. Used for jobs whose time to run exceeds `LEASE_MAX`.
     pub renewed: Instant,
-    /// How often the job has been reserved, this time included.
+    /// The number of times that the job has been reserved, including this reservation.
     pub reserves: u64,
 }
 
@@ -44,21 +45,20 @@ impl Held {
 pub struct Holdings {
     by_session: HashMap<SessionId, BTreeMap<JobId, Held>>,
     holders: HashMap<JobId, SessionId>,
-    /// How many reservations have run out.
+    /// The number of expired reservations.
     pub timeouts: u64,
     pub notes: Notes,
 }
 
-/// What the statistics of a job need and the cluster does not keep. Only this process knows it, and only of the newest
-/// jobs.
+/// Per-job statistics that the cluster does not store. They are local to this process and cover only the newest jobs.
 #[derive(Default)]
 pub struct Notes(BTreeMap<JobId, Note>);
 
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Note {
-    /// The delay in seconds with which the job was last released. The cluster forgets a delay once it is over.
+    /// The delay of the job's last release, in seconds. The cluster discards a delay once it has elapsed.
     pub delay_s: Option<u32>,
-    /// How often the job was given back because its client had gone. The cluster counts this as a release.
+    /// How often the job was released because its client disconnected. The cluster includes these in its release count.
     pub abandoned: u64,
 }
 
@@ -79,24 +79,24 @@ impl Notes {
 
 impl Holdings {
     pub fn insert(&mut self, session: SessionId, held: Held) {
-        // The job may have run out of another session's time that nobody has looked at since.
+        // Another session may still have an expired reservation for this job, because expiry is checked lazily.
         self.holders.insert(held.id, session).inspect(|former| self.forget(*former, held.id));
         self.by_session.entry(session).or_default().insert(held.id, held);
     }
 
-    /// A job that this session still holds.
+    /// Returns the job if this session still holds it.
     pub fn get(&mut self, session: SessionId, id: JobId) -> Option<&mut Held> {
         self.expire(session);
         self.by_session.get_mut(&session)?.get_mut(&id)
     }
 
-    /// When the first of this session's reservations ends.
+    /// Returns the earliest deadline among this session's reservations.
     pub fn soonest(&mut self, session: SessionId) -> Option<Instant> {
         self.expire(session);
         self.by_session.get(&session)?.values().map(Held::ends).min()
     }
 
-    /// A job that any session holds.
+    /// Returns the job if any session holds it.
     pub fn find(&self, id: JobId) -> Option<&Held> {
         let held = self.by_session.get(self.holders.get(&id)?)?.get(&id)?;
         Some(held).filter(|held| held.ends() > Instant::now())
@@ -109,7 +109,7 @@ impl Holdings {
         }
     }
 
-    /// Everything that a session holds at its end.
+    /// Removes and returns the unexpired reservations of a closing session.
     pub fn remove_all(&mut self, session: SessionId) -> Vec<Held> {
         self.expire(session);
         let held: Vec<Held> = self.by_session.remove(&session).into_iter().flat_map(BTreeMap::into_values).collect();
@@ -119,13 +119,13 @@ impl Holdings {
         held
     }
 
-    /// Ends what has run out of time in all sessions.
+    /// Removes expired reservations from all sessions.
     pub fn expire_all(&mut self) {
         let sessions: Vec<SessionId> = self.by_session.keys().copied().collect();
         sessions.into_iter().for_each(|session| self.expire(session));
     }
 
-    /// Jobs whose time to run is longer than a lease can be.
+    /// Returns the jobs whose time to run exceeds `LEASE_MAX`.
     pub fn long(&mut self) -> impl Iterator<Item = &mut Held> {
         self.by_session.values_mut().flat_map(BTreeMap::values_mut).filter(|held| held.ttr > LEASE_MAX)
     }

@@ -1,7 +1,7 @@
-//! Gathers what sessions ask in the same moment into one request.
+//! Batches concurrent operations from multiple sessions into one request.
 //!
-//! While a request is under way, the questions for the next one gather. So with many sessions a request carries many
-//! questions, and all of them share one entry of the log and its sync. No timer delays any.
+//! While a request is in flight, operations accumulate for the next request. Under load, each request therefore carries
+//! many operations, which share one log entry and one sync. No timer delays an operation.
 
 use std::collections::VecDeque;
 
@@ -13,12 +13,14 @@ use tokio::{
 use super::{FAILURE, trouble::Trouble};
 use crate::vital::vital;
 
-/// Questions of one request.
+/// The maximum number of operations per request.
 const QUESTIONS_MAX: usize = 1_000;
-/// Bytes of one request, with 4 for each 3 of a body. A node accepts 16 MiB, and JSON may write a byte as six.
+/// The maximum request size, counting 4 bytes for every 3 body bytes. A node accepts 16 MiB, and JSON escaping can
+/// expand one byte to six.
 const BYTES_MAX: usize = 3 << 20;
-/// How often other tasks are let go first before a request is sent. Sessions that were answered together ask again
-/// together: without this the first of them would go alone, and all others would wait for the next request.
+/// How many times to yield to other tasks before sending a request. Sessions that receive responses together tend to
+/// send their next commands together. Without yielding, the first command would be sent alone and the rest would wait
+/// for the next request.
 const GATHERINGS: usize = 3;
 
 pub struct Lane<Q, A> {
@@ -32,7 +34,8 @@ struct Asked<Q, A> {
 }
 
 impl<Q: Send + 'static, A: Send + 'static> Lane<Q, A> {
-    /// `send` makes one request of many questions, and returns an answer for each, in order.
+    /// Starts the batching task. `send` must submit a batch as one request and return one result per operation, in
+    /// order.
     pub fn open<F>(send: impl Fn(Vec<Q>) -> F + Send + 'static) -> Self
     where
         F: Future<Output = Result<Vec<A>, Trouble>> + Send + 'static,
@@ -42,19 +45,19 @@ impl<Q: Send + 'static, A: Send + 'static> Lane<Q, A> {
         Self { sender }
     }
 
-    /// Asks one question, which takes about `bytes` in a request.
+    /// Submits an operation and waits for the result. `bytes` estimates the operation's encoded size.
     pub async fn ask(&self, question: Q, bytes: usize) -> Result<A, Trouble> {
         self.put(question, bytes).await.unwrap_or(Err(Trouble::Silence))
     }
 
-    /// Asks without waiting for the answer.
+    /// Submits an operation without waiting for the result.
     pub fn tell(&self, question: Q) {
         drop(self.put(question, 0));
     }
 
     fn put(&self, question: Q, bytes: usize) -> oneshot::Receiver<Result<A, Trouble>> {
         let (answer, answered) = oneshot::channel();
-        // The lane's task ends only with the runtime. Then nobody is left to hear an answer.
+        // The batching task exits only at runtime shutdown, when no caller remains to receive a result.
         drop(self.sender.send(Asked { question, bytes, answer }));
         answered
     }
@@ -89,7 +92,7 @@ where
 
 type Answerer<A> = oneshot::Sender<Result<A, Trouble>>;
 
-/// The oldest questions that fit into one request, and at least one.
+/// Removes the oldest operations that fit in one request, always including at least one.
 fn take_batch<Q, A>(gathered: &mut VecDeque<Asked<Q, A>>) -> Vec<(Q, Answerer<A>)> {
     let (mut count, mut bytes) = (0, 0);
     for next in gathered.iter().take(QUESTIONS_MAX) {

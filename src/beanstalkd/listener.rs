@@ -1,4 +1,4 @@
-//! Where clients connect: a TCP port, a local socket, or a socket that systemd has opened.
+//! Listens for clients on a TCP port, a Unix socket, or a socket passed by systemd.
 
 use std::{
     env, fs,
@@ -26,14 +26,14 @@ const BACKLOG: i32 = 4096;
 /// The first descriptor that systemd passes (sd_listen_fds(3)).
 const INHERITED: RawFd = 3;
 
-/// Where to listen, as the command line says it.
+/// The listen address from the command line.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Address {
     Tcp { host: String, port: u16 },
     Unix(PathBuf),
 }
 
-/// A socket that clients can connect to, although nobody serves them yet.
+/// A bound socket. Clients can connect, but their connections are not accepted yet.
 #[derive(Debug)]
 pub enum Bound {
     Tcp(std::net::TcpListener),
@@ -51,7 +51,7 @@ pub enum Stream {
 }
 
 impl Address {
-    /// `unix:PATH`, or a host beside which the port was given.
+    /// Parses `host` as either `unix:PATH` or a host name to combine with `port`.
     pub fn new(host: &str, port: u16) -> Self {
         match host.strip_prefix("unix:") {
             Some(path) => Address::Unix(path.into()),
@@ -71,7 +71,7 @@ impl Address {
     }
 }
 
-/// Removes the socket that an earlier process has left. Any other file stays.
+/// Removes a socket left by an earlier process. Other file types are never removed.
 fn remove_socket(path: &Path) -> io::Result<()> {
     match fs::symlink_metadata(path) {
         Ok(there) if there.file_type().is_socket() => fs::remove_file(path),
@@ -86,9 +86,9 @@ impl Bound {
         let number = |name: &str| env::var(name).ok()?.parse::<u32>().ok();
         let is_ours = number("LISTEN_PID") == Some(std::process::id()) && number("LISTEN_FDS") > Some(0);
         is_ours.then(|| {
-            // SAFETY: whoever set these variables passes this descriptor, and nothing else in this process uses it.
+            // SAFETY: the process that set these variables passes this descriptor, and nothing else here uses it.
             let socket = unsafe { OwnedFd::from_raw_fd(INHERITED) };
-            // Commands must not inherit it.
+            // Job commands must not inherit the socket.
             fcntl(&socket, FcntlArg::F_SETFD(FdFlag::FD_CLOEXEC))?;
             let tcp = std::net::TcpListener::from(socket);
             match tcp.local_addr() {
@@ -121,7 +121,7 @@ impl Bound {
         }
     }
 
-    /// Whether programs on other machines reach this socket.
+    /// Returns whether the socket is reachable from other machines.
     pub fn is_open_to_others(&self) -> bool {
         self.address().is_some_and(|address| !is_loopback(address.ip()))
     }
@@ -153,7 +153,7 @@ impl Listener {
 }
 
 impl Stream {
-    /// Serves the client in a task of its own.
+    /// Spawns a task that serves the client.
     pub fn serve(self, door: &Arc<Door>, sessions: &TaskTracker, stop: &CancellationToken) {
         let (door, stop) = (Arc::clone(door), stop.clone());
         match self {

@@ -1,4 +1,4 @@
-//! Speaks beanstalkd's protocol to clients, and raftq's HTTP API to the cluster.
+//! A bridge that serves the beanstalkd protocol to clients and calls the cluster's HTTP API.
 //!
 //! ```text
 //!   connection ─► wire (lines, bodies) ─► session ─┬─► lane of puts ────────► POST /v1/jobs
@@ -7,11 +7,12 @@
 //!                                                  └─► reads and the rest
 //! ```
 //!
-//! A tube is a queue, a job has the same id on both sides, and a reservation is a lease. The cluster binds a lease to a
-//! time and beanstalkd binds a reservation to a connection. So this module keeps the list of held jobs, and gives them
-//! back when a connection ends. If this process dies, they come back when their leases end.
+//! A tube maps to a queue, a reservation maps to a lease, and job IDs are the same on both sides. A lease is bound only
+//! to a deadline, whereas beanstalkd also binds a reservation to a connection. This module therefore tracks the
+//! reserved jobs and releases them when their connection closes. If this process crashes, the jobs are requeued when
+//! their leases expire.
 //!
-//! This module knows nothing of the inside of a node. `docs/coming-from.md` says what differs from beanstalkd.
+//! This module does not depend on node internals. `docs/coming-from.md` lists the differences from beanstalkd.
 
 mod cluster;
 mod command;
@@ -44,15 +45,15 @@ pub use self::{
 };
 use crate::client::Client;
 
-/// Printed before the process ends because one of its tasks has panicked: the others would wait for it for ever.
+/// Printed before the process aborts because a task panicked. The other tasks would otherwise wait indefinitely.
 const FAILURE: &str = "a part of the bridge has failed; the process ends, and its jobs run again when their leases end";
-/// How long the last clients' jobs may take to be given back when the process stops.
+/// How long shutdown waits for the remaining clients' jobs to be released.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long to wait after a connection could not be accepted, mostly because too many are open.
+/// The delay after a failed `accept`, which is usually caused by too many open connections.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
-/// Serves clients until `stop`. Then their connections are closed, and their jobs given back. Commands that come before
-/// the cluster has `started` wait for it.
+/// Serves clients until `stop`, then closes their connections and releases their jobs. Commands received before the
+/// cluster has `started` wait for startup to complete.
 pub async fn serve(listener: Listener, client: Client, options: Options, events: Events) {
     let Events { started, drain, stop } = events;
     let door = Door::new(client, options);
@@ -79,13 +80,13 @@ pub async fn serve(listener: Listener, client: Client, options: Options, events:
     drop(tokio::time::timeout(STOP_TIMEOUT, sessions.wait()).await);
 }
 
-/// Resolves when something has happened.
+/// A future that resolves when a lifecycle event occurs.
 pub type Event = futures::future::BoxFuture<'static, ()>;
 
-/// What happens to the process.
+/// The process's lifecycle events.
 pub struct Events {
     pub started: Event,
-    /// New jobs are refused from now on.
+    /// New jobs are rejected after this event.
     pub drain: Event,
     pub stop: CancellationToken,
 }

@@ -1,15 +1,15 @@
-//! Answers to commands, and the refusals that stand for them.
+//! Responses and error responses to commands.
 
 use bytes::Bytes;
 
 use super::trouble::Trouble;
 use crate::api::JobId;
 
-/// Why a command has no answer of its own.
+/// The reason that a command has no normal response.
 #[derive(Debug)]
 pub enum Refusal {
     Word(&'static str),
-    /// Any word could be a lie, so the connection is closed.
+    /// The outcome is unknown and any response could be wrong, so the connection is closed.
     Hangup,
 }
 

@@ -1,6 +1,7 @@
-//! One client: the tube that it uses, those that it watches, and its commands.
+//! A client session: the used tube, the watched tubes and the command handlers.
 //!
-//! Each command returns its whole answer. An `Err` is one of beanstalkd's refusals, or the end of the connection.
+//! Each handler returns a complete response. An `Err` is either a beanstalkd error response or an instruction to close
+//! the connection.
 
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -25,9 +26,10 @@ use super::{
 };
 use crate::api::{Body, ClaimedJob, JobId, Priority, Spec};
 
-/// After so many losses a job is buried. beanstalkd has no such limit, and this is the cluster's highest.
+/// The number of lost attempts after which a job is buried. beanstalkd has no limit, so this is the cluster's maximum.
 const LOST_LIMIT: u32 = 100_000;
-/// A job whose time ran out here is still leased in the cluster for a moment. Its worker may delete it all the same.
+/// A reservation expires here slightly before the cluster's lease. `delete` retries so that the worker can still delete
+/// the job during that window.
 const LEASE_END_TRIES: u32 = 10;
 const LEASE_END_PAUSE: Duration = Duration::from_millis(10);
 
@@ -56,7 +58,7 @@ impl Session {
         Self { door, number, used, watched, producer: None, worker: None, _connection: connection }
     }
 
-    /// Does what a command asks. A `put` and the two reservations that may wait have methods of their own.
+    /// Executes a command. `put`, `reserve` and `reserve-with-timeout` have separate methods.
     pub async fn act(&mut self, command: Command) -> Reply {
         self.door.cluster.opened().await;
         match command {
@@ -94,7 +96,7 @@ impl Session {
     pub async fn put(&mut self, put: Put, body: Bytes) -> Reply {
         let received = Instant::now();
         self.door.cluster.opened().await;
-        // A delay begins when the job comes, also while the cluster inside starts.
+        // The delay starts when the job is received, even if the embedded cluster is still starting.
         let waited_ms = received.elapsed().as_millis() as u64;
         if self.door.is_draining.load(Ordering::Relaxed) {
             return Err(Refusal::Word("DRAINING"));
@@ -126,7 +128,7 @@ impl Session {
         Ok(line(format!("INSERTED {id}")))
     }
 
-    /// Gets in line for a job of the watched tubes.
+    /// Starts waiting for a job from the watched tubes.
     pub fn reserve(&mut self, timeout_s: Option<u32>) -> (Waiting, InLine) {
         self.becomes_worker();
         let soon = self.door.held().soonest(self.number).map(|end| match end - MARGIN {
@@ -141,7 +143,7 @@ impl Session {
         (waiting, InLine::new(&self.door, &self.watched))
     }
 
-    /// The answer to a reservation that has ended.
+    /// Builds the response to a `reserve` from the outcome of the wait.
     pub fn reserved(&mut self, end: End) -> Reply {
         match end {
             End::Job(grant) => {
@@ -173,7 +175,7 @@ impl Session {
             reserves: if is_started { attempts } else { attempts + 1 },
         };
         if !is_started {
-            // The client's next call under this lease goes the same way, and so comes after this one.
+            // The client's next operation on this lease uses the same lane, so it is ordered after this `start`.
             self.door.cluster.tell(extras::item(&held, "start"));
         }
         self.door.held().insert(self.number, held);
@@ -199,8 +201,8 @@ impl Session {
         self.door.held().get(self.number, JobId(id)).cloned().ok_or(NOT_FOUND)
     }
 
-    /// Ends a reservation after a call under its lease. If the cluster has ended the lease before, the job is not this
-    /// session's any more.
+    /// Removes a reservation after a lease operation. Returns `NOT_FOUND` if the lease was no longer valid, because the
+    /// session no longer owns the job.
     fn let_go(&self, held: &Held, outcome: Result<(), Trouble>) -> Result<(), Refusal> {
         if !matches!(outcome, Err(Trouble::Silence)) {
             self.door.held().remove(self.number, held.id);
@@ -329,7 +331,7 @@ impl Session {
             if self.watched.len() == 1 {
                 return Err(Refusal::Word("NOT_IGNORED"));
             }
-            // As beanstalkd does: the last tube takes the place.
+            // Like beanstalkd, move the last tube into the vacated position.
             self.watched.swap_remove(place);
             self.door.tubes().get(name).watching -= 1;
         }
@@ -357,7 +359,7 @@ impl Drop for Session {
     }
 }
 
-/// Whether a call was refused because its lease has ended.
+/// Returns whether an operation was rejected because its lease is no longer valid.
 fn is_lost(trouble: &Trouble) -> bool {
     matches!(trouble.code(), Some("stale_lease" | "not_claimed" | "not_found" | "finished"))
 }

@@ -1,7 +1,6 @@
-//! Statistics and lists, in the lines of YAML that beanstalkd writes.
+//! Formats statistics and lists in beanstalkd's YAML format.
 //!
-//! Jobs and their totals are counted by the cluster. Connections and commands are those of this process since its
-//! start.
+//! Job counts and totals come from the cluster. Connection and command counts cover only this process since startup.
 
 use std::{
     fmt::Display,
@@ -29,17 +28,17 @@ use crate::{
     clock::Clock,
 };
 
-/// The version of beanstalkd whose protocol this is. Clients compare it.
+/// The beanstalkd version whose protocol is implemented. Clients check this value.
 pub const VERSION: &str = "1.13";
-/// Jobs with a smaller priority are urgent.
+/// `current-jobs-urgent` includes jobs with a priority value below this threshold.
 const URGENT_BELOW: i64 = 1_024;
-/// Urgent jobs are counted up to this many.
+/// The maximum number of pages scanned to compute `current-jobs-urgent`.
 const URGENT_PAGES_MAX: usize = 10;
-/// Fields of a job from which its statistics are made.
+/// The job fields needed for `stats-job`.
 const JOB_FIELDS: &str =
     "queue,priority,lease_ms,meta,received_at,changed_at,ready_at,attempts,lost,releases,buries,kicks";
 
-/// The commands in the order of the statistics.
+/// The counted commands, in output order.
 const COUNTED: [(&str, Verb); 22] = [
     ("put", Verb::Put),
     ("peek", Verb::PeekJob),
@@ -139,7 +138,7 @@ pub async fn tubes(door: &Door) -> Reply {
     Ok(list(&names))
 }
 
-/// The tube, if it exists, and its queue in the cluster.
+/// Returns the tube and its cluster queue, if the tube exists.
 async fn find(door: &Door, name: &str) -> Outcome<Option<(Tube, QueueView)>> {
     let queues = queues(door).await?;
     let tube = door.tubes().update(&queues).iter().find(|tube| &*tube.name == name).cloned();
@@ -170,7 +169,7 @@ pub async fn tube(door: &Door, name: &str) -> Reply {
     Ok(yaml.answer())
 }
 
-/// How long the tube is paused, and how much of that is left. The cluster knows only the end of others' pauses.
+/// Returns the total and remaining pause in seconds. For a pause set by another process, only the end time is known.
 fn pause_s(tube: &Tube, queue: &QueueView) -> (u64, u64) {
     if let Some(pause) = tube.pause() {
         return (pause.length.as_secs(), (pause.ends - Instant::now()).as_secs());
@@ -179,7 +178,7 @@ fn pause_s(tube: &Tube, queue: &QueueView) -> (u64, u64) {
     (left_ms / 1_000, left_ms / 1_000)
 }
 
-/// Counts the ready jobs of a tube, or of all, whose priority is urgent.
+/// Counts the ready jobs with a priority below `URGENT_BELOW`, in one tube or in all tubes.
 async fn urgent(door: &Door, counts: Counts, tube: Option<&str>) -> Outcome<u64> {
     let (mut count, mut after) = (0, None);
     for _ in 0..URGENT_PAGES_MAX {
@@ -247,7 +246,7 @@ fn clients(yaml: &mut Yaml, door: &Door) {
     yaml.add("total-connections", counters.sessions.load(Ordering::Relaxed));
 }
 
-/// The cluster's log is not beanstalkd's, so the lines about the binlog say nothing.
+/// Adds process statistics. The binlog fields are placeholders, because the cluster has no beanstalkd binlog.
 fn process(yaml: &mut Yaml, door: &Door) {
     yaml.add("pid", std::process::id());
     yaml.add_text("version", VERSION);
@@ -273,7 +272,7 @@ fn process(yaml: &mut Yaml, door: &Door) {
     yaml.add_text("platform", std::env::consts::ARCH);
 }
 
-/// What `uname` says, without a call to C.
+/// Reads a `uname` field without calling into C.
 fn kernel(name: &str) -> String {
     fs::read_to_string(format!("/proc/sys/kernel/{name}")).unwrap_or_default().trim_end().to_owned()
 }
@@ -305,7 +304,7 @@ pub async fn job(door: &Door, id: u64) -> Reply {
     };
     yaml.add("time-left", left_s);
     yaml.add("file", 0);
-    // The cluster may not have heard yet that the job was started.
+    // The cluster may not have received the job's `start` request yet.
     yaml.add("reserves", held.map_or(0, |held| held.reserves).max(job.attempts));
     yaml.add("timeouts", job.lost);
     yaml.add("releases", job.releases.saturating_sub(note.abandoned));

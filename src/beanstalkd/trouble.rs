@@ -1,18 +1,18 @@
-//! Why the cluster did not do what was asked, as far as beanstalkd's clients are concerned.
+//! Cluster request failures, reduced to the cases that matter to beanstalkd clients.
 
 use crate::{api::ErrorBody, client::ClientError};
 
 #[derive(Clone, Debug)]
 pub enum Trouble {
     Refused(ErrorBody),
-    /// No answer came, so nobody knows what was done.
+    /// No response arrived, so the outcome is unknown.
     Silence,
 }
 
 pub type Outcome<T> = Result<T, Trouble>;
 
 impl Trouble {
-    /// The code of a refusal.
+    /// Returns the error code if the request was rejected.
     pub fn code(&self) -> Option<&str> {
         match self {
             Trouble::Refused(error) => Some(&error.code),

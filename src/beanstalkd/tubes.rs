@@ -1,7 +1,7 @@
-//! The tubes that clients of this process use and watch, in the order in which they came to be.
+//! The tubes that this process's clients use and watch, in creation order.
 //!
-//! A tube is a queue of the cluster. It exists while it has a job, or while a client uses or watches it; `default`
-//! always exists. The cluster knows the jobs, and this module the clients.
+//! A tube corresponds to a cluster queue. A tube exists while it has a job or while a client uses or watches it, and
+//! `default` always exists. The cluster tracks the jobs, and this module tracks the clients.
 
 use std::{sync::Arc, time::Duration};
 
@@ -41,7 +41,7 @@ impl Tube {
         self.pause = Some(Pause { length, ends: Instant::now() + length });
     }
 
-    /// The pause that holds the tube back now.
+    /// Returns the active pause, if any.
     pub fn pause(&self) -> Option<Pause> {
         self.pause.filter(|pause| pause.ends > Instant::now())
     }
@@ -54,7 +54,7 @@ impl Default for Tubes {
 }
 
 impl Tubes {
-    /// The tube of this name, which is made if it does not exist.
+    /// Returns the named tube, creating it if necessary.
     pub fn get(&mut self, name: &str) -> &mut Tube {
         let place = self.tubes.iter().position(|tube| &*tube.name == name).unwrap_or_else(|| {
             self.tubes.push(Tube { name: name.into(), ..Tube::default() });
@@ -63,13 +63,13 @@ impl Tubes {
         &mut self.tubes[place]
     }
 
-    /// Brings the list up to date with the cluster's queues. Then it has the tubes that exist now.
+    /// Synchronizes the list with the cluster's queues, and returns the tubes that currently exist.
     pub fn update(&mut self, queues: &QueueList) -> &[Tube] {
         let has_jobs = |name: &str| queues.queues.iter().any(|queue| &*queue.name == name && live_jobs(queue) > 0);
         let mut place = 1;
         while let Some(tube) = self.tubes.get(place) {
             if tube.using + tube.watching == 0 && !has_jobs(&tube.name) {
-                // As beanstalkd does: the last tube takes the place.
+                // Like beanstalkd, move the last tube into the vacated position.
                 self.tubes.swap_remove(place);
             } else {
                 place += 1;

@@ -1,4 +1,4 @@
-//! Jobs of the cluster, as beanstalkd's clients see them.
+//! Presents the cluster's jobs in the form that beanstalkd clients expect.
 
 use std::{sync::Arc, time::Duration};
 
@@ -16,16 +16,16 @@ use crate::{
     client::Method,
 };
 
-/// Job ids of the cluster are below this.
+/// The exclusive upper bound on the cluster's job IDs.
 const ID_LIMIT: u64 = 1 << 53;
-/// Jobs of one page of a listing, and of one bulk call.
+/// The number of jobs per list page and per bulk request.
 pub const PAGE: usize = 1_000;
 
-/// What only beanstalkd knows of a job. It is kept in the job's `meta`, if it says anything.
+/// Job attributes specific to beanstalkd. They are stored in the job's `meta` if any is set.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Meta {
-    /// The time to run in seconds, if it is longer than a lease can be.
+    /// The time to run in seconds, if it exceeds the maximum lease duration.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ttr: Option<u32>,
     /// The delay in seconds with which the job was put.
@@ -42,7 +42,7 @@ pub enum State {
     Buried,
 }
 
-/// The fields of a job that beanstalkd's clients can see. The cluster sends those that were asked for.
+/// The job fields visible to beanstalkd clients. The cluster returns only the requested fields.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub struct JobView {
@@ -56,7 +56,7 @@ pub struct JobView {
     pub received_at: u64,
     pub changed_at: u64,
     pub ready_at: Option<u64>,
-    /// Rises with each change of any job.
+    /// Comes from a counter that increases with every change to any job.
     pub version: u64,
     pub attempts: u64,
     pub lost: u64,
@@ -102,7 +102,7 @@ impl State {
 }
 
 impl JobView {
-    /// The job's state. `None` if the job does not exist for beanstalkd's clients.
+    /// Returns the job's state, or `None` if the job is not visible to beanstalkd clients.
     pub fn state(&self) -> Option<State> {
         State::of(&self.status).filter(|_| &*self.kind == KIND)
     }
@@ -111,7 +111,7 @@ impl JobView {
         self.meta.clone().and_then(|meta| serde_json::from_value(meta).ok()).unwrap_or_default()
     }
 
-    /// Who holds the job.
+    /// Returns the worker that holds the job.
     pub fn worker(&self) -> Option<&str> {
         self.ops.first()?.worker.as_deref()
     }
@@ -121,7 +121,7 @@ impl JobView {
     }
 }
 
-/// The bytes of a job. One that was submitted with `args` has these as its body.
+/// Returns the job's body. A job submitted with `args` uses the arguments as its body.
 fn bytes(body: Option<&Body>, args: Option<&RawValue>) -> Bytes {
     match (body, args) {
         (Some(Body::Text(text)), _) => Bytes::copy_from_slice(text.as_bytes()),
@@ -135,14 +135,14 @@ pub fn claimed_body(job: &ClaimedJob) -> Bytes {
     job.op.as_ref().map_or_else(Bytes::new, |op| bytes(op.body.as_ref(), op.args.as_deref()))
 }
 
-/// How long a reservation lasts: the length of the lease, unless the job asks for more.
+/// Returns the duration of a reservation: the lease duration, or the job's time to run if that exceeds `LEASE_MAX`.
 pub fn ttr(lease_ms: u64, meta: Meta) -> Duration {
     let longer = meta.ttr.map(|seconds| Duration::from_secs(seconds.into())).filter(|ttr| *ttr > LEASE_MAX);
     longer.unwrap_or(Duration::from_millis(lease_ms))
 }
 
 impl Cluster {
-    /// One job. `None` if it does not exist for beanstalkd's clients.
+    /// Fetches a job. Returns `None` if the job is not visible to beanstalkd clients.
     pub async fn job(&self, id: u64, fields: &str) -> Outcome<Option<JobView>> {
         if id >= ID_LIMIT {
             return Ok(None);
@@ -155,7 +155,7 @@ impl Cluster {
         }
     }
 
-    /// Jobs of a tube with this status, without those of other kinds. A page at most.
+    /// Lists at most one page of a tube's jobs with the given status, excluding other job kinds.
     pub async fn list(&self, tube: &str, status: &str, more: &[(&str, &str)]) -> Outcome<Vec<JobView>> {
         let mut query = vec![("queue", tube.to_owned()), ("status", status.to_owned())];
         query.extend(more.iter().map(|(name, value)| (*name, (*value).to_owned())));
@@ -163,7 +163,8 @@ impl Cluster {
         Ok(listing.jobs.into_iter().filter(|job| job.state().is_some()).collect())
     }
 
-    /// Jobs of these statuses that the cluster has granted to this process, with their leases. A page at most.
+    /// Lists at most one page of the jobs with the given statuses that are leased to this process, with their lease
+    /// IDs.
     pub async fn leased(&self, status: &str) -> Outcome<Vec<(JobId, LeaseId)>> {
         let text = |text: &str| text.to_owned();
         let query = [("worker", text(self.worker_name())), ("status", text(status)), ("fields", text("id,ops"))];
@@ -172,8 +173,8 @@ impl Cluster {
         Ok(listing.jobs.into_iter().filter_map(lease).collect())
     }
 
-    /// The first `count` buried jobs in the order in which they were buried, or delayed ones in the order in which they
-    /// become ready.
+    /// Returns the first `count` job IDs. Buried jobs are ordered by when they were buried, and delayed jobs by when
+    /// they become ready.
     pub async fn first_ids(&self, tube: &str, state: State, count: usize) -> Outcome<Vec<JobId>> {
         let (status, field) =
             if state == State::Buried { ("buried", "version") } else { ("delayed,blocked", "ready_at") };
@@ -197,7 +198,8 @@ impl Cluster {
             if is_over || first.len() >= count.saturating_mul(2) {
                 first.sort_unstable();
                 first.truncate(count);
-                // Pages go by rising id. So of the rest only jobs are of interest that come before one of these.
+                // Pages are ordered by ascending ID, so a later job matters only if it sorts strictly before the last
+                // candidate.
                 let last = first.last().map(|(place, _)| *place).filter(|place| *place < u64::MAX);
                 filter = last.map_or(filter, |place| format!("{} and {field} < {place}", kind_filter()));
             }
@@ -209,7 +211,7 @@ impl Cluster {
         Ok(first.into_iter().map(|(_, id)| id).collect())
     }
 
-    /// The job that is reserved next.
+    /// Returns the job that would be reserved next.
     pub async fn first_ready(&self, tube: &str) -> Outcome<Option<JobView>> {
         let fields = ("fields", "id,kind,status,ops");
         let first = [fields, ("order", "priority"), ("limit", "1")];
@@ -221,7 +223,7 @@ impl Cluster {
         }
     }
 
-    /// Queues these jobs again, and returns how many it was.
+    /// Requeues the given jobs and returns the number requeued.
     pub async fn kick(&self, ids: &[JobId], state: State) -> Outcome<u64> {
         #[derive(Deserialize)]
         struct Kicked {
@@ -235,7 +237,8 @@ impl Cluster {
         Ok(kicked.changed)
     }
 
-    /// Deletes a job that nobody holds. False if there is none.
+    /// Deletes an unreserved job. Returns `false` if the cluster rejects the deletion, for example because the job does
+    /// not exist.
     pub async fn delete(&self, id: JobId) -> Outcome<bool> {
         let deleted: Outcome<Value> =
             self.write(Method::DELETE, &format!("/v1/jobs/{id}"), &serde_json::json!({})).await;
@@ -247,7 +250,7 @@ impl Cluster {
     }
 }
 
-/// Keeps jobs of other kinds out of a listing.
+/// Returns a filter that excludes other job kinds from a list.
 fn kind_filter() -> String {
     format!("kind = \"{KIND}\"")
 }

@@ -1,4 +1,4 @@
-//! The bytes of one connection: lines and bodies come in, answers go out.
+//! I/O for one connection: reads lines and bodies, and writes responses.
 
 use std::io;
 
@@ -9,7 +9,7 @@ use super::command::LINE_BYTES_MAX;
 
 const CRLF: &[u8] = b"\r\n";
 const READ_BYTES: usize = 16 << 10;
-/// How much a client may send ahead while it waits for a job. It is read only to notice the end of the connection.
+/// The limit on pipelined input buffered while a client waits for a job. The input is read only to detect EOF.
 const AHEAD_BYTES_MAX: usize = 1 << 20;
 
 pub struct Wire<S> {
@@ -32,7 +32,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
         Self { stream, received: BytesMut::new(), has_ended: false }
     }
 
-    /// The next line. `None` at the end of the connection.
+    /// Reads the next line. Returns `None` at EOF.
     pub async fn line(&mut self) -> io::Result<Option<Line>> {
         let mut is_too_long = false;
         loop {
@@ -52,7 +52,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
         }
     }
 
-    /// The next `size` bytes. `None` if the connection ends before.
+    /// Reads the next `size` bytes. Returns `None` if EOF comes first.
     pub async fn body(&mut self, size: usize) -> io::Result<Option<Bytes>> {
         while self.received.len() < size {
             self.received.reserve(size - self.received.len());
@@ -63,7 +63,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
         Ok(Some(self.received.split_to(size).freeze()))
     }
 
-    /// Drops the next `size` bytes. False if the connection ends before.
+    /// Discards the next `size` bytes. Returns `false` if EOF comes first.
     pub async fn skip(&mut self, mut size: u64) -> io::Result<bool> {
         loop {
             let there = size.min(self.received.len() as u64);
@@ -78,7 +78,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
         }
     }
 
-    /// Returns when the client has closed its sending side. What it sends until then is kept.
+    /// Waits until the client closes its sending side. Input received before then is buffered.
     pub async fn ended(&mut self) {
         while !self.has_ended {
             if self.received.len() >= AHEAD_BYTES_MAX {
@@ -90,12 +90,12 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
         }
     }
 
-    /// Sends an answer in one write: some clients read its first line with a single call.
+    /// Sends a response in one write, because some clients read the first line with a single call.
     pub async fn send(&mut self, answer: &[u8]) -> io::Result<()> {
         self.stream.write_all(answer).await
     }
 
-    /// False if there is nothing more to come.
+    /// Reads more input into the buffer. Returns `false` at EOF.
     async fn receive(&mut self) -> io::Result<bool> {
         if self.has_ended {
             return Ok(false);

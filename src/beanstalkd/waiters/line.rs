@@ -1,4 +1,4 @@
-//! The line of waiting sessions, and the claims for them. One task owns it.
+//! The queue of waiting sessions and the claims made for them. A single task owns this state.
 
 use std::{
     collections::{BTreeMap, BTreeSet, HashMap},
@@ -25,18 +25,18 @@ use crate::{
     },
 };
 
-/// The longest long poll. A poll that nobody needs is dropped before its end.
+/// The maximum duration of a long poll. A poll that is no longer needed is canceled early.
 const POLL_MAX: Duration = Duration::from_secs(20);
-/// A poll ends this long before the first of its sessions stops waiting, so that nothing is taken for nobody.
+/// A poll expires this long before its earliest session deadline, to avoid claiming a job for a session that has left.
 const POLL_MARGIN: Duration = Duration::from_millis(3);
-/// Jobs of one claim.
+/// The maximum number of jobs per claim.
 const CLAIM_MAX: usize = 1_000;
-/// How often other tasks are let go first, so that sessions which ask in the same moment share a claim.
+/// How many times to yield to other tasks, so that concurrent sessions share a claim.
 const GATHERINGS: usize = 3;
 
 pub(super) struct Line {
     cluster: Arc<Cluster>,
-    /// By their numbers, which rise: the first has waited longest.
+    /// Keyed by an increasing sequence number, so the first entry has waited longest.
     waiters: BTreeMap<u64, Waiter>,
     /// The sessions that wait for the same tubes share their claims.
     groups: HashMap<WatchSet, Group>,
@@ -48,13 +48,13 @@ pub(super) struct Line {
 #[derive(Default)]
 struct Group {
     members: BTreeSet<u64>,
-    /// Members for whom nobody has asked yet.
+    /// Members for which no claim has been sent yet.
     fresh: BTreeSet<u64>,
     is_asking: bool,
     poll: Option<AbortHandle>,
 }
 
-/// A call that was answered.
+/// A completed request.
 enum Done {
     /// The first claim for these sessions.
     Asked {
@@ -139,12 +139,12 @@ impl Line {
         }
     }
 
-    /// Ends waits because the cluster refuses, or does not answer.
+    /// Fails the given waits because the cluster rejected the claim or did not respond.
     fn fail(&mut self, numbers: &[u64], trouble: &Trouble) {
         numbers.iter().for_each(|number| self.end(*number, End::Failed(trouble.clone())));
     }
 
-    /// Ends the waits whose time has come.
+    /// Completes the waits whose deadlines have passed.
     fn end_waits(&mut self, now: Instant) {
         while let Some((at, number)) = self.ends.first().copied().filter(|(at, _)| *at <= now) {
             let why = self.waiters.get(&number).and_then(|waiter| waiter.why()).unwrap_or(Why::TimedOut);
@@ -155,14 +155,14 @@ impl Line {
 
     fn finish(&mut self, done: Option<Done>) {
         match done {
-            // A poll was dropped.
+            // A poll was canceled.
             None => {}
             Some(Done::Asked { tubes, numbers, since, jobs }) => self.asked(&tubes, &numbers, since, jobs),
             Some(Done::Polled { tubes, jobs }) => self.polled(&tubes, jobs),
         }
     }
 
-    /// Hands out what a claim at once has brought.
+    /// Distributes the jobs returned by an immediate claim.
     fn asked(&mut self, tubes: &WatchSet, numbers: &[u64], since: Instant, jobs: Outcome<Vec<ClaimedJob>>) {
         self.group(tubes).is_asking = false;
         let jobs = match jobs {
@@ -180,7 +180,7 @@ impl Line {
         for number in numbers {
             let Some(waiter) = self.waiters.get(number) else { continue };
             if displaced > 0 {
-                // An older session was given the job, and there may be another one.
+                // An older session received the job, so claim again in case more are available.
                 displaced -= 1;
                 self.group(tubes).fresh.insert(*number);
             } else if let Some(Limit::Now(why)) = waiter.limit {
@@ -189,7 +189,7 @@ impl Line {
         }
     }
 
-    /// Hands out what a poll has brought.
+    /// Distributes the jobs returned by a long poll.
     fn polled(&mut self, tubes: &WatchSet, jobs: Outcome<Vec<ClaimedJob>>) {
         // This group may have a newer poll by now.
         self.group(tubes).poll.take_if(|poll| poll.is_finished());
@@ -215,7 +215,7 @@ impl Line {
         groups.filter_map(|(_, group)| group.first(&self.waiters)).min()
     }
 
-    /// Makes the calls that are due now.
+    /// Sends the claims and long polls that are due.
     fn call(&mut self) {
         let (cluster, waiters, strays) = (&self.cluster, &self.waiters, &self.strays);
         self.groups.retain(|tubes, group| {
@@ -226,14 +226,14 @@ impl Line {
             if !group.fresh.is_empty() && !group.is_asking {
                 group.is_asking = true;
                 let numbers: Vec<u64> = std::iter::from_fn(|| group.fresh.pop_first()).take(CLAIM_MAX).collect();
-                // Those that wait already are served as well, if there are enough jobs.
+                // Request enough jobs to also serve the sessions that are already waiting.
                 self.calls.spawn(ask(Arc::clone(cluster), Arc::clone(tubes), numbers, group.members.len()));
             }
             let waiting = group.members.len() - group.fresh.len();
             if waiting > 0 && group.poll.is_none() && !group.is_asking {
                 let ends = group.members.iter().filter_map(|number| waiters[number].end()).min();
                 let until = ends.map_or(POLL_MAX, |end| end.saturating_duration_since(Instant::now() + POLL_MARGIN));
-                // What is shorter than a millisecond is left to the clock.
+                // If the deadline is too close for a poll, let the wait time out.
                 if !until.is_zero() {
                     let poll = poll(Arc::clone(cluster), Arc::clone(tubes), waiting, until.min(POLL_MAX));
                     group.poll = Some(self.calls.spawn(poll));
@@ -245,7 +245,7 @@ impl Line {
 }
 
 impl Group {
-    /// The oldest member that still listens.
+    /// Returns the oldest member whose receiver is still open.
     fn first(&self, waiters: &BTreeMap<u64, Waiter>) -> Option<u64> {
         self.members.iter().copied().find(|number| !waiters[number].answer.is_closed())
     }

@@ -1,4 +1,4 @@
-//! Gives jobs to the sessions that wait for them, the oldest first.
+//! Assigns jobs to waiting sessions, oldest session first.
 //!
 //! ```text
 //!   a session asks ──► claim at once, one for all that ask in the same moment for the same tubes ──► jobs
@@ -7,10 +7,10 @@
 //!                      one long poll for all that wait for these tubes ──► jobs
 //! ```
 //!
-//! Whatever a claim brings goes to the session that has waited longest for that job's tube, whichever session asked.
-//! A long poll takes jobs without starting them, and the session starts its own. If nobody waits any longer when a job
-//! comes, it is given back and nothing is counted. A poll that nobody needs any more is dropped, and [`strays`] looks
-//! for what it may have taken.
+//! Each claimed job goes to the session that has waited longest for the job's tube, regardless of which session
+//! triggered the claim. A long poll claims jobs without starting them, and the receiving session starts its job. If no
+//! session is waiting when a job arrives, the job is returned without incrementing its counters. A poll that is no
+//! longer needed is canceled, and [`strays`] recovers any jobs that were granted to it.
 
 mod line;
 mod strays;

@@ -1,8 +1,9 @@
-//! Finds jobs that a long poll has taken without anybody hearing of it, and gives them back.
+//! Finds and releases stray jobs, which were granted to a long poll but never delivered.
 //!
-//! The node notices at once that the connection of a poll was closed, and the poll then takes nothing. But the node may
-//! have granted a job just before. The same happens if the answer to a poll is lost. Nobody has heard of that lease, and
-//! the job would be lost to all until it ends. Such a job was never started, and no session holds it.
+//! When a poll's connection closes, the node notices immediately and grants the poll no more jobs. However, the node
+//! may have granted a job just before the close, or the response may have been lost. This process never learns of the
+//! lease, so the job would be unavailable until the lease expires. A stray job is recognizable because it was never
+//! started and no session holds it.
 
 use std::{
     sync::{Arc, Mutex},
@@ -21,11 +22,11 @@ use crate::{
     vital::vital,
 };
 
-/// How long after a poll was dropped the first look comes.
+/// The delay between canceling a poll and the first scan.
 const FIRST_LOOK: Duration = Duration::from_millis(50);
-/// How often to look although no poll was dropped.
+/// The scan interval when no poll has been canceled.
 const INTERVAL: Duration = Duration::from_secs(5);
-/// How long a job may be between grant and start. A job that is seen twice, this long apart, is a stray.
+/// The time allowed between grant and start. A job found by two scans this far apart is a stray.
 const SECOND_LOOK: Duration = Duration::from_millis(250);
 
 pub(super) struct Strays {

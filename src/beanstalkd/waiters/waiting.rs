@@ -1,4 +1,4 @@
-//! A session that waits for a job, and how its wait ends.
+//! A session's wait for a job, and the possible outcomes.
 
 use std::{sync::Arc, time::Duration};
 
@@ -29,36 +29,36 @@ pub(super) struct Waiter {
 /// When a session stops waiting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Limit {
-    /// The session takes only what is there now.
+    /// The session accepts only a job that is available immediately.
     Now(Why),
     At(Instant, Why),
 }
 
-/// What ends a wait without a job.
+/// The reason that a wait finished without a job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Why {
     TimedOut,
     DeadlineSoon,
 }
 
-/// How a wait ends.
+/// The outcome of a wait.
 pub enum End {
     Job(Grant),
     Without(Why),
     Failed(Trouble),
 }
 
-/// A job that was taken for a session. If the session never learns of it, dropping it gives the job back.
+/// A job claimed for a session. Dropping the grant without accepting it returns the job to the cluster.
 pub struct Grant {
     pub(super) job: Option<Box<ClaimedJob>>,
-    /// Whether the claim has started the job. Otherwise the session does.
+    /// Whether the claim started the job. If not, the session must start the job.
     pub is_started: bool,
-    /// When the call was sent from which the lease counts.
+    /// The instant from which the lease duration is measured.
     since: Instant,
     cluster: Arc<Cluster>,
 }
 
-/// A session's place in the line. Dropping it leaves the line.
+/// A session's position in the wait queue. Dropping this value cancels the wait.
 pub struct Waiting {
     pub(super) number: u64,
     pub(super) sender: mpsc::UnboundedSender<Message>,
@@ -66,12 +66,12 @@ pub struct Waiting {
 }
 
 impl Waiting {
-    /// Waits for the end. May be dropped and called again.
+    /// Waits for the outcome. This method is cancel safe.
     pub async fn end(&mut self) -> End {
         (&mut self.answer).await.unwrap_or(End::Failed(Trouble::Silence))
     }
 
-    /// Leaves the line. Returns how the wait has ended if it has.
+    /// Cancels the wait, and returns the outcome if the wait had already finished.
     pub fn leave(mut self) -> Option<End> {
         self.answer.close();
         self.answer.try_recv().ok()
@@ -89,7 +89,7 @@ impl Grant {
         Self { job: Some(Box::new(job)), since, is_started, cluster: Arc::clone(cluster) }
     }
 
-    /// The job, which now belongs to the caller, and since when its lease counts.
+    /// Transfers the job to the caller, along with the start time of its lease.
     pub fn accept(mut self) -> (Box<ClaimedJob>, Instant) {
         (self.job.take().expect("a grant has its job until it is accepted"), self.since)
     }
@@ -106,10 +106,10 @@ impl Drop for Grant {
 }
 
 impl Limit {
-    /// The pause for which a time-out is held back. A job whose delay ends in the same moment then still arrives.
+    /// Extends each timeout slightly, so that a job whose delay expires at the same time is still delivered.
     const GRACE: Duration = Duration::from_millis(20);
 
-    /// A wait of this many seconds, which begins now.
+    /// Returns a limit that expires `timeout_s` seconds from now.
     pub fn after(timeout_s: u32) -> Self {
         match timeout_s {
             0 => Limit::Now(Why::TimedOut),
@@ -117,7 +117,7 @@ impl Limit {
         }
     }
 
-    /// Whichever comes first, and `other` if both are now.
+    /// Returns the earlier limit, or `other` if both are `Now`.
     pub fn or_sooner(self, other: Limit) -> Self {
         match (self, other) {
             (Limit::At(at, _), Limit::At(sooner, _)) if sooner < at => other,
