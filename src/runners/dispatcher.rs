@@ -1,4 +1,5 @@
-//! The loop: looks at what is wanted and at what exists, and tells the batch system the difference.
+//! The reconciliation loop. Each round compares demand with the existing workers, and submits or withdraws the
+//! difference.
 
 use std::{
     cell::{Cell, RefCell},
@@ -27,28 +28,29 @@ use crate::{
     worker::{self, KINDS},
 };
 
-/// What the user has asked for.
+/// The user's settings for the dispatcher.
 #[derive(Clone, Debug)]
 pub struct Orders {
-    /// Workers in all, and workers that wait for a machine.
+    /// The limits on all workers and on pending workers, respectively.
     pub max: u32,
     pub max_waiting: u32,
-    /// The partitions that may be used. All if there are none.
+    /// The allowed partitions. An empty list allows all partitions.
     pub partitions: Vec<String>,
-    /// How long to ask for if jobs do not say how long they take.
+    /// The time limit to request for jobs that do not specify a duration.
     pub unknown: Duration,
-    /// The time between two looks while there is work. Without work, a job that comes is noticed at once.
+    /// The interval between rounds while there is work. An idle dispatcher is woken as soon as a job arrives.
     pub every: Duration,
 }
 
-/// A worker waits this long for jobs. With longer pauses between two looks, one that works well might never be seen.
+/// The maximum interval between rounds. Idle workers exit quickly, so a longer interval might never observe a healthy
+/// worker running.
 const EVERY_MAX: Duration = Duration::from_secs(20);
-/// Two looks are never closer than this.
+/// The minimum interval between rounds.
 const EVERY_MIN: Duration = Duration::from_secs(1);
-/// Partitions rarely change.
+/// How long to cache the partition list, which rarely changes.
 const PARTITIONS_KEPT: Duration = Duration::from_secs(60);
 const END_POLL: Duration = Duration::from_millis(100);
-/// The pause after a call that the cluster did not answer.
+/// The delay after a failed request to the cluster.
 const UNSERVED: Duration = Duration::from_secs(5);
 
 pub struct Dispatcher<'a> {
@@ -57,21 +59,22 @@ pub struct Dispatcher<'a> {
     orders: Orders,
     duty: Duty,
     notice: Notice,
-    /// Tells the operator.
+    /// Reports a message to the operator.
     tell: &'a dyn Fn(&str),
     told: RefCell<String>,
     submitted_at: Cell<Option<Instant>>,
 }
 
-/// What a look has found.
+/// The result of one round.
 struct Seen {
     text: String,
-    /// Nothing to do until a job comes.
+    /// Whether there is nothing to do until a job arrives.
     is_calm: bool,
 }
 
 impl<'a> Dispatcher<'a> {
-    /// Asks the cluster for its id, which the names of the workers contain: two clusters may share a batch system.
+    /// Creates a dispatcher. Worker names are derived from the cluster ID, because two clusters may share a batch
+    /// system.
     pub async fn new(
         client: Client,
         via: Via,
@@ -82,7 +85,7 @@ impl<'a> Dispatcher<'a> {
         let host = worker::host_name();
         launch.queues.sort();
         launch.queues.dedup();
-        // Each machine looks after its own workers.
+        // With local workers, each machine manages its workers independently.
         let place = if via == Via::Local { host.as_str() } else { "" };
         let scope = [&duty::cluster_id(&client).await?, &via.to_string(), place, &launch.queues.join(",")].join(" ");
         let scope = format!("{:08x}", xxhash_rust::xxh3::xxh3_64(scope.as_bytes()) as u32);
@@ -105,7 +108,7 @@ impl<'a> Dispatcher<'a> {
         })
     }
 
-    /// Never returns. Acts while this process has the duty.
+    /// Runs forever, dispatching whenever this process holds the lock job's lease.
     pub async fn run(&self) {
         loop {
             match self.duty.take().await {
@@ -125,8 +128,8 @@ impl<'a> Dispatcher<'a> {
         }
     }
 
-    /// Lets another process act, as soon as that can see what this one has submitted. Workers on this machine end
-    /// first. Those in a batch system end by themselves when they are idle.
+    /// Gives up the lease once a successor can see this process's submissions. Local workers are stopped first. Workers
+    /// in a batch system exit automatically when idle.
     pub async fn end(&self) {
         if self.system.via == Via::Local && self.duty.is_held() && local::stop(&self.system.launch) > 0 {
             self.say("waits for its workers to end; once more to kill what they run");
@@ -141,7 +144,7 @@ impl<'a> Dispatcher<'a> {
         self.duty.end().await;
     }
 
-    /// The user does not want to wait.
+    /// Shuts down without waiting for the workers to exit.
     pub async fn hasten(&self) {
         if self.system.via == Via::Local && self.duty.is_held() {
             local::stop(&self.system.launch);
@@ -170,7 +173,7 @@ impl<'a> Dispatcher<'a> {
         }
     }
 
-    /// Waits for the next look: as long as the orders say, or until a job comes.
+    /// Waits for the configured interval or, when idle, until a job arrives.
     async fn pause(&self, looked: Instant, is_calm: bool) {
         let every = self.orders.every.clamp(EVERY_MIN, EVERY_MAX);
         if is_calm && self.demand(every).await.is_ok() {
@@ -188,7 +191,8 @@ impl<'a> Dispatcher<'a> {
     }
 
     async fn look(&self, memory: &mut Memory) -> Result<Seen, Trouble> {
-        // In this order a worker that takes a job meanwhile counts once too often, and not once too little.
+        // Read the entries before the demand, so that a worker that claims a job in between is overcounted rather than
+        // undercounted.
         let mut entries = self.system.entries().await?;
         self.withdraw_held(&mut entries, memory).await?;
         let answer = self.demand(Duration::ZERO).await.map_err(|error| Trouble::Unanswered(error.to_string()))?;
@@ -216,7 +220,7 @@ impl<'a> Dispatcher<'a> {
         Ok(Seen { text: text(&existing, self.orders.max.into(), &problems), is_calm })
     }
 
-    /// Why there are no more workers of this size.
+    /// Returns the reason that no more workers of this size can be submitted, if any.
     fn problem(&self, memory: &Memory, size: Size) -> Option<String> {
         match memory.place(size, self.orders.unknown.as_secs()) {
             None => Some(format!("no partition has room for {}", in_words(size))),
@@ -238,7 +242,7 @@ impl<'a> Dispatcher<'a> {
         Ok(())
     }
 
-    /// Returns how many workers now wait for a machine, beside the `before` that there were.
+    /// Submits up to `count` workers in addition to the `before` existing workers, and returns the number submitted.
     async fn submit(&self, memory: &mut Memory, size: Size, mut count: u64, before: u64) -> u64 {
         let unknown_s = self.orders.unknown.as_secs();
         let submitted = loop {
@@ -251,7 +255,7 @@ impl<'a> Dispatcher<'a> {
                         break submitted;
                     }
                 }
-                // A limit counts all workers of a submission, and refuses them together. Some may be allowed.
+                // A limit rejects the entire submission, so a smaller submission may succeed.
                 Err(Trouble::Refused(_)) if count > 1 => count /= 2,
                 _ => break submitted,
             }
@@ -261,8 +265,8 @@ impl<'a> Dispatcher<'a> {
         waiting
     }
 
-    /// Withdraws workers that would wait until a person lets them go, and forgets them. Jobs would wait for them while
-    /// other machines are idle.
+    /// Withdraws held workers, which would need a manual release, and removes them from `entries`. Otherwise, jobs
+    /// would wait for these workers while other machines are idle.
     async fn withdraw_held(&self, entries: &mut Vec<Entry>, memory: &mut Memory) -> Result<(), Trouble> {
         let mut reasons = BTreeMap::new();
         let mut ids = Vec::new();
@@ -284,14 +288,14 @@ impl<'a> Dispatcher<'a> {
     async fn withdraw(&self, entries: &[Entry], sizes: &[(Size, u64)]) -> Result<(), Trouble> {
         let mut ids = Vec::new();
         for (size, count) in sizes {
-            // Those that were submitted last have waited least.
+            // Withdraw the newest entries first, because they have waited the least.
             let waiting = entries.iter().rev().filter(|entry| entry.state == State::Waits && entry.size == *size);
             ids.extend(waiting.take(*count as usize).map(|entry| entry.id.clone()));
         }
         if ids.is_empty() { Ok(()) } else { self.system.withdraw(&ids).await }
     }
 
-    /// Jobs that could run now, and our workers that are busy. Waits for the first job if there is none.
+    /// Fetches the runnable jobs and our busy workers. If there are no jobs, waits up to `wait` for the first job.
     async fn demand(&self, wait: Duration) -> Result<DemandAnswer, ClientError> {
         let Launch { queues, prefix, .. } = &self.system.launch;
         let query = [
@@ -304,7 +308,7 @@ impl<'a> Dispatcher<'a> {
         self.client.call(call.waiting(wait)).await?.json()
     }
 
-    /// Tells the operator, but not the same thing twice in a row.
+    /// Reports a message to the operator, suppressing consecutive duplicates.
     fn say(&self, text: &str) {
         if *self.told.borrow() != text {
             (self.tell)(text);
@@ -313,13 +317,13 @@ impl<'a> Dispatcher<'a> {
     }
 }
 
-/// Whether the batch system refuses this user a partition, as LSF's queues are called here, and not this many workers.
+/// Returns whether a rejection concerns access to a partition (a queue in LSF) rather than the number of workers.
 fn is_about_partition(refusal: &str) -> bool {
     let refusal = refusal.to_lowercase();
     refusal.contains("partition") || refusal.contains("queue")
 }
 
-/// The demand by size, in the order of urgency.
+/// Aggregates the demand by worker size, preserving priority order.
 fn wanted(demand: &[DemandView]) -> Vec<Wanted> {
     let mut wanted: Vec<Wanted> = Vec::new();
     for DemandView { needs, jobs, work_s, .. } in demand {
@@ -346,7 +350,7 @@ fn existing(launch: &Launch, entries: &[Entry], busy: &[Box<str>]) -> BTreeMap<S
         }
     }
     for size in busy.iter().filter_map(|name| launch.size_of(name)) {
-        // A worker may hold a job for a moment longer than the batch system knows it.
+        // The cluster may still report a worker as busy shortly after the batch system has removed it.
         if let Some(there) = existing.get_mut(&size).filter(|there| there.busy < there.running) {
             there.busy += 1;
         }
@@ -354,7 +358,7 @@ fn existing(launch: &Launch, entries: &[Entry], busy: &[Box<str>]) -> BTreeMap<S
     existing
 }
 
-/// `2 running, 3 waiting for a machine`, and what is wrong.
+/// Formats a status such as `2 running, 3 waiting for a machine`, followed by any problems.
 fn text(existing: &BTreeMap<Size, Existing>, max: u64, problems: &[String]) -> String {
     let sum = |count: fn(&Existing) -> u64| existing.values().map(count).sum::<u64>();
     let (running, waiting) = (sum(|there| there.running), sum(|there| there.waiting));

@@ -1,7 +1,7 @@
-//! Only one of several `raftq runners` acts: the one that holds the lease of a job that exists for this alone.
+//! Elects one active `raftq runners` process: the holder of the lease on a dedicated lock job.
 //!
-//! The job is claimed and touched like any other. So a process that dies is replaced when its lease ends, and a process
-//! that was frozen for longer finds out before it does anything.
+//! The lock job is claimed and renewed like any other job. A crashed process is therefore replaced when its lease
+//! expires, and a process that was paused beyond its lease detects the expiry before acting.
 
 use std::{cell::Cell, time::Duration};
 
@@ -14,12 +14,12 @@ use crate::{
     worker::Boottime,
 };
 
-/// The queue of these jobs. Workers that run commands take none of their kinds.
+/// The queue for lock jobs. Workers that run commands do not claim these job kinds.
 const QUEUE: &str = "raftq-runners";
-/// Longer than a command of the batch system may take, so that a successor sees what this process has submitted.
+/// Exceeds the timeout for batch system commands, so that a successor sees everything that this process submitted.
 const LEASE: Duration = Duration::from_secs(60);
 const TOUCH_EVERY: Duration = Duration::from_secs(15);
-/// How soon a process that waits notices that there is no such job any more.
+/// Bounds how long a standby process takes to notice that the lock job no longer exists.
 const CLAIM_WAIT: Duration = Duration::from_secs(10);
 const TIMEOUT: Duration = Duration::from_secs(10);
 
@@ -48,7 +48,8 @@ impl Duty {
         self.held.get().is_some_and(|held| Boottime::now() < held.until)
     }
 
-    /// Submits the job unless it exists, and waits a while for its lease. Returns whether this process has it.
+    /// Submits the lock job if necessary and waits up to `CLAIM_WAIT` for its lease. Returns whether the lease was
+    /// acquired.
     pub async fn take(&self) -> Result<bool, ClientError> {
         let refusal = self.submit().await?;
         let sent = Boottime::now();
@@ -71,7 +72,8 @@ impl Duty {
         }
     }
 
-    /// A refusal does not matter if the job exists.
+    /// Submits the lock job. A rejection is returned as `Ok(Some(_))`, because it is harmless if the job already
+    /// exists.
     async fn submit(&self) -> Result<Option<ClientError>, ClientError> {
         let spec = json!({
             "queue": QUEUE, "kind": self.kind, "unique": self.kind, "body": "",
@@ -89,7 +91,7 @@ impl Duty {
         }
     }
 
-    /// Renews the lease. Returns when it is lost, or when a user has canceled the job.
+    /// Renews the lease until the lease is lost or a user cancels the job.
     pub async fn keep(&self) {
         while let Some(held) = self.held.get().filter(|_| self.is_held()) {
             tokio::time::sleep(TOUCH_EVERY).await;
@@ -98,15 +100,15 @@ impl Duty {
                 Some(Ok(true)) => self.held.set(Some(Held { until: end_of(sent), ..held })),
                 Some(Ok(false)) => return self.end().await,
                 Some(Err(())) => self.held.set(None),
-                // No answer. The lease goes on until its end.
+                // There was no response, but the lease remains valid until it expires.
                 None => {}
             }
         }
         self.held.set(None);
     }
 
-    /// Ends the job, so that another process can take over at once. While submissions are closed nobody could submit
-    /// another one, but the jobs that are there still want workers. So the job then stays.
+    /// Finishes the lock job so that another process can take over immediately. While the cluster is drained, the job
+    /// is released instead, because a new lock job could not be submitted and the existing jobs still need workers.
     pub async fn end(&self) {
         let Some(held) = self.held.take() else { return };
         match self.is_drained().await {
@@ -120,7 +122,8 @@ impl Duty {
         answer.ok().and_then(|answer| answer.json::<Value>().ok()).is_some_and(|drain| drain["drained"] == true)
     }
 
-    /// Whether to go on. An error if the lease is not ours, and nothing without an answer.
+    /// Performs a lease operation and returns whether to continue. Returns `Some(Err(()))` if this process does not
+    /// hold the lease, and `None` if there was no response.
     async fn call(&self, held: Held, verb: &str, outcome: Option<&str>) -> Option<Result<bool, ()>> {
         let Held { job, lease, .. } = held;
         let item =
@@ -138,7 +141,7 @@ fn end_of(sent: Boottime) -> Boottime {
     sent.after_ms(LEASE.as_millis() as u64)
 }
 
-/// The id of the cluster. A restored cluster has another one.
+/// Returns the cluster ID. A restored cluster has a new ID.
 pub async fn cluster_id(client: &Client) -> Result<String, ClientError> {
     let call = Call::read("/v1/cluster", client.deadline());
     let cluster: Value = client.call(call).await?.json()?;

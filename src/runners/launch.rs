@@ -1,26 +1,26 @@
-//! How a worker is started, and what is known of one that exists.
+//! Builds worker command lines and describes existing workers.
 
 use std::path::PathBuf;
 
 use super::{partition::ENDING_S, size::Size};
 use crate::args::typed;
 
-/// How long a worker waits for more jobs. Starting another one costs more.
+/// How long an idle worker waits for more jobs, which is cheaper than starting a new worker.
 const IDLE_S: u64 = 30;
 
 /// What all workers of one `raftq runners` have in common.
 #[derive(Clone, Debug, Default)]
 pub struct Launch {
-    /// `raftq`, as it is called on the machines of the batch system.
+    /// The path to `raftq` on the batch system's machines.
     pub program: PathBuf,
     /// For `--server`.
     pub servers: String,
     pub ca: Option<PathBuf>,
     pub token_file: Option<PathBuf>,
     pub queues: Vec<String>,
-    /// The names of all these workers begin so. Nobody else's do.
+    /// The name prefix that uniquely identifies these workers.
     pub prefix: String,
-    /// Where the workers write what they have to say.
+    /// The workers' log file.
     pub log: Option<PathBuf>,
     /// More arguments for `sbatch` or `bsub`.
     pub options: Vec<String>,
@@ -29,7 +29,7 @@ pub struct Launch {
 /// A worker as the batch system knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// For withdrawing it.
+    /// The ID used to withdraw the worker.
     pub id: String,
     pub size: Size,
     pub state: State,
@@ -37,12 +37,12 @@ pub struct Entry {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum State {
-    /// It has no machine yet.
+    /// The worker is waiting for a machine.
     Waits,
     Runs,
-    /// It has a machine, and the batch system has stopped it there for now. So it takes no job.
+    /// The batch system has suspended the worker on its machine, so the worker cannot claim jobs.
     Suspended,
-    /// The batch system gives it no machine until a person says so. This is the reason.
+    /// The worker will not be scheduled until it is released manually. The string is the reason.
     Held(String),
 }
 
@@ -52,8 +52,8 @@ impl Launch {
         format!("{}{size}", self.prefix)
     }
 
-    /// The size in a name that begins as [`Self::name`] does. `None` for names of others. A size that this version does
-    /// not understand counts as a size that nobody wants.
+    /// Parses the size from a name that starts with [`Self::name`]. Returns `None` if the prefix does not match. An
+    /// unrecognized size maps to the default size, which no job requests.
     pub fn size_of(&self, name: &str) -> Option<Size> {
         let size = name.strip_prefix(&self.prefix)?.split(['-', '[']).next().unwrap_or_default();
         Some(size.parse().unwrap_or_default())
@@ -67,7 +67,7 @@ impl Launch {
             words.extend(file.iter().flat_map(|file| [flag.to_owned(), file.display().to_string()]));
         }
         let Size { cores, ram_mb, .. } = size;
-        // One job at a time. So the number of workers that are wanted is that of the jobs.
+        // Each worker runs one job at a time, so that job counts translate directly into worker counts.
         words.extend(["--slots", "1", "--cores", &cores.to_string(), "--ram", &ram_mb.to_string()].map(str::to_owned));
         if let Some(time_s) = time_s {
             words.extend(["--max-time".to_owned(), format!("{}s", time_s.saturating_sub(ENDING_S).max(1))]);
@@ -76,8 +76,8 @@ impl Launch {
         words
     }
 
-    /// A script for the batch system that becomes the worker, so that signals reach it. `id` is what the shell makes of
-    /// the variables in which the batch system says which entry this is.
+    /// Returns a batch script that `exec`s the worker, so that signals reach the worker. `id` is a shell expression
+    /// that expands to the entry's ID in the batch system.
     pub fn script(&self, size: Size, time_s: u64, id: &str) -> String {
         let program = self.program.display().to_string();
         let words = [vec![program], self.arguments(size, Some(time_s))].concat();

@@ -1,6 +1,6 @@
-//! This machine as a batch system: workers are processes, and as many run as it has room for.
+//! Uses the local machine as a batch system. Workers are processes, limited by the machine's capacity.
 //!
-//! They are found by their command lines, so a `raftq runners` that was killed and started again knows them.
+//! Workers are identified by their command lines, so a restarted `raftq runners` finds its existing workers.
 
 use std::{
     fs::{self, OpenOptions},
@@ -31,21 +31,21 @@ pub fn entries(launch: &Launch) -> Vec<Entry> {
     let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
     let entry = |process: fs::DirEntry| {
         let id = process.file_name().into_string().ok().filter(|id| id.parse::<u32>().is_ok())?;
-        // A process that has ended has no command line any more.
+        // An exited process no longer has a command line.
         let line = fs::read(process.path().join("cmdline")).ok()?;
         Some(Entry { id, size: size(launch, &line)?, state: State::Runs })
     };
     processes.filter_map(entry).collect()
 }
 
-/// The size of one of our workers, by its command line.
+/// Parses the worker size from a command line. Returns `None` if the process is not one of our workers.
 fn size(launch: &Launch, line: &[u8]) -> Option<Size> {
     let words: Vec<&str> = line.split(|byte| *byte == 0).map(|word| std::str::from_utf8(word).unwrap_or("")).collect();
     let name = words.iter().position(|word| *word == "--name").and_then(|at| words.get(at + 1))?;
     launch.size_of(name).filter(|_| words.get(1) == Some(&"worker"))
 }
 
-/// Starts as many of `count` workers as there is room for beside the others, and returns how many that is.
+/// Starts up to `count` workers, as the remaining capacity allows, and returns the number started.
 pub fn submit(launch: &Launch, size: Size, count: u64) -> Result<u64, Trouble> {
     let machine = Capacity::of_machine(&std::env::temp_dir());
     let (mut cores, mut ram_mb) = (machine.cores_milli / 1000, machine.ram_mb);
@@ -64,7 +64,7 @@ fn start(launch: &Launch, size: Size) -> Result<(), Trouble> {
     let mut command = Command::new(&launch.program);
     command.args(launch.arguments(size, None));
     command.args(["--name", &format!("{}-{:08x}", launch.name(size), rand::random::<u32>())]);
-    // Ctrl-C is for this process, which passes it on.
+    // Use a separate process group so that Ctrl-C reaches only this process, which then stops the workers.
     command.process_group(0).stdin(Stdio::null()).stdout(Stdio::null()).env_remove("NOTIFY_SOCKET");
     if let Some(log) = &launch.log {
         let log = OpenOptions::new().create(true).append(true).open(log);
@@ -72,16 +72,16 @@ fn start(launch: &Launch, size: Size) -> Result<(), Trouble> {
             log.map_err(|error| Trouble::Unanswered(format!("the log of the workers cannot be opened: {error}")))?,
         );
     }
-    // The runtime reaps the process when it has ended.
+    // The runtime reaps the process after it exits.
     command.spawn().map(drop).map_err(trouble)
 }
 
-/// Tells all workers to end: they stop their jobs and give them back. Returns how many there are.
+/// Sends SIGTERM to all workers, which stop and release their jobs. Returns the number of workers.
 pub fn stop(launch: &Launch) -> usize {
     let workers = entries(launch);
     for worker in &workers {
         let pid = worker.id.parse().expect("the id of a local worker is a number");
-        // It may have ended by itself.
+        // The worker may have already exited.
         let _ = kill(Pid::from_raw(pid), Signal::SIGTERM);
     }
     workers.len()

@@ -1,4 +1,4 @@
-//! LSF: `bqueues`, `bjobs`, `bsub`, `bkill`, and what tells how a [`site`] counts.
+//! LSF: `bqueues`, `bjobs`, `bsub`, `bkill`, and the commands that report [`site`] settings.
 
 mod site;
 
@@ -17,7 +17,7 @@ pub async fn partitions() -> Result<Vec<Partition>, Trouble> {
     Ok(parts.filter_map(|part| partition(&site, part)).collect())
 }
 
-/// One queue in the output of `bqueues -l`, from its name on. Only an open one.
+/// Parses one queue from the output of `bqueues -l`, starting at its name. Returns `None` unless the queue is open.
 fn partition(site: &Site, text: &str) -> Option<Partition> {
     let mut lines = text.lines();
     let mut found = Partition { name: lines.next()?.trim().to_owned(), ..Partition::default() };
@@ -48,7 +48,7 @@ struct Limit<'a> {
 }
 
 impl<'a> Limit<'a> {
-    /// The limit that stands below `name`. Each heading has one.
+    /// Finds the limit in the column headed `name`. Each heading has exactly one limit.
     fn find(heading: &str, values: &'a str, name: &str) -> Option<Self> {
         let place = heading.split_whitespace().position(|word| word == name)?;
         let words: Vec<&str> = values.split_whitespace().collect();
@@ -86,7 +86,7 @@ pub async fn entries(launch: &Launch) -> Result<Vec<Entry>, Trouble> {
     }
 }
 
-/// `17|PEND|raftq-12ab-c1m1024t30-5f3e[3]`. Some versions write the index behind the id too.
+/// Parses a line such as `17|PEND|raftq-12ab-c1m1024t30-5f3e[3]`. Some LSF versions also append the index to the ID.
 fn entry(launch: &Launch, line: &str) -> Option<Entry> {
     let fields: Vec<&str> = line.trim().split('|').collect();
     let [id, state, name] = fields[..] else { return None };
@@ -106,7 +106,7 @@ pub async fn submit(launch: &Launch, size: Size, count: u64, allocation: &Alloca
     let Allocation { partition, ram_mb, time_s, .. } = allocation;
     let site = Site::ask().await;
     let (free, reserved) = site.memory(*ram_mb, size.cores);
-    // LSF runs arrays of the same name one after the other.
+    // Use a unique name, because LSF runs arrays with the same name sequentially.
     let name = format!("{}-{:08x}", launch.name(size), rand::random::<u32>());
     let log = launch.log.as_ref().map_or("/dev/null".to_owned(), |log| log.display().to_string());
     let mut arguments = [
@@ -126,7 +126,7 @@ pub async fn submit(launch: &Launch, size: Size, count: u64, allocation: &Alloca
     run("bsub", &arguments, &launch.script(size, *time_s, "${LSB_JOBID}_${LSB_JOBINDEX}")).await.map(|_| count)
 }
 
-/// Withdraws these entries. One that has started meanwhile is told to end, and gives its job back.
+/// Withdraws the given entries. A worker that has already started is signaled to exit and releases its job.
 pub async fn withdraw(ids: &[String]) -> Result<(), Trouble> {
     run("bkill", ids, "").await.map(drop)
 }

@@ -1,4 +1,4 @@
-//! What is remembered between two looks at the batch system. Losing it does no harm.
+//! State carried between reconciliation rounds. Losing this state is harmless.
 
 use std::collections::BTreeMap;
 
@@ -12,26 +12,26 @@ use super::{
     size::{Size, in_words},
 };
 
-/// After so many submissions of a size, one of its workers must have been seen running.
+/// Submissions of a size back off after this many attempts without a worker being observed running.
 const SUBMISSIONS_IN_VAIN: u32 = 3;
 
 #[derive(Default)]
 pub struct Memory {
     pub surplus: BTreeMap<Size, u64>,
-    /// Sizes that the batch system has refused, and what it said.
+    /// The sizes that the batch system rejected, with the error message.
     refused: BTreeMap<Size, (Backoff, String)>,
     submitted: BTreeMap<Size, Submitted>,
-    /// How many partitions have refused workers of a size because of who asks.
+    /// For each size, the number of partitions that denied access to this user.
     closed: BTreeMap<Size, usize>,
     partitions: Vec<Partition>,
     pub asked_at: Option<Instant>,
 }
 
-/// Submissions of a size since one of its workers was last seen running, or all were seen waiting.
+/// The submissions of a size since a worker was last observed running, or all workers were observed pending.
 #[derive(Clone, Copy, Default)]
 struct Submitted {
     times: u32,
-    /// How many workers there were after the last one.
+    /// The number of workers after the last submission.
     workers: u64,
 }
 
@@ -42,16 +42,16 @@ impl Memory {
 
     pub fn learn(&mut self, partitions: Vec<Partition>) {
         (self.partitions, self.asked_at) = (partitions, Some(Instant::now()));
-        // Rights may have changed as well.
+        // Permissions may also have changed.
         self.closed.clear();
     }
 
-    /// Where a worker of this size is submitted.
+    /// Returns the allocation to request for a worker of this size.
     pub fn place(&self, size: Size, unknown_s: u64) -> Option<Allocation> {
         choose(&self.partitions, size, unknown_s, self.closed.get(&size).copied().unwrap_or(0))
     }
 
-    /// The partition that is next in turn refuses this user. False if it was the last one.
+    /// Skips the current partition because it denied access to this user. Returns `false` if no partition remains.
     pub fn close(&mut self, size: Size, unknown_s: u64) -> bool {
         *self.closed.entry(size).or_default() += 1;
         let has_more = self.place(size, unknown_s).is_some();
@@ -61,7 +61,8 @@ impl Memory {
         has_more
     }
 
-    /// A worker that runs shows that workers of its size can. If all of them wait, none has ended at once.
+    /// Resets the submission count of each healthy size. A running worker proves that the size works, and if all
+    /// submitted workers are pending, none has exited immediately.
     pub fn note_existing(&mut self, existing: &BTreeMap<Size, Existing>) {
         for (size, there) in existing {
             let submitted = self.submitted.get(size).copied().unwrap_or_default();
@@ -79,17 +80,17 @@ impl Memory {
         self.refused.get(&size).is_some_and(|(backoff, _)| !backoff.is_over())
     }
 
-    /// Why there are no more workers of this size.
+    /// Returns the reason that no more workers of this size are being submitted, if any.
     pub fn problem(&self, size: Size) -> Option<String> {
         self.refused.get(&size).map(|(_, problem)| problem.clone())
     }
 
-    /// Remembers a problem if the batch system has refused, or if its workers seem to end as soon as they start.
-    /// `before` is how many workers of this size there were.
+    /// Records a submission, and notes a problem if it failed or if workers appear to exit immediately after starting.
+    /// `before` is the number of workers of this size before the submission.
     pub fn note_submission(&mut self, size: Size, before: u64, submitted: Result<u64, Trouble>) {
         match submitted {
             Err(trouble) => self.refuse(size, &trouble.to_string()),
-            // There was no room on this machine.
+            // The local machine had no free capacity.
             Ok(0) => {}
             Ok(count) => {
                 let submitted = self.submitted.entry(size).or_default();
@@ -107,8 +108,8 @@ impl Memory {
         }
     }
 
-    /// No worker of this size is submitted for a while, and longer each time. What goes wrong meanwhile is the same
-    /// problem.
+    /// Suspends submissions of this size with exponential backoff. Further failures during the backoff are treated as
+    /// the same problem.
     pub fn refuse(&mut self, size: Size, problem: &str) {
         if self.is_refused(size) {
             return;
@@ -155,7 +156,7 @@ mod tests {
             memory.note_existing(&existing(size, before + 1, 0));
             assert!(!memory.is_refused(size), "{before}");
         }
-        // Each time one of two is gone.
+        // One of the two workers disappears in each round.
         for _ in 0..SUBMISSIONS_IN_VAIN {
             memory.note_submission(size, 1, Ok(1));
             memory.note_existing(&existing(size, 1, 0));

@@ -1,4 +1,4 @@
-//! `raftq runners`: starts as many `raftq worker`s through a batch system as there is work for.
+//! `raftq runners`: scales `raftq worker` processes in a batch system to match demand.
 //!
 //! ```text
 //!   cluster ── GET /v1/demand ──► what is wanted ─┐
@@ -7,13 +7,13 @@
 //!   cluster ◄── claims, touches, finishes ────────────────────────────────── raftq worker, on any node
 //! ```
 //!
-//! Each look compares what is wanted now with what exists now. Nothing is counted between two looks, so nothing has to
-//! be remembered: this process may be killed at any moment, and a lost or repeated command of the batch system is put
-//! right by the next look.
+//! Each round compares the current demand with the existing workers. Correctness does not depend on state carried
+//! between rounds, so this process can be killed at any time, and the next round corrects a lost or duplicated batch
+//! system command.
 //!
-//! Several of these processes may run. Only the one that holds the lease of a certain job acts ([`duty`]).
+//! Several of these processes can run concurrently. Only the holder of a lock job's lease is active ([`duty`]).
 //!
-//! A worker that is started takes one job at a time, and ends when there is nothing to do. So it needs no supervision.
+//! Each worker runs one job at a time and exits when idle, so workers need no supervision.
 
 mod partition;
 mod plan;

@@ -1,6 +1,7 @@
-//! Tells the cluster what the runners do: `raftq workers` lists them, and `raftq why` says it of jobs that wait.
+//! Publishes the runners' status to the cluster. `raftq workers` lists the status, and `raftq why` shows it for waiting
+//! jobs.
 //!
-//! The entry also says how large a worker can be, so the cluster knows which jobs fit none
+//! The entry includes the maximum worker size, so the cluster can identify jobs that fit no worker
 //! (docs/jobs.md, Needs and learning).
 
 use std::{cell::RefCell, time::Duration};
@@ -14,11 +15,11 @@ use crate::{
     client::{Call, Client, Method, path_segment},
 };
 
-/// The entry outlives a restart of this process. Without it, jobs for which only the batch system has room would look
-/// impossible.
+/// Long enough for the entry to survive a restart of this process. Without the entry, jobs that fit only in the batch
+/// system would appear unschedulable.
 const EXPIRES: Duration = Duration::from_secs(600);
 const RENEW_EVERY: Duration = Duration::from_secs(60);
-/// The next look repeats it.
+/// A failed update is retried in the next polling round.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 pub struct Notice {
@@ -42,7 +43,7 @@ impl Notice {
         Self { client, name, via, host, queues, last: RefCell::new(None) }
     }
 
-    /// Enters `text` into the registry of workers, unless it is there already.
+    /// Publishes `text` in the worker registry, unless the same text was published recently.
     pub async fn put(&self, text: &str, largest: &Partition) {
         let is_there = |last: &Last| last.text == text && last.at.elapsed() < RENEW_EVERY;
         if self.last.borrow().as_ref().is_some_and(is_there) {
@@ -56,7 +57,7 @@ impl Notice {
         }
     }
 
-    /// Says that nobody starts workers any more.
+    /// Reports that this process has stopped starting workers.
     pub async fn end(&self) {
         let last = self.last.borrow().clone();
         if let Some(last) = last {

@@ -1,22 +1,22 @@
-//! Which partition of a batch system has room for a worker, and for how long the worker should ask.
+//! Chooses the batch system partition and time limit for a worker.
 
 use std::{cmp::Reverse, collections::BTreeSet};
 
 use super::size::Size;
 
-/// Slurm's partition, LSF's queue, or this machine. Where machines differ there is one for each kind.
+/// A Slurm partition, an LSF queue, or the local machine. A heterogeneous partition has one value per machine type.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Partition {
     pub name: String,
     pub is_default: bool,
-    /// What one machine has. `None` if the batch system does not say.
+    /// The resources of one machine. `None` if the batch system does not report them.
     pub cores: Option<u64>,
     pub ram_mb: Option<u64>,
-    /// The longest time that it grants. `None` if there is no limit.
+    /// The maximum time limit, or `None` if unlimited.
     pub time_s: Option<u64>,
 }
 
-/// What is asked for from the batch system.
+/// The resources requested from the batch system.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Allocation {
     pub partition: String,
@@ -26,18 +26,19 @@ pub struct Allocation {
     pub is_ram_known: bool,
 }
 
-/// What the worker's own processes take beside its job.
+/// The memory overhead of the worker's processes, in addition to the job.
 const OWN_RAM_MB: u64 = 100;
-/// From the end of a worker's time to the end of its allocation. The worker stops its job and tells the cluster. Slurm
-/// tells workers to end up to two minutes before their time is over, and none should hear that during its last job.
+/// The time between the worker's deadline and the expiry of its allocation, in which the worker stops its job and
+/// reports to the cluster. Slurm signals a worker up to two minutes before its allocation expires, and that signal
+/// should not interrupt the last job.
 pub const ENDING_S: u64 = 120;
-/// Time for starting, in addition.
+/// The total time overhead of a worker: shutdown plus startup.
 const AROUND_S: u64 = ENDING_S + 60;
-/// A worker takes new jobs for this long. With less, a short job would cost a start of its own.
+/// How long a worker accepts new jobs. With a shorter period, each short job would pay for a worker startup.
 const SERVICE_S: u64 = 1800;
 
-/// The best partition for a worker of this size, after leaving out the `closed` best ones. `None` if there is none. A
-/// worker for jobs that do not say how long they take asks for `unknown_s`, or for the longest time that is granted.
+/// Returns the best partition for a worker of this size, skipping the first `closed` candidates, or `None` if none
+/// remains. For jobs of unknown duration, the worker requests `unknown_s`, capped at the longest time limit available.
 pub fn choose(partitions: &[Partition], size: Size, unknown_s: u64, closed: usize) -> Option<Allocation> {
     let (needed_s, wished_s) = match size.time_s {
         0 => (unknown_s, unknown_s),
@@ -56,14 +57,14 @@ pub fn choose(partitions: &[Partition], size: Size, unknown_s: u64, closed: usiz
     } else {
         return None;
     }
-    // Each kind of machine has an entry of its own.
+    // A partition appears once per machine type, so deduplicate by name.
     let mut names = BTreeSet::new();
     let best = fitting.into_iter().filter(|one| names.insert(&one.name)).nth(closed)?;
     let (time_s, is_ram_known) = (wished_s.min(limit(best)), best.ram_mb.is_some());
     Some(Allocation { partition: best.name.clone(), ram_mb, time_s, is_ram_known })
 }
 
-/// The most that a worker can have of each: cores, memory and time. No single partition may have it all.
+/// Returns the maximum cores, memory and time available to a worker. The maximums may come from different partitions.
 pub fn largest(partitions: &[Partition]) -> Partition {
     let most =
         |of: fn(&Partition) -> Option<u64>| partitions.iter().map(of).collect::<Option<Vec<_>>>()?.into_iter().max();
@@ -94,10 +95,11 @@ mod tests {
             partition("big", 64, 512, Some(48)),
         ];
         for (size, expected) in [
-            // A job of half an hour, half an hour for more jobs, and three minutes: the default has one hour.
+            // The worker wants 30 min for the job, 30 min for more jobs and 3 min of overhead. The default partition
+            // caps this at one hour.
             ("c1m1024t30", Some(("short", 3600))),
             ("c4m1024t30", Some(("short", 3600))),
-            // An hour does not fit into an hour: the worker needs time to end.
+            // A one-hour job does not fit a one-hour limit, because the worker needs time to shut down.
             ("c1m1024t60", Some(("day", 5580))),
             ("c1m1024t1500", Some(("big", 91_980))),
             ("c1m1024t9000", Some(("long", 541_980))),
@@ -106,7 +108,7 @@ mod tests {
             ("c1m8192t30", Some(("big", 3780))),
             ("c1m8092t30", Some(("short", 3600))),
             ("c65m1024t30", None),
-            // Nobody knows how long: twelve hours.
+            // A job of unknown duration gets twelve hours.
             ("c1m1024t0", Some(("day", 43_200))),
         ] {
             let chosen = choose(&all, size.parse().expect("a size"), 43_200, 0);

@@ -1,10 +1,10 @@
-//! Decides what to submit and what to withdraw. A pure function of what is wanted and what exists.
+//! Decides which workers to submit and withdraw, as a pure function of the demand and the existing workers.
 
 use std::collections::BTreeMap;
 
 use super::size::Size;
 
-/// One worker is wanted for this much work, but never more workers than jobs.
+/// The amount of work that justifies one worker. The plan never requests more workers than there are jobs.
 const WORK_OF_ONE_S: u64 = 1800;
 
 /// Jobs that could run now on a worker of this size.
@@ -12,40 +12,41 @@ const WORK_OF_ONE_S: u64 = 1800;
 pub struct Wanted {
     pub size: Size,
     pub jobs: u64,
-    /// How long all of them take, one after the other.
+    /// The total duration of the jobs if run sequentially.
     pub work_s: u64,
-    /// The batch system has refused this size a moment ago. What exists stays, and nothing is submitted.
+    /// Whether the batch system recently rejected this size. If so, existing workers remain and none are submitted.
     pub is_refused: bool,
 }
 
 /// The workers of one size that the batch system knows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Existing {
-    /// They wait for a machine.
+    /// Workers that are waiting for a machine.
     pub waiting: u64,
     pub running: u64,
-    /// How many of those that run hold a job.
+    /// Running workers that hold a job.
     pub busy: u64,
 }
 
 #[derive(Clone, Copy, Debug)]
 pub struct Bounds {
-    /// Workers in all, waiting ones included.
+    /// The maximum number of workers, including pending workers.
     pub max: u64,
-    /// Workers that wait.
+    /// The maximum number of pending workers.
     pub max_waiting: u64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Plan {
-    /// The most urgent first.
+    /// Ordered by descending priority.
     pub submit: Vec<(Size, u64)>,
     pub withdraw: Vec<(Size, u64)>,
-    /// Waiting workers that nobody needs now. The next look gets this, and withdraws those that are still too many.
+    /// Pending workers that are not currently needed. The next round withdraws any that are still surplus.
     pub surplus: BTreeMap<Size, u64>,
 }
 
-/// `wanted` is ordered by urgency, and has each size once. `before` is the surplus at the last look.
+/// Computes the plan. `wanted` must be in priority order and contain each size once. `before` is the previous round's
+/// surplus.
 pub fn plan(
     wanted: &[Wanted],
     existing: &BTreeMap<Size, Existing>,
@@ -55,7 +56,7 @@ pub fn plan(
     let sum = |count: fn(&Existing) -> u64| existing.values().map(count).sum::<u64>();
     let mut room = bounds.max.saturating_sub(sum(|one| one.waiting + one.running));
     let mut waiting_room = bounds.max_waiting.saturating_sub(sum(|one| one.waiting));
-    // Busy workers are needed as they are. The rest of `max` goes to the most urgent jobs.
+    // Busy workers are always needed. The rest of `max` goes to the highest-priority jobs.
     let mut useful = bounds.max.saturating_sub(sum(|one| one.busy));
     let mut plan = Plan::default();
     let mut needed = BTreeMap::new();
@@ -86,7 +87,8 @@ pub fn plan(
     plan
 }
 
-/// How many workers these jobs want beside `busy` ones. If the jobs are short, the busy ones will be free soon.
+/// Returns the number of workers needed in addition to the `busy` workers, which will soon be free if the jobs are
+/// short.
 fn workers(wanted: &Wanted, busy: u64) -> u64 {
     let length_s = wanted.work_s.div_ceil(wanted.jobs.max(1));
     let done_by_busy_s = busy.saturating_mul(WORK_OF_ONE_S.saturating_sub(length_s));
@@ -97,7 +99,7 @@ fn workers(wanted: &Wanted, busy: u64) -> u64 {
 }
 
 impl Existing {
-    /// Those that will take a queued job, now or when they start.
+    /// Returns the number of workers that can take a queued job, either now or once they start.
     fn free(self) -> u64 {
         self.waiting + self.running.saturating_sub(self.busy)
     }

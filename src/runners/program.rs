@@ -1,25 +1,25 @@
-//! Runs the commands of a batch system, and says in a sentence what went wrong.
+//! Runs batch system commands and summarizes their failures in one sentence.
 
 use std::{io, process::Stdio, time::Duration};
 
 use nix::sys::{prctl::set_pdeathsig, signal::Signal};
 use tokio::{io::AsyncWriteExt, process::Command};
 
-/// Commands of batch systems wait for their server, some of them for minutes.
+/// Batch system commands can otherwise block for minutes while waiting for their server.
 const TIME_LIMIT: Duration = Duration::from_secs(30);
 
-/// Why a command did not do what it should. One sentence, for operators.
+/// A command failure, described in one sentence for operators.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Trouble {
-    /// The program has said no, so nothing was done.
+    /// The program rejected the request, so the request had no effect.
     #[error("{0}")]
     Refused(String),
-    /// Nobody knows whether anything was done.
+    /// The outcome is unknown.
     #[error("{0}")]
     Unanswered(String),
 }
 
-/// Runs a program to its end and returns its standard output. `input` is its standard input.
+/// Runs a program to completion with `input` on standard input, and returns its standard output.
 pub async fn run(program: &str, arguments: &[String], input: &str) -> Result<String, Trouble> {
     match tokio::time::timeout(TIME_LIMIT, output(program, arguments, input)).await {
         Err(_) => Err(Trouble::Unanswered(format!("{program} did not answer within {} s", TIME_LIMIT.as_secs()))),
@@ -32,7 +32,7 @@ pub async fn run(program: &str, arguments: &[String], input: &str) -> Result<Str
 async fn output(program: &str, arguments: &[String], input: &str) -> io::Result<std::process::Output> {
     let mut command = Command::new(program);
     command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
-    // It is for this process only.
+    // The systemd notification socket is only for this process.
     command.env_remove("NOTIFY_SOCKET");
     for (name, _) in std::env::vars_os().filter(|(name, _)| bends(program, &name.to_string_lossy())) {
         command.env_remove(name);
@@ -42,34 +42,36 @@ async fn output(program: &str, arguments: &[String], input: &str) -> io::Result<
     let mut child = command.spawn()?;
     let mut stdin = child.stdin.take().expect("it is a pipe");
     let write = async move {
-        // A program that does not read its input has no use for it.
+        // Ignore write errors, because a program may not need its input.
         drop(stdin.write_all(input.as_bytes()).await);
     };
     let ((), output) = tokio::join!(write, child.wait_with_output());
     output
 }
 
-/// Whether a variable changes what the program does, as an option would: `SQUEUE_STATES=RUNNING` hides the workers that
-/// wait, so all of them would be submitted again. Such variables are for people. Only `sbatch` keeps its own, because the
-/// account may stand there.
+/// Returns whether an environment variable changes the program's behavior like an option. Such variables are meant for
+/// interactive use. For example, `SQUEUE_STATES=RUNNING` hides pending workers, which would then be resubmitted.
+/// `sbatch` retains its variables because they may specify the account.
 fn bends(program: &str, variable: &str) -> bool {
     match program {
-        // It would not return before the workers have ended.
+        // With this variable, `sbatch` would block until the workers exit.
         "sbatch" => variable == "SBATCH_WAIT",
         _ => variable.strip_prefix(&program.to_uppercase()).is_some_and(|rest| rest.starts_with('_')),
     }
 }
 
-/// If this process is killed, another one takes over. A command that goes on in the background could still submit then.
+/// Kills the command if this process dies. An orphaned command could otherwise submit workers after a successor takes
+/// over.
 fn end_with_parent() -> io::Result<()> {
     set_pdeathsig(Signal::SIGKILL).map_err(io::Error::from)
 }
 
-/// `sbatch: error: Memory specification can not be satisfied`, or the exit code.
+/// Returns the error output, such as `sbatch: error: Memory specification can not be satisfied`, or else the exit
+/// status.
 fn complaint(program: &str, output: &std::process::Output) -> String {
     let said = String::from_utf8_lossy(&output.stderr);
     let said = said.lines().map(str::trim).filter(|line| !line.is_empty());
-    // The last line often only repeats that it failed, and the one before says why.
+    // Use the last two lines, because the final line often reports only the failure and not the cause.
     let lines: Vec<&str> = said.collect();
     match lines[lines.len().saturating_sub(2)..].join("; ") {
         text if text.is_empty() => format!("{program} ended with {}", output.status),

@@ -1,23 +1,23 @@
-//! Sizes of workers. A few sizes do for all jobs, because the cluster rounds up what jobs need.
+//! Worker sizes. A few sizes cover all jobs, because the cluster rounds up resource requests.
 
 use std::{fmt, str::FromStr};
 
 use crate::api::NeedsSpec;
 
-/// A job without needs for memory gets this much.
+/// The minimum worker memory, which also applies to jobs that do not request memory.
 const RAM_MIN_MB: u64 = 1024;
 
-/// What a worker offers to a job.
+/// The resources that a worker offers to a job.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Size {
     pub cores: u64,
     pub ram_mb: u64,
-    /// How long its jobs take. 0 if they don't say.
+    /// The duration of the worker's jobs, or 0 if unspecified.
     pub time_s: u64,
 }
 
 impl Size {
-    /// The size for jobs with these needs. Batch systems do not share out disk space, so that is left to the worker.
+    /// Returns the size for a resource request. Batch systems do not allocate disk space, so the worker handles that.
     pub fn of(needs: &NeedsSpec) -> Self {
         let cores = needs.cores.milli.div_ceil(1000).max(1);
         Self { cores, ram_mb: needs.ram_mb.max(RAM_MIN_MB), time_s: needs.time_s }
@@ -42,7 +42,7 @@ impl FromStr for Size {
     }
 }
 
-/// `4 cores, 8 GB and 2 h`, for people.
+/// Formats a size for display, for example `4 cores, 8 GB and 2 h`.
 pub fn in_words(size: Size) -> String {
     let cores = if size.cores == 1 { "1 core".to_owned() } else { format!("{} cores", size.cores) };
     let ram = size.ram_mb.div_ceil(1024);

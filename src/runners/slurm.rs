@@ -9,11 +9,11 @@ use super::{
     size::Size,
 };
 
-/// What `sinfo` says of the memory of machines for which nobody has configured it.
+/// The memory that `sinfo` reports for machines whose memory is not configured.
 const UNKNOWN_RAM_MB: u64 = 1;
 
 pub async fn partitions(launch: &Launch) -> Result<Vec<Partition>, Trouble> {
-    // With --exact, machines that differ have a line each.
+    // With --exact, each distinct machine configuration has a separate line.
     let answer = ask(launch, "sinfo", &["--noheader", "--exact", "--format=%P|%l|%c|%m|%a"]).await?;
     Ok(answer.lines().filter_map(partition).collect())
 }
@@ -40,9 +40,9 @@ fn seconds(text: &str) -> Option<u64> {
     Some(days.parse::<u64>().ok()? * 86_400 + clock)
 }
 
-/// Asks for the entries of this user only: that costs Slurm little, however long its queue is.
+/// Queries only this user's entries, which is cheap for Slurm regardless of the queue length.
 pub async fn entries(launch: &Launch) -> Result<Vec<Entry>, Trouble> {
-    // `--me` is newer than some installations.
+    // Older Slurm installations do not support `--me`.
     let user = format!("--user={}", nix::unistd::geteuid());
     let answer = ask(launch, "squeue", &["--noheader", "--array", &user, "--format=%i|%t|%j|%r"]).await?;
     Ok(answer.lines().filter_map(|line| entry(launch, line)).collect())
@@ -53,11 +53,11 @@ fn entry(launch: &Launch, line: &str) -> Option<Entry> {
     let fields: Vec<&str> = line.trim().splitn(4, '|').collect();
     let [id, state, name, reason] = fields[..] else { return None };
     let state = match state {
-        // The worker of an entry that is completing has ended.
+        // In a completing entry, the worker has already exited.
         "CG" => return None,
         "PD" if is_for_good(reason) => State::Held(reason.to_owned()),
         "PD" => State::Waits,
-        // Requeued and held, by a person or because it could not be started.
+        // The entry was requeued and held, either manually or after a failed launch.
         "RH" | "SE" => State::Held(reason.to_owned()),
         "S" | "ST" => State::Suspended,
         _ => State::Runs,
@@ -65,8 +65,8 @@ fn entry(launch: &Launch, line: &str) -> Option<Entry> {
     Some(Entry { id: id.to_owned(), size: launch.size_of(name)?, state })
 }
 
-/// Whether an entry that waits for this reason would wait until a person does something: `JobHeldAdmin`, `launch failed
-/// requeued held`, and what can't be had at all.
+/// Returns whether a pending reason requires manual intervention, such as `JobHeldAdmin`, `launch failed requeued held`
+/// or an unsatisfiable request.
 fn is_for_good(reason: &str) -> bool {
     let reason = reason.to_lowercase();
     reason.contains("held")
@@ -78,8 +78,8 @@ pub async fn submit(launch: &Launch, size: Size, count: u64, allocation: &Alloca
     run("sbatch", &arguments(launch, size, count, allocation), &script).await.map(|_| count)
 }
 
-/// The last of two equal options counts. So the user's own come after those that they may change, and before the ones
-/// by which [`entries`] finds the workers again.
+/// Builds the `sbatch` arguments. The last occurrence of an option wins, so user options come after the overridable
+/// defaults and before the options that [`entries`] relies on to find the workers.
 fn arguments(launch: &Launch, size: Size, count: u64, allocation: &Allocation) -> Vec<String> {
     let Allocation { partition, ram_mb, time_s, is_ram_known } = allocation;
     let log = launch.log.as_ref().map_or("/dev/null".to_owned(), |log| log.display().to_string());
@@ -91,31 +91,32 @@ fn arguments(launch: &Launch, size: Size, count: u64, allocation: &Allocation) -
         "--open-mode=append".to_owned(),
         format!("--output={log}"),
     ];
-    // Slurm refuses any number where it knows of none.
+    // Slurm rejects any memory request if the machines' memory is not configured.
     words.extend(is_ram_known.then(|| format!("--mem={ram_mb}M")));
     words.extend(launch.options.iter().cloned());
     words.extend(["--parsable".to_owned(), format!("--array=1-{count}"), format!("--job-name={}", launch.name(size))]);
     words
 }
 
-/// Withdraws those that still wait.
+/// Cancels the given entries if they are still pending.
 pub async fn withdraw(launch: &Launch, ids: &[String]) -> Result<(), Trouble> {
     let ids = ids.iter().map(String::as_str);
     ask(launch, "scancel", &iter::once("--state=PENDING").chain(ids).collect::<Vec<_>>()).await.map(drop)
 }
 
-/// For `scancel`, some of these are in another state than PENDING.
+/// Cancels held entries without a state filter, because `scancel` does not consider all of them PENDING.
 pub async fn withdraw_held(launch: &Launch, ids: &[String]) -> Result<(), Trouble> {
     ask(launch, "scancel", &ids.iter().map(String::as_str).collect::<Vec<_>>()).await.map(drop)
 }
 
-/// Runs a command that has to look where `sbatch` submits.
+/// Runs a Slurm command against the clusters that `sbatch` submits to.
 async fn ask(launch: &Launch, program: &str, words: &[&str]) -> Result<String, Trouble> {
     let words = words.iter().map(|word| (*word).to_owned());
     run(program, &clusters(&launch.options).into_iter().chain(words).collect::<Vec<_>>(), "").await
 }
 
-/// The clusters that the user has named for `sbatch`, by an option or by a variable that no other command reads.
+/// Returns a `--clusters` option that matches the user's `sbatch` options or `SBATCH_CLUSTERS`, which other commands
+/// ignore.
 fn clusters(options: &[String]) -> Option<String> {
     let next = |at: usize| options.get(at + 1).cloned();
     let mut named = options.iter().enumerate().filter_map(|(at, option)| match option.as_str() {

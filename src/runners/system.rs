@@ -1,4 +1,4 @@
-//! The batch systems behind one face.
+//! A common interface to the supported batch systems.
 
 use std::{fmt, time::Duration};
 
@@ -35,7 +35,7 @@ pub struct System {
 }
 
 impl System {
-    /// Where workers can run. A batch system names only those partitions that take jobs now.
+    /// Returns the partitions that currently accept jobs.
     pub async fn partitions(&self) -> Result<Vec<Partition>, Trouble> {
         match self.via {
             Via::Slurm => slurm::partitions(&self.launch).await,
@@ -44,7 +44,7 @@ impl System {
         }
     }
 
-    /// Our workers, those that wait and those that run.
+    /// Returns our pending and running workers.
     pub async fn entries(&self) -> Result<Vec<Entry>, Trouble> {
         match self.via {
             Via::Slurm => slurm::entries(&self.launch).await,
@@ -53,7 +53,7 @@ impl System {
         }
     }
 
-    /// Returns how many workers were submitted. On this machine that may be fewer.
+    /// Returns the number of workers submitted, which can be less than `count` for local workers.
     pub async fn submit(&self, size: Size, count: u64, allocation: &Allocation) -> Result<u64, Trouble> {
         match self.via {
             Via::Slurm => slurm::submit(&self.launch, size, count, allocation).await,
@@ -67,7 +67,7 @@ impl System {
         match self.via {
             Via::Slurm => slurm::withdraw(&self.launch, ids).await,
             Via::Lsf => lsf::withdraw(ids).await,
-            // None waits here.
+            // Local workers are never pending.
             Via::Local => Ok(()),
         }
     }
@@ -81,7 +81,7 @@ impl System {
         }
     }
 
-    /// How long it may take until a submitted worker is among [`Self::entries`].
+    /// Returns how long a submitted worker can take to appear in [`Self::entries`].
     pub fn lag(&self) -> Duration {
         match self.via {
             Via::Slurm | Via::Local => Duration::ZERO,

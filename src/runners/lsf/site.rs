@@ -1,5 +1,5 @@
-//! What a site has set in LSF, as far as it changes the meaning of what a worker asks for: in which unit memory is
-//! counted, whether it is reserved for each core, and on which hosts time runs faster.
+//! LSF site settings that affect a worker's resource request: the memory unit, whether memory is reserved per core, and
+//! how time limits scale with host speed.
 
 use std::collections::BTreeMap;
 
@@ -7,15 +7,15 @@ use super::super::program::run;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Site {
-    /// `LSF_UNIT_FOR_LIMITS`, which holds for limits and reservations. Without it, limits are in KB and reservations in
-    /// MB. `None` if LSF does not tell.
+    /// `LSF_UNIT_FOR_LIMITS`, which applies to limits and reservations. If it is unset, limits are in KB and
+    /// reservations are in MB. `None` if the query failed.
     unit: Option<Unit>,
     reserves_for_each_core: bool,
-    /// `None` if a minute is a minute everywhere.
+    /// `None` if time limits are the same on every host.
     speeds: Option<Speeds>,
 }
 
-/// The CPU factors of those hosts that run jobs, also by their models.
+/// The CPU factors of the execution hosts, keyed by both host name and model.
 #[derive(Clone, Debug, PartialEq)]
 struct Speeds {
     factors: BTreeMap<String, f64>,
@@ -30,7 +30,7 @@ enum Unit {
 }
 
 impl Site {
-    /// A command that fails tells nothing, and the defaults of LSF hold.
+    /// Queries the site settings, falling back to defaults for any command that fails.
     pub async fn ask() -> Self {
         let ask = async |program, words: &[&str]| {
             run(program, &words.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>(), "").await.ok()
@@ -49,7 +49,7 @@ impl Site {
         }
     }
 
-    /// The value of `-M`. `None` if its unit is unknown: then LSF has no limit of its own.
+    /// Returns the value for `-M`, or `None` if the unit is unknown, in which case no limit is requested.
     pub fn memory_limit(&self, ram_mb: u64) -> Option<u64> {
         Some(match self.unit? {
             Unit::NotSet | Unit::Kilobytes => ram_mb * 1024,
@@ -57,7 +57,7 @@ impl Site {
         })
     }
 
-    /// What `select[mem>N]` and `rusage[mem=N]` say for a worker with this much memory on one host.
+    /// Returns the values for `select[mem>N]` and `rusage[mem=N]` for a worker with this much memory on one host.
     pub fn memory(&self, ram_mb: u64, cores: u64) -> (u64, u64) {
         let in_unit = |ram_mb: u64| match self.unit {
             Some(Unit::Kilobytes) => ram_mb * 1024,
@@ -68,13 +68,13 @@ impl Site {
         (in_unit(ram_mb), in_unit(reserved))
     }
 
-    /// The value of `-W`: these seconds on the fastest host, and no less on any other.
+    /// Returns a value for `-W` that allows `time_s` on the fastest host, and at least as long on every other host.
     pub fn run_limit(&self, time_s: u64) -> String {
         let minutes = time_s / 60;
         self.speeds.as_ref().map_or(minutes.to_string(), |speeds| format!("{minutes}/{}", speeds.fastest))
     }
 
-    /// How long a limit of so many seconds on `host` is on the fastest host.
+    /// Converts a time limit on `host` to the equivalent limit on the fastest host.
     pub fn shortest(&self, time_s: f64, host: Option<&str>) -> f64 {
         let ratio = |speeds: &Speeds| Some(speeds.factors.get(host?)? / speeds.factors.get(&speeds.fastest)?);
         time_s * self.speeds.as_ref().and_then(ratio).unwrap_or(1.0)

@@ -47,10 +47,10 @@ fn plan_gives_short_jobs_a_worker_together() {
         (1000, 3700, 0, 3),
         (2, 36_000, 0, 2),
         (1, 0, 0, 1),
-        // A busy worker does them beside its own.
+        // A busy worker can run the short jobs after its current job.
         (1000, 1000, 1, 0),
         (1000, 3700, 1, 2),
-        // It has no time for long ones.
+        // A busy worker has no spare time for long jobs.
         (2, 36_000, 1, 2),
         (2, 3600, 2, 2),
     ] {
@@ -70,7 +70,7 @@ fn plan_withdraws_waiting_ones_after_two_looks() {
     assert_eq!(first.surplus, BTreeMap::from([(size(1), 5), (size(2), 1)]));
     let second = plan(&wanted, &there, &first.surplus, BOUNDS);
     assert_eq!(second.withdraw, [(size(1), 5), (size(2), 1)], "not those that run");
-    // More jobs have come since the first look.
+    // More jobs have arrived since the first round.
     let second = plan(&[long(2, 3), long(1, 8)], &there, &first.surplus, BOUNDS);
     assert_eq!(second.withdraw, [(size(1), 4)]);
 }
@@ -120,12 +120,12 @@ proptest! {
         let mut there: BTreeMap<Size, Existing> = (1..).map(size).zip(there).collect();
         let wish = |(size, (jobs, work_s, is_refused))| Wanted { size, jobs, work_s, is_refused };
         let mut wanted: Vec<Wanted> = (1..).map(size).zip(wishes).map(wish).collect();
-        // Urgency has nothing to do with size.
+        // Priority is independent of size.
         wanted.reverse();
         let count = |there: &BTreeMap<Size, Existing>| -> u64 { there.values().map(|it| it.waiting + it.running).sum() };
         let waiting = |there: &BTreeMap<Size, Existing>| -> u64 { there.values().map(|it| it.waiting).sum() };
         let mut before = BTreeMap::new();
-        // Two looks find the surplus, the third submits into the room that it leaves, and then nothing happens.
+        // Two rounds confirm the surplus, the third submits into the freed capacity, and then the plan is stable.
         for look in 0..5 {
             let (all, waited) = (count(&there), waiting(&there));
             let plan = plan(&wanted, &there, &before, bounds);
