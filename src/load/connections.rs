@@ -11,7 +11,7 @@ use crate::connect::{Opened, PipelinedAnswer, PipelinedConnection, RawConnection
 const USUAL_HEADERS: &str =
     "User-Agent: python-requests/2.32.3\r\nAccept-Encoding: gzip, deflate\r\nAccept: */*\r\nConnection: keep-alive\r\n";
 
-/// In what the load is like that of other HTTP clients.
+/// Options that make the load resemble other HTTP clients.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Manners {
     pub usual_headers: bool,
@@ -20,7 +20,7 @@ pub struct Manners {
     pub reconnect: bool,
 }
 
-/// A connection that several loops share. The first loop that needs it opens it, and the others wait for that.
+/// A connection shared by several loops. The first loop to need the connection opens it while the other loops wait.
 pub type SharedConnection = Rc<(RefCell<Option<Shared>>, Mutex<()>)>;
 
 /// A connection with several requests in flight.
@@ -36,7 +36,7 @@ pub struct Connections {
 }
 
 enum Whose {
-    /// Connections of this loop alone. Each request goes over the next of them.
+    /// Connections dedicated to this loop, used in round-robin order.
     Own { connections: Vec<Option<RawConnection>>, current: usize },
     /// A connection that several loops share, and the one that this loop used last.
     Shared { connection: SharedConnection, used: Option<Shared> },
@@ -51,7 +51,7 @@ impl Connections {
         Self { manners, of: Whose::Shared { connection: Rc::clone(connection), used: None } }
     }
 
-    /// Chooses the connection for a new request. Repeats of the request use the same one.
+    /// Selects the connection for a new request. Retries use the same connection.
     pub fn advance(&mut self) {
         if let Whose::Own { connections, current } = &mut self.of {
             *current = (*current + 1) % connections.len();
@@ -59,7 +59,7 @@ impl Connections {
         }
     }
 
-    /// Sends a request and waits for the answer. Connects to `node` first if there is no connection.
+    /// Sends a request and waits for the response, connecting to `node` first if necessary.
     pub async fn exchange(
         &mut self,
         target: &Target,

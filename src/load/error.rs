@@ -1,4 +1,4 @@
-//! Why a run of the load generator could not be measured.
+//! Errors that prevent a load generator run from being measured.
 
 use std::io;
 
@@ -8,12 +8,12 @@ use crate::{api::ErrorBody, client::ClientError};
 pub enum LoadError {
     #[error("{0}")]
     Client(#[from] ClientError),
-    /// The cluster refused a request, or one job of a request.
+    /// The cluster rejected a request, or one job in a request.
     #[error("{}", .0.message)]
     Refused(ErrorBody),
     #[error("{0}")]
     TimedOut(String),
-    /// The measurement would mean nothing: because of an answer, or because of a limit of this machine.
+    /// An unexpected response or a limit on the local machine invalidates the measurement.
     #[error("{0}")]
     Invalid(String),
     #[error("{0}")]

@@ -1,5 +1,5 @@
-//! The client of one closed loop. It sends a request, follows the leader, and repeats the request under the same key
-//! until it is answered.
+//! The client for one closed loop. The client follows the leader and retries each request with the same idempotency key
+//! until a response arrives.
 
 use std::{io, time::Duration};
 
@@ -16,7 +16,7 @@ use crate::{
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Receiver {
     Leader,
-    /// Always the same member, because every member answers reads.
+    /// A fixed member. Any member can serve reads.
     Member(usize),
 }
 
@@ -35,9 +35,9 @@ pub enum Keys {
 pub struct SendOptions {
     pub receiver: Receiver,
     pub keys: Keys,
-    /// The node answers from its own state.
+    /// Whether the node serves reads from its local state.
     pub local: bool,
-    /// How long to wait for an answer before the request is repeated.
+    /// How long to wait for a response before retrying.
     pub answer_timeout: Duration,
 }
 
@@ -51,15 +51,15 @@ pub struct LoopClient<'a> {
     pub repeats: u64,
 }
 
-/// The time limit of a request with all its repeats. A request without an answer ends the run.
+/// The timeout for a request, including all retries. The run fails if this timeout expires.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(10);
 
-/// What sending a request once has led to.
+/// The outcome of a single attempt.
 enum SendOutcome {
     Answered(Vec<u8>),
     Refused(ErrorBody),
-    /// There was no answer, no leader, or another leader.
+    /// The request must be retried because of a missing response, a missing leader or a leader change.
     Repeat,
 }
 
@@ -73,7 +73,7 @@ impl<'a> LoopClient<'a> {
         self.send_until_answered(&Method::GET, path, None, b"").await
     }
 
-    /// Reads once. `None` if there is no answer; a refusal is one.
+    /// Attempts a read once. Returns `None` if the read would need a retry, and `Some(Err(_))` if it was rejected.
     pub async fn try_read(&mut self, path: &str) -> Option<Result<Vec<u8>, ErrorBody>> {
         self.connections.advance();
         let SendOptions { local, answer_timeout, .. } = self.options;

@@ -1,4 +1,4 @@
-//! The load generator: sends requests to a cluster as fast as it answers them, and measures.
+//! The load generator, which sends requests as fast as the cluster responds and measures the results.
 //!
 //! ```text
 //!   Run ──► loops ──► LoopClient ──► Connections ──► the leader, or any member for reads
@@ -8,14 +8,15 @@
 //!             └──► Witness        what was said of each job, for the judge
 //! ```
 //!
-//! The load consists of closed loops: each has one request in flight, and sends the next one after the answer. Every
-//! write carries an idempotency key and is repeated under it, as any client should do.
+//! The load consists of closed loops: each loop has one request in flight and sends the next request after the
+//! response. By default, every write carries an idempotency key and is retried with the same key, as any client should
+//! do.
 //!
 //! The generator is one thread with simple connections ([`crate::connect::RawConnection`]), because it usually shares
 //! the machine with the nodes.
 //!
-//! `raftq bench` and `raftq drill` (`src/cli/bench.rs`) create the jobs that a run needs, look for them afterwards, and
-//! print the figures.
+//! `raftq bench` and `raftq drill` (`src/cli/bench.rs`) create the jobs that a run needs, verify them afterward, and
+//! print the results.
 
 mod connections;
 mod error;

@@ -1,4 +1,4 @@
-//! The requests of a run: their paths and bodies, and checks of the answers.
+//! Builds the request paths and bodies for a run, and validates the responses.
 
 use serde::Deserialize;
 use serde_json::{Value, json};
@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 use super::error::LoadError;
 use crate::api::SubmitResult;
 
-/// What the requests of a run name: its queues, and jobs to read.
+/// The queues and jobs that a run's requests refer to.
 pub struct Requests {
     /// The queue of this run, from which no other worker claims.
     pub queue: String,
@@ -16,12 +16,12 @@ pub struct Requests {
     pub ids: Vec<u64>,
 }
 
-/// Jobs on a page.
+/// The number of jobs per page.
 pub const PAGE: u64 = 100;
 /// A kind that no pool claims.
 const KIND: &str = "bench";
 
-/// The answer to a read of several jobs.
+/// The response to a multi-job read.
 #[derive(Deserialize)]
 pub struct Page {
     pub jobs: Vec<Row>,
@@ -36,7 +36,7 @@ pub struct Row {
 }
 
 impl Requests {
-    /// Names queues that no other run uses.
+    /// Generates queue names that are unique to this run.
     pub fn random() -> Self {
         let name: u32 = rand::random();
         Self { queue: format!("bench-{name:08x}"), idle_queue: format!("bench-{name:08x}-live"), ids: Vec::new() }
@@ -50,7 +50,7 @@ impl Requests {
         json!({ "worker": { "id": "bench" }, "queues": [self.queue], "max": max, "start": true })
     }
 
-    /// A claim that waits at a queue without jobs.
+    /// Builds a claim that waits on an empty queue.
     pub fn claim_without_jobs(&self, wait_ms: u64) -> Value {
         json!({ "worker": { "id": "bench" }, "queues": [format!("{}-none", self.queue)], "wait_ms": wait_ms })
     }
@@ -66,7 +66,7 @@ impl Requests {
     }
 }
 
-/// The path of one page of the listing, without any selection.
+/// Returns the path for one page of the unfiltered job list.
 pub fn page_path() -> (String, u64) {
     (format!("/v1/jobs?limit={PAGE}"), PAGE)
 }
@@ -81,7 +81,7 @@ pub fn submission(queue: &str, count: u64, payload: usize) -> Value {
     json!({ "jobs": vec![spec; count as usize] })
 }
 
-/// The id of a submitted job, or its refusal.
+/// Returns the ID of a submitted job, or the error if the job was rejected.
 pub fn submitted_id(result: SubmitResult) -> Result<u64, LoadError> {
     match (result.id, result.error) {
         (Some(id), _) => Ok(id.0),
@@ -93,7 +93,7 @@ pub fn submitted_id(result: SubmitResult) -> Result<u64, LoadError> {
     }
 }
 
-/// Fails if a read returned fewer jobs than it asked for.
+/// Fails if a read did not return the requested number of jobs.
 pub fn check_read(body: &[u8], jobs: u64) -> Result<(), LoadError> {
     let found = match jobs {
         1 => u64::from(contains(body, b"\"status\"") || contains(body, b"\"submitted\"")),

@@ -1,4 +1,4 @@
-//! A run: closed loops that send requests, each of which waits for the answer before it sends the next.
+//! A run: a set of closed loops, each of which waits for a response before sending its next request.
 
 use std::{rc::Rc, time::Duration};
 
@@ -46,7 +46,7 @@ impl Mode {
         }
     }
 
-    /// Which node the loop with this number sends to. Every member answers reads.
+    /// Returns the node that loop `number` sends to. Any member can serve reads.
     fn receiver(self, number: usize) -> Receiver {
         match self {
             Mode::Submit | Mode::Life { .. } => Receiver::Leader,
@@ -55,8 +55,8 @@ impl Mode {
     }
 }
 
-/// How loops wait for answers under load, and while the leader is disturbed. A drill can't measure gaps shorter than
-/// the second one.
+/// The response timeouts under normal load and during leader disruption. A drill cannot measure downtime shorter than
+/// the second timeout.
 pub const ANSWER_TIMEOUT: Duration = Duration::from_millis(1500);
 pub const ANSWER_TIMEOUT_DISTURBED: Duration = Duration::from_millis(100);
 
@@ -72,9 +72,9 @@ pub struct Load {
     pub connections: Option<usize>,
     pub keys: Keys,
     pub manners: Manners,
-    /// Nodes answer reads from their own state.
+    /// Whether nodes serve reads from their local state.
     pub local: bool,
-    /// How long a loop waits for an answer before it repeats the request, perhaps at another node.
+    /// How long a loop waits for a response before retrying, possibly on another node.
     pub answer_timeout: Duration,
 }
 
@@ -103,7 +103,7 @@ pub struct Run<'a> {
     pub stop: &'a StopSignal,
     pub window: Window,
     pub load: Load,
-    /// Is told of all that befalls single jobs ([`Load::single_jobs`]).
+    /// Records every operation on individual jobs ([`Load::single_jobs`]).
     pub witness: Option<&'a Witness>,
 }
 
@@ -189,7 +189,7 @@ impl<'a> Loop<'a> {
         Ok(())
     }
 
-    /// Submit, claim and start, finish: three requests a round.
+    /// Sends three requests per round: submit, claim and start, and finish.
     async fn repeat_life(&mut self) -> Result<(), LoadError> {
         while !self.run.is_over() {
             let began = Instant::now();
@@ -207,7 +207,7 @@ impl<'a> Loop<'a> {
         Ok(())
     }
 
-    /// Submit, then finish the claimed jobs and claim the next: two requests a round.
+    /// Sends two requests per round: submit, and a combined finish and claim.
     async fn repeat_life_taking_next(&mut self) -> Result<(), LoadError> {
         let mut held = Vec::new();
         while !self.run.is_over() {
@@ -237,7 +237,7 @@ impl<'a> Loop<'a> {
         Ok(())
     }
 
-    /// The moment, if there is a witness.
+    /// Returns the witness's current timestamp, or 0 if there is no witness.
     fn now(&self) -> u64 {
         self.run.witness.map_or(0, Witness::now)
     }
@@ -246,7 +246,7 @@ impl<'a> Loop<'a> {
         self.run.witness.inspect(|witness| witness.note(job, begun, ask));
     }
 
-    /// Submits jobs. `counted` is how many jobs an answer adds to the figure: none if a job counts when it is finished.
+    /// Submits jobs and adds `counted` to the job total. Pass 0 if jobs are counted when they finish.
     async fn submit(&mut self, counted: u64) -> Result<(), LoadError> {
         let (sent, begun) = (Instant::now(), self.now());
         let body = self.client.post("/v1/jobs", &self.submission).await?;

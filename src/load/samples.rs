@@ -21,16 +21,16 @@ pub struct Samples {
     pub requests: u64,
     /// Jobs acknowledged, finished or read in the window.
     pub jobs: u64,
-    /// Repeated attempts, because there was no answer, no leader, or another leader.
+    /// The number of retries caused by a missing response, a missing leader or a leader change.
     pub repeats: u64,
-    /// All acknowledged ids, also those from outside the window. The jobs must all exist afterwards.
+    /// All acknowledged job IDs, including IDs from outside the window. Every job must exist after the run.
     pub submitted: Vec<u64>,
-    /// Those of them whose success was acknowledged.
+    /// The submitted jobs whose success was acknowledged.
     pub finished: Vec<u64>,
-    /// The ids that claims granted. An id stands here as often as it was granted.
+    /// The job IDs granted by claims, with one element per grant.
     pub granted: Vec<u64>,
     pub window: Duration,
-    /// The longest time in which the whole cluster answered nothing.
+    /// The longest interval without a response from any node.
     pub longest_silence: Duration,
     pub client_cpu: Duration,
 }
@@ -69,11 +69,11 @@ impl Samples {
     }
 }
 
-/// For runs that end by themselves, or when a request times out.
+/// The window length for open-ended runs, which stop on a signal or a request timeout.
 const DAY: Duration = Duration::from_secs(86_400);
 
 impl Window {
-    /// Measures from `from` on, for this long. With `None`, until the run ends by itself.
+    /// Creates a window that starts at `from`. A `length` of `None` measures until the run stops.
     pub fn new(from: Instant, length: Option<Duration>) -> Self {
         Self { from, to: from + length.unwrap_or(DAY) }
     }
@@ -87,7 +87,7 @@ impl Window {
     }
 }
 
-/// The value in milliseconds below which this share of the sorted values lies.
+/// Returns the nearest-rank percentile of the sorted values in milliseconds. `share` is between 0 and 1.
 pub fn percentile(sorted: &[u32], share: f64) -> Option<f64> {
     let rank = (share * sorted.len() as f64).ceil() as usize;
     sorted.get(rank.clamp(1, sorted.len().max(1)) - 1).map(|micros| f64::from(*micros) / 1000.0)

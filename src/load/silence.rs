@@ -1,4 +1,4 @@
-//! How long the whole cluster answered nothing.
+//! Measures downtime: intervals without a response from any node.
 
 use std::{
     cell::{Cell, RefCell},
@@ -9,12 +9,12 @@ use tokio::time::Instant;
 
 use super::samples::Window;
 
-/// All loops of a run report their answers here.
+/// Tracks the gaps between responses across all loops of a run.
 #[derive(Debug, Default)]
 pub struct SilenceMeter {
     last_answer: Cell<Option<Instant>>,
     longest: Cell<Duration>,
-    /// The longest silence in each round of a drill.
+    /// The longest gap in each round of a drill.
     rounds: RefCell<Vec<Duration>>,
 }
 
@@ -28,7 +28,7 @@ impl SilenceMeter {
         }
     }
 
-    /// A new round begins: later silences count for it.
+    /// Starts a new round, to which later gaps are attributed.
     pub fn begin_round(&self) {
         self.rounds.borrow_mut().push(Duration::ZERO);
     }

@@ -1,8 +1,8 @@
-//! Ends the loops of a run.
+//! The signal that stops a run's loops.
 
 use std::cell::Cell;
 
-/// The loops look at this after each round. It is set by a call, or by the last of a number of submissions.
+/// A flag that the loops check after each round. The flag is set explicitly or when a submission limit is reached.
 #[derive(Debug, Default)]
 pub struct StopSignal {
     is_set: Cell<bool>,

@@ -20,7 +20,7 @@ impl Streams {
     pub async fn over(Opened { wire, node, headers }: Opened) -> io::Result<Self> {
         let made = http2::handshake(TokioExecutor::new(), TokioIo::new(wire)).await;
         let (sender, connection) = made.map_err(io::Error::other)?;
-        // It ends with the sender, and its error is that of the requests.
+        // The task exits when the sender is dropped. Connection errors surface through the requests.
         tokio::spawn(connection);
         Ok(Self { sender, node, headers })
     }

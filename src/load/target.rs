@@ -33,7 +33,7 @@ struct Cluster {
 }
 
 impl Target {
-    /// Waits until a node answers and knows a leader, because the cluster may have just started.
+    /// Waits until a node responds and reports a leader, because the cluster may have just started.
     pub async fn find(client: &Client, deadline: Instant) -> Result<Self, LoadError> {
         let api = |node: &Value| node["api"].as_str().map(str::to_owned);
         loop {
@@ -61,13 +61,13 @@ impl Target {
         self.leader.borrow().clone()
     }
 
-    /// A node has named the leader.
+    /// Records the leader that a node reported.
     pub(super) fn set_leader(&self, node: String) {
         *self.leader.borrow_mut() = node;
     }
 
-    /// `node` did not answer. If writes went there, they go to the next member from now on. Any member names the leader
-    /// once there is one.
+    /// Redirects writes to the next member if they were going to the unresponsive `node`. Any member can report the
+    /// leader once one is elected.
     pub(super) fn avoid(&self, node: &str) {
         let mut leader = self.leader.borrow_mut();
         if *leader == node {

@@ -1,7 +1,7 @@
-//! Requests that wait during a run: claims that get no job, and waits for jobs that do not end.
+//! Long polls that stay pending during a run: claims on an empty queue, and waits for jobs that never finish.
 //!
-//! Each has a connection of its own to the node that led when the run began, and is sent again when its time is up. The
-//! load begins only when all of them wait, as counted by the node itself.
+//! Each request has a dedicated connection to the initial leader and is resent when it times out. The load starts only
+//! after the node's metrics report that all of the requests are waiting.
 
 use std::{io, time::Duration};
 
@@ -15,7 +15,7 @@ use crate::{
     descriptors,
 };
 
-/// The waiting requests. Dropping this ends them.
+/// The pending requests. Dropping this value cancels them.
 pub struct WaitingRequests {
     tasks: JoinSet<io::Result<()>>,
 }
@@ -46,14 +46,14 @@ pub fn check_open_files(connections: u64) -> Result<(), LoadError> {
 }
 
 impl WaitingRequests {
-    /// Sends this many claims, and a request for each of the jobs. Returns when all of them wait.
+    /// Sends `claims` claims and one wait request per job, and returns once all of them are waiting.
     pub async fn start(target: &Target, requests: &Requests, claims: u64, jobs: &[u64]) -> Result<Self, LoadError> {
         let leader = target.leader();
         let mut waiting = Self { tasks: JoinSet::new() };
         let claim = requests.claim_without_jobs(WAIT_MS_MAX).to_string().into_bytes();
         let claims = (0..claims).map(|_| Request::claim(claim.clone()));
         for request in claims.chain(jobs.iter().map(|id| Request::wait_for(*id))) {
-            // One after the other, because the kernel's queue of new connections is short.
+            // Connect sequentially, because the kernel's accept queue is short.
             let connection = RawConnection::over(target.open(&leader).await?);
             waiting.tasks.spawn(repeat(connection, request));
         }
@@ -74,7 +74,7 @@ impl WaitingRequests {
         Ok(())
     }
 
-    /// Fails if a request has ended, because the run then proves nothing.
+    /// Fails if any request has stopped waiting, which invalidates the run.
     pub fn check(&mut self) -> Result<(), LoadError> {
         match self.tasks.try_join_next() {
             None => Ok(()),

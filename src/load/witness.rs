@@ -1,5 +1,5 @@
-//! Writes down what the loops of a run are told, and reads their jobs at each member meanwhile. Afterwards
-//! [`crate::judge`] says whether the cluster kept its promises.
+//! Records the responses that the load loops receive, while concurrently reading their jobs from each member.
+//! [`crate::judge`] then checks the history against the cluster's guarantees.
 
 use std::time::Duration;
 
@@ -17,14 +17,14 @@ use crate::{
 };
 
 const PAUSE: Duration = Duration::from_millis(20);
-/// Only the newest jobs change while they are read.
+/// How many recent jobs to read. Older jobs no longer change.
 const NEWEST: usize = 8;
-/// The history of a run may hold as many jobs as are submitted in this time.
+/// The history is limited to about as many jobs as are submitted in this many seconds.
 const JOBS_OF_S: u64 = 100;
 
 pub struct Witness {
     history: History,
-    /// One job of so many is watched, so that there is memory for hours.
+    /// The sampling interval in job IDs, which bounds memory use in runs that last hours.
     every: u64,
 }
 
@@ -42,7 +42,7 @@ impl Witness {
         self.history.now()
     }
 
-    /// Notes that a call has succeeded that began at this moment.
+    /// Records a successful call that started at `begun`.
     pub fn note(&self, job: JobId, begun: u64, ask: Ask) {
         self.tell(job, begun, ask, Outcome::Done);
     }
@@ -53,7 +53,7 @@ impl Witness {
         }
     }
 
-    /// Reads at each member until the run ends.
+    /// Reads from every member until the run stops.
     pub async fn read(&self, target: &Target, stop: &StopSignal, answer_timeout: Duration) {
         let options =
             |member| SendOptions { receiver: Receiver::Member(member), keys: Keys::None, local: false, answer_timeout };
@@ -83,13 +83,13 @@ impl Witness {
     }
 
     /// # Errors
-    /// The promise that was broken, and what shows it.
+    /// Returns the violated guarantee and the evidence.
     pub fn verdict(&self) -> Result<(), String> {
         judge::judge(&self.history.told())
     }
 }
 
-/// What an answer says about a job. Most refusals say nothing.
+/// Extracts a job's status from a response. Errors other than `not_found` carry no information about the job.
 fn status(answer: Result<&[u8], &ErrorBody>) -> Option<Outcome> {
     match answer {
         Ok(body) => {
