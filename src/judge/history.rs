@@ -1,4 +1,4 @@
-//! What clients asked and were told: a history for each job, and one for the door that a drain closes.
+//! Client requests and their responses: one history per job, and one for submissions and drains.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,7 +17,7 @@ use crate::queue::{
     job::Status,
 };
 
-/// What all clients write into.
+/// The history shared by all clients.
 #[derive(Debug)]
 pub struct History {
     begun: Instant,
@@ -25,38 +25,38 @@ pub struct History {
     told: Mutex<Told>,
 }
 
-/// The moments at which a call began and ended. [`super::OPEN`] if nobody knows how it ended.
+/// The start and completion times of a call. The completion time is [`super::OPEN`] if the outcome is unknown.
 pub type Span = (u64, u64);
 
 #[derive(Debug, Default)]
 pub struct Told {
     pub jobs: BTreeMap<JobId, Vec<Timed<JobCall>>>,
     pub door: Vec<Timed<DoorCall>>,
-    /// The moments before which jobs with a delay or a time to run must not start. Nobody changes these jobs.
+    /// The earliest allowed start of each delayed or scheduled job. Clients do not modify these jobs.
     pub due: BTreeMap<JobId, u64>,
-    /// Jobs that only workers take that die at once. Nobody changes these jobs.
+    /// Jobs claimed only by workers that crash immediately. Clients do not modify these jobs.
     pub mortal: BTreeSet<JobId>,
-    /// The leases of such workers, and for how many µs they were granted at least.
+    /// The leases of the crashed workers, with their minimum durations in µs.
     pub lent: BTreeMap<LeaseId, u64>,
     /// A job and a lease of each cluster that was restored from this one.
     pub restored: Vec<(JobId, LeaseId)>,
-    /// Both answers to each write that was repeated under its key.
+    /// Both responses to each write that was retried with the same idempotency key.
     pub repeats: Vec<[Answer; 2]>,
     pub waits: Vec<Wait>,
-    /// A hash of what each member held when all had applied the same.
+    /// A hash of each member's state, taken when all members had applied the same entries.
     pub members: BTreeMap<u64, u64>,
-    /// What was wrong at once.
+    /// Violations detected while recording.
     pub faults: Vec<String>,
 }
 
-/// How long a node took to answer or refuse.
+/// How long a node took to return a result or an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Wait {
     pub allowed: Duration,
     pub took: Duration,
 }
 
-/// A call and its outcome, if anybody knows it.
+/// A call and its outcome, if known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct JobCall {
     pub ask: Ask,
@@ -70,13 +70,13 @@ pub enum Ask {
     Grant(LeaseId),
     Touch(LeaseId),
     End(LeaseId, How),
-    /// Unless it runs.
+    /// Cancels the job unless it is running.
     Cancel,
     Kick,
-    /// The cluster had at least this feature level, on which it depends whether a failed job can be put aside.
+    /// Carries a lower bound on the cluster's feature level, which determines whether a failed job can be put on hold.
     Bury(FeatureLevel),
     Delete,
-    /// It leaves a mark in the spec that no other edit has.
+    /// Writes a mark that is unique to this edit into the spec.
     Edit(u64),
     Read,
     /// A read found this mark in the spec of a live job. 0 if there was none.
@@ -107,7 +107,7 @@ pub enum DoorCall {
 }
 
 impl Outcome {
-    /// What a read says that has found a job. `None` for a status that this version doesn't know.
+    /// Returns the outcome of a read that found a job, or `None` if this version does not know the status.
     pub fn of_status(name: &str) -> Option<Self> {
         Status::ALL.into_iter().find(|status| status.name() == name).map(|status| Self::Is(Some(status)))
     }
@@ -120,7 +120,7 @@ impl Default for History {
 }
 
 impl History {
-    /// The present moment, in µs since the history began. No two are equal.
+    /// Returns a strictly increasing timestamp in µs since the history began.
     pub fn now(&self) -> u64 {
         let passed = self.begun.elapsed().as_micros() as u64;
         let newest =
@@ -138,7 +138,7 @@ impl Told {
         self.jobs.entry(id).or_default().push(Timed { begun, ended, call: JobCall { ask, outcome } });
     }
 
-    /// Whether clients change this job while it lives.
+    /// Returns whether clients can modify this job during its lifetime.
     pub fn is_changed(&self, id: JobId) -> bool {
         !self.due.contains_key(&id) && !self.mortal.contains(&id)
     }
@@ -152,9 +152,9 @@ impl Told {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Job {
     phase: Phase,
-    /// The last lease that ended, and how. Its holder may say so again.
+    /// The most recently closed lease and its outcome. The holder may retry that request.
     last: Option<(LeaseId, How)>,
-    /// That of the last edit.
+    /// The mark of the last edit.
     mark: u64,
 }
 
@@ -175,14 +175,14 @@ enum Phase {
 enum Cause {
     Failed,
     PutAside,
-    /// One of the two: the feature level of a bury is not known well enough.
+    /// Either cause is possible, because the feature level at the time of the bury is uncertain.
     Either,
 }
 
 impl Job {
-    /// The job after this call. `None` if the call can't have had this outcome.
+    /// Returns the job's state after the call, or `None` if the call could not have had the recorded outcome.
     pub fn after(&self, call: &JobCall) -> Option<Self> {
-        // From feature level 9 on a bury puts a failed job aside. Before, it changed nothing.
+        // Since feature level 9, burying a failed job puts it on hold. At earlier levels, the call has no effect.
         if let (Ask::Bury(level), Phase::Buried(cause @ (Cause::Failed | Cause::Either))) = (call.ask, self.phase) {
             let is_new = level >= FeatureLevel(9);
             let cause = match call.outcome {
@@ -261,7 +261,7 @@ mod tests {
         *,
     };
 
-    /// Whether a job that is buried like this can answer two buries so.
+    /// Returns whether two buries of a job buried for `cause` can have these outcomes.
     fn can_answer(cause: Cause, level: u32, outcomes: [Outcome; 2]) -> bool {
         let bury = |outcome| JobCall { ask: Ask::Bury(FeatureLevel(level)), outcome: Some(outcome) };
         let job = Job { phase: Phase::Buried(cause), ..Job::default() };

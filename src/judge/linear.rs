@@ -1,11 +1,12 @@
-//! Judges whether calls that overlapped in time can have happened one after the other.
+//! A linearizability checker, which tests whether concurrent calls are consistent with some sequential order.
 //!
-//! This is the search of Wing and Gong with Lowe's memory of what was tried, as in porcupine: take any call that began
-//! before the first end among those that are left, and go on from the state that it leaves.
+//! This is the Wing and Gong search with Lowe's memoization, as used in porcupine. Each step picks a remaining call
+//! that started before the earliest remaining completion, and continues from the resulting state.
 
 use std::{collections::HashSet, hash::Hash};
 
-/// The end of a call whose outcome nobody knows. It may have happened at any time since, or never.
+/// The completion time of a call with an unknown outcome. The call may have taken effect at any time after it started,
+/// or never.
 pub const OPEN: u64 = u64::MAX;
 
 #[derive(Clone, Debug)]
@@ -15,8 +16,8 @@ pub struct Timed<C> {
     pub call: C,
 }
 
-/// `step` returns the state after a call, or `None` if the call can't have ended as it did in this state. No two times
-/// are equal.
+/// Returns whether the calls are linearizable. `step` returns the state after a call, or `None` if the recorded outcome
+/// is impossible in the given state. All timestamps must be distinct.
 pub fn is_linearizable<S, C>(first: S, calls: &[Timed<C>], step: impl Fn(&S, &C) -> Option<S>) -> bool
 where
     S: Clone + Eq + Hash,

@@ -1,11 +1,12 @@
-//! Judges what clients were told: whether some order of their calls explains all answers, and whether the promises of
+//! Checks a client history: whether some order of the calls explains every response, and whether the guarantees in
 //! docs/guarantees.md held.
 //!
 //! ```text
 //!   clients ──► History: begin, end and outcome of each call ──► judge ──► the first promise that was broken
 //! ```
 //!
-//! `raftq drill` judges a user's cluster, and the search for faults in `src/raft/tests/nemesis/` one in its own process.
+//! `raftq drill` checks a user's cluster, and the fault-injection test in `src/raft/tests/nemesis/` checks an
+//! in-process cluster.
 
 mod history;
 mod linear;

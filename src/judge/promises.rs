@@ -1,4 +1,4 @@
-//! The promises of docs/guarantees.md that a history can tell of, each in a function.
+//! One check for each guarantee in docs/guarantees.md that a history can verify.
 
 use std::time::Duration;
 
@@ -23,18 +23,18 @@ const PROMISES: [Promise; 12] = [
     ("P7", p07_repeat_has_one_effect),
     ("P8", p08_ended_jobs_stay_readable),
     ("P10", p10_nothing_fires_early),
-    // Whatever breaks one of those also breaks this one, and says less about it.
+    // P6 comes after the checks above because their violations can also fail P6, which has a less specific message.
     ("P6", p06_each_job_is_one_register),
     ("P9", p09_members_agree),
     ("P11", p11_all_is_answered_in_time),
     ("P12", p12_no_job_is_forgotten),
 ];
 
-/// A refusal may come so much later than its deadline: the process has more to do.
+/// How long after its deadline a response may arrive, to allow for a busy process.
 const LATE: Duration = Duration::from_secs(2);
 
 /// # Errors
-/// The first promise that was broken, and what shows it.
+/// Returns the first violated guarantee and the evidence.
 pub fn judge(told: &Told) -> Verdict {
     if let Some(fault) = told.faults.first() {
         return Err(fault.clone());
@@ -56,8 +56,8 @@ fn p08_ended_jobs_stay_readable(told: &Told) -> Verdict {
     }
 }
 
-/// Jobs that a read did not find, though they had been acknowledged and nobody can have deleted them. Also whether they
-/// had ended.
+/// Returns the acknowledged jobs that a read did not find and that no client could have deleted, along with whether
+/// each job had finished.
 fn missing(told: &Told) -> impl Iterator<Item = (JobId, bool)> {
     let reads = told.jobs.iter().flat_map(|(id, calls)| calls.iter().map(move |read| (*id, calls, read)));
     reads.filter(|(.., read)| read.call.outcome == Some(Outcome::Is(None))).filter_map(|(id, calls, read)| {
@@ -71,7 +71,8 @@ fn missing(told: &Told) -> impl Iterator<Item = (JobId, bool)> {
     })
 }
 
-/// The numbers of calls that came one after the other rise, and none is given twice, not in a restored cluster either.
+/// Checks that the numbers issued to sequential calls increase, and that no number is issued twice, even in a restored
+/// cluster.
 fn rise(what: &str, given: &[Timed<u64>], elsewhere: impl Iterator<Item = u64>) -> Verdict {
     let ends = given.iter().map(|timed| (timed.ended, true, timed.call));
     let mut moments: Vec<_> = given.iter().map(|timed| (timed.begun, false, timed.call)).chain(ends).collect();
@@ -92,7 +93,7 @@ fn rise(what: &str, given: &[Timed<u64>], elsewhere: impl Iterator<Item = u64>) 
     }
 }
 
-/// The numbers that these calls gave.
+/// Returns the numbers issued to the calls that `number` selects.
 fn given(told: &Told, number: impl Fn(JobId, Ask) -> Option<u64>) -> Vec<Timed<u64>> {
     let calls = told.jobs.iter().flat_map(|(id, calls)| calls.iter().map(|timed| (*id, timed)));
     let given = |(id, timed): (JobId, &Timed<JobCall>)| {
@@ -150,7 +151,7 @@ fn p06_each_job_is_one_register(told: &Told) -> Verdict {
     Ok(())
 }
 
-/// Each submitter asks until he is told, so a job that none of them knows of was submitted by a repeat.
+/// Submitters retry until they get a response, so a job unknown to every submitter is a duplicate created by a retry.
 fn p07_repeat_has_one_effect(told: &Told) -> Verdict {
     if let Some([first, again]) = told.repeats.iter().find(|[first, again]| first != again) {
         return Err(format!("a write was answered with {first:?}, and repeated with {again:?}"));
@@ -174,8 +175,8 @@ fn p09_members_agree(told: &Told) -> Verdict {
     }
 }
 
-/// Jobs start when they are due. Leases last until their holders end them, as most are longer than the history, or until
-/// they have run out.
+/// Checks that no job starts before it is due, and that each lease lasts until its holder closes it or it expires. Most
+/// leases are longer than the history.
 fn p10_nothing_fires_early(told: &Told) -> Verdict {
     for (id, calls) in &told.jobs {
         let grants = calls.iter().filter_map(|timed| Some((lease(timed.call.ask)?, timed.begun, timed.ended)));
@@ -215,7 +216,7 @@ fn p11_all_is_answered_in_time(told: &Told) -> Verdict {
     }
 }
 
-/// Once the leases of all dead workers have run out, their jobs wait to be run again, or for an operator.
+/// Checks that the jobs of crashed workers are waiting for a retry or an operator once their leases have expired.
 fn p12_no_job_is_forgotten(told: &Told) -> Verdict {
     let last_read = |id: &JobId| {
         let reads = told.jobs.get(id)?.iter().filter(|timed| timed.call.ask == Ask::Read);

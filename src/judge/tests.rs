@@ -1,4 +1,4 @@
-//! A history for each promise that breaks it, so that the judge is known to see it.
+//! Verifies that the checker detects a violation of each guarantee.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use crate::queue::{
 const GRANT: Ask = Grant(LeaseId(5));
 const FINISH: Ask = End(LeaseId(5), How::Success);
 
-/// Calls about job 1, one after the other.
+/// Builds a history of sequential calls on job 1.
 fn one_job(calls: &[(Ask, Outcome)]) -> Told {
     let mut told = Told::default();
     for (at, (ask, outcome)) in (1..).zip(calls) {
@@ -27,7 +27,7 @@ fn one_job(calls: &[(Ask, Outcome)]) -> Told {
     told
 }
 
-/// Job 1 and what befell it before, and one more thing that was told.
+/// Builds a history of calls on job 1, and then lets `tell` add further observations.
 fn also(calls: &[(Ask, Outcome)], tell: impl FnOnce(&mut Told)) -> Told {
     let mut told = one_job(calls);
     tell(&mut told);
@@ -104,7 +104,7 @@ fn history_of_an_ordinary_life_breaks_nothing() {
         (Delete, Done),
         (Read, Is(None)),
     ]);
-    // Nobody knows when its cancel came about, nor whether it did.
+    // It is unknown when, or whether, the cancellation of job 2 took effect.
     told.job(JobId(2), (200, 210), Submit, Some(Done));
     told.job(JobId(2), (220, OPEN), Cancel, None);
     told.job(JobId(2), (230, 235), Read, Some(Is(Some(Status::Queued))));
@@ -112,7 +112,7 @@ fn history_of_an_ordinary_life_breaks_nothing() {
     told.due.insert(JobId(3), 1_000);
     told.job(JobId(3), (300, 310), Submit, Some(Done));
     told.job(JobId(3), (990, 1_001), Grant(LeaseId(7)), Some(Done));
-    // Its first worker died, and the second one too.
+    // Both workers that claimed job 5 crashed.
     told.job(JobId(5), (1_100, 1_105), Submit, Some(Done));
     told.job(JobId(5), (1_110, 1_115), Grant(LeaseId(9)), Some(Done));
     told.job(JobId(5), (1_130, 1_135), Grant(LeaseId(10)), Some(Done));
