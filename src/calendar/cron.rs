@@ -1,14 +1,14 @@
-//! The slots of a cron expression in a time zone, also on days when the clocks change.
+//! Computes the occurrences (slots) of a cron expression in a time zone, including across clock changes.
 //!
-//! The rules are those of cron since Vixie's:
+//! The rules follow Vixie cron:
 //!
-//! - *Times of the day*, also as lists and ranges, come once each. Times that a change of clocks skips come at the end
-//!   of the gap, all of them as one slot. Times that occur twice count the first time.
-//! - *Rhythms* have `*` or `*/n` as minute or hour, and follow the minutes that pass. Nothing is made up for, and an
-//!   hour that occurs twice counts twice.
+//! - *Fixed times*, including lists and ranges, occur once each. Times skipped by a clock change are merged into one
+//!   slot immediately after the gap. A repeated time matches only its first occurrence.
+//! - *Wildcard schedules* have `*` or `*/n` as the minute or hour, and follow elapsed time. Skipped times are not
+//!   caught up, and a repeated hour matches twice.
 //!
-//! If a clock moves by more than three hours, this is not daylight saving: the zone has a new time, or has lost a day.
-//! Then the times of the day are not made up for, and may come again.
+//! A change of more than three hours is treated as a redefinition of the zone, such as a skipped day, rather than as
+//! daylight saving time. In that case, fixed times are not caught up and may repeat.
 
 use jiff::{
     SignedDuration, Timestamp,
@@ -18,7 +18,7 @@ use jiff::{
 
 use super::expression::Expression;
 
-/// Every combination of a day of the month, a month and a day of the week comes again within forty years.
+/// Every combination of day of month, month and day of week recurs within 40 years.
 const HORIZON: SignedDuration = SignedDuration::from_hours(41 * 366 * 24);
 const CHANGE_OF_CLOCKS_MAX: SignedDuration = SignedDuration::from_hours(3);
 const MINUTE: SignedDuration = SignedDuration::from_mins(1);
@@ -29,7 +29,7 @@ pub struct Cron {
     pub zone: TimeZone,
 }
 
-/// A moment at which the clocks of a zone change.
+/// A transition between two UTC offsets in a time zone.
 struct Change {
     at: Timestamp,
     before: Offset,
@@ -37,8 +37,8 @@ struct Change {
 }
 
 impl Cron {
-    /// The first slot after a moment. It searches from one change of clocks to the next, because between them the wall
-    /// clock just runs.
+    /// Returns the first slot after `moment`. The search proceeds from one transition to the next, because the UTC
+    /// offset is constant between transitions.
     pub fn after(&self, moment: Timestamp) -> Option<Timestamp> {
         let horizon = moment.checked_add(HORIZON).ok()?;
         let mut offset = self.zone.to_offset(moment);
@@ -74,14 +74,14 @@ impl Cron {
         Change { at, before: self.zone.to_offset(just_before), after: self.zone.to_offset(at) }
     }
 
-    /// The wall clock time from which on slots count after a change. For times of the day, this leaves out what the
-    /// clock has shown before.
+    /// Returns the earliest local time that can match after a transition. For fixed times, this excludes local times
+    /// that have already occurred.
     fn begin(&self, change: &Change) -> DateTime {
         let shown = change.shown_after();
         if self.expression.is_wild() || !change.is_seasonal() { shown } else { shown.max(change.shown_before()) }
     }
 
-    /// Whether the change skips a time of the day.
+    /// Returns whether the transition skips a fixed time that must be caught up.
     fn makes_up(&self, change: &Change) -> bool {
         !self.expression.is_wild()
             && change.is_seasonal()
@@ -90,7 +90,7 @@ impl Cron {
 }
 
 impl Change {
-    /// The time that the old clock would show at that moment.
+    /// Returns the local time of the transition in the previous offset.
     fn shown_before(&self) -> DateTime {
         self.before.to_datetime(self.at)
     }

@@ -1,10 +1,10 @@
-//! Checks the cron expressions that people type, and turns them into the form that is stored.
+//! Validates user-supplied cron expressions and converts them to their stored form.
 //!
-//! A schedule keeps its meaning until it is replaced, whichever version the leader has. So a new definition is stored
-//! in a form that all versions read in the same way:
+//! A schedule must keep its meaning until it is replaced, regardless of the leader's version. New definitions are
+//! therefore stored in a form that all versions interpret identically:
 //!
-//! - If a day field begins with `*`, both day fields must match, as in Vixie cron. The first release accepted either,
-//!   unless the day of the week begins with `+`. So a `+` is stored there.
+//! - If a day field starts with `*`, both day fields must match, as in Vixie cron. The first release accepts a match in
+//!   either field unless the day of the week starts with `+`, so the stored form adds that `+`.
 //! - `@midnight` is stored as `@daily`.
 //!
 //! [`ADDED`] marks what was changed, so that [`typed`] can return the expression as it was typed.
@@ -12,7 +12,7 @@
 use super::expression::Expression;
 use crate::queue::refusal::Refusal;
 
-/// A thin space. It separates fields like any other space, and nobody types it.
+/// A thin space, which separates fields like any other whitespace but which users do not type.
 const ADDED: char = '\u{2009}';
 const BOTH_DAYS: &str = "+";
 const MIDNIGHT: &str = "@midnight";
@@ -24,11 +24,11 @@ struct Field {
     may_hold: &'static str,
     low: u32,
     high: u32,
-    /// Names of the values, from `low` on.
+    /// The names of the values, starting at `low`.
     names: &'static [&'static str],
     /// Other words that the field may contain.
     words: &'static [&'static str],
-    /// The period in which the field begins anew, and the unit in which `--every` names its steps.
+    /// The period after which the field wraps around, and the corresponding `--every` unit.
     whole: &'static str,
     unit: Option<char>,
 }
@@ -80,9 +80,10 @@ const FIELDS: [Field; 5] = [
     },
 ];
 
-/// The expression in the form in which it is stored.
+/// Converts an expression to its stored form.
 ///
-/// # Errors If the expression is wrong. The refusal names the field and says what to write.
+/// # Errors
+/// Fails if the expression is invalid. The error identifies the field and suggests a correction.
 pub fn stored(typed: &str) -> Result<String, Refusal> {
     let typed = typed.replace(ADDED, " ");
     let fields: Vec<&str> = typed.split_whitespace().collect();
@@ -97,7 +98,7 @@ pub fn stored(typed: &str) -> Result<String, Refusal> {
     }
 }
 
-/// A stored expression as it was typed.
+/// Converts a stored expression back to the form that the user typed.
 pub fn typed(stored: &str) -> String {
     match stored.strip_suffix(ADDED) {
         Some(_) => MIDNIGHT.to_owned(),
@@ -109,7 +110,7 @@ fn invalid(message: String) -> Refusal {
     Refusal::invalid("cron", message)
 }
 
-/// Whether the first release would accept a day that matches only one field, where Vixie cron wants both.
+/// Returns whether the first release would accept a match in one day field where Vixie cron requires both.
 fn is_either_day(fields: &[&str]) -> bool {
     let [day, weekday] = [fields[DAY], fields[WEEKDAY]].map(|field| field.replace('?', "*"));
     let begins = day.starts_with('*') || weekday.starts_with('*');
@@ -139,7 +140,7 @@ fn check(fields: &[&str]) -> Result<(), Refusal> {
 }
 
 impl Field {
-    /// Describes a word that has no meaning in this field, and names the field where it has one.
+    /// Describes a word that is invalid in this field, and identifies the field in which the word is valid, if any.
     fn stray_word(&self, text: &str) -> Option<String> {
         let is_known = |word: &&str| self.names.contains(word) || self.words.contains(word);
         let upper = text.to_ascii_uppercase();
@@ -152,7 +153,7 @@ impl Field {
         Some(format!("{}; {hint}", self.may_hold))
     }
 
-    /// Describes a step that is too long or 0, a range that runs backwards, or a comma too many.
+    /// Describes an oversized or zero step, a descending range, or an extra comma.
     fn wrong_part(&self, part: &str) -> Option<String> {
         if part.is_empty() {
             return Some("a comma stands between two values".into());
@@ -194,7 +195,7 @@ impl Field {
     }
 }
 
-/// Describes a text that is not an expression of five fields.
+/// Returns the error message for input that is not a five-field expression.
 fn wrong_shape(fields: &[&str]) -> String {
     let other = match fields {
         [name, ..] if name.eq_ignore_ascii_case("@reboot") => {

@@ -1,5 +1,4 @@
-//! A stored cron expression, and the minutes of a wall clock that it names. Changes of clocks are left to
-//! [`super::cron`].
+//! Matches a stored cron expression against local times. [`super::cron`] handles clock changes.
 
 use std::ops::Range;
 
@@ -29,7 +28,7 @@ impl Expression {
         Some(Self { pattern, minutes, hours, is_wild })
     }
 
-    /// Whether minute or hour begins with `*`. Such an expression is a rhythm; all others are times of the day.
+    /// Returns whether the minute or hour starts with `*`, which distinguishes wildcard schedules from fixed times.
     pub fn is_wild(&self) -> bool {
         self.is_wild
     }
@@ -56,7 +55,7 @@ impl Expression {
             && self.pattern.day_match(i32::from(date.year()), month, day, weekday).unwrap_or(false)
     }
 
-    /// The first of the day's minutes that is not before `from`.
+    /// Returns the first matching time of day at or after `from`.
     fn first_time(&self, from: Time) -> Option<Time> {
         let hours = self.hours.iter().filter(|hour| **hour >= from.hour());
         let times = hours.flat_map(|hour| self.minutes.iter().map(|minute| jiff::civil::time(*hour, *minute, 0, 0)));

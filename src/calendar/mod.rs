@@ -1,13 +1,14 @@
-//! Slots: when the jobs of a schedule are due, on the wall clock. And [`Present`]: what people mean by `yesterday`.
+//! Computes slots, the wall-clock times at which a schedule's jobs are due. [`Present`] parses human-readable times
+//! such as `yesterday`.
 //!
-//! - [`definition`] checks what people type and makes the stored form.
-//! - [`expression`] finds the minutes of a wall clock that an expression names.
-//! - [`cron`] finds these minutes in a time zone whose clocks change.
+//! - [`definition`] validates user input and produces the stored form.
+//! - [`expression`] finds the local times that match an expression.
+//! - [`cron`] maps those times to a time zone with clock changes.
 //!
-//! Time zones come from the built-in tz database. Equal steps are counted from the schedule's definition.
+//! Time zones come from the built-in tz database. Fixed intervals are measured from when the schedule was defined.
 //!
-//! The leader asks for the next slot and puts it into the log. The API asks whether a definition makes sense. Nothing
-//! here reads a clock.
+//! The leader computes the next slot and writes it to the log. The API uses this module to validate definitions.
+//! Nothing in this module reads a clock.
 
 mod cron;
 pub mod definition;
@@ -73,7 +74,7 @@ impl Calendar {
         }
     }
 
-    /// The last slot from `first` to `moment`, both included.
+    /// Returns the last slot between `first` and `moment`, inclusive.
     pub fn newest(&self, first: WallMs, moment: WallMs) -> Option<WallMs> {
         let is_slot_in = |after: u64| self.after(WallMs(after)).is_some_and(|slot| slot <= moment);
         // Invariant: there is a slot after `early`, and none after `late`.
@@ -91,7 +92,7 @@ impl Calendar {
         Some(WallMs(late))
     }
 
-    /// A slot as text for people.
+    /// Formats a slot for display.
     pub fn text(&self, slot: WallMs) -> String {
         let zone = match &self.slots {
             Slots::Every { .. } => &TimeZone::UTC,
@@ -243,7 +244,7 @@ mod tests {
 
     #[test]
     fn slot_that_another_version_planned_is_none_here() {
-        // 02:30 for the second time.
+        // This is the second occurrence of 02:30 local time.
         let calendar = cron_in("Europe/Berlin", "30 2,14 * * *");
         assert_eq!(calendar.newest(at("2026-10-25T01:30Z"), at("2026-10-25T01:31Z")), None);
     }

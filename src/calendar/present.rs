@@ -1,6 +1,6 @@
-//! Times as people write them: `yesterday`, `06:10`, `2h`, `2026-12-24`, `21 Dec 06:10`.
+//! Parses human-readable times such as `yesterday`, `06:10`, `2h`, `2026-12-24` and `21 Dec 06:10`.
 //!
-//! Such a text names a span, from its first millisecond to its last: a day, a minute, or a single moment.
+//! Each input denotes a range of milliseconds, such as a day, a minute or a single instant.
 
 use std::ops::Range;
 
@@ -13,14 +13,15 @@ use jiff::{
 use super::{timestamp, zone};
 use crate::queue::{ids::WallMs, refusal::Refusal};
 
-/// Which one is meant, if there are several: `06:10` of a job that has ended is the last one, and of one that waits the next.
+/// The direction in which to resolve an ambiguous time. For example, `06:10` means the previous occurrence for a
+/// finished job and the next occurrence for a waiting job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Toward {
     Past,
     Future,
 }
 
-/// The moment and the place from which people look at times.
+/// The reference time and time zone for parsing.
 #[derive(Clone, Debug)]
 pub struct Present {
     now: Zoned,
@@ -49,7 +50,7 @@ const UNITS: [(&[&str], f64); 6] = [
 ];
 
 impl Present {
-    /// `place` is the name of a time zone. Without one it is UTC.
+    /// Creates a reference in the time zone named `place`, which defaults to UTC.
     ///
     /// # Errors
     /// There is no such time zone.
@@ -57,7 +58,7 @@ impl Present {
         Ok(Self::at(now, place.map_or(Ok(TimeZone::UTC), zone)?))
     }
 
-    /// The same in the time zone of this machine.
+    /// Creates a reference in the system time zone.
     pub fn here(now: WallMs) -> Self {
         Self::at(now, TimeZone::system())
     }
@@ -66,7 +67,7 @@ impl Present {
         Self { now: timestamp(now).unwrap_or_default().to_zoned(zone) }
     }
 
-    /// The milliseconds that the text names, since 1970. `None` if it names no time.
+    /// Parses `text` into a range of milliseconds since the Unix epoch. Returns `None` if the text is not a valid time.
     pub fn span(&self, text: &str, toward: Toward) -> Option<Range<u64>> {
         let text = text.trim();
         if let Ok(exact) = text.parse::<Timestamp>() {
@@ -91,7 +92,7 @@ impl Present {
         Some(self.begin(date, Time::midnight())?..self.begin(date.tomorrow().ok()?, Time::midnight())?)
     }
 
-    /// The last or the next moment at which clocks show this.
+    /// Returns the previous or next occurrence of a time of day.
     fn time(&self, time: Time, long_ms: u64, toward: Toward) -> Option<Range<u64>> {
         let (now, today) = (u64::try_from(self.now.timestamp().as_millisecond()).ok()?, self.now.date());
         let at = self.begin(today, time)?;
@@ -128,7 +129,7 @@ impl Present {
         }
     }
 
-    /// `21 dec`, `dec 21`. Without a year it is the last or the next such day.
+    /// Parses `21 dec` or `dec 21`. Without a year, `toward` selects the previous or next occurrence.
     fn day_of_month(&self, one: &str, other: &str, year: Option<i16>, toward: Toward) -> Option<Date> {
         let month = |word: &str| MONTHS.iter().position(|month| word.get(..3) == Some(month)).map(|at| at as i8 + 1);
         let (day, month) = match (month(one), month(other)) {
@@ -169,7 +170,7 @@ fn moment(at: Timestamp) -> Option<Range<u64>> {
     Some(at..at + 1)
 }
 
-/// `6:10`, `06:10:30`, and how long the clock shows it.
+/// Parses `6:10` or `06:10:30`, and returns the time with its precision in milliseconds.
 fn time_of_day(word: &str) -> Option<(Time, u64)> {
     let is_part = |part: &str| (1..=2).contains(&part.len()) && part.bytes().all(|digit| digit.is_ascii_digit());
     let parts: Option<Vec<i8>> = word.split(':').map(|part| part.parse().ok().filter(|_| is_part(part))).collect();
@@ -180,7 +181,7 @@ fn time_of_day(word: &str) -> Option<(Time, u64)> {
     }
 }
 
-/// `2h`, `1h30m`, `90 min`. A number needs its unit.
+/// Parses a duration such as `2h`, `1h30m` or `90 min`. Every number requires a unit.
 fn duration_ms(text: &str) -> Option<u64> {
     let (mut rest, mut sum) = (text.trim(), 0.0);
     while !rest.is_empty() {
@@ -205,7 +206,7 @@ mod tests {
         timestamp(WallMs(at)).expect("a time").to_zoned(zone).strftime("%Y-%m-%d %H:%M:%S").to_string()
     }
 
-    /// It is a Thursday, 12:06 in Berlin.
+    /// Parses `text` relative to a Thursday at 12:06 in Berlin.
     fn span(text: &str, toward: Toward) -> Option<(String, String)> {
         let now: Timestamp = "2026-12-24T11:06:00Z".parse().expect("a time");
         let now = WallMs(u64::try_from(now.as_millisecond()).expect("after 1970"));
