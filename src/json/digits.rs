@@ -1,15 +1,15 @@
-//! Keeps numbers that [`Value`] would round: it reads them as doubles, and users may write more digits.
+//! Preserves numbers that [`Value`] would round, because users can write more digits than a double holds.
 //!
-//! Code that reads a user's JSON as a `Value`, to select from it or to merge something into it, reads the text that
-//! [`held`] returns, and passes what it writes through [`given_back`]. In between, such a number is a string behind a
-//! mark. Rejected: serde_json's own `arbitrary_precision`. With it every number in the whole program is a text, and
-//! visitors get an object instead of a number.
+//! Code that parses user JSON into a `Value`, to select from it or merge into it, must parse the output of [`held`] and
+//! pass its own output through [`given_back`]. In between, each affected number is represented as a string with a
+//! marker prefix. serde_json's `arbitrary_precision` feature was rejected because it turns every number in the program
+//! into a string and passes visitors an object instead of a number.
 
 use std::borrow::Cow;
 
 use serde_json::Value;
 
-/// The mark. Texts do not contain this character: Unicode reserves it for use inside a program.
+/// The marker, a noncharacter that Unicode reserves for internal use. Input is assumed not to contain it.
 const MARK: char = '\u{fdd0}';
 
 /// The JSON text, with a marked string in place of each number that [`Value`] would change.
@@ -33,7 +33,7 @@ pub fn held(json: &str) -> Cow<'_, str> {
     Cow::Owned(held)
 }
 
-/// Puts the numbers back. The text may contain a marked string without its quotes.
+/// Restores the original numbers. A marked string may appear with or without its quotes.
 pub fn given_back(text: String) -> String {
     if !text.contains(MARK) {
         return text;

@@ -1,6 +1,6 @@
-//! Explains errors in JSON to people who write it by hand, or with a program that almost writes JSON.
+//! Explains JSON syntax errors to users who write JSON by hand or generate it with imperfect tools.
 
-/// A mistake, and the line (from 1) that must be changed.
+/// A syntax error and the 1-based line that must be changed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mistake {
     pub line: usize,
@@ -15,7 +15,7 @@ pub fn explain(text: &str, error: &serde_json::Error) -> Mistake {
     if error.is_eof() {
         return Mistake { line: place.line(), what: "it ends too early: a `\"`, `]` or `}` is missing".to_owned() };
     }
-    // If there is a comma too many, or one is missing, serde_json stops behind that place, often in the next line.
+    // For an extra or missing comma, serde_json reports a position after the mistake, often on the next line.
     let before = place.before.trim_end();
     let line_before = line_at_end(before);
     if before.ends_with(',') && place.rest.starts_with(['}', ']']) {
@@ -40,7 +40,7 @@ fn missing(message: &str) -> &str {
 
 struct Place<'t> {
     before: &'t str,
-    /// The text from the character on at which serde_json stopped.
+    /// The remaining text, starting with the character at which serde_json stopped.
     rest: &'t str,
 }
 
@@ -62,7 +62,7 @@ impl<'t> Place<'t> {
     fn what(&self, message: &str) -> String {
         let found = self.rest.chars().next();
         if message.starts_with("control character") {
-            // serde_json stops at this character or behind it.
+            // serde_json stops at or just after the control character.
             return match self.rest.chars().take(2).find(|letter| *letter == '\t') {
                 Some(_) => "a tab inside of a text is written `\\t`".to_owned(),
                 None => {
