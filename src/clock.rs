@@ -130,7 +130,8 @@ impl Clock {
 
     /// Moves both times of a manual clock.
     ///
-    /// # Panics If this is the system's clock.
+    /// # Panics
+    /// If this is the system's clock.
     pub fn advance_ms(&self, by: u64) {
         let Source::Manual { monotonic_ms, wall_ms } = &*self.source else {
             panic!("only a manual clock can be moved");

@@ -153,7 +153,6 @@ impl Work {
         let _guard = Vital(FAILED);
         while let Some(task) = tasks.blocking_recv() {
             self.pace.begin();
-            self.pace.begin();
             // The state changes even if the caller no longer waits for the result.
             match task {
                 Task::Apply { items, done } => drop(done.send(self.apply(items).map_err(io::Error::from))),

@@ -2,7 +2,7 @@
 //! it open has not run any of the command's code.
 
 use std::fs::File;
-use std::io::{ErrorKind, Read, Write};
+use std::io::{Read, Write};
 use std::os::fd::OwnedFd;
 
 use serde::{Deserialize, Serialize};
@@ -73,8 +73,8 @@ impl StartStatus {
 
     fn poll(&mut self) {
         let Some(pipe) = &mut self.pipe else { return };
-        let is_open = pipe.read_to_end(&mut self.inbox).is_err_and(|error| error.kind() == ErrorKind::WouldBlock);
-        if !is_open {
+        // While the child holds the pipe open, the read ends with `WouldBlock`.
+        if pipe.read_to_end(&mut self.inbox).is_ok() {
             self.pipe = None;
             // SAFETY: on both `execve` and exit, the kernel detaches the child from this memory before it closes the pipe.
             self.retry = self.direct.take().and_then(|direct| unsafe { direct.release() }).map(Box::new);
