@@ -179,6 +179,8 @@ impl Work {
         let mut done = Done::default();
         let summary = {
             let mut current = self.replica.current_mut();
+            // Abort before unwinding releases the lock, so that no reader sees a partly applied entry or a poisoned lock.
+            let _guard = Vital(FAILED);
             while done.count < items.len() {
                 let entries = Entries { work: self, items: &items[done.count..] };
                 done.append(self.apply_to_mark(&mut current, &entries)?);
