@@ -22,6 +22,7 @@ use crate::queue::{
     applied::Answer, brings_many_jobs, command::Request, feature_level::FeatureLevel, refusal::Refusal, shorten,
 };
 use crate::raft::{
+    acknowledged::Acknowledged,
     disk_space::{DiskState, FreeSpace, accepts},
     introductions::Introductions,
     last_backup::LastBackup,
@@ -42,7 +43,6 @@ use crate::raft::{
     status::{ExpectedMember, Leader, Leadership, SliceStatus},
     stop::{Stop, StopReason},
     stop_requests::StopRequests,
-    transport::raft_requests::Acknowledged,
     types::{LeaderId, Member, StoredMembership, TypeConfig},
     wall_clock::WallClock,
 };

@@ -63,6 +63,7 @@
 //! This module does not interpret queue commands, except to decide which are accepted when disks are full. Ticks are
 //! submitted by `leader`. This module does not forward client requests: a follower returns the leader's identity.
 
+mod acknowledged;
 mod cluster;
 mod core;
 mod disk_space;

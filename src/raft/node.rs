@@ -20,6 +20,7 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::raft::{
+    acknowledged::Acknowledged,
     cluster::backup::{Backup, BackupError},
     cluster::data_check,
     cluster::error::MembershipError,
@@ -49,7 +50,6 @@ use crate::raft::{
     stop::{Stop, StopReason},
     stop_requests::StopRequests,
     transport::network::{Metrics, Network},
-    transport::raft_requests::Acknowledged,
     transport::server,
     types::Member,
 };

@@ -6,5 +6,6 @@ pub mod commit_delay;
 pub mod losses;
 pub mod network;
 pub mod raft_requests;
+mod reply;
 pub mod server;
 mod service;

@@ -1,10 +1,7 @@
 //! Handles the Raft requests of other nodes: appends, votes and leadership transfers. This code runs on the consensus
 //! thread.
 
-use std::{
-    net::IpAddr,
-    sync::{Mutex, MutexGuard, atomic::Ordering},
-};
+use std::{net::IpAddr, sync::atomic::Ordering};
 
 use tokio::sync::oneshot;
 
@@ -12,30 +9,9 @@ use crate::raft::{
     core::NodeCore,
     peer::message::PeerRefusal,
     peer::raft_message::{AppendRequest, AppendResponse, TransferRequest, TransferResponse, VoteRequest, VoteResponse},
-    transport::server::failed,
-    types::{LogId, Vote},
+    transport::reply::failed,
+    types::Vote,
 };
-
-/// The newest entry that this process has acknowledged as durable, and the vote of the leader that sent it.
-#[derive(Debug, Default)]
-pub struct Acknowledged(Mutex<Option<(Vote, Option<LogId>)>>);
-
-impl Acknowledged {
-    fn record(&self, vote: Vote, last: Option<LogId>) {
-        let mut known = self.lock();
-        if known.is_none_or(|(known_vote, known_last)| vote > known_vote || vote == known_vote && last > known_last) {
-            *known = Some((vote, last));
-        }
-    }
-
-    fn covers(&self, vote: Vote, last: Option<LogId>) -> bool {
-        self.lock().is_some_and(|(known_vote, known_last)| vote == known_vote && last <= known_last)
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Option<(Vote, Option<LogId>)>> {
-        self.0.lock().expect("no holder of this lock panics")
-    }
-}
 
 impl NodeCore {
     /// Passes an append or a heartbeat to openraft.
@@ -104,29 +80,5 @@ impl NodeCore {
             return Ok(());
         }
         Err(PeerRefusal::NotMember { membership: membership.log_id().map(|id| id.index) })
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::raft::types::LeaderId;
-
-    fn entry(term: u64, index: u64) -> Option<LogId> {
-        Some(LogId { leader_id: LeaderId { term, node_id: 1 }, index })
-    }
-
-    #[test]
-    fn acknowledgment_covers_only_earlier_entries_of_the_same_leader() {
-        let (old, new) = (Vote::new_committed(3, 1), Vote::new_committed(5, 2));
-        let acknowledged = Acknowledged::default();
-        assert!(!acknowledged.covers(old, None), "even the vote might not be durable");
-        acknowledged.record(old, entry(3, 9));
-        acknowledged.record(old, entry(3, 7));
-        assert!(acknowledged.covers(old, entry(3, 9)) && !acknowledged.covers(old, entry(3, 10)));
-        assert!(!acknowledged.covers(new, entry(2, 8)), "a new leader can replace entries with those of an older term");
-        acknowledged.record(new, entry(2, 8));
-        acknowledged.record(old, entry(3, 10));
-        assert!(acknowledged.covers(new, entry(2, 8)) && !acknowledged.covers(old, entry(3, 9)));
     }
 }

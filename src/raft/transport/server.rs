@@ -12,7 +12,6 @@ use std::{
 };
 
 use bytes::{Bytes, BytesMut};
-use serde::{Serialize, de::DeserializeOwned};
 use tokio::{net::TcpStream, runtime::Handle, time::timeout};
 use tokio_util::{
     sync::CancellationToken,
@@ -29,6 +28,7 @@ use crate::raft::{
     snapshot::paced_file::PacedFile,
     snapshot::{Contents, Incoming, Snapshot},
     stop::StopReason,
+    transport::reply::{encoded, failed, respond, undecodable},
     transport::service,
 };
 use crate::tls::{Changes, PeerFacts, Port};
@@ -239,32 +239,6 @@ fn refused_by_certificate(peer: &PeerFacts, envelope: &Envelope) -> Option<PeerR
     let other = peer.node.filter(|node| *node != from);
     let other = other.map(|node| failed(format!("the sender is node {from}, and showed a certificate of node {node}")));
     peer.refusal.map(failed).or(other)
-}
-
-/// Decodes a request, runs its handler and encodes the response.
-pub(super) async fn respond<Q, A, F>(request: &[u8], handler: impl FnOnce(Q) -> F) -> Bytes
-where
-    Q: DeserializeOwned,
-    A: Serialize,
-    F: Future<Output = Result<A, PeerRefusal>>,
-{
-    let handling = codec::decode(Format::PEER, request).map(handler).map_err(undecodable);
-    encoded(&match handling {
-        Ok(handling) => handling.await,
-        Err(refusal) => Err(refusal),
-    })
-}
-
-pub(super) fn encoded<A: Serialize>(outcome: &Result<A, PeerRefusal>) -> Bytes {
-    codec::encode(Format::PEER, outcome).into()
-}
-
-pub(super) fn failed(error: impl std::fmt::Display) -> PeerRefusal {
-    PeerRefusal::Failed(error.to_string())
-}
-
-fn undecodable(error: impl std::fmt::Display) -> PeerRefusal {
-    failed(format!("the question does not decode: {error}"))
 }
 
 /// Writes a snapshot to a file, verifies the entire file, and only then passes it to Raft.

@@ -12,7 +12,7 @@ use crate::raft::{
         Departure, HasFile, Head, InventoryRequest, Leave, LevelQuestion, PeerRefusal, Probe, StatusQuestion, Topic,
         VersionQuestion,
     },
-    transport::server::{encoded, failed, respond},
+    transport::reply::{encoded, failed, respond},
 };
 
 /// Returns the encoded response.
