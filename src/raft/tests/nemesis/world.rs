@@ -9,7 +9,6 @@ use crate::{
 };
 
 pub struct World {
-    directory: TempDir,
     /// An address that no other test uses, so that a node finds its port free when it starts again.
     address: std::net::Ipv4Addr,
     pub hosts: BTreeMap<u64, Host>,
@@ -24,6 +23,8 @@ pub struct World {
     pub insists: bool,
     /// The newest membership that any node has known.
     membership: Members,
+    /// Declared last, so that the stores are closed before their files are deleted.
+    directory: TempDir,
 }
 
 #[derive(Default)]
@@ -39,6 +40,8 @@ struct Members {
 pub struct Host {
     options: NodeOptions,
     pub node: Option<Node>,
+    /// The state store of the node that last ran here. A client can still be using that store.
+    last_store: Option<Arc<storage::Store>>,
     pub disk_fault: Option<DiskFault>,
     pub clock_minutes: i64,
 }
@@ -116,7 +119,7 @@ impl World {
             clock: Clock::off_by(0),
         };
         storage::forget_unflushed(&options.data_dir);
-        let host = Host { options, node: None, disk_fault: None, clock_minutes: 0 };
+        let host = Host { options, node: None, last_store: None, disk_fault: None, clock_minutes: 0 };
         self.hosts.insert(id, host);
     }
 
@@ -141,6 +144,14 @@ impl World {
         let host = self.hosts.get_mut(&id).expect("it is there");
         host.options.clock = Clock::off_by(host.clock_minutes * 60_000);
         let (options, mut patience) = (host.options.clone(), Patience::new());
+        // A real process has closed its store before the next one starts. RocksDB rotates its log files before it takes its
+        // lock, so an overlapping open can fail on a file that the other instance has just deleted.
+        while host.last_store.as_ref().is_some_and(|store| Arc::strong_count(store) > 1) {
+            if !patience.pause().await {
+                return Err(format!("node {id} does not start: its state store is still in use"));
+            }
+        }
+        host.last_store = None;
         let (listener, node) = loop {
             let listener = TcpListener::bind(&options.peer).await;
             // A client may still hold a part of the node that ran here.
@@ -170,7 +181,10 @@ impl World {
     pub fn take(&mut self, id: u64) -> Option<Node> {
         self.observe_members();
         self.shared.running.lock().expect("no holder of this lock panics").remove(&id);
-        self.hosts.get_mut(&id)?.node.take()
+        let host = self.hosts.get_mut(&id)?;
+        let node = host.node.take()?;
+        host.last_store = Some(node.core().replica.store());
+        Some(node)
     }
 
     /// Upgrades a host to the newest version at its next start.
