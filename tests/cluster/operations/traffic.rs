@@ -16,6 +16,8 @@ const KEPT: &str = "kept";
 /// Most jobs only wait. Some are run by the worker, and some by the leader's pool.
 const MIXED: &[&str] = &[KEPT, KEPT, "remote", KEPT, KEPT, "default"];
 const LIVES: &[&str] = &["remote", "default"];
+/// The number of jobs that are acknowledged before a procedure starts, so that even a quick procedure has jobs to lose.
+const MIN_ACKNOWLEDGED: usize = 20;
 
 /// What clients have been told.
 #[derive(Default)]
@@ -55,14 +57,19 @@ impl Traffic {
             let answer = patiently(&client, &client.keyed(Call::post("/v1/jobs", &spec)));
             known.lock().expect("no holder panics").note(queue, &answer);
         });
-        Self { load, answers, runs }
+        let traffic = Self { load, answers, runs };
+        traffic.wait_for_acknowledged(MIN_ACKNOWLEDGED);
+        traffic
+    }
+
+    fn wait_for_acknowledged(&self, count: usize) {
+        eventually("jobs are accepted", SETTLE, || (self.acknowledged().len() >= count).then_some(()));
     }
 
     /// Waits until more jobs have been accepted.
     pub fn goes_on(&self) {
         self.load.goes_on();
-        let enough = self.acknowledged().len() + 10;
-        eventually("jobs are accepted", SETTLE, || (self.acknowledged().len() >= enough).then_some(()));
+        self.wait_for_acknowledged(self.acknowledged().len() + 10);
     }
 
     /// The jobs that were acknowledged until now.
@@ -152,7 +159,7 @@ impl Account {
     #[track_caller]
     pub fn fits(&self, refusals: &[&str], most_runs: impl Fn(&Value) -> usize) {
         assert!(self.answers.refused.iter().eq(refusals), "refused as {:?}", self.answers.refused);
-        assert!(self.answers.acknowledged.len() > 20, "there was no load");
+        assert!(self.answers.acknowledged.len() >= MIN_ACKNOWLEDGED, "there was no load");
         assert!(self.missing().is_empty(), "acknowledged and lost: {:?}", self.missing());
         for (id, job) in &self.jobs {
             let queue = self.answers.acknowledged.get(id).unwrap_or_else(|| panic!("nobody was told of {job}"));
