@@ -10,13 +10,15 @@ use std::{
 };
 
 use criterion::{BenchmarkId, Criterion, criterion_group, criterion_main};
-use raftq::queue::{
+use raftq_core::{
     State,
+    rows::{Row, RowKey, Rows},
+};
+use raftq_types::{
     applied::{Answer, Claimed},
     command::{Claim, Clocks, Command, Entry, LeaseAction, LeaseItem, PolicyChange, Report, Request, Wanted},
     ids::{ClusterMs, Index, WallMs},
     job::{Json, LeaderTerm, OpSpec, Payload, Spec},
-    rows::{Row, RowKey, Rows},
 };
 
 const LIVE: [usize; 3] = [1_000, 100_000, 1_000_000];

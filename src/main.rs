@@ -31,7 +31,7 @@ extern "C" fn check_processor() {
 }
 
 fn main() -> ExitCode {
-    raftq::worker::signals::settle_inherited();
-    raftq::worker::supervisor::run_if_asked();
-    raftq::cli::run()
+    raftq_worker::sys::inherited_signals::settle_inherited();
+    raftq_worker::supervisor::run_if_asked();
+    raftq_cli::run()
 }

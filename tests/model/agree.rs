@@ -8,7 +8,7 @@ use proptest::{
     prelude::*,
     test_runner::{Config, RngSeed},
 };
-use raftq::queue::feature_level::FeatureLevel;
+use raftq_types::feature_level::FeatureLevel;
 
 use crate::{agreement::Pair, generate};
 

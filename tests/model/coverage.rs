@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use raftq::queue::{
+use raftq_core::query::jobs::HeldBy;
+use raftq_types::{
     applied::{Answer, ScheduleNews},
     command::{Command, Extra, LeaseAction, ScheduleChange},
     feature_level::FeatureLevel,
     job::CancelSignal,
-    query::HeldBy,
     refusal::Refusal,
     schedule::Outcome,
 };

@@ -1,6 +1,6 @@
 //! More work at once than one entry does.
 
-use raftq::queue::{
+use raftq_types::{
     applied::Answer,
     command::{CancelHow, Command},
     ids::{JobId, WallMs},
@@ -47,7 +47,7 @@ fn times_to_run_that_come_together_are_kept_in_chunks() {
 
 #[test]
 fn jobs_that_grow_old_together_are_archived_and_deleted_in_chunks() {
-    use raftq::queue::command::PolicyChange;
+    use raftq_types::command::PolicyChange;
     let mut log = Log::new();
     crowd(&mut log, When::Now);
     let ids = log.pair.model.jobs.keys().copied().collect();

@@ -3,9 +3,12 @@
 
 use std::collections::BTreeMap;
 
-use raftq::{
+use raftq_core::{State, rows::RowKey};
+use raftq_types::{
+    applied::Effect,
     codec::{self, Format},
-    queue::{State, applied::Effect, feature_level::FeatureLevel, ids::Index, rows::RowKey},
+    feature_level::FeatureLevel,
+    ids::Index,
 };
 use rand::{Rng, SeedableRng, rngs::StdRng};
 

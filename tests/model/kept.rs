@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftq::queue::{
+use raftq_types::{
     applied::Answer,
     command::{CancelHow, Command, Edit, Free, LeaseAction, PolicyChange, PoolChange, Report, WorkerChange},
     ids::JobId,

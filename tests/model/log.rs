@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftq::queue::{
+use raftq_types::{
     applied::Answer,
     command::{CancelHow, Claim, Clocks, Command, Entry, LeaseAction, LeaseItem, Report, Request, Wanted},
     feature_level::FeatureLevel,

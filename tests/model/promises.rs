@@ -3,13 +3,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raftq::queue::{
+use raftq_core::rows::{Row, RowKey};
+use raftq_types::{
     applied::{Answer, Applied, NextDeadline},
     command::{Claim, Command, Entry, Key, LeaseAction, Request, Wanted},
     ids::{ClusterMs, JobId, LeaseId, WallMs},
     job::{Hold, Job, LeaderTerm, Lease, OpStatus, Status},
     refusal::Refusal,
-    rows::{Row, RowKey},
     settings::Pool,
 };
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftq::queue::{
+use raftq_types::{
     applied::Answer,
     command::{CancelHow, Claim, Command, Free, Key, LeaseAction, Request},
     feature_level::FeatureLevel,

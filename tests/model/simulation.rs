@@ -6,8 +6,7 @@ use proptest::{
     strategy::{Strategy, ValueTree},
     test_runner::{Config, RngAlgorithm, TestRng, TestRunner},
 };
-
-use raftq::queue::feature_level::FeatureLevel;
+use raftq_types::feature_level::FeatureLevel;
 
 use crate::{
     agreement::Pair,

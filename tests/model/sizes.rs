@@ -2,22 +2,22 @@
 
 use std::sync::Arc;
 
-use raftq::{
+use raftq_core::{
+    State,
+    rows::{Changes, Row},
+};
+use raftq_types::{
+    access::{AuthMode, Role, Roles},
+    applied::{Answer, Applied},
     codec::{self, Format},
-    queue::{
-        State,
-        access::{AuthMode, Role, Roles},
-        applied::{Answer, Applied},
-        command::{
-            Claim, Clocks, Command, Entry, Key, LeaseAction, LeaseItem, NewToken, PolicyChange, Request, TokenChange,
-            Wanted,
-        },
-        feature_level::FeatureLevel,
-        ids::{ClusterMs, Index, JobId, LeaseId, WallMs},
-        job::{JobRef, Json, LeaderTerm, Reason, Spec},
-        limits,
-        rows::{Changes, Row},
+    command::{
+        Claim, Clocks, Command, Entry, Key, LeaseAction, LeaseItem, NewToken, PolicyChange, Request, TokenChange,
+        Wanted,
     },
+    feature_level::FeatureLevel,
+    ids::{ClusterMs, Index, JobId, LeaseId, WallMs},
+    job::{JobRef, Json, LeaderTerm, Reason, Spec},
+    limits,
 };
 use serde::{Serialize, de::DeserializeOwned};
 

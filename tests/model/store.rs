@@ -3,11 +3,8 @@
 
 use std::{borrow::Cow, collections::BTreeMap};
 
-use raftq::queue::{
-    job::Job,
-    live,
-    rows::{Changes, Row, RowKey, Rows},
-};
+use raftq_core::rows::{Changes, Row, RowKey, Rows, live};
+use raftq_types::job::Job;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Store {

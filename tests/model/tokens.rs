@@ -10,14 +10,13 @@ use std::{
     sync::Arc,
 };
 
-use raftq::queue::{
-    State,
+use raftq_core::{State, state::invariants};
+use raftq_types::{
     access::{AuthMode, Role, Roles},
     applied::Answer,
     command::{Command, Entry, NewToken, Request, TokenChange, TokenEdit},
     feature_level::FeatureLevel,
     ids::{Index, WallMs},
-    invariants,
     refusal::Refusal,
 };
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IndexedRandom};

@@ -7,10 +7,10 @@ use std::{
     thread,
 };
 
-use raftq::api::{BulkAnswer, BulkDo, JobId};
+use raftq_api::{BulkAnswer, BulkDo, JobId};
 use serde_json::{Value, json};
 
-#[path = "../released/0ea4714/program.rs"]
+#[path = "../fixtures/released/0ea4714/program.rs"]
 mod program;
 
 /// The answers as commit 0ea4714 wrote them.

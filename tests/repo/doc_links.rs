@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeSet, fs};
 
-use crate::tidy::{root, sources};
+use crate::lint::{root, sources};
 
 /// A page and one of its headings.
 type Part = (String, String);

@@ -3,22 +3,19 @@
 
 use std::{collections::BTreeSet, fmt::Debug, fs};
 
-use raftq::{
-    api,
-    config::{Config, Overrides},
-    queue::{
-        job::{DEPENDENCY, LEASE_MS_MAX, LEASE_MS_MIN, PRECEDING_OP, RESOURCES_IMPOSSIBLE},
-        limits,
-    },
-    worker::Reason,
+use raftq_server::config::{Config, Overrides};
+use raftq_types::{
+    job::{DEPENDENCY, LEASE_MS_MAX, LEASE_MS_MIN, PRECEDING_OP, RESOURCES_IMPOSSIBLE},
+    limits,
 };
+use raftq_worker::Reason;
 use serde_json::Value;
 
-use crate::tidy::{root, sources};
+use crate::lint::{root, sources};
 
 #[test]
 fn routes_are_those_of_the_contract() {
-    let contract: Value = serde_json::from_str(&read("src/http/openapi.json")).expect("JSON");
+    let contract: Value = serde_json::from_str(&read("src/api/openapi.json")).expect("JSON");
     let paths = contract["paths"].as_object().expect("paths").iter();
     let known = paths.flat_map(|(path, methods)| {
         let methods = methods.as_object().expect("methods").keys();
@@ -30,18 +27,18 @@ fn routes_are_those_of_the_contract() {
 #[test]
 fn error_codes_are_those_of_the_api() {
     let listed = table("docs/http.md", "Errors").into_iter().map(|row| (row[0].clone(), row[1].clone()));
-    let known = api::CODES.map(|(code, status)| (code.to_owned(), status.to_string()));
+    let known = raftq_api::CODES.map(|(code, status)| (code.to_owned(), status.to_string()));
     compare("docs/http.md, Errors", known, listed);
 }
 
 /// A code that is not in this list would be answered with status 500.
 #[test]
 fn codes_in_use_are_known() {
-    let known: BTreeSet<_> = api::CODES.iter().map(|(code, _)| *code).collect();
+    let known: BTreeSet<_> = raftq_api::CODES.iter().map(|(code, _)| *code).collect();
     let mut used = texts_behind("src/http", "Failure::new(");
-    used.extend(texts_behind("src/http/failure.rs", "Self::new("));
+    used.extend(texts_behind("src/server/src/http/error.rs", "Self::new("));
     used.extend(["src/http", "src/answers"].into_iter().flat_map(|path| texts_behind(path, "ErrorBody::new(")));
-    used.extend(texts_behind("src/queue/model/refusal.rs", "=>").into_iter().filter(|texts| !texts[0].contains(' ')));
+    used.extend(texts_behind("src/types/src/refusal.rs", "=>").into_iter().filter(|texts| !texts[0].contains(' ')));
     assert!(used.len() > 30, "{used:?}");
     let unknown: Vec<_> = used.iter().filter(|texts| !known.contains(texts[0].as_str())).collect();
     assert!(unknown.is_empty(), "{unknown:?}");
@@ -115,7 +112,7 @@ const TOLD: &[(&str, u64)] = &[
 fn limits_are_those_that_the_queue_keeps_to() {
     let rows = table("docs/http.md", "Limits");
     let others =
-        [("`wait_ms`", api::WAIT_MS_MAX), ("`lease_ms`", LEASE_MS_MAX), ("`lease_ms`, at least", LEASE_MS_MIN)];
+        [("`wait_ms`", raftq_api::WAIT_MS_MAX), ("`lease_ms`", LEASE_MS_MAX), ("`lease_ms`, at least", LEASE_MS_MIN)];
     for (name, limit) in TOLD.iter().copied().chain(others) {
         let is_it = |row: &Vec<String>| row[0].replace('`', "").starts_with(&name.replace('`', ""));
         let is_listed = rows.iter().any(|row| is_it(row) && number(&row[1]) == limit);
@@ -126,8 +123,8 @@ fn limits_are_those_that_the_queue_keeps_to() {
 /// Every limit is in the docs, except for the sizes of chunks and the second form of the checkpoint's limit.
 #[test]
 fn each_limit_is_told() {
-    let constants = read("src/queue/model/limits.rs");
-    let tests = read("tests/model/documented.rs");
+    let constants = read("src/types/src/limits.rs");
+    let tests = read("tests/repo/doc_tables.rs");
     let (_, told) = tests.split_once("const TOLD").expect("the list is there");
     let (told, _) = told.split_once("];").expect("it ends");
     let names = constants.lines().filter_map(|line| line.strip_prefix("pub const ")?.split(':').next());
@@ -184,9 +181,10 @@ fn configuration_keys_are_those_of_the_file() {
     let words = all.flatten().filter(|cell| cell.starts_with("RAFTQ_") || cell.starts_with("--"));
     let (flags, variables): (Vec<_>, Vec<_>) = words.partition(|word| word.starts_with("--"));
     let known = Overrides::variables().into_iter().map(|name| format!("RAFTQ_{}", name.to_uppercase()));
-    let known = known.chain(texts_behind("src/cli/node.rs", "env =").into_iter().map(|texts| texts[0].clone()));
+    let known =
+        known.chain(texts_behind("src/cli/src/commands/node.rs", "env =").into_iter().map(|texts| texts[0].clone()));
     compare("docs/configuration.md: variables", known, variables);
-    let arguments = read("src/cli/node.rs");
+    let arguments = read("src/cli/src/commands/node.rs");
     let arguments = arguments.lines().filter_map(|line| {
         let (name, kind) = line.strip_prefix("    ")?.strip_suffix(',')?.split_once(": ")?;
         let is_one = ["Option<", "bool", "PathBuf"].iter().any(|known| kind.starts_with(known));

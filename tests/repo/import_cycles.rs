@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::tidy::{Source, sources, top_level};
+use crate::lint::{Source, sources, top_level};
 
 /// Rooms with modules that know each other, and why.
 const CIRCULAR: &[(&str, &str)] = &[
@@ -118,7 +118,7 @@ fn search(graph: &Graph, name: &str, way: &mut Vec<String>, done: &mut BTreeSet<
 #[test]
 fn layers_of_the_core_know_only_those_below() {
     let files = sources("src/queue");
-    let page = files.iter().find(|file| file.path == "src/queue/mod.rs").expect("the core has a page");
+    let page = files.iter().find(|file| file.path == "src/core/src/lib.rs").expect("the core has a page");
     let layers = layers(&page.text);
     for file in &files {
         let own = module("queue", file);

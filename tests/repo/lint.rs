@@ -133,7 +133,7 @@ const OWNERS: &[(&str, &[&str])] = &[
     ("x509_parser", &["src/tls/"]),
     ("croner", &["src/calendar.rs", "src/calendar/"]),
     ("jiff", &["src/calendar.rs", "src/cli/", "src/calendar/"]),
-    ("SystemTime", &["src/clock.rs"]),
+    ("SystemTime", &["src/common/src/clock/mod.rs"]),
 ];
 
 /// What the core must not use: time, randomness, hash order, floats, I/O.

@@ -1,4 +1,4 @@
-//! The HTTP API of each released version stays valid: everything in `tests/released/*/openapi.json` is in today's
+//! The HTTP API of each released version stays valid: everything in `tests/fixtures/released/*/openapi.json` is in today's
 //! document, with the same type. Paths, optional parameters, fields and enumeration values may be added, and nothing
 //! may be removed. Schemas are compared where a path uses them.
 
@@ -35,9 +35,9 @@ const NAMED: [&str; 7] = ["properties", "paths", "schemas", "headers", "paramete
 
 #[test]
 fn released_http_contract_holds() {
-    let today = document(&root().join("src/http/openapi.json"));
+    let today = document(&root().join("src/api/openapi.json"));
     let mut broken = Vec::new();
-    for release in fs::read_dir(root().join("tests/released")).expect("there are releases") {
+    for release in fs::read_dir(root().join("tests/fixtures/released")).expect("there are releases") {
         let release = release.expect("a folder").path();
         let name = release.file_name().unwrap_or_default().to_string_lossy();
         broken.extend(differences(&name, &document(&release.join("openapi.json")), &today));

@@ -12,10 +12,10 @@
 
 use std::{collections::BTreeSet, fs};
 
-use crate::tidy::{root, sources};
+use crate::lint::{root, sources};
 
 const PAGE: &str = "docs/security.md";
-const TABLE: &str = "tests/model/security.tsv";
+const TABLE: &str = "tests/repo/security.tsv";
 const MARKER_START: &str = "<!-- claim: ";
 const MARKER_END: &str = " -->";
 const PLACEHOLDERS: [&str; 2] = ["-", "?"];

@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, fs};
 
-use crate::tidy::root;
+use crate::lint::root;
 
 fn read(path: &str) -> String {
     fs::read_to_string(root().join("packaging").join(path)).unwrap_or_else(|error| panic!("{path}: {error}"))

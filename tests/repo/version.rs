@@ -3,7 +3,7 @@
 
 use std::{fs, path::Path};
 
-use raftq::queue::feature_level::FeatureLevel;
+use raftq_types::feature_level::FeatureLevel;
 
 type Version = (u32, u32, u32);
 
@@ -21,7 +21,7 @@ fn root() -> &'static Path {
 fn version_is_newer_than_each_release_and_names_the_level() {
     let today = parse(env!("CARGO_PKG_VERSION"));
     assert_eq!(today.1, FeatureLevel::NEWEST.0, "the second number is the newest feature level");
-    for release in fs::read_dir(root().join("tests/released")).expect("there are releases") {
+    for release in fs::read_dir(root().join("tests/fixtures/released")).expect("there are releases") {
         let file = release.expect("a folder").path().join("version");
         let released = parse(&fs::read_to_string(&file).expect("each release has a number"));
         assert!(released < today, "{} is not older than {today:?}: raise it in Cargo.toml", file.display());

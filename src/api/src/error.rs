@@ -2,10 +2,9 @@
 
 use std::borrow::Cow;
 
+use raftq_types::refusal::Refusal;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
-
-use crate::queue::refusal::Refusal;
 
 /// A code for programs, a sentence for people, and details that depend on the code.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -128,8 +127,9 @@ pub fn status_of(code: &str) -> u16 {
 
 #[cfg(test)]
 mod tests {
+    use raftq_types::job::Status;
+
     use super::*;
-    use crate::queue::job::Status;
 
     #[test]
     fn refusal_becomes_code_sentence_and_details() {

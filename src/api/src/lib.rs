@@ -13,88 +13,61 @@
 //!   bytes ◄── serde ─── JobDoc, SubmitAnswer, ... ◄── from ── queue::{applied, job, rows}
 //! ```
 
-mod access;
-mod bulk;
-mod claim;
-mod cluster;
-mod command_key;
-#[cfg(test)]
-mod contract_tests;
-mod decode;
-mod demand;
 mod error;
 mod filter;
-mod hidden;
-mod inline_environment;
-mod job;
-mod leases;
-#[cfg(test)]
-mod lenient_tests;
-mod log;
-mod near;
-mod number;
-mod number_forms;
-mod object;
-mod op;
-mod op_args;
-mod output;
-mod raw;
-mod run_as;
-mod schedule;
-mod settings;
-#[cfg(test)]
-mod size_tests;
-mod spec;
-mod spec_convert;
-mod spec_written;
-mod submit;
-mod submit_dir;
+pub mod json;
+mod messages;
+pub mod spec;
 #[cfg(test)]
 mod tests;
-mod verbs;
-mod words;
 
-pub use crate::args::{ExecArgs, SleepArgs};
 pub use crate::json::explain as explain_json;
-pub(crate) use crate::queue::limits::JOB_BYTES_MAX;
-pub use crate::queue::{
-    KEPT,
+pub use crate::spec::exec_args::{ExecArgs, SleepArgs};
+pub use error::{CODES, ErrorBody, ErrorEnvelope, status_of};
+pub use filter::text_search::Words;
+pub use filter::{Filter, Times};
+#[doc(hidden)]
+pub use json::decode::NameProblem;
+pub use json::decode::decode;
+pub use json::number::{Cores, Priority, parse_priority};
+pub use json::raw::raw_value;
+pub use json::suggest::near;
+pub use messages::access::{
+    AuthRequest, EditTokenRequest, LoginRequest, RevokeRequest, TokenRequest, TokenView, UserView,
+};
+pub use messages::bulk::{BulkAnswer, BulkDo, BulkRefusal, BulkRequest, BulkResult, NamedAnswer, decode_bulk};
+pub use messages::claim::{
+    ClaimAnswer, ClaimRequest, ClaimedJob, ClaimedOp, ClaimedSummary, FreeSpec, WAIT_MS_MAX, WorkerRef,
+};
+pub use messages::cluster::{AddMember, InitCluster, Transfer};
+pub use messages::demand::{DemandAnswer, DemandView};
+pub use messages::job::{Blocker, Field, JobDoc, JobParts, Source, last_line};
+pub use messages::job_actions::{
+    ArchiveAge, ArchiveAnswer, ArchiveRequest, BuryRequest, CancelRequest, DrainRequest, DrainView, JobAnswer,
+    JobBrief, Nothing, PauseRequest, PoolRequest, PoolView, PriorityRequest, QueueList, QueueRequest, QueueView,
+    RerunRequest, StatusName, parse_status, statuses_meant,
+};
+pub use messages::leases::{
+    LeaseCalls, LeaseItem, LeaseResult, LeasesAnswer, LeasesRequest, LogEntry, OutputTail, decode_leases,
+};
+pub use messages::log::LogDoc;
+pub use messages::op::result_value;
+pub use messages::output::Written;
+pub use messages::schedule::{RunAnswer, ScheduleDefinition, ScheduleRequest, ScheduleView, TakenView};
+pub use messages::settings::{LOSES_OUTPUT, LimitRequest, LimitView, PolicyRequest, PolicyView, WorkerRequest};
+pub use messages::submit::{Submission, SubmitAnswer, SubmitRequest, SubmitResult, decode_spec, decode_submission};
+pub use raftq_types::applied::KEPT;
+#[doc(hidden)]
+pub use raftq_types::limits::JOB_BYTES_MAX;
+pub use raftq_types::{
     ids::{JobId, LeaseId, WallMs},
     job::{FinalStatuses, JobRef, OnFailure, PRECEDING_OP},
     schedule::{Missed, Overlap},
     totals::Ends as QueueTotals,
 };
-pub use access::{AuthRequest, EditTokenRequest, LoginRequest, RevokeRequest, TokenRequest, TokenView, UserView};
-pub use bulk::{BulkAnswer, BulkDo, BulkRefusal, BulkRequest, BulkResult, NamedAnswer, decode_bulk};
-pub use claim::{ClaimAnswer, ClaimRequest, ClaimedJob, ClaimedOp, ClaimedSummary, FreeSpec, WAIT_MS_MAX, WorkerRef};
-pub use cluster::{AddMember, InitCluster, Transfer};
-pub use command_key::{Inherited, command_key, does_the_same, inherited, is_first_part, job_key, whole_key};
-pub(crate) use decode::NameProblem;
-pub use decode::decode;
-pub use demand::{DemandAnswer, DemandView};
-pub use error::{CODES, ErrorBody, ErrorEnvelope, status_of};
-pub use filter::{Filter, Times};
-pub use hidden::{hidden, hide_values};
-pub use inline_environment::write_environment;
-pub use job::{Blocker, Field, JobDoc, JobParts, Source, last_line};
-pub use leases::{
-    LeaseCalls, LeaseItem, LeaseResult, LeasesAnswer, LeasesRequest, LogEntry, OutputTail, decode_leases,
-};
-pub use log::LogDoc;
-pub use near::near;
-pub use number::{Cores, Priority, parse_priority};
-pub use op::result_value;
-pub use output::Written;
-pub use raw::raw_value;
-pub use run_as::run_as;
-pub use schedule::{RunAnswer, ScheduleDefinition, ScheduleRequest, ScheduleView, TakenView};
-pub use settings::{LOSES_OUTPUT, LimitRequest, LimitView, PolicyRequest, PolicyView, WorkerRequest};
+pub use spec::command_key::{Inherited, command_key, does_the_same, inherited, is_first_part, job_key, whole_key};
+pub use spec::from_model::{Patch, differences};
+pub use spec::inline_environment::write_environment;
+pub use spec::redact::{hidden, hide_values};
+pub use spec::run_as::run_as;
 pub use spec::{Backoff, Body, Depends, NeedsSpec, OpSpec, Spec, UniqueUntil};
-pub use spec_written::{Patch, differences};
-pub use submit::{Submission, SubmitAnswer, SubmitRequest, SubmitResult, decode_spec, decode_submission};
-pub use verbs::{
-    ArchiveAge, ArchiveAnswer, ArchiveRequest, BuryRequest, CancelRequest, DrainRequest, DrainView, JobAnswer,
-    JobBrief, Nothing, PauseRequest, PoolRequest, PoolView, PriorityRequest, QueueList, QueueRequest, QueueView,
-    RerunRequest, StatusName, parse_status, statuses_meant,
-};
-pub use words::Words;

@@ -14,36 +14,29 @@
 //!
 //! This module does not depend on node internals. `docs/coming-from.md` lists the differences from beanstalkd.
 
-mod cluster;
-mod command;
-mod connection;
-mod door;
-mod extras;
-mod held;
-mod lane;
-mod listener;
-mod reply;
+mod backend;
+mod protocol;
+mod reserve;
 mod session;
-mod statistics;
-mod trouble;
-mod tubes;
-mod view;
-mod waiters;
-mod wire;
 
-use std::{sync::Arc, sync::atomic::Ordering, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 
 use tokio::time::sleep;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use self::door::Door;
+use self::session::state::Door;
 pub use self::{
-    cluster::PATIENCE,
-    door::Options,
-    listener::{Address, Bound, Listener},
-    statistics::VERSION,
+    backend::PATIENCE,
+    session::{
+        listener::{Address, Bound, Listener},
+        state::Options,
+        stats::VERSION,
+    },
 };
-use crate::client::Client;
+use raftq_client::Client;
 
 /// Printed before the process aborts because a task panicked. The other tasks would otherwise wait indefinitely.
 const FAILURE: &str = "a part of the bridge has failed; the process ends, and its jobs run again when their leases end";

@@ -2,15 +2,13 @@
 
 use std::{borrow::Cow, path::PathBuf, time::Duration};
 
+use raftq_api::json::big_numbers;
+use raftq_client::{Call, Client, Method, Options, TIMEOUT_DEFAULT, path_with_query};
 use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::{Common, failure::Failure, output::Output, token_source, units};
-use crate::{
-    client::{Call, Client, Method, Options, TIMEOUT_DEFAULT, path_with_query},
-    json::digits,
-};
+use super::{Common, error::Failure, output::Output, parse::units, requests::token_source};
 
 /// How often a command that waits for jobs asks how many are left.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -125,7 +123,7 @@ impl Context {
     /// them.
     pub async fn ask<T: DeserializeOwned>(&self, call: Call) -> Result<T, Failure> {
         let mut answer = self.client.call(call.in_time_zone(units::time_zone())).await?;
-        if let Ok(Cow::Owned(held)) = std::str::from_utf8(&answer.body).map(digits::held) {
+        if let Ok(Cow::Owned(held)) = std::str::from_utf8(&answer.body).map(big_numbers::held) {
             answer.body = held.into();
         }
         Ok(answer.json()?)
@@ -138,7 +136,7 @@ impl Context {
         body: &impl Serialize,
     ) -> Result<T, Failure> {
         let body = serde_json::to_string(body).map_err(anyhow::Error::from)?;
-        let body = digits::given_back(body).into();
+        let body = big_numbers::given_back(body).into();
         self.ask(Call::write_bytes(method, path, body, self.deadline())).await
     }
 

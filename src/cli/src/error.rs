@@ -2,7 +2,12 @@
 
 use std::{io, process::ExitCode};
 
-use crate::{api::ErrorBody, client::ClientError, load::LoadError, server::ServerError};
+use raftq_api::ErrorBody;
+use raftq_client::ClientError;
+use raftq_server::node::ServerError;
+use raftq_worker::remote::WorkerError;
+
+use crate::loadgen::LoadError;
 
 /// The exit code of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,6 +88,16 @@ impl From<LoadError> for Failure {
             LoadError::TimedOut(message) => Failure::TimedOut(message),
             LoadError::Invalid(message) => Failure::Usage(message),
             LoadError::Io(error) => error.into(),
+        }
+    }
+}
+
+impl From<WorkerError> for Failure {
+    fn from(error: WorkerError) -> Self {
+        match error {
+            WorkerError::Client(error) => Failure::Client(error),
+            WorkerError::UnreportedResults => Failure::TimedOut(error.to_string()),
+            WorkerError::Signals(error) => error.into(),
         }
     }
 }

@@ -1,78 +1,38 @@
 //! The command line.
 //!
-//! There is a file for each group of commands. A command reads its flags, makes calls through [`crate::client`], and
-//! prints through [`output::Output`]. It ends with a [`failure::Exit`] (0 ok, 1 the job or some ids failed, 2 usage, 3
-//! unreachable or no leader, 4 refused, 5 outcome unknown, 6 timeout) or a [`failure::Failure`]. A failure is one
+//! There is a file for each group of commands. A command reads its flags, makes calls through [`raftq_client`], and
+//! prints through [`output::Output`]. It ends with a [`error::Exit`] (0 ok, 1 the job or some ids failed, 2 usage, 3
+//! unreachable or no leader, 4 refused, 5 outcome unknown, 6 timeout) or a [`error::Failure`]. A failure is one
 //! sentence on standard error, or with `--json` one object in the form of the API's errors.
 //!
 //! Only this module uses clap, and only this one prints.
 
-mod access;
-mod act;
-mod bare_command;
-mod beanstalkd;
-mod bench;
-mod certs;
-mod cluster;
-mod clusters;
-#[cfg(test)]
-mod coming_from;
-mod completion;
-mod confirm;
+mod commands;
 mod context;
-mod cursor;
-mod drain;
-mod expiry;
-mod failure;
-mod fields;
-mod forget_worker;
-mod generated;
-mod holds;
-mod input;
-mod inspect;
-mod interrupt;
-mod left_jobs;
-mod list;
-mod logs;
-mod node;
+mod error;
+pub mod loadgen;
 mod output;
-mod pages;
-mod pool;
-mod priority;
-mod queues;
-mod refusals;
+mod parse;
+mod requests;
 #[cfg(test)]
-mod released;
-mod rerun;
-mod runners;
-mod schedule;
-mod select;
-mod selected;
-mod set;
-mod show;
-mod stats;
-mod status;
-mod streams;
-mod submit;
-mod token_source;
-mod typed;
-mod units;
-mod usage_advice;
-mod view;
-mod wait;
-mod watch;
-mod worker;
+mod tests;
 
 use std::{ffi::OsString, io, os::unix::ffi::OsStrExt, path::PathBuf, process::ExitCode, time::Duration};
 
 use clap::{Parser, Subcommand};
+use raftq_api::ErrorBody;
 
 use self::{
+    commands::{
+        beanstalkd, bench, certs, cluster, drain, generated, inspect, list, logs, modify, node, pool, priority, queues,
+        rerun, runners, schedule, show, stats, status, submit, token, wait, watch, worker,
+    },
     context::Context,
-    failure::{Exit, Failure, Outcome},
+    error::{Exit, Failure, Outcome},
     output::{ColorWhen, Output},
+    parse::{completion, implicit_separator, suggestions, units},
+    requests::{cluster_id_check, token_expiry, token_source},
 };
-use crate::api::ErrorBody;
 
 #[derive(Debug, Parser)]
 #[command(
@@ -187,39 +147,39 @@ enum Command {
     #[command(
         after_help = "Examples:\n  raftq cancel 17\n  raftq cancel 17 --kill\n  raftq cancel --status queued --queue etl --reason 'wrong day'"
     )]
-    Cancel(act::CancelArgs),
+    Cancel(modify::CancelArgs),
     /// Queue failed, canceled, delayed or set-aside jobs again
     #[command(
         visible_alias = "retry",
         alias = "requeue",
         after_help = "Examples:\n  raftq retry 17\n  raftq retry --status failed --group nightly"
     )]
-    Kick(act::KickArgs),
+    Kick(modify::KickArgs),
     /// Run jobs again as new ones, also those that succeeded
     #[command(after_help = "Examples:\n  raftq rerun 17")]
     Rerun(rerun::RerunArgs),
     /// Set jobs aside until they are kicked
     #[command(after_help = "Examples:\n  raftq bury 17 --reason 'not before Monday'")]
-    Bury(act::BuryArgs),
+    Bury(modify::BuryArgs),
     /// Change fields of jobs that do not run
     #[command(
         after_help = "Examples:\n  raftq edit 17 --set cwd=/srv/etl --set retries=3\n  raftq edit 17 --if-version 4711 --set queue=slow"
     )]
-    Edit(act::EditArgs),
+    Edit(modify::EditArgs),
     /// Delete jobs for good
     #[command(
         aliases = ["rm", "remove"],
         after_help = "Examples:\n  raftq delete 17\n  raftq delete --status canceled --queue etl --dry-run")]
-    Delete(act::DeleteArgs),
+    Delete(modify::DeleteArgs),
     /// Change the priority of jobs
     #[command(after_help = "Examples:\n  raftq priority 17 20-29 --to high\n  raftq priority --group nightly --to -5")]
     Priority(priority::PriorityArgs),
     /// Hide ended jobs from the default listing
     #[command(after_help = "Examples:\n  raftq archive 17-99")]
-    Archive(act::ArchiveArgs),
+    Archive(modify::ArchiveArgs),
     /// Archive all jobs that ended longer ago than a given time
     #[command(after_help = "Examples:\n  raftq autoarchive 6h\n  raftq autoarchive all")]
-    Autoarchive(act::AutoarchiveArgs),
+    Autoarchive(modify::AutoarchiveArgs),
     /// Refuse or accept new submissions
     #[command(
         after_help = "Examples:\n  raftq drain on --reason 'maintenance until noon'\n  raftq drain on --wait --timeout 1h\n  raftq drain off"
@@ -262,10 +222,10 @@ enum Command {
     #[command(
         after_help = "Examples:\n  raftq token create ops --role admin\n  raftq token list\n  raftq token revoke k3f9x2ab"
     )]
-    Token(access::TokenArgs),
+    Token(token::TokenArgs),
     /// Show or change whether the cluster requires tokens, and who would be refused
     #[command(after_help = "Examples:\n  raftq auth\n  raftq auth observe\n  raftq auth require")]
-    Auth(access::AuthArgs),
+    Auth(token::AuthArgs),
     /// Keep a token for later commands. It is read from standard input
     #[command(after_help = "Examples:\n  raftq login")]
     Login,
@@ -321,7 +281,7 @@ enum Command {
     Tail(logs::LogsArgs),
     /// Cancel jobs, and stop running commands: `cancel --kill`
     #[command(hide = true, after_help = "Examples:\n  raftq kill 17")]
-    Kill(act::CancelArgs),
+    Kill(modify::CancelArgs),
     /// Print completions for a shell
     #[command(after_help = "Examples:\n  raftq completions bash > /etc/bash_completion.d/raftq")]
     Completions(generated::CompletionsArgs),
@@ -343,7 +303,7 @@ fn forget_empty_variables() {
 pub fn run() -> ExitCode {
     forget_empty_variables();
     completion::answer_shell();
-    let as_meant = |error| bare_command::understood(error, &std::env::args_os().skip(1).collect::<Vec<_>>());
+    let as_meant = |error| implicit_separator::understood(error, &std::env::args_os().skip(1).collect::<Vec<_>>());
     let cli = match Cli::try_parse().or_else(as_meant) {
         Ok(cli) => cli,
         Err(error) => return usage_advice(&error),
@@ -377,7 +337,7 @@ pub fn run() -> ExitCode {
 /// those.
 fn usage_advice(error: &clap::Error) -> ExitCode {
     let words: Vec<_> = std::env::args_os().skip(1).collect();
-    let ours = usage_advice::advice(error, &words);
+    let ours = suggestions::advice(error, &words);
     let json = words.iter().take_while(|word| *word != "--").any(|word| word == "--json");
     if !error.use_stderr() {
         return match error.print() {
@@ -392,7 +352,7 @@ fn usage_advice(error: &clap::Error) -> ExitCode {
         error.exit();
     }
     let message = ours.unwrap_or_else(|| what_is_wrong(&error.to_string()));
-    Output::choose(json).error(ErrorBody::new(failure::USAGE, message));
+    Output::choose(json).error(ErrorBody::new(error::USAGE, message));
     Exit::Usage.into()
 }
 
@@ -410,8 +370,8 @@ fn ask(common: &Common, command: Command) -> Outcome {
     let (client, output) = (context.client.clone(), context.output);
     // It has the token from its standard input.
     let is_login = matches!(command, Command::Login);
-    let outcome = runtime.block_on(clusters::noticed(client.clone(), output, dispatch(context, command)));
-    expiry::Reminder::default().say(&client, output);
+    let outcome = runtime.block_on(cluster_id_check::noticed(client.clone(), output, dispatch(context, command)));
+    token_expiry::Reminder::default().say(&client, output);
     outcome.map_err(|failure| if is_login { failure } else { token_source::named_in(failure, common) })
 }
 
@@ -429,12 +389,12 @@ async fn dispatch(context: Context, command: Command) -> Outcome {
         },
         Command::Wait(args) => wait::run(&context, args).await,
         Command::Watch(args) => watch::run(&context, args).await,
-        Command::Cancel(args) => act::cancel(&context, args).await,
-        Command::Kill(args) => act::kill(&context, args).await,
-        Command::Kick(args) => act::kick(&context, args).await,
+        Command::Cancel(args) => modify::cancel(&context, args).await,
+        Command::Kill(args) => modify::kill(&context, args).await,
+        Command::Kick(args) => modify::kick(&context, args).await,
         Command::Rerun(args) => rerun::run(&context, args).await,
-        Command::Bury(args) => act::bury(&context, args).await,
-        Command::Edit(args) => act::edit(&context, args).await,
+        Command::Bury(args) => modify::bury(&context, args).await,
+        Command::Edit(args) => modify::edit(&context, args).await,
         Command::Queues(args) => queues::queues(&context, args).await,
         Command::Pause(args) => queues::pause(&context, args).await,
         Command::Resume(args) => queues::resume(&context, args).await,
@@ -444,18 +404,18 @@ async fn dispatch(context: Context, command: Command) -> Outcome {
         Command::Stats(args) => stats::stats(&context, args).await,
         Command::Workers(args) => inspect::workers(&context, args).await,
         Command::Events(args) => inspect::events(&context, args).await,
-        Command::Delete(args) => act::delete(&context, args).await,
+        Command::Delete(args) => modify::delete(&context, args).await,
         Command::Priority(args) => priority::run(&context, args).await,
-        Command::Archive(args) => act::archive(&context, args).await,
-        Command::Autoarchive(args) => act::autoarchive(&context, args).await,
+        Command::Archive(args) => modify::archive(&context, args).await,
+        Command::Autoarchive(args) => modify::autoarchive(&context, args).await,
         Command::Drain(args) => drain::run(&context, args).await,
         Command::Pool(args) => pool::run(&context, args).await,
         Command::Runners(args) => runners::run(&context, args).await,
         Command::Schedule(args) => schedule::run(&context, args).await,
         Command::Cluster(args) => cluster::run(&context, args).await,
-        Command::Token(args) => access::token(&context, args).await,
-        Command::Auth(args) => access::auth(&context, args).await,
-        Command::Login => access::login(&context, &context.servers()).await,
+        Command::Token(args) => token::token(&context, args).await,
+        Command::Auth(args) => commands::auth::auth(&context, args).await,
+        Command::Login => token::login(&context, &context.servers()).await,
         Command::Drill(args) => bench::drill::run(&context, args).await,
         Command::Bench(args) => bench::run(&context, args).await,
         Command::Node(_)
@@ -464,130 +424,5 @@ async fn dispatch(context: Context, command: Command) -> Outcome {
         | Command::Completions(_)
         | Command::Man(_)
         | Command::Certs(_) => unreachable!("run() handles these commands"),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use clap::CommandFactory;
-
-    use super::*;
-
-    pub(super) fn list_args(line: &str) -> list::ListArgs {
-        match Cli::try_parse_from(line.split(' ')).expect(line).command {
-            Command::List(args) => args,
-            other => panic!("{line}: {other:?}"),
-        }
-    }
-
-    #[test]
-    fn tree_is_consistent() {
-        Cli::command().debug_assert();
-    }
-
-    #[test]
-    fn every_command_has_an_example_that_parses() {
-        let tree = Cli::command();
-        for command in tree.get_subcommands().filter(|command| !matches!(command.get_name(), "submit" | "help")) {
-            let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
-            let examples: Vec<&str> = help.lines().filter_map(|line| line.strip_prefix("  ")).collect();
-            assert!(!examples.is_empty(), "{} has no example", command.get_name());
-            for example in examples {
-                let line = example.split(['&', '>']).next().unwrap_or(example);
-                let words = words(line.trim());
-                Cli::try_parse_from(&words).unwrap_or_else(|error| panic!("{example}: {error}"));
-            }
-        }
-    }
-
-    #[test]
-    fn every_argument_says_what_it_is() {
-        let mut silent = Vec::new();
-        let mut commands = vec![Cli::command()];
-        while let Some(command) = commands.pop() {
-            commands.extend(command.get_subcommands().cloned());
-            // These two have a hand-written help.
-            if !matches!(command.get_name(), "submit" | "run" | "add") {
-                let unsaid = command.get_arguments().filter(|argument| argument.get_help().is_none());
-                silent.extend(unsaid.map(|argument| format!("{} {}", command.get_name(), argument.get_id())));
-            }
-        }
-        assert!(silent.is_empty(), "{silent:?}");
-    }
-
-    #[test]
-    fn misread_lines_are_told_in_one_sentence() {
-        for (line, sentence) in [
-            ("raftq wait", "the following required arguments were not provided: <ID>..."),
-            ("raftq frobnicate", "unrecognized subcommand 'frobnicate'"),
-            (
-                "raftq list --timeout soon",
-                "invalid value 'soon' for '--timeout <TIME>': unknown duration soon: write 1h, 90m or 3600",
-            ),
-        ] {
-            let error = Cli::try_parse_from(line.split(' ')).expect_err(line);
-            assert_eq!(what_is_wrong(&error.to_string()), sentence);
-        }
-    }
-
-    /// Splits a line as a shell does, with single quotes.
-    pub(super) fn words(line: &str) -> Vec<String> {
-        let quoted = line.split('\'').enumerate().map(|(index, part)| (index % 2 == 1, part));
-        let mut words = Vec::new();
-        for (is_quoted, part) in quoted {
-            match is_quoted {
-                true => words.push(part.to_owned()),
-                false => words.extend(part.split_whitespace().map(str::to_owned)),
-            }
-        }
-        words
-    }
-
-    #[test]
-    fn words_of_other_tools_are_understood() {
-        for (line, command) in [
-            ("raftq ps", "List"),
-            ("raftq logs 17", "Logs"),
-            ("raftq logs -f 17", "Logs"),
-            ("raftq tail -f 17", "Tail"),
-            ("raftq kill 17", "Kill"),
-            ("raftq retry 17", "Kick"),
-            ("raftq rm 17", "Delete"),
-            ("raftq info 17", "Show"),
-            ("raftq run -- date", "Run"),
-            ("raftq add -- date", "Submit"),
-        ] {
-            let cli = Cli::try_parse_from(line.split(' ')).unwrap_or_else(|error| panic!("{line}: {error}"));
-            assert!(format!("{:?}", cli.command).starts_with(command), "{line}: {:?}", cli.command);
-        }
-    }
-
-    #[test]
-    fn help_shows_own_flags_first() {
-        for (command, own) in [("list", "--by-priority"), ("cancel", "--kill"), ("kick", "--dry-run")] {
-            let help = Cli::try_parse_from(["raftq", command, "--help"]).expect_err("help is no command").to_string();
-            let place = |text: &str| help.find(text).unwrap_or_else(|| panic!("{text} is not in: {help}"));
-            assert!(place("Arguments:") < place(own) && place(own) < place("Which jobs:"), "{help}");
-            assert!(place("Which jobs:") < place("Every command:"), "{help}");
-        }
-    }
-
-    #[test]
-    fn unknown_words_are_usage_errors() {
-        for line in [
-            "raftq frobnicate",
-            "raftq list --timeout 0",
-            "raftq limit ",
-            "raftq schedule show ",
-            "raftq workers --forget ",
-            "raftq edit 1 --set =5",
-            "raftq list --timeout 0.4ms",
-            "raftq list --frobnicate",
-            "raftq show seventeen",
-            "raftq wait --timeout soon 1",
-        ] {
-            let error = Cli::try_parse_from(line.split(' ')).expect_err(line);
-            assert_eq!(error.exit_code(), 2, "{line}");
-        }
     }
 }

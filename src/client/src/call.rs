@@ -4,12 +4,15 @@ use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use http_body_util::{BodyExt, Full};
-use hyper::{Method, Request, header, header::HeaderValue};
+use hyper::{
+    Method, Request,
+    header::{self, HeaderValue},
+};
+use raftq_common::{net::Authority, token::Secret};
 use serde::Serialize;
 use tokio::time::Instant;
 
 use super::{ClientError, transport::Body};
-use crate::{connect::Authority, token::Secret};
 
 /// `path?name=value&...` with escaped values, or just `path` if there is no query.
 pub fn path_with_query(path: &str, query: &[(&str, String)]) -> String {

@@ -4,13 +4,13 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use futures::{StreamExt, stream::FuturesUnordered};
+use raftq_common::net::Authority;
 use tokio::time::Instant;
 
 use super::{
     Client,
     call::{Call, Headers},
 };
-use crate::connect::Authority;
 
 /// What a node without a cluster sends in place of the cluster's id.
 const NONE: &str = "none";

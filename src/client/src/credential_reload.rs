@@ -9,10 +9,10 @@ use std::{
     time::Duration,
 };
 
+use raftq_common::token::Secret;
 use tokio::time::Instant;
 
 use super::security::Security;
-use crate::token::Secret;
 
 /// How often the client checks the files for changes. Nodes check their certificates at the same interval.
 const LOOK_INTERVAL: Duration = Duration::from_secs(10);
@@ -71,7 +71,7 @@ impl Files {
 
     /// Keeps the old token if the file has no valid token, because another process may be writing it.
     fn read_token(&self, security: &Security) {
-        let text = self.token.as_ref().and_then(|path| crate::small_file::read_to_string(path).ok());
+        let text = self.token.as_ref().and_then(|path| raftq_common::small_file::read_to_string(path).ok());
         if let Some(secret) = text.and_then(|text| Secret::parse(&text).ok()) {
             security.show(secret);
         }

@@ -1,6 +1,6 @@
 //! The ways in which a call may fail, sorted by what the caller should do.
 
-use crate::api::ErrorBody;
+use raftq_api::ErrorBody;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {

@@ -8,10 +8,10 @@ use std::time::Duration;
 use bytes::{Buf, BytesMut};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
+use raftq_api::ErrorBody;
 use tokio::time::Instant;
 
 use super::{Call, Client, ClientError, path_with_query};
-use crate::api::ErrorBody;
 
 /// One event as the node sent it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -20,15 +20,16 @@
 //! The client does not interpret responses. It returns a rejection with its code and details for the caller to handle.
 
 mod call;
-mod clusters;
+mod cluster_id_check;
+mod credential_reload;
 mod error;
 mod events;
-mod files;
-mod key;
+mod idempotency;
 mod nodes;
-mod renewal;
+pub mod raw;
 mod retry;
 mod security;
+mod streaming;
 mod transport;
 
 #[cfg(test)]
@@ -48,11 +49,14 @@ use tokio::time::Instant;
 pub use call::{Call, Consistency, path_segment, path_with_query};
 pub use error::ClientError;
 pub use events::{Event, Events};
-pub use files::Download;
 pub use hyper::Method;
+pub use streaming::Download;
 pub use transport::Answer;
 
-pub use crate::connect::{PipelinedAnswer, PipelinedConnection, RawAnswer, RawConnection, RawRequest};
+pub use crate::raw::{
+    connection::{RawAnswer, RawConnection, RawRequest},
+    pipelined::{PipelinedAnswer, PipelinedConnection},
+};
 
 /// The names of these types in the first release.
 pub use {
@@ -60,13 +64,15 @@ pub use {
     RawRequest as LaneRequest,
 };
 
-use self::{
-    call::Headers, key::Keys, nodes::Nodes, renewal::Files, retry::Verdict, security::Security, transport::Transport,
-};
-use crate::{
-    api::ErrorBody,
-    connect::{Authority, Opened},
+use raftq_api::ErrorBody;
+use raftq_common::{
+    net::{Authority, Opened},
     token::Secret,
+};
+
+use self::{
+    call::Headers, credential_reload::Files, idempotency::Keys, nodes::Nodes, retry::Verdict, security::Security,
+    transport::Transport,
 };
 
 /// Options that apply to all calls of a client.
@@ -138,7 +144,8 @@ impl Client {
 
     /// Like [`Client::with_token`], for a token that was read from `file`. If the file is replaced, the client switches
     /// to the new token.
-    pub(crate) fn with_token_of(
+    #[doc(hidden)]
+    pub fn with_token_of(
         options: Options,
         ca: Option<&Path>,
         token: Option<Secret>,
@@ -149,7 +156,8 @@ impl Client {
     }
 
     /// Creates a client for the same nodes that authenticates with this token.
-    pub(crate) fn showing(&self, token: Secret) -> Result<Self, ClientError> {
+    #[doc(hidden)]
+    pub fn showing(&self, token: Secret) -> Result<Self, ClientError> {
         let security = self.shared.security.clone().showing(Some(token));
         Self::with(self.shared.options.clone(), security, Files::new(None, None))
     }
@@ -163,7 +171,8 @@ impl Client {
     /// Creates a client with the same credentials but independent node selection, so that failures of long-running
     /// calls do not make this client switch nodes. The new client starts at a random node, which spreads many of them
     /// over the cluster.
-    pub(crate) fn apart(&self, attempt: Duration) -> Result<Self, ClientError> {
+    #[doc(hidden)]
+    pub fn apart(&self, attempt: Duration) -> Result<Self, ClientError> {
         let options = Options { attempt, ..self.shared.options.clone() };
         let apart = Self::with(options, self.shared.security.clone(), Files::new(None, None))?;
         let known = self.shared.nodes.known();
@@ -172,7 +181,8 @@ impl Client {
     }
 
     /// Copies the list of known nodes from another client.
-    pub(crate) fn learn_from(&self, other: &Self) {
+    #[doc(hidden)]
+    pub fn learn_from(&self, other: &Self) {
         self.shared.nodes.learn(other.shared.nodes.known());
     }
 
@@ -185,7 +195,8 @@ impl Client {
     }
 
     /// Opens a dedicated connection to a node with the client's CA and token, for a load generator.
-    pub(crate) async fn connection_to(&self, node: &str) -> std::io::Result<Opened> {
+    #[doc(hidden)]
+    pub async fn connection_to(&self, node: &str) -> std::io::Result<Opened> {
         self.shared.security.open(node).await
     }
 
@@ -221,7 +232,8 @@ impl Client {
     }
 
     /// Returns the token's ID and expiry if the last response reported that it expires soon.
-    pub(crate) fn token_ends_soon(&self) -> Option<(String, u64)> {
+    #[doc(hidden)]
+    pub fn token_ends_soon(&self) -> Option<(String, u64)> {
         let at = self.shared.token_ends_at.load(Ordering::Relaxed);
         self.shared.security.token().filter(|_| at > 0).map(|token| (token.id().to_owned(), at))
     }

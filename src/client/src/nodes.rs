@@ -3,10 +3,10 @@
 
 use std::{collections::BTreeSet, sync::Mutex, time::Duration};
 
+use raftq_common::net::Authority;
 use tokio::time::Instant;
 
 use super::ClientError;
-use crate::connect::Authority;
 
 /// The maximum number of known nodes, including leaders learned from redirects. A cluster has at most seven members,
 /// and a misbehaving server must not make the list grow without bound.

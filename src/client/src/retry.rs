@@ -2,14 +2,12 @@
 //! case.
 
 use hyper::{StatusCode, header};
+use raftq_api::{ErrorBody, ErrorEnvelope};
+use raftq_common::net::Authority;
 
 use super::{
     Call,
     transport::{Answer, NoAnswer},
-};
-use crate::{
-    api::{ErrorBody, ErrorEnvelope},
-    connect::Authority,
 };
 
 #[derive(Debug)]

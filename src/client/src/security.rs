@@ -7,14 +7,14 @@ use std::{
 };
 
 use hyper::Uri;
-use tower_service::Service;
-
-use super::ClientError;
-use crate::{
-    connect::Opened,
+use raftq_common::{
+    net::Opened,
     tls::{Connector, Trust},
     token::Secret,
 };
+use tower_service::Service;
+
+use super::ClientError;
 
 const HTTPS: &str = "https://";
 const HTTP: &str = "http://";
@@ -86,8 +86,9 @@ impl Security {
 
 #[cfg(test)]
 mod tests {
+    use raftq_common::tls::testing::{Certificates, now};
+
     use super::*;
-    use crate::tls::tests::certificates::{Certificates, now};
 
     #[test]
     fn tls_is_spoken_with_all_servers_or_with_none() {

@@ -9,11 +9,12 @@ use hyper_util::{
     client::legacy::Client as Pool,
     rt::{TokioExecutor, TokioTimer},
 };
+use raftq_common::tls::Connector;
 use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 use super::ClientError;
-use crate::{connect::ANSWER_BYTES_MAX, tls::Connector};
+use crate::raw::connection::ANSWER_BYTES_MAX;
 
 /// A response with any status.
 #[derive(Clone, Debug)]

@@ -40,7 +40,7 @@
 //!
 //! # Layers
 //!
-//! Each folder knows only those below it; `tests/model/circles.rs` reads their order here.
+//! Each folder knows only those below it; `tests/repo/import_cycles.rs` reads their order here.
 //!
 //! ```text
 //!   apply.rs   start here: an entry of the log comes in, an answer to each of its requests goes out
@@ -75,25 +75,17 @@
 //! here knows of JSON, HTTP, Raft or disks.
 
 mod apply;
-mod ask;
-mod model;
+mod commands;
+pub mod query;
 pub mod rows;
-mod state;
+pub mod state;
 mod step;
-#[cfg(test)]
-pub(crate) mod testing;
-mod verbs;
+#[doc(hidden)]
+pub mod testing;
 
-pub use ask::{demand, list, once, query};
-pub use model::{
-    access, applied, check, command, fail_reason, faults, feature_level, id_bitmap, ids, job, limits, needs, notice,
-    refusal, schedule, settings, template, totals,
+pub use commands::{
+    admin::restore::Restoration,
+    legacy_batch_limit::{brings_many_jobs, shorten},
 };
 pub use rows::live;
 pub use state::{State, access::Access, invariants, schedules::Schedules};
-pub use verbs::{
-    circles::refuse_in_request as refuse_circles,
-    kept_jobs::KEPT,
-    restore::Restoration,
-    shorten::{brings_many_jobs, shorten},
-};

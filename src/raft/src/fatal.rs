@@ -12,9 +12,9 @@ use std::{
 };
 
 use futures::FutureExt;
+use raftq_types::feature_level::FeatureLevel;
 use tokio::sync::watch;
 
-use crate::queue::feature_level::FeatureLevel;
 use crate::storage::{ClusterId, StorageError};
 
 /// The reason why a node must stop.

@@ -5,7 +5,7 @@
 //!    propose                                 other nodes                        view
 //!       │                                         ▲ frames over TCP              │
 //! ┌─────▼─────────────┐      ┌────────────────────▼───┐  read index   ┌──────────▼────────┐
-//! │ propose, proposer │      │ peer, transport        │◄─────────────►│ leadership::reads │
+//! │ propose, proposer │      │ peer, transport        │◄─────────────►│ leadership::read_index │
 //! └─────┬─────────────┘      └────────────────────▲───┘               └──────────┬────────┘
 //!       │ one entry, many requests                │ append, vote, snapshot       │
 //! ┌─────▼─────────────────────────────────────────▼───┐                          │
@@ -63,66 +63,57 @@
 //! This module does not interpret queue commands, except to decide which are accepted when disks are full. Ticks are
 //! submitted by `leader`. This module does not forward client requests: a follower returns the leader's identity.
 
-mod acknowledged;
-mod cluster;
-mod core;
-mod disk_space;
-mod introductions;
-mod last_backup;
-mod leader_lease;
+mod backup;
+mod fatal;
 mod leadership;
-mod level_hold;
 mod log;
+mod maintenance;
+mod membership;
 mod node;
+mod node_core;
 mod options;
-mod patience;
-mod peer;
-mod permit;
-mod progress;
-mod propose;
-mod proposer;
-mod reachability;
+mod outputs;
+mod proposal;
+#[cfg(test)]
+mod reverted_fixes;
+mod rpc;
 mod snapshot;
-mod stall;
+mod stall_meter;
 mod state;
 mod status;
-mod stop;
-mod stop_requests;
+pub mod storage;
 mod transport;
 mod types;
-#[cfg(test)]
-mod undone;
-mod voter_change;
-mod wall_clock;
+mod upgrade;
 
 /// The `tracing` target of the Raft library.
 pub const RAFT_LOG_TARGET: &str = "openraft";
 
-pub use crate::queue::feature_level::FeatureLevel;
-pub use cluster::backup::{Backup, BackupError, BackupSummary, examine, examine_stream};
-pub use cluster::error::MembershipError;
-pub use cluster::exposure::ExposureError;
-pub use cluster::outputs::{ClusterOutputs, OutputPlace, PIECE_BYTES_MAX};
-pub use cluster::recover::{RecoverError, RecoverOptions, Recovered};
-pub use cluster::restore::{RestoreError, RestoreOptions, Restored};
-pub use disk_space::DiskState;
-pub use leadership::reads::{Consistency, ReadError};
-pub use level_hold::{LevelHold, LevelMax};
+pub use backup::recover::{RecoverError, RecoverOptions, Recovered};
+pub use backup::restore::{RestoreError, RestoreOptions, Restored};
+pub use backup::{Backup, BackupError, BackupSummary, examine, examine_stream};
+pub use fatal::{StopReason, raft_ends};
+pub use leadership::permit::{CommandPermit, PermitExtension, PermitGuard};
+pub use leadership::read_index::{Consistency, ReadError};
+pub use membership::error::MembershipError;
+pub use membership::insecure_guard::ExposureError;
+pub use membership::joint_config::VoterChange;
 pub use node::{Node, OpenError};
 pub use options::{Exposure, Founder, IfOpen, NodeOptions, RaftOptions, Timers};
-pub use permit::{CommandPermit, PermitExtension, PermitGuard};
-pub use propose::{Committed, ProposeError};
+pub use outputs::locate::{ClusterOutputs, OutputPlace, PIECE_BYTES_MAX};
+pub use proposal::admission::DiskState;
+pub use proposal::handle::{Committed, ProposeError};
+pub use raftq_types::feature_level::FeatureLevel;
 pub use snapshot::file::SnapshotError;
 pub use snapshot::{Incoming, SnapshotFile};
-pub use state::recovery::Program;
+pub use state::panic_recovery::Program;
 pub use state::replica::{AppliedBatch, AppliedEntry, Reading};
 pub use state::rows::PinnedRows;
 pub use state::view::View;
 pub use status::Leader;
 pub use status::{LeaderInfo, Leadership, MemberStatus, Role, SliceStatus, Status, SyncStatus};
-pub use stop::{StopReason, raft_ends};
 pub use types::Member;
-pub use voter_change::VoterChange;
+pub use upgrade::level_pin::{LevelHold, LevelMax};
 
 #[cfg(test)]
 mod tests;

@@ -12,41 +12,44 @@ use std::{
 
 use futures::future::{Either, FutureExt, ready};
 use openraft::{RaftMetrics, async_runtime::WatchReceiver};
+use raftq_core::{brings_many_jobs, shorten};
+use raftq_types::{applied::Answer, command::Request, feature_level::FeatureLevel, refusal::Refusal};
 use tokio::{
     runtime::Handle,
     sync::{RwLock, Semaphore, watch},
     time::Instant,
 };
 
-use crate::queue::{
-    applied::Answer, brings_many_jobs, command::Request, feature_level::FeatureLevel, refusal::Refusal, shorten,
-};
-use crate::raft::{
-    acknowledged::Acknowledged,
-    disk_space::{DiskState, FreeSpace, accepts},
-    introductions::Introductions,
-    last_backup::LastBackup,
-    leader_lease::LeaderLeaseClock,
-    log::store::LogStore,
-    options::NodeOptions,
-    peer::connections::{CallError, Peers, Purpose},
-    peer::message::{
-        Envelope, Invitation, LevelReply, PROTOCOL, PeerRefusal, ProbeReply, Propose, Removed, StatusReply, Topic,
+use crate::{
+    backup::last_backup::LastBackup,
+    fatal::{Stop, StopReason},
+    leadership::{
+        acknowledged::Acknowledged,
+        leader_lease::LeaderLeaseClock,
+        permit::{PermitTerms, sets_pool_timeout},
+        reachability::Reachability,
+        wall_clock::WallClock,
     },
-    permit::{PermitTerms, sets_pool_timeout},
-    propose::{self, Committed, Proposals, ProposeError, Proposed},
-    reachability::Reachability,
-    snapshot::Snapshots,
-    snapshot::state_machine::StateMachine,
-    state::apply::Applier,
-    state::replica::Replica,
+    log::store::LogStore,
+    membership::{peer_identities::Introductions, stop_requests::StopRequests},
+    options::NodeOptions,
+    proposal::{
+        admission::{DiskState, FreeSpace, accepts},
+        handle::{self, Committed, Proposals, ProposeError, Proposed},
+    },
+    rpc::{
+        message::{
+            Envelope, Invitation, LevelReply, PROTOCOL, PeerRefusal, ProbeReply, Propose, Removed, StatusReply, Topic,
+        },
+        pool::{CallError, Peers, Purpose},
+    },
+    snapshot::{Snapshots, state_machine::StateMachine},
+    state::{apply::Applier, replica::Replica},
     status::{ExpectedMember, Leader, Leadership, SliceStatus},
-    stop::{Stop, StopReason},
-    stop_requests::StopRequests,
+    storage::{ClusterId, DataDir, DiskId, Identity, Journal},
     types::{LeaderId, Member, StoredMembership, TypeConfig},
-    wall_clock::WallClock,
 };
-use crate::storage::{ClusterId, DataDir, DiskId, Identity, Journal, disk_room};
+use raftq_common::os::disk::disk_room;
 
 pub type Raft = openraft::Raft<TypeConfig, StateMachine>;
 
@@ -91,7 +94,7 @@ pub struct NodeCore {
     pub in_flight: Arc<Semaphore>,
     pub proposed: Proposed,
     pub lease: LeaderLeaseClock,
-    /// Read-locked while the pool relies on an extended [`crate::raft::CommandPermit`].
+    /// Read-locked while the pool relies on an extended [`crate::CommandPermit`].
     pub permit_terms: Arc<RwLock<PermitTerms>>,
     pub space: watch::Sender<DiskState>,
     /// The free disk space of the members.
@@ -103,7 +106,7 @@ pub struct NodeCore {
 
     // Follower state.
     pub acknowledged: Acknowledged,
-    /// The leader whose process this node is connected to (see [`crate::raft::leadership::crash_hint`]).
+    /// The leader whose process this node is connected to (see [`crate::leadership::fast_failover`]).
     pub line_to: watch::Sender<Option<u64>>,
     /// When this node last accepted a message from a leader, in milliseconds of the boot-time clock.
     pub heard_leader_ms: AtomicU64,
@@ -152,7 +155,7 @@ impl NodeCore {
     }
 
     /// Records that this node accepted a message from a leader.
-    pub(super) fn heard_leader(&self, from: IpAddr) {
+    pub(crate) fn heard_leader(&self, from: IpAddr) {
         *self.leader_at.lock().expect("no holder of this lock panics") = Some(from);
         self.heard_leader_ms.store(self.options.clock.monotonic_ms(), Ordering::Relaxed);
     }
@@ -216,7 +219,7 @@ impl NodeCore {
         match self.propose(request.clone(), deadline).await {
             Err(ProposeError::NotLeader { leader: Some(leader) }) => {
                 // Check the size locally, because the leader could only report a generic failure.
-                let (request, _) = propose::encode(request).await?;
+                let (request, _) = handle::encode(request).await?;
                 let within = deadline.saturating_duration_since(Instant::now());
                 let within_ms = u64::try_from(within.as_millis()).unwrap_or(u64::MAX);
                 let question = Propose { request, within_ms };
@@ -230,7 +233,7 @@ impl NodeCore {
         }
     }
 
-    pub(super) async fn propose_for_member(&self, question: Propose) -> Result<Committed, PeerRefusal> {
+    pub(crate) async fn propose_for_member(&self, question: Propose) -> Result<Committed, PeerRefusal> {
         let deadline = Instant::now() + Duration::from_millis(question.within_ms);
         self.propose(question.request, deadline).await.map_err(|error| match error {
             ProposeError::NotLeader { leader } => PeerRefusal::NotLeader { leader: leader.map(|leader| leader.id) },
@@ -257,10 +260,10 @@ impl NodeCore {
     pub async fn probe(&self, peer: &str, within: Duration) -> Result<ProbeReply, CallError> {
         let envelope = self.envelope(0, None);
         let line = self.peers.line(peer, Purpose::Service);
-        line.call(Topic::Probe, envelope, &crate::raft::peer::message::Probe, within).await
+        line.call(Topic::Probe, envelope, &crate::rpc::message::Probe, within).await
     }
 
-    pub(super) fn envelope(&self, to: u64, disk: Option<DiskId>) -> Envelope {
+    pub(crate) fn envelope(&self, to: u64, disk: Option<DiskId>) -> Envelope {
         Envelope { protocol: PROTOCOL, cluster: self.identity().cluster, from: self.options.id, to, disk }
     }
 
@@ -306,7 +309,7 @@ impl NodeCore {
         Ok(())
     }
 
-    pub(super) fn probed(&self, envelope: &Envelope) -> ProbeReply {
+    pub(crate) fn probed(&self, envelope: &Envelope) -> ProbeReply {
         let identity = self.identity();
         let same_cluster = envelope.cluster.is_none() || envelope.cluster == identity.cluster;
         let membership = self.membership();
@@ -322,13 +325,13 @@ impl NodeCore {
         }
     }
 
-    pub(super) async fn invited(self: &Arc<Self>, invitation: Invitation) -> Result<(), PeerRefusal> {
+    pub(crate) async fn invited(self: &Arc<Self>, invitation: Invitation) -> Result<(), PeerRefusal> {
         let this = Arc::clone(self);
         let joining = tokio::task::spawn_blocking(move || this.accept(invitation));
         joining.await.map_err(|e| PeerRefusal::Failed(e.to_string()))?
     }
 
-    pub(super) fn told_removed(&self, removed: Removed) -> Result<(), PeerRefusal> {
+    pub(crate) fn told_removed(&self, removed: Removed) -> Result<(), PeerRefusal> {
         if self.membership().log_id().is_none_or(|own| own.index <= removed.membership) {
             self.retire();
         }
@@ -336,7 +339,7 @@ impl NodeCore {
     }
 
     /// Marks this node's ID as removed, so that the node cannot start with that ID again.
-    pub(super) fn retire(&self) {
+    pub(crate) fn retire(&self) {
         // If this write fails, the members report the removal again at the next start.
         drop(self.change_identity(|identity| {
             identity.removed = true;
@@ -345,15 +348,15 @@ impl NodeCore {
         self.stop.because(StopReason::Removed);
     }
 
-    pub(super) fn free_space(&self) -> FreeSpace {
+    pub(crate) fn free_space(&self) -> FreeSpace {
         FreeSpace::of(disk_room(self.data.path()).unwrap_or_default(), &self.options.raft)
     }
 
-    pub(super) fn own_level(&self) -> LevelReply {
+    pub(crate) fn own_level(&self) -> LevelReply {
         LevelReply { knows: self.replica.knows, max: self.options.level_max.get() }
     }
 
-    pub(super) fn own_status(&self) -> StatusReply {
+    pub(crate) fn own_status(&self) -> StatusReply {
         let summary = self.replica.summary();
         let disk = disk_room(self.data.path()).unwrap_or_default();
         let wall_ms = self.options.clock.own_wall_ms();

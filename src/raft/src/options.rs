@@ -3,14 +3,11 @@
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use openraft::{Config, SnapshotPolicy};
+use raftq_common::{clock::Clock, output_store::Outputs, tls::Ports};
+use raftq_types::feature_level::FeatureLevel;
 use serde::{Deserialize, Serialize};
 
-use crate::clock::Clock;
-use crate::output::Outputs;
-use crate::queue::feature_level::FeatureLevel;
-use crate::raft::level_hold::LevelMax;
-use crate::raft::state::recovery::Program;
-use crate::tls::Ports;
+use crate::{state::panic_recovery::Program, upgrade::level_pin::LevelMax};
 
 /// The settings that a node needs in order to start.
 #[derive(Clone, Debug)]
@@ -67,7 +64,7 @@ pub struct Timers {
 }
 
 /// How long it can take to kill the processes of a command.
-pub(super) const KILL_BUDGET_MS: u64 = 1_000;
+pub(crate) const KILL_BUDGET_MS: u64 = 1_000;
 /// A leader keeps sending heartbeats for at least this long without responses. If it fell silent when its lease
 /// expires, a brief pause of the leader or of a majority would cause the election that the followers had not yet
 /// started.
@@ -178,7 +175,7 @@ impl RaftOptions {
         Duration::from_millis(self.timers.heartbeat_ms) / 2
     }
 
-    pub(super) fn openraft(&self) -> Config {
+    pub(crate) fn openraft(&self) -> Config {
         Config {
             cluster_name: "raftq".to_owned(),
             heartbeat_interval: self.timers.heartbeat_ms,

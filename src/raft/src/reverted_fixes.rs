@@ -1,12 +1,14 @@
 //! Test support for disabling individual bug fixes, to verify that the randomized fault-injection test detects each
-//! original bug (`src/raft/tests/nemesis/known.rs`). `RAFTQ_WITHOUT` selects the fix to disable.
+//! original bug (`src/raft/src/tests/nemesis/known.rs`). `RAFTQ_WITHOUT` selects the fix to disable.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::LazyLock,
 };
 
-use crate::{codec::CodecError, raft::types::StoredMembership};
+use raftq_types::codec::CodecError;
+
+use crate::types::StoredMembership;
 
 pub const VARIABLE: &str = "RAFTQ_WITHOUT";
 

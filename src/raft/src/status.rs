@@ -2,17 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use raftq_types::feature_level::FeatureLevel;
 use tokio::time::Instant;
 
 use crate::{
-    queue::feature_level::FeatureLevel,
-    raft::{
-        disk_space::{DiskState, FreeSpace},
-        level_hold::LevelHold,
-        types::Member,
-        voter_change::VoterChange,
-    },
+    membership::joint_config::VoterChange,
+    proposal::admission::{DiskState, FreeSpace},
     storage::{ClusterId, DiskId},
+    types::Member,
+    upgrade::level_pin::LevelHold,
 };
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -7,14 +7,15 @@ use std::{
 
 use bytes::Bytes;
 use openraft::{RaftTypeConfig, raft::responder::Responder};
+use raftq_types::{
+    applied::Answer,
+    codec::{self, CodecError, Format},
+    command::Entry,
+    feature_level::FeatureLevel,
+};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::queue::feature_level::FeatureLevel;
-use crate::{
-    codec::{self, CodecError, Format},
-    queue::{applied::Answer, command::Entry},
-    storage::{DiskId, Journal},
-};
+use crate::storage::{DiskId, Journal};
 
 /// Configures openraft with this project's entry, response and member types.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -190,12 +191,13 @@ pub fn entry_disk_bytes(entry: &LogEntry) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::queue::{
+    use raftq_types::{
         command::{Clocks, Command, Request},
         ids::{ClusterMs, WallMs},
         job::LeaderTerm,
     };
+
+    use super::*;
 
     fn entry() -> Body {
         let requests =

@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::queue::model::{
+use crate::{
     access::TokenId,
     command::Clocks,
     feature_level::FeatureLevel,
@@ -19,6 +19,9 @@ use crate::queue::model::{
     schedule::Taken,
     settings::{Drain, Pool},
 };
+
+/// The code of a kept job in the parent's result.
+pub const KEPT: &str = "kept";
 
 /// The result of applying one entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -124,7 +127,7 @@ pub enum Effect {
         queue: Arc<str>,
     },
     /// The job's last attempt has failed, and the job was buried or has ended in error. The reason is one of
-    /// [`crate::queue::model::fail_reason::OF_GIVEN_UP`].
+    /// [`crate::fail_reason::OF_GIVEN_UP`].
     GivenUp {
         job: JobId,
         reason: &'static str,
@@ -153,7 +156,7 @@ pub enum ScheduleNews {
     Taken(Box<Taken>),
 }
 
-/// When the state wants the next tick; see [`crate::queue::State::next_deadline`].
+/// When the state wants the next tick; see `raftq_core::State::next_deadline`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NextDeadline {
     pub cluster: Option<ClusterMs>,

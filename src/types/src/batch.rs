@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::queue::model::{command::Member, ids::JobId, job::JobRef, refusal::Refusal};
+use crate::{command::Member, ids::JobId, job::JobRef, refusal::Refusal};
 
 /// The job that a dependency refers to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -12,6 +12,17 @@ pub enum Target {
     Member(usize),
     /// Jobs that were submitted before.
     Group,
+}
+
+impl Target {
+    pub fn id(&self, members: &[Option<JobId>]) -> JobId {
+        match self {
+            Target::Job(id) => *id,
+            Target::Member(at) => members[*at].expect("a job that waits for a refused one is refused"),
+            // The spec goes on naming the group.
+            Target::Group => JobId(0),
+        }
+    }
 }
 
 /// For each job of the batch the targets of its dependencies, op by op in order, or its refusal.

@@ -1,8 +1,10 @@
 //! Jobs of a batch that wait for each other in a circle. They could never run, so they are refused.
 
-use crate::queue::{
-    model::{command::Member, feature_level::FeatureLevel, refusal::Refusal},
-    verbs::batch::{self, Links, Target, members},
+use crate::{
+    batch::{self, Links, Target, members},
+    command::Member,
+    feature_level::FeatureLevel,
+    refusal::Refusal,
 };
 
 /// How many jobs of a circle its refusal names. Every job of the circle gets that text.

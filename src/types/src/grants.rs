@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-use crate::queue::model::{
+use crate::{
     id_bitmap,
     ids::{ClusterMs, Index, JobId, LeaseId, WallMs},
     job::{Holder, Job, Lease, OpStatus},

@@ -8,7 +8,7 @@ use std::{
     iter,
 };
 
-use crate::queue::model::ids::{JobId, Priority};
+use crate::ids::{JobId, Priority};
 
 const SPAN: u64 = u64::BITS as u64;
 

@@ -1,8 +1,8 @@
 //! Every limit of the core, with its reason. A refusal for a limit names it.
 
-use crate::queue::model::{command::Key, ids::NUMBER_LIMIT, refusal::Refusal};
+use crate::{command::Key, ids::NUMBER_LIMIT, refusal::Refusal};
 
-pub use crate::queue::model::text::{fit, quoted};
+pub use crate::text::{fit, quoted};
 
 /// One request must fit into one entry, and into memory on every node.
 pub const JOBS_PER_REQUEST_MAX: usize = 10_000;

@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::queue::model::{
+use crate::{
     command::{Free, Report},
     job::{Needs, Shape, needs_override},
     limits,

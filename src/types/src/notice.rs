@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-use crate::queue::model::{
+use crate::{
     ids::{Index, JobId, WallMs},
     text,
 };

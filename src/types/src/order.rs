@@ -21,4 +21,4 @@ macro_rules! order_by {
         }
     };
 }
-pub(super) use order_by;
+pub(crate) use order_by;

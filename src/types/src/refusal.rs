@@ -4,7 +4,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::queue::model::{access::denial::Denial, ids::JobId, job::Status, text};
+use crate::{access::denial::Denial, ids::JobId, job::Status, text};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Refusal {

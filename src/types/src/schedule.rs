@@ -13,7 +13,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::queue::model::{
+use crate::{
     ids::{Index, JobId, WallMs},
     refusal::Refusal,
 };

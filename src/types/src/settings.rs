@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::queue::model::{ids::WallMs, job::QUEUE_DEFAULT, refusal::Refusal};
+use crate::{ids::WallMs, job::QUEUE_DEFAULT, refusal::Refusal};
 
 /// Whether submissions are closed, who closed them and why.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -60,4 +60,12 @@ impl Drain {
         let since_ms = self.since.unwrap_or_default().0;
         self.drained.then(|| Refusal::Drained { by: self.by.clone(), reason: self.reason.clone(), since_ms })
     }
+}
+
+/// Read access to the cluster-wide policy, for code that does not depend on the state machine.
+pub trait PolicySource {
+    fn settings(&self) -> &ClusterPolicy;
+    fn pool_timeout_ms(&self) -> u64;
+    /// The command that runs after a permanent failure, unless the job names its own.
+    fn failure_command(&self) -> Option<&Arc<str>>;
 }

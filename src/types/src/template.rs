@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::queue::model::{
+use crate::{
     command::Clocks,
     ids::{Index, JobId, Stamp},
     job::{Hold, Job, JobExtras, Needs, Op, RunPolicy, Shape, Spec, When},

@@ -24,55 +24,30 @@
 //! **What this module does not do**: decide about retries, talk to the queue, or trust a clock that can jump
 //! ([`Boottime`] includes suspend and never jumps).
 
-mod account;
-mod attempt;
-mod blocking;
-mod boottime;
-mod capacity;
-mod cgroup;
-mod cgroup_limits;
-mod children;
-mod jobs_file;
-mod lacks;
-pub mod lease_actions;
+pub mod autoscaler;
 pub mod leases;
-mod link;
-mod memory;
-mod memory_watch;
-mod orphans;
-mod output;
-mod output_files;
-mod output_frame;
-mod own_directory;
-mod procfs;
 mod protocol;
-mod reason;
-mod report;
-mod run;
-mod runner;
-mod scratch;
-pub mod signals;
-mod spec;
-mod stop_signal;
+pub mod remote;
+pub mod runner;
 pub mod supervisor;
-mod tree;
+pub mod sys;
 
-pub use account::{Users, hide_memory};
-pub use blocking::run_blocking;
-pub use boottime::Boottime;
-pub use capacity::Capacity;
-pub use lacks::lacks;
-pub use link::{KeepOutputs, Options, Supervisor};
-pub use output::{LOG_PREFIX, bytes_behind};
 pub use protocol::Output;
-pub use reason::Reason;
-pub use report::{Outcome, Report};
-pub use run::{Progress, Tail, Updates};
+pub use protocol::capture::{LOG_PREFIX, bytes_behind};
+pub use protocol::failure_reason::Reason;
+pub use raftq_common::clock::boottime::Boottime;
+pub use runner::exec_args::{KINDS, Shell, kinds_of};
+pub use runner::missing_paths::lacks;
+pub use runner::report::{Outcome, Report};
+pub use runner::supervisor_client::{KeepOutputs, Options, Supervisor};
+pub use runner::task_state::{Progress, Tail, Updates};
 pub use runner::{Cancel, ClusterAccess, Handle, RunPermit, Runner, StillRunning, Task};
-pub use spec::{KINDS, Shell, kinds_of};
+pub use sys::blocking::run_blocking;
+pub use sys::capacity::Capacity;
+pub use sys::user::{Users, hide_memory};
 
 /// The host name under which a worker is listed. Jobs also run if it can't be read.
 pub fn host_name() -> String {
-    let name = procfs::read("/proc/sys/kernel/hostname").unwrap_or_default();
+    let name = sys::procfs::read("/proc/sys/kernel/hostname").unwrap_or_default();
     if name.trim().is_empty() { "localhost".to_owned() } else { name.trim().to_owned() }
 }

@@ -4,7 +4,7 @@
 use std::{fmt::Write, fs, net::Ipv4Addr, time::Duration};
 
 use crate::{
-    faults::agree,
+    faults::network::agree,
     harness::{Call, Cluster, Node, SETTLE, World, eventually, stays},
 };
 

@@ -21,7 +21,7 @@ use nix::{
 use serde_json::json;
 
 use crate::{
-    faults::{agree, metric},
+    faults::network::{agree, metric},
     harness::{Call, Cluster, Node, Process, SETTLE, World, eventually},
 };
 

@@ -10,8 +10,8 @@ use std::{
 use serde_json::{Value, json};
 
 use crate::{
+    docs::readme::run,
     harness::{Call, Cluster, Fault, Node, Process, World, eventually, stays},
-    readme::run,
 };
 
 const SOON: Duration = Duration::from_secs(30);

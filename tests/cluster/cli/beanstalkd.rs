@@ -19,7 +19,7 @@ use nix::{
 
 use crate::{
     harness::{Cluster, Process, SETTLE, eventually},
-    tokens::{administrator_by, make},
+    security::tokens::{administrator_by, make},
 };
 
 /// The program in the place of beanstalkd, with a cluster of its own. It is ended when it goes out of scope.

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::{
     harness::{Cluster, Process, World, eventually},
-    holders::await_newest_level,
+    jobs::holders::await_newest_level,
 };
 
 const SOON: Duration = Duration::from_secs(20);

@@ -15,8 +15,8 @@ use nix::{
 };
 
 use crate::{
+    docs::readme::run,
     harness::{Cluster, Node, Process, SETTLE, eventually},
-    readme::run,
 };
 
 pub const PAGE: &str = "docs/security.md";

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::{
     harness::{Cluster, Process, World, eventually, stays},
-    schedules::slots,
+    jobs::schedules::slots,
 };
 
 const SOON: Duration = Duration::from_secs(30);

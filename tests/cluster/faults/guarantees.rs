@@ -13,7 +13,7 @@ use std::{
 use serde_json::{Value, json};
 
 use crate::{
-    faults::{agree, client_without},
+    faults::network::{agree, client_without},
     harness::{Call, Client, Cluster, Held, Node, Oracle, World, stays},
 };
 

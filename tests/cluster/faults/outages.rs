@@ -8,7 +8,7 @@ use std::{
 use serde_json::{Value, json};
 
 use crate::{
-    faults::{agree, client_without},
+    faults::network::{agree, client_without},
     harness::{Call, Cluster, Fault, World, eventually, stays},
 };
 

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 
 use crate::{
-    faults::metric,
+    faults::network::metric,
     harness::{Cluster, SETTLE, World, eventually},
 };
 

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::{
     harness::{Cluster, Fault, World, eventually, scenarios, stays},
-    leases::is_alive,
+    jobs::leases::is_alive,
 };
 
 #[test]

@@ -10,7 +10,7 @@ use serde_json::{Value, json};
 
 use crate::{
     harness::{Cluster, Process, World, eventually, scenario},
-    holders::await_newest_level,
+    jobs::holders::await_newest_level,
 };
 
 /// A command's parent is the supervisor, whose parent is the node or worker.

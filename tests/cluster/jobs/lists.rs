@@ -6,7 +6,7 @@ use serde_json::json;
 
 use crate::{
     harness::{Cluster, Process, scenario},
-    holders::await_newest_level,
+    jobs::holders::await_newest_level,
 };
 
 #[test]

@@ -6,7 +6,7 @@ use serde_json::{Value, json};
 
 use crate::{
     harness::{Cluster, Process, SETTLE, World, eventually, scenario, scenarios},
-    holders::await_newest_level,
+    jobs::holders::await_newest_level,
 };
 
 #[test]

@@ -8,7 +8,7 @@ use std::{
 use serde_json::{Value, json};
 
 use crate::{
-    faults::metric,
+    faults::network::metric,
     harness::{Call, Cluster, Process, World, eventually, stays},
 };
 

@@ -1,10 +1,10 @@
 //! What people do once something has failed: they give a list again, with other limits, or submit the next night's job.
 
 use crate::{
-    answers::typed,
+    cli::exit_codes::typed,
     harness::{Cluster, Node, SETTLE, eventually},
-    holders::await_newest_level,
-    upgrade::released_program,
+    jobs::holders::await_newest_level,
+    upgrade::rolling::released_program,
 };
 
 #[test]

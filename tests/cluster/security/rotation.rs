@@ -3,10 +3,12 @@
 use std::{fs, path::Path, process::Command};
 
 use crate::{
+    docs::{
+        procedure::{Operator, PAGE},
+        readme::{blocks, run},
+    },
     harness::{Cluster, Load, Process},
-    procedure::{Operator, PAGE},
-    readme::{blocks, run},
-    security::{ca, start_secure},
+    security::tls::{ca, start_secure},
 };
 
 #[test]

@@ -12,8 +12,8 @@ use nix::sys::signal::Signal;
 use serde_json::{Value, json};
 
 use crate::{
+    docs::procedure::{NEW_CLUSTER, Operator, RUNNING_CLUSTER, Step, as_name, configure, steps},
     harness::{Call, Cluster, Load, Process, SETTLE, eventually},
-    procedure::{NEW_CLUSTER, Operator, RUNNING_CLUSTER, Step, as_name, configure, steps},
 };
 
 /// The CA that the page gives to clients.

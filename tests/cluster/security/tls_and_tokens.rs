@@ -6,8 +6,10 @@ use serde_json::{Value, json};
 
 use crate::{
     harness::{Cluster, Process},
-    security::{ca, start_secure},
-    tokens::{administrator_by, make},
+    security::{
+        tls::{ca, start_secure},
+        tokens::{administrator_by, make},
+    },
 };
 
 struct Guarded {

@@ -13,8 +13,8 @@ use serde_json::{Value, json};
 
 use crate::{
     harness::{Cluster, Node, Process, SETTLE, eventually},
-    tokens::{administrator_by, make},
-    worker::{living, unique},
+    security::tokens::{administrator_by, make},
+    workers::supervisor::{living, unique},
 };
 
 /// A cluster that requires tokens, and the file with an administrator's.

@@ -6,9 +6,9 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use crate::{
+    docs::readme::{blocks, run},
     harness::{Cluster, Load, Node, Process, SETTLE, eventually},
-    readme::{blocks, run},
-    upgrade::{released_program, restart_with},
+    upgrade::rolling::{released_program, restart_with},
 };
 
 const PAGE: &str = "docs/operations.md";

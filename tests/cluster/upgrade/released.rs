@@ -1,7 +1,7 @@
 //! This version can open all data that an earlier release stored: its data directories after a `kill -9` of all nodes,
 //! and its backup.
 //!
-//! For each release, `tests/released/COMMIT/stored.tar.gz` has the data of three nodes (`data1` to `data3`), a backup
+//! For each release, `tests/fixtures/released/COMMIT/stored.tar.gz` has the data of three nodes (`data1` to `data3`), a backup
 //! of the same cluster, and `answers.json` with that cluster's answers. A later version may add fields to an answer,
 //! but must not drop or change any.
 
@@ -91,7 +91,7 @@ fn compare(place: &str, then: &Value, now: &Value, found: &mut Vec<String>) {
 }
 
 fn releases() -> Vec<PathBuf> {
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released");
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/released");
     let entries = fs::read_dir(directory).expect("there has been a release");
     let mut releases: Vec<_> = entries.map(|entry| entry.expect("readable").path()).collect();
     releases.sort();

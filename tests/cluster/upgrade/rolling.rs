@@ -15,7 +15,7 @@ use std::{
 use serde_json::{Value, json};
 
 use crate::{
-    faults::agree,
+    faults::network::agree,
     harness::{Call, Cluster, Node, Process, SETTLE, World, eventually},
 };
 

@@ -1,6 +1,6 @@
 //! Data directories of single nodes that a release could not start again, each after one ordinary request. This version can.
 //!
-//! `tests/stopped/NUMBER-LETTER.tar.gz.gz` has one whose next job gets that number: nothing before it is lost. Most of its log
+//! `tests/fixtures/stopped/NUMBER-LETTER.tar.gz.gz` has one whose next job gets that number: nothing before it is lost. Most of its log
 //! is one letter, so it is compressed twice.
 
 use std::{fs, path::Path, process::Command};
@@ -12,7 +12,7 @@ const HOST: &str = "127.0.0.142";
 
 #[test]
 fn nodes_that_a_release_could_not_start_again_go_on() {
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/stopped");
+    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/fixtures/stopped");
     let archives: Vec<_> = fs::read_dir(directory).expect("readable").map(|entry| entry.expect("readable")).collect();
     assert!(!archives.is_empty());
     let cluster = Cluster::builder().nodes(1).on_host(HOST).lay_out();

@@ -7,8 +7,8 @@ use serde_json::json;
 
 use crate::{
     harness::{Call, Cluster, Fault, Node, Process, World, eventually},
-    outputs::{assert_same, copied, files, metric, numbers, released_cluster, stored_bytes},
-    upgrade::restart_with,
+    upgrade::rolling::restart_with,
+    workers::outputs::{assert_same, copied, files, metric, numbers, released_cluster, stored_bytes},
 };
 
 const SOON: Duration = Duration::from_secs(60);

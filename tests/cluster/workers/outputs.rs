@@ -10,9 +10,9 @@ use nix::sys::{signal::Signal, statvfs::statvfs};
 use serde_json::json;
 
 use crate::{
-    answers::typed,
+    cli::exit_codes::typed,
     harness::{Cluster, Fault, Node, Process, World, eventually},
-    upgrade::{released_program, restart_with},
+    upgrade::rolling::{released_program, restart_with},
 };
 
 const SOON: Duration = Duration::from_secs(30);

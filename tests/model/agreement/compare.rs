@@ -1,10 +1,9 @@
 //! Compares answers and jobs of the core and the model, as far as the docs fix them.
 
-use std::borrow::Cow;
-use std::collections::BTreeMap;
+use std::{borrow::Cow, collections::BTreeMap};
 
-use raftq::queue::{
-    State,
+use raftq_core::State;
+use raftq_types::{
     applied::{Answer, LeaseState},
     ids::JobId,
     job::{self, Hold},
@@ -109,7 +108,7 @@ fn same_op(mine: &Op, theirs: &job::Op) -> Result<(), String> {
     same("failures to start", &mine.start_failures, &runs.start_failures)?;
     same("what it left behind", &(mine.history.len() as u32), &runs.recorded)?;
     same("last lease", &mine.last, &runs.last.as_ref().map(|last| (last.lease, last.ended_by)))?;
-    let theirs = [runs.reserved_at, runs.exec_at, runs.ended_at].map(raftq::queue::ids::Stamp::time);
+    let theirs = [runs.reserved_at, runs.exec_at, runs.ended_at].map(raftq_types::ids::Stamp::time);
     same("reserved, started, ended", &[mine.reserved_at, mine.exec_at, mine.lease_ended_at], &theirs)
 }
 

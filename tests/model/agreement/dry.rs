@@ -1,6 +1,6 @@
 //! P12: whatever state a log has left, an operator and a worker can finish every job in it.
 
-use raftq::queue::{
+use raftq_types::{
     command::{
         CancelHow, Claim, Clocks, Command, Entry, LeaseAction, LeaseItem, PolicyChange, Report, Request, Wanted,
     },

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raftq::queue::{
+use raftq_types::{
     applied::{Effect, ScheduleNews},
     ids::{JobId, LeaseId},
     job::{CancelSignal, Needs, Status},

@@ -2,12 +2,12 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use raftq::queue::{
+use raftq_core::rows::{Counters, Row, RowKey, Worker, WorkerMore};
+use raftq_types::{
     applied::Position,
     feature_level::FeatureLevel,
     ids::WallMs,
     job::{Dep, JobCounts, OpResult, Status},
-    rows::{Counters, Row, RowKey, Worker, WorkerMore},
     totals::Ends,
 };
 
@@ -180,7 +180,7 @@ fn expect_settings(rows: &mut Expected<'_>, model: &Model) {
     };
     rows.extend(model.limits.iter().map(limit));
     for (id, known) in &model.workers {
-        let expires = known.expires.unwrap_or(raftq::queue::ids::ClusterMs::NEVER);
+        let expires = known.expires.unwrap_or(raftq_types::ids::ClusterMs::NEVER);
         let more = WorkerMore { queues: known.queues.clone(), trouble: known.trouble.clone().map(Box::new) };
         let (info, seen_at, resources) = (known.info.clone(), known.seen_at, known.has);
         let worker = Box::new(Worker { info, expires, seen_at, resources, more: WorkerMore::default() });

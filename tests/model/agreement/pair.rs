@@ -2,13 +2,12 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use raftq::queue::{
-    Restoration, State,
+use raftq_core::{Restoration, State, state::invariants};
+use raftq_types::{
     applied::{Answer, Applied},
     command::{Entry, Request},
     feature_level::FeatureLevel,
     ids::Index,
-    invariants,
 };
 
 use super::{

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use raftq::queue::{
+use raftq_core::rows::{KeyName, KeySlot, Row, RowKey};
+use raftq_types::{
     applied::Answer,
     ids::ClusterMs,
     job::{Attempt, LogLine, OpResult, Reason, Spec},
-    rows::{KeyName, KeySlot, Row, RowKey},
     settings::{ClusterPolicy, Pool},
 };
 

@@ -6,12 +6,14 @@ use std::{
     sync::Arc,
 };
 
-use raftq::queue::{
+use raftq_core::{
     State,
+    rows::{Row, RowKey},
+};
+use raftq_types::{
     ids::{Index, JobId, Priority},
     job::{Attempt, Status},
     notice::Notices,
-    rows::{Row, RowKey},
     schedule::{self, Next},
     totals::Ends,
 };

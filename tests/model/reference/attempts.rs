@@ -6,7 +6,7 @@
 
 use std::sync::Arc;
 
-use raftq::queue::{
+use raftq_types::{
     command::Report,
     ids::JobId,
     job::{Attempt, LogLine, Spec},
@@ -38,7 +38,7 @@ impl Op {
 }
 
 impl Job {
-    pub fn reasons_kept(&self) -> &[raftq::queue::job::Reason] {
+    pub fn reasons_kept(&self) -> &[raftq_types::job::Reason] {
         last(&self.reasons, REASONS_KEPT)
     }
 

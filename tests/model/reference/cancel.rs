@@ -1,7 +1,7 @@
 //! Cancel: a job that does not run ends at once. The holder of a running op is told to stop, or may finish the op as
 //! the last one.
 
-use raftq::queue::{
+use raftq_types::{
     applied::JobBrief,
     command::CancelHow,
     feature_level::FeatureLevel,

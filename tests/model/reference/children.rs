@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use raftq::queue::{
+use raftq_types::{
     applied::Submitted,
     feature_level::FeatureLevel,
     ids::JobId,

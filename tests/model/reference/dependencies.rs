@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use raftq::queue::{
+use raftq_types::{
     feature_level::FeatureLevel,
     ids::JobId,
     job::{FinalStatuses, Hold, JobRef, Spec, Status},

@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use raftq::queue::{
+use raftq_types::{
     applied::ScheduleNews,
     ids::{JobId, LeaseId},
     job::{CancelSignal, Needs, Status},

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use raftq::queue::{
+use raftq_core::rows::Trouble;
+use raftq_types::{
     feature_level::FeatureLevel,
     ids::{ClusterMs, JobId},
     job::{Elsewhere, Hold},
-    rows::Trouble,
 };
 
 use super::{

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftq::queue::{
+use raftq_types::{
     applied::JobBrief,
     feature_level::FeatureLevel,
     ids::{ClusterMs, Index, JobId, LeaseId, Priority, WallMs},

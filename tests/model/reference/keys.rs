@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use raftq::queue::{
+use raftq_types::{
     applied::Answer,
     command::{Command, Key},
     feature_level::FeatureLevel,

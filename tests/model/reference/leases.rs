@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftq::queue::{
+use raftq_types::{
     applied::{Answer, LeaseState},
     command::{Claim, Extra, LeaseAction, LeaseItem, Report},
     feature_level::FeatureLevel,

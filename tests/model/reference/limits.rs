@@ -1,6 +1,6 @@
 //! The limits of one request. The first field that exceeds one is refused.
 
-use raftq::queue::{
+use raftq_types::{
     command::{Claim, Command, Extra, Key, LeaseAction, Report, Wanted},
     feature_level::FeatureLevel,
     ids::Priority,

@@ -35,7 +35,7 @@ use std::{
     sync::Arc,
 };
 
-use raftq::queue::{
+use raftq_types::{
     applied::{Answer, JobBrief},
     command::{Clocks, Command, Entry, Request},
     feature_level::FeatureLevel,
@@ -209,7 +209,7 @@ impl Model {
             Command::ForgetQueue { queue } => self.forget_queue(queue),
             Command::Worker(change) => self.worker(change),
             Command::As(..) | Command::Token(_) | Command::AuthMode(_) => {
-                unreachable!("src/queue/testing/tokens.rs has the tests of tokens")
+                unreachable!("src/core/src/testing/tokens/mod.rs has the tests of tokens")
             }
             Command::Environment { digest, value } => {
                 self.environments.entry(*digest).or_insert_with(|| value.clone());

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftq::queue::{
+use raftq_types::{
     applied::Answer,
     command::{Claim, Free, Report},
     feature_level::FeatureLevel,

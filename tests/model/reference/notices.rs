@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use raftq::queue::{
+use raftq_types::{
     applied::Answer,
     command::{PolicyChange, Told},
     feature_level::FeatureLevel,

@@ -5,7 +5,7 @@ use std::{
     sync::Arc,
 };
 
-use raftq::queue::{
+use raftq_types::{
     applied::{Answer, JobBrief},
     command::{Autoarchive, Edit},
     feature_level::FeatureLevel,

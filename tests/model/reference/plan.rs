@@ -3,7 +3,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use raftq::queue::{ids::JobId, job::Spec, refusal::Refusal};
+use raftq_types::{ids::JobId, job::Spec, refusal::Refusal};
 
 use super::{
     Model,

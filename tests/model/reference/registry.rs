@@ -2,15 +2,14 @@
 
 use std::sync::Arc;
 
-use raftq::queue::{
+use raftq_core::{query::jobs::HeldBy, rows::Trouble};
+use raftq_types::{
     applied::Answer,
     command::{Free, WorkerChange},
     feature_level::FeatureLevel,
     ids::{ClusterMs, JobId, WallMs},
     job::{Hold, Json, Needs, Status},
-    query::HeldBy,
     refusal::Refusal,
-    rows::Trouble,
 };
 
 use super::{

@@ -1,6 +1,7 @@
 //! A restore: all leases count as lost, and no id or lease number is given again.
 
-use raftq::queue::{Restoration, command::Clocks, ids::JobId, job::LeaderTerm};
+use raftq_core::Restoration;
+use raftq_types::{command::Clocks, ids::JobId, job::LeaderTerm};
 
 use super::Model;
 

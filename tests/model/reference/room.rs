@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use raftq::queue::{
+use raftq_types::{
     command::{Claim, Free},
     feature_level::FeatureLevel,
     ids::{JobId, Priority},

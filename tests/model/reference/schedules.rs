@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftq::queue::{
+use raftq_types::{
     applied::{Answer, ScheduleNews, Submitted},
     command::{Advance, Definition, ScheduleChange, Slot},
     feature_level::FeatureLevel,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftq::queue::{
+use raftq_types::{
     applied::Answer,
     command::{PolicyChange, PoolChange},
     feature_level::FeatureLevel,

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use raftq::queue::{
+use raftq_types::{
     applied::{Answer, Submitted},
     feature_level::FeatureLevel,
     ids::{JobId, Priority, WallMs},

@@ -1,7 +1,7 @@
 //! What happens because time passes: leases and delays end, and names are dropped. Only a tick does this. All other
 //! entries set the clocks and end nothing, so a request that arrived before a deadline is served before it.
 
-use raftq::queue::{
+use raftq_types::{
     applied::Answer,
     command::Report,
     feature_level::FeatureLevel,

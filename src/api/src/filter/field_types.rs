@@ -4,13 +4,11 @@
 //! status. An empty result would hide the mistake, so the filter is rejected with a message that lists the valid
 //! options.
 
+use raftq_types::job::Status;
 use serde_json::{Number, Value};
 
 use super::grammar::{Literal, Operator};
-use crate::{
-    api::{Field, parse_priority, statuses_meant},
-    queue::job::Status,
-};
+use crate::{Field, parse_priority, statuses_meant};
 
 /// The type of one field. For a list, the type of its members.
 #[derive(Clone, Copy)]

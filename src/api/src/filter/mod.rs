@@ -15,8 +15,9 @@
 //! A timestamp can be compared with `yesterday`, `06:10` or `2h`, each of which is a span ([`Times`]). `=` matches
 //! within the span, `>` matches starting at its beginning, and `<=` matches up to its end.
 
+mod field_types;
 mod grammar;
-mod shape;
+pub mod text_search;
 
 use std::{cmp::Ordering, collections::BTreeSet, ops::Range};
 
@@ -24,10 +25,10 @@ use regex::{Regex, RegexBuilder};
 use serde_json::Value;
 
 use self::{
+    field_types::Named,
     grammar::{Literal, Operator, Parsed},
-    shape::Named,
 };
-use super::job::Field;
+use super::messages::job::Field;
 
 /// A parsed expression.
 #[derive(Clone, Debug)]

@@ -1,12 +1,10 @@
 //! Searches for plain words in a job's name, queue, groups, command or error. For most jobs, the search reads only the
 //! spec.
 
+use raftq_types::job::{OpSpec, Payload, Spec};
 use regex::{Regex, RegexBuilder};
 
-use crate::{
-    args::ExecArgs,
-    queue::job::{OpSpec, Payload, Spec},
-};
+use crate::spec::exec_args::ExecArgs;
 
 #[derive(Clone, Debug)]
 pub struct Words(Vec<Regex>);
@@ -55,8 +53,9 @@ fn input(op: &OpSpec) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use raftq_types::job::Json;
+
     use super::*;
-    use crate::queue::job::Json;
 
     #[test]
     fn each_word_is_somewhere_in_what_the_user_wrote() {

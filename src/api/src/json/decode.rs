@@ -3,11 +3,11 @@
 //! A valid request is decoded in one pass of serde_json. Only if that fails is the text parsed again, with a path
 //! tracker and with support for integers in any notation. Valid requests therefore don't pay for good error messages.
 
+use raftq_types::{limits::quoted, refusal::Refusal};
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
-use super::{near::near, number_forms::AnyNumberForm};
-use crate::queue::{limits::quoted, refusal::Refusal};
+use super::{lenient_integers::AnyNumberForm, suggest::near};
 
 /// Decodes a request body. The error's field is the path to the invalid value, or `body` if the text is not JSON.
 pub fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refusal> {
@@ -18,7 +18,7 @@ pub fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refusal> {
     serde_json::from_slice(body).or_else(|_| decode_again(body)).map_err(Refusal::short)
 }
 
-pub(super) fn is_object(body: &[u8]) -> bool {
+pub fn is_object(body: &[u8]) -> bool {
     body.iter().find(|byte| !byte.is_ascii_whitespace()) == Some(&b'{')
 }
 
@@ -48,7 +48,7 @@ fn no_json(error: &serde_json::Error) -> Refusal {
 }
 
 /// A serde error about a field name.
-pub(crate) enum NameProblem<'m> {
+pub enum NameProblem<'m> {
     Unknown { name: &'m str, known: Vec<&'m str> },
     Missing { name: &'m str },
     Duplicate { name: &'m str },
@@ -56,7 +56,7 @@ pub(crate) enum NameProblem<'m> {
 
 impl<'m> NameProblem<'m> {
     /// Reads a message such as: unknown field `a`, expected one of `b`, `c`
-    pub(crate) fn read(message: &'m str) -> Option<Self> {
+    pub fn read(message: &'m str) -> Option<Self> {
         let (problem, rest) = message.split_once(" field `")?;
         let mut names = rest.split('`').step_by(2);
         let name = names.next()?;
@@ -145,7 +145,7 @@ fn strip_position(message: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::{BulkRequest, ClaimRequest, LeasesRequest, ScheduleRequest, Spec, SubmitRequest, WorkerRequest};
+    use crate::{BulkRequest, ClaimRequest, LeasesRequest, ScheduleRequest, Spec, SubmitRequest, WorkerRequest};
 
     fn refused<T: DeserializeOwned>(text: &str) -> String {
         decode::<T>(text.as_bytes()).err().map(|refusal| refusal.to_string()).unwrap_or_default()

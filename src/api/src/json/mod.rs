@@ -5,9 +5,14 @@
 //! value would prevent a client from parsing an entire list response, or a worker from parsing its claim. This module
 //! therefore parses the text once, on arrival.
 
-pub mod digits;
-
-mod mistake;
+pub mod big_numbers;
+pub(crate) mod decode;
+mod diagnostics;
+pub(crate) mod lenient_integers;
+pub(crate) mod number;
+pub(crate) mod object;
+pub(crate) mod raw;
+pub(crate) mod suggest;
 
 use std::fmt;
 
@@ -16,7 +21,7 @@ use serde::{
     de::{self, DeserializeSeed},
 };
 
-pub use mistake::{Mistake, explain};
+pub use diagnostics::{Mistake, explain};
 
 /// The maximum nesting depth. Responses wrap the value in a few more levels, and parsers such as serde_json stop at
 /// 128.

@@ -2,9 +2,8 @@
 
 use std::fmt;
 
+use raftq_types::ids;
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
-
-use crate::queue::ids;
 
 /// A priority as a number or one of five names (docs/jobs.md, Priority).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -77,7 +76,7 @@ impl de::Visitor<'_> for PriorityVisitor {
 }
 
 /// Converts `5.0` to 5, within the range in which a double represents every integer.
-pub(super) fn whole_of(number: f64) -> Option<i64> {
+pub(crate) fn whole_of(number: f64) -> Option<i64> {
     (number.fract() == 0.0 && number.abs() < ids::NUMBER_LIMIT as f64).then_some(number as i64)
 }
 

@@ -4,12 +4,11 @@
 
 use std::{fmt, marker::PhantomData};
 
+use raftq_types::limits;
 use serde::{
     Deserialize, Deserializer,
     de::{Error, MapAccess, SeqAccess, Visitor, value::MapAccessDeserializer},
 };
-
-use crate::queue::limits;
 
 /// For `deserialize_with`.
 pub fn object<'de, T: Deserialize<'de>, D: Deserializer<'de>>(field: D) -> Result<T, D::Error> {

@@ -1,9 +1,10 @@
 //! Embeds user-supplied JSON in raftq's own JSON as unparsed text.
 
+use raftq_types::job::Json;
 use serde::{Serialize, Serializer};
 use serde_json::value::RawValue;
 
-use crate::{json, queue::job::Json};
+use crate::json;
 
 /// JSON text that was validated on receipt and is serialized unchanged.
 #[derive(Clone, Copy)]
@@ -20,7 +21,7 @@ impl Serialize for Raw<'_> {
 }
 
 /// Validates user-supplied JSON. The error describes what readers would fail to parse.
-pub(super) fn checked_json(raw: Box<RawValue>) -> Result<Json, String> {
+pub(crate) fn checked_json(raw: Box<RawValue>) -> Result<Json, String> {
     json::check(raw.get()).map_err(|error| format!("this is not JSON that can be kept: {error}"))?;
     Ok(Json(raw.into()))
 }

@@ -2,16 +2,16 @@
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
-
-use super::settings::given;
-use crate::queue::{
+use raftq_types::{
     access::{AuthMode, Role, Roles, Token},
-    check::check_rights,
     command::{NewToken, TokenChange, TokenEdit},
     ids::WallMs,
     refusal::Refusal,
+    spec::validate::check_rights,
 };
+use serde::{Deserialize, Serialize};
+
+use super::settings::given;
 
 /// The body of POST /v1/tokens. The client generates the token and sends only the digest of its secret.
 #[derive(Clone, Debug, Serialize, Deserialize)]

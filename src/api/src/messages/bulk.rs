@@ -1,14 +1,11 @@
 //! Bulk operations, which apply one action to jobs selected by their properties. Each call handles a bounded chunk.
 
+use raftq_types::{applied, command::Command, ids::JobId, refusal::Refusal};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use super::{
-    decode::decode,
-    error::ErrorBody,
-    verbs::{BuryRequest, CancelRequest, JobAnswer, JobBrief, Nothing, PriorityRequest},
-};
-use crate::queue::{applied, command::Command, ids::JobId, refusal::Refusal};
+use super::job_actions::{BuryRequest, CancelRequest, JobAnswer, JobBrief, Nothing, PriorityRequest};
+use crate::{error::ErrorBody, json::decode::decode};
 
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -2,20 +2,22 @@
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
-use serde_json::value::RawValue;
-
-use super::{
-    error::ErrorBody,
-    number::{Cores, Priority},
-    object,
-    spec::{Body, NeedsSpec},
-};
-use crate::queue::{
+use raftq_types::{
     command::{self, Claim, Wanted},
     ids::{JobId, LeaseId},
     limits,
     refusal::Refusal,
+};
+use serde::{Deserialize, Serialize};
+use serde_json::value::RawValue;
+
+use crate::{
+    error::ErrorBody,
+    json::{
+        number::{Cores, Priority},
+        object,
+    },
+    spec::{Body, NeedsSpec},
 };
 
 /// The longest time that a request can wait for work or for a change (docs/workers.md, Claim). Proxies and clients drop
@@ -122,7 +124,7 @@ impl ClaimRequest {
 }
 
 /// Rejects a blank worker ID and the IDs reserved for pools. The core checks the other naming rules.
-pub(super) fn check_worker(field: &str, id: &str) -> Result<(), Refusal> {
+pub(crate) fn check_worker(field: &str, id: &str) -> Result<(), Refusal> {
     if id.trim().is_empty() {
         return Err(Refusal::invalid(field, "give the worker a name"));
     }

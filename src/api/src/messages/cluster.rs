@@ -2,9 +2,8 @@
 
 use std::time::Duration;
 
+use raftq_types::refusal::Refusal;
 use serde::{Deserialize, Serialize};
-
-use crate::queue::refusal::Refusal;
 
 /// POST /v1/cluster/init
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]

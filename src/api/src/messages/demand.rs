@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
+use raftq_types::demand::Demand;
 use serde::{Deserialize, Serialize};
 
-use super::spec::NeedsSpec;
-use crate::queue::demand::Demand;
+use crate::spec::NeedsSpec;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DemandAnswer {

@@ -5,16 +5,20 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use raftq_types::{
+    ids::{JobId, WallMs},
+    job::{Attempt, Job, JobCounts, Json, Needs, OpResult, PRECEDING_OP, Reason, Spec},
+    needs,
+};
 use serde::{
     Serialize, Serializer,
     ser::{SerializeMap, SerializeSeq},
 };
 
-use super::{NeedsSpec, near::near, op::OpDoc, raw::Raw, verbs::StatusName};
-use crate::queue::{
-    ids::{JobId, WallMs},
-    job::{Attempt, Job, JobCounts, Json, Needs, OpResult, PRECEDING_OP, Reason, Spec},
-    needs,
+use super::{job_actions::StatusName, op::OpDoc};
+use crate::{
+    NeedsSpec,
+    json::{raw::Raw, suggest::near},
 };
 
 /// The data of one job, limited to what the client requested and what has been read so far.

@@ -2,13 +2,7 @@
 
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
-use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
-
-use super::{
-    number::{Priority, whole_of},
-    spec::Depends,
-};
-use crate::queue::{
+use raftq_types::{
     applied,
     command::{CancelHow, Command},
     ids::{Index, JobId, WallMs},
@@ -16,6 +10,12 @@ use crate::queue::{
     refusal::Refusal,
     settings,
     totals::Ends,
+};
+use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
+
+use crate::{
+    json::number::{Priority, whole_of},
+    spec::Depends,
 };
 
 /// A cancel request. `kill` also cancels a running op. `after_op` lets the running op finish and cancels the rest.
@@ -194,7 +194,7 @@ impl de::Visitor<'_> for AgeVisitor {
 const ARCHIVE_LIMIT_DEFAULT: u32 = 1_000;
 
 impl ArchiveRequest {
-    pub fn into_queue(self) -> Result<crate::queue::command::Autoarchive, Refusal> {
+    pub fn into_queue(self) -> Result<raftq_types::command::Autoarchive, Refusal> {
         let age_ms = match (self.age_s, self.all) {
             (Some(ArchiveAge::Seconds(_)), true) => return Err(Refusal::invalid("all", "give age_s or all, not both")),
             (Some(ArchiveAge::Seconds(seconds)), false) => {
@@ -205,7 +205,7 @@ impl ArchiveRequest {
             (None, false) => return Err(Refusal::invalid("age_s", "give age_s, or all")),
         };
         let after = self.after.as_deref().map(parse_archive_cursor).transpose()?;
-        Ok(crate::queue::command::Autoarchive { age_ms, limit: self.limit.unwrap_or(ARCHIVE_LIMIT_DEFAULT), after })
+        Ok(raftq_types::command::Autoarchive { age_ms, limit: self.limit.unwrap_or(ARCHIVE_LIMIT_DEFAULT), after })
     }
 }
 

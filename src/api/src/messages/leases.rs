@@ -2,26 +2,30 @@
 
 use std::collections::BTreeMap;
 
+use raftq_types::{
+    applied::LeaseState,
+    command::{self, Extra, LeaseAction, Report},
+    cycles::refuse_in_request as refuse_circles,
+    fail_reason,
+    ids::{JobId, LeaseId},
+    job::{CancelSignal, Json},
+    refusal::Refusal,
+};
 use serde::{Deserialize, Serialize, de::IgnoredAny};
 use serde_json::value::{RawValue, to_raw_value};
 
 use super::{
     claim::{ClaimRequest, ClaimedJob},
-    decode::decode,
-    error::ErrorBody,
-    number::Priority,
-    object,
-    raw::{checked_json, raw_value},
     submit::decode_spec,
 };
-use crate::queue::{
-    applied::LeaseState,
-    command::{self, Extra, LeaseAction, Report},
-    fail_reason,
-    ids::{JobId, LeaseId},
-    job::{CancelSignal, Json},
-    refusal::Refusal,
-    refuse_circles,
+use crate::{
+    error::ErrorBody,
+    json::{
+        decode::decode,
+        number::Priority,
+        object,
+        raw::{checked_json, raw_value},
+    },
 };
 
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]

@@ -1,8 +1,7 @@
 //! A line of a job's log.
 
+use raftq_types::{ids::WallMs, job::LogLine};
 use serde::{Deserialize, Serialize};
-
-use crate::queue::{ids::WallMs, job::LogLine};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LogDoc {

@@ -3,19 +3,20 @@
 use std::{borrow::Cow, collections::BTreeMap};
 
 use base64::{Engine, engine::general_purpose::STANDARD};
+use raftq_types::{
+    ids::{JobId, LeaseId, WallMs},
+    job::{Attempt, Generated, Json, OpResult, Payload},
+};
 use serde::{
     Serialize, Serializer,
     ser::{SerializeMap, SerializeSeq},
 };
 use serde_json::{json, value::RawValue};
 
-use super::{Depends, job::JobParts, raw::Raw, verbs::StatusName};
-use crate::queue::{
-    ids::{JobId, LeaseId, WallMs},
-    job::{Attempt, Generated, Json, OpResult, Payload},
-};
+use super::{job::JobParts, job_actions::StatusName};
+use crate::{Depends, json::raw::Raw};
 
-pub(super) struct OpDoc<'a> {
+pub(crate) struct OpDoc<'a> {
     pub parts: &'a JobParts,
     pub index: usize,
 }
@@ -68,7 +69,7 @@ impl OpDoc<'_> {
 }
 
 /// The result of a successful op. If the op submitted jobs, the result lists them (docs/commands.md, Files).
-pub(super) struct ResultDoc<'a>(pub &'a OpResult);
+pub(crate) struct ResultDoc<'a>(pub &'a OpResult);
 
 impl Serialize for ResultDoc<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {

@@ -2,16 +2,17 @@
 
 use std::sync::Arc;
 
-use serde::{Deserialize, Serialize};
-
-use super::{error::ErrorBody, object, spec::Spec, submit::kept};
-use crate::queue::{
+use raftq_types::{
     command,
     ids::{Index, JobId, WallMs},
     job::{self, Json},
     refusal::Refusal,
     schedule::{self, Missed, Next, Outcome, Overlap, Timing},
 };
+use serde::{Deserialize, Serialize};
+
+use super::submit::kept;
+use crate::{error::ErrorBody, json::object, spec::Spec};
 
 /// The default time zone of a cron expression.
 const TIME_ZONE_DEFAULT: &str = "UTC";
@@ -188,7 +189,7 @@ impl From<&schedule::Taken> for TakenView {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::decode;
+    use crate::decode;
 
     #[track_caller]
     fn check(text: &str, field: &str) {

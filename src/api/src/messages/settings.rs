@@ -2,24 +2,19 @@
 
 use std::sync::Arc;
 
+use raftq_types::settings::PolicySource;
+use raftq_types::{
+    command::{Command, NO_QUEUE, PolicyChange, WorkerChange},
+    feature_level::FeatureLevel,
+    job::{Json, KIND_SLEEP, is_command},
+    limits::CLAIM_MAX,
+    refusal::Refusal,
+};
 use serde::{Deserialize, Deserializer, Serialize};
 use serde_json::{Map, Value};
 
-use super::{
-    claim::{FreeSpec, check_worker},
-    object,
-};
-use crate::{
-    json,
-    queue::{
-        State,
-        command::{Command, NO_QUEUE, PolicyChange, WorkerChange},
-        feature_level::FeatureLevel,
-        job::{Json, KIND_SLEEP, is_command},
-        limits::CLAIM_MAX,
-        refusal::Refusal,
-    },
-};
+use super::claim::{FreeSpec, check_worker};
+use crate::json::{self, object};
 
 /// PUT /v1/limits/{name}; `null` removes the limit.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
@@ -56,7 +51,7 @@ pub struct PolicyRequest {
 
 /// Distinguishes `null` from an absent field.
 #[allow(clippy::option_option, reason = "absent leaves a setting, null ends it")]
-pub(super) fn given<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
+pub(crate) fn given<'de, D: Deserializer<'de>, T: Deserialize<'de>>(
     deserializer: D,
 ) -> Result<Option<Option<T>>, D::Error> {
     Option::deserialize(deserializer).map(Some)
@@ -90,14 +85,14 @@ pub struct PolicyView {
 }
 
 impl PolicyView {
-    pub fn new(state: &State) -> Self {
-        let (settings, pool) = (state.settings(), state.pool());
+    pub fn new(state: &impl PolicySource) -> Self {
+        let settings = state.settings();
         Self {
             live_jobs_max: settings.live_jobs_max,
             archive_after_ms: settings.archive_after_ms,
             delete_after_ms: settings.delete_after_ms,
             bury_impossible: settings.bury_impossible,
-            pool_timeout_ms: pool.timeout_ms,
+            pool_timeout_ms: state.pool_timeout_ms(),
             on_failure_run: state.failure_command().cloned(),
         }
     }
@@ -136,7 +131,7 @@ impl WorkerRequest {
         check_worker("id", &id)?;
         let ttl_ms = self.ttl_ms.take().unwrap_or(WORKER_TTL_MS_DEFAULT);
         let resources = self.resources.map(Into::into);
-        let info = json::digits::given_back(serde_json::to_string(&self).expect("plain JSON"));
+        let info = json::big_numbers::given_back(serde_json::to_string(&self).expect("plain JSON"));
         json::check(&info).map_err(|message| Refusal::invalid("metadata", message))?;
         let info = Json(info.into());
         let none = || (level >= FeatureLevel(8) && self.takes_no_commands()).then(|| vec![NO_QUEUE.into()]);

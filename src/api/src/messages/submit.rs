@@ -5,25 +5,26 @@ use std::{
     sync::Arc,
 };
 
-use serde::{Deserialize, Deserializer, Serialize, de::IgnoredAny};
-use serde_json::value::RawValue;
-use xxhash_rust::xxh3::xxh3_128;
-
-use super::{
-    decode::{decode, is_object},
-    error::ErrorBody,
-    object::{self, Object},
-    spec::{Depends, Spec, UniqueUntil},
-};
-use crate::args::check_lengths;
-use crate::queue::{
+use raftq_types::{
     applied::Submitted,
     command::Command,
+    cycles::refuse_in_request as refuse_circles,
     ids::JobId,
     job::{self, JobRef, Json},
     limits,
     refusal::Refusal,
-    refuse_circles,
+};
+use serde::{Deserialize, Deserializer, Serialize, de::IgnoredAny};
+use serde_json::value::RawValue;
+use xxhash_rust::xxh3::xxh3_128;
+
+use crate::{
+    error::ErrorBody,
+    json::{
+        decode::{decode, is_object},
+        object::{self, Object},
+    },
+    spec::{Depends, Spec, UniqueUntil, exec_args::check_lengths},
 };
 
 /// A batch of specs.
@@ -42,7 +43,7 @@ pub struct SubmitRequest {
     pub environment: Option<Environment>,
 }
 
-pub(super) type Environment = BTreeMap<String, String>;
+pub(crate) type Environment = BTreeMap<String, String>;
 
 /// A decoded submission. A spec that failed to decode is represented by its error.
 #[derive(Clone, Debug)]
@@ -65,7 +66,7 @@ pub struct Submission {
 /// so that each can be rejected individually.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, bound = "S: Deserialize<'de>")]
-pub(super) struct Batch<S> {
+pub(crate) struct Batch<S> {
     #[serde(deserialize_with = "object::short_list")]
     jobs: Vec<S>,
     #[serde(default, deserialize_with = "object::or_absent")]
@@ -208,7 +209,7 @@ fn take_until_start(spec: &mut Spec) -> Result<bool, Refusal> {
 }
 
 /// Returns the digest and stored text of an environment. Variables are sorted, so equal environments have equal text.
-pub(super) fn kept(environment: &Environment) -> Result<(u128, Json), Refusal> {
+pub(crate) fn kept(environment: &Environment) -> Result<(u128, Json), Refusal> {
     check_lengths(environment).map_err(|message| Refusal::invalid("environment", message))?;
     let text = serde_json::to_string(environment).expect("a map of strings encodes");
     Ok((xxh3_128(text.as_bytes()), Json(text.into())))

@@ -8,13 +8,11 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use raftq_types::job::{self, Json, KIND_EXEC, KIND_SLEEP, Payload, is_command};
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::{spec::Spec, spec_convert::KIND_BODY};
-use crate::{
-    args::{ExecArgs, SUBMIT_DIR},
-    queue::job::{self, Json, KIND_EXEC, KIND_SLEEP, Payload, is_command},
-};
+use super::{Spec, to_model::KIND_BODY};
+use crate::spec::exec_args::{ExecArgs, SUBMIT_DIR};
 
 const PREFIX: &str = "command-";
 /// The prefix of the first part for a job with several ops. The digest covers all fields of the ops, including limits.
@@ -41,7 +39,7 @@ pub fn job_key(spec: &Spec) -> String {
 
 /// Splits a command key into its two parts. The second exists only if more than the command and its directory
 /// identifies the work.
-pub(super) fn parts(unique: &str) -> Option<(&str, Option<&str>)> {
+pub(crate) fn parts(unique: &str) -> Option<(&str, Option<&str>)> {
     let digests = unique.strip_prefix(PREFIX)?;
     let (first, second) = digests.split_once('-').map_or((digests, None), |(first, second)| (first, Some(second)));
     let are_digests = [Some(first), second].into_iter().flatten().all(is_digest);
@@ -81,7 +79,7 @@ pub fn whole_key(spec: &job::Spec, inherited: Option<Inherited>) -> Option<Strin
 }
 
 /// Appends a digest of everything other than the command and its directory to the first part of a key.
-pub(super) fn with_rest(first: &str, spec: &job::Spec, inherited: Option<Inherited>) -> String {
+pub(crate) fn with_rest(first: &str, spec: &job::Spec, inherited: Option<Inherited>) -> String {
     match Work::of(spec, inherited, true).rest() {
         Some(rest) => format!("{first}-{:032x}", digest(&rest)),
         None => first.to_owned(),
@@ -176,7 +174,7 @@ fn is_of_the_session(name: &str) -> bool {
 }
 
 /// Returns the first part of the key for a stored spec, which has a kind even if the submitter omitted it.
-pub(super) fn key_of_stored(spec: &Spec) -> String {
+pub(crate) fn key_of_stored(spec: &Spec) -> String {
     let kind = spec.kind.clone().filter(|kind| ![KIND_EXEC, KIND_SLEEP, KIND_BODY].contains(&&**kind));
     command_key(&Spec { kind, ..spec.clone() }, spec.cwd.as_deref())
 }

@@ -2,22 +2,22 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use raftq_types::{
+    ids::Index,
+    job::{self, KIND_EXEC, KIND_SLEEP, Payload, When, is_command},
+    refusal::Refusal,
+};
 use serde_json::value::{RawValue, to_raw_value};
 
 use super::{
+    Backoff, Body, Depends, NeedsSpec, OpSpec, Spec,
     command_key::{Inherited, key_of_stored, parts, with_rest},
-    decode::{decode, is_object},
-    number_forms::parse_whole,
-    raw::raw_value,
-    spec::{Backoff, Body, Depends, NeedsSpec, OpSpec, Spec},
 };
-use crate::{
-    json,
-    queue::{
-        ids::Index,
-        job::{self, KIND_EXEC, KIND_SLEEP, Payload, When, is_command},
-        refusal::Refusal,
-    },
+use crate::json::{
+    self,
+    decode::{decode, is_object},
+    lenient_integers::parse_whole,
+    raw::raw_value,
 };
 
 /// A JSON merge patch over a spec (RFC 7396): a field replaces the old value, an object is merged field by field,
@@ -240,7 +240,7 @@ impl From<&job::OpSpec> for OpSpec {
                 }
                 Err(_) => Self { args: raw_value(args), ..common },
             },
-            (KIND_SLEEP, Payload::Args(args)) => match serde_json::from_str::<super::SleepArgs>(&args.0) {
+            (KIND_SLEEP, Payload::Args(args)) => match serde_json::from_str::<crate::SleepArgs>(&args.0) {
                 Ok(sleep) => Self { sleep: Some(sleep.seconds), ..common },
                 Err(_) => Self { args: raw_value(args), ..common },
             },
@@ -303,10 +303,9 @@ mod tests {
     fn key_of_a_command_follows_it() {
         let key = |text: &str| {
             let spec: Spec = serde_json::from_str(text).unwrap();
-            crate::api::command_key(&spec, spec.cwd.as_deref())
+            crate::command_key(&spec, spec.cwd.as_deref())
         };
-        let whole =
-            |text: &str| crate::api::whole_key(&job::Spec { unique: Some(key(text).into()), ..stored(text) }, None);
+        let whole = |text: &str| crate::whole_key(&job::Spec { unique: Some(key(text).into()), ..stored(text) }, None);
         let whole = |text: &str| whole(text).expect("it has variables");
         let command = r#"{"argv": ["a"], "cwd": "/a"}"#;
         let old = stored(&format!(r#"{{"unique": "{}", "argv": ["a"], "cwd": "/a"}}"#, key(command)));

@@ -3,14 +3,13 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use super::{
-    op_args::edit_command,
-    submit::{Environment, Submission},
-};
-use crate::queue::{
+use raftq_types::{
     job::{self, Json, KIND_SLEEP},
     refusal::Refusal,
 };
+
+use super::op_args::edit_command;
+use crate::messages::submit::{Environment, Submission};
 
 /// The most bytes that inlining can add to one request, because a log entry can be only about as large as a request.
 const ADDED_BYTES_MAX: usize = 16 << 20;
@@ -75,9 +74,10 @@ fn explain(advice: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Spec, decode, decode_submission};
+    use raftq_types::job::Payload;
+
     use super::*;
-    use crate::queue::job::Payload;
+    use crate::{Spec, decode, decode_submission};
 
     /// 160 jobs of 100 commands with 2 KB are 32 MB.
     #[test]

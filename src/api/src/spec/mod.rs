@@ -4,18 +4,29 @@
 //! have them as fields of the op or of the job. One flat type covers all forms, because serde's tagged and flattened
 //! types would copy every value first.
 
+pub(crate) mod command_key;
+// Small modules that several others use.
+pub mod exec_args;
+pub(crate) mod from_model;
+pub(crate) mod inline_environment;
+mod op_args;
+pub(crate) mod redact;
+pub(crate) mod run_as;
+mod submit_dir;
+mod to_model;
+
 use std::{collections::BTreeMap, fmt, sync::Arc};
 
+use raftq_types::{
+    ids::JobId,
+    job::{FinalStatuses, JobRef, OnFailure},
+};
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser::SerializeSeq};
 use serde_json::{Number, value::RawValue};
 
-use super::{
+use super::json::{
     number::{Cores, Priority, whole_of},
     object,
-};
-use crate::queue::{
-    ids::JobId,
-    job::{FinalStatuses, JobRef, OnFailure},
 };
 
 /// A job to submit.

@@ -1,11 +1,9 @@
 //! The arguments of ops, which the core stores as JSON.
 
+use raftq_types::job::{Json, OpSpec, Payload, is_command};
 use serde::Serialize;
 
-use crate::{
-    args::ExecArgs,
-    queue::job::{Json, OpSpec, Payload, is_command},
-};
+use crate::spec::exec_args::ExecArgs;
 
 pub fn encode_args<T: Serialize>(args: &T) -> Payload {
     let text = serde_json::to_string(args).expect("strings, numbers and maps of strings always encode");

@@ -2,8 +2,9 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use raftq_types::job::{OpSpec, Spec};
+
 use super::op_args::{command_of, edit_command};
-use crate::queue::job::{OpSpec, Spec};
 
 /// The placeholder for each value. It is a string because clients parse `env` as a map of strings.
 const HIDDEN: &str = "(hidden)";
@@ -32,9 +33,10 @@ fn has_variables(op: &OpSpec) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Spec, decode};
+    use raftq_types::job::{Json, Payload};
+
     use super::*;
-    use crate::queue::job::{Json, Payload};
+    use crate::{Spec, decode};
 
     #[test]
     fn names_stay_and_everything_else_too() {

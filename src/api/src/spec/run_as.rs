@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 
+use raftq_types::job::{FailureRule, KIND_EXEC_AS, Spec, is_command};
+
 use super::op_args::edit_command;
-use crate::queue::job::{FailureRule, KIND_EXEC_AS, Spec, is_command};
 
 /// Makes all commands in the spec run as `user`, overriding any user they specify. The job's failure command runs as
 /// the same user. If the job has no command ops, the cluster's failure command replaces it.
@@ -21,9 +22,10 @@ pub fn run_as(spec: &mut Arc<Spec>, user: &str) {
 
 #[cfg(test)]
 mod tests {
-    use super::super::{Spec, decode};
+    use raftq_types::job::{Json, Payload};
+
     use super::*;
-    use crate::queue::job::{Json, Payload};
+    use crate::{Spec, decode};
 
     #[test]
     fn every_command_gets_the_user() {

@@ -2,13 +2,11 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use raftq_types::job::KIND_EXEC;
 use serde_json::value::{RawValue, to_raw_value};
 
-use super::spec::{OpSpec, Spec};
-use crate::{
-    args::{ExecArgs, SUBMIT_DIR},
-    queue::job::KIND_EXEC,
-};
+use super::{OpSpec, Spec};
+use crate::spec::exec_args::{ExecArgs, SUBMIT_DIR};
 
 /// The command of a job or of an op, which have the same fields for it.
 macro_rules! command_of {

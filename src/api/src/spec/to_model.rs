@@ -6,16 +6,7 @@
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
-use serde::{Serialize, de::DeserializeOwned};
-use serde_json::value::RawValue;
-
-use super::{
-    op_args::encode_args,
-    raw::checked_json,
-    spec::{Body, Depends, NeedsSpec, OpSpec, Spec, UniqueUntil},
-};
-use crate::args::{ExecArgs, SleepArgs};
-use crate::queue::{
+use raftq_types::{
     ids::WallMs,
     job::{
         self, FailureRule, Json, KIND_EXEC, KIND_EXEC_AS, KIND_EXEC_TO_FILES, KIND_SLEEP, Needs, Payload,
@@ -23,6 +14,14 @@ use crate::queue::{
     },
     limits,
     refusal::Refusal,
+};
+use serde::{Serialize, de::DeserializeOwned};
+use serde_json::value::RawValue;
+
+use super::{Body, Depends, NeedsSpec, OpSpec, Spec, UniqueUntil, op_args::encode_args};
+use crate::{
+    json::raw::checked_json,
+    spec::exec_args::{ExecArgs, SleepArgs},
 };
 
 /// The default kind of an op that has a `body`.
@@ -173,7 +172,7 @@ impl Spec {
 
 /// Interprets a ten-digit timestamp as seconds, which `date +%s` and most languages produce. As milliseconds, it would
 /// fall in early 1970 and the job would run immediately.
-pub(super) fn moment(at: u64) -> WallMs {
+pub(crate) fn moment(at: u64) -> WallMs {
     WallMs(if (1_000_000_000..10_000_000_000).contains(&at) { at * 1000 } else { at })
 }
 
@@ -235,7 +234,7 @@ impl From<NeedsSpec> for Needs {
 impl From<Needs> for NeedsSpec {
     fn from(needs: Needs) -> Self {
         Self {
-            cores: super::Cores { milli: needs.cores_milli.into() },
+            cores: crate::Cores { milli: needs.cores_milli.into() },
             ram_mb: needs.ram_mb,
             disk_mb: needs.disk_mb,
             time_s: needs.time_s,
@@ -388,7 +387,7 @@ fn checked_args<T: DeserializeOwned + Serialize>(
 }
 
 fn decode_args<T: DeserializeOwned>(args: &RawValue) -> Result<T, Refusal> {
-    super::decode::decode(args.get().as_bytes()).map_err(|refusal| match refusal {
+    crate::json::decode::decode(args.get().as_bytes()).map_err(|refusal| match refusal {
         Refusal::Invalid { field, message } if &*field == "body" => Refusal::invalid("args", message),
         refusal => refusal.within("args"),
     })

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use super::{
+use crate::{
     AddMember, ArchiveRequest, Backoff, BulkRequest, BuryRequest, CODES, CancelRequest, ClaimRequest, DrainRequest,
     FreeSpec, InitCluster, LeaseItem, LeasesRequest, LimitRequest, LogEntry, NeedsSpec, Nothing, OpSpec, PauseRequest,
     PolicyRequest, PoolRequest, PriorityRequest, ScheduleRequest, Spec, SubmitRequest, Transfer, WorkerRef,
@@ -13,7 +13,7 @@ use super::{
 };
 
 fn schema(name: &str) -> Value {
-    let document: Value = serde_json::from_str(include_str!("../http/openapi.json")).expect("JSON");
+    let document: Value = serde_json::from_str(include_str!("../../openapi.json")).expect("JSON");
     document["components"]["schemas"][name].clone()
 }
 
@@ -36,10 +36,10 @@ fn requests_have_the_fields_that_are_described() {
         ("Op", read::<OpSpec>()),
         ("Needs", read::<NeedsSpec>()),
         ("Backoff", read::<Backoff>()),
-        ("Batch", read::<super::submit::Batch<Spec>>()),
+        ("Batch", read::<crate::messages::submit::Batch<Spec>>()),
         ("Cancel", read::<CancelRequest>()),
         ("Bury", read::<BuryRequest>()),
-        ("Rerun", read::<super::RerunRequest>()),
+        ("Rerun", read::<crate::RerunRequest>()),
         ("SetPriority", read::<PriorityRequest>()),
         ("Nothing", read::<Nothing>()),
         ("Archive", read::<ArchiveRequest>()),

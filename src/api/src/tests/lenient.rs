@@ -2,15 +2,15 @@
 
 use std::sync::Arc;
 
-use serde_json::Value;
-
-use super::{decode_leases, decode_submission};
-use crate::queue::{
+use raftq_types::{
     command::LeaseAction,
     ids::WallMs,
     job::{self, Payload, When},
     refusal::Refusal,
 };
+use serde_json::Value;
+
+use crate::{decode_leases, decode_submission};
 
 fn spec(text: &str) -> job::Spec {
     let submission = decode_submission(text.as_bytes(), "me").unwrap_or_else(|refusal| panic!("{text}: {refusal}"));
@@ -61,7 +61,7 @@ fn args_are_kept_in_a_writing_that_every_worker_reads() {
 
 /// Returns the field names of a schema in the OpenAPI specification.
 fn fields(schema: &str) -> Vec<String> {
-    let document: Value = serde_json::from_str(include_str!("../http/openapi.json")).expect("JSON");
+    let document: Value = serde_json::from_str(include_str!("../../openapi.json")).expect("JSON");
     let properties = document["components"]["schemas"][schema]["properties"].as_object().expect("they are described");
     properties.keys().cloned().collect()
 }

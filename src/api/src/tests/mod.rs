@@ -1,15 +1,23 @@
 //! JSON examples: what is accepted, what it becomes, and how each mistake is reported.
 
+#[cfg(test)]
+mod contract;
+#[cfg(test)]
+mod lenient;
+#[cfg(test)]
+mod size;
+
 use std::sync::Arc;
 
-use super::*;
-use crate::queue::{
+use raftq_types::{
     command::{LeaseAction, Report, Wanted},
     feature_level::FeatureLevel,
     ids::{JobId, WallMs},
     job::{self, FailureRule, FinalStatuses, JobRef, Payload, When},
     refusal::Refusal,
 };
+
+use super::*;
 
 /// Decodes a single spec that must be accepted.
 fn spec(text: &str) -> job::Spec {
@@ -138,7 +146,7 @@ fn batch_member_is_refused_alone() {
 
 #[test]
 fn submit_answers_are_golden() {
-    use crate::queue::applied::Submitted;
+    use raftq_types::applied::Submitted;
     let answer = SubmitAnswer {
         results: vec![
             Ok(Submitted { id: JobId(17), existed: false }).into(),

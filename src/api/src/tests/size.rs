@@ -1,9 +1,9 @@
 //! Tests that a request's log entry is never much larger than the request.
 
 use proptest::prelude::*;
+use raftq_types::{codec, limits};
 
-use super::{decode_leases, decode_submission};
-use crate::{codec, queue::limits};
+use crate::{decode_leases, decode_submission};
 
 const USER: &str = "somebody-with-a-long-name@a-long-domain-of-some-large-institute.example.org";
 

@@ -5,13 +5,14 @@
 
 use std::collections::VecDeque;
 
+use raftq_common::os::abort_on_panic::vital;
 use tokio::{
     sync::{mpsc, oneshot},
     task::yield_now,
 };
 
-use super::{FAILURE, trouble::Trouble};
-use crate::vital::vital;
+use super::error::Trouble;
+use crate::FAILURE;
 
 /// The maximum number of operations per request.
 const QUESTIONS_MAX: usize = 1_000;

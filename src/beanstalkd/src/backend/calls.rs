@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
+use raftq_api::{ClaimRequest, ClaimedJob, JobId, LeaseId, LeaseItem, PauseRequest, Priority};
+use raftq_client::{Method, path_segment};
 use serde_json::Value;
 
-use super::{cluster::Cluster, held::Held, trouble::Outcome};
-use crate::{
-    api::{ClaimRequest, ClaimedJob, JobId, LeaseId, LeaseItem, PauseRequest, Priority},
-    client::{Method, path_segment},
-};
+use super::{Cluster, error::Outcome};
+use crate::session::reservations::Held;
 
 /// The longest delay or pause that the cluster accepts: ten years.
 pub const DELAY_MAX: Duration = Duration::from_secs(10 * 366 * 86_400);

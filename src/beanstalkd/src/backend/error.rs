@@ -1,6 +1,7 @@
 //! Cluster request failures, reduced to the cases that matter to beanstalkd clients.
 
-use crate::{api::ErrorBody, client::ClientError};
+use raftq_api::ErrorBody;
+use raftq_client::ClientError;
 
 #[derive(Clone, Debug)]
 pub enum Trouble {

@@ -3,18 +3,16 @@
 use std::{sync::Arc, time::Duration};
 
 use bytes::Bytes;
+use raftq_api::{Body, ClaimedJob, JobId, LeaseId};
+use raftq_client::Method;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, value::RawValue};
 
 use super::{
-    cluster::{Cluster, KIND},
-    held::LEASE_MAX,
-    trouble::{Outcome, Trouble},
+    Cluster, KIND,
+    error::{Outcome, Trouble},
 };
-use crate::{
-    api::{Body, ClaimedJob, JobId, LeaseId},
-    client::Method,
-};
+use crate::session::reservations::LEASE_MAX;
 
 /// The exclusive upper bound on the cluster's job IDs.
 const ID_LIMIT: u64 = 1 << 53;

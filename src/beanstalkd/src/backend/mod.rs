@@ -3,21 +3,24 @@
 //! Puts and lease operations each go through a [`Lane`], which batches many sessions into one request. All other
 //! requests are sent individually.
 
+mod batcher;
+pub mod calls;
+pub mod error;
+pub mod job_view;
+
 use std::{sync::Arc, time::Duration};
 
+use raftq_api::{
+    ClaimAnswer, ClaimRequest, ClaimedJob, ErrorBody, JobId, LeaseItem, LeaseResult, LeasesAnswer, LeasesRequest, Spec,
+    SubmitAnswer, SubmitRequest, SubmitResult, WorkerRef,
+};
+use raftq_client::{Call, Client, Method, path_with_query};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::{sync::watch, time::Instant};
 
-use super::{
-    lane::Lane,
-    trouble::{Outcome, Trouble},
-};
-use crate::{
-    api::{
-        ClaimAnswer, ClaimRequest, ClaimedJob, ErrorBody, JobId, LeaseItem, LeaseResult, LeasesAnswer, LeasesRequest,
-        Spec, SubmitAnswer, SubmitRequest, SubmitResult, WorkerRef,
-    },
-    client::{Call, Client, Method, path_with_query},
+use super::backend::{
+    batcher::Lane,
+    error::{Outcome, Trouble},
 };
 
 /// How long a command waits for a leader. After this timeout, the connection is closed without a response, because

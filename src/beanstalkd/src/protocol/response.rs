@@ -1,9 +1,9 @@
 //! Responses and error responses to commands.
 
 use bytes::Bytes;
+use raftq_api::JobId;
 
-use super::trouble::Trouble;
-use crate::api::JobId;
+use crate::backend::error::Trouble;
 
 /// The reason that a command has no normal response.
 #[derive(Debug)]

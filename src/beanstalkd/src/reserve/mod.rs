@@ -12,25 +12,25 @@
 //! session is waiting when a job arrives, the job is returned without incrementing its counters. A poll that is no
 //! longer needed is canceled, and [`strays`] recovers any jobs that were granted to it.
 
-mod line;
-mod strays;
-mod waiting;
+mod orphaned_claims;
+mod wait_queue;
+mod waiter;
 
 use std::sync::{
     Arc, Mutex,
     atomic::{AtomicU64, Ordering},
 };
 
+use raftq_common::os::abort_on_panic::vital;
 use tokio::sync::{mpsc, oneshot};
 
 use self::{
-    line::Line,
-    waiting::{Message, Waiter},
+    wait_queue::Line,
+    waiter::{Message, Waiter},
 };
-use super::{FAILURE, cluster::Cluster, held::Holdings};
-use crate::vital::vital;
+use super::{FAILURE, backend::Cluster, session::reservations::Holdings};
 
-pub use self::waiting::{End, Limit, Waiting, Why};
+pub use self::waiter::{End, Limit, Waiting, Why};
 
 pub struct Waiters {
     sender: mpsc::UnboundedSender<Message>,

@@ -10,6 +10,8 @@ use std::{
     time::Duration,
 };
 
+use raftq_api::{JobId, LeaseId};
+use raftq_common::os::abort_on_panic::vital;
 use tokio::{
     sync::Notify,
     task::AbortHandle,
@@ -17,9 +19,9 @@ use tokio::{
 };
 
 use crate::{
-    api::{JobId, LeaseId},
-    beanstalkd::{FAILURE, cluster::Cluster, extras, held::Holdings},
-    vital::vital,
+    FAILURE,
+    backend::{Cluster, calls},
+    session::reservations::Holdings,
 };
 
 /// The delay between canceling a poll and the first scan.
@@ -64,7 +66,7 @@ async fn watch(cluster: Arc<Cluster>, held: Arc<Mutex<Holdings>>, dropped: Arc<N
         let second = reserved(&cluster).await.into_iter().filter(|seen| first.contains(seen));
         for (job, lease) in second.filter(|(job, lease)| !is_held(*job, *lease)) {
             tracing::debug!(%job, "a job that nobody waits for any longer is given back");
-            cluster.tell(extras::give_back(job, lease));
+            cluster.tell(calls::give_back(job, lease));
         }
     }
 }

@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use raftq_api::{ClaimRequest, ClaimedJob};
 use tokio::{
     sync::mpsc,
     task::{AbortHandle, JoinSet, yield_now},
@@ -13,16 +14,15 @@ use tokio::{
 };
 
 use super::{
-    strays::Strays,
-    waiting::{End, Grant, Limit, Message, Waiter, WatchSet, Why},
+    orphaned_claims::Strays,
+    waiter::{End, Grant, Limit, Message, Waiter, WatchSet, Why},
 };
 use crate::{
-    api::{ClaimRequest, ClaimedJob},
-    beanstalkd::{
-        cluster::Cluster,
-        held::Holdings,
-        trouble::{Outcome, Trouble},
+    backend::{
+        Cluster,
+        error::{Outcome, Trouble},
     },
+    session::reservations::Holdings,
 };
 
 /// The maximum duration of a long poll. A poll that is no longer needed is canceled early.

@@ -2,15 +2,13 @@
 
 use std::{sync::Arc, time::Duration};
 
+use raftq_api::ClaimedJob;
 use tokio::{
     sync::{mpsc, oneshot},
     time::Instant,
 };
 
-use crate::{
-    api::ClaimedJob,
-    beanstalkd::{cluster::Cluster, extras, trouble::Trouble},
-};
+use crate::backend::{Cluster, calls, error::Trouble};
 
 /// The tubes that a session watches, sorted.
 pub type WatchSet = Arc<[Arc<str>]>;
@@ -100,7 +98,7 @@ impl Drop for Grant {
         if let Some(job) = &self.job
             && let Some(lease) = job.lease
         {
-            self.cluster.tell(extras::give_back(job.job.id, lease));
+            self.cluster.tell(calls::give_back(job.job.id, lease));
         }
     }
 }

@@ -6,13 +6,14 @@ use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_util::sync::CancellationToken;
 
-use super::{
-    command::{Command, Fault, Put},
-    door::Door,
-    reply::{Refusal, Reply, line},
-    session::Session,
-    waiters::{End, Why},
-    wire::{Line, Wire},
+use super::{Session, state::Door};
+use crate::{
+    protocol::{
+        command::{Command, Fault, Put},
+        framing::{Line, Wire},
+        response::{Refusal, Reply, line},
+    },
+    reserve::{End, Why},
 };
 
 const BAD_FORMAT: Refusal = Refusal::Word("BAD_FORMAT");
@@ -60,7 +61,7 @@ async fn converse<S: AsyncRead + AsyncWrite + Unpin>(wire: &mut Wire<S>, session
     Ok(())
 }
 
-fn parse(line: &Line) -> Result<(super::command::Verb, Command), Refusal> {
+fn parse(line: &Line) -> Result<(crate::protocol::command::Verb, Command), Refusal> {
     let Line::Whole(line) = line else { return Err(BAD_FORMAT) };
     Command::parse(line).map_err(|fault| match fault {
         Fault::BadFormat => BAD_FORMAT,

@@ -19,7 +19,7 @@ use nix::{
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use super::{connection, door::Door};
+use super::{connection, state::Door};
 
 /// Connections that may wait to be accepted, while the process starts or is busy.
 const BACKLOG: i32 = 4096;

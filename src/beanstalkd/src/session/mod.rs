@@ -3,28 +3,40 @@
 //! Each handler returns a complete response. An `Err` is either a beanstalkd error response or an instruction to close
 //! the connection.
 
+mod connection;
+pub mod listener;
+pub mod reservations;
+pub mod state;
+pub mod stats;
+mod tubes;
+
 use std::{
     sync::{Arc, atomic::Ordering},
     time::Duration,
 };
 
 use bytes::Bytes;
+use raftq_api::{Body, ClaimedJob, JobId, Priority, Spec};
 use tokio::time::{Instant, sleep};
 
 use super::{
-    cluster::KIND,
-    command::{Command, Put},
-    door::{Counted, Door, InLine},
-    extras,
-    held::{Held, LEASE_MAX, MARGIN, SessionId},
-    reply::{NOT_FOUND, Refusal, Reply, line, with_body},
-    statistics,
-    trouble::Trouble,
-    tubes::DEFAULT,
-    view::{JobView, Meta, PAGE, State, claimed_body, ttr},
-    waiters::{End, Limit, Waiting, Why},
+    backend::{
+        KIND, calls,
+        error::Trouble,
+        job_view::{JobView, Meta, PAGE, State, claimed_body, ttr},
+    },
+    protocol::{
+        command::{Command, Put},
+        response::{NOT_FOUND, Refusal, Reply, line, with_body},
+    },
+    reserve::{End, Limit, Waiting, Why},
+    session::{
+        reservations::{Held, LEASE_MAX, MARGIN, SessionId},
+        state::{Counted, Door, InLine},
+        stats as statistics,
+        tubes::DEFAULT,
+    },
 };
-use crate::api::{Body, ClaimedJob, JobId, Priority, Spec};
 
 /// The number of lost attempts after which a job is buried. beanstalkd has no limit, so this is the cluster's maximum.
 const LOST_LIMIT: u32 = 100_000;
@@ -107,7 +119,7 @@ impl Session {
             ttr: Some(put.ttr_s).filter(|_| ttr > LEASE_MAX),
             delay: Some(put.delay_s).filter(|delay| *delay > 0),
         };
-        let delay_ms = delay.min(extras::DELAY_MAX).as_millis() as u64;
+        let delay_ms = delay.min(calls::DELAY_MAX).as_millis() as u64;
         let delay_ms = Some(delay_ms.saturating_sub(waited_ms)).filter(|left_ms| *left_ms > 0);
         let bytes = body.len() * 4 / 3;
         let job = Spec {
@@ -176,7 +188,7 @@ impl Session {
         };
         if !is_started {
             // The client's next operation on this lease uses the same lane, so it is ordered after this `start`.
-            self.door.cluster.tell(extras::item(&held, "start"));
+            self.door.cluster.tell(calls::item(&held, "start"));
         }
         self.door.held().insert(self.number, held);
         with_body("RESERVED", summary.id, &claimed_body(job))
@@ -187,7 +199,7 @@ impl Session {
             return Err(NOT_FOUND);
         }
         let since = Instant::now();
-        match extras::claim_one(&self.door.cluster, JobId(id)).await? {
+        match calls::claim_one(&self.door.cluster, JobId(id)).await? {
             Some(job) => {
                 self.becomes_worker();
                 Ok(self.hold(&job, since, true))
@@ -215,7 +227,7 @@ impl Session {
 
     async fn delete(&mut self, id: u64) -> Reply {
         if let Ok(held) = self.own(id) {
-            let done = self.door.cluster.lease(extras::finish(&held, self.door.options.keep_finished)).await;
+            let done = self.door.cluster.lease(calls::finish(&held, self.door.options.keep_finished)).await;
             match self.let_go(&held, done) {
                 Err(Refusal::Word("NOT_FOUND")) => {}
                 Err(refusal) => return Err(refusal),
@@ -249,7 +261,7 @@ impl Session {
     async fn release(&mut self, id: u64, priority: u32, delay_s: u32) -> Reply {
         let held = self.own(id)?;
         let delay = Duration::from_secs(delay_s.into());
-        let released = self.door.cluster.lease(extras::release(&held, priority, delay)).await;
+        let released = self.door.cluster.lease(calls::release(&held, priority, delay)).await;
         self.let_go(&held, released)?;
         self.door.held().notes.of(held.id).delay_s = Some(delay_s);
         Ok(Bytes::from_static(b"RELEASED\r\n"))
@@ -257,14 +269,14 @@ impl Session {
 
     async fn bury(&mut self, id: u64, priority: u32) -> Reply {
         let held = self.own(id)?;
-        let buried = self.door.cluster.lease(extras::bury(&held, priority)).await;
+        let buried = self.door.cluster.lease(calls::bury(&held, priority)).await;
         self.let_go(&held, buried)?;
         Ok(Bytes::from_static(b"BURIED\r\n"))
     }
 
     async fn touch(&mut self, id: u64) -> Reply {
         let (held, since) = (self.own(id)?, Instant::now());
-        match self.door.cluster.lease(extras::item(&held, "touch")).await {
+        match self.door.cluster.lease(calls::item(&held, "touch")).await {
             Ok(()) => {}
             lost => self.let_go(&held, lost)?,
         }
@@ -343,7 +355,7 @@ impl Session {
             return Err(NOT_FOUND);
         }
         let length = Duration::from_secs(delay_s.into());
-        extras::pause(&self.door.cluster, name, length).await?;
+        calls::pause(&self.door.cluster, name, length).await?;
         self.door.tubes().get(name).paused(length);
         Ok(Bytes::from_static(b"PAUSED\r\n"))
     }

@@ -9,9 +9,8 @@ use std::{
     time::Duration,
 };
 
+use raftq_api::{JobId, LeaseId};
 use tokio::time::Instant;
-
-use crate::api::{JobId, LeaseId};
 
 /// How long before a reservation expires its holder receives `DEADLINE_SOON`.
 pub const MARGIN: Duration = Duration::from_secs(1);

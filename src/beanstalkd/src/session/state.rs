@@ -8,22 +8,20 @@ use std::{
     time::Duration,
 };
 
+use raftq_api::{PolicyRequest, PolicyView, WorkerRef};
+use raftq_client::{Client, Method};
+use raftq_common::os::abort_on_panic::vital;
 use tokio::time::{Instant, sleep};
 
 use super::{
-    FAILURE,
-    cluster::Cluster,
-    command::Verb,
-    extras,
-    held::{Held, Holdings, LEASE_MAX, SessionId},
-    trouble::Outcome,
+    reservations::{Held, Holdings, LEASE_MAX, SessionId},
     tubes::Tubes,
-    waiters::Waiters,
 };
 use crate::{
-    api::{PolicyRequest, PolicyView, WorkerRef},
-    client::{Client, Method},
-    vital::vital,
+    FAILURE,
+    backend::{Cluster, calls, error::Outcome},
+    protocol::command::Verb,
+    reserve::Waiters,
 };
 
 /// How often to check the leases of jobs whose time to run exceeds `LEASE_MAX`.
@@ -132,7 +130,7 @@ impl Door {
             if leased.is_empty() {
                 return Ok(());
             }
-            let released = leased.into_iter().map(|(job, lease)| self.cluster.lease(extras::abandon(job, lease)));
+            let released = leased.into_iter().map(|(job, lease)| self.cluster.lease(calls::abandon(job, lease)));
             for outcome in futures::future::join_all(released).await {
                 outcome?;
             }
@@ -147,7 +145,7 @@ impl Door {
             held.iter().for_each(|held| holdings.notes.of(held.id).abandoned += 1);
             held
         };
-        let released = held.iter().map(|held| self.cluster.lease(extras::abandon(held.id, held.lease)));
+        let released = held.iter().map(|held| self.cluster.lease(calls::abandon(held.id, held.lease)));
         futures::future::join_all(released).await;
     }
 
@@ -200,7 +198,7 @@ async fn renew_long(door: Arc<Door>) {
         let due = |held: &Held| now >= held.renewed + LEASE_MAX / 2 || now >= held.ends();
         let mut items = Vec::new();
         for held in door.held().long().filter(|held| due(held)) {
-            items.push(if now >= held.ends() { extras::lose(held) } else { extras::item(held, "touch") });
+            items.push(if now >= held.ends() { calls::lose(held) } else { calls::item(held, "touch") });
             held.renewed = now;
         }
         items.into_iter().for_each(|item| door.cluster.tell(item));

@@ -10,22 +10,26 @@ use std::{
 
 use bytes::Bytes;
 use nix::sys::resource::{UsageWho, getrusage};
+use raftq_api::{QueueList, QueueView};
+use raftq_common::clock::Clock;
 use serde::Deserialize;
 use serde_json::Value;
 use tokio::time::Instant;
 
 use super::{
-    command::Verb,
-    door::Door,
-    held::Note,
-    reply::{NOT_FOUND, Reply},
-    trouble::Outcome,
+    reservations::Note,
+    state::Door,
     tubes::{DEFAULT, Tube},
-    view::{JobView, Listing, PAGE, State, ttr},
 };
 use crate::{
-    api::{QueueList, QueueView},
-    clock::Clock,
+    backend::{
+        error::Outcome,
+        job_view::{JobView, Listing, PAGE, State, ttr},
+    },
+    protocol::{
+        command::Verb,
+        response::{NOT_FOUND, Reply},
+    },
 };
 
 /// The beanstalkd version whose protocol is implemented. Clients check this value.

@@ -5,9 +5,8 @@
 
 use std::{sync::Arc, time::Duration};
 
+use raftq_api::{QueueList, QueueView};
 use tokio::time::Instant;
-
-use crate::api::{QueueList, QueueView};
 
 pub const DEFAULT: &str = "default";
 

@@ -3,19 +3,19 @@
 use std::path::{Path, PathBuf};
 
 use clap::Subcommand;
-use serde_json::{Value, json};
-
-use super::{
-    failure::{Exit, Failure, Outcome},
-    output::Output,
-    units,
-};
-use crate::{
+use raftq_common::{
     clock::Clock,
     tls::{
         Authorities, Certificate, Credentials, PortFiles, TlsError,
         directory::{self, Renewed},
     },
+};
+use serde_json::{Value, json};
+
+use crate::{
+    error::{Exit, Failure, Outcome},
+    output::Output,
+    parse::units,
 };
 
 #[derive(Debug, clap::Args)]
@@ -177,7 +177,7 @@ fn row(file: &str, certificate: &Certificate, now: u64) -> Value {
 mod tests {
     use clap::Parser;
 
-    use crate::cli::Cli;
+    use crate::Cli;
 
     #[test]
     fn ids_of_nodes_begin_with_1() {

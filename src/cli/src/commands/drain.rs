@@ -3,19 +3,17 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use clap::Subcommand;
+use raftq_api::{DrainRequest, DrainView};
+use raftq_client::Method;
 use serde::Deserialize;
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::{
-    context::{Context, POLL_INTERVAL},
-    failure::{Exit, Failure, Outcome},
-    holds::{Holds, TELL_AGAIN},
-    units,
-};
+use super::wait::blockers::{Holds, TELL_AGAIN};
 use crate::{
-    api::{DrainRequest, DrainView},
-    client::Method,
+    context::{Context, POLL_INTERVAL},
+    error::{Exit, Failure, Outcome},
+    parse::units,
 };
 
 #[derive(Debug, clap::Args)]

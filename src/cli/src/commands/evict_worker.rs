@@ -8,20 +8,18 @@
 use std::{pin::pin, time::Duration};
 
 use futures::TryStreamExt;
+use raftq_api::{ErrorBody, JobId, LeaseItem, LeasesAnswer, LeasesRequest};
+use raftq_client::{Method, path_segment};
+use raftq_common::clock::Clock;
+use raftq_worker::Reason;
 use serde_json::{Value, json};
 
-use super::{
-    context::Context,
-    failure::{Exit, Failure, Outcome},
-    units,
-    worker::EXPIRES_MS,
-};
 use crate::{
-    api::{ErrorBody, JobId, LeaseItem, LeasesAnswer, LeasesRequest},
-    client::{Method, path_segment},
-    clock::Clock,
-    worker::Reason,
+    context::Context,
+    error::{Exit, Failure, Outcome},
+    parse::units,
 };
+use raftq_worker::remote::EXPIRES_MS;
 
 /// As many as one log entry should hold.
 const JOBS_PER_CALL: usize = 500;

@@ -8,11 +8,11 @@ use clap_mangen::{
     roff::{Roff, roman},
 };
 
-use super::{
-    Cli, completion,
-    failure::{Exit, Failure, Outcome},
+use crate::{
+    Cli,
+    error::{Exit, Failure, Outcome},
     output::Output,
-    units,
+    parse::{completion, units},
 };
 
 #[derive(Debug, clap::Args)]

@@ -1,16 +1,16 @@
 //! Commands that only look: `why`, `events` and `workers`.
 
+use raftq_api::json::big_numbers;
 use serde_json::{Value, json};
 
-use super::{
+use super::{evict_worker, wait::blockers};
+use crate::{
     context::Context,
-    failure::{Exit, Failure, Outcome},
-    fields::{self, Job},
-    forget_worker, holds, output,
-    units::{self, Ids},
-    view::distance,
+    error::{Exit, Failure, Outcome},
+    output::{self, format::distance},
+    parse::units::{self, Ids},
+    requests::job_json::{self, Job},
 };
-use crate::json::digits;
 
 #[derive(Debug, clap::Args)]
 pub struct WhyArgs {
@@ -80,7 +80,7 @@ async fn why_one(context: &Context, id: u64, name: &str) -> Result<(), Failure> 
     lines.iter().try_for_each(|line| context.output.line(&format!("{name}{line}")))?;
     // A remark, because the lines above have stayed the same since the first release.
     for blocker in Job(answer).blocked_by_buried() {
-        context.output.note(&holds::waits_for_buried(id, blocker));
+        context.output.note(&blockers::waits_for_buried(id, blocker));
     }
     Ok(())
 }
@@ -92,7 +92,7 @@ async fn called(context: &Context, answer: &Value) -> String {
         false => Ok(Value::Null),
     };
     let job = read.ok().filter(|job: &Value| job["status"] == answer["status"]);
-    fields::state(job.as_ref().unwrap_or(answer)).to_owned()
+    job_json::state(job.as_ref().unwrap_or(answer)).to_owned()
 }
 
 /// The same for a terminal. What pipes get has stayed the same since the first release.
@@ -117,7 +117,7 @@ const WORKER_FIELDS: [&str; 7] = ["id", "kind", "host", "version", "slots", "las
 
 pub async fn workers(context: &Context, args: WorkersArgs) -> Outcome {
     if let Some(id) = &args.forget {
-        return forget_worker::forget(context, id, args.force).await;
+        return evict_worker::forget(context, id, args.force).await;
     }
     let answer: Value = context.read("/v1/workers", &[]).await?;
     context.output.listing(&WORKER_FIELDS, &answer, "workers")?;
@@ -145,7 +145,8 @@ pub async fn events(context: &Context, args: EventsArgs) -> Outcome {
         }
         left -= 1;
         if context.output.is_json() {
-            let data: Value = serde_json::from_str(&digits::held(&event.data)).unwrap_or(Value::String(event.data));
+            let data: Value =
+                serde_json::from_str(&big_numbers::held(&event.data)).unwrap_or(Value::String(event.data));
             context.output.json(&json!({ "id": event.id, "event": event.kind, "data": data }))?;
         } else {
             context.output.rows(&[], &[vec![event.id, event.kind, event.data]])?;

@@ -5,14 +5,18 @@ use std::collections::VecDeque;
 use regex::bytes::{Regex, RegexBuilder};
 
 use super::{
-    context::Context,
-    failure::{Exit, Failure, Outcome},
-    fields::Job,
     show::{self, ShowArgs},
-    streams::{self, Attempt, Name, Piece, Range, Stream},
-    units::Ids,
     wait,
     watch::{self, Matching, Selection},
+};
+use crate::{
+    context::Context,
+    error::{Exit, Failure, Outcome},
+    parse::units::Ids,
+    requests::{
+        job_json::Job,
+        output_reader::{self, Attempt, Name, Piece, Range, Stream},
+    },
 };
 
 #[derive(Debug, clap::Args)]
@@ -123,7 +127,7 @@ async fn print(context: &Context, id: u64, selection: &Selection, head: Option<u
         is_silent |= end == 0;
     }
     if let Some(members) = absent {
-        streams::tell_of_absent(context, id, &members);
+        output_reader::tell_of_absent(context, id, &members);
     }
     if is_silent {
         let job = context.read(&format!("/v1/jobs/{id}"), &[("fields", "id,ops".to_owned())]).await?;
@@ -143,7 +147,7 @@ async fn print_stream(
 ) -> Result<Option<(Attempt, u64)>, Failure> {
     let mut sink = Sink::new(context, stream.name, selection, head);
     let (mut at, mut attempt) = match selection.tail.filter(|_| selection.pattern.is_none()) {
-        Some(lines) => streams::last_lines(context, stream, lines).await?,
+        Some(lines) => output_reader::last_lines(context, stream, lines).await?,
         None => (0, None),
     };
     loop {

@@ -12,25 +12,25 @@ use std::{
 };
 
 use futures::{StreamExt, TryStreamExt, stream};
+use raftq_api::{
+    ArchiveAge, ArchiveAnswer, ArchiveRequest, BulkAnswer, BulkDo, BulkRefusal, BulkRequest, BulkResult, BuryRequest,
+    CancelRequest, ErrorBody, JobId, NamedAnswer,
+};
+use raftq_client::{Call, Method};
+use raftq_common::clock::Clock;
 use serde::Serialize;
 use serde_json::{Map, Value, json};
 
-use super::{
-    confirm,
-    context::Context,
-    failure::{Exit, Failure, Outcome},
-    select::Selection,
-    selected, set, typed,
-    units::{self, Ids},
-    view::count,
-};
 use crate::{
-    api::{
-        ArchiveAge, ArchiveAnswer, ArchiveRequest, BulkAnswer, BulkDo, BulkRefusal, BulkRequest, BulkResult,
-        BuryRequest, CancelRequest, ErrorBody, JobId, NamedAnswer,
+    context::Context,
+    error::{Exit, Failure, Outcome},
+    output::{confirm, error_messages, format::count},
+    parse::{
+        field_assignment,
+        selector::Selection,
+        units::{self, Ids},
     },
-    client::{Call, Method},
-    clock::Clock,
+    requests::resolve_selector,
 };
 
 #[derive(Debug, clap::Args)]
@@ -189,7 +189,7 @@ async fn ended_badly(context: &Context, selection: &Selection) -> Option<String>
         return None;
     }
     let ended = Selection { status: Some("error,canceled".to_owned()), ..selection.clone() };
-    let (jobs, is_all) = selected::some(context, &ended).await.ok()?;
+    let (jobs, is_all) = resolve_selector::some(context, &ended).await.ok()?;
     let least = if is_all { "" } else { "at least " };
     (jobs > 0).then(|| format!("{least}{}", count(jobs, "job")))
 }
@@ -241,7 +241,7 @@ fn put(fields: &mut Map<String, Value>, path: &str, value: Value) -> Result<(), 
 fn assignment(text: &str) -> Result<(String, Value), String> {
     let parts = text.split_once('=').filter(|(field, _)| !field.is_empty());
     let (field, value) = parts.ok_or_else(|| format!("`{text}` is not FIELD=VALUE"))?;
-    Ok((field.to_owned(), set::value(field, value)))
+    Ok((field.to_owned(), field_assignment::value(field, value)))
 }
 
 pub async fn apply(context: &Context, target: &Target, verb: &Verb) -> Outcome {
@@ -296,7 +296,7 @@ async fn one_by_one(context: &Context, ids: &[u64], verb: &Verb) -> Outcome {
                     return Err(failure);
                 };
                 failed = true;
-                progress.suspend(|| context.output.refused("job", id, &typed::said(error)));
+                progress.suspend(|| context.output.refused("job", id, &error_messages::said(error)));
                 results.push(json!({ "id": id, "ok": false, "error": error }));
             }
         }
@@ -327,7 +327,7 @@ async fn together(context: &Context, ids: &[u64], verb: &Verb) -> Outcome {
             stopped_by.get_or_insert_with(|| Failure::Refused(error.clone()));
             continue;
         }
-        context.output.refused("job", result.id.0, &typed::said(error));
+        context.output.refused("job", result.id.0, &error_messages::said(error));
         told.push(json!(result));
     }
     if context.output.is_json() && !told.is_empty() {
@@ -442,12 +442,12 @@ fn done(context: &Context, id: u64, verb: &Verb, answer: &Value) -> Result<Value
 /// Whether an error is about one job, so that the command goes on with the others. A drained or full queue, or an
 /// internal error, ends the command.
 fn is_about_the_job(code: &str) -> bool {
-    super::failure::exit_of_code(code) == Exit::Failed
+    crate::error::exit_of_code(code) == Exit::Failed
 }
 
 fn body(refusal: &BulkRefusal) -> ErrorBody {
     let (code, message) = (refusal.code.clone().into(), refusal.message.clone());
-    typed::said(&ErrorBody { code, message, details: Map::new() })
+    error_messages::said(&ErrorBody { code, message, details: Map::new() })
 }
 
 /// Changes the selected jobs chunk after chunk. Names each refused job that the answer names.
@@ -464,7 +464,10 @@ async fn in_bulk(context: &Context, target: &Target, verb: &Verb) -> Outcome {
     }
     progress.finish_and_clear();
     print_counts(context, &total)?;
-    if total.matched == 0 && verb.name == "kick" && selected::has_archived_failure(context, &target.selection).await {
+    if total.matched == 0
+        && verb.name == "kick"
+        && resolve_selector::has_archived_failure(context, &target.selection).await
+    {
         context.output.note("archived jobs of this group have failed: `raftq list --archived` shows them, and `raftq kick` takes their ids");
     }
     Ok(Exit::ok_if(total.refused == 0))

@@ -2,12 +2,13 @@
 
 use std::path::PathBuf;
 
-use super::failure::{Exit, Failure, Outcome};
-use crate::{
-    api::near,
+use raftq_api::near;
+use raftq_server::{
     config::{self, Commands, Config, ConfigError, Overrides, Pool, Raft, Tls},
-    server,
+    node,
 };
+
+use crate::error::{Exit, Failure, Outcome};
 
 #[derive(Debug, clap::Args)]
 pub struct NodeArgs {
@@ -301,7 +302,7 @@ pub fn run(args: NodeArgs) -> Outcome {
         Ok::<_, ConfigError>(config)
     };
     let config = read().map_err(|error| Failure::usage(error.to_string()))?;
-    server::serve(config, Box::new(read)).map_err(Failure::Server)?;
+    node::serve(config, Box::new(read)).map_err(Failure::Server)?;
     Ok(Exit::Ok)
 }
 

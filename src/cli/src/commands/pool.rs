@@ -2,17 +2,15 @@
 
 use clap::Subcommand;
 use futures::TryStreamExt;
+use raftq_api::{PoolRequest, PoolView};
+use raftq_client::Method;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::{
-    context::Context,
-    failure::{Exit, Failure, Outcome},
-    wait,
-};
+use super::wait;
 use crate::{
-    api::{PoolRequest, PoolView},
-    client::Method,
+    context::Context,
+    error::{Exit, Failure, Outcome},
 };
 
 #[derive(Debug, clap::Args)]

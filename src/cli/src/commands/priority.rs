@@ -1,13 +1,14 @@
 //! `raftq priority ID... --to PRIORITY`. The first releases took `PRIORITY ID...`, which still works and is easily
 //! confused, so the command says what it has done.
 
-use super::{
-    act::{self, Target, Verb},
+use raftq_api::{Priority, PriorityRequest, parse_priority};
+
+use super::modify::{self, Target, Verb};
+use crate::{
     context::Context,
-    failure::{Exit, Failure, Outcome},
-    units::Ids,
+    error::{Exit, Failure, Outcome},
+    parse::units::Ids,
 };
-use crate::api::{Priority, PriorityRequest, parse_priority};
 
 #[derive(Debug, clap::Args)]
 #[command(override_usage = "raftq priority ID... --to PRIORITY")]
@@ -27,7 +28,7 @@ pub async fn run(context: &Context, args: PriorityArgs) -> Outcome {
     let verb = Verb::new("priority", "priority --to high", "/priority", &PriorityRequest { priority });
     let priority = priority.0;
     let verb = verb.saying(format!("has priority {priority}"));
-    let exit = act::apply(context, &jobs, &verb).await?;
+    let exit = modify::apply(context, &jobs, &verb).await?;
     let all_have_it = exit == Exit::Ok && !verb.found_ended();
     let ids = &jobs.selection.ids;
     if all_have_it && !ids.is_empty() && !jobs.dry_run && !context.output.is_terminal() {

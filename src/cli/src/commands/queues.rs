@@ -2,18 +2,16 @@
 
 use std::time::Duration;
 
+use raftq_api::{PauseRequest, PoolView, QueueList, QueueRequest, QueueTotals, QueueView};
+use raftq_client::{Method, path_segment};
 use serde_json::{Map, Value, json};
 
-use super::{
-    confirm,
-    context::{Context, POLL_INTERVAL},
-    failure::{Exit, Failure, Outcome},
-    pages::Page,
-    units,
-};
 use crate::{
-    api::{PauseRequest, PoolView, QueueList, QueueRequest, QueueTotals, QueueView},
-    client::{Method, path_segment},
+    context::{Context, POLL_INTERVAL},
+    error::{Exit, Failure, Outcome},
+    output::confirm,
+    parse::units,
+    requests::pagination::Page,
 };
 
 #[derive(Debug, clap::Args)]

@@ -6,19 +6,17 @@ use std::{
 };
 
 use futures::TryStreamExt;
+use raftq_api::{Depends, ErrorBody, FinalStatuses, JobId, JobRef, RerunRequest, SubmitResult};
+use raftq_client::Method;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::{
-    context::Context,
-    failure::{Exit, Failure, Outcome, exit_of_code},
-    pages::PAGE_MAX,
-    typed,
-    units::Ids,
-};
 use crate::{
-    api::{Depends, ErrorBody, FinalStatuses, JobId, JobRef, RerunRequest, SubmitResult},
-    client::Method,
+    context::Context,
+    error::{Exit, Failure, Outcome, exit_of_code},
+    output::error_messages,
+    parse::units::Ids,
+    requests::pagination::PAGE_MAX,
 };
 
 /// For how many jobs one may wait.
@@ -44,7 +42,7 @@ pub async fn run(context: &Context, args: RerunArgs) -> Outcome {
             Ok(new) => context.output.line(&new.to_string())?,
             Err(error) => {
                 failed = true;
-                context.output.refused("job", id.0, &typed::said(&error));
+                context.output.refused("job", id.0, &error_messages::said(&error));
                 results.push(json!({ "of": id, "ok": false, "error": error }));
             }
         }

@@ -2,15 +2,13 @@
 
 use std::{path::PathBuf, time::Duration};
 
-use super::{
-    context::Context,
-    failure::{Exit, Failure, Outcome},
-    units,
-};
+use raftq_common::os::{shutdown_signals::Ending, systemd};
+use raftq_worker::autoscaler::{Dispatcher, Launch, Orders, Via};
+
 use crate::{
-    runners::{Dispatcher, Launch, Orders, Via},
-    server::Ending,
-    systemd,
+    context::Context,
+    error::{Exit, Failure, Outcome},
+    parse::units,
 };
 
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]

@@ -3,18 +3,16 @@
 use std::time::Duration;
 
 use clap::{Subcommand, ValueEnum};
+use raftq_api::{ErrorBody, Missed, Overlap, RunAnswer, ScheduleRequest, ScheduleView, TakenView};
+use raftq_client::{ClientError, Method, path_segment};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{
-    context::Context,
-    failure::{Exit, Failure, Outcome},
-    submit::spec::SpecArgs,
-    units,
-};
+use super::submit::spec_args::SpecArgs;
 use crate::{
-    api::{ErrorBody, Missed, Overlap, RunAnswer, ScheduleRequest, ScheduleView, TakenView},
-    client::{ClientError, Method, path_segment},
+    context::Context,
+    error::{Exit, Failure, Outcome},
+    parse::units,
 };
 
 #[derive(Debug, clap::Args)]
@@ -332,7 +330,7 @@ mod tests {
 
     #[test]
     fn help_names_every_flag_of_its_own() {
-        let of_submit = crate::cli::submit::spec::flags();
+        let of_submit = crate::commands::submit::spec_args::flags();
         assert!(ADD_HELP.lines().all(|line| line.chars().count() <= 110));
         for argument in Alone::command().get_arguments().filter(|argument| !of_submit.contains(argument.get_id())) {
             if let Some(flag) = argument.get_long() {

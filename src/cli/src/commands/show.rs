@@ -2,17 +2,17 @@
 
 use std::time::Duration;
 
+use raftq_api::spec::exec_args::{output_files, typed};
 use serde_json::{Value, json};
 
-use super::{
+use super::wait;
+use crate::{
     context::Context,
-    failure::{Exit, Failure, Outcome},
-    fields::{self, Job},
-    output, units,
-    units::Ids,
-    wait,
+    error::{Exit, Failure, Outcome},
+    output,
+    parse::units::{self, Ids},
+    requests::job_json::{self, Job},
 };
-use crate::args::{output_files, typed};
 
 #[derive(Debug, clap::Args)]
 pub struct ShowArgs {
@@ -142,14 +142,14 @@ fn record(job: &Job, view: View) -> Vec<(&str, String)> {
     let held = held_op(job).filter(|_| view == View::People);
     for (index, op) in job.ops().iter().enumerate() {
         let status = match held == Some(index) {
-            true => fields::state(&job.0),
-            false if view == View::People => fields::state(op),
+            true => job_json::state(&job.0),
+            false if view == View::People => job_json::state(op),
             false => op["status"].as_str().unwrap_or("?"),
         };
         record.push(("op", headline(index, op, status)));
         record.extend(output_files(&op["args"], job.id()));
         record.extend(outcome(op));
-        if let Some((last, earlier)) = fields::attempts(op).split_last() {
+        if let Some((last, earlier)) = job_json::attempts(op).split_last() {
             record.extend(earlier.iter().map(|attempt| ("attempt", in_brief(attempt))));
             record.extend(attempt(last));
         }
@@ -160,7 +160,7 @@ fn record(job: &Job, view: View) -> Vec<(&str, String)> {
 /// A field in the words of the listing, which calls no job buried.
 fn for_people(job: &Job, name: &str, value: &Value) -> String {
     match name {
-        "status" => fields::state(&job.0).to_owned(),
+        "status" => job_json::state(&job.0).to_owned(),
         "held_by" if job.status() == "buried" => {
             let told = output::cell(name, value).replace("buried until", "waits until");
             told.replace("buried; kick it to run it again", &format!("run it again: `raftq retry {}`", job.id()))

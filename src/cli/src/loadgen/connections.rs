@@ -2,10 +2,14 @@
 
 use std::{cell::RefCell, io, rc::Rc};
 
+use raftq_client::raw::{
+    connection::{RawConnection, RawRequest},
+    pipelined::{PipelinedAnswer, PipelinedConnection},
+};
+use raftq_common::net::Opened;
 use tokio::sync::Mutex;
 
-use super::{streams::Streams, target::Target};
-use crate::connect::{Opened, PipelinedAnswer, PipelinedConnection, RawConnection, RawRequest};
+use super::{http2::Streams, target::Target};
 
 /// What Python's `requests` adds to each request. Go's `net/http` adds the first two, in a shorter form.
 const USUAL_HEADERS: &str =

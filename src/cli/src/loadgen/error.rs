@@ -2,7 +2,8 @@
 
 use std::io;
 
-use crate::{api::ErrorBody, client::ClientError};
+use raftq_api::ErrorBody;
+use raftq_client::ClientError;
 
 #[derive(Debug, thiserror::Error)]
 pub enum LoadError {

@@ -6,8 +6,11 @@ use bytes::Bytes;
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::{Request, client::conn::http2, header};
 use hyper_util::rt::{TokioExecutor, TokioIo};
-
-use crate::connect::{ANSWER_BYTES_MAX, Authority, Opened, PipelinedAnswer, RawRequest};
+use raftq_client::raw::{
+    connection::{ANSWER_BYTES_MAX, RawRequest},
+    pipelined::PipelinedAnswer,
+};
+use raftq_common::net::{Authority, Opened};
 
 pub struct Streams {
     sender: http2::SendRequest<Full<Bytes>>,

@@ -6,14 +6,12 @@
 use std::{io, time::Duration};
 
 use hyper::Method;
+use raftq_api::WAIT_MS_MAX;
+use raftq_client::raw::connection::{RawConnection, RawRequest};
+use raftq_common::os::rlimit;
 use tokio::{task::JoinSet, time::Instant};
 
 use super::{error::LoadError, requests::Requests, target::Target};
-use crate::{
-    api::WAIT_MS_MAX,
-    connect::{RawConnection, RawRequest},
-    descriptors,
-};
 
 /// The pending requests. Dropping this value cancels them.
 pub struct WaitingRequests {
@@ -37,7 +35,7 @@ struct Request {
 
 /// Fails if this process may not open that many connections.
 pub fn check_open_files(connections: u64) -> Result<(), LoadError> {
-    let allowed = descriptors::raise_limit();
+    let allowed = rlimit::raise_limit();
     if connections > allowed.saturating_sub(DESCRIPTORS_SPARE) {
         let problem = format!("{connections} connections are too many for {allowed} open files (`ulimit -n`)");
         return Err(LoadError::Invalid(problem));

@@ -4,13 +4,11 @@
 use std::{io, time::Duration};
 
 use hyper::Method;
+use raftq_api::{ErrorBody, ErrorEnvelope};
+use raftq_client::raw::connection::RawRequest;
 use tokio::time::Instant;
 
 use super::{connections::Connections, error::LoadError, target::Target};
-use crate::{
-    api::{ErrorBody, ErrorEnvelope},
-    connect::RawRequest,
-};
 
 /// Which node a loop sends to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

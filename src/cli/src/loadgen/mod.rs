@@ -12,35 +12,35 @@
 //! response. By default, every write carries an idempotency key and is retried with the same key, as any client should
 //! do.
 //!
-//! The generator is one thread with simple connections ([`crate::connect::RawConnection`]), because it usually shares
+//! The generator is one thread with simple connections ([`raftq_client::raw::connection::RawConnection`]), because it usually shares
 //! the machine with the nodes.
 //!
-//! `raftq bench` and `raftq drill` (`src/cli/bench.rs`) create the jobs that a run needs, verify them afterward, and
+//! `raftq bench` and `raftq drill` (`src/cli/src/commands/bench/mod.rs`) create the jobs that a run needs, verify them afterward, and
 //! print the results.
 
 mod connections;
+mod downtime;
 mod error;
+mod http2;
+mod long_polls;
 mod loop_client;
+mod recorder;
 mod requests;
 mod run;
 mod samples;
-mod silence;
 mod stop;
-mod streams;
 mod target;
-mod waiting;
-mod witness;
 
 pub use self::{
     connections::Manners,
+    downtime::SilenceMeter,
     error::LoadError,
+    long_polls::{WaitingRequests, check_open_files},
     loop_client::Keys,
+    recorder::Witness,
     requests::{PAGE, Page, Requests, Row, submission, submitted_id},
     run::{ANSWER_TIMEOUT, Load, Mode, Run},
     samples::{Samples, Window, percentile},
-    silence::SilenceMeter,
     stop::StopSignal,
     target::Target,
-    waiting::{WaitingRequests, check_open_files},
-    witness::Witness,
 };

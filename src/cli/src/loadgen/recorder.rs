@@ -1,8 +1,10 @@
 //! Records the responses that the load loops receive, while concurrently reading their jobs from each member.
-//! [`crate::judge`] then checks the history against the cluster's guarantees.
+//! [`raftq_common::checker`] then checks the history against the cluster's guarantees.
 
 use std::time::Duration;
 
+use raftq_api::ErrorBody;
+use raftq_common::checker::{self, Ask, History, JobId, Outcome};
 use serde::Deserialize;
 
 use super::{
@@ -10,10 +12,6 @@ use super::{
     loop_client::{Keys, LoopClient, Receiver, SendOptions},
     stop::StopSignal,
     target::Target,
-};
-use crate::{
-    api::ErrorBody,
-    judge::{self, Ask, History, JobId, Outcome},
 };
 
 const PAUSE: Duration = Duration::from_millis(20);
@@ -85,7 +83,7 @@ impl Witness {
     /// # Errors
     /// Returns the violated guarantee and the evidence.
     pub fn verdict(&self) -> Result<(), String> {
-        judge::judge(&self.history.told())
+        checker::judge(&self.history.told())
     }
 }
 

@@ -1,10 +1,10 @@
 //! Builds the request paths and bodies for a run, and validates the responses.
 
+use raftq_api::SubmitResult;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::error::LoadError;
-use crate::api::SubmitResult;
 
 /// The queues and jobs that a run's requests refer to.
 pub struct Requests {

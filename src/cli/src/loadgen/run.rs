@@ -4,24 +4,22 @@ use std::{rc::Rc, time::Duration};
 
 use futures::{StreamExt, stream::FuturesUnordered};
 use nix::sys::resource::{UsageWho, getrusage};
+use raftq_api::{ClaimAnswer, ClaimedJob, LeasesAnswer, SubmitAnswer};
+use raftq_common::checker::{Ask, How, JobId};
 use serde::de::DeserializeOwned;
 use serde_json::json;
 use tokio::time::Instant;
 
 use super::{
     connections::{Connections, Manners, SharedConnection},
+    downtime::SilenceMeter,
     error::LoadError,
     loop_client::{Keys, LoopClient, Receiver, SendOptions},
+    recorder::Witness,
     requests::{self, Requests},
     samples::{Samples, Window},
-    silence::SilenceMeter,
     stop::StopSignal,
     target::Target,
-    witness::Witness,
-};
-use crate::{
-    api::{ClaimAnswer, ClaimedJob, LeasesAnswer, SubmitAnswer},
-    judge::{Ask, How, JobId},
 };
 
 /// What a loop does in each round.

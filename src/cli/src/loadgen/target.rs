@@ -2,15 +2,13 @@
 
 use std::{cell::RefCell, io, time::Duration};
 
+use raftq_client::{Call, Client, ClientError};
+use raftq_common::net::Opened;
 use serde::Deserialize;
 use serde_json::Value;
 use tokio::time::Instant;
 
 use super::error::LoadError;
-use crate::{
-    client::{Call, Client, ClientError},
-    connect::Opened,
-};
 
 /// The members of the cluster, and the leader as far as it is known.
 pub struct Target {

@@ -5,11 +5,8 @@
 
 use std::io::{self, BufRead, IsTerminal, Write};
 
-use super::{
-    context::Context,
-    failure::Failure,
-    view::{count, harmless},
-};
+use super::format::{count, harmless};
+use crate::{context::Context, error::Failure};
 
 /// Ids and ranges that name more jobs than this are asked about. Those who name a few by id know what they name.
 pub const NAMED_MAX: usize = 10;

@@ -1,8 +1,10 @@
 //! Translates refusals into the words that the user typed: flags instead of fields, and limits in the units of the
 //! flags. The API counts in milliseconds and megabytes, and its limits are defined only there.
 
-use super::failure::Failure;
-use crate::{api::ErrorBody, client::ClientError};
+use raftq_api::ErrorBody;
+use raftq_client::ClientError;
+
+use crate::error::Failure;
 
 /// The unit of a field.
 #[derive(Clone, Copy)]

@@ -7,6 +7,11 @@
 //! further output, and ends with its own exit code. A command that has nothing left to do but to print ends early
 //! ([`Output::check_reader`]).
 
+pub mod confirm;
+pub mod error_messages;
+pub mod format;
+mod terminal_state;
+
 use std::{
     fmt,
     io::{self, IsTerminal, Write},
@@ -16,18 +21,16 @@ use std::{
 
 use comfy_table::{ContentArrangement, Table, presets};
 use indicatif::{ProgressBar, ProgressState, ProgressStyle};
+use raftq_api::{ErrorBody, ErrorEnvelope, json::big_numbers};
+use raftq_common::{clock::Clock, os::stderr};
 use serde_json::{Value, json};
 
 use super::{
-    cursor::Cursor,
-    units,
-    view::{self, Look, Style},
-};
-use crate::{
-    api::{ErrorBody, ErrorEnvelope},
-    clock::Clock,
-    json::digits,
-    stderr,
+    output::{
+        format::{self as view, Look, Style},
+        terminal_state::Cursor,
+    },
+    parse::units,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -107,7 +110,7 @@ impl Output {
 
     /// Prints one JSON document on one line.
     pub fn json(&self, value: &Value) -> io::Result<()> {
-        self.line(&digits::given_back(value.to_string()))
+        self.line(&big_numbers::given_back(value.to_string()))
     }
 
     /// Prints a line. On a terminal, control characters in it are made visible.
@@ -184,7 +187,7 @@ impl Output {
                 Format::Plain | Format::Json => format!("{name}\t{}\n", escape(value)),
             })
             .collect();
-        self.raw(digits::given_back(lines).as_bytes())
+        self.raw(big_numbers::given_back(lines).as_bytes())
     }
 
     /// Prints any answer: unchanged with `--json`, otherwise each field with its path.
@@ -297,7 +300,7 @@ fn painted(headings: &[&str], rows: &[Vec<String>]) -> Vec<Vec<String>> {
     rows
 }
 
-/// A cell that has no room goes on below, so nothing is lost. The views cut it ([`super::view::columns`]): they have a line
+/// A cell that has no room goes on below, so nothing is lost. The views cut it ([`super::output::format::columns`]): they have a line
 /// for each job.
 fn table(headings: &[&str], rows: &[Vec<String>]) -> String {
     let mut table = Table::new();
@@ -337,7 +340,7 @@ fn flatten(path: &str, value: &Value, fields: &mut Vec<(String, String)>) {
 pub fn cell(name: &str, value: &Value) -> String {
     match value {
         Value::Null => "-".into(),
-        Value::String(text) => digits::given_back(text.clone()),
+        Value::String(text) => big_numbers::given_back(text.clone()),
         Value::Number(number) if matches!(name, "at" | "until") || name.ends_with("_at") => {
             number.as_u64().map_or_else(|| number.to_string(), units::show_time)
         }
@@ -345,7 +348,7 @@ pub fn cell(name: &str, value: &Value) -> String {
         Value::Array(items) if items.iter().all(|item| !item.is_object() && !item.is_array()) => {
             items.iter().map(|item| cell("", item)).collect::<Vec<_>>().join(",")
         }
-        other => digits::given_back(other.to_string()),
+        other => big_numbers::given_back(other.to_string()),
     }
 }
 

@@ -11,7 +11,7 @@ use clap_complete::{
 };
 use serde_json::Value;
 
-use super::{Cli, context::Context, failure::Failure, fields, list::people, output::Output};
+use crate::{Cli, commands::list::table, context::Context, error::Failure, output::Output, requests::job_json};
 
 const VARIABLE: &str = "RAFTQ_COMPLETE";
 const NAME: &str = "raftq";
@@ -69,7 +69,7 @@ fn jobs() -> Vec<CompletionCandidate> {
         [("order", "newest".to_owned()), ("limit", JOBS.to_string()), ("fields", "id,status,held_by,name,ops".into())];
     let answer = ask("/v1/jobs", &query);
     let offer = |job: &Value| {
-        let told = format!("{} {}", fields::state(job), people::command(job));
+        let told = format!("{} {}", job_json::state(job), table::command(job));
         CompletionCandidate::new(job["id"].to_string()).help(Some(told.into()))
     };
     answer["jobs"].as_array().into_iter().flatten().map(offer).collect()

@@ -6,18 +6,14 @@
 
 use std::collections::BTreeMap;
 
+use raftq_api::{Spec, decode, json::big_numbers};
 use serde_json::{Value, json, value::RawValue};
-
-use crate::{
-    api::{Spec, decode},
-    json::digits,
-};
 
 /// The first reading of the text that the field accepts. If none fits, the text goes to the cluster, which says what is
 /// wrong.
 pub fn value(field: &str, text: &str) -> Value {
     let word = Value::from(text);
-    let json: Value = serde_json::from_str(&digits::held(text)).unwrap_or_else(|_| word.clone());
+    let json: Value = serde_json::from_str(&big_numbers::held(text)).unwrap_or_else(|_| word.clone());
     // `null` removes the field.
     if json.is_null() {
         return json;
@@ -48,7 +44,7 @@ fn of_texts(text: &str) -> Option<Value> {
 
 fn takes(field: &str, value: &Value) -> bool {
     let spec = field.rsplit('.').fold(value.clone(), |inside, name| json!({ name: inside }));
-    decode::<Spec>(digits::given_back(spec.to_string()).as_bytes()).is_ok()
+    decode::<Spec>(big_numbers::given_back(spec.to_string()).as_bytes()).is_ok()
 }
 
 #[cfg(test)]
@@ -84,7 +80,7 @@ mod tests {
             ("colour=5", "5"),
         ] {
             let (field, text) = typed.split_once('=').expect(typed);
-            assert_eq!(digits::given_back(value(field, text).to_string()), json, "{typed}");
+            assert_eq!(big_numbers::given_back(value(field, text).to_string()), json, "{typed}");
         }
     }
 }

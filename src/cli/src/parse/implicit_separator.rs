@@ -2,7 +2,7 @@
 //!
 //! clap stops at such a word, because a mistyped flag could hide behind it. So the line is read again with `--` before the word,
 //! or with `--shell` if the word is a whole line. A long flag of raftq behind the command could be meant for either, and is left
-//! to the [advice](mod@super::usage_advice).
+//! to the [advice](mod@super::suggestions).
 
 use std::ffi::OsString;
 
@@ -11,10 +11,8 @@ use clap::{
     error::{ContextKind, ContextValue, ErrorKind},
 };
 
-use super::{
-    Cli,
-    usage_advice::{Around, behind, flags_behind, is_line, submitting, unquoted_line},
-};
+use super::suggestions::{Around, behind, flags_behind, is_line, submitting, unquoted_line};
+use crate::Cli;
 
 /// The command line as it is meant, if clap has only missed the `--`. Otherwise what is wrong with it: that may be a flag before the
 /// command.
@@ -44,7 +42,7 @@ fn found(error: &clap::Error, words: &[OsString]) -> Option<(usize, Around)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::tests::words;
+    use crate::tests::words;
 
     fn read(line: &str) -> Result<String, clap::Error> {
         let words: Vec<OsString> = words(line).into_iter().map(OsString::from).collect();

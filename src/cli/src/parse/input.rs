@@ -10,8 +10,11 @@ use std::{
     path::Path,
 };
 
-use super::failure::Failure;
-use crate::{api::JOB_BYTES_MAX, config::home, small_file, text};
+use raftq_api::JOB_BYTES_MAX;
+use raftq_common::{encoding, small_file};
+use raftq_server::config::home;
+
+use crate::error::Failure;
 
 /// The size limit of a job's spec.
 pub const SPEC_BYTES_MAX: u64 = JOB_BYTES_MAX as u64;
@@ -89,12 +92,12 @@ impl Input {
     /// The content as UTF-8 without a byte order mark, whatever its encoding is.
     pub fn text(&self) -> io::Result<Box<dyn BufRead>> {
         let mut reader = BufReader::with_capacity(1 << 18, self.reader()?);
-        if !text::is_utf16(reader.fill_buf()?) {
+        if !encoding::is_utf16(reader.fill_buf()?) {
             // A UTF-8 mark is left to the code that reads the lines, because concatenated files have more than one.
             return Ok(Box::new(reader));
         }
         let bytes = small_file::read_at_most(reader, self.document_bytes_max())?;
-        Ok(Box::new(Cursor::new(text::without_mark(&bytes).into_owned())))
+        Ok(Box::new(Cursor::new(encoding::without_mark(&bytes).into_owned())))
     }
 
     /// How much of this input may be held in memory at once.
@@ -145,8 +148,8 @@ pub fn open_value(path: &str) -> Result<Input, String> {
 /// The content of such a file as text.
 pub fn text_of(path: &str) -> Result<String, String> {
     let bytes = open_value(path)?.read_job_field(SPEC_TEXT_BYTES_MAX)?;
-    let text = text::without_mark(&bytes);
-    match text::fault(&text) {
+    let text = encoding::without_mark(&bytes);
+    match encoding::fault(&text) {
         Some(fault) => Err(format!("{path}: {fault}")),
         None => Ok(String::from_utf8_lossy(&text).into_owned()),
     }

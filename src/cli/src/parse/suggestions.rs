@@ -6,9 +6,9 @@ use clap::{
     CommandFactory, Parser,
     error::{ContextKind, ContextValue, ErrorKind},
 };
+use raftq_api::{parse_priority, spec::exec_args::typed};
 
-use super::Cli;
-use crate::{api::parse_priority, args::typed};
+use crate::Cli;
 
 /// The message that replaces clap's, if there is a better one.
 #[allow(clippy::unnecessary_debug_formatting, reason = "it shows the bytes that are no UTF-8")]
@@ -243,7 +243,7 @@ fn quoted(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::cli::tests::words;
+    use crate::tests::words;
 
     #[test]
     fn words_of_other_tools_name_the_right_command() {

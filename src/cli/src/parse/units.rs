@@ -9,11 +9,10 @@ use std::{
 
 use clap::builder::{PathBufValueParser, StringValueParser, TypedValueParser};
 use jiff::{Timestamp, civil, tz::TimeZone};
-
-use crate::{
-    api::{Cores, WallMs},
+use raftq_api::{Cores, WallMs};
+use raftq_common::clock::Clock;
+use raftq_server::{
     calendar::{Present, Toward},
-    clock::Clock,
     config::{ConfigError, home},
 };
 

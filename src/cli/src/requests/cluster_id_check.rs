@@ -3,10 +3,10 @@
 
 use std::{collections::BTreeMap, pin::pin, time::Duration};
 
+use raftq_client::Client;
 use tokio::time::timeout;
 
-use super::output::Output;
-use crate::client::Client;
+use crate::output::Output;
 
 /// How long to wait for the answers after the command has ended. They are nearly always there by then.
 const TIMEOUT: Duration = Duration::from_millis(50);

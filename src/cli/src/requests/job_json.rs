@@ -3,12 +3,8 @@
 //! The job is kept as JSON, because a newer node may send fields that this client does not know, and `--json` prints
 //! all of them.
 
+use raftq_api::{PRECEDING_OP, last_line, spec::exec_args::output_files};
 use serde_json::Value;
-
-use crate::{
-    api::{PRECEDING_OP, last_line},
-    args::output_files,
-};
 
 #[derive(Clone, Debug)]
 pub struct Job(pub Value);

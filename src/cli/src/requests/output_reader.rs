@@ -4,13 +4,11 @@
 use std::{cmp::Ordering, collections::VecDeque};
 
 use bytes::Bytes;
+use raftq_api::ErrorBody;
+use raftq_client::{Answer, Call, path_with_query};
 use regex::bytes::Regex;
 
-use super::{context::Context, failure::Failure};
-use crate::{
-    api::ErrorBody,
-    client::{Answer, Call, path_with_query},
-};
+use crate::{context::Context, error::Failure};
 
 /// How much to ask for at once.
 pub const PIECE_BYTES: u64 = 1 << 20;

@@ -3,15 +3,13 @@
 use std::time::Duration;
 
 use futures::{Stream, future::join_all, stream};
+use raftq_api::{BulkAnswer, BulkRequest};
+use raftq_client::{Call, ClientError, Method};
 use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::{context::Context, failure::Failure};
-use crate::{
-    api::{BulkAnswer, BulkRequest},
-    client::{Call, ClientError, Method},
-};
+use crate::{context::Context, error::Failure};
 
 /// The most jobs of one page, and the most ids that one request may name (docs/http.md, Listings).
 pub const PAGE_MAX: usize = 1000;

@@ -5,12 +5,8 @@ use std::collections::HashMap;
 use futures::TryStreamExt;
 use serde::Deserialize;
 
-use super::{
-    context::Context,
-    failure::Failure,
-    pages::{PAGE_MAX, Page},
-    select::Selection,
-};
+use super::pagination::{PAGE_MAX, Page};
+use crate::{context::Context, error::Failure, parse::selector::Selection};
 
 /// A job that failed this long before the newest job of its group came belongs to an earlier run, such as that of last night.
 const RUN_MS: u64 = 6 * 3_600_000;

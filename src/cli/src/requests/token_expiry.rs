@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use raftq_client::Client;
 use tokio::time::Instant;
 
-use super::{output::Output, units};
-use crate::client::Client;
+use crate::{output::Output, parse::units};
 
 /// A worker runs for months, and its log should have the reminder where somebody looks.
 const AGAIN_AFTER: Duration = Duration::from_secs(86_400);

@@ -8,8 +8,11 @@ use std::{
     path::{Path, PathBuf},
 };
 
-use super::{Common, failure::Failure};
-use crate::{api::ErrorBody, client::ClientError, small_file, token::Secret};
+use raftq_api::ErrorBody;
+use raftq_client::ClientError;
+use raftq_common::{small_file, token::Secret};
+
+use crate::{Common, error::Failure};
 
 const VARIABLE: &str = "RAFTQ_TOKEN";
 /// How a file says that `raftq login` has kept nothing for this user.

@@ -1,6 +1,6 @@
 //! Tests that command lines written for a released version still work.
 //!
-//! `tests/released/*/cli.txt` has a line for each command and each of its flags, with facts about it: which values it
+//! `tests/fixtures/released/*/cli.txt` has a line for each command and each of its flags, with facts about it: which values it
 //! accepts, and what it defaults to. Each fact must still hold, and no flag may have become `required` since. Below the
 //! facts are command lines of that release's pages, to be split as a shell does. `cargo test released_form -- --ignored
 //! --nocapture` prints the facts of this version.
@@ -12,15 +12,15 @@ use std::{
 
 use clap::{Arg, ArgAction, Command, CommandFactory, Parser};
 
-use super::{Cli, bare_command::understood};
+use crate::{Cli, parse::implicit_separator::understood};
 
 const RELEASED: [&str; 6] = [
-    include_str!("../../tests/released/0ea4714/cli.txt"),
-    include_str!("../../tests/released/a4ce49b/cli.txt"),
-    include_str!("../../tests/released/ded1daf/cli.txt"),
-    include_str!("../../tests/released/bf98193/cli.txt"),
-    include_str!("../../tests/released/390943e/cli.txt"),
-    include_str!("../../tests/released/3e55246/cli.txt"),
+    include_str!("../../../../tests/fixtures/released/0ea4714/cli.txt"),
+    include_str!("../../../../tests/fixtures/released/a4ce49b/cli.txt"),
+    include_str!("../../../../tests/fixtures/released/ded1daf/cli.txt"),
+    include_str!("../../../../tests/fixtures/released/bf98193/cli.txt"),
+    include_str!("../../../../tests/fixtures/released/390943e/cli.txt"),
+    include_str!("../../../../tests/fixtures/released/3e55246/cli.txt"),
 ];
 const REQUIRED: &str = "required";
 
@@ -112,7 +112,7 @@ fn released_command_lines_need_nothing_new() {
             .collect();
         assert!(!lines.is_empty(), "a release has command lines");
         for line in lines {
-            let words: Vec<OsString> = super::tests::words(line).into_iter().map(OsString::from).collect();
+            let words: Vec<OsString> = super::words(line).into_iter().map(OsString::from).collect();
             Cli::try_parse_from(&words)
                 .or_else(|error| understood(error, &words[1..]))
                 .unwrap_or_else(|error| panic!("{line}: {error}"));

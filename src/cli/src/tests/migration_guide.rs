@@ -2,11 +2,12 @@
 
 use clap::Parser;
 
-use super::{Cli, tests::words};
+use super::words;
+use crate::Cli;
 
 #[test]
 fn commands_for_people_from_other_systems_are_understood() {
-    let page = include_str!("../../docs/coming-from.md").replace("\\|", "|");
+    let page = include_str!("../../../../docs/coming-from.md").replace("\\|", "|");
     // What is code stands between backticks, and may be a pipe. The shell makes the words of `$(...)`.
     let code = page.split('`').skip(1).step_by(2).flat_map(|code| code.split(" | "));
     let lines: Vec<&str> = code.filter(|line| line.starts_with("raftq ") && !line.contains("$(")).collect();

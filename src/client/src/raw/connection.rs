@@ -5,9 +5,8 @@
 use std::io;
 
 use hyper::Method;
+use raftq_common::net::{Authority, Opened};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-
-use super::{Authority, Opened};
 
 /// A keep-alive HTTP/1.1 connection to one node.
 pub struct RawConnection {
@@ -38,7 +37,7 @@ pub struct RawRequest<'a> {
 
 impl RawRequest<'_> {
     /// Appends the request's bytes to `out`. `headers` are lines that the connection adds.
-    pub(super) fn write(self, node: &str, headers: &str, out: &mut Vec<u8>) {
+    pub(crate) fn write(self, node: &str, headers: &str, out: &mut Vec<u8>) {
         let RawRequest { method, path, key, local, timeout_ms, body } = self;
         let parts = [method.as_str(), " ", path, " HTTP/1.1\r\nhost: ", node, "\r\n", headers, "raftq-timeout-ms: "];
         parts.iter().for_each(|part| out.extend_from_slice(part.as_bytes()));
@@ -69,7 +68,8 @@ impl RawConnection {
         Ok(Self::over(Opened::plain(node).await?))
     }
 
-    pub(crate) fn over(opened: Opened) -> Self {
+    #[doc(hidden)]
+    pub fn over(opened: Opened) -> Self {
         Self { opened, sent: Vec::new(), received: Vec::with_capacity(READ_BYTES) }
     }
 
@@ -110,7 +110,7 @@ impl RawConnection {
 }
 
 /// The parsed head of a response.
-pub(super) struct Head {
+pub(crate) struct Head {
     pub status: u16,
     pub leader: Option<String>,
     pub length: usize,
@@ -118,7 +118,7 @@ pub(super) struct Head {
 }
 
 /// Parses the head of a response. Returns `None` if the head is incomplete.
-pub(super) fn parse_head(bytes: &[u8]) -> io::Result<Option<Head>> {
+pub(crate) fn parse_head(bytes: &[u8]) -> io::Result<Option<Head>> {
     let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
     let mut response = httparse::Response::new(&mut headers);
     let httparse::Status::Complete(length) = response.parse(bytes).map_err(io::Error::other)? else {

@@ -15,12 +15,10 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
+use raftq_common::net::connection::{Opened, Wire};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::{
-    opened::{Opened, Wire},
-    raw_connection::{ANSWER_BYTES_MAX, RawRequest, parse_head},
-};
+use super::connection::{ANSWER_BYTES_MAX, RawRequest, parse_head};
 
 const READ_BYTES: usize = 16 << 10;
 
@@ -65,7 +63,8 @@ impl PipelinedConnection {
         Ok(Self::over(Opened::plain(node).await?))
     }
 
-    pub(crate) fn over(opened: Opened) -> Self {
+    #[doc(hidden)]
+    pub fn over(opened: Opened) -> Self {
         let Opened { wire, node, headers } = opened;
         let (unsent, received, pending) = Default::default();
         let shared = Shared { wire, unsent, received, is_gathering: false, pending, is_broken: false };

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use super::{
-    history::{Ask, DoorCall, How, Job, JobCall, Outcome, Told, Wait},
-    linear::{Timed, is_linearizable},
-};
-use crate::queue::{
+use raftq_types::{
     ids::{JobId, LeaseId},
     job::Status,
+};
+
+use super::{
+    history::{Ask, DoorCall, How, Job, JobCall, Outcome, Told, Wait},
+    linearizability::{Timed, is_linearizable},
 };
 
 type Verdict = Result<(), String>;

@@ -9,13 +9,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::linear::Timed;
-use crate::queue::{
+use raftq_types::{
     applied::Answer,
     feature_level::FeatureLevel,
     ids::{JobId, LeaseId},
     job::Status,
 };
+
+use super::linearizability::Timed;
 
 /// The history shared by all clients.
 #[derive(Debug)]

@@ -8,14 +8,14 @@
 //! `raftq drill` checks a user's cluster, and the fault-injection test in `src/raft/tests/nemesis/` checks an
 //! in-process cluster.
 
+mod guarantees;
 mod history;
-mod linear;
-mod promises;
+mod linearizability;
 #[cfg(test)]
 mod tests;
 
+pub use guarantees::judge;
 pub use history::{Ask, DoorCall, History, How, Outcome, Span, Told, Wait};
-pub use linear::OPEN;
-pub use promises::judge;
+pub use linearizability::OPEN;
 
-pub use crate::queue::ids::JobId;
+pub use raftq_types::ids::JobId;

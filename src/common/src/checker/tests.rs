@@ -2,17 +2,18 @@
 
 use std::time::Duration;
 
+use raftq_types::{
+    applied::Answer,
+    feature_level::FeatureLevel,
+    ids::{JobId, LeaseId},
+    job::Status,
+};
+
 use super::{
     Ask::{self, Bury, Cancel, Delete, Edit, End, FindMark, Grant, Kick, Read, Submit},
     DoorCall, How, OPEN,
     Outcome::{self, Done, Is, Refused, Same},
     Told, Wait, judge,
-};
-use crate::queue::{
-    applied::Answer,
-    feature_level::FeatureLevel,
-    ids::{JobId, LeaseId},
-    job::Status,
 };
 
 const GRANT: Ask = Grant(LeaseId(5));

@@ -9,6 +9,8 @@
 //! `RAFTQ_TEST_WALL_OFFSET_MS=OFFSET[@AFTER]` shifts this process's wall clock by OFFSET ms, beginning AFTER ms after
 //! startup. Tests use this variable to make one node's clock jump.
 
+pub mod boottime;
+
 use std::sync::{
     Arc,
     atomic::{AtomicI64, AtomicU64, Ordering},
@@ -36,7 +38,7 @@ enum Source {
         monotonic_ms: AtomicU64,
         wall_ms: AtomicI64,
     },
-    #[cfg(test)]
+    #[cfg(feature = "testing")]
     Wrong {
         offset_ms: AtomicI64,
     },
@@ -62,14 +64,14 @@ impl Clock {
     }
 
     /// Returns a system clock whose wall time is skewed by `offset_ms`.
-    #[cfg(test)]
+    #[cfg(feature = "testing")]
     pub fn off_by(offset_ms: i64) -> Self {
         let clock = Self::of(Source::Wrong { offset_ms: AtomicI64::new(0) });
         clock.set_off_by(offset_ms);
         clock
     }
 
-    #[cfg(test)]
+    #[cfg(feature = "testing")]
     pub fn set_off_by(&self, by_ms: i64) {
         let Source::Wrong { offset_ms } = &*self.source else { panic!("this clock can't be set") };
         offset_ms.store(by_ms, Ordering::SeqCst);
@@ -111,7 +113,7 @@ impl Clock {
                 read(libc::CLOCK_REALTIME).saturating_add_signed(offset)
             }
             Source::Manual { wall_ms, .. } => u64::try_from(wall_ms.load(Ordering::SeqCst)).unwrap_or(0),
-            #[cfg(test)]
+            #[cfg(feature = "testing")]
             Source::Wrong { offset_ms } => {
                 read(libc::CLOCK_REALTIME).saturating_add_signed(offset_ms.load(Ordering::SeqCst))
             }
@@ -123,7 +125,7 @@ impl Clock {
         match &*self.source {
             Source::System { .. } => boot_time_ms(),
             Source::Manual { monotonic_ms, .. } => monotonic_ms.load(Ordering::SeqCst),
-            #[cfg(test)]
+            #[cfg(feature = "testing")]
             Source::Wrong { .. } => boot_time_ms(),
         }
     }

@@ -11,12 +11,10 @@
 //! [`PipelinedConnection`] pipelines many.
 
 mod authority;
+pub mod connection;
+mod dns;
 mod listener;
-mod names;
-mod opened;
-mod pipelined_connection;
-mod raw_connection;
-mod socket;
+mod unix;
 
 use std::{io, net::SocketAddr, time::Duration};
 
@@ -27,11 +25,9 @@ use tokio::{
 
 pub use self::{
     authority::{Authority, socket_path},
+    connection::Opened,
     listener::{Listener, Place},
-    opened::Opened,
-    pipelined_connection::{PipelinedAnswer, PipelinedConnection},
-    raw_connection::{ANSWER_BYTES_MAX, RawAnswer, RawConnection, RawRequest},
-    socket::connect_to_socket,
+    unix::connect_to_socket,
 };
 
 /// The timeout for connecting. An attempt succeeds or fails in about a millisecond on a local network, and in tens of
@@ -45,7 +41,7 @@ pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// the host does not respond.
 pub async fn connect(address: &str) -> io::Result<TcpStream> {
     let end = Instant::now() + CONNECT_TIMEOUT;
-    let found = names::addresses(address, end).await?;
+    let found = dns::addresses(address, end).await?;
     let mut outcome = Err(io::Error::new(io::ErrorKind::NotFound, "the name has no address"));
     for (tried, one) in found.iter().enumerate() {
         let left = end.saturating_duration_since(Instant::now());
@@ -78,6 +74,7 @@ fn refuse_own(stream: TcpStream) -> io::Result<TcpStream> {
 
 /// Returns the round-trip time to the host. The kernel measures it while connecting, so a busy machine does not distort
 /// the result.
+#[cfg(target_os = "linux")]
 pub fn round_trip(stream: &TcpStream) -> io::Result<Duration> {
     use std::os::fd::AsRawFd;
     // SAFETY: all bytes zero is a valid value of this struct of numbers.
@@ -89,6 +86,12 @@ pub fn round_trip(stream: &TcpStream) -> io::Result<Duration> {
     let asked =
         unsafe { libc::getsockopt(stream.as_raw_fd(), libc::IPPROTO_TCP, libc::TCP_INFO, into, &raw mut bytes) };
     if asked == 0 { Ok(Duration::from_micros(info.tcpi_rtt.into())) } else { Err(io::Error::last_os_error()) }
+}
+
+/// Only Linux reports the round-trip time.
+#[cfg(not(target_os = "linux"))]
+pub fn round_trip(_: &TcpStream) -> io::Result<Duration> {
+    Err(io::ErrorKind::Unsupported.into())
 }
 
 #[cfg(test)]

@@ -11,13 +11,14 @@
 
 use std::{io, sync::atomic::Ordering, time::Duration};
 
+use crate::os::disk::{DiskSpace, disk_room, disk_space};
+
 use super::{
     Capacity, Outputs, Run,
     index::{AgeKey, Usage},
     layout::BLOCK_BYTES,
     store::lock,
 };
-use crate::storage::{DiskSpace, disk_room, disk_space};
 
 const RESERVE_BYTES_MAX: u64 = 1 << 30;
 /// Keeps the floor above the three log files that the queue needs on even the smallest disk.

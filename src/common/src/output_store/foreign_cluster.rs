@@ -31,13 +31,11 @@ impl Outputs {
 
 #[cfg(test)]
 mod tests {
+    use raftq_types::ids::{JobId, LeaseId};
     use tempfile::TempDir;
 
     use super::*;
-    use crate::{
-        output::{Limits, Run, Stream},
-        queue::ids::{JobId, LeaseId},
-    };
+    use crate::output_store::{Limits, Run, Stream};
 
     #[test]
     fn what_another_cluster_left_is_put_away_and_can_come_back() {

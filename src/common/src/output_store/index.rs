@@ -6,10 +6,10 @@ use std::{
     time::{Duration, Instant},
 };
 
+use raftq_types::ids::{JobId, LeaseId};
 use serde::{Deserialize, Serialize};
 
 use super::Run;
-use crate::queue::ids::{JobId, LeaseId};
 
 /// How long a comparison with the other members stays valid for a run that is being uploaded.
 const COMPARISON_LIFETIME: Duration = Duration::from_secs(2);

@@ -9,9 +9,9 @@ use std::{
 };
 
 use nix::sys::{stat::futimens, time::TimeSpec};
+use raftq_types::ids::{JobId, LeaseId};
 
 use super::{Stream, index::Usage};
-use crate::queue::ids::{JobId, LeaseId};
 
 /// The block size for estimates. Scans use the blocks that the file system reports.
 pub const BLOCK_BYTES: u64 = 4096;

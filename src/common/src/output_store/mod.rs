@@ -19,33 +19,32 @@
 //! that is not enough, new pieces are dropped until there is space again.
 
 mod checksum;
-mod copies;
-mod earlier;
 mod eviction;
+mod foreign_cluster;
 mod index;
 mod layout;
 mod reader;
 mod repair;
-mod sending;
+mod replicas;
 mod store;
 mod sweep;
 #[cfg(test)]
 mod tests;
 mod threads;
+mod upload;
 mod writer;
 
 use bytes::Bytes;
+use raftq_types::ids::{JobId, LeaseId};
 use serde::{Deserialize, Serialize};
 
-use crate::queue::ids::{JobId, LeaseId};
-
-pub use copies::{Capacity, Holding, Inventory, StreamHolding};
 pub use eviction::Evicted;
 pub use index::{DueRun, Usage};
 pub use repair::CorruptSegment;
-pub use sending::{Origin, Parcel};
+pub use replicas::{Capacity, Holding, Inventory, StreamHolding};
 pub use store::{Limits, NotKept, Outputs};
 pub use threads::Lane;
+pub use upload::{Origin, Parcel};
 
 /// One attempt at an op. Leases are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -12,6 +12,8 @@ use std::{
     time::{Duration, Instant},
 };
 
+use raftq_types::ids::JobId;
+
 use super::{
     Evicted, Run, Stream,
     checksum::Verifier,
@@ -20,7 +22,6 @@ use super::{
     threads::{Lane, Threads},
     writer::Writer,
 };
-use crate::queue::ids::JobId;
 
 /// How long a run drops its pieces after a failed write.
 const RETRY_AFTER: Duration = Duration::from_secs(1);

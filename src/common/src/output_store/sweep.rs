@@ -2,11 +2,12 @@
 
 use std::{collections::BTreeSet, fs, io, path::Path, sync::atomic::Ordering};
 
+use raftq_types::ids::{JobId, LeaseId};
+
 use super::{
     Outputs, Run,
     layout::{self, Listing},
 };
-use crate::queue::ids::{JobId, LeaseId};
 
 /// A newer empty directory may belong to a copy in progress, because `rsync` creates directories before their files.
 const EMPTY_DIRECTORY_AGE_MS: u64 = 10_000;

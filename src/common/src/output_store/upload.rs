@@ -121,13 +121,11 @@ impl Outputs {
 mod tests {
     use std::{cell::Cell, convert::Infallible};
 
+    use raftq_types::ids::{JobId, LeaseId};
     use tempfile::TempDir;
 
     use super::*;
-    use crate::{
-        output::Limits,
-        queue::ids::{JobId, LeaseId},
-    };
+    use crate::output_store::Limits;
 
     #[tokio::test]
     async fn receiver_has_everything_whatever_was_lost_on_the_way() {

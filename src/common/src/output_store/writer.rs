@@ -7,12 +7,13 @@ use std::{
     path::PathBuf,
 };
 
+use raftq_types::ids::LeaseId;
+
 use super::{
     Stream,
     checksum::checksums,
     layout::{BLOCK_BYTES, Seal, Segment, SegmentName, ignore_missing},
 };
-use crate::queue::ids::LeaseId;
 
 /// A longer stream keeps the first half of this many segments, and the newest segments as the other half.
 pub const SEGMENTS_MAX: usize = 16;

@@ -20,7 +20,7 @@ use tokio_util::either::Either;
 use tower_service::Service;
 
 use super::{handshake::Trust, mode::Mode, port::Port, stream::Stream};
-use crate::connect::{self, connect_to_socket, socket_path};
+use crate::net::{self, connect_to_socket, socket_path};
 
 type Connecting = Pin<Box<dyn Future<Output = io::Result<TokioIo<Line>>> + Send>>;
 
@@ -94,7 +94,7 @@ async fn like_own(own: Arc<Port>, uri: Uri) -> io::Result<TokioIo<Line>> {
 
 async fn connect(uri: &Uri) -> io::Result<TcpStream> {
     let address = uri.authority().ok_or(io::ErrorKind::InvalidInput)?;
-    let socket = connect::connect(address.as_str()).await?;
+    let socket = net::connect(address.as_str()).await?;
     socket.set_nodelay(true)?;
     Ok(socket)
 }

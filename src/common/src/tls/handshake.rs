@@ -189,7 +189,7 @@ impl Trust {
 mod tests {
     use super::*;
 
-    const PAGE: &str = include_str!("../../docs/security.md");
+    const PAGE: &str = include_str!("../../../../docs/security.md");
 
     /// Users search the documentation for the error message, so the page must quote it exactly.
     #[test]

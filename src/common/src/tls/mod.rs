@@ -15,35 +15,40 @@
 //! so a cluster can migrate from `off` to `require` one node at a time.
 
 mod certificate;
+mod connector;
+#[cfg(feature = "node")]
 pub mod directory;
 mod error;
 mod files;
 mod handshake;
-mod http;
+mod handshake_limit;
+#[cfg(feature = "node")]
 mod issue;
 mod mode;
 mod names;
 mod node;
 mod peer;
-mod plain;
+mod plaintext_tracker;
 mod port;
 mod provider;
 mod reload;
-mod strangers;
 mod stream;
+#[cfg(feature = "testing")]
+pub mod testing;
 #[cfg(test)]
-pub mod tests;
+mod tests;
 
 pub use certificate::Certificate;
+pub use connector::Connector;
 pub use error::TlsError;
 pub use files::{Credentials, PortFiles, date};
 pub use handshake::{Trust, accept, is_greeting, refuse};
-pub use http::Connector;
+#[cfg(feature = "node")]
 pub use issue::{Authorities, NodePairs};
 pub use mode::Mode;
 pub use names::PeerNames;
 pub use node::{InUse, NEW_HOST, PortSettings, Ports, Settings};
-pub use plain::PlainGuard;
+pub use plaintext_tracker::PlainGuard;
 pub use port::{Changes, PeerFacts, PeerStream, Port};
 pub use reload::{Reloader, replacement};
 pub use stream::{Secure, Stream};

@@ -19,14 +19,14 @@ use tokio::{
 use super::{
     files::Credentials,
     handshake::{accept, explained, greet, is_greeting},
+    handshake_limit::Strangers,
     mode::Mode,
     names::PeerNames,
     peer::node_of,
-    plain::{PlainGuard, PlainSeen},
-    strangers::Strangers,
+    plaintext_tracker::{PlainGuard, PlainSeen},
     stream::Stream,
 };
-use crate::connect::{connect, round_trip};
+use crate::net::{connect, round_trip};
 
 /// The byte that a node sends after accepting the certificate of a connecting node. In TLS 1.3, the connecting node
 /// would otherwise learn of a rejection only on its first request.

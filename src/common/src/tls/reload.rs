@@ -133,7 +133,7 @@ fn stamp(path: &Path) -> Option<(i64, i64, u64, u64)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::tls::tests::certificates::{Certificates, now};
+    use crate::tls::testing::{Certificates, now};
 
     #[test]
     fn log_warns_from_thirty_days_before_the_end_on() {

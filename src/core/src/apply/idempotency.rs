@@ -1,7 +1,10 @@
 //! Keeps the answer to a request under its idempotency key, and finds it again for a repeat.
 
-use crate::queue::{
-    model::{applied::Answer, command::Key, feature_level::FeatureLevel, ids::ClusterMs, limits, refusal::Refusal},
+use raftq_types::{
+    applied::Answer, command::Key, feature_level::FeatureLevel, ids::ClusterMs, limits, refusal::Refusal,
+};
+
+use crate::{
     rows::{KeySlot, Row, RowKey, SingleKey},
     state::{keys::slot_of, single_keys::Place},
     step::Step,

@@ -1,16 +1,18 @@
 //! archive: an ended job leaves the default listing. Nothing else about it changes (P8).
 
-use crate::queue::{
-    model::{
-        applied::{Answer, JobBrief},
-        feature_level::FeatureLevel,
-        ids::JobId,
-        refusal::Refusal,
-    },
+use raftq_types::{
+    applied::{Answer, JobBrief},
+    feature_level::FeatureLevel,
+    ids::JobId,
+    refusal::Refusal,
+};
+
+use crate::{
     rows::RowKey,
     step::{
-        Step, brief,
-        named::{Found, Named},
+        Step,
+        authorized_job::{Found, Named},
+        brief,
     },
 };
 

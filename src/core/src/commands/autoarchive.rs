@@ -1,18 +1,19 @@
 //! autoarchive: archives jobs by age, in bounded chunks. An operator calls it, or a tick applies the replicated policy,
 //! which also deletes.
 
-use crate::queue::{
-    model::{
-        applied::Answer,
-        command::Autoarchive,
-        id_bitmap,
-        ids::{JobId, WallMs},
-        limits,
-    },
+use raftq_types::{
+    applied::Answer,
+    command::Autoarchive,
+    id_bitmap,
+    ids::{JobId, WallMs},
+    limits,
+};
+
+use crate::{
+    commands::{archive, delete},
     rows::RowKey,
     state::ended_index,
-    step::{Step, named::Named},
-    verbs::{archive, delete},
+    step::{Step, authorized_job::Named},
 };
 
 pub fn autoarchive(step: &mut Step, wanted: &Autoarchive) -> Answer {

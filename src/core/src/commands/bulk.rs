@@ -3,14 +3,13 @@
 
 use std::collections::BTreeSet;
 
-use crate::queue::{
-    model::{
-        applied::Answer,
-        ids::{Index, JobId},
-        refusal::Refusal,
-    },
-    step::Step,
+use raftq_types::{
+    applied::Answer,
+    ids::{Index, JobId},
+    refusal::Refusal,
 };
+
+use crate::step::Step;
 
 /// The jobs that have changed since they were chosen.
 pub fn changed(step: &Step, ids: &[JobId], versions: &[Index]) -> BTreeSet<JobId> {

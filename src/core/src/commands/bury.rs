@@ -1,21 +1,22 @@
 //! bury: puts a job aside until somebody kicks it. Its holder may call this, which counts as a failure, or an operator
 //! while no worker holds the job.
 
-use crate::queue::{
-    model::{
-        applied::{Answer, JobBrief},
-        command::Report,
-        feature_level::FeatureLevel,
-        ids::JobId,
-        job::{Hold, LeaseEnd, OpStatus, Status},
-        refusal::Refusal,
-    },
+use raftq_types::{
+    applied::{Answer, JobBrief},
+    command::Report,
+    feature_level::FeatureLevel,
+    ids::JobId,
+    job::{Hold, LeaseEnd, OpStatus, Status},
+    refusal::Refusal,
+};
+
+use crate::{
+    commands::lease::release::is_canceling,
     step::{
         Step,
         attempt::{self, append_reason},
-        named::Named,
+        authorized_job::Named,
     },
-    verbs::release::is_canceling,
 };
 
 pub fn bury(step: &mut Step, ids: &[JobId], reason: Option<&str>) -> Answer {

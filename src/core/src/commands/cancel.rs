@@ -1,17 +1,16 @@
 //! cancel: a waiting job is canceled at once, the holder of a running one is told to stop (docs/jobs.md, Life and
 //! statuses).
 
-use crate::queue::{
-    model::{
-        applied::{Answer, Effect, JobBrief},
-        command::CancelHow,
-        feature_level::FeatureLevel,
-        ids::JobId,
-        job::{CancelSignal, Hold, LeaseEnd, OpStatus, Status},
-        refusal::Refusal,
-    },
-    step::{Step, attempt::append_reason, named::Named},
+use raftq_types::{
+    applied::{Answer, Effect, JobBrief},
+    command::CancelHow,
+    feature_level::FeatureLevel,
+    ids::JobId,
+    job::{CancelSignal, Hold, LeaseEnd, OpStatus, Status},
+    refusal::Refusal,
 };
+
+use crate::step::{Step, attempt::append_reason, authorized_job::Named};
 
 pub fn cancel(step: &mut Step, ids: &[JobId], how: CancelHow, reason: Option<&str>) -> Answer {
     super::each(step, ids, reason, |step, id| cancel_one(step, id, how, reason))

@@ -2,19 +2,21 @@
 
 use std::collections::BTreeMap;
 
-use crate::queue::{
-    model::{
-        applied::{Answer, Effect, JobBrief},
-        ids::JobId,
-        job::{Hold, Job, Status},
-        refusal::Refusal,
-    },
+use raftq_types::{
+    applied::{Answer, Effect, JobBrief},
+    ids::JobId,
+    job::{Hold, Job, Status},
+    refusal::Refusal,
+};
+
+use crate::{
+    commands::submit::deferred_children,
     rows::RowKey,
     step::{
-        Step, brief,
-        named::{Found, Named},
+        Step,
+        authorized_job::{Found, Named},
+        brief,
     },
-    verbs::kept_jobs,
 };
 
 pub fn delete(step: &mut Step, ids: &[JobId]) -> Answer {
@@ -68,7 +70,7 @@ fn judge_one(step: &Step, id: JobId) -> Result<Deletable, Refusal> {
         return Err(Refusal::Canceling);
     }
     found.check_unheld()?;
-    kept_jobs::check_deletion(step, job)?;
+    deferred_children::check_deletion(step, job)?;
     let (named, brief) = (found.named(), brief(job, true));
     let ended = match found {
         Found::Live(_) => None,
@@ -93,7 +95,7 @@ fn remove_read(step: &mut Step, named: Named, ended: Option<Box<Job>>) {
         remove_ended(step, &job);
         job
     };
-    kept_jobs::note_removal(step, &job);
+    deferred_children::note_removal(step, &job);
     if let Some((spec, _)) = step.spec(id) {
         for group in &spec.groups {
             step.state.changes.delete(RowKey::Group(group.clone(), id));

@@ -2,26 +2,27 @@
 
 use std::sync::Arc;
 
-use crate::queue::{
-    model::{
-        applied::{Answer, JobBrief},
-        command::Edit,
-        feature_level::FeatureLevel,
-        ids::{Index, JobId},
-        job::{Hold, Job, OpSpec, OpStatus, Shape, Spec, Status},
-        refusal::Refusal,
-        template::SubmittedAt,
-    },
+use raftq_types::{
+    applied::{Answer, JobBrief},
+    command::Edit,
+    feature_level::FeatureLevel,
+    ids::{Index, JobId},
+    job::{Hold, Job, OpSpec, OpStatus, Shape, Spec, Status},
+    refusal::Refusal,
+    template::SubmittedAt,
+};
+
+use crate::{
+    commands::submit::{cardinality, environment},
     rows::{Row, RowKey},
-    step::{Step, attempt, impossible, named::Named},
-    verbs::{environment, kinds},
+    step::{Step, attempt, authorized_job::Named, impossible},
 };
 
 /// If the job has changed since its spec was read, the edit is refused as a whole. The API then makes the new spec
 /// again and proposes it.
 pub fn edit(step: &mut Step, id: JobId, edit: &Edit, says_needs: bool) -> Answer {
     if let Ok(Some(spec)) = &edit.spec {
-        kinds::make_room(step, &[Ok(Arc::clone(spec))]);
+        cardinality::make_room(step, &[Ok(Arc::clone(spec))]);
     }
     match edit_one(step, id, edit, says_needs) {
         Err(changed @ Refusal::Changed { .. }) => Answer::Refused(changed),
@@ -93,7 +94,7 @@ fn check(step: &Step, job: &Job, old: &Spec, new: &Spec) -> Result<(), Refusal> 
             let message = format!("unique: job {holder} has this key");
             Err(Refusal::Conflict { message: message.into() })
         }
-        None => kinds::check_room_for(step, new),
+        None => cardinality::check_room_for(step, new),
     }
 }
 
@@ -119,7 +120,7 @@ fn replace(
     let changes = &mut step.state.changes;
     spec.environment.inspect(|digest| step.state.environments.add_use(changes, *digest));
     old.environment.inspect(|digest| step.state.environments.remove_use(changes, *digest));
-    kinds::create(step, &spec);
+    cardinality::create(step, &spec);
     let (before, draft) = (submitted_at.of(id, old), submitted_at.of(id, &spec));
     step.state.changes.put(RowKey::Spec(id), Row::Born(spec, submitted_at));
     let asks_anew =

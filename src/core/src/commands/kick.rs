@@ -8,23 +8,25 @@ use std::{
     sync::Arc,
 };
 
-use crate::queue::{
-    ask::{kept_jobs, list},
-    model::{
-        applied::{Answer, JobBrief},
-        dep, faults,
-        feature_level::FeatureLevel,
-        ids::{JobId, Stamp},
-        job::{Dep, Hold, Job, OpStatus, Status, When},
-        limits,
-        refusal::Refusal,
-    },
+use raftq_types::{
+    applied::{Answer, JobBrief},
+    command::panic_record,
+    feature_level::FeatureLevel,
+    ids::{JobId, Stamp},
+    job::{Dep, Hold, Job, OpStatus, Status, When, dependency},
+    limits,
+    refusal::Refusal,
+};
+
+use crate::{
+    commands::submit::{cardinality, depend},
+    query::{deferred_children, resubmit},
     rows::{Row, RowKey},
     step::{
-        Step, brief, counts,
-        named::{Found, Named},
+        Step,
+        authorized_job::{Found, Named},
+        brief, counts,
     },
-    verbs::{depend, kinds},
 };
 
 pub fn kick(step: &mut Step, ids: &[JobId]) -> Answer {
@@ -51,7 +53,7 @@ fn kick_in_order(step: &mut Step, ids: &[JobId]) -> Kicked {
                 path.push(id);
                 path.extend(awaited(step, id).rev().filter(|on| together.contains(on) && !seen.contains(on)));
             } else {
-                let kick = || step.piece(|step| kick_one(step, id)).unwrap_or_else(|| Err(faults::refusal()));
+                let kick = || step.piece(|step| kick_one(step, id)).unwrap_or_else(|| Err(panic_record::refusal()));
                 kicked.entry(id).or_insert_with(kick);
             }
         }
@@ -88,7 +90,7 @@ fn kick_one(step: &mut Step, id: JobId) -> Result<JobBrief, Refusal> {
         false => deps_below_7(step, &job),
     };
     if step.state.level >= FeatureLevel(8) {
-        kinds::bring_limits_again(step, &job)?;
+        cardinality::bring_limits_again(step, &job)?;
     }
     let hold = planned(step, &job);
     step.revive(job, deps, |job| {
@@ -136,7 +138,7 @@ pub fn kick_buried(step: &mut Step, id: JobId) {
 /// [`deps`], if they let the job run some time. Otherwise it would end again at once.
 fn met_or_open(step: &Step, job: &Job) -> Result<Box<[Dep]>, Refusal> {
     let deps = deps(step, job);
-    let Some(failed) = dep::failed(&deps, job.current()) else { return Ok(deps) };
+    let Some(failed) = dependency::failed(&deps, job.current()) else { return Ok(deps) };
     let message = match step.may_name(failed.on) {
         true => format!("{}; it would end again: kick both, or submit it anew", failed.failure()),
         false => "what it waits for did not end as required; it would end again: submit it anew".to_owned(),
@@ -170,7 +172,7 @@ fn stored_deps(step: &Step, job: &Job) -> (Box<[Dep]>, BTreeMap<u32, Arc<str>>) 
         return (Box::default(), BTreeMap::new());
     };
     let groups = match step.spec(job.id) {
-        Some((spec, _)) if deps.iter().any(|dep| dep.group().is_some()) => dep::named_groups(&spec).collect(),
+        Some((spec, _)) if deps.iter().any(|dep| dep.group().is_some()) => dependency::named_groups(&spec).collect(),
         _ => BTreeMap::new(),
     };
     (deps, groups)
@@ -214,7 +216,7 @@ fn check_key(step: &Step, job: &Job) -> Result<(), Refusal> {
 fn check_revival(step: &Step, job: &Job) -> Result<(), Refusal> {
     step.check_new(&job.shape.queue, job.extras().unique.as_deref())?;
     if step.state.level >= FeatureLevel(10)
-        && let Some(reason) = list::replacement(job, |key| step.read(key))
+        && let Some(reason) = resubmit::replacement(job, |key| step.read(key))
     {
         let message = format!("{reason}; kick or rerun that one instead");
         return Err(Refusal::Conflict { message: message.into() });
@@ -225,7 +227,7 @@ fn check_revival(step: &Step, job: &Job) -> Result<(), Refusal> {
         return Err(Refusal::Busy { message: message.into() });
     }
     let limit = step.state.settings.live_jobs_max;
-    if step.state.live.len() as u64 + kept_jobs::reserved(step.state) >= limit {
+    if step.state.live.len() as u64 + deferred_children::reserved(step.state) >= limit {
         return Err(Refusal::QueueFull { limit });
     }
     Ok(())

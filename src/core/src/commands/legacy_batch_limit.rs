@@ -7,16 +7,17 @@
 
 use std::sync::Arc;
 
-use crate::queue::{
-    model::{
-        access::{AuthMode, denial::Denial},
-        command::{Command, LeaseItem, Member},
-        feature_level::FeatureLevel,
-        refusal::Refusal,
-    },
+use raftq_types::{
+    access::{AuthMode, denial::Denial},
+    command::{Command, LeaseItem, Member},
+    feature_level::FeatureLevel,
+    refusal::Refusal,
+};
+
+use crate::{
+    commands::submit::children,
     rows::{Row, RowKey, Rows},
     state::State,
-    verbs::children,
 };
 
 /// For so few jobs nothing becomes large.
@@ -70,17 +71,16 @@ fn refuse_unreached(jobs: &mut [Member], token: &str, state: &State) {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::queue::{
-        model::{
-            access::{Role, Roles},
-            applied::Answer,
-            command::{Claim, LeaseAction, NewToken, TokenChange, Wanted},
-            ids::{JobId, LeaseId, WallMs},
-            job::{Json, OpSpec, Payload, Reason, Spec},
-        },
-        testing::Bench,
+    use raftq_types::{
+        access::{Role, Roles},
+        applied::Answer,
+        command::{Claim, LeaseAction, NewToken, TokenChange, Wanted},
+        ids::{JobId, LeaseId, WallMs},
+        job::{Json, OpSpec, Payload, Reason, Spec},
     };
+
+    use super::*;
+    use crate::testing::Bench;
 
     const JOBS: usize = FEW + 1;
 

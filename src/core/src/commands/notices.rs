@@ -2,18 +2,22 @@
 
 use std::sync::Arc;
 
-use crate::queue::{
-    model::{
-        applied::Answer,
-        command::{PolicyChange, Told},
-        feature_level::FeatureLevel,
-        job::Spec,
-        limits,
-        refusal::Refusal,
+use raftq_types::{
+    applied::Answer,
+    command::{PolicyChange, Told},
+    feature_level::FeatureLevel,
+    job::Spec,
+    limits,
+    refusal::Refusal,
+};
+
+use crate::{
+    commands::{
+        admin::settings,
+        submit::{self, environment},
     },
     rows::{Row, RowKey},
     step::Step,
-    verbs::{environment, settings, submit},
 };
 
 /// Changes the policy, and the command that is run when a job fails. `None`: no command.

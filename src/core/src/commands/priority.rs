@@ -1,16 +1,15 @@
 //! priority: changes the priority of every op that has not ended. That of a running one counts if it is tried again.
 
-use crate::queue::{
-    model::{
-        applied::{Answer, JobBrief},
-        check::check_priority,
-        feature_level::FeatureLevel,
-        ids::{JobId, Priority},
-        job::{Job, Op, OpStatus},
-        refusal::Refusal,
-    },
-    step::{Step, brief, named::Found},
+use raftq_types::{
+    applied::{Answer, JobBrief},
+    feature_level::FeatureLevel,
+    ids::{JobId, Priority},
+    job::{Job, Op, OpStatus},
+    refusal::Refusal,
+    spec::validate::check_priority,
 };
+
+use crate::step::{Step, authorized_job::Found, brief};
 
 pub fn priority(step: &mut Step, ids: &[JobId], priority: Priority) -> Answer {
     if let Err(refusal) = check_priority("priority", Some(priority)) {

@@ -3,15 +3,16 @@
 //! A repeat of the finish finds no job that remembers the lease. So the newest removals are kept, in a ring of rows: a
 //! removal replaces the one whose lease has the same slot. Nothing of this is in memory, and nothing has to expire.
 
-use crate::queue::{
-    model::{
-        command::{Extra, LeaseAction, LeaseItem},
-        ids::LeaseId,
-        limits,
-    },
+use raftq_types::{
+    command::{Extra, LeaseAction, LeaseItem},
+    ids::LeaseId,
+    limits,
+};
+
+use crate::{
+    commands::delete,
     rows::{Row, RowKey},
-    step::{Step, named::Named},
-    verbs::delete,
+    step::{Step, authorized_job::Named},
 };
 
 /// Deletes the job, unless another op of it is left to run. Its dependents are woken as by any end.

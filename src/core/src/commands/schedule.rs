@@ -1,23 +1,27 @@
-//! schedule: submits jobs by itself, again and again. The leader says when (see [`crate::queue::model::schedule`]). The
+//! schedule: submits jobs by itself, again and again. The leader says when (see [`raftq_types::schedule`]). The
 //! entry that takes a slot decides here what happens.
 
 use std::sync::Arc;
 
-use crate::queue::{
-    model::{
-        applied::{Answer, Effect, ScheduleNews, Submitted},
-        command::{Advance, Definition, ScheduleChange, Slot},
-        faults::{self, Chore},
-        feature_level::FeatureLevel,
-        ids::JobId,
-        job::{Hold, Reason, Spec, Status, When},
-        limits,
-        refusal::Refusal,
-        schedule::{Next, Outcome, Overlap, Schedule, Taken, Timing},
+use raftq_types::{
+    applied::{Answer, Effect, ScheduleNews, Submitted},
+    command::{
+        Advance, Definition, ScheduleChange, Slot,
+        panic_record::{self, Chore},
     },
+    feature_level::FeatureLevel,
+    ids::JobId,
+    job::{Hold, Reason, Spec, Status, When},
+    limits,
+    refusal::Refusal,
+    schedule::{Next, Outcome, Overlap, Schedule, Taken, Timing},
+};
+
+use crate::{
+    commands::submit::{self, environment},
     rows::{Row, RowKey},
+    state::schedules::schedule_row,
     step::{Step, notices},
-    verbs::{environment, submit},
 };
 
 /// The source of the reason that a schedule's jobs carry.
@@ -42,7 +46,7 @@ pub fn schedule(step: &mut Step, change: &ScheduleChange) -> Answer {
         ScheduleChange::Pause { name, paused } => pause(step, name, *paused),
         ScheduleChange::Advance(to) => {
             let advanced = step.chore(Chore::Schedule(to.name.clone()), |step| advance(step, to));
-            advanced.unwrap_or_else(|| Err(faults::refusal()))
+            advanced.unwrap_or_else(|| Err(panic_record::refusal()))
         }
         ScheduleChange::Run { name } => return run(step, name),
     };
@@ -156,7 +160,7 @@ fn forget_spec(step: &mut Step, name: &Arc<str>) {
 }
 
 fn keep(step: &mut Step, name: &Arc<str>, schedule: Schedule) {
-    step.state.changes.put(RowKey::Schedule(name.clone()), schedule.row());
+    step.state.changes.put(RowKey::Schedule(name.clone()), schedule_row(&schedule));
     step.state.schedules.put(name.clone(), schedule);
 }
 
@@ -206,7 +210,7 @@ fn advance(step: &mut Step, to: &Advance) -> Result<(), Refusal> {
             }
             Outcome::Submitted(_) | Outcome::Existed(_) | Outcome::Overlapped(_) => {}
         }
-        moved.note(&outcome);
+        record_outcome(&mut moved, &outcome);
         let taken = Taken { slot: slot.at, at: step.wall(), outcome };
         tell(step, &to.name, ScheduleNews::Taken(Box::new(taken.clone())));
         if step.state.level >= FeatureLevel(2) {
@@ -287,14 +291,12 @@ fn submit(step: &mut Step, name: &str, schedule: &Schedule, why: &str) -> Result
     submit::submit_scheduled(step, spec)
 }
 
-impl Schedule {
-    fn note(&mut self, outcome: &Outcome) {
-        match outcome {
-            Outcome::Submitted(job) => {
-                self.submitted += 1;
-                self.last_job = Some(*job);
-            }
-            Outcome::Existed(_) | Outcome::Overlapped(_) | Outcome::Missed | Outcome::Refused(_) => self.skipped += 1,
+fn record_outcome(schedule: &mut Schedule, outcome: &Outcome) {
+    match outcome {
+        Outcome::Submitted(job) => {
+            schedule.submitted += 1;
+            schedule.last_job = Some(*job);
         }
+        Outcome::Existed(_) | Outcome::Overlapped(_) | Outcome::Missed | Outcome::Refused(_) => schedule.skipped += 1,
     }
 }

@@ -3,10 +3,9 @@
 
 use std::sync::Arc;
 
-use crate::queue::{
-    model::{applied::Answer, refusal::Refusal},
-    step::Step,
-};
+use raftq_types::{applied::Answer, refusal::Refusal};
+
+use crate::step::Step;
 
 pub fn forget(step: &mut Step, queue: &Arc<str>) -> Answer {
     if step.state.totals.forget(queue) {

@@ -5,16 +5,17 @@
 
 use std::sync::Arc;
 
-use crate::queue::{
-    model::{
-        applied::{Answer, Effect},
-        command::{Free, NO_QUEUE, WorkerChange},
-        feature_level::FeatureLevel,
-        ids::ClusterMs,
-        job::Json,
-        limits,
-        refusal::Refusal,
-    },
+use raftq_types::{
+    applied::{Answer, Effect},
+    command::{Free, NO_QUEUE, WorkerChange},
+    feature_level::FeatureLevel,
+    ids::ClusterMs,
+    job::Json,
+    limits,
+    refusal::Refusal,
+};
+
+use crate::{
     rows::{RowKey, Worker, WorkerMore},
     state::workers::{self, Offer},
     step::{Step, impossible},

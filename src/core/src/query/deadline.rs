@@ -1,10 +1,8 @@
 //! When the next tick is due.
 
-use crate::queue::{
-    ask::kept_jobs,
-    model::{applied::NextDeadline, ids::ClusterMs},
-    state::State,
-};
+use raftq_types::{applied::NextDeadline, ids::ClusterMs};
+
+use crate::{query::deferred_children, state::State};
 
 impl State {
     /// When the state wants the next tick. A deadline in the past means: at once.
@@ -13,7 +11,7 @@ impl State {
             // What is held stays due.
             return NextDeadline { cluster: Some(self.counters.position.clocks.cluster.after(1_000)), wall: None };
         }
-        if self.dependencies.has_work() || self.looks.due || kept_jobs::is_due(self) {
+        if self.dependencies.has_work() || self.looks.due || deferred_children::is_due(self) {
             return NextDeadline { cluster: Some(ClusterMs(0)), wall: None };
         }
         let due = self.indexes.first_due().map(|(at, _)| at);

@@ -1,9 +1,8 @@
 //! Whether the queue takes jobs that were kept for later.
 
-use crate::queue::{
-    model::{feature_level::FeatureLevel, ids::JobId},
-    state::State,
-};
+use raftq_types::{feature_level::FeatureLevel, ids::JobId};
+
+use crate::state::State;
 
 /// How many places kept jobs take of those that the queue has.
 pub fn reserved(state: &State) -> u64 {

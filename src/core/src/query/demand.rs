@@ -8,30 +8,18 @@ use std::{
     sync::Arc,
 };
 
-use crate::queue::{
-    model::{
-        ids::{JobId, Priority},
-        job::{Needs, Shape},
-    },
-    state::{State, indexes::ShapeKey},
+use raftq_types::{
+    demand::Demand,
+    ids::{JobId, Priority},
+    job::{Needs, Shape},
 };
+
+use crate::state::{State, indexes::ShapeKey};
 
 const CORE_MILLI: u32 = 1000;
 const RAM_STEP_MB: u64 = 1024;
 const DISK_STEP_MB: u64 = 1024;
 const TIME_STEP_S: u64 = 1800;
-
-/// Jobs of one queue with the same limit groups and similar needs, which could run now.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Demand {
-    pub queue: Arc<str>,
-    pub limits: BTreeSet<Arc<str>>,
-    /// Rounded up: cores to whole ones, memory and disk to GB, time to half hours. 0 stays 0.
-    pub needs: Needs,
-    pub jobs: u64,
-    /// How long all of them take, one after the other. A job of unknown length counts as half an hour.
-    pub work_s: u64,
-}
 
 /// The first job of a shape, the shape, and how many jobs it has.
 type Ready<'a> = ((Priority, JobId), &'a ShapeKey, u64);

@@ -1,7 +1,7 @@
 //! The read side: questions to the state that do not change it.
 //!
 //! Counts are lengths of indexes, and lists walk along indexes in bounded chunks. An ended job is a row, and the caller
-//! reads that ([`crate::queue::rows::Rows`]).
+//! reads that ([`crate::rows::Rows`]).
 
 use std::{
     cmp::Reverse,
@@ -10,15 +10,17 @@ use std::{
     sync::Arc,
 };
 
-use crate::queue::{
-    ask::offers,
-    model::{
-        ids::{ClusterMs, JobId, Priority, WallMs},
-        job::{Dep, Hold, Job, Shape, Status},
-        needs::Learned,
-        notice::Notices,
-        settings::{ClusterPolicy, Drain},
-    },
+use raftq_types::{
+    ids::{ClusterMs, JobId, Priority, WallMs},
+    job::{Dep, Hold, Job, Shape, Status},
+    needs::Learned,
+    notice::Notices,
+    settings::PolicySource,
+    settings::{ClusterPolicy, Drain},
+};
+
+use crate::{
+    query::offers,
     rows::{Counters, Worker},
     state::{State, access::Access, indexes::QueueIndex, pauses, schedules::Schedules, totals::Totals, workers::Offer},
 };
@@ -190,7 +192,7 @@ impl State {
         self.indexes.queue_index(queue).map_or(0, |queue_index| queue_index.count(Status::Queued))
     }
 
-    /// Whether ready jobs of this queue may be for others than this worker ([`crate::queue::verbs::elsewhere`]).
+    /// Whether ready jobs of this queue may be for others than this worker ([`crate::commands::placement::start_failure`]).
     pub fn passes_over(&self, worker: &str, queue: &str) -> bool {
         let rests = self.workers.trouble(worker).is_some_and(|trouble| trouble.rests_until > ClusterMs(0));
         rests || self.indexes.ready(queue).any(|((.., unable), _)| unable.contains(worker))
@@ -472,5 +474,19 @@ impl State {
     /// Idempotency names in use.
     pub fn key_names(&self) -> usize {
         self.keys.names() + self.single_keys.names()
+    }
+}
+
+impl PolicySource for State {
+    fn settings(&self) -> &ClusterPolicy {
+        State::settings(self)
+    }
+
+    fn pool_timeout_ms(&self) -> u64 {
+        self.pool().timeout_ms
+    }
+
+    fn failure_command(&self) -> Option<&Arc<str>> {
+        State::failure_command(self)
     }
 }

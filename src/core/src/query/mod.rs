@@ -1,11 +1,11 @@
 //! Questions that change nothing: why a job waits, whose turn it is, how many workers are needed.
 
 mod deadline;
-pub mod demand;
-pub mod kept_jobs;
-pub mod list;
-pub mod offers;
+pub(crate) mod deferred_children;
+pub(crate) mod demand;
+pub mod jobs;
+pub(crate) mod offers;
 pub mod once;
 mod pool_view;
-pub mod query;
-mod turn;
+mod queue_position;
+pub mod resubmit;

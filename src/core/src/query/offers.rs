@@ -1,12 +1,11 @@
 //! Whether a worker may take such jobs, and has what they need.
 
-use crate::queue::{
-    model::{
-        feature_level::FeatureLevel,
-        job::{KIND_EXEC, KIND_EXEC_AS, KIND_EXEC_TO_FILES, KIND_SLEEP, Shape},
-    },
-    state::{State, workers::Offer},
+use raftq_types::{
+    feature_level::FeatureLevel,
+    job::{KIND_EXEC, KIND_EXEC_AS, KIND_EXEC_TO_FILES, KIND_SLEEP, Shape},
 };
+
+use crate::state::{State, workers::Offer};
 
 /// Whether every known worker is too small. A worker that does not say what it has might have anything, and without
 /// known workers nothing is impossible.

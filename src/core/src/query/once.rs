@@ -3,14 +3,13 @@
 
 use std::sync::Arc;
 
-use crate::queue::{
-    model::{
-        feature_level::FeatureLevel,
-        ids::JobId,
-        job::{Spec, Status},
-    },
-    rows::{Changes, RowKey, Rows},
+use raftq_types::{
+    feature_level::FeatureLevel,
+    ids::JobId,
+    job::{Spec, Status},
 };
+
+use crate::rows::{Changes, RowKey, Rows};
 
 /// The job with the spec's unique key that has done its work, or may have and must not run twice.
 pub fn done(changes: &Changes, rows: &dyn Rows, level: FeatureLevel, spec: &Spec) -> Option<JobId> {

@@ -1,12 +1,11 @@
 //! What the leader's pool reads from the state: its settings, and the leases that it holds.
 
-use crate::queue::{
-    model::{
-        job::{Job, LeaderTerm, Lease},
-        settings::Pool,
-    },
-    state::State,
+use raftq_types::{
+    job::{Job, LeaderTerm, Lease},
+    settings::Pool,
 };
+
+use crate::state::State;
 
 impl State {
     pub fn pool(&self) -> &Pool {

@@ -2,16 +2,14 @@
 
 use std::fmt;
 
-use crate::queue::{
-    ask::offers,
-    model::{
-        command::Free,
-        ids::JobId,
-        job::{Job, Needs, Status},
-        needs::Has,
-    },
-    state::State,
+use raftq_types::{
+    command::Free,
+    ids::JobId,
+    job::{Job, Needs, Status},
+    needs::Has,
 };
+
+use crate::{query::offers, state::State};
 
 /// How many jobs go first, counted up to [`AHEAD_MAX`]: behind a million jobs nobody needs the exact number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

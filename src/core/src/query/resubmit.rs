@@ -11,12 +11,13 @@ use std::{
     sync::Arc,
 };
 
-use crate::queue::{
-    model::{
-        command::Member,
-        ids::JobId,
-        job::{FinalStatuses, Hold, Job, JobRef, OpStatus, Spec, Status},
-    },
+use raftq_types::{
+    command::Member,
+    ids::JobId,
+    job::{FinalStatuses, Hold, Job, JobRef, OpStatus, Spec, Status},
+};
+
+use crate::{
     rows::{Row, RowKey},
     state::State,
 };

@@ -5,10 +5,9 @@
 //! row and delete it. The index of ended jobs shares rows in the same way, and the only attempt of a job is in the row
 //! of the ended job. Together this saves a follower almost half of its work for a life, where lives come by 100.
 
-use crate::queue::{
-    model::{grants::Grants, id_bitmap, job::Job},
-    rows::{Row, RowKey, Rows, load, submitted_only},
-};
+use raftq_types::{grants::Grants, id_bitmap, job::Job};
+
+use crate::rows::{Row, RowKey, Rows, load, submitted_only};
 
 pub fn grants(row: Row) -> Grants {
     let Row::Grants(grants) = row else { panic!("a row of granted jobs holds grants") };

@@ -1,9 +1,9 @@
 //! The kinds of rows. One table says all that is known of each kind, and macros make everything else from it: the keys
-//! here, and their bytes in `src/raft/state/rows.rs`.
+//! here, and their bytes in `src/raft/src/state/rows.rs`.
 
 use std::sync::Arc;
 
-use crate::queue::model::{
+use raftq_types::{
     access::TokenId,
     ids::{JobId, WallMs},
     notice::NoticeId,
@@ -14,15 +14,17 @@ use crate::queue::model::{
 /// other rows are `Apart`.
 ///
 /// New kinds come last: changed rows are written in this order.
+#[doc(hidden)]
+#[macro_export]
 macro_rules! row_keys {
     ($then:ident) => {
         $then! {
             /// A live job to which something has happened. Read at start.
             Live(job: JobId) = LIVE 0 One;
-            /// The live jobs of this span that were only submitted ([`crate::queue::rows::submitted_only`]). Read at
+            /// The live jobs of this span that were only submitted ([`crate::rows::submitted_only`]). Read at
             /// start.
             Fresh(span: u64) = LIVE 1 Apart;
-            /// The grants of the live jobs of this span that were only claimed ([`crate::queue::rows::first_grant`]).
+            /// The grants of the live jobs of this span that were only claimed ([`crate::rows::first_grant`]).
             /// Read at start.
             Granted(span: u64) = LIVE 2 Apart;
             /// An ended job that is not archived.
@@ -94,12 +96,11 @@ macro_rules! row_keys {
             Faults = SETTINGS 21 Apart;
             /// Whose token held this lease, if its attempt was recorded. From feature level 8 on.
             WasHeldBy(job: JobId, lease: u64) = JOBS 10 Several;
-            /// A name of one request, by the time of its use ([`crate::queue::state::single_keys`]). From feature level 9 on.
+            /// A name of one request, by the time of its use ([`crate::state::single_keys`]). From feature level 9 on.
             SingleKey(step: u32, fingerprint: u32) = INDEX 10 Apart;
         }
     };
 }
-pub(crate) use row_keys;
 
 macro_rules! declare {
     ($($(#[$doc:meta])* $name:ident $(($($part:ident: $type:ty),+))? = $family:ident $number:literal $own:ident;)*) => {

@@ -1,14 +1,13 @@
 //! Reads live jobs from their rows. A job has a row of its own, or is made again from its spec and a bit in a shared
-//! row ([`crate::queue::rows`]).
+//! row ([`crate::rows`]).
 
-use crate::queue::{
-    model::{
-        id_bitmap::{self, Spans},
-        ids::JobId,
-        job::Job,
-    },
-    rows::{Row, RowKey, Rows, first_grant, load, submitted_only},
+use raftq_types::{
+    id_bitmap::{self, Spans},
+    ids::JobId,
+    job::Job,
 };
+
+use crate::rows::{Row, RowKey, Rows, first_grant, load, submitted_only};
 
 /// Reads every live job. Returns the ids of those that were only submitted, and of those that were only granted.
 pub fn load(rows: &dyn Rows, mut each: impl FnMut(Box<Job>)) -> (Spans, Spans) {

@@ -18,13 +18,10 @@ use std::{
     sync::Arc,
 };
 
-use serde::{Deserialize, Serialize};
-
-use crate::queue::model::{
+use raftq_types::{
     access::{AuthMode, Token},
     applied::{Answer, Position},
-    command::Free,
-    faults::Faults,
+    command::{Free, panic_record::Faults},
     grants::Grants,
     ids::{ClusterMs, Index, JobId, LeaseId, WallMs},
     job::{Attempt, Dep, Job, JobCounts, Json, LogLine, Needs, OpResult, Reason, Spec, Status},
@@ -35,9 +32,9 @@ use crate::queue::model::{
     template::SubmittedAt,
     totals::Ends,
 };
+use serde::{Deserialize, Serialize};
 
 pub use keys::RowKey;
-pub(crate) use keys::row_keys;
 
 /// Reads all rows of a kind: `load!(rows, first key, key, row => take them, ...)`. A row that no pattern fits is a
 /// broken invariant.
@@ -52,7 +49,7 @@ macro_rules! load {
         })
     };
 }
-pub(super) use load;
+pub(crate) use load;
 
 /// The value of a row.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -113,7 +110,7 @@ pub enum Row {
     WorkerAndMore(Box<Worker>, Option<Box<str>>, WorkerMore),
     /// What a resource group has learned, and the most that its jobs had asked for. From feature level 7 on.
     LearnedOf(Box<Learned>, Needs),
-    /// See [`crate::queue::state::looks::Looks`]. From feature level 7 on; otherwise it is a mark.
+    /// See [`crate::state::feasibility_scan::Looks`]. From feature level 7 on; otherwise it is a mark.
     Looks(bool, Vec<Gone>),
     /// As [`Row::Limit`], for a group that jobs bring along. From feature level 8 on.
     LimitOfJobs(u32),
@@ -189,7 +186,7 @@ pub struct WorkerMore {
     pub trouble: Option<Box<Trouble>>,
 }
 
-/// Jobs in a row that a worker could not start and left to others ([`crate::queue::verbs::elsewhere`]).
+/// Jobs in a row that a worker could not start and left to others ([`crate::commands::placement::start_failure`]).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trouble {
     pub jobs: u32,
@@ -234,7 +231,7 @@ pub struct KeySlot {
     pub answer: Answer,
 }
 
-/// A name that was used for number 0 alone, and the answer ([`crate::queue::state::single_keys`]).
+/// A name that was used for number 0 alone, and the answer ([`crate::state::single_keys`]).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SingleKey {
     pub principal: Arc<str>,

@@ -2,10 +2,9 @@
 
 use std::{mem::discriminant, sync::Arc};
 
-use crate::queue::{
-    model::ids::{JobId, WallMs},
-    rows::{Changes, Row, RowKey, Rows},
-};
+use raftq_types::ids::{JobId, WallMs};
+
+use crate::rows::{Changes, Row, RowKey, Rows};
 
 impl Changes {
     pub fn put(&mut self, key: RowKey, row: Row) {
@@ -98,7 +97,7 @@ impl Changes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::queue::testing::Memory;
+    use crate::testing::Memory;
 
     fn ended(at: u64) -> RowKey {
         RowKey::EndedAt(WallMs(at), 1)

@@ -2,19 +2,18 @@
 //! no row of its own, only a bit in a row that 64 neighbours share. So a submission writes its spec and little else,
 //! which saves a replica a quarter of its work for a job in a large batch.
 //!
-//! With its first change a job gets its own row, or a grant ([`crate::queue::rows::first_grant`]), and its bit is
+//! With its first change a job gets its own row, or a grant ([`crate::rows::first_grant`]), and its bit is
 //! cleared for good.
 //!
-//! [`SubmittedAt`]: crate::queue::model::template::SubmittedAt
+//! [`SubmittedAt`]: raftq_types::template::SubmittedAt
 
-use crate::queue::{
-    model::{
-        id_bitmap::{self, Spans},
-        ids::JobId,
-        job::Job,
-    },
-    rows::{Changes, Row, RowKey, Rows, load},
+use raftq_types::{
+    id_bitmap::{self, Spans},
+    ids::JobId,
+    job::Job,
 };
+
+use crate::rows::{Changes, Row, RowKey, Rows, load};
 
 /// A job with a larger spec gets a row of its own: that has about a hundred bytes, and a start should not read the
 /// whole spec instead.

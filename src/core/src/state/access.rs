@@ -2,13 +2,12 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use crate::queue::{
-    model::{
-        access::{AuthMode, Role, Roles, Token, TokenId},
-        ids::JobId,
-    },
-    rows::{Row, RowKey, Rows, load},
+use raftq_types::{
+    access::{AuthMode, Role, Roles, Token, TokenId},
+    ids::JobId,
 };
+
+use crate::rows::{Row, RowKey, Rows, load};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Access {

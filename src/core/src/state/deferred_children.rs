@@ -1,17 +1,16 @@
-//! How many jobs are kept for later, and for which they wait ([`crate::queue::verbs::kept_jobs`]). The jobs themselves are rows.
+//! How many jobs are kept for later, and for which they wait ([`crate::commands::submit::deferred_children`]). The jobs themselves are rows.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
 
-use crate::queue::{
-    model::{
-        ids::JobId,
-        job::{FinalStatuses, JobRef, Spec},
-    },
-    rows::{Row, RowKey, Rows, load},
+use raftq_types::{
+    ids::JobId,
+    job::{FinalStatuses, JobRef, Spec},
 };
+
+use crate::rows::{Row, RowKey, Rows, load};
 
 /// The number of kept jobs, by parent and op, and in all.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -12,13 +12,13 @@ use std::{
     sync::Arc,
 };
 
-use crate::queue::{
-    model::{
-        dep::named_groups,
-        ids::JobId,
-        job::{Dep, Job, Spec, Status},
-        template::SubmittedAt,
-    },
+use raftq_types::{
+    ids::JobId,
+    job::{Dep, Job, Spec, Status, dependency::named_groups},
+    template::SubmittedAt,
+};
+
+use crate::{
     rows::{Changes, Row, RowKey, Rows, load},
     state::groups::Groups,
 };

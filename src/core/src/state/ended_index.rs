@@ -5,14 +5,13 @@
 
 use std::collections::BTreeMap;
 
-use crate::queue::{
-    model::{
-        id_bitmap,
-        ids::{JobId, WallMs},
-        settings::ClusterPolicy,
-    },
-    rows::{Changes, Row, RowKey, Rows, load},
+use raftq_types::{
+    id_bitmap,
+    ids::{JobId, WallMs},
+    settings::ClusterPolicy,
 };
+
+use crate::rows::{Changes, Row, RowKey, Rows, load};
 
 const MINUTE_MS: u64 = 60_000;
 
@@ -176,7 +175,7 @@ mod tests {
     use std::cell::Cell;
 
     use super::*;
-    use crate::queue::testing::Memory;
+    use crate::testing::Memory;
 
     /// Counts the rows that are read.
     #[derive(Default)]

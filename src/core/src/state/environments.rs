@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::queue::rows::{Changes, Row, RowKey, Rows, load};
+use crate::rows::{Changes, Row, RowKey, Rows, load};
 
 /// How many jobs, live or ended, and schedules name each environment. Archived jobs still need theirs: they can be run
 /// again.

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::queue::{
-    model::ids::ClusterMs,
+use raftq_types::ids::ClusterMs;
+
+use crate::{
     rows::{Changes, Row, RowKey, Rows},
     state::workers::Offer,
 };

@@ -16,10 +16,9 @@ use std::{
     sync::Arc,
 };
 
-use crate::queue::{
-    model::{id_bitmap, ids::JobId},
-    rows::{Changes, Row, RowKey, Rows, load},
-};
+use raftq_types::{id_bitmap, ids::JobId};
+
+use crate::rows::{Changes, Row, RowKey, Rows, load};
 
 type Names = BTreeSet<Arc<str>>;
 

@@ -1,6 +1,6 @@
 //! The indexes over the live jobs: which is next, which is due, which worker holds which. Only this file changes them.
 //!
-//! All of this is a function of the live jobs, and [`crate::queue::state::invariants`] computes it again to compare. A
+//! All of this is a function of the live jobs, and [`crate::state::invariants`] computes it again to compare. A
 //! job is taken out before it changes and put back afterwards, so no change can forget an index.
 //!
 //! Claims look at shapes, not at jobs. Ready jobs that no claim can tell apart (same queue, kind, limits, needs and
@@ -11,7 +11,7 @@ use std::{
     sync::Arc,
 };
 
-use crate::queue::model::{
+use raftq_types::{
     id_bitmap::{ByUrgency, Ids},
     ids::{ClusterMs, JobId, Priority, WallMs},
     job::{Hold, Holder, Job, Next, Shape, Status, Unable},

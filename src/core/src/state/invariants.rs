@@ -6,13 +6,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::queue::{
-    model::{
-        ids::JobId,
-        job::{Hold, Job, OpStatus, Status},
-    },
-    state::{Shared, State, dependencies::Dependencies, indexes::Indexes},
+use raftq_types::{
+    ids::JobId,
+    job::{Hold, Job, OpStatus, Status},
 };
+
+use crate::state::{Shared, State, dependencies::Dependencies, indexes::Indexes};
 
 /// # Panics If the state contradicts itself. The state is replicated, so this is a bug and never an input.
 pub fn check(state: &State) {

@@ -12,10 +12,9 @@ use std::{
     sync::Arc,
 };
 
-use crate::queue::{
-    model::{ids::ClusterMs, limits},
-    rows::{KeyName, Row, RowKey, Rows, load},
-};
+use raftq_types::{ids::ClusterMs, limits};
+
+use crate::rows::{KeyName, Row, RowKey, Rows, load};
 
 /// The time of the last use is rounded up to a multiple of this, so that a busy name does not move in the index with
 /// every request.
@@ -164,15 +163,13 @@ pub fn slot_of(principal: &Principal, name: &Name, number: u64) -> RowKey {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::queue::{
-        model::{
-            command::{Command, Key},
-            feature_level::FeatureLevel,
-        },
-        state::State,
-        testing::Bench,
+    use raftq_types::{
+        command::{Command, Key},
+        feature_level::FeatureLevel,
     };
+
+    use super::*;
+    use crate::{state::State, testing::Bench};
 
     fn key(number: u64) -> Key {
         Key { name: "n".into(), number, digest: u128::from(number) }

@@ -2,10 +2,9 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use crate::queue::{
-    model::needs::Learned,
-    rows::{Row, RowKey, Rows, load},
-};
+use raftq_types::needs::Learned;
+
+use crate::rows::{Row, RowKey, Rows, load};
 
 pub fn load(rows: &dyn Rows) -> BTreeMap<Arc<str>, Learned> {
     let mut all = BTreeMap::new();
@@ -21,12 +20,10 @@ pub fn load(rows: &dyn Rows) -> BTreeMap<Arc<str>, Learned> {
     all
 }
 
-impl Learned {
-    pub fn row(&self) -> Row {
-        let mut learned = Box::new(self.clone());
-        match learned.asked.take() {
-            Some(asked) => Row::LearnedOf(learned, asked),
-            None => Row::Learned(learned),
-        }
+pub fn learned_row(learned: &Learned) -> Row {
+    let mut learned = Box::new(learned.clone());
+    match learned.asked.take() {
+        Some(asked) => Row::LearnedOf(learned, asked),
+        None => Row::Learned(learned),
     }
 }

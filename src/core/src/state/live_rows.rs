@@ -6,22 +6,21 @@
 //!       └─────────────── anything else ────────────────────────▲
 //! ```
 //!
-//! The first two forms are one row for 64 neighbours ([`submitted_only`], [`crate::queue::rows::first_grant`]).
+//! The first two forms are one row for 64 neighbours ([`submitted_only`], [`crate::rows::first_grant`]).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     mem,
 };
 
-use crate::queue::{
-    model::{
-        grants::Grants,
-        id_bitmap::{self, Spans},
-        ids::JobId,
-        job::Job,
-    },
-    rows::{Changes, Row, RowKey, submitted_only},
+use raftq_types::{
+    grants::Grants,
+    id_bitmap::{self, Spans},
+    ids::JobId,
+    job::Job,
 };
+
+use crate::rows::{Changes, Row, RowKey, submitted_only};
 
 #[derive(Clone, Debug, Default)]
 pub struct LiveRows {

@@ -4,48 +4,50 @@
 //! Everything else (specs, results, ended jobs) is only in rows. The state is a function of its rows ([`State::load`]),
 //! and its rows are a function of the log.
 
-pub mod access;
-pub mod dependencies;
-pub mod ended_index;
-pub mod environments;
-pub mod groups;
-pub mod indexes;
-pub mod intern;
+pub(crate) mod access;
+pub(crate) mod deferred_children;
+pub(crate) mod dependencies;
+pub(crate) mod ended_index;
+pub(crate) mod environments;
+pub(crate) mod feasibility_scan;
+pub(crate) mod groups;
+pub(crate) mod indexes;
+pub(crate) mod intern;
 pub mod invariants;
-pub mod kept_jobs;
-pub mod keys;
-mod learned;
-pub mod live_rows;
-pub mod looks;
-pub mod pauses;
-pub mod schedules;
-pub mod single_keys;
-pub mod totals;
-pub mod workers;
+pub(crate) mod keys;
+pub(crate) mod learned;
+pub(crate) mod live_rows;
+pub(crate) mod pauses;
+pub(crate) mod schedules;
+pub(crate) mod single_keys;
+pub(crate) mod totals;
+pub(crate) mod workers;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
 
+use raftq_types::{
+    applied::Position,
+    command::panic_record::{Faults, Pieces},
+    feature_level::FeatureLevel,
+    ids::JobId,
+    job::{Job, Needs, RunPolicy, Shape, Spec},
+    needs::{self, Learned},
+    notice::{NoticeId, Notices},
+    settings::{ClusterPolicy, Drain, Pool},
+    template::JobTemplate,
+};
+
 use self::workers::Offer;
-use crate::queue::{
-    model::{
-        applied::Position,
-        faults::{Faults, Pieces},
-        feature_level::FeatureLevel,
-        ids::JobId,
-        job::{Job, Needs, RunPolicy, Shape, Spec},
-        needs::{self, Learned},
-        notice::{NoticeId, Notices},
-        settings::{ClusterPolicy, Drain, Pool},
-        template::JobTemplate,
-    },
+use crate::{
     rows::{Changes, Counters, Row, RowKey, Rows, live, load},
     state::{
-        access::Access, dependencies::Dependencies, ended_index::EndedIndex, environments::Environments,
-        indexes::Indexes, intern::Interner, kept_jobs::KeptJobs, keys::Keys, live_rows::LiveRows, looks::Looks,
-        pauses::Pauses, schedules::Schedules, single_keys::SingleKeys, totals::Totals, workers::Workers,
+        access::Access, deferred_children::KeptJobs, dependencies::Dependencies, ended_index::EndedIndex,
+        environments::Environments, feasibility_scan::Looks, indexes::Indexes, intern::Interner, keys::Keys,
+        live_rows::LiveRows, pauses::Pauses, schedules::Schedules, single_keys::SingleKeys, totals::Totals,
+        workers::Workers,
     },
 };
 
@@ -53,40 +55,40 @@ use crate::queue::{
 pub struct State {
     /// Which rules are in force. It is stored with the replicated position and not among the rows, so the caller of
     /// `load` sets it.
-    pub(super) level: FeatureLevel,
-    pub(super) counters: Counters,
-    pub(super) live: BTreeMap<JobId, Box<Job>>,
-    pub(super) indexes: Indexes,
-    pub(super) shared: Shared,
-    pub(super) keys: Keys,
-    pub(super) single_keys: SingleKeys,
-    pub(super) ended_index: EndedIndex,
-    pub(super) drain: Drain,
-    pub(super) pool: Pool,
-    pub(super) settings: ClusterPolicy,
-    pub(super) paused: Pauses,
+    pub(crate) level: FeatureLevel,
+    pub(crate) counters: Counters,
+    pub(crate) live: BTreeMap<JobId, Box<Job>>,
+    pub(crate) indexes: Indexes,
+    pub(crate) shared: Shared,
+    pub(crate) keys: Keys,
+    pub(crate) single_keys: SingleKeys,
+    pub(crate) ended_index: EndedIndex,
+    pub(crate) drain: Drain,
+    pub(crate) pool: Pool,
+    pub(crate) settings: ClusterPolicy,
+    pub(crate) paused: Pauses,
     /// Limit groups with a ceiling.
-    pub(super) limits: BTreeMap<Arc<str>, u32>,
-    /// Those of them that jobs bring along ([`crate::queue::verbs::limit`]).
-    pub(super) brought_limits: BTreeSet<Arc<str>>,
-    pub(super) workers: Workers,
+    pub(crate) limits: BTreeMap<Arc<str>, u32>,
+    /// Those of them that jobs bring along ([`crate::commands::admin::limit`]).
+    pub(crate) brought_limits: BTreeSet<Arc<str>>,
+    pub(crate) workers: Workers,
     /// When ready jobs are looked for that no worker can take.
-    pub(super) looks: Looks,
-    pub(super) environments: Environments,
-    pub(super) schedules: Schedules,
-    pub(super) totals: Totals,
-    pub(super) dependencies: Dependencies,
-    pub(super) kept_jobs: KeptJobs,
+    pub(crate) looks: Looks,
+    pub(crate) environments: Environments,
+    pub(crate) schedules: Schedules,
+    pub(crate) totals: Totals,
+    pub(crate) dependencies: Dependencies,
+    pub(crate) kept_jobs: KeptJobs,
     /// The command that is run when a job fails.
-    pub(super) failure_command: Option<Arc<str>>,
-    pub(super) notices: Notices,
-    pub(super) access: Access,
-    pub(super) faults: Faults,
-    pub(super) pieces: Pieces,
+    pub(crate) failure_command: Option<Arc<str>>,
+    pub(crate) notices: Notices,
+    pub(crate) access: Access,
+    pub(crate) faults: Faults,
+    pub(crate) pieces: Pieces,
     /// What resource groups have learned.
-    pub(super) learned: BTreeMap<Arc<str>, Learned>,
-    pub(super) live_rows: LiveRows,
-    pub(super) changes: Changes,
+    pub(crate) learned: BTreeMap<Arc<str>, Learned>,
+    pub(crate) live_rows: LiveRows,
+    pub(crate) changes: Changes,
 }
 
 /// One copy of each value that many live jobs have in common.

@@ -5,10 +5,9 @@ use std::{
     sync::Arc,
 };
 
-use crate::queue::{
-    model::ids::ClusterMs,
-    rows::{Row, RowKey, Rows, load},
-};
+use raftq_types::ids::ClusterMs;
+
+use crate::rows::{Row, RowKey, Rows, load};
 
 /// The name under which a pause of all queues is stored. No queue has this name.
 pub const ALL: &str = "";

@@ -5,13 +5,12 @@ use std::{
     sync::Arc,
 };
 
-use crate::queue::{
-    model::{
-        ids::WallMs,
-        schedule::{Next, Schedule},
-    },
-    rows::{Row, RowKey, Rows, load},
+use raftq_types::{
+    ids::WallMs,
+    schedule::{Next, Schedule},
 };
+
+use crate::rows::{Row, RowKey, Rows, load};
 
 /// All schedules, with indexes of those that need the leader.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -64,11 +63,9 @@ impl Schedules {
     }
 }
 
-impl Schedule {
-    /// The schedule as a row.
-    pub fn row(&self) -> Row {
-        let mut schedule = Box::new(self.clone());
-        let spans = std::mem::take(&mut schedule.spans);
-        if spans.is_empty() { Row::Schedule(schedule) } else { Row::ScheduleSpans(schedule, spans) }
-    }
+/// The schedule as a row.
+pub fn schedule_row(schedule: &Schedule) -> Row {
+    let mut schedule = Box::new(schedule.clone());
+    let spans = std::mem::take(&mut schedule.spans);
+    if spans.is_empty() { Row::Schedule(schedule) } else { Row::ScheduleSpans(schedule, spans) }
 }

@@ -11,10 +11,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use raftq_types::{ids::ClusterMs, limits};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-use crate::queue::{
-    model::{ids::ClusterMs, limits},
+use crate::{
     rows::{Row, RowKey, Rows, load},
     state::keys::{USE_STEP_MS, rounded_use},
 };
@@ -108,16 +108,15 @@ impl SingleKeys {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::queue::{
-        model::{
-            applied::Answer,
-            command::{Command, Key, Request},
-            feature_level::FeatureLevel,
-            job::{OpSpec, Payload, Spec},
-        },
-        testing::Bench,
+    use raftq_types::{
+        applied::Answer,
+        command::{Command, Key, Request},
+        feature_level::FeatureLevel,
+        job::{OpSpec, Payload, Spec},
     };
+
+    use super::*;
+    use crate::testing::Bench;
 
     /// Submits a job under this key. The answer has its id.
     fn ask(bench: &mut Bench, name: &str, number: u64) -> Answer {

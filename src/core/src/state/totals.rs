@@ -9,10 +9,9 @@ use std::{
     sync::Arc,
 };
 
-use crate::queue::{
-    model::{job::Status, limits, totals::Ends},
-    rows::{Changes, Row, RowKey, Rows, load},
-};
+use raftq_types::{job::Status, limits, totals::Ends};
+
+use crate::rows::{Changes, Row, RowKey, Rows, load};
 
 /// The name for all queues beyond the limit and for forgotten ones, so that the totals add up and stay bounded. No
 /// queue has this name.
@@ -91,7 +90,7 @@ impl Totals {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::queue::testing::Memory;
+    use crate::testing::Memory;
 
     fn changes_of(totals: &mut Totals) -> Changes {
         let mut changes = Changes::default();

@@ -5,15 +5,14 @@ use std::{
     sync::Arc,
 };
 
-use crate::queue::{
-    model::{
-        command::{Free, NO_QUEUE},
-        feature_level::FeatureLevel,
-        ids::ClusterMs,
-        job::{KIND_SLEEP, Shape, is_command},
-    },
-    rows::{Changes, Row, RowKey, Rows, Trouble, Worker, WorkerMore, load},
+use raftq_types::{
+    command::{Free, NO_QUEUE},
+    feature_level::FeatureLevel,
+    ids::ClusterMs,
+    job::{KIND_SLEEP, Shape, is_command},
 };
+
+use crate::rows::{Changes, Row, RowKey, Rows, Trouble, Worker, WorkerMore, load};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Workers {

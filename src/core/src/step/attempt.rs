@@ -1,14 +1,15 @@
 //! What attempts leave behind, and what happens to a job when one fails (docs/jobs.md, Failures and retries).
 
-use crate::queue::{
-    model::{
-        command::Report,
-        feature_level::FeatureLevel,
-        ids::{ClusterMs, JobId, WallMs},
-        job::{Attempt, Hold, Job, LogLine, OnFailure, PRECEDING_OP, Reason},
-        limits,
-        refusal::Refusal,
-    },
+use raftq_types::{
+    command::Report,
+    feature_level::FeatureLevel,
+    ids::{ClusterMs, JobId, WallMs},
+    job::{Attempt, Hold, Job, LogLine, OnFailure, PRECEDING_OP, Reason},
+    limits,
+    refusal::Refusal,
+};
+
+use crate::{
     rows::{Row, RowKey},
     step::writer::Writer,
 };

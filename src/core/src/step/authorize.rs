@@ -7,20 +7,21 @@
 
 use std::sync::Arc;
 
-use crate::queue::{
-    model::{
-        access::{
-            AuthMode, Role, TokenId, Validity,
-            acts::{Act, check_act, check_reach, check_role},
-            denial::{ALL_QUEUES, Denial},
-        },
-        applied::Answer,
-        command::Command,
-        feature_level::FeatureLevel,
-        ids::{JobId, LeaseId},
-        job::Job,
-        refusal::Refusal,
+use raftq_types::{
+    access::{
+        AuthMode, Role, TokenId, Validity,
+        denial::{ALL_QUEUES, Denial},
+        permissions::{Act, check_act, check_reach, check_role},
     },
+    applied::Answer,
+    command::Command,
+    feature_level::FeatureLevel,
+    ids::{JobId, LeaseId},
+    job::Job,
+    refusal::Refusal,
+};
+
+use crate::{
     rows::{Row, RowKey, Worker},
     state::State,
     step::{Step, observe, rights::Rights},

@@ -1,8 +1,8 @@
 //! Proof that the current request may change a job.
 
-use crate::queue::model::{ids::JobId, job::Job, refusal::Refusal};
+use raftq_types::{ids::JobId, job::Job, refusal::Refusal};
 
-/// A job that may be changed. [`crate::queue::step::Step::change`] and its like ask for one, so a verb that forgets to
+/// A job that may be changed. [`crate::step::Step::change`] and its like ask for one, so a verb that forgets to
 /// look up the job that its client names does not compile.
 #[derive(Clone, Copy, Debug)]
 pub struct Named(JobId);
@@ -32,7 +32,7 @@ impl<'a> Found<'a> {
         }
     }
 
-    /// Only [`crate::queue::step::Step::find`] returns a `Found`, and it has checked the request's rights.
+    /// Only [`crate::step::Step::find`] returns a `Found`, and it has checked the request's rights.
     pub fn named(&self) -> Named {
         Named(self.job().id)
     }

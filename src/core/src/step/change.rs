@@ -14,20 +14,21 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use crate::queue::{
-    model::{
-        applied::Effect,
-        feature_level::FeatureLevel,
-        ids::JobId,
-        job::{Dep, Hold, Job, Status},
-    },
+use raftq_types::{
+    applied::Effect,
+    feature_level::FeatureLevel,
+    ids::JobId,
+    job::{Dep, Hold, Job, Status},
+};
+
+use crate::{
     rows::{Ended, Row, RowKey, submitted_only},
     state::State,
     step::{
-        Step, counts,
-        named::Named,
-        notices,
-        settle::settle,
+        Step,
+        authorized_job::Named,
+        counts, notices,
+        resolve_dependencies::settle,
         writer::{Recorded, Writer},
     },
 };

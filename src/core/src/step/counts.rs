@@ -3,8 +3,9 @@
 //! Few jobs have such counts. So they are a row of their own, which no live job takes memory for, and which goes with
 //! the job.
 
-use crate::queue::{
-    model::{feature_level::FeatureLevel, ids::JobId, job::JobCounts},
+use raftq_types::{feature_level::FeatureLevel, ids::JobId, job::JobCounts};
+
+use crate::{
     rows::{Row, RowKey},
     step::Step,
 };

@@ -1,10 +1,11 @@
-//! The policy `bury_impossible`, as far as it follows from a change ([`crate::queue::verbs::impossible`] has the rest).
+//! The policy `bury_impossible`, as far as it follows from a change ([`crate::commands::placement::impossible`] has the rest).
 
-use crate::queue::{
-    ask::offers,
-    model::{fail_reason::RESOURCES_IMPOSSIBLE, feature_level::FeatureLevel, ids::JobId, job::Hold},
+use raftq_types::{fail_reason::RESOURCES_IMPOSSIBLE, feature_level::FeatureLevel, ids::JobId, job::Hold};
+
+use crate::{
+    query::offers,
     state::workers::Offer,
-    step::{Step, attempt, named::Named},
+    step::{Step, attempt, authorized_job::Named},
 };
 
 /// How long a worker that has left still counts. A machine is started again in this time.

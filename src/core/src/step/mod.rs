@@ -4,36 +4,37 @@
 //! effects up to date, so that a verb contains only its rule.
 
 pub mod attempt;
+pub mod authorize;
+pub mod authorized_job;
 mod change;
 pub mod counts;
 pub mod impossible;
-pub mod judge;
-pub mod named;
 pub mod notices;
 mod observe;
 mod old_pool;
-pub mod pieces;
+pub mod panic_isolation;
+mod resolve_dependencies;
 mod rights;
-mod settle;
 mod submitter;
 pub mod wake;
 pub mod writer;
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use crate::queue::{
-    model::{
-        applied::{Effect, JobBrief, Position},
-        command::{Clocks, Entry},
-        ids::{ClusterMs, Index, JobId, LeaseId, WallMs},
-        job::{Job, LeaderTerm, Shape, Spec},
-        limits,
-        refusal::Refusal,
-        template::{JobTemplate, SubmittedAt},
-    },
+use raftq_types::{
+    applied::{Effect, JobBrief, Position},
+    command::{Clocks, Entry},
+    ids::{ClusterMs, Index, JobId, LeaseId, WallMs},
+    job::{Job, LeaderTerm, Shape, Spec},
+    limits,
+    refusal::Refusal,
+    template::{JobTemplate, SubmittedAt},
+};
+
+use crate::{
     rows::{Ended, Row, RowKey, Rows},
     state::{State, indexes::ShapeKey},
-    step::{named::Found, rights::Rights},
+    step::{authorized_job::Found, rights::Rights},
 };
 
 pub struct Step<'a> {
@@ -48,7 +49,7 @@ pub struct Step<'a> {
     pub rights: Option<Rights>,
     /// How many more dependents this entry may wake.
     pub wakes_left: usize,
-    /// How often this entry may still look for groups that make room ([`crate::queue::verbs::kinds`]).
+    /// How often this entry may still look for groups that make room ([`crate::commands::submit::cardinality`]).
     pub searches_left: usize,
     /// The template of the last new job. The next job can mostly use it too.
     pub last: Option<Arc<JobTemplate>>,

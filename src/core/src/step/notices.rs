@@ -1,14 +1,15 @@
-//! Keeps a notice of each failure that somebody wants to hear of ([`crate::queue::model::notice`]).
+//! Keeps a notice of each failure that somebody wants to hear of ([`raftq_types::notice`]).
 
 use std::sync::Arc;
 
-use crate::queue::{
-    model::{
-        feature_level::FeatureLevel,
-        ids::{JobId, WallMs},
-        job::{FailureRule, RunPolicy, Status},
-        notice::{Notice, NoticeId},
-    },
+use raftq_types::{
+    feature_level::FeatureLevel,
+    ids::{JobId, WallMs},
+    job::{FailureRule, RunPolicy, Status},
+    notice::{Notice, NoticeId},
+};
+
+use crate::{
     rows::{Row, RowKey},
     step::Step,
 };

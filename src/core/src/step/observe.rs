@@ -1,16 +1,15 @@
 //! While tokens are only observed: tells which requests would be refused.
 
-use crate::queue::{
-    model::{
-        access::{TokenId, acts},
-        applied::{Effect, Observed},
-        command::Command,
-    },
-    step::Step,
+use raftq_types::{
+    access::{TokenId, permissions},
+    applied::{Effect, Observed},
+    command::Command,
 };
 
+use crate::step::Step;
+
 pub fn tell(step: &mut Step, token: &TokenId, command: &Command, reason: &'static str) {
-    step.emit(Effect::Observed(Box::new(Observed { token: token.clone(), verb: acts::verb(command), reason })));
+    step.emit(Effect::Observed(Box::new(Observed { token: token.clone(), verb: permissions::verb(command), reason })));
 }
 
 /// The same, for jobs that a finish submits: their submitter's token is short of something, and not that of the worker.

@@ -1,9 +1,8 @@
 //! The leases of a pool whose leader leads no more.
 
-use crate::queue::{
-    model::{ids::JobId, job::Job},
-    step::{Step, named::Named},
-};
+use raftq_types::{ids::JobId, job::Job};
+
+use crate::step::{Step, authorized_job::Named};
 
 impl Step<'_> {
     /// For the first entry of another leader: gives the leases of the old pool a deadline (docs/jobs.md, Lost workers).

@@ -2,19 +2,22 @@
 //!
 //! The same entry makes every member panic, and again at each start. So an entry is applied in pieces (a request, one of
 //! its jobs or lease calls, a part of a tick), and the node can leave one out: it loads its state again from the rows,
-//! and applies the entry as if that piece had never been there (`src/raft/state/recovery.rs`).
+//! and applies the entry as if that piece had never been there (`src/raft/src/state/panic_recovery.rs`).
 //!
 //! A client gets a refusal for such a piece. What the queue does by itself is a [`Chore`]: the next tick or claim would
 //! come to it again, so it is held for a while, and everything else goes on.
 
 use std::collections::BTreeSet;
 
-use crate::queue::{
-    model::{
-        access::acts,
-        command::{Command, Entry},
-        faults::{Chore, Faults, Pieces},
+use raftq_types::{
+    access::permissions,
+    command::{
+        Command, Entry,
+        panic_record::{Chore, Faults, Pieces},
     },
+};
+
+use crate::{
     rows::{Changes, Row, RowKey},
     state::State,
     step::Step,
@@ -26,10 +29,8 @@ const HELD_MS: u64 = 3_600_000;
 /// node loads its state anew for each.
 const LEFT_OUT_MAX: usize = 8;
 
-impl Faults {
-    fn store(&self, changes: &mut Changes) {
-        changes.put(RowKey::Faults, Row::Faults(Box::new(self.clone())));
-    }
+fn store_faults(faults: &Faults, changes: &mut Changes) {
+    changes.put(RowKey::Faults, Row::Faults(Box::new(faults.clone())));
 }
 
 impl State {
@@ -43,7 +44,7 @@ impl State {
             self.faults.held.clear();
         }
         self.faults.version = version;
-        self.faults.store(&mut self.changes);
+        store_faults(&self.faults, &mut self.changes);
     }
 
     /// After a panic in this entry: what was under way, in words.
@@ -54,7 +55,7 @@ impl State {
         };
         let verb = match &request.command {
             Command::Tick { .. } => "tick",
-            command => acts::verb(command),
+            command => permissions::verb(command),
         };
         let job = job.map(|id| format!(", at job {id}")).unwrap_or_default();
         format!("request {requests} of {}, by {:?} ({verb}{job})", entry.requests.len(), request.principal)
@@ -80,7 +81,7 @@ impl Step<'_> {
         pieces.begun += 1;
         if pieces.left_out.contains(&number) {
             self.state.faults.last = self.index;
-            self.state.faults.store(&mut self.state.changes);
+            store_faults(&self.state.faults, &mut self.state.changes);
             return None;
         }
         pieces.under_way.push(number);
@@ -98,7 +99,7 @@ impl Step<'_> {
         if done.is_none() {
             let until = self.now().after(HELD_MS);
             self.state.faults.held.push((chore, until));
-            self.state.faults.store(&mut self.state.changes);
+            store_faults(&self.state.faults, &mut self.state.changes);
         }
         done
     }
@@ -114,7 +115,7 @@ pub fn release(step: &mut Step) {
     let held = faults.held.len();
     faults.held.retain(|(_, until)| *until > now);
     if faults.held.len() < held {
-        faults.store(&mut step.state.changes);
+        store_faults(&faults, &mut step.state.changes);
         step.wake_all();
     }
 }
@@ -123,17 +124,18 @@ pub fn release(step: &mut Step) {
 mod tests {
     use std::panic::{AssertUnwindSafe, catch_unwind};
 
-    use super::*;
-    use crate::queue::{
-        model::{
-            applied::{Answer, Applied},
-            command::{CancelHow, Claim, Key, LeaseAction, LeaseItem, Request, Wanted},
-            faults::{PANICS, refusal},
-            ids::JobId,
-            job::{Job, Json, OpSpec, Payload, Spec, Status, When},
+    use raftq_types::{
+        applied::{Answer, Applied},
+        command::{
+            CancelHow, Claim, Key, LeaseAction, LeaseItem, Request, Wanted,
+            panic_record::{PANICS, refusal},
         },
-        testing::Bench,
+        ids::JobId,
+        job::{Job, Json, OpSpec, Payload, Spec, Status, When},
     };
+
+    use super::*;
+    use crate::testing::Bench;
 
     /// Applies an entry as a node does that fails on the jobs of [`PANICS`]. Returns how often it had to begin again.
     fn apply(bench: &mut Bench, requests: Vec<Request>) -> (Applied, usize) {

@@ -1,14 +1,15 @@
 //! What its dependencies mean for a job. Every change of a job ends with this.
 
-use crate::queue::{
-    model::{
-        dep::{Verdict, verdict},
-        fail_reason::DEPENDENCY,
-        feature_level::FeatureLevel,
-        job::{Dep, Hold, Job, Status},
+use raftq_types::{
+    fail_reason::DEPENDENCY,
+    feature_level::FeatureLevel,
+    job::{
+        Dep, Hold, Job, Status,
+        dependency::{Verdict, verdict},
     },
-    step::{attempt, writer::Writer},
 };
+
+use crate::step::{attempt, writer::Writer};
 
 /// Sets a job's hold by the dependencies of its next op, or ends the job.
 pub fn settle(job: &mut Job, deps: &[Dep], writer: &mut Writer, level: FeatureLevel) {

@@ -2,7 +2,7 @@
 
 use std::{cell::Cell, sync::Arc};
 
-use crate::queue::model::{access::Token, refusal::Refusal};
+use raftq_types::{access::Token, refusal::Refusal};
 
 /// What the token of the current request may touch.
 #[derive(Clone, Debug)]

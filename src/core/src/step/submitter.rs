@@ -1,10 +1,9 @@
 //! The jobs that a job submits are judged as the user who has submitted that job, whoever runs it. Else he would reach
 //! every queue that its worker reaches, and could not see what his own job has submitted. From feature level 5 on.
 
-use crate::queue::{
-    model::{access::AuthMode, feature_level::FeatureLevel},
-    step::{Step, observe, rights::Rights},
-};
+use raftq_types::{access::AuthMode, feature_level::FeatureLevel};
+
+use crate::step::{Step, observe, rights::Rights};
 
 impl Step<'_> {
     /// Does something with the rights of this user, whatever those of the request are.

@@ -1,12 +1,11 @@
-//! Tells jobs how those that they wait for have ended ([`crate::queue::state::dependencies`]).
+//! Tells jobs how those that they wait for have ended ([`crate::state::dependencies`]).
 
-use crate::queue::{
-    model::{
-        dep::{Verdict, verdict},
-        job::Status,
-    },
-    step::{Step, named::Named, settle::is_settled},
+use raftq_types::job::{
+    Status,
+    dependency::{Verdict, verdict},
 };
+
+use crate::step::{Step, authorized_job::Named, resolve_dependencies::is_settled};
 
 /// Wakes dependents of ended jobs, as many as the entry may.
 pub fn dependents(step: &mut Step) {

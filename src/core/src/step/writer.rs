@@ -7,10 +7,9 @@
 //!   anything else                                in a row of its own (`Attempt`)
 //! ```
 
-use crate::queue::{
-    model::{command::Clocks, fail_reason, feature_level::FeatureLevel, ids::LeaseId, job::Attempt},
-    rows::{Changes, Row, RowKey, Rows},
-};
+use raftq_types::{command::Clocks, fail_reason, feature_level::FeatureLevel, ids::LeaseId, job::Attempt};
+
+use crate::rows::{Changes, Row, RowKey, Rows};
 
 /// An attempt, and the key of its own row.
 pub type Recorded = (RowKey, Box<Attempt>);

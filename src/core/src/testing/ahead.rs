@@ -2,15 +2,14 @@
 
 use std::sync::Arc;
 
-use crate::queue::{
-    model::{
-        applied::Answer,
-        command::{Claim, Command, Wanted},
-        ids::JobId,
-        job::{LeaderTerm, Status},
-    },
-    testing::{Bench, words},
+use raftq_types::{
+    applied::Answer,
+    command::{Claim, Command, Wanted},
+    ids::JobId,
+    job::{LeaderTerm, Status},
 };
+
+use crate::testing::{Bench, words};
 
 fn submit(bench: &mut Bench, specs: &[&str]) {
     let spec = |text: &&str| {

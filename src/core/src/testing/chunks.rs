@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
-use crate::queue::{
-    model::{
-        applied::Answer,
-        command::{CancelHow, Command, Free, PolicyChange, WorkerChange},
-        ids::{ClusterMs, JobId},
-        job::{Json, Status},
-        limits,
-    },
+use raftq_types::{
+    applied::Answer,
+    command::{CancelHow, Command, Free, PolicyChange, WorkerChange},
+    ids::{ClusterMs, JobId},
+    job::{Json, Status},
+    limits,
+};
+
+use crate::{
     rows::{Row, RowKey, Rows},
     testing::{Bench, words},
 };
@@ -120,7 +121,7 @@ fn log_too_large_drops_its_oldest_lines_and_counts_them() {
 }
 
 fn touch(bench: &mut Bench, log: Vec<(Box<str>, Box<str>)>) {
-    use crate::queue::model::command::{LeaseAction, LeaseItem};
+    use raftq_types::command::{LeaseAction, LeaseItem};
     let lease = bench.state.job(JobId(1)).and_then(|job| job.lease()).expect("the job is held").id;
     let action = LeaseAction::Touch { log, log_seq: None, progress: None, checkpoint: None };
     let items = vec![LeaseItem { job: JobId(1), lease, action }];

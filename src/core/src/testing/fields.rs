@@ -2,16 +2,17 @@
 
 use std::sync::Arc;
 
-use crate::queue::{
-    model::{
-        applied::Answer,
-        command::{Claim, Command, LeaseAction, LeaseItem, PolicyChange, PoolChange, Report, Wanted},
-        feature_level::FeatureLevel,
-        ids::{JobId, NUMBER_LIMIT},
-        job::{Json, LEASE_MS_MAX, LEASE_MS_MIN, Payload, Spec},
-        limits,
-        refusal::Refusal,
-    },
+use raftq_types::{
+    applied::Answer,
+    command::{Claim, Command, LeaseAction, LeaseItem, PolicyChange, PoolChange, Report, Wanted},
+    feature_level::FeatureLevel,
+    ids::{JobId, NUMBER_LIMIT},
+    job::{Json, LEASE_MS_MAX, LEASE_MS_MIN, Payload, Spec},
+    limits,
+    refusal::Refusal,
+};
+
+use crate::{
     rows::{Row, RowKey, Rows},
     testing::{Bench, words},
 };

@@ -2,13 +2,14 @@
 
 use std::sync::Arc;
 
-use crate::queue::{
-    model::{
-        applied::{Answer, Claimed},
-        command::{Claim, Command, LeaseAction, LeaseItem, Wanted},
-        ids::{JobId, Priority},
-        job::{Depends, FailureRule, FinalStatuses, JobRef, Json, OpSpec, Payload, Spec, Status},
-    },
+use raftq_types::{
+    applied::{Answer, Claimed},
+    command::{Claim, Command, LeaseAction, LeaseItem, Wanted},
+    ids::{JobId, Priority},
+    job::{Depends, FailureRule, FinalStatuses, JobRef, Json, OpSpec, Payload, Spec, Status},
+};
+
+use crate::{
     rows::{Row, RowKey, Rows, live, submitted_only::SPEC_BYTES_MAX},
     testing::Bench,
 };

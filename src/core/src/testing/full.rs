@@ -2,20 +2,21 @@
 
 use std::sync::Arc;
 
-use crate::queue::{
-    model::{
-        applied::Answer,
-        command::{
-            CancelHow, Clocks, Command, Definition, Entry, Key, LeaseAction, LeaseItem, Report, Request,
-            ScheduleChange, WorkerChange,
-        },
-        feature_level::FeatureLevel,
-        ids::{ClusterMs, Index, JobId, LeaseId},
-        job::{Json, Spec},
-        limits,
-        refusal::Refusal,
-        schedule::{Missed, Overlap, Timing},
+use raftq_types::{
+    applied::Answer,
+    command::{
+        CancelHow, Clocks, Command, Definition, Entry, Key, LeaseAction, LeaseItem, Report, Request, ScheduleChange,
+        WorkerChange,
     },
+    feature_level::FeatureLevel,
+    ids::{ClusterMs, Index, JobId, LeaseId},
+    job::{Json, Spec},
+    limits,
+    refusal::Refusal,
+    schedule::{Missed, Overlap, Timing},
+};
+
+use crate::{
     rows::{KeyName, Row, RowKey, Rows},
     state::State,
     testing::{Bench, Memory, words},

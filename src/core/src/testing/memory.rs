@@ -2,7 +2,7 @@
 
 use std::{collections::BTreeMap, mem::discriminant};
 
-use crate::queue::rows::{Changes, Row, RowKey, Rows};
+use crate::rows::{Changes, Row, RowKey, Rows};
 
 #[derive(Clone, Debug, Default)]
 pub struct Memory {

@@ -3,30 +3,43 @@
 //! After each entry, the bench checks the invariants and loads the state again from its rows. Both must be the same
 //! replica.
 
+#[cfg(test)]
 mod ahead;
+#[cfg(test)]
 mod chunks;
+#[cfg(test)]
 mod fields;
+#[cfg(test)]
 mod freshness;
+#[cfg(test)]
 mod full;
 mod memory;
+#[cfg(test)]
 mod room;
+#[cfg(test)]
 mod schedules;
+#[cfg(test)]
 mod script;
+#[cfg(test)]
 mod tokens;
+#[cfg(test)]
 mod trace;
+#[cfg(test)]
 mod weight;
+#[cfg(test)]
 mod words;
 
-use crate::queue::{
-    model::{
-        applied::Applied,
-        command::{Clocks, Command, Entry, Key, Request},
-        feature_level::FeatureLevel,
-        ids::{ClusterMs, Index, WallMs},
-        job::LeaderTerm,
-    },
+use raftq_types::{
+    applied::Applied,
+    command::{Clocks, Command, Entry, Key, Request},
+    feature_level::FeatureLevel,
+    ids::{ClusterMs, Index, WallMs},
+    job::LeaderTerm,
+};
+
+use crate::{
+    commands::admin::restore::Restoration,
     state::{State, invariants},
-    verbs::restore::Restoration,
 };
 pub use memory::Memory;
 

@@ -2,14 +2,13 @@
 
 use std::sync::Arc;
 
-use crate::queue::{
-    model::{
-        applied::{Answer, Claimed},
-        command::{Command, LeaseAction, LeaseItem},
-        ids::JobId,
-    },
-    testing::{Bench, words},
+use raftq_types::{
+    applied::{Answer, Claimed},
+    command::{Command, LeaseAction, LeaseItem},
+    ids::JobId,
 };
+
+use crate::testing::{Bench, words};
 
 const STEP_S: u64 = 5;
 const RUN_S: u64 = 40;

@@ -3,13 +3,13 @@
 use std::{fmt::Write, sync::Arc};
 
 use goldenscript::ArgumentConsumer;
+use raftq_types::{
+    command::{Advance, Definition, ScheduleChange, Slot},
+    ids::{Index, WallMs},
+    schedule::{Missed, Next, Outcome, Overlap, Schedule, Timing},
+};
 
-use crate::queue::{
-    model::{
-        command::{Advance, Definition, ScheduleChange, Slot},
-        ids::{Index, WallMs},
-        schedule::{Missed, Next, Outcome, Overlap, Schedule, Timing},
-    },
+use crate::{
     state::schedules::Schedules,
     testing::words::{self, Parsed},
 };

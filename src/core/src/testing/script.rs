@@ -5,25 +5,26 @@
 use std::{error::Error, sync::Arc};
 
 use goldenscript::{Argument, ArgumentConsumer};
-
-use crate::queue::{
-    ask::{demand::Demand, query::Listing},
-    model::{
-        command::{
-            Autoarchive, CancelHow, Command, Edit, Extra, Free, Key, LeaseAction, LeaseItem, Member, PolicyChange,
-            PoolChange, Report, Told, WorkerChange,
-        },
-        ids::{Index, JobId, LeaseId, Priority, WallMs},
-        job::{Json, LeaderTerm, Needs, Status},
-        notice::NoticeId,
+use raftq_types::{
+    command::{
+        Autoarchive, CancelHow, Command, Edit, Extra, Free, Key, LeaseAction, LeaseItem, Member, PolicyChange,
+        PoolChange, Report, Told, WorkerChange,
     },
+    ids::{Index, JobId, LeaseId, Priority, WallMs},
+    job::{Json, LeaderTerm, Needs, Status},
+    notice::NoticeId,
+};
+
+use crate::{
+    commands::admin::restore::Restoration,
+    query::jobs::Listing,
     rows::{Row, RowKey, Rows},
     testing::{
         Bench, schedules, trace,
         words::{self, Parsed},
     },
-    verbs::restore::Restoration,
 };
+use raftq_types::demand::Demand;
 
 mod scripts {
     use std::path::Path;

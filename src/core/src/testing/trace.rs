@@ -2,13 +2,14 @@
 
 use std::fmt::Write;
 
-use crate::queue::{
-    model::{
-        applied::{Answer, Applied, Claimed, Effect, JobBrief, LeaseState, ScheduleNews, Submitted},
-        ids::Stamp,
-        job::{Attempt, Dep, Hold, Job, Op},
-        refusal::Refusal,
-    },
+use raftq_types::{
+    applied::{Answer, Applied, Claimed, Effect, JobBrief, LeaseState, ScheduleNews, Submitted},
+    ids::Stamp,
+    job::{Attempt, Dep, Hold, Job, Op},
+    refusal::Refusal,
+};
+
+use crate::{
     rows::{Row, RowKey},
     state::State,
 };

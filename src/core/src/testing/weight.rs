@@ -6,11 +6,12 @@ use std::{
     sync::Arc,
 };
 
-use crate::queue::{
-    model::{
-        command::{Command, Entry, PolicyChange, Request},
-        ids::Index,
-    },
+use raftq_types::{
+    command::{Command, Entry, PolicyChange, Request},
+    ids::Index,
+};
+
+use crate::{
     state::State,
     testing::{Bench, Memory, words},
 };

@@ -2,7 +2,7 @@
 
 use std::{error::Error, sync::Arc};
 
-use crate::queue::model::{
+use raftq_types::{
     command::{Claim, Free, Wanted},
     ids::{JobId, Priority, WallMs},
     job::{

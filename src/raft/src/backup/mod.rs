@@ -1,11 +1,14 @@
 //! Creates and verifies backups. A backup is a snapshot file stored outside its node, in the format of
-//! [`crate::raft::snapshot::file`].
+//! [`crate::snapshot::file`].
 //!
 //! [`examine`] reads a backup to its end without a store. It checks the frames, the checksums, every row, and the
 //! invariants of the state that the rows make. It keeps only what a node holds in memory, so it needs as much memory as
 //! a node.
 
-use crate::queue::feature_level::FeatureLevel;
+pub mod last_backup;
+pub mod recover;
+pub mod restore;
+
 use std::{
     collections::BTreeMap,
     fs::File,
@@ -19,25 +22,25 @@ use std::{
 use bytes::Bytes;
 use futures::{StreamExt, stream::BoxStream};
 use openraft::{LogIdOptionExt, metrics::WaitError};
+use raftq_core::{
+    State,
+    rows::{Row, RowKey, Rows},
+    state::invariants,
+};
+use raftq_types::{
+    codec::{self, Format},
+    feature_level::FeatureLevel,
+    id_bitmap::{self, Spans},
+    ids::{JobId, LeaseId, WallMs},
+};
 use tokio::time::Instant;
 
-use crate::raft::{
-    cluster::error::MembershipError,
-    core::NodeCore,
-    leadership::reads::ReadError,
-    snapshot::file::{self, Header, SnapshotError, Trailer},
-    state::replica::Applied,
-    state::rows,
-};
 use crate::{
-    codec::{self, Format},
-    queue::{
-        State,
-        id_bitmap::{self, Spans},
-        ids::{JobId, LeaseId, WallMs},
-        invariants,
-        rows::{Row, RowKey, Rows},
-    },
+    leadership::read_index::ReadError,
+    membership::error::MembershipError,
+    node_core::NodeCore,
+    snapshot::file::{self, Header, SnapshotError, Trailer},
+    state::{replica::Applied, rows},
     storage::{ClusterId, Family},
 };
 
@@ -273,7 +276,7 @@ impl NodeCore {
     ///
     /// The rows are read twice. The first pass finds corruption while the client can still switch to another node, and
     /// yields the exact size, which clients need to reserve space and to detect a truncated download.
-    pub(in crate::raft) async fn backup(&self) -> Result<Backup, BackupError> {
+    pub(crate) async fn backup(&self) -> Result<Backup, BackupError> {
         let (meta, state) = self.snapshots.pin_for_backup().ok_or(BackupError::Busy)?;
         let index = meta.last_log_id.ok_or_else(|| io::Error::other("this node has applied no entries"))?.index;
         let bytes = state.measure().await?;

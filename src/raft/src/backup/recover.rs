@@ -19,24 +19,21 @@ use std::{
 
 use futures::future::join_all;
 use openraft::{LogIdOptionExt, storage::RaftLogReader};
+use raftq_core::Restoration;
+use raftq_types::ids::{JobId, WallMs};
 
 use crate::{
-    queue::{
-        Restoration,
-        ids::{JobId, WallMs},
+    backup::restore::{HighWaterMarks, RestoreError, RestoreOptions, blocking, failed, restoration},
+    fatal::Stop,
+    membership::{joint_config::Named, quorum::is_majority},
+    node_core::NodeCore,
+    rpc::{
+        message::{StatusQuestion, StatusReply, Topic},
+        pool::CallError,
     },
-    raft::{
-        cluster::restore::{HighWaterMarks, RestoreError, RestoreOptions, blocking, failed, restoration},
-        cluster::voters::is_majority,
-        core::NodeCore,
-        peer::connections::CallError,
-        peer::message::{StatusQuestion, StatusReply, Topic},
-        state::{apply::Applier, replica::Replica},
-        stop::Stop,
-        types::{LogId, Member},
-        voter_change::Named,
-    },
+    state::{apply::Applier, replica::Replica},
     storage::{ClusterId, Store},
+    types::{LogId, Member},
 };
 
 /// A member that does not respond within this time counts as lost.
@@ -94,7 +91,7 @@ pub enum RecoverError {
 
 impl NodeCore {
     /// Replaces a cluster that has lost its majority with a new one, whose only member is this node.
-    pub(in crate::raft) async fn recover(self: &Arc<Self>, options: RecoverOptions) -> Result<Recovered, RecoverError> {
+    pub(crate) async fn recover(self: &Arc<Self>, options: RecoverOptions) -> Result<Recovered, RecoverError> {
         let _changing = self.lock_membership().await?;
         let silent = self.must_lack_majority().await?;
         if !options.accept_data_loss {

@@ -16,7 +16,7 @@
 //! briefly serve requests and reissue an old ID. The log index jumps too, so event stream positions and versions from
 //! the old log can be recognized: they are lower than the first index of the new log.
 //!
-//! If two nodes restore or bootstrap concurrently, at most one succeeds, as in [`super::membership`]. Each invites all
+//! If two nodes restore or bootstrap concurrently, at most one succeeds, as in [`crate::membership::change`]. Each invites all
 //! initial members first, and a restoring node rejects invitations.
 //!
 //! A node can also install a founding snapshot over its current cluster, and becomes the only member of the new
@@ -33,32 +33,32 @@ use std::{
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
+use raftq_core::{Restoration, state::invariants};
+use raftq_types::ids::{Index, JobId, LeaseId, NUMBER_LIMIT, WallMs};
 use tokio::{
     sync::MutexGuard,
     time::{Instant, timeout},
 };
 
-use crate::raft::{
-    cluster::backup::{BackupSummary, examine},
-    cluster::error::MembershipError,
-    core::NodeCore,
-    peer::message::{Envelope, Invitation},
-    snapshot::file::{self, Header, SnapshotError},
-    snapshot::{Contents, Incoming, Snapshot, Snapshots},
-    state::apply::next_hash,
-    state::replica::{Applied, Current},
-    state::rows::{put_changes, with_rows},
-    stop::StopReason,
+use crate::{
+    backup::{BackupSummary, examine},
+    fatal::StopReason,
+    membership::error::MembershipError,
+    node_core::NodeCore,
+    rpc::message::{Envelope, Invitation},
+    snapshot::{
+        Contents, Incoming, Snapshot, Snapshots,
+        file::{self, Header, SnapshotError},
+    },
+    state::{
+        apply::next_hash,
+        replica::{Applied, Current},
+        rows::{put_changes, with_rows},
+    },
+    storage::{Batch, ClusterId, Store},
     types::{Answers, LeaderId, LogId, Member, Membership, StoredMembership, Vote},
 };
-use crate::{
-    queue::{
-        Restoration,
-        ids::{Index, JobId, LeaseId, NUMBER_LIMIT, WallMs},
-        invariants,
-    },
-    storage::{Batch, ClusterId, Store, disk_space},
-};
+use raftq_common::os::disk::disk_space;
 
 /// Ids jump by at least this much.
 const JUMP: u64 = 1_000_000_000;
@@ -141,7 +141,7 @@ pub enum RestoreError {
 
 /// The last numbers that the old cluster is known to have issued.
 #[derive(Clone, Copy, Debug)]
-pub(in crate::raft) struct HighWaterMarks {
+pub(crate) struct HighWaterMarks {
     pub index: u64,
     /// When the entry at `index` was proposed.
     pub wall: WallMs,
@@ -151,7 +151,7 @@ pub(in crate::raft) struct HighWaterMarks {
 
 /// The starting point and the members of the new log.
 #[derive(Clone)]
-pub(in crate::raft) struct Founding {
+pub(crate) struct Founding {
     pub cluster: ClusterId,
     pub restoration: Restoration,
     members: BTreeMap<u64, Member>,
@@ -161,7 +161,7 @@ pub(in crate::raft) struct Founding {
 }
 
 /// The first state of a new cluster, ready to be installed.
-pub(in crate::raft) struct FoundingSnapshot {
+pub(crate) struct FoundingSnapshot {
     header: Header,
     file: Incoming,
     pub leases_ended: u64,
@@ -182,7 +182,7 @@ impl Founding {
 
 impl NodeCore {
     /// Writes a backup that arrives in chunks to a file of this node.
-    pub(in crate::raft) async fn receive_backup(
+    pub(crate) async fn receive_backup(
         &self,
         chunks: impl Stream<Item = io::Result<Bytes>>,
     ) -> Result<Incoming, RestoreError> {
@@ -202,7 +202,7 @@ impl NodeCore {
 
     /// Forms a new cluster with the state of `backup`. Either all founders are pristine, or this node is the only member
     /// of an unused cluster.
-    pub(in crate::raft) async fn restore(
+    pub(crate) async fn restore(
         self: &Arc<Self>,
         backup: Incoming,
         options: RestoreOptions,
@@ -292,12 +292,12 @@ impl NodeCore {
         if is_unused { Ok(()) } else { Err(RestoreError::InUse) }
     }
 
-    pub(in crate::raft) async fn lock_membership(&self) -> Result<MutexGuard<'_, ()>, RestoreError> {
+    pub(crate) async fn lock_membership(&self) -> Result<MutexGuard<'_, ()>, RestoreError> {
         timeout(BUSY_TIMEOUT, self.changing.lock()).await.map_err(|_| MembershipError::Busy.into())
     }
 
     /// Describes a new cluster that replaces this node's current one, and has this node as its only member.
-    pub(in crate::raft) fn replacement_founding(&self, restoration: Restoration, options: RestoreOptions) -> Founding {
+    pub(crate) fn replacement_founding(&self, restoration: Restoration, options: RestoreOptions) -> Founding {
         Founding {
             cluster: ClusterId(rand::random()),
             restoration,
@@ -327,7 +327,7 @@ impl NodeCore {
     }
 
     /// Leaves the current cluster by installing a snapshot of [`Self::replacement_founding`].
-    pub(in crate::raft) async fn replace_own_cluster(
+    pub(crate) async fn replace_own_cluster(
         self: &Arc<Self>,
         founding: &Founding,
         snapshot: FoundingSnapshot,
@@ -355,7 +355,7 @@ impl NodeCore {
         std::mem::replace(&mut self.identity.lock().expect("no holder of this lock panics").cluster, cluster)
     }
 
-    pub(in crate::raft) fn has_space(&self, backup_bytes: u64) -> Result<(), RestoreError> {
+    pub(crate) fn has_space(&self, backup_bytes: u64) -> Result<(), RestoreError> {
         let wanted = backup_bytes.saturating_mul(SPACE_FACTOR);
         match disk_space(self.data.path()) {
             Ok(space) if space.free < wanted => Err(RestoreError::NoSpace { wanted, free: space.free }),
@@ -394,7 +394,7 @@ impl NodeCore {
         blocking(move || this.join(cluster).map_err(failed)).await
     }
 
-    pub(in crate::raft) async fn elect_first_leader(&self, index: u64) -> bool {
+    pub(crate) async fn elect_first_leader(&self, index: u64) -> bool {
         if let Err(error) = self.raft.trigger().elect(false).await {
             tracing::warn!(%error, "no election yet");
         }
@@ -403,7 +403,7 @@ impl NodeCore {
     }
 
     /// Whether a restore on this node was interrupted after it had installed the founding snapshot.
-    pub(in crate::raft) fn restore_was_interrupted(&self) -> bool {
+    pub(crate) fn restore_was_interrupted(&self) -> bool {
         self.metrics().vote == Vote::new_committed(FOUNDING_TERM, NOBODY)
     }
 }
@@ -428,7 +428,7 @@ impl Drop for RefusedInvitations<'_> {
 
 impl Snapshots {
     /// Loads a snapshot file into a temporary store, whose directory is removed when the store is dropped.
-    pub(in crate::raft) fn load_scratch_store(&self, file: &Path) -> Result<Arc<Store>, RestoreError> {
+    pub(crate) fn load_scratch_store(&self, file: &Path) -> Result<Arc<Store>, RestoreError> {
         let store = self.scratch_store().map_err(failed)?;
         store.supersede();
         self.fill(&store, file)?;
@@ -436,7 +436,7 @@ impl Snapshots {
     }
 
     /// Turns the state in a temporary store into the first state of a new cluster.
-    pub(in crate::raft) fn write_founding_snapshot(
+    pub(crate) fn write_founding_snapshot(
         &self,
         store: Arc<Store>,
         founding: &Founding,
@@ -476,7 +476,7 @@ impl Snapshots {
 
 /// Chooses the initial counters of the new cluster. They exceed every number that the old cluster, or a cluster
 /// previously restored from the same backup, can have issued.
-pub(in crate::raft) fn restoration(
+pub(crate) fn restoration(
     marks: HighWaterMarks,
     options: RestoreOptions,
     now: WallMs,
@@ -498,7 +498,7 @@ pub(in crate::raft) fn restoration(
 
 fn beyond(last: u64, age_ms: u64, spread: u64) -> Option<u64> {
     #[cfg(test)]
-    if crate::raft::undone::Repair::NumbersOfRestores.is_undone() {
+    if crate::reverted_fixes::Repair::NumbersOfRestores.is_undone() {
         return Some((last + age_ms * JUMP_PER_MS + JUMP).next_multiple_of(JUMP));
     }
     let given_since = age_ms.checked_mul(JUMP_PER_MS)?;
@@ -506,13 +506,13 @@ fn beyond(last: u64, age_ms: u64, spread: u64) -> Option<u64> {
 }
 
 /// Runs file work off the runtime's threads.
-pub(in crate::raft) async fn blocking<T: Send + 'static>(
+pub(crate) async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, RestoreError> + Send + 'static,
 ) -> Result<T, RestoreError> {
     tokio::task::spawn_blocking(work).await.map_err(failed)?
 }
 
-pub(in crate::raft) fn failed(error: impl std::fmt::Display) -> RestoreError {
+pub(crate) fn failed(error: impl std::fmt::Display) -> RestoreError {
     RestoreError::Failed(error.to_string())
 }
 

@@ -2,7 +2,7 @@
 
 use std::sync::{Mutex, MutexGuard};
 
-use crate::raft::types::{LogId, Vote};
+use crate::types::{LogId, Vote};
 
 /// The newest entry that this process has acknowledged as durable, and the vote of the leader that sent it.
 #[derive(Debug, Default)]
@@ -28,7 +28,7 @@ impl Acknowledged {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::raft::types::LeaderId;
+    use crate::types::LeaderId;
 
     fn entry(term: u64, index: u64) -> Option<LogId> {
         Some(LogId { leader_id: LeaderId { term, node_id: 1 }, index })

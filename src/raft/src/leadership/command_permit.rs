@@ -11,18 +11,16 @@
 use std::{sync::Arc, time::Duration};
 
 use openraft::{ChangeMembers, Instant as _};
+use raftq_types::command::Request;
 use tokio::time::{Instant, MissedTickBehavior, timeout_at};
 
 use crate::{
-    queue::command::Request,
-    raft::{
-        cluster::error::{MembershipError, Outcome},
-        core::NodeCore,
-        options::KILL_BUDGET_MS,
-        permit::{CommandPermit, PermitExtension, PermitGuard},
-        propose::{Committed, Proposals, ProposeError},
-        types::Member,
-    },
+    leadership::permit::{CommandPermit, PermitExtension, PermitGuard},
+    membership::error::{MembershipError, Outcome},
+    node_core::NodeCore,
+    options::KILL_BUDGET_MS,
+    proposal::handle::{Committed, Proposals, ProposeError},
+    types::Member,
 };
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
@@ -45,7 +43,7 @@ impl NodeCore {
     }
 
     /// Whether this node is the leader but its lease has expired, so that another node might be the leader by now.
-    pub(in crate::raft) fn is_cut_off(&self) -> bool {
+    pub(crate) fn is_cut_off(&self) -> bool {
         let lease_end_ms = self.leadership_confirmed_ms().map(|confirmed_ms| confirmed_ms + self.leader_lease_ms());
         self.leading().is_some() && lease_end_ms.is_none_or(|end_ms| end_ms <= self.options.clock.monotonic_ms())
     }
@@ -66,7 +64,7 @@ impl NodeCore {
 
     /// Samples the clocks for the lease, and sends extra heartbeats while a voter has shorter election timeouts than this
     /// node, as during a rolling change of the timeouts. Runs on the consensus thread.
-    pub(in crate::raft) async fn maintain_lease(self: Arc<Self>) {
+    pub(crate) async fn maintain_lease(self: Arc<Self>) {
         let mut ticks = tokio::time::interval(SAMPLE_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
@@ -82,11 +80,7 @@ impl NodeCore {
     }
 
     /// Waits until the pool no longer relies on being the sole voter, if `change` can add voters.
-    pub(in crate::raft) async fn share_vote(
-        &self,
-        change: &ChangeMembers<u64, Member>,
-        deadline: Instant,
-    ) -> Outcome<()> {
+    pub(crate) async fn share_vote(&self, change: &ChangeMembers<u64, Member>, deadline: Instant) -> Outcome<()> {
         let adds_voters = matches!(change, ChangeMembers::AddVoterIds(_) | ChangeMembers::ReplaceAllVoters(_));
         if !adds_voters {
             return Ok(());
@@ -100,7 +94,7 @@ impl NodeCore {
     }
 
     /// Proposes a change of the pool timeout once the pool no longer relies on the current value.
-    pub(in crate::raft) fn propose_pool_timeout(
+    pub(crate) fn propose_pool_timeout(
         &self,
         proposals: Proposals,
         request: Request,

@@ -10,7 +10,7 @@
 //! `ECONNREFUSED`, a new connection may still be accepted or reset. Neither outcome is evidence, so the voter retries.
 //!
 //! Reads stay linearizable, because they use the read index and not the lease. An old leader's actions outside Raft are
-//! bounded by its [`CommandPermit`](crate::raft::CommandPermit), which does not rely on the lease that a voter drops
+//! bounded by its [`CommandPermit`](crate::CommandPermit), which does not rely on the lease that a voter drops
 //! here.
 
 use std::{
@@ -21,14 +21,14 @@ use std::{
 };
 
 use openraft::raft::TransferLeaderRequest;
+use raftq_common::net::{connect, connect_to};
 use tokio::{
     io::AsyncReadExt,
     net::TcpStream,
     time::{Instant, sleep, sleep_until, timeout},
 };
 
-use crate::connect::{connect, connect_to};
-use crate::raft::{core::NodeCore, status::Leader, types::Vote};
+use crate::{node_core::NodeCore, status::Leader, types::Vote};
 
 /// A live machine on the same network accepts or rejects a connection within this time. A timeout is not evidence.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(100);

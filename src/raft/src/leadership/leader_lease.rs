@@ -7,9 +7,8 @@
 
 use std::{collections::VecDeque, sync::Mutex};
 
+use raftq_common::clock::Clock;
 use tokio::time::Instant;
-
-use crate::clock::Clock;
 
 /// A sample is stored only after a suspend, so this limit is about the number of suspends that are remembered.
 const SAMPLES_MAX: usize = 64;

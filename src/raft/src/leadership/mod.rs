@@ -1,4 +1,11 @@
 //! Features that depend on the current leader: linearizable reads, and elections that do not wait for a timeout.
 
-pub mod crash_hint;
-pub mod reads;
+pub mod acknowledged;
+pub mod command_permit;
+pub mod fast_failover;
+pub mod leader_lease;
+pub mod permit;
+pub mod reachability;
+pub mod read_index;
+pub mod transfer;
+pub mod wall_clock;

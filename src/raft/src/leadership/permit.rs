@@ -1,10 +1,9 @@
-//! The leader's permission to run commands. [`crate::raft::cluster::command_permit`] explains and applies the rules.
+//! The leader's permission to run commands. [`crate::leadership::command_permit`] explains and applies the rules.
 
+use raftq_types::command::Command;
 use tokio::sync::OwnedRwLockReadGuard;
 
-use crate::queue::command::Command;
-
-/// How long the leader's pool can run commands. Times are in milliseconds of [`crate::clock::Clock::monotonic_ms`].
+/// How long the leader's pool can run commands. Times are in milliseconds of [`raftq_common::clock::Clock::monotonic_ms`].
 #[derive(Debug)]
 pub struct CommandPermit {
     /// The end of the leader lease. This deadline is always safe.
@@ -23,7 +22,7 @@ pub struct PermitExtension {
 /// Prevents the changes that would invalidate a [`PermitExtension`].
 #[derive(Debug)]
 pub struct PermitGuard {
-    pub(super) _terms: OwnedRwLockReadGuard<PermitTerms>,
+    pub(crate) _terms: OwnedRwLockReadGuard<PermitTerms>,
 }
 
 #[derive(Debug, Default)]

@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::raft::peer::{connections::CallError, message::Topic};
+use crate::rpc::{message::Topic, pool::CallError};
 
 /// An unresponsive member gets one short attempt per interval, because the next status poll can be seconds away.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);

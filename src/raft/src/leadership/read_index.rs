@@ -15,9 +15,9 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 
-use crate::raft::{
-    core::NodeCore,
-    peer::message::{PeerRefusal, ReadIndex, Topic},
+use crate::{
+    node_core::NodeCore,
+    rpc::message::{PeerRefusal, ReadIndex, Topic},
     status::Leader,
 };
 
@@ -130,7 +130,7 @@ impl Asker {
 
 impl NodeCore {
     /// Confirms that this node is the leader, and returns the index that a linearizable read must wait for.
-    pub(in crate::raft) async fn own_read_index(&self) -> Result<u64, PeerRefusal> {
+    pub(crate) async fn own_read_index(&self) -> Result<u64, PeerRefusal> {
         match self.raft.get_read_log_id(ReadPolicy::ReadIndex).await {
             Ok((read, _)) => Ok(read.index()),
             Err(RaftError::APIError(error)) => {
@@ -142,7 +142,7 @@ impl NodeCore {
     }
 
     /// Waits until `index` is applied here.
-    pub(in crate::raft) async fn applied(&self, index: u64, deadline: Instant) -> Result<(), ReadError> {
+    pub(crate) async fn applied(&self, index: u64, deadline: Instant) -> Result<(), ReadError> {
         let mut applied = self.replica.index();
         let waiting = applied.wait_for(|&applied| applied >= index);
         match timeout_at(deadline, waiting).await {

@@ -8,11 +8,13 @@ use std::{cmp::Reverse, sync::Arc, time::Duration};
 
 use tokio::time::{Instant, timeout};
 
-use crate::raft::{
-    cluster::error::{MembershipError, Outcome},
-    core::NodeCore,
-    peer::message::Topic,
-    peer::raft_message::{TransferRequest, TransferResponse},
+use crate::{
+    membership::error::{MembershipError, Outcome},
+    node_core::NodeCore,
+    rpc::{
+        message::Topic,
+        raft_message::{TransferRequest, TransferResponse},
+    },
     types::{LogId, Vote},
 };
 
@@ -27,7 +29,7 @@ impl NodeCore {
     pub async fn hand_over(&self, to: Option<u64>, deadline: Instant) -> Outcome<u64> {
         self.must_lead()?;
         #[cfg(test)]
-        if let Some(to) = to.filter(|_| crate::raft::undone::Repair::TransfersToVoters.is_undone()) {
+        if let Some(to) = to.filter(|_| crate::reverted_fixes::Repair::TransfersToVoters.is_undone()) {
             drop(self.raft.trigger().transfer_leader(to).await);
         }
         // Stop retrying once this node has stepped down, however long it takes to learn of the next leader.
@@ -73,7 +75,7 @@ impl NodeCore {
 
     /// The reachable voter with the least lag. If `wanted` is set, it is the only candidate. Otherwise, voters that are
     /// shutting down are excluded.
-    pub(in crate::raft) fn best_successor(&self, wanted: Option<u64>) -> Option<u64> {
+    pub(crate) fn best_successor(&self, wanted: Option<u64>) -> Option<u64> {
         let there = self.heard_lately()?;
         let may_lead = |id: &u64| match wanted {
             Some(wanted) => *id == wanted,
@@ -85,7 +87,7 @@ impl NodeCore {
 
     /// Tells voter `next` to start an election if its leader has `vote`, and waits briefly. Returns the new leader, if
     /// another node took over.
-    pub(in crate::raft) async fn let_lead(&self, next: u64, vote: Vote) -> Outcome<Option<u64>> {
+    pub(crate) async fn let_lead(&self, next: u64, vote: Vote) -> Outcome<Option<u64>> {
         let lease = Duration::from_millis(self.options.raft.timers.election_max_ms);
         // A timeout is harmless, because a stuck entry in flight also blocks further proposals.
         let _paused = timeout(lease, Arc::clone(&self.in_flight).acquire_owned()).await;

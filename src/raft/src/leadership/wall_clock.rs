@@ -18,7 +18,7 @@ use std::{
     time::Duration,
 };
 
-use crate::clock::{Clock, OFF_MS};
+use raftq_common::clock::{Clock, OFF_MS};
 
 /// A machine without a clock battery boots with a time in the past until NTP sets its clock. For this long after
 /// startup, a node therefore trusts the log if all clocks are behind it.
@@ -49,7 +49,7 @@ impl WallClock {
         let clocks: Vec<i64> = voters.iter().filter_map(|id| members.get(id).copied()).collect();
         let majority = majority(&clocks, voters.len());
         #[cfg(test)]
-        let majority = crate::raft::undone::middle_clock(&members, &answered).or(majority);
+        let majority = crate::reverted_fixes::middle_clock(&members, &answered).or(majority);
         let agreed = majority.or(self.agreed);
         let time = agreed.unwrap_or_else(|| likeliest(&clocks, own, logged));
         let was_set = self.was_set || majority.zip(self.agreed).is_some_and(|(now, before)| is_far(now, before));

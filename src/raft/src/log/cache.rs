@@ -2,11 +2,13 @@
 
 use std::collections::VecDeque;
 
-use crate::raft::types::{LogEntry, LogId, Vote, entry_bytes, entry_disk_bytes};
-use crate::storage::Note;
+use crate::{
+    storage::Note,
+    types::{LogEntry, LogId, Vote, entry_bytes, entry_disk_bytes},
+};
 
-pub(in crate::raft) const VOTE: Note = Note(1);
-pub(in crate::raft) const PURGED: Note = Note(2);
+pub(crate) const VOTE: Note = Note(1);
+pub(crate) const PURGED: Note = Note(2);
 
 /// The cache limit in encoded bytes. Entries that are not durable yet stay cached even beyond the limit. The cache
 /// serves followers that keep up, which are at most about one second behind.

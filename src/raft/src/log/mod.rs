@@ -1,6 +1,6 @@
 //! The Raft log on disk. Start with `store`, which openraft calls. `writer` is the log's thread, and `tail` is its
 //! in-memory part.
 
+pub mod cache;
 pub mod store;
-pub mod tail;
 pub mod writer;

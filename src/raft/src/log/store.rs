@@ -19,17 +19,17 @@ use std::{
 
 use futures::{Stream, stream};
 use openraft::storage::{IOFlushed, LogState, RaftLogReader, RaftLogStorage};
+use raftq_types::codec::{self, Format};
 use tokio::sync::{mpsc, oneshot, watch};
 
-use crate::raft::{
-    log::tail::{PURGED, Tail, VOTE},
-    log::writer::{self, DiskPace, Done, Order},
-    stop::Stop,
-    types::{LogEntry, LogId, TypeConfig, Vote, entry_bytes},
-};
 use crate::{
-    codec::{self, Format},
+    fatal::Stop,
+    log::{
+        cache::{PURGED, Tail, VOTE},
+        writer::{self, DiskPace, Done, Order},
+    },
     storage::{Journal, Note, StorageError},
+    types::{LogEntry, LogId, TypeConfig, Vote, entry_bytes},
 };
 
 /// One append request to a follower carries at most this many bytes, or a single larger entry.
@@ -278,7 +278,7 @@ fn noted<T: serde::de::DeserializeOwned>(journal: &Journal, note: Note) -> Resul
 
 fn decode_entry(bytes: &[u8]) -> Result<LogEntry, codec::CodecError> {
     #[cfg(test)]
-    crate::raft::undone::check_entry(bytes)?;
+    crate::reverted_fixes::check_entry(bytes)?;
     codec::decode(Format::LOG, bytes)
 }
 

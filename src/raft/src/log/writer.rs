@@ -9,17 +9,15 @@ use std::{
 };
 
 use openraft::storage::IOFlushed;
+use raftq_types::codec::{self, Format};
 use tokio::sync::{mpsc, oneshot};
 
-use crate::raft::{
-    log::tail::{PURGED, Tail, VOTE},
-    stall::StallMeter,
-    stop::{Stop, StopReason},
-    types::{LogEntry, LogId, TypeConfig, Vote},
-};
 use crate::{
-    codec::{self, Format},
+    fatal::{Stop, StopReason},
+    log::cache::{PURGED, Tail, VOTE},
+    stall_meter::StallMeter,
     storage::{Frame, Journal, StorageError},
+    types::{LogEntry, LogId, TypeConfig, Vote},
 };
 
 /// The maximum number of operations per sync. A larger group would use more memory without saving syncs.

@@ -6,12 +6,12 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::future::join_all;
 
-use crate::raft::{
-    core::NodeCore,
-    peer::message::{PeerRefusal, RowsQuestion, RowsReply, Topic},
-    state::slice::{self, Place},
+use crate::{
+    fatal::StopReason,
+    node_core::NodeCore,
+    rpc::message::{PeerRefusal, RowsQuestion, RowsReply, Topic},
+    state::range_hash::{self, Place},
     status::SliceStatus,
-    stop::StopReason,
 };
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -19,12 +19,12 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 
 impl NodeCore {
     /// Hashes a slice for the leader.
-    pub(in crate::raft) async fn hash_rows(&self, question: RowsQuestion) -> Result<RowsReply, PeerRefusal> {
+    pub(crate) async fn hash_rows(&self, question: RowsQuestion) -> Result<RowsReply, PeerRefusal> {
         let RowsQuestion { mark, from, version, agreed } = question;
         let marked = self.replica.marked().filter(|(index, _)| *index == mark && version == VERSION);
         let Some((_, pinned)) = marked else { return Err(PeerRefusal::Failed("it has no such rows".to_owned())) };
         let slice = from.number();
-        let hashing = tokio::task::spawn_blocking(move || slice::hash(&pinned, &from)).await;
+        let hashing = tokio::task::spawn_blocking(move || range_hash::hash(&pinned, &from)).await;
         let hashed = hashing.map_err(|error| PeerRefusal::Failed(error.to_string()))?;
         let (hash, next) = hashed.map_err(|error| {
             self.stop.because(StopReason::of(&error));
@@ -38,7 +38,7 @@ impl NodeCore {
     }
 
     /// Compares one slice. Returns the start of the next slice, or `None` if no comparison was possible.
-    pub(in crate::raft) async fn compare_rows(self: &Arc<Self>, from: Place) -> Option<Place> {
+    pub(crate) async fn compare_rows(self: &Arc<Self>, from: Place) -> Option<Place> {
         let (mark, _) = self.replica.marked()?;
         let question = RowsQuestion { mark, from, version: VERSION.to_owned(), agreed: None };
         let answers = self.rows_of_all(&question).await;

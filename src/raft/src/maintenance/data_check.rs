@@ -7,7 +7,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::sleep;
 use tokio_util::task::TaskTracker;
 
-use crate::raft::{core::NodeCore, stop::StopReason};
+use crate::{fatal::StopReason, node_core::NodeCore};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 

@@ -1,6 +1,11 @@
 //! Periodic checks that run on every node: whether Raft is making progress, and whether a snapshot or log purge is due.
 //! The leader also checks the members' state hashes, clocks and disk space.
 
+pub mod consistency_check;
+pub mod data_check;
+pub mod stall_check;
+pub mod status_report;
+
 use std::{
     collections::BTreeMap,
     sync::{Arc, atomic::Ordering},
@@ -11,19 +16,18 @@ use futures::future::join_all;
 use openraft::{Instant as _, LogIdOptionExt};
 use tokio::time::{Instant, MissedTickBehavior};
 
-use crate::raft::{
-    cluster::feature_upgrade::OwnHold,
-    cluster::stall_check::StallCheck,
-    core::NodeCore,
-    disk_space::DiskState,
-    disk_space::FreeSpace,
-    peer::message::{StatusQuestion, StatusReply, Topic},
-    state::slice::Place,
-    stop::StopReason,
+use crate::{
+    fatal::StopReason,
+    leadership::wall_clock::WallClock,
+    maintenance::stall_check::StallCheck,
+    node_core::NodeCore,
+    proposal::admission::{DiskState, FreeSpace},
+    rpc::message::{StatusQuestion, StatusReply, Topic},
+    state::range_hash::Place,
     types::{Body, Payload},
-    wall_clock::WallClock,
+    upgrade::feature_upgrade::OwnHold,
 };
-use crate::storage::DiskSpace;
+use raftq_common::os::disk::DiskSpace;
 
 const TICK: Duration = Duration::from_millis(100);
 /// How often the leader requests the members' status.
@@ -34,7 +38,7 @@ const STATUS_TIMEOUT: Duration = Duration::from_millis(800);
 /// List queries must skip the rows of archived and deleted jobs until the store is flushed and compacted. This many
 /// deleted rows trigger a snapshot, which flushes the store, at most once per [`DELETED_ROWS_INTERVAL`]. With five
 /// times as many rows, every page took 20 ms.
-pub(in crate::raft) const DELETED_ROWS_MAX: u64 = 20_000;
+pub(crate) const DELETED_ROWS_MAX: u64 = 20_000;
 const DELETED_ROWS_INTERVAL: Duration = Duration::from_secs(5);
 /// The snapshot interval when disk space is low. Deleted rows free space only after a flush, but a flush also needs
 /// space.
@@ -222,7 +226,7 @@ impl Maintenance {
 
     async fn write(&self, body: Body) {
         let Some(leader) = self.core.leading() else { return };
-        let callback = crate::raft::types::Callback::new(|_| {});
+        let callback = crate::types::Callback::new(|_| {});
         if let Err(error) = self.core.raft.write(Payload::new(body)).responder(callback).with_leader(leader).await {
             tracing::debug!(%error, "entry of the upkeep not written");
         }
@@ -237,7 +241,7 @@ fn lowest_reachable(followers: impl Iterator<Item = (Duration, u64)>, first: u64
 
 impl NodeCore {
     /// The status of this node and of every member that responds within `timeout`.
-    pub(in crate::raft) async fn member_statuses(&self, timeout: Duration) -> BTreeMap<u64, StatusReply> {
+    pub(crate) async fn member_statuses(&self, timeout: Duration) -> BTreeMap<u64, StatusReply> {
         let membership = self.membership();
         let others = membership.membership().nodes().filter(|(id, _)| **id != self.options.id);
         let requests = others.map(|(&id, member)| async move {
@@ -257,7 +261,7 @@ impl NodeCore {
     }
 
     /// The index up to which the log may be purged.
-    pub(in crate::raft) fn purge_limit(&self) -> Option<u64> {
+    pub(crate) fn purge_limit(&self) -> Option<u64> {
         let metrics = self.metrics();
         let covered = metrics.snapshot.index()?.min(self.snapshots.flushed()?.index);
         let keep_bytes = self.options.raft.log_keep_bytes;
@@ -333,7 +337,7 @@ impl NodeCore {
         }
     }
 
-    pub(in crate::raft) fn publish_leadership(&self) {
+    pub(crate) fn publish_leadership(&self) {
         let now = self.leadership();
         self.leadership.send_if_modified(|known| {
             let changed = *known != now;

@@ -8,7 +8,7 @@ use std::{collections::BTreeMap, time::Duration};
 use openraft::LogIdOptionExt;
 use tokio::time::{Instant, timeout};
 
-use crate::raft::{core::NodeCore, peer::message::StatusReply, stop::StopReason};
+use crate::{fatal::StopReason, node_core::NodeCore, rpc::message::StatusReply};
 
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 /// The state machine can lag this many times longer than the log. A log write is always small, but one bulk request or one

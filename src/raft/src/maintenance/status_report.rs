@@ -4,8 +4,8 @@ use std::sync::atomic::Ordering;
 
 use openraft::{Instant, LogIdOptionExt, ServerState};
 
-use crate::raft::{
-    core::NodeCore,
+use crate::{
+    node_core::NodeCore,
     status::{LeaderInfo, Leadership, MemberStatus, Role, Status, SyncStatus},
 };
 
@@ -104,7 +104,7 @@ impl NodeCore {
         let heard = self.heard_lately();
         let disks = self.disks.borrow().clone();
         let clocks = self.leading().map(|_| self.wall_clock.borrow().ahead_ms());
-        let of = |(&id, member): (&u64, &crate::raft::types::Member)| {
+        let of = |(&id, member): (&u64, &crate::types::Member)| {
             let own = id == self.options.id;
             // A new leader does not know yet which entries the other members have.
             let matched = metrics.replication.as_ref().and_then(|all| all.get(&id)?.index());

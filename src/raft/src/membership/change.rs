@@ -16,16 +16,18 @@ use openraft::{
 };
 use tokio::time::{Instant, timeout_at};
 
-use crate::raft::{
-    cluster::error::{MembershipError, Outcome},
-    core::NodeCore,
+use crate::{
+    membership::error::{MembershipError, Outcome},
+    node_core::NodeCore,
     options::IfOpen,
-    peer::connections::{CallError, Purpose},
-    peer::message::{Envelope, Invitation, Look, PeerRefusal, ProbeReply, Removed, Topic},
+    rpc::{
+        message::{Envelope, Invitation, Look, PeerRefusal, ProbeReply, Removed, Topic},
+        pool::{CallError, Purpose},
+    },
     status::{ExpectedMember, Leader},
+    storage::ClusterId,
     types::{Member, TypeConfig},
 };
-use crate::storage::ClusterId;
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The problem that a node reports while it belongs to no cluster.
@@ -193,7 +195,7 @@ impl NodeCore {
         self.replica.current().applied.spent.contains(&id)
     }
 
-    pub(in crate::raft) fn must_lead(&self) -> Outcome<()> {
+    pub(crate) fn must_lead(&self) -> Outcome<()> {
         if self.leading().is_some() {
             return Ok(());
         }
@@ -201,7 +203,7 @@ impl NodeCore {
         Err(MembershipError::NotLeader { leader })
     }
 
-    pub(in crate::raft) fn must_know(&self, id: u64) -> Outcome<Member> {
+    pub(crate) fn must_know(&self, id: u64) -> Outcome<Member> {
         self.must_lead()?;
         let membership = self.membership();
         let membership = membership.membership();
@@ -211,7 +213,7 @@ impl NodeCore {
 
     /// Returns the initial members, and the cluster ID that they were already invited to, if any. Fails if any of them
     /// is unreachable or has a membership.
-    pub(in crate::raft) async fn unformed_founders(&self) -> Outcome<(BTreeMap<u64, Member>, Option<ClusterId>)> {
+    pub(crate) async fn unformed_founders(&self) -> Outcome<(BTreeMap<u64, Member>, Option<ClusterId>)> {
         let own = self.identity();
         let (mut members, mut begun) = (BTreeMap::new(), own.cluster);
         for founder in &self.options.founders {
@@ -247,12 +249,7 @@ impl NodeCore {
         self.invite_as(&self.envelope(id, Some(member.disk)), member, invitation).await
     }
 
-    pub(in crate::raft) async fn invite_as(
-        &self,
-        envelope: &Envelope,
-        member: &Member,
-        invitation: Invitation,
-    ) -> Outcome<()> {
+    pub(crate) async fn invite_as(&self, envelope: &Envelope, member: &Member, invitation: Invitation) -> Outcome<()> {
         let (id, line) = (envelope.to, self.peers.line(&member.peer, Purpose::Service));
         let invited: Result<(), CallError> =
             line.call(Topic::Invite, envelope.clone(), &invitation, PROBE_TIMEOUT).await;
@@ -334,7 +331,7 @@ impl NodeCore {
     /// Waits until learner `id` has caught up. In each round, the learner fetches the entries that existed when the
     /// round began, and a short round means that it has caught up (Raft dissertation, 4.2.1). The number of missing
     /// entries would be a poor measure, because entries vary in size and a snapshot may be needed first.
-    pub(in crate::raft) async fn caught_up(&self, id: u64, deadline: Instant) -> Outcome<()> {
+    pub(crate) async fn caught_up(&self, id: u64, deadline: Instant) -> Outcome<()> {
         loop {
             let (begun, last) = (Instant::now(), self.metrics().last_log_index);
             while self.matched(id) < last {
@@ -358,7 +355,7 @@ impl NodeCore {
     }
 
     /// The last entry that `id` is known to have. Only the leader knows it.
-    pub(in crate::raft) fn matched(&self, id: u64) -> Option<u64> {
+    pub(crate) fn matched(&self, id: u64) -> Option<u64> {
         let metrics = self.metrics();
         if id == self.options.id {
             return metrics.last_log_index;
@@ -396,7 +393,7 @@ impl NodeCore {
         }
     }
 
-    pub(in crate::raft) async fn tell_removed(&self, id: u64, member: &Member) {
+    pub(crate) async fn tell_removed(&self, id: u64, member: &Member) {
         let membership = self.membership().log_id().map_or(0, |log_id| log_id.index);
         let told: Result<(), _> = self.ask((id, member), Topic::Removed, &Removed { membership }, PROBE_TIMEOUT).await;
         if let Err(error) = told {

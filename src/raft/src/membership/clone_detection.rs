@@ -18,7 +18,7 @@
 //! learn this, because two of them could otherwise serve clients and run the same jobs as the new cluster.
 //!
 //! Members with shorter election timeouts elect a new leader earlier than this node would, so a leader bases its lease
-//! on the shortest timeout ([`Known::leader_lease_ms`](crate::raft::introductions::Known::leader_lease_ms)).
+//! on the shortest timeout ([`Known::leader_lease_ms`](crate::membership::peer_identities::Known::leader_lease_ms)).
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -26,17 +26,19 @@ use futures::future::join_all;
 use openraft::LogIdOptionExt;
 use tokio::time::{Instant, sleep, timeout};
 
-use crate::raft::{
-    cluster::exposure::is_loopback,
-    core::NodeCore,
-    disk_space::DiskState,
+use crate::{
+    fatal::StopReason,
+    membership::insecure_guard::is_loopback,
+    node_core::NodeCore,
     options::Timers,
-    peer::connections::{CallError, Purpose},
-    peer::message::{Found, Introduce, Introduced, Introduction, Look, Topic},
-    stop::StopReason,
+    proposal::admission::DiskState,
+    rpc::{
+        message::{Found, Introduce, Introduced, Introduction, Look, Topic},
+        pool::{CallError, Purpose},
+    },
     types::Member,
 };
-use crate::storage::disk_room;
+use raftq_common::os::disk::disk_room;
 
 /// How often a node introduces itself: without a leader, as leader, and as follower.
 const SEEKING: Duration = Duration::from_millis(100);
@@ -75,22 +77,22 @@ impl NodeCore {
     }
 
     /// How long this node can assume that it is the leader after an acknowledgment from a majority.
-    pub(in crate::raft) fn leader_lease_ms(&self) -> u64 {
+    pub(crate) fn leader_lease_ms(&self) -> u64 {
         self.introductions.lock().leader_lease_ms(self.options.raft.timers, &self.voters())
     }
 
     /// Whether some members expect more frequent heartbeats than this node is configured to send.
-    pub(in crate::raft) fn hears_shorter_timers(&self) -> bool {
+    pub(crate) fn hears_shorter_timers(&self) -> bool {
         self.leader_lease_ms() < self.options.raft.timers.election_max_ms
     }
 
     /// Warnings for the operator about the nodes' configuration. Only a leader regularly queries all members.
-    pub(in crate::raft) fn remarks(&self) -> Vec<String> {
+    pub(crate) fn remarks(&self) -> Vec<String> {
         self.introductions.lock().remarks.clone()
     }
 
     /// Explains why this node has no leader, if the members follow another process that has this node's disk.
-    pub(in crate::raft) fn leads_elsewhere(&self) -> Option<String> {
+    pub(crate) fn leads_elsewhere(&self) -> Option<String> {
         let elsewhere = self.introductions.lock().leads_elsewhere.clone();
         let (_, from) = elsewhere.filter(|(since, _)| since.elapsed() >= LEADS_ELSEWHERE_AFTER)?;
         let id = self.options.id;
@@ -101,7 +103,7 @@ impl NodeCore {
     }
 
     /// Handles an introduction from another node.
-    pub(in crate::raft) async fn introduced(&self, Introduce { sender, look }: Introduce) -> Introduced {
+    pub(crate) async fn introduced(&self, Introduce { sender, look }: Introduce) -> Introduced {
         let found = match look {
             Look::Nowhere => None,
             Look::At(address) => Some(self.found_at(address, None).await),
@@ -126,7 +128,7 @@ impl NodeCore {
     }
 
     /// Introduces this node to `peer`, which reports the process that it finds at the address that `look` selects.
-    pub(in crate::raft) async fn introduce(&self, peer: &str, look: Look) -> Result<Introduced, CallError> {
+    pub(crate) async fn introduce(&self, peer: &str, look: Look) -> Result<Introduced, CallError> {
         let question = Introduce { sender: self.introduction(), look };
         let line = self.peers.line(peer, Purpose::Service);
         line.call(Topic::Introduce, self.envelope(0, None), &question, ANSWER_TIMEOUT).await

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::raft::{
+use crate::{
+    membership::joint_config::{Named, Shortage, VoterChange},
     status::Leader,
-    voter_change::{Named, Shortage, VoterChange},
 };
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -86,7 +86,7 @@ pub enum MembershipError {
     Failed(String),
 }
 
-pub(in crate::raft) type Outcome<T> = Result<T, MembershipError>;
+pub(crate) type Outcome<T> = Result<T, MembershipError>;
 
 fn silent(wanted: Option<u64>) -> String {
     wanted.map_or_else(|| "no other voter answers".to_owned(), |id| format!("node {id} does not answer"))

@@ -25,14 +25,14 @@ use std::{
 use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::raft::{
-    cluster::error::{MembershipError, Outcome},
-    core::NodeCore,
-    peer::message::{Envelope, Topic},
+use crate::{
+    fatal::StopReason,
+    membership::error::{MembershipError, Outcome},
+    node_core::NodeCore,
+    rpc::message::{Envelope, Topic},
     status::ExpectedMember,
-    stop::StopReason,
+    storage::{ClusterId, Identity},
 };
-use crate::storage::{ClusterId, Identity};
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The number of election timeouts without a leader before this node probes its peers. A short time without a leader is
@@ -52,7 +52,7 @@ type Answers = BTreeMap<String, ClusterId>;
 
 impl NodeCore {
     /// Records the intended recipient of a request, if this node belongs to no cluster and has a different disk.
-    pub(in crate::raft) fn note_caller(&self, own: &Identity, envelope: &Envelope, topic: Topic) {
+    pub(crate) fn note_caller(&self, own: &Identity, envelope: &Envelope, topic: Topic) {
         // An invitation can refer to a disk that has since been wiped, and its cluster may not exist yet.
         if topic == Topic::Invite {
             return;
@@ -62,14 +62,14 @@ impl NodeCore {
         }
     }
 
-    pub(in crate::raft) fn note_expected_member(&self, own: &Identity, member: ExpectedMember) {
+    pub(crate) fn note_expected_member(&self, own: &Identity, member: ExpectedMember) {
         if own.cluster.is_none() && member.disk != own.disk {
             self.expected_member.send_replace(Some(member));
         }
     }
 
     /// Stops this node if members expect its ID with a different disk, which means that its disk was wiped.
-    pub(in crate::raft) fn stop_if_wiped(&self) {
+    pub(crate) fn stop_if_wiped(&self) {
         let is_missed = self.expected_member.borrow().as_ref().is_some_and(|member| member.node == self.options.id);
         if let Some(error) = self.other_member_expected().filter(|_| is_missed) {
             self.stop.because(StopReason::Wiped(error.to_string()));
@@ -77,7 +77,7 @@ impl NodeCore {
     }
 
     /// Returns the error that prevents forming a cluster, if an existing cluster expects a member at this address.
-    pub(in crate::raft) fn other_member_expected(&self) -> Option<MembershipError> {
+    pub(crate) fn other_member_expected(&self) -> Option<MembershipError> {
         let member = self.expected_member.borrow().clone().filter(|member| member.at.elapsed() < EXPECTED_MAX);
         let ExpectedMember { cluster, node, disk, .. } = member?;
         let (id, peer, api) = (self.options.id, &self.options.peer, &self.options.api);
@@ -97,7 +97,7 @@ impl NodeCore {
 
     /// Waits until a sole initial member has listened long enough. Fails if an existing cluster expects a member at
     /// this address.
-    pub(in crate::raft) async fn must_not_be_expected(&self) -> Outcome<()> {
+    pub(crate) async fn must_not_be_expected(&self) -> Outcome<()> {
         let is_unknown = cfg!(debug_assertions) && std::env::var_os(UNKNOWN_TO_ALL).is_some();
         if self.options.founders.len() == 1 && !self.options.raft.is_alone && !is_unknown {
             let listen = LISTEN_TIME.max(Duration::from_millis(self.options.raft.timers.election_max_ms * 2));
@@ -126,7 +126,7 @@ impl NodeCore {
     }
 
     /// Publishes what keeps this node from serving requests, and logs it when it changes.
-    pub(in crate::raft) fn publish_problem(&self, problem: Option<String>) {
+    pub(crate) fn publish_problem(&self, problem: Option<String>) {
         self.problem.send_if_modified(|known| {
             if *known == problem {
                 return false;

@@ -15,9 +15,9 @@ use std::{
     path::PathBuf,
 };
 
-use crate::raft::{
-    cluster::error::{MembershipError, Outcome},
-    core::NodeCore,
+use crate::{
+    membership::error::{MembershipError, Outcome},
+    node_core::NodeCore,
     types::Member,
 };
 
@@ -41,7 +41,7 @@ impl NodeCore {
     }
 
     /// Rejects forming an open cluster without the operator's consent.
-    pub(in crate::raft) fn must_be_closed(&self) -> Outcome<()> {
+    pub(crate) fn must_be_closed(&self) -> Outcome<()> {
         match self.open_address().filter(|_| !self.options.exposure.is_allowed) {
             Some(address) => Err(MembershipError::Open { address: address.to_owned() }),
             None => Ok(()),
@@ -49,7 +49,7 @@ impl NodeCore {
     }
 
     /// Rejects a start that would open a protected cluster, and updates the marker. This blocks on the disk.
-    pub(in crate::raft) fn check_exposure(&self) -> Result<(), ExposureError> {
+    pub(crate) fn check_exposure(&self) -> Result<(), ExposureError> {
         let is_new = self.identity().cluster.is_none();
         let updated = match self.open_address() {
             None if is_new => self.write_marker(),
@@ -66,7 +66,7 @@ impl NodeCore {
     }
 
     /// Rejects a new member that would open a protected cluster.
-    pub(in crate::raft) fn must_stay_closed_with(&self, member: &Member) -> Outcome<()> {
+    pub(crate) fn must_stay_closed_with(&self, member: &Member) -> Outcome<()> {
         if self.options.exposure.is_allowed || self.options.tls.require_tls() {
             return Ok(());
         }

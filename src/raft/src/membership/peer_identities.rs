@@ -1,5 +1,5 @@
 //! Information about the members' processes, collected by
-//! [`cluster::introductions`](crate::raft::cluster::introductions).
+//! [`cluster::introductions`](crate::membership::clone_detection).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -8,7 +8,7 @@ use std::{
 
 use tokio::time::Instant;
 
-use crate::raft::{options::Timers, peer::message::Introduction};
+use crate::{options::Timers, rpc::message::Introduction};
 
 #[derive(Debug, Default)]
 pub struct Introductions(Mutex<Known>);

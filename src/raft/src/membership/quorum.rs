@@ -16,12 +16,14 @@ use futures::future::join_all;
 use openraft::ChangeMembers;
 use tokio::time::timeout;
 
-use crate::raft::{
-    cluster::error::{MembershipError, Outcome},
-    core::NodeCore,
-    peer::message::{StatusQuestion, StatusReply, Topic},
+use crate::{
+    membership::{
+        error::{MembershipError, Outcome},
+        joint_config::{Shortage, VoterChange},
+    },
+    node_core::NodeCore,
+    rpc::message::{StatusQuestion, StatusReply, Topic},
     types::Member,
-    voter_change::{Shortage, VoterChange},
 };
 
 /// A healthy voter responds within this time. A slower voter cannot currently help to form a majority.
@@ -49,7 +51,7 @@ impl NodeCore {
 
     /// Like [`NodeCore::voter_change`], but works without a leader. Only a leader tracks which voters are reachable, so
     /// this node queries them directly.
-    pub(in crate::raft) async fn asked_voter_change(&self) -> Option<VoterChange> {
+    pub(crate) async fn asked_voter_change(&self) -> Option<VoterChange> {
         let change = self.voter_change()?;
         let mut waits_for = BTreeSet::new();
         for voters in [&change.from, &change.to] {
@@ -61,7 +63,7 @@ impl NodeCore {
     }
 
     /// Rejects a voter set unless a majority of it responds.
-    pub(in crate::raft) async fn must_have_majority(&self, voters: BTreeSet<u64>, without: Option<u64>) -> Outcome<()> {
+    pub(crate) async fn must_have_majority(&self, voters: BTreeSet<u64>, without: Option<u64>) -> Outcome<()> {
         let asking = voters.iter().map(|&id| async move { self.answers(id).await.then_some(id) });
         let answering: BTreeSet<u64> = join_all(asking).await.into_iter().flatten().collect();
         if is_majority(&voters, &answering) {
@@ -87,7 +89,7 @@ impl NodeCore {
         is_majority(&self.voters(), &answering)
     }
 
-    pub(in crate::raft) async fn answers(&self, id: u64) -> bool {
+    pub(crate) async fn answers(&self, id: u64) -> bool {
         if id == self.options.id {
             return true;
         }
@@ -97,7 +99,7 @@ impl NodeCore {
     }
 
     /// Finishes an interrupted change before another one begins.
-    pub(in crate::raft) async fn finish_previous_change(&self) -> Outcome<()> {
+    pub(crate) async fn finish_previous_change(&self) -> Outcome<()> {
         if self.voter_change().is_some() {
             self.finish_voter_change().await;
         }
@@ -106,7 +108,7 @@ impl NodeCore {
 
     /// Like [`NodeCore::finish_previous_change`], for the leader's periodic checks. Does nothing during another
     /// membership change.
-    pub(in crate::raft) async fn finish_interrupted_change(&self) {
+    pub(crate) async fn finish_interrupted_change(&self) {
         if self.voter_change().is_none() {
             return;
         }

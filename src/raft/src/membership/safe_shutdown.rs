@@ -18,11 +18,13 @@ use std::{
 use openraft::Instant as _;
 use tokio::time::Instant;
 
-use crate::raft::{
-    cluster::voters::is_majority,
-    core::NodeCore,
-    peer::connections::CallError,
-    peer::message::{Leave, Topic},
+use crate::{
+    membership::quorum::is_majority,
+    node_core::NodeCore,
+    rpc::{
+        message::{Leave, Topic},
+        pool::CallError,
+    },
 };
 
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
@@ -38,7 +40,7 @@ impl NodeCore {
     }
 
     /// Decides whether member `id` can stop now.
-    pub(in crate::raft) fn permits_stop(&self, id: u64) -> bool {
+    pub(crate) fn permits_stop(&self, id: u64) -> bool {
         let Some(heard) = self.heard_ago().filter(|_| self.leading().is_some()) else { return true };
         let requests = &self.stop_requests;
         requests.asked_at.lock().expect("no holder of this lock panics").insert(id, Instant::now());
@@ -64,14 +66,14 @@ impl NodeCore {
 
     /// The time since each member last responded to this leader, with zero for the leader itself. `None` on other
     /// nodes.
-    pub(in crate::raft) fn heard_ago(&self) -> Option<BTreeMap<u64, Duration>> {
+    pub(crate) fn heard_ago(&self) -> Option<BTreeMap<u64, Duration>> {
         let metrics = self.metrics();
         let others = metrics.heartbeat.as_ref()?.iter().filter_map(|(&id, at)| Some((id, at.as_ref()?.elapsed())));
         Some(others.chain([(self.options.id, Duration::ZERO)]).collect())
     }
 
     /// The members that have responded to this leader recently.
-    pub(in crate::raft) fn heard_lately(&self) -> Option<BTreeSet<u64>> {
+    pub(crate) fn heard_lately(&self) -> Option<BTreeSet<u64>> {
         let heard = self.heard_ago()?;
         Some(heard.into_iter().filter(|(_, silent)| *silent <= self.silence_max()).map(|(id, _)| id).collect())
     }

@@ -7,11 +7,13 @@ use futures::Stream;
 use tokio::time::Instant;
 
 use super::Node;
-use crate::raft::{
-    cluster::exposure::ExposureError,
-    cluster::recover::{RecoverError, RecoverOptions, Recovered},
-    cluster::restore::{RestoreError, RestoreOptions, Restored},
-    leadership::reads::{Consistency, ReadError},
+use crate::{
+    backup::{
+        recover::{RecoverError, RecoverOptions, Recovered},
+        restore::{RestoreError, RestoreOptions, Restored},
+    },
+    leadership::read_index::{Consistency, ReadError},
+    membership::insecure_guard::ExposureError,
     snapshot::Incoming,
 };
 

@@ -12,6 +12,8 @@ use std::{
 };
 
 use openraft::async_runtime::WatchReceiver;
+use raftq_common::{clock::Clock, net::Listener, os::runtime_thread::RuntimeThread};
+use raftq_types::{command::Request, feature_level::FeatureLevel};
 use tokio::{
     runtime::Handle,
     sync::{Semaphore, broadcast, watch},
@@ -19,46 +21,43 @@ use tokio::{
 };
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use crate::raft::{
-    acknowledged::Acknowledged,
-    cluster::backup::{Backup, BackupError},
-    cluster::data_check,
-    cluster::error::MembershipError,
-    cluster::maintenance::Maintenance,
-    cluster::outputs::ClusterOutputs,
-    core::{NodeCore, Raft},
-    disk_space::DiskState,
-    introductions::Introductions,
-    last_backup::LastBackup,
-    leader_lease::LeaderLeaseClock,
-    leadership::crash_hint,
-    leadership::reads::{self, Consistency, ReadError, ReadIndexes},
-    log::store::{LogStore, LogWriter},
-    options::{IfOpen, NodeOptions},
-    peer::connections::Peers,
-    permit::CommandPermit,
-    propose::{self, Committed, ProposeError},
-    proposer::{IN_FLIGHT, Proposer},
-    snapshot::Snapshots,
-    snapshot::state_machine::StateMachine,
-    state::apply::{Applier, ApplyThread},
-    state::recovery::Program,
-    state::replica::{Applied, AppliedBatch, Reading, Replica},
-    state::rows,
-    state::view::View,
-    status::{Leadership, Role, Status},
-    stop::{Stop, StopReason},
-    stop_requests::StopRequests,
-    transport::network::{Metrics, Network},
-    transport::server,
-    types::Member,
-};
 use crate::{
-    clock::Clock,
-    connect::Listener,
-    queue::{command::Request, feature_level::FeatureLevel},
-    runtime_thread::RuntimeThread,
+    backup::{Backup, BackupError, last_backup::LastBackup},
+    fatal::{Stop, StopReason},
+    leadership::{
+        acknowledged::Acknowledged,
+        fast_failover,
+        leader_lease::LeaderLeaseClock,
+        permit::CommandPermit,
+        read_index::{self, Consistency, ReadError, ReadIndexes},
+    },
+    log::store::{LogStore, LogWriter},
+    maintenance::{Maintenance, data_check},
+    membership::{error::MembershipError, peer_identities::Introductions, stop_requests::StopRequests},
+    node_core::{NodeCore, Raft},
+    options::{IfOpen, NodeOptions},
+    outputs::locate::ClusterOutputs,
+    proposal::{
+        admission::DiskState,
+        batcher::{IN_FLIGHT, Proposer},
+        handle::{self, Committed, ProposeError},
+    },
+    rpc::pool::Peers,
+    snapshot::{Snapshots, state_machine::StateMachine},
+    state::{
+        apply::{Applier, ApplyThread},
+        panic_recovery::Program,
+        replica::{Applied, AppliedBatch, Reading, Replica},
+        rows,
+        view::View,
+    },
+    status::{Leadership, Role, Status},
     storage::{ClusterId, DataDir, StorageError, StoreUsage},
+    transport::{
+        network::{Metrics, Network},
+        server,
+    },
+    types::Member,
 };
 
 /// How long a leader waits for the leadership transfer during a graceful shutdown.
@@ -179,13 +178,13 @@ impl Node {
             leader_at: Mutex::default(),
             promised_ms: AtomicU64::new(0),
             proposals: OnceLock::new(),
-            proposed: propose::Proposed::default(),
+            proposed: handle::Proposed::default(),
             in_flight: Arc::new(Semaphore::new(IN_FLIGHT)),
             stop_requests: StopRequests::default(),
             expected_member: watch::Sender::new(None),
             opened: Instant::now(),
             introductions: Introductions::default(),
-            reachability: super::reachability::Reachability::default(),
+            reachability: super::leadership::reachability::Reachability::default(),
             incarnation: rand::random(),
         });
         core.publish_leadership();
@@ -193,9 +192,9 @@ impl Node {
     }
 
     fn start(core: Arc<NodeCore>, threads: Threads) -> Self {
-        let (proposals, waiting) = propose::channel();
+        let (proposals, waiting) = handle::channel();
         let proposer = Proposer::new(Arc::clone(&core), waiting);
-        let (read_indexes, asker) = reads::channel(Arc::clone(&core));
+        let (read_indexes, asker) = read_index::channel(Arc::clone(&core));
         let (tasks, cancel) = (TaskTracker::new(), CancellationToken::new());
         drop(core.proposals.set(proposals));
         let node = Self { core, read_indexes, tasks, cancel, threads: Arc::new(Mutex::new(Some(threads))) };
@@ -208,7 +207,7 @@ impl Node {
         if node.core.options.raft.crash_hint {
             node.spawn_critical(
                 "the task that watches the leader's process",
-                crash_hint::watch(Arc::clone(&node.core)),
+                fast_failover::watch(Arc::clone(&node.core)),
             );
         }
         node
@@ -299,7 +298,7 @@ impl Node {
     }
 
     #[cfg(test)]
-    pub(super) fn core(&self) -> &Arc<NodeCore> {
+    pub(crate) fn core(&self) -> &Arc<NodeCore> {
         &self.core
     }
 
@@ -352,10 +351,10 @@ impl Node {
     }
 
     /// The leader term that this node stamps on its entries, or `None` if it is not the leader.
-    pub fn leader_term(&self) -> Option<crate::queue::job::LeaderTerm> {
+    pub fn leader_term(&self) -> Option<raftq_types::job::LeaderTerm> {
         let leader = self.core.leading()?;
         let incarnation = self.core.incarnation;
-        Some(crate::queue::job::LeaderTerm { term: leader.term, node: leader.node_id, incarnation })
+        Some(raftq_types::job::LeaderTerm { term: leader.term, node: leader.node_id, incarnation })
     }
 
     /// Whether this node is the leader and has applied all entries of earlier leaders. Until then its state can be
@@ -385,7 +384,7 @@ impl Node {
         self.core.leading().is_none() || self.core.wall_clock.borrow().is_off(&self.core.options.clock)
     }
 
-    /// See [`crate::raft::Timers::pool_timeout_min_ms`].
+    /// See [`crate::Timers::pool_timeout_min_ms`].
     pub fn pool_timeout_min_ms(&self) -> u64 {
         self.core.options.raft.timers.pool_timeout_min_ms()
     }

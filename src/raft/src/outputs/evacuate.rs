@@ -13,11 +13,13 @@ use std::time::Duration;
 use futures::{StreamExt, stream::FuturesUnordered};
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::raft::{
-    cluster::error::{MembershipError, Outcome},
-    core::NodeCore,
-    peer::connections::CallError,
-    peer::message::{Departure, SingleOutputs, Topic},
+use crate::{
+    membership::error::{MembershipError, Outcome},
+    node_core::NodeCore,
+    rpc::{
+        message::{Departure, SingleOutputs, Topic},
+        pool::CallError,
+    },
 };
 
 /// The retry delay when no member accepts a copy. A member may still be starting.
@@ -31,7 +33,7 @@ impl NodeCore {
     ///
     /// # Errors
     /// The time was too short. A retry resumes where this call stopped.
-    pub(in crate::raft) async fn save_outputs(&self, leaving: u64, deadline: Instant) -> Outcome<Option<String>> {
+    pub(crate) async fn save_outputs(&self, leaving: u64, deadline: Instant) -> Outcome<Option<String>> {
         if !self.answers(leaving).await {
             return Ok(Some(left_behind(leaving, "does not answer")));
         }
@@ -72,7 +74,7 @@ impl NodeCore {
     }
 
     /// Verifies that every output here also has a copy on a member other than `leaving`, and creates the missing copies.
-    pub(in crate::raft) async fn copy_before(&self, Departure { leaving, within_ms }: Departure) -> SingleOutputs {
+    pub(crate) async fn copy_before(&self, Departure { leaving, within_ms }: Departure) -> SingleOutputs {
         let (outputs, deadline) = (&self.options.outputs, Instant::now() + Duration::from_millis(within_ms));
         if self.copy_targets(Some(leaving)).is_empty() {
             return SingleOutputs::default();

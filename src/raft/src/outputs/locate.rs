@@ -4,14 +4,12 @@
 use std::{cmp::Reverse, collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures::{StreamExt, stream::FuturesUnordered};
+use raftq_common::output_store::{Inventory, Lane, Outputs, Piece, Run, Stream};
 use tokio::time::timeout;
 
 use crate::{
-    output::{Inventory, Lane, Outputs, Piece, Run, Stream},
-    raft::{
-        core::NodeCore,
-        peer::message::{InventoryRequest, OutputQuestion, PeerRefusal, Topic},
-    },
+    node_core::NodeCore,
+    rpc::message::{InventoryRequest, OutputQuestion, PeerRefusal, Topic},
 };
 
 /// Long enough for one piece on a slow link or a busy disk.
@@ -39,7 +37,7 @@ pub struct ClusterOutputs(Arc<NodeCore>);
 struct NoResponse;
 
 impl ClusterOutputs {
-    pub(in crate::raft) fn new(core: Arc<NodeCore>) -> Self {
+    pub(crate) fn new(core: Arc<NodeCore>) -> Self {
         Self(core)
     }
 
@@ -94,7 +92,7 @@ impl OutputPlace {
 }
 
 impl NodeCore {
-    pub(in crate::raft) async fn own_output(&self, question: OutputQuestion) -> Result<Option<Piece>, PeerRefusal> {
+    pub(crate) async fn own_output(&self, question: OutputQuestion) -> Result<Option<Piece>, PeerRefusal> {
         let OutputQuestion { run, stream, from, most } = question;
         let most = (most as usize).min(PIECE_BYTES_MAX);
         let reading = self.options.outputs.run_blocking(Lane::Read, move |store| store.read(run, stream, from, most));

@@ -3,13 +3,11 @@
 use std::time::Duration;
 
 use futures::{StreamExt, stream::FuturesUnordered};
+use raftq_types::feature_level::FeatureLevel;
 
 use crate::{
-    queue::feature_level::FeatureLevel,
-    raft::{
-        core::NodeCore,
-        peer::message::{HasFile, Topic},
-    },
+    node_core::NodeCore,
+    rpc::message::{HasFile, Topic},
 };
 
 /// A member that does not respond within this time is assumed not to have the file.
@@ -17,7 +15,7 @@ const ASK_TIMEOUT: Duration = Duration::from_millis(500);
 
 impl NodeCore {
     /// Whether another member's machine has one of these files or directories.
-    pub(in crate::raft) async fn is_on_another_machine(&self, paths: Vec<String>) -> bool {
+    pub(crate) async fn is_on_another_machine(&self, paths: Vec<String>) -> bool {
         if paths.is_empty() || self.replica.summary().feature_level < FeatureLevel(7) {
             return false;
         }

@@ -7,23 +7,20 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use futures::future::join_all;
+use raftq_common::output_store::{
+    Capacity, CorruptSegment, DueRun, Holding, Inventory, Lane, Origin, Parcel, Piece, Run, Stream, StreamHolding,
+};
 use tokio::time::{Instant, sleep};
 
 use crate::{
-    output::{
-        Capacity, CorruptSegment, DueRun, Holding, Inventory, Lane, Origin, Parcel, Piece, Run, Stream, StreamHolding,
-    },
-    raft::{
-        core::NodeCore,
-        peer::{
-            connections::CallError,
-            message::{
-                InventoryRequest, OutputDate, OutputQuestion, PeerRefusal, RoomRequest, StatusQuestion, StatusReply,
-                Topic,
-            },
+    node_core::NodeCore,
+    rpc::{
+        message::{
+            InventoryRequest, OutputDate, OutputQuestion, PeerRefusal, RoomRequest, StatusQuestion, StatusReply, Topic,
         },
-        types::Member,
+        pool::CallError,
     },
+    types::Member,
 };
 
 const BATCH_RUNS: usize = 512;
@@ -46,7 +43,7 @@ const UNKNOWN_CAPACITY: Capacity = Capacity { free_bytes: u64::MAX, oldest_ms: N
 
 /// The result of one batch.
 #[derive(Clone, Copy, Debug, Default)]
-pub(in crate::raft) struct BatchOutcome {
+pub(crate) struct BatchOutcome {
     pub has_more: bool,
     /// The length of the output that no member accepted.
     pub rejected_bytes: u64,
@@ -64,7 +61,7 @@ struct Target {
 
 impl NodeCore {
     /// The other members, without member `leaving`.
-    pub(in crate::raft) fn copy_targets(&self, leaving: Option<u64>) -> BTreeSet<u64> {
+    pub(crate) fn copy_targets(&self, leaving: Option<u64>) -> BTreeSet<u64> {
         let membership = self.membership();
         let members = membership.membership().nodes().map(|(&id, _)| id);
         members.filter(|id| *id != self.options.id && Some(*id) != leaving).collect()
@@ -72,7 +69,7 @@ impl NodeCore {
 
     /// Verifies or creates the second copies of one batch of due runs. Copies on member `leaving` do not count. The
     /// caller holds the replication lock.
-    pub(in crate::raft) async fn replicate_batch(&self, leaving: Option<u64>) -> BatchOutcome {
+    pub(crate) async fn replicate_batch(&self, leaving: Option<u64>) -> BatchOutcome {
         let (outputs, members) = (&self.options.outputs, self.copy_targets(leaving));
         let batch = if members.is_empty() { Vec::new() } else { outputs.due_runs(BATCH_RUNS) };
         if batch.is_empty() {
@@ -123,7 +120,7 @@ impl NodeCore {
     }
 
     /// Copies what exists so far of the open runs, without verifying the result.
-    pub(in crate::raft) async fn copy_open_runs(&self) {
+    pub(crate) async fn copy_open_runs(&self) {
         let mut runs = self.options.outputs.runs();
         runs.retain(|(_, is_open)| *is_open);
         let Some(&(first, _)) = runs.first() else { return };
@@ -138,14 +135,14 @@ impl NodeCore {
         }
     }
 
-    pub(in crate::raft) async fn own_inventory(&self, runs: Vec<Run>) -> Result<Inventory, PeerRefusal> {
+    pub(crate) async fn own_inventory(&self, runs: Vec<Run>) -> Result<Inventory, PeerRefusal> {
         let now_ms = self.options.clock.wall_ms();
         let listing =
             self.options.outputs.run_blocking(Lane::Background, move |outputs| Ok(outputs.inventory(&runs, now_ms)));
         listing.await.map_err(|error| PeerRefusal::Failed(error.to_string()))
     }
 
-    pub(in crate::raft) async fn has_room_for_copy(&self, request: RoomRequest) -> Result<bool, PeerRefusal> {
+    pub(crate) async fn has_room_for_copy(&self, request: RoomRequest) -> Result<bool, PeerRefusal> {
         let (RoomRequest { run, usage }, now_ms) = (request, self.options.clock.wall_ms());
         let checking =
             self.options.outputs.run_blocking(Lane::Read, move |outputs| Ok(outputs.has_room_for(run, usage, now_ms)));
@@ -153,7 +150,7 @@ impl NodeCore {
     }
 
     /// Stores a piece of a second copy.
-    pub(in crate::raft) async fn keep_output(&self, parcel: Parcel) -> Result<u64, PeerRefusal> {
+    pub(crate) async fn keep_output(&self, parcel: Parcel) -> Result<u64, PeerRefusal> {
         self.options
             .outputs
             .receive(parcel, Origin::Member)
@@ -161,7 +158,7 @@ impl NodeCore {
             .map_err(|error| PeerRefusal::Failed(error.to_string()))
     }
 
-    pub(in crate::raft) async fn date_output(&self, date: OutputDate) -> Result<(), PeerRefusal> {
+    pub(crate) async fn date_output(&self, date: OutputDate) -> Result<(), PeerRefusal> {
         let OutputDate { run, written_ms } = date;
         let dating =
             self.options.outputs.run_blocking(Lane::Write, move |outputs| outputs.was_written(run, written_ms));

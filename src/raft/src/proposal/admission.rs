@@ -1,11 +1,10 @@
 //! Decides which commands are accepted when a majority of the disks is nearly full. New jobs are rejected first.
 //! Commands that free space are always accepted.
 
-use crate::raft::options::RaftOptions;
-use crate::{
-    queue::command::{Command, ScheduleChange},
-    storage::DiskSpace,
-};
+use raftq_types::command::{Command, ScheduleChange};
+
+use crate::options::RaftOptions;
+use raftq_common::os::disk::DiskSpace;
 
 /// The limits apply in full to disks of at least this size. A smaller disk has proportionally lower limits, because it
 /// might otherwise never accept a job.

@@ -7,25 +7,25 @@ use std::{
 };
 
 use openraft::{errors::ClientWriteError, raft::ClientWriteResult};
+use raftq_types::{
+    command::{Clocks, Entry},
+    ids::{ClusterMs, WallMs},
+    job::LeaderTerm,
+};
 use tokio::{
     sync::{OwnedSemaphorePermit, mpsc},
     time::timeout,
 };
 
 use crate::{
-    queue::{
-        command::{Clocks, Entry},
-        ids::{ClusterMs, WallMs},
-        job::LeaderTerm,
+    leadership::wall_clock::WallClock,
+    node_core::NodeCore,
+    proposal::{
+        handle::{Committed, Proposal, ProposeError, Reply},
+        linger::Patience,
     },
-    raft::{
-        core::NodeCore,
-        patience::Patience,
-        propose::{Committed, Proposal, ProposeError, Reply},
-        status::Leader,
-        types::{Callback, LeaderId, Payload, TypeConfig},
-        wall_clock::WallClock,
-    },
+    status::Leader,
+    types::{Callback, LeaderId, Payload, TypeConfig},
 };
 
 /// The maximum number of entries in flight. With a single entry, requests that arrive during its commit form the next
@@ -46,7 +46,7 @@ const BYTES_MAX: usize = 1 << 20;
 /// heard from a majority, so the comparison normally completes quickly.
 const COMPARISON_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The task that proposes entries. It exits when every [`Proposals`](crate::raft::propose::Proposals) is dropped.
+/// The task that proposes entries. It exits when every [`Proposals`](crate::proposal::handle::Proposals) is dropped.
 pub struct Proposer {
     core: Arc<NodeCore>,
     waiting: mpsc::Receiver<Proposal>,
@@ -73,7 +73,7 @@ impl Proposer {
         Self { core, waiting, gathered: VecDeque::new(), answered: 0, patience: Patience::default(), term_clock: None }
     }
 
-    /// Runs until every [`Proposals`](crate::raft::propose::Proposals) is dropped.
+    /// Runs until every [`Proposals`](crate::proposal::handle::Proposals) is dropped.
     pub async fn run(mut self) {
         while self.gather().await {
             // Requests that arrive while an entry is in flight come from clients that are not part of that entry.
@@ -191,7 +191,7 @@ impl Proposer {
         let (last, uptime) = ((wall_ms, since(wall_at_ms)), self.core.opened.elapsed());
         let wall_ms = self.core.wall_clock.borrow().next_stamp(clock.wall_ms(), last, uptime);
         #[cfg(test)]
-        let wall_ms = match crate::raft::undone::Repair::StampsOfWrongClocks.is_undone() {
+        let wall_ms = match crate::reverted_fixes::Repair::StampsOfWrongClocks.is_undone() {
             true => clock.own_wall_ms(),
             false => wall_ms,
         };

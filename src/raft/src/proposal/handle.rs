@@ -1,5 +1,5 @@
 //! Batched proposals: one log entry carries many requests. This module is the callers' side, and
-//! [`crate::raft::proposer`] consumes the queue.
+//! [`crate::proposal::batcher`] consumes the queue.
 //!
 //! ```text
 //!  callers ──► bounded queue ──► proposer: takes a permit, then all that waits, stamps both clocks ──► Raft
@@ -21,17 +21,14 @@ use futures::{
     FutureExt,
     future::{Either, ready},
 };
+use raftq_types::{applied::Answer, codec, command::Request};
 use serde::{Deserialize, Serialize};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot},
     time::{Instant, timeout_at},
 };
 
-use crate::{
-    codec,
-    queue::{applied::Answer, command::Request},
-    raft::status::Leader,
-};
+use crate::status::Leader;
 
 /// Limits on the number and memory of waiting requests. Further requests are rejected as busy.
 const WAITING_MAX: usize = 16_384;
@@ -159,7 +156,7 @@ impl Proposals {
 pub async fn encode(request: Request) -> Result<(Request, Vec<u8>), ProposeError> {
     let most = REQUEST_BYTES_MAX;
     #[cfg(test)]
-    let most = if crate::raft::undone::Repair::LimitOfRequests.is_undone() { usize::MAX } else { most };
+    let most = if crate::reverted_fixes::Repair::LimitOfRequests.is_undone() { usize::MAX } else { most };
     let encoding = tokio::task::spawn_blocking(move || {
         let encoded = codec::encode_part_within(&request, most);
         encoded.map(|encoded| (request, encoded)).ok_or(ProposeError::TooLarge)

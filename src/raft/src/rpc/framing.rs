@@ -15,10 +15,9 @@ use nix::sys::socket::{
     setsockopt,
     sockopt::{KeepAlive, TcpKeepCount, TcpKeepIdle, TcpKeepInterval, TcpUserTimeout},
 };
+use raftq_common::tls::{PeerFacts, PeerStream, Stream};
 use tokio::{io::AsyncWriteExt, time::timeout};
 use tokio_util::codec::{Framed, LengthDelimitedCodec};
-
-use crate::tls::{PeerFacts, PeerStream, Stream};
 
 /// The maximum frame size. A longer body is split into several frames (see [`frames`]).
 const FRAME_BYTES_MAX: usize = 64 << 20;

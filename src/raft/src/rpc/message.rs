@@ -1,17 +1,14 @@
 //! Messages between nodes: the envelope of every request, and the requests and responses that openraft does not define.
 
-use crate::queue::feature_level::FeatureLevel;
+use raftq_common::output_store::{Run, Stream, Usage};
+use raftq_types::{command::Request, feature_level::FeatureLevel};
 use serde::{Deserialize, Serialize};
 
-use crate::raft::{
-    options::Timers,
-    state::slice::Place,
-    types::{SnapshotMeta, Vote},
-};
 use crate::{
-    output::{Run, Stream, Usage},
-    queue::command::Request,
+    options::Timers,
+    state::range_hash::Place,
     storage::{ClusterId, DiskId},
+    types::{SnapshotMeta, Vote},
 };
 
 /// Incremented whenever a message changes its meaning. Nodes with different protocol versions reject each other's
@@ -53,7 +50,7 @@ pub enum Topic {
     HasFile,
     /// Releases up to ded1daf do not support this topic and reject it as undecodable.
     Output,
-    /// Has the same compatibility as [`Self::Output`]. The request is a [`crate::output::Parcel`], and the response is
+    /// Has the same compatibility as [`Self::Output`]. The request is a [`raftq_common::output_store::Parcel`], and the response is
     /// the offset of the first byte that the receiver is missing.
     KeepOutput,
     /// Releases up to bf98193 do not support this topic and reject it as undecodable.
@@ -251,7 +248,7 @@ pub struct HasFile {
     pub paths: Vec<String>,
 }
 
-/// Requests a range of a command's output from a member. The response is an optional [`crate::output::Piece`].
+/// Requests a range of a command's output from a member. The response is an optional [`raftq_common::output_store::Piece`].
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 pub struct OutputQuestion {
     pub run: Run,
@@ -262,7 +259,7 @@ pub struct OutputQuestion {
     pub most: u32,
 }
 
-/// Queries which parts of these outputs a member stores intact. The response is a [`crate::output::Inventory`].
+/// Queries which parts of these outputs a member stores intact. The response is a [`raftq_common::output_store::Inventory`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct InventoryRequest {
     pub runs: Vec<Run>,

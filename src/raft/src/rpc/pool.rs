@@ -17,17 +17,17 @@ use std::{
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt, stream};
+use raftq_common::tls::{PeerStream, Port};
+use raftq_types::codec::{self, Format};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::time::timeout;
 
-use crate::raft::{
-    peer::message::{Envelope, Head, PeerRefusal, Topic},
-    peer::wire::{self, Wire},
-};
 use crate::{
-    codec::{self, Format},
+    rpc::{
+        framing::{self, Wire},
+        message::{Envelope, Head, PeerRefusal, Topic},
+    },
     storage::DiskId,
-    tls::{PeerStream, Port},
 };
 
 /// The additional timeout per MiB of an append, which can carry tens of megabytes. This allows a large entry to
@@ -159,7 +159,7 @@ impl ProcessLink {
             Purpose::Replication => within + TIME_PER_MIB * u32::try_from(question.len() >> 20).unwrap_or(u32::MAX),
             _ => within,
         };
-        let body = stream::iter(wire::frames(question).map(Ok));
+        let body = stream::iter(framing::frames(question).map(Ok));
         match timeout(within, self.send(topic, envelope, body)).await {
             Ok(answer) => answer,
             Err(_) => {
@@ -295,16 +295,14 @@ async fn ask(wire: &mut Wire, head: &Head, body: impl Stream<Item = io::Result<B
 
 #[cfg(test)]
 mod tests {
+    use raftq_common::tls::{
+        Mode,
+        testing::{Certificates, now},
+    };
     use tokio::net::TcpListener;
 
     use super::*;
-    use crate::{
-        raft::peer::message::{PROTOCOL, ReadIndex},
-        tls::{
-            Mode,
-            tests::certificates::{Certificates, now},
-        },
-    };
+    use crate::rpc::message::{PROTOCOL, ReadIndex};
 
     const LATE: Duration = Duration::from_millis(50);
     const SOON: Duration = Duration::from_secs(20);

@@ -7,7 +7,7 @@
 use openraft::raft;
 use serde::{Deserialize, Serialize};
 
-use crate::raft::types::{LogEntry, LogId, TypeConfig, Vote};
+use crate::types::{LogEntry, LogId, TypeConfig, Vote};
 
 /// AppendEntries. A heartbeat has no entries.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -179,13 +179,11 @@ impl From<SnapshotResponse> for raft::SnapshotResponse<TypeConfig> {
 #[cfg(test)]
 mod tests {
     use openraft::EntryPayload;
+    use raftq_types::codec::{self, Format};
     use serde::de::DeserializeOwned;
 
     use super::*;
-    use crate::{
-        codec::{self, Format},
-        raft::types::{Body, LeaderId, Payload},
-    };
+    use crate::types::{Body, LeaderId, Payload};
 
     fn log_id(index: u64) -> LogId {
         LogId { leader_id: LeaderId { term: 7, node_id: 2 }, index }

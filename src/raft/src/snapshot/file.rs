@@ -17,17 +17,17 @@ use std::{
     path::Path,
 };
 
+use raftq_types::codec::{self, CodecError, Format};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::raft::{
-    state::replica::{Applied, AppliedV1},
-    state::rows::{self, FAMILIES},
-    types::SnapshotMeta,
-};
 use crate::{
-    codec::{self, CodecError, Format},
+    state::{
+        replica::{Applied, AppliedV1},
+        rows::{self, FAMILIES},
+    },
     storage::{ClusterId, Family, Pinned},
+    types::SnapshotMeta,
 };
 
 const MAGIC: &[u8; 8] = b"RAFTQSNP";
@@ -162,14 +162,14 @@ fn rows(input: &mut impl Read, each: EachRow<'_>) -> Result<Trailer, SnapshotErr
 }
 
 fn applied(pinned: &Pinned) -> Result<Applied, SnapshotError> {
-    let bytes = pinned.get(rows::META, crate::raft::state::replica::APPLIED_KEY).map_err(io::Error::from)?;
+    let bytes = pinned.get(rows::META, crate::state::replica::APPLIED_KEY).map_err(io::Error::from)?;
     let applied = bytes.map(|bytes| Applied::decode(&bytes)).transpose();
     Ok(applied.map_err(io::Error::other)?.unwrap_or_default())
 }
 
 /// Whether a row belongs in a snapshot. Only the disk's own identity is excluded.
 fn travels(family: Family, key: &[u8]) -> bool {
-    family != rows::META || key == crate::raft::state::replica::APPLIED_KEY
+    family != rows::META || key == crate::state::replica::APPLIED_KEY
 }
 
 fn write_rows(out: &mut impl Write, pinned: &Pinned) -> Result<Trailer, SnapshotError> {

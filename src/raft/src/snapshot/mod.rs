@@ -6,10 +6,10 @@
 //! snapshot, not on the number of archived jobs, and nothing is written to disk twice.
 
 pub mod file;
-pub mod paced_file;
 pub mod retention;
 pub mod sender;
 pub mod state_machine;
+pub mod throttled_file;
 
 use std::{
     fs::{self, File},
@@ -23,23 +23,31 @@ use std::{
 };
 
 use bytes::Bytes;
-use futures::{Stream, StreamExt, TryStreamExt, future::ok, stream, stream::BoxStream};
+use futures::{
+    Stream, StreamExt, TryStreamExt,
+    future::ok,
+    stream::{self, BoxStream},
+};
 use openraft::storage::RaftSnapshotBuilder;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use crate::raft::{
-    snapshot::file::{Header, SnapshotError},
-    snapshot::paced_file::PacedFile,
-    snapshot::retention::{SnapshotReader, SnapshotReaders},
-    snapshot::sender::{CHUNK_BYTES, STALL_TIMEOUT},
-    state::apply::Applier,
-    state::replica::{Current, Replica},
-    state::rows::FAMILIES,
-    stop::{StopReason, node_stops},
+use crate::{
+    fatal::{StopReason, node_stops},
+    snapshot::{
+        file::{Header, SnapshotError},
+        retention::{SnapshotReader, SnapshotReaders},
+        sender::{CHUNK_BYTES, STALL_TIMEOUT},
+        throttled_file::PacedFile,
+    },
+    state::{
+        apply::Applier,
+        replica::{Current, Replica},
+        rows::FAMILIES,
+    },
+    storage::{DataDir, Identity, Pinned, StateName, StorageError, Store},
     types::{LogId, SnapshotMeta, TypeConfig},
 };
-use crate::storage::{DataDir, Identity, Pinned, StateName, StorageError, Store};
 
 /// A file is truncated in steps of this size before removal. On a disk that discards each freed block, removing
 /// gigabytes in one step would delay every fsync.
@@ -79,12 +87,12 @@ pub type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, Content
 pub struct Snapshots {
     data: DataDir,
     identity: Arc<Mutex<Identity>>,
-    pub(in crate::raft) replica: Arc<Replica>,
+    pub(crate) replica: Arc<Replica>,
     applier: Applier,
     state_name: Mutex<StateName>,
     /// The last entry whose effects are known to be durable. The log can be purged up to this entry.
     flushed: Mutex<Option<LogId>>,
-    pub(in crate::raft) taken: SnapshotReaders,
+    pub(crate) taken: SnapshotReaders,
     incoming: AtomicU64,
     backup_slots: Arc<Semaphore>,
     /// The builds and installations that are running, and the signal that stops them with the node.
@@ -125,7 +133,7 @@ impl SnapshotFile {
         Ok(Bytes::from(chunk))
     }
 
-    pub(in crate::raft) fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         self.incoming.path()
     }
 }
@@ -320,7 +328,7 @@ impl Snapshots {
     }
 
     /// Loads the rows of a file into an empty store.
-    pub(in crate::raft) fn fill(&self, store: &Store, path: &Path) -> Result<Header, SnapshotError> {
+    pub(crate) fn fill(&self, store: &Store, path: &Path) -> Result<Header, SnapshotError> {
         let mut loader = store.loader();
         let (header, _) = file::read(path, &mut |family, key, value| {
             if self.stopping.is_cancelled() {
@@ -333,7 +341,7 @@ impl Snapshots {
     }
 
     /// Creates an empty state store that never becomes the current store. The next startup removes a leftover store.
-    pub(in crate::raft) fn scratch_store(&self) -> Result<Store, StorageError> {
+    pub(crate) fn scratch_store(&self) -> Result<Store, StorageError> {
         let identity = self.identity.lock().expect("no holder of this lock panics").clone();
         self.data.create_state(StateName::SCRATCH, &identity, FAMILIES)
     }

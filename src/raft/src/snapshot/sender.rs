@@ -14,7 +14,7 @@ use futures::{Stream, StreamExt, future::ready, stream};
 use tokio::{runtime::Handle, sync::mpsc, time::timeout};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use crate::raft::stop::node_stops;
+use crate::fatal::node_stops;
 
 /// The size of a chunk.
 pub const CHUNK_BYTES: usize = 1 << 20;

@@ -8,10 +8,12 @@ use std::{io, sync::Arc};
 use futures::{FutureExt, Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 
-use crate::raft::{
+use crate::{
     snapshot::{Builder, Contents, Snapshot, Snapshots},
-    state::apply::{Applier, Item},
-    state::replica::Replica,
+    state::{
+        apply::{Applier, Item},
+        replica::Replica,
+    },
     types::{LogId, SnapshotMeta, StoredMembership, TypeConfig, entry_bytes},
 };
 

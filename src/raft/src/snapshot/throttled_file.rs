@@ -13,7 +13,7 @@ use std::{
 use bytes::Bytes;
 use tokio_util::sync::CancellationToken;
 
-use crate::raft::stop::node_stops;
+use crate::fatal::node_stops;
 
 /// The number of dirty bytes that triggers writeback.
 const STRETCH_BYTES: u64 = 1 << 20;

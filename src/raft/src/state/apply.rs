@@ -7,7 +7,6 @@
 //! Applying small entries on the consensus thread would save two thread wakeups. But the cost of an entry depends on
 //! the state and the disk, so no rule can tell in advance that an entry will not delay a heartbeat.
 
-use crate::queue::feature_level::FeatureLevel;
 use std::{
     io::{self, Write},
     sync::{Arc, atomic::Ordering},
@@ -15,27 +14,27 @@ use std::{
 };
 
 use openraft::{EntryPayload, storage::ApplyResponder};
+use raftq_common::os::abort_on_panic::Vital;
+use raftq_core::rows::{Changes, RowKey};
+use raftq_types::{
+    codec::{self, Format},
+    command::{Entry, panic_record::Pieces},
+    feature_level::FeatureLevel,
+    ids::{Index, JobId},
+};
 use tokio::sync::{mpsc, oneshot};
 use xxhash_rust::xxh3::Xxh3;
 
-use crate::raft::{
-    stall::StallMeter,
-    state::recovery::{Apply, LeftOut, Program},
-    state::replica::{Applied, AppliedBatch, AppliedEntry, Current, Replica, Summary},
-    state::rows::{put_changes, with_rows},
-    stop::{Stop, StopReason},
-    types::{Answers, Body, LogEntry, TypeConfig, entry_disk_bytes},
-};
 use crate::{
-    codec::{self, Format},
-    queue::{
-        command::Entry,
-        faults::Pieces,
-        ids::{Index, JobId},
-        rows::{Changes, RowKey},
+    fatal::{Stop, StopReason},
+    stall_meter::StallMeter,
+    state::{
+        panic_recovery::{Apply, LeftOut, Program},
+        replica::{Applied, AppliedBatch, AppliedEntry, Current, Replica, Summary},
+        rows::{put_changes, with_rows},
     },
     storage::{Batch, StorageError},
-    vital::Vital,
+    types::{Answers, Body, LogEntry, TypeConfig, entry_disk_bytes},
 };
 
 /// The capacity of the task queue. openraft submits one chunk at a time.
@@ -384,7 +383,7 @@ fn ended_rows_deleted(changes: &Changes) -> u64 {
 }
 
 /// Computes the state hash after an entry, from the previous hash, the entry and its responses.
-pub(in crate::raft) fn next_hash(hash: u128, index: u64, payload: &[u8], answers: &Answers) -> u128 {
+pub(crate) fn next_hash(hash: u128, index: u64, payload: &[u8], answers: &Answers) -> u128 {
     let mut hasher = Xxh3::new();
     hasher.update(&hash.to_le_bytes());
     hasher.update(&index.to_le_bytes());
@@ -395,8 +394,9 @@ pub(in crate::raft) fn next_hash(hash: u128, index: u64, payload: &[u8], answers
 
 #[cfg(test)]
 mod tests {
+    use raftq_core::rows::Row;
+
     use super::*;
-    use crate::queue::rows::Row;
 
     #[test]
     fn ended_rows_deleted_are_those_and_no_others() {

@@ -3,9 +3,9 @@
 
 pub mod apply;
 pub mod lock;
-pub mod recovery;
+pub mod panic_recovery;
+pub mod range_hash;
 pub mod replica;
 pub mod rows;
-pub mod slice;
 pub mod spec_cache;
 pub mod view;

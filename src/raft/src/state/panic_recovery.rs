@@ -1,4 +1,4 @@
-//! Recovers from a panic of the core while it applies an entry ([`crate::queue::faults`]).
+//! Recovers from a panic of the core while it applies an entry ([`raftq_types::command::panic_record`]).
 //!
 //! A panic leaves the in-memory state unusable. However, the state is a function of its rows, and no part of the
 //! current chunk has been stored yet. The node therefore reloads the state and applies the chunk again. If that
@@ -6,12 +6,12 @@
 //! progress.
 //!
 //! All members must skip the same pieces, or their states diverge. They do so if they run the same version, which the
-//! log records ([`crate::raft::types::Body::Version`]). If their versions differ, the node stops at the entry, because
+//! log records ([`crate::types::Body::Version`]). If their versions differ, the node stops at the entry, because
 //! another version may have applied it and responded to a client. An operator can override this for a single entry.
 //!
 //! A later version may no longer panic on the entry, but must not apply the skipped piece either. The state is
 //! therefore flushed before the response is published, and all members purge their logs up to the entry
-//! (`src/raft/cluster/maintenance.rs`). A node that catches up later receives a snapshot.
+//! (`src/raft/src/maintenance/mod.rs`). A node that catches up later receives a snapshot.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,17 +19,18 @@ use std::{
     time::Duration,
 };
 
-use crate::{
-    queue::{command::Entry, faults::Pieces, feature_level::FeatureLevel},
-    raft::state::replica::Current,
-    storage::StorageError,
+use raftq_types::{
+    command::{Entry, panic_record::Pieces},
+    feature_level::FeatureLevel,
 };
+
+use crate::{state::replica::Current, storage::StorageError};
 
 /// The program that applies the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Program {
     /// Tests override the version with `RAFTQ_TEST_VERSION`. With the suffix `+panics`, debug builds panic on some jobs
-    /// ([`crate::queue::faults::PANICS`]).
+    /// ([`raftq_types::command::panic_record::PANICS`]).
     pub version: Box<str>,
     /// An entry in which this node skips the pieces that panic, regardless of the other members' versions.
     pub leave_out_of: Option<u64>,

@@ -4,13 +4,13 @@
 //! A slice is read from rows that were pinned at a hash mark, so all members read the same state. Rows are hashed in
 //! this version's encoding, because an earlier version may have stored the same row in another layout.
 
+use raftq_core::rows::Row;
+use raftq_types::codec::{self, Format};
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 use crate::{
-    codec::{self, Format},
-    queue::rows::Row,
-    raft::state::rows::{ARCHIVED, ENDED, INDEX, JOBS, KEYS, LIVE, SETTINGS},
+    state::rows::{ARCHIVED, ENDED, INDEX, JOBS, KEYS, LIVE, SETTINGS},
     storage::{Family, Pinned, StorageError},
 };
 

@@ -11,7 +11,6 @@
 //! The apply thread holds the write lock while it applies a chunk of entries *and* writes the batch. A reader that pins
 //! the rows under the read lock therefore sees state and rows at the same index, and never a partially applied entry.
 
-use crate::queue::feature_level::FeatureLevel;
 use std::{
     cell::OnceCell,
     collections::BTreeSet,
@@ -21,27 +20,30 @@ use std::{
     },
 };
 
+use raftq_core::{
+    State,
+    rows::{Row, RowKey, Rows},
+};
+use raftq_types::{
+    applied::Effect,
+    codec::{self, CodecError, Format},
+    command::Clocks,
+    feature_level::FeatureLevel,
+    ids::JobId,
+    job::Spec,
+};
 use serde::{Deserialize, Serialize};
 use tokio::sync::{broadcast, watch};
 
-use crate::raft::{
-    state::lock::StateLock,
-    state::rows::{META, PinnedRows, with_rows},
-    state::spec_cache::RecentSpecs,
-    stop::Stop,
-    types::{LogId, Membership, SnapshotMeta, StoredMembership},
-};
 use crate::{
-    codec::{self, CodecError, Format},
-    queue::{
-        State,
-        applied::Effect,
-        command::Clocks,
-        ids::JobId,
-        job::Spec,
-        rows::{Row, RowKey, Rows},
+    fatal::Stop,
+    state::{
+        lock::StateLock,
+        rows::{META, PinnedRows, with_rows},
+        spec_cache::RecentSpecs,
     },
     storage::{Batch, Pinned, StorageError, Store},
+    types::{LogId, Membership, SnapshotMeta, StoredMembership},
 };
 
 pub const APPLIED_KEY: &[u8] = b"applied";
@@ -66,7 +68,7 @@ pub struct Applied {
 
 /// The layout before there were feature levels.
 #[derive(Serialize, Deserialize)]
-pub(in crate::raft) struct AppliedV1 {
+pub(crate) struct AppliedV1 {
     log_id: Option<LogId>,
     membership: StoredMembership,
     hash: u128,
@@ -182,7 +184,7 @@ pub struct Replica {
     pub bytes_since_snapshot: AtomicU64,
     /// The number of finished jobs' rows that archiving or deletion has removed since the last snapshot started.
     pub deleted_since_snapshot: AtomicU64,
-    /// The last entry with a skipped piece ([`crate::raft::state::recovery`]).
+    /// The last entry with a skipped piece ([`crate::state::panic_recovery`]).
     pub left_out_at: AtomicU64,
     /// A copy of the version in the state, for readers that must not wait for apply.
     common_version: Mutex<Option<Box<str>>>,
@@ -251,7 +253,7 @@ impl Replica {
         self.current.read()
     }
 
-    pub(in crate::raft) fn current_mut(&self) -> RwLockWriteGuard<'_, Current> {
+    pub(crate) fn current_mut(&self) -> RwLockWriteGuard<'_, Current> {
         self.current.write()
     }
 
@@ -264,7 +266,7 @@ impl Replica {
         self.marked.lock().expect("no holder of this lock panics").clone()
     }
 
-    pub(in crate::raft) fn mark(&self, marked: Option<(u64, Arc<Pinned>)>) {
+    pub(crate) fn mark(&self, marked: Option<(u64, Arc<Pinned>)>) {
         *self.marked.lock().expect("no holder of this lock panics") = marked;
     }
 
@@ -280,7 +282,7 @@ impl Replica {
     }
 
     /// Lets readers of pinned rows stop the node when a read fails.
-    pub(in crate::raft) fn stop(&self) -> &Stop {
+    pub(crate) fn stop(&self) -> &Stop {
         &self.stop
     }
 
@@ -289,12 +291,12 @@ impl Replica {
         self.common_version.lock().expect("no holder of this lock panics").clone()
     }
 
-    pub(in crate::raft) fn note_version(&self, version: Option<Box<str>>) {
+    pub(crate) fn note_version(&self, version: Option<Box<str>>) {
         *self.common_version.lock().expect("no holder of this lock panics") = version;
     }
 
     /// Replaces the state and returns the old one.
-    pub(in crate::raft) fn replace(&self, current: Current) -> Current {
+    pub(crate) fn replace(&self, current: Current) -> Current {
         *self.store.lock().expect("no holder of this lock panics") = Arc::clone(&current.store);
         self.mark(None);
         self.left_out_at.store(current.state.faults().last.0, Ordering::Relaxed);
@@ -302,19 +304,19 @@ impl Replica {
         std::mem::replace(&mut *self.current_mut(), current)
     }
 
-    pub(in crate::raft) fn moved_to(&self, summary: Summary) {
+    pub(crate) fn moved_to(&self, summary: Summary) {
         self.summary.send_replace(summary);
         self.index.send_replace(summary.index);
     }
 
     /// Records that a snapshot now covers this many bytes of entries.
-    pub(in crate::raft) fn snapshot_covers(&self, bytes: u64) {
+    pub(crate) fn snapshot_covers(&self, bytes: u64) {
         let less = |since: u64| Some(since.saturating_sub(bytes));
         // The closure always returns a value, so the update cannot fail.
         _ = self.bytes_since_snapshot.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less);
     }
 
-    pub(in crate::raft) fn announce(&self, batch: AppliedBatch) {
+    pub(crate) fn announce(&self, batch: AppliedBatch) {
         // An error means that there are no listeners.
         drop(self.batches.send(Arc::new(batch)));
     }

@@ -17,15 +17,19 @@ use std::{
     sync::Arc,
 };
 
-use crate::raft::stop::{Stop, StopReason};
-use crate::{
+use raftq_core::{
+    row_keys,
+    rows::{Changes, Row, RowKey, Rows},
+};
+use raftq_types::{
+    access::TokenId,
     codec::{self, Format},
-    queue::{
-        access::TokenId,
-        ids::{Index, JobId, WallMs},
-        notice::NoticeId,
-        rows::{Changes, Row, RowKey, Rows, row_keys},
-    },
+    ids::{Index, JobId, WallMs},
+    notice::NoticeId,
+};
+
+use crate::{
+    fatal::{Stop, StopReason},
     storage::{
         Batch, Family, Pinned, StorageError, Store,
         key::{KeyBytes, KeyParts},
@@ -187,7 +191,7 @@ enum Own {
     Apart,
 }
 
-/// Generates key encoding and decoding from the table in `src/queue/rows/keys.rs`. A kind's number is the first byte of
+/// Generates key encoding and decoding from the table in `src/core/src/rows/keys.rs`. A kind's number is the first byte of
 /// its keys.
 macro_rules! places {
     ($($(#[$doc:meta])* $name:ident $(($($part:ident: $type:ty),+))? = $family:ident $kind:literal $own:ident;)*) => {

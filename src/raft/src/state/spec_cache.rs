@@ -3,11 +3,8 @@
 
 use std::sync::Arc;
 
-use crate::queue::{
-    ids::JobId,
-    job::Spec,
-    rows::{Changes, Row, RowKey},
-};
+use raftq_core::rows::{Changes, Row, RowKey};
+use raftq_types::{ids::JobId, job::Spec};
 
 const SLOTS: usize = 8192;
 /// Larger specs are not cached. All slots with specs of this size take 16 MiB.
@@ -48,11 +45,12 @@ fn slot(id: JobId) -> usize {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::queue::{
+    use raftq_types::{
         job::{Json, OpSpec, Payload},
         template::SubmittedAt,
     };
+
+    use super::*;
 
     fn born(id: u64, comment: &str) -> Changes {
         let op = OpSpec::new("x", Payload::Args(Json("1".into())));

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::raft::state::replica::{Reading, Replica};
+use crate::state::replica::{Reading, Replica};
 
 /// The state at an index that satisfies the requested consistency.
 pub struct View {
@@ -12,7 +12,7 @@ pub struct View {
 
 impl View {
     /// The replica must have applied `at_least`. Waits while too many readers occupy threads.
-    pub(in crate::raft) async fn open(replica: Arc<Replica>, at_least: u64) -> Self {
+    pub(crate) async fn open(replica: Arc<Replica>, at_least: u64) -> Self {
         replica.lock().admit().await;
         Self { replica, at_least }
     }

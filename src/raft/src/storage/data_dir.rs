@@ -12,7 +12,7 @@ use super::{
     file_id::verify_exists,
     identity::{Identity, META},
     journal::Journal,
-    privacy::{make_own_private, make_private},
+    permissions::{make_own_private, make_private},
     store::{Family, Store, manifest},
 };
 

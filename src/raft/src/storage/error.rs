@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::codec::CodecError;
+use raftq_types::codec::CodecError;
 
 #[derive(Debug, thiserror::Error)]
 pub enum StorageError {

@@ -2,6 +2,7 @@
 
 use std::{fmt, path::Path};
 
+use raftq_types::codec::{self, Format};
 use serde::{Deserialize, Serialize};
 
 use super::{
@@ -9,7 +10,6 @@ use super::{
     journal::{Frame, Journal, Note},
     store::{Batch, Family, Store},
 };
-use crate::codec::{self, Format};
 
 /// The layout of keys and records in both stores.
 pub const FORMAT_VERSION: u32 = 1;

@@ -15,12 +15,13 @@
 //!   state/CURRENT       the name of the state store in use; replaced atomically when a snapshot is installed
 //!   state/00000001/     the state store
 //!   snapshot/           snapshots that are being received or written
-//!   output/             what commands have written ([`crate::output`])
+//!   output/             what commands have written ([`raftq_common::output_store`])
 //! ```
 //!
 //! Nothing is ever deleted because it could not be opened. Unreadable data stops the node, and an operator decides.
 //! Both stores carry the node's [`Identity`], so an empty or swapped disk is noticed.
 
+mod bulk_load;
 mod data_dir;
 mod error;
 #[cfg(test)]
@@ -29,77 +30,17 @@ mod file_id;
 mod identity;
 mod journal;
 pub mod key;
-mod loader;
 mod options;
-mod pinned;
-mod privacy;
+mod permissions;
+mod snapshot;
 mod store;
 
+pub use bulk_load::Loader;
 pub use data_dir::{DataDir, Reach, StateName, Stores};
 pub use error::StorageError;
 #[cfg(test)]
 pub use fault::{BROKEN, DiskFault, abort_at_write, forget_unflushed, set_disk_fault};
 pub use identity::{ClusterId, DiskId, Identity};
 pub use journal::{Frame, Journal, Note};
-pub use loader::Loader;
-pub use pinned::Pinned;
+pub use snapshot::Pinned;
 pub use store::{Batch, Family, Store, StoreUsage};
-
-/// Free and total bytes of the file system that holds `path`.
-///
-/// # Errors
-/// The path does not exist or cannot be examined.
-pub fn disk_space(path: &std::path::Path) -> std::io::Result<DiskSpace> {
-    let stat = nix::sys::statvfs::statvfs(path)?;
-    let unit = stat.fragment_size();
-    Ok(DiskSpace { free: stat.blocks_available() * unit, total: stat.blocks() * unit, files_left: None })
-}
-
-/// The usable space at `path`. A disk can run out of inodes while it has free bytes, so the result is limited to
-/// [`FILE_BYTES`] per free inode.
-///
-/// # Errors
-/// As [`disk_space`].
-pub fn disk_room(path: &std::path::Path) -> std::io::Result<DiskSpace> {
-    let (bytes, stat) = (disk_space(path)?, nix::sys::statvfs::statvfs(path)?);
-    Ok(bytes.or_files(stat.files_available(), stat.files()))
-}
-
-/// With this value, a disk is low on space at about 1,000 free inodes, and full at 256.
-const FILE_BYTES: u64 = 512 << 10;
-
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct DiskSpace {
-    pub free: u64,
-    pub total: u64,
-    /// The number of free inodes, if they are the limiting resource.
-    pub files_left: Option<u64>,
-}
-
-impl DiskSpace {
-    /// File systems without an inode limit report a total of zero.
-    fn or_files(self, left: u64, total: u64) -> Self {
-        let free = left.saturating_mul(FILE_BYTES);
-        if total == 0 || free >= self.free {
-            return self;
-        }
-        Self { free, total: total.saturating_mul(FILE_BYTES).min(self.total), files_left: Some(left) }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn disk_with_room_for_few_files_counts_as_nearly_full() {
-        let disk = DiskSpace { free: 3 << 30, total: 3 << 30, files_left: None };
-        for (left, total, free_mb, files_left) in
-            [(60, 64, 30, Some(60)), (0, 64, 0, Some(0)), (1_000_000, 2_000_000, 3 << 10, None), (0, 0, 3 << 10, None)]
-        {
-            let room = disk.or_files(left, total);
-            assert_eq!((room.free >> 20, room.files_left), (free_mb, files_left), "{left} of {total} files");
-            assert!(room.free <= room.total);
-        }
-    }
-}

@@ -12,11 +12,11 @@ use std::{
 use rocksdb::{ColumnFamily, DB, FlushOptions, Options, WriteBatch, WriteOptions};
 
 use super::{
+    bulk_load::Loader,
     error::StorageError,
     file_id::{FileId, verify_exists},
-    loader::Loader,
     options::{of_family, options},
-    pinned::{self, Pinned},
+    snapshot::{self, Pinned},
 };
 
 /// The open file limit for a store that is opened read-only.
@@ -217,7 +217,7 @@ impl Store {
         from: &[u8],
         each: &mut dyn FnMut(&[u8], &[u8]) -> bool,
     ) -> Result<(), StorageError> {
-        pinned::walk(self.db.raw_iterator_cf_opt(self.handle(family), pinned::within(prefix)), from, each)
+        snapshot::walk(self.db.raw_iterator_cf_opt(self.handle(family), snapshot::within(prefix)), from, each)
             .map_err(|e| self.error(&e))
     }
 
@@ -230,8 +230,8 @@ impl Store {
         each: &mut dyn FnMut(&[u8]),
     ) -> Result<(), StorageError> {
         let (Some(first), Some(last)) = (prefixes.first(), prefixes.last()) else { return Ok(()) };
-        let entries = self.db.raw_iterator_cf_opt(self.handle(family), pinned::between(first, last));
-        pinned::walk_prefixes(entries, prefixes, each).map_err(|e| self.error(&e))
+        let entries = self.db.raw_iterator_cf_opt(self.handle(family), snapshot::between(first, last));
+        snapshot::walk_prefixes(entries, prefixes, each).map_err(|e| self.error(&e))
     }
 
     /// Like [`Store::scan`], but for all entries of `family` starting at `from`. The scan does not fill the cache, so
@@ -242,7 +242,7 @@ impl Store {
         from: &[u8],
         each: &mut dyn FnMut(&[u8], &[u8]) -> bool,
     ) -> Result<(), StorageError> {
-        pinned::walk(self.db.raw_iterator_cf_opt(self.handle(family), pinned::without_caching()), from, each)
+        snapshot::walk(self.db.raw_iterator_cf_opt(self.handle(family), snapshot::without_caching()), from, each)
             .map_err(|e| self.error(&e))
     }
 

@@ -341,7 +341,7 @@ async fn node_with_another_row_stops_and_the_others_go_on() {
     assert!(cluster.running().all(|node| node.stopped().borrow().is_none()));
     let odd = cluster.follower().await;
     let store = odd.core().replica.store();
-    let (family, key) = rows::locate(&crate::queue::rows::RowKey::Spec(job));
+    let (family, key) = rows::locate(&raftq_core::rows::RowKey::Spec(job));
     let mut row = store.get(family, &key).expect("reads").expect("each job has a spec");
     *row.iter_mut().rfind(|byte| **byte == b'c').expect("it has a comment") = b'd';
     let mut batch = crate::storage::Batch::new();

@@ -1,12 +1,10 @@
 //! Tests the removal of members that store command output.
 
 use futures::FutureExt;
+use raftq_common::output_store::{Lane, Run, Stream};
+use raftq_types::ids::LeaseId;
 
 use super::*;
-use crate::{
-    output::{Lane, Run, Stream},
-    queue::ids::LeaseId,
-};
 
 fn run(number: u64) -> Run {
     Run { job: JobId(number), lease: LeaseId(number) }

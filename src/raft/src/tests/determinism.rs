@@ -3,23 +3,23 @@
 use std::sync::Arc;
 
 use openraft::EntryPayload;
+use raftq_types::{
+    command::{Clocks, Entry},
+    ids::{ClusterMs, WallMs},
+    job::LeaderTerm,
+};
 
 use super::*;
 use crate::{
-    queue::{
-        command::{Clocks, Entry},
-        ids::{ClusterMs, WallMs},
-        job::LeaderTerm,
-    },
-    raft::{
-        state::apply::Applier,
-        state::recovery::Program,
-        state::replica::{Applied, Replica},
-        state::rows::FAMILIES,
-        stop::Stop,
-        types::{Body, LeaderId, LogEntry, LogId, Payload as EntryBytes},
+    fatal::Stop,
+    state::{
+        apply::Applier,
+        panic_recovery::Program,
+        replica::{Applied, Replica},
+        rows::FAMILIES,
     },
     storage::DataDir,
+    types::{Body, LeaderId, LogEntry, LogId, Payload as EntryBytes},
 };
 
 fn log(entries: u64) -> Vec<LogEntry> {

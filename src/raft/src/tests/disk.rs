@@ -2,11 +2,13 @@
 
 use std::{fs, os::unix::fs::FileExt, path::Path};
 
+use raftq_types::codec::{self, Format};
+
 use super::*;
 use crate::{
-    codec::{self, Format},
-    raft::{log::tail::VOTE, types::Vote},
+    log::cache::VOTE,
     storage::{DiskFault, Frame, Journal, StorageError, set_disk_fault},
+    types::Vote,
 };
 
 async fn one_node_with_jobs(jobs: usize) -> Cluster {

@@ -3,28 +3,27 @@
 
 use std::collections::BTreeMap;
 
+use raftq_core::{
+    State,
+    rows::{Row, RowKey},
+};
+use raftq_types::{
+    access::{AuthMode, Role, Roles},
+    codec::{self, Format},
+    command::{
+        Advance, CancelHow, Claim, Definition, Extra, Free, Key, LeaseAction, LeaseItem, NewToken, PolicyChange,
+        PoolChange, Report, ScheduleChange, Slot, TokenChange, Wanted, WorkerChange, panic_record::PANICS,
+    },
+    feature_level::FeatureLevel,
+    ids::{Index, LeaseId, Priority, WallMs},
+    job::{Depends, FailureRule, FinalStatuses, JobRef, KIND_EXEC, Needs, Reason, When},
+    refusal::Refusal,
+    schedule::{Missed, Next, Overlap, Timing},
+    template::SubmittedAt,
+};
 use serde_json::Value;
 
 use super::*;
-use crate::{
-    codec::{self, Format},
-    queue::{
-        State,
-        access::{AuthMode, Role, Roles},
-        command::{
-            Advance, CancelHow, Claim, Definition, Extra, Free, Key, LeaseAction, LeaseItem, NewToken, PolicyChange,
-            PoolChange, Report, ScheduleChange, Slot, TokenChange, Wanted, WorkerChange,
-        },
-        faults::PANICS,
-        feature_level::FeatureLevel,
-        ids::{Index, LeaseId, Priority, WallMs},
-        job::{Depends, FailureRule, FinalStatuses, JobRef, KIND_EXEC, Needs, Reason, When},
-        refusal::Refusal,
-        rows::{Row, RowKey},
-        schedule::{Missed, Next, Overlap, Timing},
-        template::SubmittedAt,
-    },
-};
 
 fn kind(key: &RowKey) -> String {
     format!("{key:?}").split('(').next().unwrap_or_default().to_owned()

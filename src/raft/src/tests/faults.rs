@@ -6,22 +6,24 @@ use std::{
     panic::{AssertUnwindSafe, catch_unwind},
 };
 
-use super::{rows::with_rows, *};
-use crate::{
-    queue::{
-        command::{CancelHow, Clocks, Entry},
-        faults::{self, PANICS},
-        ids::Index,
-        job::{LeaderTerm, Status},
+use raftq_types::{
+    command::{
+        CancelHow, Clocks, Entry,
+        panic_record::{self, PANICS},
     },
-    raft::{
-        state::{
-            recovery::{Apply, LeftOut},
-            replica::Current,
-        },
-        types::{LeaderId, LogId},
+    ids::Index,
+    job::{LeaderTerm, Status},
+};
+
+use super::*;
+use crate::{
+    state::{
+        panic_recovery::{Apply, LeftOut},
+        replica::Current,
+        rows::with_rows,
     },
     storage::{Batch, DataDir},
+    types::{LeaderId, LogId},
 };
 
 fn version(version: &str) -> RaftOptions {
@@ -61,7 +63,7 @@ async fn what_the_core_fails_on_is_refused_by_all_members_and_never_done_later()
 
     let Committed { index, answer } = cancel(&leader, vec![bad, good]).await;
     let Answer::Jobs(results) = answer else { panic!("{answer:?}") };
-    assert_eq!(results[0], Err(faults::refusal()));
+    assert_eq!(results[0], Err(panic_record::refusal()));
     assert!(results[1].is_ok(), "{results:?}");
     let status = |node: &Node, id| node.look(|reading| reading.state().job(id).map(|job| job.status()));
     assert_eq!([bad, good].map(|id| status(&leader, id)), [Some(Status::Queued), None]);
@@ -141,7 +143,7 @@ fn apply(own: &str, leave_out_of: Option<u64>, common: Option<&str>, is_unwell: 
 
 #[test]
 fn entry_is_refused_only_if_all_members_fail_on_it_alike() {
-    let refused = Answer::Jobs(vec![Err(faults::refusal())]);
+    let refused = Answer::Jobs(vec![Err(panic_record::refusal())]);
     let is_refused =
         |own, leave_out_of, common| apply(own, leave_out_of, common, false).is_ok_and(|answer| answer == refused);
     assert!(is_refused("1+panics", None, Some("1+panics")));

@@ -1,15 +1,15 @@
 //! Tests mixed-version clusters. A node's version is simulated by the highest feature level that it supports.
 
 use openraft::{EntryPayload, storage::RaftLogReader};
-
-use super::*;
-use crate::queue::{
+use raftq_core::rows::{Row, RowKey, Rows};
+use raftq_types::{
     command::{Claim, LeaseAction, LeaseItem, Wanted},
     ids::{LeaseId, WallMs},
     job::{Depends, FinalStatuses, JobRef, Reason},
-    rows::{Row, RowKey, Rows},
 };
-use crate::raft::types::{Body, LogEntry};
+
+use super::*;
+use crate::types::{Body, LogEntry};
 
 /// The leader writes a mark after it queries the members, so a new mark shows that it knows their feature levels.
 fn knowing(level: u32) -> RaftOptions {

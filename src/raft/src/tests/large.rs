@@ -1,16 +1,14 @@
 //! A node can read, replicate and restore anything that was ever written, regardless of size.
 
+use raftq_types::{
+    command::{Entry, Key},
+    job::LeaderTerm,
+    refusal::Refusal,
+};
 use tokio::sync::oneshot;
 
 use super::{snapshots::small_logs, *};
-use crate::{
-    queue::{
-        command::{Entry, Key},
-        job::LeaderTerm,
-        refusal::Refusal,
-    },
-    raft::types::{Body, Callback, Payload as Content},
-};
+use crate::types::{Body, Callback, Payload as Content};
 
 /// Larger than the maximum frame between nodes.
 const BYTES: usize = 70 << 20;

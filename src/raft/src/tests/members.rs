@@ -4,9 +4,9 @@ use futures::FutureExt;
 
 use super::*;
 use crate::{
-    raft::{
-        peer::connections::{CallError, Peers, Purpose},
-        peer::message::{Envelope, PROTOCOL, PeerRefusal, Topic},
+    rpc::{
+        message::{Envelope, PROTOCOL, PeerRefusal, Topic},
+        pool::{CallError, Peers, Purpose},
     },
     storage::{DiskId, StorageError},
 };

@@ -24,24 +24,24 @@ mod tokens;
 
 use std::{collections::BTreeSet, path::PathBuf, sync::Arc, time::Duration};
 
+use raftq_common::{
+    clock::Clock,
+    output_store::{Limits, Outputs},
+    tls::Ports,
+};
+use raftq_core::rows::live;
+use raftq_types::{
+    applied::Answer,
+    command::{Command, Request},
+    ids::JobId,
+    job::{Json, OpSpec, Payload, Spec},
+};
 use tempfile::TempDir;
 use tokio::{net::TcpListener, time::Instant};
 
 use super::{
     state::{replica, rows},
     *,
-};
-use crate::{
-    clock::Clock,
-    output::{Limits, Outputs},
-    queue::{
-        applied::Answer,
-        command::{Command, Request},
-        ids::JobId,
-        job::{Json, OpSpec, Payload, Spec},
-        live,
-    },
-    tls::Ports,
 };
 
 const PATIENCE: Duration = Duration::from_secs(30);
@@ -266,7 +266,7 @@ impl Node {
         self.core().identity().disk
     }
 
-    fn inner_clocks(&self) -> crate::queue::command::Clocks {
+    fn inner_clocks(&self) -> raftq_types::command::Clocks {
         self.core().replica.current().applied.clocks
     }
 }

@@ -1,7 +1,9 @@
 //! How long the leader's pool can run commands.
 
+use raftq_types::command::PolicyChange;
+
 use super::*;
-use crate::{queue::command::PolicyChange, raft::options::KILL_BUDGET_MS};
+use crate::options::KILL_BUDGET_MS;
 
 fn set_pool_timeout(ms: u64) -> Request {
     request(Command::Policy(PolicyChange { pool_timeout_ms: Some(ms), ..PolicyChange::default() }))

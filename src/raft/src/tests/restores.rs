@@ -1,17 +1,15 @@
 //! Tests creating backups, verifying them, and restoring them as new clusters.
 
 use futures::TryStreamExt;
+use raftq_types::{
+    command::{Claim, LeaseAction, LeaseItem, Wanted},
+    feature_level::FeatureLevel,
+    ids::LeaseId,
+    job::{Depends, FinalStatuses, JobRef},
+};
 
 use super::*;
-use crate::{
-    queue::{
-        command::{Claim, LeaseAction, LeaseItem, Wanted},
-        feature_level::FeatureLevel,
-        ids::LeaseId,
-        job::{Depends, FinalStatuses, JobRef},
-    },
-    raft::cluster::restore::{RestoreError, RestoreOptions},
-};
+use crate::backup::restore::{RestoreError, RestoreOptions};
 
 pub const PAUSED: RestoreOptions = RestoreOptions { after_job: None, paused: true, tokens: true };
 pub const AT_ONCE: RestoreOptions = RestoreOptions { after_job: None, paused: false, tokens: true };
@@ -250,7 +248,7 @@ async fn restore_repeated_after_its_invitations_goes_on_under_the_same_cluster()
 
 /// A backup as version 1 wrote it. If this test fails, users' backups can no longer be read: give the new layout a new
 /// format byte and keep a decoder for the old one. `UPDATE_GOLDENFILES=1` writes the file again.
-const STORED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/raft/tests/backup-v1");
+const STORED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/tests/backup-v1");
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn backup_of_stored_old_bytes_still_reads_and_restores() {

@@ -7,7 +7,8 @@ use openraft::storage::RaftSnapshotBuilder;
 
 use super::*;
 use crate::{
-    raft::{snapshot::file, state::replica::Applied, state::rows::FAMILIES},
+    snapshot::file,
+    state::{replica::Applied, rows::FAMILIES},
     storage::{Batch, ClusterId, DataDir, Family, Pinned},
 };
 
@@ -192,9 +193,7 @@ async fn store_that_many_ended_jobs_left_is_flushed() {
     let leader = cluster.leader().await;
     let index = leader.propose(submit(10), soon()).await.expect("commits").index;
     let core = leader.core();
-    core.replica
-        .deleted_since_snapshot
-        .fetch_add(crate::raft::cluster::maintenance::DELETED_ROWS_MAX, Ordering::Relaxed);
+    core.replica.deleted_since_snapshot.fetch_add(crate::maintenance::DELETED_ROWS_MAX, Ordering::Relaxed);
     until("it is flushed", async || core.snapshots.flushed().is_some_and(|flushed| flushed.index >= index)).await;
     assert_eq!(core.replica.deleted_since_snapshot.load(Ordering::Relaxed), 0);
     cluster.shutdown().await;

@@ -8,19 +8,20 @@ use openraft::{
 };
 use tempfile::TempDir;
 
-use crate::raft::{
+use crate::{
     FeatureLevel,
+    fatal::Stop,
     log::store::{LogStore, LogWriter},
-    snapshot::Snapshots,
-    snapshot::state_machine::StateMachine,
-    state::apply::{Applier, ApplyThread},
-    state::recovery::Program,
-    state::replica::{Applied, Replica},
-    state::rows,
-    stop::Stop,
+    snapshot::{Snapshots, state_machine::StateMachine},
+    state::{
+        apply::{Applier, ApplyThread},
+        panic_recovery::Program,
+        replica::{Applied, Replica},
+        rows,
+    },
+    storage::DataDir,
     types::TypeConfig,
 };
-use crate::storage::DataDir;
 
 struct Builder;
 

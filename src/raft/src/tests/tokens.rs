@@ -1,11 +1,12 @@
 //! Tokens in the log of several nodes.
 
-use super::*;
-use crate::queue::{
+use raftq_types::{
     access::{AuthMode, Role, Roles},
     command::{NewToken, TokenChange},
     ids::WallMs,
 };
+
+use super::*;
 
 const HOUR_MS: i64 = 3_600_000;
 

@@ -21,7 +21,7 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-use crate::raft::types::{LogId, TypeConfig};
+use crate::types::{LogId, TypeConfig};
 
 /// The maximum delay of a commit notification. Entries that are closer together than this are in quick succession. With
 /// one submission in flight, the delay saves a sixth of the leader's work. With 64 in flight, entries can be 4 ms
@@ -106,7 +106,7 @@ mod tests {
     use openraft::EntryPayload;
 
     use super::*;
-    use crate::raft::types::{LeaderId, LogEntry, Vote};
+    use crate::types::{LeaderId, LogEntry, Vote};
 
     fn log_id(index: u64) -> LogId {
         LogId { leader_id: LeaderId { term: 1, node_id: 1 }, index }

@@ -6,14 +6,12 @@ use std::{
     time::Duration,
 };
 
+use raftq_types::codec::{self, Format};
 use tokio::time::timeout;
 
 use crate::{
-    codec::{self, Format},
-    raft::{
-        core::NodeCore,
-        peer::{message::Head, wire::Wire},
-    },
+    node_core::NodeCore,
+    rpc::{framing::Wire, message::Head},
     storage::DiskId,
 };
 

@@ -3,7 +3,7 @@
 
 pub mod commit_delay;
 #[cfg(test)]
-pub mod losses;
+pub mod drop_injection;
 pub mod network;
 pub mod raft_requests;
 mod reply;

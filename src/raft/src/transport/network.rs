@@ -1,4 +1,4 @@
-//! openraft's requests to other nodes, sent over [`peer`](crate::raft::peer).
+//! openraft's requests to other nodes, sent over [`peer`](crate::rpc).
 
 use std::{
     sync::{Arc, OnceLock},
@@ -22,23 +22,23 @@ use openraft::{
     },
     type_config::alias::WatchReceiverOf,
 };
+use raftq_types::codec::{self, Format};
 use serde::{Serialize, de::DeserializeOwned};
 use tokio::{sync::watch, time::Instant};
 
-use crate::raft::{
+use crate::{
+    fatal::{Stop, StopReason},
     options::Timers,
-    peer::connections::{CallError, Peers, ProcessLink, Purpose},
-    peer::message::{Envelope, PROTOCOL, PeerRefusal, SnapshotPrologue, Topic},
-    peer::raft_message as wire,
-    progress::{self, Limits},
+    rpc::{
+        idle_timeout::{self, Limits},
+        message::{Envelope, PROTOCOL, PeerRefusal, SnapshotPrologue, Topic},
+        pool::{CallError, Peers, ProcessLink, Purpose},
+        raft_message as wire,
+    },
     snapshot::{Contents, Snapshot},
-    stop::{Stop, StopReason},
+    storage::ClusterId,
     transport::commit_delay::held,
     types::{Member, TypeConfig, Vote},
-};
-use crate::{
-    codec::{self, Format},
-    storage::ClusterId,
 };
 
 /// The delay between attempts to reach a node that is down. It is short, so that a restarted node is found quickly.
@@ -205,7 +205,7 @@ impl Client {
         let prologue = SnapshotPrologue { vote, meta: snapshot.meta };
         let prologue = Bytes::from(codec::encode(Format::PEER, &prologue));
         let chunks = stream::iter([Ok(prologue)]).chain(snapshot.snapshot.chunks());
-        let (chunks, overdue) = progress::watched(chunks, Limits::SNAPSHOT);
+        let (chunks, overdue) = idle_timeout::watched(chunks, Limits::SNAPSHOT);
         tokio::select! {
             sent = self.line.send(Topic::Snapshot, self.envelope(), chunks) => sent.map(|response: wire::SnapshotResponse| response.into()),
             () = overdue => Err(self.line.stands_still()),

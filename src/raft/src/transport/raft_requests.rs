@@ -5,10 +5,12 @@ use std::{net::IpAddr, sync::atomic::Ordering};
 
 use tokio::sync::oneshot;
 
-use crate::raft::{
-    core::NodeCore,
-    peer::message::PeerRefusal,
-    peer::raft_message::{AppendRequest, AppendResponse, TransferRequest, TransferResponse, VoteRequest, VoteResponse},
+use crate::{
+    node_core::NodeCore,
+    rpc::{
+        message::PeerRefusal,
+        raft_message::{AppendRequest, AppendResponse, TransferRequest, TransferResponse, VoteRequest, VoteResponse},
+    },
     transport::reply::failed,
     types::Vote,
 };
@@ -75,7 +77,7 @@ impl NodeCore {
         let may_be_new = request.last_log_id >= *membership.log_id();
         let is_admitted = !is_formed || is_member || may_be_new;
         #[cfg(test)]
-        let is_admitted = is_admitted && !crate::raft::undone::is_stranger(&self.membership(), from);
+        let is_admitted = is_admitted && !crate::reverted_fixes::is_stranger(&self.membership(), from);
         if is_admitted {
             return Ok(());
         }

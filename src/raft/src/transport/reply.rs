@@ -1,12 +1,10 @@
 //! Decodes peer requests and encodes their responses.
 
 use bytes::Bytes;
+use raftq_types::codec::{self, Format};
 use serde::{Serialize, de::DeserializeOwned};
 
-use crate::{
-    codec::{self, Format},
-    raft::peer::message::PeerRefusal,
-};
+use crate::rpc::message::PeerRefusal;
 
 /// Decodes a request, runs its handler and encodes the response.
 pub(super) async fn respond<Q, A, F>(request: &[u8], handler: impl FnOnce(Q) -> F) -> Bytes

@@ -12,26 +12,31 @@ use std::{
 };
 
 use bytes::{Bytes, BytesMut};
+use raftq_common::{
+    net::{Listener, Place},
+    tls::{Changes, PeerFacts, Port},
+};
+use raftq_types::codec::{self, Format};
 use tokio::{net::TcpStream, runtime::Handle, time::timeout};
 use tokio_util::{
     sync::CancellationToken,
     task::{AbortOnDropHandle, TaskTracker},
 };
 
-use crate::codec::{self, Format};
-use crate::connect::{Listener, Place};
-use crate::raft::{
-    core::NodeCore,
-    peer::message::{Envelope, Head, PROTOCOL, PeerRefusal, ReadIndex, SnapshotPrologue, Topic},
-    peer::raft_message::SnapshotResponse,
-    peer::wire::Wire,
-    snapshot::paced_file::PacedFile,
-    snapshot::{Contents, Incoming, Snapshot},
-    stop::StopReason,
-    transport::reply::{encoded, failed, respond, undecodable},
-    transport::service,
+use crate::{
+    fatal::StopReason,
+    node_core::NodeCore,
+    rpc::{
+        framing::Wire,
+        message::{Envelope, Head, PROTOCOL, PeerRefusal, ReadIndex, SnapshotPrologue, Topic},
+        raft_message::SnapshotResponse,
+    },
+    snapshot::{Contents, Incoming, Snapshot, throttled_file::PacedFile},
+    transport::{
+        reply::{encoded, failed, respond, undecodable},
+        service,
+    },
 };
-use crate::tls::{Changes, PeerFacts, Port};
 
 /// A request is aborted if its sender sends nothing for this long.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
@@ -112,16 +117,16 @@ async fn converse(stream: TcpStream, (from, place): (SocketAddr, &Place), server
         place.rests(false);
         let mut body = Body { wire: &mut wire, from: from.ip().to_canonical(), is_over: false, is_for_another: false };
         #[cfg(test)]
-        if super::losses::is_lost(&head, core, super::losses::Lost::Request) {
+        if super::drop_injection::is_lost(&head, core, super::drop_injection::Lost::Request) {
             body.skip().await?;
-            super::losses::stay_silent(body.wire, &head, core, super::losses::Lost::Request).await;
+            super::drop_injection::stay_silent(body.wire, &head, core, super::drop_injection::Lost::Request).await;
             return Ok(());
         }
         let answer = answer(&head, &mut body, server).await;
         body.skip().await?;
         #[cfg(test)]
-        if super::losses::is_lost(&head, core, super::losses::Lost::Answer) {
-            super::losses::stay_silent(body.wire, &head, core, super::losses::Lost::Answer).await;
+        if super::drop_injection::is_lost(&head, core, super::drop_injection::Lost::Answer) {
+            super::drop_injection::stay_silent(body.wire, &head, core, super::drop_injection::Lost::Answer).await;
             return Ok(());
         }
         let is_for_another = body.is_for_another;

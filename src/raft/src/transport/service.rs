@@ -6,9 +6,9 @@ use std::{path::Path, sync::Arc};
 use bytes::Bytes;
 use tokio::sync::Semaphore;
 
-use crate::raft::{
-    core::NodeCore,
-    peer::message::{
+use crate::{
+    node_core::NodeCore,
+    rpc::message::{
         Departure, HasFile, Head, InventoryRequest, Leave, LevelQuestion, PeerRefusal, Probe, StatusQuestion, Topic,
         VersionQuestion,
     },

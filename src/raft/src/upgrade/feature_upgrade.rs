@@ -1,4 +1,4 @@
-//! Decides when the leader raises the feature level. [`crate::queue::feature_level`] describes each level.
+//! Decides when the leader raises the feature level. [`raftq_types::feature_level`] describes each level.
 //!
 //! The active level is part of the replicated position. The leader raises it with a log entry once every member,
 //! including learners, has reported support for the new level. An unreachable member delays the upgrade. A node that
@@ -15,20 +15,20 @@ use std::{
 };
 
 use futures::future::join_all;
+use raftq_types::{command::Clocks, feature_level::FeatureLevel};
 use tokio::{
     sync::oneshot,
     time::{Instant, timeout_at},
 };
 
 use crate::{
-    queue::{command::Clocks, feature_level::FeatureLevel},
-    raft::{
-        core::NodeCore,
-        level_hold::LevelHold,
-        peer::connections::CallError,
-        peer::message::{LevelQuestion, LevelReply, StatusReply, Topic},
-        types::{Body, Callback, LeaderId, Payload},
+    node_core::NodeCore,
+    rpc::{
+        message::{LevelQuestion, LevelReply, StatusReply, Topic},
+        pool::CallError,
     },
+    types::{Body, Callback, LeaderId, Payload},
+    upgrade::level_pin::LevelHold,
 };
 
 const ASK_TIMEOUT: Duration = Duration::from_millis(800);
@@ -53,7 +53,7 @@ pub enum OwnHold {
 impl NodeCore {
     /// Whether the cluster is new and its initial feature level is undecided: no request has been applied, and the level can
     /// still rise.
-    pub(in crate::raft) fn is_choosing_initial_level(&self) -> bool {
+    pub(crate) fn is_choosing_initial_level(&self) -> bool {
         let applied = self.replica.summary();
         applied.clocks == Clocks::default() && applied.feature_level < self.own_level().allowed()
     }
@@ -63,7 +63,7 @@ impl NodeCore {
     /// version is unknown and the level stays.
     ///
     /// Returns `None` if the level could not be written. The caller must then try again before it proposes anything.
-    pub(in crate::raft) async fn choose_initial_level(&self, leader: LeaderId) -> Option<()> {
+    pub(crate) async fn choose_initial_level(&self, leader: LeaderId) -> Option<()> {
         if !self.is_choosing_initial_level() {
             return Some(());
         }
@@ -75,14 +75,14 @@ impl NodeCore {
     }
 
     /// Waits until the leader has chosen the level of a new cluster, or until `deadline`.
-    pub(in crate::raft) async fn wait_for_initial_level(&self, deadline: Instant) {
+    pub(crate) async fn wait_for_initial_level(&self, deadline: Instant) {
         let mut applied = self.replica.index();
         let chosen = applied.wait_for(|_| !self.is_choosing_initial_level());
         drop(timeout_at(deadline.min(Instant::now() + BOOTSTRAP_TIMEOUT), chosen).await);
     }
 
     /// The newest level that every member supports and allows, if that level is not active yet.
-    pub(in crate::raft) fn level_to_raise(&self, replies: &BTreeMap<u64, StatusReply>) -> Option<FeatureLevel> {
+    pub(crate) fn level_to_raise(&self, replies: &BTreeMap<u64, StatusReply>) -> Option<FeatureLevel> {
         let membership = self.membership();
         // A leader that has replaced itself remains the leader briefly, and may not support the same levels as its
         // successors.
@@ -94,7 +94,7 @@ impl NodeCore {
 
     /// Queries the members in `replies` for the highest level that they allow. The remaining members keep their last
     /// reported values.
-    pub(in crate::raft) async fn ask_levels(&self, replies: &BTreeMap<u64, StatusReply>) {
+    pub(crate) async fn ask_levels(&self, replies: &BTreeMap<u64, StatusReply>) {
         let membership = self.membership();
         let members = membership.membership().nodes().filter(|(id, _)| **id != self.options.id);
         let asking = members.filter_map(|(&id, member)| Some((id, member, replies.get(&id)?)));
@@ -110,7 +110,7 @@ impl NodeCore {
         self.levels.send_modify(|levels| levels.extend(answers));
     }
 
-    pub(in crate::raft) fn level_hold(&self) -> Option<LevelHold> {
+    pub(crate) fn level_hold(&self) -> Option<LevelHold> {
         let membership = self.membership();
         let members: BTreeSet<u64> = membership.membership().nodes().map(|(&id, _)| id).collect();
         let mut levels = self.leading().map(|_| self.levels.borrow().clone()).unwrap_or_default();
@@ -125,7 +125,7 @@ impl NodeCore {
     }
 
     /// Logs the effect of this node's pin whenever it changes.
-    pub(in crate::raft) fn tell_own_hold(&self, told: &mut Option<OwnHold>) {
+    pub(crate) fn tell_own_hold(&self, told: &mut Option<OwnHold>) {
         let in_force = self.replica.summary().feature_level;
         let now = self.options.level_max.get().map(|max| match max < in_force {
             true => OwnHold::TooLate(max),

@@ -6,7 +6,7 @@ use std::sync::{
     atomic::{AtomicU32, Ordering},
 };
 
-use crate::queue::feature_level::FeatureLevel;
+use raftq_types::feature_level::FeatureLevel;
 
 /// The highest feature level that this node allows its cluster to use, if it sets a limit. Clones share the value,
 /// which can change at runtime.

@@ -1,16 +1,16 @@
 //! Records in the log whether all members run the same version. Only then can they skip the part of an entry that
-//! causes a panic ([`crate::raft::state::recovery`]).
+//! causes a panic ([`crate::state::panic_recovery`]).
 
 use std::{collections::BTreeMap, time::Duration};
 
 use futures::future::join_all;
+use raftq_types::feature_level::FeatureLevel;
 
 use crate::{
-    queue::feature_level::FeatureLevel,
-    raft::{
-        core::NodeCore,
-        peer::connections::CallError,
-        peer::message::{StatusReply, Topic, VersionQuestion},
+    node_core::NodeCore,
+    rpc::{
+        message::{StatusReply, Topic, VersionQuestion},
+        pool::CallError,
     },
 };
 
@@ -27,10 +27,7 @@ enum Version {
 impl NodeCore {
     /// Queries the members in `replies` and returns the value to record, or `None` if the log is up to date. The value
     /// is the version that all members run, or `None` if their versions differ.
-    pub(in crate::raft) async fn version_to_note(
-        &self,
-        replies: &BTreeMap<u64, StatusReply>,
-    ) -> Option<Option<Box<str>>> {
+    pub(crate) async fn version_to_note(&self, replies: &BTreeMap<u64, StatusReply>) -> Option<Option<Box<str>>> {
         if self.replica.summary().feature_level < FeatureLevel(6) {
             return None;
         }

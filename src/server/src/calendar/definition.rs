@@ -9,8 +9,9 @@
 //!
 //! [`ADDED`] marks what was changed, so that [`typed`] can return the expression as it was typed.
 
+use raftq_types::refusal::Refusal;
+
 use super::expression::Expression;
-use crate::queue::refusal::Refusal;
 
 /// A thin space, which separates fields like any other whitespace but which users do not type.
 const ADDED: char = '\u{2009}';

@@ -9,9 +9,9 @@ use jiff::{
     civil::{Date, DateTime, Time, Weekday},
     tz::TimeZone,
 };
+use raftq_types::{ids::WallMs, refusal::Refusal};
 
 use super::{timestamp, zone};
-use crate::queue::{ids::WallMs, refusal::Refusal};
 
 /// The direction in which to resolve an ambiguous time. For example, `06:10` means the previous occurrence for a
 /// finished job and the next occurrence for a waiting job.

@@ -13,16 +13,16 @@
 mod cron;
 pub mod definition;
 mod expression;
-mod present;
+mod human_time;
 
 use jiff::{
     Timestamp,
     tz::{TimeZone, TimeZoneDatabase},
 };
+use raftq_types::{ids::WallMs, refusal::Refusal, schedule::Timing};
 
 use self::{cron::Cron, expression::Expression};
-use crate::queue::{ids::WallMs, refusal::Refusal, schedule::Timing};
-pub use present::{Present, Toward};
+pub use human_time::{Present, Toward};
 
 /// This zone needs no database.
 const UTC: &str = "UTC";
@@ -148,7 +148,7 @@ mod tests {
         assert_eq!(slots(&cron_in(zone, expression), from, expect.len()), expect, "{expression} in {zone}");
     }
 
-    /// Checks one line of `tests/cron.tsv`.
+    /// Checks one line of `tests/fixtures/cron.tsv`.
     fn check_line(line: &str) -> Result<(), String> {
         let [expression, zone, from, expect] = line.split('\t').collect::<Vec<_>>()[..] else {
             return Err("want four columns, with tabs in between".into());
@@ -175,7 +175,7 @@ mod tests {
 
     #[test]
     fn slots_are_those_of_the_table() {
-        let table = include_str!("../../tests/cron.tsv");
+        let table = include_str!("../../../../tests/fixtures/cron.tsv");
         let cases = table.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
         let wrong: Vec<String> = cases.filter_map(|line| check_line(line).err()).collect();
         assert!(wrong.is_empty(), "{} are wrong:\n{}", wrong.len(), wrong.join("\n"));

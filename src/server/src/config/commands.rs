@@ -1,7 +1,8 @@
 //! The `[commands]` section, in raw and validated form.
 
-use super::{ConfigError, settings::settings};
-use crate::queue::job::{KIND_EXEC, KIND_SLEEP};
+use raftq_types::job::{KIND_EXEC, KIND_SLEEP};
+
+use super::{ConfigError, macros::settings};
 
 settings! {
     /// The raw settings for which commands a node runs, and as which user.

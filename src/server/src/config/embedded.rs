@@ -2,8 +2,10 @@
 
 use std::{net::SocketAddr, path::PathBuf};
 
+use raftq_common::output_store::Limits;
+use raftq_raft::Timers;
+
 use super::{Address, Addresses, CommandSettings, Config, Log, LogFormat, Member, PoolSeed, Shell};
-use crate::{output::Limits, raft::Timers};
 
 /// Short timeouts suffice, because an election does not wait for other voters.
 const TIMERS: Timers = Timers { heartbeat_ms: 50, election_min_ms: 100, election_max_ms: 150 };

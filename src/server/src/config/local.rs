@@ -5,7 +5,7 @@
 
 use std::path::PathBuf;
 
-use super::{Config, ConfigError, Logging, Overrides, Pool, typed::Member};
+use super::{Config, ConfigError, Logging, Overrides, Pool, raw::Member};
 
 const HOST: &str = "127.0.0.1";
 /// Node 1 uses ports 7401 and 7501, as in the cluster configuration files. The CLI looks for nodes 1 to 3 on these

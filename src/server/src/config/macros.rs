@@ -35,7 +35,7 @@ macro_rules! settings {
                 variable: &impl Fn(&str) -> Option<String>,
             ) -> Result<Self, $crate::config::ConfigError> {
                 Ok(Self {
-                    $($setting: None$(.or($crate::config::settings::read(variable, $variable)?))?,)*
+                    $($setting: None$(.or($crate::config::macros::read(variable, $variable)?))?,)*
                     $($($section: <$part>::from_variables(variable)?,)*)?
                 })
             }

@@ -8,15 +8,15 @@
 //! Relative paths are resolved against the current directory, as on a command line, and not against the file's
 //! location. The same file therefore works in a checkout and in an installation.
 
-mod alone;
 mod commands;
 mod drop_ins;
+mod embedded;
+mod error;
 pub mod home;
 mod local;
-mod refusal;
-mod settings;
+mod macros;
+mod raw;
 mod tls;
-mod typed;
 
 #[cfg(test)]
 mod tests;
@@ -28,19 +28,15 @@ use std::{
     str::FromStr,
 };
 
+use raftq_common::{output_store::Limits, tls::Settings};
+use raftq_raft::{FeatureLevel, Timers};
+use raftq_types::limits::{POOL_SIZE_MAX, check_queue};
 use tracing_subscriber::{EnvFilter, filter::LevelFilter};
 
-use crate::{
-    output::Limits,
-    queue::limits::{POOL_SIZE_MAX, check_queue},
-    raft::{FeatureLevel, Timers},
-    tls::Settings,
-};
-
 pub use commands::{CommandSettings, Commands};
-pub use refusal::ConfigError;
+pub use error::ConfigError;
+pub use raw::{Logging, Output, Overrides, Pool, Raft};
 pub use tls::Tls;
-pub use typed::{Logging, Output, Overrides, Pool, Raft};
 
 /// The settings with which a node starts. Once the cluster has replicated members and settings, those take precedence.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -151,7 +147,7 @@ impl Config {
     /// Reads `path`, applies `overrides`, and checks the result.
     pub fn load(path: &Path, overrides: Overrides) -> Result<Self, ConfigError> {
         let path = &home::expand(path)?;
-        let bytes = crate::small_file::read(path)
+        let bytes = raftq_common::small_file::read(path)
             .map_err(|error| ConfigError::Unreadable { path: path.clone(), error: error.kind().to_string() })?;
         let file = Overrides::read(path, &bytes)?;
         let (drop_ins, without_effect) = drop_ins::read(path)?;
@@ -287,7 +283,7 @@ fn required<T>(value: Option<T>, key: &'static str) -> Result<T, ConfigError> {
 }
 
 fn check_id(id: u64) -> Result<(), ConfigError> {
-    if (1..crate::queue::ids::NUMBER_LIMIT).contains(&id) { Ok(()) } else { Err(ConfigError::BadId { id }) }
+    if (1..raftq_types::ids::NUMBER_LIMIT).contains(&id) { Ok(()) } else { Err(ConfigError::BadId { id }) }
 }
 
 fn feature_level(typed: Option<u32>) -> Result<Option<FeatureLevel>, ConfigError> {
@@ -310,7 +306,7 @@ fn reachable(key: &str, text: &str) -> Result<Address, ConfigError> {
     Ok(address)
 }
 
-fn founding_members(typed: &[typed::Member]) -> Result<Vec<Member>, ConfigError> {
+fn founding_members(typed: &[raw::Member]) -> Result<Vec<Member>, ConfigError> {
     let mut members = typed.iter().map(founding_member).collect::<Result<Vec<_>, _>>()?;
     members.sort_by_key(|member| member.id);
     let mut seen = BTreeSet::new();
@@ -327,7 +323,7 @@ fn founding_members(typed: &[typed::Member]) -> Result<Vec<Member>, ConfigError>
     }
 }
 
-fn founding_member(typed: &typed::Member) -> Result<Member, ConfigError> {
+fn founding_member(typed: &raw::Member) -> Result<Member, ConfigError> {
     check_id(typed.id)?;
     let addresses =
         Addresses { api: reachable("member.api", &typed.api)?, peer: reachable("member.peer", &typed.peer)? };
@@ -389,7 +385,7 @@ fn names(typed: Vec<String>, members: &[Member], advertise: &Addresses) -> BTree
 
 /// Returns the Raft timeouts and the pool timeout of the profile. Individually configured timeouts override the
 /// profile.
-fn timing(typed: &typed::Raft) -> Result<(Timers, u64), ConfigError> {
+fn timing(typed: &raw::Raft) -> Result<(Timers, u64), ConfigError> {
     let name = typed.profile.clone().unwrap_or_else(|| "lan".to_owned());
     let Some((_, base, pool_timeout_ms)) = PROFILES.iter().find(|(known, ..)| *known == name) else {
         return Err(ConfigError::UnknownProfile { name });
@@ -422,7 +418,7 @@ fn check_timing(timing: &Timers) -> Result<(), ConfigError> {
     Ok(())
 }
 
-fn pool_seed(typed: typed::Pool, timing: &Timers, timeout_ms: u64) -> Result<PoolSeed, ConfigError> {
+fn pool_seed(typed: raw::Pool, timing: &Timers, timeout_ms: u64) -> Result<PoolSeed, ConfigError> {
     let least_ms = timing.pool_timeout_min_ms();
     let timeout_ms = typed.timeout_ms.unwrap_or_else(|| timeout_ms.max(least_ms));
     if timeout_ms < least_ms {
@@ -430,7 +426,7 @@ fn pool_seed(typed: typed::Pool, timing: &Timers, timeout_ms: u64) -> Result<Poo
     }
     let size = typed.size.unwrap_or(0);
     let active = typed.active.unwrap_or(size > 0);
-    let queues = typed.queues.unwrap_or_else(|| vec![crate::queue::job::QUEUE_DEFAULT.to_owned()]);
+    let queues = typed.queues.unwrap_or_else(|| vec![raftq_types::job::QUEUE_DEFAULT.to_owned()]);
     if queues.is_empty() {
         return Err(ConfigError::NoPoolQueues);
     }

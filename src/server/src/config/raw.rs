@@ -7,10 +7,10 @@ use std::{
     time::Duration,
 };
 
+use raftq_common::{encoding, output_store::Limits};
 use serde::Deserialize;
 
-use super::{ConfigError, commands::Commands, settings::settings, tls::Tls};
-use crate::{output::Limits, text};
+use super::{ConfigError, commands::Commands, macros::settings, tls::Tls};
 
 settings! {
     /// The settings from one source: the file, a drop-in, the environment variables or the flags.
@@ -91,13 +91,13 @@ settings! {
 impl Overrides {
     /// Reads the file in any encoding that an editor may have used, if it can be recognized with certainty.
     pub(super) fn read(path: &Path, bytes: &[u8]) -> Result<Self, ConfigError> {
-        let bytes = text::without_mark(bytes);
+        let bytes = encoding::without_mark(bytes);
         match std::str::from_utf8(&bytes) {
             Ok(text) => Self::parse(path, text),
             Err(error) => Err(ConfigError::Malformed {
                 path: path.to_owned(),
                 line: bytes.iter().take(error.valid_up_to()).filter(|byte| **byte == b'\n').count() + 1,
-                message: text::fault(&bytes).unwrap_or_else(|| error.to_string()),
+                message: encoding::fault(&bytes).unwrap_or_else(|| error.to_string()),
             }),
         }
     }

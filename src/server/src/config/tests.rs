@@ -1,5 +1,6 @@
+use raftq_common::tls::{Mode, PortFiles};
+
 use super::*;
-use crate::tls::{Mode, PortFiles};
 
 const FILE: &str = r#"
 id = 1
@@ -37,7 +38,7 @@ fn check_refused(chunk: &str, by: &str, sentence: &str) {
 #[test]
 fn load_shipped_files_gives_three_nodes() {
     for id in 1..=3 {
-        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("cluster-config/node{id}.toml"));
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("../../cluster-config/node{id}.toml"));
         let config = Config::load(&path, Overrides::default()).expect("valid");
         assert_eq!((config.id, config.members.len()), (id, 3));
         assert_eq!(config.data_dir, PathBuf::from(format!("data/node{id}")));

@@ -2,10 +2,10 @@
 
 use std::path::PathBuf;
 
+use raftq_common::tls::{Mode, PeerNames, PortFiles, PortSettings, Settings};
 use serde::Deserialize;
 
-use super::{ConfigError, home, settings::settings};
-use crate::tls::{Mode, PeerNames, PortFiles, PortSettings, Settings};
+use super::{ConfigError, home, macros::settings};
 
 settings! {
     /// The raw settings for the TLS mode and files of each port.

@@ -4,8 +4,8 @@
 //! preserves it across restarts. The node records nothing while it can't confirm that it is up to date, because the
 //! missed activity would later appear as a spike. These gaps are filled from other nodes when the history is requested.
 
-mod gaps;
-mod kept;
+mod backfill;
+mod persist;
 
 use std::{
     collections::{BTreeMap, BTreeSet, VecDeque},
@@ -14,26 +14,23 @@ use std::{
     time::Duration,
 };
 
+use raftq_common::clock::Clock;
+use raftq_core::{State, query::jobs::Listing};
+use raftq_raft::{AppliedBatch, Consistency, Node};
+use raftq_types::{
+    applied::{Effect, ScheduleNews},
+    ids::{JobId, WallMs},
+    job::Status,
+    schedule::Outcome,
+};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::read::look;
-use crate::{
-    clock::Clock,
-    queue::{
-        State,
-        applied::{Effect, ScheduleNews},
-        ids::{JobId, WallMs},
-        job::Status,
-        query::Listing,
-        schedule::Outcome,
-    },
-    raft::{AppliedBatch, Consistency, Node},
-    waiters::Waiters,
-};
+use super::views::jobs::read::look;
+use crate::waiters::Waiters;
 
-pub use kept::forget;
+pub use persist::forget;
 
 /// The hour has one point per sample. A point of the day merges 30 samples, a point of the week merges 180, and the
 /// year has one point per UTC day.
@@ -131,7 +128,7 @@ pub struct HistoryAnswer {
 impl History {
     /// Loads the stored history from the data directory.
     pub fn open(data_dir: &Path, now: u64) -> Self {
-        let kept::Kept { since, hour, day, week, year, schedules } = kept::Kept::read(data_dir, now);
+        let persist::Kept { since, hour, day, week, year, schedules } = persist::Kept::read(data_dir, now);
         let series = |step_ms, max, points| Series { step_ms, max, points, filled_until: 0 };
         let (hour, day) = (series(STEP_MS, HOUR_POINTS, hour), series(DAY_STEP_MS, DAY_POINTS, day));
         let (mut week, mut year) = (series(WEEK_STEP_MS, WEEK_POINTS, week), series(YEAR_STEP_MS, YEAR_POINTS, year));
@@ -235,7 +232,7 @@ impl History {
                 return;
             }
             seen.written = last;
-            kept::Kept {
+            persist::Kept {
                 since: seen.since,
                 hour: seen.hour.points.clone(),
                 day: seen.day.points.clone(),

@@ -9,10 +9,10 @@ use std::{
     sync::Arc,
 };
 
+use raftq_types::ids::JobId;
 use serde::{Deserialize, Serialize};
 
 use super::Point;
-use crate::queue::ids::JobId;
 
 const FILE: &str = "history.json";
 

@@ -2,14 +2,12 @@
 
 use std::time::Duration;
 
+use raftq_raft::AppliedBatch;
+use raftq_types::{applied::Effect, job::Status};
 use tokio::time::Instant;
 
 use super::HttpState;
-use crate::{
-    queue::{applied::Effect, job::Status},
-    raft::AppliedBatch,
-    waiters::News,
-};
+use crate::waiters::News;
 
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(60);
 

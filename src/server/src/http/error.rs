@@ -5,13 +5,11 @@ use axum::{
     http::{HeaderValue, StatusCode, header},
     response::{IntoResponse, Response},
 };
+use raftq_api::{ErrorBody, ErrorEnvelope, status_of};
+use raftq_raft::LeaderInfo;
+use raftq_types::refusal::Refusal;
 
-use super::reply::Reply;
-use crate::{
-    api::{ErrorBody, ErrorEnvelope, status_of},
-    queue::refusal::Refusal,
-    raft::LeaderInfo,
-};
+use super::request::response::Reply;
 
 /// With typical timeouts, an election takes less time than this.
 const RETRY_AFTER_S: &str = "1";

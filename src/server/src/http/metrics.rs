@@ -1,4 +1,4 @@
-//! HTTP request metrics. [`crate::answers::metrics`] provides the rest of `/metrics`.
+//! HTTP request metrics. [`crate::metrics`] provides the rest of `/metrics`.
 
 use std::{
     collections::BTreeMap,
@@ -9,7 +9,7 @@ use std::{
     time::Duration,
 };
 
-use crate::answers::metrics::Text;
+use crate::metrics::Text;
 
 /// Upper bounds of the latency histogram, in microseconds: from a read in memory to an election.
 const BOUNDS_US: [u64; 10] = [250, 500, 1_000, 2_500, 5_000, 10_000, 50_000, 250_000, 1_000_000, 10_000_000];

@@ -30,21 +30,17 @@ use tokio::time::Instant;
 
 use super::{
     HttpState,
-    call::Call,
-    context,
-    disconnect::Caller,
-    failure::Failure,
+    conn::{client_connection::Visitor, disconnect::Caller, drain_body::Unread},
+    error::Failure,
     fast_path::{FAST_ROUTES, FastRoute},
     metrics::name_of_route,
-    reply::AnswerIndex,
-    unread::Unread,
-    visitor::Visitor,
+    request::{Call, headers, response::AnswerIndex},
 };
 
 /// The metrics label for requests to unknown paths. Clients control those paths, so the paths must not become labels.
 const NO_ROUTE: &str = "none";
-static INDEX: HeaderName = HeaderName::from_static(context::INDEX);
-static TOKEN_EXPIRES: HeaderName = HeaderName::from_static(context::TOKEN_EXPIRES);
+static INDEX: HeaderName = HeaderName::from_static(headers::INDEX);
+static TOKEN_EXPIRES: HeaderName = HeaderName::from_static(headers::TOKEN_EXPIRES);
 
 /// Handles the requests of a connection.
 #[derive(Clone)]

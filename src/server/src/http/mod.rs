@@ -10,56 +10,43 @@
 //! ```
 //!
 //! A handler decodes the request, makes one call and encodes the response. Handlers contain no policy, so another API
-//! can exist alongside this API. Response content is computed in [`crate::answers`], which is independent of HTTP.
+//! can exist alongside this API. Response content is computed in [`crate::views`], which is independent of HTTP.
 //! Handlers know the leader only in order to send writes there. [`crate::waiters`] wakes waiting requests when log
 //! entries are applied, so ten thousand waiting requests cost nothing while the queue is idle.
 
-mod access;
-mod administrators;
-mod audit;
-mod call;
-mod context;
-mod disconnect;
-mod failure;
+mod apply_hooks;
+mod auth;
+mod conn;
+mod error;
 mod fast_path;
-mod forward;
-mod founding;
 mod handlers;
-mod live_output;
-mod local_pool;
-mod members;
 mod metrics;
 mod middleware;
-mod news;
-mod params;
-mod plain_refused;
-mod reply;
+mod output;
+mod peers;
+mod request;
 mod router;
-mod serve;
 mod state;
 #[cfg(test)]
 mod tests;
-mod unread;
-mod visitor;
-mod watchers;
-mod written;
 
 use std::sync::Arc;
 
 use hyper_util::service::TowerToHyperService;
+use raftq_common::net::Listener;
 use tokio_util::sync::CancellationToken;
 
+use self::conn::{admin_socket, listener};
 use crate::{
-    answers::history,
-    connect::Listener,
+    history,
     waiters::{self, News},
 };
 
-pub use crate::answers::history::forget as forget_history;
+pub use crate::history::forget as forget_history;
 pub use crate::waiters::ShutdownRecorder;
-pub use administrators::SOCKET as ADMIN_SOCKET;
-pub use founding::Beginning;
-pub use local_pool::{LiveOutput, LiveText, LocalPool};
+pub use auth::bootstrap::Beginning;
+pub use conn::admin_socket::SOCKET as ADMIN_SOCKET;
+pub use output::local_pool::{LiveOutput, LiveText, LocalPool};
 pub use state::{Deps, HttpState};
 
 /// Serves the API until `shutdown`, then lets in-flight requests complete.
@@ -85,10 +72,10 @@ pub async fn run(listener: impl Into<Listener>, mut deps: Deps, shutdown: Cancel
     let ending = tokio::spawn(end_waits(Arc::clone(&http), shutdown.clone()));
     let middleware = middleware::Middleware { router: TowerToHyperService::new(router::router(&http)), http };
     let local = administrators.map(|socket| {
-        let serving = administrators::serve(socket, middleware.clone(), shutdown.clone());
+        let serving = admin_socket::serve(socket, middleware.clone(), shutdown.clone());
         tokio::spawn(node.watch_over("the administrator's socket", serving))
     });
-    serve::serve(listener.into(), port, middleware, shutdown).await;
+    listener::serve(listener.into(), port, middleware, shutdown).await;
     waiters_stop.cancel();
     for task in [waiters, history, ending].into_iter().chain(local) {
         if let Err(error) = task.await {

@@ -9,19 +9,19 @@ use axum::{
     response::{IntoResponse, Response},
     routing::{delete, get, post, put},
 };
+use raftq_types::access::permissions::Act;
 
 use super::{
     HttpState,
-    access::{
+    auth::{
         Need::{self, AnyToken, Nothing},
         Routes, needs,
     },
-    call::Call,
-    failure::Failure,
+    error::Failure,
     fast_path::FAST_ROUTES,
-    handlers, middleware,
+    middleware,
+    request::Call,
 };
-use crate::queue::access::acts::Act;
 
 const SEE_JOBS: Need = Need::Act(Act::SeeJobs);
 const READ: Need = Need::Act(Act::SeeCluster);
@@ -49,14 +49,26 @@ pub fn routes() -> Routes {
 
 /// Routes that accept query parameters. Each handler validates the parameters.
 fn with_parameters() -> Routes {
-    use handlers::{backup, demand, events, failures, job, keep, list, schedules, stats, stream, wait};
+    use crate::http::handlers::{
+        admin::{backup, schedules},
+        jobs::{get as job, list, output_upload, wait},
+        monitoring::{events, failures, stats},
+        stream,
+        workers::demand,
+    };
     Routes::default()
         .route("/v1/jobs", needs(SEE_JOBS, get(list::list)))
         .route("/v1/jobs/{id}", needs(SEE_JOBS, get(job::show)))
         .route("/v1/jobs/{id}/log", needs(SEE_JOBS, get(job::log)))
         .route("/v1/jobs/{id}/output", needs(SEE_JOBS, get(job::output)))
-        .route("/v1/jobs/{id}/output/stdout", needs(SEE_JOBS, get(stream::stdout)).and(needs(WORK, put(keep::stdout))))
-        .route("/v1/jobs/{id}/output/stderr", needs(SEE_JOBS, get(stream::stderr)).and(needs(WORK, put(keep::stderr))))
+        .route(
+            "/v1/jobs/{id}/output/stdout",
+            needs(SEE_JOBS, get(stream::stdout)).and(needs(WORK, put(output_upload::stdout))),
+        )
+        .route(
+            "/v1/jobs/{id}/output/stderr",
+            needs(SEE_JOBS, get(stream::stderr)).and(needs(WORK, put(output_upload::stderr))),
+        )
         .route("/v1/jobs/{id}/wait", needs(SEE_JOBS, get(wait::wait)))
         .route("/v1/demand", needs(READ, get(demand::demand)))
         .route("/v1/failures", needs(READ, get(failures::failures)))
@@ -67,27 +79,31 @@ fn with_parameters() -> Routes {
 }
 
 fn jobs() -> Routes {
-    use handlers::{archive, bulk, edit, rerun, stats, verbs, verdict, why, workers};
+    use crate::http::handlers::{
+        jobs::{actions, archive, bulk, edit, rerun, why},
+        monitoring::{health, stats},
+        workers,
+    };
     Routes::default()
         .route("/v1/jobs/bulk", needs(CHANGE_JOBS, post(bulk::bulk)).audited())
-        .route("/v1/jobs/{id}", needs(CHANGE_JOBS, delete(verbs::delete).patch(edit::edit)))
+        .route("/v1/jobs/{id}", needs(CHANGE_JOBS, delete(actions::delete).patch(edit::edit)))
         .route("/v1/jobs/{id}/why", needs(SEE_JOBS, get(why::why)))
-        .route("/v1/jobs/{id}/cancel", needs(CHANGE_JOBS, post(verbs::cancel)))
-        .route("/v1/jobs/{id}/kick", needs(CHANGE_JOBS, post(verbs::kick)))
+        .route("/v1/jobs/{id}/cancel", needs(CHANGE_JOBS, post(actions::cancel)))
+        .route("/v1/jobs/{id}/kick", needs(CHANGE_JOBS, post(actions::kick)))
         .route("/v1/jobs/{id}/rerun", needs(CHANGE_JOBS, post(rerun::rerun)))
-        .route("/v1/jobs/{id}/archive", needs(CHANGE_JOBS, post(verbs::archive)))
-        .route("/v1/jobs/{id}/priority", needs(CHANGE_JOBS, post(verbs::priority)))
-        .route("/v1/jobs/{id}/bury", needs(CHANGE_JOBS, post(verbs::bury)))
+        .route("/v1/jobs/{id}/archive", needs(CHANGE_JOBS, post(actions::archive)))
+        .route("/v1/jobs/{id}/priority", needs(CHANGE_JOBS, post(actions::priority)))
+        .route("/v1/jobs/{id}/bury", needs(CHANGE_JOBS, post(actions::bury)))
         .route("/v1/archive", needs(OPERATE_ALL, post(archive::autoarchive)))
         .route("/v1/workers", needs(READ, get(workers::workers)))
         .route("/v1/workers/{id}", needs(WORK, put(workers::put).delete(workers::remove)))
         .route("/v1/stats", needs(READ, get(stats::stats)))
         .route("/v1/stats/groups/{name}", needs(OPERATE_ALL, delete(stats::forget)))
-        .route("/v1/health", needs(READ, get(verdict::verdict)))
+        .route("/v1/health", needs(READ, get(health::verdict)))
 }
 
 fn settings() -> Routes {
-    use handlers::{access, limits, policy, schedules, settings};
+    use crate::http::handlers::admin::{limits, policy, schedules, settings, tokens};
     Routes::default()
         .route("/v1/queues", needs(READ, get(settings::queues)))
         .route(
@@ -105,15 +121,15 @@ fn settings() -> Routes {
         .route("/v1/schedules/{name}/pause", needs(OPERATE, post(schedules::pause)))
         .route("/v1/schedules/{name}/resume", needs(OPERATE, post(schedules::resume)))
         .route("/v1/schedules/{name}/run", needs(OPERATE, post(schedules::run)))
-        .route("/v1/auth", needs(AnyToken, get(access::mode)).and(needs(ADMIN, put(access::set_mode))))
-        .route("/v1/tokens", needs(ADMIN, get(access::tokens).post(access::create)))
-        .route("/v1/tokens/{id}", needs(ADMIN, delete(access::forget).patch(access::edit)))
-        .route("/v1/tokens/{id}/revoke", needs(ADMIN, post(access::revoke)))
-        .route("/v1/session", needs(Nothing, post(access::log_in).delete(access::log_out)))
+        .route("/v1/auth", needs(AnyToken, get(tokens::mode)).and(needs(ADMIN, put(tokens::set_mode))))
+        .route("/v1/tokens", needs(ADMIN, get(tokens::tokens).post(tokens::create)))
+        .route("/v1/tokens/{id}", needs(ADMIN, delete(tokens::forget).patch(tokens::edit)))
+        .route("/v1/tokens/{id}/revoke", needs(ADMIN, post(tokens::revoke)))
+        .route("/v1/session", needs(Nothing, post(tokens::log_in).delete(tokens::log_out)))
 }
 
 fn cluster() -> Routes {
-    use handlers::{backup, cluster, recover};
+    use crate::http::handlers::admin::{backup, cluster, recover};
     Routes::default()
         .route("/v1/cluster", needs(AnyToken, get(cluster::status)))
         .route("/v1/cluster/init", needs(ADMIN, post(cluster::init)))
@@ -129,14 +145,14 @@ fn cluster() -> Routes {
 
 /// Routes for browsers and probes, which may add any parameters.
 fn for_anybody() -> Routes {
-    use handlers::{contract, health, page};
+    use crate::http::handlers::{monitoring::probes, openapi, ui};
     Routes::default()
-        .route("/", needs(Nothing, get(page::index)))
-        .route("/ui/{file}", needs(Nothing, get(page::file)))
-        .route("/v1/openapi.json", needs(Nothing, get(contract::openapi)))
-        .route("/healthz", needs(Nothing, get(health::live)))
-        .route("/readyz", needs(Nothing, get(health::ready)))
-        .route("/metrics", needs(READ, get(health::metrics)))
+        .route("/", needs(Nothing, get(ui::index)))
+        .route("/ui/{file}", needs(Nothing, get(ui::file)))
+        .route("/v1/openapi.json", needs(Nothing, get(openapi::openapi)))
+        .route("/healthz", needs(Nothing, get(probes::live)))
+        .route("/readyz", needs(Nothing, get(probes::ready)))
+        .route("/metrics", needs(READ, get(probes::metrics)))
 }
 
 /// The most frequent calls. Their POST requests never reach the router, but the router responds to other methods with

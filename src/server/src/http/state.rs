@@ -8,6 +8,11 @@ use std::{
     },
 };
 
+use raftq_api::ErrorBody;
+use raftq_common::tls::Ports;
+use raftq_core::rows::has_initial_settings;
+use raftq_raft::{Consistency, LeaderInfo, Leadership, Node, ReadError, Role, View};
+use raftq_types::access::AuthMode;
 use tokio::{
     net::{TcpStream, UnixListener},
     sync::watch,
@@ -15,27 +20,22 @@ use tokio::{
 };
 
 use super::{
-    access::{Asked, Door, Need, Who},
-    audit::{self, Refusals},
-    context::{Context, IndexToken},
-    disconnect::Caller,
-    failure::Failure,
-    forward::Forwarder,
-    founding::{Beginning, Founding},
-    live_output::LiveOutputs,
-    local_pool::LocalPool,
+    auth::{
+        Asked, Door, Need, Who,
+        audit::{self, Refusals},
+        bootstrap::{Beginning, Founding},
+    },
+    conn::{
+        client_connection::{Strangers, Visitor},
+        disconnect::Caller,
+    },
+    error::Failure,
     metrics::Metrics,
-    visitor::{Strangers, Visitor},
-    watchers::OutputWatchers,
+    output::{live_output::LiveOutputs, local_pool::LocalPool, watchers::OutputWatchers},
+    peers::forward::Forwarder,
+    request::headers::{Context, IndexToken},
 };
-use crate::{
-    answers::history::History,
-    api::ErrorBody,
-    queue::{access::AuthMode, rows::has_initial_settings},
-    raft::{Consistency, LeaderInfo, Leadership, Node, ReadError, Role, View},
-    tls::Ports,
-    waiters::Waiters,
-};
+use crate::{history::History, waiters::Waiters};
 
 /// The dependencies of the HTTP layer.
 pub struct Deps {

@@ -5,18 +5,18 @@
 
 use std::time::Duration;
 
+use raftq_types::{
+    applied::Answer,
+    command::{Command, TokenChange},
+    job::LeaderTerm,
+    spec::validate::check_tokens,
+};
 use tokio::{sync::watch, time::timeout};
 
 use super::{
     initial_settings::{self, RETRY_AFTER},
     queue_handle::{Proposed, QueueHandle},
     term::ActiveTerm,
-};
-use crate::queue::{
-    applied::Answer,
-    check::check_tokens,
-    command::{Command, TokenChange},
-    job::LeaderTerm,
 };
 
 /// Reads the token, or returns an error message.
@@ -80,14 +80,13 @@ fn is_there<Q: QueueHandle>(queue: &Q, change: &TokenChange) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::{
-        leader::bench::Bench,
-        queue::{
-            access::{Role, Roles},
-            command::{NewToken, PolicyChange},
-        },
+    use raftq_types::{
+        access::{Role, Roles},
+        command::{NewToken, PolicyChange},
     };
+
+    use super::*;
+    use crate::leader::tests::harness::Bench;
 
     fn token() -> Result<TokenChange, String> {
         let token = NewToken {

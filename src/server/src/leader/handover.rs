@@ -3,10 +3,10 @@
 
 use std::time::{Duration, Instant};
 
+use raftq_types::{ids::JobId, job::LeaderTerm};
 use tokio::sync::watch;
 
 use super::pool::{Condition, Mode};
-use crate::queue::{ids::JobId, job::LeaderTerm};
 
 /// Extra time after the wait for running jobs. It covers SIGTERM, the grace period, SIGKILL and reporting the results.
 const INTERRUPT_TIME: Duration = Duration::from_secs(5);
@@ -28,7 +28,7 @@ pub struct Handover {
 }
 
 impl Handover {
-    pub(super) fn new(
+    pub(crate) fn new(
         leader_term: watch::Receiver<Option<LeaderTerm>>,
         mode: watch::Sender<Mode>,
         condition: watch::Receiver<Condition>,

@@ -7,23 +7,25 @@
 
 use std::time::Duration;
 
+use raftq_core::{
+    State,
+    rows::{RowKey, Rows, has_initial_settings},
+};
+use raftq_types::{
+    access::AuthMode,
+    applied::Answer,
+    command::{Command, PolicyChange, PoolChange},
+    job::LeaderTerm,
+    spec::validate::check_tokens,
+};
 use tokio::sync::watch;
 
 use super::{
     queue_handle::{Proposed, QueueHandle},
     term::in_each,
 };
-use crate::queue::{
-    State,
-    access::AuthMode,
-    applied::Answer,
-    check::check_tokens,
-    command::{Command, PolicyChange, PoolChange},
-    job::LeaderTerm,
-    rows::{RowKey, Rows, has_initial_settings},
-};
 
-pub(super) const RETRY_AFTER: Duration = Duration::from_millis(100);
+pub(crate) const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// One week, so that Friday's failures are still listed on Monday. Clusters created by older versions keep the shorter
 /// default.
 const ARCHIVE_AFTER_MS: u64 = 7 * 86_400_000;
@@ -67,7 +69,7 @@ async fn apply<Q: QueueHandle>(queue: &Q, seed: &InitialSettings) {
 }
 
 /// Enables token authentication. This must precede the settings: clients are served only once the settings exist
-/// (`src/http/founding.rs`), so no request is served without a token. A new cluster learns within a second that all
+/// (`src/server/src/http/auth/bootstrap.rs`), so no request is served without a token. A new cluster learns within a second that all
 /// members support tokens.
 async fn require_tokens<Q: QueueHandle>(queue: &Q, seed: &InitialSettings) {
     let is_undecided = |_: &State, rows: &dyn Rows| rows.get(&RowKey::AuthMode).is_none();
@@ -85,14 +87,14 @@ async fn require_tokens<Q: QueueHandle>(queue: &Q, seed: &InitialSettings) {
     }
 }
 
-pub(super) fn are_applied<Q: QueueHandle>(queue: &Q) -> bool {
+pub(crate) fn are_applied<Q: QueueHandle>(queue: &Q) -> bool {
     queue.look(|_, rows| has_initial_settings(rows))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::leader::bench::Bench;
+    use crate::leader::tests::harness::Bench;
 
     /// Whether tokens are required once the leader has applied the settings.
     async fn founded(before: &[Command]) -> AuthMode {

@@ -18,18 +18,16 @@
 //! Each duty derives its work from the state when a leader term begins. The effects of applied entries only signal when
 //! to read the state again. A new leader therefore needs only the log, and losing an effect is harmless.
 //!
-//! The duties only propose commands. The state machine ([`crate::queue`]) decides what happens to a job.
+//! The duties only propose commands. The state machine ([`raftq_core`]) decides what happens to a job.
 
-mod first_token;
+mod bootstrap_token;
+mod failure_hooks;
 mod handover;
 pub mod queue_handle;
+mod token_gc;
 
-#[cfg(test)]
-mod bench;
 mod initial_settings;
 mod node;
-mod notices;
-mod old_tokens;
 pub mod pool;
 mod register;
 mod schedule;
@@ -38,6 +36,8 @@ mod term;
 mod tests;
 mod tick;
 
+use raftq_common::clock::Clock;
+use raftq_worker::Runner;
 use tokio::{sync::watch, task::JoinSet};
 use tokio_util::sync::CancellationToken;
 
@@ -45,9 +45,8 @@ use self::{
     pool::{Condition, LiveOutput, Mode, Options, Pool},
     queue_handle::QueueHandle,
 };
-use crate::{clock::Clock, worker::Runner};
 
-pub use first_token::FirstToken;
+pub use bootstrap_token::FirstToken;
 pub use handover::{HandedOver, Handover};
 pub use initial_settings::InitialSettings;
 
@@ -91,12 +90,12 @@ impl Duties {
         let leading = term::watch_leadership(queue.clone(), runner.clone(), leader_term, stop.clone());
         let ticks = tick::run(queue.clone(), clock.clone(), term_now.clone());
         let schedules = schedule::run(queue.clone(), clock, term_now.clone());
-        let notices = notices::run(queue.clone(), term_now.clone());
-        let old_tokens = old_tokens::run(queue.clone(), term_now.clone());
+        let notices = failure_hooks::run(queue.clone(), term_now.clone());
+        let old_tokens = token_gc::run(queue.clone(), term_now.clone());
         let register = register::run(queue.clone(), options, term_now.clone());
         let (leader_terms, founding) = (term_now.clone(), queue.clone());
         let beginning = async move {
-            first_token::run(&founding, first_token, &leader_terms).await;
+            bootstrap_token::run(&founding, first_token, &leader_terms).await;
             initial_settings::run(founding, seed, leader_terms).await;
         };
         let mut tasks = JoinSet::new();

@@ -2,19 +2,16 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
+use raftq_core::{State, rows::Rows};
+use raftq_raft::{AppliedBatch, Committed, Node, ProposeError};
+use raftq_types::{
+    applied::Answer,
+    command::{Command, Request},
+    refusal::Refusal,
+};
 use tokio::{sync::broadcast, time::Instant};
 
 use super::queue_handle::{Leadership, Proposed, QueueHandle};
-use crate::{
-    queue::{
-        State,
-        applied::Answer,
-        command::{Command, Request},
-        refusal::Refusal,
-        rows::Rows,
-    },
-    raft::{AppliedBatch, Committed, Node, ProposeError},
-};
 
 /// After this timeout the outcome is unknown, and the caller must look it up in the state.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -1,14 +1,12 @@
-//! The interface between the duties and the replicated queue. [`crate::raft::Node`] implements it in production
+//! The interface between the duties and the replicated queue. [`raftq_raft::Node`] implements it in production
 //! ([`super::node`]). Tests implement it on the state machine alone.
 
 use std::{collections::BTreeSet, future::Future, sync::Arc};
 
+use raftq_core::{State, rows::Rows};
+use raftq_raft::{AppliedBatch, CommandPermit};
+use raftq_types::{applied::Answer, command::Command, job::LeaderTerm};
 use tokio::sync::broadcast;
-
-use crate::{
-    queue::{State, applied::Answer, command::Command, job::LeaderTerm, rows::Rows},
-    raft::{AppliedBatch, CommandPermit},
-};
 
 /// The outcome of a proposal.
 #[derive(Clone, Debug, PartialEq, Eq)]

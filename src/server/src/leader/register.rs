@@ -8,6 +8,14 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
+use raftq_core::{State, rows::EXPOSES_THE_NODE};
+use raftq_types::{
+    applied::Answer,
+    command::{Command, Free, WorkerChange},
+    job::{Json, LeaderTerm},
+    refusal::Refusal,
+};
+use raftq_worker::Capacity;
 use tokio::{
     sync::watch,
     time::{MissedTickBehavior, interval},
@@ -18,15 +26,6 @@ use super::{
     queue_handle::{Proposed, QueueHandle},
     term::in_each,
 };
-use crate::queue::{
-    State,
-    applied::Answer,
-    command::{Command, Free, WorkerChange},
-    job::{Json, LeaderTerm},
-    refusal::Refusal,
-    rows::EXPOSES_THE_NODE,
-};
-use crate::worker::Capacity;
 
 const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// How often the leader checks the membership. It searches the registry for removed nodes only after a membership

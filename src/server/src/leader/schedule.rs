@@ -10,6 +10,16 @@
 use std::{ops::Bound, sync::Arc, time::Duration};
 
 use futures::future::join_all;
+use raftq_common::clock::Clock;
+use raftq_core::Schedules;
+use raftq_types::{
+    applied::Answer,
+    command::{Advance, Command, ScheduleChange, Slot, panic_record::Chore},
+    feature_level::FeatureLevel,
+    ids::WallMs,
+    job::LeaderTerm,
+    schedule::{Missed, Next, Schedule},
+};
 use tokio::{
     sync::watch,
     time::{MissedTickBehavior, interval},
@@ -19,20 +29,7 @@ use super::{
     queue_handle::{Proposed, QueueHandle},
     term::in_each,
 };
-use crate::{
-    calendar::Calendar,
-    clock::Clock,
-    queue::{
-        Schedules,
-        applied::Answer,
-        command::{Advance, Command, ScheduleChange, Slot},
-        faults::Chore,
-        feature_level::FeatureLevel,
-        ids::WallMs,
-        job::LeaderTerm,
-        schedule::{Missed, Next, Schedule},
-    },
-};
+use crate::calendar::Calendar;
 
 /// How often the leader checks for due slots, which bounds the submission delay on a healthy cluster. A check that
 /// finds nothing is very cheap.
@@ -168,11 +165,12 @@ fn newest(schedule: &Schedule, calendar: &Calendar, first: WallMs, now: WallMs) 
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::queue::{
+    use raftq_types::{
         ids::Index,
         schedule::{Overlap, TakenSpan, Timing},
     };
+
+    use super::*;
 
     const HOUR: u64 = 3_600_000;
 
@@ -207,8 +205,8 @@ mod tests {
     fn plan_begins_after_now_and_after_what_was_taken() {
         let new = hourly(Missed::Once, Next::Unplanned);
         check(&new, HOUR + 1, None, 2 * HOUR);
-        let outcome = crate::queue::schedule::Outcome::Missed;
-        let last = crate::queue::schedule::Taken { slot: WallMs(5 * HOUR), at: WallMs(5 * HOUR), outcome };
+        let outcome = raftq_types::schedule::Outcome::Missed;
+        let last = raftq_types::schedule::Taken { slot: WallMs(5 * HOUR), at: WallMs(5 * HOUR), outcome };
         let taken = Schedule { last: Some(last), ..new };
         assert_eq!(step(&"s".into(), &taken, WallMs(HOUR + 1), FeatureLevel::FIRST).to, Next::Slot(WallMs(6 * HOUR)));
         check(&taken, HOUR + 1, None, 2 * HOUR);

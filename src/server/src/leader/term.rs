@@ -6,6 +6,10 @@
 
 use std::time::Duration;
 
+use raftq_common::clock::boottime::Boottime;
+use raftq_raft::{CommandPermit, PermitExtension, PermitGuard};
+use raftq_types::job::LeaderTerm;
+use raftq_worker::Runner;
 use tokio::{
     sync::watch,
     time::{MissedTickBehavior, interval},
@@ -13,11 +17,6 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::queue_handle::QueueHandle;
-use crate::{
-    queue::job::LeaderTerm,
-    raft::{CommandPermit, PermitExtension, PermitGuard},
-    worker::{Boottime, Runner},
-};
 
 /// How often leadership is checked: several times within the shortest leader lease. Each check costs a few atomic
 /// reads.

@@ -9,21 +9,18 @@
 
 use std::time::Duration;
 
+use raftq_common::clock::{Clock, boottime::Boottime};
+use raftq_types::{
+    applied::NextDeadline,
+    command::{Clocks, Command},
+    ids::{ClusterMs, WallMs},
+    job::LeaderTerm,
+};
 use tokio::sync::watch;
 
 use super::{
     queue_handle::{Proposed, QueueHandle},
     term::in_each,
-};
-use crate::{
-    clock::Clock,
-    queue::{
-        applied::NextDeadline,
-        command::{Clocks, Command},
-        ids::{ClusterMs, WallMs},
-        job::LeaderTerm,
-    },
-    worker::Boottime,
 };
 
 /// The longest time between two ticks while any deadline is pending.

@@ -2,7 +2,7 @@
 //! reach the limit, and no token could be created or renewed.
 //!
 //! A user's jobs are authorized against that user's tokens, even if the tokens are no longer valid
-//! ([`crate::queue::access`]). A user's last tokens are therefore retained while the user has live jobs or schedules. A
+//! ([`raftq_types::access`]). A user's last tokens are therefore retained while the user has live jobs or schedules. A
 //! gateway's last tokens are always retained, because they apply to users without tokens.
 
 use std::{
@@ -11,18 +11,20 @@ use std::{
     time::Duration,
 };
 
-use tokio::sync::watch;
-
-use super::{queue_handle::QueueHandle, term::in_each};
-use crate::queue::{
+use raftq_core::{
     State,
+    query::jobs::Listing,
+    rows::{RowKey, Rows},
+};
+use raftq_types::{
     access::{Token, TokenId, Validity},
     command::{Command, TokenChange},
     ids::{JobId, WallMs},
     limits::TOKENS_MAX,
-    query::Listing,
-    rows::{RowKey, Rows},
 };
+use tokio::sync::watch;
+
+use super::{queue_handle::QueueHandle, term::in_each};
 
 const LOOK_EVERY: Duration = Duration::from_secs(5);
 /// Above this number of tokens, invalid tokens are removed, starting with the earliest expiry or revocation.
@@ -31,7 +33,7 @@ const KEPT: usize = TOKENS_MAX / 2;
 const CHUNK: usize = 200;
 
 /// Removes old tokens in every leader term of this node. Returns when the duties stop.
-pub async fn run<Q: QueueHandle>(queue: Q, leader_term: watch::Receiver<Option<crate::queue::job::LeaderTerm>>) {
+pub async fn run<Q: QueueHandle>(queue: Q, leader_term: watch::Receiver<Option<raftq_types::job::LeaderTerm>>) {
     in_each(&leader_term, || remove_for_ever(&queue)).await;
 }
 
@@ -104,15 +106,14 @@ fn superfluous(state: &State, busy: &BTreeSet<Box<str>>) -> Vec<TokenId> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::{
-        leader::bench::Bench,
-        queue::{
-            access::{Role, Roles},
-            command::NewToken,
-            job::{Json, OpSpec, Payload, Spec},
-        },
+    use raftq_types::{
+        access::{Role, Roles},
+        command::NewToken,
+        job::{Json, OpSpec, Payload, Spec},
     };
+
+    use super::*;
+    use crate::leader::tests::harness::Bench;
 
     fn id(number: usize) -> TokenId {
         let digit = |place: u32| char::from(b'a' + u8::try_from(number / 20_usize.pow(place) % 20).expect("below 20"));

@@ -1,25 +1,26 @@
 //! The node and queue metrics served at `/metrics`. Request metrics are counted where the requests are served.
 
-mod operator;
+mod prometheus;
 mod queues;
-mod text;
+mod settings;
 
-use super::{cluster::is_open, schedules::is_in_reach, sight::Sight};
-use crate::{
-    queue::{
-        access::AuthMode,
-        fail_reason,
-        ids::WallMs,
-        job::Status as JobStatus,
-        schedule::{Next, Schedule},
-    },
-    raft::{Node, Role, Status, View},
-    stderr,
+use raftq_common::{
+    os::stderr,
     tls::{InUse, Ports},
-    waiters::{Events, Waiters},
+};
+use raftq_raft::{Node, Role, Status, View};
+use raftq_types::{
+    access::AuthMode,
+    fail_reason,
+    ids::WallMs,
+    job::Status as JobStatus,
+    schedule::{Next, Schedule},
 };
 
-pub use text::Text;
+use super::views::{cluster::is_open, queues::schedules::is_in_reach, read_scope::Sight};
+use crate::waiters::{Events, Waiters};
+
+pub use prometheus::Text;
 
 /// The parts of a node that metrics are collected from.
 pub struct Watched<'a> {
@@ -37,7 +38,7 @@ pub fn write(watched: &Watched<'_>, view: Option<&View>, sight: Option<&Sight>, 
     if let Some(view) = view {
         jobs(view, text);
         let now = WallMs(node.clock().wall_ms());
-        view.query(|reading| operator::Set::of(reading.state(), now, sight)).write(text);
+        view.query(|reading| settings::Set::of(reading.state(), now, sight)).write(text);
         queues_and_workers(view, now, sight, text);
         schedules(view, sight, text);
     }
@@ -49,8 +50,8 @@ pub fn write(watched: &Watched<'_>, view: Option<&View>, sight: Option<&Sight>, 
     waiting(waiters, text);
     store(node, text);
     certificates(tls, text);
-    operator::outputs(text, node.outputs().files());
-    operator::process(text);
+    settings::outputs(text, node.outputs().files());
+    settings::process(text);
     let dropped = "lines of the node's log that could not be written";
     text.single("raftq_log_lines_dropped_total", "counter", dropped, stderr::dropped() as f64);
 }

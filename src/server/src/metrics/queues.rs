@@ -1,11 +1,11 @@
 //! Metrics for individual queues and for workers.
 
-use super::text::Text;
-use crate::{
-    answers::{history::oldest_in, workers::trouble},
-    api::LOSES_OUTPUT,
-    queue::{State, job::Status},
-};
+use raftq_api::LOSES_OUTPUT;
+use raftq_core::State;
+use raftq_types::job::Status;
+
+use super::prometheus::Text;
+use crate::{history::oldest_in, views::queues::workers::trouble};
 
 /// Only the largest queues get separate samples, because collectors retain each series for weeks and queue names are
 /// arbitrary.
@@ -108,7 +108,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::answers::testing::Queue;
+    use crate::views::testing::Queue;
 
     /// Collectors retain each series for weeks, so the number of series must be bounded.
     #[test]

@@ -3,16 +3,15 @@
 
 use std::{collections::BTreeMap, fs};
 
-use super::text::Text;
-use crate::{
-    answers::sight::Sight,
-    output::Outputs,
-    queue::{
-        State,
-        access::Validity,
-        ids::{Index, WallMs},
-    },
+use raftq_common::output_store::Outputs;
+use raftq_core::State;
+use raftq_types::{
+    access::Validity,
+    ids::{Index, WallMs},
 };
+
+use super::prometheus::Text;
+use crate::views::read_scope::Sight;
 
 const DAY_MS: u64 = 86_400_000;
 /// Tokens that expire within this time get a sample.
@@ -127,14 +126,13 @@ fn resident_bytes(status: &str) -> Option<f64> {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::{
-        answers::testing::{Queue, sight_of_reader},
-        queue::{
-            access::{Role, Roles},
-            command::{Command, NewToken, TokenChange},
-        },
+    use raftq_types::{
+        access::{Role, Roles},
+        command::{Command, NewToken, TokenChange},
     };
+
+    use super::*;
+    use crate::views::testing::{Queue, sight_of_reader};
 
     #[test]
     fn ending_tokens_are_told_to_whoever_reads_all_queues() {

@@ -3,6 +3,21 @@
 use std::{sync::Arc, time::Duration};
 
 use futures::future::BoxFuture;
+use raftq_common::{
+    clock::Clock,
+    os::{
+        rlimit::{self, Shares},
+        runtime_thread::RuntimeThread,
+        systemd,
+    },
+    tls::{Mode, Port, Ports},
+};
+use raftq_raft::{Exposure, Founder, Node, NodeOptions, Program, RaftOptions, StopReason};
+use raftq_types::{
+    command::PoolChange,
+    ids::{JobId, LeaseId},
+};
+use raftq_worker::{ClusterAccess, Runner, Supervisor};
 use tokio::{
     sync::watch,
     task::JoinHandle,
@@ -14,27 +29,15 @@ use super::{
     Phase, ServerError, admin_socket,
     first_token::{self, first_token},
     listeners::{self, Listeners},
-    outputs,
+    output_gc,
     reload::Changeable,
     scratch_access, service_status,
     stop_order::{self, JOBS_TIMEOUT},
 };
 use crate::{
-    api,
-    clock::Clock,
     config::Config,
-    descriptors::{self, Shares},
     http,
     leader::{Duties, Handover, InitialSettings, Setup, pool},
-    queue::{
-        command::PoolChange,
-        ids::{JobId, LeaseId},
-    },
-    raft::{Exposure, Founder, Node, NodeOptions, Program, RaftOptions, StopReason},
-    runtime_thread::RuntimeThread,
-    systemd,
-    tls::{Mode, Port, Ports},
-    worker::{self, ClusterAccess, Runner, Supervisor},
 };
 
 /// How long to wait for another node to become leader. That takes milliseconds, or fails.
@@ -45,7 +48,7 @@ const FAILED_TIMEOUT: Duration = Duration::from_secs(20);
 const DEPOSED_TIMEOUT: Duration = Duration::from_millis(500);
 
 pub struct Running {
-    pub(super) node: Node,
+    pub(crate) node: Node,
     duties: Duties,
     runner: Runner,
     /// Runs the connection to the supervisor, so that no request can delay the renewal of the commands' deadline.
@@ -80,7 +83,7 @@ impl Running {
         changeable: Changeable,
     ) -> Result<Self, ServerError> {
         let clock = Clock::system();
-        let shares = Shares::of(descriptors::limit());
+        let shares = Shares::of(rlimit::limit());
         let peer = listeners::serving(listeners.peer, shares.members).map_err(ServerError::Runtime)?;
         let api = listeners::serving(listeners.api, shares.clients).map_err(ServerError::Runtime)?;
         let node = systemd::take_time(Node::open(node_options(config, &clock, &changeable, &runner))).await?;
@@ -92,7 +95,7 @@ impl Running {
             if config.members.iter().any(|member| member.id == config.id) {
                 first_token::check().map_err(ServerError::FirstToken)?;
             }
-            outputs::put_away(&node).await;
+            output_gc::put_away(&node).await;
             http::forget_history(&config.data_dir);
         }
         let tls = changeable.tls;
@@ -129,10 +132,10 @@ impl Running {
         let mut stopped = self.node.stopped();
         let permitting = stop_order::let_needed_members_stop(self.node.clone(), self.duties.handover(), phase.clone());
         let permitting = tokio::spawn(self.node.watch_over("the task that lets members stop", permitting));
-        let tidying = outputs::clean_up(self.node.clone());
+        let tidying = output_gc::clean_up(self.node.clone());
         let tidying = tokio::spawn(self.node.watch_over("the task that deletes old output", tidying));
         let copying =
-            tokio::spawn(self.node.watch_over("the task that copies output", outputs::replicate(self.node.clone())));
+            tokio::spawn(self.node.watch_over("the task that copies output", output_gc::replicate(self.node.clone())));
         let telling = service_status::keep(self.node.clone());
         let telling = tokio::spawn(self.node.watch_over("the task that reports to systemd", telling));
         let reason = tokio::select! {
@@ -147,7 +150,7 @@ impl Running {
         copying.abort();
         if reason.is_none() {
             tokio::select! {
-                () = outputs::flush(&self.node) => {}
+                () = output_gc::flush(&self.node) => {}
                 _ = phase.wait_for(|phase| *phase >= Phase::Now) => {}
             }
         }
@@ -235,7 +238,7 @@ impl http::LocalPool for OwnPool {
                 Some(tail) => tail,
                 None => self.live.tail(job, lease).await?,
             };
-            let live = |output: worker::Output| http::LiveText { text: output.text, total: Some(output.total) };
+            let live = |output: raftq_worker::Output| http::LiveText { text: output.text, total: Some(output.total) };
             let ram_mb = Some(tail.ram_mb).filter(|ram_mb| *ram_mb > 0);
             Some(http::LiveOutput { stdout: live(tail.stdout), stderr: live(tail.stderr), ram_mb })
         })
@@ -285,11 +288,11 @@ fn setup(config: &Config, clock: Clock, runner: Runner, tls: &Ports) -> Setup {
     let api_port = Arc::clone(&tls.api);
     let pool = pool::Options {
         worker: pool::name(config.id),
-        host: worker::host_name().into(),
+        host: raftq_worker::host_name().into(),
         cluster: Arc::new(move || access(&servers, &api_port)),
-        read_spec: api::decode_spec,
-        write_result: api::result_value,
-        kinds: worker::kinds_of(&config.commands.kinds).into_iter().map(Arc::from).collect(),
+        read_spec: raftq_api::decode_spec,
+        write_result: raftq_api::result_value,
+        kinds: raftq_worker::kinds_of(&config.commands.kinds).into_iter().map(Arc::from).collect(),
         exposes_the_node: config.commands.expose_the_node(),
         machine: runner.machine(),
         free_disk_mb: {
@@ -328,11 +331,12 @@ fn access(servers: &[String], port: &Port) -> ClusterAccess {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::tls::{
+    use raftq_common::tls::{
         Reloader,
-        tests::certificates::{Certificates, now},
+        testing::{Certificates, now},
     };
+
+    use super::*;
 
     #[test]
     fn commands_speak_tls_as_long_as_the_api_does() {

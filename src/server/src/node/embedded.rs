@@ -5,15 +5,13 @@
 use std::{net::TcpListener, path::PathBuf, time::Duration};
 
 use futures::future::BoxFuture;
+use raftq_common::os::abort_on_panic::vital;
+use raftq_raft::Node;
+use raftq_worker::Supervisor;
 use tokio::{sync::watch, time::sleep};
 
-use super::{Phase, ServerError, listeners::Listeners, logging, reload::Changeable, running::Running, start};
-use crate::{
-    config::{Address, Addresses, Config},
-    raft::Node,
-    vital::vital,
-    worker::Supervisor,
-};
+use super::{Phase, ServerError, components::Running, listeners::Listeners, logging, reload::Changeable, start};
+use crate::config::{Address, Addresses, Config};
 
 /// The companion program. It exits when the phase is no longer [`Phase::Serve`].
 pub type Beside = Box<dyn FnOnce(Inside) -> BoxFuture<'static, ()> + Send>;
@@ -46,7 +44,7 @@ pub fn serve_alone(data_dir: PathBuf, log_level: &str, beside: Beside) -> Result
 }
 
 /// Runs the node and the companion program until shutdown, and stops the node last.
-pub(super) async fn run(
+pub(crate) async fn run(
     config: &Config,
     listeners: Listeners,
     supervisor: Supervisor,

@@ -3,12 +3,10 @@
 
 use std::{io, path::PathBuf};
 
-use crate::{
-    config::Address,
-    raft::{ExposureError, OpenError, StopReason},
-    storage::StorageError,
-    tls::TlsError,
-};
+use raftq_common::tls::TlsError;
+use raftq_raft::{ExposureError, OpenError, StopReason, storage::StorageError};
+
+use crate::config::Address;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ServerError {

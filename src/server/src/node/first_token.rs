@@ -2,13 +2,11 @@
 
 use std::path::Path;
 
-use crate::{
-    api::{TokenRequest, WallMs},
-    clock::Clock,
-    leader::FirstToken,
-    queue::command::TokenChange,
-    token::Secret,
-};
+use raftq_api::{TokenRequest, WallMs};
+use raftq_common::{clock::Clock, token::Secret};
+use raftq_types::command::TokenChange;
+
+use crate::leader::FirstToken;
 
 const VARIABLE: &str = "RAFTQ_BOOTSTRAP_TOKEN_FILE";
 const NAME: &str = "bootstrap";
@@ -28,7 +26,7 @@ pub fn check() -> Result<(), String> {
 
 fn read(path: &Path) -> Result<TokenChange, String> {
     let fault = |error: &dyn std::fmt::Display| format!("{VARIABLE} names {}: {error}", path.display());
-    let text = crate::small_file::read_to_string(path).map_err(|error| fault(&error))?;
+    let text = raftq_common::small_file::read_to_string(path).map_err(|error| fault(&error))?;
     let secret = Secret::parse(&text).map_err(|error| fault(&error))?;
     let request = TokenRequest {
         id: secret.id().into(),
@@ -41,7 +39,7 @@ fn read(path: &Path) -> Result<TokenChange, String> {
         sha256: secret.hexadecimal_digest().into(),
         expires_at: Some(WallMs(Clock::system().wall_ms() + LIFE_MS)),
     };
-    request.try_into().map_err(|refusal: crate::queue::refusal::Refusal| fault(&refusal))
+    request.try_into().map_err(|refusal: raftq_types::refusal::Refusal| fault(&refusal))
 }
 
 #[cfg(test)]

@@ -2,14 +2,12 @@
 
 use std::time::Duration;
 
+use raftq_common::os::stderr;
+use raftq_core::rows::has_initial_settings;
+use raftq_raft::{Node, Role};
 use tokio::time::{Instant, sleep};
 
-use crate::{
-    config::Config,
-    queue::rows::has_initial_settings,
-    raft::{Node, Role},
-    stderr,
-};
+use crate::config::Config;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How long a state must last before it is reported, unless the node is ready. Within this time, an election completes,

@@ -10,12 +10,10 @@ use std::{
 };
 
 use nix::sys::socket::{Backlog, listen};
+use raftq_common::net::Listener;
 
 use super::error::ServerError;
-use crate::{
-    config::{Address, Addresses},
-    connect::Listener,
-};
+use crate::config::{Address, Addresses};
 
 /// The length of the accept queue. With the standard library's 128, connections are dropped when a thousand clients
 /// switch to a new leader.

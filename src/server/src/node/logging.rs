@@ -2,16 +2,14 @@
 
 use std::io::{self, IsTerminal, Write};
 
+use raftq_common::os::stderr;
+use raftq_raft::{RAFT_LOG_TARGET, raft_ends};
 use tracing::{Metadata, Subscriber, subscriber::Interest};
 use tracing_subscriber::{
     EnvFilter, Layer, filter::dynamic_filter_fn, layer::SubscriberExt, registry::LookupSpan, util::SubscriberInitExt,
 };
 
-use crate::{
-    config::{Config, Log, LogFormat},
-    raft::{RAFT_LOG_TARGET, raft_ends},
-    stderr,
-};
+use crate::config::{Config, Log, LogFormat};
 
 /// Starts logging. If this process (a test) logs already, nothing changes.
 pub fn start(log: &Log) {

@@ -7,52 +7,48 @@
 //! ```
 //!
 //! The listeners come first, so that the most common mistake, a port in use, is detected before anything on disk
-//! changes. The supervisor precedes the runtime because it must start before any thread ([`crate::worker`]).
+//! changes. The supervisor precedes the runtime because it must start before any thread ([`raftq_worker`]).
 //!
 //! Shutdown runs in reverse order, except that the leader's duties stop first, while the node can still write.
 //! RocksDB's threads must exit before `main` returns, so every component is stopped explicitly instead of by its
 //! destructor.
 
 mod admin_socket;
-mod alone;
+mod components;
 mod data_lock;
-mod ending;
+mod embedded;
 mod error;
 mod first_token;
 mod greeting;
 mod listeners;
 mod logging;
-mod outputs;
+mod output_gc;
 mod reload;
-mod running;
 mod scratch_access;
 mod service_status;
 mod shutdown;
+mod startup_retry;
 mod stop_order;
 mod terminal;
-mod wait_until_free;
 
 use std::{sync::Arc, time::Duration};
 
 use nix::sys::stat::{Mode, umask};
+use raftq_common::{os::rlimit, output_store::Outputs};
+use raftq_worker::{KeepOutputs, Supervisor};
 
 use self::{
-    data_lock::DataLock, listeners::Listeners, running::Running, shutdown::Signals, wait_until_free::WaitLimit,
+    components::Running, data_lock::DataLock, listeners::Listeners, shutdown::Signals, startup_retry::WaitLimit,
 };
-use crate::{
-    config::{Config, Shell},
-    descriptors,
-    output::Outputs,
-    worker::{self, KeepOutputs, Supervisor},
-};
+use crate::config::{Config, Shell};
 
-/// Reading a backup needs no node.
-pub use crate::raft::{BackupSummary, examine_stream as examine_backup};
-pub use crate::storage::{DiskSpace, disk_space};
-pub use alone::{Beside, Inside, serve_alone};
-pub use ending::Ending;
+pub use embedded::{Beside, Inside, serve_alone};
 pub use error::ServerError;
 pub use logging::start_at as log_to_stderr;
+pub use raftq_common::os::disk::{DiskSpace, disk_space};
+pub use raftq_common::os::shutdown_signals::Ending;
+/// Reading a backup needs no node.
+pub use raftq_raft::{BackupSummary, examine_stream as examine_backup};
 pub use reload::Reread;
 pub use shutdown::Phase;
 
@@ -78,7 +74,7 @@ const RUNTIME_TIMEOUT: Duration = Duration::from_secs(5);
 pub fn serve(config: Config, reread: Reread) -> Result<(), ServerError> {
     logging::start(&config.log);
     logging::without_effect(&config);
-    worker::hide_memory();
+    raftq_worker::hide_memory();
     let time_limit = WaitLimit::of(LAST_OWNER_TIMEOUT);
     let listeners = time_limit.until_free(|| Listeners::open(&config.listen))?;
     start(config, listeners, reread, None)
@@ -91,9 +87,9 @@ fn start(config: Config, listeners: Listeners, reread: Reread, beside: Option<Be
     // Set the umask after starting the supervisor, so that commands create their files with the original umask.
     umask(Mode::S_IRWXG | Mode::S_IRWXO);
     // Raise the limit after starting the supervisor, so that commands keep the original limit.
-    let limit = descriptors::raise_limit();
-    let clients = descriptors::Shares::of(limit).clients;
-    if clients < descriptors::CLIENTS_FEW && beside.is_none() {
+    let limit = rlimit::raise_limit();
+    let clients = rlimit::Shares::of(limit).clients;
+    if clients < rlimit::CLIENTS_FEW && beside.is_none() {
         tracing::warn!(
             "this process may have {limit} files and connections open, so {clients} clients and waiting workers can be connected: raise \
              the limit (`ulimit -Hn`, or LimitNOFILE in systemd) if there are more"
@@ -136,7 +132,7 @@ async fn run(
     let signals = Signals::listen().map_err(ServerError::Runtime)?;
     let (changeable, watching) = reload::open(&config, reread)?;
     let outcome = match beside {
-        Some(beside) => alone::run(&config, listeners, supervisor, changeable, beside, signals.phase()).await,
+        Some(beside) => embedded::run(&config, listeners, supervisor, changeable, beside, signals.phase()).await,
         None => match Running::start(&config, listeners, supervisor, changeable).await {
             Ok(running) => {
                 let greeting = config.greets.then(|| tokio::spawn(greeting::run(running.node.clone(), config.clone())));
@@ -153,14 +149,19 @@ async fn run(
 
 fn start_supervisor(config: &Config) -> Result<Supervisor, ServerError> {
     let shell = match &config.shell {
-        Shell::Auto => worker::Shell::installed(),
-        Shell::Path(path) => worker::Shell::at(path),
+        Shell::Auto => raftq_worker::Shell::installed(),
+        Shell::Path(path) => raftq_worker::Shell::at(path),
     };
     // Commands run in `/`, so the paths that they are given must be absolute.
     let scratch = std::path::absolute(&config.scratch_dir).unwrap_or_else(|_| config.scratch_dir.clone());
-    let users = worker::Users { default: config.commands.user.clone(), others: config.commands.users.clone() };
+    let users = raftq_worker::Users { default: config.commands.user.clone(), others: config.commands.users.clone() };
     users.check().map_err(ServerError::CommandUser)?;
     let outputs = Arc::new(Outputs::new(config.data_dir.join("output"), config.output));
-    let options = worker::Options { shell, users, outputs: KeepOutputs::In(outputs), ..worker::Options::new(&scratch) };
+    let options = raftq_worker::Options {
+        shell,
+        users,
+        outputs: KeepOutputs::In(outputs),
+        ..raftq_worker::Options::new(&scratch)
+    };
     Supervisor::start(options).map_err(|source| ServerError::Supervisor { scratch, source })
 }

@@ -2,17 +2,14 @@
 
 use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
 
-use tokio::time::{Instant, sleep, timeout};
-
-use crate::{
-    output::{Lane, Outputs, Run},
-    queue::{
-        ids::{JobId, LeaseId},
-        limits::ATTEMPTS_KEPT,
-        rows::{Row, RowKey, Rows},
-    },
-    raft::Node,
+use raftq_common::output_store::{Lane, Outputs, Run};
+use raftq_core::rows::{Row, RowKey, Rows};
+use raftq_raft::Node;
+use raftq_types::{
+    ids::{JobId, LeaseId},
+    limits::ATTEMPTS_KEPT,
 };
+use tokio::time::{Instant, sleep, timeout};
 
 /// Shorter than the interval at which the leader checks free space, so that eviction usually comes first.
 const EVICT_INTERVAL: Duration = Duration::from_millis(250);

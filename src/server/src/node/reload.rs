@@ -3,6 +3,12 @@
 
 use std::time::Duration;
 
+use raftq_common::{
+    clock::Clock,
+    os::abort_on_panic::vital,
+    tls::{Ports, Reloader, Settings},
+};
+use raftq_raft::LevelMax;
 use tokio::{
     signal::unix::{Signal, SignalKind, signal},
     task::{JoinHandle, spawn_blocking},
@@ -10,13 +16,7 @@ use tokio::{
 };
 
 use super::{ServerError, logging, terminal::Terminal};
-use crate::{
-    clock::Clock,
-    config::{Config, ConfigError},
-    raft::LevelMax,
-    tls::{Ports, Reloader, Settings},
-    vital::vital,
-};
+use crate::config::{Config, ConfigError};
 
 const LOOK_EVERY: Duration = Duration::from_secs(10);
 const FAILURE: &str = "the task that reads the configuration again has failed; the process ends, its data is kept";

@@ -2,12 +2,9 @@
 
 use std::time::Duration;
 
+use raftq_common::os::systemd;
+use raftq_raft::{Node, Role};
 use tokio::time::{Instant, timeout};
-
-use crate::{
-    raft::{Node, Role},
-    systemd,
-};
 
 /// The node may find out more about a problem while nothing else changes.
 const LOOK_EVERY: Duration = Duration::from_secs(5);

@@ -2,9 +2,8 @@
 
 use std::io;
 
+use raftq_common::os::shutdown_signals::Ending;
 use tokio::{signal::unix::SignalKind, sync::watch, task::JoinHandle};
-
-use super::ending::Ending;
 
 /// The progress of the shutdown. The phase never moves backward.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]

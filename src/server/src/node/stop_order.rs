@@ -6,16 +6,17 @@
 
 use std::time::Duration;
 
+use raftq_raft::Node;
 use tokio::{
     sync::watch,
     time::{Instant, sleep},
 };
 
 use super::Phase;
-use crate::{leader::Handover, raft::Node};
+use crate::leader::Handover;
 
 /// How long running jobs can take to finish during a graceful shutdown (docs/operations.md, Restart).
-pub(super) const JOBS_TIMEOUT: Duration = Duration::from_secs(10);
+pub(crate) const JOBS_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a follower waits for permission. A leader needs less time to drain its pool and transfer leadership.
 const PERMISSION_TIMEOUT: Duration = Duration::from_secs(18);
 const ASK_EVERY: Duration = Duration::from_millis(200);

@@ -4,8 +4,7 @@
 use std::fs::File;
 
 use nix::sys::signal::Signal;
-
-use crate::worker::signals;
+use raftq_worker::sys::inherited_signals;
 
 pub struct Terminal {
     /// Whether the node should exit when its terminal closes.
@@ -15,7 +14,7 @@ pub struct Terminal {
 impl Terminal {
     /// Call this before anything handles SIGHUP. `nohup` ignores it, so that a program outlives its terminal.
     pub fn at_start() -> Self {
-        let is_ignored = signals::ignored().contains(&(Signal::SIGHUP as i32));
+        let is_ignored = inherited_signals::ignored().contains(&(Signal::SIGHUP as i32));
         Self { binds: !is_ignored && is_there() }
     }
 

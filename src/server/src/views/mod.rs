@@ -10,27 +10,11 @@
 //! This module is independent of the transport and never changes the queue. Most responses are therefore functions of
 //! the state and its rows, and can be tested without a node (`testing`).
 
-pub mod clocks;
 pub mod cluster;
-pub mod demand;
-pub mod failures;
-pub mod granted;
-pub mod held_commands;
-pub mod history;
-pub mod list;
-pub mod metrics;
+pub mod health;
+pub mod jobs;
 pub mod queues;
-pub mod read;
-pub mod schedules;
-pub mod select;
-pub mod short_status;
-pub mod sight;
-pub mod standstill;
-pub mod stats;
+pub mod read_scope;
+pub mod redaction;
 #[cfg(test)]
 pub mod testing;
-pub mod tls;
-pub mod veil;
-pub mod verdict;
-pub mod why;
-pub mod workers;

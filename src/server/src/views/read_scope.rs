@@ -2,15 +2,14 @@
 
 use std::sync::Arc;
 
-use super::read;
-use crate::{
-    api::{Blocker, ErrorBody, Field, JobParts},
-    queue::{
-        access::{Role, Token},
-        ids::JobId,
-        rows::{Row, RowKey, Rows},
-    },
+use raftq_api::{Blocker, ErrorBody, Field, JobParts};
+use raftq_core::rows::{Row, RowKey, Rows};
+use raftq_types::{
+    access::{Role, Token},
+    ids::JobId,
 };
+
+use super::jobs::read;
 
 /// A limited view of the jobs.
 #[derive(Clone, Debug)]
@@ -47,7 +46,7 @@ impl Sight {
         self.hides(rows, parts).is_none()
     }
 
-    /// Returns why the job is hidden, using the values of [`crate::queue::access::denial::Denial::reason`].
+    /// Returns why the job is hidden, using the values of [`raftq_types::access::denial::Denial::reason`].
     pub fn hides(&self, rows: &dyn Rows, parts: &mut JobParts) -> Option<&'static str> {
         if !self.reaches(&parts.job.shape.queue) {
             return Some("queue");

@@ -3,15 +3,14 @@
 
 use std::sync::Arc;
 
-use super::{read, sight::Sight};
-use crate::{
-    api::{Field, JobParts, hide_values},
-    queue::{
-        ids::JobId,
-        query::HeldBy,
-        rows::{Row, RowKey, Rows},
-    },
+use raftq_api::{Field, JobParts, hide_values};
+use raftq_core::{
+    query::jobs::HeldBy,
+    rows::{Row, RowKey, Rows},
 };
+use raftq_types::ids::JobId;
+
+use super::{jobs::read, read_scope::Sight};
 
 /// The redaction rules for one reader. Values are visible to the job's submitter, to the user whose worker holds the
 /// job, to operators, and to all clients while tokens are not required.

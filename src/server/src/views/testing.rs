@@ -2,21 +2,19 @@
 
 use std::sync::Arc;
 
+use raftq_api::{
+    ClaimRequest, Field, JobParts, PolicyRequest, WorkerRequest, decode, decode_leases, decode_submission,
+};
+use raftq_core::{State, rows::Rows, testing::Bench};
+use raftq_types::{
+    access::{Role, Roles, Token},
+    applied::{Answer, Claimed},
+    command::Command,
+    ids::{JobId, WallMs},
+};
 use serde_json::{Value, json};
 
-use super::{read, sight::Sight};
-use crate::{
-    api::{ClaimRequest, Field, JobParts, PolicyRequest, WorkerRequest, decode, decode_leases, decode_submission},
-    queue::{
-        State,
-        access::{Role, Roles, Token},
-        applied::{Answer, Claimed},
-        command::Command,
-        ids::{JobId, WallMs},
-        rows::Rows,
-        testing::Bench,
-    },
-};
+use super::{jobs::read, read_scope::Sight};
 
 #[derive(Default)]
 pub struct Queue(Bench);

@@ -10,18 +10,15 @@ use std::{
     time::Duration,
 };
 
-use tokio::{sync::watch, time::Instant};
-
-use crate::{
-    clock::Clock,
-    queue::{
-        applied::{Effect, ScheduleNews},
-        ids::{JobId, WallMs},
-        job::Status,
-        schedule::Taken,
-    },
-    raft::AppliedBatch,
+use raftq_common::clock::Clock;
+use raftq_raft::AppliedBatch;
+use raftq_types::{
+    applied::{Effect, ScheduleNews},
+    ids::{JobId, WallMs},
+    job::Status,
+    schedule::Taken,
 };
+use tokio::{sync::watch, time::Instant};
 
 /// Holds a few seconds of events at peak rates and hours at typical rates, in about 5 MB.
 const EVENTS_MAX: usize = 65_536;
@@ -311,11 +308,10 @@ fn kind(status: Status) -> &'static str {
 
 #[cfg(test)]
 mod tests {
+    use raftq_raft::AppliedEntry;
+    use raftq_types::{command::Clocks, fail_reason::LOST_CONTACT, ids::LeaseId};
+
     use super::*;
-    use crate::{
-        queue::{command::Clocks, fail_reason::LOST_CONTACT, ids::LeaseId},
-        raft::AppliedEntry,
-    };
 
     fn batch(index: u64, jobs: std::ops::Range<u64>) -> AppliedBatch {
         let effects = jobs.map(|job| Effect::Posted { job: JobId(job), queue: "q".into() }).collect();

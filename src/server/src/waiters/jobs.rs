@@ -7,9 +7,8 @@ use std::{
     sync::{Arc, Mutex, MutexGuard},
 };
 
+use raftq_types::ids::JobId;
 use tokio::sync::Notify;
-
-use crate::queue::ids::JobId;
 
 #[derive(Default)]
 pub struct JobWaits {

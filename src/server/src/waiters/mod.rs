@@ -12,7 +12,7 @@
 //! ```
 
 mod claims;
-mod events;
+mod event_log;
 mod jobs;
 mod restart;
 
@@ -34,14 +34,12 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 pub use claims::{ClaimQueue, QueuedClaim, Wake};
-pub use events::{About, Event, Events, Position, TooOld};
+pub use event_log::{About, Event, Events, Position, TooOld};
 pub use jobs::JobWaits;
 pub use restart::ShutdownRecorder;
 
-use crate::{
-    queue::applied::Effect,
-    raft::{AppliedBatch, Consistency, Node, Role},
-};
+use raftq_raft::{AppliedBatch, Consistency, Node, Role};
+use raftq_types::applied::Effect;
 
 #[derive(Default)]
 pub struct Waiters {

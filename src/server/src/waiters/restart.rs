@@ -11,11 +11,11 @@ use std::{
     sync::Arc,
 };
 
+use raftq_raft::{AppliedBatch, Node};
 use serde::{Deserialize, Serialize};
 use tokio::sync::broadcast::{Receiver, error::TryRecvError};
 
-use super::events::has_events;
-use crate::raft::{AppliedBatch, Node};
+use super::event_log::has_events;
 
 const FILE: &str = "events.json";
 
@@ -81,13 +81,11 @@ pub(super) fn take_resume_index(data_dir: &Path, loaded: u64) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use raftq_raft::AppliedEntry;
+    use raftq_types::{applied::Effect, command::Clocks, ids::JobId};
     use tokio::sync::broadcast;
 
     use super::*;
-    use crate::{
-        queue::{applied::Effect, command::Clocks, ids::JobId},
-        raft::AppliedEntry,
-    };
 
     #[tokio::test]
     async fn resume_after_a_restart_skips_only_entries_without_events() {

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::queue::model::{
+use crate::{
     access::{Role, Roles},
     feature_level::FeatureLevel,
     ids::{JobId, WallMs},

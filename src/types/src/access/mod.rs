@@ -6,17 +6,17 @@
 //!
 //! A token's secret is never here: the state has its SHA-256, and only the node that answers a client compares it.
 //!
-//! [`Command::As`]: crate::queue::model::command::Command::As
-//! [`judge`]: crate::queue::step::judge
+//! [`Command::As`]: crate::command::Command::As
+//! [`judge`]: raftq_core::step::authorize
 
-pub mod acts;
 pub mod denial;
+pub mod permissions;
 
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::queue::model::{feature_level::FeatureLevel, ids::WallMs};
+use crate::{feature_level::FeatureLevel, ids::WallMs};
 
 pub const ID_BYTES: usize = 8;
 

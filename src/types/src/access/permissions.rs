@@ -3,7 +3,7 @@
 
 use std::{slice, sync::Arc};
 
-use crate::queue::model::{
+use crate::{
     access::{
         Role, Token,
         denial::{ALL_QUEUES, Denial},

@@ -3,12 +3,15 @@
 //! One entry carries many requests: the leader collects those that arrive while it writes the last entry. Each request
 //! gets one answer. A repeat under the same idempotency key gets that answer again (P7).
 
+pub mod panic_record;
+mod worker;
+
 use std::{collections::BTreeSet, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-pub use crate::queue::model::calls::*;
-use crate::queue::model::{
+pub use crate::command::worker::*;
+use crate::{
     access::{AuthMode, Roles, TokenId},
     feature_level::FeatureLevel,
     ids::{ClusterMs, Index, JobId, Priority, WallMs},
@@ -61,7 +64,7 @@ pub struct Key {
 /// type of its own for the log would repeat every command for the sake of these few.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// The leader proposes a tick when [`crate::queue::State::next_deadline`] has passed. No other command expires
+    /// The leader proposes a tick when `raftq_core::State::next_deadline` has passed. No other command expires
     /// anything.
     Tick {
         /// The leader does not trust its wall clock: what depends on wall time (`run_at`, archiving by age) waits.
@@ -128,7 +131,7 @@ pub enum Command {
     Schedule(ScheduleChange),
     /// The next chunk of a verb that is applied to many jobs.
     Chunk {
-        /// A verb whose answer is [`crate::queue::model::applied::Answer::Jobs`].
+        /// A verb whose answer is [`crate::applied::Answer::Jobs`].
         command: Box<Command>,
         ids: Vec<JobId>,
         /// The version of each job when a filter chose it, 0 if it did not exist. A job that has changed since is left
@@ -224,7 +227,7 @@ pub struct TokenEdit {
     pub run_as: Option<Option<Box<str>>>,
 }
 
-/// See [`crate::queue::model::access::Token`].
+/// See [`crate::access::Token`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct NewToken {
     pub name: Box<str>,

@@ -1,10 +1,10 @@
-//! What is remembered of entries on which the core panics ([`crate::queue::step::pieces`]).
+//! What is remembered of entries on which the core panics (`raftq_core::step::panic_isolation`).
 
 use std::{collections::BTreeSet, fmt, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
-use crate::queue::model::{
+use crate::{
     ids::{ClusterMs, Index, JobId},
     job::Job,
     refusal::Refusal,

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::queue::model::{
+use crate::{
     ids::{JobId, LeaseId, Priority},
     job::{Json, Spec},
     refusal::Refusal,
@@ -60,7 +60,7 @@ pub enum Wanted {
     /// The same, also delayed and buried jobs and those of paused queues. Proposed from feature level 4 on.
     AnyState(Vec<JobId>),
     /// The leader's pool asks for jobs for its free slots, and for some that wait there until a slot is free
-    /// ([`crate::queue::verbs::claim`]). Proposed from feature level 8 on.
+    /// (`raftq_core::commands::placement::claim`). Proposed from feature level 8 on.
     Ahead {
         queues: Vec<Arc<str>>,
         slots: u32,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use crate::queue::model::{
+use crate::{
     ids::JobId,
     job::{Dep, FinalStatuses, JobRef, Spec, Status},
 };

@@ -1,12 +1,11 @@
 //! The steps of a job's life that concern no other job, and its status.
 //!
-//! Nothing here knows of other jobs, rows or indexes: [`crate::queue::step::Step`] calls these methods and keeps rows
+//! Nothing here knows of other jobs, rows or indexes: `raftq_core::step::Step` calls these methods and keeps rows
 //! and indexes up to date.
 
-use std::collections::BTreeSet;
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
-use crate::queue::model::{
+use crate::{
     ids::{ClusterMs, LeaseId, Priority, Stamp, WallMs},
     job::{CancelSignal, Hold, Job, JobExtras, LastLease, Lease, LeaseEnd, Op, OpStatus, Runs, Status, Unable},
     limits,

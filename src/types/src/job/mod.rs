@@ -7,13 +7,16 @@
 //! A million live jobs should cost 300 bytes each, indexes included. So a job that nothing has happened to is two
 //! allocations: fields that come with running ([`Runs`], [`Lease`]) or are rarely set ([`JobExtras`]) are boxed.
 
+pub mod dependency;
+mod lifecycle;
+
 use std::{collections::BTreeSet, sync::Arc};
 
 use serde::{Deserialize, Serialize};
 
 pub use super::spec::*;
-pub use crate::queue::model::fail_reason::{DEPENDENCY, PRECEDING_OP, RESOURCES_IMPOSSIBLE};
-use crate::queue::model::{
+pub use crate::fail_reason::{DEPENDENCY, PRECEDING_OP, RESOURCES_IMPOSSIBLE};
+use crate::{
     ids::{ClusterMs, Index, JobId, LeaseId, Priority, Stamp, WallMs},
     order::order_by,
 };
@@ -93,7 +96,7 @@ pub struct Runs {
     /// How many starts in a row have failed (reason `start_failed`).
     pub start_failures: u32,
     /// How many attempts were recorded. The next one goes into the slot of this number modulo
-    /// [`crate::queue::model::limits::ATTEMPTS_KEPT`].
+    /// [`crate::limits::ATTEMPTS_KEPT`].
     pub recorded: u32,
     /// When the current or last attempt was reserved, started and ended.
     pub reserved_at: Stamp,
@@ -141,12 +144,12 @@ pub enum Hold {
     Elsewhere(Box<Elsewhere>),
     /// None: the job is queued, and room is kept for it. From feature level 7 on.
     Next(Box<Next>),
-    /// No known worker has what it needs. Its status is `buried` until one has ([`crate::queue::verbs::impossible`]).
+    /// No known worker has what it needs. Its status is `buried` until one has (`raftq_core::commands::placement::impossible`).
     /// From feature level 7 on.
     Unserved,
 }
 
-/// Which workers could not start a job, because their machines may lack something ([`crate::queue::verbs::elsewhere`]).
+/// Which workers could not start a job, because their machines may lack something (`raftq_core::commands::placement::start_failure`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Elsewhere {
     pub unable: Unable,
@@ -154,7 +157,7 @@ pub struct Elsewhere {
     pub until: ClusterMs,
 }
 
-/// Where room is kept for a job ([`crate::queue::verbs::room`]).
+/// Where room is kept for a job (`raftq_core::commands::placement::reservation`).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Next {
     /// This worker takes nothing else until the job fits. `None`: only places in its limit groups are kept.
@@ -182,7 +185,7 @@ pub struct Job {
     /// Index of the entry that last changed the job. Touches and progress do not count.
     pub version: Index,
     pub extras: Option<Box<JobExtras>>,
-    /// Size of the spec, which counts against [`crate::queue::model::limits::JOB_TOTAL_BYTES_MAX`].
+    /// Size of the spec, which counts against [`crate::limits::JOB_TOTAL_BYTES_MAX`].
     pub spec_bytes: u32,
     pub archived: bool,
 }
@@ -224,12 +227,12 @@ pub struct Dep {
 
 /// The fields that a claim compares. Jobs of one shape are in one ordered set, so a claim costs the number of shapes.
 ///
-/// The kind is not one of them, because it belongs to the current op: see [`crate::queue::state::indexes::ShapeKey`].
+/// The kind is not one of them, because it belongs to the current op: see `raftq_core::state::indexes::ShapeKey`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shape {
     pub queue: Arc<str>,
     pub limits: BTreeSet<Arc<str>>,
-    /// As submitted. [`crate::queue::model::needs::effective`] computes the needs that count.
+    /// As submitted. [`crate::needs::effective`] computes the needs that count.
     pub needs: Needs,
     /// 0: the learned needs, if there are any; 1: the larger of learned and own; 2: own only.
     pub needs_override: u8,
@@ -290,7 +293,7 @@ impl Status {
     }
 }
 
-/// The record of one attempt. The last [`crate::queue::model::limits::ATTEMPTS_KEPT`] of each op are kept as rows.
+/// The record of one attempt. The last [`crate::limits::ATTEMPTS_KEPT`] of each op are kept as rows.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attempt {
     /// Counts from 1; 0 for a lease that ended before the op started.

@@ -1,11 +1,13 @@
 //! The spec of a job: what its submitter asks for. It is written once as a row, and is not kept in the state's memory.
 
+pub mod validate;
+
 use std::{collections::BTreeSet, sync::Arc};
 
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::queue::model::{
+use crate::{
     ids::{JobId, Priority, WallMs},
     order::order_by,
     text,

@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use crate::queue::model::{
+use crate::{
     access::{AuthMode, Role, Roles, covers, denial::ALL_QUEUES},
     command::{Claim, Command, Extra, LeaseAction, Report, ScheduleChange, Wanted},
     feature_level::FeatureLevel,

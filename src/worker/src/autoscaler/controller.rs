@@ -7,26 +7,22 @@ use std::{
     time::Duration,
 };
 
+use raftq_api::{DemandAnswer, DemandView, WorkerRef};
+use raftq_client::{Call, Client, ClientError, path_with_query};
 use tokio::time::Instant;
 
 use super::{
+    backend::{System, Via, exec::Trouble, local},
     backoff::Backoff,
-    duty::{self, Duty},
+    heartbeat::Notice,
     launch::{Entry, Launch, State},
-    local,
-    memory::Memory,
-    notice::Notice,
+    leader_lock::{self, Duty},
     partition::largest,
     plan::{Bounds, Existing, Wanted, plan},
-    program::Trouble,
     size::{Size, in_words},
-    system::{System, Via},
+    state::Memory,
 };
-use crate::{
-    api::{DemandAnswer, DemandView, WorkerRef},
-    client::{Call, Client, ClientError, path_with_query},
-    worker::{self, KINDS},
-};
+use crate::{self as worker, KINDS};
 
 /// The user's settings for the dispatcher.
 #[derive(Clone, Debug)]
@@ -87,7 +83,8 @@ impl<'a> Dispatcher<'a> {
         launch.queues.dedup();
         // With local workers, each machine manages its workers independently.
         let place = if via == Via::Local { host.as_str() } else { "" };
-        let scope = [&duty::cluster_id(&client).await?, &via.to_string(), place, &launch.queues.join(",")].join(" ");
+        let scope =
+            [&leader_lock::cluster_id(&client).await?, &via.to_string(), place, &launch.queues.join(",")].join(" ");
         let scope = format!("{:08x}", xxhash_rust::xxh3::xxh3_64(scope.as_bytes()) as u32);
         launch.prefix = format!("raftq-{scope}-");
         let name = format!("runners-{via}-{scope}");
@@ -374,8 +371,9 @@ fn text(existing: &BTreeMap<Size, Existing>, max: u64, problems: &[String]) -> S
 
 #[cfg(test)]
 mod tests {
+    use raftq_api::NeedsSpec;
+
     use super::*;
-    use crate::api::NeedsSpec;
 
     #[test]
     fn demand_is_summed_up_by_size_in_its_order() {

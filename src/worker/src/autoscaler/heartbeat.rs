@@ -6,14 +6,12 @@
 
 use std::{cell::RefCell, time::Duration};
 
+use raftq_api::{Cores, FreeSpec};
+use raftq_client::{Call, Client, Method, path_segment};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::{partition::Partition, system::Via};
-use crate::{
-    api::{Cores, FreeSpec},
-    client::{Call, Client, Method, path_segment},
-};
+use super::{backend::Via, partition::Partition};
 
 /// Long enough for the entry to survive a restart of this process. Without the entry, jobs that fit only in the batch
 /// system would appear unschedulable.

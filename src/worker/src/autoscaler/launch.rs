@@ -2,8 +2,9 @@
 
 use std::path::PathBuf;
 
+use raftq_api::spec::exec_args::typed;
+
 use super::{partition::ENDING_S, size::Size};
-use crate::args::typed;
 
 /// How long an idle worker waits for more jobs, which is cheaper than starting a new worker.
 const IDLE_S: u64 = 30;

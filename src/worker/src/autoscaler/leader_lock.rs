@@ -5,14 +5,13 @@
 
 use std::{cell::Cell, time::Duration};
 
+use raftq_api::{
+    ClaimAnswer, ClaimRequest, JobId, LeaseId, LeaseItem, LeasesAnswer, LeasesRequest, SubmitAnswer, WorkerRef,
+};
+use raftq_client::{Call, Client, ClientError, Method};
+use raftq_common::clock::boottime::Boottime;
 use serde_json::{Value, json};
 use tokio::time::Instant;
-
-use crate::{
-    api::{ClaimAnswer, ClaimRequest, JobId, LeaseId, LeaseItem, LeasesAnswer, LeasesRequest, SubmitAnswer, WorkerRef},
-    client::{Call, Client, ClientError, Method},
-    worker::Boottime,
-};
 
 /// The queue for lock jobs. Workers that run commands do not claim these job kinds.
 const QUEUE: &str = "raftq-runners";

@@ -15,25 +15,19 @@
 //!
 //! Each worker runs one job at a time and exits when idle, so workers need no supervision.
 
+mod backend;
+mod controller;
+mod heartbeat;
+mod leader_lock;
 mod partition;
 mod plan;
 mod size;
+mod state;
 
 mod launch;
-mod program;
-
-mod local;
-mod lsf;
-mod slurm;
-mod system;
 
 mod backoff;
-mod duty;
-mod memory;
-mod notice;
 
-mod dispatcher;
-
-pub use dispatcher::{Dispatcher, Orders};
+pub use backend::{System, Via};
+pub use controller::{Dispatcher, Orders};
 pub use launch::Launch;
-pub use system::{System, Via};

@@ -2,7 +2,7 @@
 
 use std::{fmt, str::FromStr};
 
-use crate::api::NeedsSpec;
+use raftq_api::NeedsSpec;
 
 /// The minimum worker memory, which also applies to jobs that do not request memory.
 const RAM_MIN_MB: u64 = 1024;
@@ -55,8 +55,9 @@ pub fn in_words(size: Size) -> String {
 
 #[cfg(test)]
 mod tests {
+    use raftq_api::Cores;
+
     use super::*;
-    use crate::api::Cores;
 
     #[test]
     fn size_is_read_as_it_was_written() {

@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use tokio::time::Instant;
 
 use super::{
+    backend::exec::Trouble,
     backoff::Backoff,
     partition::{Allocation, Partition, choose},
     plan::Existing,
-    program::Trouble,
     size::{Size, in_words},
 };
 

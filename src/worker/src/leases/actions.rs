@@ -2,19 +2,23 @@
 //! and a finish after it exits. Also builds a command's input from earlier ops and attempts.
 
 use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
-use serde_json::value::RawValue;
-
-use super::{
-    output::{END_BYTES, bytes_behind},
-    protocol::Output,
-    reason::Reason,
-    report::{Outcome, Report},
-    run::{Progress, Updates},
-};
-use crate::queue::{
+use raftq_types::{
     command::{self, LeaseAction},
     job::Json,
     limits,
+};
+use serde_json::value::RawValue;
+
+use crate::{
+    protocol::{
+        Output,
+        capture::{END_BYTES, bytes_behind},
+        failure_reason::Reason,
+    },
+    runner::{
+        report::{Outcome, Report},
+        task_state::{Progress, Updates},
+    },
 };
 
 /// The type of log entries for lines that a command itself sends to the job's log.
@@ -167,8 +171,10 @@ pub fn checkpoint_to_bytes(json: &str) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
+    use raftq_types::feature_level::FeatureLevel;
+
     use super::*;
-    use crate::{queue::feature_level::FeatureLevel, worker::protocol::Output};
+    use crate::protocol::Output;
 
     #[test]
     fn checkpoint_survives_the_way_through_json() {

@@ -1,10 +1,11 @@
 //! Limits how much one request about leases carries.
 
-use super::LeaseCall;
-use crate::queue::{
+use raftq_types::{
     command::{LeaseAction, Report},
     job::Json,
 };
+
+use super::LeaseCall;
 
 /// One log entry holds the whole request, and must reach the other nodes within a heartbeat or two.
 const REQUEST_BYTES_MAX: usize = 1 << 20;

@@ -17,10 +17,11 @@
 //! | After a lost response | The pool reads the state | The client retries with the same idempotency key |
 //! | A granted job starts | As soon as a slot is free | After a long poll, once the queue confirms the start |
 
-mod refusal;
-mod request;
-mod runs;
+pub mod actions;
+mod batch_limit;
+mod rejection;
 mod table;
+mod tasks;
 
 use std::{
     collections::BTreeSet,
@@ -30,19 +31,20 @@ use std::{
 use futures::FutureExt;
 
 /// The types of the queue that a holder needs, for modules that may not import the queue.
-pub use crate::queue::{applied::LeaseState, job::CancelSignal};
-pub use refusal::{Meaning, Refused};
-pub use runs::{AskOthers, HadElsewhere, RunEvent};
+pub use raftq_types::{applied::LeaseState, job::CancelSignal};
+pub use rejection::{Meaning, Refused};
 pub use table::{Grant, GrantState, Instruction, LeaseTable};
+pub use tasks::{AskOthers, HadElsewhere, RunEvent};
 
-use self::runs::LeaseRuns;
-use super::{
-    Handle, Outcome, Report, Runner, Task, Updates,
-    lease_actions::{self, Finish},
-};
-use crate::queue::{
+use raftq_types::{
     command::LeaseAction,
     ids::{JobId, LeaseId},
+};
+
+use self::tasks::LeaseRuns;
+use super::{
+    Handle, Outcome, Report, Runner, Task, Updates,
+    leases::actions::{self as lease_actions, Finish},
 };
 
 /// How long to collect log lines and progress before a touch carries them.

@@ -13,17 +13,16 @@
 //! The same steps fit a call to the limits before it is sent. Rejected alternative: fewer, coarser steps. A command
 //! would then lose its progress because of an oversized checkpoint, or its entire log because of one oversized line.
 
+use raftq_types::{
+    command::{LeaseAction, Report},
+    limits,
+    refusal::Refusal,
+};
+
 use super::LeaseCall;
 use crate::{
-    queue::{
-        command::{LeaseAction, Report},
-        limits,
-        refusal::Refusal,
-    },
-    worker::{
-        lease_actions::{LOG_MESSAGE, Lines},
-        reason::Reason,
-    },
+    leases::actions::{LOG_MESSAGE, Lines},
+    protocol::failure_reason::Reason,
 };
 
 /// Why a call was rejected, whether the response came over HTTP or from the log.
@@ -236,11 +235,12 @@ fn shorten_log(log: &mut Lines, refused: &Refused) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::queue::{
+    use raftq_types::{
         ids::{JobId, LeaseId},
         job::{Json, Status},
     };
+
+    use super::*;
 
     fn call(action: LeaseAction) -> LeaseCall {
         LeaseCall { job: JobId(1), lease: LeaseId(1), action, children: Vec::new() }

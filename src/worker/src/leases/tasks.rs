@@ -3,14 +3,12 @@
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use futures::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
-
-use crate::{
-    queue::{
-        ids::{JobId, LeaseId},
-        job::CancelSignal,
-    },
-    worker::{Cancel, Handle, Outcome, Reason, Report, Runner, Task, Updates},
+use raftq_types::{
+    ids::{JobId, LeaseId},
+    job::CancelSignal,
 };
+
+use crate::{Cancel, Handle, Outcome, Reason, Report, Runner, Task, Updates};
 
 /// How long a command runs before its process ID is reported to the queue.
 const NAMED_AFTER: Duration = Duration::from_millis(100);

@@ -1,11 +1,11 @@
 //! Captures a bounded part of a command's output. A [`Capture`] holds the head and tail of one stream, and
 //! [`Directives`] extracts the lines that are addressed to raftq.
 
-use std::char::REPLACEMENT_CHARACTER;
-use std::collections::VecDeque;
+use std::{char::REPLACEMENT_CHARACTER, collections::VecDeque};
 
-use super::protocol::Output;
-use crate::queue::limits::LOG_LINE_BYTES_MAX;
+use raftq_types::limits::LOG_LINE_BYTES_MAX;
+
+use super::Output;
 
 /// The size of the head and of the tail of a stream in a report.
 pub const END_BYTES: usize = 4096;

@@ -5,9 +5,8 @@
 //! the command ran but its outcome can't be trusted. If the supervisor died while the command ran, the reason is
 //! `lost_contact`.
 
+use raftq_types::fail_reason;
 use serde::{Deserialize, Serialize};
-
-use crate::queue::fail_reason;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -95,7 +94,7 @@ impl Reason {
     }
 
     /// The reason for the exit code of a command that was not stopped. `None` means success.
-    pub(super) fn of_exit_code(code: i32) -> Option<Self> {
+    pub(crate) fn of_exit_code(code: i32) -> Option<Self> {
         match code {
             0 => None,
             126 => Some(Self::NotExecutable),

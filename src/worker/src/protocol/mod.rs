@@ -1,19 +1,19 @@
-//! The messages between the node and the supervisor. They are encoded by [`crate::codec`], prefixed with their length,
+//! The messages between the node and the supervisor. They are encoded by [`raftq_types::codec`], prefixed with their length,
 //! and sent over a socket pair. Both processes run the same binary, so the format needs no compatibility between
 //! versions. Rejected alternative: JSON. It is easier to read in `strace`, but with a string for each environment
 //! variable, the supervisor needed 19,000 more instructions for a short command.
 
-use std::ffi::c_char;
-use std::path::PathBuf;
-use std::ptr;
+pub mod capture;
+pub mod failure_reason;
+pub mod output_frame;
 
+use std::{ffi::c_char, path::PathBuf, ptr};
+
+use raftq_common::clock::boottime::Boottime;
+use raftq_types::codec::{self, CodecError, Format};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use super::account::Account;
-use super::boottime::Boottime;
-use super::reason::Reason;
-use super::stop_signal::Traces;
-use crate::codec::{self, CodecError, Format};
+use super::{protocol::failure_reason::Reason, runner::shutdown_detection::Traces, sys::user::Account};
 
 /// Marks all processes that a supervisor has started. They keep the variable even if they change their parent, process
 /// group and session.

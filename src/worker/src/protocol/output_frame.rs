@@ -2,10 +2,8 @@
 //! over a dedicated socket, so that a flood of output cannot delay other messages. A thread in the node writes them to
 //! files.
 
-use crate::{
-    output::{Run, Stream},
-    queue::ids::{JobId, LeaseId},
-};
+use raftq_common::output_store::{Run, Stream};
+use raftq_types::ids::{JobId, LeaseId};
 
 pub const HEAD_BYTES: usize = 5 * 8;
 

@@ -2,16 +2,14 @@
 
 use std::{cell::Cell, sync::Arc, time::Duration};
 
+use super::config::WorkerContext;
+use raftq_api::{FreeSpec, LOSES_OUTPUT};
+use raftq_client::{Call, ClientError, Method, path_segment};
+use raftq_common::output_store::Outputs;
 use serde_json::{Value, json};
 use tokio::time::{Instant, MissedTickBehavior};
 
-use super::super::context::Context;
-use crate::{
-    api::{FreeSpec, LOSES_OUTPUT},
-    client::{Call, ClientError, Method, path_segment},
-    output::Outputs,
-    worker::Capacity,
-};
+use crate::Capacity;
 
 /// The page calls a worker silent once a heartbeat is 5 s late. Its entry stays for a minute after that.
 const HEARTBEAT: Duration = Duration::from_secs(10);
@@ -74,7 +72,7 @@ impl OutputLoss {
 }
 
 pub struct Registration<'a> {
-    pub context: &'a Context,
+    pub context: WorkerContext<'a>,
     pub name: String,
     pub host: String,
     pub room: Capacity,
@@ -98,7 +96,7 @@ impl Registration<'_> {
                 biased;
                 _ = heartbeat.tick() => {
                     if let Err(error) = self.renew().await {
-                        self.context.output.note(&format!("this worker is missing in `raftq workers` for now: {error}"));
+                        self.context.observer.note(&format!("this worker is missing in `raftq workers` for now: {error}"));
                     }
                 }
                 _ = members.tick() => self.context.client.learn_members(Instant::now() + PATIENCE).await,

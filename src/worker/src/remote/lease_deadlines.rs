@@ -3,7 +3,8 @@
 
 use std::{collections::BTreeMap, time::Duration};
 
-use crate::{api::LeaseId, worker::Boottime};
+use raftq_api::LeaseId;
+use raftq_common::clock::boottime::Boottime;
 
 /// For the commands, a lease ends this long before it does for the cluster. TERM, the grace and KILL must fit into this
 /// time, if the lease is long enough.

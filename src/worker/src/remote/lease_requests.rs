@@ -1,12 +1,10 @@
 //! Translates lease calls into API requests, and the API's answers into what the lease holder reads.
 
+use raftq_api::{ErrorBody, LeaseItem, LeaseResult};
 use serde_json::value::RawValue;
 
 use super::live_output::LiveOutput;
-use crate::{
-    api::{ErrorBody, LeaseItem, LeaseResult},
-    worker::leases::{CancelSignal, LeaseCall, LeaseState, Refused},
-};
+use crate::leases::{CancelSignal, LeaseCall, LeaseState, Refused};
 
 /// The API form of a call. Jobs that a command left are sent as it wrote them. A touch also carries new output.
 pub fn item(call: LeaseCall, live: &mut LiveOutput) -> LeaseItem {
@@ -45,19 +43,17 @@ pub fn refused(error: &ErrorBody) -> Refused {
 
 #[cfg(test)]
 mod tests {
+    use raftq_api::{JobId, LeaseId};
     use serde_json::json;
 
     use super::*;
-    use crate::{
-        api::{JobId, LeaseId},
-        worker::{Progress, Updates, lease_actions},
-    };
+    use crate::{Progress, Updates, leases::actions};
 
     #[test]
     fn touch_carries_lines_dropped_ones_and_progress() {
         let progress = Some(Progress { fraction: 0.5, text: "half".into() });
         let updates = Updates { log: vec!["b".into()], dropped: 2, progress, checkpoint: Some(b"c".to_vec()) };
-        let action = lease_actions::touch(updates, 7);
+        let action = actions::touch(updates, 7);
         let call = LeaseCall { job: JobId(1), lease: LeaseId(2), action, children: Vec::new() };
         assert_eq!(
             serde_json::to_value(item(call, &mut LiveOutput::default())).expect("items encode"),

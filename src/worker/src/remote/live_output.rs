@@ -3,11 +3,9 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use futures::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
+use raftq_api::{LeaseId, OutputTail};
 
-use crate::{
-    api::{LeaseId, OutputTail},
-    worker::{Handle, Tail},
-};
+use crate::{Handle, Tail};
 
 /// How often to read the output. Each read that finds something new costs a touch.
 const LOOK: Duration = Duration::from_secs(1);

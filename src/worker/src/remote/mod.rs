@@ -1,35 +1,38 @@
 //! The worker's only loop: it claims jobs, reports to the cluster, and decides when to end.
 
+mod config;
+mod heartbeat;
+mod lease_deadlines;
+mod lease_requests;
+mod live_output;
+mod output_upload;
+mod task_input;
+
+pub use config::{Observer, RemoteWorkerConfig, WorkerContext};
+pub use heartbeat::EXPIRES_MS;
+
 use std::{collections::BTreeMap, future::Future, pin::Pin, sync::Arc, time::Duration};
 
+use raftq_api::{ClaimAnswer, ClaimRequest, ClaimedJob, ErrorBody, LeaseId, LeasesAnswer, LeasesRequest, WorkerRef};
+use raftq_client::{Call, ClientError, Method};
+use raftq_common::{
+    clock::boottime::Boottime,
+    os::{shutdown_signals::Ending, systemd},
+};
 use tokio::{
     signal::unix::{SignalKind, signal},
     time::Instant,
 };
 
-use super::{
-    WorkerArgs, calls,
-    commentary::Commentary,
+use self::{
+    heartbeat::{DiskSpace, OutputLoss, Registration},
+    lease_deadlines::Renewals,
     live_output::LiveOutput,
-    outputs::Sender,
-    registry::{DiskSpace, OutputLoss, Registration},
-    renewals::Renewals,
-    work,
+    output_upload::Sender,
 };
 use crate::{
-    api::{ClaimAnswer, ClaimRequest, ClaimedJob, ErrorBody, LeaseId, LeasesAnswer, LeasesRequest, WorkerRef},
-    cli::{
-        context::Context,
-        expiry::Reminder,
-        failure::{Exit, Failure, Outcome},
-    },
-    client::{Call, ClientError, Method},
-    server::Ending,
-    systemd,
-    worker::{
-        self, Boottime, Capacity, ClusterAccess, Runner, Supervisor, lease_actions,
-        leases::{Ended, Grant, Instruction, LeaseHolder, Meaning},
-    },
+    Capacity, ClusterAccess, Runner, Supervisor,
+    leases::{Ended, Grant, Instruction, LeaseHolder, Meaning, actions},
 };
 
 /// The longest wait of a claim. A worker that is told to end must wait for the answer, because the leases of a lost
@@ -57,9 +60,22 @@ const END_POLL: Duration = Duration::from_millis(100);
 
 type Asking<'a, T> = Option<Pin<Box<dyn Future<Output = (Boottime, T)> + 'a>>>;
 
+/// Why a worker stopped without completing its work.
+#[derive(Debug, thiserror::Error)]
+pub enum WorkerError {
+    /// The cluster rejected a request for a reason that no retry can fix.
+    #[error(transparent)]
+    Client(#[from] ClientError),
+    #[error("the results of some jobs did not reach the cluster; it will run them again")]
+    UnreportedResults,
+    /// A signal handler could not be installed.
+    #[error(transparent)]
+    Signals(#[from] std::io::Error),
+}
+
 struct Station<'a> {
-    context: &'a Context,
-    args: &'a WorkerArgs,
+    context: WorkerContext<'a>,
+    config: &'a RemoteWorkerConfig,
     me: WorkerRef,
     room: Capacity,
     disk: &'a DiskSpace,
@@ -67,8 +83,6 @@ struct Station<'a> {
     holder: LeaseHolder,
     renewals: Renewals,
     live: LiveOutput,
-    commentary: Commentary,
-    reminder: Reminder,
     /// Granted jobs that do not run yet.
     granted: BTreeMap<LeaseId, ClaimedJob>,
     telling: Asking<'a, (LeasesRequest, Result<LeasesAnswer, ClientError>)>,
@@ -97,19 +111,24 @@ struct Station<'a> {
     idle: bool,
 }
 
-pub async fn work(context: &Context, args: &WorkerArgs, supervisor: Supervisor) -> Outcome {
+/// Runs a worker until a signal, its lifetime, idleness or a permanent error stops it.
+pub async fn run(
+    context: WorkerContext<'_>,
+    config: &RemoteWorkerConfig,
+    supervisor: Supervisor,
+) -> Result<(), WorkerError> {
     let runner = Runner::new(supervisor);
-    let host = worker::host_name();
-    let name = args.name.clone().unwrap_or_else(|| format!("{host}-{}", std::process::id()));
-    let room = room(args, &runner);
-    let (queues, kinds) = (args.queue.clone(), args.kinds.clone());
-    let time_s = args.max_time.map(|time| time.saturating_sub(END_GRACE).as_secs());
+    let host = crate::host_name();
+    let name = config.name.clone().unwrap_or_else(|| format!("{host}-{}", std::process::id()));
+    let room = room(config, &runner);
+    let (queues, kinds) = (config.queues.clone(), config.kinds.clone());
+    let time_s = config.max_time.map(|time| time.saturating_sub(END_GRACE).as_secs());
     let disk = &DiskSpace::new(room.disk_mb);
     let loss = OutputLoss::of(runner.outputs());
     let registration =
         Registration { context, name: name.clone(), host: host.clone(), room, disk, loss, queues, kinds, time_s };
     let me = WorkerRef { id: name.into(), host: host.into(), pid: std::process::id() };
-    let station = Station::new(context, args, me, (room, disk), runner.clone());
+    let station = Station::new(context, config, me, (room, disk), runner.clone());
     let mut outputs = runner.outputs().map(|outputs| Sender::new(context, Arc::clone(outputs))).transpose()?;
     let sending = async {
         match &mut outputs {
@@ -127,26 +146,26 @@ pub async fn work(context: &Context, args: &WorkerArgs, supervisor: Supervisor) 
     }
     runner.stop().await;
     if registration.remove().await.is_err() {
-        context.output.note("`raftq workers` will list this worker for another minute");
+        context.observer.note("`raftq workers` will list this worker for another minute");
     }
     ended
 }
 
 /// The capacity for jobs: the whole machine, or the part that the flags allow.
-fn room(args: &WorkerArgs, runner: &Runner) -> Capacity {
+fn room(config: &RemoteWorkerConfig, runner: &Runner) -> Capacity {
     let machine = runner.machine();
     Capacity {
-        slots: args.slots.unwrap_or(machine.slots),
-        cores_milli: args.cores.map_or(machine.cores_milli, |cores| cores.milli),
-        ram_mb: args.ram.unwrap_or(machine.ram_mb),
-        disk_mb: args.disk.unwrap_or(machine.disk_mb),
+        slots: config.slots.unwrap_or(machine.slots),
+        cores_milli: config.cores.map_or(machine.cores_milli, |cores| cores.milli),
+        ram_mb: config.ram_mb.unwrap_or(machine.ram_mb),
+        disk_mb: config.disk_mb.unwrap_or(machine.disk_mb),
     }
 }
 
 impl<'a> Station<'a> {
     fn new(
-        context: &'a Context,
-        args: &'a WorkerArgs,
+        context: WorkerContext<'a>,
+        config: &'a RemoteWorkerConfig,
         me: WorkerRef,
         (room, disk): (Capacity, &'a DiskSpace),
         runner: Runner,
@@ -154,7 +173,7 @@ impl<'a> Station<'a> {
         let now = Instant::now();
         Self {
             context,
-            args,
+            config,
             me,
             room,
             disk,
@@ -162,8 +181,6 @@ impl<'a> Station<'a> {
             runner,
             renewals: Renewals::default(),
             live: LiveOutput::default(),
-            commentary: Commentary::new(context.output),
-            reminder: Reminder::default(),
             granted: BTreeMap::new(),
             telling: None,
             telling_claims: false,
@@ -171,7 +188,7 @@ impl<'a> Station<'a> {
             claiming: None,
             not_before: now,
             problem: None,
-            ends_at: args.max_time.map(|time| now + time),
+            ends_at: config.max_time.map(|time| now + time),
             ending_since: None,
             fault: None,
             was_told: false,
@@ -181,12 +198,12 @@ impl<'a> Station<'a> {
         }
     }
 
-    async fn run(mut self) -> Outcome {
+    async fn run(mut self) -> Result<(), WorkerError> {
         let mut ending = Ending::listen()?;
         // LSF sends it when the time of an allocation is over.
         let mut time_is_over = signal(SignalKind::user_defined2())?;
         systemd::tell("READY=1\nSTATUS=takes jobs");
-        self.commentary.begins(&self.args.queue, self.room.slots);
+        self.context.observer.worker_started(&self.config.queues, self.room.slots);
         loop {
             self.tell();
             if self.is_done() || self.gives_up_at().is_some_and(|at| Instant::now() >= at) {
@@ -216,7 +233,7 @@ impl<'a> Station<'a> {
     fn told_to_end(&mut self) {
         // The worker may already be ending by itself, and that is not the first signal.
         if !std::mem::replace(&mut self.was_told, true) {
-            self.context.output.note("stopping running jobs; press Ctrl-C again to kill them at once");
+            self.context.observer.note("stopping running jobs; press Ctrl-C again to kill them at once");
             return self.begin_to_end();
         }
         self.hastened_at.get_or_insert_with(Instant::now);
@@ -250,24 +267,22 @@ impl<'a> Station<'a> {
     fn is_done(&self) -> bool {
         let quiet = self.holder.table().is_settled() && self.telling.is_none() && self.claiming.is_none();
         let ends = self.ending_since.is_some() || self.fault.is_some();
-        quiet && (ends || (self.args.exit_when_idle && self.has_idled()))
+        quiet && (ends || (self.config.exit_when_idle && self.has_idled()))
     }
 
     /// A worker that waits for more jobs also ends if no node answers for that long. It has an allocation that others
     /// could use.
     fn has_idled(&self) -> bool {
-        let Some(enough) = self.args.idle_time else { return self.idle };
+        let Some(enough) = self.config.idle_time else { return self.idle };
         let is_unserved = || self.context.client.unserved_since().is_some_and(|since| since.elapsed() >= enough);
         self.last_ended.elapsed() >= enough && (self.idle || is_unserved())
     }
 
-    fn end(self) -> Outcome {
+    fn end(self) -> Result<(), WorkerError> {
         match self.fault {
             Some(fault) => Err(fault.into()),
-            None if self.holder.table().is_settled() => Ok(Exit::Ok),
-            None => Err(Failure::TimedOut(
-                "the results of some jobs did not reach the cluster; it will run them again".into(),
-            )),
+            None if self.holder.table().is_settled() => Ok(()),
+            None => Err(WorkerError::UnreportedResults),
         }
     }
 
@@ -298,7 +313,7 @@ impl<'a> Station<'a> {
             return;
         }
         let calls = self.holder.send();
-        let items: Vec<_> = calls.into_iter().map(|call| calls::item(call, &mut self.live)).collect();
+        let items: Vec<_> = calls.into_iter().map(|call| lease_requests::item(call, &mut self.live)).collect();
         let finishes = items.iter().any(|item| &*item.verb == "finish");
         let may_claim = finishes && self.claiming.is_none() && !self.claims_apart;
         let claim = if may_claim { self.next_claim(Duration::ZERO) } else { None };
@@ -307,7 +322,7 @@ impl<'a> Station<'a> {
         let totals = self.live.take_totals();
         let call = Call::write(Method::POST, "/v1/leases", &request, now + REPORT_TIMEOUT)
             .map(|call| call.with_output_bytes(totals).keeping_jobs());
-        let (client, sent) = (&self.context.client, Boottime::now());
+        let (client, sent) = (self.context.client, Boottime::now());
         self.telling = Some(Box::pin(async move {
             let answer = async { client.call(call?).await?.json() }.await;
             (sent, (request, answer))
@@ -324,7 +339,7 @@ impl<'a> Station<'a> {
         let Some(request) = self.next_claim(CLAIM_WAIT) else { return };
         let call =
             Call::write(Method::POST, "/v1/claim", &request, now + CLAIM_TIMEOUT).map(|call| call.waiting(CLAIM_WAIT));
-        let (client, sent) = (&self.context.client, Boottime::now());
+        let (client, sent) = (self.context.client, Boottime::now());
         self.claiming = Some(Box::pin(async move { (sent, async { client.call(call?).await?.json() }.await) }));
     }
 
@@ -332,7 +347,7 @@ impl<'a> Station<'a> {
     /// long poll may be answered while the worker is frozen. So its jobs are started by another call, and count no
     /// attempt until then.
     fn next_claim(&self, wait: Duration) -> Option<ClaimRequest> {
-        let room = match self.args.disk {
+        let room = match self.config.disk_mb {
             Some(_) => self.room,
             None => self.room.with_disk(self.runner.free_disk_mb(), self.holder.table().needs()),
         };
@@ -344,11 +359,11 @@ impl<'a> Station<'a> {
         let time_s = self.ends_at.map(|at| at.saturating_duration_since(Instant::now() + END_GRACE).as_secs());
         Some(ClaimRequest {
             worker: self.me.clone(),
-            queues: Some(self.args.queue.iter().map(|queue| queue.as_str().into()).collect()),
-            kinds: Some(worker::kinds_of(&self.args.kinds).into_iter().map(Into::into).collect()),
+            queues: Some(self.config.queues.iter().map(|queue| queue.as_str().into()).collect()),
+            kinds: Some(crate::kinds_of(&self.config.kinds).into_iter().map(Into::into).collect()),
             max: Some(left.slots),
             wait_ms: wait.as_millis() as u64,
-            lease_ms: self.args.lease.map(|lease| lease.as_millis() as u64),
+            lease_ms: self.config.lease.map(|lease| lease.as_millis() as u64),
             start: wait.is_zero(),
             free: Some(left.free(time_s).into()),
             ..ClaimRequest::default()
@@ -362,7 +377,7 @@ impl<'a> Station<'a> {
             self.live.ended(*lease, self.runner.last_tail(*lease));
         }
         if let Some(complaint) = &ended.complaint {
-            self.context.output.note(complaint);
+            self.context.observer.note(complaint);
         }
     }
 
@@ -375,8 +390,8 @@ impl<'a> Station<'a> {
                 self.claims_apart = false;
                 for grant in self.take_grants(answer.jobs) {
                     match self.ending_since {
-                        None => self.holder.reserve(grant, lease_actions::start(&self.me.host, self.me.pid)),
-                        Some(_) => self.holder.give_back(grant, lease_actions::release()),
+                        None => self.holder.reserve(grant, actions::start(&self.me.host, self.me.pid)),
+                        Some(_) => self.holder.give_back(grant, actions::release()),
                     }
                 }
             }
@@ -388,9 +403,9 @@ impl<'a> Station<'a> {
     fn take_grants(&mut self, jobs: Vec<ClaimedJob>) -> Vec<Grant> {
         let mut grants = Vec::new();
         for claimed in jobs {
-            let Some(grant) = work::grant(&claimed) else {
+            let Some(grant) = task_input::grant(&claimed) else {
                 let id = claimed.job.id;
-                self.context.output.note(&format!("job {id} was granted without a lease or an op; it is left alone"));
+                self.context.observer.note(&format!("job {id} was granted without a lease or an op; it is left alone"));
                 continue;
             };
             self.idle = false;
@@ -406,8 +421,8 @@ impl<'a> Station<'a> {
             Ok(answer) => {
                 self.served();
                 self.note_refusals(request, &answer);
-                self.commentary.answered(request, &answer);
-                let results: Vec<_> = answer.results.iter().map(calls::judged).collect();
+                self.context.observer.leases_reported(request, &answer);
+                let results: Vec<_> = answer.results.iter().map(lease_requests::judged).collect();
                 let grants = self.take_grants(answer.jobs);
                 self.holder.answered(&results, &grants)
             }
@@ -425,7 +440,7 @@ impl<'a> Station<'a> {
 
     /// The whole request was refused: for its claim, for one report, or for another reason.
     fn refused(&mut self, error: ErrorBody) -> Vec<Instruction> {
-        let refused = calls::refused(&error);
+        let refused = lease_requests::refused(&error);
         if refused.meaning() != Meaning::Content {
             self.holder.unanswered();
             self.failed(ClientError::Refused(error));
@@ -436,7 +451,7 @@ impl<'a> Station<'a> {
             }
             return Vec::new();
         }
-        self.context.output.note(&error.message);
+        self.context.observer.note(&error.message);
         if self.telling_claims && refused.item().is_none() {
             self.claims_apart = true;
             self.holder.unanswered();
@@ -448,7 +463,7 @@ impl<'a> Station<'a> {
     fn note_refusals(&self, request: &LeasesRequest, answer: &LeasesAnswer) {
         for (item, result) in request.items.iter().zip(&answer.results) {
             if let Some(error) = &result.error {
-                self.context.output.note(&format!("job {}: {}: {}", item.job, item.verb, error.message));
+                self.context.observer.note(&format!("job {}: {}: {}", item.job, item.verb, error.message));
             }
         }
     }
@@ -472,9 +487,9 @@ impl<'a> Station<'a> {
     fn start(&mut self, sent: Boottime, grant: Grant) {
         let Some(claimed) = self.granted.remove(&grant.lease) else { return };
         let until = self.renewals.insert(grant.lease, claimed.lease_ms.unwrap_or(0), sent);
-        self.commentary.starts(&claimed);
-        let cluster = ClusterAccess { servers: self.context.client.known_servers(), ca: self.context.ca.clone() };
-        let handle = self.holder.start(work::task(claimed, grant, cluster, until));
+        self.context.observer.job_started(&claimed);
+        let cluster = ClusterAccess { servers: self.context.client.known_servers(), ca: self.context.ca.cloned() };
+        let handle = self.holder.start(task_input::task(claimed, grant, cluster, until));
         self.live.insert(handle);
         if self.ending_since.is_some() {
             self.holder.interrupt(grant.lease, END_GRACE);
@@ -483,7 +498,7 @@ impl<'a> Station<'a> {
 
     /// A node has answered.
     fn served(&mut self) {
-        self.reminder.say(&self.context.client, self.context.output);
+        self.context.observer.request_succeeded(self.context.client);
         if self.problem.take().is_some() {
             systemd::status("takes jobs");
         }
@@ -496,7 +511,7 @@ impl<'a> Station<'a> {
         // The worker ends with this error, and prints it then.
         let is_last_word = is_final(&error) && self.holder.table().is_settled();
         if !is_last_word && self.problem.as_ref() != Some(&problem) {
-            self.context.output.note(&problem);
+            self.context.observer.note(&problem);
             systemd::status(&problem);
             self.problem = Some(problem);
         }

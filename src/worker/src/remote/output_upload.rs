@@ -4,16 +4,15 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use super::config::WorkerContext;
+use raftq_api::ErrorBody;
+use raftq_client::{Call, Client, ClientError, path_with_query};
+use raftq_common::{
+    clock::Clock,
+    output_store::{Evicted, Lane, Outputs, Parcel, Run},
+};
 use serde::Deserialize;
 use tokio::time::Instant;
-
-use crate::{
-    api::ErrorBody,
-    cli::context::Context,
-    client::{Call, Client, ClientError, path_with_query},
-    clock::Clock,
-    output::{Evicted, Lane, Outputs, Parcel, Run},
-};
 
 /// How often to look for new output.
 const LOOK: Duration = Duration::from_millis(100);
@@ -26,7 +25,7 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(30);
 const ATTEMPT: Duration = Duration::from_secs(10);
 
 pub struct Sender<'a> {
-    context: &'a Context,
+    context: WorkerContext<'a>,
     /// One of its own: a slow piece must not delay what the worker reports.
     client: Client,
     outputs: Arc<Outputs>,
@@ -44,7 +43,7 @@ struct Kept {
 }
 
 impl<'a> Sender<'a> {
-    pub fn new(context: &'a Context, outputs: Arc<Outputs>) -> Result<Self, ClientError> {
+    pub fn new(context: WorkerContext<'a>, outputs: Arc<Outputs>) -> Result<Self, ClientError> {
         let client = context.client.apart(ATTEMPT)?;
         Ok(Self { context, client, outputs, next: BTreeMap::new(), last_tried: None, problem: None })
     }
@@ -79,7 +78,7 @@ impl<'a> Sender<'a> {
                 return;
             }
             if !matches!(sent, Ok(Ok(()))) {
-                return self.context.output.note("the end of some commands' output is lost: no node took it in time");
+                return self.context.observer.note("the end of some commands' output is lost: no node took it in time");
             }
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
@@ -92,7 +91,7 @@ impl<'a> Sender<'a> {
         if runs.is_empty() {
             return Ok(());
         }
-        self.client.learn_from(&self.context.client);
+        self.client.learn_from(self.context.client);
         for (run, is_open) in starting_after(runs, self.last_tried) {
             self.last_tried = Some(run);
             match self.send(run, is_open).await {
@@ -117,7 +116,7 @@ impl<'a> Sender<'a> {
         if runs > 0 {
             self.outputs.lose(bytes);
             let why = "no node takes it, and this machine has no room for more";
-            self.context.output.note(&format!("the output of {runs} ended commands is lost but for its ends: {why}"));
+            self.context.observer.note(&format!("the output of {runs} ended commands is lost but for its ends: {why}"));
         }
     }
 
@@ -145,7 +144,7 @@ impl<'a> Sender<'a> {
         }
         let problem = format!("output of commands waits on this machine: {error}");
         if self.problem.as_ref() != Some(&problem) {
-            self.context.output.note(&problem);
+            self.context.observer.note(&problem);
             self.problem = Some(problem);
         }
         PAUSE
@@ -186,8 +185,9 @@ fn is_unknown(error: &ErrorBody) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use raftq_types::ids::{JobId, LeaseId};
+
     use super::*;
-    use crate::queue::ids::{JobId, LeaseId};
 
     #[test]
     fn pass_after_a_rejected_run_sends_the_others_first() {

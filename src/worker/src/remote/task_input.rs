@@ -1,8 +1,11 @@
 //! Turns a claimed job into a lease for the holder and a task for the runner.
 
+use raftq_api::{Body, ClaimedJob};
+use raftq_common::clock::boottime::Boottime;
+
 use crate::{
-    api::{Body, ClaimedJob},
-    worker::{Boottime, ClusterAccess, RunPermit, Task, lease_actions, leases::Grant},
+    ClusterAccess, RunPermit, Task,
+    leases::{Grant, actions},
 };
 
 /// `None` if the cluster granted a job without a lease or an op, which no version does.
@@ -37,8 +40,8 @@ pub fn task(claimed: ClaimedJob, grant: Grant, cluster: ClusterAccess, until: Bo
         args,
         environment: claimed.job.environment.as_deref().map(|environment| environment.get().to_owned()),
         cluster,
-        checkpoint: claimed.job.checkpoint.as_deref().map(|json| lease_actions::checkpoint_to_bytes(json.get())),
-        results: lease_actions::results(&claimed.job.results),
+        checkpoint: claimed.job.checkpoint.as_deref().map(|json| actions::checkpoint_to_bytes(json.get())),
+        results: actions::results(&claimed.job.results),
         keep_output: claimed.job.keep_output,
         needs_ram_mb: grant.needs.ram_mb,
         permit: RunPermit::Lease(until),

@@ -1,30 +1,35 @@
 //! One attempt, from its task to its report: a timer, or a command that the supervisor starts.
 
-use std::collections::BTreeMap;
-use std::ffi::OsStr;
-use std::fs;
-use std::io;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::time::Duration;
+use std::{
+    collections::BTreeMap,
+    ffi::OsStr,
+    fs, io,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::Duration,
+};
 
 use nix::sys::statvfs::statvfs;
+use raftq_api::spec::exec_args::in_file_name;
+use raftq_common::clock::boottime::Boottime;
+use raftq_types::fail_reason::NO_SPACE;
 use tokio::sync::oneshot;
 
-use crate::{args::in_file_name, queue::fail_reason::NO_SPACE};
-
-use super::account::Account;
-use super::blocking::run_blocking;
-use super::boottime::Boottime;
-use super::children::by_command;
-use super::protocol::{End, Ended, EnvFile, LEASE_VARIABLE, MARKER_VARIABLE, Start, Strings, ToSupervisor};
-use super::reason::Reason;
-use super::report::{Outcome, Report};
-use super::run::Run;
-use super::runner::{Shared, Task};
-use super::scratch::{Scratch, Written, ensure_directory};
-use super::spec::{Cwd, Exec, Shell, What, Work};
-use super::stop_signal::attribute;
+use super::{
+    Shared, Task,
+    exec_args::{Cwd, Exec, Shell, What, Work},
+    inherit_cwd::by_command,
+    report::{Outcome, Report},
+    scratch::{Scratch, Written, ensure_directory},
+    shutdown_detection::attribute,
+    task_state::Run,
+};
+use crate::{
+    protocol::{
+        End, Ended, EnvFile, LEASE_VARIABLE, MARKER_VARIABLE, Start, Strings, ToSupervisor, failure_reason::Reason,
+    },
+    sys::{blocking::run_blocking, user::Account},
+};
 
 /// How often to read a running command's checkpoint.
 const CHECKPOINT_EVERY: Duration = Duration::from_secs(1);

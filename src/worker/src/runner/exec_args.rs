@@ -1,15 +1,16 @@
 //! Parses the args of `exec` and `sleep`, the kinds that the built-in runner supports. All other kinds are opaque here
-//! and need a custom worker. [`crate::args`] defines the format, both here and at submission.
+//! and need a custom worker. [`raftq_api::spec::exec_args`] defines the format, both here and at submission.
 
-use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+    time::Duration,
+};
 
 use nix::{libc::SIGPIPE, sys::signal::Signal};
+use raftq_api::spec::exec_args::{ExecArgs, STRING_BYTES_MAX, SUBMIT_DIR, SleepArgs, typed};
+use raftq_types::job::{KIND_EXEC, KIND_EXEC_AS, KIND_EXEC_TO_FILES, KIND_SLEEP, is_command};
 use serde::Deserialize;
-
-use crate::args::{ExecArgs, STRING_BYTES_MAX, SUBMIT_DIR, SleepArgs, typed};
-use crate::queue::job::{KIND_EXEC, KIND_EXEC_AS, KIND_EXEC_TO_FILES, KIND_SLEEP, is_command};
 
 /// The kinds that the pool and `raftq worker` claim.
 pub const KINDS: [&str; 4] = [KIND_EXEC, KIND_EXEC_TO_FILES, KIND_EXEC_AS, KIND_SLEEP];
@@ -21,13 +22,13 @@ pub fn kinds_of(allowed: &[String]) -> Vec<&'static str> {
 }
 
 #[derive(Debug, PartialEq)]
-pub(super) enum Work {
+pub(crate) enum Work {
     Exec(Box<Exec>),
     Sleep(Duration),
 }
 
 #[derive(Debug, PartialEq)]
-pub(super) struct Exec {
+pub(crate) struct Exec {
     pub what: What,
     pub cwd: Cwd,
     pub env: BTreeMap<String, String>,
@@ -43,7 +44,7 @@ pub(super) struct Exec {
 
 /// In which directory a command runs.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) enum Cwd {
+pub(crate) enum Cwd {
     /// The job specifies the directory, and fails if it is missing.
     Given(PathBuf),
     /// The directory in which the job was submitted, if this machine has it.
@@ -62,7 +63,7 @@ impl Cwd {
         }
     }
 
-    pub(super) fn path(&self) -> &Path {
+    pub(crate) fn path(&self) -> &Path {
         match self {
             Self::Given(directory) | Self::OfSubmitter(directory) => directory,
             Self::Root => Path::new("/"),
@@ -71,14 +72,14 @@ impl Cwd {
 }
 
 #[derive(Debug, PartialEq)]
-pub(super) enum What {
+pub(crate) enum What {
     Argv(Vec<String>),
     Shell(String),
 }
 
 impl Exec {
     /// A `shell` line that is too long for an argument. It is written to a file and run from there.
-    pub(super) fn script(&self) -> Option<&str> {
+    pub(crate) fn script(&self) -> Option<&str> {
         match &self.what {
             What::Shell(line) if line.len() >= STRING_BYTES_MAX => Some(line),
             _ => None,
@@ -87,7 +88,7 @@ impl Exec {
 }
 
 impl Work {
-    pub(super) fn parse(kind: &str, args: &str) -> Result<Self, String> {
+    pub(crate) fn parse(kind: &str, args: &str) -> Result<Self, String> {
         match kind {
             kind if is_command(kind) => {
                 let args: ExecArgs = parse_json(kind, args)?;
@@ -162,7 +163,7 @@ impl Shell {
         Self { program, pipefail }
     }
 
-    pub(super) fn argv(&self, line: &str) -> Vec<String> {
+    pub(crate) fn argv(&self, line: &str) -> Vec<String> {
         let program = self.program.to_string_lossy().into_owned();
         let options: &[&str] = if self.pipefail { &["-o", "pipefail", "-c"] } else { &["-c"] };
         // Add `--` only when needed, because the operator's shell may not support it and would run it as the command.
@@ -173,12 +174,12 @@ impl Shell {
 
     /// A line that runs the script in a file within the same shell, so that `$0` and the options are the same as for a
     /// line.
-    pub(super) fn line_for(script: &Path) -> String {
+    pub(crate) fn line_for(script: &Path) -> String {
         format!(". {}", typed([&*script.to_string_lossy()]))
     }
 
     /// Explains an exit code above 128 with which a shell reports a signal.
-    pub(super) fn explain(&self, exit_code: i32) -> Option<String> {
+    pub(crate) fn explain(&self, exit_code: i32) -> Option<String> {
         if exit_code == 128 + SIGPIPE && self.pipefail {
             return Some(BROKEN_PIPE.to_owned());
         }

@@ -6,13 +6,13 @@
 
 use std::{fmt, path::Path};
 
+use raftq_api::spec::exec_args::SUBMIT_DIR;
+use raftq_types::job::is_command;
 use serde::{
     Deserialize, Deserializer, Serialize, Serializer,
     de::{MapAccess, Visitor},
 };
 use serde_json::value::{RawValue, to_raw_value};
-
-use crate::{args::SUBMIT_DIR, queue::job::is_command};
 
 const FAILURE_COMMAND: &str = "on_failure_run";
 

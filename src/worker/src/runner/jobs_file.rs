@@ -1,8 +1,7 @@
 //! Parses the job specs in a command's jobs file. Specs can be one per line, pretty-printed as by `jq`, or in an array.
 
+use raftq_api::json;
 use serde_json::value::RawValue;
-
-use crate::json;
 
 /// Returns the text of each spec. An error includes the line number and the cause.
 pub fn specs(text: &str) -> Result<Vec<String>, String> {

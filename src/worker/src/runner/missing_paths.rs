@@ -6,13 +6,14 @@ use std::{
     path::PathBuf,
 };
 
+use raftq_api::spec::exec_args::{in_file_name, is_of_shell};
+
 use super::{
+    Task,
     attempt::base_env,
-    reason::Reason,
-    runner::Task,
-    spec::{Exec, What, Work},
+    exec_args::{Exec, What, Work},
 };
-use crate::args::{in_file_name, is_of_shell};
+use crate::protocol::failure_reason::Reason;
 
 /// Returns the missing paths, which are alternatives: any one of them might have helped. This accesses the disk and can
 /// block.
@@ -101,11 +102,10 @@ fn files(task: &Task, exec: &Exec) -> Vec<PathBuf> {
 
 #[cfg(test)]
 mod tests {
+    use raftq_types::ids::{JobId, LeaseId};
+
     use super::*;
-    use crate::{
-        queue::ids::{JobId, LeaseId},
-        worker::{ClusterAccess, RunPermit},
-    };
+    use crate::{ClusterAccess, RunPermit};
 
     #[test]
     fn what_is_missing_here_is_named() {

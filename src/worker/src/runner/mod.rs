@@ -1,33 +1,55 @@
 //! The public interface of the worker module. A runner accepts tasks, runs them through the supervisor, and returns
 //! reports.
 
-use std::collections::{BTreeMap, HashMap, VecDeque};
-use std::path::PathBuf;
-use std::sync::atomic::{AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
-use std::time::Duration;
+mod attempt;
+pub(crate) mod exec_args;
+mod inherit_cwd;
+mod jobs_file;
+pub mod missing_paths;
+mod orphans;
+mod output_writer;
+pub(crate) mod report;
+pub(crate) mod scratch;
+mod scratch_root;
+pub(crate) mod shutdown_detection;
+pub(crate) mod supervisor_client;
+pub(crate) mod task_state;
 
-use tokio::runtime;
-use tokio::sync::{oneshot, watch};
-use tokio::task::JoinHandle;
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
+use std::{
+    collections::{BTreeMap, HashMap, VecDeque},
+    path::PathBuf,
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicU32, AtomicU64, Ordering},
+    },
+    time::Duration,
+};
 
-use super::attempt::{base_env, drive};
-use super::blocking::run_blocking;
-use super::boottime::Boottime;
-use super::capacity::{Capacity, free_disk_mb};
-use super::link::{Options, Outbox, Supervisor, keep};
-use super::own_directory::SIGN_OF_LIFE_EVERY;
-use super::protocol::{FromSupervisor, ToSupervisor};
-use super::reason::Reason;
-use super::report::Report;
-use super::run::{Run, Tail, Updates};
-use super::scratch::Scratches;
-use super::stop_signal;
-use crate::output::Outputs;
-use crate::queue::ids::{JobId, LeaseId};
-use crate::vital::vital;
+use raftq_common::{clock::boottime::Boottime, os::abort_on_panic::vital, output_store::Outputs};
+use raftq_types::ids::{JobId, LeaseId};
+use tokio::{
+    runtime,
+    sync::{oneshot, watch},
+    task::JoinHandle,
+};
+use tokio_util::{sync::CancellationToken, task::TaskTracker};
+
+use super::{
+    protocol::{FromSupervisor, ToSupervisor, failure_reason::Reason},
+    runner::{
+        attempt::{base_env, drive},
+        report::Report,
+        scratch::Scratches,
+        scratch_root::SIGN_OF_LIFE_EVERY,
+        shutdown_detection as stop_signal,
+        supervisor_client::{Options, Outbox, Supervisor, keep},
+        task_state::{Run, Tail, Updates},
+    },
+    sys::{
+        blocking::run_blocking,
+        capacity::{Capacity, free_disk_mb},
+    },
+};
 
 /// Printed before the process exits because it can no longer reach its commands.
 const FAILURE: &str = "the link to the supervisor of commands has failed; the process ends, and its jobs run again";
@@ -54,7 +76,7 @@ pub struct Task {
     pub cluster: ClusterAccess,
     /// The checkpoint of the previous attempt.
     pub checkpoint: Option<Vec<u8>>,
-    /// The results of the earlier ops, as [`super::lease_actions::results`] writes them. `None` for the first op.
+    /// The results of the earlier ops, as [`super::leases::actions::results`] writes them. `None` for the first op.
     pub results: Option<String>,
     pub keep_output: bool,
     /// The job's memory request. A command that exceeds it is killed only if the machine runs low on memory.
@@ -103,15 +125,15 @@ pub struct Runner {
     keeper: Arc<Mutex<Option<JoinHandle<()>>>>,
 }
 
-pub(super) struct Shared {
-    pub(super) options: Options,
-    pub(super) marker: String,
-    pub(super) outbox: Outbox,
-    pub(super) shutdown: CancellationToken,
+pub(crate) struct Shared {
+    pub(crate) options: Options,
+    pub(crate) marker: String,
+    pub(crate) outbox: Outbox,
+    pub(crate) shutdown: CancellationToken,
     /// The number of consecutive pings without a response.
-    pub(super) unanswered: AtomicU32,
-    pub(super) scratches: Scratches,
-    pub(super) base_env: BTreeMap<String, String>,
+    pub(crate) unanswered: AtomicU32,
+    pub(crate) scratches: Scratches,
+    pub(crate) base_env: BTreeMap<String, String>,
     runs: Mutex<HashMap<u64, Arc<Run>>>,
     /// The final tails of recent commands that wrote more than their reports hold, oldest first. These serve clients
     /// that follow the output.
@@ -122,7 +144,7 @@ pub(super) struct Shared {
     alive_serial: AtomicU64,
     confirmed_serial: AtomicU64,
     /// When this process last got a signal to stop.
-    pub(super) told_to_stop: watch::Sender<Option<Boottime>>,
+    pub(crate) told_to_stop: watch::Sender<Option<Boottime>>,
     drivers: TaskTracker,
 }
 
@@ -374,7 +396,7 @@ impl Shared {
         self.runs.lock().expect("no holder of this lock panics").get(&lease).cloned()
     }
 
-    pub(super) fn runs(&self) -> Vec<(u64, Arc<Run>)> {
+    pub(crate) fn runs(&self) -> Vec<(u64, Arc<Run>)> {
         let runs = self.runs.lock().expect("no holder of this lock panics");
         runs.iter().map(|(lease, run)| (*lease, run.clone())).collect()
     }
@@ -385,12 +407,12 @@ impl Shared {
         });
     }
 
-    pub(super) fn alive_until(&self) -> Boottime {
+    pub(crate) fn alive_until(&self) -> Boottime {
         *self.alive_until.borrow()
     }
 
     /// Waits until the node has confirmed its leadership. After a stall of the node, this takes a few milliseconds.
-    pub(super) async fn leads(&self) {
+    pub(crate) async fn leads(&self) {
         if Boottime::now() >= self.alive_until() {
             let mut alive_until = self.alive_until.subscribe();
             // The sender lives as long as `self`, so this returns no error.
@@ -399,7 +421,7 @@ impl Shared {
     }
 
     /// Sends the current leadership deadline to a new supervisor.
-    pub(super) fn repeat_alive(&self) {
+    pub(crate) fn repeat_alive(&self) {
         // Hold the borrow while sending, so that a newer deadline cannot be sent before this one.
         let until = self.alive_until.borrow();
         self.send_alive(*until);
@@ -418,7 +440,7 @@ impl Shared {
         tails.drain(..surplus);
     }
 
-    pub(super) fn deliver(&self, message: FromSupervisor) {
+    pub(crate) fn deliver(&self, message: FromSupervisor) {
         if let FromSupervisor::Tail { lease, stdout, stderr, ram_mb, is_last: true } = &message {
             self.keep_last_tail(*lease, Tail { stdout: stdout.clone(), stderr: stderr.clone(), ram_mb: *ram_mb });
         }

@@ -1,18 +1,26 @@
 //! Kills the commands of a supervisor that was itself killed. These commands become children of the node, which is a
 //! child subreaper only for this purpose. The node identifies them by the supervisor's marker.
 
-use std::collections::HashSet;
-use std::process::Child;
-use std::time::{Duration, Instant};
+use std::{
+    collections::HashSet,
+    process::Child,
+    time::{Duration, Instant},
+};
 
-use nix::sys::prctl;
-use nix::sys::signal::{Signal, kill};
-use nix::sys::wait::{WaitPidFlag, waitpid};
-use nix::unistd::{Pid, geteuid};
+use nix::{
+    sys::{
+        prctl,
+        signal::{Signal, kill},
+        wait::{WaitPidFlag, waitpid},
+    },
+    unistd::{Pid, geteuid},
+};
 
-use super::account::may_change_users;
-use super::cgroup::Cgroup;
-use super::tree::{Process, all_processes, by_lease, children_of, is_starting_command, lease_in_environment, user};
+use crate::sys::{
+    cgroup::Cgroup,
+    process_tree::{Process, all_processes, by_lease, children_of, is_starting_command, lease_in_environment, user},
+    user::may_change_users,
+};
 
 const POLL: Duration = Duration::from_millis(5);
 /// How long to keep killing. Only a process that is blocked in the kernel can survive KILL for this long.

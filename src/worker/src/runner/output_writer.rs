@@ -8,12 +8,13 @@ use std::{
     thread,
 };
 
-use super::{
+use raftq_common::output_store::{NotKept, Outputs, Run};
+
+use super::Shared;
+use crate::protocol::{
+    FromSupervisor,
     output_frame::{HEAD_BYTES, Head, What},
-    protocol::FromSupervisor,
-    runner::Shared,
 };
-use crate::output::{NotKept, Outputs, Run};
 
 /// The maximum chunk size. The supervisor forwards each read as a separate chunk.
 const PIECE_BYTES_MAX: u64 = 1 << 20;

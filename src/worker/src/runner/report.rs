@@ -1,9 +1,9 @@
 //! Builds the report of a run from what the supervisor saw and what the command wrote.
 
-use super::protocol::{End, Ended, Output};
-use super::reason::Reason;
+use raftq_types::fail_reason::NO_SPACE;
+
 use super::scratch::Written;
-use crate::queue::fail_reason::NO_SPACE;
+use crate::protocol::{End, Ended, Output, failure_reason::Reason};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
@@ -38,15 +38,15 @@ pub struct Report {
 
 impl Report {
     /// A failure without output and measurements.
-    pub(super) fn failure(reason: Reason, started: bool, error: impl Into<String>) -> Self {
+    pub(crate) fn failure(reason: Reason, started: bool, error: impl Into<String>) -> Self {
         Self { outcome: Outcome::Failure(reason), error: Some(error.into()), ..Self::empty(started) }
     }
 
-    pub(super) fn lacked_space(&self) -> bool {
+    pub(crate) fn lacked_space(&self) -> bool {
         self.error.as_deref().is_some_and(|error| error.starts_with(NO_SPACE))
     }
 
-    pub(super) fn slept(wall_ms: u64) -> Self {
+    pub(crate) fn slept(wall_ms: u64) -> Self {
         Self { wall_ms, ..Self::empty(true) }
     }
 
@@ -69,7 +69,7 @@ impl Report {
     }
 
     /// Calls `written` only if the command succeeded.
-    pub(super) fn of(ended: Ended, written: impl FnOnce() -> Result<Written, String>) -> Self {
+    pub(crate) fn of(ended: Ended, written: impl FnOnce() -> Result<Written, String>) -> Self {
         let (failure, exit_code, error) = judge(&ended);
         let never_ran = matches!(ended.end, End::Refused { .. });
         let report = Self {

@@ -4,19 +4,24 @@
 //! file system's journal, and the replicated log would have to wait for these writes. Rejected alternative: using a
 //! directory's timestamps to detect new files. Results would be lost on a file system with coarse timestamps.
 
-use std::fs::{self, DirBuilder, File};
-use std::io::{self, Read};
-use std::os::unix::fs::DirBuilderExt;
-use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::{
+    fs::{self, DirBuilder, File},
+    io::{self, Read},
+    os::unix::fs::DirBuilderExt,
+    path::{Path, PathBuf},
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicU64, Ordering},
+    },
+};
 
+use raftq_api::json;
+use raftq_common::encoding;
+use raftq_types::limits::CHECKPOINT_BYTES_MAX;
 use serde::de::IgnoredAny;
 
-use super::account::Account;
-use super::jobs_file;
-use super::own_directory::OwnDirectory;
-use crate::{json, queue::limits::CHECKPOINT_BYTES_MAX, text};
+use super::{jobs_file, scratch_root::OwnDirectory};
+use crate::sys::user::Account;
 
 /// Together with the kept output of both streams, these stay below the 2 MiB that a job may have in all (docs/jobs.md,
 /// Limits).
@@ -33,7 +38,7 @@ const SCRIPT: &str = "script";
 
 /// A runner's scratch directories, one for each concurrent attempt.
 pub struct Scratches {
-    pub(super) all: Arc<OwnDirectory>,
+    pub(crate) all: Arc<OwnDirectory>,
     made: AtomicU64,
     idle: Mutex<Vec<Scratch>>,
 }
@@ -192,8 +197,8 @@ impl Scratch {
     fn read_text(&self, name: &str, path: &Path, limit: u64) -> Result<Option<String>, String> {
         let read = self.read(path, limit).map_err(|error| format!("{name}: {error}"))?;
         let Some(bytes) = read else { return Ok(None) };
-        let bytes = text::without_mark(&bytes);
-        match text::fault(&bytes) {
+        let bytes = encoding::without_mark(&bytes);
+        match encoding::fault(&bytes) {
             None => Ok(String::from_utf8(bytes.into_owned()).ok()),
             Some(fault) => Err(format!("{name}: {fault}")),
         }

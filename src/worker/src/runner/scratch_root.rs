@@ -105,7 +105,7 @@ fn lock(directory: &Path) -> io::Result<File> {
 }
 
 fn boot_id() -> String {
-    super::procfs::read(BOOT_ID).unwrap_or_default()
+    crate::sys::procfs::read(BOOT_ID).unwrap_or_default()
 }
 
 /// Removes directories whose owner is dead. Directories that cannot be checked or removed are harmless and remain.

@@ -20,15 +20,14 @@
 use std::{sync::Arc, time::Duration};
 
 use nix::libc::{SIGINT, SIGTERM, SIGUSR2};
+use raftq_common::clock::boottime::Boottime;
 use serde::{Deserialize, Serialize};
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::{
-    boottime::Boottime,
-    procfs,
-    protocol::{End, Ended, ToSupervisor},
-    reason::Reason,
-    runner::Shared,
+use super::Shared;
+use crate::{
+    protocol::{End, Ended, ToSupervisor, failure_reason::Reason},
+    sys::procfs,
 };
 
 /// A command that takes longer than this to exit after a signal is assumed to have finished its work.

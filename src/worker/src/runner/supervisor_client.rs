@@ -1,34 +1,38 @@
 //! The node's link to the supervisor. Starts the supervisor, exchanges messages with it, and replaces it if it dies.
 
-use std::collections::HashSet;
-use std::io::{self, Read, Write};
-use std::os::fd::OwnedFd;
-use std::os::unix::net::UnixStream;
-use std::os::unix::process::CommandExt;
-use std::path::PathBuf;
-use std::process::{Child, Command, Stdio};
-use std::sync::atomic::Ordering;
-use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant};
+use std::{
+    collections::HashSet,
+    io::{self, Read, Write},
+    os::{
+        fd::OwnedFd,
+        unix::{net::UnixStream, process::CommandExt},
+    },
+    path::PathBuf,
+    process::{Child, Command, Stdio},
+    sync::{Arc, Mutex, atomic::Ordering},
+    time::{Duration, Instant},
+};
 
 use nix::sys::resource::{Resource, getrlimit};
-use tokio::io::Interest;
-use tokio::io::unix::AsyncFd;
-use tokio::sync::Notify;
-use tokio::time::MissedTickBehavior;
+use raftq_common::output_store::{Limits, Outputs};
+use tokio::{
+    io::{Interest, unix::AsyncFd},
+    sync::Notify,
+    time::MissedTickBehavior,
+};
 
-use super::account::Users;
-use super::memory::MEMINFO;
-use super::orphans::{adopt_orphans_of_supervisors, bury};
-use super::output_files;
-use super::own_directory::OwnDirectory;
-use super::procfs;
-use super::protocol::{ToSupervisor, decode, encode};
-use super::reason::Reason;
-use super::runner::Shared;
-use super::spec::Shell;
-use super::supervisor::ARGUMENT;
-use crate::output::{Limits, Outputs};
+use super::{
+    Shared,
+    exec_args::Shell,
+    orphans::{adopt_orphans_of_supervisors, bury},
+    output_writer,
+    scratch_root::OwnDirectory,
+};
+use crate::{
+    protocol::{ToSupervisor, decode, encode, failure_reason::Reason},
+    supervisor::ARGUMENT,
+    sys::{meminfo::MEMINFO, procfs, user::Users},
+};
 
 /// A backlog above this size means that the supervisor is not reading, so new messages are rejected.
 const OUTBOX_BYTES: usize = 32 * 1024 * 1024;
@@ -53,7 +57,7 @@ const OPEN_FILES_USUAL: u64 = 1024;
 
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// The raftq binary. Its `main` must call [`super::supervisor::run_if_asked`] first.
+    /// The raftq binary. Its `main` must call [`crate::supervisor::run_if_asked`] first.
     pub program: PathBuf,
     /// The directory for the files of attempts, which is created if missing. Each process uses a separate subdirectory.
     pub scratch: PathBuf,
@@ -123,11 +127,11 @@ fn own_umask() -> Option<String> {
 }
 
 /// A handle for the process that owns the commands. Start the supervisor before any thread, so that it inherits as
-/// little as possible, and then pass the handle to a [`super::Runner`]. Dropping the handle makes the process exit.
+/// little as possible, and then pass the handle to a [`crate::Runner`]. Dropping the handle makes the process exit.
 pub struct Supervisor {
-    pub(super) options: Options,
-    pub(super) marker: String,
-    pub(super) directory: Arc<OwnDirectory>,
+    pub(crate) options: Options,
+    pub(crate) marker: String,
+    pub(crate) directory: Arc<OwnDirectory>,
     process: Child,
     socket: UnixStream,
     /// Long outputs arrive here.
@@ -177,7 +181,7 @@ impl Supervisor {
 }
 
 /// Messages to the supervisor. Messages that are queued during a write go out with the next write.
-pub(super) struct Outbox {
+pub(crate) struct Outbox {
     state: Mutex<OutboxState>,
     filled: Notify,
     connected: Notify,
@@ -189,7 +193,7 @@ struct OutboxState {
 }
 
 impl Outbox {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self {
             state: Mutex::new(OutboxState { bytes: Vec::new(), is_connected: true }),
             filled: Notify::new(),
@@ -198,7 +202,7 @@ impl Outbox {
     }
 
     /// Returns false if there is no supervisor to take the message.
-    pub(super) fn send(&self, message: &ToSupervisor) -> bool {
+    pub(crate) fn send(&self, message: &ToSupervisor) -> bool {
         let mut state = self.state.lock().expect("no holder of this lock panics");
         if !state.is_connected || state.bytes.len() > OUTBOX_BYTES {
             return false;
@@ -217,7 +221,7 @@ impl Outbox {
     }
 
     /// Whether a supervisor accepts messages. If none is running, waits for its replacement.
-    pub(super) async fn takes_messages(&self) -> bool {
+    pub(crate) async fn takes_messages(&self) -> bool {
         let connected = self.connected.notified();
         {
             let state = self.state.lock().expect("no holder of this lock panics");
@@ -241,13 +245,13 @@ impl Outbox {
 }
 
 /// Keeps a supervisor running as long as the runner lives.
-pub(super) async fn keep(shared: Arc<Shared>, mut supervisor: Supervisor) {
+pub(crate) async fn keep(shared: Arc<Shared>, mut supervisor: Supervisor) {
     let mut wait = RESTART_WAIT_MIN;
     loop {
         let started = Instant::now();
         tracing::info!(pid = supervisor.pid(), "supervisor started");
         if let (Some(socket), Some(outputs)) = (supervisor.outputs.take(), shared.options.outputs.files()) {
-            output_files::keep(&shared, socket, Arc::clone(outputs));
+            output_writer::keep(&shared, socket, Arc::clone(outputs));
         }
         converse(&shared, supervisor.socket).await;
         shared.outbox.set_connected(false);

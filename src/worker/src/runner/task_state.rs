@@ -2,12 +2,11 @@
 
 use std::sync::{Mutex, MutexGuard};
 
+use raftq_common::clock::boottime::Boottime;
 use tokio::sync::{Notify, oneshot};
 use tokio_util::sync::CancellationToken;
 
-use super::boottime::Boottime;
-use super::protocol::{End, Ended, FromSupervisor, Output};
-use super::reason::Reason;
+use crate::protocol::{End, Ended, FromSupervisor, Output, failure_reason::Reason};
 
 /// How many log lines are kept until the caller takes them. If there are more, the oldest are dropped and counted.
 const LOG_LINES_MAX: usize = 256;

@@ -4,24 +4,36 @@
 //! The child first releases the supervisor's descriptors and becomes killable. It then switches to the command's user,
 //! if there is one, and only then touches the job's paths, so that the kernel checks that user's permissions.
 
-use std::ffi::{CStr, CString, c_int, c_uint};
-use std::fs::{self, File};
-use std::io;
-use std::os::fd::{AsRawFd, OwnedFd, RawFd};
-use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
+use std::{
+    ffi::{CStr, CString, c_int, c_uint},
+    fs::{self, File},
+    io,
+    os::{
+        fd::{AsRawFd, OwnedFd, RawFd},
+        unix::ffi::OsStrExt,
+    },
+    path::Path,
+};
 
-use nix::sys::prctl;
-use nix::sys::resource::{Resource, getrlimit};
-use nix::sys::signal::{SigSet, SigmaskHow, sigprocmask};
-use nix::unistd::{chdir, dup2_stderr, dup2_stdin, dup2_stdout};
+use nix::{
+    sys::{
+        prctl,
+        resource::{Resource, getrlimit},
+        signal::{SigSet, SigmaskHow, sigprocmask},
+    },
+    unistd::{chdir, dup2_stderr, dup2_stdin, dup2_stdout},
+};
 
-use super::super::protocol::{End, Start, Strings};
-use super::super::reason::Reason;
-use super::super::{scratch, signals};
-use super::spawn::start_failed;
-use super::start_status::StartEvent;
-use super::{as_user, env_file, interpreter, paths};
+use super::{
+    super::{
+        protocol::{End, Start, Strings, failure_reason::Reason},
+        runner::scratch,
+        sys::inherited_signals,
+    },
+    env_file, paths, run_as, shebang_errors,
+    spawn::start_failed,
+    start_status::StartEvent,
+};
 
 /// How much higher the nice value of commands is than the node's.
 const NICE: i32 = 5;
@@ -57,7 +69,7 @@ impl ChildSettings {
         let own_nice = unsafe { libc::getpriority(libc::PRIO_PROCESS, 0) };
         let hard = getrlimit(Resource::RLIMIT_NOFILE).map_or(open_files, |(_, hard)| hard);
         let open_files = libc::rlimit { rlim_cur: open_files.min(hard), rlim_max: hard };
-        Self { dev_null, nice: own_nice + NICE, ignored_signals: signals::ignored(), open_files }
+        Self { dev_null, nice: own_nice + NICE, ignored_signals: inherited_signals::ignored(), open_files }
     }
 }
 
@@ -86,7 +98,7 @@ fn exit() -> ! {
 fn prepare(settings: &ChildSettings, start: &mut Start, pipes: &ChildPipes) -> Result<(), End> {
     detach(settings, pipes).map_err(start_failed)?;
     if let Some(account) = &start.account {
-        as_user::switch_to(account).map_err(|(step, error)| step_failed(start, step, error))?;
+        run_as::switch_to(account).map_err(|(step, error)| step_failed(start, step, error))?;
     }
     if let Some(line) = start.find_directory() {
         StartEvent::Log(line).send(&pipes.status);
@@ -118,7 +130,7 @@ fn detach(settings: &ChildSettings, pipes: &ChildPipes) -> io::Result<()> {
     _ = prctl::set_name(STARTING_NAME);
     for signal in &settings.ignored_signals {
         // SAFETY: this process has no handlers for ignored signals.
-        unsafe { signals::take_default(*signal) };
+        unsafe { inherited_signals::take_default(*signal) };
     }
     Ok(sigprocmask(SigmaskHow::SIG_SETMASK, Some(&SigSet::empty()), None)?)
 }
@@ -169,9 +181,9 @@ fn execute(start: &Start) -> End {
     };
     let mut error = execve(&program, &start.argv, &start.env);
     if error.raw_os_error() == Some(libc::ENOEXEC)
-        && let Some(argv) = interpreter::argv_for_sh(start, &program)
+        && let Some(argv) = shebang_errors::argv_for_sh(start, &program)
     {
-        error = execve(Path::new(interpreter::SH), &argv, &start.env);
+        error = execve(Path::new(shebang_errors::SH), &argv, &start.env);
     }
     paths::explain_exec_error(start, &program, &error).unwrap_or_else(|| step_failed(start, "execve", error))
 }

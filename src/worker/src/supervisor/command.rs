@@ -1,24 +1,32 @@
 //! One running command, as the supervisor sees it.
 
-use std::rc::Rc;
-use std::time::{Duration, Instant};
+use std::{
+    rc::Rc,
+    time::{Duration, Instant},
+};
 
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::{
+    sys::signal::{Signal, kill},
+    unistd::Pid,
+};
+use raftq_common::{
+    clock::boottime::Boottime,
+    output_store::{Run, Stream as Name},
+};
+use raftq_types::ids::{JobId, LeaseId};
 
-use super::super::boottime::Boottime;
-use super::super::output::Directives;
-use super::super::protocol::{End, Ended, Output, Start};
-use super::super::reason::Reason;
-use super::super::stop_signal::Traces;
-use super::child::ChildSettings;
-use super::output_end::OutputEnd;
-use super::plumbing::{Plumbing, Stream};
-use super::reap::Usage;
-use super::spawn::{Method, spawn};
-use super::start_status::StartStatus;
-use crate::output::{Run, Stream as Name};
-use crate::queue::ids::{JobId, LeaseId};
+use super::{
+    super::{
+        protocol::{End, Ended, Output, Start, capture::Directives, failure_reason::Reason},
+        runner::shutdown_detection::Traces,
+    },
+    child::ChildSettings,
+    output_socket::OutputEnd,
+    poller::{Plumbing, Stream},
+    reap::Usage,
+    spawn::{Method, spawn},
+    start_status::StartStatus,
+};
 
 const MIB: u64 = 1024 * 1024;
 /// The age at which the loop starts to watch a job's pipes. Most commands exit sooner, and their output is then read in

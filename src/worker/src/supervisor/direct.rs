@@ -5,17 +5,25 @@
 //! touch `errno`. It cannot explain a failure either. If any step fails, the child gives up, and the supervisor starts the
 //! command again with a forked [child](super::child), which reports the cause or applies a fallback.
 
-use std::ffi::{CString, c_char, c_int, c_long, c_void};
-use std::mem::{ManuallyDrop, MaybeUninit};
-use std::os::fd::{AsRawFd, RawFd};
-use std::os::unix::ffi::OsStrExt;
-use std::path::Path;
-use std::rc::Rc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::{
+    ffi::{CString, c_char, c_int, c_long, c_void},
+    mem::{ManuallyDrop, MaybeUninit},
+    os::{
+        fd::{AsRawFd, RawFd},
+        unix::ffi::OsStrExt,
+    },
+    path::Path,
+    rc::Rc,
+    sync::atomic::{AtomicBool, Ordering},
+};
 
-use super::super::protocol::Start;
-use super::super::signals::{DEFAULT_ACTION, SET_BYTES};
-use super::child::{ChildPipes, ChildSettings, FIRST_EXTRA_DESCRIPTOR, STARTING_NAME};
+use super::{
+    super::{
+        protocol::Start,
+        sys::inherited_signals::{DEFAULT_ACTION, SET_BYTES},
+    },
+    child::{ChildPipes, ChildSettings, FIRST_EXTRA_DESCRIPTOR, STARTING_NAME},
+};
 
 const STACK_BYTES: usize = 64 * 1024;
 

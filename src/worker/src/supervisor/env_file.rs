@@ -1,11 +1,9 @@
 //! Reads a command's `env_file`. The file stays on the machine that runs the command, so its secrets never reach a log
 //! or a backup. Error messages in this module never include the file's contents.
 
-use std::fs::File;
-use std::io::Read;
+use std::{fs::File, io::Read};
 
-use super::super::protocol::{End, Start, Strings};
-use super::super::reason::Reason;
+use super::super::protocol::{End, Start, Strings, failure_reason::Reason};
 
 const BYTES_MAX: u64 = 1 << 20;
 

@@ -1,29 +1,29 @@
 //! The supervisor's event loop. It handles messages from the node, command output, child exits and deadlines.
 
-use std::collections::{BTreeMap, HashMap};
-use std::io;
-use std::os::fd::OwnedFd;
-use std::os::unix::net::UnixStream;
-use std::rc::Rc;
+use std::{
+    collections::{BTreeMap, HashMap},
+    io,
+    os::{fd::OwnedFd, unix::net::UnixStream},
+    rc::Rc,
+};
 
-use nix::sys::epoll::EpollTimeout;
-use nix::sys::signal::Signal;
-use nix::sys::signalfd::SignalFd;
+use nix::sys::{epoll::EpollTimeout, signal::Signal, signalfd::SignalFd};
+use raftq_common::{clock::boottime::Boottime, output_store::Stream};
 
-use super::super::boottime::Boottime;
-use super::super::cgroup::Cgroup;
-use super::super::memory_watch::MemoryWatch;
-use super::super::protocol::{End, Ended, FromSupervisor, Start, ToSupervisor};
-use super::super::reason::Reason;
-use super::Orders;
-use super::child::ChildSettings;
-use super::job::{Job, NodeDeadline};
-use super::node_end::NodeEnd;
-use super::output_end::OutputEnd;
-use super::plumbing::{LEASE_MAX, Plumbing, Source};
-use super::signals::oom_kills;
-use super::spawn::Method;
-use crate::output::Stream;
+use super::{
+    super::{
+        protocol::{End, Ended, FromSupervisor, Start, ToSupervisor, failure_reason::Reason},
+        sys::{cgroup::Cgroup, memory_pressure::MemoryWatch},
+    },
+    Orders,
+    child::ChildSettings,
+    command::{Job, NodeDeadline},
+    control_socket::NodeEnd,
+    monitor::oom_kills,
+    output_socket::OutputEnd,
+    poller::{LEASE_MAX, Plumbing, Source},
+    spawn::Method,
+};
 
 /// The longest sleep of the loop while commands run. epoll's timeout does not count suspend, but deadlines do.
 const WAIT_MS_MAX: u64 = 200;
@@ -333,11 +333,10 @@ mod tests {
     use std::{fs::File, io::Read};
 
     use nix::sys::{signal::SigSet, signalfd::SfdFlags};
+    use raftq_common::output_store::Run;
+    use raftq_types::ids::{JobId, LeaseId};
 
-    use super::super::super::output_frame::HEAD_BYTES;
-    use super::*;
-    use crate::output::Run;
-    use crate::queue::ids::{JobId, LeaseId};
+    use super::{super::super::protocol::output_frame::HEAD_BYTES, *};
 
     /// Simulates a kernel that has run out of epoll watches.
     #[test]

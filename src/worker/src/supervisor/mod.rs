@@ -23,38 +23,45 @@
 //! belongs to this job" is exact, and costs one small read of /proc. The supervisor scans whole trees only to measure
 //! jobs older than 100 ms and to send signals.
 
-mod as_user;
 mod child;
+mod command;
+mod control_socket;
 mod direct;
 mod env_file;
 mod event_loop;
-mod interpreter;
-mod job;
-mod node_end;
-mod output_end;
+mod monitor;
+mod output_socket;
 mod paths;
-mod plumbing;
+mod poller;
 mod reap;
-mod signals;
+mod run_as;
+mod shebang_errors;
 mod spawn;
 mod start_status;
 
-use std::fs;
-use std::io::{self, Write};
-use std::os::fd::{AsFd, FromRawFd, OwnedFd};
-use std::os::unix::net::UnixStream;
-use std::path::PathBuf;
+use std::{
+    fs,
+    io::{self, Write},
+    os::{
+        fd::{AsFd, FromRawFd, OwnedFd},
+        unix::net::UnixStream,
+    },
+    path::PathBuf,
+};
 
-use nix::fcntl::{FcntlArg, fcntl};
-use nix::sys::prctl;
-use nix::sys::resource::{Resource, getrlimit, setrlimit};
-use nix::sys::signal::{SigHandler, SigSet, SigmaskHow, Signal, signal, sigprocmask};
-use nix::sys::signalfd::{SfdFlags, SignalFd};
-use nix::sys::stat::{Mode, umask};
-use nix::unistd::setsid;
+use nix::{
+    fcntl::{FcntlArg, fcntl},
+    sys::{
+        prctl,
+        resource::{Resource, getrlimit, setrlimit},
+        signal::{SigHandler, SigSet, SigmaskHow, Signal, signal, sigprocmask},
+        signalfd::{SfdFlags, SignalFd},
+        stat::{Mode, umask},
+    },
+    unistd::setsid,
+};
 
-use super::cgroup::Cgroup;
-use super::procfs;
+use super::sys::{cgroup::Cgroup, procfs};
 use event_loop::EventLoop;
 
 /// The first argument that makes the binary a supervisor: `raftq __supervisor MARKER LOSS_GRACE_MS MEMINFO OPEN_FILES

@@ -1,19 +1,25 @@
 //! Measures, terminates and kills process trees. All three operations share a single scan of /proc.
 
-use std::collections::HashMap;
-use std::time::Duration;
+use std::{collections::HashMap, time::Duration};
 
-use nix::sys::signal::{Signal, kill};
-use nix::time::ClockId;
-use nix::unistd::Pid;
+use nix::{
+    sys::signal::{Signal, kill},
+    time::ClockId,
+    unistd::Pid,
+};
+use raftq_common::clock::boottime::Boottime;
 
-use super::super::boottime::Boottime;
-use super::super::procfs;
-use super::super::protocol::End;
-use super::super::reason::Reason;
-use super::super::tree::{Process, all_processes, by_lease, descendants, proportional_bytes, quick_memory};
-use super::event_loop::EventLoop;
-use super::job::Job;
+use super::{
+    super::{
+        protocol::{End, failure_reason::Reason},
+        sys::{
+            process_tree::{Process, all_processes, by_lease, descendants, proportional_bytes, quick_memory},
+            procfs,
+        },
+    },
+    command::Job,
+    event_loop::EventLoop,
+};
 
 /// Jobs younger than this are not measured. Most jobs finish sooner, and a scan of /proc costs as much as starting a
 /// command.

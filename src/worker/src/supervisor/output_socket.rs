@@ -2,13 +2,18 @@
 //! slow, commands with a lot of output block as if they were writing to that disk themselves, but only for a limited
 //! time. After that they continue, and output that does not fit is dropped. All dropped bytes are counted.
 
-use std::collections::{BTreeMap, VecDeque};
-use std::io::{self, Write};
-use std::os::unix::net::UnixStream;
+use std::{
+    collections::{BTreeMap, VecDeque},
+    io::{self, Write},
+    os::unix::net::UnixStream,
+};
 
-use super::super::boottime::Boottime;
-use super::super::output_frame::{HEAD_BYTES, Head, What};
-use crate::output::{Run, Stream};
+use raftq_common::{
+    clock::boottime::Boottime,
+    output_store::{Run, Stream},
+};
+
+use super::super::protocol::output_frame::{HEAD_BYTES, Head, What};
 
 /// Above this size, long streams wait in their pipes.
 const OUTBOX_BYTES: usize = 1024 * 1024;
@@ -173,8 +178,9 @@ impl OutputEnd {
 mod tests {
     use std::io::Read;
 
+    use raftq_types::ids::{JobId, LeaseId};
+
     use super::*;
-    use crate::queue::ids::{JobId, LeaseId};
 
     const PIECE: &[u8] = &[b'x'; 64 * 1024];
 

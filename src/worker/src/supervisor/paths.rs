@@ -3,17 +3,20 @@
 //! Every function that accesses a path can block indefinitely. Call those functions only from the forked
 //! [child](super::child), never from the supervisor's loop.
 
-use std::fs::{File, Metadata};
-use std::io;
-use std::os::unix::fs::{FileTypeExt, MetadataExt};
-use std::path::{Path, PathBuf};
+use std::{
+    fs::{File, Metadata},
+    io,
+    os::unix::fs::{FileTypeExt, MetadataExt},
+    path::{Path, PathBuf},
+};
 
 use nix::unistd::{AccessFlags, access};
+use raftq_api::spec::exec_args::is_of_shell;
 
-use super::super::protocol::{End, Start, Strings};
-use super::super::reason::Reason;
-use super::interpreter;
-use crate::args::is_of_shell;
+use super::{
+    super::protocol::{End, Start, Strings, failure_reason::Reason},
+    shebang_errors,
+};
 
 impl Start {
     /// Chooses the working directory. If the submitter's directory is optional and missing, falls back to `/` and returns
@@ -124,7 +127,7 @@ fn meant_for_shell(name: &str) -> &'static str {
 
 /// Returns `None` if the job is not at fault, for example if the machine is out of memory.
 pub fn explain_exec_error(start: &Start, program: &Path, error: &io::Error) -> Option<End> {
-    let interpreter = || interpreter::fault(&start.cwd.join(program));
+    let interpreter = || shebang_errors::fault(&start.cwd.join(program));
     let cause = match error.raw_os_error() {
         Some(libc::ENOENT | libc::EACCES | libc::ENOEXEC) => interpreter(),
         Some(libc::E2BIG) => Some(longest(start)),

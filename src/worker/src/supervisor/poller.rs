@@ -3,15 +3,16 @@
 //! Each command gets new pipes. If pipes were reused, a process that still holds the write end could write into another
 //! job's output.
 
-use std::fs::File;
-use std::io::Read;
-use std::os::fd::{AsFd, OwnedFd};
+use std::{
+    fs::File,
+    io::Read,
+    os::fd::{AsFd, OwnedFd},
+};
 
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags, EpollTimeout};
+use raftq_common::output_store::{Run, Stream as Name};
 
-use super::super::output::Capture;
-use super::output_end::OutputEnd;
-use crate::output::{Run, Stream as Name};
+use super::{super::protocol::capture::Capture, output_socket::OutputEnd};
 
 /// The limit for packing a lease into a [`Source`]. Leases are below 2^53, like all numbers in JSON.
 pub const LEASE_MAX: u64 = 1 << 61;

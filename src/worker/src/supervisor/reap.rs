@@ -13,21 +13,26 @@
 //! A process that matches no rule is a stray, and is killed. Rejected alternative: a subreaper process for each job,
 //! which would cost more than a short command.
 
-use std::io;
-use std::mem::MaybeUninit;
-use std::time::Duration;
+use std::{io, mem::MaybeUninit, time::Duration};
 
-use nix::sys::resource::{UsageWho, getrusage};
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::{
+    sys::{
+        resource::{UsageWho, getrusage},
+        signal::{Signal, kill},
+    },
+    unistd::Pid,
+};
+use raftq_common::clock::boottime::Boottime;
 
-use super::super::boottime::Boottime;
-use super::super::protocol::End;
-use super::super::reason::Reason;
-use super::super::stop_signal::{LONG_MS, handles_term};
-use super::super::tree::{lease_in_environment, own_children, process, user};
-use super::event_loop::EventLoop;
-use super::signals::oom_kills;
+use super::{
+    super::{
+        protocol::{End, failure_reason::Reason},
+        runner::shutdown_detection::{LONG_MS, handles_term},
+        sys::process_tree::{lease_in_environment, own_children, process, user},
+    },
+    event_loop::EventLoop,
+    monitor::oom_kills,
+};
 
 /// How long a child with an unknown job can live before it is killed, and the interval between repeated kills.
 const STRAY_MS: u64 = 10;

@@ -4,10 +4,12 @@
 //! like all other orphans, and root can kill them. If root cannot read an orphan's environment, the supervisor
 //! identifies the job by the orphan's user, or kills the orphan as a stray.
 
-use nix::sys::prctl;
-use nix::unistd::{Gid, Uid, setgroups};
+use nix::{
+    sys::prctl,
+    unistd::{Gid, Uid, setgroups},
+};
 
-use super::super::account::Account;
+use super::super::sys::user::Account;
 
 /// The version and size of the kernel's capability sets (`capset`).
 const CAPABILITY_VERSION: u32 = 0x2008_0522;

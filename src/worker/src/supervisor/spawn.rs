@@ -10,18 +10,19 @@
 //! Rejected alternatives: `vfork` and `posix_spawn` suspend the caller until `execve` completes. A thread for each start
 //! cannot be killed when its job is canceled.
 
-use std::io;
-use std::os::fd::OwnedFd;
-use std::rc::Rc;
+use std::{io, os::fd::OwnedFd, rc::Rc};
 
-use nix::fcntl::{FcntlArg, OFlag, fcntl};
-use nix::unistd::{ForkResult, fork, pipe2};
+use nix::{
+    fcntl::{FcntlArg, OFlag, fcntl},
+    unistd::{ForkResult, fork, pipe2},
+};
 
-use super::super::protocol::{End, Start};
-use super::super::reason::Reason;
-use super::child::{self, ChildPipes, ChildSettings};
-use super::direct::DirectStart;
-use super::start_status::StartStatus;
+use super::{
+    super::protocol::{End, Start, failure_reason::Reason},
+    child::{self, ChildPipes, ChildSettings},
+    direct::DirectStart,
+    start_status::StartStatus,
+};
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Method {

@@ -5,9 +5,9 @@
 
 use std::path::Path;
 
-use super::cgroup_limits::Limits;
-use super::memory;
-use crate::queue::{command::Free, job::Needs};
+use raftq_types::{command::Free, job::Needs};
+
+use super::{cgroup_limits::Limits, meminfo};
 
 /// Slots, cores (in thousandths) and megabytes. Jobs never take more than there is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -28,7 +28,7 @@ impl Capacity {
         Self {
             slots: u32::try_from(cores).unwrap_or(u32::MAX),
             cores_milli: cores_milli(cores as u64 * 1000, limits.cores_milli),
-            ram_mb: memory::total_mb().min(limits.ram_mb.unwrap_or(u64::MAX)),
+            ram_mb: meminfo::total_mb().min(limits.ram_mb.unwrap_or(u64::MAX)),
             disk_mb: free_disk_mb(directory),
         }
     }

@@ -6,10 +6,11 @@
 
 use std::path::PathBuf;
 
+use raftq_common::clock::boottime::Boottime;
+
 use super::{
-    boottime::Boottime,
     cgroup_limits::{MemoryGroup, memory_groups},
-    memory::{Memory, SHORT_PART},
+    meminfo::{Memory, SHORT_PART},
     procfs,
 };
 

@@ -2,13 +2,17 @@
 //! It is exact where it matters: a child of this subreaper stays listed until it is reaped here, so a tree with no such
 //! child is gone.
 
-use std::collections::{HashMap, HashSet};
-use std::fs;
-use std::path::Path;
+use std::{
+    collections::{HashMap, HashSet},
+    fs,
+    path::Path,
+};
 
 use super::procfs;
-use super::protocol::{LEASE_VARIABLE, MARKER_VARIABLE};
-use super::supervisor::ARGUMENT;
+use crate::{
+    protocol::{LEASE_VARIABLE, MARKER_VARIABLE},
+    supervisor::ARGUMENT,
+};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Process {

@@ -135,7 +135,7 @@ impl Users {
 
 /// Whether this process has the capabilities that its supervisor needs. If the kernel does not report them, this
 /// returns true and the first command reveals any problem.
-pub(super) fn may_change_users() -> bool {
+pub(crate) fn may_change_users() -> bool {
     let status = procfs::read("/proc/self/status").unwrap_or_default();
     let has = status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("CapEff:")?.trim(), 16).ok());
     has.is_none_or(|has| CAPABILITIES.iter().all(|capability| has & (1 << capability) != 0))

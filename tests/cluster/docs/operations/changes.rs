@@ -8,7 +8,7 @@ use super::{
     traffic::{Traffic, again_after_a_loss, once},
 };
 use crate::{
-    faults::agree,
+    faults::network::agree,
     harness::{Cluster, SETTLE},
 };
 

@@ -11,9 +11,9 @@ use super::{
     traffic::{Traffic, again_after_a_loss, once},
 };
 use crate::{
-    faults::agree,
+    docs::readme::run,
+    faults::network::agree,
     harness::{Call, Cluster, Fault, Process, SETTLE, World, eventually},
-    readme::run,
 };
 
 /// Types a command until it names this part of the page.

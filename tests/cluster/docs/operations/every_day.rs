@@ -8,7 +8,7 @@ use super::{
     traffic::{Traffic, once},
 };
 use crate::{
-    faults::agree,
+    faults::network::agree,
     harness::{Cluster, Process, SETTLE, World, eventually},
 };
 

@@ -2,7 +2,7 @@
 
 use std::{fs, path::Path};
 
-use crate::readme::blocks;
+use crate::docs::readme::blocks;
 
 const PAGE: &str = "docs/operations.md";
 
@@ -13,10 +13,10 @@ const PROGRAMS: [&str; 3] = ["raftq ", "sudo ", "systemctl "];
 const ELSEWHERE: [(&str, &str); 6] = [
     ("Three machines from scratch", "scripts/lib/use-package"),
     ("Without the package", "scripts/lib/use-package"),
-    ("Upgrade", "tests/cluster/upgrade.rs"),
-    ("Hold the level", "tests/cluster/level_hold.rs"),
+    ("Upgrade", "tests/cluster/upgrade/rolling.rs"),
+    ("Hold the level", "tests/cluster/upgrade/level_pin.rs"),
     ("Downgrade", "scripts/lib/use-package"),
-    ("Metrics", "tests/model/documented.rs"),
+    ("Metrics", "tests/repo/doc_tables.rs"),
 ];
 
 const TESTS: [&str; 4] = [

@@ -11,7 +11,7 @@ use super::{
 };
 use crate::{
     harness::{Cluster, Process},
-    tokens::administrator_by,
+    security::tokens::administrator_by,
 };
 
 /// The only backup: of those of one hour, the newest is kept.

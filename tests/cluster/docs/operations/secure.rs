@@ -6,10 +6,12 @@ use super::{
     site::Site,
 };
 use crate::{
+    docs::procedure::configure,
     harness::SETTLE,
-    procedure::configure,
-    security::{ca, start_secure},
-    tokens::administrator_by,
+    security::{
+        tls::{ca, start_secure},
+        tokens::administrator_by,
+    },
 };
 
 fn site() -> Site {

@@ -10,8 +10,8 @@ use std::{
 use nix::sys::signal::Signal;
 
 use crate::{
+    docs::readme::run,
     harness::{Call, Cluster, Node, Process, SETTLE, eventually},
-    readme::run,
 };
 
 /// What the worker's unit runs.
@@ -96,7 +96,7 @@ impl Site {
                 self.back_up();
             }
             ["raftq" | "mv" | "install", ..] => return self.shell(&command),
-            _ => panic!("`{typed}`: tests/cluster/operations/site.rs does not know what this means here"),
+            _ => panic!("`{typed}`: tests/cluster/docs/operations/site.rs does not know what this means here"),
         }
         String::new()
     }

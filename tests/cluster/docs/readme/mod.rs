@@ -10,7 +10,7 @@ use std::{
 
 use serde_json::Value;
 
-use crate::{harness::Cluster, holders::await_newest_level};
+use crate::{harness::Cluster, jobs::holders::await_newest_level};
 
 /// A command from a page, and the output that the page shows for it.
 pub struct Example {

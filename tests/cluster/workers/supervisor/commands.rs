@@ -1,7 +1,8 @@
 //! Commands that end by themselves.
 
+use raftq_worker::Progress;
+
 use super::*;
-use raftq::worker::Progress;
 
 #[tokio::test]
 async fn exit_codes_have_their_reasons() {
@@ -217,7 +218,7 @@ async fn lines_to_raftq_and_live_output_are_there_while_it_runs() {
     let tail = handle.tail().await.unwrap();
     assert!(tail.stdout.text.starts_with("visible\n"), "{tail:?}");
     assert_eq!(tail.stderr.text, "bad\n");
-    handle.cancel(raftq::worker::Cancel::Kill);
+    handle.cancel(raftq_worker::Cancel::Kill);
     report_of(&handle).await;
     assert_eq!(handle.take_updates().checkpoint, None, "it was told before");
     assert_eq!(handle.tail().await, None);
@@ -257,7 +258,7 @@ async fn command_that_says_nothing_costs_nothing() {
     succeeded(&bench.shell("sleep 1").await);
     let used = ticks() - before;
     assert!(used < 30, "{used} hundredths of a second");
-    silent.cancel(raftq::worker::Cancel::Kill);
+    silent.cancel(raftq_worker::Cancel::Kill);
     report_of(&silent).await;
     bench.end().await;
 }
@@ -292,7 +293,7 @@ async fn lease_that_runs_already_is_refused() {
     let first = bench.runner.run(task(5, "sleep", json!({"seconds": 1000})));
     let second = bench.runner.run(task(5, "exec", json!({"argv": ["true"]})));
     failed(&report_of(&second).await, Reason::StartFailed);
-    first.cancel(raftq::worker::Cancel::Term);
+    first.cancel(raftq_worker::Cancel::Term);
     failed(&report_of(&first).await, Reason::Killed);
     bench.end().await;
 }

@@ -19,10 +19,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use raftq::{
-    queue::ids::{JobId, LeaseId},
-    worker::{Boottime, ClusterAccess, Handle, Options, Outcome, Reason, Report, RunPermit, Runner, Supervisor, Task},
-};
+use raftq_common::clock::boottime::Boottime;
+use raftq_types::ids::{JobId, LeaseId};
+use raftq_worker::{ClusterAccess, Handle, Options, Outcome, Reason, Report, RunPermit, Runner, Supervisor, Task};
 use serde_json::{Value, json};
 
 const PATIENCE: Duration = Duration::from_secs(20);

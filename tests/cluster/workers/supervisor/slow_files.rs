@@ -7,7 +7,7 @@ use nix::{
     sys::signal::{SigHandler, Signal, kill, signal},
     unistd::Pid,
 };
-use raftq::worker::Cancel;
+use raftq_worker::Cancel;
 
 use super::*;
 

@@ -1,8 +1,9 @@
 //! Commands are stopped: by users, by limits, because of the processes that they leave, or because the permit to run is
 //! lost.
 
+use raftq_worker::Cancel;
+
 use super::*;
-use raftq::worker::Cancel;
 
 /// Each of these processes outlives its shell. The report waits until they are gone.
 #[tokio::test]

@@ -10,7 +10,7 @@ use nix::{
     sys::signal::{Signal, kill},
     unistd::{Pid, geteuid},
 };
-use raftq::worker::{Cancel, Reason, Users};
+use raftq_worker::{Cancel, Reason, Users};
 use serde_json::json;
 
 use super::{Bench, failed, living, none_lives, report_of, succeeded, unique, until, until_async};

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftq::queue::{
+use raftq_types::{
     command::{Claim, Extra, Free, LeaseAction, LeaseItem, Report, Wanted},
     feature_level::FeatureLevel,
     ids::{JobId, LeaseId, Priority},

@@ -7,8 +7,8 @@ mod specs;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use raftq::queue::{
-    Restoration,
+use raftq_core::Restoration;
+use raftq_types::{
     applied::Answer,
     command::{
         Autoarchive, CancelHow, Clocks, Command, Edit, Free, Key, LeaseAction, LeaseItem, PolicyChange, PoolChange,

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftq::queue::{
+use raftq_types::{
     command::{
         Claim, Command, Extra, Free, LeaseAction, LeaseItem, PolicyChange, Report, ScheduleChange, WorkerChange,
     },

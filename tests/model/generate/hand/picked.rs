@@ -1,6 +1,6 @@
 //! Chooses the job that a pick means in the model's present state.
 
-use raftq::queue::ids::JobId;
+use raftq_types::ids::JobId;
 
 use crate::{generate::picks::Pick, reference::Model};
 

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use raftq::queue::{
+use raftq_types::{
     command::{Advance, Definition, ScheduleChange, Slot},
     ids::{Index, JobId, Priority, WallMs},
     job::{

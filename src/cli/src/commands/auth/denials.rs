@@ -4,7 +4,7 @@ use std::{collections::BTreeMap, time::Duration};
 
 use serde_json::{Value, json};
 
-use super::{context::Context, failure::Failure};
+use crate::{context::Context, error::Failure};
 
 /// The answer to `GET /v1/auth`, with the refusals of all nodes that the client knows.
 pub async fn everywhere(context: &Context) -> Result<Value, Failure> {

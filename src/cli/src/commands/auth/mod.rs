@@ -1,17 +1,18 @@
 //! `raftq auth`: who this command is and what it may do, whether tokens are required, and who is refused.
 
+mod denials;
+
+use raftq_api::{AuthRequest, UserView};
+use raftq_client::Method;
 use serde::Deserialize;
 use serde_json::Value;
 
 use crate::{
-    api::{AuthRequest, UserView},
-    cli::{
-        confirm,
-        context::Context,
-        failure::{Exit, Failure, Outcome},
-        refusals, units,
-    },
-    client::Method,
+    commands::auth::denials as refusals,
+    context::Context,
+    error::{Exit, Failure, Outcome},
+    output::confirm,
+    parse::units,
 };
 
 #[derive(Debug, clap::Args)]

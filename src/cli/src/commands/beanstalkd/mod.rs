@@ -2,32 +2,31 @@
 //!
 //! It listens first and then starts the rest, so that clients which connect too early wait and are not refused.
 
-mod temporary;
+mod temp_dir;
 
 use std::path::{Path, PathBuf};
 
 use clap::{CommandFactory, parser::ValueSource};
 use nix::unistd::{Gid, User, initgroups, setgid, setuid};
+use raftq_api::WorkerRef;
+use raftq_beanstalkd::{Address, Bound, Event, Events, Options, PATIENCE};
+use raftq_client::Client;
+use raftq_common::{
+    os::{shutdown_signals::Ending, systemd},
+    token::Secret,
+};
+use raftq_server::node::{self, Inside, Phase};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
-use temporary::Temporary;
-
-use super::{
-    Cli, Common, context,
-    failure::{Exit, Failure, Outcome},
-    output::Output,
-    token_source, units,
-};
 use crate::{
-    api::WorkerRef,
-    beanstalkd::{self, Address, Bound, Event, Events, Options, PATIENCE},
-    client::{self, Client},
-    server::{self, Ending, Inside, Phase},
-    systemd,
-    token::Secret,
-    worker,
+    Cli, Common, context,
+    error::{Exit, Failure, Outcome},
+    output::Output,
+    parse::units,
+    requests::token_source,
 };
+use temp_dir::Temporary;
 
 pub const NOTES: &str = "Without --server and RAFTQ_SERVER it starts a cluster of one node inside, and so takes the place of beanstalkd.\n\n\
                          SIGUSR1: refuse new jobs here from now on. SIGTERM: give back what clients hold, and end.\n\n\
@@ -89,7 +88,7 @@ pub struct BeanstalkdArgs {
 pub fn run(common: &Common, args: BeanstalkdArgs) -> Outcome {
     let output = Output::choose(common.json).without_waiting();
     if args.version {
-        output.line(&format!("beanstalkd {} (raftq {})", beanstalkd::VERSION, env!("CARGO_PKG_VERSION")))?;
+        output.line(&format!("beanstalkd {} (raftq {})", raftq_beanstalkd::VERSION, env!("CARGO_PKG_VERSION")))?;
         return Ok(Exit::Ok);
     }
     args.remarks(output);
@@ -129,7 +128,7 @@ impl BeanstalkdArgs {
     /// `worker` is the name under which the cluster knows this process.
     fn options(&self, worker: String) -> Options {
         Options {
-            worker: WorkerRef { id: worker.into(), host: worker::host_name().into(), pid: std::process::id() },
+            worker: WorkerRef { id: worker.into(), host: raftq_worker::host_name().into(), pid: std::process::id() },
             job_bytes_max: self.job_bytes.min(JOB_BYTES_MAX) as u32,
             keep_finished: self.keep_finished,
             owns_cluster: false,
@@ -203,19 +202,19 @@ fn client_of(
     token: Option<Secret>,
     token_file: Option<&Path>,
 ) -> Result<Client, Failure> {
-    let options = client::Options {
+    let options = raftq_client::Options {
         timeout: PATIENCE,
         patience: PATIENCE,
         user: context::user(),
-        ..client::Options::new(servers)
+        ..raftq_client::Options::new(servers)
     };
     Ok(Client::with_token_of(options, ca, token, token_file)?)
 }
 
 /// Serves clients beside the application, for a cluster elsewhere.
 fn serve(common: &Common, args: &BeanstalkdArgs, bound: Bound, token: Option<Secret>) -> Outcome {
-    server::log_to_stderr(args.log_level());
-    crate::descriptors::raise_limit();
+    node::log_to_stderr(args.log_level());
+    raftq_common::os::rlimit::raise_limit();
     let client = client_of(common.server.clone(), common.ca.as_deref(), token, common.token_file.as_deref())?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
@@ -226,9 +225,9 @@ fn serve(common: &Common, args: &BeanstalkdArgs, bound: Bound, token: Option<Sec
             stopping.cancel();
         });
         systemd::tell("READY=1");
-        let options = args.options(format!("beanstalkd-{}-{}", worker::host_name(), std::process::id()));
+        let options = args.options(format!("beanstalkd-{}-{}", raftq_worker::host_name(), std::process::id()));
         let events = Events { started: Box::pin(std::future::ready(())), drain: drain()?, stop };
-        beanstalkd::serve(bound.listen()?, client, options, events).await;
+        raftq_beanstalkd::serve(bound.listen()?, client, options, events).await;
         Ok(Exit::Ok)
     })
 }
@@ -259,7 +258,7 @@ fn serve_alone(args: &BeanstalkdArgs, bound: Bound) -> Outcome {
             }
         })
     };
-    server::serve_alone(data_dir, args.log_level(), Box::new(beside)).map_err(Failure::Server)?;
+    node::serve_alone(data_dir, args.log_level(), Box::new(beside)).map_err(Failure::Server)?;
     Ok(Exit::Ok)
 }
 
@@ -273,6 +272,6 @@ async fn serve_beside(inside: Inside, bound: Bound, options: Options) -> Result<
         drop(phase.wait_for(|phase| *phase != Phase::Serve).await);
         stopping.cancel();
     });
-    beanstalkd::serve(bound.listen()?, client, options, Events { started, drain: drain()?, stop }).await;
+    raftq_beanstalkd::serve(bound.listen()?, client, options, Events { started, drain: drain()?, stop }).await;
     Ok(())
 }

@@ -11,7 +11,7 @@ use nix::{
     unistd::{AccessFlags, access, geteuid},
 };
 
-use crate::cli::failure::Failure;
+use crate::error::Failure;
 
 const MEMORY: &str = "/dev/shm";
 /// Containers have 64 MB of shared memory, which a few thousand jobs fill.

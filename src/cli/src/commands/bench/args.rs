@@ -6,8 +6,9 @@ use clap::{Args, Subcommand, ValueEnum};
 
 use super::exec::ExecArgs;
 use crate::{
-    cli::{failure::Failure, units},
-    load::{ANSWER_TIMEOUT, Keys, Load, Manners, Mode},
+    error::Failure,
+    loadgen::{ANSWER_TIMEOUT, Keys, Load, Manners, Mode},
+    parse::units,
 };
 
 #[derive(Debug, Args)]

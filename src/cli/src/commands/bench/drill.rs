@@ -3,7 +3,7 @@
 //! The load submits, claims and finishes jobs. A round is one disturbance: a planned handover, or a command from the
 //! user (`--do 'scripts/cluster kill-leader'`). The gap of a round is the longest time before the next round in which
 //! the whole cluster answered nothing. At the end, no acknowledged job may be missing, and none may have been granted
-//! again while its lease was running. All members are read meanwhile, and [`crate::judge`] compares what was said of the
+//! again while its lease was running. All members are read meanwhile, and [`raftq_common::checker`] compares what was said of the
 //! jobs with the promises of docs/guarantees.md.
 
 use std::{collections::HashMap, time::Duration};
@@ -12,14 +12,12 @@ use clap::Args;
 use serde_json::{Value, json};
 use tokio::{process::Command, time::Instant};
 
-use super::jobs;
+use super::fixtures;
 use crate::{
-    cli::{
-        context::Context,
-        failure::{Exit, Failure, Outcome},
-        units,
-    },
-    load::{Load, Requests, Run, Samples, SilenceMeter, StopSignal, Target, Window, Witness},
+    context::Context,
+    error::{Exit, Failure, Outcome},
+    loadgen::{Load, Requests, Run, Samples, SilenceMeter, StopSignal, Target, Window, Witness},
+    parse::units,
 };
 
 #[derive(Debug, Args)]
@@ -60,8 +58,8 @@ pub async fn run(context: &Context, args: DrillArgs) -> Outcome {
     let (samples, disturbed, ()) = futures::join!(run.go(args.in_flight), disturbing, reading);
     let samples = samples?;
     disturbed?;
-    let missing = jobs::count_missing(context, &samples).await?;
-    jobs::delete(context, requests).await;
+    let missing = fixtures::count_missing(context, &samples).await?;
+    fixtures::delete(context, requests).await;
     let verdict = witness.verdict();
     verdict.as_ref().err().inspect(|broken| context.output.note(broken));
     print(context, &silence.rounds(), &samples, [missing, u64::from(verdict.is_err())])

@@ -10,18 +10,17 @@ use std::{
 
 use clap::Args;
 use futures::TryStreamExt;
+use raftq_api::{PoolRequest, PoolView, SubmitAnswer};
+use raftq_client::Method;
+use raftq_common::os::shutdown_signals::Ending;
 use serde_json::{Value, json};
 use tokio::{signal::unix::SignalKind, time::Instant};
 
 use crate::{
-    api::{PoolRequest, PoolView, SubmitAnswer},
-    cli::{
-        context::Context,
-        failure::{Exit, Failure, Outcome},
-        units, wait,
-    },
-    client::Method,
-    server::Ending,
+    commands::wait,
+    context::Context,
+    error::{Exit, Failure, Outcome},
+    parse::units,
 };
 
 #[derive(Clone, Debug, Args)]

@@ -3,14 +3,15 @@
 use std::collections::HashSet;
 
 use futures::TryStreamExt;
+use raftq_api::{BulkAnswer, SubmitAnswer};
+use raftq_client::Method;
 use serde_json::json;
 
 use super::args::LoadArgs;
 use crate::{
-    api::{BulkAnswer, SubmitAnswer},
-    cli::{context::Context, failure::Failure},
-    client::Method,
-    load::{Mode, PAGE, Page, Requests, Row, Samples, submission, submitted_id},
+    context::Context,
+    error::Failure,
+    loadgen::{Mode, PAGE, Page, Requests, Row, Samples, submission, submitted_id},
 };
 
 /// Jobs in each request that prepares the run or checks it.

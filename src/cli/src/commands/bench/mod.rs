@@ -1,6 +1,6 @@
 //! `raftq bench`: measures how fast the cluster is for a client, and checks that it kept what it acknowledged.
 //!
-//! [`crate::load`] generates the load: `--in-flight` closed loops. `--without-keys` shows what idempotency keys cost.
+//! [`crate::loadgen`] generates the load: `--in-flight` closed loops. `--without-keys` shows what idempotency keys cost.
 //! After each run this command reads back every job that was acknowledged, and the run fails if one is missing.
 //!
 //! `--connections`, `--waiting-claims` and `--waiting-jobs` show what many clients cost besides the load. `--total`
@@ -9,7 +9,7 @@
 mod args;
 pub mod drill;
 mod exec;
-mod jobs;
+mod fixtures;
 mod report;
 
 use tokio::time::Instant;
@@ -19,11 +19,11 @@ use self::{
     args::{BenchCommand, LoadArgs},
     report::{Conditions, Report},
 };
-use super::{
+use crate::{
     context::Context,
-    failure::{Exit, Failure, Outcome},
+    error::{Exit, Failure, Outcome},
+    loadgen::{Mode, Requests, Run, SilenceMeter, StopSignal, Target, WaitingRequests, Window, check_open_files},
 };
-use crate::load::{Mode, Requests, Run, SilenceMeter, StopSignal, Target, WaitingRequests, Window, check_open_files};
 
 pub async fn run(context: &Context, args: BenchArgs) -> Outcome {
     let (mode, args) = match args.command {
@@ -53,7 +53,7 @@ async fn measure(
     args: &LoadArgs,
     in_flight: usize,
 ) -> Result<Report, Failure> {
-    let requests = jobs::create(context, args, mode).await?;
+    let requests = fixtures::create(context, args, mode).await?;
     let mut waiting = start_waiting(context, target, args, &requests).await?;
     let length = args.total.is_none().then_some(args.duration);
     let window = Window::new(Instant::now() + args.warm_up, length);
@@ -63,9 +63,9 @@ async fn measure(
     let samples = run.go(in_flight).await?;
     waiting.check()?;
     drop(waiting);
-    let missing = jobs::count_missing(context, &samples).await?;
+    let missing = fixtures::count_missing(context, &samples).await?;
     if !args.keep {
-        jobs::delete(context, &requests).await;
+        fixtures::delete(context, &requests).await;
     }
     Ok(Report::new(in_flight, args, samples, missing))
 }
@@ -78,6 +78,6 @@ async fn start_waiting(
 ) -> Result<WaitingRequests, Failure> {
     let waiting = &args.waiting;
     check_open_files(waiting.waiting_claims + waiting.waiting_jobs)?;
-    let jobs = jobs::create_idle(context, requests, waiting.waiting_jobs, 0).await?;
+    let jobs = fixtures::create_idle(context, requests, waiting.waiting_jobs, 0).await?;
     Ok(WaitingRequests::start(target, requests, waiting.waiting_claims, &jobs).await?)
 }

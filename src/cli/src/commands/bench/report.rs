@@ -5,8 +5,9 @@ use serde_json::json;
 
 use super::args::LoadArgs;
 use crate::{
-    cli::{context::Context, failure::Failure},
-    load::{Mode, Samples, Target, percentile},
+    context::Context,
+    error::Failure,
+    loadgen::{Mode, Samples, Target, percentile},
 };
 
 /// The conditions of a run. Without them a figure means nothing.

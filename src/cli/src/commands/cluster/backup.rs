@@ -12,22 +12,19 @@ use std::{
 use anyhow::Context as _;
 use futures::TryStreamExt;
 use jiff::Timestamp;
+use raftq_api::ErrorBody;
+use raftq_client::{Call, ClientError, Download, Method, TIMEOUT_DEFAULT, path_with_query};
+use raftq_common::clock::Clock;
+use raftq_server::node::{BackupSummary, examine_backup};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 use tokio_util::io::ReaderStream;
 
-use super::directory::{Directory, Keep, Unfinished};
+use super::backup_dir::{Directory, Keep, Unfinished};
 use crate::{
-    api::ErrorBody,
-    cli::{
-        context::Context,
-        failure::{Exit, Failure, Outcome},
-        input::Input,
-        units,
-    },
-    client::{Call, ClientError, Download, Method, TIMEOUT_DEFAULT, path_with_query},
-    clock::Clock,
-    server::{BackupSummary, examine_backup},
+    context::Context,
+    error::{Exit, Failure, Outcome},
+    parse::{input::Input, units},
 };
 
 /// The longest time that a node may take to read its state before it starts to send a backup.

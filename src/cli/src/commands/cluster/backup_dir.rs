@@ -17,8 +17,7 @@ use std::{
 
 use jiff::{Timestamp, ToSpan, civil, tz::TimeZone};
 use nix::fcntl::{Flock, FlockArg};
-
-use crate::server::{DiskSpace, disk_space};
+use raftq_common::os::disk::{DiskSpace, disk_space};
 
 const NAME: &str = "raftq-%Y-%m-%dT%H%M%SZ.raftq";
 const PARTIAL: &str = ".partial";

@@ -1,29 +1,28 @@
 //! `raftq cluster`: forms the cluster, shows its state, changes its members, makes backups and restores them.
 
 mod backup;
-mod compare;
-mod directory;
-mod emergency;
-mod level;
-pub mod protection;
+mod backup_dir;
+mod level_pin;
 mod recover;
+mod runbook_hints;
+pub mod security_warnings;
 pub mod status;
 mod tls;
+mod verify;
 
 use std::{path::PathBuf, pin::pin, time::Duration};
 
 use clap::{Subcommand, builder::FalseyValueParser};
+use raftq_api::Transfer;
+use raftq_client::{ATTEMPT_DEFAULT, Call, ClientError, Method};
 use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 
-use super::{
-    context::Context,
-    failure::{Exit, Failure, Outcome},
-    output, units,
-};
 use crate::{
-    api::Transfer,
-    client::{ATTEMPT_DEFAULT, Call, ClientError, Method},
+    context::Context,
+    error::{Exit, Failure, Outcome},
+    output,
+    parse::units,
 };
 
 /// Running jobs get ten seconds of this, and the handover itself the rest.
@@ -134,7 +133,7 @@ pub async fn run(context: &Context, args: ClusterArgs) -> Outcome {
         ClusterCommand::Restore(args) => return backup::restore(context, &args).await,
         ClusterCommand::Recover(args) => return recover::recover(context, &args).await,
         ClusterCommand::Verify { file: Some(file) } => return backup::verify(context, &file),
-        ClusterCommand::Verify { file: None } => return compare::members(context).await,
+        ClusterCommand::Verify { file: None } => return verify::members(context).await,
         ClusterCommand::Init { insecure } => init(context, insecure).await?,
         ClusterCommand::Add { id, api, peer, promote } => {
             let member = json!({ "id": id, "api": api, "peer": peer, "promote": promote });
@@ -283,10 +282,10 @@ fn summary(status: &Value) -> Vec<(&'static str, String)> {
         ("feature_level", text(&status["feature_level"])),
         ("version", text(&status["version"])),
     ];
-    record.extend(level::held(status).map(|told| ("level_held", told)));
-    record.extend(protection::insecure(status).map(|told| ("insecure", told)));
+    record.extend(level_pin::held(status).map(|told| ("level_held", told)));
+    record.extend(security_warnings::insecure(status).map(|told| ("insecure", told)));
     record.extend(tls::summary(status).map(|modes| ("tls", modes)));
-    record.extend(protection::tokens(status).map(|told| ("tokens", told)));
+    record.extend(security_warnings::tokens(status).map(|told| ("tokens", told)));
     if let Some(problem) = status["clock_problem"].as_str() {
         record.push(("clock_problem", problem.to_owned()));
     }

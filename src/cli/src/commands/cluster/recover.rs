@@ -2,18 +2,16 @@
 
 use std::time::Duration;
 
+use raftq_api::ErrorBody;
+use raftq_client::{Call, Client, ClientError, Method, PATIENCE_DEFAULT};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::{text, view};
 use crate::{
-    api::ErrorBody,
-    cli::{
-        confirm,
-        context::Context,
-        failure::{Exit, Failure, Outcome},
-    },
-    client::{Call, Client, ClientError, Method, PATIENCE_DEFAULT},
+    context::Context,
+    error::{Exit, Failure, Outcome},
+    output::confirm,
 };
 
 const PATH: &str = "/v1/cluster/recover";

@@ -3,16 +3,14 @@
 
 use std::{collections::BTreeSet, time::Duration};
 
+use raftq_client::ClientError;
+use raftq_common::clock::Clock;
 use serde_json::{Value, json};
 
-use super::{MEMBER_FIELDS, emergency, members, summary, tls, view};
+use super::{MEMBER_FIELDS, members, runbook_hints, summary, tls, view};
 use crate::{
-    cli::{
-        context::Context,
-        failure::{Exit, Failure, Outcome},
-    },
-    client::ClientError,
-    clock::Clock,
+    context::Context,
+    error::{Exit, Failure, Outcome},
 };
 
 /// The answer of one node, or why it gave none.
@@ -74,7 +72,7 @@ pub async fn status(context: &Context) -> Outcome {
         (None, false) => context.output.note("no leader: more than half of the members must be up"),
         (None, true) => {}
     }
-    emergency::advice(&status).into_iter().for_each(|advice| context.output.note(advice));
+    runbook_hints::advice(&status).into_iter().for_each(|advice| context.output.note(advice));
     Ok(if has_leader { Exit::Ok } else { Exit::Unreachable })
 }
 

@@ -1,8 +1,7 @@
 //! What a person should know about the TLS of one node (docs/security.md).
 
+use raftq_common::tls::{NEW_HOST, replacement};
 use serde_json::{Value, json};
-
-use crate::tls::{NEW_HOST, replacement};
 
 /// From so many days before its end, a certificate is worth a word.
 const SOON_DAYS: u64 = 30;

@@ -9,17 +9,15 @@
 
 use std::time::Duration;
 
+use raftq_client::{ClientError, PATIENCE_DEFAULT};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::view;
 use crate::{
-    cli::{
-        context::Context,
-        failure::{Exit, Failure, Outcome},
-        output,
-    },
-    client::{ClientError, PATIENCE_DEFAULT},
+    context::Context,
+    error::{Exit, Failure, Outcome},
+    output,
 };
 
 /// The members store a hash every ten seconds.

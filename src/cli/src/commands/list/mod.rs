@@ -1,26 +1,26 @@
 //! `raftq list`: shows jobs, with all selections that the API has.
 
 mod limit;
-pub mod people;
-mod printed;
+mod printer;
+pub mod table;
 
 use std::time::Duration;
 
+use raftq_api::{ErrorBody, Field};
+use raftq_client::{Call, ClientError, path_with_query};
 use serde_json::Value;
 use tokio::time::Instant;
 
 use self::limit::Limit;
-use super::{
-    context::Context,
-    failure::{Exit, Failure, Outcome},
-    fields, output,
-    pages::{PAGE_MAX, Page},
-    select::Selection,
-    units,
-};
 use crate::{
-    api::{ErrorBody, Field},
-    client::{Call, ClientError, path_with_query},
+    context::Context,
+    error::{Exit, Failure, Outcome},
+    output,
+    parse::{selector::Selection, units},
+    requests::{
+        job_json,
+        pagination::{PAGE_MAX, Page},
+    },
 };
 
 /// What `--help` says below the flags.
@@ -114,8 +114,8 @@ const WAIT: Duration = Duration::from_secs(5);
 pub async fn run(context: &Context, args: ListArgs) -> Outcome {
     let for_people = context.output.is_terminal() && args.fields.is_none() && args.similar.is_none();
     if for_people && args.may_begin_anywhere() {
-        let (jobs, more) = people::newest(context, args.query(), args.limit.jobs).await?;
-        printed::for_people(context, &jobs)?;
+        let (jobs, more) = table::newest(context, args.query(), args.limit.jobs).await?;
+        printer::for_people(context, &jobs)?;
         if more {
             context.output.note(&format!("these are the newest {}; for more: --limit N", jobs.len()));
         }
@@ -126,7 +126,7 @@ pub async fn run(context: &Context, args: ListArgs) -> Outcome {
     }
     let usual: &[&str] = match args.similar {
         Some(_) => &SIMILAR_FIELDS,
-        None if for_people => &people::FIELDS,
+        None if for_people => &table::FIELDS,
         None => &FIELDS,
     };
     let mut fields = chosen_fields(usual, args.fields.as_deref());
@@ -137,7 +137,7 @@ pub async fn run(context: &Context, args: ListArgs) -> Outcome {
     query.push(("fields", asked_for(&fields).join(",")));
     // `similar` is the size of a group. The API adds it by itself and refuses it in a list of fields.
     fields.extend(args.similar.filter(|_| !fields.iter().any(|field| field == SIMILAR)).map(|_| SIMILAR.to_owned()));
-    let mut listing = printed::Listing::new(context, fields, for_people);
+    let mut listing = printer::Listing::new(context, fields, for_people);
     loop {
         let next = read(context, &args, &query, &mut listing).await?;
         if !args.wait || !listing.is_empty() || args.limit.jobs == 0 {
@@ -176,7 +176,7 @@ async fn read(
     context: &Context,
     args: &ListArgs,
     query: &[(&'static str, String)],
-    listing: &mut printed::Listing<'_>,
+    listing: &mut printer::Listing<'_>,
 ) -> Result<Option<String>, Failure> {
     let mut left = args.most(context.output.is_terminal());
     let mut after = args.after.clone();
@@ -250,10 +250,10 @@ fn asked_for(fields: &[String]) -> Vec<&str> {
 
 fn column(field: &str, job: &Value) -> String {
     if field == COMMAND {
-        return people::command(job);
+        return table::command(job);
     }
     if field == OF_LAST_ATTEMPT {
-        let attempt = fields::last_attempt(job);
+        let attempt = job_json::last_attempt(job);
         return output::cell(field, attempt.map_or(&Value::Null, |attempt| &attempt[field]));
     }
     output::cell(field, &job[field])
@@ -346,17 +346,17 @@ mod tests {
     #[test]
     fn times_are_joined_with_the_filter() {
         let mut query = vec![("filter", "id = 1 or id = 2".to_owned()), ("status", "error".to_owned())];
-        let args = crate::cli::tests::list_args("raftq list --since 1000000000001 --until 2000000000002");
+        let args = crate::tests::list_args("raftq list --since 1000000000001 --until 2000000000002");
         args.add_times(&mut query);
         let since = "not (ended_at < 1000000000001 or status = buried and changed_at < 1000000000001)";
         let filter = format!("(id = 1 or id = 2) and {since} and received_at < 2000000000002");
         assert_eq!(query, [("status", "error".to_owned()), ("filter", filter.clone())]);
-        assert!(crate::api::Filter::parse(&filter).is_ok());
+        assert!(raftq_api::Filter::parse(&filter).is_ok());
     }
 
     #[test]
     fn failed_jobs_are_found_by_the_usual_word() {
-        let query = |line: &str| crate::cli::tests::list_args(line).query();
+        let query = |line: &str| crate::tests::list_args(line).query();
         assert_eq!(query("raftq list --failed"), query("raftq list --error"));
     }
 

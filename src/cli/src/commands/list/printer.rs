@@ -1,16 +1,13 @@
 //! Prints a listing: on a terminal at its end, since the columns fit the whole of it, and in a pipe page by page, however
 //! long it is.
 
+use raftq_api::{ErrorBody, json::big_numbers};
 use serde_json::{Value, json};
 
-use super::{column, heading, is_missing, people};
+use super::{column, heading, is_missing, table};
 use crate::{
-    api::ErrorBody,
-    cli::{
-        context::Context,
-        failure::{Exit, Failure, Outcome},
-    },
-    json::digits,
+    context::Context,
+    error::{Exit, Failure, Outcome},
 };
 
 pub struct Listing<'a> {
@@ -40,7 +37,7 @@ impl<'a> Listing<'a> {
         self.count += jobs.len();
         self.missing.extend(jobs.iter().filter(|job| is_missing(job)).filter_map(|job| job["id"].as_u64()));
         if output.is_json() {
-            let text: Vec<String> = jobs.iter().map(|job| digits::given_back(job.to_string())).collect();
+            let text: Vec<String> = jobs.iter().map(|job| big_numbers::given_back(job.to_string())).collect();
             let begin = if before == 0 { BEGIN } else { "," };
             return if text.is_empty() {
                 Ok(())
@@ -94,6 +91,6 @@ const BEGIN: &str = r#"{"jobs":["#;
 pub fn for_people(context: &Context, jobs: &[Value]) -> Result<(), Failure> {
     match jobs {
         [] => Ok(context.output.line("no jobs")?),
-        jobs => Ok(context.output.raw(people::view(jobs, context.output.look()).as_bytes())?),
+        jobs => Ok(context.output.raw(table::view(jobs, context.output.look()).as_bytes())?),
     }
 }

@@ -3,19 +3,19 @@
 use std::{pin::pin, time::Duration};
 
 use futures::TryStreamExt;
+use raftq_api::json::big_numbers;
 use serde_json::Value;
 
 use crate::{
-    cli::{
-        context::Context,
-        failure::Failure,
-        fields::{self, Job, UNSERVED, state},
-        pages::{PAGE_MAX, Query},
-        show,
-        units::show_duration,
-        view::{Cell, Look, Room, Style, columns, distance},
+    commands::show,
+    context::Context,
+    error::Failure,
+    output::format::{Cell, Look, Room, Style, columns, distance},
+    parse::units::show_duration,
+    requests::{
+        job_json::{self, Job, UNSERVED, state},
+        pagination::{PAGE_MAX, Query},
     },
-    json::digits,
 };
 
 /// What the view needs of each job.
@@ -108,7 +108,7 @@ fn run_time(job: &Value, now: u64, with_limit: bool) -> Option<String> {
         let since = ops.iter().rev().find_map(|op| op["exec_at"].as_u64()).or_else(|| job["started_at"].as_u64())?;
         now.saturating_sub(since)
     } else {
-        fields::last_attempt(job)?["wall_ms"].as_u64()?
+        job_json::last_attempt(job)?["wall_ms"].as_u64()?
     };
     let most = limit(job, "timeout_s").and_then(Value::as_f64).filter(|_| with_limit);
     let most = most.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
@@ -118,7 +118,7 @@ fn run_time(job: &Value, now: u64, with_limit: bool) -> Option<String> {
 
 /// The peak of its last attempt, and how much it may take. Of a running command only the limit is known here.
 fn memory(job: &Value) -> Option<String> {
-    let taken = fields::last_attempt(job).and_then(|attempt| attempt["peak_ram_mb"].as_u64());
+    let taken = job_json::last_attempt(job).and_then(|attempt| attempt["peak_ram_mb"].as_u64());
     let most = limit(job, "max_ram_mb").and_then(Value::as_u64).map(megabytes);
     match (taken.filter(|mb| *mb > 0 && !is_running(job)).map(megabytes), most) {
         (Some(taken), Some(most)) => Some(format!("{taken} of {most}")),
@@ -170,11 +170,11 @@ fn in_short(reason: &str) -> &str {
 pub fn command(job: &Value) -> String {
     let job = Job(job.clone());
     let Some(op) = job.ops().first() else { return String::new() };
-    let work = digits::given_back(show::work(op));
+    let work = big_numbers::given_back(show::work(op));
     let first = match op["kind"].as_str() {
         Some("exec" | "exec_to_files" | "exec_as") | None => work,
         Some("sleep") if op["args"]["seconds"].is_number() => {
-            format!("sleep {}", digits::given_back(op["args"]["seconds"].to_string()))
+            format!("sleep {}", big_numbers::given_back(op["args"]["seconds"].to_string()))
         }
         Some(kind) => format!("{kind} {work}").trim_end().to_owned(),
     };

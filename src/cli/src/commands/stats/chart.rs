@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use super::{History, Range};
-use crate::cli::{
-    units::show_duration,
-    view::{Look, Style, distance},
+use crate::{
+    output::format::{Look, Style, distance},
+    parse::units::show_duration,
 };
 
 /// Columns for the name, and for the figures beside a chart.

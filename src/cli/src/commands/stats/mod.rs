@@ -2,15 +2,15 @@
 
 mod chart;
 
+use raftq_client::{Method, path_segment};
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
-use super::{
+use crate::{
     context::Context,
-    failure::{Exit, Outcome},
-    units,
+    error::{Exit, Outcome},
+    parse::units,
 };
-use crate::client::{Method, path_segment};
 
 #[derive(Debug, clap::Args)]
 pub struct StatsArgs {

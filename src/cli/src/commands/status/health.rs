@@ -1,13 +1,11 @@
 //! Whether all is well. The nodes decide that, and the web page shows the same sentences.
 
+use raftq_client::{Call, ClientError, PATIENCE_DEFAULT};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::items;
-use crate::{
-    cli::{context::Context, failure::Failure},
-    client::{Call, ClientError, PATIENCE_DEFAULT},
-};
+use crate::{context::Context, error::Failure};
 
 const PATH: &str = "/v1/health";
 

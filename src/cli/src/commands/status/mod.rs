@@ -11,11 +11,11 @@ use std::{collections::BTreeMap, pin::pin, time::Duration};
 use futures::{StreamExt, TryStreamExt, stream, try_join};
 use serde_json::{Value, json};
 
-use super::{
-    cluster::status::survey,
+use super::cluster::status::survey;
+use crate::{
     context::Context,
-    failure::{Exit, Failure, Outcome},
-    pages::{Page, Query},
+    error::{Exit, Failure, Outcome},
+    requests::pagination::{Page, Query},
 };
 
 #[derive(Debug, clap::Args)]

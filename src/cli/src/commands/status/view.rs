@@ -1,16 +1,13 @@
 //! Draws the screen of `raftq status`. It fits on 24 lines.
 
+use raftq_api::last_line;
 use serde_json::Value;
 
 use super::{Facts, QUEUES_MAX, busy_queues, count, health, items};
 use crate::{
-    api::last_line,
-    cli::{
-        cluster::protection,
-        fields::Job,
-        list::people::command,
-        view::{self, Cell, Look, Room, Style, columns, distance, fit, one_line},
-    },
+    commands::{cluster::security_warnings, list::table::command},
+    output::format::{self, Cell, Look, Room, Style, columns, distance, fit, one_line},
+    requests::job_json::Job,
 };
 
 /// The word for failed jobs in a pipe.
@@ -72,7 +69,7 @@ fn summary(facts: &Facts, failed: &str) -> Vec<(&'static str, String)> {
         false => summary.push(("leader", "none".to_owned())),
     }
     summary.extend(facts.remarks.iter().map(|remark| ("", remark.clone())));
-    summary.extend(protection::insecure(cluster).map(|told| ("insecure", told)));
+    summary.extend(security_warnings::insecure(cluster).map(|told| ("insecure", told)));
     if !facts.is_led() {
         return summary;
     }
@@ -94,7 +91,7 @@ fn pool(facts: &Facts) -> String {
     let others = items(&facts.workers["workers"]).iter().filter(|worker| worker["kind"] != "pool").count();
     let others = match others {
         0 => String::new(),
-        others => format!("; {}", view::count(others as u64, "other worker")),
+        others => format!("; {}", format::count(others as u64, "other worker")),
     };
     // None may be in the token's reach.
     let queues = if queues.is_empty() { String::new() } else { format!(", for {}", queues.join(", ")) };

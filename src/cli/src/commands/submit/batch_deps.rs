@@ -5,8 +5,9 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use super::jobs::What;
-use crate::api::{Depends, ErrorBody, JobId, JobRef, Spec, SubmitResult};
+use raftq_api::{Depends, ErrorBody, JobId, JobRef, Spec, SubmitResult};
+
+use super::job_reader::What;
 
 #[derive(Default)]
 pub struct Links {

@@ -6,25 +6,23 @@
 //! Batches go one after another. So ids rise with the lines, and a refusal belongs to a known line.
 
 use bytes::Bytes;
+use raftq_api::{ErrorBody, JobId, Spec, SubmitAnswer, SubmitResult, job_key};
+use raftq_client::{Call, ClientError, Method};
 use serde_json::{Value, json};
 
 use super::{
-    super::{
-        context::Context,
-        failure::{Exit, Failure, Outcome, exit_of_code},
-        input::Input,
-        view::count,
-        wait,
-    },
-    jobs::{Form, Job, Jobs, What},
-    left_behind::Groups,
-    links::Links,
-    remarks::{Kept, Named},
-    specs::Unreadable,
+    super::wait,
+    batch_deps::Links,
+    job_reader::{Form, Job, Jobs, What},
+    json_splitter::Unreadable,
+    stale_failures::Groups,
+    warnings::{Kept, Named},
 };
 use crate::{
-    api::{ErrorBody, JobId, Spec, SubmitAnswer, SubmitResult, job_key},
-    client::{Call, ClientError, Method},
+    context::Context,
+    error::{Exit, Failure, Outcome, exit_of_code},
+    output::format::count,
+    parse::input::Input,
 };
 
 pub struct Plan {

@@ -6,7 +6,7 @@ use std::{
     path::{Component, Path, PathBuf},
 };
 
-use crate::cli::failure::Failure;
+use crate::error::Failure;
 
 /// The directory as an absolute path, because the node that runs the command has another current directory.
 pub struct Directory {

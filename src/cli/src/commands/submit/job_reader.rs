@@ -5,17 +5,16 @@ use std::{
     io::{BufRead, Read},
 };
 
+use raftq_api::{ErrorBody, Spec, decode};
+use raftq_common::encoding;
+
 use super::{
-    spec::Template,
-    specs::{Found, Specs, Unreadable},
+    json_splitter::{Found, Specs, Unreadable},
+    spec_args::Template,
 };
 use crate::{
-    api::{ErrorBody, Spec, decode},
-    cli::{
-        failure::Failure,
-        input::{Input, SPEC_BYTES_MAX},
-    },
-    text,
+    error::Failure,
+    parse::input::{Input, SPEC_BYTES_MAX},
 };
 
 /// A job, and the line on which it begins.
@@ -139,7 +138,7 @@ impl Lines {
         if line.len() as u64 > limit {
             return Err(failed("the command is longer than 1 MiB, the limit of a job; put it in a script".to_owned()));
         }
-        if let Some(fault) = text::fault(&line) {
+        if let Some(fault) = encoding::fault(&line) {
             return Err(failed(fault));
         }
         self.line += 1;

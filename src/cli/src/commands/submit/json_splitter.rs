@@ -11,15 +11,13 @@ use std::{
     rc::Rc,
 };
 
+use raftq_api::{SubmitRequest, decode, explain_json};
+use raftq_common::encoding;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
 use super::spec_size::SpecSize;
-use crate::{
-    api::{SubmitRequest, decode, explain_json},
-    cli::input::SPEC_TEXT_BYTES_MAX,
-    text,
-};
+use crate::parse::input::SPEC_TEXT_BYTES_MAX;
 
 /// How much of a line is read before the size limits are checked again.
 const READ_BYTES: u64 = 64 << 10;
@@ -137,7 +135,7 @@ impl Specs {
             return Ok(false);
         }
         let line = String::from_utf8(line)
-            .map_err(|error| failed(text::fault(error.as_bytes()).unwrap_or_else(|| error.to_string())))?;
+            .map_err(|error| failed(encoding::fault(error.as_bytes()).unwrap_or_else(|| error.to_string())))?;
         self.line += 1;
         self.open_lines += 1;
         // Files that were concatenated may have a byte order mark before each part.

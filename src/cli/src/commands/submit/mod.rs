@@ -1,41 +1,41 @@
 //! `raftq submit`: submits one job from flags, or many from a file.
 
+mod batch_deps;
 mod bulk;
-mod directory;
-mod jobs;
-mod left_behind;
-mod links;
-mod program;
-mod remarks;
-mod served;
-pub mod spec;
+mod cwd;
+mod job_reader;
+mod json_splitter;
+mod no_worker_warning;
+mod resolve_program;
+pub mod spec_args;
 mod spec_size;
-mod specs;
+mod stale_failures;
+mod warnings;
 
 use std::path::PathBuf;
 
+use raftq_api::{Spec, SubmitAnswer, SubmitRequest, SubmitResult};
+use raftq_client::Method;
 use serde_json::{Value, json};
 
-use self::{directory::directory, jobs::Form, remarks::Kept};
+use self::{cwd::directory, job_reader::Form, warnings::Kept};
 use super::{
-    context::Context,
-    failure::{Exit, Failure, Outcome},
-    input::Input,
-    interrupt::Awaited,
-    wait, watch,
+    wait::{self, ctrl_c::Awaited},
+    watch,
 };
 use crate::{
-    api::{Spec, SubmitAnswer, SubmitRequest, SubmitResult},
-    client::Method,
+    context::Context,
+    error::{Exit, Failure, Outcome},
+    parse::input::Input,
 };
 
 #[derive(Debug, clap::Args)]
 #[command(override_help = HELP, group = clap::ArgGroup::new("many").args(["file", "commands"]))]
 pub struct SubmitArgs {
     #[command(flatten)]
-    spec: spec::SpecArgs,
+    spec: spec_args::SpecArgs,
     /// Specs in JSON, one a line or each over several lines; `-` is standard input
-    #[arg(long, short, value_name = "FILE", conflicts_with_all = spec::flags())]
+    #[arg(long, short, value_name = "FILE", conflicts_with_all = spec_args::flags())]
     file: Option<PathBuf>,
     /// Shell lines, each a job with the flags of this submission; `-` is standard input
     #[arg(long, value_name = "FILE", conflicts_with_all = ["file", "command", "shell", "sleep", "kind", "args", "body", "text", "unique"])]
@@ -125,7 +125,7 @@ pub async fn run(context: &Context, args: SubmitArgs) -> Outcome {
     announce(context, id, existed, args.follow).map_err(|failure| failure.after(format!("job {id} is submitted")))?;
     if !existed {
         named.tell(context, id).await;
-        served::tell(context, id, queue.as_deref()).await;
+        no_worker_warning::tell(context, id, queue.as_deref()).await;
     }
     match (args.wait, args.follow) {
         (_, true) => Awaited::new(&[id]).unless_interrupted(context, watch::follow(context, id)).await,

@@ -1,8 +1,9 @@
 //! Says that nobody serves the queue of a new job. Its name may be misspelt, and the job would wait without a word.
 
+use raftq_api::near;
 use serde_json::Value;
 
-use crate::{api::near, cli::context::Context};
+use crate::context::Context;
 
 /// Only for people: a program may well submit before its workers start.
 pub async fn tell(context: &Context, id: u64, queue: Option<&str>) {

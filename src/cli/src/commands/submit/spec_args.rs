@@ -3,17 +3,20 @@
 use std::{collections::BTreeMap, time::Duration};
 
 use clap::{Args, ValueEnum};
+use raftq_api::{
+    Backoff, Body, Cores, Depends, NeedsSpec, OnFailure, Priority, Spec, UniqueUntil, command_key, explain_json,
+    parse_priority,
+};
 use serde_json::{Number, value::RawValue};
 
 use super::{
-    super::{failure::Failure, input, units},
-    directory::directory,
-    program,
-    remarks::{self, Named},
+    cwd::directory,
+    resolve_program,
+    warnings::{self, Named},
 };
-use crate::api::{
-    Backoff, Body, Cores, Depends, NeedsSpec, OnFailure, Priority, Spec, UniqueUntil, command_key, explain_json,
-    parse_priority,
+use crate::{
+    error::Failure,
+    parse::{input, units},
 };
 
 // The aliases are Slurm's words for the same.
@@ -201,8 +204,8 @@ impl SpecArgs {
     pub fn remarks(&self) -> Vec<String> {
         let left_out = if self.env_inherit { own_environment().1 } else { Vec::new() };
         let left_out = left_out.into_iter().map(|name| format!("the variable {name} is not UTF-8 and is left out"));
-        let program = remarks::about_program(&self.command, self.cwd.as_deref());
-        program.into_iter().chain(remarks::about_body(self.body.as_deref())).chain(left_out).collect()
+        let program = warnings::about_program(&self.command, self.cwd.as_deref());
+        program.into_iter().chain(warnings::about_body(self.body.as_deref())).chain(left_out).collect()
     }
 
     /// What to look up once the jobs are submitted.
@@ -235,7 +238,7 @@ impl SpecArgs {
         }
         let env: BTreeMap<String, String> = std::mem::take(&mut self.env).into_iter().collect();
         let directory = directory(self.cwd.take().as_deref())?;
-        let command = program::found(std::mem::take(&mut self.command), &directory.path);
+        let command = resolve_program::found(std::mem::take(&mut self.command), &directory.path);
         let spec = Spec {
             argv: (!command.is_empty()).then_some(command),
             shell: self.shell.take(),

@@ -2,13 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use raftq_api::Spec;
 use serde_json::Value;
 
-use super::{links::depends, remarks::group};
-use crate::{
-    api::Spec,
-    cli::{context::Context, fields},
-};
+use super::{batch_deps::depends, warnings::group};
+use crate::{context::Context, requests::job_json};
 
 /// The groups that the lines of a list are in, or wait for.
 #[derive(Default)]
@@ -39,7 +37,7 @@ impl Groups {
 
     fn about_buried(&self, buried: &Value, of_list: &BTreeSet<u64>) -> Option<String> {
         let left = |job: &Value| {
-            let id = job["id"].as_u64().filter(|id| fields::state(job) == "failed" && !of_list.contains(id))?;
+            let id = job["id"].as_u64().filter(|id| job_json::state(job) == "failed" && !of_list.contains(id))?;
             Some((id, job["groups"].as_array()?.iter().find_map(|name| self.0.get(name.as_str()?))?))
         };
         let left: BTreeMap<u64, &String> = buried.as_array()?.iter().filter_map(left).collect();

@@ -6,13 +6,13 @@ use std::{
     path::Path,
 };
 
+use raftq_api::{
+    Depends, FinalStatuses, JobRef, SubmitResult, near,
+    spec::exec_args::{is_of_shell, typed},
+};
 use serde_json::Value;
 
-use crate::{
-    api::{Depends, FinalStatuses, JobRef, SubmitResult, near},
-    args::{is_of_shell, typed},
-    cli::{context::Context, fields::Job},
-};
+use crate::{context::Context, requests::job_json::Job};
 
 /// Operators that only a shell understands. Few programs take them as arguments: `expr` and `test` do.
 const OPERATORS: &[&str] = &["|", "||", "&&", ">", ">>", "2>&1"];

@@ -1,6 +1,5 @@
 //! `raftq token`, `raftq auth` and `raftq login`: who may do what (docs/security.md).
 
-mod auth;
 mod revoke;
 
 use std::{io::Read, time::Duration};
@@ -9,18 +8,17 @@ use clap::Subcommand;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-pub use auth::{AuthArgs, auth};
+pub use crate::commands::auth::AuthArgs;
 
-use super::{
-    context::Context,
-    failure::{Exit, Failure, Outcome},
-    token_source, units,
-};
+use raftq_api::{EditTokenRequest, RevokeRequest, TokenRequest, TokenView, WallMs};
+use raftq_client::{Call, Method, path_segment};
+use raftq_common::{clock::Clock, token::Secret};
+
 use crate::{
-    api::{EditTokenRequest, RevokeRequest, TokenRequest, TokenView, WallMs},
-    client::{Call, Method, path_segment},
-    clock::Clock,
-    token::Secret,
+    context::Context,
+    error::{Exit, Failure, Outcome},
+    parse::units,
+    requests::token_source,
 };
 
 #[derive(Debug, clap::Args)]

@@ -3,19 +3,17 @@
 use std::collections::BTreeSet;
 
 use futures::TryStreamExt;
+use raftq_api::{RevokeRequest, ScheduleView};
+use raftq_client::path_segment;
 use serde::Deserialize;
 use serde_json::json;
 
 use super::tokens;
 use crate::{
-    api::{RevokeRequest, ScheduleView},
-    cli::{
-        context::Context,
-        failure::{Exit, Failure, Outcome},
-        units,
-        view::count,
-    },
-    client::path_segment,
+    context::Context,
+    error::{Exit, Failure, Outcome},
+    output::format::count,
+    parse::units,
 };
 
 #[derive(Debug, clap::Args)]

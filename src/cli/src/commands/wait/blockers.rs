@@ -8,11 +8,13 @@ use std::{
 
 use serde_json::Value;
 
-use super::{
+use crate::{
     context::Context,
-    failure::Failure,
-    fields::Job,
-    pages::{PAGE_MAX, Page},
+    error::Failure,
+    requests::{
+        job_json::Job,
+        pagination::{PAGE_MAX, Page},
+    },
 };
 
 /// The time between two checks. Users must have time to read the messages.

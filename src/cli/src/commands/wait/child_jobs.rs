@@ -1,9 +1,9 @@
 //! Describes what became of the jobs that a job's commands wrote to their `RAFTQ_JOBS_FILE`.
 
+use raftq_api::KEPT;
 use serde_json::Value;
 
-use super::fields::Job;
-use crate::api::KEPT;
+use crate::requests::job_json::Job;
 
 /// A sentence about them. `None` if the commands left no jobs.
 pub fn sentence(job: &Job) -> Option<String> {

@@ -7,10 +7,10 @@ use std::{
 };
 
 use nix::sys::signal::Signal;
+use raftq_worker::sys::inherited_signals;
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::context::Context;
-use crate::worker::signals;
+use crate::context::Context;
 
 /// The jobs that a command still waits for.
 pub struct Awaited(RefCell<BTreeSet<u64>>);
@@ -28,7 +28,7 @@ impl Awaited {
     /// Waits. On SIGINT says that the jobs go on, and ends the process by that signal, as if it had no handler: a shell
     /// then reports 130, and stops the script. If the parent has SIGINT ignored, it stays so.
     pub async fn unless_interrupted<T>(&self, context: &Context, waiting: impl Future<Output = T>) -> T {
-        let ignored = signals::ignored().contains(&(Signal::SIGINT as i32));
+        let ignored = inherited_signals::ignored().contains(&(Signal::SIGINT as i32));
         let Some(mut interrupt) = (!ignored).then(|| signal(SignalKind::interrupt()).ok()).flatten() else {
             return waiting.await;
         };
@@ -42,7 +42,7 @@ impl Awaited {
                 if let Some(sentence) = sentence(&self.0.borrow()) {
                     context.output.note(&sentence);
                 }
-                signals::end_by(Signal::SIGINT)
+                inherited_signals::end_by(Signal::SIGINT)
             }
         }
     }

@@ -4,27 +4,36 @@
 //! final. The wait also ends if the job is buried. If the job waits for a buried one, or if no worker can run it, the
 //! command says so, because the user might wait for ever.
 
+pub mod blockers;
+mod child_jobs;
+pub mod ctrl_c;
+
 use std::{
     collections::{BTreeSet, HashMap, HashSet},
     time::Duration,
 };
 
+use raftq_client::{Call, path_with_query};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::{
-    context::{Context, UNREACHABLE_MAX},
-    failure::{Exit, Failure, Outcome},
-    fields::Job,
-    holds::{Holds, TELL_AGAIN, waits_for_buried},
-    interrupt::Awaited,
-    left_jobs,
-    pages::{PAGE_MAX, Page},
-    select::Selection,
-    selected, units, view,
+use super::wait::{
+    blockers::{Holds, TELL_AGAIN, waits_for_buried},
+    child_jobs as left_jobs,
+    ctrl_c::Awaited,
 };
-use crate::client::{Call, path_with_query};
+use crate::{
+    context::{Context, UNREACHABLE_MAX},
+    error::{Exit, Failure, Outcome},
+    output::format,
+    parse::{selector::Selection, units},
+    requests::{
+        job_json::Job,
+        pagination::{PAGE_MAX, Page},
+        resolve_selector,
+    },
+};
 
 #[derive(Debug, clap::Args)]
 #[command(mut_arg("ids", |ids| ids.required_unless_present_any(Selection::PROPERTIES)))]
@@ -61,7 +70,7 @@ pub struct Known {
 
 pub async fn run(context: &Context, args: WaitArgs) -> Outcome {
     let ids = match args.select.is_by_property() {
-        true => selected::ids(context, &args.select).await?,
+        true => resolve_selector::ids(context, &args.select).await?,
         false => args.select.ids.iter().flat_map(|ids| ids.iter()).collect(),
     };
     if ids.is_empty() {
@@ -300,7 +309,7 @@ fn report(context: &Context, job: &Job) -> Result<(), Failure> {
 pub fn ending(job: &Job) -> String {
     let id = job.id();
     let reason = reason(job).filter(|_| !job.succeeded()).map(|reason| format!(" ({reason})")).unwrap_or_default();
-    let error = job.error().map(|error| view::fit(&view::one_line(error), ERROR_MAX));
+    let error = job.error().map(|error| format::fit(&format::one_line(error), ERROR_MAX));
     match (job.status(), error) {
         ("buried", None) if reason.is_empty() => {
             format!("job {id} was set aside: see `raftq show {id}`{}", advice(job))
@@ -333,7 +342,7 @@ fn failure(job: &Job) -> String {
     let written = job.last_attempt().and_then(|attempt| attempt["stderr"].as_str()).unwrap_or_default();
     let Some(last) = written.lines().map(str::trim).rfind(|line| !line.is_empty()) else { return ending(job) };
     let reason = reason(job).map(|reason| format!(" ({reason})")).unwrap_or_default();
-    let (id, last) = (job.id(), view::fit(&view::one_line(last), LAST_LINE_MAX));
+    let (id, last) = (job.id(), format::fit(&format::one_line(last), LAST_LINE_MAX));
     let ended = if job.status() == "canceled" { "was canceled" } else { "has failed" };
     format!("job {id} {ended}{reason}: {last}; see `raftq show {id} --output`{}", advice(job))
 }

@@ -2,7 +2,7 @@
 
 use regex::bytes::Regex;
 
-use crate::cli::streams::{Attempt, Name};
+use crate::requests::output_reader::{Attempt, Name};
 
 #[derive(Clone, Debug, Default)]
 pub struct Selection {

@@ -7,8 +7,8 @@
 //!
 //! An attempt is known by its lease. One that is interrupted gives its number to the next.
 
-mod printed;
-mod selection;
+mod filter;
+mod printer;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,18 +18,21 @@ use std::{
 use serde::Deserialize;
 use serde_json::Value;
 
-use self::printed::Printed;
-pub use self::selection::{Matching, Selection};
-use super::{
+pub use self::filter::{Matching, Selection};
+use self::printer::Printed;
+use raftq_api::Written;
+
+use super::wait::{self, Known, Obstacles};
+use crate::{
     context::Context,
-    failure::{Failure, Outcome},
-    fields::{self, Job},
+    error::{Failure, Outcome},
     output,
-    streams::{self, Attempt, Name, Piece, Range},
-    units,
-    wait::{self, Known, Obstacles},
+    parse::units,
+    requests::{
+        job_json::{self, Job},
+        output_reader::{self, Attempt, Name, Piece, Range},
+    },
 };
-use crate::api::Written;
 
 #[derive(Debug, clap::Args)]
 pub struct WatchArgs {
@@ -201,7 +204,7 @@ impl<'a> Shown<'a> {
 
     /// Leaves out all but the last lines of what is there already.
     async fn begin_with_last_lines(&mut self, context: &Context, id: u64, lines: u64) -> Result<(), Failure> {
-        let stream = |name, of| streams::Stream { job: id, of, name };
+        let stream = |name, of| output_reader::Stream { job: id, of, name };
         let of = self.selection.attempt();
         let (stdout, attempt) = self.last_lines(context, stream(Name::Stdout, of), lines).await?;
         let of = attempt.unwrap_or(of);
@@ -213,12 +216,12 @@ impl<'a> Shown<'a> {
     async fn last_lines(
         &self,
         context: &Context,
-        stream: streams::Stream,
+        stream: output_reader::Stream,
         lines: u64,
     ) -> Result<(u64, Option<Attempt>), Failure> {
         match &self.selection.pattern {
-            Some(pattern) => streams::last_matches(context, stream, lines, pattern).await,
-            None => streams::last_lines(context, stream, lines).await,
+            Some(pattern) => output_reader::last_matches(context, stream, lines, pattern).await,
+            None => output_reader::last_lines(context, stream, lines).await,
         }
     }
 
@@ -251,7 +254,8 @@ impl<'a> Shown<'a> {
     async fn ended(&mut self, context: &Context, job: &Job) -> Result<(), Failure> {
         self.newest = running(job);
         let ops = job.ops().iter().enumerate();
-        let attempts = |(op, value)| fields::attempts(value).iter().map(move |report| Output::kept(op as u64, report));
+        let attempts =
+            |(op, value)| job_json::attempts(value).iter().map(move |report| Output::kept(op as u64, report));
         for kept in ops.flat_map(attempts) {
             let of = kept.of();
             if context.output.is_json() || self.ended.contains(&of.lease) {
@@ -285,7 +289,7 @@ impl<'a> Shown<'a> {
             let is_uncounted = output.complete && total.is_none() && of.lease.is_some();
             let may_lack = printed.stream(name).lacks(window, total) || is_uncounted;
             if !self.is_without_files && may_lack {
-                let stream = streams::Stream { job: id, of, name };
+                let stream = output_reader::Stream { job: id, of, name };
                 if read_on(context, &stream, &mut printed, total, output.complete).await? {
                     continue;
                 }
@@ -327,7 +331,7 @@ fn running(job: &Job) -> Option<Attempt> {
 /// Prints what has come since, from the files of the nodes. Returns false if no node has files.
 async fn read_on(
     context: &Context,
-    stream: &streams::Stream,
+    stream: &output_reader::Stream,
     printed: &mut Printed,
     total: Option<u64>,
     is_complete: bool,
@@ -349,7 +353,7 @@ async fn read_on(
             }
             Piece::Bytes { begins, bytes, absent, .. } => {
                 if let Some(members) = absent.filter(|_| begins > at) {
-                    streams::tell_of_absent(context, stream.job, &members);
+                    output_reader::tell_of_absent(context, stream.job, &members);
                 }
                 let mark = printed.stream(stream.name).take_bytes(begins, bytes.len() as u64);
                 printed.put(context, stream.name, mark.as_bytes())?;

@@ -2,12 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use super::selection::{Matching, Selection};
-use crate::{
-    api::Written,
-    cli::{context::Context, failure::Failure, streams::Name},
-    worker::LOG_PREFIX,
-};
+use raftq_api::Written;
+use raftq_worker::LOG_PREFIX;
+
+use super::filter::{Matching, Selection};
+use crate::{context::Context, error::Failure, requests::output_reader::Name};
 
 pub struct Printed {
     stdout: Stream,

@@ -3,9 +3,10 @@
 
 use std::time::Duration;
 
+use raftq_api::QueueView;
 use serde::Deserialize;
 
-use crate::{api::QueueView, cli::context::Context};
+use crate::context::Context;
 
 /// A worker that ends does not wait for long.
 const PATIENCE: Duration = Duration::from_secs(2);

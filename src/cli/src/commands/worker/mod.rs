@@ -10,23 +10,14 @@
 //! next claim goes in the same request as the finish. Leases are counted from when the call that granted or renewed
 //! them was *sent*, on a clock that includes suspend. The supervisor kills commands whose lease has ended, even if this
 //! process is dead or frozen. If the leader changes, the worker repeats its calls and keeps its leases, because the
-//! cluster stores them. The worker uses the same [`LeaseHolder`](crate::worker::leases::LeaseHolder) as a node's own
+//! cluster stores them. The worker uses the same [`LeaseHolder`](raftq_worker::leases::LeaseHolder) as a node's own
 //! pool.
 //!
 //! After SIGTERM or Ctrl-C, the worker stops its commands and gives their jobs back. After a second signal, it kills
 //! them at once. If no node answers, it does not wait for long: the cluster then finds out when the leases end.
 
-mod calls;
-mod commentary;
-mod leftover;
-mod live_output;
-mod outputs;
-mod registry;
-mod renewals;
-mod station;
-mod work;
-
-pub use registry::EXPIRES_MS;
+mod idle_exit_warning;
+mod progress;
 
 use std::{
     io,
@@ -34,18 +25,21 @@ use std::{
     time::Duration,
 };
 
-use super::{
-    Common,
-    clusters::noticed,
-    context::Context,
-    failure::{Failure, Outcome},
-    output::Output,
-    token_source, units,
+use raftq_api::Cores;
+use raftq_common::output_store::Limits;
+use raftq_worker::{
+    KeepOutputs, Options, Supervisor, Users, hide_memory,
+    remote::{self, RemoteWorkerConfig, WorkerContext},
 };
+
+use self::progress::Commentary;
 use crate::{
-    api::Cores,
-    output::Limits,
-    worker::{KeepOutputs, Options, Supervisor, Users, hide_memory},
+    Common,
+    context::Context,
+    error::{Exit, Failure, Outcome},
+    output::Output,
+    parse::units,
+    requests::{cluster_id_check::noticed, token_source},
 };
 
 #[derive(Debug, clap::Args)]
@@ -97,6 +91,24 @@ pub struct WorkerArgs {
     kinds: Vec<String>,
 }
 
+impl WorkerArgs {
+    fn config(&self) -> RemoteWorkerConfig {
+        RemoteWorkerConfig {
+            name: self.name.clone(),
+            queues: self.queue.clone(),
+            kinds: self.kinds.clone(),
+            slots: self.slots,
+            cores: self.cores,
+            ram_mb: self.ram,
+            disk_mb: self.disk,
+            max_time: self.max_time,
+            exit_when_idle: self.exit_when_idle,
+            idle_time: self.idle_time,
+            lease: self.lease,
+        }
+    }
+}
+
 /// Runs the worker. Call this before any thread is started, because the supervisor must come first.
 pub fn run(common: &Common, args: WorkerArgs) -> Outcome {
     hide_memory();
@@ -111,11 +123,13 @@ pub fn run(common: &Common, args: WorkerArgs) -> Outcome {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let context = Context::new(common, Output::choose(common.json).without_waiting())?.warn_of_open_files(common);
     let working = async {
-        let ended = station::work(&context, &args, supervisor).await;
+        let observer = Commentary::new(context.output);
+        let worker = WorkerContext { client: &context.client, ca: context.ca.as_ref(), observer: &observer };
+        let ended = remote::run(worker, &args.config(), supervisor).await;
         if args.exit_when_idle {
-            leftover::tell(&context, &args.queue).await;
+            idle_exit_warning::tell(&context, &args.queue).await;
         }
-        ended
+        ended.map(|()| Exit::Ok).map_err(Failure::from)
     };
     let ended = runtime.block_on(noticed(context.client.clone(), context.output, working));
     ended.map_err(|failure| token_source::named_in(failure.of_flags(), common))

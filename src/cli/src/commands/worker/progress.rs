@@ -1,44 +1,31 @@
 //! Tells a person at a terminal what the worker runs. In the log of a service it would repeat what the cluster knows.
 
-use std::io::IsTerminal;
+use std::{cell::RefCell, io::IsTerminal};
 
+use raftq_api::{ClaimedJob, LeaseItem, LeasesAnswer, LeasesRequest};
 use serde_json::json;
 
+use raftq_client::Client;
+use raftq_worker::remote::Observer;
+
 use crate::{
-    api::{ClaimedJob, LeaseItem, LeasesAnswer, LeasesRequest},
-    cli::{
-        list::people,
-        output::Output,
-        view::{count, harmless},
+    commands::list::table,
+    output::{
+        Output,
+        format::{count, harmless},
     },
+    requests::token_expiry::Reminder,
 };
 
 pub struct Commentary {
     output: Output,
     is_wanted: bool,
+    reminder: RefCell<Reminder>,
 }
 
 impl Commentary {
     pub fn new(output: Output) -> Self {
-        Self { output, is_wanted: std::io::stderr().is_terminal() && !output.is_json() }
-    }
-
-    pub fn begins(&self, queues: &[String], slots: u32) {
-        self.tell(|| {
-            format!("takes {} of {} at a time; Ctrl-C ends it", count(slots.into(), "job"), queues.join(", "))
-        });
-    }
-
-    pub fn starts(&self, claimed: &ClaimedJob) {
-        self.tell(|| format!("job {}: {}", claimed.job.id, command(claimed)));
-    }
-
-    /// Tells of the ends that the cluster has taken.
-    pub fn answered(&self, request: &LeasesRequest, answer: &LeasesAnswer) {
-        let taken = request.items.iter().zip(&answer.results).filter(|(_, result)| result.error.is_none());
-        for (item, _) in taken.filter(|(item, _)| &*item.verb == "finish") {
-            self.tell(|| format!("job {} {}", item.job, outcome(item)));
-        }
+        Self { output, is_wanted: std::io::stderr().is_terminal() && !output.is_json(), reminder: RefCell::default() }
     }
 
     fn tell(&self, text: impl FnOnce() -> String) {
@@ -48,8 +35,36 @@ impl Commentary {
     }
 }
 
+impl Observer for Commentary {
+    fn note(&self, message: &str) {
+        self.output.note(message);
+    }
+
+    fn worker_started(&self, queues: &[String], slots: u32) {
+        self.tell(|| {
+            format!("takes {} of {} at a time; Ctrl-C ends it", count(slots.into(), "job"), queues.join(", "))
+        });
+    }
+
+    fn job_started(&self, claimed: &ClaimedJob) {
+        self.tell(|| format!("job {}: {}", claimed.job.id, command(claimed)));
+    }
+
+    /// Tells of the ends that the cluster has taken.
+    fn leases_reported(&self, request: &LeasesRequest, answer: &LeasesAnswer) {
+        let taken = request.items.iter().zip(&answer.results).filter(|(_, result)| result.error.is_none());
+        for (item, _) in taken.filter(|(item, _)| &*item.verb == "finish") {
+            self.tell(|| format!("job {} {}", item.job, outcome(item)));
+        }
+    }
+
+    fn request_succeeded(&self, client: &Client) {
+        self.reminder.borrow_mut().say(client, self.output);
+    }
+}
+
 fn command(claimed: &ClaimedJob) -> String {
-    people::command(&json!({ "ops": [claimed.op] }))
+    table::command(&json!({ "ops": [claimed.op] }))
 }
 
 fn outcome(item: &LeaseItem) -> String {

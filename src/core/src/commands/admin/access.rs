@@ -2,15 +2,16 @@
 
 use std::sync::Arc;
 
-use crate::queue::{
-    model::{
-        access::{AuthMode, ID_BYTES, Role, Roles, Token, TokenId, Validity},
-        applied::{Answer, Effect},
-        check::check_rights,
-        command::{NewToken, TokenChange, TokenEdit},
-        limits::{self, check_count, check_name, check_text},
-        refusal::Refusal,
-    },
+use raftq_types::{
+    access::{AuthMode, ID_BYTES, Role, Roles, Token, TokenId, Validity},
+    applied::{Answer, Effect},
+    command::{NewToken, TokenChange, TokenEdit},
+    limits::{self, check_count, check_name, check_text},
+    refusal::Refusal,
+    spec::validate::check_rights,
+};
+
+use crate::{
     rows::{Row, RowKey},
     step::Step,
 };

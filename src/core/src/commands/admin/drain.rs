@@ -1,11 +1,12 @@
 //! drain: submissions are refused, and everything else goes on (P5).
 
-use crate::queue::{
-    model::{
-        applied::{Answer, Effect},
-        limits,
-        settings::Drain,
-    },
+use raftq_types::{
+    applied::{Answer, Effect},
+    limits,
+    settings::Drain,
+};
+
+use crate::{
     rows::{Row, RowKey},
     step::Step,
 };

@@ -6,13 +6,14 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use crate::queue::{
-    model::{
-        applied::{Answer, Effect},
-        feature_level::FeatureLevel,
-        limits,
-        refusal::Refusal,
-    },
+use raftq_types::{
+    applied::{Answer, Effect},
+    feature_level::FeatureLevel,
+    limits,
+    refusal::Refusal,
+};
+
+use crate::{
     rows::{Row, RowKey},
     state::State,
     step::Step,
@@ -53,7 +54,7 @@ fn check(step: &Step, name: &str, max: Option<u32>) -> Result<(), Refusal> {
 
 impl State {
     /// Creates the group that a spec names (`"etl:5"`) if it does not exist. It never changes an existing one.
-    pub(in crate::queue) fn create_limit(&mut self, name: &Arc<str>, max: u32) {
+    pub(crate) fn create_limit(&mut self, name: &Arc<str>, max: u32) {
         if self.limits.contains_key(name) {
             return;
         }
@@ -67,7 +68,7 @@ impl State {
     }
 
     /// A job relies on this group without bringing it along.
-    pub(in crate::queue) fn keep_limit(&mut self, name: &Arc<str>) {
+    pub(crate) fn keep_limit(&mut self, name: &Arc<str>) {
         if self.brought_limits.remove(name) {
             self.changes.put(RowKey::Limit(name.clone()), Row::Limit(self.limits[name]));
         }
@@ -75,7 +76,7 @@ impl State {
 
     /// Removes the groups that jobs have brought along and no live one is in, if there is no room for those of `named`
     /// that are new. All go at once, so that the next ones find room without a search. Returns whether it has searched.
-    pub(in crate::queue) fn make_room_for_limits(&mut self, named: &BTreeSet<&Arc<str>>) -> bool {
+    pub(crate) fn make_room_for_limits(&mut self, named: &BTreeSet<&Arc<str>>) -> bool {
         let new = named.iter().filter(|name| !self.limits.contains_key(**name)).count();
         let is_full = self.limits.len() + new > limits::LIMIT_GROUPS_MAX;
         if self.brought_limits.is_empty() || new == 0 || !is_full {

@@ -4,14 +4,15 @@
 
 use std::sync::Arc;
 
-use crate::queue::{
-    model::{
-        applied::{Answer, Effect},
-        feature_level::FeatureLevel,
-        ids::ClusterMs,
-        limits,
-        refusal::Refusal,
-    },
+use raftq_types::{
+    applied::{Answer, Effect},
+    feature_level::FeatureLevel,
+    ids::ClusterMs,
+    limits,
+    refusal::Refusal,
+};
+
+use crate::{
     rows::{Row, RowKey},
     state::pauses::ALL,
     step::Step,

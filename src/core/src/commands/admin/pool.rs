@@ -1,12 +1,13 @@
 //! pool: size, activity and queues of the built-in workers, which run on the leader.
 
-use crate::queue::{
-    model::{
-        applied::{Answer, Effect},
-        command::PoolChange,
-        limits,
-        refusal::Refusal,
-    },
+use raftq_types::{
+    applied::{Answer, Effect},
+    command::PoolChange,
+    limits,
+    refusal::Refusal,
+};
+
+use crate::{
     rows::{Row, RowKey},
     step::{Step, impossible},
 };

@@ -4,16 +4,17 @@
 //! past every number that can have been given (P2, P3). All leases end as if they had expired, because their holders
 //! may have finished, or been replaced, after the backup.
 
-use crate::queue::{
-    model::{
-        command::{Clocks, Entry},
-        ids::{Index, JobId, LeaseId, WallMs},
-        job::LeaderTerm,
-    },
+use raftq_types::{
+    command::{Clocks, Entry},
+    ids::{Index, JobId, LeaseId, WallMs},
+    job::LeaderTerm,
+};
+
+use crate::{
+    commands::{admin::pause, lease::expire},
     rows::{RowKey, Rows},
     state::State,
     step::{Step, wake},
-    verbs::{expire, pause},
 };
 
 /// Where the new cluster's log begins. This is not a command, so nobody can propose it.

@@ -1,12 +1,13 @@
 //! settings: what an operator changes with `PUT /v1/policy`.
 
-use crate::queue::{
-    model::{
-        applied::{Answer, Effect},
-        command::PolicyChange,
-        limits::{self, check_range},
-        refusal::Refusal,
-    },
+use raftq_types::{
+    applied::{Answer, Effect},
+    command::PolicyChange,
+    limits::{self, check_range},
+    refusal::Refusal,
+};
+
+use crate::{
     rows::{Row, RowKey},
     step::{Step, impossible},
 };

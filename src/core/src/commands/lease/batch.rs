@@ -4,31 +4,35 @@
 //! how it ended are stored, so that a repeat of the call that ended it is answered with ok, also after the job has
 //! ended.
 
-use crate::queue::{
-    model::{
-        applied::{Answer, LeaseState},
-        command::{Claim, Extra, Failure, LeaseAction, LeaseItem},
-        faults,
-        ids::LeaseId,
-        job::{CancelSignal, Job, LeaseEnd, OpStatus},
-        limits,
-        refusal::Refusal,
-    },
-    step::{Step, named::Named, wake},
-    verbs::{
+use raftq_types::{
+    applied::{Answer, LeaseState},
+    command::{Claim, Extra, Failure, LeaseAction, LeaseItem, panic_record},
+    ids::LeaseId,
+    job::{CancelSignal, Job, LeaseEnd, OpStatus},
+    limits,
+    refusal::Refusal,
+};
+
+use crate::{
+    commands::{
         bury,
-        children::OnRefusal,
-        claim, failure, priority, release, removal,
-        success::{self, Success},
-        touch,
+        lease::{
+            failure, release,
+            success::{self, Success},
+            touch,
+        },
+        placement::claim,
+        priority, removal,
+        submit::children::OnRefusal,
     },
+    step::{Step, authorized_job::Named, wake},
 };
 
 pub fn leases(step: &mut Step, items: &[LeaseItem], wanted: Option<&Claim>) -> Answer {
     if let Err(refusal) = limits::check_count("items", items.len(), limits::JOBS_PER_REQUEST_MAX) {
         return Answer::Refused(refusal);
     }
-    let one = |item| step.piece(|step| call(step, item)).unwrap_or_else(|| Err(faults::refusal()));
+    let one = |item| step.piece(|step| call(step, item)).unwrap_or_else(|| Err(panic_record::refusal()));
     let results = items.iter().map(one).collect();
     // Jobs that depend on those that end here may be the next to claim.
     wake::dependents(step);

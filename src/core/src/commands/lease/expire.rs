@@ -4,25 +4,32 @@
 //! late only because the leader stalled is applied first, and its lease is no longer due. A tick handles a bounded
 //! chunk, and the next tick goes on.
 
-use crate::queue::{
-    model::{
-        applied::{Answer, Effect},
-        command::Report,
-        fail_reason,
-        faults::Chore,
-        feature_level::FeatureLevel,
-        ids::JobId,
-        job::{Hold, Lease, LeaseEnd, OpStatus},
-        limits,
+use raftq_types::{
+    applied::{Answer, Effect},
+    command::{Report, panic_record::Chore},
+    fail_reason,
+    feature_level::FeatureLevel,
+    ids::JobId,
+    job::{Hold, Lease, LeaseEnd, OpStatus},
+    limits,
+};
+
+use crate::{
+    commands::{
+        admin::pause,
+        autoarchive,
+        lease::release::is_canceling,
+        placement::{impossible, reservation, start_failure},
+        submit::deferred_children,
+        worker,
     },
     rows::RowKey,
     state::keys::slot_of,
-    step::{Step, attempt, named::Named, pieces},
-    verbs::{autoarchive, elsewhere, impossible, kept_jobs, pause, release::is_canceling, room, worker},
+    step::{Step, attempt, authorized_job::Named, panic_isolation},
 };
 
 pub fn tick(step: &mut Step, hold_wall: bool) -> Answer {
-    pieces::release(step);
+    panic_isolation::release(step);
     let mut chunk = limits::TICK_CHUNK;
     while chunk > 0 {
         let Some(id) = next_due(step) else { break };
@@ -34,14 +41,14 @@ pub fn tick(step: &mut Step, hold_wall: bool) -> Answer {
         drop_names(step, limits::KEY_NAMES_CHUNK)
     });
     step.chore(Chore::DropWorkers, |step| worker::expire(step, limits::TICK_CHUNK));
-    step.chore(Chore::EndRests, |step| elsewhere::end_rests(step, limits::TICK_CHUNK));
+    step.chore(Chore::EndRests, |step| start_failure::end_rests(step, limits::TICK_CHUNK));
     step.chore(Chore::EndPauses, |step| pause::expire(step, limits::TICK_CHUNK));
     chunk -= step.chore(Chore::BuryImpossible, |step| impossible::bury_ready(step, chunk)).unwrap_or(0);
     if !hold_wall {
         chunk -= run_due(step, chunk);
         step.chore(Chore::ArchiveAndDelete, |step| autoarchive::by_policy(step, chunk));
     }
-    step.chore(Chore::SubmitKeptJobs, kept_jobs::submit_next);
+    step.chore(Chore::SubmitKeptJobs, deferred_children::submit_next);
     Answer::Done
 }
 
@@ -63,7 +70,7 @@ fn expire(step: &mut Step, id: JobId) {
     if job.lease().is_some() {
         expire_lease(step, id);
     } else if matches!(job.hold, Hold::Next(_)) {
-        room::release(step, id);
+        reservation::release(step, id);
     } else {
         step.change(Named::by_queue(id), |job, _| job.hold = Hold::None);
     }

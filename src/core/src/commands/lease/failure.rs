@@ -1,20 +1,23 @@
 //! finish with failure: the reason decides whether the op is tried again (docs/jobs.md, Failures and retries).
 
-use crate::queue::{
-    model::{
-        command::Failure,
-        fail_reason,
-        feature_level::FeatureLevel,
-        ids::Stamp,
-        job::{Job, LeaseEnd, OpStatus, needs_override},
-        limits,
+use raftq_types::{
+    command::Failure,
+    fail_reason,
+    feature_level::FeatureLevel,
+    ids::Stamp,
+    job::{Job, LeaseEnd, OpStatus, needs_override},
+    limits,
+};
+
+use crate::{
+    commands::{
+        lease::{
+            release::{self, Ending, is_canceling},
+            touch,
+        },
+        placement::{learn, start_failure},
     },
-    step::{Step, attempt, named::Named, writer::Writer},
-    verbs::{
-        elsewhere, learn,
-        release::{self, Ending, is_canceling},
-        touch,
-    },
+    step::{Step, attempt, authorized_job::Named, writer::Writer},
 };
 
 /// What happens after a failure with a certain reason.
@@ -73,7 +76,7 @@ pub fn failure(step: &mut Step, named: Named, failed: &Failure) {
     let asked = step.state.needs(shape);
     let raise = raise && !(step.state.level >= FeatureLevel(4) && shape.needs_override == needs_override::OWN);
     let most = if raise { learn::most(step, named.id()) } else { learn::Most::default() };
-    let elsewhere = elsewhere::hold(step, named.id(), failed);
+    let elsewhere = start_failure::hold(step, named.id(), failed);
     step.change(named, |job, writer| {
         count_attempt(job, writer, rule);
         touch::add_log(job, writer, &failed.report.log, failed.report.log_seq);

@@ -1,13 +1,12 @@
 //! release: the holder gives a job back. This uses no retry.
 
-use crate::queue::{
-    model::{
-        command::Report,
-        fail_reason,
-        job::{Job, LeaseEnd, OpStatus},
-    },
-    step::{Step, attempt, counts, named::Named, writer::Writer},
+use raftq_types::{
+    command::Report,
+    fail_reason,
+    job::{Job, LeaseEnd, OpStatus},
 };
+
+use crate::step::{Step, attempt, authorized_job::Named, counts, writer::Writer};
 
 /// How a lease ends that has neither succeeded nor failed.
 pub struct Ending<'a> {

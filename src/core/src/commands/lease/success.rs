@@ -1,20 +1,20 @@
 //! finish with success: stores the result of the op, and submits the jobs that came with it.
 
-use crate::queue::{
-    model::{
-        command::{Member, Report},
-        ids::JobId,
-        job::{Generated, Job, Json, LeaseEnd, OpResult, OpStatus},
-        refusal::Refusal,
+use raftq_types::{
+    command::{Member, Report},
+    ids::JobId,
+    job::{Generated, Job, Json, LeaseEnd, OpResult, OpStatus},
+    refusal::Refusal,
+};
+
+use crate::{
+    commands::{
+        lease::{release::is_canceling, touch},
+        placement::{learn, start_failure},
+        submit::children::{self, OnRefusal},
     },
     rows::{Row, RowKey},
-    step::{Step, attempt, named::Named, writer::Writer},
-    verbs::{
-        children::{self, OnRefusal},
-        elsewhere, learn,
-        release::is_canceling,
-        touch,
-    },
+    step::{Step, attempt, authorized_job::Named, writer::Writer},
 };
 
 pub struct Success<'a> {
@@ -30,7 +30,7 @@ pub fn success(step: &mut Step, named: Named, done: &Success) -> Result<(), Refu
     let canceling = is_canceling(job);
     let jobs = if canceling { Vec::new() } else { take_along(step, id, done)? };
     learn::learn(step, id, done.report);
-    elsewhere::note_success(step, id);
+    start_failure::note_success(step, id);
     step.change(named, |job, writer| {
         if matches!(job.current_op().status, OpStatus::Reserved(_)) {
             job.start(writer.clocks.wall);

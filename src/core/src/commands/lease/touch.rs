@@ -2,15 +2,16 @@
 
 use std::sync::Arc;
 
-use crate::queue::{
-    model::{
-        applied::Effect,
-        command::LeaseAction,
-        ids::ClusterMs,
-        job::{Holder, Job, Lease, OpStatus},
-    },
+use raftq_types::{
+    applied::Effect,
+    command::LeaseAction,
+    ids::ClusterMs,
+    job::{Holder, Job, Lease, OpStatus},
+};
+
+use crate::{
     rows::{Row, RowKey},
-    step::{Step, attempt::append_log, named::Named, writer::Writer},
+    step::{Step, attempt::append_log, authorized_job::Named, writer::Writer},
 };
 
 /// reserved → running. For a running op this is a repeat, which may change host and process id.

@@ -10,24 +10,26 @@
 
 use std::{cmp::Reverse, collections::BinaryHeap, sync::Arc};
 
-use crate::queue::{
-    ask::query::HeldBy,
-    model::{
-        applied::{Answer, Claimed},
-        command::{Claim, Wanted},
-        dep,
-        faults::{self, Chore},
-        ids::{JobId, Priority},
-        job::{Holder, Job, Lease, Needs, Shape, Status},
-        refusal::Refusal,
+use raftq_types::{
+    applied::{Answer, Claimed},
+    command::{
+        Claim, Wanted,
+        panic_record::{self, Chore},
     },
+    ids::{JobId, Priority},
+    job::{Holder, Job, Lease, Needs, Shape, Status, dependency},
+    refusal::Refusal,
+};
+
+use crate::{
+    commands::placement::{
+        claim_context::Taker,
+        reservation::{self, Kept},
+        start_failure,
+    },
+    query::jobs::HeldBy,
     state::indexes::ShapeKey,
-    step::{Step, named::Named},
-    verbs::{
-        elsewhere,
-        room::{self, Kept},
-        taker::Taker,
-    },
+    step::{Step, authorized_job::Named},
 };
 
 pub fn claim(step: &mut Step, claim: &Claim) -> Answer {
@@ -57,10 +59,10 @@ pub fn take(step: &mut Step, claim: &Claim) -> Result<Vec<Result<Claimed, Refusa
 
 fn take_for_slots(step: &mut Step, taker: &mut Taker, queues: &[Arc<str>], max: u32) -> Vec<Claimed> {
     let worker = &taker.claim.worker;
-    let max = elsewhere::may_claim(step, worker).min(max);
+    let max = start_failure::may_claim(step, worker).min(max);
     let claimed = take_most_urgent(step, taker, queues, max);
     if !claimed.is_empty() {
-        elsewhere::begin_rest(step, worker);
+        start_failure::begin_rest(step, worker);
     }
     claimed
 }
@@ -74,14 +76,14 @@ fn take_most_urgent(step: &mut Step, taker: &mut Taker, queues: &[Arc<str>], max
         return claimed;
     }
     let mut kept_for = None;
-    match room::kept(step, taker, queues) {
+    match reservation::kept(step, taker, queues) {
         Kept::None => {}
         Kept::Waits(urgency) => kept_for = Some(urgency),
         Kept::Fits(id) => claimed.extend(taker.take(step, id)),
     }
     let shapes = taker.shapes(step, queues);
-    room::keep_places(step, &shapes);
-    let kept_out = kept_for.or_else(|| room::kept_out(step, taker, queues));
+    reservation::keep_places(step, &shapes);
+    let kept_out = kept_for.or_else(|| reservation::kept_out(step, taker, queues));
     let mut heads: Heads = (0..shapes.len()).filter_map(|at| head(step, &shapes, at)).collect();
     while claimed.len() < max {
         let Some(Reverse((priority, id, at))) = heads.pop() else { break };
@@ -95,7 +97,7 @@ fn take_most_urgent(step: &mut Step, taker: &mut Taker, queues: &[Arc<str>], max
         heads.extend(head(step, &shapes, at));
     }
     if let Some((_, id)) = kept_out.filter(|_| claimed.len() < max) {
-        room::keep(step, id, Some(&taker.claim.worker));
+        reservation::keep(step, id, Some(&taker.claim.worker));
     }
     claimed
 }
@@ -103,7 +105,7 @@ fn take_most_urgent(step: &mut Step, taker: &mut Taker, queues: &[Arc<str>], max
 /// Takes jobs that wait in the pool for a slot. Ends at the first that must not wait there, whether it fits or not.
 fn take_ahead(step: &mut Step, taker: &mut Taker, queues: &[Arc<str>], max: u32) -> Vec<Claimed> {
     let mut claimed = Vec::new();
-    if elsewhere::may_claim(step, &taker.claim.worker) < u32::MAX {
+    if start_failure::may_claim(step, &taker.claim.worker) < u32::MAX {
         return claimed;
     }
     // No process: see `Lease::waits_for_slot`.
@@ -163,7 +165,7 @@ fn take_one(step: &mut Step, taker: &mut Taker, id: JobId) -> Result<Claimed, Re
     let status = job.status();
     match obstacle(step, taker, job) {
         Some(why) => Err(Refusal::NotClaimable { status, why: why.into() }),
-        None => step.chore(Chore::Job(id), |step| taker.grant(step, named)).ok_or_else(faults::refusal),
+        None => step.chore(Chore::Job(id), |step| taker.grant(step, named)).ok_or_else(panic_record::refusal),
     }
 }
 
@@ -176,7 +178,7 @@ fn obstacle(step: &Step, taker: &Taker, job: &Job) -> Option<String> {
             held => held.to_string(),
         });
     }
-    if is_held_back && !dep::are_met(step.state.dependencies.of(job.id), job.current()) {
+    if is_held_back && !dependency::are_met(step.state.dependencies.of(job.id), job.current()) {
         return Some("it also waits for other jobs".to_owned());
     }
     if !takes_any && step.state.is_paused(&job.shape.queue) {

@@ -2,14 +2,12 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use crate::queue::{
-    model::{
-        command::{Claim, Free},
-        job::{Holder, Shape, Unable},
-    },
-    state::indexes::ShapeKey,
-    step::Step,
+use raftq_types::{
+    command::{Claim, Free},
+    job::{Holder, Shape, Unable},
 };
+
+use crate::{state::indexes::ShapeKey, step::Step};
 
 /// A claim that is being served.
 pub struct Taker<'a> {

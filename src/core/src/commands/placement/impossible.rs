@@ -8,14 +8,15 @@
 //! again. A worker that names its queues counts only for these. And a job that was buried for this reason is queued again
 //! once a worker has what it needs.
 
-use crate::queue::{
-    ask::offers,
-    model::{ids::JobId, job::Hold},
+use raftq_types::{ids::JobId, job::Hold};
+
+use crate::{
+    query::offers,
     state::{State, indexes::ShapeKey},
     step::{
         Step,
+        authorized_job::Named,
         impossible::{bury_unserved, look_again},
-        named::Named,
     },
 };
 

@@ -3,18 +3,20 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use crate::queue::{
-    ask::offers,
-    model::{
-        applied::Answer,
-        command::{Failure, Free, Report},
-        feature_level::FeatureLevel,
-        ids::JobId,
-        job::{Job, Needs},
-        limits, needs,
-        refusal::Refusal,
-    },
+use raftq_types::{
+    applied::Answer,
+    command::{Failure, Free, Report},
+    feature_level::FeatureLevel,
+    ids::JobId,
+    job::{Job, Needs},
+    limits, needs,
+    refusal::Refusal,
+};
+
+use crate::{
+    query::offers,
     rows::{RowKey, Worker},
+    state::learned::learned_row,
     state::{State, workers::Offer},
     step::{Step, impossible},
 };
@@ -39,7 +41,7 @@ pub fn learn(step: &mut Step, id: JobId, report: &Report) {
     }
     learned.add(report);
     let has_changed = before != (learned.ram_mb(), learned.time_s());
-    state.changes.put(RowKey::Learned(group.clone()), learned.row());
+    state.changes.put(RowKey::Learned(group.clone()), learned_row(&learned));
     if has_changed {
         step.wake_group(&group);
         impossible::look_again(step);
@@ -61,7 +63,7 @@ pub fn forget(step: &mut Step, group: &Arc<str>) -> Answer {
 impl State {
     /// Forgets half of the groups that no live job is in, if there is no room for those of `named` that are new. Those
     /// with the fewest runs go: a job with a group of its own has taught it next to nothing. Returns whether it has searched.
-    pub(in crate::queue) fn make_room_for_learned(&mut self, named: &BTreeSet<&Arc<str>>) -> bool {
+    pub(crate) fn make_room_for_learned(&mut self, named: &BTreeSet<&Arc<str>>) -> bool {
         let new = named.iter().filter(|group| !self.learned.contains_key(**group)).count();
         let is_full = self.learned.len() + new > limits::RESOURCE_GROUPS_MAX;
         if self.level < FeatureLevel(8) || new == 0 || !is_full {

@@ -10,16 +10,17 @@
 
 use std::sync::Arc;
 
-use crate::queue::{
-    model::{
-        command::Free,
-        feature_level::FeatureLevel,
-        ids::{JobId, Priority},
-        job::{Hold, Job, Next},
-    },
+use raftq_types::{
+    command::Free,
+    feature_level::FeatureLevel,
+    ids::{JobId, Priority},
+    job::{Hold, Job, Next},
+};
+
+use crate::{
+    commands::placement::claim_context::Taker,
     state::indexes::ShapeKey,
-    step::{Step, named::Named},
-    verbs::taker::Taker,
+    step::{Step, authorized_job::Named},
 };
 
 /// How long a job waits before room is kept for it.

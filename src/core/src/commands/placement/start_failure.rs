@@ -6,16 +6,17 @@
 //! this happens several times without a success between takes no more than one job each second, if another can take them. If a job fails
 //! everywhere, it is the job's own fault, and is not held against the workers.
 
-use crate::queue::{
-    ask::offers,
-    model::{
-        command::{Failure, Report},
-        fail_reason,
-        feature_level::FeatureLevel,
-        ids::{ClusterMs, JobId},
-        job::{Elsewhere, Hold, Job, Unable, is_command},
-        limits,
-    },
+use raftq_types::{
+    command::{Failure, Report},
+    fail_reason,
+    feature_level::FeatureLevel,
+    ids::{ClusterMs, JobId},
+    job::{Elsewhere, Hold, Job, Unable, is_command},
+    limits,
+};
+
+use crate::{
+    query::offers,
     rows::{EXPOSES_THE_NODE, Row, RowKey, SUSPECT_FROM, Trouble, Worker},
     state::State,
     step::{Step, attempt},

@@ -3,14 +3,15 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use crate::queue::{
-    model::{
-        command::Member,
-        job::{Job, Shape, Spec},
-        limits,
-        needs::Learned,
-        refusal::Refusal,
-    },
+use raftq_types::{
+    command::Member,
+    job::{Job, Shape, Spec},
+    limits,
+    needs::Learned,
+    refusal::Refusal,
+};
+
+use crate::{
     rows::{Row, RowKey},
     state::State,
     step::Step,

@@ -2,20 +2,21 @@
 
 use std::sync::Arc;
 
-use crate::queue::{
-    model::{
-        access::denial::Denial,
-        applied::told,
-        command::Member,
-        feature_level::FeatureLevel,
-        ids::{JobId, Priority},
-        job::{Generated, Job, Reason, Spec},
-        limits,
-        refusal::Refusal,
-    },
+use raftq_types::{
+    access::denial::Denial,
+    applied::told,
+    command::Member,
+    feature_level::FeatureLevel,
+    ids::{JobId, Priority},
+    job::{Generated, Job, Reason, Spec},
+    limits,
+    refusal::Refusal,
+};
+
+use crate::{
+    commands::submit::{self, deferred_children},
     rows::{Row, RowKey},
     step::Step,
-    verbs::{kept_jobs, submit},
 };
 
 /// What happens to a finish if some of its jobs are refused.
@@ -86,7 +87,7 @@ fn submit_or_keep(step: &mut Step, parent: JobId, jobs: Vec<Member>) -> Result<V
             return Err(of_child(at, fault.clone()));
         }
         let jobs = jobs.into_iter().flatten().collect();
-        return Ok(kept_jobs::keep(step, parent, jobs, &closed));
+        return Ok(deferred_children::keep(step, parent, jobs, &closed));
     }
     match faults.into_iter().next() {
         Some((at, fault)) => Err(of_child(at, fault)),

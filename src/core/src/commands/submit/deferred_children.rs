@@ -2,7 +2,7 @@
 //! submits them once the queue is open and has room.
 //!
 //! The finish itself does not wait for this, because a full queue gets room only through finishes. Only a holder that
-//! asks for it has its jobs kept ([`crate::queue::model::command::LeaseAction::SuccessKeepingJobs`]). Other finishes
+//! asks for it has its jobs kept ([`raftq_types::command::LeaseAction::SuccessKeepingJobs`]). Other finishes
 //! are answered with the refusals.
 //!
 //! From feature level 3 on, kept jobs count as live where a limit is checked. Otherwise later submissions would take
@@ -17,26 +17,23 @@ use std::{
     sync::Arc,
 };
 
-use crate::queue::{
-    ask::kept_jobs::next,
-    model::{
-        applied,
-        command::Member,
-        feature_level::FeatureLevel,
-        ids::JobId,
-        job::{Depends, FinalStatuses, Generated, Job, JobRef, Spec},
-        refusal::Refusal,
-    },
-    rows::{Row, RowKey},
-    step::Step,
-    verbs::{
-        batch::{self, Target},
-        environment, submit,
-    },
+use raftq_types::{
+    applied,
+    applied::KEPT,
+    batch::{self, Target},
+    command::Member,
+    feature_level::FeatureLevel,
+    ids::JobId,
+    job::{Depends, FinalStatuses, Generated, Job, JobRef, Spec},
+    refusal::Refusal,
 };
 
-/// The code of a kept job in the parent's result.
-pub const KEPT: &str = "kept";
+use crate::{
+    commands::submit::{self, environment},
+    query::deferred_children::next,
+    rows::{Row, RowKey},
+    step::Step,
+};
 
 /// Stores the jobs of a finish for later. The parent's result says of each why it is not submitted yet.
 pub fn keep(step: &mut Step, parent: JobId, jobs: Vec<Arc<Spec>>, closed: &Refusal) -> Vec<Generated> {

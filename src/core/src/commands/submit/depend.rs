@@ -3,20 +3,17 @@
 
 use std::sync::Arc;
 
-use crate::queue::{
-    model::{
-        command::Member,
-        feature_level::FeatureLevel,
-        ids::JobId,
-        job::{FinalStatuses, Hold, Job, JobRef, Spec, Status},
-        refusal::Refusal,
-    },
-    step::Step,
-    verbs::{
-        batch::{Links, Names, Target, members, names, target_in_batch},
-        circles, environment,
-    },
+use raftq_types::{
+    batch::{Links, Names, Target, members, names, target_in_batch},
+    command::Member,
+    cycles,
+    feature_level::FeatureLevel,
+    ids::JobId,
+    job::{FinalStatuses, Hold, Job, JobRef, Spec, Status},
+    refusal::Refusal,
 };
+
+use crate::{commands::submit::environment, step::Step};
 
 /// Looks up every dependency of a batch. It refuses jobs that are unknown or out of range, and jobs that wait for
 /// themselves or in a circle.
@@ -34,7 +31,7 @@ pub fn resolve(step: &Step, jobs: &[Member]) -> Links {
         })
         .collect();
     refuse_groups_beside_later_jobs(&mut links);
-    circles::refuse(jobs, &mut links, step.state.level);
+    cycles::refuse(jobs, &mut links, step.state.level);
     links
 }
 

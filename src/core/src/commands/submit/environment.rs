@@ -1,12 +1,13 @@
 //! environment: stores a submitter's environment, once for all jobs that name it.
 
-use crate::queue::{
-    model::{
-        applied::Answer,
-        job::{Json, Spec},
-        limits,
-        refusal::Refusal,
-    },
+use raftq_types::{
+    applied::Answer,
+    job::{Json, Spec},
+    limits,
+    refusal::Refusal,
+};
+
+use crate::{
     rows::{Row, RowKey},
     step::Step,
 };

@@ -8,35 +8,45 @@
 //! 4. Circles that arise because jobs with the same unique key are one.
 //! 5. Jobs that wait for a refused one.
 
+pub mod cardinality;
+pub mod children;
+pub mod deferred_children;
+pub mod depend;
+pub mod environment;
+pub mod resubmit;
+
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
 
-use crate::queue::{
-    ask::{
-        kept_jobs,
-        list::{self, Line},
-        once,
+use raftq_types::{
+    applied::{Answer, Submitted},
+    batch::{self, Target},
+    command::Member,
+    cycles,
+    feature_level::FeatureLevel,
+    ids::{JobId, WallMs},
+    job::{Dep, Hold, Job, JobRef, Spec, Status, When},
+    limits,
+    refusal::Refusal,
+    template::JobTemplate,
+};
+
+use crate::{
+    commands::{
+        kick,
+        submit::{
+            cardinality::{self as kinds, Kinds},
+            resubmit as again,
+        },
     },
-    model::{
-        applied::{Answer, Submitted},
-        command::Member,
-        feature_level::FeatureLevel,
-        ids::{JobId, WallMs},
-        job::{Dep, Hold, Job, JobRef, Spec, Status, When},
-        limits,
-        refusal::Refusal,
-        template::JobTemplate,
+    query::{
+        deferred_children as kept_jobs, once,
+        resubmit::{self as list, Line},
     },
     rows::{Row, RowKey},
-    step::{Step, attempt, named::Named},
-    verbs::{
-        again,
-        batch::{self, Target},
-        circles, depend, environment, kick,
-        kinds::{self, Kinds},
-    },
+    step::{Step, attempt, authorized_job::Named},
 };
 
 /// What becomes of a job whose unique key has succeeded before.
@@ -191,7 +201,7 @@ fn refuse_circles_by_unique_key(jobs: &[Member], plans: &mut Plans, level: Featu
         return;
     }
     let mut links: batch::Links = plans.iter().map(link).collect();
-    circles::refuse(jobs, &mut links, level);
+    cycles::refuse(jobs, &mut links, level);
     for (plan, link) in plans.iter_mut().zip(links) {
         if let Err(refusal) = link {
             *plan = Err(refusal);
@@ -348,17 +358,6 @@ fn ids(step: &Step, plans: &Plans) -> Vec<Option<JobId>> {
         });
     }
     ids
-}
-
-impl Target {
-    fn id(&self, members: &[Option<JobId>]) -> JobId {
-        match self {
-            Target::Job(id) => *id,
-            Target::Member(at) => members[*at].expect("a job that waits for a refused one is refused"),
-            // The spec goes on naming the group.
-            Target::Group => JobId(0),
-        }
-    }
 }
 
 /// For a job whose unique key another has: adds its groups to that one, as long as there is room.

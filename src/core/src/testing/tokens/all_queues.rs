@@ -1,7 +1,8 @@
 //! What belongs to all queues, and tokens whose rights change.
 
+use raftq_types::command::TokenEdit;
+
 use super::*;
-use crate::queue::model::command::TokenEdit;
 
 fn is_denied(answer: &Answer) -> bool {
     matches!(answer, Answer::Refused(Refusal::Denied(Denial::Queue { .. })))

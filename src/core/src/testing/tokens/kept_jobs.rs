@@ -1,13 +1,12 @@
 //! Jobs that a finish submits while the queue takes none. They are submitted later, when no token asks for it.
 
-use super::*;
-use crate::queue::{
-    model::{
-        command::{PolicyChange, TokenEdit},
-        job::{Depends, FinalStatuses, JobRef},
-    },
-    rows::{Row, RowKey},
+use raftq_types::{
+    command::{PolicyChange, TokenEdit},
+    job::{Depends, FinalStatuses, JobRef},
 };
+
+use super::*;
+use crate::rows::{Row, RowKey};
 
 /// The job of ann, whose token reaches `build`.
 fn held(bench: &mut Bench) -> (JobId, LeaseId) {

@@ -8,22 +8,21 @@ mod reach;
 mod schedules;
 mod shared_names;
 
-use crate::queue::{
-    model::{
-        access::{AuthMode, Role, Roles, denial::Denial},
-        applied::{Answer, Effect},
-        command::{
-            Autoarchive, CancelHow, Claim, Clocks, Command, Definition, Edit, Key, LeaseAction, LeaseItem, NewToken,
-            ScheduleChange, TokenChange, Wanted, WorkerChange,
-        },
-        feature_level::FeatureLevel,
-        ids::{ClusterMs, Index, JobId, LeaseId, WallMs},
-        job::{Depends, FinalStatuses, JobRef, Json, LeaderTerm, OpSpec, Payload, Spec, Status},
-        refusal::Refusal,
-        schedule::{Missed, Overlap, Timing},
+use raftq_types::{
+    access::{AuthMode, Role, Roles, denial::Denial},
+    applied::{Answer, Effect},
+    command::{
+        Autoarchive, CancelHow, Claim, Clocks, Command, Definition, Edit, Key, LeaseAction, LeaseItem, NewToken,
+        ScheduleChange, TokenChange, Wanted, WorkerChange,
     },
-    testing::Bench,
+    feature_level::FeatureLevel,
+    ids::{ClusterMs, Index, JobId, LeaseId, WallMs},
+    job::{Depends, FinalStatuses, JobRef, Json, LeaderTerm, OpSpec, Payload, Spec, Status},
+    refusal::Refusal,
+    schedule::{Missed, Overlap, Timing},
 };
+
+use crate::testing::Bench;
 
 const END: WallMs = WallMs(2_000_000);
 

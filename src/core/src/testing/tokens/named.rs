@@ -1,7 +1,8 @@
 //! Answers that name another job than the one that was asked about.
 
+use raftq_types::job::{Depends, FinalStatuses, JobRef};
+
 use super::*;
-use crate::queue::model::job::{Depends, FinalStatuses, JobRef};
 
 fn refusal(answer: Answer) -> Refusal {
     let first = match answer {

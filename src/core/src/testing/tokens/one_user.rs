@@ -1,13 +1,14 @@
 //! A user with several tokens, and tokens whose rights change while he works.
 
+use raftq_types::{
+    access::covers,
+    command::{TokenEdit, Told},
+    job::{FailureRule, RunPolicy},
+    limits::ATTEMPTS_KEPT,
+};
+
 use super::*;
-use crate::queue::{
-    model::{
-        access::covers,
-        command::{TokenEdit, Told},
-        job::{FailureRule, RunPolicy},
-        limits::ATTEMPTS_KEPT,
-    },
+use crate::{
     rows::{Row, RowKey},
     state::State,
 };

@@ -1,11 +1,9 @@
 //! Every verb on jobs that a token does not reach.
 
+use raftq_types::{applied::JobBrief, ids::Priority};
+
 use super::*;
-use crate::queue::{
-    model::{applied::JobBrief, ids::Priority},
-    rows::RowKey,
-    testing::Memory,
-};
+use crate::{rows::RowKey, testing::Memory};
 
 /// The verbs that change a job for a client.
 fn verbs(id: JobId) -> Vec<Command> {

@@ -1,10 +1,11 @@
 //! A schedule is judged when it is defined. Its jobs are submitted without a token, so no queue is out of its reach.
 
-use super::*;
-use crate::queue::model::{
+use raftq_types::{
     command::{Advance, Slot, TokenEdit},
     schedule::{Next, Outcome},
 };
+
+use super::*;
 
 /// Defines a schedule that submits this job, as the operator of one queue.
 fn define(bench: &mut Bench, spec: Spec) {

@@ -2,14 +2,13 @@
 
 use std::sync::Arc;
 
-use super::*;
-use crate::queue::{
-    model::{
-        fail_reason::CWD_MISSING,
-        job::{Depends, FinalStatuses, JobRef, KIND_EXEC},
-    },
-    rows::{Row, RowKey, Rows},
+use raftq_types::{
+    fail_reason::CWD_MISSING,
+    job::{Depends, FinalStatuses, JobRef, KIND_EXEC},
 };
+
+use super::*;
+use crate::rows::{Row, RowKey, Rows};
 
 #[test]
 fn submission_creates_a_limit_for_all_queues_and_changes_none() {

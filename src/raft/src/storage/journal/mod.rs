@@ -41,7 +41,8 @@ use self::{
     replay::{End, replay},
     segment::Segment,
 };
-use super::{disk_room, error::StorageError};
+use super::error::StorageError;
+use raftq_common::os::disk::disk_room;
 
 /// A new file is started when a frame would grow the current file beyond this size. A larger frame gets a dedicated
 /// file. Tests use a small limit so that every node reuses files.

@@ -5,18 +5,17 @@ use std::{
     hash::{DefaultHasher, Hash, Hasher},
 };
 
+use raftq_common::checker::{Ask, Outcome};
+use raftq_core::state::invariants;
+use raftq_types::{command::PolicyChange, job::Status};
+
 use super::{
     super::*,
     client::status,
     patience::{EVER, Patience, within},
     world::World,
 };
-use crate::queue::command::PolicyChange;
-use crate::{
-    judge::{Ask, Outcome},
-    queue::{invariants, job::Status},
-    storage::{BROKEN, DiskFault},
-};
+use crate::storage::{BROKEN, DiskFault};
 
 /// A voter with a slower disk cannot take part in an election within the timeouts.
 const SLOW: Duration = Duration::from_millis(30);

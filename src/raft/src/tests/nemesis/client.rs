@@ -8,22 +8,22 @@ use std::{
     },
 };
 
-use rand::{Rng, SeedableRng, rngs::StdRng, seq::IteratorRandom};
-
-use super::{
-    super::*,
-    patience::{EVER, Patience, within},
-    roles,
-};
-use crate::judge::{Ask, DoorCall, History, How, OPEN, Outcome, Span, Wait};
-use crate::queue::{
+use raftq_common::checker::{Ask, DoorCall, History, How, OPEN, Outcome, Span, Wait};
+use raftq_core::rows::{Row, RowKey, Rows};
+use raftq_types::{
     access::Role,
     command::{CancelHow, Claim, Edit, Key, LeaseAction, LeaseItem, Wanted},
     feature_level::FeatureLevel,
     ids::{LeaseId, WallMs},
     job::{Depends, FinalStatuses, JobRef, Status, When},
     refusal::Refusal,
-    rows::{Row, RowKey, Rows},
+};
+use rand::{Rng, SeedableRng, rngs::StdRng, seq::IteratorRandom};
+
+use super::{
+    super::*,
+    patience::{EVER, Patience, within},
+    roles,
 };
 
 /// How long a client waits for a response before it tries another node.

@@ -8,7 +8,7 @@ use std::process::{Child, Command as Process, Stdio};
 use futures::future::join_all;
 
 use super::{super::*, Setting, act::Act, run};
-use crate::raft::undone::{self, Repair};
+use crate::reverted_fixes::{self, Repair};
 
 struct Known {
     without: Repair,
@@ -79,7 +79,7 @@ impl Known {
     fn play_without(&self) -> Child {
         Process::new(std::env::current_exe().expect("this test"))
             .args(["--exact", "raft::tests::nemesis::known::life_without_a_repair", "--nocapture"])
-            .env(undone::VARIABLE, format!("{:?}", self.without))
+            .env(reverted_fixes::VARIABLE, format!("{:?}", self.without))
             .stdout(Stdio::null())
             .stderr(Stdio::piped())
             .spawn()

@@ -42,6 +42,7 @@ use std::{
 };
 
 use futures::FutureExt;
+use raftq_common::{checker, os::rlimit};
 use rand::{Rng, SeedableRng, rngs::StdRng};
 use tokio::{runtime::Handle, task::JoinSet};
 
@@ -53,7 +54,7 @@ use self::{
     world::World,
 };
 use super::*;
-use crate::{descriptors, judge, raft::undone::Repair};
+use crate::reverted_fixes::Repair;
 
 /// The default number of seeds, which is small enough for every test run.
 const SEEDS: u64 = 5;
@@ -134,7 +135,7 @@ async fn run(setting: Setting, acts: &[Act]) -> Result<usize, String> {
         world.look_around().await?;
         world.check_outputs().await?;
         let told = world.shared.history.told();
-        judge::judge(&told).map(|()| told.waits.len())
+        checker::judge(&told).map(|()| told.waits.len())
     };
     // On a permanently overloaded machine, no timeout ever expires, so report where the run hangs.
     let is_overdue = || eprintln!("{}\nseed {seed} is still there: {}", done.borrow(), shared.progress());
@@ -205,7 +206,7 @@ async fn shortened(seed: u64, mut acts: Vec<Act>, mut fault: String) -> (Vec<Act
 async fn nemesis_finds_no_fault() {
     let number = |name: &str| std::env::var(name).ok().and_then(|text| text.parse::<u64>().ok());
     // Each node uses about 40 file descriptors.
-    descriptors::raise_limit();
+    rlimit::raise_limit();
     let minutes = number("RAFTQ_MINUTES").map(|minutes| Duration::from_secs(minutes * 60));
     let seeds = match (number("RAFTQ_SEED"), minutes) {
         (first, Some(_)) => first.unwrap_or_else(|| rand::random::<u32>().into())..u64::MAX,

@@ -2,6 +2,8 @@
 
 use std::future::pending;
 
+use raftq_types::command::{Claim, Wanted};
+
 use super::{
     super::{
         restores::{AT_ONCE, download, sent_to},
@@ -11,10 +13,7 @@ use super::{
     patience::{EVER, Patience, within},
     world::World,
 };
-use crate::{
-    queue::command::{Claim, Wanted},
-    storage::DiskFault,
-};
+use crate::storage::DiskFault;
 
 /// How long an operator waits for a response.
 const PATIENCE: Duration = Duration::from_secs(2);

@@ -1,13 +1,12 @@
 //! Large command output, which is written and copied between nodes while everything else happens.
 
+use raftq_common::output_store::{Run, Stream};
+use raftq_types::ids::LeaseId;
+
 use super::{
     super::*,
     patience::{Patience, within},
     world::World,
-};
-use crate::{
-    output::{Run, Stream},
-    queue::ids::LeaseId,
 };
 
 /// How long the act waits for the second copy. A copy that is cut short is part of the test.

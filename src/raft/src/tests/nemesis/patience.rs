@@ -11,7 +11,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::raft::undone::Repair;
+use crate::reverted_fixes::Repair;
 
 /// An operation that takes this long is considered hung.
 pub const EVER: Duration = Duration::from_secs(20);

@@ -3,12 +3,13 @@
 
 use std::sync::atomic::Ordering;
 
-use super::{super::*, TICK, client::Shared};
-use crate::queue::{
+use raftq_types::{
     access::{AuthMode, Role, Roles},
     command::{NewToken, TokenChange},
     refusal::Refusal,
 };
+
+use super::{super::*, TICK, client::Shared};
 
 /// The roles that allow a client command, according to docs/security.md.
 pub fn allowing(command: &Command) -> &'static [Role] {

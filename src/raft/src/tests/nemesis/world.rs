@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use super::{super::*, client::Shared, outputs::WrittenOutput, patience::Patience};
 use crate::{
-    raft::transport::losses::{self, Lost},
     storage::{self, DiskFault, StorageError},
+    transport::drop_injection::{self, Lost},
 };
 
 pub struct World {
@@ -209,7 +209,7 @@ impl World {
         for (id, node) in self.running() {
             let requests = self.cuts.iter().filter(|(_, to)| *to == id).map(|(from, _)| (*from, Lost::Request));
             let answers = self.cuts.iter().filter(|(from, _)| *from == id).map(|(_, to)| (*to, Lost::Answer));
-            losses::lose(node.own_disk(), requests.chain(answers));
+            drop_injection::lose(node.own_disk(), requests.chain(answers));
         }
     }
 

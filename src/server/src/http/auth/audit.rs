@@ -15,11 +15,12 @@ use axum::{
 };
 use http_body_util::BodyExt;
 use hyper::body::Body as _;
+use raftq_types::refusal::Refusal;
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::{HttpState, access::Who, context::Context, disconnect::Caller, failure::Failure};
-use crate::queue::refusal::Refusal;
+use super::Who;
+use crate::http::{HttpState, conn::disconnect::Caller, error::Failure, request::headers::Context};
 
 /// The maximum number of denied requests logged per second. The rest are only counted, so that unauthenticated clients
 /// cannot fill the disk.

@@ -5,31 +5,27 @@ use std::{
     sync::{Arc, Mutex, RwLock},
 };
 
+use raftq_api::ErrorBody;
+use raftq_common::{clock::Clock, tls::date, token::Secret};
+use raftq_core::{Access, State};
+use raftq_raft::{Consistency, Node};
+use raftq_types::{
+    access::{
+        AuthMode, Token, TokenId, Validity,
+        denial::Denial,
+        permissions::{Act, check_act},
+    },
+    applied::Observed,
+    ids::WallMs,
+    refusal::Refusal,
+};
 use tokio::{sync::watch, time::Instant};
 
 use super::{
     Credentials, Known, Need, Who,
-    report::{Refused, Report, Times},
+    denials::{Refused, Report, Times},
 };
-use crate::{
-    api::ErrorBody,
-    clock::Clock,
-    http::failure::Failure,
-    queue::{
-        Access, State,
-        access::{
-            AuthMode, Token, TokenId, Validity,
-            acts::{Act, check_act},
-            denial::Denial,
-        },
-        applied::Observed,
-        ids::WallMs,
-        refusal::Refusal,
-    },
-    raft::{Consistency, Node},
-    tls::date,
-    token::Secret,
-};
+use crate::http::error::Failure;
 
 /// How long before a token expires that responses start to report the expiry time. This is long enough to cover a
 /// vacation.
@@ -61,7 +57,7 @@ pub struct Asked<'a> {
 #[derive(Debug)]
 enum Problem {
     Nothing,
-    Malformed(crate::token::NoSecret),
+    Malformed(raftq_common::token::NoSecret),
     Denied(Denial),
     /// The token has expired or was revoked. A client that has the secret is allowed to learn the token's identity and
     /// the date.

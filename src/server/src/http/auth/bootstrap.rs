@@ -6,8 +6,8 @@
 //! | Reachable from other machines | Initialized or restored | Initial access |
 //! |---|---|---|
 //! | no, or `insecure` is set | by any client | open |
-//! | yes, without TLS | on a founding member's machine, with `--insecure` (`src/raft/cluster/exposure.rs`) | open |
-//! | yes, and both ports require TLS | on a founding member's machine | tokens (`src/leader/initial_settings.rs`) |
+//! | yes, without TLS | on a founding member's machine, with `--insecure` (`src/raft/src/membership/insecure_guard.rs`) | open |
+//! | yes, and both ports require TLS | on a founding member's machine | tokens (`src/server/src/leader/initial_settings.rs`) |
 //!
 //! In the last case, tokens are required before any client is served. Each of these modules has a separate part of the
 //! configuration. A single value would not work, because TLS can be reloaded, so Raft checks the ports again when the
@@ -15,8 +15,10 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use super::{HttpState, access::Need, context::Context, disconnect::Caller, failure::Failure};
-use crate::queue::rows::has_initial_settings;
+use raftq_core::rows::has_initial_settings;
+
+use super::Need;
+use crate::http::{HttpState, conn::disconnect::Caller, error::Failure, request::headers::Context};
 
 /// The routes that create a cluster.
 const FORMING: [&str; 3] = ["/v1/cluster/init", "/v1/cluster/restore", "/v1/cluster/recover"];

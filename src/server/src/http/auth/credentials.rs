@@ -1,8 +1,7 @@
 //! Reads a request's token from `authorization`, or from the cookie set by the web UI's login.
 
 use axum::http::{HeaderMap, Method, header};
-
-use crate::token::{NoSecret, Secret};
+use raftq_common::token::{NoSecret, Secret};
 
 /// The cookie name or name prefix. The cluster ID can follow, because browsers do not separate cookies by port and one
 /// machine can host two clusters.

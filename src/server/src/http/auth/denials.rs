@@ -3,9 +3,8 @@
 
 use std::{collections::BTreeMap, sync::Mutex};
 
+use raftq_types::{access::TokenId, ids::WallMs};
 use serde::Serialize;
-
-use crate::queue::{access::TokenId, ids::WallMs};
 
 /// Bounds memory use, because clients control the user names and paths.
 const ENTRIES_MAX: usize = 1_000;

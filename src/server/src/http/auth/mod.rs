@@ -9,33 +9,34 @@
 //! `Door` rejects requests early and cheaply. For writes, the state machine makes the final decision, so that all
 //! members agree. Reads are restricted by [`Who::sight`]: anything outside a token's scope appears not to exist.
 //!
-//! Each step has a separate type because the lifetimes differ. A [`Visitor`](super::visitor::Visitor) lasts as long as
+//! Each step has a separate type because the lifetimes differ. A [`Visitor`](super::conn::client_connection::Visitor) lasts as long as
 //! the connection, [`Credentials`] until they are checked, and [`Who`] as long as the request. In a combined type, most
 //! fields would be empty most of the time.
 
+pub mod audit;
+mod authenticator;
+pub mod bootstrap;
 mod credentials;
-mod door;
-mod need;
-mod report;
+mod denials;
+mod permissions;
+mod revalidate;
 mod run_as;
-mod standing;
 
+pub use authenticator::{Asked, Door};
 pub use credentials::{Credentials, cookie_name};
-pub use door::{Asked, Door};
-pub use need::{Need, Routes, needs};
+pub use permissions::{Need, Routes, needs};
 
 use std::sync::Arc;
 
-use crate::{
-    answers::{sight::Sight, veil::Veil},
-    queue::{
-        access::{
-            Role, Token, TokenId,
-            acts::{Act, check_act},
-        },
-        command::Command,
+use raftq_types::{
+    access::{
+        Role, Token, TokenId,
+        permissions::{Act, check_act},
     },
+    command::Command,
 };
+
+use crate::views::{read_scope::Sight, redaction::Veil};
 
 /// The identity of a request's sender.
 #[derive(Clone, Debug, Default)]

@@ -3,11 +3,9 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use axum::{Extension, Router, middleware::from_fn, routing::MethodRouter};
+use raftq_types::access::{Role, permissions::Act};
 
-use crate::{
-    http::{HttpState, audit, params},
-    queue::access::{Role, acts::Act},
-};
+use crate::http::{HttpState, auth::audit, request::params};
 
 /// What a token must have for a route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,11 +3,12 @@
 
 use std::time::Duration;
 
-use super::{Door, Known, Who};
-use crate::queue::{
+use raftq_types::{
     access::{AuthMode, Validity},
     ids::WallMs,
 };
+
+use super::{Door, Known, Who};
 
 /// A token's expiry is rechecked at this interval, in case the clock was adjusted.
 const LOOK_AGAIN: Duration = Duration::from_secs(60);

@@ -2,10 +2,8 @@
 //! submitting a command is missed. A worker's finish can also submit jobs. The worker assigns those jobs the user of
 //! the command that created them.
 
-use crate::{
-    api::run_as,
-    queue::command::{Command, ScheduleChange},
-};
+use raftq_api::run_as;
+use raftq_types::command::{Command, ScheduleChange};
 
 pub fn set(command: &mut Command, user: &str) {
     match command {

@@ -8,7 +8,8 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::{UnixListener, UnixStream};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use super::{disconnect::Caller, middleware::Middleware, visitor::Visitor};
+use super::{client_connection::Visitor, disconnect::Caller};
+use crate::http::middleware::Middleware;
 
 /// The name of the socket in the data directory.
 pub const SOCKET: &str = "admin.sock";

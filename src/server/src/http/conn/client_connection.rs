@@ -16,9 +16,8 @@ use std::{
     time::Duration,
 };
 
+use raftq_common::net::Place as Seat;
 use tokio::{task::AbortHandle, time::Instant};
-
-use crate::connect::Place as Seat;
 
 /// The maximum number of concurrent unauthenticated connections. A new connection evicts the oldest connection. A
 /// client presents a token with the first request, so only clients without a token stay in the list for long. Rejecting

@@ -5,13 +5,13 @@ use std::sync::Arc;
 
 use tokio::net::TcpStream;
 
-use super::visitor::Visitor;
+use super::client_connection::Visitor;
 
 /// The client's side of the connection.
 #[derive(Clone, Debug, Default)]
 pub struct Caller {
     /// `None` if the connection itself cancels waiting requests when the client disconnects, as with HTTP/2, TLS and
-    /// [`super::fast_path`].
+    /// [`crate::http::fast_path`].
     stream: Option<Arc<TcpStream>>,
     visitor: Option<Arc<Visitor>>,
     is_secure: bool,

@@ -7,6 +7,10 @@ use hyper::{
     service::service_fn,
 };
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use raftq_common::{
+    net::Listener,
+    tls::{self, Mode, Port, Stream},
+};
 use tokio::{
     net::TcpStream,
     time::{Instant, interval},
@@ -14,15 +18,13 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
+    client_connection::{self, Visitor},
     disconnect::Caller,
+    tls_required,
+};
+use crate::http::{
     fast_path::{self, Closing, End, HandedOver, IdleLimit},
     middleware::Middleware,
-    plain_refused,
-    visitor::{self, Visitor},
-};
-use crate::{
-    connect::Listener,
-    tls::{self, Mode, Port, Stream},
 };
 
 /// The maximum number of in-flight requests on one HTTP/2 connection.
@@ -125,7 +127,7 @@ async fn connection(
         // A load balancer is checking whether this port is open.
         Ok(Ok(Beginning::Nothing)) => {}
         Ok(Ok(Beginning::Tls)) => Box::pin(serve_tls((stream, visitor), port, middleware, secure)).await,
-        Ok(Ok(_)) if port.mode() == Mode::Require => Box::pin(plain_refused::answer(stream)).await,
+        Ok(Ok(_)) if port.mode() == Mode::Require => Box::pin(tls_required::answer(stream)).await,
         Ok(Ok(Beginning::Plain)) => serve_plain(stream.into(), visitor, middleware, ending).await,
         Ok(Ok(Beginning::Http2)) => Box::pin(serve_http2(stream.into(), visitor, middleware, ending.shutdown)).await,
         Ok(Ok(Beginning::Other)) => {
@@ -211,7 +213,7 @@ async fn serve_plain(stream: Stream, visitor: Arc<Visitor>, middleware: Middlewa
 async fn serve_http1(stream: HandedOver, visitor: Arc<Visitor>, middleware: Middleware, shutdown: CancellationToken) {
     let mut builder = http1::Builder::new();
     if visitor.is_stranger() {
-        builder.max_buf_size(visitor::HEAD_BYTES_MAX);
+        builder.max_buf_size(client_connection::HEAD_BYTES_MAX);
     }
     let caller = stream.caller(visitor);
     // A client that closes its sending side still receives the response. Waiting handlers detect the half-close through

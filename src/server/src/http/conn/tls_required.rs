@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
+use raftq_api::{ErrorBody, ErrorEnvelope, status_of};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpStream,
     time::timeout,
 };
-
-use crate::api::{ErrorBody, ErrorEnvelope, status_of};
 
 const CODE: &str = "tls_required";
 /// How long the client has to read the response. Closing the connection while part of the request is unread would make

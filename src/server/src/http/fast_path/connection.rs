@@ -18,6 +18,7 @@ use std::{
 };
 
 use futures::future::{BoxFuture, MaybeDone};
+use raftq_common::tls::Stream;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     time::{Instant, Sleep, sleep_until},
@@ -25,17 +26,18 @@ use tokio::{
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 use super::{
-    FastRoute, answer,
-    handed_over::HandedOver,
-    head::{self, Parsed, Plain},
-    order::Begun,
+    FastRoute,
+    parse::{self, Parsed, Plain},
+    pipelining::Begun,
+    response,
+    rewind::HandedOver,
 };
-use crate::{
-    http::{
-        HttpState, call::Call, context::Context, disconnect::Caller, failure::Failure, middleware::caught,
-        reply::Reply, visitor::Visitor,
-    },
-    tls::Stream,
+use crate::http::{
+    HttpState,
+    conn::{client_connection::Visitor, disconnect::Caller},
+    error::Failure,
+    middleware::caught,
+    request::{Call, headers::Context, response::Reply},
 };
 
 /// The maximum size of one read.
@@ -181,7 +183,7 @@ impl Connection {
             let mut first = self.under_way.pop_front().expect("the loop has seen it");
             let answer = Pin::new(&mut first.answer).take_output().expect("it is ready");
             let ends = self.is_ending() && self.under_way.is_empty();
-            let status = answer::put(&mut self.unsent, answer, (&self.http, &self.visitor), ends, now);
+            let status = response::put(&mut self.unsent, answer, (&self.http, &self.visitor), ends, now);
             self.http.metrics.answered_plain(first.route, status.as_u16(), now.saturating_duration_since(first.began));
             self.active = now;
         }
@@ -277,7 +279,7 @@ impl Connection {
         let http = Arc::clone(&self.http);
         let mut begun = 0;
         while begun < bytes.len() && self.may_begin() {
-            match head::parse(&bytes[begun..], &http.names) {
+            match parse::parse(&bytes[begun..], &http.names) {
                 Parsed::Incomplete => break,
                 Parsed::Unusual => self.next_is_unusual = true,
                 Parsed::Plain(plain) if self.must_forward(&plain) => self.next_is_unusual = true,

@@ -14,24 +14,27 @@
 //! therefore have the same effects as sequential requests, but can share a log entry. A read waits for earlier writes,
 //! and later writes wait for the read.
 
-mod answer;
 mod connection;
-mod handed_over;
-mod head;
-mod order;
+mod parse;
+mod pipelining;
+mod response;
+mod rewind;
+
+use raftq_types::{access::permissions::Act, ids::JobId};
 
 use super::{
-    access::Need,
-    call::Call,
-    failure::Failure,
-    handlers::{claim, job, leases, submit},
-    reply::Reply,
+    auth::Need,
+    error::Failure,
+    handlers::{
+        jobs::{get, submit},
+        workers::{claim, leases},
+    },
+    request::{Call, response::Reply},
 };
-use crate::queue::{access::acts::Act, ids::JobId};
 
 pub use connection::{Closing, Connection, End, IdleLimit};
-pub use handed_over::HandedOver;
-pub use head::may_be_plain;
+pub use parse::may_be_plain;
+pub use rewind::HandedOver;
 
 /// The most frequent calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,7 +70,7 @@ impl FastRoute {
             Self::Submit => submit::submit(call).await,
             Self::Claim => claim::claim(call).await,
             Self::Leases => leases::leases(call).await,
-            Self::Show(id) => job::show_whole(id, call).await,
+            Self::Show(id) => get::show_whole(id, call).await,
         }
     }
 }

@@ -3,15 +3,12 @@
 use std::mem::MaybeUninit;
 
 use axum::http::Method;
+use raftq_types::ids::JobId;
 
 use super::{FAST_ROUTES, FastRoute, SHOW_ROUTE};
-use crate::{
-    http::{
-        call::{DECODED_AT_ONCE_BYTES_MAX, is_json},
-        context::RequestHeaders,
-        middleware::is_known_host,
-    },
-    queue::ids::JobId,
+use crate::http::{
+    middleware::is_known_host,
+    request::{DECODED_AT_ONCE_BYTES_MAX, headers::RequestHeaders, is_json},
 };
 
 /// Requests with more headers go to hyper.

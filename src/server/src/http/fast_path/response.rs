@@ -12,11 +12,14 @@ use axum::{
 };
 use futures::FutureExt;
 use http_body_util::BodyExt;
+use raftq_common::clock::Clock;
 use tokio::time::Instant;
 
-use crate::{
-    clock::Clock,
-    http::{HttpState, context, failure::Failure, reply::Reply, visitor::Visitor},
+use crate::http::{
+    HttpState,
+    conn::client_connection::Visitor,
+    error::Failure,
+    request::{headers, response::Reply},
 };
 
 /// The `date` header is formatted again after this long.
@@ -68,7 +71,7 @@ fn put_response(
         }
     }
     // A response forwarded from the leader already has the header.
-    if !head.headers.contains_key(context::INDEX) {
+    if !head.headers.contains_key(headers::INDEX) {
         put_index(out, http, None);
     }
     // The body is available immediately, both for local failures and for responses that `Call::send_to_leader` relays.
@@ -80,7 +83,7 @@ fn put_response(
 /// Returns whether this node always sets the header, instead of copying it from another node's response.
 fn is_own(name: &str) -> bool {
     matches!(name, "date" | "cache-control" | "connection" | "content-length" | "transfer-encoding")
-        || name == context::TOKEN_EXPIRES
+        || name == headers::TOKEN_EXPIRES
 }
 
 fn put_head(out: &mut Vec<u8>, status: StatusCode, ends: bool, now: Instant) {
@@ -98,12 +101,12 @@ fn put_head(out: &mut Vec<u8>, status: StatusCode, ends: bool, now: Instant) {
 /// Writes `raftq-index`: the index that the response reflects, or else this node's applied index.
 fn put_index(out: &mut Vec<u8>, http: &HttpState, made_at: Option<u64>) {
     let index = made_at.unwrap_or_else(|| http.applied());
-    write!(out, "{}: {}.{index}\r\n", context::INDEX, http.cluster()).expect("writing to memory succeeds");
+    write!(out, "{}: {}.{index}\r\n", headers::INDEX, http.cluster()).expect("writing to memory succeeds");
 }
 
 fn put_token_end(out: &mut Vec<u8>, visitor: &Visitor) {
     if let Some(at) = visitor.token_ends_at() {
-        write!(out, "{}: {at}\r\n", context::TOKEN_EXPIRES).expect("writing to memory succeeds");
+        write!(out, "{}: {at}\r\n", headers::TOKEN_EXPIRES).expect("writing to memory succeeds");
     }
 }
 

@@ -9,15 +9,13 @@ use std::{
 };
 
 use nix::sys::socket::{Shutdown, shutdown};
+use raftq_common::tls::{Secure, Stream};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     net::TcpStream,
 };
 
-use crate::{
-    http::{disconnect::Caller, visitor::Visitor},
-    tls::{Secure, Stream},
-};
+use crate::http::conn::{client_connection::Visitor, disconnect::Caller};
 
 /// A stream that yields the bytes in `prefix`, frees them, and then reads from the connection.
 #[derive(Debug)]

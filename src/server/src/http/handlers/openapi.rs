@@ -5,7 +5,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 
-const OPENAPI: &str = include_str!("../openapi.json");
+const OPENAPI: &str = include_str!("../../../../api/openapi.json");
 
 pub async fn openapi() -> Response {
     ([(header::CONTENT_TYPE, "application/json")], OPENAPI).into_response()
@@ -65,7 +65,7 @@ mod tests {
     fn every_field_of_a_job_is_described() {
         let document: Value = serde_json::from_str(OPENAPI).expect("JSON");
         let described = &document["components"]["schemas"]["Job"]["properties"];
-        for field in crate::api::Field::ALL {
+        for field in raftq_api::Field::ALL {
             assert!(described[field.name()].is_object(), "{}", field.name());
         }
     }

@@ -8,7 +8,7 @@ use axum::{
     response::{IntoResponse, Response},
 };
 
-use crate::http::failure::Failure;
+use crate::http::error::Failure;
 
 /// The page may load files from this node and send requests to it, and nothing else. It has no inline code.
 const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; connect-src 'self'; \
@@ -23,12 +23,12 @@ struct File {
 
 macro_rules! files {
     ($($name:literal $media:expr;)*) => {
-        &[$(File { name: $name, media: $media, text: include_str!(concat!("../page/", $name)) },)*]
+        &[$(File { name: $name, media: $media, text: include_str!(concat!("../../../ui/", $name)) },)*]
     };
 }
 
 const INDEX: File =
-    File { name: "index.html", media: "text/html; charset=utf-8", text: include_str!("../page/index.html") };
+    File { name: "index.html", media: "text/html; charset=utf-8", text: include_str!("../../../ui/index.html") };
 static FILES: &[File] = files! {
     "acts.js" JAVASCRIPT;
     "api.js" JAVASCRIPT;
@@ -103,7 +103,7 @@ mod tests {
 
     #[test]
     fn every_file_of_the_page_is_served() {
-        let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/src/http/page");
+        let folder = concat!(env!("CARGO_MANIFEST_DIR"), "/ui");
         let entries = fs::read_dir(folder).expect("the folder");
         let mut names: Vec<_> =
             entries.map(|entry| entry.expect("an entry").file_name().into_string().expect("UTF-8")).collect();

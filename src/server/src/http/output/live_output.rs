@@ -6,8 +6,9 @@ use std::{
     sync::{Mutex, MutexGuard},
 };
 
+use raftq_types::ids::{JobId, LeaseId};
+
 use super::local_pool::{LiveOutput, LiveText};
-use crate::queue::ids::{JobId, LeaseId};
 
 /// Several times the size of the stream tail that a report retains.
 const STREAM_BYTES_MAX: usize = 32 << 10;

@@ -4,8 +4,7 @@
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-
-use crate::queue::ids::{JobId, LeaseId};
+use raftq_types::ids::{JobId, LeaseId};
 
 /// This node's worker pool, which runs commands only while the node is the leader.
 pub trait LocalPool: Send + Sync {

@@ -4,15 +4,13 @@
 use std::{char::REPLACEMENT_CHARACTER, collections::BTreeSet, sync::Arc, time::Duration};
 
 use axum::body::Bytes;
+use raftq_api::{JobParts, Written};
+use raftq_common::output_store::{Run, Stream};
+use raftq_raft::{OutputPlace, PIECE_BYTES_MAX};
+use raftq_types::job::{Attempt, Status};
 use tokio::time::Instant;
 
-use super::{HttpState, LiveOutput, LiveText};
-use crate::{
-    api::{JobParts, Written},
-    output::{Run, Stream},
-    queue::job::{Attempt, Status},
-    raft::{OutputPlace, PIECE_BYTES_MAX},
-};
+use crate::http::{HttpState, LiveOutput, LiveText};
 
 /// The attempt that a client requested.
 #[derive(Clone, Debug)]

@@ -14,10 +14,9 @@ use std::{
 
 use bytes::Bytes;
 use futures::StreamExt;
+use raftq_common::output_store::{Run, Stream};
 use tokio::sync::broadcast::{self, error::RecvError};
 use tokio_util::task::AbortOnDropHandle;
-
-use crate::output::{Run, Stream};
 
 /// How many updates a watcher retains for its slowest reader. Updates that all readers have received take no memory.
 const BACKLOG: usize = 16;
@@ -137,10 +136,10 @@ async fn publish(
 #[cfg(test)]
 mod tests {
     use futures::stream;
+    use raftq_types::ids::{JobId, LeaseId};
     use tokio::sync::mpsc;
 
     use super::*;
-    use crate::queue::ids::{JobId, LeaseId};
 
     const KEY: (Run, Stream) = (Run { job: JobId(1), lease: LeaseId(2) }, Stream::Stdout);
 

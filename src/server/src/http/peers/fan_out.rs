@@ -5,10 +5,10 @@ use std::time::Duration;
 use axum::http::StatusCode;
 use futures::future::join_all;
 use http_body_util::BodyExt;
+use raftq_raft::{Consistency, LeaderInfo};
 use serde::de::DeserializeOwned;
 
-use super::{call::Call, context::NotLeader};
-use crate::raft::{Consistency, LeaderInfo};
+use crate::http::request::{Call, headers::NotLeader};
 
 /// Slower members are omitted, so that the response is prompt even if a member is down.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(1);

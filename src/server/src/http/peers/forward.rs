@@ -13,17 +13,19 @@ use axum::{
 use http_body_util::Full;
 use hyper::body::Bytes;
 use hyper_util::{client::legacy::Client, rt::TokioExecutor};
+use raftq_common::{
+    os::rlimit::{self, Shares},
+    tls::{Connector, Port},
+};
+use raftq_raft::LeaderInfo;
 use tokio::{sync::Semaphore, time::Instant};
 
-use super::{
-    call::Call,
-    context::{self, forwarded_headers},
-    failure::Failure,
-};
-use crate::{
-    descriptors::{self, Shares},
-    raft::LeaderInfo,
-    tls::{Connector, Port},
+use crate::http::{
+    error::Failure,
+    request::{
+        Call,
+        headers::{self, forwarded_headers},
+    },
 };
 
 /// How long to wait for a response from a leader that is transferring leadership. That node still completes the request
@@ -49,7 +51,7 @@ pub struct Forwarder {
 impl Forwarder {
     /// `port` is this node's API port. Connections to other nodes use the same TLS settings.
     pub fn new(id: u64, port: Arc<Port>) -> Self {
-        let places = Semaphore::new(Shares::of(descriptors::limit()).forwards);
+        let places = Semaphore::new(Shares::of(rlimit::limit()).forwards);
         Self {
             client: Client::builder(TokioExecutor::new()).build(Connector::of_node(port)),
             id,
@@ -94,8 +96,8 @@ impl Forwarder {
         let mut request = Request::builder()
             .method(call.context.method().clone())
             .uri(format!("http://{}{}", leader.api, call.context.path))
-            .header(context::FORWARDED, self.id)
-            .header(context::TIMEOUT, left.as_millis().max(1).to_string())
+            .header(headers::FORWARDED, self.id)
+            .header(headers::TIMEOUT, left.as_millis().max(1).to_string())
             .body(Full::new(call.body.clone()))
             .map_err(|_| Failure::internal())?;
         request.headers_mut().extend(forwarded_headers(&call.headers));

@@ -7,17 +7,15 @@ use std::{
 };
 
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Uri, header};
+use raftq_api::ErrorBody;
+use raftq_raft::Consistency;
+use raftq_types::{command::Key, ids::NUMBER_LIMIT, refusal::Refusal};
 use tokio::time::Instant;
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
-use super::{
-    access::{Credentials, Who},
-    failure::Failure,
-};
-use crate::{
-    api::ErrorBody,
-    queue::{command::Key, ids::NUMBER_LIMIT, refusal::Refusal},
-    raft::Consistency,
+use crate::http::{
+    auth::{Credentials, Who},
+    error::Failure,
 };
 
 pub const TIMEOUT: &str = "raftq-timeout-ms";

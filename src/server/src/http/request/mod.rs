@@ -1,5 +1,9 @@
 //! An API request as handlers see it. A handler uses the request either to propose a command or to read the state.
 
+pub mod headers;
+pub mod params;
+pub mod response;
+
 use std::{
     ops::Range,
     sync::{
@@ -16,31 +20,33 @@ use axum::{
 };
 use futures::{FutureExt, TryFutureExt, future::Either};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
+use raftq_api::ErrorBody;
+use raftq_common::encoding;
+use raftq_raft::{Committed, LeaderInfo, ProposeError, View};
+use raftq_types::{
+    access::permissions::Act,
+    applied::Answer,
+    command::{Command, Key, Request as Proposal},
+    ids::{JobId, WallMs},
+    refusal::Refusal,
+};
 use serde::de::DeserializeOwned;
 use serde_json::json;
 use tokio::{sync::Semaphore, time::Instant};
 
 use super::{
     HttpState,
-    access::{Need, Who},
-    audit::{self, Author},
-    context::{Context, NotLeader, TIME_ZONE, forwarded_headers},
-    disconnect::Caller,
-    failure::Failure,
+    auth::{
+        Need, Who,
+        audit::{self, Author},
+    },
+    conn::disconnect::Caller,
+    error::Failure,
+    request::headers::{Context, NotLeader, TIME_ZONE, forwarded_headers},
 };
 use crate::{
-    answers::{sight::Sight, veil::Veil},
-    api::{self, ErrorBody},
     calendar::{Present, Toward},
-    queue::{
-        access::acts::Act,
-        applied::Answer,
-        command::{Command, Key, Request as Proposal},
-        ids::{JobId, WallMs},
-        refusal::Refusal,
-    },
-    raft::{Committed, LeaderInfo, ProposeError, View},
-    text,
+    views::{read_scope::Sight, redaction::Veil},
 };
 
 /// The maximum request body size (docs/http.md, Limits). This is enough for 10,000 typical jobs, and many bodies of
@@ -265,7 +271,7 @@ impl Call {
 
     /// Decodes the body and rejects unknown fields.
     pub async fn decode<T: DeserializeOwned + Send + 'static>(&self) -> Result<T, Failure> {
-        self.decode_with(|body| Ok(api::decode(body)?)).await
+        self.decode_with(|body| Ok(raftq_api::decode(body)?)).await
     }
 
     /// Runs `decode` on the body, on a blocking thread if the body is large.
@@ -274,16 +280,16 @@ impl Call {
         decode: impl FnOnce(&[u8]) -> Result<T, Failure> + Send + 'static,
     ) -> Result<T, Failure> {
         if self.body.len() <= DECODED_AT_ONCE_BYTES_MAX {
-            return decode(&text::without_mark(&self.body));
+            return decode(&encoding::without_mark(&self.body));
         }
         let body = self.body.clone();
-        off_the_runtime(move || decode(&text::without_mark(&body))).await
+        off_the_runtime(move || decode(&encoding::without_mark(&body))).await
     }
 
     /// Decodes the body. An empty body means `{}`.
     pub async fn decode_or_empty<T: DeserializeOwned + Send + 'static>(&self) -> Result<T, Failure> {
         match self.body.is_empty() {
-            true => Ok(api::decode(b"{}")?),
+            true => Ok(raftq_api::decode(b"{}")?),
             false => self.decode().await,
         }
     }

@@ -6,14 +6,12 @@ use axum::{
     middleware::Next,
     response::{IntoResponse, Response},
 };
+use raftq_api::{NameProblem, near};
+use raftq_types::{ids::JobId, refusal::Refusal};
 use serde::de::DeserializeOwned;
 use serde_path_to_error::Segment;
 
-use super::failure::Failure;
-use crate::{
-    api::{NameProblem, near},
-    queue::{ids::JobId, refusal::Refusal},
-};
+use crate::http::error::Failure;
 
 /// The job's `{id}` in a path.
 pub struct JobPath(pub JobId);

@@ -3,6 +3,14 @@
 use std::collections::BTreeSet;
 
 use hyper::Method;
+use raftq_api::TokenRequest;
+use raftq_common::token::Secret;
+use raftq_types::{
+    access::{AuthMode, Role},
+    command::{Free, PoolChange, WorkerChange},
+    feature_level::FeatureLevel,
+    job::Json,
+};
 use serde_json::{Value, json};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -10,18 +18,7 @@ use tokio::{
 };
 
 use super::*;
-use crate::{
-    answers::cluster::is_open,
-    api::TokenRequest,
-    http::router::routes,
-    queue::{
-        access::{AuthMode, Role},
-        command::{Free, PoolChange, WorkerChange},
-        feature_level::FeatureLevel,
-        job::Json,
-    },
-    token::Secret,
-};
+use crate::{http::router::routes, views::cluster::is_open};
 
 /// Every route that requires a role, with the minimum role. `openapi.json` has the same routes.
 const NEEDS: &[(&str, &str, &str)] = &[
@@ -219,7 +216,7 @@ async fn every_route_of_the_router_is_listed_here() {
 
 #[test]
 fn every_documented_route_says_what_it_needs() {
-    let document: Value = serde_json::from_str(include_str!("../openapi.json")).expect("JSON");
+    let document: Value = serde_json::from_str(include_str!("../../../../api/openapi.json")).expect("JSON");
     let listed = listed();
     for (path, methods) in document["paths"].as_object().expect("paths") {
         for method in methods.as_object().expect("methods").keys().filter(|name| *name != "parameters") {
@@ -504,7 +501,7 @@ async fn answers_say_when_a_token_ends_soon() {
     let guarded = Guarded::of(1).await;
     let (soon, late) = (guarded.token("soon", &["admin"], &[]).await, guarded.token("late", &["admin"], &[]).await);
     let day = 86_400_000;
-    let now = crate::clock::Clock::system().wall_ms();
+    let now = raftq_common::clock::Clock::system().wall_ms();
     for (token, days) in [(&soon, 13), (&late, 15)] {
         let end = json!({ "at": now + days * day }).to_string();
         guarded.ask(&guarded.admin, Method::POST, &format!("/v1/tokens/{}/revoke", token.id()), &end).await.ok();

@@ -1,7 +1,8 @@
 //! A three-node cluster responds correctly, regardless of which node the client contacts.
 
+use raftq_raft::FeatureLevel;
+
 use super::*;
-use crate::raft::FeatureLevel;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn follower_redirects_writes_forwards_on_request_and_answers_reads() {

@@ -1,12 +1,13 @@
 //! A cluster that other machines can reach, from before initialization until tokens are required.
 
+use raftq_types::access::AuthMode;
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::TcpSocket,
 };
 
 use super::*;
-use crate::{http::visitor::STRANGER, queue::access::AuthMode};
+use crate::http::conn::client_connection::STRANGER;
 
 const HEADERS: &str = "host: 127.0.0.1\r\nconnection: close\r\nraftq-timeout-ms: 500\r\ncontent-length: 0\r\n\r\n";
 const BEGINNING: Beginning = Beginning { is_formed_here: true, founders: Vec::new(), requires_tokens: true };
@@ -26,7 +27,7 @@ impl Stage {
 
     pub(super) async fn propose(&self, command: Command) {
         let node = self.nodes[self.leader().expect("there is a leader")].node.as_ref().expect("it runs");
-        let request = queue::command::Request { principal: "test".into(), key: None, command };
+        let request = raftq_types::command::Request { principal: "test".into(), key: None, command };
         node.propose(request, Instant::now() + PATIENCE).await.expect("it leads");
     }
 }

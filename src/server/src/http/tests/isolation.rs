@@ -3,9 +3,10 @@
 use std::sync::mpsc;
 
 use futures::future::join_all;
+use raftq_raft::Consistency;
 
 use super::*;
-use crate::{answers::read::look, raft::Consistency};
+use crate::views::jobs::read::look;
 
 /// The runtime has one thread, as a node has on two cores.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]

@@ -79,7 +79,7 @@ async fn each_metric_that_a_page_names_is_told() {
         told.extend(parts.iter().map(|part| format!("{name}{part}")));
         told.push(name.to_owned());
     }
-    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs");
+    let docs = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../docs");
     let files = ["", "monitoring"].map(|folder| fs::read_dir(docs.join(folder)).expect("the folder is there"));
     let pages = files.into_iter().flatten().map(|file| file.expect("a file").path());
     let pages: Vec<_> = pages.filter(|path| PAGES.iter().any(|kind| path.extension() == Some(kind.as_ref()))).collect();

@@ -33,23 +33,22 @@ use hyper_util::{
     client::legacy::{Client, connect::HttpConnector},
     rt::TokioExecutor,
 };
+use raftq_common::{
+    clock::Clock,
+    output_store::{Limits, Outputs},
+    tls::Ports,
+};
+use raftq_raft::{Exposure, Founder, LevelMax, Node, NodeOptions, RaftOptions};
+use raftq_types::{
+    command::{Command, PolicyChange},
+    ids::{JobId, LeaseId},
+};
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::{net::TcpListener, task::JoinHandle, time::Instant};
 use tokio_util::sync::CancellationToken;
 
 use super::{Beginning, Deps, LiveOutput, LocalPool, run};
-use crate::{
-    clock::Clock,
-    output::{Limits, Outputs},
-    queue::{
-        self,
-        command::{Command, PolicyChange},
-        ids::{JobId, LeaseId},
-    },
-    raft::{Exposure, Founder, LevelMax, Node, NodeOptions, RaftOptions},
-    tls::Ports,
-};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
@@ -167,7 +166,7 @@ impl Stage {
         self.until("a leader", async || self.leader().is_some()).await;
         let node = self.nodes[self.leader().expect("there is a leader")].node.as_ref().expect("it leads");
         let command = Command::Policy(PolicyChange::default());
-        let request = queue::command::Request { principal: "test".into(), key: None, command };
+        let request = raftq_types::command::Request { principal: "test".into(), key: None, command };
         node.propose(request, Instant::now() + PATIENCE).await.expect("it leads");
     }
 

@@ -1,9 +1,9 @@
 //! Operator tasks: bulk actions, edits, limits, the policy, workers and events.
 
+use raftq_types::feature_level::FeatureLevel;
 use serde_json::json;
 
 use super::*;
-use crate::queue::feature_level::FeatureLevel;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn bulk_does_a_bounded_chunk_and_says_where_to_go_on() {

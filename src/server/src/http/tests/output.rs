@@ -1,15 +1,14 @@
 //! Reading command output from any node, regardless of which node has the files.
 
 use hyper::body::Incoming;
+use raftq_common::{
+    output_store::{Run, Stream},
+    token::Secret,
+};
+use raftq_types::ids::LeaseId;
 use serde_json::json;
 
 use super::{access::Guarded, *};
-use crate::{
-    client,
-    output::{Run, Stream},
-    queue::ids::LeaseId,
-    token::Secret,
-};
 
 /// Submits a job and claims it for a worker.
 async fn held(stage: &Stage) -> Run {
@@ -303,8 +302,8 @@ async fn node_that_can_keep_nothing_leaves_it_to_another() {
     let refused = stage.send(full, Method::PUT, &path, &[("content-type", "application/octet-stream")], "text").await;
     assert_eq!(refused.code(), "busy");
     let servers = [full, other].map(|at| stage.nodes[at].api.clone());
-    let client = client::Client::new(client::Options::new(servers.into())).expect("valid addresses");
-    let call = client::Call::put_bytes(path, "text".into(), Instant::now() + PATIENCE);
+    let client = raftq_client::Client::new(raftq_client::Options::new(servers.into())).expect("valid addresses");
+    let call = raftq_client::Call::put_bytes(path, "text".into(), Instant::now() + PATIENCE);
     let kept: Value = client.call(call).await.expect("the other node has room").json().expect("JSON");
     assert_eq!(kept, json!({ "next": 4 }));
     assert_eq!(stage.get(full, &format!("/v1/jobs/{}/output/stdout", run.job)).await.text, "text");

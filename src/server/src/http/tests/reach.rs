@@ -3,13 +3,13 @@
 use std::collections::BTreeMap;
 
 use hyper::Method;
+use raftq_common::token::Secret;
 use serde_json::{Value, json};
 
 use super::{
     Answer, PATIENCE,
     access::{Guarded, request_for},
 };
-use crate::token::Secret;
 
 /// The routes that read a job.
 const LOOKS: [&str; 8] =

@@ -1,6 +1,7 @@
 //! Streams and long polls terminate when the client loses the permissions with which they started.
 
 use hyper::Method;
+use raftq_common::{clock::Clock, token::Secret};
 use serde_json::{Value, json};
 use tokio::{io::AsyncReadExt, net::TcpStream};
 
@@ -8,7 +9,6 @@ use super::{
     PATIENCE,
     access::{Guarded, answer, request_for},
 };
-use crate::{clock::Clock, token::Secret};
 
 /// Opens a stream and returns it with the data received so far.
 async fn open(guarded: &Guarded, path: &str, token: Option<&Secret>) -> (TcpStream, String) {

@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use raftq_common::{os::rlimit, token::Secret};
 use rand::{RngCore, SeedableRng, rngs::StdRng};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -12,11 +13,7 @@ use super::{
     access::{Guarded, answer, request_for},
     *,
 };
-use crate::{
-    descriptors,
-    http::visitor::{CONNECTIONS_MAX, HEAD_BYTES_MAX, STRANGER},
-    token::Secret,
-};
+use crate::http::conn::client_connection::{CONNECTIONS_MAX, HEAD_BYTES_MAX, STRANGER};
 
 /// A connection from an address that is not exempt.
 async fn stranger(node: SocketAddr) -> TcpStream {
@@ -27,7 +24,7 @@ async fn stranger(node: SocketAddr) -> TcpStream {
 
 #[tokio::test]
 async fn strangers_keep_nobody_out() {
-    descriptors::raise_limit();
+    rlimit::raise_limit();
     let guarded = Guarded::of(1).await;
     let node: SocketAddr = guarded.stage.nodes[0].api.parse().expect("an address");
     let mut known = stranger(node).await;

@@ -2,13 +2,15 @@
 
 use futures::future::join_all;
 use hyper::Method;
+use raftq_api::TokenRequest;
+use raftq_common::token::Secret;
+use raftq_types::limits::TOKENS_MAX;
 use serde_json::json;
 
 use super::{
     access::{Guarded, request_for},
     *,
 };
-use crate::{api::TokenRequest, queue::limits::TOKENS_MAX, token::Secret};
 
 #[tokio::test]
 async fn token_ends_by_the_right_time_on_a_node_whose_clock_is_wrong() {

@@ -2,13 +2,19 @@
 //!
 //! The job runs the failed job's notification command, or the cluster's default. The command receives the details in
 //! environment variables and on standard input, so a mail command needs only an address. The state machine removes a
-//! notice in the entry that submits the job ([`crate::queue::notice`]), so the leader can safely retry a proposal whose
+//! notice in the entry that submits the job ([`raftq_types::notice`]), so the leader can safely retry a proposal whose
 //! outcome is unknown.
 
 mod report;
 
 use std::{sync::Arc, time::Duration};
 
+use raftq_core::{State, rows::Rows};
+use raftq_types::{
+    command::{Command, Told},
+    ids::WallMs,
+    job::{FailureRule, Json, KIND_EXEC, KIND_EXEC_AS, LeaderTerm, OpSpec, Payload, QUEUE_DEFAULT, Reason, Spec},
+};
 use serde_json::json;
 use tokio::{
     sync::watch,
@@ -19,13 +25,6 @@ use self::report::Report;
 use super::{
     queue_handle::{Proposed, QueueHandle},
     term::in_each,
-};
-use crate::queue::{
-    State,
-    command::{Command, Told},
-    ids::WallMs,
-    job::{FailureRule, Json, KIND_EXEC, KIND_EXEC_AS, LeaderTerm, OpSpec, Payload, QUEUE_DEFAULT, Reason, Spec},
-    rows::Rows,
 };
 
 /// How often the leader looks for notices.

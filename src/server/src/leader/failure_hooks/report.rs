@@ -2,19 +2,18 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use serde_json::Value;
-
-use crate::{
-    args::typed,
-    queue::{
-        State,
-        ids::JobId,
-        job::{Attempt, FailureRule, OpSpec, PRECEDING_OP, Payload, Spec, is_command},
-        limits,
-        notice::Notice,
-        rows::{Row, RowKey, Rows},
-    },
+use raftq_api::spec::exec_args::typed;
+use raftq_core::{
+    State,
+    rows::{Row, RowKey, Rows},
 };
+use raftq_types::{
+    ids::JobId,
+    job::{Attempt, FailureRule, OpSpec, PRECEDING_OP, Payload, Spec, is_command},
+    limits,
+    notice::Notice,
+};
+use serde_json::Value;
 
 /// The variable that holds the full report, which is also the command's standard input.
 pub const TEXT: &str = "RAFTQ_FAILURE";

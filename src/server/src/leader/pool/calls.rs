@@ -2,19 +2,16 @@
 
 use std::sync::Arc;
 
-use serde_json::value::RawValue;
-
-use crate::{
-    queue::{
-        applied::LeaseState,
-        command::{LeaseAction, LeaseItem},
-        feature_level::FeatureLevel,
-        job::{OpResult, Spec},
-        refusal::Refusal,
-        refuse_circles,
-    },
-    worker::leases::{LeaseCall, Refused},
+use raftq_types::{
+    applied::LeaseState,
+    command::{LeaseAction, LeaseItem},
+    cycles::refuse_in_request as refuse_circles,
+    feature_level::FeatureLevel,
+    job::{OpResult, Spec},
+    refusal::Refusal,
 };
+use raftq_worker::leases::{LeaseCall, Refused};
+use serde_json::value::RawValue;
 
 /// Parses a job spec that a command wrote. This is the HTTP API's parser, so that both accept the same specs.
 pub type ReadSpec = fn(&[u8]) -> Result<Arc<Spec>, Refusal>;

@@ -5,10 +5,8 @@ use std::{
     sync::{Arc, Mutex, MutexGuard},
 };
 
-use crate::{
-    queue::ids::{JobId, LeaseId},
-    worker::{Handle, Tail},
-};
+use raftq_types::ids::{JobId, LeaseId};
+use raftq_worker::{Handle, Tail};
 
 /// All clones share one table.
 #[derive(Clone, Default)]

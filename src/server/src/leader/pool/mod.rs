@@ -30,18 +30,30 @@
 //! Effects are only hints. After a missing response or missed effects, the pool reconciles its lease table with the
 //! state, which is authoritative.
 
-mod ahead;
 mod calls;
 mod live_output;
+mod prefetch;
 mod session;
-mod supply;
-mod work;
+mod task_input;
+mod work_available;
 
 use std::{
     sync::Arc,
     time::{Duration, Instant},
 };
 
+use raftq_core::Access;
+use raftq_types::{
+    applied::Answer,
+    command::{Command, LeaseItem, Report},
+    ids::{JobId, LeaseId},
+    job::{LeaderTerm, Needs, is_command},
+};
+use raftq_worker::{
+    Capacity, ClusterAccess, Runner, lacks,
+    leases::{AskOthers, Grant, GrantState, Instruction, LeaseHolder, actions::unstarted},
+    run_blocking,
+};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
@@ -49,26 +61,11 @@ use super::{
     queue_handle::{Proposed, QueueHandle},
     term::ActiveTerm,
 };
-use crate::{
-    queue::{
-        Access,
-        applied::Answer,
-        command::{Command, LeaseItem, Report},
-        ids::{JobId, LeaseId},
-        job::{LeaderTerm, Needs, is_command},
-    },
-    worker::{
-        Capacity, ClusterAccess, Runner, lacks,
-        lease_actions::unstarted,
-        leases::{AskOthers, Grant, GrantState, Instruction, LeaseHolder},
-        run_blocking,
-    },
-};
 
 pub use calls::{ReadSpec, WriteResult};
 pub use live_output::LiveOutput;
 use session::{PoolSession, Untold, grant_states};
-use work::Work;
+use task_input::Work;
 
 /// The time between SIGTERM and SIGKILL after a leader term. All commands must exit well before the new leader's pool
 /// timeout.

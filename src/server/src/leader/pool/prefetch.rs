@@ -6,8 +6,9 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::supply::Supply;
-use crate::queue::ids::LeaseId;
+use raftq_types::ids::LeaseId;
+
+use super::work_available::Supply;
 
 /// How long the prefetched jobs should keep the slots busy. They must last until the response to the next claim
 /// arrives. A higher-priority job can be delayed by the same amount.

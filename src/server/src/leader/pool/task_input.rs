@@ -1,17 +1,16 @@
 //! Reads the inputs of a granted op's command from the job's rows.
 
-use super::WriteResult;
-use crate::{
-    queue::{
-        job::Payload,
-        rows::{Row, RowKey, Rows},
-    },
-    worker::{
-        ClusterAccess, RunPermit, Task,
-        lease_actions::{checkpoint_to_bytes, results},
-        leases::Grant,
+use raftq_core::rows::{Row, RowKey, Rows};
+use raftq_types::job::Payload;
+use raftq_worker::{
+    ClusterAccess, RunPermit, Task,
+    leases::{
+        Grant,
+        actions::{checkpoint_to_bytes, results},
     },
 };
+
+use super::WriteResult;
 
 pub struct Work {
     kind: String,

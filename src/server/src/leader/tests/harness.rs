@@ -7,28 +7,27 @@ use std::{
     time::Duration,
 };
 
+use raftq_common::clock::Clock;
+use raftq_core::{
+    State,
+    rows::{RowKey, Rows, live},
+    testing::Memory,
+};
+use raftq_raft::{AppliedBatch, AppliedEntry, CommandPermit};
+use raftq_types::{
+    command::{Clocks, Command, Definition, Entry, PoolChange, Request, ScheduleChange},
+    feature_level::FeatureLevel,
+    ids::{ClusterMs, Index, JobId, WallMs},
+    job::{Job, Json, LeaderTerm, Needs, OpSpec, Payload, Spec, Status},
+    schedule::{Missed, Overlap, Timing},
+};
+use raftq_worker::{Capacity, ClusterAccess, Runner, Supervisor};
 use tokio::sync::broadcast;
 
-use super::{
+use crate::leader::{
     Duties, InitialSettings, Setup,
     pool::Options,
     queue_handle::{Leadership, Proposed, QueueHandle},
-};
-use crate::{
-    clock::Clock,
-    queue::{
-        State,
-        command::{Clocks, Command, Definition, Entry, PoolChange, Request, ScheduleChange},
-        feature_level::FeatureLevel,
-        ids::{ClusterMs, Index, JobId, WallMs},
-        job::{Job, Json, LeaderTerm, Needs, OpSpec, Payload, Spec, Status},
-        live,
-        rows::{RowKey, Rows},
-        schedule::{Missed, Overlap, Timing},
-        testing::Memory,
-    },
-    raft::{AppliedBatch, AppliedEntry, CommandPermit},
-    worker::{self, Capacity, ClusterAccess, Runner, Supervisor},
 };
 
 /// A fault that a test injects into the next lease proposal.
@@ -177,15 +176,15 @@ impl Bench {
     /// Starts the duties on this queue, with a pool that can only run `sleep`. A process that only reads its input
     /// replaces the supervisor.
     pub fn duties(&self, scratch: &std::path::Path, size: u32) -> Duties {
-        let supervisor = worker::Options { program: "/bin/cat".into(), ..worker::Options::new(scratch) };
+        let supervisor = raftq_worker::Options { program: "/bin/cat".into(), ..raftq_worker::Options::new(scratch) };
         let runner = Runner::new(Supervisor::start(supervisor).expect("a process"));
         let pool = Options {
-            worker: super::pool::name(1),
+            worker: crate::leader::pool::name(1),
             host: "here".into(),
             cluster: Arc::new(ClusterAccess::default),
             read_spec: |_| panic!("sleep writes no jobs"),
             write_result: |_| panic!("nobody finishes with a result here"),
-            kinds: worker::KINDS.map(Arc::from).to_vec(),
+            kinds: raftq_worker::KINDS.map(Arc::from).to_vec(),
             exposes_the_node: true,
             machine: Capacity { slots: 0, cores_milli: 2_000, ram_mb: 1_000, disk_mb: 1_000 },
             free_disk_mb: Arc::new(|| 1_000),

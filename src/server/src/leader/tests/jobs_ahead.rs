@@ -2,15 +2,14 @@
 
 use std::time::Duration;
 
-use super::{Stage, poll};
-use crate::{
-    leader::{bench::Mishap, queue_handle::QueueHandle},
-    queue::{
-        command::{CancelHow, Command},
-        ids::JobId,
-        job::{Job, Lease, Status},
-    },
+use raftq_types::{
+    command::{CancelHow, Command},
+    ids::JobId,
+    job::{Job, Lease, Status},
 };
+
+use super::{Stage, poll};
+use crate::leader::{queue_handle::QueueHandle, tests::harness::Mishap};
 
 impl Stage {
     /// Occupies the only slot with a long job while another job is prefetched, and returns both. Short jobs run first,

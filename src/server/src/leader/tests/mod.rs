@@ -1,5 +1,7 @@
 //! Tests of the duties over the bare core, without Raft and disks. The only command is `sleep`.
 
+#[cfg(test)]
+pub mod harness;
 mod jobs_ahead;
 
 use std::{
@@ -7,15 +9,12 @@ use std::{
     time::{Duration, Instant},
 };
 
-use serde_json::json;
-
-use super::{
-    Duties,
-    bench::{Bench, Mishap},
-    queue_handle::{Proposed, QueueHandle},
-};
-use crate::queue::{
+use raftq_core::{
     State,
+    query::jobs::HeldBy,
+    rows::{Row, RowKey, Rows},
+};
+use raftq_types::{
     access::{AuthMode, Role, Roles},
     applied::{Answer, Claimed},
     command::{
@@ -25,10 +24,15 @@ use crate::queue::{
     ids::JobId,
     job::{FailureRule, Json, KIND_EXEC, KIND_EXEC_AS, Needs, OpSpec, Payload, RunPolicy, Spec, Status},
     limits,
-    query::HeldBy,
     refusal::Refusal,
-    rows::{Row, RowKey, Rows},
     schedule::Next,
+};
+use serde_json::json;
+
+use super::{
+    Duties,
+    queue_handle::{Proposed, QueueHandle},
+    tests::harness::{Bench, Mishap},
 };
 
 /// A bench that is the leader, with a pool of the given size.
@@ -399,7 +403,7 @@ async fn slots_of_a_schedule_become_jobs_each_once_through_a_change_of_leader() 
     stage.bench.lead(false);
     stage.bench.lead(true);
     poll(|| taken() == 2, "another one is taken").await;
-    let look = |state: &crate::queue::State, _: &dyn crate::queue::rows::Rows| {
+    let look = |state: &raftq_core::State, _: &dyn raftq_core::rows::Rows| {
         let schedule = &state.schedules().known()["s"];
         (schedule.skipped, schedule.last.as_ref().map(|last| last.slot.0 - schedule.defined_at.0))
     };

@@ -1,9 +1,7 @@
 //! Reports wall clock skew in the cluster status, in the web UI and with each schedule.
 
-use crate::{
-    clock::OFF_MS,
-    raft::{Role, Status},
-};
+use raftq_common::clock::OFF_MS;
+use raftq_raft::{Role, Status};
 
 /// Describes which clocks are skewed and what is delayed as a result.
 pub fn problem(status: &Status) -> Option<String> {

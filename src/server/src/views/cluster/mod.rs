@@ -1,14 +1,16 @@
 //! The cluster status that a node reports.
 
+pub mod clock_skew;
+pub mod public_status;
+pub mod tls;
+
+use raftq_api::PoolView;
+use raftq_common::tls::Ports;
+use raftq_raft::{DiskState, LevelHold, MemberStatus, Role, SliceStatus, Status, VoterChange};
+use raftq_types::access::AuthMode;
 use serde_json::{Value, json};
 
-use super::{clocks, tls};
-use crate::{
-    api::PoolView,
-    queue::access::AuthMode,
-    raft::{DiskState, LevelHold, MemberStatus, Role, SliceStatus, Status, VoterChange},
-    tls::Ports,
-};
+use super::cluster::clock_skew as clocks;
 
 /// Returns everything that a node knows about the cluster and itself.
 pub fn status(status: &Status, auth: AuthMode, ports: &Ports, pool: &PoolView) -> Value {

@@ -2,12 +2,11 @@
 
 use std::{net::IpAddr, time::Duration};
 
-use serde_json::{Map, Value, json};
-
-use crate::{
+use raftq_common::{
     clock::Clock,
     tls::{InUse, Mode, Port, Ports},
 };
+use serde_json::{Map, Value, json};
 
 /// Nodes that use plaintext are contacted again every ten seconds, so this long without one means that none remain.
 const NODES_RECENT: Duration = Duration::from_secs(20);

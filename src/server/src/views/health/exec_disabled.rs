@@ -1,13 +1,11 @@
 //! Warns that the built-in workers do not run commands because the commands could read their node's files.
 
-use serde_json::Value;
-
-use crate::queue::{
-    State,
+use raftq_core::{State, rows::EXPOSES_THE_NODE};
+use raftq_types::{
     access::AuthMode,
     job::{Job, is_command},
-    rows::EXPOSES_THE_NODE,
 };
+use serde_json::Value;
 
 const HELD: &str = "The built-in workers don't run commands, because a command could read its node's keys and tokens. \
                     Set `user` under [commands] in the configuration of every node, or accept this risk with \

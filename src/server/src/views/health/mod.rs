@@ -2,31 +2,36 @@
 //!
 //! The web UI and `raftq status` both display this response, so they can't disagree.
 
+pub mod exec_disabled;
+pub mod stalled_queue;
+
 use std::{cmp::Reverse, sync::Arc};
 
+use raftq_api::{PoolView, near};
+use raftq_core::{
+    State,
+    query::jobs::{HeldBy, Listing},
+    rows::Trouble,
+};
+use raftq_raft::{DiskState, LeaderInfo, MemberStatus, Status};
+use raftq_types::{
+    command::panic_record::Faults,
+    ids::{JobId, WallMs},
+    job::Status as JobStatus,
+    limits::TOKENS_MAX,
+    settings::Drain,
+};
 use serde::Serialize;
 use serde_json::Value;
 
 use super::{
-    clocks, cluster, held_commands,
-    queues::pool_view,
-    sight::Sight,
-    standstill::standstill,
-    workers::{trouble, trouble_text},
-};
-use crate::{
-    api::{PoolView, near},
-    queue::{
-        State,
-        faults::Faults,
-        ids::{JobId, WallMs},
-        job::Status as JobStatus,
-        limits::TOKENS_MAX,
-        query::{HeldBy, Listing},
-        rows::Trouble,
-        settings::Drain,
+    cluster::{self, clock_skew},
+    health::{exec_disabled as held_commands, stalled_queue::standstill},
+    queues::{
+        pool_view,
+        workers::{trouble, trouble_text},
     },
-    raft::{DiskState, LeaderInfo, MemberStatus, Status},
+    read_scope::Sight,
 };
 
 /// The percentage of the live job limit or the token limit at which a warning is reported.
@@ -165,7 +170,7 @@ fn of_cluster(status: &Status) -> Vec<Problem> {
         (None, None) => {}
     }
     problems.extend(status.remarks.iter().map(|remark| Problem::warning("setup", sentence(remark))));
-    let clocks = clocks::problem(status);
+    let clocks = clock_skew::problem(status);
     problems.extend(clocks.map(|what| Problem::critical("clocks", format!("Clocks differ: {what}."))));
     problems
 }
@@ -398,14 +403,12 @@ fn sentence(explanation: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use raftq_raft::{MemberStatus, Role};
+    use raftq_types::command::{Command, PoolChange};
     use serde_json::json;
 
     use super::*;
-    use crate::{
-        answers::testing::{Queue, sight_of_reader},
-        queue::command::{Command, PoolChange},
-        raft::{MemberStatus, Role},
-    };
+    use crate::views::testing::{Queue, sight_of_reader};
 
     /// Returns the status of the leader of a single-member cluster.
     fn alone() -> Status {

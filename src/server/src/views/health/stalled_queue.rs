@@ -2,13 +2,13 @@
 //!
 //! Only the owner knows whether the jobs are hung or just long, so this is reported as a note rather than a problem.
 
-use super::{sight::Sight, why};
-use crate::queue::{
-    State,
+use raftq_core::{State, query::jobs::Listing};
+use raftq_types::{
     ids::{JobId, WallMs},
     job::Status,
-    query::Listing,
 };
+
+use crate::views::{jobs::why, read_scope::Sight};
 
 /// A queue is stalled after this many minutes without a job starting or finishing.
 const STILL_MIN: u64 = 5;
@@ -47,7 +47,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::answers::testing::Queue;
+    use crate::views::testing::Queue;
 
     #[test]
     fn queue_whose_slots_are_all_busy_for_long_is_named() {

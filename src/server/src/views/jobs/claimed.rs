@@ -3,18 +3,17 @@
 //! A claim's result in the log has only IDs and leases. The rest is read here, from a view that is at least as new. A
 //! job that has been canceled and deleted in between is omitted, because its lease is gone too.
 
-use super::read;
-use crate::{
-    api::{self, Body, ClaimedJob, ClaimedOp, ClaimedSummary, JobParts, NeedsSpec, raw_value},
-    queue::{
-        applied::Claimed,
-        ids::JobId,
-        job::{Payload, Spec},
-        refusal::Refusal,
-        rows::{Row, RowKey, Rows},
-    },
-    raft::View,
+use raftq_api::{Body, ClaimedJob, ClaimedOp, ClaimedSummary, JobParts, NeedsSpec, raw_value};
+use raftq_core::rows::{Row, RowKey, Rows};
+use raftq_raft::View;
+use raftq_types::{
+    applied::Claimed,
+    ids::JobId,
+    job::{Payload, Spec},
+    refusal::Refusal,
 };
+
+use super::read;
 
 /// Describes the results of a claim. If the claim listed job IDs, `named_ids` holds them, and the results follow that
 /// order.
@@ -44,7 +43,7 @@ fn granted(rows: &dyn Rows, claimed: &Claimed, parts: &JobParts) -> Option<Claim
 
 fn summary(rows: &dyn Rows, claimed: &Claimed, parts: &JobParts, spec: &Spec) -> ClaimedSummary {
     let results = (0..claimed.op).map(|op| match rows.get(&RowKey::Result(claimed.job, op)) {
-        Some(Row::Result(result)) => api::result_value(&result),
+        Some(Row::Result(result)) => raftq_api::result_value(&result),
         _ => None,
     });
     // Only an earlier lease can have left a checkpoint.

@@ -11,21 +11,19 @@ use std::{
     time::{Duration, Instant},
 };
 
+use raftq_api::{Field, JobParts, StatusName};
+use raftq_raft::View;
+use raftq_types::{
+    ids::{JobId, WallMs},
+    job::{Hold, Status},
+};
 use serde::Serialize;
 
 use super::{
     read::{self, AtIndex},
     select::{Selection, Start},
-    sight::Sight,
 };
-use crate::{
-    api::{Field, JobParts, StatusName},
-    queue::{
-        ids::{JobId, WallMs},
-        job::{Hold, Status},
-    },
-    raft::View,
-};
+use crate::views::read_scope::Sight;
 
 /// The scan returns partial results after this many failed jobs or after `LOOK_FOR`.
 const JOBS_MAX: usize = 2_000;
@@ -184,8 +182,9 @@ fn pattern(plain: &str) -> String {
 
 #[cfg(test)]
 mod tests {
+    use raftq_api::Filter;
+
     use super::*;
-    use crate::api::Filter;
 
     #[test]
     fn lines_that_differ_in_numbers_are_of_one_group() {

@@ -2,17 +2,16 @@
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use raftq_api::{Field, JobDoc, JobParts};
+use raftq_core::rows::Rows;
+use raftq_raft::View;
+use raftq_types::{ids::JobId, job::Status};
 use serde::{Serialize, Serializer, ser::SerializeMap};
 use tokio::time::Instant;
 
 use super::{
     read::{self, AtIndex, WithRows},
     select::{Page, Selection, Start, Urgency},
-};
-use crate::{
-    api::{Field, JobDoc, JobParts},
-    queue::{ids::JobId, job::Status, rows::Rows},
-    raft::View,
 };
 
 /// The most jobs in a page.

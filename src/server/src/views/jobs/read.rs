@@ -3,16 +3,16 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use crate::{
-    api::{self, Blocker, Field, Inherited, JobParts, Source, StatusName},
-    queue::{
-        State,
-        faults::HELD,
-        ids::JobId,
-        job::{Json, LogLine, Reason, Spec},
-        rows::{Ended, Row, RowKey, Rows},
-    },
-    raft::{PinnedRows, Reading, View},
+use raftq_api::{Blocker, Field, Inherited, JobParts, Source, StatusName};
+use raftq_core::{
+    State,
+    rows::{Ended, Row, RowKey, Rows},
+};
+use raftq_raft::{PinnedRows, Reading, View};
+use raftq_types::{
+    command::panic_record::HELD,
+    ids::JobId,
+    job::{Json, LogLine, Reason, Spec},
 };
 
 /// A value read from the state, with its log index.
@@ -185,7 +185,7 @@ pub fn json(rows: &dyn Rows, key: &RowKey) -> Option<Json> {
 
 /// Returns the digest that identifies a job's inherited environment.
 pub fn inherited(rows: &dyn Rows, spec: &Spec) -> Option<Inherited> {
-    api::inherited(&json(rows, &RowKey::Environment(spec.environment?))?)
+    raftq_api::inherited(&json(rows, &RowKey::Environment(spec.environment?))?)
 }
 
 /// Log lines newer than `after`, with their serials.

@@ -2,8 +2,10 @@
 
 use std::sync::Arc;
 
-use super::sight::Sight;
-use crate::{api::DemandAnswer, queue::State};
+use raftq_api::DemandAnswer;
+use raftq_core::State;
+
+use crate::views::read_scope::Sight;
 
 /// A demand query. A `None` field is ignored.
 #[derive(Debug, Default)]
@@ -28,7 +30,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::answers::testing::Queue;
+    use crate::views::testing::Queue;
 
     #[test]
     fn demand_names_jobs_and_busy_workers() {

@@ -1,15 +1,18 @@
 //! The queues with their jobs, and the pool that serves some of them.
 
+pub mod demand;
+pub mod schedules;
+pub mod stats;
+pub mod workers;
+
 use std::{collections::BTreeMap, sync::Arc};
 
-use super::{
-    history::{History, oldest_in},
-    sight::Sight,
-};
-use crate::{
-    api::{PoolView, QueueList, QueueView},
-    queue::{State, job::Status},
-};
+use raftq_api::{PoolView, QueueList, QueueView};
+use raftq_core::State;
+use raftq_types::job::Status;
+
+use super::read_scope::Sight;
+use crate::history::{History, oldest_in};
 
 /// How many jobs per queue are examined to find the longest-waiting job, which is almost always the first.
 const JOBS_LOOKED_AT: usize = 3;
@@ -63,10 +66,11 @@ fn by_status(counts: [usize; Status::ALL.len()]) -> BTreeMap<Box<str>, u64> {
 
 #[cfg(test)]
 mod tests {
+    use raftq_types::command::Command;
     use serde_json::json;
 
     use super::*;
-    use crate::{answers::testing::Queue, queue::command::Command};
+    use crate::views::testing::Queue;
 
     #[test]
     fn jobs_that_are_put_aside_are_counted_apart() {

@@ -2,23 +2,24 @@
 
 use std::sync::Arc;
 
-use super::{
-    history::History,
-    read::{self, AtIndex, WithRows, look_and_pin},
-    sight::Sight,
-    veil::Veil,
+use raftq_api::{ScheduleView, Spec, hidden, hide_values};
+use raftq_core::rows::{Row, RowKey, Rows};
+use raftq_raft::{PinnedRows, View};
+use raftq_types::{
+    ids::WallMs,
+    job,
+    refusal::Refusal,
+    schedule::{Next, Schedule, Timing},
 };
+
 use crate::{
-    api::{ScheduleView, Spec, hidden, hide_values},
     calendar::{Calendar, definition},
-    queue::{
-        ids::WallMs,
-        job,
-        refusal::Refusal,
-        rows::{Row, RowKey, Rows},
-        schedule::{Next, Schedule, Timing},
+    history::History,
+    views::{
+        jobs::read::{self, AtIndex, WithRows, look_and_pin},
+        read_scope::Sight,
+        redaction::Veil,
     },
-    raft::{PinnedRows, View},
 };
 
 /// The number of upcoming runs listed for a schedule.

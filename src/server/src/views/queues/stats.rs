@@ -2,12 +2,11 @@
 
 use std::time::Duration;
 
+use raftq_core::State;
+use raftq_types::job::Status;
 use serde_json::{Map, Value, json};
 
-use crate::{
-    queue::{State, job::Status},
-    waiters::Events,
-};
+use crate::waiters::Events;
 
 /// No estimate is reported before this time, because early rates are unreliable.
 const MEASURED: Duration = Duration::from_secs(120);

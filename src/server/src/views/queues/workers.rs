@@ -2,18 +2,15 @@
 
 use std::sync::Arc;
 
+use raftq_api::{Cores, json::big_numbers};
+use raftq_core::{
+    State,
+    rows::{EXPOSES_THE_NODE, Trouble, Worker},
+};
+use raftq_types::ids::ClusterMs;
 use serde_json::{Map, Value, json};
 
-use super::sight::Sight;
-use crate::{
-    api::Cores,
-    json::digits,
-    queue::{
-        State,
-        ids::ClusterMs,
-        rows::{EXPOSES_THE_NODE, Trouble, Worker},
-    },
-};
+use crate::views::read_scope::Sight;
 
 /// The context of a registry query.
 pub struct Look<'a> {
@@ -52,7 +49,7 @@ fn hide_queues(fields: &mut Map<String, Value>, sight: &Sight) {
 
 /// Describes a worker. A pool's slot count comes from the cluster settings.
 fn describe(state: &State, id: &str, worker: &Worker, now: ClusterMs) -> Map<String, Value> {
-    let mut fields: Map<String, Value> = serde_json::from_str(&digits::held(&worker.info.0)).unwrap_or_default();
+    let mut fields: Map<String, Value> = serde_json::from_str(&big_numbers::held(&worker.info.0)).unwrap_or_default();
     let resources = worker.resources.map(|free| {
         let cores = free.cores_milli.map(|milli| Cores { milli });
         json!({ "cores": cores, "ram_mb": free.ram_mb, "disk_mb": free.disk_mb, "time_s": free.time_s })
@@ -86,12 +83,13 @@ pub fn trouble_text(trouble: &Trouble) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::queue::{
+    use raftq_core::rows::{SUSPECT_FROM, WorkerMore};
+    use raftq_types::{
         ids::{JobId, WallMs},
         job::Json,
-        rows::{SUSPECT_FROM, WorkerMore},
     };
+
+    use super::*;
 
     #[test]
     fn trouble_of_a_pool_is_told_only_while_it_leads() {

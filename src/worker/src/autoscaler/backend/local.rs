@@ -13,13 +13,15 @@ use nix::{
 };
 use tokio::process::Command;
 
-use super::{
-    launch::{Entry, Launch, State},
-    partition::Partition,
-    program::Trouble,
-    size::Size,
+use super::exec::Trouble;
+use crate::{
+    Capacity,
+    autoscaler::{
+        launch::{Entry, Launch, State},
+        partition::Partition,
+        size::Size,
+    },
 };
-use crate::worker::Capacity;
 
 pub fn partitions() -> Vec<Partition> {
     let machine = Capacity::of_machine(&std::env::temp_dir());

@@ -1,14 +1,17 @@
 //! A common interface to the supported batch systems.
 
+pub mod exec;
+pub mod local;
+mod lsf;
+mod slurm;
+
 use std::{fmt, time::Duration};
 
 use super::{
+    backend::exec::Trouble,
     launch::{Entry, Launch},
-    local, lsf,
     partition::{Allocation, Partition},
-    program::Trouble,
     size::Size,
-    slurm,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

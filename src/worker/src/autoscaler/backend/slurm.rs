@@ -2,10 +2,10 @@
 
 use std::iter;
 
-use super::{
+use super::exec::{Trouble, run};
+use crate::autoscaler::{
     launch::{Entry, Launch, State},
     partition::{Allocation, Partition},
-    program::{Trouble, run},
     size::Size,
 };
 

@@ -3,27 +3,26 @@
 //!
 //! Only one request is in flight at a time. Starts, log lines and finishes that occur during that time go into the next
 //! request, in order. If no response arrives, the same calls are retried, and the queue responds identically to an
-//! identical retry. [`super::refusal`] decides how to handle a rejection.
+//! identical retry. [`super::rejection`] decides how to handle a rejection.
 
 #[cfg(test)]
 mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use raftq_types::{
+    applied::{Claimed, LeaseState},
+    command::{LeaseAction, Report},
+    ids::{JobId, LeaseId},
+    job::{CancelSignal, Needs},
+};
+
 use super::{
     Finish, LeaseCall,
-    refusal::{Meaning, Refused},
-    request::{REQUEST_CALLS_MAX, first_request},
+    batch_limit::{REQUEST_CALLS_MAX, first_request},
+    rejection::{Meaning, Refused},
 };
-use crate::{
-    queue::{
-        applied::{Claimed, LeaseState},
-        command::{LeaseAction, Report},
-        ids::{JobId, LeaseId},
-        job::{CancelSignal, Needs},
-    },
-    worker::lease_actions::unstarted,
-};
+use crate::leases::actions::unstarted;
 
 #[derive(Debug)]
 pub struct LeaseTable {

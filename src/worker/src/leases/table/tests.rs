@@ -1,7 +1,8 @@
 //! Tests of the table alone: its instructions to the holder, and the calls of the next request.
 
+use raftq_types::{command::Report, job::Status, refusal::Refusal};
+
 use super::*;
-use crate::queue::{command::Report, job::Status, refusal::Refusal};
 
 const OK: Result<LeaseState, Refused> = Ok(LeaseState { cancel: None, lease_ms: 0 });
 

@@ -10,25 +10,24 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use futures::TryStreamExt;
+use raftq_api::Nothing;
+use raftq_raft::{Backup, BackupError, BackupSummary, RestoreError, RestoreOptions, Restored};
+use raftq_types::{access::permissions::Act, ids::JobId};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::cluster::membership_failure;
-use crate::{
-    api::Nothing,
-    http::{
-        HttpState,
-        access::Need,
-        audit::Author,
-        call::{BYTES as MEDIA_TYPE, Call, check_coding},
-        context::Context,
-        failure::Failure,
+use crate::http::{
+    HttpState,
+    auth::{Need, audit::Author},
+    error::Failure,
+    request::{
+        BYTES as MEDIA_TYPE, Call, check_coding,
+        headers::Context,
         params::Params,
-        reply::{AnswerIndex, Reply},
+        response::{AnswerIndex, Reply},
     },
-    queue::{access::acts::Act, ids::JobId},
-    raft::{Backup, BackupError, BackupSummary, RestoreError, RestoreOptions, Restored},
 };
 
 /// The deadline of the linearizable read that a backup begins with.
@@ -113,7 +112,7 @@ fn check_media_type(headers: &HeaderMap) -> Result<(), Failure> {
     }
 }
 
-pub(super) fn refusal(error: RestoreError) -> Failure {
+pub(crate) fn refusal(error: RestoreError) -> Failure {
     let message = error.to_string();
     match error {
         RestoreError::Backup(_) | RestoreError::Receiving(_) => Failure::invalid("backup", &message),

@@ -2,15 +2,22 @@
 
 use std::time::Duration;
 
+use raftq_api::{AddMember, ErrorBody, InitCluster, Nothing, Transfer};
+use raftq_raft::{Consistency, IfOpen, MembershipError};
+use raftq_types::access::Role;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use crate::{
-    answers::{cluster, queues::pool_view, read::look, short_status::shortened},
-    api::{AddMember, ErrorBody, InitCluster, Nothing, Transfer},
-    http::{call::Call, failure::Failure, params::NumberPath, reply::Reply},
-    queue::access::Role,
-    raft::{Consistency, IfOpen, MembershipError},
+    http::{
+        error::Failure,
+        request::{Call, params::NumberPath, response::Reply},
+    },
+    views::{
+        cluster::{self, public_status::shortened},
+        jobs::read::look,
+        queues::pool_view,
+    },
 };
 
 const SETTINGS_POLL: Duration = Duration::from_millis(10);

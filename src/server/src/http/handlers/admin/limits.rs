@@ -2,14 +2,18 @@
 
 use std::sync::Arc;
 
+use raftq_api::{LimitRequest, LimitView};
+use raftq_core::State;
+use raftq_raft::Consistency;
+use raftq_types::command::Command;
 use serde_json::json;
 
 use crate::{
-    answers::read::look,
-    api::{LimitRequest, LimitView},
-    http::{call::Call, failure::Failure, params::NamePath, reply::Reply},
-    queue::{State, command::Command},
-    raft::Consistency,
+    http::{
+        error::Failure,
+        request::{Call, params::NamePath, response::Reply},
+    },
+    views::jobs::read::look,
 };
 
 pub async fn limits(call: Call) -> Result<Reply, Failure> {

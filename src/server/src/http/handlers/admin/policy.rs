@@ -1,17 +1,20 @@
 //! The cluster's policy: /v1/policy
 
+use raftq_api::{PolicyRequest, PolicyView};
+use raftq_raft::Consistency;
+use raftq_types::{
+    command::Command,
+    limits::{DELAY_MS_MAX, POOL_TIMEOUT_MS_MIN},
+    spec::validate::check_failure_commands,
+};
 use serde::Serialize;
 
 use crate::{
-    answers::read::look,
-    api::{PolicyRequest, PolicyView},
-    http::{call::Call, failure::Failure, reply::Reply},
-    queue::{
-        check::check_failure_commands,
-        command::Command,
-        limits::{DELAY_MS_MAX, POOL_TIMEOUT_MS_MIN},
+    http::{
+        error::Failure,
+        request::{Call, response::Reply},
     },
-    raft::Consistency,
+    views::jobs::read::look,
 };
 
 const ARCHIVE_AGE_LOWERED: Notice = Notice {

@@ -1,14 +1,15 @@
 //! POST /v1/cluster/recover: makes the node that receives it the only member of a new cluster.
 
+use raftq_api::ErrorBody;
+use raftq_raft::{RecoverError, RecoverOptions, Recovered};
+use raftq_types::ids::JobId;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::backup;
-use crate::{
-    api::ErrorBody,
-    http::{call::Call, failure::Failure, reply::Reply},
-    queue::ids::JobId,
-    raft::{RecoverError, RecoverOptions, Recovered},
+use crate::http::{
+    error::Failure,
+    request::{Call, response::Reply},
 };
 
 #[derive(Default, Deserialize)]

@@ -2,31 +2,33 @@
 
 use std::sync::Arc;
 
+use raftq_api::{Nothing, RunAnswer, ScheduleDefinition, ScheduleRequest, write_environment};
+use raftq_raft::{Consistency, View};
+use raftq_types::{
+    applied::Answer,
+    command::{Command, ScheduleChange},
+    ids::WallMs,
+    refusal::Refusal,
+    schedule::Timing,
+};
 use serde::Deserialize;
 use serde_json::json;
 
-use super::submit::keep_environment;
 use crate::{
-    answers::{
-        clocks,
-        schedules::{self, Found},
-    },
-    api::{Nothing, RunAnswer, ScheduleDefinition, ScheduleRequest, write_environment},
     calendar::{Calendar, definition},
     http::{
-        call::{Call, off_the_runtime},
-        failure::Failure,
-        params::{NamePath, Params},
-        reply::Reply,
+        error::Failure,
+        handlers::jobs::submit::keep_environment,
+        request::{
+            Call, off_the_runtime,
+            params::{NamePath, Params},
+            response::Reply,
+        },
     },
-    queue::{
-        applied::Answer,
-        command::{Command, ScheduleChange},
-        ids::WallMs,
-        refusal::Refusal,
-        schedule::Timing,
+    views::{
+        cluster::clock_skew,
+        queues::schedules::{self, Found},
     },
-    raft::{Consistency, View},
 };
 
 pub async fn schedules(call: Call) -> Result<Reply, Failure> {
@@ -60,7 +62,7 @@ fn reply(call: &Call, view: &View, name: &str, is_whole: bool) -> Result<Reply, 
         None => {}
     }
     let mut schedule = found.describe(&call.http.history, &call.veil(), is_whole);
-    schedule.notes.extend(clocks::problem(&call.http.node.status()).map(Into::into));
+    schedule.notes.extend(clock_skew::problem(&call.http.node.status()).map(Into::into));
     Ok(Reply::json(&schedule).at(found.index))
 }
 

@@ -2,18 +2,22 @@
 
 use std::sync::Arc;
 
+use raftq_api::{DrainRequest, DrainView, Nothing, PauseRequest, PoolRequest, PoolView};
+use raftq_raft::Consistency;
+use raftq_types::{
+    applied::Answer,
+    command::{Command, PoolChange},
+};
+
 use crate::{
-    answers::{
+    http::{
+        error::Failure,
+        request::{Call, params::NamePath, response::Reply},
+    },
+    views::{
+        jobs::read::look,
         queues::{pool_view, queue_list},
-        read::look,
     },
-    api::{DrainRequest, DrainView, Nothing, PauseRequest, PoolRequest, PoolView},
-    http::{call::Call, failure::Failure, params::NamePath, reply::Reply},
-    queue::{
-        applied::Answer,
-        command::{Command, PoolChange},
-    },
-    raft::Consistency,
 };
 
 /// The wildcard for all queues in `PUT /v1/queues/*`.

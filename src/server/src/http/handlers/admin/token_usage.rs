@@ -2,20 +2,18 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
+use raftq_api::TokenView;
+use raftq_core::rows::{Row, RowKey, Rows};
+use raftq_raft::{Consistency, Reading};
+use raftq_types::{
+    access::TokenId,
+    command::{Command, LeaseAction, LeaseItem, Request},
+    ids::{JobId, WallMs},
+    job::Job,
+};
 use serde::Deserialize;
 
-use crate::{
-    api::TokenView,
-    http::{call::Call, failure::Failure, members::ask_others},
-    queue::{
-        access::TokenId,
-        command::{Command, LeaseAction, LeaseItem, Request},
-        ids::{JobId, WallMs},
-        job::Job,
-        rows::{Row, RowKey, Rows},
-    },
-    raft::{Consistency, Reading},
-};
+use crate::http::{error::Failure, peers::fan_out::ask_others, request::Call};
 
 /// The maximum number of leases released per log entry. Larger entries would delay subsequent entries.
 const RELEASED_AT_ONCE: usize = 1_000;

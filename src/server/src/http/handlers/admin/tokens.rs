@@ -6,27 +6,27 @@ use axum::{
     http::{HeaderValue, header},
     response::{IntoResponse, Response},
 };
+use raftq_api::{
+    AuthRequest, EditTokenRequest, LoginRequest, Nothing, RevokeRequest, TokenRequest, TokenView, UserView,
+};
+use raftq_core::State;
+use raftq_raft::Committed;
+use raftq_types::{
+    access::{AuthMode, TokenId},
+    command::{Command, TokenChange},
+    limits::TOKENS_MAX,
+    spec::validate::{check_token_edits, check_tokens},
+};
 use serde_json::json;
 
-use super::token_use;
+use super::token_usage;
 use crate::{
-    answers::read::look,
-    api::{AuthRequest, EditTokenRequest, LoginRequest, Nothing, RevokeRequest, TokenRequest, TokenView, UserView},
     http::{
-        access::{Need, Who, cookie_name},
-        call::Call,
-        failure::Failure,
-        params::NamePath,
-        reply::Reply,
+        auth::{Need, Who, cookie_name},
+        error::Failure,
+        request::{Call, params::NamePath, response::Reply},
     },
-    queue::{
-        State,
-        access::{AuthMode, TokenId},
-        check::{check_token_edits, check_tokens},
-        command::{Command, TokenChange},
-        limits::TOKENS_MAX,
-    },
-    raft::Committed,
+    views::jobs::read::look,
 };
 
 const ADMINISTRATORS_ONLY: &str = "only an administrator can create and revoke tokens: use an administrator's token, or on \
@@ -88,7 +88,7 @@ async fn check_requiring(call: &Call, same_user: bool) -> Result<(), Failure> {
 
 pub async fn tokens(call: Call) -> Result<Reply, Failure> {
     let view = call.view().await?;
-    let (door, elsewhere) = (&call.http.door, token_use::seen_elsewhere(&call).await);
+    let (door, elsewhere) = (&call.http.door, token_usage::seen_elsewhere(&call).await);
     let last_used = |id: &TokenId| door.last_used(id).max(elsewhere.get(id).copied());
     let seen = look(&view, |state| {
         let tokens = state.access().tokens.iter();
@@ -138,7 +138,7 @@ pub async fn revoke(NamePath(id): NamePath, call: Call) -> Result<Reply, Failure
     };
     let committed = change(&call, wanted).await?;
     if release {
-        token_use::release_jobs(&call, &id, committed.index).await?;
+        token_usage::release_jobs(&call, &id, committed.index).await?;
     }
     Ok(Reply::json(&json!({ "id": id })).at(committed.index))
 }

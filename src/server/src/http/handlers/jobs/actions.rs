@@ -1,9 +1,11 @@
 //! Verbs on one job: POST /v1/jobs/{id}/cancel, kick, archive, priority, bury; DELETE /v1/jobs/{id}
 
-use crate::{
-    api::{BuryRequest, CancelRequest, JobAnswer, Nothing, PriorityRequest},
-    http::{call::Call, failure::Failure, params::JobPath, reply::Reply},
-    queue::{applied::Answer, command::Command, refusal::Refusal},
+use raftq_api::{BuryRequest, CancelRequest, JobAnswer, Nothing, PriorityRequest};
+use raftq_types::{applied::Answer, command::Command, refusal::Refusal};
+
+use crate::http::{
+    error::Failure,
+    request::{Call, params::JobPath, response::Reply},
 };
 
 pub async fn cancel(JobPath(id): JobPath, call: Call) -> Result<Reply, Failure> {
@@ -38,7 +40,7 @@ pub async fn delete(JobPath(id): JobPath, call: Call) -> Result<Reply, Failure> 
 }
 
 /// Proposes a command for a single job and returns the result.
-pub(super) async fn one(call: &Call, command: Command) -> Result<Reply, Failure> {
+pub(crate) async fn one(call: &Call, command: Command) -> Result<Reply, Failure> {
     let committed = call.propose(command).await?;
     let Answer::Jobs(mut answers) = committed.answer else { return Err(Failure::odd_answer()) };
     match answers.pop() {

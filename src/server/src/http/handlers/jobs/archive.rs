@@ -1,9 +1,11 @@
 //! POST /v1/archive: archives final jobs by age, a bounded chunk for each call.
 
-use crate::{
-    api::{ArchiveAnswer, ArchiveRequest},
-    http::{call::Call, failure::Failure, reply::Reply},
-    queue::{applied::Answer, command::Command},
+use raftq_api::{ArchiveAnswer, ArchiveRequest};
+use raftq_types::{applied::Answer, command::Command};
+
+use crate::http::{
+    error::Failure,
+    request::{Call, response::Reply},
 };
 
 pub async fn autoarchive(call: Call) -> Result<Reply, Failure> {

@@ -2,30 +2,29 @@
 
 use std::iter::successors;
 
+use raftq_api::{BulkAnswer, BulkRefusal, BulkRequest, BulkResult, NamedAnswer, Times, decode_bulk};
+use raftq_raft::{Consistency, View};
+use raftq_types::{
+    applied::{Answer, JobBrief},
+    command::Command,
+    feature_level::FeatureLevel,
+    ids::{Index, JobId},
+    job::{Hold, Job, Status},
+    limits::JOBS_PER_REQUEST_MAX,
+    refusal::Refusal,
+};
 use serde_json::{Map, Value};
 
 use super::bulk_cursor::Cursor;
 use crate::{
-    answers::{
+    http::{
+        error::Failure,
+        request::{Call, off_the_runtime, response::Reply},
+    },
+    views::jobs::{
         read,
         select::{Page, Selection, SelectionParams, Start, parse_ids},
     },
-    api::{BulkAnswer, BulkRefusal, BulkRequest, BulkResult, NamedAnswer, Times, decode_bulk},
-    http::{
-        call::{Call, off_the_runtime},
-        failure::Failure,
-        reply::Reply,
-    },
-    queue::{
-        applied::{Answer, JobBrief},
-        command::Command,
-        feature_level::FeatureLevel,
-        ids::{Index, JobId},
-        job::{Hold, Job, Status},
-        limits::JOBS_PER_REQUEST_MAX,
-        refusal::Refusal,
-    },
-    raft::{Consistency, View},
 };
 
 /// The number of jobs per chunk. A chunk is one log entry, and a larger entry would delay subsequent entries.
@@ -302,7 +301,7 @@ fn selection(fields: &Map<String, Value>) -> Result<SelectionParams, Failure> {
     let params = fields.iter().map(|(name, value)| Ok((name.clone(), param(name, value)?)));
     let params = params.collect::<Result<Map<String, Value>, Failure>>()?;
     let bytes = serde_json::to_vec(&params).expect("JSON values encode");
-    crate::api::decode(&bytes).map_err(|refusal| match refusal {
+    raftq_api::decode(&bytes).map_err(|refusal| match refusal {
         Refusal::Invalid { field, message } => Failure::invalid(&format!("select.{field}"), &message),
         other => other.into(),
     })

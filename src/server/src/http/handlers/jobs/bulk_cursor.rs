@@ -8,12 +8,10 @@
 
 use std::fmt;
 
-use crate::{
-    answers::select::Start,
-    api::BulkRequest,
-    http::failure::Failure,
-    queue::{command::Command, ids::JobId},
-};
+use raftq_api::BulkRequest;
+use raftq_types::{command::Command, ids::JobId};
+
+use crate::{http::error::Failure, views::jobs::select::Start};
 
 const ASIDE_PREFIX: &str = "+";
 /// The log stores the cursor with the response, but has only a job ID to hold it. No job has these bits.

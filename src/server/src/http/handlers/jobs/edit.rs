@@ -2,20 +2,24 @@
 
 use std::sync::Arc;
 
-use super::verbs::one;
+use raftq_api::Patch;
+use raftq_core::rows::{Row, RowKey, Rows};
+use raftq_raft::View;
+use raftq_types::{
+    command::{Command, Edit},
+    feature_level::FeatureLevel,
+    ids::{Index, JobId},
+    job::Job,
+    refusal::Refusal,
+};
+
+use super::actions::one;
 use crate::{
-    answers::read,
-    api::Patch,
-    http::{call::Call, failure::Failure, params::JobPath, reply::Reply},
-    queue::{
-        command::{Command, Edit},
-        feature_level::FeatureLevel,
-        ids::{Index, JobId},
-        job::Job,
-        refusal::Refusal,
-        rows::{Row, RowKey, Rows},
+    http::{
+        error::Failure,
+        request::{Call, params::JobPath, response::Reply},
     },
-    raft::View,
+    views::jobs::read,
 };
 
 /// Merges the body into the job's spec. If the job changes before the edit is applied, the handler reads and merges

@@ -1,22 +1,24 @@
 //! Reads one job: GET /v1/jobs/{id}, its log, its output.
 
+use raftq_api::{Field, JobDoc, JobParts, LogDoc, Written};
+use raftq_raft::View;
+use raftq_types::{
+    ids::{JobId, LeaseId},
+    job::{Attempt, Status},
+};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    answers::read::{self, WithRows},
-    api::{Field, JobDoc, JobParts, LogDoc, Written},
     http::{
         LiveOutput, LiveText,
-        call::Call,
-        failure::Failure,
-        params::{JobPath, Params},
-        reply::Reply,
+        error::Failure,
+        request::{
+            Call,
+            params::{JobPath, Params},
+            response::Reply,
+        },
     },
-    queue::{
-        ids::{JobId, LeaseId},
-        job::{Attempt, Status},
-    },
-    raft::View,
+    views::jobs::read::{self, WithRows},
 };
 
 /// The maximum number of log lines per response. The client fetches the rest with another call.
@@ -47,7 +49,7 @@ async fn show_fields(id: JobId, fields: &[Field], call: &Call) -> Result<Reply, 
 }
 
 /// Reads the requested job. A job outside the token's scope appears not to exist.
-pub(super) fn find(call: &Call, view: &View, id: JobId, fields: &[Field]) -> Result<WithRows<JobParts>, Failure> {
+pub(crate) fn find(call: &Call, view: &View, id: JobId, fields: &[Field]) -> Result<WithRows<JobParts>, Failure> {
     let WithRows { index, rows, value } = read::job(view, id, fields);
     let sight = call.sight();
     let seen = value.and_then(|mut parts| {
@@ -62,7 +64,7 @@ pub(super) fn find(call: &Call, view: &View, id: JobId, fields: &[Field]) -> Res
 }
 
 /// In observe mode, records a denial if the token would hide any of these jobs.
-pub(super) fn observe(call: &Call, view: &View, ids: &[JobId]) {
+pub(crate) fn observe(call: &Call, view: &View, ids: &[JobId]) {
     let Some(sight) = call.who.sight_once_required().filter(|sight| !sight.is_required()) else { return };
     let mut seen = read::jobs(view, ids, &[]);
     if let Some(reason) = seen.value.iter_mut().flatten().find_map(|parts| sight.hides(&*seen.rows, parts)) {

@@ -2,24 +2,22 @@
 
 use std::time::Duration;
 
+use raftq_api::{Field, Times, WAIT_MS_MAX};
+use raftq_raft::Consistency;
+use raftq_types::ids::{JobId, Priority};
 use serde::Deserialize;
 use tokio::time::Instant;
 
-use super::job::{observe, parse_fields};
+use super::get::{observe, parse_fields};
 use crate::{
-    answers::{
+    http::{
+        error::Failure,
+        request::{Call, off_the_runtime, params::Params, response::Reply},
+    },
+    views::jobs::{
         list::{LIMIT_MAX, ListRequest, Listing},
         select::{Selection, SelectionParams, Start, Urgency, parse_ids},
     },
-    api::{Field, Times, WAIT_MS_MAX},
-    http::{
-        call::{Call, off_the_runtime},
-        failure::Failure,
-        params::Params,
-        reply::Reply,
-    },
-    queue::ids::{JobId, Priority},
-    raft::Consistency,
 };
 
 const LIMIT_DEFAULT: usize = 100;

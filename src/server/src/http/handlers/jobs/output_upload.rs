@@ -1,25 +1,27 @@
 //! PUT /v1/jobs/{id}/output/stdout and /stderr: uploads a worker's output that does not fit in the job's record. The
 //! node that receives the request stores the output, whether or not that node is the leader.
 
+use raftq_api::{ErrorBody, Field};
+use raftq_common::output_store::{NotKept, Origin, Parcel, Run, Stream};
+use raftq_core::rows::{Row, RowKey, Rows};
+use raftq_raft::{Consistency, View};
+use raftq_types::{
+    access::denial::Denial,
+    ids::{JobId, LeaseId},
+};
 use serde::Deserialize;
 use serde_json::json;
 
 use crate::{
-    answers::read::{self, WithRows, look},
-    api::{ErrorBody, Field},
     http::{
-        call::{BytesCall, Call},
-        failure::Failure,
-        params::{JobPath, Params},
-        reply::Reply,
+        error::Failure,
+        request::{
+            BytesCall, Call,
+            params::{JobPath, Params},
+            response::Reply,
+        },
     },
-    output::{NotKept, Origin, Parcel, Run, Stream},
-    queue::{
-        access::denial::Denial,
-        ids::{JobId, LeaseId},
-        rows::{Row, RowKey, Rows},
-    },
-    raft::{Consistency, View},
+    views::jobs::read::{self, WithRows, look},
 };
 
 /// Larger numbers are not exact in JSON.

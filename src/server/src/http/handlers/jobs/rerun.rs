@@ -2,19 +2,22 @@
 
 use std::sync::Arc;
 
-use super::job::find;
-use crate::{
-    api::{Depends, RerunRequest, SubmitResult},
-    http::{audit, call::Call, failure::Failure, params::JobPath, reply::Reply},
-    queue::{
-        access::{Role, denial::Denial},
-        applied::Answer,
-        command::Command,
-        ids::JobId,
-        job::{Spec, When},
-        refusal::Refusal,
-        rows::{Row, RowKey, Rows},
-    },
+use raftq_api::{Depends, RerunRequest, SubmitResult};
+use raftq_core::rows::{Row, RowKey, Rows};
+use raftq_types::{
+    access::{Role, denial::Denial},
+    applied::Answer,
+    command::Command,
+    ids::JobId,
+    job::{Spec, When},
+    refusal::Refusal,
+};
+
+use super::get::find;
+use crate::http::{
+    auth::audit,
+    error::Failure,
+    request::{Call, params::JobPath, response::Reply},
 };
 
 pub async fn rerun(JobPath(id): JobPath, call: Call) -> Result<Reply, Failure> {

@@ -4,24 +4,28 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use futures::future::join_all;
+use raftq_api::Submission;
+use raftq_core::{
+    State,
+    query::{
+        once,
+        resubmit::{self, Line},
+    },
+    rows::{Changes, Row, RowKey, Rows},
+};
+use raftq_raft::View;
+use raftq_types::{
+    command::{CancelHow, Command, Edit, Member},
+    ids::JobId,
+    job::{Job, JobRef},
+};
 
 use crate::{
-    answers::read,
-    api::Submission,
     http::{
-        call::{Call, off_the_runtime},
-        failure::Failure,
+        error::Failure,
+        request::{Call, off_the_runtime},
     },
-    queue::{
-        State,
-        command::{CancelHow, Command, Edit, Member},
-        ids::JobId,
-        job::{Job, JobRef},
-        list::{self, Line},
-        once,
-        rows::{Changes, Row, RowKey, Rows},
-    },
-    raft::View,
+    views::jobs::read,
 };
 
 /// The part number of the step that cancels outdated jobs. Other steps have higher numbers.
@@ -70,10 +74,10 @@ fn changes(view: &View, Submission { jobs, atomic, earlier, .. }: &Submission) -
     let edit = |(new, job): (&Member, &Option<Job>)| {
         let job = job.as_ref()?;
         let (old, _) = rows.get(&RowKey::Spec(job.id)).and_then(Row::into_spec)?;
-        let spec = Ok(Some(Arc::new(list::renewed(job, &old, new.as_ref().ok()?)?)));
+        let spec = Ok(Some(Arc::new(resubmit::renewed(job, &old, new.as_ref().ok()?)?)));
         Some(Command::Edit { id: job.id, edit: Box::new(Edit { spec, read_at: Some(job.version) }) })
     };
-    let outdated = read::look(view, |state| list::outdated(state, jobs, &lines, *earlier, |_| true)).value;
+    let outdated = read::look(view, |state| resubmit::outdated(state, jobs, &lines, *earlier, |_| true)).value;
     (jobs.iter().zip(holders).filter_map(edit).collect(), Vec::from_iter(outdated))
 }
 

@@ -3,18 +3,14 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use futures::future::join_all;
+use raftq_api::{Submission, SubmitAnswer, SubmitResult, decode_submission, status_of};
+use raftq_raft::Committed;
+use raftq_types::{applied::Answer, command::Command, feature_level::FeatureLevel, job::Json, refusal::Refusal};
 
-use super::{submit_apart, submit_keys, submit_next::submit_next};
-use crate::{
-    api::{Submission, SubmitAnswer, SubmitResult, decode_submission, status_of},
-    http::{
-        call::{Call, off_the_runtime},
-        failure::Failure,
-        params,
-        reply::Reply,
-    },
-    queue::{applied::Answer, command::Command, feature_level::FeatureLevel, job::Json, refusal::Refusal},
-    raft::Committed,
+use super::{resubmit_legacy, submit_next::submit_next, unique_keys};
+use crate::http::{
+    error::Failure,
+    request::{Call, off_the_runtime, params, response::Reply},
 };
 
 /// Stores the environments before the jobs that refer to them. This step does not use the request's idempotency key,
@@ -78,7 +74,7 @@ fn renews_in_the_log(call: &Call) -> bool {
 
 /// Stores an environment. Returns false if the cluster is at the limit and nothing can be evicted, because finished
 /// jobs still refer to the stored environments. Each job then carries a copy of the environment.
-pub(super) async fn keep_environment(call: &Call, digest: u128, value: Json) -> Result<bool, Failure> {
+pub(crate) async fn keep_environment(call: &Call, digest: u128, value: Json) -> Result<bool, Failure> {
     let command = Command::Environment { digest, value };
     match call.propose_until(None, command, call.context.deadline).await?.answer {
         Answer::Refused(Refusal::Busy { .. }) => Ok(false),
@@ -93,18 +89,18 @@ pub async fn submit(call: Call) -> Result<Reply, Failure> {
     params::refuse_any(&call.context.path)?;
     let submitter = Arc::clone(&call.context.principal);
     let submission = call.decode_with(move |body| Ok(decode_submission(body, &submitter)?)).await?;
-    let submission = submit_keys::complete(&call, submission).await?;
+    let submission = unique_keys::complete(&call, submission).await?;
     let submission = keep_environments(&call, submission).await?;
     if submission.once && !renews_in_the_log(&call) {
-        submit_apart::renew(&call, &submission).await?;
+        resubmit_legacy::renew(&call, &submission).await?;
     }
-    let (lone, specs) = (submission.lone, submit_keys::with_unique_keys(&submission));
+    let (lone, specs) = (submission.lone, unique_keys::with_unique_keys(&submission));
     let until_start = submission.until_start.clone();
     let committed = propose(&call, submission).await?;
     let Answer::Submitted(results) = committed.answer else { return Err(Failure::odd_answer()) };
     let mut results: Vec<SubmitResult> = results.into_iter().map(Into::into).collect();
     let index = submit_next(&call, committed.index, &until_start, &specs, &mut results).await?;
-    submit_keys::compare(&call, index, specs, &mut results).await;
+    unique_keys::compare(&call, index, specs, &mut results).await;
     let error = results.first().and_then(|result| result.error.clone()).filter(|_| lone);
     let status = error.as_ref().map_or(200, |error| status_of(&error.code));
     Ok(Reply::json(&SubmitAnswer { results, error }).status_number(status).at(index))

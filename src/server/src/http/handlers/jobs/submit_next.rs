@@ -7,12 +7,14 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
+use raftq_api::SubmitResult;
+use raftq_core::State;
+use raftq_raft::Consistency;
+use raftq_types::{applied::Answer, command::Command, job::Spec};
+
 use crate::{
-    answers::read,
-    api::SubmitResult,
-    http::{call::Call, failure::Failure},
-    queue::{State, applied::Answer, command::Command, job::Spec},
-    raft::Consistency,
+    http::{error::Failure, request::Call},
+    views::jobs::read,
 };
 
 /// The number of forms of a key. More jobs with the same key are unlikely to run concurrently.

@@ -8,25 +8,28 @@ use std::{
     sync::Arc,
 };
 
+use raftq_api::{
+    Inherited, Submission, SubmitResult, differences, does_the_same, hide_values, inherited, is_first_part, run_as,
+    whole_key,
+};
+use raftq_core::{
+    State,
+    query::once,
+    rows::{Changes, Row, RowKey, Rows},
+};
+use raftq_raft::{Consistency, View};
+use raftq_types::{
+    feature_level::FeatureLevel,
+    ids::JobId,
+    job::{JobRef, Spec},
+};
+
 use crate::{
-    answers::read,
-    api::{
-        Inherited, Submission, SubmitResult, differences, does_the_same, hide_values, inherited, is_first_part, run_as,
-        whole_key,
-    },
     http::{
-        call::{Call, off_the_runtime},
-        failure::Failure,
+        error::Failure,
+        request::{Call, off_the_runtime},
     },
-    queue::{
-        State,
-        feature_level::FeatureLevel,
-        ids::JobId,
-        job::{JobRef, Spec},
-        once,
-        rows::{Changes, Row, RowKey, Rows},
-    },
-    raft::{Consistency, View},
+    views::jobs::read,
 };
 
 /// Members running older versions would submit a duplicate of a job that has a completed key.

@@ -3,21 +3,24 @@
 
 use std::time::Duration;
 
+use raftq_api::{Field, JobDoc, JobParts, LogDoc, WAIT_MS_MAX};
+use raftq_core::rows::Rows;
+use raftq_raft::{Consistency, View};
+use raftq_types::{ids::JobId, job::Job};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::job::{LOG_LINES_MAX, find, parse_fields};
+use super::get::{LOG_LINES_MAX, find, parse_fields};
 use crate::{
-    answers::{read, veil::Veil},
-    api::{Field, JobDoc, JobParts, LogDoc, WAIT_MS_MAX},
     http::{
-        call::Call,
-        failure::Failure,
-        params::{JobPath, Params},
-        reply::Reply,
+        error::Failure,
+        request::{
+            Call,
+            params::{JobPath, Params},
+            response::Reply,
+        },
     },
-    queue::{ids::JobId, job::Job, rows::Rows},
-    raft::{Consistency, View},
+    views::{jobs::read, redaction::Veil},
 };
 
 const TIMEOUT_MS_DEFAULT: u64 = 30_000;

@@ -1,13 +1,17 @@
 //! GET /v1/jobs/{id}/why: explains why a job is not running, or how the job finished.
 
-use super::job::find;
+use raftq_api::Field;
+
+use super::get::find;
 use crate::{
-    answers::{
+    http::{
+        error::Failure,
+        request::{Call, params::JobPath, response::Reply},
+    },
+    views::jobs::{
         read::look,
         why::{self, Around},
     },
-    api::Field,
-    http::{call::Call, failure::Failure, params::JobPath, reply::Reply},
 };
 
 pub async fn why(JobPath(id): JobPath, call: Call) -> Result<Reply, Failure> {

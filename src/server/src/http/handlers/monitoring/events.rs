@@ -12,13 +12,19 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use futures::stream;
+use raftq_api::{ErrorBody, StatusName, TakenView};
+use raftq_types::ids::{JobId, WallMs};
 use serde::{Deserialize, Serialize};
 use tokio::{sync::watch, time::Instant};
 
 use crate::{
-    api::{ErrorBody, StatusName, TakenView},
-    http::{HttpState, access::Who, call::Call, disconnect::Caller, failure::Failure, params::Params},
-    queue::ids::{JobId, WallMs},
+    http::{
+        HttpState,
+        auth::Who,
+        conn::disconnect::Caller,
+        error::Failure,
+        request::{Call, params::Params},
+    },
     waiters::{About, Event, Position, TooOld},
 };
 

@@ -2,17 +2,15 @@
 
 use std::ops::Range;
 
+use raftq_api::Times;
 use serde::Deserialize;
 
 use crate::{
-    answers,
-    api::Times,
     http::{
-        call::{Call, off_the_runtime},
-        failure::Failure,
-        params::Params,
-        reply::Reply,
+        error::Failure,
+        request::{Call, off_the_runtime, params::Params, response::Reply},
     },
+    views,
 };
 
 #[derive(Deserialize)]
@@ -26,7 +24,7 @@ pub async fn failures(Params(params): Params<FailuresParams>, call: Call) -> Res
     let within = params.within(&call.times())?;
     let (view, sight) = (call.view().await?, call.sight());
     off_the_runtime(move || {
-        let seen = answers::failures::failures(&view, sight, &within);
+        let seen = views::jobs::failures::failures(&view, sight, &within);
         Ok(Reply::json(&seen.value).at(seen.index))
     })
     .await

@@ -6,15 +6,18 @@
 use std::time::Duration;
 
 use axum::http::StatusCode;
+use raftq_raft::{Consistency, LeaderInfo};
+use raftq_types::ids::WallMs;
 
 use crate::{
-    answers::{
-        read::look,
-        verdict::{self, Around, Problem, unknown},
+    http::{
+        error::Failure,
+        request::{Call, headers::NotLeader, response::Reply},
     },
-    http::{call::Call, context::NotLeader, failure::Failure, reply::Reply},
-    queue::ids::WallMs,
-    raft::{Consistency, LeaderInfo},
+    views::{
+        health::{self, Around, Problem, unknown},
+        jobs::read::look,
+    },
 };
 
 /// A leader that takes longer than this to respond is reported as a problem.
@@ -32,7 +35,7 @@ pub async fn verdict(call: Call) -> Result<Reply, Failure> {
     let no_outputs = node.outputs().files().why_not();
     let around = Around { now: WallMs(node.clock().wall_ms()), sight: sight.as_ref(), no_outputs, unasked };
     let status = node.status();
-    let seen = look(&view, |state| verdict::verdict(state, &status, around));
+    let seen = look(&view, |state| health::verdict(state, &status, around));
     Ok(Reply::json(&seen.value).at(seen.index))
 }
 

@@ -7,21 +7,19 @@ use axum::{
     http::{HeaderValue, StatusCode, header},
     response::{IntoResponse, Response},
 };
+use raftq_raft::{Consistency, ReadError};
+use raftq_types::access::AuthMode;
 use serde_json::json;
 use tokio::time::Instant;
 
 use crate::{
-    answers::metrics::{self, Text, Watched},
     http::{
         HttpState,
-        access::{Need, Who},
-        call::Call,
-        context::Context,
-        disconnect::Caller,
-        reply::Reply,
+        auth::{Need, Who},
+        conn::disconnect::Caller,
+        request::{Call, headers::Context, response::Reply},
     },
-    queue::access::AuthMode,
-    raft::{Consistency, ReadError},
+    metrics::{self, Text, Watched},
 };
 
 /// A node on which a read would wait longer than this is not ready.

@@ -2,24 +2,23 @@
 //! GET /v1/stats/history: the last hour, day, week or year, with gaps on this node filled from other members.
 //! DELETE /v1/stats/groups/{name}: resets the measurements of a resource group.
 
+use raftq_api::Nothing;
+use raftq_types::command::Command;
 use serde::Deserialize;
 use serde_json::json;
 
 use crate::{
-    answers::{
-        history::{HistoryAnswer, Range},
-        read::look,
-        stats,
-    },
-    api::Nothing,
+    history::{HistoryAnswer, Range},
     http::{
-        call::Call,
-        failure::Failure,
-        members::ask_others,
-        params::{NamePath, Params},
-        reply::Reply,
+        error::Failure,
+        peers::fan_out::ask_others,
+        request::{
+            Call,
+            params::{NamePath, Params},
+            response::Reply,
+        },
     },
-    queue::command::Command,
+    views::{jobs::read::look, queues::stats},
 };
 
 pub async fn stats(call: Call) -> Result<Reply, Failure> {

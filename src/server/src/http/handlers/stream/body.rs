@@ -7,9 +7,11 @@ use futures::{TryStreamExt, stream};
 
 use super::cursor::Cursor;
 use crate::http::{
-    call::Call,
-    watchers::{Content, Subscription, Update},
-    written::Reading,
+    output::{
+        output_stream::Reading,
+        watchers::{Content, Subscription, Update},
+    },
+    request::Call,
 };
 
 /// What to do when bytes are missing.

@@ -3,18 +3,20 @@
 use std::{io, sync::Arc, time::Duration};
 
 use futures::stream;
+use raftq_api::Field;
+use raftq_common::output_store::Run;
+use raftq_raft::Consistency;
 use tokio::time::Instant;
 
 use crate::{
-    answers::read,
-    api::Field,
     http::{
         HttpState,
-        watchers::Content,
-        written::{Chosen, Reading},
+        output::{
+            output_stream::{Chosen, Reading},
+            watchers::Content,
+        },
     },
-    output::Run,
-    raft::Consistency,
+    views::jobs::read,
 };
 
 /// The polling interval starts at the minimum, and doubles while the command is silent.

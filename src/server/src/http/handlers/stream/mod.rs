@@ -2,7 +2,7 @@
 //!
 //! This file selects the attempt and builds the response headers. A [`BodyReader`] produces the body. It reads existing
 //! bytes with its own [`Cursor`], and receives new ones from the watcher that all clients of the stream share
-//! ([`crate::http::watchers`]).
+//! ([`crate::http::output::watchers`]).
 
 mod body;
 mod cursor;
@@ -15,6 +15,10 @@ use axum::{
     http::{HeaderName, HeaderValue, StatusCode, header},
     response::{IntoResponse, Response},
 };
+use raftq_api::{ErrorBody, ErrorEnvelope, Field};
+use raftq_common::output_store::{Run, Stream};
+use raftq_raft::{Consistency, View};
+use raftq_types::ids::{JobId, LeaseId};
 use serde::Deserialize;
 use tokio::time::Instant;
 
@@ -23,20 +27,18 @@ use self::{
     cursor::Cursor,
     range::Range,
 };
-use super::job::find;
+use super::jobs::get::find;
 use crate::{
-    answers::read,
-    api::{ErrorBody, ErrorEnvelope, Field},
     http::{
-        call::Call,
-        failure::Failure,
-        params::{JobPath, Params},
-        reply::{AnswerIndex, Reply},
-        written::{Chosen, Extent, Reading},
+        error::Failure,
+        output::output_stream::{Chosen, Extent, Reading},
+        request::{
+            Call,
+            params::{JobPath, Params},
+            response::{AnswerIndex, Reply},
+        },
     },
-    output::{Run, Stream},
-    queue::ids::{JobId, LeaseId},
-    raft::{Consistency, View},
+    views::jobs::read,
 };
 
 /// The attempt, as `OP.ATTEMPT`. Absent if the job has not run.

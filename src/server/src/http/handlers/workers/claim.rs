@@ -2,32 +2,30 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
+use raftq_api::{ClaimAnswer, ClaimRequest, ClaimedJob};
+use raftq_raft::{Committed, Consistency};
+use raftq_types::{
+    applied::{Answer, Claimed},
+    command::{Claim, Command, Wanted},
+    ids::JobId,
+    refusal::Refusal,
+};
 use serde::Serialize;
 use tokio::time::Instant;
 
 use crate::{
-    answers::granted,
-    api::{ClaimAnswer, ClaimRequest, ClaimedJob},
     http::{
-        call::{Call, off_the_runtime},
-        failure::Failure,
-        params,
-        reply::Reply,
+        error::Failure,
+        request::{Call, off_the_runtime, params, response::Reply},
     },
-    queue::{
-        applied::{Answer, Claimed},
-        command::{Claim, Command, Wanted},
-        ids::JobId,
-        refusal::Refusal,
-    },
-    raft::{Committed, Consistency},
+    views::jobs::claimed,
     waiters::{QueuedClaim, Wake},
 };
 
 /// Larger grants are serialized on a blocking thread. Each job can be megabytes in size, and must not delay heartbeats.
 const DESCRIBED_AT_ONCE_MAX: usize = 16;
 
-pub(super) type Grants = Vec<Result<Claimed, Refusal>>;
+pub(crate) type Grants = Vec<Result<Claimed, Refusal>>;
 
 /// Proposes the claim immediately. A waiting claim that finds no jobs is proposed again whenever jobs become ready.
 pub async fn claim(mut call: Call) -> Result<Reply, Failure> {
@@ -131,7 +129,7 @@ async fn reply(call: &Call, claim: &Claim, index: u64, grants: Grants) -> Result
 }
 
 /// Describes the jobs granted at `index` for the worker, and builds the response with `answer`.
-pub(super) async fn reply_with<A: Serialize>(
+pub(crate) async fn reply_with<A: Serialize>(
     call: &Call,
     index: u64,
     named_ids: Vec<JobId>,
@@ -144,6 +142,6 @@ pub(super) async fn reply_with<A: Serialize>(
     }
     let view = call.http.view(Consistency::Local, index, call.context.deadline).await?;
     let is_small = grants.len() <= DESCRIBED_AT_ONCE_MAX;
-    let describe = move || Ok(reply(granted::describe(&view, &named_ids, grants)));
+    let describe = move || Ok(reply(claimed::describe(&view, &named_ids, grants)));
     if is_small { describe() } else { off_the_runtime(describe).await }
 }

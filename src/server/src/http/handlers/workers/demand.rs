@@ -2,17 +2,20 @@
 
 use std::{sync::Arc, time::Duration};
 
+use raftq_api::WAIT_MS_MAX;
+use raftq_raft::Consistency;
 use serde::Deserialize;
 use tokio::time::Instant;
 
 use crate::{
-    answers::{
-        demand::{self, Wanted},
-        read::look,
+    http::{
+        error::Failure,
+        request::{Call, params::Params, response::Reply},
     },
-    api::WAIT_MS_MAX,
-    http::{call::Call, failure::Failure, params::Params, reply::Reply},
-    raft::Consistency,
+    views::{
+        jobs::read::look,
+        queues::demand::{self, Wanted},
+    },
 };
 
 /// The minimum interval between state reads while a call waits for demand.

@@ -3,24 +3,24 @@
 use std::collections::BTreeMap;
 
 use axum::http::HeaderMap;
+use raftq_api::{ClaimRequest, LeaseItem, LeasesAnswer, OutputTail, decode_leases};
+use raftq_types::{
+    applied::Answer,
+    command::{self, Claim, Command},
+    feature_level::FeatureLevel,
+    ids::{JobId, LeaseId},
+    refusal::Refusal,
+};
 
 use super::claim::reply_with;
-use crate::{
-    api::{ClaimRequest, LeaseItem, LeasesAnswer, OutputTail, decode_leases},
-    http::{
-        LiveOutput, LiveText,
-        call::Call,
-        context::{KEEP_JOBS, OUTPUT_BYTES},
-        failure::Failure,
+use crate::http::{
+    LiveOutput, LiveText,
+    error::Failure,
+    request::{
+        Call,
+        headers::{KEEP_JOBS, OUTPUT_BYTES},
         params,
-        reply::Reply,
-    },
-    queue::{
-        applied::Answer,
-        command::{self, Claim, Command},
-        feature_level::FeatureLevel,
-        ids::{JobId, LeaseId},
-        refusal::Refusal,
+        response::Reply,
     },
 };
 

@@ -1,18 +1,24 @@
 //! The registry of workers: GET /v1/workers, PUT and DELETE /v1/workers/{id}
 
+pub mod claim;
+pub mod demand;
+pub mod leases;
+
+use raftq_api::{Nothing, WorkerRequest, decode, json::big_numbers};
+use raftq_types::{
+    command::{Command, WorkerChange},
+    refusal::Refusal,
+};
 use serde_json::{json, value::RawValue};
 
 use crate::{
-    answers::{
-        read::look,
-        workers::{Look, registry},
+    http::{
+        error::Failure,
+        request::{Call, params::NamePath, response::Reply},
     },
-    api::{Nothing, WorkerRequest, decode},
-    http::{call::Call, failure::Failure, params::NamePath, reply::Reply},
-    json::digits,
-    queue::{
-        command::{Command, WorkerChange},
-        refusal::Refusal,
+    views::{
+        jobs::read::look,
+        queues::workers::{Look, registry},
     },
 };
 
@@ -22,7 +28,7 @@ pub async fn workers(call: Call) -> Result<Reply, Failure> {
     let (now, sight) = (call.http.node.clock().wall_ms(), call.sight());
     let asked = Look { leading: leading.as_deref(), now, sight: sight.as_ref() };
     let seen = look(&view, |state| registry(state, &asked));
-    let answer = digits::given_back(json!({ "workers": seen.value }).to_string());
+    let answer = big_numbers::given_back(json!({ "workers": seen.value }).to_string());
     let answer = RawValue::from_string(answer).expect("it was JSON, and is again");
     Ok(Reply::json(&answer).at(seen.index))
 }
@@ -30,7 +36,7 @@ pub async fn workers(call: Call) -> Result<Reply, Failure> {
 /// Reads the worker's metadata. Its numbers keep all their digits.
 fn read(body: &[u8]) -> Result<WorkerRequest, Refusal> {
     match std::str::from_utf8(body) {
-        Ok(text) => decode(digits::held(text).as_bytes()).or_else(|_| decode(body)),
+        Ok(text) => decode(big_numbers::held(text).as_bytes()).or_else(|_| decode(body)),
         Err(_) => decode(body),
     }
 }

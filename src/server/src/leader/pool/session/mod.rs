@@ -8,27 +8,26 @@ use std::{
     time::{Duration, Instant},
 };
 
+use raftq_core::{State, rows::Rows};
+use raftq_raft::AppliedBatch;
+use raftq_types::{
+    applied::{Answer, Claimed, Effect},
+    command::{Claim, Command, Wanted},
+    feature_level::FeatureLevel,
+    job::{Job, LeaderTerm, Lease, Needs, OpStatus},
+    refusal::Refusal,
+    settings,
+};
+use raftq_worker::{
+    Capacity, Runner,
+    leases::{Ended, Grant, GrantState, Instruction, LeaseHolder},
+};
 use tokio::sync::{broadcast, watch};
 
-use super::{Condition, LiveOutput, Mode, Options, Pool, ahead::Ahead, calls, supply::Supply, work::Work};
-use crate::{
-    leader::queue_handle::{Proposed, QueueHandle},
-    queue::{
-        State,
-        applied::{Answer, Claimed, Effect},
-        command::{Claim, Command, Wanted},
-        feature_level::FeatureLevel,
-        job::{Job, LeaderTerm, Lease, Needs, OpStatus},
-        refusal::Refusal,
-        rows::Rows,
-        settings,
-    },
-    raft::AppliedBatch,
-    worker::{
-        Capacity, Runner,
-        leases::{Ended, Grant, GrantState, Instruction, LeaseHolder},
-    },
+use super::{
+    Condition, LiveOutput, Mode, Options, Pool, calls, prefetch::Ahead, task_input::Work, work_available::Supply,
 };
+use crate::leader::queue_handle::{Proposed, QueueHandle};
 
 /// The minimum interval between two requests of a busy pool, so that one request reports several completions. An entry
 /// costs three nodes about as much as a short command, no matter how few reports it carries. With 32 slots, this

@@ -6,15 +6,12 @@
 
 use std::{sync::Arc, time::Instant};
 
+use raftq_core::State;
+use raftq_types::job::{Job, Status};
+use raftq_worker::leases::Grant;
+
 use super::PoolSession;
-use crate::{
-    leader::queue_handle::QueueHandle,
-    queue::{
-        State,
-        job::{Job, Status},
-    },
-    worker::leases::Grant,
-};
+use crate::leader::queue_handle::QueueHandle;
 
 impl<Q: QueueHandle> PoolSession<'_, Q> {
     /// How many more jobs to claim than there are free slots.

@@ -4,13 +4,13 @@
 
 use std::{collections::BTreeMap, time::Instant};
 
+use raftq_api::{Field, JobParts};
+use raftq_core::{State, query::jobs::Listing, rows::RowKey};
+use raftq_raft::{PinnedRows, View};
+use raftq_types::ids::JobId;
+
 use super::{EXAMINE_TIME_MAX, EXAMINED_MAX, Page, Selection, Start};
-use crate::{
-    answers::read::{self, WithRows},
-    api::{Field, JobParts},
-    queue::{State, ids::JobId, query::Listing, rows::RowKey},
-    raft::{PinnedRows, View},
-};
+use crate::views::jobs::read::{self, WithRows};
 
 impl Selection {
     /// Returns at most `limit` jobs, beginning at `start`.

@@ -4,17 +4,13 @@
 //! Live jobs have rows too, so all jobs in a page are read from the same pinned rows. Only the reasons why a job is
 //! waiting are computed from the current state.
 
+use raftq_api::{Field, JobParts, Source};
+use raftq_core::rows::{RowKey, Rows, live};
+use raftq_raft::{PinnedRows, View};
+use raftq_types::ids::JobId;
+
 use super::{EXAMINED_MAX, Page, Selection, Start};
-use crate::{
-    answers::read::{self, WithRows},
-    api::{Field, JobParts, Source},
-    queue::{
-        ids::JobId,
-        live,
-        rows::{RowKey, Rows},
-    },
-    raft::{PinnedRows, View},
-};
+use crate::views::jobs::read::{self, WithRows};
 
 /// A half-open range of index rows.
 type Range = (RowKey, RowKey);

@@ -1,13 +1,13 @@
 //! Pages in claim order, which is by priority and then by submission. Jobs held by workers are included unless the
 //! client requests only unclaimed jobs.
 
+use raftq_api::{Field, JobParts};
+use raftq_core::{State, query::jobs::Listing};
+use raftq_raft::View;
+use raftq_types::{ids::JobId, job::Status};
+
 use super::{EXAMINED_MAX, Page, Selection, Urgency};
-use crate::{
-    answers::read::{self, WithRows},
-    api::{Field, JobParts},
-    queue::{State, ids::JobId, job::Status, query::Listing},
-    raft::View,
-};
+use crate::views::jobs::read::{self, WithRows};
 
 const HELD: [Status; 3] = [Status::Reserved, Status::Running, Status::Canceling];
 

@@ -5,21 +5,21 @@
 
 mod by_id;
 mod by_index;
-mod by_urgency;
+mod by_priority;
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use super::{read, sight::Sight, veil::Veil};
-use crate::{
-    api::{Field, Filter, JobDoc, JobParts, Times, Words, statuses_meant},
-    queue::{
-        ids::{JobId, Priority},
-        job::{Job, Spec, Status},
-        refusal::Refusal,
-        rows::{Row, RowKey, Rows},
-    },
-    raft::PinnedRows,
+use raftq_api::{Field, Filter, JobDoc, JobParts, Times, Words, statuses_meant};
+use raftq_core::rows::{Row, RowKey, Rows};
+use raftq_raft::PinnedRows;
+use raftq_types::{
+    ids::{JobId, Priority},
+    job::{Job, Spec, Status},
+    refusal::Refusal,
 };
+
+use super::read;
+use crate::views::{read_scope::Sight, redaction::Veil};
 
 /// How many jobs one call examines in each source.
 const EXAMINED_MAX: usize = 4_096;

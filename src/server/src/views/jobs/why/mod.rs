@@ -2,22 +2,18 @@
 
 use std::sync::Arc;
 
+use raftq_api::{Blocker, Field, JobParts, StatusName, last_line, spec::exec_args::output_files};
+use raftq_core::{State, query::resubmit, rows::Rows};
+use raftq_types::{
+    fail_reason::INTERRUPTED,
+    ids::JobId,
+    job::{Attempt, Hold, Job, Payload, RESOURCES_IMPOSSIBLE, Status, is_command},
+};
 use serde::Deserialize;
 use serde_json::{Value, json};
 
-use super::{held_commands, read, veil::Veil};
-use crate::{
-    api::{Blocker, Field, JobParts, StatusName, last_line},
-    args::output_files,
-    queue::{
-        State,
-        fail_reason::INTERRUPTED,
-        ids::JobId,
-        job::{Attempt, Hold, Job, Payload, RESOURCES_IMPOSSIBLE, Status, is_command},
-        list,
-        rows::Rows,
-    },
-};
+use super::read;
+use crate::views::{health::exec_disabled, redaction::Veil};
 
 /// The context from the state that explains a job, in addition to its own record.
 #[derive(Debug, Default)]
@@ -53,7 +49,7 @@ pub fn why(rows: &dyn Rows, parts: &mut JobParts, around: Around, veil: &Veil) -
         }
         Status::Success | Status::Error | Status::Canceled | Status::Buried => {
             read::complete(rows, parts, &[Field::Ops, Field::Reasons]);
-            let is_replaced = list::replacement(&parts.job, |key| rows.get(key)).is_some();
+            let is_replaced = resubmit::replacement(&parts.job, |key| rows.get(key)).is_some();
             ending(parts, around.reasons, is_replaced)
         }
         Status::Delayed => {
@@ -101,7 +97,7 @@ fn turn(state: &State, id: JobId) -> Vec<String> {
         1 => format!("the only slot of {whose} is busy"),
         slots => format!("all {slots} slots of {whose} are busy"),
     });
-    let held = held_commands::of_job(state, job).map(str::to_owned);
+    let held = exec_disabled::of_job(state, job).map(str::to_owned);
     let ahead = ahead.map(|ahead| ahead.to_string());
     held.into_iter().chain(ahead).chain(slots).chain(batch_systems(state, job)).collect()
 }

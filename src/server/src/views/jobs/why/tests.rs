@@ -1,11 +1,8 @@
+use raftq_core::query::jobs::HeldBy;
+use raftq_types::command::{CancelHow, Claim, Command, PoolChange, Wanted};
+
 use super::*;
-use crate::{
-    answers::testing::Queue,
-    queue::{
-        command::{CancelHow, Claim, Command, PoolChange, Wanted},
-        query::HeldBy,
-    },
-};
+use crate::views::testing::Queue;
 
 /// Returns the explanation for a job as an unrestricted reader sees it.
 fn told(queue: &Queue, id: JobId) -> Vec<String> {
@@ -15,7 +12,7 @@ fn told(queue: &Queue, id: JobId) -> Vec<String> {
     serde_json::from_value(answer["why"].clone()).expect("a list of texts")
 }
 
-fn claim(queue: &mut Queue) -> Option<crate::queue::applied::Claimed> {
+fn claim(queue: &mut Queue) -> Option<raftq_types::applied::Claimed> {
     queue.claim(&json!({ "worker": { "id": "w" }, "queues": ["default"], "start": true })).pop()
 }
 

@@ -2,14 +2,13 @@
 
 mod site;
 
-use site::Site;
-
-use super::{
+use super::exec::{Trouble, run};
+use crate::autoscaler::{
     launch::{Entry, Launch, State},
     partition::{Allocation, Partition},
-    program::{Trouble, run},
     size::Size,
 };
+use site::Site;
 
 pub async fn partitions() -> Result<Vec<Partition>, Trouble> {
     let (answer, site) = (run("bqueues", &["-l".to_owned()], "").await?, Site::ask().await);

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use super::super::program::run;
+use super::super::exec::run;
 
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Site {

@@ -1,7 +1,5 @@
 //! Tests of certificates from `raftq certs`, of invalid certificates, and of connections that use them.
 
-pub mod certificates;
-
 use std::{fs, io, path::Path, sync::Arc, time::Duration};
 
 use tokio::{
@@ -9,7 +7,7 @@ use tokio::{
     net::TcpListener,
 };
 
-use self::certificates::{Certificates, now};
+use super::testing::{Certificates, now};
 use super::{
     directory::Renewed::{All, EndingSoon, WithHosts},
     *,

@@ -1,0 +1,16 @@
+//! The request and response bodies of each route.
+
+pub mod access;
+pub mod bulk;
+pub mod claim;
+pub mod cluster;
+pub mod demand;
+pub mod job;
+pub mod job_actions;
+pub mod leases;
+pub mod log;
+pub mod op;
+pub mod output;
+pub mod schedule;
+pub mod settings;
+pub mod submit;

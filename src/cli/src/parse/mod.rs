@@ -1,0 +1,9 @@
+//! Parses arguments and input that several commands share.
+
+pub mod completion;
+pub mod field_assignment;
+pub mod implicit_separator;
+pub mod input;
+pub mod selector;
+pub mod suggestions;
+pub mod units;

@@ -1,0 +1,9 @@
+//! API requests that several commands share.
+
+pub mod cluster_id_check;
+pub mod job_json;
+pub mod output_reader;
+pub mod pagination;
+pub mod resolve_selector;
+pub mod token_expiry;
+pub mod token_source;

@@ -1,0 +1,126 @@
+//! Tests of the whole command tree.
+
+mod compat;
+mod migration_guide;
+
+use clap::CommandFactory;
+
+use super::*;
+
+pub(super) fn list_args(line: &str) -> list::ListArgs {
+    match Cli::try_parse_from(line.split(' ')).expect(line).command {
+        Command::List(args) => args,
+        other => panic!("{line}: {other:?}"),
+    }
+}
+
+#[test]
+fn tree_is_consistent() {
+    Cli::command().debug_assert();
+}
+
+#[test]
+fn every_command_has_an_example_that_parses() {
+    let tree = Cli::command();
+    for command in tree.get_subcommands().filter(|command| !matches!(command.get_name(), "submit" | "help")) {
+        let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+        let examples: Vec<&str> = help.lines().filter_map(|line| line.strip_prefix("  ")).collect();
+        assert!(!examples.is_empty(), "{} has no example", command.get_name());
+        for example in examples {
+            let line = example.split(['&', '>']).next().unwrap_or(example);
+            let words = words(line.trim());
+            Cli::try_parse_from(&words).unwrap_or_else(|error| panic!("{example}: {error}"));
+        }
+    }
+}
+
+#[test]
+fn every_argument_says_what_it_is() {
+    let mut silent = Vec::new();
+    let mut commands = vec![Cli::command()];
+    while let Some(command) = commands.pop() {
+        commands.extend(command.get_subcommands().cloned());
+        // These two have a hand-written help.
+        if !matches!(command.get_name(), "submit" | "run" | "add") {
+            let unsaid = command.get_arguments().filter(|argument| argument.get_help().is_none());
+            silent.extend(unsaid.map(|argument| format!("{} {}", command.get_name(), argument.get_id())));
+        }
+    }
+    assert!(silent.is_empty(), "{silent:?}");
+}
+
+#[test]
+fn misread_lines_are_told_in_one_sentence() {
+    for (line, sentence) in [
+        ("raftq wait", "the following required arguments were not provided: <ID>..."),
+        ("raftq frobnicate", "unrecognized subcommand 'frobnicate'"),
+        (
+            "raftq list --timeout soon",
+            "invalid value 'soon' for '--timeout <TIME>': unknown duration soon: write 1h, 90m or 3600",
+        ),
+    ] {
+        let error = Cli::try_parse_from(line.split(' ')).expect_err(line);
+        assert_eq!(what_is_wrong(&error.to_string()), sentence);
+    }
+}
+
+/// Splits a line as a shell does, with single quotes.
+pub(super) fn words(line: &str) -> Vec<String> {
+    let quoted = line.split('\'').enumerate().map(|(index, part)| (index % 2 == 1, part));
+    let mut words = Vec::new();
+    for (is_quoted, part) in quoted {
+        match is_quoted {
+            true => words.push(part.to_owned()),
+            false => words.extend(part.split_whitespace().map(str::to_owned)),
+        }
+    }
+    words
+}
+
+#[test]
+fn words_of_other_tools_are_understood() {
+    for (line, command) in [
+        ("raftq ps", "List"),
+        ("raftq logs 17", "Logs"),
+        ("raftq logs -f 17", "Logs"),
+        ("raftq tail -f 17", "Tail"),
+        ("raftq kill 17", "Kill"),
+        ("raftq retry 17", "Kick"),
+        ("raftq rm 17", "Delete"),
+        ("raftq info 17", "Show"),
+        ("raftq run -- date", "Run"),
+        ("raftq add -- date", "Submit"),
+    ] {
+        let cli = Cli::try_parse_from(line.split(' ')).unwrap_or_else(|error| panic!("{line}: {error}"));
+        assert!(format!("{:?}", cli.command).starts_with(command), "{line}: {:?}", cli.command);
+    }
+}
+
+#[test]
+fn help_shows_own_flags_first() {
+    for (command, own) in [("list", "--by-priority"), ("cancel", "--kill"), ("kick", "--dry-run")] {
+        let help = Cli::try_parse_from(["raftq", command, "--help"]).expect_err("help is no command").to_string();
+        let place = |text: &str| help.find(text).unwrap_or_else(|| panic!("{text} is not in: {help}"));
+        assert!(place("Arguments:") < place(own) && place(own) < place("Which jobs:"), "{help}");
+        assert!(place("Which jobs:") < place("Every command:"), "{help}");
+    }
+}
+
+#[test]
+fn unknown_words_are_usage_errors() {
+    for line in [
+        "raftq frobnicate",
+        "raftq list --timeout 0",
+        "raftq limit ",
+        "raftq schedule show ",
+        "raftq workers --forget ",
+        "raftq edit 1 --set =5",
+        "raftq list --timeout 0.4ms",
+        "raftq list --frobnicate",
+        "raftq show seventeen",
+        "raftq wait --timeout soon 1",
+    ] {
+        let error = Cli::try_parse_from(line.split(' ')).expect_err(line);
+        assert_eq!(error.exit_code(), 2, "{line}");
+    }
+}

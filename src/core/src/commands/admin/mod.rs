@@ -1,0 +1,9 @@
+//! Commands that change cluster-wide settings.
+
+pub mod access;
+pub mod drain;
+pub mod limit;
+pub mod pause;
+pub mod pool;
+pub mod restore;
+pub mod settings;

@@ -1,0 +1,8 @@
+//! Commands that renew or end a lease.
+
+pub mod batch;
+pub mod expire;
+pub mod failure;
+pub mod release;
+pub mod success;
+pub mod touch;

@@ -1,0 +1,6 @@
+//! The write path: admits commands and batches them into log entries.
+
+pub mod admission;
+pub mod batcher;
+pub mod handle;
+mod linger;

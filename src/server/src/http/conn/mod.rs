@@ -1,0 +1,8 @@
+//! Listeners and per-connection state.
+
+pub mod admin_socket;
+pub mod client_connection;
+pub mod disconnect;
+pub mod drain_body;
+pub mod listener;
+mod tls_required;

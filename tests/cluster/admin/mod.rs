@@ -1,0 +1,9 @@
+//! Membership, backups and deployment.
+
+mod backup;
+mod balancer;
+mod dns;
+mod machine;
+mod members;
+mod recovery;
+mod systemd;

@@ -1,0 +1,10 @@
+//! The command line.
+
+mod bad_input;
+mod beanstalkd;
+mod bench;
+mod command_line;
+pub mod exit_codes;
+mod files;
+mod input_forms;
+mod local_node;

@@ -1,0 +1,16 @@
+//! The job lifecycle.
+
+mod actions;
+mod dependencies;
+mod failure;
+mod failure_hooks;
+pub mod holders;
+mod leases;
+mod limits;
+mod lists;
+mod processing;
+mod queue_wide;
+mod registry;
+mod resubmit;
+pub mod schedules;
+mod submission;

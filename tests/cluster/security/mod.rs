@@ -1,0 +1,8 @@
+//! TLS and tokens.
+
+mod insecure;
+mod rotation;
+pub mod tls;
+mod tls_and_tokens;
+mod token_commands;
+pub mod tokens;

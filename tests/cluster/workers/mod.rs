@@ -1,0 +1,11 @@
+//! The pool, remote workers, the autoscaler and the commands that they run.
+
+mod autoscaler;
+mod commands;
+mod environment;
+mod output_store;
+mod outputs;
+mod remote;
+mod runs;
+pub mod supervisor;
+mod users;

@@ -1,0 +1,11 @@
+//! Checks of the repository itself: source rules, documentation tables and links, and the released interfaces.
+
+mod crate_compat;
+mod doc_links;
+mod doc_tables;
+mod import_cycles;
+mod lint;
+mod openapi_compat;
+mod security_claims;
+mod systemd_units;
+mod version;
