@@ -1,4 +1,4 @@
-//! What every command uses: the client, the output, and the deadline of the whole command.
+//! State that all commands share: the client, the output and the overall deadline.
 
 use std::{borrow::Cow, path::PathBuf, time::Duration};
 
@@ -10,18 +10,18 @@ use tokio::time::Instant;
 
 use super::{Common, error::Failure, output::Output, parse::units, requests::token_source};
 
-/// How often a command that waits for jobs asks how many are left.
+/// How often a waiting command polls the number of remaining jobs.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// How long a wait without `--timeout` goes on if no node answers.
+/// How long a wait without `--timeout` continues while no node responds.
 pub const UNREACHABLE_MAX: Duration = Duration::from_secs(60);
-/// Added to the last request, so that its answer can still arrive.
+/// Extra time for the response to the last request.
 const LAST_ANSWER: Duration = Duration::from_millis(500);
 
 pub struct Context {
     pub client: Client,
     pub output: Output,
-    /// The files that the user named, for commands that run in another directory.
+    /// The files that the user specified, for commands that run in another directory.
     pub ca: Option<PathBuf>,
     pub token_file: Option<PathBuf>,
     timeout: Option<Duration>,
@@ -51,7 +51,7 @@ impl Context {
         })
     }
 
-    /// Says if others on this machine can read this command's token.
+    /// Warns if other local users can read this command's token.
     pub fn warn_of_open_files(self, common: &Common) -> Self {
         if let Some(exposure) = token_source::exposure(common) {
             self.output.note(&exposure);
@@ -67,13 +67,13 @@ impl Context {
         }
     }
 
-    /// When a command that waits for jobs gives up. `None` if it never does.
+    /// Returns the deadline of a command that waits for jobs, or `None` if the command waits indefinitely.
     pub fn end_of_wait(&self) -> Option<Instant> {
         self.timeout.map(|timeout| self.started + timeout)
     }
 
-    /// Pauses before another request, if there is time for the pause and for a request that takes as long. Otherwise
-    /// returns false.
+    /// Sleeps for `rest` before the next request. Returns false if the remaining time does not cover both the pause and
+    /// a request of the same duration.
     pub async fn pause_before_next(&self, rest: Duration) -> bool {
         let next = Instant::now() + rest;
         match self.end_of_wait() {
@@ -88,23 +88,22 @@ impl Context {
         }
     }
 
-    /// Reads something between two polls. The last poll ends when the wait does, so this read gets some more time for its
-    /// answer.
+    /// Sends a read between two polls. The last poll returns at the deadline, so this read gets extra time.
     pub async fn read_between<T: DeserializeOwned>(&self, path: &str, query: &[(&str, String)]) -> Result<T, Failure> {
         self.ask(self.call(Call::read(path_with_query(path, query), self.deadline_between()))).await
     }
 
-    /// The deadline of such a read: it is as patient as the polls.
+    /// Returns the deadline for a read between polls, which tolerates the same outages as the polls.
     pub fn deadline_between(&self) -> Instant {
         self.end_of_wait().map_or_else(|| Instant::now() + UNREACHABLE_MAX, |end| end + LAST_ANSWER)
     }
 
-    /// The nodes, as the user named them.
+    /// Returns the node addresses as the user specified them.
     pub fn servers(&self) -> Vec<String> {
         self.client.servers().split(", ").map(str::to_owned).collect()
     }
 
-    /// Whether this command asks a node through the socket in its data directory. That opens no other node.
+    /// Returns whether the command uses a node's Unix socket, which grants no access to other nodes.
     pub fn asks_a_socket(&self) -> bool {
         self.servers().iter().any(|server| server.starts_with("unix:"))
     }
@@ -119,8 +118,8 @@ impl Context {
         self.ask(call).await
     }
 
-    /// Makes a call and returns its answer. Numbers from users' own JSON keep all their digits until [`Output`] prints
-    /// them.
+    /// Sends a request and decodes the response. Numbers in user-supplied JSON retain their full precision until
+    /// [`Output`] prints them.
     pub async fn ask<T: DeserializeOwned>(&self, call: Call) -> Result<T, Failure> {
         let mut answer = self.client.call(call.in_time_zone(units::time_zone())).await?;
         if let Ok(Cow::Owned(held)) = std::str::from_utf8(&answer.body).map(big_numbers::held) {

@@ -1,4 +1,4 @@
-//! How a command ends: its exit code (docs/command-line.md, Exit codes), and one sentence for a failure.
+//! Exit codes (docs/command-line.md, Exit codes) and error messages of commands.
 
 use std::{io, process::ExitCode};
 
@@ -13,16 +13,16 @@ use crate::loadgen::LoadError;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Exit {
     Ok,
-    /// The job failed, or some of the ids did.
+    /// The job failed, or the operation failed for some IDs.
     Failed,
     Usage,
-    /// No node answers, or none leads.
+    /// No node responds, or there is no leader.
     Unreachable,
     /// The queue is drained or full, or the request is not allowed.
     Refused,
     OutcomeUnknown,
     TimedOut,
-    /// An exit code from elsewhere: of the command that `submit --wait` waited for, or of a node that stopped.
+    /// The exit code of the command that `submit --wait` waited for, or of a node that stopped.
     Command(u8),
 }
 
@@ -52,17 +52,17 @@ impl From<Exit> for ExitCode {
     }
 }
 
-/// Why a command could not do what it was asked.
+/// The reason why a command failed.
 #[derive(Debug, thiserror::Error)]
 pub enum Failure {
     #[error("{}", advise(.0))]
     Client(#[from] ClientError),
     #[error("{0}")]
     Usage(String),
-    /// The API refused one job of a batch.
+    /// The API rejected one job of a batch.
     #[error("{}", .0.message)]
     Refused(ErrorBody),
-    /// The command failed half-way. The message first says what was done.
+    /// The command failed partway. The message starts with the work that was completed.
     #[error("{done}; then: {failure}")]
     Partly { done: String, failure: Box<Failure> },
     /// A node could not start, or had to stop.
@@ -114,7 +114,7 @@ impl Failure {
         Failure::Partly { done: done.into(), failure: Box::new(self) }
     }
 
-    /// The refusal of a call or of one of its jobs, if this is one.
+    /// Returns the API error if the cluster rejected the request or one of its jobs.
     pub fn refusal(&self) -> Option<&ErrorBody> {
         match self {
             Failure::Client(ClientError::Refused(error)) | Failure::Refused(error) => Some(error),
@@ -134,7 +134,7 @@ impl Failure {
         }
     }
 
-    /// The failure in the form of an API error. Failures that did not come from a node have codes of their own.
+    /// Converts the failure to an API error. Client-side failures have separate codes.
     pub fn body(&self) -> ErrorBody {
         let message = self.to_string();
         match self {
@@ -152,14 +152,14 @@ impl Failure {
         }
     }
 
-    /// The reader of standard output has gone (`raftq list | head`). That is no failure, and nobody reads a message.
+    /// Returns whether standard output was closed (`raftq list | head`). This is not a failure and needs no message.
     pub fn is_broken_pipe(&self) -> bool {
         let Failure::Other(error) = self else { return false };
         error.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::BrokenPipe)
     }
 }
 
-/// The code for a wrong command line.
+/// The error code for an invalid command line.
 pub const USAGE: &str = "usage";
 
 fn code_of(error: &ClientError) -> &'static str {
@@ -186,7 +186,7 @@ fn exit_of(error: &ClientError) -> Exit {
     }
 }
 
-/// Codes about the job mean that the job failed. Codes about the request mean that its author made a mistake.
+/// Maps an API error code to an exit code. Errors about a job are job failures, and invalid requests are usage errors.
 pub fn exit_of_code(code: &str) -> Exit {
     match code {
         "invalid" | "too_large" | "unsupported_media_type" => Exit::Usage,
@@ -198,7 +198,7 @@ pub fn exit_of_code(code: &str) -> Exit {
     }
 }
 
-/// Adds to the client's message what the user can do.
+/// Adds a hint to the client's error message.
 fn advise(error: &ClientError) -> String {
     match error {
         ClientError::Unreachable { cause, .. } if cause.contains("not signed by any CA") => {

@@ -1,11 +1,11 @@
-//! The command line.
+//! The command-line interface.
 //!
-//! There is a file for each group of commands. A command reads its flags, makes calls through [`raftq_client`], and
-//! prints through [`output::Output`]. It ends with a [`error::Exit`] (0 ok, 1 the job or some ids failed, 2 usage, 3
-//! unreachable or no leader, 4 refused, 5 outcome unknown, 6 timeout) or a [`error::Failure`]. A failure is one
-//! sentence on standard error, or with `--json` one object in the form of the API's errors.
+//! Each group of commands has its own file. A command reads its flags, sends requests through [`raftq_client`], and
+//! prints through [`output::Output`]. A command returns a [`error::Exit`] (0 ok, 1 the job or some IDs failed, 2
+//! usage, 3 unreachable or no leader, 4 rejected, 5 outcome unknown, 6 timeout) or a [`error::Failure`]. A failure is
+//! printed to standard error as one sentence, or with `--json` as an API error object.
 //!
-//! Only this module uses clap, and only this one prints.
+//! No other module uses clap or prints.
 
 mod commands;
 mod context;
@@ -290,7 +290,7 @@ enum Command {
     Man(generated::ManArgs),
 }
 
-/// `RAFTQ_CA=` in a file of variables means that there is none.
+/// Unsets empty variables, so that `RAFTQ_CA=` in an environment file means no CA.
 fn forget_empty_variables() {
     let is_empty = |(name, value): &(OsString, OsString)| name.as_bytes().starts_with(b"RAFTQ_") && value.is_empty();
     for (name, _) in std::env::vars_os().filter(is_empty) {
@@ -363,12 +363,12 @@ fn what_is_wrong(told: &str) -> String {
     first.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
-/// Runs a command that talks to a cluster. One thread is enough, and leaves the other cores to the nodes.
+/// Runs a client command. A single thread is enough and leaves the other cores to the nodes.
 fn ask(common: &Common, command: Command) -> Outcome {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(Failure::from)?;
     let context = Context::new(common, Output::choose(common.json).colored(common.color))?.warn_of_open_files(common);
     let (client, output) = (context.client.clone(), context.output);
-    // It has the token from its standard input.
+    // `login` reads its token from standard input.
     let is_login = matches!(command, Command::Login);
     let outcome = runtime.block_on(cluster_id_check::noticed(client.clone(), output, dispatch(context, command)));
     token_expiry::Reminder::default().say(&client, output);

@@ -1,8 +1,8 @@
-//! The result of apply: an answer for each request, and effects.
+//! The result of apply: a response for each request, and effects.
 //!
-//! Answers are compact: ids, leases, counts. The node that answers the client reads the rest from the rows (a claimed
-//! job's payload, say), so that followers do not build what only the leader sends. Effects are hints: a leader acts on
-//! them, a follower drops them, and a new leader derives its duties from the state.
+//! Responses are compact and contain only IDs, leases and counts. The node that serves the client reads the rest, such
+//! as a claimed job's payload, from the rows, so followers do not build data that only the leader sends. Effects are
+//! hints: the leader acts on them, followers drop them, and a new leader rebuilds its work from the state.
 
 use std::sync::Arc;
 
@@ -20,22 +20,22 @@ use crate::{
     settings::{Drain, Pool},
 };
 
-/// The code of a kept job in the parent's result.
+/// The code that marks a deferred job in the parent's result.
 pub const KEPT: &str = "kept";
 
 /// The result of applying one entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Applied {
-    /// One for each request, in order.
+    /// One response per request, in request order.
     pub answers: Vec<Answer>,
     pub effects: Vec<Effect>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Answer {
-    /// Done, and there is nothing to report.
+    /// The request succeeded and has no result.
     Done,
-    /// The whole request was refused.
+    /// The entire request was rejected.
     Refused(Refusal),
     Submitted(Vec<Result<Submitted, Refusal>>),
     Claimed(Vec<Result<Claimed, Refusal>>),
@@ -43,7 +43,7 @@ pub enum Answer {
         results: Vec<Result<LeaseState, Refusal>>,
         claimed: Vec<Result<Claimed, Refusal>>,
     },
-    /// For a verb on jobs: one for each id, in order.
+    /// The response to a job command: one result per ID, in request order.
     Jobs(Vec<Result<JobBrief, Refusal>>),
     Archived {
         archived: u64,
@@ -52,7 +52,7 @@ pub enum Answer {
     },
     Drain(Drain),
     Pool(Pool),
-    /// For one chunk of a verb on jobs: one result for each of these ids, in order.
+    /// The response to one chunk of a bulk command: one result per entry of `ids`, in order.
     Chunk {
         ids: Vec<JobId>,
         results: Vec<Result<JobBrief, Refusal>>,
@@ -75,7 +75,7 @@ pub struct Claimed {
     pub attempts: u32,
 }
 
-/// The answer to one call under a lease.
+/// The response to a lease operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseState {
     pub cancel: Option<CancelSignal>,
@@ -87,36 +87,37 @@ pub struct JobBrief {
     pub id: JobId,
     pub status: Status,
     pub version: Index,
-    /// False if the verb had nothing to do (a second kick, a second archive).
+    /// False if the command had no effect, such as a second kick or a second archive.
     pub changed: bool,
 }
 
-/// Something happened that a waiting client, the pool or an event stream may want to know.
+/// An event for waiting clients, the pool or event streams.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// A new job.
+    /// A job was submitted.
     Posted {
         job: JobId,
         queue: Arc<str>,
     },
-    /// A claim of this queue may now find a job that it did not find before.
+    /// A claim on this queue might now find a job that was not claimable before.
     Ready {
         queue: Arc<str>,
     },
-    /// The status, version or log of a job has changed. `was` is the status before.
+    /// The status, version or log of a job changed. `was` is the previous status.
     Changed {
         job: JobId,
         queue: Arc<str>,
         was: Status,
         status: Status,
     },
-    /// The holder of a lease was told to stop. The pool acts at once.
+    /// A lease holder must stop its job. The pool reacts immediately.
     Stop {
         job: JobId,
         lease: LeaseId,
         signal: CancelSignal,
     },
-    /// A lease ended, but not by a call of its holder: it has expired, or its job was canceled before it began.
+    /// A lease was terminated without a call from its holder: the lease expired, or the job was canceled before
+    /// starting.
     LeaseEnded {
         job: JobId,
         lease: LeaseId,
@@ -126,23 +127,23 @@ pub enum Effect {
         job: JobId,
         queue: Arc<str>,
     },
-    /// The job's last attempt has failed, and the job was buried or has ended in error. The reason is one of
+    /// The job's last attempt failed, and the job was buried or finished with an error. The reason is an element of
     /// [`crate::fail_reason::OF_GIVEN_UP`].
     GivenUp {
         job: JobId,
         reason: &'static str,
     },
-    /// A schedule was changed, or one of its slots was taken.
+    /// A schedule changed, or one of its occurrences was processed.
     Schedule {
         name: Arc<str>,
         queue: Arc<str>,
         news: ScheduleNews,
     },
-    /// The settings of the pool, a drain, a pause, a limit or the set of workers has changed.
+    /// The pool settings, a drain, a pause, a limit or the set of workers changed.
     SettingsChanged,
-    /// A token, or whether tokens are required, has changed.
+    /// A token or the authentication mode changed.
     AccessChanged,
-    /// A request would be refused if tokens were required.
+    /// A request would have been denied if tokens were required.
     Observed(Box<Observed>),
 }
 
@@ -156,14 +157,14 @@ pub enum ScheduleNews {
     Taken(Box<Taken>),
 }
 
-/// When the state wants the next tick; see `raftq_core::State::next_deadline`.
+/// The times at which the state needs the next tick. See `State::next_deadline`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct NextDeadline {
     pub cluster: Option<ClusterMs>,
     pub wall: Option<WallMs>,
 }
 
-/// The last entry that the state has applied: its index, clocks and leader term.
+/// The index, clocks and leader term of the last applied entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Position {
     pub index: Index,
@@ -171,19 +172,19 @@ pub struct Position {
     pub leader_term: LeaderTerm,
 }
 
-/// A request that would be refused.
+/// A request that would have been denied if tokens were required.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Observed {
     pub token: TokenId,
-    /// The name of the verb.
+    /// The name of the command.
     pub verb: &'static str,
     pub reason: &'static str,
 }
 
-/// How much is kept of the refusal of each child. The parent's result has all of them.
+/// The maximum stored size of a child job's rejection message. The parent's result contains all of these messages.
 const REFUSAL_BYTES_MAX: usize = 500;
 
-/// What a parent's result says of the jobs that it has submitted.
+/// Converts the submission results of child jobs into the form stored in the parent's result.
 pub fn told(results: Vec<Result<Submitted, Refusal>>, level: FeatureLevel) -> Vec<Generated> {
     let most = if level >= FeatureLevel(6) { REFUSAL_BYTES_MAX } else { usize::MAX };
     let told = |refusal: Refusal| (refusal.code().into(), limits::fit(&refusal.to_string(), most).into());

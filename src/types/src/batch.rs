@@ -1,4 +1,4 @@
-//! The jobs of one request, and how they name each other.
+//! Resolves references between the jobs of one request.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ pub enum Target {
     Job(JobId),
     /// Another job of the same batch.
     Member(usize),
-    /// Jobs that were submitted before.
+    /// The previously submitted jobs of a group.
     Group,
 }
 
@@ -19,18 +19,18 @@ impl Target {
         match self {
             Target::Job(id) => *id,
             Target::Member(at) => members[*at].expect("a job that waits for a refused one is refused"),
-            // The spec goes on naming the group.
+            // This ID is a placeholder. The spec still refers to the group by name.
             Target::Group => JobId(0),
         }
     }
 }
 
-/// For each job of the batch the targets of its dependencies, op by op in order, or its refusal.
+/// For each job in the batch, either the targets of its dependencies in op order or the reason for its rejection.
 pub type Links = Vec<Result<Vec<Target>, Refusal>>;
 
 pub type Names<'a> = BTreeMap<&'a str, usize>;
 
-/// The first job of each name.
+/// Maps each batch-local name to the position of the first job with that name.
 pub fn names(jobs: &[Member]) -> Names<'_> {
     let mut names = Names::new();
     for (at, job) in jobs.iter().enumerate() {
@@ -58,7 +58,7 @@ pub fn target_in_batch(on: &JobRef, at: usize, names: &Names) -> Result<Target, 
     }
 }
 
-/// The refusal of a job that waits for this refused one of its batch.
+/// Returns the error for a job that depends on the rejected job at position `at` of its batch.
 pub fn waits_for_refused(at: usize) -> Refusal {
     Refusal::invalid("depends", format!("job {} of the batch, for which it waits, is refused", at + 1))
 }

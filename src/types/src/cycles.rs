@@ -1,4 +1,4 @@
-//! Jobs of a batch that wait for each other in a circle. They could never run, so they are refused.
+//! Detects dependency cycles within a batch. Jobs in a cycle could never run, so they are rejected.
 
 use crate::{
     batch::{self, Links, Target, members},
@@ -7,18 +7,18 @@ use crate::{
     refusal::Refusal,
 };
 
-/// How many jobs of a circle its refusal names. Every job of the circle gets that text.
+/// The maximum number of jobs that a cycle's error message lists. Every job in the cycle receives that message.
 const NAMED_MAX: usize = 10;
-/// How often circles are looked for again among the jobs that are left. Whoever is in a later one waits for a refused
-/// job as well, and is refused for that.
+/// The maximum number of detection passes over the remaining jobs. A job in an undetected cycle also depends on a
+/// rejected job, and is rejected for that reason.
 const ROUNDS_MAX: usize = 10;
 
-/// Refuses circles before a request gets into the log, and all that wait for them. No state is needed for that.
+/// Rejects cycles and their dependents before the request is appended to the log. This check does not need the state.
 pub fn refuse_in_request(jobs: &mut [Member]) {
     let names = batch::names(jobs);
     let targets = |(at, job): (usize, &Member)| -> Result<Vec<Target>, Refusal> {
         let depends = job.as_ref().map_err(Refusal::clone)?.ops.iter().flat_map(|op| &op.depends);
-        // A wrong dependency is refused when the state is known.
+        // Invalid dependencies are rejected later, when the state is available.
         Ok(depends.filter_map(|depend| batch::target_in_batch(&depend.on, at, &names).ok()).collect())
     };
     let mut links: Links = jobs.iter().enumerate().map(targets).collect();
@@ -36,9 +36,9 @@ pub fn refuse_in_request(jobs: &mut [Member]) {
     }
 }
 
-/// Refuses the jobs that wait for each other in a circle, and names the circle.
+/// Rejects the jobs that form dependency cycles, with an error that describes the cycle.
 ///
-/// A job that is not in the circle but waits for one that is gets its refusal from the planner.
+/// The planner rejects jobs that depend on a cycle without being part of it.
 pub fn refuse(jobs: &[Member], links: &mut Links, level: FeatureLevel) {
     if are_apart(links) {
         return;
@@ -53,7 +53,7 @@ pub fn refuse(jobs: &[Member], links: &mut Links, level: FeatureLevel) {
     }
 }
 
-/// Whether no job waits for another one of the batch.
+/// Returns whether the batch has no internal dependencies.
 fn are_apart(links: &Links) -> bool {
     links.iter().all(|link| members(link).next().is_none())
 }
@@ -67,9 +67,9 @@ fn refuse_each(jobs: &[Member], links: &mut Links, circles: Vec<Vec<usize>>, lev
     }
 }
 
-/// `these wait for each other: @a waits for @b waits for @a`
+/// Builds the error for a cycle, for example `these wait for each other: @a waits for @b waits for @a`.
 fn refusal(jobs: &[Member], circle: &[usize], level: FeatureLevel) -> Refusal {
-    // Up to level 5 the text named all jobs, however many there were.
+    // Before feature level 6, the message lists every job in the cycle.
     let is_short = level >= FeatureLevel(6);
     let more = if is_short { circle.len().saturating_sub(NAMED_MAX) } else { 0 };
     let named = if more > 0 { NAMED_MAX } else { circle.len() + 1 };
@@ -82,7 +82,7 @@ fn refusal(jobs: &[Member], circle: &[usize], level: FeatureLevel) -> Refusal {
     if is_short { refusal.short() } else { refusal }
 }
 
-/// Which jobs are left after repeatedly removing those that wait for none of the rest.
+/// Marks the jobs that a topological sort cannot order: the members of cycles and their dependents.
 fn unordered(links: &Links) -> Vec<bool> {
     let mut waiting: Vec<usize> = vec![0; links.len()];
     let mut waiters: Vec<Vec<usize>> = vec![Vec::new(); links.len()];
@@ -104,8 +104,7 @@ fn unordered(links: &Links) -> Vec<bool> {
     waiting.into_iter().map(|left| left > 0).collect()
 }
 
-/// Follows from each open job its first open target. If this walk returns to a job that it has visited, it has found a
-/// circle.
+/// Finds cycles by following the first open dependency of each open job. A walk that revisits a job has found a cycle.
 fn circles(links: &Links, open: &[bool]) -> Vec<Vec<usize>> {
     const NEVER: usize = usize::MAX;
     let mut walked_by = vec![NEVER; links.len()];

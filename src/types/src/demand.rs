@@ -9,9 +9,9 @@ use crate::job::Needs;
 pub struct Demand {
     pub queue: Arc<str>,
     pub limits: BTreeSet<Arc<str>>,
-    /// Rounded up: cores to whole ones, memory and disk to GB, time to half hours. 0 stays 0.
+    /// Rounded up to whole cores, gigabytes of memory and disk, and half hours. Zero is not rounded up.
     pub needs: Needs,
     pub jobs: u64,
-    /// How long all of them take, one after the other. A job of unknown length counts as half an hour.
+    /// The total run time of all jobs. A job of unknown length is assumed to take half an hour.
     pub work_s: u64,
 }

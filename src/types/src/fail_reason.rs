@@ -1,6 +1,6 @@
-//! Why an attempt failed, in one word: the names that the core judges by, workers report, and docs/jobs.md lists.
+//! The failure reasons that workers report, the state machine evaluates, and docs/jobs.md lists.
 //!
-//! They are texts and no enum, because a worker may report a reason of its own.
+//! Reasons are strings instead of an enum because workers can report custom reasons.
 
 pub const EXIT_NONZERO: &str = "exit_nonzero";
 pub const SIGNAL: &str = "signal";
@@ -15,19 +15,19 @@ pub const ENV_INVALID: &str = "env_invalid";
 pub const START_FAILED: &str = "start_failed";
 pub const INTERRUPTED: &str = "interrupted";
 pub const LOST_CONTACT: &str = "lost_contact";
-/// Of an op that never ran because an earlier op failed.
+/// The op never ran because an earlier op failed.
 pub const PRECEDING_OP: &str = "preceding_op";
-/// Of an op that never ran because a job that it depends on did not end as required.
+/// The op never ran because a dependency did not finish with the required status.
 pub const DEPENDENCY: &str = "dependency";
-/// Of a job that fits no known worker.
+/// The job does not fit on any known worker.
 pub const RESOURCES_IMPOSSIBLE: &str = "resources_impossible";
 
-/// Stands for the reasons that workers make up.
+/// The category for custom reasons.
 pub const OTHER: &str = "other";
-/// How the error of an [`EXIT_NONZERO`] begins if the disk with the command's result file was full.
+/// The prefix of an [`EXIT_NONZERO`] error when the disk that holds the command's result file was full.
 pub const NO_SPACE: &str = "there is no space left in ";
 
-/// The reasons for which jobs are given up. [`OTHER`] is the last.
+/// The reasons for which a job fails permanently. [`OTHER`] is last.
 pub const OF_GIVEN_UP: [&str; 14] = [
     EXIT_NONZERO,
     SIGNAL,
@@ -45,7 +45,7 @@ pub const OF_GIVEN_UP: [&str; 14] = [
     OTHER,
 ];
 
-/// The one of [`OF_GIVEN_UP`] that this reason counts as.
+/// Maps a reason to its category in [`OF_GIVEN_UP`].
 pub fn of_given_up(reason: &str) -> &'static str {
     OF_GIVEN_UP.into_iter().find(|known| *known == reason).unwrap_or(OTHER)
 }

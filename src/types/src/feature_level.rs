@@ -1,84 +1,85 @@
-//! Feature levels: from which entry of the log on new rules apply.
+//! Feature levels determine the log entry at which new rules take effect.
 //!
-//! Members of two versions must give the same answer to the same entry. If a new version answers or writes something
-//! else for an entry that an older version knows, the new behaviour has a level: `raftq_core::State::apply` uses it
-//! only while that level is in force. The leader raises the level by an entry of its own once every member knows the
-//! next one.
+//! Members that run different versions must produce the same response to the same entry. If a new version responds or
+//! writes differently for an entry that an older version can decode, the new behavior is gated by a level, and
+//! `State::apply` uses it only while that level is active. The leader raises the level with a dedicated entry once
+//! every member supports the next level.
 //!
-//! | level | what is new |
+//! | Level | Change |
 //! |---|---|
-//! | 1 | everything of the first release |
-//! | 2 | jobs that a finish submits may be kept while the queue takes none |
-//! | 2 | a job with `run_at` waits for a tick even if its time has come, so a wrong clock releases none (`raftq_core::commands::submit`) |
-//! | 2 | a schedule remembers which slots were taken, and goes on after a clock was set back ([`crate::schedule::TakenSpan`]) |
-//! | 2 | a submission that names an environment which is no longer kept is refused as a whole, and may be repeated |
-//! | 2 | a checkpoint's JSON may be as long as 256 KiB of any bytes are in base64 |
-//! | 3 | jobs that are kept for later count as live where a limit is checked, so that later submissions don't pass them |
-//! | 3 | a command is run when a job fails ([`crate::notice`]) |
-//! | 4 | tokens ([`crate::access`]) |
-//! | 4 | a finish may delete its job (`raftq_core::commands::removal`); a release or bury may change its priority |
-//! | 4 | a pause may end by itself (`raftq_core::commands::admin::pause`) |
-//! | 4 | a claim by id may take delayed and buried jobs, and those of paused queues ([`crate::command::Wanted`]) |
-//! | 4 | a job with `needs_override` 2 keeps its own needs also after it failed for lack of memory or time |
-//! | 4 | a submission may leave out jobs whose unique key has succeeded (`raftq_core::commands::submit`) |
-//! | 4 | a job may wait for a group (`raftq_core::state::groups`): for its members that were submitted under this level |
-//! | 4 | releases, buries and kicks of a job are counted (`raftq_core::step::counts`) |
-//! | 4 | the pool runs commands that name their user ([`crate::spec::KIND_EXEC_AS`]) |
-//! | 5 | whether pools may run commands under the nodes' own users is said with the requirement of tokens ([`crate::access::AuthMode`]) |
-//! | 5 | jobs that a finish submits belong to the submitter of their parent, and are judged as his (`access/submitter.rs`) |
-//! | 5 | a worker's entry and its leases show nothing to other users' tokens, who can't change them (`raftq_core::commands::worker`) |
-//! | 5 | a token that speaks for others may change the jobs of the user whom the request names (`raftq_core::step::authorize`) |
-//! | 6 | a token that archives a job out of its reach is not told the job's status (`raftq_core::commands::archive`) |
-//! | 6 | refusals of each job of a request are short: of a circle ten jobs are named, of a token's queues three |
-//! | 6 | a job hands down 1 KiB of its reasons, and keeps 500 bytes of the refusal of each job that it submits (`raftq_core::commands::submit::children`) |
-//! | 6 | jobs that are kept for later wait while the queue takes no jobs at all (`raftq_core::commands::submit::deferred_children`) |
-//! | 6 | what all members fail on is left out ([`crate::command::panic_record`]) |
-//! | 6 | what belongs to all queues asks for a token that reaches all ([`crate::access::permissions`]) |
-//! | 6 | a job that a token does not see is answered as if it did not exist, also by verbs and for dependencies (`raftq_core::step::authorize`) |
-//! | 6 | while tokens are observed, it is kept whose token holds a lease or has registered a worker |
-//! | 6 | the rights of a token can be changed ([`crate::command::TokenEdit`]) |
-//! | 7 | nodes complete the unique keys that were made of a command (`api/command_key.rs`) |
-//! | 7 | the command that a failed job names is judged as its submitter (`raftq_core::commands::notices`) |
-//! | 7 | a refused kick, edit or claim by id names no job that the request's token does not see (`raftq_core::step::authorize`) |
-//! | 7 | jobs that are kicked together run in their order, and archived ones can be kicked (`raftq_core::commands::kick`) |
-//! | 7 | what somebody has buried is told from what has failed, and runs only if it is named ([`crate::job::Hold`]) |
-//! | 7 | a job that a machine could not start is left to other workers (`raftq_core::commands::placement::start_failure`) |
-//! | 7 | after a failure a job asks for no more memory than a worker has, until an edit (`raftq_core::commands::placement::learn`) |
-//! | 7 | what is impossible counts workers by queue, and for a while after they left; it comes back (`raftq_core::commands::placement::impossible`) |
-//! | 7 | of the jobs that are kept for later as many are submitted as there is room for (`raftq_core::commands::submit::deferred_children`) |
-//! | 7 | a run of a day makes earlier losses forgotten; small runs make the needs of large jobs no smaller |
-//! | 7 | a pause with a time does not end a longer one; a failed job does not keep its unique key from a schedule |
-//! | 7 | exit code 128 is tried again as any other (`raftq_core::commands::lease::failure`) |
-//! | 7 | room is kept for a job that less urgent ones keep out (`raftq_core::commands::placement::reservation`) |
-//! | 7 | a delayed job ends once it can never run (`raftq_core::state::dependencies`); a new priority counts for running ops too |
-//! | 7 | what waits for the failure of a job runs once that is buried (`raftq_core::state::dependencies`) |
-//! | 7 | the groups of a job that is left out, because its key has succeeded, are added to the one that did so |
-//! | 8 | a job that another machine was to try may be tried by all once it is edited (`raftq_core::commands::edit`) |
-//! | 8 | a failed job that is canceled stays among the failed ones of the totals ([`crate::totals`]) |
-//! | 8 | room is kept also beside jobs that run for up to 12 hours, and not only for one (`raftq_core::commands::placement::reservation`) |
-//! | 8 | the pool may hold jobs ahead of its slots, and their loss counts for nothing (`raftq_core::commands::placement::claim`) |
-//! | 8 | kept jobs that wait for each other in a circle are refused (`raftq_core::commands::submit::deferred_children`) |
-//! | 8 | what fails under the name of another user's worker is not held against that (`raftq_core::commands::placement::start_failure`) |
-//! | 8 | a worker that names only queues out of its token's reach counts for none (`raftq_core::commands::worker`) |
-//! | 8 | jobs that were kept are judged as their user's when they are submitted (`raftq_core::commands::submit::deferred_children`) |
-//! | 8 | whose token held a lease is kept with its attempt, whose output may come later (`raftq_core::step::authorize`) |
-//! | 8 | limit groups that jobs bring along make room for others (`raftq_core::commands::admin::limit`), and a kick brings them again |
-//! | 8 | resource groups without live jobs make room for others (`raftq_core::commands::placement::learn`) |
-//! | 8 | a token does not say what runs as a user who reaches more queues than it does (`raftq_core::step::authorize`) |
-//! | 8 | a list that is given again kicks no lost job that must not run twice (`raftq_core::commands::submit`) |
-//! | 8 | what was learned is not rounded up beyond the largest worker ([`crate::needs`]) |
-//! | 8 | a worker may say that it takes no commands (`raftq_core::state::workers`) |
-//! | 9 | idempotency names that were used for one request have a limit of their own (`raftq_core::state::single_keys`) |
-//! | 9 | a list that is given again leaves out a job that must not run twice also if its loss ended it (`raftq_core::commands::submit`) |
-//! | 9 | an ended job that never ran keeps its time when it is kicked (`raftq_core::commands::kick`) |
-//! | 9 | a job that has failed can be put aside (`raftq_core::commands::bury`) |
-//! | 9 | an edit that repeats a job's needs takes back what failures have added (`raftq_core::commands::edit`) |
-//! | 10 | a list that is given again changes, replaces and submits its jobs in one step (`raftq_core::query::resubmit`) |
-//! | 10 | a job that was replaced can't be kicked (`raftq_core::commands::kick`) |
-//! | 10 | a pool is in trouble also if no worker takes its jobs; a program that had no process has not run; no space may be the machine (`raftq_core::commands::placement::start_failure`) |
-//! | 10 | raised needs that no worker of the queue has don't count ([`crate::needs`]) |
-//! | 10 | a job that a kept one waits for is deleted only once it has ended, and how it ended counts (`raftq_core::commands::submit::deferred_children`) |
-//! | 10 | an edit may say that it names the needs, whatever else it changes (`raftq_core::commands::edit`) |
+//! | 1 | The behavior of the first release. |
+//! | 2 | Child jobs can be deferred while the queue is not accepting jobs. |
+//! | 2 | A job with `run_at` waits for a tick even if it is already due, so a wrong clock cannot release the job. |
+//! | 2 | A schedule records processed occurrences and continues after the clock moves backward (`TakenSpan`). |
+//! | 2 | A submission that references an evicted environment is rejected entirely and can be retried. |
+//! | 2 | A checkpoint's JSON can be as large as the base64 encoding of 256 KiB. |
+//! | 3 | Limit checks treat deferred jobs as live, so later submissions cannot run ahead of them. |
+//! | 3 | Failure hooks ([`crate::notice`]). |
+//! | 4 | Tokens ([`crate::access`]). |
+//! | 4 | A finish can delete its job. A release or bury can change the priority. |
+//! | 4 | A pause can expire automatically. |
+//! | 4 | A claim by ID can take delayed and buried jobs, and jobs in paused queues. |
+//! | 4 | A job with `needs_override` 2 retains its resource requests even after running out of memory or time. |
+//! | 4 | A submission can skip jobs whose unique key has succeeded. |
+//! | 4 | A job can depend on a group. Only members submitted at this level or later are considered. |
+//! | 4 | Each job counts its releases, buries and kicks. |
+//! | 4 | The pool runs commands that specify a user (`KIND_EXEC_AS`). |
+//! | 5 | Requiring tokens also specifies whether pools can run commands as the node's own user (`AuthMode`). |
+//! | 5 | Child jobs belong to the parent's submitter and are authorized as that user. |
+//! | 5 | Other users' tokens cannot read or change a worker's registration and leases. |
+//! | 5 | A gateway token can change the jobs of the user that the request specifies. |
+//! | 6 | Archiving a job outside the token's scope does not reveal the job's status. |
+//! | 6 | Per-job rejections are short: they list ten jobs of a cycle and three queues of a token. |
+//! | 6 | Children inherit 1 KiB of the parent's reasons. The parent stores 500 bytes of each child's rejection. |
+//! | 6 | Deferred jobs wait while the queue is not accepting any jobs. |
+//! | 6 | Work that panics on all members is skipped ([`crate::command::panic_record`]). |
+//! | 6 | Actions that affect all queues require a token with access to all queues. |
+//! | 6 | A job that a token cannot see is reported as nonexistent, including by commands and for dependencies. |
+//! | 6 | Observe mode records whose token holds a lease or registered a worker. |
+//! | 6 | A token's permissions can be edited ([`crate::command::TokenEdit`]). |
+//! | 7 | Nodes complete the unique keys that are derived from a command. |
+//! | 7 | A job's failure hook is authorized as the job's submitter. |
+//! | 7 | A rejected kick, edit or claim by ID does not mention jobs that the token cannot see. |
+//! | 7 | Jobs that are kicked together run in dependency order. Archived jobs can be kicked. |
+//! | 7 | Manually buried jobs are distinct from failed jobs and run only when kicked explicitly (`Hold`). |
+//! | 7 | A job that a machine could not start is offered to other workers. |
+//! | 7 | After a failure, a job requests no more memory than a worker has, until the job is edited. |
+//! | 7 | Feasibility considers workers per queue, including recently departed workers. Unschedulable jobs recover. |
+//! | 7 | Deferred jobs are submitted up to the available capacity. |
+//! | 7 | A day-long run resets the loss count. Small runs do not lower the resource requests of large jobs. |
+//! | 7 | A timed pause does not shorten a longer pause. A failed job's unique key does not block a schedule. |
+//! | 7 | Exit code 128 is retried like any other exit code. |
+//! | 7 | Capacity is reserved for a job that lower-priority jobs would starve. |
+//! | 7 | A delayed job finishes as soon as it can never run. A priority change also applies to running ops. |
+//! | 7 | A job that depends on a failure runs once its dependency is buried. |
+//! | 7 | When a job is skipped because its key has succeeded, the successful job joins the skipped job's groups. |
+//! | 8 | Editing a job clears its excluded workers. |
+//! | 8 | The totals count a failed job as failed even if the job is later canceled. |
+//! | 8 | Capacity is also reserved alongside jobs that run for up to 12 hours, instead of only one hour. |
+//! | 8 | The pool can prefetch jobs. Losing a prefetched job is not counted. |
+//! | 8 | Deferred jobs that form a dependency cycle are rejected. |
+//! | 8 | Failures reported with the name of another user's worker are not attributed to that worker. |
+//! | 8 | A worker that lists only queues outside its token's scope does not serve any queue. |
+//! | 8 | Deferred jobs are authorized as their user at submission. |
+//! | 8 | An attempt records whose token held the lease, because its output can arrive later. |
+//! | 8 | Limit groups that jobs create implicitly can be evicted, and a kick recreates them. |
+//! | 8 | Resource groups without live jobs can be evicted. |
+//! | 8 | A token cannot define work that runs as a user with access to more queues than the token. |
+//! | 8 | Resubmitting a list does not kick a lost job that must not run twice. |
+//! | 8 | Learned usage is not rounded up beyond the largest worker ([`crate::needs`]). |
+//! | 8 | A worker can declare that it does not run commands. |
+//! | 9 | Single-use idempotency names have a separate limit. |
+//! | 9 | Resubmitting a list skips a job that must not run twice, even if the loss finished the job. |
+//! | 9 | A finished job that never ran retains its start time when kicked. |
+//! | 9 | A failed job can be put on hold. |
+//! | 9 | An edit that repeats a job's resource requests resets the increases caused by failures. |
+//! | 10 | Resubmitting a list updates, replaces and submits its jobs in one step. |
+//! | 10 | A replaced job cannot be kicked. |
+//! | 10 | A pool is marked unhealthy even if no worker takes its jobs. |
+//! | 10 | A program that never had a process has not run. A full disk can be attributed to the machine. |
+//! | 10 | Raised resource requests are ignored if no worker of the queue can satisfy them. |
+//! | 10 | A dependency of a deferred job is deleted only after it finishes, and its final status still applies. |
+//! | 10 | An edit can declare that it sets the resource requests, regardless of its other changes. |
 
 use serde::{Deserialize, Serialize};
 
@@ -89,7 +90,7 @@ pub struct FeatureLevel(pub u32);
 impl FeatureLevel {
     /// The level of a new cluster.
     pub const FIRST: Self = Self(1);
-    /// The newest level that this version knows.
+    /// The newest level that this version supports.
     pub const NEWEST: Self = Self(10);
 }
 

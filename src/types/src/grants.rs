@@ -1,4 +1,4 @@
-//! What a first claim sets in a job, so that the job can be made again from it.
+//! The fields that a job's first claim sets, from which the claimed job can be reconstructed.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -10,15 +10,15 @@ use crate::{
     job::{Holder, Job, Lease, OpStatus},
 };
 
-/// The grants of a span of 64 ids.
+/// The grants of a span of 64 job IDs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grants {
-    /// Each holder once: few workers hold many jobs.
+    /// The distinct holders. A few workers typically hold many jobs.
     holders: Vec<Arc<Holder>>,
     grants: Vec<Grant>,
 }
 
-/// What a claim set in a job, and when.
+/// The fields that a claim set in a job, and the time of the claim.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Grant {
     job: JobId,
@@ -33,7 +33,7 @@ struct Grant {
 }
 
 impl Grants {
-    /// Collects the grants of jobs that were only claimed.
+    /// Collects the grants of jobs whose only change was a claim.
     pub fn of<'a>(jobs: impl Iterator<Item = &'a Job>) -> Self {
         let (mut holders, mut places) = (Vec::new(), BTreeMap::new());
         let of = |job: &'a Job| {
@@ -48,12 +48,12 @@ impl Grants {
         Self { holders, grants }
     }
 
-    /// The bits of the span's jobs that have a grant here.
+    /// Returns the bitmap of the span's jobs that have a grant.
     pub fn bits(&self) -> u64 {
         self.grants.iter().fold(0, |bits, grant| bits | id_bitmap::place(grant.job).1)
     }
 
-    /// Grants the job as its stored grant says.
+    /// Replays the stored grant on `job`.
     pub fn apply(&self, job: &mut Job) {
         let grant = self.grants.iter().find(|grant| grant.job == job.id).expect("the grants include this job");
         let lease = Lease {

@@ -1,7 +1,7 @@
-//! Sets of job ids as bitmaps: one number holds 64 neighbouring ids, called a span.
+//! Sets of job IDs as bitmaps. One integer covers 64 consecutive IDs, called a span.
 //!
-//! On disk, a yes or no about 64 jobs is one small row, written once for all that changed in a batch. In memory, such a
-//! set takes a few bytes for jobs that were submitted together, and the tree has few levels.
+//! On disk, a flag for 64 jobs is one small row, which is written once per batch. In memory, jobs that were submitted
+//! together take a few bytes, and the tree stays shallow.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,12 +12,12 @@ use crate::ids::{JobId, Priority};
 
 const SPAN: u64 = u64::BITS as u64;
 
-/// The span of an id, and its bit in that span.
+/// Returns the span of an ID and the ID's bit mask within that span.
 pub fn place(id: JobId) -> (u64, u64) {
     (id.0 / SPAN, 1 << (id.0 % SPAN))
 }
 
-/// The ids of a span whose bits are set, in order.
+/// Returns the IDs whose bits are set, in ascending order.
 pub fn ids(span: u64, mut bits: u64) -> impl Iterator<Item = JobId> {
     iter::from_fn(move || {
         let id = first(span, bits);
@@ -26,7 +26,7 @@ pub fn ids(span: u64, mut bits: u64) -> impl Iterator<Item = JobId> {
     })
 }
 
-/// The same from the highest id down.
+/// Returns the IDs whose bits are set, in descending order.
 fn ids_down(span: u64, mut bits: u64) -> impl Iterator<Item = JobId> {
     iter::from_fn(move || {
         let bit = bits.checked_ilog2()?;
@@ -39,15 +39,15 @@ fn first(span: u64, bits: u64) -> Option<JobId> {
     (bits != 0).then(|| JobId(span * SPAN + u64::from(bits.trailing_zeros())))
 }
 
-/// The bits of a span from `bit` on.
+/// Clears the bits below `bit`.
 fn from(bits: u64, bit: u64) -> u64 {
     bits & !(bit - 1)
 }
 
-/// A set of ids.
+/// A set of job IDs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Ids {
-    /// No value is 0.
+    /// Bitmaps by span. Empty bitmaps are removed.
     bits: BTreeMap<u64, u64>,
     count: usize,
 }
@@ -78,14 +78,14 @@ impl Ids {
         self.count
     }
 
-    /// The ids from `start` on, in order.
+    /// Returns the IDs starting at `start`, in ascending order.
     pub fn since(&self, start: JobId) -> impl Iterator<Item = JobId> {
         let (first, bit) = place(start);
         let spans = self.bits.range(first..);
         spans.flat_map(move |(&span, &bits)| ids(span, if span == first { from(bits, bit) } else { bits }))
     }
 
-    /// The ids below `end`, from the highest down.
+    /// Returns the IDs below `end`, in descending order.
     pub fn before(&self, end: JobId) -> impl Iterator<Item = JobId> {
         let (last, bit) = place(end);
         let spans = self.bits.range(..=last).rev();
@@ -93,10 +93,10 @@ impl Ids {
     }
 }
 
-/// A set of jobs in the order in which they are claimed: the lower priority number first, then the lower id.
+/// A set of jobs in claim order: ascending by priority number, then by ID.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ByUrgency {
-    /// By priority and span. No value is 0.
+    /// Bitmaps by priority and span. Empty bitmaps are removed.
     bits: BTreeMap<(Priority, u64), u64>,
     count: usize,
 }
@@ -136,7 +136,7 @@ impl ByUrgency {
         self.since(Priority(i64::MIN), JobId(0))
     }
 
-    /// The jobs from this place in the order on.
+    /// Returns the jobs in claim order, starting at the given position.
     pub fn since(&self, priority: Priority, id: JobId) -> impl Iterator<Item = (Priority, JobId)> {
         let (span, bit) = place(id);
         let start = (priority, span);
@@ -147,17 +147,17 @@ impl ByUrgency {
     }
 }
 
-/// A set of ids that knows which of its spans must be stored.
+/// A set of job IDs that tracks which spans must be written.
 #[derive(Clone, Debug, Default)]
 pub struct Spans {
-    /// No value is 0.
+    /// Bitmaps by span. Empty bitmaps are removed.
     bits: BTreeMap<u64, u64>,
     /// Spans that have changed since their row was written.
     changed: BTreeSet<u64>,
 }
 
-/// `changed` is not compared: it only says what is not stored yet. A type for such fields that equals whatever it holds
-/// would be longer than the few impls like this one.
+/// Ignores `changed`, which only tracks pending writes. An always-equal wrapper type for these fields would take more
+/// code than the few manual implementations.
 impl PartialEq for Spans {
     fn eq(&self, other: &Self) -> bool {
         self.bits == other.bits
@@ -165,7 +165,7 @@ impl PartialEq for Spans {
 }
 
 impl Spans {
-    /// Adds a span as it was stored.
+    /// Adds a span that was read from storage.
     pub fn load(&mut self, span: u64, bits: u64) {
         self.bits.insert(span, bits);
     }
@@ -181,7 +181,7 @@ impl Spans {
         self.changed.insert(span);
     }
 
-    /// Returns whether the id was in the set.
+    /// Removes the ID and returns whether it was in the set.
     pub fn remove(&mut self, id: JobId) -> bool {
         let (span, bit) = place(id);
         let Some(bits) = self.bits.get_mut(&span).filter(|bits| **bits & bit != 0) else { return false };
@@ -197,7 +197,7 @@ impl Spans {
         self.bits.iter().map(|(span, bits)| (*span, *bits))
     }
 
-    /// The spans that have changed since the last call, with their current bits.
+    /// Returns the spans that have changed since the last call, with their current bits.
     pub fn take_changed(&mut self) -> impl Iterator<Item = (u64, u64)> {
         let bits = &self.bits;
         std::mem::take(&mut self.changed).into_iter().map(|span| (span, bits.get(&span).copied().unwrap_or_default()))

@@ -1,10 +1,10 @@
-//! Types for ids, indexes, leases, priorities and the two clocks.
+//! Types for IDs, log indexes, leases, priorities and the two clocks.
 //!
-//! Every number that a client sees is below 2^53, so that JSON readers that know only doubles read it exactly.
+//! Every number that a client sees is below 2^53, so JSON parsers that use doubles read it exactly.
 
 use serde::{Deserialize, Serialize};
 
-/// 2^53, the first number that a double cannot tell from its neighbour.
+/// 2^53, the first integer that a double cannot distinguish from its successor.
 pub const NUMBER_LIMIT: u64 = 1 << 53;
 
 macro_rules! number {
@@ -23,11 +23,11 @@ macro_rules! number {
 }
 
 number! {
-    /// The id of a job. Ids count from 1 in the order of commitment and are never reused (P2).
+    /// The ID of a job. IDs start at 1, are assigned in commit order and are never reused (P2).
     JobId
 }
 number! {
-    /// The id of one grant of one op to one holder. It rises across failovers and restores (P3).
+    /// The ID of a lease. Lease IDs keep increasing across failovers and restores (P3).
     LeaseId
 }
 number! {
@@ -35,7 +35,7 @@ number! {
     Index
 }
 number! {
-    /// Milliseconds on the cluster clock, which never jumps and stands still while there is no leader.
+    /// Milliseconds on the cluster clock, which never jumps and is paused while there is no leader.
     ClusterMs
 }
 number! {
@@ -46,13 +46,13 @@ number! {
 impl ClusterMs {
     pub const NEVER: ClusterMs = ClusterMs(u64::MAX);
 
-    /// The time `ms` later, at most [`Self::NEVER`].
+    /// Returns the time `ms` later, saturating at [`Self::NEVER`].
     pub fn after(self, ms: u64) -> Self {
         Self(self.0.saturating_add(ms))
     }
 }
 
-/// The lower number goes first, as in nice, Ganeti and beanstalkd. Default 0.
+/// A job priority. Lower numbers run first, as in nice, Ganeti and beanstalkd. The default is 0.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Priority(pub i64);
@@ -63,7 +63,7 @@ impl std::fmt::Display for Priority {
     }
 }
 
-/// A wall time or none, in eight bytes. 0 means none, because nothing happened to a job at the Unix epoch.
+/// An optional wall time in eight bytes. 0 means none, because no job event occurs at the Unix epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
 pub struct Stamp(u64);

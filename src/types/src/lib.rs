@@ -1,4 +1,4 @@
-//! Plain types: what a job, a command and an answer are. Nothing here knows of rows or of the state.
+//! Plain data types for jobs, commands and responses. These types do not depend on rows or on the state.
 
 pub mod access;
 pub mod batch;

@@ -1,9 +1,9 @@
-//! Needs: what a job asks of a machine, what its resource group has learned, and what a failure has raised
+//! Resource requests: the submitted values, the usage learned by a resource group, and increases after failures
 //! (docs/jobs.md, Needs and learning).
 //!
-//! Histograms are integers in coarse steps, so every replica computes the same recommendation. A shape holds the needs
-//! as submitted. The needs that count are computed when a claim looks at the shape, so queued jobs use what was learned
-//! meanwhile.
+//! Histograms use integers and coarse buckets, so every replica computes the same recommendation. A shape holds the
+//! requests as submitted. The effective requests are computed when a claim examines the shape, so queued jobs benefit
+//! from usage that was learned after their submission.
 
 use std::collections::BTreeMap;
 
@@ -17,28 +17,28 @@ use crate::{
 
 const RAM_STEP_MB: u64 = 100;
 const TIME_STEP_S: u64 = 1800;
-/// 400 GiB, and 85 days. Larger needs count as this.
+/// 400 GiB or 85 days. Larger values are clamped.
 const STEPS_MAX: u64 = 4096;
-/// With fewer runs than this the maximum counts, from this number on the 95th percentile.
+/// The number of runs at which the recommendation switches from the maximum to the 95th percentile.
 const RUNS_FOR_PERCENTILE: u64 = 20;
-/// If a run failed for lack of memory and its peak was at most this, the job asks for twice the peak.
+/// After an out-of-memory failure with a peak up to this size, the job requests twice the peak.
 const DOUBLE_UP_TO_MB: u64 = 8192;
 
-/// What the runs of a resource group have needed.
+/// The observed resource usage of a resource group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Learned {
     ram: Histogram,
     time: Histogram,
-    /// The recommendations, computed when a run is added: claims ask for them far more often than runs end.
+    /// The recommendations are cached when a run is added, because claims are far more frequent than finished runs.
     ram_mb: Option<u64>,
     time_s: Option<u64>,
-    /// The most that its jobs had asked for. `None` if that was not noted from the first run on. It is stored beside the
-    /// rest.
+    /// The largest requests of the group's jobs. `None` unless tracked since the first run. Stored separately from the
+    /// other fields.
     #[serde(skip)]
     pub asked: Option<Needs>,
 }
 
-/// Number of runs, by the steps that they needed, rounded up.
+/// The number of runs per bucket. Usage is rounded up to the next bucket.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Histogram(BTreeMap<u32, u64>);
 
@@ -68,7 +68,7 @@ impl Histogram {
 }
 
 impl Learned {
-    /// Adds a success, or a failure for lack of memory or time.
+    /// Records a run that succeeded or ran out of memory or time.
     pub fn add(&mut self, report: &Report) {
         if let Some(peak_ram_mb) = report.peak_ram_mb {
             self.ram.add(peak_ram_mb, RAM_STEP_MB);
@@ -80,7 +80,7 @@ impl Learned {
         }
     }
 
-    /// Notes what the job asks for whose run is to be added. From feature level 7 on.
+    /// Records the requests of a job whose run is about to be added. Requires feature level 7.
     pub fn note_asked(&mut self, needs: &Needs) {
         if self.asked.is_some() || self.runs() == 0 {
             let asked = self.asked.get_or_insert_default();
@@ -101,11 +101,13 @@ impl Learned {
     }
 }
 
-/// What a worker has of one resource. `None`: it does not say, or has no limit.
+/// Selects one resource of a worker. `None` means unreported or unlimited.
 pub type Has = fn(&Free) -> Option<u64>;
 
-/// The needs that count for a shape, given what its resource group has learned. `all_have_less` says whether there are
-/// workers for it, and each has less than an amount; `is_out_of_reach`, whether none that has it is expected back either.
+/// Computes the effective resource requests of a shape from its resource group's learned usage.
+///
+/// `all_have_less` returns whether the shape has workers and each has less than the given amount. `is_out_of_reach`
+/// additionally requires that no sufficient worker is expected to return.
 pub fn effective(
     shape: &Shape,
     learned: Option<&Learned>,
@@ -113,7 +115,7 @@ pub fn effective(
     is_out_of_reach: impl Fn(Has, u64) -> bool,
 ) -> Needs {
     let own = shape.needs;
-    // What was enough for a run is rounded up, but never beyond the largest worker: no other job would run there.
+    // Round learned usage up, but never beyond the largest worker, or the group's jobs could no longer run there.
     let rounded = |amount: u64, step: u64, has: Has| {
         let below = amount.saturating_sub(step);
         if all_have_less(has, amount) && !all_have_less(has, below + 1) { below } else { amount }
@@ -121,7 +123,7 @@ pub fn effective(
     let ram_mb = learned.and_then(Learned::ram_mb).map(|mb| rounded(mb, RAM_STEP_MB, |free| free.ram_mb));
     let time_s = learned.and_then(Learned::time_s).map(|s| rounded(s, TIME_STEP_S, |free| free.time_s));
     let asked = learned.and_then(|learned| learned.asked);
-    // Small jobs say nothing about one that asks for more than any of them did.
+    // Runs of small jobs do not predict the usage of a job that requests more than any of them.
     let tells = |own: u64, asked: Option<u64>| asked.is_none_or(|asked| own <= asked);
     let choose = |own: u64, learned: Option<u64>, asked: Option<u64>| match (shape.needs_override, learned) {
         (needs_override::LEARNED, Some(learned)) if tells(own, asked) => learned,
@@ -129,7 +131,7 @@ pub fn effective(
         (needs_override::LARGER, Some(learned)) => own.max(learned),
         _ => own,
     };
-    // The worker for which it was raised may have gone, or the job may be in another queue now.
+    // The worker that the floor was raised for might be gone, or the job might have moved to another queue.
     let raised = |floor: u64, has: Has| {
         if floor > 0 && is_out_of_reach(has, floor) { 0 } else { floor }
     };
@@ -143,14 +145,14 @@ pub fn effective(
     }
 }
 
-/// The memory to ask for after a run with this peak failed for lack of memory. Never less than before.
+/// Returns the memory to request after an out-of-memory failure with this peak. The request never decreases.
 pub fn raised_ram_mb(before_mb: u64, peak_mb: u64) -> u64 {
     let more = if peak_mb <= DOUBLE_UP_TO_MB { peak_mb * 2 } else { peak_mb.saturating_mul(13).div_ceil(10) };
     let wanted = more.max(peak_mb.saturating_add(1000));
     wanted.checked_next_multiple_of(RAM_STEP_MB).unwrap_or(u64::MAX).max(before_mb).min(limits::RAM_MB_MAX)
 }
 
-/// The time to ask for after a run took too long.
+/// Returns the time to request after a run exceeded its time limit.
 pub fn raised_time_s(before_s: u64) -> u64 {
     before_s.saturating_add(3600).min(limits::TIME_S_MAX)
 }
@@ -164,7 +166,7 @@ impl Free {
             && fits(self.time_s, needs.time_s)
     }
 
-    /// Subtracts the needs of a job. Time is not used up, because jobs run side by side.
+    /// Subtracts a job's requests. Time is not consumed, because jobs run concurrently.
     pub fn take(&mut self, needs: &Needs) {
         let less = |free: &mut Option<u64>, need: u64| *free = free.map(|free| free.saturating_sub(need));
         less(&mut self.cores_milli, u64::from(needs.cores_milli));
@@ -172,7 +174,7 @@ impl Free {
         less(&mut self.disk_mb, needs.disk_mb);
     }
 
-    /// Adds the needs of a job, as if it had ended.
+    /// Adds a job's requests back, as if the job had finished.
     pub fn give(&mut self, needs: &Needs) {
         let more = |free: &mut Option<u64>, need: u64| *free = free.map(|free| free.saturating_add(need));
         more(&mut self.cores_milli, u64::from(needs.cores_milli));

@@ -1,8 +1,8 @@
-//! Notices: failures that somebody wants to hear of.
+//! Notices: failures whose hook has not been submitted yet.
 //!
-//! When a job is buried or ends in error, or a schedule's slot gets no job, and a command is to be run because of it,
-//! the core keeps a notice. The leader turns each notice into a job that runs the command, and the entry that submits
-//! this job removes the notice. So each failure is told once, whatever happens to leaders meanwhile.
+//! The state machine stores a notice when a failure hook applies to a job that is buried or fails, or to a scheduled
+//! run that does not submit a job. The leader turns each notice into a job that runs the hook, and the entry that
+//! submits this job removes the notice. Each failure is therefore reported once, regardless of leader changes.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -13,7 +13,7 @@ use crate::{
     text,
 };
 
-/// The entry in which the failure happened, and its number among the notices of this entry.
+/// The entry in which the failure occurred, and the notice's sequence number within that entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct NoticeId {
     pub index: Index,
@@ -22,9 +22,9 @@ pub struct NoticeId {
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Notice {
-    /// The job was buried, or has ended in error.
+    /// The job was buried or finished with an error.
     Job(JobId),
-    /// The schedule submitted no job for this slot.
+    /// The schedule did not submit a job for this occurrence.
     Slot {
         #[serde(deserialize_with = "text::shared")]
         schedule: Arc<str>,

@@ -1,6 +1,7 @@
-//! The order of values that many jobs share.
+//! Ordering for values that many jobs share.
 
-/// Orders a type by its fields. Live jobs share these values, so most comparisons are of a value with itself.
+/// Implements `Ord` by comparing fields. Live jobs share these values, so most comparisons short-circuit on pointer
+/// equality.
 macro_rules! order_by {
     ($type:ident: $($field:ident),+) => {
         impl Ord for $type {
@@ -8,7 +9,7 @@ macro_rules! order_by {
                 if std::ptr::eq(self, other) {
                     return std::cmp::Ordering::Equal;
                 }
-                // Every field is named: values that differ only in one left out would be taken for one.
+                // Destructure exhaustively. Values that differ only in an omitted field would compare as equal.
                 let Self { $($field),+ } = self;
                 std::cmp::Ordering::Equal$(.then_with(|| $field.cmp(&other.$field)))+
             }

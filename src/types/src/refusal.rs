@@ -1,6 +1,6 @@
-//! Refusals. They are values, not errors: a refused verb changes nothing and says why.
+//! Rejections. A rejection is a value, not an error: the command changes nothing and reports the reason.
 //!
-//! The codes are public (docs/http.md, Errors). If several refusals apply, the first check in the verb's file decides.
+//! The codes are public (docs/http.md, Errors). If several rejections apply, the command's first failing check wins.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,12 +8,12 @@ use crate::{access::denial::Denial, ids::JobId, job::Status, text};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Refusal {
-    /// A field is wrong. `field` is its name as the client wrote it.
+    /// A field is invalid. `field` is the name that the client used.
     Invalid {
         field: Box<str>,
         message: Box<str>,
     },
-    /// Nothing is wrong with this job, but another one of its atomic batch was refused.
+    /// This job is valid, but another job in its atomic batch was rejected.
     Aborted,
     NotFound {
         id: JobId,
@@ -22,7 +22,7 @@ pub enum Refusal {
     Conflict {
         message: Box<str>,
     },
-    /// The call names an old lease: the job is now held under another one.
+    /// The lease is outdated, and the job is now held under a different lease.
     StaleLease {
         status: Status,
         owner: Option<Box<str>>,
@@ -31,11 +31,11 @@ pub enum Refusal {
     NotClaimed {
         status: Status,
     },
-    /// A claim by id of a job that another worker holds.
+    /// A claim by ID targets a job that another worker holds.
     Claimed {
         owner: Box<str>,
     },
-    /// A claim by id of a job that cannot be claimed now.
+    /// A claim by ID targets a job that is not currently claimable.
     NotClaimable {
         status: Status,
         why: Box<str>,
@@ -67,7 +67,7 @@ pub enum Refusal {
         reason: Option<Box<str>>,
         since_ms: u64,
     },
-    /// An unfinished job depends on it. 0 if the request's token does not see that one.
+    /// An unfinished job depends on this job. `by` is 0 if the request's token cannot see the dependent.
     InUse {
         by: JobId,
     },
@@ -80,17 +80,17 @@ pub enum Refusal {
     NoWorker {
         name: Box<str>,
     },
-    /// No jobs have ended in this queue, or it is not counted under its own name.
+    /// No jobs have finished in this queue, or the queue is not counted individually.
     NoQueue {
         name: Box<str>,
     },
-    /// The job has changed since it was chosen or read.
+    /// The job has changed since it was selected or read.
     Changed {
         id: JobId,
     },
-    /// A job of this request names an environment that was dropped to make room for another. Nothing was done.
+    /// A job in this request references an evicted environment. The request had no effect.
     EnvironmentGone,
-    /// The request's token does not allow it. From feature level 4 on, as the next one.
+    /// The token does not permit the request. Requires feature level 4, as does `NoToken`.
     Denied(Denial),
     NoToken {
         id: Box<str>,
@@ -102,12 +102,12 @@ impl Refusal {
         Self::Invalid { field: field.into(), message: message.into() }
     }
 
-    /// For a request whose token may not learn which job has the key.
+    /// Returns a unique key conflict that does not reveal which job has the key.
     pub fn unique_key_taken() -> Self {
         Self::Conflict { message: "another job has this unique key".into() }
     }
 
-    /// For a refusal of a part: names the field from the whole on (`ops[2].kind`).
+    /// Prefixes the field name with the path of its parent, as in `ops[2].kind`.
     pub fn within(self, whole: &str) -> Self {
         match self {
             Self::Invalid { field, message } => Self::invalid(format!("{whole}.{field}"), message),
@@ -115,8 +115,8 @@ impl Refusal {
         }
     }
 
-    /// For a refusal that is made from what a client wrote: cuts its texts. It becomes a part of the entry and of the
-    /// answer, once for each job of a request.
+    /// Truncates strings that derive from client input. The entry and the response can contain one rejection for each
+    /// job of a request.
     pub fn short(self) -> Self {
         const TEXT_BYTES_MAX: usize = 1_000;
         let cut = |text: Box<str>| match text.len() > TEXT_BYTES_MAX {
@@ -161,7 +161,7 @@ impl Refusal {
     }
 }
 
-/// What is wrong, then what to do: one sentence, lower case, no full stop.
+/// Messages state the problem and then the remedy, in one lowercase sentence without a period.
 impl std::fmt::Display for Refusal {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         match self {

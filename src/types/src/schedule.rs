@@ -1,4 +1,4 @@
-//! Schedules: jobs that the queue submits by itself, at the slots of a timing.
+//! Schedules, which submit jobs automatically. Each occurrence of a schedule is called a slot.
 //!
 //! ```text
 //!   put ──► unplanned ──(leader: plan)──► next slot ──(leader, when it is due: submit)──► next slot ──► ...
@@ -6,10 +6,10 @@
 //!              └───────── resume ◄── paused ◄┘
 //! ```
 //!
-//! Computing the next slot takes a calendar, time zones and a clock, which the core does not have. So the leader
-//! computes it, and proposes each step as *from this slot to that one*. The entry that takes a slot also submits its
-//! job. If the schedule is no longer at the first slot, the step does nothing. So each slot is taken once, however
-//! often and by however many leaders it is proposed.
+//! Computing the next slot requires a calendar, time zones and a clock, which the state machine does not have. The
+//! leader therefore computes the slot and proposes each step as a transition from one slot to the next. The entry that
+//! processes a slot also submits its job. The step has no effect if the schedule has already left the first slot, so
+//! each slot is processed once, even if several leaders propose the step repeatedly.
 
 use serde::{Deserialize, Serialize};
 
@@ -18,26 +18,26 @@ use crate::{
     refusal::Refusal,
 };
 
-/// When the jobs of a schedule are due. The core stores it for the leader and does not evaluate it.
+/// When a schedule's jobs are due. The state machine stores the timing, and only the leader evaluates it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Timing {
     /// A cron expression of five fields, and the IANA name of its time zone.
     Cron { expression: Box<str>, time_zone: Box<str> },
-    /// Every `ms`, counted from the moment of the definition.
+    /// Every `ms` milliseconds, measured from the time of the definition.
     Every { ms: u64 },
 }
 
-/// What to do about slots that passed while there was no leader.
+/// The policy for slots that passed while there was no leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Missed {
-    /// Submit one job for all of them.
+    /// Submit one job for all missed slots.
     #[default]
     Once,
     Skip,
 }
 
-/// What to do about a slot while the job of an earlier one still waits or runs.
+/// The policy for a slot that is due while an earlier slot's job is still waiting or running.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Overlap {
@@ -49,7 +49,7 @@ pub enum Overlap {
 /// The next slot of a schedule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Next {
-    /// The leader has not computed it yet.
+    /// The leader has not computed the next slot yet.
     Unplanned,
     Slot(WallMs),
     /// There are no more slots.
@@ -60,17 +60,17 @@ pub enum Next {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
     Submitted(JobId),
-    /// A live job has the unique key, so none was submitted.
+    /// No job was submitted because a live job has the unique key.
     Existed(JobId),
-    /// This earlier job still waits or runs, so none was submitted.
+    /// No job was submitted because this earlier job is still waiting or running.
     Overlapped(JobId),
-    /// It was too late for the slot.
+    /// The slot was too far in the past.
     Missed,
-    /// The submission was refused: drained, full, ...
+    /// The submission was rejected, for example because the cluster is drained or full.
     Refused(Refusal),
 }
 
-/// The last slot that was taken.
+/// The last processed slot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Taken {
     pub slot: WallMs,
@@ -78,17 +78,17 @@ pub struct Taken {
     pub outcome: Outcome,
 }
 
-/// Slots that were taken one after the other, with none left out.
+/// A range of consecutively processed slots, without gaps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TakenSpan {
     pub from: WallMs,
     pub to: WallMs,
 }
 
-/// How many spans are remembered. A new one begins only if slots were missed or a clock was changed.
+/// The number of retained spans. A new span starts only after missed slots or a clock change.
 const SPANS_KEPT: usize = 16;
 
-/// A schedule without the spec of its jobs, which is a row of its own and not in memory.
+/// A schedule without its job spec, which is a separate row and is not held in memory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Schedule {
     pub timing: Timing,
@@ -97,7 +97,7 @@ pub struct Schedule {
     pub paused: bool,
     pub created_by: Box<str>,
     pub created_at: WallMs,
-    /// Equal steps are counted from this time.
+    /// The origin from which fixed intervals are measured.
     pub defined_at: WallMs,
     /// Index of the entry that last defined, paused or resumed the schedule.
     pub version: Index,
@@ -107,20 +107,20 @@ pub struct Schedule {
     pub last_job: Option<JobId>,
     pub submitted: u64,
     pub skipped: u64,
-    /// The slots that were taken, as far as they are remembered. After a clock was set back, the same slots are due
-    /// again. They are stored next to the schedule in its row, because schedules of the first release have none.
+    /// The recently processed slots, which become due again if the clock moves backward. The row stores the spans
+    /// separately from the schedule, because the format of the first release does not include them.
     #[serde(skip)]
     pub spans: Vec<TakenSpan>,
 }
 
 impl Schedule {
-    /// The span that contains this slot, if the slot was taken.
+    /// Returns the span that contains `slot`, if the slot was processed.
     pub fn span_with(&self, slot: WallMs) -> Option<TakenSpan> {
         let last = self.last.as_ref().map(|last| TakenSpan { from: last.slot, to: last.slot });
         self.spans.iter().copied().chain(last).find(|span| span.from <= slot && slot <= span.to)
     }
 
-    /// Remembers that `slot` was taken while `planned` was the next one.
+    /// Records that `slot` was processed while `planned` was the next slot.
     pub fn remember(&mut self, planned: Next, slot: WallMs) {
         if let (true, Some(last)) = (self.spans.is_empty(), &self.last) {
             self.spans.push(TakenSpan { from: last.slot, to: last.slot });

@@ -21,11 +21,11 @@ pub struct Pool {
     pub active: bool,
     pub size: u32,
     pub queues: Vec<Arc<str>>,
-    /// After a change of leader, the old pool's leases end this long after the new leader's first entry.
+    /// After a leader change, the previous pool's leases expire this long after the new leader's first entry.
     pub timeout_ms: u64,
 }
 
-/// The other settings.
+/// Cluster-wide limits and retention settings.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ClusterPolicy {
     pub live_jobs_max: u64,

@@ -1,4 +1,4 @@
-//! Makes a new job from its spec and the time of its submission.
+//! Builds a new job from its spec and its submission time.
 
 use std::sync::Arc;
 
@@ -10,7 +10,7 @@ use crate::{
     job::{Hold, Job, JobExtras, Needs, Op, RunPolicy, Shape, Spec, When},
 };
 
-/// The entry that submitted a job. It is stored with the job's spec.
+/// The entry that submitted a job, which is stored with the job's spec.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SubmittedAt {
     pub index: Index,
@@ -18,15 +18,15 @@ pub struct SubmittedAt {
 }
 
 impl SubmittedAt {
-    /// The job as submitted. Its dependencies are stored elsewhere.
+    /// Builds the job as submitted. Dependencies are stored separately.
     ///
-    /// Stored jobs are read with this function. If it ever makes a different job, it must still make the old one for
-    /// stored specs, or members of two versions would differ.
+    /// Stored jobs are reconstructed with this function. Any change must preserve the result for existing specs, or
+    /// members that run different versions would diverge.
     pub fn of(self, id: JobId, spec: &Spec) -> Job {
         self.template(id, spec, &JobTemplate::of(spec))
     }
 
-    /// The same, with a template that was made already.
+    /// Builds the job as submitted, reusing an existing template.
     pub fn template(self, id: JobId, spec: &Spec, template: &JobTemplate) -> Job {
         let wall = self.clocks.wall;
         let ops = spec.ops.iter().map(|op| {
@@ -65,7 +65,7 @@ fn extras(spec: &Spec) -> Option<Box<JobExtras>> {
     Some(Box::new(JobExtras { unique: Some(unique), ..JobExtras::default() }))
 }
 
-/// The part of a new job that many specs have in common, with the spec's fields that it was made from.
+/// The part of a new job that many specs share, and the spec fields from which it was derived.
 #[derive(Clone, Debug)]
 pub struct JobTemplate {
     limits: Vec<(Arc<str>, Option<u32>)>,
@@ -80,7 +80,7 @@ impl JobTemplate {
         Self { limits: spec.limits.clone(), needs: spec.needs, shape, policy }
     }
 
-    /// Whether this is the template for `spec`.
+    /// Returns whether this template matches `spec`.
     pub fn is_of(&self, spec: &Spec) -> bool {
         self.shape.queue == spec.queue
             && self.limits == spec.limits

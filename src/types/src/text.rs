@@ -1,4 +1,4 @@
-//! Texts: how they are decoded, and cut if they are too long.
+//! String deserialization and truncation.
 
 use std::{borrow::Cow, fmt, sync::Arc};
 
@@ -7,8 +7,8 @@ use serde::{
     de::{Error, Visitor},
 };
 
-/// For `deserialize_with`: copies the text straight from the input, with one allocation. Serde would first make a
-/// `String` and then copy it. An entry has four such texts for each submission.
+/// Deserializes an `Arc<str>` with one allocation, for use with `deserialize_with`. By default, Serde builds a `String`
+/// and then copies it. An entry has four of these strings per submission.
 pub fn shared<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Arc<str>, D::Error> {
     deserializer.deserialize_str(Shared)
 }
@@ -27,8 +27,8 @@ impl Visitor<'_> for Shared {
     }
 }
 
-/// The text if it fits, or else its beginning with a mark. For texts that a command or the system has written, because
-/// nobody can be asked to shorten them.
+/// Truncates `text` to `max` bytes and marks the cut with an ellipsis. Use this for text from a command or the system,
+/// where no client could respond to a rejection by shortening the text.
 pub fn fit(text: &str, max: usize) -> Cow<'_, str> {
     const MARK: &str = "...";
     if text.len() <= max {
@@ -39,10 +39,10 @@ pub fn fit(text: &str, max: usize) -> Cow<'_, str> {
     format!("{}{MARK}", &text[..end]).into()
 }
 
-/// How much of a text that a client wrote a message repeats.
+/// The maximum length of client input that a message quotes.
 pub const QUOTED_BYTES_MAX: usize = 200;
 
-/// As [`fit`], for a text that a message repeats.
+/// Like [`fit`], for text that a message quotes.
 pub fn quoted(text: &str) -> Cow<'_, str> {
     fit(text, QUOTED_BYTES_MAX)
 }

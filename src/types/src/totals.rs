@@ -1,10 +1,10 @@
-//! How many jobs have ended, and how.
+//! Counts of finished jobs.
 
 use serde::{Deserialize, Serialize};
 
 use crate::job::Status;
 
-/// How many jobs have ended with each status.
+/// The number of finished jobs per final status.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Ends {
     pub success: u64,
@@ -19,7 +19,7 @@ impl Ends {
         self.canceled += other.canceled;
     }
 
-    /// The canceled job that was counted last had failed before, and counts as that.
+    /// Reclassifies the last counted cancellation as an error, because that job had already failed.
     pub fn had_failed(&mut self) {
         self.canceled -= 1;
         self.error += 1;

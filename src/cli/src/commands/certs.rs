@@ -1,4 +1,4 @@
-//! `raftq certs`: makes and shows the certificates of a cluster (docs/security.md). It asks no node.
+//! `raftq certs`: creates and shows a cluster's certificates (docs/security.md). The command contacts no node.
 
 use std::path::{Path, PathBuf};
 

@@ -1,4 +1,4 @@
-//! `raftq drain`: refuses new submissions, and can wait until all accepted jobs are done.
+//! `raftq drain`: rejects new submissions and optionally waits until all accepted jobs finish.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -69,16 +69,16 @@ fn print(context: &Context, view: &DrainView) -> Result<(), Failure> {
     Ok(context.output.record(&record)?)
 }
 
-/// The answer of GET /v1/stats.
+/// The response to `GET /v1/stats`.
 #[derive(Deserialize)]
 struct Stats {
     /// The number of live jobs by status.
     live: BTreeMap<String, u64>,
-    /// The time until all jobs have ended, at the rate of the last minute.
+    /// The estimated time until all jobs finish, based on the rate of the last minute.
     etc_ms: Option<u64>,
 }
 
-/// Counts, and does not look at each job as `raftq wait` does: that is one read, however many jobs there are.
+/// Polls the job counts instead of each job, as `raftq wait` does. Each poll is one read for any number of jobs.
 async fn until_done(context: &Context) -> Outcome {
     let (mut told, mut tell_at, mut holds) = (None, Instant::now(), Holds::default());
     loop {
@@ -101,12 +101,12 @@ async fn until_done(context: &Context) -> Outcome {
 }
 
 impl Stats {
-    /// How many jobs wait or run. Buried jobs do neither.
+    /// Counts the waiting and running jobs, excluding buried jobs.
     fn left(&self) -> u64 {
         self.live.iter().filter(|(status, _)| *status != "buried").map(|(_, count)| count).sum()
     }
 
-    /// Also names buried jobs, because blocked jobs may wait for them.
+    /// Describes the remaining jobs. Includes buried jobs, because blocked jobs may depend on them.
     fn sentence(&self) -> String {
         let counts = self.live.iter().filter(|(_, count)| **count > 0);
         let counts: Vec<String> = counts.map(|(status, count)| format!("{count} {status}")).collect();

@@ -1,9 +1,9 @@
-//! `raftq workers --forget W`: removes a dead worker from the registry, and gives its jobs to other workers.
+//! `raftq workers --forget W`: removes a dead worker from the registry and releases its jobs to other workers.
 //!
-//! Without this, the jobs stay `running` until their leases end, which may take a day. But if the worker is alive, its
-//! commands would run beside those of the next worker. So this command ends its leases only if nothing was heard of it
-//! for as long as a registry entry lasts, or with `--force`. A user's own worker need not be in the registry: it is heard
-//! of by its leases.
+//! Otherwise, the jobs stay `running` until their leases expire, which can take a day. If the worker is still alive,
+//! however, its commands would run concurrently with the retries. The command therefore revokes the leases only with
+//! `--force`, or if the worker has been inactive for the lifetime of a registry entry. A custom worker does not have to
+//! register, so lease activity also counts as a sign of life.
 
 use std::{pin::pin, time::Duration};
 
@@ -21,12 +21,12 @@ use crate::{
 };
 use raftq_worker::remote::EXPIRES_MS;
 
-/// As many as one log entry should hold.
+/// Limits the size of a single log entry.
 const JOBS_PER_CALL: usize = 500;
 
 pub async fn forget(context: &Context, worker: &str, force: bool) -> Outcome {
     let entry = entry(context, worker).await?;
-    // Leases of a node's pool are not ended from outside, because the node knows whether it leads.
+    // Never revoke the leases of a node's pool, because the node knows whether it is the leader.
     let is_pool = entry.as_ref().is_some_and(|entry| entry["expires_in_ms"].is_null());
     let Held { items: held, heard_at } = if is_pool { Held::default() } else { held(context, worker).await? };
     if !held.is_empty()
@@ -55,16 +55,16 @@ async fn entry(context: &Context, worker: &str) -> Result<Option<Value>, Failure
     Ok(workers.into_iter().find(|entry| entry["id"] == worker))
 }
 
-/// What a worker holds.
+/// A worker's leases.
 #[derive(Default)]
 struct Held {
-    /// Calls that end its leases, as far as they are known now.
+    /// The calls that revoke the currently known leases.
     items: Vec<LeaseItem>,
-    /// When it last took a job or renewed a lease. `None` from older nodes.
+    /// When the worker last claimed a job or renewed a lease. Older nodes do not report this time.
     heard_at: Option<u64>,
 }
 
-/// For how long the worker still counts as alive. `None` if it does not.
+/// Returns how much longer the worker is presumed alive, or `None` if the worker is presumed dead.
 fn may_live_ms(entry: Option<&Value>, heard_at: Option<u64>, now: u64) -> Option<u64> {
     let by_entry = entry.map(|entry| entry["expires_in_ms"].as_u64().unwrap_or(0));
     let by_lease = heard_at.map(|at| EXPIRES_MS.saturating_sub(now.saturating_sub(at))).filter(|wait| *wait > 0);
@@ -73,7 +73,7 @@ fn may_live_ms(entry: Option<&Value>, heard_at: Option<u64>, now: u64) -> Option
 
 async fn held(context: &Context, worker: &str) -> Result<Held, Failure> {
     let mut held = Held::default();
-    // Ops may hold output, so a page has few of them.
+    // Ops can contain output, so use small pages.
     let query = vec![("worker", worker.to_owned()), ("fields", "id,ops".to_owned()), ("limit", "100".to_owned())];
     let mut pages = pin!(context.jobs::<Value>(query));
     while let Some(jobs) = pages.try_next().await? {
@@ -84,7 +84,7 @@ async fn held(context: &Context, worker: &str) -> Result<Held, Failure> {
     Ok(held)
 }
 
-/// The call that ends one lease. A job that was only reserved has never run, so its release is no loss.
+/// Builds the call that revokes one lease. A reserved job has not run, so its release is not a lost attempt.
 fn lost(worker: &str, job: &Value) -> Option<LeaseItem> {
     let op = job["ops"].as_array()?.iter().find(|op| op["worker"] == worker)?;
     let (job, lease) = (JobId(job["id"].as_u64()?), serde_json::from_value(op["lease"].clone()).ok()?);
@@ -105,7 +105,7 @@ fn lost(worker: &str, job: &Value) -> Option<LeaseItem> {
     })
 }
 
-/// Returns the jobs whose leases were ended by this call. A job that has moved on meanwhile is left alone.
+/// Revokes the leases and returns the affected jobs. Skips jobs whose lease has changed since the lookup.
 async fn end_leases(context: &Context, worker: &str, items: Vec<LeaseItem>) -> Result<Vec<JobId>, Failure> {
     let mut lost = Vec::new();
     for chunk in items.chunks(JOBS_PER_CALL) {
@@ -153,7 +153,7 @@ mod tests {
             (Some(entry(5_000)), None, Some(5_000)),
             (Some(entry(5_000)), silent_for(EXPIRES_MS), Some(5_000)),
             (Some(entry(5_000)), silent_for(EXPIRES_MS - 9_000), Some(9_000)),
-            // Its clock is ahead of this machine's.
+            // The node's clock is ahead of the local clock.
             (None, Some(now + 5_000), Some(EXPIRES_MS)),
         ] {
             assert_eq!(may_live_ms(entry.as_ref(), heard_at, now), wait_ms, "{entry:?}, {heard_at:?}");

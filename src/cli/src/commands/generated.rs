@@ -1,4 +1,4 @@
-//! What is made from the tree of commands: completions for the shells, and man pages.
+//! Generates shell completions and man pages from the command tree.
 
 use std::path::PathBuf;
 
@@ -51,14 +51,14 @@ fn tree() -> Command {
     tree
 }
 
-/// The command and all below it, without the hidden ones.
+/// Returns the command and all of its visible subcommands, recursively.
 fn shown(command: Command) -> Vec<Command> {
     let below: Vec<_> = command.get_subcommands().filter(|below| !below.is_hide_set()).cloned().collect();
     std::iter::once(command).chain(below.into_iter().flat_map(shown)).collect()
 }
 
-/// The sections of clap_mangen where they suit. Its synopsis names every flag, and its last section runs the lines of
-/// examples together.
+/// Renders a page with clap_mangen's sections where they are suitable. Its synopsis lists every flag, and its last
+/// section joins the lines of examples.
 fn page(man: &Man, command: &Command) -> Vec<u8> {
     let mut page = Vec::new();
     let written = man.render_title(&mut page).and_then(|()| man.render_name_section(&mut page));
@@ -86,7 +86,7 @@ fn page(man: &Man, command: &Command) -> Vec<u8> {
     page
 }
 
-/// The help of such a command explains its flags in a table, and the flags have no texts of their own.
+/// Returns whether the command has handwritten help, which explains the flags in a table instead of individually.
 fn is_written_by_hand(command: &Command) -> bool {
     command.get_arguments().any(|argument| !argument.is_hide_set() && argument.get_help().is_none())
 }
@@ -100,7 +100,7 @@ fn as_written(roff: &mut Roff, text: &str) {
     roff.control("fi", []);
 }
 
-/// Paragraphs, and examples, which are indented.
+/// Renders paragraphs and indented examples.
 fn notes(text: &str) -> Roff {
     let mut roff = Roff::new();
     roff.control("SH", ["NOTES"]);
@@ -120,7 +120,7 @@ fn notes(text: &str) -> Roff {
 mod tests {
     use super::*;
 
-    /// A hand-written help may leave flags to another page.
+    /// Handwritten help can refer to another page for some flags.
     #[test]
     fn each_shown_command_has_a_page_with_its_flags() {
         let commands = shown(tree());

@@ -1,4 +1,4 @@
-//! Commands that only look: `why`, `events` and `workers`.
+//! Read-only commands: `why`, `events` and `workers`.
 
 use raftq_api::json::big_numbers;
 use serde_json::{Value, json};
@@ -59,7 +59,7 @@ pub async fn why(context: &Context, args: WhyArgs) -> Outcome {
     Ok(exit)
 }
 
-/// Each line begins with `name`.
+/// Prints the reasons for one job, with `name` as the prefix of each line.
 async fn why_one(context: &Context, id: u64, name: &str) -> Result<(), Failure> {
     let answer: Value = context.read(&format!("/v1/jobs/{id}/why"), &[]).await?;
     if context.output.is_json() {
@@ -78,14 +78,14 @@ async fn why_one(context: &Context, id: u64, name: &str) -> Result<(), Failure> 
         false => reasons.iter().map(plain).collect(),
     };
     lines.iter().try_for_each(|line| context.output.line(&format!("{name}{line}")))?;
-    // A remark, because the lines above have stayed the same since the first release.
+    // Use a note, because standard output must stay compatible with the first release.
     for blocker in Job(answer).blocked_by_buried() {
         context.output.note(&blockers::waits_for_buried(id, blocker));
     }
     Ok(())
 }
 
-/// What the listing calls the job. The answer does not tell whether a buried one has failed or was put aside.
+/// Returns the state as `raftq list` shows it. The response does not distinguish failed jobs from jobs on hold.
 async fn called(context: &Context, answer: &Value) -> String {
     let read = match answer["status"] == "buried" {
         true => context.read(&format!("/v1/jobs/{}", answer["id"]), &[("fields", "status,held_by".to_owned())]).await,
@@ -95,12 +95,12 @@ async fn called(context: &Context, answer: &Value) -> String {
     job_json::state(job.as_ref().unwrap_or(answer)).to_owned()
 }
 
-/// The same for a terminal. What pipes get has stayed the same since the first release.
+/// Formats the reasons for a terminal. Piped output stays compatible with the first release.
 fn for_people(answer: &Value, state: &str, now: u64) -> Vec<String> {
     let reasons = answer["why"].as_array().map_or(&[][..], Vec::as_slice).iter().filter_map(Value::as_str);
     let due = answer["ready_at"].as_u64();
     let start = due.map(|at| format!("starts at {}, {}", units::show_time(at), distance(at, now)));
-    // The due time says what the first reason only mentions.
+    // The due time replaces the first reason, which is less specific.
     let others =
         reasons.skip(usize::from(due.is_some())).map(|reason| match reason.strip_prefix("its last attempt failed: ") {
             Some(how) => match (state, how.strip_suffix(" (exit_nonzero)")) {
@@ -134,7 +134,7 @@ async fn in_time<T>(context: &Context, coming: impl Future<Output = T>) -> Resul
     tokio::time::timeout_at(end, coming).await.map_err(|_| Failure::TimedOut("no more events came in time".into()))
 }
 
-/// Prints events as they come: id, kind, data.
+/// Prints each event's ID, kind and data as the event arrives.
 pub async fn events(context: &Context, args: EventsArgs) -> Outcome {
     let mut events = context.client.events(args.from);
     let mut left = args.count.unwrap_or(u64::MAX);
@@ -176,7 +176,7 @@ mod tests {
         assert_eq!(told("failed", &["its last attempt failed: lost_contact"], None), "failed: lost_contact");
         let again = "it has ended; kick it to run it again: `raftq kick 17`";
         assert_eq!(told("failed", &[again], None), "failed: it has ended; run it again: `raftq retry 17`");
-        // It had failed before, and was run again.
+        // The job failed earlier and was retried.
         assert_eq!(told("aside", &failed[..1], None), "aside: failed with exit code 3");
         let later = told("delayed", &["its delay or back-off is not over"], Some(18_001_000));
         assert!(later.starts_with("delayed: starts at ") && later.ends_with(", in 5 h"), "{later}");

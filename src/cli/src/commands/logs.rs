@@ -1,4 +1,4 @@
-//! `raftq logs`: prints what a job's command has written, from the first byte to the last, or a part of it.
+//! `raftq logs`: prints all or part of a job's output.
 
 use std::collections::VecDeque;
 
@@ -50,13 +50,13 @@ pub struct LogsArgs {
     stderr: bool,
 }
 
-/// What is no regular expression is looked for as it stands.
+/// Compiles a pattern. An invalid regular expression is matched literally.
 fn pattern(text: &str) -> Result<Regex, String> {
     RegexBuilder::new(text).build().or_else(|_| Regex::new(&regex::escape(text))).map_err(|error| error.to_string())
 }
 
 impl LogsArgs {
-    /// All that the newest attempts of these jobs have written.
+    /// Selects the full output of these jobs' newest attempts.
     pub fn of(ids: &[Ids]) -> Self {
         Self {
             ids: ids.to_vec(),
@@ -86,7 +86,7 @@ pub async fn run(context: &Context, args: LogsArgs) -> Outcome {
         return follow(context, args).await;
     }
     let selection = args.selection();
-    // Programs get the same object as from the first release on.
+    // The JSON object stays compatible with the first release.
     if context.output.is_json() && selection.is_everything() && args.head.is_none() {
         return show::run(context, ShowArgs::of_output(args.ids)).await;
     }
@@ -120,7 +120,7 @@ async fn print(context: &Context, id: u64, selection: &Selection, head: Option<u
     let (mut is_silent, mut absent) = (false, None);
     for name in Name::BOTH.into_iter().filter(|name| selection.has(*name)) {
         stream.name = name;
-        // Of both streams the same attempt, though another may begin meanwhile.
+        // Read both streams from the same attempt, even if a new attempt starts in between.
         let printed = print_stream(context, stream, selection, head, &mut absent).await?;
         let Some((of, end)) = printed else { return Ok(()) };
         stream.of = of;
@@ -136,8 +136,8 @@ async fn print(context: &Context, id: u64, selection: &Selection, head: Option<u
     Ok(())
 }
 
-/// Returns which attempt was printed, and how far. `None` if there is nothing more to print of this job.
-/// `absent` then names the members that may have what was missing.
+/// Returns the attempt that was printed and the final offset, or `None` if the job has nothing more to print. Sets
+/// `absent` to the members that may have missing output.
 async fn print_stream(
     context: &Context,
     mut stream: Stream,
@@ -151,7 +151,7 @@ async fn print_stream(
         None => (0, None),
     };
     loop {
-        // Another attempt may begin meanwhile.
+        // Pin the attempt, because a new attempt can start between reads.
         stream.of = attempt.unwrap_or(stream.of);
         match stream.read(context, Range::From(at)).await? {
             Piece::Unknown => {
@@ -190,14 +190,14 @@ async fn print_stream(
     }
 }
 
-/// Prints the lines of a stream that are meant.
+/// Prints the selected lines of a stream.
 struct Sink<'a> {
     context: &'a Context,
     is_error: bool,
     matching: Matching,
-    /// How many lines may still be printed.
+    /// The number of lines left to print.
     head: Option<u64>,
-    /// Matching lines that are printed at the end, if none follow, and how many there may be.
+    /// The most recent matching lines, which are printed at the end, and their maximum number.
     last: Option<(VecDeque<Vec<u8>>, usize)>,
 }
 
@@ -254,7 +254,7 @@ impl<'a> Sink<'a> {
     }
 }
 
-/// The beginning of `bytes` up to the end of the last line that is still wanted.
+/// Returns the first `left` lines of `bytes` and decrements `left` accordingly.
 fn first_lines<'b>(bytes: &'b [u8], left: &mut u64) -> &'b [u8] {
     let mut end = 0;
     for line in bytes.split_inclusive(|byte| *byte == b'\n') {

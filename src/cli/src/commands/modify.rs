@@ -1,8 +1,8 @@
-//! Commands that change jobs: cancel, kick, bury, edit, delete, archive. [`super::priority`] has a command-line form of
-//! its own.
+//! Commands that change jobs: cancel, kick, bury, edit, delete and archive. [`super::priority`] has a separate syntax.
 //!
-//! Jobs named by id are changed by one call, because some may wait for others: they are judged together, and each gets its
-//! own answer. Jobs selected by their properties (`--status buried`) are changed chunk after chunk, and counted.
+//! Jobs specified by ID are changed in one request because they can depend on each other. The cluster validates them
+//! together and returns a result for each job. Jobs selected by properties (`--status buried`) are changed in chunks
+//! and counted.
 
 use std::{
     collections::HashMap,
@@ -114,18 +114,18 @@ pub struct Target {
     pub yes: bool,
 }
 
-/// A command that changes jobs, for calls by id and for bulk calls.
+/// An operation that changes jobs, either by ID or in bulk.
 pub struct Verb {
     name: &'static str,
-    /// An example of the command with the selection that it is mostly used with.
+    /// An example invocation with the most common selection.
     example: &'static str,
     method: Method,
     /// The part of the URL after `/v1/jobs/{id}`.
     path: &'static str,
     body: Value,
-    /// Describes a changed job. It is printed for users who may have meant another job.
+    /// Describes a changed job, so that users notice if they specified the wrong job.
     says: Option<String>,
-    /// Set once a job had ended already, so that `says` is not true of it.
+    /// Set if a job had already finished, in which case `says` does not apply to that job.
     found_ended: AtomicBool,
 }
 
@@ -139,7 +139,7 @@ impl Verb {
         Self { says: Some(says), ..self }
     }
 
-    /// What to ask about: `cancel` 230 jobs, `change the priority of` 230 jobs.
+    /// Returns the action for the confirmation prompt: `cancel` 230 jobs, `change the priority of` 230 jobs.
     fn question(&self) -> &'static str {
         if self.name == "priority" { "change the priority of" } else { self.name }
     }
@@ -150,12 +150,12 @@ impl Verb {
         BulkDo::With(act)
     }
 
-    /// Whether a job had ended already. The API reports no error for it, and so the command does not fail.
+    /// Returns whether a job had already finished. The API reports no error in this case, so the command succeeds.
     pub fn found_ended(&self) -> bool {
         self.found_ended.load(Ordering::Relaxed)
     }
 
-    /// The status of a job that had ended, so that `says` is not true of it.
+    /// Returns the job's status if the job had already finished, in which case `says` does not apply.
     fn ended<'a>(&self, answer: &'a Value) -> Option<&'a str> {
         let status = answer["job"]["status"].as_str().filter(|_| self.says.is_some())?;
         matches!(status, "success" | "error" | "canceled").then_some(status)
@@ -167,7 +167,7 @@ pub async fn cancel(context: &Context, args: CancelArgs) -> Outcome {
     apply(context, &args.select, &Verb::new("cancel", "cancel --status queued", "/cancel", &request)).await
 }
 
-/// `raftq kill`, as other tools call it.
+/// Runs `raftq kill`, the name that other tools use for this operation.
 pub async fn kill(context: &Context, args: CancelArgs) -> Outcome {
     cancel(context, CancelArgs { kill: !args.after_op, ..args }).await
 }
@@ -182,8 +182,8 @@ pub async fn kick(context: &Context, args: KickArgs) -> Outcome {
     Ok(exit)
 }
 
-/// How many jobs a kick by properties has passed over because they have ended, though it could run them again: `3 jobs`.
-/// `None` also if they can't be read.
+/// Describes how many retryable jobs a kick by properties skipped because they had finished, such as `3 jobs`. Returns
+/// `None` if there are no such jobs or the query fails.
 async fn ended_badly(context: &Context, selection: &Selection) -> Option<String> {
     if !selection.is_by_property() || !selection.ids.is_empty() || selection.status.is_some() {
         return None;
@@ -237,7 +237,7 @@ fn put(fields: &mut Map<String, Value>, path: &str, value: Value) -> Result<(), 
     }
 }
 
-/// Parses `FIELD=VALUE`, with the value in the type that the field has.
+/// Parses `FIELD=VALUE` and converts the value to the field's type.
 fn assignment(text: &str) -> Result<(String, Value), String> {
     let parts = text.split_once('=').filter(|(field, _)| !field.is_empty());
     let (field, value) = parts.ok_or_else(|| format!("`{text}` is not FIELD=VALUE"))?;
@@ -260,7 +260,7 @@ pub async fn apply(context: &Context, target: &Target, verb: &Verb) -> Outcome {
     }
 }
 
-/// Asks a person about many jobs. Also true if there is nobody to ask, or nothing to ask about.
+/// Prompts before changing many jobs. Returns true without a prompt in scripts and for small selections.
 async fn may_go_on(context: &Context, target: &Target, verb: &Verb) -> Result<bool, Failure> {
     if target.yes || target.dry_run || !confirm::is_typed() {
         return Ok(true);
@@ -278,7 +278,7 @@ async fn matching(context: &Context, target: &Target, verb: &Verb) -> Result<u64
     context.bulk(request).try_fold(0, async |matched, chunk| Ok(matched + chunk.matched)).await
 }
 
-/// How many calls are in flight at once.
+/// The maximum number of concurrent requests.
 const CALLS_AT_ONCE: usize = 32;
 
 async fn one_by_one(context: &Context, ids: &[u64], verb: &Verb) -> Outcome {
@@ -308,10 +308,10 @@ async fn one_by_one(context: &Context, ids: &[u64], verb: &Verb) -> Outcome {
     Ok(Exit::ok_if(!failed))
 }
 
-/// How many jobs one call may name.
+/// The maximum number of job IDs per request.
 const NAMED_AT_ONCE: usize = 1000;
 
-/// Changes all jobs in one step, as far as one call can name them.
+/// Changes the jobs together, in as few requests as the limit on IDs allows.
 async fn together(context: &Context, ids: &[u64], verb: &Verb) -> Outcome {
     let mut results = HashMap::new();
     let mut stopped_by = call_in_chunks(context, ids, verb, &mut results).await.err();
@@ -363,7 +363,7 @@ async fn call_in_chunks(
             progress.inc(chunk.len() as u64);
         }
         let attempted = remaining.len();
-        // The error for a job that is still in use names the dependent in `by`.
+        // The error for a job that is still in use identifies the dependent in `by`.
         remaining.retain(|id| {
             results
                 .get(id)
@@ -390,8 +390,8 @@ async fn call_together(context: &Context, ids: &[u64], verb: &Verb) -> Result<Ve
     Ok(by_refusals(ids, &answer.counts))
 }
 
-/// What a node of an earlier version tells of each job. It names only those that it refused, and not all if they are many:
-/// then nobody knows what became of the others.
+/// Derives per-job results from an older node's response. Such a node lists only rejected jobs and truncates a long
+/// list, in which case the outcome of the other jobs is unknown.
 fn by_refusals(ids: &[u64], counts: &BulkAnswer) -> Vec<BulkResult> {
     let refused: HashMap<u64, ErrorBody> = counts.refusals.iter().map(|r| (r.id.0, body(r))).collect();
     let unnamed = counts.refused.saturating_sub(refused.len() as u64);
@@ -439,8 +439,8 @@ fn done(context: &Context, id: u64, verb: &Verb, answer: &Value) -> Result<Value
     Ok(result.into())
 }
 
-/// Whether an error is about one job, so that the command goes on with the others. A drained or full queue, or an
-/// internal error, ends the command.
+/// Returns whether an error affects only one job, so that the command can continue. A drained or full queue, or an
+/// internal error, aborts the command.
 fn is_about_the_job(code: &str) -> bool {
     crate::error::exit_of_code(code) == Exit::Failed
 }
@@ -450,7 +450,7 @@ fn body(refusal: &BulkRefusal) -> ErrorBody {
     error_messages::said(&ErrorBody { code, message, details: Map::new() })
 }
 
-/// Changes the selected jobs chunk after chunk. Names each refused job that the answer names.
+/// Changes the selected jobs in chunks and reports each rejection that the responses list.
 async fn in_bulk(context: &Context, target: &Target, verb: &Verb) -> Outcome {
     let progress = context.output.progress(None, verb.name);
     let mut chunks = pin!(context.bulk(bulk_request(target, verb)));
@@ -530,7 +530,7 @@ pub async fn autoarchive(context: &Context, args: AutoarchiveArgs) -> Outcome {
     Ok(Exit::Ok)
 }
 
-/// The jobs that `autoarchive` is about.
+/// Returns the selection for `autoarchive`.
 fn ended_before(age: ArchiveAge) -> Selection {
     let filter = match age {
         ArchiveAge::All => None,

@@ -233,8 +233,8 @@ impl NodeArgs {
     }
 }
 
-/// Variables of clients, commands, tests and packages, and of whole groups (`TOKEN`, `TOKEN_FILE`). A node may be started
-/// where they are set.
+/// Variables and prefixes (`TOKEN` covers `TOKEN_FILE`) that belong to clients, commands, tests and packages. They can
+/// legitimately be set in a node's environment.
 const OF_OTHERS: [&str; 30] = [
     "ATTEMPT",
     "BACKUP",
@@ -268,7 +268,7 @@ const OF_OTHERS: [&str; 30] = [
     "TOKEN",
 ];
 
-/// A sentence for each variable that looks like one of raftq's and is none.
+/// Returns a warning for each unknown `RAFTQ_` variable.
 fn unknown_variables(names: impl Iterator<Item = String>) -> Vec<String> {
     let known = Overrides::variables();
     let known: Vec<&str> = known.iter().map(String::as_str).collect();

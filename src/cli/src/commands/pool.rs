@@ -63,7 +63,7 @@ fn print(context: &Context, pool: &PoolView) -> Outcome {
     Ok(Exit::Ok)
 }
 
-/// Waits for the jobs that exist now. Later ones do not count.
+/// Waits for the jobs that exist now and ignores jobs that are submitted later.
 async fn quiesce(context: &Context) -> Outcome {
     let pool: PoolView = context.read("/v1/pool", &[]).await?;
     if !pool.active || pool.size == 0 {

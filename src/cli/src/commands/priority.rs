@@ -1,5 +1,5 @@
-//! `raftq priority ID... --to PRIORITY`. The first releases took `PRIORITY ID...`, which still works and is easily
-//! confused, so the command says what it has done.
+//! `raftq priority ID... --to PRIORITY`. The form `PRIORITY ID...` from early releases still works. Its arguments are
+//! easy to swap, so the command reports what it changed.
 
 use raftq_api::{Priority, PriorityRequest, parse_priority};
 
@@ -39,7 +39,7 @@ pub async fn run(context: &Context, args: PriorityArgs) -> Outcome {
 }
 
 impl PriorityArgs {
-    /// The priority and the jobs, whichever came first.
+    /// Returns the priority and the jobs from either argument order.
     fn read(self) -> Result<(Priority, Target), String> {
         let Self { priority: first, to, select: mut jobs } = self;
         match (to, first) {
@@ -53,7 +53,7 @@ impl PriorityArgs {
     }
 }
 
-/// `job 5 has priority 6`.
+/// Describes the change, such as `job 5 has priority 6`.
 fn done(priority: i64, jobs: &[Ids]) -> String {
     match one(jobs) {
         Some(job) => format!("job {job} has priority {priority}"),

@@ -46,7 +46,7 @@ struct Which {
 }
 
 impl Which {
-    /// The name in the API's path, where `*` stands for all queues.
+    /// Returns the queue name for the API path, where `*` means all queues.
     fn name(&self) -> &str {
         self.queue.as_deref().unwrap_or("*")
     }
@@ -56,9 +56,9 @@ impl Which {
     }
 }
 
-/// The columns of `raftq queues`: live statuses in the order of a job's life.
+/// The columns of `raftq queues`: the live statuses in lifecycle order.
 const COLUMNS: [&str; 7] = ["queued", "delayed", "blocked", "buried", "reserved", "running", "canceling"];
-/// The columns for ended jobs.
+/// The columns for finished jobs.
 const TOTALS: [&str; 3] = ["success", "error", "canceled"];
 const UNDER_WAY: [&str; 3] = ["reserved", "running", "canceling"];
 
@@ -128,13 +128,13 @@ pub async fn pause(context: &Context, args: PauseArgs) -> Outcome {
     if args.wait { until_still(context, &args.which).await } else { Ok(Exit::Ok) }
 }
 
-/// Whether no job has ever been in this queue, and the pool does not serve it either, so that its name may be a typing
-/// error. False if that is not known.
+/// Returns whether the name is probably a typo: the queue has never had a job, and the pool does not serve it. Returns
+/// false if this cannot be determined.
 async fn is_unheard_of(context: &Context, queue: &str) -> bool {
     let Ok(list) = context.read::<QueueList>("/v1/queues", &[]).await else { return false };
     let had_jobs =
         |view: &QueueView| view.counts.values().any(|count| *count > 0) || view.totals != QueueTotals::default();
-    // Beyond a number of queues, further ones have no totals of their own.
+    // Only a limited number of queues have individual totals.
     let is_known = list.other_totals.is_some() || list.queues.iter().any(|view| &*view.name == queue && had_jobs(view));
     if is_known {
         return false;
@@ -163,7 +163,7 @@ async fn pause_for(context: &Context, which: &Which, time: Duration) -> Result<(
     Ok(context.output.document(&answer)?)
 }
 
-/// Waits until no job of the queue is running. Prints how many still are, and when they may end if their needs tell.
+/// Waits until the queue has no running jobs. Prints their number and, if they specify a run time, an ETA.
 async fn until_still(context: &Context, which: &Which) -> Outcome {
     let mut told = None;
     loop {
@@ -185,7 +185,7 @@ async fn until_still(context: &Context, which: &Which) -> Outcome {
     }
 }
 
-/// When the last running job has used up the time that it needs. `None` if no needed time is known.
+/// Estimates when the last running job will finish. Returns `None` if no expected run time is known.
 async fn estimated_end(context: &Context, which: &Which) -> Result<Option<u64>, Failure> {
     let mut query = vec![
         ("status", UNDER_WAY.join(",")),
@@ -257,7 +257,7 @@ pub struct PolicyArgs {
     on_failure: Option<String>,
 }
 
-/// A time, or `never`.
+/// A duration, or `never`.
 #[derive(Clone, Copy, Debug)]
 struct Limit(Option<Duration>);
 

@@ -1,4 +1,4 @@
-//! `raftq rerun`: submits jobs once more, whatever became of them. Those that are named together keep their order.
+//! `raftq rerun`: resubmits jobs regardless of their outcome. Jobs that are rerun together keep their dependencies.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,9 +19,9 @@ use crate::{
     requests::pagination::PAGE_MAX,
 };
 
-/// For how many jobs one may wait.
+/// The maximum number of dependencies per job.
 const DEPENDS_MAX: usize = 100;
-/// How many jobs a message names.
+/// The maximum number of jobs that a message lists.
 const NAMED_MAX: usize = 20;
 
 #[derive(Debug, clap::Args)]
@@ -31,7 +31,7 @@ pub struct RerunArgs {
     ids: Vec<Ids>,
 }
 
-/// Prints the ids of the new jobs, one a line, as `submit` does.
+/// Prints the IDs of the new jobs, one per line, as `submit` does.
 pub async fn run(context: &Context, args: RerunArgs) -> Outcome {
     let ids: Vec<JobId> = args.ids.iter().flat_map(|ids| ids.iter()).map(JobId).collect();
     let mut reruns = Reruns::read(context, &ids).await?;
@@ -68,17 +68,17 @@ struct Op {
     depends: Vec<Depends>,
 }
 
-/// The new job, or why there is none.
+/// The new job's ID, or the error that prevented the rerun.
 type Rerun = Result<JobId, ErrorBody>;
 
-/// The jobs that are named together.
+/// The jobs that are rerun together.
 #[derive(Default)]
 struct Reruns {
-    /// What each waits for, in whichever op.
+    /// The dependencies of each job, across all of its ops.
     depends: BTreeMap<JobId, Vec<Depends>>,
     members: BTreeMap<Arc<str>, BTreeSet<JobId>>,
     done: BTreeMap<JobId, Rerun>,
-    /// A job that is named twice runs twice.
+    /// The IDs processed so far. A job that is listed twice runs twice.
     taken: BTreeSet<JobId>,
 }
 
@@ -97,7 +97,7 @@ impl Reruns {
         Ok(reruns)
     }
 
-    /// Runs the job again, after those of the others that it waits for. Dependencies have no circles.
+    /// Reruns the job after its dependencies within the set. Dependencies cannot form cycles.
     async fn take(&mut self, context: &Context, id: JobId) -> Result<Rerun, Failure> {
         if !self.taken.insert(id) {
             self.done.remove(&id);
@@ -118,7 +118,7 @@ impl Reruns {
         Ok(self.done[&id].clone())
     }
 
-    /// Adds which jobs run again already: they would run twice if the command were repeated.
+    /// Adds the jobs that were already resubmitted to the error, because retrying the command would run them twice.
     fn so_far(&self, failure: Failure) -> Failure {
         let mut done = self.done.iter().filter_map(|(of, new)| Some(format!("{of} as {}", new.as_ref().ok()?)));
         let named: Vec<String> = done.by_ref().take(NAMED_MAX).collect();
@@ -135,7 +135,7 @@ impl Reruns {
         self.depends.get(&id).into_iter().flatten().flat_map(move |depends| self.named_by(id, &depends.on))
     }
 
-    /// Those of the jobs that a dependency of job `id` means.
+    /// Returns the jobs in the set that a dependency of job `id` refers to.
     fn named_by(&self, id: JobId, on: &JobRef) -> Vec<JobId> {
         match on {
             JobRef::Id(on) => Vec::from_iter(self.depends.contains_key(on).then_some(*on)),
@@ -150,7 +150,7 @@ impl Reruns {
         if let Some(on) = self.awaited(id).find(|on| matches!(self.done.get(on), Some(Err(_)))) {
             return Ok(Err(ErrorBody::new("conflict", format!("it waits for job {on}, which was not run again"))));
         }
-        // A group would also mean old jobs that are buried, so it stands only for more jobs than can be named.
+        // A group also includes old buried jobs, so use the group only if there are too many jobs to list by ID.
         let names_all = self.awaited(id).count() <= DEPENDS_MAX;
         let anew = |said: &Depends| {
             let (named, is_group) = (self.named_by(id, &said.on), matches!(said.on, JobRef::Group(_)));
@@ -178,7 +178,7 @@ impl Reruns {
     }
 }
 
-/// Whether the others may run again all the same.
+/// Returns whether the error affects only one job, so that the other jobs can still be rerun.
 fn is_about_the_job(error: &ErrorBody) -> bool {
     let is_of_other = error.details.get("reason").is_some_and(|reason| reason == "submitter");
     is_of_other || exit_of_code(&error.code) == Exit::Failed

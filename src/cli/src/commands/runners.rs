@@ -1,4 +1,4 @@
-//! `raftq runners`: starts workers through a batch system, as many as there is work for.
+//! `raftq runners`: starts workers through a batch system, scaled to the available work.
 
 use std::{path::PathBuf, time::Duration};
 
@@ -52,7 +52,7 @@ pub struct RunnersArgs {
     options: Vec<String>,
 }
 
-/// Runs until a signal comes.
+/// Runs until the process receives a signal.
 pub async fn run(context: &Context, args: RunnersArgs) -> Outcome {
     let mut ending = Ending::listen()?;
     let via = match args.via {
@@ -64,7 +64,7 @@ pub async fn run(context: &Context, args: RunnersArgs) -> Outcome {
         context.output.note(text);
         systemd::status(text);
     };
-    // So workers find the cluster even if the nodes that the user has named are replaced.
+    // Discover all members, so that workers find the cluster even if the configured nodes are replaced.
     context.client.learn_members(context.deadline()).await;
     let dispatcher =
         Dispatcher::new(context.client.clone(), via, launch(context, &args)?, orders(&args), &tell).await?;

@@ -1,4 +1,4 @@
-//! `raftq schedule`: jobs that the queue submits by itself.
+//! `raftq schedule`: jobs that the cluster submits automatically.
 
 use std::time::Duration;
 
@@ -82,8 +82,8 @@ struct AddArgs {
     spec: SpecArgs,
 }
 
-/// Written by hand, because the flags that describe the job are explained in `raftq submit --help`. A test compares
-/// this text with the other flags.
+/// This help is handwritten because `raftq submit --help` already explains the job flags. A test compares the text with
+/// the remaining flags.
 const ADD_HELP: &str = "\
 Define a schedule: jobs that the queue submits by itself. Each slot is taken once, whichever node leads.
 
@@ -161,7 +161,7 @@ pub async fn run(context: &Context, args: ScheduleArgs) -> Outcome {
     }
 }
 
-/// Names the flag with which a schedule takes the place of another.
+/// Adds `--replace` to the error about an existing schedule.
 fn with_replace(failure: Failure) -> Failure {
     match failure {
         Failure::Client(ClientError::Refused(error)) => {

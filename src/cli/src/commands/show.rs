@@ -28,7 +28,7 @@ pub struct ShowArgs {
 }
 
 impl ShowArgs {
-    /// The jobs whose output is all that is asked for.
+    /// Returns the jobs if only their output was requested.
     pub fn output_of(&self) -> Option<&[Ids]> {
         self.output.then_some(&self.ids)
     }
@@ -91,10 +91,10 @@ async fn print_output(context: &Context, id: u64, output: &Value) -> Result<(), 
     Ok(())
 }
 
-/// These fields come first, in this order. The others follow in the order of the API.
+/// These fields come first, in this order. The remaining fields follow in API order.
 const FIRST: [&str; 8] = ["id", "name", "status", "queue", "priority", "groups", "blocked_by", "held_by"];
 
-/// These fields repeat what the last attempt says. People see them once.
+/// These fields duplicate the last attempt, so the terminal view shows them only once.
 const REPEATED: [&str; 2] = ["exit_code", "fail_reason"];
 
 /// What to show of a job.
@@ -102,13 +102,13 @@ const REPEATED: [&str; 2] = ["exit_code", "fail_reason"];
 enum View {
     /// Every field.
     All,
-    /// No field that has its default value, and nothing twice.
+    /// Omits default values and duplicates.
     People,
-    /// The same, but with what the first release printed twice, because scripts may look for it.
+    /// Omits default values, but keeps the duplicates of the first release because scripts may rely on them.
     Scripts,
 }
 
-/// Whether a field has its default value, so that it says nothing.
+/// Returns whether a field has its default value and can be omitted.
 fn is_usual(name: &str, value: &Value) -> bool {
     let usual = match name {
         "lease_ms" => json!(60_000),
@@ -117,7 +117,7 @@ fn is_usual(name: &str, value: &Value) -> bool {
         "backoff" => json!({ "base_ms": 30_000, "cap_ms": 1_800_000 }),
         "effective_needs" => json!({ "cores": 0, "disk_mb": 0, "ram_mb": 0, "time_s": 0 }),
         "priority" | "attempts" => return false,
-        // These follow from the ops, or are for programs.
+        // These fields are derived from the ops or are intended for programs.
         "kind" | "on_failure" | "changed_at" | "version" | "log_serial" => return true,
         _ => return matches!(value, Value::Bool(false)) || *value == 0,
     };
@@ -157,7 +157,7 @@ fn record(job: &Job, view: View) -> Vec<(&str, String)> {
     record
 }
 
-/// A field in the words of the listing, which calls no job buried.
+/// Formats a field with the terms of `raftq list`, which avoids the word "buried".
 fn for_people(job: &Job, name: &str, value: &Value) -> String {
     match name {
         "status" => job_json::state(&job.0).to_owned(),
@@ -169,7 +169,7 @@ fn for_people(job: &Job, name: &str, value: &Value) -> String {
     }
 }
 
-/// The op that the job would run next, if something holds the job. The API calls such an op queued.
+/// Returns the next op of a buried, delayed or blocked job. The API reports this op as queued.
 fn held_op(job: &Job) -> Option<usize> {
     let is_held = matches!(job.status(), "buried" | "delayed" | "blocked");
     job.ops().iter().position(|op| op["status"] == "queued").filter(|_| is_held)
@@ -181,8 +181,8 @@ fn headline(index: usize, op: &Value, status: &str) -> String {
     format!("{index}: {kind} {}, {status}", work(op))
 }
 
-/// `1: 2026-11-21 18:00:00, on n1, exit_nonzero, exit code 3, after 1.2s, 20 MB`: when and where an earlier attempt ran,
-/// how it ended, and what it used.
+/// Summarizes the time, host, outcome and resource usage of an earlier attempt, such as
+/// `1: 2026-11-21 18:00:00, on n1, exit_nonzero, exit code 3, after 1.2s, 20 MB`.
 fn in_brief(attempt: &Value) -> String {
     let text = |name: &str| attempt[name].as_str().map(str::to_owned);
     let number = |name: &str| attempt[name].as_u64();
@@ -199,7 +199,7 @@ fn in_brief(attempt: &Value) -> String {
     format!("{}: {}", number("attempt").unwrap_or(0), parts.join(", "))
 }
 
-/// What an op does, in the form in which it would be typed.
+/// Formats an op's work as a user would type it.
 pub fn work(op: &Value) -> String {
     let args = &op["args"];
     if let Some(argv) = args["argv"].as_array() {
@@ -222,7 +222,7 @@ fn outcome(op: &Value) -> impl Iterator<Item = (&str, String)> {
         .map(|name| (name, output::cell(name, &op[name])))
 }
 
-/// The last attempt: how it ended, what it used, what it wrote.
+/// Describes the last attempt's outcome, resource usage and output.
 fn attempt(attempt: &Value) -> Vec<(&str, String)> {
     let told = |name: &'static str| (!attempt[name].is_null()).then(|| (name, output::cell(name, &attempt[name])));
     let ran =

@@ -1,14 +1,14 @@
-//! Asks a person before a command changes many jobs at once.
+//! Prompts for confirmation before a command changes many jobs.
 //!
-//! A script is never asked, because nobody would answer. Its processes run in the group of the shell that runs the
-//! script. A command that a person typed leads a group of its own, and has a terminal to ask at.
+//! Scripts are never prompted. A script's commands run in the process group of the script's shell, whereas an
+//! interactive command is a process group leader and has a terminal.
 
 use std::io::{self, BufRead, IsTerminal, Write};
 
 use super::format::{count, harmless};
 use crate::{context::Context, error::Failure};
 
-/// Ids and ranges that name more jobs than this are asked about. Those who name a few by id know what they name.
+/// Specifying more job IDs than this triggers a prompt. A user who lists only a few IDs knows which jobs they are.
 pub const NAMED_MAX: usize = 10;
 
 pub fn is_typed() -> bool {
@@ -16,18 +16,18 @@ pub fn is_typed() -> bool {
     leads && io::stdin().is_terminal() && io::stderr().is_terminal()
 }
 
-/// Asks `cancel 230 jobs? [y/N]`. Without a yes, says that nothing was done.
+/// Prompts with `cancel 230 jobs? [y/N]`. If the user declines, reports that nothing was changed.
 pub fn agrees(context: &Context, what: &str, jobs: u64) -> Result<bool, Failure> {
     agrees_to(context, &format!("{} {}", harmless(what), count(jobs, "job")))
 }
 
-/// Asks `WHAT? [y/N]`, in the same way.
+/// Like `agrees`, but prompts with `WHAT? [y/N]`.
 pub fn agrees_to(context: &Context, what: &str) -> Result<bool, Failure> {
     write!(io::stderr(), "{what}? [y/N] ")?;
     let mut answer = String::new();
     io::stdin().lock().read_line(&mut answer)?;
     if !answer.ends_with('\n') {
-        // Ctrl-D leaves the cursor behind the question.
+        // Ctrl-D leaves the cursor on the prompt line.
         writeln!(io::stderr())?;
     }
     let agrees = is_yes(&answer);

@@ -1,5 +1,5 @@
-//! Translates refusals into the words that the user typed: flags instead of fields, and limits in the units of the
-//! flags. The API counts in milliseconds and megabytes, and its limits are defined only there.
+//! Rewrites API errors in command-line terms: flags instead of fields, and limits in the flags' units. The limits are
+//! defined only in the API, which uses milliseconds and megabytes.
 
 use raftq_api::ErrorBody;
 use raftq_client::ClientError;
@@ -31,7 +31,7 @@ const FLAGS: [(&str, &str, Unit); 11] = [
 ];
 
 impl Failure {
-    /// Translates a refusal of a request that was built from flags.
+    /// Rewrites the error of a request that was built from flags.
     pub fn of_flags(self) -> Self {
         match self {
             Failure::Refused(error) => Failure::Refused(of_flags(error)),
@@ -49,9 +49,9 @@ fn of_flags(error: ErrorBody) -> ErrorBody {
     }
 }
 
-/// The limits are read out of the sentence, because older nodes say them nowhere else.
-///
 /// Turns `delay_ms: must be from 0 to 316224000000` into `--delay: must be from 0 to 3660d`.
+///
+/// The limits are parsed from the message because older nodes report them nowhere else.
 fn in_flags(field: &str, message: &str) -> Option<String> {
     let what = message.strip_prefix(field)?.strip_prefix(": ")?;
     let (flag, unit) = flag(field.strip_prefix("spec.").unwrap_or(field))?;
@@ -85,13 +85,13 @@ impl Unit {
         if number == 0.0 {
             return Some("0".to_owned());
         }
-        // The largest unit in which the number is whole.
+        // Use the largest unit that yields an integer.
         let (unit, step) = steps.iter().find(|(_, step)| number % step == 0.0)?;
         Some(format!("{}{unit}", number / step))
     }
 }
 
-/// Translates a refusal of a command whose fields are flags here.
+/// Replaces field names in an error message with the corresponding flags.
 pub fn said(error: &ErrorBody) -> ErrorBody {
     let message = match &*error.code {
         "not_cancelable" => error.message.replace("with kill, or after_op", "with --kill, or --after-op"),

@@ -1,11 +1,10 @@
-//! Helps to write views for people: columns that fit the terminal, colours, times as "3 min ago", and users' text that
-//! can't control the terminal.
+//! Helpers for terminal views: fitted columns, colors, relative times such as "3 min ago", and sanitized user text.
 //!
-//! Everything here is a pure function of its arguments, so that views can be compared with golden files.
+//! All functions are pure, so that views can be compared with golden files.
 
 use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
-/// For whom a view is written.
+/// The rendering parameters of a view.
 #[derive(Clone, Copy, Debug)]
 pub struct Look {
     /// Columns of the terminal.
@@ -27,7 +26,7 @@ pub enum Style {
 }
 
 impl Style {
-    /// The colour of a job's status.
+    /// Returns the color of a job status.
     pub fn of_status(status: &str) -> Self {
         match status {
             "success" => Self::Good,
@@ -39,7 +38,7 @@ impl Style {
         }
     }
 
-    /// Colours of the terminal's own palette, which its owner can read on its background.
+    /// Returns the ANSI code. Colors come from the terminal's palette, so they are readable on the user's background.
     fn code(self) -> &'static str {
         match self {
             Self::Plain => "",
@@ -56,9 +55,9 @@ impl Style {
     }
 }
 
-/// Makes users' text harmless on a terminal. It can't move the cursor, change colours, ring, or turn the direction of
-/// writing. Sequences that only set colours are left out, and other control characters are written as `\x1b`. Line
-/// breaks and tabs stay.
+/// Sanitizes user text so that it cannot move the cursor, change colors, ring the bell or reverse the text direction.
+/// Color sequences are removed, and other control characters are escaped, as in `\x1b`. Line breaks and tabs are
+/// preserved.
 pub fn harmless(text: &str) -> String {
     if !text.chars().any(is_control) {
         return text.to_owned();
@@ -72,7 +71,7 @@ pub fn harmless(text: &str) -> String {
         }
         rest = &rest[letter.len_utf8()..];
         match letter {
-            // Windows ends lines this way.
+            // Accept Windows line endings.
             '\r' if rest.starts_with('\n') => {}
             letter if !is_control(letter) => shown.push(letter),
             letter if letter.is_ascii() => shown.push_str(&format!("\\x{:02x}", u32::from(letter))),
@@ -82,24 +81,24 @@ pub fn harmless(text: &str) -> String {
     shown
 }
 
-/// The same in one line, with breaks as `\n`.
+/// Like `harmless`, but escapes line breaks as `\n`.
 pub fn one_line(text: &str) -> String {
     harmless(text).replace('\n', "\\n").replace('\t', " ")
 }
 
 fn is_control(letter: char) -> bool {
-    // The second line has the characters that change the direction of the text behind them.
+    // The second condition covers characters that change the text direction.
     (letter.is_control() && !matches!(letter, '\n' | '\t'))
         || matches!(letter, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}' | '\u{2028}' | '\u{2029}')
 }
 
-/// What follows a sequence like `ESC [ 1 ; 31 m`, if the text begins with one.
+/// Strips a leading color sequence such as `ESC [ 1 ; 31 m`. Returns `None` if there is no such sequence.
 fn behind_color(text: &str) -> Option<&str> {
     let numbers = text.strip_prefix("\x1b[")?;
     numbers.trim_start_matches(|letter: char| letter.is_ascii_digit() || matches!(letter, ';' | ':')).strip_prefix('m')
 }
 
-/// The text in at most `width` columns. `…` stands for what is left out.
+/// Truncates the text to `width` columns and marks the truncation with `…`.
 pub fn fit(text: &str, width: usize) -> String {
     if text.width() <= width {
         return text.to_owned();
@@ -114,7 +113,8 @@ pub fn fit(text: &str, width: usize) -> String {
     begins.chain((width > 0).then_some('…')).collect()
 }
 
-/// `3 min ago`, `in 2 h`, `now`. What comes is rounded: a job that was just delayed by 5 h starts in 5 h and not in 4.
+/// Formats a relative time: `3 min ago`, `in 2 h`, `now`. Future times are rounded, so a job that was just delayed by 5
+/// h shows 5 h instead of 4 h.
 pub fn distance(at: u64, now: u64) -> String {
     let seconds = at.abs_diff(now) / 1000;
     let whole = |unit: u64| (seconds + if at > now { unit / 2 } else { 0 }) / unit;
@@ -156,14 +156,14 @@ impl<T: AsRef<str>> From<T> for Cell {
 pub enum Room {
     /// As wide as its longest cell.
     Whole,
-    /// The same, but at most a sixth of the terminal.
+    /// As wide as its longest cell, up to a sixth of the terminal.
     Part,
-    /// What the others leave.
+    /// The width that the other columns leave.
     Rest,
 }
 
 const GAP: usize = 2;
-/// Also on a narrower terminal, the elastic column shows this much.
+/// The minimum width of the flexible column, even on a narrow terminal.
 const REST_LEAST: usize = 8;
 
 /// Writes rows under their headings, one line each, within the width of the terminal.
@@ -214,10 +214,10 @@ mod tests {
             ("\x1b]0;title\x07", "\\x1b]0;title\\x07"),
             ("a\rb\x08\x7f", "a\\x0db\\x08\\x7f"),
             ("two\r\nlines\tand a tab", "two\nlines\tand a tab"),
-            // A control character of its own that does what ESC [ does.
+            // This single control character is equivalent to `ESC [`.
             ("\u{9b}31m", "\\u{9b}31m"),
             ("\u{202e}gnp.exe", "\\u{202e}gnp.exe"),
-            // What is left when a colour is taken out must not be a new sequence.
+            // Removing a color sequence must not create a new escape sequence.
             ("\x1b\x1b[31m[2J", "\\x1b[2J"),
         ] {
             assert_eq!(harmless(text), shown, "{text:?}");

@@ -1,11 +1,10 @@
-//! Prints results: a table on a terminal, tab-separated lines in a pipe, JSON with `--json`.
+//! Prints results as a table on a terminal, as tab-separated lines in a pipe, or as JSON with `--json`.
 //!
-//! Only results go to standard output. Remarks, progress and errors go to standard error, with `--json` as one JSON
-//! object a line: `{"note"}` or `{"error"}`.
+//! Only results go to standard output. Notes, progress and errors go to standard error. With `--json`, each message is
+//! one JSON object per line: `{"note"}` or `{"error"}`.
 //!
-//! The reader may go before the command is done (`| head -1`). The command then still does what it was asked, without
-//! further output, and ends with its own exit code. A command that has nothing left to do but to print ends early
-//! ([`Output::check_reader`]).
+//! The reader can close the pipe early (`| head -1`). The command then completes its work without further output and
+//! returns its normal exit code. A command that has only printing left exits early ([`Output::check_reader`]).
 
 pub mod confirm;
 pub mod error_messages;
@@ -38,7 +37,7 @@ pub enum Format {
     Json,
     /// Aligned columns with headings, fitted to the terminal.
     Table,
-    /// One line a row with tabs between fields and no headings, for `cut`, `awk` and `while read`.
+    /// One tab-separated line per row, without headings, for `cut`, `awk` and `while read`.
     Plain,
 }
 
@@ -52,7 +51,7 @@ pub enum ColorWhen {
 }
 
 impl ColorWhen {
-    /// `NO_COLOR` counts if it is not empty (no-color.org).
+    /// Returns whether to use color. `NO_COLOR` applies only if it is not empty (no-color.org).
     fn is_on(self, terminal: bool) -> bool {
         let is_set = |name: &str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
         match self {
@@ -69,7 +68,7 @@ pub struct Output {
     color: bool,
     /// Whether to show progress bars.
     progress: bool,
-    /// Whether the command waits if the reader of standard error is stopped.
+    /// Whether writes block when the reader of standard error stalls.
     waits_for_reader: bool,
 }
 
@@ -89,13 +88,13 @@ impl Output {
         Self { color: when.is_on(io::stdout().is_terminal()), ..self }
     }
 
-    /// How to draw a view now.
+    /// Returns the current rendering parameters.
     pub fn look(&self) -> Look {
         let width = terminal_size::terminal_size().map_or(WIDTH_ELSE, |(width, _)| usize::from(width.0));
         Look { width, color: self.color, now: Clock::system().wall_ms() }
     }
 
-    /// For a command whose work must go on even if nobody reads its messages.
+    /// Makes messages nonblocking, for commands that must keep working when standard error is not being read.
     pub fn without_waiting(self) -> Self {
         Self { waits_for_reader: false, ..self }
     }
@@ -121,7 +120,7 @@ impl Output {
         }
     }
 
-    /// Prints what a command has written to its standard output, unchanged.
+    /// Prints a job's standard output unchanged.
     pub fn command(&self, bytes: &[u8]) -> io::Result<()> {
         if io::stdout().is_terminal() {
             CURSOR.follows(bytes);
@@ -141,12 +140,12 @@ impl Output {
         }
     }
 
-    /// For a command that has nothing left to do but to print. Fails with a broken pipe once the reader has gone.
+    /// Fails with a broken pipe if the reader has closed standard output. Call this when only printing remains.
     pub fn check_reader(&self) -> io::Result<()> {
         if READER_HAS_GONE.load(Ordering::Relaxed) { Err(io::ErrorKind::BrokenPipe.into()) } else { Ok(()) }
     }
 
-    /// Prints text unchanged to standard error. An error is ignored, because it could be printed nowhere.
+    /// Prints text unchanged to standard error. Ignores write errors, because there is nowhere to report them.
     pub fn raw_error(&self, text: impl AsRef<[u8]>) {
         if io::stderr().is_terminal() {
             CURSOR.follows(text.as_ref());
@@ -164,7 +163,7 @@ impl Output {
         self.raw(text.as_bytes())
     }
 
-    /// Prints the list `name` of an answer with these fields as columns. With `--json`, prints the answer unchanged.
+    /// Prints the list `name` of a response with `fields` as columns. With `--json`, prints the response unchanged.
     pub fn listing(&self, fields: &[&str], answer: &Value, name: &str) -> io::Result<()> {
         if self.is_json() {
             return self.json(answer);
@@ -174,7 +173,7 @@ impl Output {
         self.rows(fields, &items.iter().map(row).collect::<Vec<_>>())
     }
 
-    /// Prints named fields, one a line.
+    /// Prints named fields, one per line.
     pub fn record(&self, fields: &[(&str, String)]) -> io::Result<()> {
         let width = fields.iter().map(|(name, _)| name.len()).max().unwrap_or(0);
         let lines: String = fields
@@ -190,7 +189,7 @@ impl Output {
         self.raw(big_numbers::given_back(lines).as_bytes())
     }
 
-    /// Prints any answer: unchanged with `--json`, otherwise each field with its path.
+    /// Prints any response: unchanged with `--json`, and otherwise as one path and value per field.
     pub fn document(&self, value: &Value) -> io::Result<()> {
         if self.is_json() {
             return self.json(value);
@@ -201,12 +200,12 @@ impl Output {
         self.record(&fields)
     }
 
-    /// Prints a remark to standard error.
+    /// Prints a note to standard error.
     pub fn note(&self, text: &str) {
         self.remark(&json!({ "note": text }), text);
     }
 
-    /// Reports that one item (`job 17`, `line 3`) was refused. The command goes on with the others.
+    /// Reports that one item (`job 17`, `line 3`) was rejected. The command continues with the other items.
     pub fn refused(&self, what: &'static str, number: u64, error: &ErrorBody) {
         self.remark(&json!({ what: number, "error": error }), &format!("{what} {number}: {}", error.message));
     }
@@ -217,7 +216,7 @@ impl Output {
         self.remark(&json!(ErrorEnvelope { error }), &message);
     }
 
-    /// Prints a line to standard error. The command goes on even if nobody reads it.
+    /// Prints a line to standard error. A failed write does not stop the command.
     fn remark(&self, json: &Value, text: &str) {
         let line = if self.is_json() { format!("{json}\n") } else { format!("raftq: {}\n", view::harmless(text)) };
         if self.waits_for_reader {
@@ -232,8 +231,7 @@ impl Output {
         }
     }
 
-    /// A progress bar with an estimate of the time left, for the command's own work, which advances steadily. `None` if
-    /// the length is unknown.
+    /// Returns a progress bar with an ETA, for work that advances steadily. `length` is `None` if the total is unknown.
     pub fn progress(&self, length: Option<u64>, what: &'static str) -> ProgressBar {
         match length {
             Some(length) => self.bar(ProgressBar::new(length), "{msg} {bar:32} {human_pos}/{human_len}{left}", what),
@@ -241,8 +239,8 @@ impl Output {
         }
     }
 
-    /// A progress bar for jobs that the command waits for. It has no estimate, because ended jobs don't tell how long
-    /// the others take.
+    /// Returns a progress bar for awaited jobs. The bar has no ETA, because finished jobs do not predict the duration
+    /// of the remaining jobs.
     pub fn progress_of_jobs(&self, count: u64, what: &'static str) -> ProgressBar {
         self.bar(ProgressBar::new(count), "{msg} {bar:32} {human_pos}/{human_len}  {elapsed}", what)
     }
@@ -265,33 +263,31 @@ impl Output {
     }
 }
 
-/// One for the process, as it has one terminal.
+/// The cursor state is global because the process has only one terminal.
 static CURSOR: Cursor = Cursor::new();
 
-/// Set when a write to standard output finds that the reader has gone. One flag for the process, as it has one standard
-/// output.
+/// Set when a write to standard output fails with a broken pipe. The flag is global, like standard output.
 static READER_HAS_GONE: AtomicBool = AtomicBool::new(false);
 
-/// Names standard output in the error. `No space left on device` alone could be about the cluster.
+/// Adds context to a write error, because `No space left on device` alone could refer to the cluster.
 pub fn unwritable(error: io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("standard output can't be written: {error}"))
 }
 
-/// An estimate that is made sooner would jump.
+/// No ETA is shown before this time, because early rates are too noisy.
 const ESTIMATE_AFTER: Duration = Duration::from_secs(2);
 
-/// Estimates the time left from the time that the work took so far. Pauses count, so the estimate grows while nothing
-/// is done.
+/// Estimates the remaining time from the elapsed time. The estimate grows while the work is stalled.
 fn time_left(elapsed: Duration, done: u64, of: u64) -> Option<Duration> {
     let left = of.checked_sub(done).filter(|left| *left > 0)?;
     let is_known = done > 0 && elapsed >= ESTIMATE_AFTER;
     is_known.then(|| Duration::from_secs((elapsed.as_secs_f64() * left as f64 / done as f64).ceil() as u64))
 }
 
-/// The width of a view that goes to no terminal.
+/// The width of a view when there is no terminal.
 const WIDTH_ELSE: usize = 120;
 
-/// The rows with statuses in colour, for `--color always`.
+/// Colors the status column, for `--color always`.
 fn painted(headings: &[&str], rows: &[Vec<String>]) -> Vec<Vec<String>> {
     let mut rows = rows.to_vec();
     if let Some(column) = headings.iter().position(|heading| *heading == "status") {
@@ -300,8 +296,8 @@ fn painted(headings: &[&str], rows: &[Vec<String>]) -> Vec<Vec<String>> {
     rows
 }
 
-/// A cell that has no room goes on below, so nothing is lost. The views cut it ([`super::output::format::columns`]): they have a line
-/// for each job.
+/// Renders a table that wraps long cells. Views truncate cells instead ([`super::output::format::columns`]), because they show
+/// one line per job.
 fn table(headings: &[&str], rows: &[Vec<String>]) -> String {
     let mut table = Table::new();
     table.load_preset(presets::NOTHING).set_content_arrangement(ContentArrangement::Dynamic);
@@ -336,7 +332,7 @@ fn flatten(path: &str, value: &Value, fields: &mut Vec<(String, String)>) {
     }
 }
 
-/// A field of a job for people: times in local time, `-` for a missing value, lists with commas.
+/// Formats a job field for display: timestamps in local time, `-` for a missing value, and comma-separated lists.
 pub fn cell(name: &str, value: &Value) -> String {
     match value {
         Value::Null => "-".into(),

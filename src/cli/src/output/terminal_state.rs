@@ -1,5 +1,5 @@
-//! How the output of a command leaves the terminal: perhaps within a line, or in a colour. What raftq says next begins on a
-//! line of its own, and is plain.
+//! Tracks the terminal state after a job's output, which can stop mid-line or leave a color set. raftq uses this state
+//! to start its next message on a new, unstyled line.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
@@ -15,7 +15,7 @@ impl Cursor {
         Self { is_within_line: AtomicBool::new(false), may_have_style: AtomicBool::new(false) }
     }
 
-    /// Notes that this was printed.
+    /// Records that these bytes were printed.
     pub fn follows(&self, bytes: &[u8]) {
         let Some(last) = bytes.last() else { return };
         self.is_within_line.store(*last != b'\n', Ordering::Relaxed);
@@ -24,7 +24,7 @@ impl Cursor {
         }
     }
 
-    /// What to print before a line of raftq's own.
+    /// Returns the prefix that resets the terminal before a raftq message.
     pub fn begin_line(&self) -> &'static str {
         let may_have_style = self.may_have_style.swap(false, Ordering::Relaxed);
         match (may_have_style, self.is_within_line.swap(false, Ordering::Relaxed)) {

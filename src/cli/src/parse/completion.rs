@@ -1,5 +1,4 @@
-//! Completions for the shells. The shell calls raftq with [`VARIABLE`] set, and raftq asks the cluster for ids and
-//! names.
+//! Shell completion. The shell calls raftq with [`VARIABLE`] set, and raftq queries the cluster for IDs and names.
 
 use std::{io::Write, time::Duration};
 
@@ -15,14 +14,14 @@ use crate::{Cli, commands::list::table, context::Context, error::Failure, output
 
 const VARIABLE: &str = "RAFTQ_COMPLETE";
 const NAME: &str = "raftq";
-/// Whoever presses Tab waits for the answer.
+/// The timeout is short because the user is waiting after pressing Tab.
 const PATIENCE: Duration = Duration::from_millis(800);
-/// How many jobs are offered: the newest.
+/// The number of most recent jobs to offer.
 const JOBS: usize = 30;
-/// zsh loads the script when it completes raftq for the first time, and expects an answer at once.
+/// zsh loads the script during the first completion and expects candidates from that same call.
 const ZSH_ANSWERS_AT_ONCE: &str = "[ \"$funcstack[1]\" = _raftq ] && _clap_dynamic_completer_raftq \"$@\"\n";
 
-/// Completes the command line if a shell asks for it, and ends the process.
+/// Prints completions and exits if a shell requested them.
 pub fn answer_shell() {
     CompleteEnv::with_factory(|| with_names(Cli::command())).var(VARIABLE).complete();
 }
@@ -39,7 +38,7 @@ pub fn script(shell: Shell) -> Result<Vec<u8>, Failure> {
     Ok(script)
 }
 
-/// Says for each argument what the cluster has for it.
+/// Attaches completers that fetch each argument's candidates from the cluster.
 fn with_names(command: clap::Command) -> clap::Command {
     let of_schedules = command.get_name() == "schedule";
     let command = command.mut_args(|arg| match arg.get_id().as_str() {
@@ -75,7 +74,7 @@ fn jobs() -> Vec<CompletionCandidate> {
     answer["jobs"].as_array().into_iter().flatten().map(offer).collect()
 }
 
-/// `null` if no node answers in time: then there is nothing to offer.
+/// Queries the cluster. Returns `null`, which yields no candidates, if no node responds in time.
 fn ask(path: &str, query: &[(&str, String)]) -> Value {
     let cli = Cli::try_parse_from([NAME, "list"]).expect("a test parses it");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();

@@ -1,16 +1,16 @@
-//! `--set FIELD=VALUE`: turns the typed text into the type that the field has.
+//! `--set FIELD=VALUE`: converts the text to the field's type.
 //!
-//! A value that parses as JSON is used as JSON if the field accepts it, and otherwise as text: `name=2026` sets a name,
-//! `retries=2` a number. For a field that is a list, a single value becomes a list of one. The type that reads
-//! submissions decides what a field accepts, so there is no second list of fields here.
+//! A value that parses as JSON is used as JSON if the field accepts it, and otherwise as a string: `name=2026` sets a
+//! name, and `retries=2` sets a number. For a list field, a single value becomes a one-element list. The submission
+//! type determines what each field accepts, so this module does not duplicate the field list.
 
 use std::collections::BTreeMap;
 
 use raftq_api::{Spec, decode, json::big_numbers};
 use serde_json::{Value, json, value::RawValue};
 
-/// The first reading of the text that the field accepts. If none fits, the text goes to the cluster, which says what is
-/// wrong.
+/// Returns the first interpretation that the field accepts. If none fits, the cluster gets the value and reports the
+/// error.
 pub fn value(field: &str, text: &str) -> Value {
     let word = Value::from(text);
     let json: Value = serde_json::from_str(&big_numbers::held(text)).unwrap_or_else(|_| word.clone());
@@ -18,16 +18,16 @@ pub fn value(field: &str, text: &str) -> Value {
     if json.is_null() {
         return json;
     }
-    // `argv` is a list of words. A text with spaces is no program's name, so it doesn't become a list of one.
+    // `argv` is a list of arguments. A string with spaces is not a program name, so it is not wrapped in a list.
     let is_one = field != "argv" || !text.contains(char::is_whitespace);
-    // A list or an object doesn't become a member of a new list either.
+    // Lists and objects are not wrapped in a list either.
     let is_one = is_one && !json.is_array() && !json.is_object();
     let lists = [json!([json]), json!([word])].into_iter().filter(|_| is_one);
     let mut readings = [json.clone(), word].into_iter().chain(of_texts(text)).chain(lists);
     readings.find(|value| takes(field, value)).unwrap_or(json)
 }
 
-/// A list or an object whose numbers and other values are turned into text: `argv=["sleep",5]`, `env={"PORT":8080}`.
+/// Parses a list or object and converts its scalars to strings: `argv=["sleep",5]`, `env={"PORT":8080}`.
 fn of_texts(text: &str) -> Option<Value> {
     let as_text = |member: &RawValue| match member.get() {
         typed if typed == "null" || typed.starts_with(['"', '[', '{']) => {

@@ -1,8 +1,8 @@
-//! Takes a command without `--` before it: `raftq submit ls -l`, `raftq submit 'sort a | uniq'`.
+//! Accepts a command without a preceding `--`: `raftq submit ls -l`, `raftq submit 'sort a | uniq'`.
 //!
-//! clap stops at such a word, because a mistyped flag could hide behind it. So the line is read again with `--` before the word,
-//! or with `--shell` if the word is a whole line. A long flag of raftq behind the command could be meant for either, and is left
-//! to the [advice](mod@super::suggestions).
+//! clap rejects such an argument because a mistyped flag could follow it. This module parses the line again with `--`
+//! before the argument, or with `--shell` if the argument is a shell command. A long raftq flag after the command is
+//! ambiguous and is left to the [advice](mod@super::suggestions).
 
 use std::ffi::OsString;
 
@@ -14,8 +14,8 @@ use clap::{
 use super::suggestions::{Around, behind, flags_behind, is_line, submitting, unquoted_line};
 use crate::Cli;
 
-/// The command line as it is meant, if clap has only missed the `--`. Otherwise what is wrong with it: that may be a flag before the
-/// command.
+/// Parses the command line again if only the `--` was missing. Otherwise returns the error, which can concern a flag
+/// before the command.
 pub fn understood(error: clap::Error, words: &[OsString]) -> Result<Cli, clap::Error> {
     let Some((at, around)) = found(&error, words) else { return Err(error) };
     if unquoted_line(&around).is_some() || !flags_behind(words, at).0.is_empty() {
@@ -28,7 +28,7 @@ pub fn understood(error: clap::Error, words: &[OsString]) -> Result<Cli, clap::E
     Cli::try_parse_from(line.chain([mark.into()]).chain(words[at..].iter().cloned()))
 }
 
-/// The place of the word at which clap stopped, in a command that submits jobs.
+/// Locates the argument that clap rejected, if the subcommand submits jobs.
 fn found(error: &clap::Error, words: &[OsString]) -> Option<(usize, Around)> {
     let word = match error.get(ContextKind::InvalidArg)? {
         ContextValue::String(word) if error.kind() == ErrorKind::UnknownArgument && !word.starts_with('-') => word,

@@ -1,7 +1,7 @@
-//! Opens the files that options of the command line name.
+//! Opens the files that command-line options specify.
 //!
-//! A path is opened only once: `<(...)`, a FIFO or /dev/stdin gives its bytes to one reader only, so a second `open`
-//! would find nothing. A regular file can be read again, from the position at which it was passed on.
+//! Each path is opened only once, because `<(...)`, a FIFO or /dev/stdin delivers its bytes to a single reader. A
+//! regular file can be reread from the position at which it was passed in.
 
 use std::{
     fs::{self, File, OpenOptions},
@@ -18,10 +18,9 @@ use crate::error::Failure;
 
 /// The size limit of a job's spec.
 pub const SPEC_BYTES_MAX: u64 = JOB_BYTES_MAX as u64;
-/// The limit for one spec as JSON text, in which an escape takes up to six bytes for one.
+/// The size limit of a spec as JSON text, where an escaped byte takes up to six bytes.
 pub const SPEC_TEXT_BYTES_MAX: u64 = 8 * SPEC_BYTES_MAX;
-/// Limits for a document with many specs that must be held in memory as a whole. A stream has the lower limit, because
-/// it may be endless.
+/// Size limits for a multi-spec document that must fit in memory. A stream has a lower limit because it can be endless.
 const FILE_DOCUMENT_BYTES_MAX: u64 = 1 << 30;
 const STREAM_DOCUMENT_BYTES_MAX: u64 = 256 << 20;
 
@@ -89,23 +88,23 @@ impl Input {
         Ok(Self { file: copied, start: Some(0), ..self })
     }
 
-    /// The content as UTF-8 without a byte order mark, whatever its encoding is.
+    /// Returns the content as UTF-8, converting from UTF-16 if necessary.
     pub fn text(&self) -> io::Result<Box<dyn BufRead>> {
         let mut reader = BufReader::with_capacity(1 << 18, self.reader()?);
         if !encoding::is_utf16(reader.fill_buf()?) {
-            // A UTF-8 mark is left to the code that reads the lines, because concatenated files have more than one.
+            // The line reader strips UTF-8 byte order marks, because concatenated files can contain several.
             return Ok(Box::new(reader));
         }
         let bytes = small_file::read_at_most(reader, self.document_bytes_max())?;
         Ok(Box::new(Cursor::new(encoding::without_mark(&bytes).into_owned())))
     }
 
-    /// How much of this input may be held in memory at once.
+    /// Returns the maximum number of bytes of this input to hold in memory.
     pub fn document_bytes_max(&self) -> u64 {
         if self.is_stream() { STREAM_DOCUMENT_BYTES_MAX } else { FILE_DOCUMENT_BYTES_MAX }
     }
 
-    /// Reads the whole input as the value of one field of a job. Fails as soon as it exceeds `limit` bytes.
+    /// Reads the entire input as the value of a job field. Fails as soon as the input exceeds `limit` bytes.
     pub fn read_job_field(&self, limit: u64) -> Result<Vec<u8>, String> {
         self.reader().and_then(|file| small_file::read_at_most(file, limit)).map_err(|error| {
             let hint = match error.kind() {
@@ -121,14 +120,14 @@ fn copy(mut stream: File, directory: &Path) -> io::Result<File> {
     let path = directory.join(format!("raftq-{}", std::process::id()));
     let mut options = OpenOptions::new();
     let mut file = options.read(true).write(true).create_new(true).mode(0o600).open(&path)?;
-    // Without a name, the file disappears with this process, however that ends.
+    // Unlink the file so that it disappears even if this process crashes.
     fs::remove_file(&path)?;
     io::copy(&mut stream, &mut file)?;
     Ok(file)
 }
 
 fn open(path: &Path) -> io::Result<File> {
-    // Standard input may be a socket (some programs give their children one), which can't be opened by its name.
+    // Some parent processes pass a socket as standard input, and a socket cannot be opened by path.
     match path.to_str() {
         Some("-" | "/dev/stdin" | "/dev/fd/0" | "/proc/self/fd/0") => {
             Ok(io::stdin().as_fd().try_clone_to_owned()?.into())
@@ -137,7 +136,7 @@ fn open(path: &Path) -> io::Result<File> {
     }
 }
 
-/// Opens the file of an option's value, where `@FILE` stands for a file and `@-` for standard input.
+/// Opens the file in an option value: `@FILE` is a file and `@-` is standard input.
 pub fn open_value(path: &str) -> Result<Input, String> {
     match path {
         "" => Err("give the name of a file after `@`; `@-` is standard input".to_owned()),
@@ -145,7 +144,7 @@ pub fn open_value(path: &str) -> Result<Input, String> {
     }
 }
 
-/// The content of such a file as text.
+/// Reads the file in an option value as text.
 pub fn text_of(path: &str) -> Result<String, String> {
     let bytes = open_value(path)?.read_job_field(SPEC_TEXT_BYTES_MAX)?;
     let text = encoding::without_mark(&bytes);

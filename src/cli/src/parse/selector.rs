@@ -4,8 +4,8 @@ use std::collections::HashSet;
 
 use super::units::Ids;
 
-/// A section of the help. It is named at each flag, as a heading of the whole structure would also be that of the flags
-/// behind it, which are the command's own.
+/// The help heading. Each flag sets the heading individually, because a struct-level heading would also apply to the
+/// command's own flags that follow.
 const WHICH: &str = "Which jobs";
 
 /// The selection that `raftq list` and the bulk commands share.
@@ -41,7 +41,7 @@ impl Selection {
     /// The flags that select jobs by their properties.
     pub const PROPERTIES: [&str; 7] = ["status", "queue", "group", "name", "worker", "unique", "filter"];
 
-    /// The ids, each once.
+    /// Returns the IDs without duplicates.
     pub fn ids(&self) -> Vec<u64> {
         let mut seen = HashSet::new();
         self.ids.iter().flat_map(|ids| ids.iter()).filter(|id| seen.insert(*id)).collect()
@@ -52,7 +52,7 @@ impl Selection {
         !self.properties().is_empty()
     }
 
-    /// The ids in parts that one request may name, with commas. One part without ids, if there are none.
+    /// Splits the IDs into comma-separated chunks of at most `most`. Returns a single `None` if there are no IDs.
     pub fn ids_of_pages(&self, most: usize) -> Vec<Option<String>> {
         let text = |ids: &[u64]| Some(ids.iter().map(u64::to_string).collect::<Vec<_>>().join(","));
         match &*self.ids() {

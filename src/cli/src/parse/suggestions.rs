@@ -1,4 +1,4 @@
-//! Better messages for wrong command lines for which clap's message does not help.
+//! Replaces unhelpful clap errors with more specific advice.
 
 use std::ffi::OsString;
 
@@ -64,14 +64,14 @@ const COMMANDS_OF_OTHER_TOOLS: [(&str, &str); 18] = [
     ("nodes", "it is `raftq cluster status` here"),
 ];
 
-/// The words behind this one, if it stands where a command does: `raftq cluster stop` means something else.
+/// Returns the arguments after `word` if `word` is the top-level command, unlike `stop` in `raftq cluster stop`.
 fn behind_command<'w>(word: &str, words: &'w [OsString]) -> Option<&'w [OsString]> {
     let (at, tree) = (words.iter().position(|one| one.to_str() == Some(word))?, Cli::command());
     let is_first = words[..at].iter().all(|one| tree.find_subcommand(one).is_none());
     is_first.then(|| &words[at + 1..])
 }
 
-/// The ids that were typed stand in the answer, so that it works as it stands.
+/// Suggests the equivalent raftq command, including the user's IDs so that the suggestion can be run as is.
 fn command_of_other_tools(word: &str, words: &[OsString]) -> Option<String> {
     let (_, meant) = COMMANDS_OF_OTHER_TOOLS.iter().find(|(name, _)| *name == word)?;
     let ids = words.iter().filter_map(|word| word.to_str()).filter(|word| word.parse::<u64>().is_ok());
@@ -80,13 +80,13 @@ fn command_of_other_tools(word: &str, words: &[OsString]) -> Option<String> {
     Some(format!("there is no command `{word}`: {meant}"))
 }
 
-/// `raftq priority 17 high`
+/// Handles `raftq priority 17 high`.
 fn priority_behind_ids(word: &str, words: &[OsString]) -> Option<String> {
     let is_meant = words.iter().any(|word| word == "priority") && parse_priority(word).is_ok();
     is_meant.then(|| format!("`{word}` is not a job id: write `raftq priority ID... --to {word}`"))
 }
 
-/// Flags of Slurm for which clap would guess a wrong one, or none.
+/// Slurm flags for which clap would suggest the wrong flag or nothing.
 const FLAGS_OF_SLURM: [(&[&str], &str); 10] = [
     (&["--mem"], "`--ram SIZE` says what the job needs, and `--ram-limit SIZE` ends it if it takes more"),
     (&["--cpus", "-c"], "it is `--cores N` here"),
@@ -100,11 +100,12 @@ const FLAGS_OF_SLURM: [(&[&str], &str); 10] = [
     (&["-D"], "it is `--cwd DIR` here"),
 ];
 
-/// `raftq submit --priorty high -- ./load`. clap would advise to pass the flag behind `--`, where it becomes the program.
+/// Handles `raftq submit --priorty high -- ./load`. clap would suggest passing the flag after `--`, where the flag
+/// would become the program.
 fn unknown_flag(flag: &str, error: &clap::Error, words: &[OsString]) -> Option<String> {
     let command = submitting(words)?;
     let name = flag.split('=').next().unwrap_or(flag);
-    // A long flag behind a line is more likely meant for raftq.
+    // A long flag after a shell command is probably intended for raftq.
     let line = if flag.starts_with("--") { None } else { unquoted_line(&behind(flag, words)) };
     if let Some(line) = line {
         return Some(quote(command, &line));
@@ -118,7 +119,7 @@ fn unknown_flag(flag: &str, error: &clap::Error, words: &[OsString]) -> Option<S
     Some(format!("there is no flag `{name}`{}", of_slurm.unwrap_or(near)))
 }
 
-/// Whether `raftq submit` has this flag as another word only. Such a word resembles many that mean something else.
+/// Returns whether the flag is only an alias in `raftq submit`. Aliases resemble many unrelated flags.
 fn is_alias(flag: &str) -> bool {
     let tree = Cli::command();
     let submit = tree.find_subcommand("submit").expect("it exists");
@@ -126,11 +127,11 @@ fn is_alias(flag: &str) -> bool {
     aliases.any(|alias| flag.strip_prefix("--") == Some(alias))
 }
 
-/// The command, as far as it is always the same, if it is one that submits jobs.
+/// Returns the name of the subcommand if that subcommand submits jobs.
 pub fn submitting(words: &[OsString]) -> Option<&'static str> {
     let tree = Cli::command();
     let mut words = words.iter().take_while(|word| *word != "--");
-    // Flags and their values may stand before it.
+    // Flags and their values can precede the subcommand.
     match words.find(|word| tree.find_subcommand(word).is_some())?.to_str()? {
         "submit" => Some("submit"),
         "run" => Some("run"),
@@ -140,20 +141,20 @@ pub fn submitting(words: &[OsString]) -> Option<&'static str> {
     }
 }
 
-/// The words around the one that clap did not expect.
+/// The arguments around the word that clap rejected.
 #[derive(Default)]
 pub struct Around {
-    /// The place of the word.
+    /// The index of the word.
     pub at: Option<usize>,
-    /// The two words before it.
+    /// The two preceding words.
     before: Vec<String>,
-    /// The word itself, and those behind it up to the next long flag.
+    /// The word itself and the following words up to the next long flag.
     rest: Vec<String>,
 }
 
 pub fn behind(word: &str, words: &[OsString]) -> Around {
     let words: Vec<String> = words.iter().map(|word| word.to_string_lossy().into_owned()).collect();
-    // The same word may also be the value of a flag before. So this looks for the first word with which clap stops.
+    // The same word can also be the value of an earlier flag, so find the first occurrence that clap rejects.
     let stops = |end: &usize| {
         let line = std::iter::once("raftq").chain(words[..=*end].iter().map(String::as_str));
         Cli::try_parse_from(line).is_err_and(|error| error.kind() == ErrorKind::UnknownArgument)
@@ -169,7 +170,7 @@ pub fn behind(word: &str, words: &[OsString]) -> Around {
     }
 }
 
-/// `--shell sort nums`: the line, if its quotes are missing.
+/// Returns the intended shell command if its quotes are missing, as in `--shell sort nums`.
 pub fn unquoted_line(Around { before, rest, .. }: &Around) -> Option<String> {
     let first = match &before[..] {
         [flag, first] if flag == "--shell" || flag == "--wrap" => first,
@@ -188,7 +189,7 @@ pub fn is_line(word: &str) -> bool {
     word.contains(|letter: char| letter.is_whitespace() || "|&;<>$`*".contains(letter))
 }
 
-/// `raftq submit ls -l --wait`
+/// Handles `raftq submit ls -l --wait`.
 fn command_before_dashes(word: &str, words: &[OsString]) -> Option<String> {
     let command = submitting(words)?;
     let around = behind(word, words);
@@ -211,7 +212,7 @@ fn command_before_dashes(word: &str, words: &[OsString]) -> Option<String> {
     })
 }
 
-/// The long flags behind the command that `raftq submit` has too, with their values. And the command without them.
+/// Splits the words of a job's command into long `raftq submit` flags with their values, and the remaining command.
 pub fn flags_behind(words: &[OsString], at: usize) -> (Vec<String>, Vec<String>) {
     let tree = Cli::command();
     let submit = tree.find_subcommand("submit").expect("it exists");
@@ -235,7 +236,7 @@ pub fn flags_behind(words: &[OsString], at: usize) -> (Vec<String>, Vec<String>)
     (flags, command)
 }
 
-/// The text as one word of the shell.
+/// Quotes the text as a single shell word.
 fn quoted(text: &str) -> String {
     typed([text])
 }

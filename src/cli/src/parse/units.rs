@@ -1,4 +1,4 @@
-//! Parses and prints values of the command line: durations, sizes, priorities, ids, times.
+//! Parses and formats command-line values: durations, sizes, priorities, IDs and times.
 
 use std::{
     fmt,
@@ -16,8 +16,8 @@ use raftq_server::{
     config::{ConfigError, home},
 };
 
-/// `90`, `90s`, `1500ms`, `5m`, `6h`, `2d`. A bare number is seconds. Also `1h30m`, because raftq prints durations like
-/// that, and `1:00:00` or `2-12:00:00`, as Slurm does.
+/// Parses `90`, `90s`, `1500ms`, `5m`, `6h` or `2d`. A bare number means seconds. Also accepts `1h30m`, which raftq
+/// prints, and Slurm's `1:00:00` and `2-12:00:00`.
 pub fn duration(text: &str) -> Result<Duration, String> {
     if let Some(time) = of_clock(text) {
         return Ok(time);
@@ -40,7 +40,7 @@ pub fn duration(text: &str) -> Result<Duration, String> {
     Duration::try_from_secs_f64(number * seconds).map_err(|_| format!("`{text}` is out of range"))
 }
 
-/// `HOURS:MINUTES:SECONDS`, with `DAYS-` before it or not. Two parts alone could be hours or minutes.
+/// Parses `HOURS:MINUTES:SECONDS` with an optional `DAYS-` prefix. A time with only two parts would be ambiguous.
 fn of_clock(text: &str) -> Option<Duration> {
     let (days, clock) = text.split_once('-').unwrap_or(("0", text));
     let parts: Option<Vec<u64>> = clock.split(':').map(|part| part.parse().ok()).collect();
@@ -50,12 +50,12 @@ fn of_clock(text: &str) -> Option<Duration> {
     is_clock.then(|| hours.checked_mul(3600)).flatten().map(|whole| Duration::from_secs(whole + minutes * 60 + seconds))
 }
 
-/// A path. Expands `~` and `$HOME` at its beginning, because a shell leaves them as they are in `--out=~/q.raftq`.
+/// Parses a path. Expands a leading `~` or `$HOME`, because a shell does not expand the path in `--out=~/q.raftq`.
 pub fn path() -> impl TypedValueParser<Value = PathBuf> {
     PathBufValueParser::new().try_map(|path| home::expand(&path))
 }
 
-/// The same for a path that is stored as text in a job.
+/// Like `path`, but for a path that a job stores as a string.
 pub fn path_text() -> impl TypedValueParser<Value = String> {
     StringValueParser::new().try_map(|path| {
         let path = home::expand(Path::new(&path))?;
@@ -63,19 +63,19 @@ pub fn path_text() -> impl TypedValueParser<Value = String> {
     })
 }
 
-/// A name that becomes a part of a URL path. An empty one would give the URL of something else.
+/// Parses a name for use in a URL path. An empty name would address a different resource.
 pub fn name(text: &str) -> Result<String, String> {
     if text.is_empty() { Err("a name needs at least one character".to_owned()) } else { Ok(text.to_owned()) }
 }
 
-/// The time limit of a command. Zero is refused: no answer could come in time, but a write might still be applied.
+/// Parses a command's timeout. Rejects zero, because no response could arrive but a write might still be applied.
 pub fn timeout(text: &str) -> Result<Duration, String> {
     let timeout = duration(text)?;
     let long_enough = timeout >= Duration::from_millis(1);
     long_enough.then_some(timeout).ok_or_else(|| format!("`{text}` leaves no time for an answer; give at least 1ms"))
 }
 
-/// `2`, `0.5`.
+/// Parses a number of cores, such as `2` or `0.5`.
 pub fn cores(text: &str) -> Result<Cores, String> {
     serde_json::from_str(text).map_err(|_| format!("`{text}` is not a number of cores; write 2, or 0.5"))
 }
@@ -94,7 +94,7 @@ pub fn megabytes(text: &str) -> Result<u64, String> {
     if (0.0..9e15).contains(&megabytes) { Ok(megabytes as u64) } else { Err(format!("`{text}` is out of range")) }
 }
 
-/// Job ids as typed: `17`, or `17-30`, which includes both ends.
+/// A job ID (`17`) or an inclusive range of IDs (`17-30`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ids {
     first: u64,
@@ -121,7 +121,7 @@ impl fmt::Display for Ids {
     }
 }
 
-/// The largest range, because each id gets a request of its own or is listed in one.
+/// The maximum size of a range, because every ID is sent to the cluster individually.
 const RANGE_MAX: u64 = 1_000_000;
 
 impl FromStr for Ids {
@@ -148,8 +148,7 @@ pub fn one_id(text: &str) -> Result<u64, String> {
     if ids.first == ids.last { Ok(ids.first) } else { Err(format!("`{text}` is several jobs; give one id")) }
 }
 
-/// The reason for a change, for people who read it later. Refuses a blank one, which may come from an unset shell
-/// variable.
+/// Parses the reason for a change. Rejects a blank reason, which can result from an unset shell variable.
 pub fn reason(text: &str) -> Result<String, String> {
     let says_something = !text.trim().is_empty();
     says_something
@@ -167,7 +166,7 @@ fn of_seconds(text: &str) -> Option<u64> {
     format!("{whole}{:0<3}", fraction.get(..3).unwrap_or(fraction)).parse().ok()
 }
 
-/// From where people on this machine look at times.
+/// Returns the current time in the local time zone.
 fn present() -> Present {
     Present::here(WallMs(Clock::system().wall_ms()))
 }
@@ -185,7 +184,7 @@ pub fn since(text: &str) -> Result<u64, String> {
     span.or_else(|| wall_time(text).ok()).ok_or_else(|| format!("unknown time {text}: {PAST_FORMS}"))
 }
 
-/// The end of such a time.
+/// Like `since`, but returns the end of the period.
 pub fn until(text: &str) -> Result<u64, String> {
     let span = present().span(text, Toward::Past).map(|span| span.end);
     span.or_else(|| wall_time(text).ok()).ok_or_else(|| format!("unknown time {text}: {PAST_FORMS}"))

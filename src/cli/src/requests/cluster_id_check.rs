@@ -1,4 +1,4 @@
-//! Warns if the nodes of the list belong to different clusters, for example after a node has formed one of its own by
+//! Warns if the configured nodes belong to different clusters, for example after a node was initialized separately by
 //! mistake.
 
 use std::{collections::BTreeMap, pin::pin, time::Duration};
@@ -8,7 +8,7 @@ use tokio::time::timeout;
 
 use crate::output::Output;
 
-/// How long to wait for the answers after the command has ended. They are nearly always there by then.
+/// How long to wait for the responses after the command finishes. They have almost always arrived by then.
 const TIMEOUT: Duration = Duration::from_millis(50);
 
 /// Runs a command, and prints a warning if its nodes belong to different clusters.

@@ -22,12 +22,12 @@ impl Job {
         self.0["version"].as_u64().unwrap_or(0)
     }
 
-    /// Ended, as success, error or canceled.
+    /// Returns whether the job has finished as success, error or canceled.
     pub fn is_final(&self) -> bool {
         matches!(self.status(), "success" | "error" | "canceled")
     }
 
-    /// The job changes no more by itself.
+    /// Returns whether the job is final or buried.
     pub fn is_settled(&self) -> bool {
         self.is_final() || self.status() == "buried"
     }
@@ -44,33 +44,32 @@ impl Job {
         last_attempt(&self.0)
     }
 
-    /// The exit code of the command. `None` if the command did not end by itself.
+    /// Returns the command's exit code, or `None` if the command did not exit normally.
     pub fn exit_code(&self) -> Option<i64> {
         self.last_attempt().and_then(|attempt| attempt["exit_code"].as_i64())
     }
 
-    /// The reason for the end: `exit_nonzero`, `canceled`, ...
+    /// Returns the failure reason, such as `exit_nonzero` or `canceled`.
     pub fn fail_reason(&self) -> Option<&str> {
         self.last_attempt().and_then(|attempt| attempt["fail_reason"].as_str())
     }
 
-    /// The signal by which the command died, if it is known.
+    /// Returns the signal that terminated the command, if known.
     pub fn signal(&self) -> Option<u8> {
         let attempt = self.last_attempt().filter(|attempt| attempt["exit_code"].is_null())?;
         let told = attempt["error"].as_str().and_then(signal_in);
-        // For a command that took too much memory, the text may name the reason instead. Such a command is always
-        // killed.
+        // If the command exceeded its memory limit, the text may omit the signal, which is always SIGKILL.
         told.or_else(|| (attempt["fail_reason"] == "ram").then_some(SIGKILL))
     }
 
-    /// What the worker says about the last failure: why the command did not start, or what is wrong with its result.
-    /// `None` if it only names the signal, which [`Self::signal`] returns.
+    /// Returns the worker's description of the last failure: why the command did not start, or why its result is
+    /// invalid. Returns `None` if the text only reports the signal, which [`Self::signal`] returns.
     pub fn error(&self) -> Option<&str> {
         let attempt = self.last_attempt().filter(|attempt| !attempt["fail_reason"].is_null())?;
         last_line(attempt["error"].as_str()?).filter(|error| signal_in(error).is_none())
     }
 
-    /// Where the output of its command is, if that goes to files and not to the job.
+    /// Describes the location of the command's output if the output is redirected to files.
     pub fn files(&self) -> Option<String> {
         let has_begun = |op: &&Value| op["worker"].is_string() || attempts(op).iter().any(is_own);
         let op = self.ops().iter().rev().find(has_begun)?;
@@ -88,7 +87,7 @@ impl Job {
         reasons.iter().filter_map(Value::as_str).collect()
     }
 
-    /// Those of the jobs it waits for that are buried, and wait for a kick.
+    /// Returns the job's dependencies that are buried and need a kick.
     pub fn blocked_by_buried(&self) -> Vec<u64> {
         let blockers = self.0["blocked_by"].as_array().map_or(&[][..], Vec::as_slice);
         let buried = blockers.iter().filter(|blocker| blocker["status"] == "buried");
@@ -96,10 +95,10 @@ impl Job {
     }
 }
 
-/// Why a job waits that the policy has buried.
+/// The wait reason of a job that the policy buried.
 pub const UNSERVED: &str = "buried until a worker has what it needs";
 
-/// What people call its status. A buried job has failed, was put aside, or waits for a larger worker.
+/// Returns the user-facing status. A buried job has failed, is on hold, or is waiting for a larger worker.
 pub fn state(job: &Value) -> &str {
     let reason = job["held_by"][0].as_str().unwrap_or_default();
     match job["status"].as_str().unwrap_or_default() {
@@ -111,18 +110,18 @@ pub fn state(job: &Value) -> &str {
 
 const SIGKILL: u8 = 9;
 
-/// Finds the signal in an attempt's text (`ended by signal 9`), because there is no field for it.
+/// Parses the signal from an attempt's text (`ended by signal 9`), because the API has no separate field.
 fn signal_in(text: &str) -> Option<u8> {
     let (_, number) = text.split_once("ended by signal ")?;
     number.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()
 }
 
-/// The kept attempts of an op, oldest first.
+/// Returns the retained attempts of an op, oldest first.
 pub fn attempts(op: &Value) -> &[Value] {
     op["history"].as_array().map_or(&[], Vec::as_slice)
 }
 
-/// The last attempt that really ran. Ops that come after a failed one only repeat its failure.
+/// Returns the last attempt that actually ran. Ops after a failed op only copy its failure.
 pub fn last_attempt(job: &Value) -> Option<&Value> {
     job["ops"].as_array()?.iter().rev().find_map(|op| attempts(op).iter().rev().find(|attempt| is_own(attempt)))
 }

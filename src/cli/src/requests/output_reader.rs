@@ -1,5 +1,5 @@
-//! Reads what a command has written to one of its streams, piece by piece, from any node. A piece says where it begins,
-//! so a reader goes on after any failure, and knows what is missing.
+//! Reads a command's output stream in pieces from any node. Each piece carries its offset, so a reader can resume after
+//! a failure and detect gaps.
 
 use std::{cmp::Ordering, collections::VecDeque};
 
@@ -10,7 +10,7 @@ use regex::bytes::Regex;
 
 use crate::{context::Context, error::Failure};
 
-/// How much to ask for at once.
+/// The maximum number of bytes per request.
 pub const PIECE_BYTES: u64 = 1 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,18 +30,18 @@ impl Name {
     }
 }
 
-/// Which attempt is meant or was read. Where something is left out, it is the newest.
+/// Identifies an attempt. An omitted field selects the newest attempt.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Attempt {
     pub op: Option<u64>,
     pub number: Option<u64>,
-    /// Only this tells all attempts apart: one that is interrupted gives its number to the next. Nodes of versions up to bf98193
-    /// know attempts by their numbers.
+    /// Only the lease is unique, because the next attempt reuses the number of an interrupted attempt. Versions up to
+    /// bf98193 identify attempts only by number.
     pub lease: Option<u64>,
 }
 
 impl Attempt {
-    /// Which of two began first.
+    /// Compares two attempts by start order.
     pub fn order(&self, other: &Self) -> Ordering {
         match (self.lease, other.lease) {
             (Some(lease), Some(other)) => lease.cmp(&other),
@@ -62,26 +62,26 @@ pub struct Stream {
 #[derive(Clone, Copy, Debug)]
 pub enum Range {
     From(u64),
-    /// From the first one up to before the second.
+    /// A half-open range of offsets.
     Between(u64, u64),
     Last(u64),
 }
 
 #[derive(Debug)]
 pub enum Piece {
-    /// Bytes from `begins` on, where nothing between them is missing. `total` is the length of a stream that has ended.
-    /// `of` is `None` if the job has not run, and `absent` says which members may have what is missing in the stream.
+    /// Contiguous bytes starting at `begins`. `total` is the length of a complete stream. `of` is `None` if the job has
+    /// not run. `absent` lists the members that may have missing parts of the stream.
     Bytes { begins: u64, bytes: Bytes, total: Option<u64>, of: Option<Attempt>, absent: Option<String> },
-    /// There is nothing in this range, at least for now. `next` is the first byte behind it that is kept.
+    /// The range is currently empty. `next` is the offset of the first stored byte after the range.
     Nothing { of: Option<Attempt>, next: Option<u64>, absent: Option<String> },
-    /// No node of this version keeps whole outputs.
+    /// The cluster's version does not store full output.
     Unknown,
 }
 
 impl Stream {
     pub async fn read(&self, context: &Context, range: Range) -> Result<Piece, Failure> {
         match self.ask(context, range).await? {
-            // All of this range is missing.
+            // The entire range is missing.
             Piece::Nothing { next: Some(next), .. } => self.ask(context, Range::From(next)).await,
             piece => Ok(piece),
         }
@@ -116,7 +116,7 @@ impl Stream {
             Ok(answer) => Ok(piece(answer)),
             Err(failure) => match failure.refusal() {
                 Some(error) if is_about(&failure, "range") => Ok(nothing(error)),
-                // Without details it is the path that the node does not know.
+                // `not_found` without details means that the node does not have this route.
                 Some(error) if error.code == "not_found" && error.details.is_empty() => Ok(Piece::Unknown),
                 _ => Err(failure),
             },
@@ -124,13 +124,13 @@ impl Stream {
     }
 }
 
-/// Whether a node does not like this parameter or header.
+/// Returns whether the node rejected this parameter or header.
 fn is_about(failure: &Failure, name: &str) -> bool {
     let field = failure.refusal().and_then(|error| error.details.get("field"));
     field.is_some_and(|field| field == name)
 }
 
-/// Where the last `lines` lines of a stream begin, and of which attempt it is.
+/// Returns the offset of a stream's last `lines` lines, and the attempt that was read.
 pub async fn last_lines(context: &Context, mut stream: Stream, lines: u64) -> Result<(u64, Option<Attempt>), Failure> {
     let (mut begins, mut found, mut attempt) = (None, 0, None);
     loop {
@@ -142,12 +142,12 @@ pub async fn last_lines(context: &Context, mut stream: Stream, lines: u64) -> Re
             Piece::Unknown => return Ok((begins.unwrap_or(0), attempt)),
         };
         let end = first + bytes.len() as u64;
-        // What is missing before the known part can't be counted.
+        // Lines before a gap cannot be counted.
         if begins.is_some_and(|begins| begins != end) {
             return Ok((begins.unwrap_or(0), attempt));
         }
         attempt = attempt.or(of);
-        // The next piece has to be of the same.
+        // The next piece must come from the same attempt.
         stream.of = of.unwrap_or(stream.of);
         let is_end = |at: usize| begins.is_none() && at + 1 == bytes.len();
         let ends = (0..bytes.len()).rev().filter(|at| bytes[*at] == b'\n' && !is_end(*at));
@@ -164,7 +164,7 @@ pub async fn last_lines(context: &Context, mut stream: Stream, lines: u64) -> Re
     }
 }
 
-/// As [`last_lines`], of the lines in which `pattern` is found. This reads the whole stream.
+/// Like [`last_lines`], but counts only lines that match `pattern`. This reads the entire stream.
 pub async fn last_matches(
     context: &Context,
     mut stream: Stream,
@@ -188,11 +188,11 @@ pub async fn last_matches(
     }
 }
 
-/// Where the last matching lines of a stream begin.
+/// Tracks the offsets of the last matching lines in a stream.
 #[derive(Default)]
 struct Matches {
     at: u64,
-    /// A line whose end has not come yet.
+    /// The current incomplete line.
     begun: Vec<u8>,
     found: VecDeque<u64>,
 }
@@ -212,7 +212,7 @@ impl Matches {
         }
     }
 
-    /// The line has ended, or the stream has. Then its last line needs no end.
+    /// Completes the current line, at a newline or at the end of the stream.
     fn end(&mut self, lines: u64, pattern: &Regex) {
         if !self.begun.is_empty() && pattern.is_match(self.begun.strip_suffix(b"\n").unwrap_or(&self.begun)) {
             self.found.push_back(self.at - self.begun.len() as u64);
@@ -223,7 +223,7 @@ impl Matches {
         }
     }
 
-    /// Without a match, where the next line begins.
+    /// Returns the offset of the first retained match, or of the next line if nothing matched.
     fn begin(&self) -> u64 {
         self.found.front().copied().unwrap_or(self.at - self.begun.len() as u64)
     }
@@ -236,7 +236,7 @@ fn nothing(error: &ErrorBody) -> Piece {
     Piece::Nothing { of: of.number.map(|_| of), next: number("next"), absent }
 }
 
-/// Says who may have what is missing of a job's output. `members` as nodes write them: `2,3`.
+/// Reports which nodes may have a job's missing output. `members` uses the nodes' format: `2,3`.
 pub fn tell_of_absent(context: &Context, job: u64, members: &str) {
     let members = members.replace(',', " or ");
     context
@@ -249,7 +249,7 @@ fn piece(answer: Answer) -> Piece {
     let lease = header("raftq-lease").and_then(|lease| lease.parse().ok());
     let numbers = header("raftq-attempt").and_then(|of| of.split_once('.'));
     let of = numbers.map(|(op, number)| Attempt { op: op.parse().ok(), number: number.parse().ok(), lease });
-    // Without this header it is the whole stream, which is empty, or a proxy has dropped the range.
+    // Without this header, the response is the entire stream: the stream is empty, or a proxy dropped the range.
     let place = header("content-range").and_then(|range| range.strip_prefix("bytes ")?.split_once('/'));
     let begins = place.and_then(|(range, _)| range.split('-').next()?.parse().ok()).unwrap_or(0);
     let total = match place {
@@ -295,7 +295,7 @@ mod tests {
         let attempt = |op, number, lease| Attempt { op: Some(op), number: Some(number), lease };
         for (one, other, order) in [
             (attempt(0, 1, Some(5)), attempt(0, 1, Some(7)), Ordering::Less),
-            // It was interrupted, and has no number any more.
+            // An interrupted attempt no longer has a number.
             (attempt(0, 0, Some(5)), attempt(0, 1, Some(5)), Ordering::Equal),
             (attempt(0, 1, None), attempt(0, 1, Some(7)), Ordering::Equal),
             (attempt(1, 1, None), attempt(0, 2, Some(7)), Ordering::Greater),

@@ -1,4 +1,4 @@
-//! Reads jobs page by page, changes them in the same way, and asks single nodes.
+//! Paginated reads, chunked bulk changes, and requests to individual nodes.
 
 use std::time::Duration;
 
@@ -11,9 +11,9 @@ use tokio::time::Instant;
 
 use crate::{context::Context, error::Failure};
 
-/// The most jobs of one page, and the most ids that one request may name (docs/http.md, Listings).
+/// The maximum number of jobs per page and of IDs per request (docs/http.md, Listings).
 pub const PAGE_MAX: usize = 1000;
-/// The time limit for one of several nodes. If it takes longer, it counts as missing.
+/// The per-node timeout when querying several nodes. A slower node is treated as unreachable.
 const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 
 pub type Query = Vec<(&'static str, String)>;
@@ -37,7 +37,7 @@ impl<J> Page<J> {
 }
 
 impl Context {
-    /// The selected jobs, page after page. Without a `limit` in the query the pages are as large as they may be.
+    /// Streams the selected jobs in pages. Uses the maximum page size if the query has no `limit`.
     pub fn jobs<J: DeserializeOwned>(&self, mut query: Query) -> impl Stream<Item = Result<Vec<J>, Failure>> {
         if !query.iter().any(|(name, _)| *name == "limit") {
             query.push(("limit", PAGE_MAX.to_string()));
@@ -54,7 +54,7 @@ impl Context {
         })
     }
 
-    /// Changes the selected jobs, a part of them with each call.
+    /// Changes the selected jobs, one chunk per request.
     pub fn bulk(&self, request: BulkRequest) -> impl Stream<Item = Result<BulkAnswer, Failure>> {
         stream::try_unfold(Some(request), move |request| async move {
             let Some(request) = request else { return Ok(None) };
@@ -64,7 +64,7 @@ impl Context {
         })
     }
 
-    /// Asks each of these nodes for what it knows itself, all at once. `patience` is for nodes that refuse the connection.
+    /// Queries each node's local state concurrently. `patience` is how long to retry failed connections.
     pub async fn ask_each(
         &self,
         servers: &[String],

@@ -1,4 +1,4 @@
-//! Finds the jobs that a selection means, for commands that then ask about each of them.
+//! Resolves a selection to job IDs, for commands that then query each job.
 
 use std::collections::HashMap;
 
@@ -8,9 +8,10 @@ use serde::Deserialize;
 use super::pagination::{PAGE_MAX, Page};
 use crate::{context::Context, error::Failure, parse::selector::Selection};
 
-/// A job that failed this long before the newest job of its group came belongs to an earlier run, such as that of last night.
+/// A job that failed this long before its group's newest job was submitted belongs to an earlier run, such as the
+/// previous night's run.
 const RUN_MS: u64 = 6 * 3_600_000;
-/// The statuses of jobs that have not ended.
+/// The statuses of unfinished jobs.
 const LIVE: &str = "queued,delayed,blocked,buried,reserved,running,canceling";
 
 #[derive(Deserialize)]
@@ -26,8 +27,8 @@ struct Job {
     ended_at: Option<u64>,
 }
 
-/// The ids of the selected jobs, each once. Without ids and statuses, these are the live ones, and of a group also those
-/// that have failed: what follows a group must not depend on how soon somebody waits for it.
+/// Returns the selected IDs without duplicates. A selection without IDs or statuses matches live jobs. For a group, it
+/// also matches failed jobs, so that the result does not depend on when the wait starts.
 pub async fn ids(context: &Context, selection: &Selection) -> Result<Vec<u64>, Failure> {
     let named = selection.ids();
     let mut query = selection.properties();
@@ -47,8 +48,7 @@ pub async fn ids(context: &Context, selection: &Selection) -> Result<Vec<u64>, F
     Ok(ids)
 }
 
-/// The live jobs, and those that ended in error and were not tried again: a later job with the same unique key is the
-/// next try.
+/// Returns the live jobs and the failed jobs that were not retried. A later job with the same unique key is a retry.
 fn unsettled(jobs: &[Job]) -> Vec<u64> {
     let newest: HashMap<&str, u64> = jobs.iter().filter_map(|job| Some((job.unique.as_deref()?, job.id))).collect();
     let is_last = |job: &Job| job.unique.as_deref().is_none_or(|unique| newest[unique] == job.id);
@@ -62,7 +62,7 @@ fn unsettled(jobs: &[Job]) -> Vec<u64> {
     jobs.iter().filter(counts).map(|job| job.id).collect()
 }
 
-/// How many jobs of the first page are selected, and whether that is all of them.
+/// Returns the number of jobs on the first page and whether that page is the last.
 pub async fn some(context: &Context, selection: &Selection) -> Result<(u64, bool), Failure> {
     let mut query = selection.query();
     query.extend([("fields", "id".to_owned()), ("limit", PAGE_MAX.to_string())]);
@@ -70,8 +70,8 @@ pub async fn some(context: &Context, selection: &Selection) -> Result<(u64, bool
     Ok((page.jobs.len() as u64, page.next().is_none()))
 }
 
-/// Whether an archived job of a selected group has ended in error. Not for other selections, which may have to read the whole
-/// archive.
+/// Returns whether an archived job in the selected group failed. Returns false for other selections, which could
+/// require a scan of the entire archive.
 pub async fn has_archived_failure(context: &Context, selection: &Selection) -> bool {
     if selection.group.is_none() {
         return false;

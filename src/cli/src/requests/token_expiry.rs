@@ -1,4 +1,4 @@
-//! Says when the token of this command ends, if that is soon.
+//! Warns if this command's token expires soon.
 
 use std::time::Duration;
 
@@ -7,7 +7,7 @@ use tokio::time::Instant;
 
 use crate::{output::Output, parse::units};
 
-/// A worker runs for months, and its log should have the reminder where somebody looks.
+/// A worker runs for months, so the reminder repeats to stay visible in recent logs.
 const AGAIN_AFTER: Duration = Duration::from_secs(86_400);
 
 #[derive(Debug, Default)]
@@ -16,7 +16,7 @@ pub struct Reminder {
 }
 
 impl Reminder {
-    /// Says it at most once a day.
+    /// Prints the reminder at most once a day.
     pub fn say(&mut self, client: &Client, output: Output) {
         let Some((id, at)) = client.token_ends_soon() else { return };
         if self.said_at.is_none_or(|said| said.elapsed() >= AGAIN_AFTER) {

@@ -1,4 +1,4 @@
-//! Where a command takes its token from. Never from a flag: `ps` shows those to everybody on the machine.
+//! Finds the token for a command. No flag accepts a token, because `ps` shows flags to all local users.
 
 use std::{
     collections::BTreeMap,
@@ -15,7 +15,7 @@ use raftq_common::{small_file, token::Secret};
 use crate::{Common, error::Failure};
 
 const VARIABLE: &str = "RAFTQ_TOKEN";
-/// How a file says that `raftq login` has kept nothing for this user.
+/// The errors that mean that `raftq login` has stored nothing for this user.
 const ABSENT: [io::ErrorKind; 3] =
     [io::ErrorKind::NotFound, io::ErrorKind::NotADirectory, io::ErrorKind::PermissionDenied];
 
@@ -24,7 +24,7 @@ pub fn find(common: &Common) -> Result<Option<Secret>, Failure> {
     Ok(find_with_source(common)?.map(|(secret, _)| secret))
 }
 
-/// Adds to the refusal of a token where this command has found it: an old variable is the usual cause.
+/// Adds the token's source to an authentication error, because a stale variable is the usual cause.
 pub fn named_in(failure: Failure, common: &Common) -> Failure {
     match failure {
         Failure::Client(ClientError::Refused(error)) if error.code == "unauthorized" => {
@@ -50,7 +50,7 @@ fn find_with_source(common: &Common) -> Result<Option<(Secret, String)>, Failure
     found.map(|text| parse(text, path.display().to_string())).transpose()
 }
 
-/// Says if other users of this machine can read the file with the token.
+/// Returns a warning if other local users can read the token file.
 pub fn exposure(common: &Common) -> Option<String> {
     let path = common.token_file.as_ref()?;
     is_open(path).then(|| {
@@ -59,7 +59,7 @@ pub fn exposure(common: &Common) -> Option<String> {
     })
 }
 
-/// Whether everybody may read this file, and enter the directories on the way.
+/// Returns whether the file is world-readable and all of its parent directories are world-searchable.
 fn is_open(path: &Path) -> bool {
     let Ok(path) = path.canonicalize() else { return false };
     let allows = |path: &Path, bit: u32| fs::metadata(path).is_ok_and(|found| found.mode() & bit != 0);
@@ -77,7 +77,7 @@ fn unreadable(path: &Path, error: &io::Error) -> Failure {
     Failure::usage(format!("no token can be read from {}: {error}", path.display()))
 }
 
-/// Keeps a token for the servers that were named.
+/// Stores a token for the given servers.
 pub fn keep(servers: &[String], secret: &Secret) -> Result<PathBuf, Failure> {
     let path = store().ok_or_else(|| Failure::usage("this user has no home directory; use --token-file instead"))?;
     let mut stored = read(&path)?;
@@ -86,7 +86,7 @@ pub fn keep(servers: &[String], secret: &Secret) -> Result<PathBuf, Failure> {
     Ok(path)
 }
 
-/// A server by its address alone: the token is the same with and without TLS.
+/// Strips the scheme from a server address, because the token is the same with and without TLS.
 fn key(server: &str) -> &str {
     let server = server.trim();
     server.strip_prefix("https://").or(server.strip_prefix("http://")).unwrap_or(server).trim_end_matches('/')
@@ -103,13 +103,13 @@ fn read(path: &Path) -> Result<BTreeMap<String, String>, Failure> {
         Ok(text) => toml::from_str(&text).map_err(|error| {
             Failure::usage(format!("{} is not a list of tokens: {}", path.display(), error.message()))
         }),
-        // A service has often the home directory of another user, which it may not enter.
+        // A service often inherits another user's home directory, which the service cannot access.
         Err(error) if ABSENT.contains(&error.kind()) => Ok(BTreeMap::new()),
         Err(error) => Err(unreadable(path, &error)),
     }
 }
 
-/// Writes a new file beside the old one, so that nobody reads half of it.
+/// Writes a temporary file and renames it, so that readers never see a partial file.
 fn write(path: &Path, stored: &BTreeMap<String, String>) -> io::Result<()> {
     let directory = path.parent().unwrap_or(path);
     fs::DirBuilder::new().recursive(true).mode(0o700).create(directory)?;

@@ -1,9 +1,9 @@
 //! Tests that command lines written for a released version still work.
 //!
-//! `tests/fixtures/released/*/cli.txt` has a line for each command and each of its flags, with facts about it: which values it
-//! accepts, and what it defaults to. Each fact must still hold, and no flag may have become `required` since. Below the
-//! facts are command lines of that release's pages, to be split as a shell does. `cargo test released_form -- --ignored
-//! --nocapture` prints the facts of this version.
+//! `tests/fixtures/released/*/cli.txt` has a line for each command and flag, with facts such as the accepted values and the
+//! default. Each fact must still hold, and no flag can have become `required`. The facts are followed by example
+//! commands from that release's documentation, in shell syntax. `cargo test released_form -- --ignored --nocapture`
+//! prints the facts of the current version.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,7 +24,7 @@ const RELEASED: [&str; 6] = [
 ];
 const REQUIRED: &str = "required";
 
-/// Maps `raftq list --limit` to the facts about that flag, and `raftq list` to those about its words without a flag.
+/// Maps `raftq list --limit` to the facts about that flag, and `raftq list` to the facts about positional arguments.
 type Facts = BTreeMap<String, BTreeSet<String>>;
 
 fn facts() -> Facts {

@@ -1,4 +1,4 @@
-//! Tests that the command line understands what `docs/coming-from.md` says to type.
+//! Tests that the CLI accepts the commands in `docs/coming-from.md`.
 
 use clap::Parser;
 
@@ -8,7 +8,7 @@ use crate::Cli;
 #[test]
 fn commands_for_people_from_other_systems_are_understood() {
     let page = include_str!("../../../../docs/coming-from.md").replace("\\|", "|");
-    // What is code stands between backticks, and may be a pipe. The shell makes the words of `$(...)`.
+    // Code is enclosed in backticks and can be a pipeline. Skip lines with `$(...)`, which require a shell.
     let code = page.split('`').skip(1).step_by(2).flat_map(|code| code.split(" | "));
     let lines: Vec<&str> = code.filter(|line| line.starts_with("raftq ") && !line.contains("$(")).collect();
     assert!(lines.len() > 50, "{lines:?}");

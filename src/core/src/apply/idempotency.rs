@@ -1,4 +1,4 @@
-//! Keeps the answer to a request under its idempotency key, and finds it again for a repeat.
+//! Stores responses by idempotency key and returns them when a request is retried.
 
 use raftq_types::{
     applied::Answer, command::Key, feature_level::FeatureLevel, ids::ClusterMs, limits, refusal::Refusal,
@@ -10,14 +10,14 @@ use crate::{
     step::Step,
 };
 
-/// The answer of a look-up.
+/// The result of an idempotency key lookup.
 pub enum Seen {
     First,
     Answered(Answer),
     Refused(Refusal),
 }
 
-/// Looks up whether a request under this key was answered before.
+/// Looks up the stored response for this key.
 pub fn look_up(step: &Step, key: &Key) -> Seen {
     let Some(known) = step.state.keys.known(&step.principal, &key.name) else { return look_up_single(step, key) };
     if let Err(refusal) = limits::check_key_number(key) {
@@ -35,7 +35,7 @@ pub fn look_up(step: &Step, key: &Key) -> Seen {
     }
 }
 
-/// For a name that is no ordinary one.
+/// Looks up a key whose name is not a regular idempotency name.
 fn look_up_single(step: &Step, key: &Key) -> Seen {
     if let Err(refusal) = limits::check_key(key) {
         return Seen::Refused(refusal);
@@ -49,14 +49,14 @@ fn look_up_single(step: &Step, key: &Key) -> Seen {
     if has_room { Seen::First } else { Seen::Refused(too_many_names()) }
 }
 
-/// What is kept under the key's name, if that is a single one.
+/// Returns the stored entry if the key's name is a single-use name.
 fn single(step: &Step, key: &Key) -> Option<(Place, Box<SingleKey>)> {
     let place = step.state.single_keys.find(&step.principal, &key.name)?;
     let Some(Row::SingleKey(single)) = step.read(&place.row()) else { panic!("a single name has its row") };
     (single.principal == step.principal && single.name == key.name).then_some((place, single))
 }
 
-/// Where a new name can be kept as a single one.
+/// Returns the location for a new name, if the name can be stored as a single-use name.
 fn free_place(step: &Step, key: &Key) -> Option<Place> {
     let singles = &step.state.single_keys;
     let may_be = step.state.level >= FeatureLevel(9) && key.number == 0 && singles.has_room();
@@ -77,9 +77,10 @@ fn too_many_names() -> Refusal {
     Refusal::Busy { message: message.into() }
 }
 
-/// Stores the answer to a key. Three answers are not final and are not stored, because the API proposes the command
-/// again under the same key: a claim that found nothing, an edit of a job that has changed, and jobs whose environment
-/// was dropped.
+/// Stores the response for a key.
+///
+/// Three responses are not final and are not stored, because the API proposes the command again with the same key: an
+/// empty claim, an edit of a job that has changed, and a submission whose environment was evicted.
 pub fn keep(step: &mut Step, key: &Key, answer: &Answer) {
     match answer {
         Answer::Claimed(claimed) if claimed.is_empty() => return,
@@ -123,8 +124,8 @@ fn drop_single(step: &mut Step, place: Place) {
     step.state.changes.delete(place.row());
 }
 
-/// Keeps the name for another quarter of an hour. A repeat counts as a use. Else a client that repeats a request for
-/// longer than that would see it take effect again.
+/// Retains the name for another 15 minutes. A retry is also a use. Otherwise, a request that a client retries for
+/// longer than that would be applied twice.
 pub fn note_use(step: &mut Step, key: &Key) {
     let now = step.now();
     let Some((before, single)) = single(step, key) else { return note_number(step, key, key.number, now) };

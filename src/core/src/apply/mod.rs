@@ -1,4 +1,4 @@
-//! An entry of the log comes in, and an answer for each of its requests goes out. Start reading here.
+//! Applies a log entry and produces a response for each of its requests. Start reading here.
 
 mod idempotency;
 
@@ -19,20 +19,20 @@ use crate::{
 };
 
 impl State {
-    /// Applies one entry of the log. The result depends only on the state, the rows and the entry.
+    /// Applies one log entry. The result depends only on the state, the rows and the entry.
     ///
-    /// `rows` are the rows as of the last [`State::take_changes`] that was stored.
+    /// `rows` must include the last [`State::take_changes`] that was stored.
     pub fn apply(&mut self, rows: &dyn Rows, index: Index, entry: &Entry) -> Applied {
         self.apply_pieces(rows, index, entry, Pieces::default())
     }
 
-    /// The same, but some pieces of the entry may be left out ([`faults`]).
+    /// Like `apply`, but can skip units of the entry that caused a panic ([`faults`]).
     pub fn apply_pieces(&mut self, rows: &dyn Rows, index: Index, entry: &Entry, pieces: Pieces) -> Applied {
         self.pieces = pieces;
         let mut step = Step::begin(self, rows, index, entry);
         let answers = entry.requests.iter().map(|request| answer(&mut step, request)).collect();
         let effects = step.end();
-        // Only after a panic does anyone ask for them.
+        // The unit tracking is only needed after a panic.
         self.pieces = Pieces::default();
         Applied { answers, effects }
     }
@@ -51,7 +51,7 @@ fn answer(step: &mut Step, request: &Request) -> Answer {
     refused
 }
 
-/// Applies one request: looks its key up first, then runs its verb.
+/// Applies one request, unless its idempotency key already has a stored response.
 fn answer_once(step: &mut Step, request: &Request) -> Answer {
     let Some(key) = &request.key else { return dispatch(step, &request.command) };
     match idempotency::look_up(step, key) {

@@ -1,4 +1,5 @@
-//! archive: an ended job leaves the default listing. Nothing else about it changes (P8).
+//! The `archive` command, which hides a finished job from the default job list. Nothing else about the job changes
+//! (P8).
 
 use raftq_types::{
     applied::{Answer, JobBrief},
@@ -36,7 +37,8 @@ fn archive_one(step: &mut Step, id: JobId) -> Result<JobBrief, Refusal> {
     Ok(step.brief(id, true))
 }
 
-/// The answer about a job that cannot be archived, whatever the request's token reaches.
+/// Returns the result for a live or already archived job without checking the token's scope, as required before feature
+/// level 6.
 fn answer_unasked(step: &Step, id: JobId) -> Option<Result<JobBrief, Refusal>> {
     if let Some(job) = step.live(id) {
         return Some(Err(Refusal::NotFinal { status: job.status() }));
@@ -44,7 +46,7 @@ fn answer_unasked(step: &Step, id: JobId) -> Option<Result<JobBrief, Refusal>> {
     step.ended(id).filter(|job| job.archived).map(|job| Ok(brief(&job, false)))
 }
 
-/// Archives a job that has ended.
+/// Moves a finished job to the archive.
 pub fn move_over(step: &mut Step, named: Named) {
     let mut ended = step.ended_whole(named.id()).expect("only jobs that have ended are archived");
     let job = &mut ended.job;

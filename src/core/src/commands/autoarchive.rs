@@ -1,5 +1,5 @@
-//! autoarchive: archives jobs by age, in bounded chunks. An operator calls it, or a tick applies the replicated policy,
-//! which also deletes.
+//! Archives jobs by age, in bounded chunks. An operator can request this explicitly. Ticks also apply the replicated
+//! retention policy, which can delete jobs as well.
 
 use raftq_types::{
     applied::Answer,
@@ -41,8 +41,8 @@ fn archive_before(
     chunk
 }
 
-/// The first `limit` jobs in this index that ended before `cutoff` and come behind `after`. The scan starts at
-/// `oldest`: nothing is older, and before it lie only deleted rows.
+/// Returns the first `limit` jobs in the index that finished before `cutoff` and sort after `after`. The scan starts at
+/// `oldest`, because only deleted rows precede that time.
 fn ended_before(
     step: &Step,
     (index, oldest): (fn(WallMs, u64) -> RowKey, WallMs),
@@ -63,8 +63,8 @@ fn ended_before(
     chunk
 }
 
-/// Archives and deletes what the settings want by now, at most `chunk` jobs of each. The chunks are small, because this
-/// work can wait and the entries behind the tick cannot.
+/// Archives and deletes the jobs that are due under the retention policy, at most `chunk` jobs for each action. Chunks
+/// are small because retention can wait, whereas the entries after the tick cannot.
 pub fn by_policy(step: &mut Step, chunk: usize) {
     let chunk = chunk.min(limits::RETENTION_CHUNK);
     let due = step.state.ended_index.next_deadline(&step.state.settings);

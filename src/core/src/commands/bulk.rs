@@ -1,5 +1,5 @@
-//! A verb for jobs that a filter has chosen. The filter ran before the entry was proposed, so a job may have changed
-//! since.
+//! Applies a command to jobs that a filter selected. The filter ran before the entry was proposed, so a job may have
+//! changed since then.
 
 use std::collections::BTreeSet;
 
@@ -11,18 +11,18 @@ use raftq_types::{
 
 use crate::step::Step;
 
-/// The jobs that have changed since they were chosen.
+/// Returns the jobs whose versions have changed since they were selected.
 pub fn changed(step: &Step, ids: &[JobId], versions: &[Index]) -> BTreeSet<JobId> {
     let has_changed = |(id, chosen): &(&JobId, &Index)| match step.find(**id) {
         Ok(found) => found.job().version != **chosen,
-        // The verb says that the token may not change it.
+        // The command itself reports that the token cannot change this job.
         Err(Refusal::Denied(_)) => false,
         Err(_) => **chosen != Index(0),
     };
     ids.iter().zip(versions).filter(has_changed).map(|(id, _)| *id).collect()
 }
 
-/// Merges the verb's results with refusals for the jobs in `changed`, to which it was not applied.
+/// Merges the command's results with errors for the jobs in `changed`, which the command skipped.
 pub fn answer(ids: &[JobId], changed: &BTreeSet<JobId>, answer: Answer, next: Option<JobId>) -> Answer {
     let Answer::Jobs(results) = answer else { return answer };
     let mut results = results.into_iter();

@@ -1,5 +1,5 @@
-//! bury: puts a job aside until somebody kicks it. Its holder may call this, which counts as a failure, or an operator
-//! while no worker holds the job.
+//! The `bury` command, which puts a job on hold until it is kicked. The lease holder can bury a job, which is treated
+//! as a failure. An operator can bury a job that is not leased.
 
 use raftq_types::{
     applied::{Answer, JobBrief},
@@ -27,7 +27,8 @@ fn bury_one(step: &mut Step, id: JobId, reason: Option<&str>) -> Result<JobBrief
     let found = step.find(id)?;
     let named = found.named();
     let job = found.waiting()?;
-    // What waits for a larger worker would be queued again, and what has failed would be kicked with the others.
+    // Without a new hold, an unschedulable job would be requeued when a larger worker appears, and a failed job would
+    // be kicked along with all other failed jobs.
     let would_run = job.hold == Hold::Unserved || (job.hold == Hold::Buried && step.state.level >= FeatureLevel(9));
     if job.status() == Status::Buried && !would_run {
         return Ok(step.brief(id, false));
@@ -41,7 +42,7 @@ fn bury_one(step: &mut Step, id: JobId, reason: Option<&str>) -> Result<JobBrief
     Ok(step.brief(id, true))
 }
 
-/// For the holder of the job.
+/// Buries a job on behalf of its lease holder.
 pub fn bury_held(step: &mut Step, named: Named, reason: Option<&str>) {
     let who = step.principal.clone();
     step.change(named, |job, writer| {

@@ -1,5 +1,5 @@
-//! cancel: a waiting job is canceled at once, the holder of a running one is told to stop (docs/jobs.md, Life and
-//! statuses).
+//! The `cancel` command. A waiting job is canceled immediately, and the holder of a running job is signaled to stop
+//! (docs/jobs.md, Life and statuses).
 
 use raftq_types::{
     applied::{Answer, Effect, JobBrief},
@@ -44,7 +44,7 @@ fn cancel_waiting(step: &mut Step, named: Named, reason: Option<&str>) {
         job.cancel_rest(writer.clocks.wall);
         job.shape.queue.clone()
     });
-    // Whoever discards a failed job does not undo its failure.
+    // Discarding a failed job does not remove the failure from the totals.
     if had_failed && step.state.level >= FeatureLevel(8) {
         step.state.counters.ends.had_failed();
         step.state.totals.had_failed(&queue);
@@ -96,7 +96,7 @@ fn cancel_after(step: &mut Step, named: Named, reason: Option<&str>) -> bool {
     true
 }
 
-/// For a job that is canceling already: a second `kill` sends KILL, and everything else changes nothing.
+/// Handles a job that is already canceling. A second `kill` escalates to KILL, and any other request has no effect.
 fn escalate(step: &mut Step, named: Named, how: CancelHow) -> bool {
     let asked = &step.live(named.id()).expect("its status was read above").current_op().status;
     let harder = how == CancelHow::Kill && matches!(asked, OpStatus::Canceling(_, CancelSignal::Term));

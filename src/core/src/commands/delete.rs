@@ -1,4 +1,4 @@
-//! delete: removes a job for good. A job that a worker holds is refused.
+//! The `delete` command, which removes jobs permanently. A leased job cannot be deleted.
 
 use std::collections::BTreeMap;
 
@@ -30,22 +30,22 @@ pub fn delete(step: &mut Step, ids: &[JobId]) -> Answer {
             verdicts.insert(id, Err(refusal.clone()));
             Err(refusal)
         }
-        // The request names the job twice.
+        // The request contains this ID twice.
         None => Err(Refusal::NotFound { id }),
     })
 }
 
 type Verdicts = BTreeMap<JobId, Result<Deletable, Refusal>>;
 
-/// A job that may be deleted.
+/// A job that passed the checks for deletion.
 struct Deletable {
     named: Named,
     brief: JobBrief,
-    /// The job, if it has ended and so was read from its row.
+    /// The job, if it is finished and was therefore already read from its row.
     ended: Option<Box<Job>>,
 }
 
-/// Decides which jobs may be deleted. If an unfinished job depends on a job, both must be deleted together.
+/// Decides which jobs can be deleted. A dependency of an unfinished job can only be deleted together with that job.
 fn judge(step: &Step, ids: &[JobId]) -> Verdicts {
     let mut verdicts: Verdicts = ids.iter().map(|id| (*id, judge_one(step, *id))).collect();
     let mut stays: Vec<JobId> = verdicts.keys().copied().collect();
@@ -79,12 +79,12 @@ fn judge_one(step: &Step, id: JobId) -> Result<Deletable, Refusal> {
     Ok(Deletable { named, brief, ended })
 }
 
-/// Deletes a job and every row that names it.
+/// Deletes a job and every row that refers to the job.
 pub fn remove(step: &mut Step, named: Named) {
     remove_read(step, named, None);
 }
 
-/// The same, for a caller that may have read the ended job already.
+/// Deletes a job, using `ended` to avoid a second read if the caller has already loaded the finished job.
 fn remove_read(step: &mut Step, named: Named, ended: Option<Box<Job>>) {
     let id = named.id();
     let job = if let Some(job) = step.state.live.remove(&id) {
@@ -114,7 +114,7 @@ fn remove_live(step: &mut Step, job: &Job) {
     step.state.dependencies.groups.leave(job.id);
     step.state.shared.release(job);
     step.state.live_rows.forget(&mut step.state.changes, job.id);
-    // Others may have the room that was kept for it.
+    // The capacity that was reserved for this job is now available to other jobs.
     if matches!(job.hold, Hold::Next(_)) {
         step.wake_all();
     }

@@ -1,4 +1,5 @@
-//! edit: replaces the spec of a job that no worker holds (wrong directory, needs, queue, retries, ...).
+//! The `edit` command, which replaces the spec of a job that is not leased, for example to correct its directory,
+//! needs, queue or retries.
 
 use std::sync::Arc;
 
@@ -18,8 +19,8 @@ use crate::{
     step::{Step, attempt, authorized_job::Named, impossible},
 };
 
-/// If the job has changed since its spec was read, the edit is refused as a whole. The API then makes the new spec
-/// again and proposes it.
+/// Edits a job. If the job has changed since its spec was read, the entire request is rejected. The API then rebuilds
+/// the spec and proposes the edit again.
 pub fn edit(step: &mut Step, id: JobId, edit: &Edit, says_needs: bool) -> Answer {
     if let Ok(Some(spec)) = &edit.spec {
         cardinality::make_room(step, &[Ok(Arc::clone(spec))]);
@@ -30,7 +31,7 @@ pub fn edit(step: &mut Step, id: JobId, edit: &Edit, says_needs: bool) -> Answer
     }
 }
 
-/// For a client that has read the job and sends the version that it saw.
+/// Checks that the job is still at the version that the client read.
 pub fn check_version(step: &Step, id: JobId, version: Index) -> Result<(), Refusal> {
     let now = step.find(id)?.job().version;
     if now == version {
@@ -62,7 +63,7 @@ pub fn edit_one(step: &mut Step, id: JobId, edit: &Edit, says_needs: bool) -> Re
     Ok(step.brief(id, true))
 }
 
-/// Whether workers get the same to do.
+/// Returns whether both specs run the same work: the same kinds, payloads, environment and failure command.
 fn does_the_same(old: &Spec, new: &Spec) -> bool {
     let same = |(old, new): (&OpSpec, &OpSpec)| (&old.kind, &old.payload) == (&new.kind, &new.payload);
     let same_on_failure = old.policy.on_failure.command() == new.policy.on_failure.command();
@@ -125,7 +126,7 @@ fn replace(
     step.state.changes.put(RowKey::Spec(id), Row::Born(spec, submitted_at));
     let asks_anew =
         (&old.needs, old.policy.needs_override, &old.ops) != (&new.needs, new.policy.needs_override, &new.ops);
-    // An edit that changes nothing else says the needs once more.
+    // An edit that changes nothing is treated as restating the needs.
     let asks_anew = asks_anew || says_needs || (*old == **new && step.state.level >= FeatureLevel(9));
     let forgets_failures = asks_anew && step.state.level >= FeatureLevel(7);
     let may_go_anywhere = step.state.level >= FeatureLevel(8);
@@ -133,7 +134,7 @@ fn replace(
         let written = before.ops.into_iter().zip(draft.ops);
         for (op, (old, new)) in job.ops.iter_mut().zip(written).filter(|(op, _)| op.status == OpStatus::Queued) {
             op.kind = new.kind;
-            // A priority that the priority verb has set stays, unless the edit changes the priority.
+            // Preserve a priority that the `priority` command set, unless the edit changes the priority.
             if new.priority != old.priority {
                 op.priority = new.priority;
             }
@@ -147,7 +148,7 @@ fn replace(
         if unique != job.extras().unique {
             job.extras_mut().unique = unique;
         }
-        // What a machine lacked may have been a mistake in the spec.
+        // The start failures may have been caused by a mistake in the old spec, so all workers are eligible again.
         if may_go_anywhere && matches!(job.hold, Hold::Elsewhere(_)) {
             job.hold = Hold::None;
             let at = job.current();

@@ -1,7 +1,8 @@
-//! kick: a buried, delayed, failed or canceled job runs again, now, unless it ended before its time.
+//! The `kick` command, which requeues a buried, delayed, failed or canceled job. The job becomes ready immediately,
+//! unless it finished before its scheduled time.
 //!
-//! A job that runs again waits again for the jobs that it waits for, if they are live. So jobs that are kicked together
-//! run in their order, whichever way they are named: each is kicked after those that it waits for.
+//! A kicked job waits again for any dependencies that are live. Jobs in one request are kicked in dependency order, so
+//! they run in that order regardless of how the request lists them.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -42,7 +43,7 @@ pub fn kick(step: &mut Step, ids: &[JobId]) -> Answer {
 
 type Kicked = BTreeMap<JobId, Result<JobBrief, Refusal>>;
 
-/// Kicks each job after those of the others that it waits for.
+/// Kicks the jobs in dependency order.
 fn kick_in_order(step: &mut Step, ids: &[JobId]) -> Kicked {
     let (together, mut seen, mut kicked) =
         (ids.iter().copied().collect::<BTreeSet<_>>(), BTreeSet::new(), Kicked::new());
@@ -101,8 +102,8 @@ fn kick_one(step: &mut Step, id: JobId) -> Result<JobBrief, Refusal> {
     Ok(step.brief(id, true))
 }
 
-/// An ended job that no worker ever had waits for its time again: it was meant for tomorrow, whatever ended it today. From
-/// feature level 9 on.
+/// Returns the hold for a revived job. Since feature level 9, a job that was never leased waits for its original start
+/// time again: a job that was scheduled for tomorrow must not run today.
 fn planned(step: &Step, job: &Job) -> Hold {
     if step.state.level < FeatureLevel(9) || job.had_leases() {
         return Hold::None;
@@ -130,12 +131,12 @@ fn kick_live(step: &mut Step, named: Named) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Kicks a buried job, if it can run. The caller has checked that the request may do so.
+/// Kicks a buried job if it can run. The caller must have authorized the request.
 pub fn kick_buried(step: &mut Step, id: JobId) {
     kick_live(step, Named::by_queue(id)).ok();
 }
 
-/// [`deps`], if they let the job run some time. Otherwise it would end again at once.
+/// Returns the refreshed dependencies, or an error if a failed dependency would immediately terminate the job again.
 fn met_or_open(step: &Step, job: &Job) -> Result<Box<[Dep]>, Refusal> {
     let deps = deps(step, job);
     let Some(failed) = dependency::failed(&deps, job.current()) else { return Ok(deps) };
@@ -146,9 +147,9 @@ fn met_or_open(step: &Step, job: &Job) -> Result<Box<[Dep]>, Refusal> {
     Err(Refusal::Conflict { message: message.into() })
 }
 
-/// What a job that is kicked knows of the jobs that it waits for. Those that are live it waits for again. Of the others
-/// counts how they ended: as it was when the job accepted that, else as it is now. What can't be known any more, because
-/// the other job was deleted first, is dropped.
+/// Refreshes the dependencies of a kicked job. The job waits again for live dependencies. A finished dependency retains
+/// its recorded outcome if the job accepted that outcome, and otherwise uses its current outcome. A dependency that was
+/// deleted before its outcome was recorded is dropped.
 fn deps(step: &Step, job: &Job) -> Box<[Dep]> {
     let (deps, groups) = stored_deps(step, job);
     let look = |dep: &Dep| {
@@ -166,7 +167,7 @@ fn deps(step: &Step, job: &Job) -> Box<[Dep]> {
     deps.iter().filter_map(look).collect()
 }
 
-/// The dependencies of a job, and the names of the groups among them.
+/// Returns a job's stored dependencies and the names of the groups among them.
 fn stored_deps(step: &Step, job: &Job) -> (Box<[Dep]>, BTreeMap<u32, Arc<str>>) {
     let Some(Row::Dependencies(deps)) = step.read(&RowKey::Dependencies(job.id)) else {
         return (Box::default(), BTreeMap::new());
@@ -178,7 +179,8 @@ fn stored_deps(step: &Step, job: &Job) -> (Box<[Dep]>, BTreeMap<u32, Arc<str>>) 
     (deps, groups)
 }
 
-/// As [`deps`], before feature level 7: outcomes that the job accepts stay, also if the other job runs again.
+/// Refreshes dependencies before feature level 7, where an accepted outcome is retained even if the dependency is
+/// running again.
 fn deps_below_7(step: &Step, job: &Job) -> Box<[Dep]> {
     let (deps, groups) = stored_deps(step, job);
     let look = |dep: &Dep| match dep.group() {
@@ -200,7 +202,7 @@ fn refreshed(step: &Step, dep: Dep) -> Option<Dep> {
     Some(Dep { outcome: Some(outcome), ..dep })
 }
 
-/// Another job may have got its unique key.
+/// Checks that no other job has acquired this job's unique key.
 fn check_key(step: &Step, job: &Job) -> Result<(), Refusal> {
     let holder = job.extras().unique.as_ref().and_then(|unique| step.state.indexes.unique(unique));
     match holder.filter(|holder| *holder != job.id) {
@@ -233,7 +235,7 @@ fn check_revival(step: &Step, job: &Job) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Successful ops stay as they are. The first unsuccessful op and those after it run again, with all their retries.
+/// Requeues all unsuccessful ops and restores their retries. Successful ops are unchanged.
 fn reset(job: &mut Job) {
     job.hold = Hold::None;
     job.ended_at = Stamp::NONE;

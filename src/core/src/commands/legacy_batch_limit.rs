@@ -1,9 +1,9 @@
-//! Keeps requests small that bring many jobs, before feature level 6.
+//! Bounds the cost of requests with many jobs before feature level 6.
 //!
-//! Until then members repeat long texts for each of these jobs: the reasons of a parent, the queues of a token. Ten
-//! thousand jobs take gigabytes of every member, again at each start, and nobody could upgrade such a cluster. Members of
-//! all versions must write the same for an entry, so the leader changes the request before it gets into the log. What
-//! becomes of the jobs is the same as at later levels.
+//! At those levels, members copy long strings for each job: the parent's reasons or the token's queues. Ten thousand
+//! jobs then use gigabytes on every member, and again on every restart, which would make the cluster impossible to
+//! upgrade. All versions must write the same rows for an entry, so the leader rewrites the request before appending it
+//! to the log. The jobs have the same outcomes as at later levels.
 
 use std::sync::Arc;
 
@@ -20,10 +20,10 @@ use crate::{
     state::State,
 };
 
-/// For so few jobs nothing becomes large.
+/// Requests with at most this many jobs are too small to need rewriting.
 const FEW: usize = 100;
 
-/// Whether [`shorten`] has to look at this command.
+/// Returns whether the command contains enough jobs to need rewriting.
 pub fn brings_many_jobs(command: &mut Command) -> bool {
     match command {
         Command::Submit { jobs, .. } | Command::SubmitOnce { jobs, .. } => jobs.len() > FEW,
@@ -44,7 +44,7 @@ pub fn shorten(command: &mut Command, state: &State, rows: &dyn Rows) {
     }
 }
 
-/// Gives the jobs of a finish the reasons that they get from their parent at later levels. Else they would get all.
+/// Gives child jobs the truncated reasons that they inherit at later levels. Otherwise they would inherit all reasons.
 fn hand_down(item: &mut LeaseItem, state: &State, rows: &dyn Rows) {
     let Some(parent) = state.job(item.job) else { return };
     let Some((spec, _)) = rows.get(&RowKey::Spec(parent.id)).and_then(Row::into_spec) else { return };
@@ -55,7 +55,8 @@ fn hand_down(item: &mut LeaseItem, state: &State, rows: &dyn Rows) {
     }
 }
 
-/// Refuses jobs for queues out of the token's reach. Else each refusal would name all queues of the token.
+/// Rejects jobs for queues outside the token's scope with a short error. Otherwise each error would list all of the
+/// token's queues.
 fn refuse_unreached(jobs: &mut [Member], token: &str, state: &State) {
     let access = state.access();
     let Some(token) = access.tokens.get(token).filter(|_| access.mode == AuthMode::Require) else { return };

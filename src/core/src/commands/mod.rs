@@ -1,7 +1,7 @@
-//! The verbs, one in each file, with some helpers that they share.
+//! The state machine's commands, one per file, and their shared helpers.
 //!
-//! A verb contains its rule, and its checks in the order in which they decide. [`crate::step`] does the rest.
-//! docs/jobs.md describes what the verbs do.
+//! Each command contains only its rule and its checks, in order of precedence. [`crate::step`] does the
+//! bookkeeping. docs/jobs.md describes the commands' behavior.
 
 pub mod admin;
 pub mod archive;
@@ -33,7 +33,7 @@ use raftq_types::{
 
 use crate::step::Step;
 
-/// Applies a verb to each job. The answer has one result for each id, in order.
+/// Applies a command to each job. The response contains one result per ID, in request order.
 fn each(
     step: &mut Step,
     ids: &[JobId],

@@ -1,4 +1,4 @@
-//! notices: sets the command that is run when a job fails, and submits the jobs that run it.
+//! Configures the command that runs when a job fails, and submits the jobs that run that command.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use crate::{
     step::Step,
 };
 
-/// Changes the policy, and the command that is run when a job fails. `None`: no command.
+/// Changes the policy and the failure command. `None` removes the command.
 pub fn set_command(step: &mut Step, change: &PolicyChange, command: Option<&Arc<str>>) -> Answer {
     let checked = limits::check_text("on_failure_run", command.map(|text| &**text), limits::TEXT_BYTES_MAX);
     let answer = checked.map_or_else(Answer::Refused, |()| settings::settings(step, change));
@@ -36,12 +36,12 @@ pub fn set_command(step: &mut Step, change: &PolicyChange, command: Option<&Arc<
     answer
 }
 
-/// Submits the jobs that tell of failures. A notice whose job the queue can't take now is kept. The leader may send a
-/// notice twice, so one that is gone is passed over.
+/// Submits the jobs that report failures. A notice is retained if the queue cannot accept its job yet. The leader can
+/// send a notice twice, so unknown notices are ignored.
 pub fn tell(step: &mut Step, told: &[Told]) -> Answer {
     for Told { notice, job } in told {
         let is_told = |step: &mut Step| job.as_ref().is_none_or(|job| is_submitted(step, job));
-        // A notice on which the queue fails would come again for ever.
+        // Drop a notice that causes a panic, because the leader would otherwise resend it forever.
         if step.state.notices.contains_key(notice) && step.piece(is_told).unwrap_or(true) {
             step.state.notices.remove(notice);
             step.state.changes.delete(RowKey::Notice(*notice));
@@ -50,7 +50,7 @@ pub fn tell(step: &mut Step, told: &[Told]) -> Answer {
     Answer::Done
 }
 
-/// False if the queue may take the job later.
+/// Submits a notification job. Returns `false` if the submission should be retried later.
 fn is_submitted(step: &mut Step, job: &Arc<Spec>) -> bool {
     if step.state.drain.drained {
         return false;
@@ -59,7 +59,7 @@ fn is_submitted(step: &mut Step, job: &Arc<Spec>) -> bool {
     if environment::check(step, &job).is_err() {
         Arc::make_mut(&mut job).environment = None;
     }
-    // A job's own command is judged as its submitter, and the cluster's names none.
+    // A job's failure command is authorized as the job's submitter. The cluster-wide command has no submitter.
     let submitter = job.submitted_by.clone().filter(|_| step.state.level >= FeatureLevel(7));
     let submit = |step: &mut Step| submit::submit_batch(step, &[Ok(job)], false).remove(0);
     let result = step.with_rights_of(submitter.as_deref(), submit);

@@ -1,4 +1,5 @@
-//! priority: changes the priority of every op that has not ended. That of a running one counts if it is tried again.
+//! The `priority` command, which changes the priority of every unfinished op. For a running op, the new priority
+//! applies to retries.
 
 use raftq_types::{
     applied::{Answer, JobBrief},

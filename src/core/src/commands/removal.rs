@@ -1,7 +1,8 @@
-//! remove: a finish that deletes its job in the same step, so that nothing of it is left.
+//! Finish calls that also delete their job in the same entry.
 //!
-//! A repeat of the finish finds no job that remembers the lease. So the newest removals are kept, in a ring of rows: a
-//! removal replaces the one whose lease has the same slot. Nothing of this is in memory, and nothing has to expire.
+//! A retry of that call finds no job that remembers the lease. Recent removals are therefore stored in a ring of rows,
+//! where each removal overwrites the previous removal whose lease maps to the same slot. The ring uses no memory and
+//! needs no expiration.
 
 use raftq_types::{
     command::{Extra, LeaseAction, LeaseItem},
@@ -15,7 +16,7 @@ use crate::{
     step::{Step, authorized_job::Named},
 };
 
-/// Deletes the job, unless another op of it is left to run. Its dependents are woken as by any end.
+/// Deletes the job unless it has another op to run. Dependents are woken as for any finished job.
 pub fn remove_if_ended(step: &mut Step, named: Named, lease: LeaseId) {
     let id = named.id();
     if step.live(id).is_some() {
@@ -25,7 +26,7 @@ pub fn remove_if_ended(step: &mut Step, named: Named, lease: LeaseId) {
     step.state.changes.put(slot(lease), Row::Removal(id, lease));
 }
 
-/// Whether this call has ended its lease before, and deleted the job.
+/// Returns whether this call is a retry of a call that already finished and deleted the job.
 pub fn is_repeat(step: &Step, item: &LeaseItem) -> bool {
     matches!(item.action, LeaseAction::With(_, Extra::Remove))
         && step.read(&slot(item.lease)) == Some(Row::Removal(item.job, item.lease))

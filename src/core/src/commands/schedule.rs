@@ -1,5 +1,5 @@
-//! schedule: submits jobs by itself, again and again. The leader says when (see [`raftq_types::schedule`]). The
-//! entry that takes a slot decides here what happens.
+//! Schedules, which submit jobs periodically. The leader decides when a slot is due (see
+//! [`raftq_types::schedule`]), and this module decides the slot's outcome when the entry is applied.
 
 use std::sync::Arc;
 
@@ -53,7 +53,7 @@ pub fn schedule(step: &mut Step, change: &ScheduleChange) -> Answer {
     changed.map_or_else(Answer::Refused, |()| Answer::Done)
 }
 
-/// Creates or replaces a schedule. A replaced one keeps its past, and its next slot is planned anew.
+/// Creates or replaces a schedule. A replaced schedule retains its history, and its next slot is recalculated.
 fn put(step: &mut Step, name: &Arc<str>, definition: &Definition, if_absent: bool) -> Result<(), Refusal> {
     let old = step.state.schedules.known().get(name).cloned();
     check(step, name, definition)?;
@@ -67,7 +67,8 @@ fn put(step: &mut Step, name: &Arc<str>, definition: &Definition, if_absent: boo
     }
     keep_spec(step, name, &definition.spec);
     let old = old.unwrap_or_else(|| fresh(step, definition));
-    // Its jobs would take the new command to queues that the token does not reach. From feature level 8 on.
+    // Since feature level 8, the caller becomes the owner if its scope is narrower than the owner's. Otherwise the new
+    // command could submit jobs to queues outside the token's scope.
     let takes_over = step.state.level >= FeatureLevel(8) && !step.reaches_as_far_as(Some(&old.created_by));
     let schedule = Schedule {
         created_by: if takes_over { (&*step.principal).into() } else { old.created_by },
@@ -140,7 +141,8 @@ fn check_spec(step: &Step, spec: &Spec) -> Result<(), Refusal> {
     environment::check(step, spec)
 }
 
-/// Takes the new environment before it releases the old one, because both may be the same.
+/// Stores the schedule's spec. Acquires the new environment before releasing the old environment, because they may be
+/// the same.
 fn keep_spec(step: &mut Step, name: &Arc<str>, spec: &Arc<Spec>) {
     if let Some(digest) = spec.environment {
         step.state.environments.add_use(&mut step.state.changes, digest);
@@ -164,7 +166,7 @@ fn keep(step: &mut Step, name: &Arc<str>, schedule: Schedule) {
     step.state.schedules.put(name.clone(), schedule);
 }
 
-/// Removes a schedule. Its jobs stay.
+/// Removes a schedule. Jobs that the schedule submitted are not affected.
 fn remove(step: &mut Step, name: &Arc<str>) -> Result<(), Refusal> {
     step.state.schedules.remove(name).ok_or_else(|| unknown(name))?;
     tell(step, name, ScheduleNews::Removed);
@@ -173,8 +175,8 @@ fn remove(step: &mut Step, name: &Arc<str>) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Pauses or resumes a schedule. Slots that pass during the pause get no job: after a resume, the next slot is planned
-/// from then on.
+/// Pauses or resumes a schedule. Slots that pass during the pause are skipped, because the next slot is calculated from
+/// the time of the resume.
 fn pause(step: &mut Step, name: &Arc<str>, paused: bool) -> Result<(), Refusal> {
     let schedule = known(step, name)?;
     if schedule.paused != paused {
@@ -192,8 +194,8 @@ fn unknown(name: &str) -> Refusal {
     Refusal::NoSchedule { name: name.into() }
 }
 
-/// Applies the leader's step from one slot to the next. If the schedule is no longer at the first slot, nothing
-/// happens.
+/// Applies the leader's transition from one slot to the next. Does nothing if the schedule is no longer at the starting
+/// slot.
 fn advance(step: &mut Step, to: &Advance) -> Result<(), Refusal> {
     let schedule = known(step, &to.name)?;
     if schedule.paused || (schedule.version, schedule.next) != (to.version, to.from) {
@@ -222,8 +224,8 @@ fn advance(step: &mut Step, to: &Advance) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Refuses a slot that is not due or was taken already, whatever the leader's clock or calendar says. After a clock was
-/// ahead and is right again, slots come that are earlier than the last one.
+/// Rejects a slot that is not due or was already processed, regardless of the leader's clock or calendar. A valid slot
+/// can precede the last processed slot if a clock ran ahead and was then corrected.
 fn check_slot(step: &Step, moved: &Schedule, slot: &Slot) -> Result<(), Refusal> {
     let is_new = if step.state.level >= FeatureLevel(2) {
         moved.span_with(slot.at).is_none()
@@ -255,12 +257,13 @@ fn take(step: &mut Step, name: &str, schedule: &Schedule, slot: &Slot) -> Outcom
     }
 }
 
-/// A failed job does not count, because one failure must not stop a schedule. One that waits for a larger worker does.
+/// Returns whether a job is still in progress. A failed job is not, because one failure must not stop a schedule. A job
+/// that waits for a larger worker is.
 fn is_under_way(step: &Step, job: JobId) -> bool {
     step.live(job).is_some_and(|job| job.status() != Status::Buried || job.hold == Hold::Unserved)
 }
 
-/// Submits a job now, even if the schedule is paused or its last job still runs.
+/// Submits a job immediately, even if the schedule is paused or its last job is still running.
 fn run(step: &mut Step, name: &Arc<str>) -> Answer {
     let schedule = match known(step, name) {
         Ok(schedule) => schedule,

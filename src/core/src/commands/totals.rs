@@ -1,5 +1,5 @@
-//! Forgets the counts of a queue's ended jobs, which frees its name. The sum over all queues, the queue's jobs and its
-//! pause stay.
+//! Removes a queue's totals of finished jobs, which frees the queue's name. The cluster-wide totals, the queue's jobs
+//! and its pause are not affected.
 
 use std::sync::Arc;
 

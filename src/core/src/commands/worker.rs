@@ -1,7 +1,7 @@
-//! worker: the registry of workers. An entry expires unless the worker sends it again.
+//! The worker registry. A registration expires unless the worker renews it.
 //!
-//! The registry also holds the machines of members' pools. A member registers its own when it begins to lead, and it
-//! does not expire: heartbeats would be needless entries in the log.
+//! The registry also contains the members' pools. A member registers its pool when it becomes the leader. That
+//! registration never expires, because heartbeats would add needless entries to the log.
 
 use std::sync::Arc;
 
@@ -39,7 +39,7 @@ pub fn worker(step: &mut Step, change: &WorkerChange) -> Answer {
     put.map_or_else(Answer::Refused, |()| Answer::Done)
 }
 
-/// What a worker has, and the queues from which it takes commands.
+/// A worker's resources, and the queues whose commands the worker runs.
 type Offered<'a> = (Option<Free>, &'a [Arc<str>]);
 
 fn put_remote(step: &mut Step, id: &Arc<str>, info: &Json, ttl_ms: u64, offered: Offered) -> Result<(), Refusal> {
@@ -77,18 +77,19 @@ fn put(
     Ok(())
 }
 
-/// Jobs of other queues must not wait for a worker that never gets them.
+/// Returns the queues that are in the token's scope. Jobs in other queues must not wait for a worker that can never
+/// claim them.
 fn in_reach(step: &Step, queues: &[Arc<str>]) -> Vec<Arc<str>> {
     let mut reached: Vec<Arc<str>> = queues.iter().filter(|queue| step.reaches(queue)).cloned().collect();
-    // A worker without queues counts for all of them. From feature level 8 on.
+    // An empty list would mean that the worker serves all queues. Since feature level 8, a placeholder prevents this.
     if reached.is_empty() && !queues.is_empty() && step.state.level >= FeatureLevel(8) {
         reached.push(NO_QUEUE.into());
     }
     reached
 }
 
-/// Refuses a worker with the name of a pool. It would replace the pool's resources, and the pool reports them only once
-/// in a leader term.
+/// Rejects a worker that uses a pool's name. The registration would overwrite the pool's resources, which the pool
+/// reports only once per leader term.
 fn check_is_no_pool(step: &Step, id: &Arc<str>) -> Result<(), Refusal> {
     match step.state.workers.known().get(id) {
         Some(worker) if worker.is_pool() => Err(Refusal::Conflict {
@@ -98,7 +99,7 @@ fn check_is_no_pool(step: &Step, id: &Arc<str>) -> Result<(), Refusal> {
     }
 }
 
-/// Refuses to replace or remove what another user's token has registered.
+/// Rejects changes to a registration that another user's token created.
 fn check_owner(step: &Step, id: &Arc<str>) -> Result<(), Refusal> {
     let Some(owner) = step.state.workers.owner(id) else { return Ok(()) };
     step.check_owner(owner, || Refusal::Conflict {
@@ -117,7 +118,7 @@ fn check(step: &Step, id: &Arc<str>, info: &str) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Returns whether the worker was known.
+/// Removes a worker's registration. Returns whether the worker was registered.
 fn remove(step: &mut Step, id: &Arc<str>) -> bool {
     let Some(offer) = step.state.workers.known().get(id).map(Offer::of) else { return false };
     step.state.workers.remove(id);
@@ -128,7 +129,7 @@ fn remove(step: &mut Step, id: &Arc<str>) -> bool {
     true
 }
 
-/// Forgets at most `chunk` workers that have not reported in time.
+/// Removes at most `chunk` workers whose registrations have expired.
 pub fn expire(step: &mut Step, chunk: usize) {
     let mut has_removed = false;
     for _ in 0..chunk {

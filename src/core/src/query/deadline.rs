@@ -1,14 +1,14 @@
-//! When the next tick is due.
+//! Computes when the next tick is due.
 
 use raftq_types::{applied::NextDeadline, ids::ClusterMs};
 
 use crate::{query::deferred_children, state::State};
 
 impl State {
-    /// When the state wants the next tick. A deadline in the past means: at once.
+    /// Returns when the state needs the next tick. A deadline in the past means immediately.
     pub fn next_deadline(&self) -> NextDeadline {
         if !self.faults.held().is_empty() {
-            // What is held stays due.
+            // Suspended tasks remain due, so use a fixed interval instead of ticking continuously.
             return NextDeadline { cluster: Some(self.counters.position.clocks.cluster.after(1_000)), wall: None };
         }
         if self.dependencies.has_work() || self.looks.due || deferred_children::is_due(self) {

@@ -1,33 +1,33 @@
-//! Whether the queue takes jobs that were kept for later.
+//! Decides when the queue can accept deferred child jobs.
 
 use raftq_types::{feature_level::FeatureLevel, ids::JobId};
 
 use crate::state::State;
 
-/// How many places kept jobs take of those that the queue has.
+/// Returns how much of the live job limit is reserved for deferred jobs.
 pub fn reserved(state: &State) -> u64 {
     if state.level >= FeatureLevel(3) { state.kept_jobs.total() } else { 0 }
 }
 
-/// So many are submitted at least, if there are as many and the queue is not a small one.
+/// The minimum number of jobs to submit together, unless fewer are deferred or the live job limit is small.
 const PART_MIN: u64 = 256;
 
-/// The oldest parent, if there is room for one of its jobs. Up to feature level 6 all had to fit. If they were more than
-/// the queue ever takes, they were tried when no other job was live.
+/// Returns the oldest parent with deferred jobs, if enough of them fit. Before feature level 7, all of them must fit,
+/// and a list that exceeds the live job limit is tried when no other job is live.
 pub fn next(state: &State) -> Option<(JobId, u32)> {
     let (parent, count) = state.kept_jobs.first().filter(|_| !state.drain.drained)?;
     let max = state.settings.live_jobs_max;
     if state.level >= FeatureLevel(7) {
-        // Each time the rest of the list is written again.
+        // Wait until a sizable part fits, because each partial submission rewrites the rest of the list.
         let least = count.min(PART_MIN).min((max / 10).max(1));
         return (state.live.len() as u64 + least <= max).then_some(parent);
     }
-    // Up to level 5 they were refused then, and lost.
+    // Before feature level 6, a limit of 0 causes the jobs to be rejected and lost.
     let least = u64::from(state.level >= FeatureLevel(6));
     (state.live.len() as u64 + count.min(max.max(least)) <= max).then_some(parent)
 }
 
-/// Whether a tick would submit kept jobs.
+/// Returns whether a tick would submit deferred jobs.
 pub fn is_due(state: &State) -> bool {
     next(state).is_some()
 }

@@ -1,7 +1,7 @@
-//! What queued jobs ask of workers that do not exist yet. Programs that start workers need this.
+//! Computes the worker capacity that queued jobs need, for programs that start workers.
 //!
-//! The demand is computed from the ready shapes, so it costs as much as a claim from the same queues, however many jobs
-//! there are. Needs are rounded up, so that a few sizes of workers do for all jobs.
+//! Demand is computed from the ready shapes, so it costs as much as a claim from the same queues, regardless of the
+//! number of jobs. Needs are rounded up, so that a few worker sizes cover all jobs.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,13 +24,14 @@ const TIME_STEP_S: u64 = 1800;
 /// The first job of a shape, the shape, and how many jobs it has.
 type Ready<'a> = ((Priority, JobId), &'a ShapeKey, u64);
 
-/// What limit groups have left. Each job that could run takes a place in all of its groups.
+/// The remaining slots of each limit group. Each runnable job uses a slot in all of its groups.
 #[derive(Default)]
 struct Room<'a>(BTreeMap<&'a Arc<str>, u64>);
 
 impl State {
-    /// Jobs of these queues and kinds that could run now if there were workers, the most urgent first. `None` stands
-    /// for all. The room in a limit group is given out once, so all of these jobs can run together.
+    /// Returns the jobs of these queues and kinds that could run now if there were workers, highest priority first.
+    /// `None` matches everything. Each slot in a limit group is allocated only once, so all returned jobs can run
+    /// concurrently.
     pub fn demand(&self, queues: Option<&[Arc<str>]>, kinds: Option<&[Arc<str>]>) -> Vec<Demand> {
         let mut ready = self.ready_shapes(queues, kinds);
         ready.sort_unstable_by_key(|(head, ..)| *head);
@@ -59,7 +60,7 @@ impl State {
     /// Workers that hold jobs now, and whose names begin with `prefix`.
     pub fn busy_workers(&self, prefix: &str) -> impl Iterator<Item = &str> {
         let mut last = None;
-        // A worker that was started anew under its old name is there twice, side by side.
+        // A worker that restarted under the same name appears twice, in adjacent positions.
         self.indexes.holders(prefix).filter(move |worker| last.replace(*worker) != Some(*worker))
     }
 
@@ -76,7 +77,7 @@ impl State {
 }
 
 impl<'a> Room<'a> {
-    /// How many of `waiting` jobs have a place in each of their groups. Takes these places.
+    /// Allocates slots in all of the shape's limit groups for up to `waiting` jobs. Returns how many jobs fit.
     fn take(&mut self, state: &'a State, shape: &'a Shape, waiting: u64) -> u64 {
         let limited = || shape.limits.iter().filter_map(|name| Some((name, state.places(name)?)));
         let mut jobs = waiting;
@@ -91,8 +92,8 @@ impl<'a> Room<'a> {
     }
 }
 
-/// How long a job probably takes. What its resource group has learned is no finer than half hours, so for short jobs
-/// their own word counts.
+/// Estimates a job's run time. Learned times have a granularity of half an hour, so the job's declared time takes
+/// precedence for short jobs.
 fn length_s(shape: &Shape, needs: &Needs) -> u64 {
     match (shape.needs.time_s, needs.time_s) {
         (_, 0) => TIME_STEP_S,

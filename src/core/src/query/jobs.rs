@@ -1,7 +1,7 @@
-//! The read side: questions to the state that do not change it.
+//! Read-only queries on the state.
 //!
-//! Counts are lengths of indexes, and lists walk along indexes in bounded chunks. An ended job is a row, and the caller
-//! reads that ([`crate::rows::Rows`]).
+//! Counts are index lengths, and lists traverse indexes in bounded chunks. Finished jobs are stored as rows, which the
+//! caller reads directly ([`crate::rows::Rows`]).
 
 use std::{
     cmp::Reverse,
@@ -25,21 +25,21 @@ use crate::{
     state::{State, access::Access, indexes::QueueIndex, pauses, schedules::Schedules, totals::Totals, workers::Offer},
 };
 
-/// An obstacle that keeps a live job waiting (`held_by` in the API).
+/// A reason why a live job is waiting (`held_by` in the API).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HeldBy {
     Worker(Box<str>),
-    /// [`State::ready_at`] returns the end of the delay.
+    /// The job is delayed until [`State::ready_at`].
     Delay,
     RunAt,
     Job(JobId),
     Group(Arc<str>),
     Buried,
-    /// Somebody has put it aside.
+    /// A user put the job on hold.
     Aside,
-    /// No worker had what it needs.
+    /// The job was buried because no worker satisfied its needs.
     Unserved,
-    /// This worker could not start it.
+    /// This worker failed to start the job.
     Unable(Box<str>),
     QueuePaused,
     AllPaused,
@@ -47,12 +47,12 @@ pub enum HeldBy {
         name: Arc<str>,
         max: u32,
     },
-    /// The next place in this limit group is kept for another job.
+    /// The next slot in this limit group is reserved for another job.
     Place(Arc<str>),
-    /// This worker keeps its room for it.
+    /// This worker is reserving capacity for the job.
     Room(Box<str>),
     PoolInactive,
-    /// The pool does not take such jobs. Other workers may exist, but need not register.
+    /// The pool does not run this job. A suitable worker may still exist, because workers do not have to register.
     NoWorker,
     NoFittingWorker,
 }
@@ -85,18 +85,18 @@ impl fmt::Display for HeldBy {
     }
 }
 
-/// How many buried jobs to look at for the groups that a job waits for, and how many of those to name.
+/// How many buried jobs to examine, and how many to report, for the groups that a job depends on.
 const BURIED_EXAMINED_MAX: usize = 10_000;
 const BURIED_NAMED_MAX: usize = 10;
 
-/// Which live jobs to list.
+/// A filter for listing live jobs.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Listing<'a> {
     pub queue: Option<&'a str>,
     pub status: Option<Status>,
 }
 
-/// The first `limit` ids of several lists, each of which rises by `rank`. It reads one id more of a list than it takes.
+/// Merges lists that are sorted by `rank`, and returns the first `limit` IDs. Reads one ID ahead in each list.
 fn first<L: Iterator<Item = JobId>, R: Ord>(
     lists: impl Iterator<Item = L>,
     rank: impl Fn(JobId) -> R,
@@ -120,7 +120,7 @@ fn first<L: Iterator<Item = JobId>, R: Ord>(
 }
 
 impl State {
-    /// The live job with this id.
+    /// Returns the tokens and the authentication mode.
     pub fn access(&self) -> &Access {
         &self.access
     }
@@ -133,12 +133,13 @@ impl State {
         self.live.len()
     }
 
-    /// Live jobs with ids above `after`, in order.
+    /// Live jobs with IDs above `after`, in ascending order.
     pub fn jobs_after(&self, after: JobId) -> impl Iterator<Item = &Job> {
         self.live.range(JobId(after.0.saturating_add(1))..).map(|(_, job)| &**job)
     }
 
-    /// At most `limit` ids above `after`, in order. Costs the page, and a look at each queue and status that is merged.
+    /// Returns at most `limit` IDs above `after`, in ascending order. The cost is the page size plus one lookup for
+    /// each merged queue and status.
     pub fn ids(&self, wanted: Listing, after: JobId, limit: usize) -> Vec<JobId> {
         if let Listing { queue: None, status: None } = wanted {
             return self.jobs_after(after).take(limit).map(|job| job.id).collect();
@@ -147,7 +148,7 @@ impl State {
         first(self.wanted(wanted).map(|(status, index)| index.ids(status, from)), |id| id, limit)
     }
 
-    /// At most `limit` ids below `end`, the newest first. Costs as much as [`Self::ids`].
+    /// Returns at most `limit` IDs below `end`, newest first. The cost is the same as for [`Self::ids`].
     pub fn ids_before(&self, wanted: Listing, end: JobId, limit: usize) -> Vec<JobId> {
         if let Listing { queue: None, status: None } = wanted {
             return self.live.range(..end).rev().take(limit).map(|(id, _)| *id).collect();
@@ -155,7 +156,7 @@ impl State {
         first(self.wanted(wanted).map(|(status, index)| index.ids_before(status, end)), Reverse, limit)
     }
 
-    /// The indexes that a listing merges, each with one of its statuses.
+    /// Returns the status and queue index of each list that the filter selects.
     fn wanted(&self, wanted: Listing) -> impl Iterator<Item = (Status, &QueueIndex)> {
         let queue_indexes: Vec<&QueueIndex> = match wanted.queue {
             Some(queue) => self.indexes.queue_index(queue).into_iter().collect(),
@@ -166,7 +167,7 @@ impl State {
         statuses.flat_map(move |status| queue_indexes.clone().into_iter().map(move |index| (status, index)))
     }
 
-    /// At most `limit` ready jobs of a queue behind `after`, the most urgent first.
+    /// Returns at most `limit` ready jobs of a queue that sort after `after`, highest priority first.
     pub fn ready_after(&self, queue: &str, after: Option<(Priority, JobId)>, limit: usize) -> Vec<(Priority, JobId)> {
         let mut ready: Vec<(Priority, JobId)> = Vec::new();
         for (_, jobs) in self.indexes.ready(queue) {
@@ -192,7 +193,8 @@ impl State {
         self.indexes.queue_index(queue).map_or(0, |queue_index| queue_index.count(Status::Queued))
     }
 
-    /// Whether ready jobs of this queue may be for others than this worker ([`crate::commands::placement::start_failure`]).
+    /// Returns whether this worker is throttled, or is excluded from some ready jobs of the queue
+    /// ([`crate::commands::placement::start_failure`]).
     pub fn passes_over(&self, worker: &str, queue: &str) -> bool {
         let rests = self.workers.trouble(worker).is_some_and(|trouble| trouble.rests_until > ClusterMs(0));
         rests || self.indexes.ready(queue).any(|((.., unable), _)| unable.contains(worker))
@@ -207,7 +209,8 @@ impl State {
         counts
     }
 
-    /// Live jobs that have failed, over all queues. What was put aside, or waits for a larger worker, is buried too.
+    /// Returns the number of failed live jobs in all queues. Buried jobs that are on hold or wait for a larger worker
+    /// are not included.
     pub fn failed(&self) -> usize {
         self.indexes.queues().map(|(_, queue_index)| queue_index.count(Status::Buried) - queue_index.aside()).sum()
     }
@@ -217,12 +220,12 @@ impl State {
         self.indexes.queue_index(queue).map_or(0, |queue_index| queue_index.aside())
     }
 
-    /// One buried job of each kind and shape for which no worker has enough.
+    /// Returns one buried job for each kind and shape that no worker is large enough to run.
     pub fn unserved(&self) -> impl Iterator<Item = JobId> {
         self.indexes.unserved().filter_map(|(_, jobs)| jobs.first()).map(|(_, id)| id)
     }
 
-    /// Jobs that this one waits for now.
+    /// Returns the jobs that currently block this job.
     pub fn blocked_by(&self, id: JobId) -> Vec<JobId> {
         let Some(job) = self.job(id).filter(|job| job.status() == Status::Blocked) else { return Vec::new() };
         let current = job.current();
@@ -230,7 +233,7 @@ impl State {
         open.filter(|dep| dep.group().is_none()).map(|dep| dep.on).collect()
     }
 
-    /// Groups that this job waits for now.
+    /// Returns the groups that currently block this job.
     fn awaited_groups(&self, job: &Job) -> impl Iterator<Item = HeldBy> {
         let current = job.current() as u32;
         let open = self.dependencies.of(job.id).iter().filter(move |dep| dep.op == current && dep.is_open());
@@ -238,7 +241,8 @@ impl State {
         open.filter_map(group)
     }
 
-    /// Buried jobs of the groups that this job waits for, the first few. As long as they are there, it waits.
+    /// Returns the first few buried jobs in the groups that this job depends on. The job stays blocked while they are
+    /// buried.
     pub fn buried_in_awaited_groups(&self, id: JobId) -> Vec<JobId> {
         let Some(job) = self.job(id).filter(|job| job.status() == Status::Blocked) else { return Vec::new() };
         let groups =
@@ -257,17 +261,17 @@ impl State {
         self.dependencies.of(id)
     }
 
-    /// The job with the lowest ID among those that still wait for this one.
+    /// Returns the lowest ID among the live jobs that depend on this job.
     pub fn oldest_dependent(&self, id: JobId) -> Option<JobId> {
         self.dependencies.dependents_of(id).next()
     }
 
-    /// Whether a live job names this one in its dependencies.
+    /// Returns whether a live job depends on this job.
     pub fn is_awaited(&self, id: JobId) -> bool {
         self.dependencies.dependents_of(id).next().is_some()
     }
 
-    /// The obstacles that keep a live job from running.
+    /// Returns the reasons why a live job is waiting.
     pub fn held_by(&self, id: JobId) -> Vec<HeldBy> {
         let Some(job) = self.job(id) else { return Vec::new() };
         if let Some(lease) = job.lease() {
@@ -289,8 +293,8 @@ impl State {
         }
     }
 
-    /// When a delayed job will be queued, on the wall clock of the last entry. A delay runs on the cluster clock, so
-    /// this time moves on while there is no leader.
+    /// Returns when a delayed job will be queued, relative to the last entry's wall clock. Delays use the cluster
+    /// clock, so this time slips while there is no leader.
     pub fn ready_at(&self, id: JobId) -> Option<WallMs> {
         match self.job(id)?.hold {
             Hold::Delayed(until) => Some(self.on_wall(until)),
@@ -305,8 +309,8 @@ impl State {
         }
     }
 
-    /// When the worker that holds the job was last heard of, on the wall clock: it took the job then, or renewed its lease.
-    /// `None` for the pool, whose leases have no end while its node leads.
+    /// Returns the wall-clock time at which the worker last claimed the job or renewed its lease. Returns `None` for
+    /// the pool, whose leases do not expire while its node is the leader.
     pub fn heard_at(&self, job: &Job) -> Option<WallMs> {
         let lease = job.lease().filter(|lease| lease.holder.leader_term.is_none())?;
         let now = self.position().clocks;
@@ -333,17 +337,18 @@ impl State {
         obstacles
     }
 
-    /// The first limit group of a shape that has no place for this job.
+    /// Returns the shape's first limit group that has no slot for this job.
     pub fn full_limit<'a>(&self, shape: &'a Shape, id: JobId) -> Option<&'a Arc<str>> {
         shape.limits.iter().find(|limit| self.is_full(limit, id))
     }
 
-    /// How many more jobs of a limit group may run. `None`: it has no limit.
+    /// Returns how many more jobs of a limit group can run, or `None` if the group has no limit.
     pub(super) fn places(&self, limit: &str) -> Option<u32> {
         Some(self.limits.get(limit)?.saturating_sub(self.indexes.running(limit)))
     }
 
-    /// Whether a limit group has no place for this job. A place may be kept for another one, as long as that can run.
+    /// Returns whether a limit group has no slot for this job. A slot that is reserved for another job is unavailable,
+    /// unless that job's queue is paused.
     pub fn is_full(&self, limit: &str, id: JobId) -> bool {
         let Some(places) = self.places(limit) else { return false };
         let others = self.indexes.kept_for(limit).filter(|other| *other != id);
@@ -397,12 +402,12 @@ impl State {
         &self.counters
     }
 
-    /// Jobs that have ended and are not archived.
+    /// Returns the number of finished jobs that are not archived.
     pub fn ended_count(&self) -> u64 {
         self.ended_index.ended()
     }
 
-    /// Whether this queue is paused, by name or with all others.
+    /// Returns whether this queue is paused, either individually or by a global pause.
     pub fn is_paused(&self, queue: &str) -> bool {
         !self.paused.known().is_empty() && (self.paused.contains(pauses::ALL) || self.paused.contains(queue))
     }
@@ -417,13 +422,13 @@ impl State {
         self.paused.known().keys().filter(|name| !name.is_empty())
     }
 
-    /// When the pause of this queue will end by itself, on the wall clock of the last entry as in [`Self::ready_at`].
-    /// The empty name stands for the pause of all queues.
+    /// Returns when the queue's timed pause expires, relative to the last entry's wall clock as in [`Self::ready_at`].
+    /// The empty name selects the global pause.
     pub fn pause_end(&self, queue: &str) -> Option<WallMs> {
         self.paused.end(queue).map(|end| self.on_wall(end))
     }
 
-    /// The wall time at which the cluster clock will be there, if a leader leads until then.
+    /// Converts a future cluster time to wall-clock time, assuming that the cluster has a leader until then.
     fn on_wall(&self, at: ClusterMs) -> WallMs {
         let now = self.position().clocks;
         WallMs(now.wall.0.saturating_add(at.0.saturating_sub(now.cluster.0)))
@@ -452,12 +457,12 @@ impl State {
         &self.totals
     }
 
-    /// The command that is run when a job fails, unless the job has one of its own.
+    /// Returns the default command that runs when a job fails. A job can override the command.
     pub fn failure_command(&self) -> Option<&Arc<str>> {
         self.failure_command.as_ref()
     }
 
-    /// Failures for which a command is still to be run, oldest first.
+    /// Returns the failures whose command has not been submitted yet, oldest first.
     pub fn notices(&self) -> &Notices {
         &self.notices
     }
@@ -466,12 +471,12 @@ impl State {
         &self.schedules
     }
 
-    /// What resource groups have learned. Groups without runs are included.
+    /// Returns the learned needs of each resource group, including groups without runs.
     pub fn learned(&self) -> &BTreeMap<Arc<str>, Learned> {
         &self.learned
     }
 
-    /// Idempotency names in use.
+    /// Returns the number of idempotency names in use.
     pub fn key_names(&self) -> usize {
         self.keys.names() + self.single_keys.names()
     }

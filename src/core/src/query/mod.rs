@@ -1,4 +1,4 @@
-//! Questions that change nothing: why a job waits, whose turn it is, how many workers are needed.
+//! Read-only queries: why a job waits, its position in the queue, and how many workers are needed.
 
 mod deadline;
 pub(crate) mod deferred_children;

@@ -1,4 +1,4 @@
-//! Whether a worker may take such jobs, and has what they need.
+//! Matches job shapes with the kinds, queues and resources that workers offer.
 
 use raftq_types::{
     feature_level::FeatureLevel,
@@ -7,12 +7,12 @@ use raftq_types::{
 
 use crate::state::{State, workers::Offer};
 
-/// Whether every known worker is too small. A worker that does not say what it has might have anything, and without
-/// known workers nothing is impossible.
+/// Returns whether every known worker is too small. A worker that does not report its resources is assumed to fit.
+/// Returns `false` if no workers are known.
 pub fn is_impossible(state: &State, kind: &str, shape: &Shape) -> bool {
     let is_for_pool = is_for_pool(state, kind, shape);
     let has_slots = is_for_pool && state.pool.size > 0;
-    // A pool without slots may get some again.
+    // Since feature level 7, a pool of size 0 is considered too, because it can be resized.
     let with_pools = if state.level >= FeatureLevel(7) { is_for_pool } else { has_slots };
     let needs = state.needs(shape);
     let gone = state.looks.gone().filter(|offer| offer.takes(state.level, kind, shape));
@@ -22,7 +22,7 @@ pub fn is_impossible(state: &State, kind: &str, shape: &Shape) -> bool {
     !pool_is_silent && known.peek().is_some() && known.chain(gone).all(is_too_small)
 }
 
-/// Whether the built-in pool takes such jobs when it is active.
+/// Returns whether the built-in pool runs jobs of this kind and shape when it is active.
 pub fn is_for_pool(state: &State, kind: &str, shape: &Shape) -> bool {
     let level = match kind {
         KIND_EXEC | KIND_SLEEP => FeatureLevel::FIRST,
@@ -33,7 +33,8 @@ pub fn is_for_pool(state: &State, kind: &str, shape: &Shape) -> bool {
     state.level >= level && state.pool.queues.contains(&shape.queue)
 }
 
-/// The offers of all workers that may take such jobs, `with_pools` or without.
+/// Returns the offers of all workers that accept jobs of this kind and shape. Pools are included if `with_pools` is
+/// set.
 pub fn for_shape<'a>(state: &'a State, kind: &str, shape: &Shape, with_pools: bool) -> impl Iterator<Item = &'a Offer> {
     state
         .workers

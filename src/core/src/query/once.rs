@@ -1,5 +1,5 @@
-//! Which ended job stands for a spec that is submitted with `once`. `changes` are the rows that are not stored yet; a reader
-//! of stored rows has none.
+//! Finds the finished job that satisfies a spec submitted with `once`. The `changes` parameters contain the rows that
+//! are not stored yet, and are empty for a caller that reads only stored rows.
 
 use std::sync::Arc;
 
@@ -11,14 +11,14 @@ use raftq_types::{
 
 use crate::rows::{Changes, RowKey, Rows};
 
-/// The job with the spec's unique key that has done its work, or may have and must not run twice.
+/// Returns the job with the spec's unique key that succeeded, or that may have succeeded and must not run twice.
 pub fn done(changes: &Changes, rows: &dyn Rows, level: FeatureLevel, spec: &Spec) -> Option<JobId> {
     let unique = spec.unique.as_ref()?;
     let minds_losses = !spec.policy.rerun_on_loss && level >= FeatureLevel(9);
     succeeded(changes, rows, unique).or_else(|| minds_losses.then(|| in_doubt(changes, rows, unique))?)
 }
 
-/// The first job that has succeeded with this unique key, if it still exists.
+/// Returns the first existing job that succeeded with this unique key.
 pub fn succeeded(changes: &Changes, rows: &dyn Rows, unique: &Arc<str>) -> Option<JobId> {
     let mut first = None;
     changes.scan(rows, &RowKey::Succeeded(unique.clone(), JobId(0)), &mut |key, _| {
@@ -30,7 +30,7 @@ pub fn succeeded(changes: &Changes, rows: &dyn Rows, unique: &Arc<str>) -> Optio
     first
 }
 
-/// The last ended job with this key, if it failed by a loss and must not run twice.
+/// Returns the last finished job with this key, if that job failed with a lost attempt and must not run twice.
 fn in_doubt(changes: &Changes, rows: &dyn Rows, unique: &Arc<str>) -> Option<JobId> {
     let mut last = None;
     changes.scan(rows, &RowKey::Unique(unique.clone(), JobId(0)), &mut |key, _| match key {

@@ -1,4 +1,4 @@
-//! What the leader's pool reads from the state: its settings, and the leases that it holds.
+//! Queries for the leader's pool: its settings and its leases.
 
 use raftq_types::{
     job::{Job, LeaderTerm, Lease},
@@ -20,8 +20,7 @@ impl State {
         })
     }
 
-    /// How many slots of the pool are taken. Of the jobs that it holds ahead of them, the log learns a moment later which
-    /// have started.
+    /// Returns the number of occupied pool slots. The log records the start of a prefetched job slightly late.
     pub fn pool_slots_taken(&self) -> usize {
         let (held, slots) = (self.pool_running(), self.pool.size as usize);
         if held <= slots {
@@ -30,7 +29,8 @@ impl State {
         self.pool_leases().filter(|(_, lease)| !lease.waits_for_slot()).count().max(slots)
     }
 
-    /// Leases that this pool got in any leader term of its process. Once another process has led, they have a deadline.
+    /// Returns the leases that this pool received in any leader term of its process. These leases have a deadline once
+    /// another process has been the leader.
     pub fn granted_to_process<'a>(
         &'a self,
         worker: &'a str,

@@ -1,4 +1,4 @@
-//! How many jobs go before a ready one, and which of its needs no worker can meet. `raftq why` shows both.
+//! Computes a ready job's position in its queue, and the needs that no worker can satisfy. `raftq why` shows both.
 
 use std::fmt;
 
@@ -11,17 +11,18 @@ use raftq_types::{
 
 use crate::{query::offers, state::State};
 
-/// How many jobs go first, counted up to [`AHEAD_MAX`]: behind a million jobs nobody needs the exact number.
+/// The number of jobs ahead of a job. Counting stops at [`AHEAD_MAX`], because an exact position is not useful in a
+/// very long queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Ahead {
     pub count: usize,
-    /// There may be more.
+    /// Whether counting stopped early, so that more jobs may be ahead.
     pub is_cut: bool,
 }
 
-/// The largest number that is counted.
+/// The maximum number of jobs to count.
 const AHEAD_MAX: usize = 1_000;
-/// How many shapes are looked at. A queue in which each job has its own needs has as many shapes as jobs.
+/// The maximum number of shapes to examine. A queue in which every job has different needs has one shape per job.
 const SHAPES_MAX: usize = 1_000;
 
 impl fmt::Display for Ahead {
@@ -39,7 +40,7 @@ impl fmt::Display for Ahead {
 pub struct Shortfall {
     need: Need,
     asked: u64,
-    /// What the largest worker has.
+    /// The amount that the largest worker has.
     most: u64,
 }
 
@@ -65,13 +66,13 @@ impl fmt::Display for Shortfall {
     }
 }
 
-/// `64`, `1.5`.
+/// Formats millicores as cores, for example `64` or `1.5`.
 fn cores(milli: u64) -> String {
     let (whole, part) = (milli / 1000, milli % 1000);
     if part == 0 { whole.to_string() } else { format!("{whole}.{part:03}").trim_end_matches('0').to_owned() }
 }
 
-/// `900 GB`, `1.5 GB`, `500 MB`.
+/// Formats megabytes, for example `900 GB`, `1.5 GB` or `500 MB`.
 fn size(mb: u64) -> String {
     match mb {
         0..1024 => format!("{mb} MB"),
@@ -81,8 +82,8 @@ fn size(mb: u64) -> String {
 }
 
 impl State {
-    /// How many ready jobs of its queue are more urgent than this one. Jobs that a limit holds back, or that no worker
-    /// can take, do not count.
+    /// Counts the ready jobs that are ahead of this job in its queue. Jobs that a limit blocks or that no worker can
+    /// run are not counted.
     pub fn ahead(&self, job: &Job) -> Ahead {
         let mut count = 0;
         for (looked, ((kind, shape, _), jobs)) in self.indexes.ready(&job.shape.queue).enumerate() {
@@ -102,15 +103,15 @@ impl State {
         Ahead { count, is_cut: false }
     }
 
-    /// The size of the pool, if it takes such jobs and has no slot left.
+    /// Returns the pool's size if the pool would run this job but has no free slot.
     pub fn full_pool(&self, job: &Job) -> Option<u32> {
         let is_full = self.pool_running() >= self.pool.size as usize;
         let takes_it = self.pool.active && offers::is_for_pool(self, &job.current_op().kind, &job.shape);
         (is_full && takes_it).then_some(self.pool.size)
     }
 
-    /// The needs of a queued or buried job that no worker can meet. Empty if each need alone could be met, but no
-    /// worker meets all.
+    /// Returns the needs of a queued or buried job that no worker can satisfy. The list is empty if each need can be
+    /// satisfied separately, even if no single worker satisfies all needs.
     pub fn shortfalls(&self, id: JobId) -> Vec<Shortfall> {
         let waits = |job: &&Job| matches!(job.status(), Status::Queued | Status::Buried);
         let Some(job) = self.job(id).filter(waits) else { return Vec::new() };
@@ -118,7 +119,7 @@ impl State {
         let free: Option<Vec<&Free>> = offers::for_shape(self, &job.current_op().kind, &job.shape, by_pool)
             .map(|offer| offer.resources.as_ref())
             .collect();
-        // A worker that does not say what it has might have anything.
+        // A worker that does not report its resources is assumed to fit.
         let Some(free) = free.filter(|free| !free.is_empty()) else { return Vec::new() };
         let needs = self.needs(&job.shape);
         let short = NEEDS.into_iter().filter_map(|(need, asked, has)| {

@@ -1,10 +1,11 @@
-//! A list that is given again, beside the jobs that have its unique keys (docs/jobs.md, Unique keys).
+//! Compares a resubmitted list with the existing jobs that have its unique keys (docs/jobs.md, Unique keys).
 //!
-//! Most of these jobs only take the new settings ([`renewed`]). But some do not wait as the list says now, as after a line was
-//! mended ([`outdated`]). They would wait for ever, or run too early, so new jobs take their place.
+//! Most existing jobs only receive the new settings ([`renewed`]). Some jobs have dependencies that no longer match the
+//! list, for example after a line was corrected ([`outdated`]). These jobs would wait forever or run too early, so new
+//! jobs replace them.
 //!
-//! Rejected: changing what a job waits for. That could close a circle through any number of other jobs, and a job that waits
-//! for a group needs a higher id than the new members.
+//! Editing a job's dependencies in place was rejected. That could create a cycle through any number of other jobs, and
+//! a job that depends on a group needs a higher ID than the group's new members.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -22,36 +23,38 @@ use crate::{
     state::State,
 };
 
-/// How the reason begins with which a job is replaced.
+/// The prefix of a replaced job's cancellation reason.
 const REPLACED: &str = "its list was given again, and job ";
 
-/// What a job that is replaced is canceled with, from feature level 10 on.
+/// Returns the cancellation reason for a job that `new` replaces. Used since feature level 10.
 pub fn replaced_by(new: JobId) -> String {
     format!("{REPLACED}{new} takes its place")
 }
 
-/// The reason of a job that was replaced. Its work is that of the new job now, so a kick would do it twice.
+/// Returns the cancellation reason if the job was replaced. The new job has taken over the work, so a kick would run
+/// the work twice.
 pub fn replacement(job: &Job, read: impl Fn(&RowKey) -> Option<Row>) -> Option<Box<str>> {
     let slot = job.reason_slots().last().filter(|_| job.status() == Status::Canceled)?;
     let Row::Reason(reason) = read(&RowKey::Reason(job.id, slot))? else { return None };
     reason.text.starts_with(REPLACED).then_some(reason.text)
 }
 
-/// What would become of a line if no job were replaced.
+/// The outcome that a line would have if no job were replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Line {
     Refused,
     New,
-    /// This job has its key: a live one, or one that has done its work.
+    /// This job has the line's key, and is either live or has completed its work.
     Job(JobId),
 }
 
-/// Whether the list may change this job. What a worker holds, somebody has put aside, or has to look at, stays as it is.
+/// Returns whether a resubmission can change the job. A job that is leased, is on hold or has an unknown outcome is
+/// left unchanged.
 fn is_open(job: &Job) -> bool {
     job.lease().is_none() && job.hold != Hold::Aside && !job.is_in_doubt()
 }
 
-/// The new spec with what stays of the old one. `None` if the job stays as it is.
+/// Merges the new spec with the parts of the old spec that cannot change. Returns `None` if the job is left unchanged.
 pub fn renewed(job: &Job, old: &Spec, new: &Spec) -> Option<Spec> {
     if !is_open(job) || new.ops.len() != old.ops.len() {
         return None;
@@ -63,14 +66,15 @@ pub fn renewed(job: &Job, old: &Spec, new: &Spec) -> Option<Spec> {
             _ => new.clone_from(old),
         }
     }
-    // The submission adds the new groups.
+    // The submission adds the new groups separately.
     (spec.groups, spec.reasons, spec.batch_name) = (old.groups.clone(), old.reasons.clone(), old.batch_name.clone());
     (spec.when, spec.submitted_by, spec.parent) = (old.when, old.submitted_by.clone(), old.parent);
     (spec != *old).then_some(spec)
 }
 
-/// The jobs to replace, among those that the request `may_change`. None of them is behind a refused line, as nothing would
-/// take its place. Jobs up to `earlier` that its lines wait for stand in earlier requests of the list.
+/// Returns the jobs to replace, among the jobs that the request `may_change`. A job that depends on a rejected line is
+/// never returned, because no new job would replace it. Dependencies with IDs up to `earlier` belong to earlier
+/// requests of the same list.
 pub fn outdated(
     state: &State,
     jobs: &[Member],
@@ -79,16 +83,16 @@ pub fn outdated(
     may_change: impl Fn(JobId) -> bool,
 ) -> BTreeSet<JobId> {
     let live = |at: usize| if let Line::Job(id) = lines[at] { state.job(id) } else { None };
-    // New jobs alone outdate none.
+    // A list that contains only new jobs cannot make any job outdated.
     if (0..lines.len()).all(|at| live(at).is_none()) {
         return BTreeSet::new();
     }
     let list = List::of(jobs, lines);
-    // In a new job, ops that have succeeded would run again.
+    // Only a job at its first op is replaceable, because a new job would rerun the ops that have succeeded.
     let replaceable = |at: usize| live(at).filter(|job| is_open(job) && job.current() == 0 && may_change(job.id));
     let places = |line: Line| (0..lines.len()).filter(move |at| lines[*at] == line);
     let mut found: Vec<usize> = places(Line::New).collect();
-    // The highest id among the live jobs of the lines so far.
+    // For each group, the highest ID among the live jobs of the preceding lines.
     let mut newest: BTreeMap<&str, JobId> = BTreeMap::new();
     for (at, spec) in list.specs() {
         let Some(job) = live(at) else { continue };
@@ -99,7 +103,7 @@ pub fn outdated(
                 newest.get(&**group).is_some_and(|member| *member > job.id)
                     || state.dependencies.groups.next_member(group, job.id).is_some_and(|member| member <= earlier)
             }
-            // A script may name the job itself, as the last one that it submitted.
+            // A script can refer to the job itself, as the last job that the script submitted.
             (JobRef::Id(id), _) => (follows_ids || *id <= earlier) && *id != job.id && !awaited.contains(id),
             (_, place) => {
                 matches!(place.map(|place| lines[place]), Some(Line::Job(id)) if id != job.id && !awaited.contains(&id))
@@ -117,7 +121,7 @@ pub fn outdated(
     }
     let mut links = list.links();
     let staying = list.with_all_behind(places(Line::Refused).collect(), &links, false, |_| true);
-    // Whatever its line says now, a job would be canceled with one that it still waits for.
+    // Regardless of its new line, a job would be canceled together with a replaced job that it still waits for.
     let lines_of: BTreeMap<JobId, usize> = list.specs().filter_map(|(at, _)| Some((live(at)?.id, at))).collect();
     for (id, at) in &lines_of {
         let open = state.dependencies(*id).iter().filter(|dep| dep.is_open());
@@ -127,8 +131,9 @@ pub fn outdated(
     list.with_all_behind(found, &links, true, goes).into_iter().filter_map(live).map(|job| job.id).collect()
 }
 
-/// Whether a job is replaced also for an id that it does not wait for, and that is not of its list. A script may name other
-/// ids each time. So only if it would otherwise wait for ever, or if no job is lost with it.
+/// Returns whether a new dependency on an ID outside the list causes the job to be replaced. A script can pass
+/// different IDs on each run, so the job is replaced only if it would otherwise wait forever, or if it has failed and
+/// has no dependents.
 fn follows_ids(state: &State, job: &Job, awaited: &BTreeSet<JobId>) -> bool {
     if has_failed(state, job.id) { !state.is_awaited(job.id) } else { awaited.iter().any(|id| has_failed(state, *id)) }
 }
@@ -137,7 +142,8 @@ fn has_failed(state: &State, id: JobId) -> bool {
     state.job(id).is_some_and(|job| job.hold == Hold::Buried)
 }
 
-/// Whether the job waits for one that has failed, and its line no longer says so. Of a group the oldest live member counts.
+/// Returns whether the job waits for a failed job that its line no longer depends on. A group is represented by its
+/// oldest live member.
 fn waits_in_vain(state: &State, job: &Job, line: &Spec, job_of: impl Fn(&JobRef) -> Option<JobId>) -> bool {
     let groups = &state.dependencies.groups;
     let statuses = |accept: FinalStatuses| [accept.success, accept.error, accept.canceled];
@@ -154,14 +160,14 @@ fn waits_in_vain(state: &State, job: &Job, line: &Spec, job_of: impl Fn(&JobRef)
     })
 }
 
-/// Pairs of a place, and one that waits for it.
+/// Pairs of positions: a dependency and its dependent.
 type Links = BTreeSet<(usize, usize)>;
 
-/// The specs of a request, by their places in it.
+/// The specs of a request, indexed by position.
 struct List<'a> {
     jobs: &'a [Member],
     names: BTreeMap<&'a str, usize>,
-    /// Of the lines with one key, only the first that is accepted counts. This is its place, for each line.
+    /// For each line, the position of the first accepted line with the same key. Later lines with that key are ignored.
     firsts: Vec<usize>,
 }
 
@@ -182,12 +188,12 @@ impl<'a> List<'a> {
         firsts.filter_map(|(at, job)| Some((at, &**job.as_ref().ok()?)))
     }
 
-    /// Each dependency, with the place of the job that has it.
+    /// Returns each dependency with the position of the job that declares it.
     fn depends(&self) -> impl Iterator<Item = (usize, &'a JobRef)> {
         self.specs().flat_map(|(at, spec)| spec.awaited().map(move |on| (at, on)))
     }
 
-    /// The place that a dependency of the job at `at` means, if it is one of this list.
+    /// Resolves a dependency of the job at `at` to a position, if the target is in this list.
     fn place(&self, at: usize, on: &JobRef) -> Option<usize> {
         let place = match on {
             JobRef::Back(distance) => at.checked_sub(*distance as usize),
@@ -201,7 +207,8 @@ impl<'a> List<'a> {
         self.depends().filter_map(|(at, on)| Some((self.place(at, on)?, at))).collect()
     }
 
-    /// Those of these places that `count`, and in turn those that wait for them: by `links`, or also `by_group`.
+    /// Returns the positions in `next` and their transitive dependents, visiting only positions that `counts` accepts.
+    /// Follows `links`, and also group dependencies if `by_group` is set.
     fn with_all_behind(
         &self,
         mut next: Vec<usize>,
@@ -222,7 +229,7 @@ impl<'a> List<'a> {
             }
             next.extend(links.range((at, 0)..(at + 1, 0)).map(|(_, behind)| *behind));
             for group in self.jobs[at].iter().flat_map(|spec| &spec.groups) {
-                // Taken out, so that each is looked at once however many members the group has.
+                // Remove the waiters, so that each is visited once regardless of the group's size.
                 next.extend(waiters.get_mut(&**group).into_iter().flat_map(|waiters| waiters.split_off(&(at + 1))));
             }
         }

@@ -1,9 +1,9 @@
-//! Live jobs that were claimed once, and to which nothing else has happened. Such a job can be made again from its spec
-//! and its grant, so it needs no row of its own: the grants of 64 neighbours are one row.
+//! Live jobs whose only change was their first claim. These jobs can be reconstructed from the spec and the grant, so
+//! the grants of 64 consecutive IDs share one row.
 //!
-//! Most jobs are claimed once and then finished. For these a shared row changes twice; otherwise each job would write a
-//! row and delete it. The index of ended jobs shares rows in the same way, and the only attempt of a job is in the row
-//! of the ended job. Together this saves a follower almost half of its work for a life, where lives come by 100.
+//! Most jobs are claimed once and then finish. For these jobs, a shared row changes twice, instead of each job writing
+//! and deleting a row. The index of finished jobs shares rows in the same way, and a job's only attempt is stored in
+//! the finished job's row. Together, these save a follower almost half of its work per job in batches of 100.
 
 use raftq_types::{grants::Grants, id_bitmap, job::Job};
 
@@ -14,7 +14,7 @@ pub fn grants(row: Row) -> Grants {
     *grants
 }
 
-/// Makes every such job again from the stored rows. Returns their ids.
+/// Reconstructs all of these jobs from the stored rows and returns their IDs.
 pub fn load(rows: &dyn Rows, mut each: impl FnMut(Job)) -> id_bitmap::Spans {
     let mut granted = id_bitmap::Spans::default();
     load!(rows, RowKey::Granted(0), RowKey::Granted(span), Row::Grants(grants) => {

@@ -1,5 +1,5 @@
-//! The kinds of rows. One table says all that is known of each kind, and macros make everything else from it: the keys
-//! here, and their bytes in `src/raft/src/state/rows.rs`.
+//! The row kinds. One table describes every kind, and macros generate the keys in this file and their encoding in
+//! `src/raft/src/state/rows.rs`.
 
 use std::sync::Arc;
 
@@ -9,30 +9,31 @@ use raftq_types::{
     notice::NoticeId,
 };
 
-/// Hands the table to a macro. Each line has the parts of the key, the family and number of the kind, which never
-/// change, and how many such rows a job has: `One` and `Several` are deleted with their job, which the key begins with;
-/// other rows are `Apart`.
+/// Passes the table to a macro. Each line lists the key's parts, the kind's family and number, which must never change,
+/// and the number of rows per job. `One` and `Several` rows have keys that start with the job ID and are deleted with
+/// the job. All other rows are `Apart`.
 ///
-/// New kinds come last: changed rows are written in this order.
+/// Append new kinds at the end, because changed rows are written in this order.
 #[doc(hidden)]
 #[macro_export]
 macro_rules! row_keys {
     ($then:ident) => {
         $then! {
-            /// A live job to which something has happened. Read at start.
+            /// A live job that has changed since submission. Read at startup.
             Live(job: JobId) = LIVE 0 One;
             /// The live jobs of this span that were only submitted ([`crate::rows::submitted_only`]). Read at
-            /// start.
+            /// startup.
             Fresh(span: u64) = LIVE 1 Apart;
             /// The grants of the live jobs of this span that were only claimed ([`crate::rows::first_grant`]).
-            /// Read at start.
+            /// Read at startup.
             Granted(span: u64) = LIVE 2 Apart;
-            /// An ended job that is not archived.
+            /// A finished job that is not archived.
             Ended(job: JobId) = ENDED 0 One;
             Archived(job: JobId) = ARCHIVED 0 One;
-            /// The index of `Ended` by end, for archiving by age: the jobs of a span that ended at this time.
+            /// Indexes `Ended` by finish time, for archiving by age. Holds the jobs of a span that finished at this
+            /// time.
             EndedAt(end: WallMs, span: u64) = INDEX 1 Apart;
-            /// The index of `Archived` by end, for deleting by age.
+            /// Indexes `Archived` by finish time, for deleting by age.
             ArchivedAt(end: WallMs, span: u64) = INDEX 2 Apart;
             Spec(job: JobId) = JOBS 1 One;
             Result(job: JobId, op: u32) = JOBS 2 Several;
@@ -43,18 +44,18 @@ macro_rules! row_keys {
             Reason(job: JobId, slot: u32) = JOBS 5 Several;
             Checkpoint(job: JobId) = JOBS 6 One;
             Progress(job: JobId) = JOBS 7 One;
-            /// Index for listings.
+            /// Indexes jobs by group, for list queries.
             Group(group: Arc<str>, job: JobId) = INDEX 3 Apart;
-            /// Index of ended jobs by unique key. The newest job with the key counts.
+            /// Indexes finished jobs by unique key. The newest job with the key takes precedence.
             Unique(unique: Arc<str>, job: JobId) = INDEX 4 Apart;
             KeyName(principal: Arc<str>, name: Arc<str>) = KEYS 1 Apart;
-            /// A ring of the newest answers.
+            /// A ring of the newest responses.
             KeySlot(principal: Arc<str>, name: Arc<str>, slot: u32) = KEYS 2 Apart;
             Counters = SETTINGS 1 Apart;
             Drain = SETTINGS 2 Apart;
             Pool = SETTINGS 3 Apart;
             Policy = SETTINGS 4 Apart;
-            /// A paused queue. The empty name stands for all.
+            /// A paused queue. The empty name means all queues.
             Paused(queue: Arc<str>) = SETTINGS 5 Apart;
             Limit(name: Arc<str>) = SETTINGS 6 Apart;
             Learned(group: Arc<str>) = SETTINGS 7 Apart;
@@ -62,41 +63,42 @@ macro_rules! row_keys {
             /// Dependencies of a blocked job.
             Dependencies(job: JobId) = JOBS 8 One;
             Environment(digest: u128) = SETTINGS 9 Apart;
-            /// How many jobs that ended in this minute of wall time are not archived.
+            /// The number of unarchived jobs that finished in this minute of wall time.
             EndedMinute(minute: u64) = SETTINGS 10 Apart;
-            /// An ended job whose dependents do not all know its outcome yet.
+            /// A finished job whose outcome has not reached all dependents yet.
             Waking(job: JobId) = INDEX 5 Apart;
-            /// How many schedules and jobs, live or ended, name this environment.
+            /// The number of schedules and jobs, live or finished, that reference this environment.
             EnvironmentUses(digest: u128) = SETTINGS 11 Apart;
             Schedule(name: Arc<str>) = SETTINGS 12 Apart;
             /// The spec for the jobs of a schedule.
             ScheduleSpec(name: Arc<str>) = SETTINGS 13 Apart;
-            /// Workers or needs have changed: the next tick looks for ready jobs that no worker can take.
+            /// Set when workers or resource requests change, so that the next tick scans for unschedulable jobs.
             LookAgain = SETTINGS 14 Apart;
-            /// How the jobs of a queue have ended.
+            /// The finished-job counts of a queue.
             QueueEnds(queue: Arc<str>) = SETTINGS 15 Apart;
-            /// Jobs that the finish of this op submitted while the queue took none.
+            /// The child jobs of this op that were deferred because the queue was not accepting jobs.
             KeptJobs(parent: JobId, op: u32) = SETTINGS 16 Apart;
-            /// The command that is run when a job fails.
+            /// The cluster's failure hook.
             FailureCommand = SETTINGS 17 Apart;
-            /// A failure for which a command is still to be run.
+            /// A failure whose hook has not been submitted yet.
             Notice(id: NoticeId) = SETTINGS 18 Apart;
             AuthMode = SETTINGS 19 Apart;
             Token(id: TokenId) = SETTINGS 20 Apart;
-            /// Whose token holds the lease of this job.
+            /// The user whose token holds this job's lease.
             HeldBy(job: JobId) = INDEX 9 Apart;
             /// A ring of the newest finishes that deleted their jobs, by lease.
             Removal(slot: u64) = INDEX 6 Apart;
-            /// How often a job was released, buried and kicked, if it ever was.
+            /// How often a job was released, buried and kicked. Absent if all counts are zero.
             Counts(job: JobId) = JOBS 9 One;
-            /// Index of jobs that have succeeded, by unique key.
+            /// Indexes successful jobs by unique key.
             Succeeded(unique: Arc<str>, job: JobId) = INDEX 7 Apart;
             /// The live jobs of a group that belong to this span.
             Members(group: Arc<str>, span: u64) = INDEX 8 Apart;
             Faults = SETTINGS 21 Apart;
-            /// Whose token held this lease, if its attempt was recorded. From feature level 8 on.
+            /// The user whose token held this lease, if the attempt was recorded. Requires feature level 8.
             WasHeldBy(job: JobId, lease: u64) = JOBS 10 Several;
-            /// A name of one request, by the time of its use ([`crate::state::single_keys`]). From feature level 9 on.
+            /// A single-use idempotency name, ordered by time of use ([`crate::state::single_keys`]). Requires
+            /// feature level 9.
             SingleKey(step: u32, fingerprint: u32) = INDEX 10 Apart;
         }
     };
@@ -111,7 +113,8 @@ macro_rules! declare {
         }
 
         impl RowKey {
-            /// The job with which the row is deleted: the key begins with its id.
+            /// Returns the job that owns the row. The key starts with the job's ID, and the row is deleted with the
+            /// job.
             #[allow(unused_variables, reason = "only the job counts")]
             pub fn job(&self) -> Option<JobId> {
                 match self {
@@ -119,7 +122,7 @@ macro_rules! declare {
                 }
             }
 
-            /// The first and the last key of each kind that is deleted with this job.
+            /// Calls `each` with the first and last key of every row kind that is deleted with this job.
             pub(super) fn ranges_of(job: JobId, mut each: impl FnMut(Self, Self)) {
                 $(range!($own $name job each $($($type),+)?);)*
             }

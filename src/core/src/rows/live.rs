@@ -1,5 +1,5 @@
-//! Reads live jobs from their rows. A job has a row of its own, or is made again from its spec and a bit in a shared
-//! row ([`crate::rows`]).
+//! Reads live jobs from storage. A job either has a dedicated row or is reconstructed from its spec and a bit in a
+//! shared row ([`crate::rows`]).
 
 use raftq_types::{
     id_bitmap::{self, Spans},
@@ -9,7 +9,7 @@ use raftq_types::{
 
 use crate::rows::{Row, RowKey, Rows, first_grant, load, submitted_only};
 
-/// Reads every live job. Returns the ids of those that were only submitted, and of those that were only granted.
+/// Reads every live job. Returns the IDs of the submitted-only jobs and the IDs of the claimed-only jobs.
 pub fn load(rows: &dyn Rows, mut each: impl FnMut(Box<Job>)) -> (Spans, Spans) {
     load!(rows, RowKey::Live(JobId(0)), _, Row::Job(job) => each(job));
     let fresh = submitted_only::load(rows);

@@ -1,11 +1,11 @@
 //! The state on disk: typed rows under typed keys.
 //!
-//! Apply writes rows to [`Changes`], which the Raft state machine encodes and stores in one batch. It reads rows that
-//! are not in memory (ended jobs, specs, kept answers) through [`Rows`]. A row is a function of the log, so reading one
-//! inside apply is deterministic. At start, [`super::State::load`] rebuilds the state in memory from the rows.
+//! Apply writes rows to [`Changes`], which the Raft state machine encodes and stores in one batch. Apply reads data
+//! that is not in memory (finished jobs, specs, stored responses) through [`Rows`]. Rows are a function of the log, so
+//! these reads are deterministic. At startup, [`super::State::load`] rebuilds the in-memory state from the rows.
 //!
-//! Most jobs are submitted, granted once, and end. Until more than that has happened to a job it has no row of its own:
-//! 64 neighbours share one ([`submitted_only`], [`first_grant`]).
+//! Most jobs are submitted, claimed once and finished. A live job gets a dedicated row only after any other change.
+//! Until then, 64 consecutive IDs share a row ([`submitted_only`], [`first_grant`]).
 
 pub mod first_grant;
 mod keys;
@@ -36,8 +36,8 @@ use serde::{Deserialize, Serialize};
 
 pub use keys::RowKey;
 
-/// Reads all rows of a kind: `load!(rows, first key, key, row => take them, ...)`. A row that no pattern fits is a
-/// broken invariant.
+/// Reads all rows of a kind: `load!(rows, first_key, key_pattern, row_pattern => action, ...)`. Panics if a row matches
+/// no pattern, which is a broken invariant.
 macro_rules! load {
     ($rows:expr, $from:expr, $($key:pat, $row:pat => $take:expr),+ $(,)?) => {
         $rows.scan(&$from, &mut |key, row| {
@@ -76,49 +76,49 @@ pub enum Row {
     Learned(Box<Learned>),
     Schedule(Box<Schedule>),
     Ends(Ends),
-    /// As [`Row::KeyName`], but answers to slightly higher numbers may be kept.
+    /// Like [`Row::KeyName`], but responses for slightly higher numbers might be stored.
     KeyAhead(KeyName),
-    /// The spec of a job, and when it was submitted. [`Row::Spec`] is the spec of a schedule, or of a job of the oldest
-    /// versions.
+    /// A job's spec and submission time. [`Row::Spec`] holds the spec of a schedule, or of a job that the oldest
+    /// versions stored.
     Born(Arc<Spec>, SubmittedAt),
     Grants(Box<Grants>),
-    /// An ended job and its only attempt.
+    /// A finished job and its only attempt.
     Done(Box<Job>, Box<Attempt>),
-    /// As [`Row::Schedule`], with the slots that were taken. From feature level 2 on.
+    /// Like [`Row::Schedule`], with the processed slots. Requires feature level 2.
     ScheduleSpans(Box<Schedule>, Vec<TakenSpan>),
-    /// From feature level 2 on.
+    /// Requires feature level 2.
     KeptJobs(Vec<Arc<Spec>>),
-    /// From feature level 3 on.
+    /// Requires feature level 3.
     FailureCommand(Box<str>),
-    /// From feature level 3 on.
+    /// Requires feature level 3.
     Notice(Notice),
-    /// From feature level 4 on, as the next two.
+    /// Requires feature level 4, as do `Token` and `User`.
     AuthMode(AuthMode),
     Token(Box<Token>),
     User(Box<str>),
-    /// The job that was deleted by its finish, and the lease. From feature level 4 on.
+    /// A job that was deleted by its finish, and the lease. Requires feature level 4.
     Removal(JobId, LeaseId),
-    /// When the pause of a queue ends by itself. From feature level 4 on; other pauses are a [`Row::Mark`].
+    /// The expiry time of a pause. Requires feature level 4. Indefinite pauses are a [`Row::Mark`].
     PausedUntil(ClusterMs),
-    /// From feature level 4 on.
+    /// Requires feature level 4.
     Counts(JobCounts),
-    /// As [`Row::Worker`], and the user whose token has registered it. From feature level 5 on.
+    /// Like [`Row::Worker`], with the user whose token registered the worker. Requires feature level 5.
     WorkerOf(Box<Worker>, Box<str>),
-    /// From feature level 6 on.
+    /// Requires feature level 6.
     Faults(Box<Faults>),
-    /// A worker, the user whose token has registered it, if any, and what else is known. From feature level 7 on.
+    /// A worker, the user whose token registered the worker, if any, and further details. Requires feature level 7.
     WorkerAndMore(Box<Worker>, Option<Box<str>>, WorkerMore),
-    /// What a resource group has learned, and the most that its jobs had asked for. From feature level 7 on.
+    /// A resource group's learned usage and the largest requests of its jobs. Requires feature level 7.
     LearnedOf(Box<Learned>, Needs),
-    /// See [`crate::state::feasibility_scan::Looks`]. From feature level 7 on; otherwise it is a mark.
+    /// See [`crate::state::feasibility_scan::Looks`]. Requires feature level 7. Lower levels store a mark.
     Looks(bool, Vec<Gone>),
-    /// As [`Row::Limit`], for a group that jobs bring along. From feature level 8 on.
+    /// Like [`Row::Limit`], for a group that jobs create implicitly. Requires feature level 8.
     LimitOfJobs(u32),
-    /// From feature level 9 on.
+    /// Requires feature level 9.
     SingleKey(Box<SingleKey>),
 }
 
-/// An ended job, with its attempt if it had only one: most jobs need one row for both.
+/// A finished job, with its attempt if there was exactly one. Most jobs need only one row for both.
 pub struct Ended {
     pub job: Box<Job>,
     pub attempt: Option<Box<Attempt>>,
@@ -134,7 +134,7 @@ impl From<Ended> for Row {
 }
 
 impl Row {
-    /// The contents of an ended job's row.
+    /// Returns the contents of a finished job's row.
     pub fn into_ended(self) -> Option<Ended> {
         match self {
             Self::Job(job) => Some(Ended { job, attempt: None }),
@@ -143,7 +143,7 @@ impl Row {
         }
     }
 
-    /// The spec of a job, and when it was submitted. The oldest versions stored specs without that time, and a row for
+    /// Returns a job's spec and submission time. The oldest versions stored specs without the time and wrote a row for
     /// every job.
     pub fn into_spec(self) -> Option<(Arc<Spec>, SubmittedAt)> {
         match self {
@@ -154,58 +154,58 @@ impl Row {
     }
 }
 
-/// Whether the first leader has applied the initial settings. Their last row is never deleted.
+/// Returns whether the first leader has applied the initial settings. The last row that they write is never deleted.
 pub fn has_initial_settings(rows: &dyn Rows) -> bool {
     rows.get(&RowKey::Policy).is_some()
 }
 
-/// In what a pool says about itself: its commands can read what the node can.
+/// A field in a pool's worker info, which indicates that commands can read the node's files.
 pub const EXPOSES_THE_NODE: &str = "exposes_the_node";
 
-/// How many jobs in a row that a worker could not start make it suspect.
+/// The number of consecutive start failures at which a worker is considered unhealthy.
 pub const SUSPECT_FROM: u32 = 3;
 
 /// A worker in the registry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Worker {
-    /// What the worker says about itself: kind, host, version, slots, metadata.
+    /// The worker's self-reported kind, host, version, slots and metadata.
     pub info: Json,
     pub expires: ClusterMs,
     pub seen_at: WallMs,
     pub resources: Option<Free>,
-    /// In a row of its own kind ([`Row::WorkerAndMore`]).
+    /// Stored in a separate row variant ([`Row::WorkerAndMore`]).
     #[serde(skip)]
     pub more: WorkerMore,
 }
 
-/// What is known of a worker since feature level 7.
+/// Worker details that require feature level 7.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct WorkerMore {
-    /// The queues from which it takes commands, as far as it says so.
+    /// The queues from which the worker runs commands, if reported.
     pub queues: Vec<Arc<str>>,
     pub trouble: Option<Box<Trouble>>,
 }
 
-/// Jobs in a row that a worker could not start and left to others ([`crate::commands::placement::start_failure`]).
+/// A streak of jobs that a worker failed to start and passed to other workers ([`crate::commands::placement::start_failure`]).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Trouble {
     pub jobs: u32,
-    /// The last of them, and why.
+    /// The last job in the streak. `reason` and `error` describe its failure.
     pub job: JobId,
     pub reason: Box<str>,
     pub error: Option<Box<str>>,
     pub since: WallMs,
-    /// It claims nothing until then. 0: it does not rest.
+    /// The worker cannot claim jobs until this time. 0 means no cooldown.
     pub rests_until: ClusterMs,
 }
 
 impl Worker {
-    /// Whether this is the machine of a member's pool. It sends no heartbeats, so it never expires.
+    /// Returns whether this is the machine of a member's pool. A pool does not send heartbeats and never expires.
     pub fn is_pool(&self) -> bool {
         self.expires == ClusterMs::NEVER
     }
 
-    /// Its trouble, once that is worth a word.
+    /// Returns the failure streak if it is long enough to report.
     pub fn suspicion(&self) -> Option<&Trouble> {
         self.more.trouble.as_deref().filter(|trouble| trouble.jobs >= SUSPECT_FROM)
     }
@@ -222,7 +222,7 @@ pub struct KeyName {
     pub used: ClusterMs,
 }
 
-/// A kept answer to an idempotency key.
+/// The stored response for an idempotency key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KeySlot {
     pub number: u64,
@@ -231,7 +231,7 @@ pub struct KeySlot {
     pub answer: Answer,
 }
 
-/// A name that was used for number 0 alone, and the answer ([`crate::state::single_keys`]).
+/// An idempotency name that was used only with number 0, and its response ([`crate::state::single_keys`]).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SingleKey {
     pub principal: Arc<str>,
@@ -241,7 +241,7 @@ pub struct SingleKey {
 }
 
 impl From<SingleKey> for KeySlot {
-    /// Without the index, which nobody reads.
+    /// Sets the index to 0, because the index is never read.
     fn from(SingleKey { digest, answer, .. }: SingleKey) -> Self {
         Self { number: 0, digest, index: Index(0), answer }
     }
@@ -255,12 +255,12 @@ pub struct Counters {
     pub position: Position,
     pub ends: Ends,
     pub archived: u64,
-    /// Number of ended jobs that still exist, archived or not.
+    /// The number of finished jobs that still exist, including archived jobs.
     pub ended: u64,
 }
 
 impl Counters {
-    /// Counts one more job that has ended with this status.
+    /// Counts a job that finished with this status.
     pub fn count_end(&mut self, status: Status) {
         self.ends.count(status);
         self.ended += 1;
@@ -271,9 +271,9 @@ impl Counters {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Changes {
     pub rows: BTreeMap<RowKey, Option<Row>>,
-    /// Jobs that were deleted with all their rows (specs, results, attempts, logs, ...). To be applied before `rows`.
+    /// Jobs that were deleted with all their rows (specs, results, attempts, logs, ...). Apply these before `rows`.
     pub dropped_jobs: BTreeSet<JobId>,
-    /// Idempotency names that were dropped with all their answers. To be applied before `rows`.
+    /// Idempotency names that were deleted with all their responses. Apply these before `rows`.
     pub dropped_names: BTreeSet<(Arc<str>, Arc<str>)>,
 }
 
@@ -281,11 +281,11 @@ pub struct Changes {
 pub trait Rows {
     fn get(&self, key: &RowKey) -> Option<Row>;
 
-    /// Visits rows from `from` on, in key order, until `each` returns false. Only rows of the kind of `from` are
-    /// visited. If a job has several rows of that kind (results, attempts, log, reasons), the scan may stop after that
-    /// job's.
+    /// Visits rows in key order, starting at `from`, until `each` returns false. Only rows of the same kind as `from`
+    /// are visited. For kinds with several rows per job (results, attempts, log, reasons), the scan can stop after the
+    /// rows of that job.
     fn scan(&self, from: &RowKey, each: &mut dyn FnMut(RowKey, Row) -> bool);
 }
 
-/// What such a worker had, which queues it served, and until when that counts.
+/// A departed worker's resources and queues, and the time until which they are still considered.
 pub type Gone = (Option<Free>, Vec<Arc<str>>, ClusterMs);

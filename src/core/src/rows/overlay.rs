@@ -1,4 +1,4 @@
-//! The rows that the entries of one batch have changed, in front of the stored rows: apply reads what it wrote.
+//! Overlays a batch's pending changes on the stored rows, so that apply reads its own writes.
 
 use std::{mem::discriminant, sync::Arc};
 
@@ -15,7 +15,7 @@ impl Changes {
         self.rows.insert(key, None);
     }
 
-    /// The row, changed or stored.
+    /// Reads a row, preferring a pending change to the stored value.
     pub fn read(&self, rows: &dyn Rows, key: &RowKey) -> Option<Row> {
         match self.rows.get(key) {
             Some(changed) => changed.clone(),
@@ -33,8 +33,8 @@ impl Changes {
         }
     }
 
-    /// Visits the rows of the kind of `from`, starting there, in key order, until `each` returns false. Changed rows
-    /// take the place of stored ones.
+    /// Visits the rows of the same kind as `from` in key order, starting at `from`, until `each` returns false. Pending
+    /// changes override stored rows.
     pub fn scan(&self, rows: &dyn Rows, from: &RowKey, each: &mut dyn FnMut(&RowKey, &Row) -> bool) {
         let kind = discriminant(from);
         let mut changed = self.rows.range(from.clone()..).take_while(|(key, _)| discriminant(*key) == kind).peekable();
@@ -58,7 +58,7 @@ impl Changes {
         }
     }
 
-    /// Deletes every row whose key begins with the job's id. The caller deletes the others.
+    /// Deletes every row whose key starts with the job's ID. The caller deletes the job's other rows.
     pub fn drop_job(&mut self, id: JobId) {
         RowKey::ranges_of(id, |first, last| {
             let gone: Vec<RowKey> = self.rows.range(first..=last).map(|(key, _)| key.clone()).collect();
@@ -69,7 +69,7 @@ impl Changes {
         self.dropped_jobs.insert(id);
     }
 
-    /// Deletes an idempotency name and every answer under it.
+    /// Deletes an idempotency name and all of its responses.
     pub fn drop_name(&mut self, principal: &Arc<str>, name: &Arc<str>) {
         let first = RowKey::KeySlot(principal.clone(), name.clone(), 0);
         let last = RowKey::KeySlot(principal.clone(), name.clone(), u32::MAX);
@@ -81,7 +81,7 @@ impl Changes {
         self.dropped_names.insert((principal.clone(), name.clone()));
     }
 
-    /// The first end in an index by end, starting at `from`.
+    /// Returns the first finish time in a finish-time index, starting at `from`.
     pub fn first_ended(&self, rows: &dyn Rows, from: &RowKey) -> Option<WallMs> {
         let mut first = None;
         self.scan(rows, from, &mut |key, _| {

@@ -1,9 +1,9 @@
-//! Live jobs that were only submitted. Such a job can be made again from its spec and its [`SubmittedAt`], so it needs
-//! no row of its own, only a bit in a row that 64 neighbours share. So a submission writes its spec and little else,
-//! which saves a replica a quarter of its work for a job in a large batch.
+//! Live jobs that have not changed since submission. These jobs can be reconstructed from the spec and the
+//! [`SubmittedAt`], so each needs only one bit in a row that 64 consecutive IDs share. A submission then writes little
+//! besides the spec, which saves a replica a quarter of its work per job in a large batch.
 //!
-//! With its first change a job gets its own row, or a grant ([`crate::rows::first_grant`]), and its bit is
-//! cleared for good.
+//! On its first change, a job gets a dedicated row or a grant ([`crate::rows::first_grant`]), and its bit is
+//! cleared permanently.
 //!
 //! [`SubmittedAt`]: raftq_types::template::SubmittedAt
 
@@ -15,13 +15,12 @@ use raftq_types::{
 
 use crate::rows::{Changes, Row, RowKey, Rows, load};
 
-/// A job with a larger spec gets a row of its own: that has about a hundred bytes, and a start should not read the
-/// whole spec instead.
+/// A job with a larger spec gets a dedicated row, so that startup reads about 100 bytes instead of the entire spec.
 pub const SPEC_BYTES_MAX: u32 = 1024;
-/// If at least this many jobs of a span are wanted, their specs are read with one scan. Fewer are looked up one by one.
+/// The number of requested jobs in a span at which one scan replaces individual spec lookups.
 const MANY: u32 = 48;
 
-/// The bits in the row of a span.
+/// Returns the bitmap in a span's row.
 pub fn bits(row: &Row) -> u64 {
     let Row::Count(bits) = row else { panic!("a row of fresh jobs holds bits") };
     *bits
@@ -43,7 +42,7 @@ pub fn store(fresh: &mut Spans, changes: &mut Changes) {
     }
 }
 
-/// Makes these jobs of a span again, as they were submitted.
+/// Reconstructs the selected jobs of a span as they were submitted.
 pub fn as_they_came(rows: &dyn Rows, span: u64, bits: u64, mut each: impl FnMut(Job)) {
     let found = if bits.count_ones() < MANY {
         look_up(rows, span, bits, &mut each)
@@ -53,13 +52,13 @@ pub fn as_they_came(rows: &dyn Rows, span: u64, bits: u64, mut each: impl FnMut(
     assert_eq!(found, bits, "a job of span {span} has no spec");
 }
 
-/// Whether this job was only submitted, as the rows say.
+/// Returns whether the stored rows mark this job as submitted-only.
 pub fn names(rows: &dyn Rows, id: JobId) -> bool {
     let (span, bit) = id_bitmap::place(id);
     rows.get(&RowKey::Fresh(span)).is_some_and(|row| bits(&row) & bit != 0)
 }
 
-/// Makes a job again, as it was submitted.
+/// Reconstructs a job as it was submitted.
 pub fn as_it_came(rows: &dyn Rows, id: JobId) -> Option<Job> {
     let (spec, submitted_at) = rows.get(&RowKey::Spec(id)).and_then(Row::into_spec)?;
     Some(submitted_at.of(id, &spec))

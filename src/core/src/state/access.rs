@@ -1,4 +1,4 @@
-//! The tokens, and who holds what with them.
+//! The tokens, the authentication mode, and the users that hold leases.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -13,8 +13,8 @@ use crate::rows::{Row, RowKey, Rows, load};
 pub struct Access {
     /// One of [`AuthMode::ALL`].
     pub mode: AuthMode,
-    /// Whether commands may run under the nodes' own users while tokens are required. `None`: nobody was asked, because
-    /// that was before feature level 5.
+    /// Whether commands can run as the node's own user while tokens are required. `None` if the mode does not specify
+    /// this, as is the case below feature level 5.
     pub same_user: Option<bool>,
     pub tokens: BTreeMap<TokenId, Arc<Token>>,
     /// The users whose tokens hold leases, by job.
@@ -38,22 +38,22 @@ impl Access {
         Self { mode, same_user, tokens, holders }
     }
 
-    /// Whether pools run no commands that could read their node's files.
+    /// Returns whether pools must not run commands that could read their node's files.
     pub fn keeps_commands_apart(&self) -> bool {
         self.mode == AuthMode::Require && self.same_user == Some(false)
     }
 }
 
 impl Access {
-    /// Whether this user may submit jobs to this queue, as far as his tokens say. For the leader, which submits commands
-    /// of failed jobs.
+    /// Returns whether the user's tokens permit submissions to this queue. The leader checks this for failure hooks.
     pub fn lets_submit(&self, user: Option<&str>, queue: &str) -> bool {
         let his = user.filter(|_| self.mode == AuthMode::Require).and_then(|user| self.submitter(user));
         his.is_none_or(|(_, token)| token.reaches(queue))
     }
 
-    /// A token that reaches what this user's tokens reach together. `None`: there is none that is his or speaks for him,
-    /// so his jobs came before tokens were required, or from an administrator's socket.
+    /// Returns a synthetic token with the combined permissions of the user's tokens. Returns `None` if the user has no
+    /// token and there is no gateway token, which means that the user's jobs predate required tokens or came from the
+    /// admin socket.
     pub fn submitter(&self, user: &str) -> Option<(TokenId, Token)> {
         let (own, others): (Vec<_>, Vec<_>) = self.tokens.iter().partition(|(_, token)| *token.user == *user);
         let his = if own.is_empty() {
@@ -63,7 +63,7 @@ impl Access {
         };
         let (id, first) = *his.first()?;
         let (id, first, his) = (TokenId::clone(id), Token::clone(first), his.into_iter().map(|(_, token)| token));
-        // The work of a token that has ended goes on, that of a revoked one does not.
+        // Work continues after its token expires, but not after its token is revoked.
         let submits = |token: &&Arc<Token>| token.revoked_at.is_none() && token.roles.allow(Role::Submit);
         let submitting: Vec<_> = his.filter(submits).collect();
         let mut queues: Vec<Arc<str>> = submitting.iter().flat_map(|token| token.queues.iter().cloned()).collect();

@@ -1,4 +1,4 @@
-//! How many jobs are kept for later, and for which they wait ([`crate::commands::submit::deferred_children`]). The jobs themselves are rows.
+//! Counts and dependencies of deferred child jobs ([`crate::commands::submit::deferred_children`]). The jobs themselves are rows.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,12 +12,12 @@ use raftq_types::{
 
 use crate::rows::{Row, RowKey, Rows, load};
 
-/// The number of kept jobs, by parent and op, and in all.
+/// The number of deferred jobs, per parent op and in total.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KeptJobs {
     by_parent: BTreeMap<(JobId, u32), u64>,
     total: u64,
-    /// The jobs that they wait for, with the ends that they accept, and their parent and op.
+    /// The dependencies of deferred jobs: the awaited job, the accepted statuses, and the parent job and op.
     awaited: BTreeSet<(JobId, FinalStatuses, JobId, u32)>,
 }
 
@@ -48,7 +48,7 @@ impl KeptJobs {
         self.awaited.insert((new, accept, parent, op));
     }
 
-    /// The ends of this job that kept jobs accept, with their parent and op.
+    /// Returns the statuses of this job that deferred jobs accept, each with the parent job and op.
     pub fn waiting_for(&self, id: JobId) -> impl Iterator<Item = (FinalStatuses, (JobId, u32))> {
         let from = self.awaited.range((id, FinalStatuses::default(), JobId(0), 0)..);
         from.take_while(move |(on, ..)| *on == id).map(|(_, accept, parent, op)| (*accept, (*parent, *op)))
@@ -58,7 +58,7 @@ impl KeptJobs {
         self.total
     }
 
-    /// The oldest parent, and how many of its jobs are kept.
+    /// Returns the oldest parent op and its number of deferred jobs.
     pub fn first(&self) -> Option<((JobId, u32), u64)> {
         self.by_parent.first_key_value().map(|(parent, count)| (*parent, *count))
     }

@@ -1,11 +1,12 @@
 //! Dependencies between jobs, and the outcomes that are known so far (docs/jobs.md, Dependencies).
 //!
-//! When a job ends, its outcome is stored with each job that depends on it, and nothing that happens to the ended job
-//! later changes it. A job that ends wakes exactly its dependents. If this ends a dependent, that one wakes its own,
-//! from a work list and not by recursion. One entry wakes a bounded number, and the next tick goes on. The work list is
-//! rows, so neither a restart nor the deletion of the ended job loses it.
+//! When a job finishes, its outcome is stored with each dependent, and later changes to the finished job do not affect
+//! the stored outcome. A finished job wakes exactly its dependents. If that finishes a dependent, the wakeup cascades
+//! through a work list instead of recursion. One entry wakes a bounded number of jobs, and the next tick continues. The
+//! work list is stored in rows, so it survives a restart and the deletion of the finished job.
 //!
-//! A buried job has not ended. But what waits for its failure, such as a clean-up, is woken when it is buried.
+//! A buried job has not finished, but burying a job wakes the dependents that wait for its failure, such as cleanup
+//! jobs.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,11 +28,11 @@ use crate::{
 pub struct Dependencies {
     /// Dependencies of live jobs that have any.
     deps: BTreeMap<JobId, Box<[Dep]>>,
-    /// Pairs of a job and a dependent that does not know its outcome yet.
+    /// Pairs of a job and a dependent that has not received the job's outcome yet.
     dependents: BTreeSet<(JobId, JobId)>,
-    /// Those of them that wait for the failure of the job.
+    /// The subset of `dependents` that waits for the job to fail.
     for_failure: BTreeSet<(JobId, JobId)>,
-    /// Ended jobs whose dependents do not all know the outcome yet, and buried ones for which some wait.
+    /// The work list: finished or buried jobs that still have dependents to wake.
     waking: BTreeMap<JobId, Status>,
     pub groups: Groups,
 }
@@ -56,7 +57,7 @@ impl Dependencies {
         waits
     }
 
-    /// Lets a job wait for the groups that its open dependencies are on. Only the spec has their names.
+    /// Registers a job as a waiter for its pending group dependencies. Only the spec contains the group names.
     pub fn await_groups(&mut self, id: JobId, spec: impl FnOnce() -> Option<(Arc<Spec>, SubmittedAt)>) {
         let open: BTreeSet<u32> = self.of(id).iter().filter(|dep| dep.is_open()).filter_map(Dep::group).collect();
         if open.is_empty() {
@@ -87,7 +88,7 @@ impl Dependencies {
         Some(deps)
     }
 
-    /// Notes that a job has failed and is buried. Whoever waits for its failure is to be woken.
+    /// Records that a job failed and was buried, and schedules wakeups for the dependents that wait for its failure.
     pub fn failed(&mut self, changes: &mut Changes, id: JobId) {
         if pairs(&self.for_failure, id).next().is_some() {
             self.waking.insert(id, Status::Buried);
@@ -95,7 +96,7 @@ impl Dependencies {
         }
     }
 
-    /// Notes that a buried job runs again. Those that were not woken yet go on waiting.
+    /// Records that a buried job was requeued. Dependents that were not woken yet continue to wait.
     pub fn runs_again(&mut self, changes: &mut Changes, id: JobId) {
         if self.waking.get(&id) == Some(&Status::Buried) {
             self.waking.remove(&id);
@@ -103,7 +104,7 @@ impl Dependencies {
         }
     }
 
-    /// Notes that a job has ended and that its dependents are to be woken.
+    /// Records that a job finished, and schedules wakeups for its dependents.
     pub fn ended(&mut self, changes: &mut Changes, id: JobId, status: Status) {
         if self.dependents_of(id).next().is_some() {
             self.waking.insert(id, status);
@@ -111,7 +112,7 @@ impl Dependencies {
         }
     }
 
-    /// Jobs that depend on this one and do not know its outcome yet.
+    /// Returns the dependents that have not received this job's outcome yet.
     pub fn dependents_of(&self, id: JobId) -> impl Iterator<Item = JobId> {
         pairs(&self.dependents, id)
     }
@@ -124,17 +125,17 @@ impl Dependencies {
         self.waking.contains_key(&id)
     }
 
-    /// Whether both hold the same dependencies.
+    /// Returns whether both indexes hold the same dependencies.
     pub fn same_index(&self, other: &Self) -> bool {
         (&self.deps, &self.dependents) == (&other.deps, &other.dependents)
     }
 
-    /// Whether dependents are left to be woken by the next tick.
+    /// Returns whether the next tick has dependents to wake.
     pub fn has_work(&self) -> bool {
         !self.waking.is_empty() || self.groups.has_ready()
     }
 
-    /// Stores the outcome of the first job on the work list with one of its dependents.
+    /// Delivers the outcome of the first job on the work list to one dependent, and returns that dependent.
     pub fn latch_next(&mut self, changes: &mut Changes) -> Option<JobId> {
         loop {
             let Some((id, status)) = self.waking.first_key_value().map(|(id, status)| (*id, *status)) else {
@@ -148,8 +149,8 @@ impl Dependencies {
             };
             self.for_failure.remove(&(id, dependent));
             let deps = self.deps.get_mut(&dependent).expect("a dependent has dependencies");
-            // Outcomes that are known stay: after a kick, one op may know the outcome of a job that another op still
-            // waits for.
+            // Preserve known outcomes. After a kick, one op can have the outcome of a job that another op still waits
+            // for.
             let open = deps.iter_mut().filter(|dep| dep.on == id && dep.is_open());
             for dep in open.filter(|dep| !is_buried || dep.accept.wants_failure()) {
                 dep.outcome = Some(if is_buried { Status::Error } else { status });
@@ -164,7 +165,7 @@ impl Dependencies {
 }
 
 impl Dependencies {
-    /// Stores with the next job that its group is done.
+    /// Satisfies the group dependencies of the next job whose group has finished, and returns that job.
     fn latch_group(&mut self, changes: &mut Changes) -> Option<JobId> {
         let (id, met) = self.groups.next_ready()?;
         let deps = self.deps.get_mut(&id).expect("a job that waits for a group has dependencies");

@@ -1,7 +1,8 @@
-//! The index of ended jobs by the time of their end. Memory holds only counts and the oldest end; the jobs are rows.
+//! The index of finished jobs by finish time. Memory holds only counts and the oldest finish times, and the jobs are
+//! rows.
 //!
-//! Archiving by age answers how many jobs are left to archive. Ends are counted by the minute, so this costs the
-//! minutes before the cutoff and the jobs of the one minute that the cutoff divides, never all jobs.
+//! Archiving by age reports how many jobs remain to be archived. Jobs are counted per minute, so computing this number
+//! visits the minutes before the cutoff and the jobs in the cutoff's minute, but never all jobs.
 
 use std::collections::BTreeMap;
 
@@ -17,12 +18,13 @@ const MINUTE_MS: u64 = 60_000;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct EndedIndex {
-    /// Number of ended jobs that are not archived, by the minute of their end.
+    /// The number of finished, unarchived jobs per minute of finish time.
     minutes: BTreeMap<u64, u64>,
-    /// The oldest end of those jobs, and of the archived ones.
+    /// The oldest finish times of the unarchived and the archived jobs.
     oldest_ended: Option<WallMs>,
     oldest_archived: Option<WallMs>,
-    /// This command removed a job with the oldest end, so [`Self::refresh`] must find the new oldest.
+    /// Set when the current command removed a job with the oldest finish time, which [`Self::refresh`] must then
+    /// recompute.
     stale: bool,
 }
 
@@ -73,9 +75,9 @@ impl EndedIndex {
         self.stale |= self.oldest_archived == Some(end);
     }
 
-    /// Finds the oldest end again, once per command: after each removal, the search would step over all rows deleted
-    /// before. It starts at the old oldest end, because nothing is older and the deleted rows of earlier commands lie
-    /// before it.
+    /// Recomputes the oldest finish times. This runs once per command, because a scan after each removal would step
+    /// over all previously deleted rows. The scan starts at the previous oldest time, because no job is older and the
+    /// rows that earlier commands deleted precede that time.
     pub fn refresh(&mut self, changes: &Changes, rows: &dyn Rows) {
         if !std::mem::take(&mut self.stale) {
             return;
@@ -85,7 +87,7 @@ impl EndedIndex {
         self.oldest_archived = first(self.oldest_archived, |at| RowKey::ArchivedAt(at, 0));
     }
 
-    /// How many ended jobs that are not archived ended before `cutoff`.
+    /// Returns the number of unarchived jobs that finished before `cutoff`.
     pub fn ended_before(&self, changes: &Changes, rows: &dyn Rows, cutoff: WallMs) -> u64 {
         let split = cutoff.0 / MINUTE_MS;
         let mut jobs: u64 = self.minutes.range(..split).map(|(_, jobs)| jobs).sum();
@@ -102,22 +104,22 @@ impl EndedIndex {
         jobs
     }
 
-    /// Jobs that have ended and are not archived.
+    /// Returns the number of finished, unarchived jobs.
     pub fn ended(&self) -> u64 {
         self.minutes.values().sum()
     }
 
-    /// A lower bound for the ends of jobs that are not archived.
+    /// Returns a lower bound for the finish times of unarchived jobs.
     pub fn oldest_ended(&self) -> WallMs {
         self.oldest_ended.unwrap_or_default()
     }
 
-    /// A lower bound for the ends of archived jobs.
+    /// Returns a lower bound for the finish times of archived jobs.
     pub fn oldest_archived(&self) -> WallMs {
         self.oldest_archived.unwrap_or_default()
     }
 
-    /// When the settings want the next job archived or deleted: 1 ms after it has reached that age.
+    /// Returns when the next job must be archived or deleted, which is 1 ms after it reaches the configured age.
     pub fn next_deadline(&self, settings: &ClusterPolicy) -> Option<WallMs> {
         let archive = due(self.oldest_ended, settings.archive_after_ms);
         let delete = due(self.oldest_archived, settings.delete_after_ms);
@@ -125,7 +127,7 @@ impl EndedIndex {
     }
 }
 
-/// Makes the key of an index row from the time of the end and the number of the span.
+/// Builds the key of an index row from a finish time and a span.
 type Index = fn(WallMs, u64) -> RowKey;
 
 fn add(changes: &mut Changes, rows: &dyn Rows, index: Index, end: WallMs, id: JobId) {
@@ -152,8 +154,8 @@ fn bits(changes: &Changes, rows: &dyn Rows, key: &RowKey) -> u64 {
     }
 }
 
-/// What a row of an index by end names: a time, a span of ids, and the bits of the jobs that ended then. Old rows are a
-/// [`Row::Mark`] for one job, under the job's own id.
+/// Decodes a row of a finish-time index into the time, the span and the bitmap of jobs. Legacy rows are a [`Row::Mark`]
+/// for a single job, keyed by the job's ID.
 pub fn named(key: &RowKey, row: &Row) -> (WallMs, u64, u64) {
     let (RowKey::EndedAt(end, number) | RowKey::ArchivedAt(end, number)) = key else {
         panic!("a scan stays within its kind")
@@ -199,7 +201,7 @@ mod tests {
 
     const JOBS: u64 = 1000;
 
-    /// Jobs 1 to [`JOBS`] have ended, one each millisecond, and are stored.
+    /// Stores jobs 1 to [`JOBS`], which finished one millisecond apart.
     fn ended() -> (EndedIndex, Counted) {
         let (mut ended_index, mut rows, mut changes) = (EndedIndex::default(), Counted::default(), Changes::default());
         (1..=JOBS).for_each(|at| ended_index.add_ended(&mut changes, &rows, WallMs(at), JobId(at)));
@@ -251,7 +253,7 @@ mod tests {
         assert!(rows.read.get() <= 6, "{} rows read", rows.read.get());
     }
 
-    /// Such rows were written before jobs that ended at the same time shared one.
+    /// Older versions wrote one index row per job.
     #[test]
     fn ends_with_a_row_each_are_read_and_removed() {
         let (mut ended_index, mut rows, mut changes) = (EndedIndex::default(), Counted::default(), Changes::default());

@@ -1,15 +1,15 @@
-//! Environments of submitters, each stored once for all jobs that name it.
+//! Submitter environments. Each is stored once and shared by all jobs that reference it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::rows::{Changes, Row, RowKey, Rows, load};
 
-/// How many jobs, live or ended, and schedules name each environment. Archived jobs still need theirs: they can be run
-/// again.
+/// Reference counts of environments, from schedules and from live and finished jobs. Archived jobs retain their
+/// environments because they can be rerun.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Environments {
     uses: BTreeMap<u128, u64>,
-    /// Environments that nothing names. One of them is deleted when a new one needs its place.
+    /// Unreferenced environments, which are evicted when a new environment needs the space.
     unused: BTreeSet<u128>,
 }
 
@@ -37,12 +37,12 @@ impl Environments {
         self.uses.contains_key(&digest)
     }
 
-    /// Counts one more job or schedule that names this environment.
+    /// Adds a reference from a job or schedule.
     pub fn add_use(&mut self, changes: &mut Changes, digest: u128) {
         self.set_uses(changes, digest, self.uses(digest) + 1);
     }
 
-    /// Counts one job or schedule less that names this environment.
+    /// Removes a reference from a job or schedule.
     pub fn remove_use(&mut self, changes: &mut Changes, digest: u128) {
         self.set_uses(changes, digest, self.uses(digest) - 1);
     }
@@ -60,12 +60,12 @@ impl Environments {
         self.uses.len()
     }
 
-    /// Adds an environment that nothing names yet.
+    /// Adds an environment without references.
     pub fn add(&mut self, changes: &mut Changes, digest: u128) {
         self.set_uses(changes, digest, 0);
     }
 
-    /// Makes room for a new one. Returns false if all are in use.
+    /// Evicts one unreferenced environment. Returns false if all environments are in use.
     pub fn delete_unused(&mut self, changes: &mut Changes) -> bool {
         let Some(digest) = self.unused.pop_first() else { return false };
         self.uses.remove(&digest);

@@ -1,4 +1,4 @@
-//! When ready jobs are looked for that no worker can take, and what workers had that have left.
+//! Schedules the scan for unschedulable jobs and remembers the resources of departed workers.
 
 use std::collections::BTreeMap;
 
@@ -9,15 +9,15 @@ use crate::{
     state::workers::Offer,
 };
 
-/// How many different ones are remembered.
+/// The maximum number of distinct departed offers.
 const GONE_MAX: usize = 1_000;
 
-/// What is looked at when.
+/// The state of the scan for unschedulable jobs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Looks {
-    /// The next tick looks at all ready jobs.
+    /// Whether the next tick scans all ready jobs.
     pub due: bool,
-    /// What workers had that have left, and until when it counts.
+    /// The offers of departed workers, each with its expiry time.
     gone: BTreeMap<Offer, ClusterMs>,
 }
 
@@ -48,7 +48,7 @@ impl Looks {
         self.store(changes);
     }
 
-    /// Notes what a worker had that has left, and until when it counts.
+    /// Retains a departed worker's offer until `until`.
     pub fn note_gone(&mut self, changes: &mut Changes, offer: Offer, until: ClusterMs) {
         if self.gone.len() < GONE_MAX || self.gone.contains_key(&offer) {
             self.gone.insert(offer, until);
@@ -56,7 +56,7 @@ impl Looks {
         }
     }
 
-    /// Forgets what no longer counts. Returns whether there was any.
+    /// Removes expired offers and returns whether any were removed.
     pub fn forget_gone(&mut self, changes: &mut Changes, now: ClusterMs) -> bool {
         let before = self.gone.len();
         self.gone.retain(|_, until| *until > now);

@@ -1,15 +1,14 @@
-//! Groups that jobs wait for: which live jobs are in each, and which jobs wait for a group (docs/jobs.md,
-//! Dependencies).
+//! Group dependencies: the live members of each group and the jobs that wait for a group (docs/jobs.md, Dependencies).
 //!
-//! A job that waits for a group waits for the live members whose ids are lower than its own. Ids rise, so nothing waits
-//! in a circle, and the job may run once the lowest live member is not lower. So neither a submission nor the end of a
-//! member costs more because the group is larger: each looks at the first member and at the first job that waits.
+//! A job that depends on a group waits for the live members with lower IDs. IDs increase, so cycles are impossible, and
+//! the job can run once the lowest live member's ID is not below its own. Submitting or finishing a member inspects
+//! only the first member and the first waiter, so the cost does not grow with the size of the group.
 //!
-//! Rejected: a dependency on each member (its size grows with the group); a counter of unfinished members for each job
-//! that waits (the end of a member would change all of them); a job that marks the end of the group (somebody would
-//! have to say where that is).
+//! Rejected alternatives: one dependency per member grows with the group. A counter of unfinished members per waiter
+//! must be updated for all waiters whenever a member finishes. A marker job at the end of the group requires the user
+//! to declare where the group is complete.
 //!
-//! The members are kept as bitmaps: 64 neighbours take one number in memory, and one row.
+//! Members are stored as bitmaps, so 64 consecutive IDs take one integer in memory and one row.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -24,22 +23,22 @@ type Names = BTreeSet<Arc<str>>;
 
 #[derive(Clone, Debug, Default)]
 pub struct Groups {
-    /// The live members of a group, by span of ids. No value is 0.
+    /// The live members by group and ID span. Empty bitmaps are removed.
     members: BTreeMap<(Arc<str>, u64), u64>,
     /// Spans that have changed since their row was written.
     changed: BTreeSet<(Arc<str>, u64)>,
-    /// The same by span. So a job that ends finds its groups without its spec, and without a look at the groups of its
-    /// neighbours.
+    /// `members`, indexed by ID span. A finishing job finds its groups here without reading its spec or the groups of
+    /// other spans.
     of_span: BTreeMap<u64, BTreeMap<Arc<str>, u64>>,
-    /// Which jobs wait for a group.
+    /// The jobs that wait for each group.
     waiters: BTreeSet<(Arc<str>, JobId)>,
-    /// The same by job, with the position of the dependency among those of the job.
+    /// `waiters`, indexed by job and by the position in the job's dependency list.
     waits: BTreeMap<(JobId, u32), Arc<str>>,
-    /// Groups whose first waiter waits for nothing any more.
+    /// Groups whose first waiter is no longer blocked by any member.
     ready: Names,
 }
 
-/// `changed` is not compared: it only says what is not stored yet.
+/// Ignores `changed`, which only tracks pending writes.
 impl PartialEq for Groups {
     fn eq(&self, other: &Self) -> bool {
         (&self.members, &self.of_span) == (&other.members, &other.of_span)
@@ -50,7 +49,7 @@ impl PartialEq for Groups {
 impl Eq for Groups {}
 
 impl Groups {
-    /// Reads the members. [`Self::wait`] adds those that wait.
+    /// Reads the members. [`Self::wait`] adds the waiters.
     pub fn load(rows: &dyn Rows) -> Self {
         let mut groups = Self::default();
         load!(rows, RowKey::Members("".into(), 0), RowKey::Members(group, span), Row::Count(bits) => {
@@ -71,7 +70,7 @@ impl Groups {
         }
     }
 
-    /// Puts a live job into these groups.
+    /// Adds a live job to these groups.
     pub fn join<'n>(&mut self, id: JobId, groups: impl IntoIterator<Item = &'n Arc<str>>) {
         let (span, bit) = id_bitmap::place(id);
         for group in groups {
@@ -83,7 +82,7 @@ impl Groups {
         }
     }
 
-    /// Takes a job out of all its groups: it has ended, or is deleted, or joins others.
+    /// Removes a job from all its groups, because the job finished, was deleted or is changing groups.
     pub fn leave(&mut self, id: JobId) {
         let (span, bit) = id_bitmap::place(id);
         let Some(groups) = self.of_span.get(&span) else { return };
@@ -111,25 +110,25 @@ impl Groups {
         }
     }
 
-    /// Whether a job with this id would wait for the group.
+    /// Returns whether a job with this ID would wait for the group.
     pub fn holds(&self, group: &Arc<str>, id: JobId) -> bool {
         let first = self.members.range((group.clone(), 0)..).next().filter(|((of, _), _)| of == group);
         first.and_then(|((_, span), bits)| id_bitmap::ids(*span, *bits).next()).is_some_and(|member| member < id)
     }
 
-    /// The first live member for which a job with this id does not wait.
+    /// Returns the first live member with an ID above `id`.
     pub fn next_member(&self, group: &Arc<str>, id: JobId) -> Option<JobId> {
         let spans = self.members.range((group.clone(), id_bitmap::place(id).0)..=(group.clone(), u64::MAX));
         spans.flat_map(|((_, span), bits)| id_bitmap::ids(*span, *bits)).find(|member| *member > id)
     }
 
-    /// Whether this live job is in the group.
+    /// Returns whether this live job is in the group.
     pub fn has(&self, group: &Arc<str>, id: JobId) -> bool {
         let (span, bit) = id_bitmap::place(id);
         self.members.get(&(group.clone(), span)).is_some_and(|bits| bits & bit != 0)
     }
 
-    /// Lets a job wait for the group, until no live member has a lower id.
+    /// Makes a job wait until no live member of the group has a lower ID.
     pub fn wait(&mut self, id: JobId, position: u32, group: Arc<str>) {
         self.waiters.insert((group.clone(), id));
         self.look_again(&group);
@@ -141,12 +140,12 @@ impl Groups {
         self.waits.range((id, 0)..=(id, u32::MAX)).map(|(_, group)| group)
     }
 
-    /// The group of one dependency that is still open.
+    /// Returns the group of a pending dependency.
     pub fn awaited(&self, id: JobId, position: u32) -> Option<&Arc<str>> {
         self.waits.get(&(id, position))
     }
 
-    /// For a job that waits for nothing any more.
+    /// Removes a job from the waiters of all groups.
     pub fn forget(&mut self, id: JobId) {
         let groups: Names = self.awaited_by(id).cloned().collect();
         groups.iter().for_each(|group| self.stop_waiting(id, group));
@@ -160,7 +159,8 @@ impl Groups {
         self.look_again(group);
     }
 
-    /// Takes the next job whose group is done, and the positions of the dependencies that are met by that.
+    /// Removes the next waiter whose group has finished. Returns the job and the positions of the satisfied
+    /// dependencies.
     pub fn next_ready(&mut self) -> Option<(JobId, Vec<u32>)> {
         let group = self.ready.first()?.clone();
         let id = self.first_waiter(&group).expect("a group is ready for somebody");

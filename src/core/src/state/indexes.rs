@@ -1,10 +1,10 @@
-//! The indexes over the live jobs: which is next, which is due, which worker holds which. Only this file changes them.
+//! Indexes over the live jobs: claim order, deadlines and lease holders. Only this file modifies the indexes.
 //!
-//! All of this is a function of the live jobs, and [`crate::state::invariants`] computes it again to compare. A
-//! job is taken out before it changes and put back afterwards, so no change can forget an index.
+//! The indexes are a function of the live jobs, and [`crate::state::invariants`] recomputes them for comparison.
+//! A job is removed before each change and reinserted afterward, so no change can miss an index.
 //!
-//! Claims look at shapes, not at jobs. Ready jobs that no claim can tell apart (same queue, kind, limits, needs and
-//! resource group) are in one set ordered by urgency, and a claim compares the first jobs of those sets.
+//! Claims examine shapes, not jobs. Ready jobs with the same queue, kind, limits, resource requests and resource group
+//! share a set that is ordered by priority, and a claim compares the first jobs of these sets.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -17,8 +17,7 @@ use raftq_types::{
     job::{Hold, Holder, Job, Next, Shape, Status, Unable},
 };
 
-/// Kind and shape, and the workers that may not have the job. A worker that can take one ready job of a key can take
-/// every other one.
+/// A job's kind, shape and excluded workers. A worker that can claim one ready job with this key can claim all of them.
 pub type ShapeKey = (Arc<str>, Arc<Shape>, Unable);
 
 fn shape_key(job: &Job) -> ShapeKey {
@@ -31,16 +30,16 @@ pub struct Indexes {
     /// Lease deadlines and delays.
     due: BTreeSet<(ClusterMs, JobId)>,
     run_at: BTreeSet<(WallMs, JobId)>,
-    /// Leases without a deadline: those of the pool that runs now.
+    /// Leases without a deadline, which belong to the current pool.
     pool: BTreeSet<JobId>,
-    /// By holder. Few holders have many jobs, so this compares a holder once and not for each of its jobs.
+    /// Leased jobs by holder. A few holders have many jobs, so each holder is compared once instead of once per job.
     held: BTreeMap<Arc<Holder>, BTreeSet<JobId>>,
     limits: Limits,
-    /// By unique key. The newest has it; older ones had failed before that was submitted.
+    /// Jobs by unique key. The newest job owns the key, and older jobs failed before it was submitted.
     unique: BTreeSet<(Arc<str>, JobId)>,
-    /// Workers that keep their room for a job.
+    /// Workers that reserve capacity for a job.
     rooms: BTreeSet<(Box<str>, JobId)>,
-    /// Buried jobs that are queued again once a worker has what they need.
+    /// Buried jobs that are requeued once a worker has the resources that they request.
     unserved: BTreeMap<ShapeKey, ByUrgency>,
 }
 
@@ -49,18 +48,18 @@ pub struct Indexes {
 pub struct QueueIndex {
     by_status: BTreeMap<Status, Ids>,
     ready: BTreeMap<ShapeKey, ByUrgency>,
-    /// How many buried jobs have not failed.
+    /// The number of buried jobs that have not failed.
     aside: usize,
 }
 
-/// What a limit group counts: leases, from the claim to their end.
+/// The usage of a limit group. Each active lease occupies one slot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct LimitUse {
     held: ByUrgency,
-    /// Ready jobs for which a place is kept.
+    /// Ready jobs for which a slot is reserved.
     kept_for: BTreeSet<JobId>,
-    /// Queues with ready jobs in this group, and the number of their shapes. Their claims are woken when the group has
-    /// room.
+    /// Queues with ready jobs in this group, and the number of their shapes. Claims on these queues are woken when the
+    /// group has a free slot.
     waiting: BTreeMap<Arc<str>, u32>,
 }
 
@@ -194,13 +193,13 @@ impl Indexes {
         self.queues.get(queue).into_iter().flat_map(|queue_index| &queue_index.ready)
     }
 
-    /// The most urgent ready job of a kind and shape that `is_free`.
+    /// Returns the highest-priority ready job with this key that satisfies `is_free`.
     pub fn head(&self, key: &ShapeKey, is_free: impl Fn(JobId) -> bool) -> Option<(Priority, JobId)> {
         let ready = self.queues.get(&key.1.queue)?.ready.get(key)?;
         ready.first().filter(|(_, id)| is_free(*id)).or_else(|| ready.iter().find(|(_, id)| is_free(*id)))
     }
 
-    /// Buried jobs for which no worker had enough, by kind and shape.
+    /// Returns the unschedulable jobs by kind and shape.
     pub fn unserved(&self) -> impl Iterator<Item = (&ShapeKey, &ByUrgency)> {
         self.unserved.iter()
     }
@@ -209,19 +208,19 @@ impl Indexes {
         self.limits.get(limit).map_or(0, LimitUse::running)
     }
 
-    /// Jobs that hold a place in this limit group and are less urgent.
+    /// Returns the jobs that occupy a slot in this limit group and follow the given position in claim order.
     pub fn holders_of(&self, limit: &str, (priority, id): (Priority, JobId)) -> impl Iterator<Item = JobId> {
         let held = self.limits.get(limit).map(|used| &used.held);
         let behind = JobId(id.0.saturating_add(1));
         held.into_iter().flat_map(move |held| held.since(priority, behind)).map(|(_, id)| id)
     }
 
-    /// Ready jobs for which a place in this limit group is kept.
+    /// Returns the ready jobs for which a slot in this limit group is reserved.
     pub fn kept_for(&self, limit: &str) -> impl Iterator<Item = JobId> {
         self.limits.get(limit).into_iter().flat_map(|used| &used.kept_for).copied()
     }
 
-    /// The job for which this worker keeps its room.
+    /// Returns the job for which this worker reserves capacity.
     pub fn next_at(&self, worker: &str) -> Option<JobId> {
         let (of, id) = self.rooms.range((worker.into(), JobId(0))..).next()?;
         (**of == *worker).then_some(*id)
@@ -232,7 +231,7 @@ impl Indexes {
         self.limits.iter().map(|(name, used)| (name, used.running()))
     }
 
-    /// Queues in which ready jobs wait for room in `limit`.
+    /// Returns the queues whose ready jobs wait for a slot in `limit`.
     pub fn waiting_for(&self, limit: &str) -> impl Iterator<Item = &Arc<str>> {
         self.limits.get(limit).into_iter().flat_map(|used| used.waiting.keys())
     }
@@ -265,14 +264,14 @@ impl Indexes {
         &self.pool
     }
 
-    /// Jobs that a worker holds, under any host and process id.
+    /// Returns the jobs that a worker holds, across all hosts and process IDs.
     pub fn held_by(&self, worker: &str) -> impl Iterator<Item = JobId> {
         let first = Holder { worker: worker.into(), host: "".into(), pid: 0, leader_term: None };
         let held = self.held.range(Arc::new(first)..).take_while(move |(holder, _)| *holder.worker == *worker);
         held.flat_map(|(_, ids)| ids).copied()
     }
 
-    /// Names of workers that hold jobs and begin with `prefix`, in order.
+    /// Returns the sorted names of the workers that hold jobs and start with `prefix`.
     pub fn holders(&self, prefix: &str) -> impl Iterator<Item = &str> {
         let first = Holder { worker: prefix.into(), host: "".into(), pid: 0, leader_term: None };
         let holders = self.held.range(Arc::new(first)..).map(|(holder, _)| &*holder.worker);
@@ -304,7 +303,7 @@ impl QueueIndex {
         self.aside -= usize::from(is_aside(job));
     }
 
-    /// How many jobs are buried and have not failed: somebody has put them aside, or no worker has what they need.
+    /// Returns the number of buried jobs that have not failed, because they are on hold or unschedulable.
     pub fn aside(&self) -> usize {
         self.aside
     }
@@ -347,12 +346,12 @@ impl QueueIndex {
         self.by_status.get(&status).map_or(0, Ids::len)
     }
 
-    /// Jobs of this status, from `from` on, in the order of their ids.
+    /// Returns the jobs with this status in ascending ID order, starting at `from`.
     pub fn ids(&self, status: Status, from: JobId) -> impl Iterator<Item = JobId> {
         self.by_status.get(&status).into_iter().flat_map(move |ids| ids.since(from))
     }
 
-    /// Jobs of this status before `end`, from the newest down.
+    /// Returns the jobs with this status below `end`, in descending ID order.
     pub fn ids_before(&self, status: Status, end: JobId) -> impl Iterator<Item = JobId> {
         self.by_status.get(&status).into_iter().flat_map(move |ids| ids.before(end))
     }

@@ -1,7 +1,7 @@
-//! Keeps one copy of each value that many jobs have in common.
+//! Interns values that many jobs have in common.
 //!
-//! It counts the uses itself instead of asking the `Arc`: rows on their way to disk hold clones too, and would keep a
-//! value that no live job uses any more.
+//! The interner counts references itself instead of using the `Arc` count. Pending row writes also hold clones, and
+//! would retain values that no live job uses.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -34,7 +34,7 @@ impl<T: ?Sized + Ord> Default for Interner<T> {
 }
 
 impl<T: ?Sized + Ord> Interner<T> {
-    /// Replaces `value` by the shared copy, and counts one more use.
+    /// Replaces `value` with the shared copy and increments its reference count.
     pub fn share(&mut self, value: &mut Arc<T>) {
         let Some(known) = self.known.get_mut(&**value) else {
             self.known.insert(Arc::clone(value), Known { value: Arc::clone(value), uses: 1 });
@@ -51,7 +51,7 @@ impl<T: ?Sized + Ord> Interner<T> {
         self.known.get(value).map(|known| &known.value)
     }
 
-    /// Counts one use less, and drops the value after the last one.
+    /// Decrements the reference count and drops the value when the count reaches zero.
     pub fn release(&mut self, value: &Arc<T>) {
         let known = self.known.get_mut(value).expect("a released value was shared before");
         known.uses -= 1;

@@ -1,8 +1,8 @@
-//! What must hold after every entry. Tests and the simulation check it after each step, and a node when it installs a
-//! snapshot.
+//! Invariants that hold after every entry. Tests and the simulation check them after each step, and a node checks them
+//! when it installs a snapshot.
 //!
-//! The indexes are computed again from the live jobs and compared as a whole. So a change that forgets an index is
-//! found at once.
+//! The indexes are recomputed from the live jobs and compared in full, which immediately detects a change that misses
+//! an index.
 
 use std::collections::BTreeMap;
 
@@ -13,7 +13,11 @@ use raftq_types::{
 
 use crate::state::{Shared, State, dependencies::Dependencies, indexes::Indexes};
 
-/// # Panics If the state contradicts itself. The state is replicated, so this is a bug and never an input.
+/// Checks all invariants.
+///
+/// # Panics
+///
+/// Panics if the state is inconsistent. The state is replicated, so this indicates a bug and never bad input.
 pub fn check(state: &State) {
     let mut order = Indexes::default();
     for (id, job) in &state.live {
@@ -26,7 +30,7 @@ pub fn check(state: &State) {
     state.dependencies.check(&state.live);
     for (name, max) in &state.limits {
         let running = state.indexes.running(name);
-        // An operator may set a limit below the number of running jobs, which run on. So `running` may exceed `max`.
+        // An operator can lower a limit below the number of running jobs, so `running` can exceed `max`.
         assert!(running as usize <= state.live.len(), "limit {name} ({max}) counts more leases than jobs");
     }
     let are_known = state.brought_limits.iter().all(|name| state.limits.contains_key(name));
@@ -77,11 +81,11 @@ impl Dependencies {
 }
 
 impl State {
-    /// Whether two replicas are the same. Rows on their way to disk are not compared, nor the feature level, which is
-    /// no row. [`check`] compares the shared values.
+    /// Returns whether two replicas are equal. Ignores pending writes and the feature level, which is not a row.
+    /// [`check`] verifies the interned values.
     pub fn is_same(&self, other: &State) -> bool {
-        // Each field is named, so that none is forgotten. Comparing the whole with `==` would need a type for the level that
-        // always equals, and every verb reads the level.
+        // Destructure exhaustively so that no field is missed. Using `==` would require an always-equal wrapper type
+        // for the level, which every command reads.
         let State {
             level: _,
             counters,

@@ -1,11 +1,11 @@
-//! Idempotency keys: a write that is repeated under its key has one effect and gets the same answer (P7; docs/http.md,
-//! Idempotency keys).
+//! Idempotency keys: a write that is retried with the same key is applied once and gets the same response (P7;
+//! docs/http.md, Idempotency keys).
 //!
-//! A key is a name and a rising number. For each name, memory holds the highest number, and rows hold the answers to
-//! the last 1024. A number above the highest is new and costs no read.
+//! A key consists of a name and an increasing number. For each name, memory holds the highest number, and rows hold the
+//! responses for the last 1024 numbers. A number above the highest is new and does not require a read.
 //!
-//! The highest number has a row too, but a busy name does not write it with every request. So after a start,
-//! [`Keys::load`] looks for the few answers above the stored number.
+//! The highest number also has a row, but a busy name does not rewrite the row on every request. At startup,
+//! [`Keys::load`] therefore scans for the few responses above the stored number.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -19,7 +19,7 @@ use crate::rows::{KeyName, Row, RowKey, Rows, load};
 /// The time of the last use is rounded up to a multiple of this, so that a busy name does not move in the index with
 /// every request.
 pub const USE_STEP_MS: u64 = 10_000;
-/// The number in a name's row is less than this below the highest one.
+/// The number in a name's row lags the highest number by less than this.
 const LAG_MAX: u64 = 16;
 
 type Principal = Arc<str>;
@@ -35,7 +35,7 @@ pub struct Keys {
 pub struct Known {
     pub highest: u64,
     used: ClusterMs,
-    /// The number in the name's row, and whether the row says that the highest number may be larger.
+    /// The number in the name's row. `lags` is set if the row indicates that the highest number can be larger.
     stored: u64,
     lags: bool,
 }
@@ -66,7 +66,7 @@ impl Keys {
         self.names.entry(principal.clone()).or_default().insert(name.clone(), known);
     }
 
-    /// Notes one more use of a name. Returns its new row, if that must be written.
+    /// Records a use of a name. Returns the new row if the row must be written.
     pub fn note(&mut self, principal: &Principal, name: &Name, number: u64, now: ClusterMs) -> Option<Row> {
         let used = rounded_use(now);
         let Some(known) = self.names.get_mut(principal).and_then(|names| names.get_mut(name)) else {
@@ -93,7 +93,7 @@ impl Keys {
         }
     }
 
-    /// When the name that has been unused longest is to be dropped.
+    /// Returns when the least recently used name expires.
     pub fn next_deadline(&self) -> Option<ClusterMs> {
         self.by_use.first().map(|(used, ..)| used.after(limits::KEY_UNUSED_MS))
     }
@@ -102,18 +102,18 @@ impl Keys {
         self.by_use.len()
     }
 
-    /// The next name that has been unused for too long.
+    /// Returns the next expired name.
     pub fn expired(&self, now: ClusterMs) -> Option<(ClusterMs, Principal, Name)> {
         self.by_use.first().filter(|(used, ..)| used.after(limits::KEY_UNUSED_MS) <= now).cloned()
     }
 }
 
 impl Known {
-    /// The values after one more use, and whether the row must be written.
+    /// Returns the state after one more use, and whether the row must be written.
     fn seen(self, number: u64, used: ClusterMs) -> (Self, bool) {
         let highest = self.highest.max(number);
         let rises = highest > self.highest;
-        // The row must be written before its number falls behind, unless the row says that it may.
+        // The row must be written before its number falls behind, unless the row is already marked as lagging.
         let is_stale = used != self.used || (rises && (!self.lags || highest - self.stored >= LAG_MAX));
         let lags = self.lags || rises;
         let stored = if is_stale { highest } else { self.stored };
@@ -130,8 +130,8 @@ pub fn rounded_use(now: ClusterMs) -> ClusterMs {
     ClusterMs(now.0.checked_next_multiple_of(USE_STEP_MS).unwrap_or(u64::MAX))
 }
 
-/// The highest number above `stored` whose answer is kept. Most of these numbers were never used, and looking for rows
-/// that do not exist is expensive. So this scans their slots, which are neighbours.
+/// Returns the highest number above `stored` that has a stored response. Most of these numbers were never used, and
+/// looking up missing rows is expensive, so this function scans the adjacent slots instead.
 fn kept_beyond(rows: &dyn Rows, principal: &Principal, name: &Name, stored: u64) -> Option<u64> {
     let beyond = stored.saturating_add(1)..stored.saturating_add(LAG_MAX);
     let mut highest = None;
@@ -148,7 +148,7 @@ fn kept_beyond(rows: &dyn Rows, principal: &Principal, name: &Name, stored: u64)
         });
     };
     look_from(beyond.start);
-    // After the last slot the numbers go on in the first.
+    // The ring wraps around after the last slot.
     let round = beyond.start.next_multiple_of(limits::KEY_ANSWERS);
     if beyond.contains(&round) && round != beyond.start {
         look_from(round);
@@ -156,7 +156,7 @@ fn kept_beyond(rows: &dyn Rows, principal: &Principal, name: &Name, stored: u64)
     highest
 }
 
-/// The row of the answer to this number.
+/// Returns the key of the row that stores the response for this number.
 pub fn slot_of(principal: &Principal, name: &Name, number: u64) -> RowKey {
     RowKey::KeySlot(principal.clone(), name.clone(), (number % limits::KEY_ANSWERS) as u32)
 }
@@ -175,8 +175,7 @@ mod tests {
         Key { name: "n".into(), number, digest: u128::from(number) }
     }
 
-    /// Uses the number and returns the row of the name. The bench compares the state with the one that its rows load
-    /// to.
+    /// Uses the number and returns the name's row. The harness compares the state with the state loaded from its rows.
     fn used(bench: &mut Bench, number: u64) -> Option<Row> {
         bench.apply("p", Some(key(number)), Command::Submit { jobs: Vec::new(), atomic: false });
         bench.rows.get(&RowKey::KeyName("p".into(), "n".into()))
@@ -185,7 +184,7 @@ mod tests {
     #[test]
     fn row_of_a_busy_name_lags_by_less_than_its_steps() {
         let mut bench = Bench::default();
-        // Later, a name has no such row for its number 0 alone.
+        // At higher levels, a name that only used number 0 does not have this row.
         bench.state.set_level(FeatureLevel(8));
         let mut written = Vec::new();
         for number in [0, 1, 2, 16, 17, 18, 40, 39, 55, 56] {
@@ -234,7 +233,7 @@ mod tests {
         assert_eq!(loaded.keys.known("p", "n").map(|known| known.highest), Some(9));
     }
 
-    /// The slots are a ring, and hold answers of much older numbers as well.
+    /// The slots form a ring, so they also hold responses for much older numbers.
     #[test]
     fn highest_number_is_found_after_a_restart_wherever_the_slots_begin_anew() {
         for start in
@@ -242,7 +241,7 @@ mod tests {
         {
             for ahead in [0, 1, 5, LAG_MAX - 1] {
                 let mut bench = Bench::default();
-                // Leaves answers of the round before in the slots that the later numbers use.
+                // Fill the slots that the later numbers use with responses from the previous round.
                 (0..limits::KEY_ANSWERS.min(start)).for_each(|number| drop(used(&mut bench, number)));
                 used(&mut bench, start + LAG_MAX);
                 used(&mut bench, start + 2 * LAG_MAX);

@@ -1,4 +1,4 @@
-//! How the rows hold what resource groups have learned.
+//! Converts the learned usage of resource groups to and from rows.
 
 use std::{collections::BTreeMap, sync::Arc};
 

@@ -1,12 +1,12 @@
-//! In which form each live job is stored, and which rows are still to be written.
+//! Tracks the storage form of each live job and the rows that still have to be written.
 //!
 //! ```text
 //!                 claimed               anything else
-//!   submitted ─────────────► granted ─────────────────► a row of its own
+//!   submitted ─────────────► granted ─────────────────► a dedicated row
 //!       └─────────────── anything else ────────────────────────▲
 //! ```
 //!
-//! The first two forms are one row for 64 neighbours ([`submitted_only`], [`crate::rows::first_grant`]).
+//! In the first two forms, 64 consecutive IDs share a row ([`submitted_only`], [`crate::rows::first_grant`]).
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -26,13 +26,13 @@ use crate::rows::{Changes, Row, RowKey, submitted_only};
 pub struct LiveRows {
     /// Jobs that were only submitted.
     pub submitted: Spans,
-    /// Jobs to which nothing has happened but one claim.
+    /// Jobs whose only change was one claim.
     pub granted: Spans,
     /// Jobs that have changed since their own row was written.
     changed: BTreeSet<JobId>,
 }
 
-/// `changed` is not compared: it only says what is not stored yet.
+/// Ignores `changed`, which only tracks pending writes.
 impl PartialEq for LiveRows {
     fn eq(&self, other: &Self) -> bool {
         (&self.submitted, &self.granted) == (&other.submitted, &other.granted)
@@ -40,14 +40,14 @@ impl PartialEq for LiveRows {
 }
 
 impl LiveRows {
-    /// Notes that a live job has changed. From now on it has a row of its own.
+    /// Records that a live job changed, which gives the job a dedicated row.
     pub fn change(&mut self, id: JobId) {
         self.submitted.remove(id);
         self.granted.remove(id);
         self.changed.insert(id);
     }
 
-    /// Notes that a live job was claimed, and that nothing had happened to it before.
+    /// Records the first claim of a job that had not changed since submission.
     pub fn grant(&mut self, id: JobId) {
         self.changed.remove(&id);
         self.granted.add(id);

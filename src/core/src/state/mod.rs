@@ -1,8 +1,8 @@
 //! The replicated state in memory.
 //!
-//! Memory holds what a claim, a deadline or a check may need at once: live jobs, their indexes, keys, settings.
-//! Everything else (specs, results, ended jobs) is only in rows. The state is a function of its rows ([`State::load`]),
-//! and its rows are a function of the log.
+//! Memory holds the data that claims, deadlines and checks need immediately: live jobs, their indexes, idempotency keys
+//! and settings. Everything else (specs, results, finished jobs) exists only in rows. The state is a function of its
+//! rows ([`State::load`]), and the rows are a function of the log.
 
 pub(crate) mod access;
 pub(crate) mod deferred_children;
@@ -53,8 +53,8 @@ use crate::{
 
 #[derive(Clone, Debug, Default)]
 pub struct State {
-    /// Which rules are in force. It is stored with the replicated position and not among the rows, so the caller of
-    /// `load` sets it.
+    /// The active feature level. The level is stored with the replicated position instead of in the rows, so the caller
+    /// of `load` sets it.
     pub(crate) level: FeatureLevel,
     pub(crate) counters: Counters,
     pub(crate) live: BTreeMap<JobId, Box<Job>>,
@@ -67,25 +67,25 @@ pub struct State {
     pub(crate) pool: Pool,
     pub(crate) settings: ClusterPolicy,
     pub(crate) paused: Pauses,
-    /// Limit groups with a ceiling.
+    /// The limit groups that have a maximum.
     pub(crate) limits: BTreeMap<Arc<str>, u32>,
-    /// Those of them that jobs bring along ([`crate::commands::admin::limit`]).
+    /// The subset of `limits` that jobs created implicitly ([`crate::commands::admin::limit`]).
     pub(crate) brought_limits: BTreeSet<Arc<str>>,
     pub(crate) workers: Workers,
-    /// When ready jobs are looked for that no worker can take.
+    /// The state of the scan for unschedulable jobs.
     pub(crate) looks: Looks,
     pub(crate) environments: Environments,
     pub(crate) schedules: Schedules,
     pub(crate) totals: Totals,
     pub(crate) dependencies: Dependencies,
     pub(crate) kept_jobs: KeptJobs,
-    /// The command that is run when a job fails.
+    /// The cluster's failure hook.
     pub(crate) failure_command: Option<Arc<str>>,
     pub(crate) notices: Notices,
     pub(crate) access: Access,
     pub(crate) faults: Faults,
     pub(crate) pieces: Pieces,
-    /// What resource groups have learned.
+    /// The learned usage of each resource group.
     pub(crate) learned: BTreeMap<Arc<str>, Learned>,
     pub(crate) live_rows: LiveRows,
     pub(crate) changes: Changes,
@@ -100,12 +100,12 @@ pub struct Shared {
 }
 
 impl State {
-    /// Which rules are in force.
+    /// Returns the active feature level.
     pub fn level(&self) -> FeatureLevel {
         self.level
     }
 
-    /// The rules of this level apply from the next entry on.
+    /// Sets the feature level, which applies starting with the next entry.
     pub fn set_level(&mut self, level: FeatureLevel) {
         self.level = level;
     }
@@ -119,7 +119,7 @@ impl State {
         std::mem::take(&mut self.changes)
     }
 
-    /// The needs that count for jobs of this shape, with what their resource group has learned.
+    /// Returns the effective resource requests for this shape, including its resource group's learned usage.
     pub fn needs(&self, shape: &Shape) -> Needs {
         let learned = shape.resource_group.as_ref().and_then(|group| self.learned.get(group));
         let serves = |offer: &&Offer| match offer.is_pool {
@@ -129,12 +129,11 @@ impl State {
         let has_less = |has: needs::Has, amount: u64| {
             move |offer: &Offer| offer.resources.as_ref().and_then(has).is_some_and(|has| has < amount)
         };
-        // From feature level 8 on.
         let all_have_less = |has: needs::Has, amount: u64| {
             let mut serving = self.workers.offers().filter(serves).peekable();
             self.level >= FeatureLevel(8) && serving.peek().is_some() && serving.all(has_less(has, amount))
         };
-        // From feature level 10 on. A worker that has just gone may be starting again.
+        // A worker that has just departed might be restarting.
         let is_out_of_reach = |has: needs::Has, amount: u64| {
             let mut gone = self.looks.gone().filter(serves);
             self.level >= FeatureLevel(10) && all_have_less(has, amount) && gone.all(has_less(has, amount))
@@ -169,7 +168,7 @@ impl State {
         state
     }
 
-    /// Whether [`Self::load`] looks at rows of this kind. All others are read when somebody needs them.
+    /// Returns whether [`Self::load`] reads rows of this kind. All other rows are read on demand.
     pub fn loads(key: &RowKey) -> bool {
         !matches!(
             key,

@@ -12,10 +12,10 @@ use crate::rows::{Row, RowKey, Rows, load};
 /// The name under which a pause of all queues is stored. No queue has this name.
 pub const ALL: &str = "";
 
-/// Paused queues. The empty name stands for all.
+/// The paused queues. The empty name means all queues.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Pauses {
-    /// Each with its end, if it ends by itself.
+    /// The expiry time of each pause, or `None` for an indefinite pause.
     ends: BTreeMap<Arc<str>, Option<ClusterMs>>,
     by_end: BTreeSet<(ClusterMs, Arc<str>)>,
 }
@@ -32,7 +32,7 @@ impl Pauses {
         pauses
     }
 
-    /// Whether this changes anything.
+    /// Pauses a queue and returns whether anything changed.
     pub fn insert(&mut self, queue: Arc<str>, end: Option<ClusterMs>) -> bool {
         let before = self.ends.insert(queue.clone(), end);
         if let Some(Some(before)) = before {
@@ -54,17 +54,17 @@ impl Pauses {
         self.ends.contains_key(queue)
     }
 
-    /// When the pause of this queue ends by itself.
+    /// Returns when this queue's pause expires.
     pub fn end(&self, queue: &str) -> Option<ClusterMs> {
         self.ends.get(queue).copied().flatten()
     }
 
-    /// The paused queues, each with the end of its pause, if it ends by itself.
+    /// Returns the paused queues, each with its expiry time, if any.
     pub fn known(&self) -> &BTreeMap<Arc<str>, Option<ClusterMs>> {
         &self.ends
     }
 
-    /// The first pause whose time is over.
+    /// Returns the first queue whose pause has expired.
     pub fn over(&self, now: ClusterMs) -> Option<&Arc<str>> {
         self.by_end.first().filter(|(end, _)| *end <= now).map(|(_, name)| name)
     }

@@ -1,4 +1,4 @@
-//! All schedules, with indexes of those that need the leader.
+//! The schedule table.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,7 +12,7 @@ use raftq_types::{
 
 use crate::rows::{Row, RowKey, Rows, load};
 
-/// All schedules, with indexes of those that need the leader.
+/// All schedules, with indexes of the schedules that the leader must advance.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Schedules {
     known: BTreeMap<Arc<str>, Schedule>,
@@ -36,8 +36,8 @@ impl Schedules {
         &self.known
     }
 
-    /// At most `limit` schedules that need the leader: first those without a next slot, then those whose slot is due.
-    /// Costs what it returns.
+    /// Returns up to `limit` schedules that the leader must advance: unplanned schedules first, then due schedules. The
+    /// cost is proportional to the result.
     pub fn to_advance(&self, now: WallMs, limit: usize) -> Vec<(Arc<str>, Schedule)> {
         let due = self.by_slot.iter().take_while(|(slot, _)| *slot <= now).map(|(_, name)| name);
         self.unplanned.iter().chain(due).take(limit).map(|name| (name.clone(), self.known[name].clone())).collect()

@@ -1,13 +1,14 @@
-//! Idempotency names that were used for one request, under number 0. From feature level 9 on.
+//! Single-use idempotency names, which were used for one request with number 0. Requires feature level 9.
 //!
-//! Web applications make a random name for each request. As an ordinary name ([`super::keys`]) each would have two rows
-//! and some hundred bytes of memory, and a thousand requests a second would reach the limit of names. A single name has one
-//! row, which lies beside those of the same seconds. Memory holds only a fingerprint of it, and when it was used.
+//! Web applications generate a random name for each request. As a regular name ([`super::keys`]), each would take two
+//! rows and several hundred bytes of memory, and 1,000 requests per second would reach the name limit. A single-use
+//! name has one row, which is adjacent to the rows from the same few seconds. Memory holds only a fingerprint and the
+//! time of use.
 //!
-//! No two have the same fingerprint, so a look-up reads one row at most. A name whose fingerprint is taken is an ordinary
-//! one, and so is a name from its second number on. Clients can tell the difference only at the limit of ordinary names.
+//! Fingerprints are unique, so a lookup reads at most one row. A name becomes a regular name if its fingerprint is
+//! taken or when it is used with a second number. Clients notice the difference only at the limit for regular names.
 //!
-//! Rejected: nothing in memory. Then each new name would be looked for on disk, by every member.
+//! Rejected alternative: without fingerprints in memory, every member would look up each new name on disk.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,12 +22,12 @@ use crate::{
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SingleKeys {
-    /// The step of the last use, by fingerprint.
+    /// The time bucket of the last use, by fingerprint.
     steps: BTreeMap<u32, u32>,
     by_use: BTreeSet<Place>,
 }
 
-/// Where a single name is kept.
+/// The storage location of a single-use name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Place {
     /// The time of the last use, in units of [`USE_STEP_MS`].
@@ -35,7 +36,7 @@ pub struct Place {
 }
 
 impl Place {
-    /// The place of a name that is used now. `None` after a thousand years.
+    /// Returns the location for a name that is used at `now`. Returns `None` only after more than a thousand years.
     pub fn of(principal: &str, name: &str, now: ClusterMs) -> Option<Self> {
         let step = u32::try_from(rounded_use(now).0 / USE_STEP_MS).ok()?;
         Some(Self { step, fingerprint: fingerprint(principal, name) })
@@ -71,7 +72,7 @@ impl SingleKeys {
         Self { steps, by_use: places.into_iter().collect() }
     }
 
-    /// Where this name is kept, or another one with its fingerprint.
+    /// Returns the location of this name, or of another name with the same fingerprint.
     pub fn find(&self, principal: &str, name: &str) -> Option<Place> {
         let fingerprint = fingerprint(principal, name);
         self.steps.get(&fingerprint).map(|&step| Place { step, fingerprint })
@@ -95,12 +96,12 @@ impl SingleKeys {
         self.steps.len()
     }
 
-    /// When the name that has been unused longest is to be dropped.
+    /// Returns when the least recently used name expires.
     pub fn next_deadline(&self) -> Option<ClusterMs> {
         self.by_use.first().map(|place| place.dropped_at())
     }
 
-    /// The next name that has been unused for too long.
+    /// Returns the next expired name.
     pub fn expired(&self, now: ClusterMs) -> Option<Place> {
         self.by_use.first().copied().filter(|place| place.dropped_at() <= now)
     }
@@ -118,7 +119,7 @@ mod tests {
     use super::*;
     use crate::testing::Bench;
 
-    /// Submits a job under this key. The answer has its id.
+    /// Submits a job with this key. The response contains the job's ID.
     fn ask(bench: &mut Bench, name: &str, number: u64) -> Answer {
         let key = Key { name: name.into(), number, digest: 0 };
         let spec = Spec::of_ops(vec![OpSpec::new("x", Payload::Text("".into()))]);
@@ -130,7 +131,7 @@ mod tests {
         bench.apply("p", None, Command::Tick { hold_wall: false });
     }
 
-    /// How many names are single, and how many there are in all.
+    /// Returns the number of single-use names and the total number of names.
     fn names(bench: &Bench) -> (usize, usize) {
         (bench.state.single_keys.names(), bench.state.key_names())
     }

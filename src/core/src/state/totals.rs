@@ -1,8 +1,8 @@
-//! How the jobs of each queue have ended since the cluster was formed. A job that was kicked and ends again counts
-//! again.
+//! Finished-job counts per queue since the cluster was bootstrapped. A kicked job that finishes again is counted again.
 //!
-//! An empty queue may fill again, so its name cannot be dropped automatically. Only [`limits::QUEUES_MAX`] names are
-//! counted each. An operator frees a name by forgetting the queue: its counts stay in the sum of all others.
+//! An empty queue can fill again, so its name cannot be dropped automatically. At most [`limits::QUEUES_MAX`] queues
+//! are counted individually. An operator frees a name by forgetting the queue, which moves its counts to the combined
+//! total of all other queues.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -35,11 +35,11 @@ impl Totals {
         totals
     }
 
-    /// Counts one more job of this queue that has ended.
+    /// Counts a finished job of this queue.
     pub fn count(&mut self, queue: &Arc<str>, status: Status) {
         if let Some(ends) = self.of.get_mut(queue) {
             ends.count(status);
-            // Checked first, because an entry ends many jobs of few queues and `clone` costs more.
+            // Check first, because an entry finishes many jobs in few queues and `clone` costs more than the lookup.
             if !self.touched.contains(queue) {
                 self.touched.insert(queue.clone());
             }
@@ -52,13 +52,13 @@ impl Totals {
         self.touched.insert(name);
     }
 
-    /// The canceled job that was counted last for this queue had failed before.
+    /// Reclassifies the queue's last counted cancellation as an error, because that job had already failed.
     pub fn had_failed(&mut self, queue: &Arc<str>) {
         let name = if self.of.contains_key(queue) { &**queue } else { OTHERS };
         self.of.get_mut(name).expect("its end was counted").had_failed();
     }
 
-    /// Moves the counts of this queue to the others, which frees its name. Returns false if it had none.
+    /// Moves this queue's counts to the combined total, which frees its name. Returns false if the queue had no counts.
     pub fn forget(&mut self, queue: &Arc<str>) -> bool {
         let Some(ends) = self.of.remove(queue) else { return false };
         let others: Arc<str> = OTHERS.into();
@@ -76,12 +76,12 @@ impl Totals {
         }
     }
 
-    /// Queues that are counted each.
+    /// Returns the queues that are counted individually.
     pub fn queues(&self) -> impl Iterator<Item = (&Arc<str>, Ends)> {
         self.of.iter().filter(|(queue, _)| &***queue != OTHERS).map(|(queue, ends)| (queue, *ends))
     }
 
-    /// The counts of forgotten queues, and of those that came when [`limits::QUEUES_MAX`] were counted.
+    /// Returns the combined counts of forgotten queues and of queues beyond [`limits::QUEUES_MAX`].
     pub fn others(&self) -> Option<Ends> {
         self.of.get(OTHERS).copied()
     }

@@ -1,4 +1,4 @@
-//! The known workers, with indexes of what they offer and of when they are forgotten.
+//! The worker registry, indexed by offered resources and by expiry time.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -18,16 +18,15 @@ use crate::rows::{Changes, Row, RowKey, Rows, Trouble, Worker, WorkerMore, load}
 pub struct Workers {
     known: BTreeMap<Arc<str>, Worker>,
     by_expiry: BTreeSet<(ClusterMs, Arc<str>)>,
-    /// When the rest of a worker in trouble is over.
+    /// The expiry times of the cooldowns of unhealthy workers.
     rests: BTreeSet<(ClusterMs, Arc<str>)>,
-    /// Each distinct offer, and how many workers make it. Most workers have the same resources.
+    /// The number of workers per distinct offer. Most workers have the same resources.
     offers: BTreeMap<Offer, u32>,
-    /// The users whose tokens have registered them.
+    /// The user whose token registered each worker.
     owners: BTreeMap<Arc<str>, Box<str>>,
 }
 
-/// The resources of a worker, as far as it reports them, and whether it is a pool. A pool takes only jobs of its
-/// queues.
+/// A worker's reported resources, and whether the worker is a pool. A pool claims only jobs from its queues.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Offer {
     pub is_pool: bool,
@@ -41,8 +40,8 @@ impl Offer {
         Self { is_pool: worker.is_pool(), resources: worker.resources, queues: worker.more.queues.clone() }
     }
 
-    /// Whether the worker may take such jobs, as far as it says which queues it serves. Those that name some run commands.
-    /// One that takes none may take all other jobs, from feature level 8 on.
+    /// Returns whether the worker's declared queues let it claim jobs of this kind and shape. A worker that lists
+    /// queues runs commands. As of feature level 8, a worker that declines all commands can claim any other job.
     pub fn takes(&self, level: FeatureLevel, kind: &str, shape: &Shape) -> bool {
         match &self.queues[..] {
             [] => true,
@@ -108,7 +107,7 @@ impl Workers {
         self.owners.get(worker).map(|owner| &**owner)
     }
 
-    /// The first worker that has not reported in time.
+    /// Returns the first worker whose heartbeat is overdue.
     pub fn expired(&self, now: ClusterMs) -> Option<&Arc<str>> {
         self.by_expiry.first().filter(|(at, _)| *at <= now).map(|(_, id)| id)
     }
@@ -121,13 +120,13 @@ impl Workers {
         self.known.get(worker)?.more.trouble.as_deref()
     }
 
-    /// At most `max` workers whose rest is over.
+    /// Returns up to `max` workers whose cooldown has expired.
     pub fn rested(&self, now: ClusterMs, max: usize) -> Vec<Arc<str>> {
         let over = self.rests.iter().take_while(|(until, _)| *until <= now);
         over.map(|(_, id)| id.clone()).take(max).collect()
     }
 
-    /// Changes what is known of a worker beside its own words. A worker that is not in the registry is left alone.
+    /// Edits and stores a worker's details. Does nothing if the worker is not registered.
     pub fn change(&mut self, worker: &str, changes: &mut Changes, edit: impl FnOnce(&mut WorkerMore)) {
         let Some((id, known)) = self.known.get_key_value(worker) else { return };
         let (id, mut known, owner) = (id.clone(), known.clone(), self.owners.get(worker).cloned());

@@ -1,4 +1,4 @@
-//! What attempts leave behind, and what happens to a job when one fails (docs/jobs.md, Failures and retries).
+//! Records attempts, enforces a job's size limit, and handles failed attempts (docs/jobs.md, Failures and retries).
 
 use raftq_types::{
     command::Report,
@@ -14,12 +14,12 @@ use crate::{
     step::writer::Writer,
 };
 
-/// Replaces an output for which the job has no room. It does not count against the job's size.
+/// Replaces an output that would exceed the job's size limit. The placeholder does not count toward that limit.
 const OMITTED: &str = "... omitted: the job has kept all that it may ...";
 
-/// Records the current op's attempt, before its lease ends.
+/// Records the current op's attempt. Must be called while the op still has its lease.
 ///
-/// If the op never ran, the attempt gets number 0. It is kept for its reason.
+/// If the op never ran, the attempt has number 0 and is stored only for its failure reason.
 pub fn record(job: &mut Job, writer: &mut Writer, reason: Option<&str>, report: &Report) {
     let op = job.current();
     let lease = job.ops[op].status.lease().expect("an attempt is recorded before its lease ends").clone();
@@ -47,7 +47,7 @@ pub fn record(job: &mut Job, writer: &mut Writer, reason: Option<&str>, report: 
     put(job, writer, op, attempt);
 }
 
-/// Records why an op ended that never had a lease. The record takes the place of an attempt.
+/// Records why an op that was never leased failed. The record is stored as an attempt.
 pub fn record_unrun(job: &mut Job, writer: &mut Writer, op: usize, reason: &str, error: Option<&str>) {
     let attempt = Attempt {
         ended_at: Some(writer.clocks.wall),
@@ -70,7 +70,7 @@ fn put(job: &mut Job, writer: &mut Writer, op: usize, mut attempt: Attempt) {
     writer.keep_attempt(key, Box::new(attempt));
 }
 
-/// Counts an attempt's outputs against the job's size. If there is no room, [`OMITTED`] replaces them.
+/// Adds an attempt's outputs to the job's size. Outputs that do not fit are replaced with [`OMITTED`].
 fn fit(job: &mut Job, attempt: &mut Attempt) {
     let bytes = output_bytes(attempt);
     if has_room(job, bytes) {
@@ -81,7 +81,8 @@ fn fit(job: &mut Job, attempt: &mut Attempt) {
     }
 }
 
-/// Forgets the attempt in the slot that is written next. It no longer counts against the job's size.
+/// Subtracts the attempt that is about to be overwritten from the job's size, and deletes the record of its lease
+/// holder.
 fn free(job: &mut Job, writer: &mut Writer, key: &RowKey) {
     if let Some(Row::Attempt(old)) = writer.read(key) {
         if writer.level >= FeatureLevel(8) {
@@ -97,8 +98,8 @@ fn output_bytes(attempt: &Attempt) -> u64 {
     outputs.filter(|output| &***output != OMITTED).map(|output| output.len() as u64).sum()
 }
 
-/// Whether the job has room for this many bytes of results and outputs. Log lines do not count: they are dropped if
-/// needed.
+/// Returns whether this many bytes of results and outputs fit the job's size limit. Log lines are ignored, because they
+/// are dropped as needed.
 pub fn has_room(job: &Job, bytes: u64) -> bool {
     u64::from(job.spec_bytes) + u64::from(job.extras().output_bytes) + bytes <= limits::JOB_TOTAL_BYTES_MAX
 }
@@ -108,19 +109,20 @@ pub fn too_large() -> Refusal {
     Refusal::TooLarge { message: message.into() }
 }
 
-/// Whether the job has room for a spec of this size in place of its own.
+/// Returns whether a replacement spec of this size fits the job's size limit.
 pub fn has_room_for_spec(job: &Job, bytes: usize) -> bool {
     bytes as u64 + u64::from(job.extras().output_bytes) <= limits::JOB_TOTAL_BYTES_MAX
 }
 
-/// Sets the size of the job's spec, for which there is room, and drops log lines if the job has become too large.
+/// Sets the size of the job's spec, and drops log lines if the job becomes too large. The caller must have checked that
+/// the spec fits.
 pub fn count_spec(job: &mut Job, writer: &mut Writer, bytes: usize) {
     job.spec_bytes = u32::try_from(bytes).expect("the size of a spec was checked");
     drop_lines(job, writer);
 }
 
-/// Counts results and outputs, for which there is room, against the job's size. [`put`] drops log lines if the job has
-/// become too large.
+/// Adds results and outputs to the job's size. The caller must have checked that they fit. Recording the attempt drops
+/// log lines if the job becomes too large.
 pub fn count_output(job: &mut Job, bytes: u64) {
     if bytes > 0 {
         job.extras_mut().output_bytes += u32::try_from(bytes).expect("the job had room for it");
@@ -161,7 +163,7 @@ fn drop_lines(job: &mut Job, writer: &mut Writer) {
     }
 }
 
-/// Appends a reason. The newest [`limits::REASONS_KEPT`] are kept.
+/// Appends a reason. Only the latest [`limits::REASONS_KEPT`] reasons are retained.
 pub fn append_reason(job: &mut Job, writer: &mut Writer, source: &str, text: &str) {
     let (id, more) = (job.id, job.extras_mut());
     let reason = Reason { source: source.into(), text: text.into(), at: writer.clocks.wall };
@@ -169,7 +171,7 @@ pub fn append_reason(job: &mut Job, writer: &mut Writer, source: &str, text: &st
     more.reasons = more.reasons.wrapping_add(1);
 }
 
-/// Buries or fails a job whose op will not be tried again, as its policy says.
+/// Buries or fails a job whose op will not be retried, according to the job's policy.
 pub fn give_up(job: &mut Job, writer: &mut Writer) {
     writer.give_up();
     match job.policy.on_failure.then() {
@@ -178,7 +180,7 @@ pub fn give_up(job: &mut Job, writer: &mut Writer) {
     }
 }
 
-/// The current op and every later one → error.
+/// Fails the current op and all later ops.
 pub fn fail(job: &mut Job, writer: &mut Writer) {
     for op in job.current() + 1..job.ops.len() {
         record_unrun(job, writer, op, PRECEDING_OP, None);
@@ -186,16 +188,16 @@ pub fn fail(job: &mut Job, writer: &mut Writer) {
     job.fail_rest(writer.clocks.wall);
 }
 
-/// After a run of this length a loss says nothing about the job, and earlier ones are forgotten.
+/// A loss after a run of this length is not attributed to the job, and resets the count of earlier losses.
 const LONG_RUN_MS: u64 = 86_400_000;
 
-/// Counts one more loss of the current op, whose lease has ended. The job runs again or is given up (docs/jobs.md, Lost
-/// workers).
+/// Counts a lost attempt of the current op, whose lease has already been removed. Requeues the job or applies its
+/// failure policy (docs/jobs.md, Lost workers).
 pub fn lose(job: &mut Job, writer: &mut Writer) {
     let limit = job.policy.lost_limit;
     let runs = job.current_op_mut().runs_mut();
     let ran_ms = runs.exec_at.time().map_or(0, |since| writer.clocks.wall.0.saturating_sub(since.0));
-    // What kills its workers does so sooner. From feature level 7 on.
+    // A job that crashes its workers does so sooner. The reset applies since feature level 7.
     let begins_anew = writer.level >= FeatureLevel(7) && ran_ms >= LONG_RUN_MS;
     runs.lost = if begins_anew { 1 } else { runs.lost.saturating_add(1) };
     if job.policy.rerun_on_loss && job.current_op().runs().lost <= limit {
@@ -205,14 +207,14 @@ pub fn lose(job: &mut Job, writer: &mut Writer) {
     give_up(job, writer);
 }
 
-/// Holds the job for `delay_ms`; 0 is no hold.
+/// Delays the job by `delay_ms`. A delay of 0 clears the hold.
 pub fn delay(job: &mut Job, now: ClusterMs, delay_ms: u64) {
     job.hold = if delay_ms == 0 { Hold::None } else { Hold::Delayed(now.after(delay_ms)) };
 }
 
-/// How long a job waits after the `failures`-th failure in a row (from 1). The wait begins at `backoff_base_ms` and
-/// doubles each time up to `backoff_cap_ms`. Up to one base of jitter is added: it is a function of job and attempt, so
-/// every replica computes the same.
+/// Returns the delay after `failures` consecutive failures, counting from 1. The delay starts at `backoff_base_ms` and
+/// doubles up to `backoff_cap_ms`, plus jitter of up to one base. The jitter is derived from the job and the attempt,
+/// so every replica computes the same delay.
 pub fn back_off(job: &Job, failures: u32) -> u64 {
     let (base, cap) = (job.policy.backoff_base_ms, job.policy.backoff_cap_ms);
     let doubled = base.saturating_mul(1u64.checked_shl(failures.saturating_sub(1)).unwrap_or(u64::MAX));
@@ -221,7 +223,7 @@ pub fn back_off(job: &Job, failures: u32) -> u64 {
     doubled.min(cap).saturating_add(jitter).min(limits::DELAY_MS_MAX)
 }
 
-/// splitmix64. It must never change, because replicas of different versions must agree.
+/// The splitmix64 hash. This function must never change, because replicas of different versions must agree.
 fn mix(id: JobId, attempt: u32) -> u64 {
     let mut bits = id.0.wrapping_mul(0x9e37_79b9_7f4a_7c15).wrapping_add(u64::from(attempt));
     bits = (bits ^ (bits >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -229,7 +231,7 @@ fn mix(id: JobId, attempt: u32) -> u64 {
     bits ^ (bits >> 31)
 }
 
-/// How long the attempt ran: as its holder measured, or by the wall clocks of start and end.
+/// Returns the attempt's duration as the holder measured it, or else the wall-clock time since the start.
 pub fn ran_ms(job: &Job, report: &Report, wall: WallMs) -> u64 {
     let since = |at: WallMs| wall.0.saturating_sub(at.0);
     report.wall_ms.unwrap_or_else(|| job.current_op().runs().exec_at.time().map_or(0, since))

@@ -1,9 +1,9 @@
-//! Whether a token's request is carried out.
+//! Authorizes requests that carry a token.
 //!
-//! [`carry_out`] asks for the role, and for the queues that the request itself names. What it names by id is checked
-//! where the verb looks it up, in [`Step::find`]: a job out of reach is answered as if it did not exist.
+//! [`carry_out`] checks the role and the queues that the request specifies. Jobs that are specified by ID are checked
+//! when the command looks them up with [`Step::find`]. A job outside the token's scope is reported as not found.
 //!
-//! While tokens are only observed, the same checks are made, and note what they would refuse.
+//! In observe mode, the same checks run but only record what they would have denied.
 
 use std::sync::Arc;
 
@@ -27,7 +27,7 @@ use crate::{
     step::{Step, observe, rights::Rights},
 };
 
-/// Carries out a command that came with a token, as far as that allows it.
+/// Runs a command with the permissions of the request's token.
 pub fn carry_out(
     step: &mut Step,
     id: &TokenId,
@@ -60,7 +60,8 @@ fn rights_of(step: &Step, id: &str, command: &Command) -> Result<Rights, Denial>
     let token = step.state.access.tokens.get(id).ok_or(Denial::Unknown)?;
     match token.state_at(step.wall()) {
         Validity::Valid => {}
-        // Work that was begun in time may be finished: otherwise a forgotten date would cost hours of computing.
+        // An expired token can still finish work that it started. Otherwise an overlooked expiration date could waste
+        // hours of computation.
         Validity::Expired if matches!(command, Command::Leases { claim: None, .. }) => {}
         Validity::Expired => return Err(Denial::Expired { at: token.expires_at.unwrap_or_default() }),
         Validity::Revoked => return Err(Denial::Revoked { at: token.revoked_at.unwrap_or_default() }),
@@ -76,7 +77,8 @@ fn rights_of(step: &Step, id: &str, command: &Command) -> Result<Rights, Denial>
     Ok(Rights { token: Arc::clone(token), only_own, observed: None })
 }
 
-/// Before feature level 6 only archiving by age asked for all queues. What would be refused is told by the new rule.
+/// Returns whether cluster-wide commands require access to all queues. Before feature level 6, only archiving by age
+/// does. Observe mode always reports according to the newer rule.
 fn judges_all_queues(step: &Step, command: &Command) -> bool {
     step.state.level >= FeatureLevel(6)
         || step.state.access.mode == AuthMode::Observe
@@ -84,7 +86,7 @@ fn judges_all_queues(step: &Step, command: &Command) -> bool {
 }
 
 impl Rights {
-    /// Checks a job that the request names.
+    /// Checks access to a job that the request specifies.
     pub fn check_job(&self, step: &Step, job: &Job) -> Result<(), Refusal> {
         self.judged(self.reach_job(step, job, self.only_own))
     }
@@ -104,7 +106,7 @@ impl Rights {
     }
 
     fn is_own(&self, step: &Step, id: JobId) -> bool {
-        // A gateway submits as the people for whom it speaks.
+        // A gateway submits jobs as the user that it acts for.
         let speaks = self.token.speaks_for_others && step.state.level >= FeatureLevel(5);
         let user = if speaks { &step.principal } else { &self.token.user };
         step.spec(id).is_some_and(|(spec, _)| spec.submitted_by.as_deref() == Some(&**user))
@@ -135,30 +137,32 @@ impl Rights {
         })
     }
 
-    /// Whether what the state says of users is to be kept. While tokens are only observed, from feature level 6 on:
-    /// otherwise nobody could tell who would be refused because of it.
+    /// Returns whether to record which user owns a lease or a worker. Since feature level 6, observe mode also records
+    /// owners, because it could not report ownership denials otherwise.
     fn are_kept(&self, step: &Step) -> bool {
         self.observed.is_none() || step.state.level >= FeatureLevel(6)
     }
 }
 
 impl Step<'_> {
-    /// Checks a new job: its queue, and whether a job that the token does not reach has its unique key.
+    /// Checks that the token has access to a new job's queue, and to any live job with the same unique key.
     pub fn check_new(&self, queue: &str, unique: Option<&str>) -> Result<(), Refusal> {
         self.rights.as_ref().map_or(Ok(()), |rights| rights.check_new(self, queue, unique))
     }
 
-    /// Checks the job that has a new job's unique key. The id of a job out of reach would tell that it exists.
+    /// Checks access to the job that holds a new job's unique key. Returning the ID of an out-of-scope job would reveal
+    /// that the job exists.
     pub fn check_key_holder(&self, holder: Option<&Job>) -> Result<(), Refusal> {
         self.rights.as_ref().map_or(Ok(()), |rights| rights.check_key_holder(holder))
     }
 
-    /// Checks the schedule that a request names. One whose jobs are out of reach is answered as if it did not exist.
+    /// Checks access to a schedule. A schedule whose queue is outside the token's scope is reported as not found.
     pub fn check_schedule(&self, name: &Arc<str>) -> Result<(), Refusal> {
         self.rights.as_ref().map_or(Ok(()), |rights| rights.check_schedule(self, name))
     }
 
-    /// Whether there is this job, and the request's token sees it. Whoever waits for a job learns how it ends.
+    /// Returns whether the job exists and is visible to the request's token. Depending on a job requires visibility,
+    /// because a dependent reveals the job's outcome.
     pub fn sees(&self, id: JobId) -> bool {
         let Ok(found) = self.find(id) else { return false };
         let Some(rights) = self.rights.as_ref().filter(|_| self.state.level >= FeatureLevel(6)) else { return true };
@@ -166,7 +170,8 @@ impl Step<'_> {
         rights.judged(rights.reach_job(self, found.job(), only_own)).is_ok()
     }
 
-    /// The job, for an answer about another one. 0 if the request's token does not see it. From feature level 6 on.
+    /// Returns the ID to show in a response about another job. Since feature level 6, the ID is 0 if the job is not
+    /// visible to the request's token.
     pub fn shown(&self, id: JobId) -> JobId {
         let judges = |rights: &&Rights| rights.observed.is_none() && self.state.level >= FeatureLevel(6);
         let Some(rights) = self.rights.as_ref().filter(judges) else { return id };
@@ -176,31 +181,31 @@ impl Step<'_> {
         if is_seen { id } else { JobId(0) }
     }
 
-    /// Whether the refusal of a request may name this job, which stands in its way. Before feature level 7 it always did.
+    /// Returns whether an error can disclose the ID of a conflicting job. Before feature level 7, errors always do.
     pub fn may_name(&self, id: JobId) -> bool {
         self.state.level < FeatureLevel(7) || self.shown(id) == id
     }
 
-    /// Whether the request's token reaches this queue, for what is left out and not refused.
+    /// Returns whether a queue is in the token's scope. Use this to filter rather than to reject.
     pub fn reaches(&self, queue: &str) -> bool {
         self.rights.as_ref().is_none_or(|rights| rights.observed.is_some() || rights.token.reaches(queue))
     }
 
-    /// Whether the request may change this job, which it has not named itself.
+    /// Returns whether the request can change a job that it affects only indirectly.
     pub fn may_change(&self, id: JobId) -> bool {
         let Some(rights) = self.rights.as_ref().filter(|rights| rights.observed.is_none()) else { return true };
         rights.token.roles.allow(Role::Operate) || rights.is_own(self, id)
     }
 
-    /// The same as a check, for a change that is about to be made: while tokens are observed, it is noted.
+    /// Checks permission for an indirect change that is about to be made. Observe mode records the denial.
     pub fn check_change(&self, id: JobId) -> Result<(), Refusal> {
         let Some(rights) = &self.rights else { return Ok(()) };
         let may = rights.token.roles.allow(Role::Operate) || rights.is_own(self, id);
         rights.judged(if may { Ok(()) } else { Err(Refusal::Denied(Denial::OtherSubmitter { id })) })
     }
 
-    /// Checks whether the request may say what a job of this user runs. That job may submit others to all queues of its
-    /// user, so the token must reach these. From feature level 8 on.
+    /// Checks whether the request can change what a job of `user` runs. That job can submit children to all of the
+    /// user's queues, so the token must have access to those queues. Applies since feature level 8.
     pub fn check_author(&self, user: Option<&str>) -> Result<(), Refusal> {
         let Some(rights) = self.rights.as_ref().filter(|_| self.state.level >= FeatureLevel(8)) else { return Ok(()) };
         rights.judged(match self.reaches_as_far_as(user) {
@@ -209,7 +214,8 @@ impl Step<'_> {
         })
     }
 
-    /// Whether the request is this user's, or its token reaches every queue to which his jobs may submit others.
+    /// Returns whether the request comes from `user`, or its token covers every queue that the user's jobs can submit
+    /// to.
     pub fn reaches_as_far_as(&self, user: Option<&str>) -> bool {
         let Some(Rights { token, .. }) = &self.rights else { return true };
         if token.queues.is_empty() || user == Some(&*self.principal) {
@@ -219,7 +225,7 @@ impl Step<'_> {
         !his.queues.is_empty() && his.queues.iter().all(|queue| queue.is_empty() || token.reaches(queue))
     }
 
-    /// Checks the holder of a lease that the request names.
+    /// Checks that the specified lease is not held by another user or by the pool.
     pub fn check_holder(&self, job: &Job, lease: LeaseId) -> Result<(), Refusal> {
         let Some(rights) = &self.rights else { return Ok(()) };
         rights.judged(match job.lease().is_some_and(|held| held.id == lease) && self.is_held_by_other(job) {
@@ -234,20 +240,20 @@ impl Step<'_> {
         held.holder.leader_term.is_some() || user.is_some_and(|user| **user != *rights.token.user)
     }
 
-    /// The refusal of an old lease, which tells another user nothing about the new one. From feature level 5 on.
+    /// Hides the current lease holder from another user in a stale lease error. Applies since feature level 5.
     pub fn without_holder(&self, job: &Job, refusal: Refusal) -> Refusal {
         let tells = matches!(refusal, Refusal::StaleLease { .. }) && self.state.level >= FeatureLevel(5);
         let is_judged = self.rights.as_ref().is_some_and(|rights| rights.observed.is_none());
         if tells && is_judged && self.is_held_by_other(job) { Refusal::Denied(Denial::OtherHolder) } else { refusal }
     }
 
-    /// The user of the request's token, to whom what it registers belongs.
+    /// Returns the user of the request's token, who owns whatever the request registers.
     pub fn token_user(&self) -> Option<&Arc<str>> {
         self.rights.as_ref().filter(|rights| rights.are_kept(self)).map(|rights| &rights.token.user)
     }
 
-    /// Whether the registry knows this worker as a pool or as another user's. Claims may say any name, so what happens under
-    /// it is then no fault of that worker. From feature level 8 on.
+    /// Returns whether the worker name is registered as a pool or by another user. A claim can use any name, so
+    /// failures under that name must not be attributed to the registered worker. Applies since feature level 8.
     pub fn is_worker_of_other(&self, worker: &str) -> bool {
         let Some(user) = self.token_user().filter(|_| self.state.level >= FeatureLevel(8)) else { return false };
         let workers = &self.state.workers;
@@ -255,14 +261,14 @@ impl Step<'_> {
         is_pool || workers.owner(worker).is_some_and(|owner| *owner != **user)
     }
 
-    /// Checks whether the request's token may change what belongs to this user.
+    /// Checks whether the request's token can change something that `owner` owns.
     pub fn check_owner(&self, owner: &str, refusal: impl FnOnce() -> Refusal) -> Result<(), Refusal> {
         let Some(rights) = &self.rights else { return Ok(()) };
         let may = *rights.token.user == *owner || rights.token.roles.allow(Role::Admin);
         rights.judged(if may { Ok(()) } else { Err(refusal()) })
     }
 
-    /// Notes whose token has taken this job.
+    /// Records the user whose token claimed the job.
     pub fn note_holder(&mut self, job: JobId) {
         let Some(user) = self.token_user() else { return };
         let user: Box<str> = (&**user).into();
@@ -272,8 +278,8 @@ impl Step<'_> {
 }
 
 impl State {
-    /// Notes that the lease of this job has ended. If an attempt `ran` under it, its last output may still come, and
-    /// nobody else may add to that. From feature level 8 on.
+    /// Clears the lease holder of a job. Since feature level 8, the user is retained if an attempt `ran` under the
+    /// lease, because final output can still arrive and only that user is allowed to send it.
     pub fn forget_holder(&mut self, job: JobId, ran: Option<LeaseId>) {
         let Some(user) = self.access.holders.remove(&job) else { return };
         self.changes.delete(RowKey::HeldBy(job));

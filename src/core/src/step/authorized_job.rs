@@ -1,14 +1,15 @@
-//! Proof that the current request may change a job.
+//! Proof that the current request is authorized to change a job.
 
 use raftq_types::{ids::JobId, job::Job, refusal::Refusal};
 
-/// A job that may be changed. [`crate::step::Step::change`] and its like ask for one, so a verb that forgets to
-/// look up the job that its client names does not compile.
+/// The ID of a job that the request is authorized to change. [`crate::step::Step::change`] and similar methods
+/// require this type, so a command that forgets to look up the client's job does not compile.
 #[derive(Clone, Copy, Debug)]
 pub struct Named(JobId);
 
 impl Named {
-    /// For what the queue does to a job that no client names: time has passed, or another job has ended.
+    /// Authorizes a change that the queue makes without a client request, for example on a timeout or when a dependency
+    /// finishes.
     pub fn by_queue(id: JobId) -> Self {
         Self(id)
     }
@@ -18,7 +19,7 @@ impl Named {
     }
 }
 
-/// A job, live or ended.
+/// A live or finished job.
 pub enum Found<'a> {
     Live(&'a Job),
     Ended(Box<Job>),
@@ -32,12 +33,13 @@ impl<'a> Found<'a> {
         }
     }
 
-    /// Only [`crate::step::Step::find`] returns a `Found`, and it has checked the request's rights.
+    /// Returns the proof of authorization. The job must come from [`crate::step::Step::find`], which checks the
+    /// request's permissions.
     pub fn named(&self) -> Named {
         Named(self.job().id)
     }
 
-    /// Refuses an ended job.
+    /// Returns the job, or an error if the job is finished.
     pub fn live(self) -> Result<&'a Job, Refusal> {
         match self {
             Found::Live(job) => Ok(job),
@@ -45,7 +47,7 @@ impl<'a> Found<'a> {
         }
     }
 
-    /// Refuses a job that a worker holds.
+    /// Returns an error if the job is leased.
     pub fn check_unheld(&self) -> Result<(), Refusal> {
         match self.job().lease() {
             Some(lease) => Err(Refusal::Claimed { owner: lease.holder.worker.clone() }),
@@ -53,7 +55,7 @@ impl<'a> Found<'a> {
         }
     }
 
-    /// Refuses a job that has ended or that a worker holds.
+    /// Returns the job, or an error if the job is finished or leased.
     pub fn waiting(self) -> Result<&'a Job, Refusal> {
         self.check_unheld()?;
         self.live()

@@ -1,16 +1,16 @@
-//! The few ways in which verbs change jobs. Each keeps the indexes true, and does what follows from the change.
+//! The primitives through which commands change jobs. Each primitive maintains the indexes and applies the consequences
+//! of the change.
 //!
 //! ```text
 //!   admit     a new job              ─┐
-//!   revive    an ended one            ├─► enter: it is live ─┐
-//!   reshape   what jobs share        ─┘                      ├─► announce, or retire if it has ended
+//!   revive    a finished job          ├─► enter: now live ───┐
+//!   reshape   what jobs share        ─┘                      ├─► announce, or retire if finished
 //!   change    anything else, in place ───────────────────────┘
-//!   grant     the same, for a claim: a first one needs no row of its own
-//!   renew     in place too, but the job keeps its version and nobody hears of it
+//!   grant     the same, for a claim: the first claim needs no separate row
+//!   renew     in place, without a new version or an effect
 //! ```
 //!
-//! A change in place leaves the job where it is in memory: taking it out and putting it back costs more, and most
-//! changes are such.
+//! Most changes are made in place, which is cheaper than removing the job from the map and reinserting it.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -34,7 +34,7 @@ use crate::{
 };
 
 impl Step<'_> {
-    /// Changes a live job. If the change ends the job, it leaves memory.
+    /// Changes a live job. If the change finishes the job, the job is removed from memory.
     pub fn change<T>(&mut self, named: Named, edit: impl FnOnce(&mut Job, &mut Writer) -> T) -> T {
         let id = named.id();
         let mut writer = Writer::new(&mut self.state.changes, self.rows, self.clocks, self.state.level);
@@ -77,7 +77,8 @@ impl Step<'_> {
         answer
     }
 
-    /// As [`Self::change`], for a claim. If nothing had happened to the job before, it needs no row of its own.
+    /// Like [`Self::change`], but for a claim. A job that was unchanged since its submission does not need a separate
+    /// row.
     pub fn grant<T>(&mut self, named: Named, edit: impl FnOnce(&mut Job, &mut Writer) -> T) -> T {
         let was_fresh = self.state.live_rows.submitted.contains(named.id());
         let answer = self.change(named, edit);
@@ -87,7 +88,7 @@ impl Step<'_> {
         answer
     }
 
-    /// Changes a live job without a new version or an effect.
+    /// Changes a live job without updating its version or emitting an effect.
     pub fn renew<T>(&mut self, named: Named, edit: impl FnOnce(&mut Job, &mut Writer) -> T) -> T {
         let id = named.id();
         let State { level, live, indexes, changes, .. } = &mut *self.state;
@@ -118,10 +119,11 @@ impl Step<'_> {
         self.enter(job, was);
     }
 
-    /// Adds a new job. If a dependency has already ended badly, the job ends here.
+    /// Adds a new job. The job finishes immediately if a dependency has already failed.
     pub fn admit(&mut self, job: Box<Job>, deps: Box<[Dep]>) {
         self.effects.push(Effect::Posted { job: job.id, queue: job.shape.queue.clone() });
-        // A job whose `run_at` has passed waits for a tick. Its spec alone would put no hold on it, so it needs a row.
+        // A job whose `run_at` has passed waits for a tick. That hold cannot be derived from the spec, so the job needs
+        // a row.
         let awaits_tick = matches!(job.hold, Hold::RunAt(at) if at <= self.wall());
         if deps.is_empty() && job.spec_bytes <= submitted_only::SPEC_BYTES_MAX && !awaits_tick {
             self.state.live_rows.submitted.add(job.id);
@@ -136,7 +138,7 @@ impl Step<'_> {
         self.enter(job, Status::Queued);
     }
 
-    /// Replaces what a live job knows of the jobs that it waits for.
+    /// Replaces a live job's dependencies and their recorded outcomes.
     pub fn wait_anew(&mut self, id: JobId, deps: Box<[Dep]>) {
         self.state.dependencies.forget(id);
         self.state.changes.put(RowKey::Dependencies(id), Row::Dependencies(deps.clone()));
@@ -144,7 +146,7 @@ impl Step<'_> {
         self.await_groups(id);
     }
 
-    /// Makes an ended job live again.
+    /// Makes a finished job live again.
     pub fn revive(&mut self, mut job: Box<Job>, deps: Box<[Dep]>, edit: impl FnOnce(&mut Job)) {
         let (state, was) = (&mut *self.state, job.status());
         let end = job.ended_at.time().expect("an ended job has the time of its end");
@@ -158,7 +160,7 @@ impl Step<'_> {
             RowKey::Ended(job.id)
         };
         if let Some(Row::Done(_, attempt)) = state.changes.read(self.rows, &key) {
-            // More attempts may follow now, each in a row of its own.
+            // More attempts can follow now, so move the inlined attempt to a separate row.
             state.changes.put(RowKey::Attempt(job.id, 0, 0), Row::Attempt(attempt));
         }
         state.counters.ended = state.counters.ended.saturating_sub(1);
@@ -170,7 +172,7 @@ impl Step<'_> {
             state.changes.put(RowKey::Dependencies(job.id), Row::Dependencies(deps.clone()));
             state.dependencies.add(job.id, deps);
         } else if job.extras().waits {
-            // No dependency is left. The row goes too, or a restart would load the old ones.
+            // No dependencies remain. Delete the row, or a restart would load the old dependencies.
             state.changes.delete(RowKey::Dependencies(job.id));
             job.extras_mut().waits = false;
         }
@@ -183,7 +185,7 @@ impl Step<'_> {
         self.enter(job, was);
     }
 
-    /// Puts a live job into groups for which others may wait.
+    /// Adds a live job to groups that other jobs can depend on.
     pub fn join_groups<'n>(&mut self, id: JobId, groups: impl IntoIterator<Item = &'n Arc<str>>) {
         if self.state.level >= FeatureLevel(4) {
             self.state.dependencies.groups.join(id, groups);
@@ -195,7 +197,7 @@ impl Step<'_> {
         dependencies.await_groups(id, || changes.read(self.rows, &RowKey::Spec(id))?.into_spec());
     }
 
-    /// Adds a new, revived or reshaped job to the live ones.
+    /// Inserts a new, revived or reshaped job into the live jobs.
     fn enter(&mut self, mut job: Box<Job>, was: Status) {
         let (id, state) = (job.id, &mut *self.state);
         state.shared.adopt(&mut job);
@@ -214,7 +216,7 @@ impl Step<'_> {
         self.announce(id, queue, was, status);
     }
 
-    /// Reports the change of a live job. If no worker can take the job, the policy may bury it here.
+    /// Reports a change to a live job. The `bury_impossible` policy can bury the job here if no worker can run it.
     fn announce(&mut self, id: JobId, queue: Arc<str>, was: Status, status: Status) {
         self.effects.push(Effect::Changed { job: id, queue, was, status });
         if was == Status::Buried && was != status {
@@ -226,7 +228,7 @@ impl Step<'_> {
                 counts::count(self, id, |counts| counts.buries += 1);
                 let job = &self.state.live[&id];
                 let has_failed = job.hold == Hold::Buried && self.state.level >= FeatureLevel(7);
-                // What somebody has put aside is no failure.
+                // A job that a user put on hold has not failed.
                 if job.hold != Hold::Aside {
                     let policy = job.policy.clone();
                     notices::note_job(self, id, &policy, status);
@@ -239,7 +241,7 @@ impl Step<'_> {
         }
     }
 
-    /// Moves an ended job from memory to its row, and notes that its dependents are to be woken.
+    /// Moves a finished job from memory to its row, and schedules its dependents to be woken.
     fn retire(&mut self, job: Box<Job>, was: Status, attempt: Option<Recorded>) {
         let (state, status) = (&mut *self.state, job.status());
         state.shared.release(&job);
@@ -267,7 +269,7 @@ impl Step<'_> {
     }
 }
 
-/// Notes that a claim of the job's queue may find it.
+/// Marks the job's queue as ready if the job can be claimed.
 fn note_ready(ready: &mut BTreeSet<Arc<str>>, job: &Job, status: Status) {
     if status == Status::Queued && !ready.contains(&job.shape.queue) {
         ready.insert(job.shape.queue.clone());

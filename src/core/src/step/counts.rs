@@ -1,7 +1,7 @@
-//! How often a job was released, buried and kicked. Workers decide by this when to give up on a job.
+//! Counts how often a job was released, buried and kicked. Workers use the counts to decide when to give up on a job.
 //!
-//! Few jobs have such counts. So they are a row of their own, which no live job takes memory for, and which goes with
-//! the job.
+//! Few jobs have nonzero counts. The counts are therefore stored in a separate row, which costs live jobs no memory and
+//! is deleted with the job.
 
 use raftq_types::{feature_level::FeatureLevel, ids::JobId, job::JobCounts};
 

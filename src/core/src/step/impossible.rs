@@ -1,4 +1,5 @@
-//! The policy `bury_impossible`, as far as it follows from a change ([`crate::commands::placement::impossible`] has the rest).
+//! The parts of the `bury_impossible` policy that react to a change. [`crate::commands::placement::impossible`] contains the
+//! rest.
 
 use raftq_types::{fail_reason::RESOURCES_IMPOSSIBLE, feature_level::FeatureLevel, ids::JobId, job::Hold};
 
@@ -8,11 +9,11 @@ use crate::{
     step::{Step, attempt, authorized_job::Named},
 };
 
-/// How long a worker that has left still counts. A machine is started again in this time.
+/// How long a departed worker's offer is still considered. This is long enough for a machine to restart.
 const GONE_MS: u64 = 300_000;
 
 impl Step<'_> {
-    /// Buries a job that has just become ready, if no worker can take it.
+    /// Buries a job that has just become ready if no worker can run the job.
     pub(super) fn bury_impossible(&mut self, id: JobId) {
         if !self.state.settings.bury_impossible {
             return;
@@ -24,7 +25,7 @@ impl Step<'_> {
     }
 }
 
-/// Buries a job that no worker can take.
+/// Buries a job as unschedulable.
 pub fn bury_unserved(step: &mut Step, id: JobId) {
     let hold = if step.state.level >= FeatureLevel(7) { Hold::Unserved } else { Hold::Buried };
     step.change(Named::by_queue(id), |job, writer| {
@@ -35,7 +36,7 @@ pub fn bury_unserved(step: &mut Step, id: JobId) {
     });
 }
 
-/// Makes the next tick check all jobs again that are ready, or were buried for this reason.
+/// Makes the next tick recheck all ready jobs and all jobs that were buried as unschedulable.
 pub fn look_again(step: &mut Step) {
     let matters = step.state.settings.bury_impossible || step.state.indexes.unserved().next().is_some();
     if matters && !step.state.looks.due {
@@ -43,9 +44,9 @@ pub fn look_again(step: &mut Step) {
     }
 }
 
-/// Notes what a worker had that has left or offers less now.
+/// Remembers the previous offer of a worker that has left or now offers fewer resources.
 pub fn note_gone(step: &mut Step, offer: Offer) {
-    // The pool of a member goes only with the member.
+    // A pool leaves only together with its member, so it needs no grace period.
     if step.state.level < FeatureLevel(7) || offer.is_pool || step.state.workers.offers().any(|known| *known == offer) {
         return;
     }

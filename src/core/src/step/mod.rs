@@ -1,7 +1,7 @@
-//! One entry being applied ([`Step`]), and the few ways in which verbs change the state.
+//! The context for applying one log entry ([`Step`]), and the primitives through which commands change the state.
 //!
-//! Verbs use [`Step::change`], [`Step::admit`], [`Step::revive`] and a few more. These keep indexes, rows, counters and
-//! effects up to date, so that a verb contains only its rule.
+//! Commands use [`Step::change`], [`Step::admit`], [`Step::revive`] and a few other methods. These methods maintain the
+//! indexes, rows, counters and effects, so that a command contains only its rule.
 
 pub mod attempt;
 pub mod authorize;
@@ -45,16 +45,16 @@ pub struct Step<'a> {
     pub leader_term: LeaderTerm,
     /// The principal of the current request.
     pub principal: Arc<str>,
-    /// What its token may touch. `None`: everything.
+    /// The permissions of the current request's token. `None` means unrestricted.
     pub rights: Option<Rights>,
-    /// How many more dependents this entry may wake.
+    /// How many more dependents this entry can wake.
     pub wakes_left: usize,
-    /// How often this entry may still look for groups that make room ([`crate::commands::submit::cardinality`]).
+    /// How many more times this entry can search for groups to evict ([`crate::commands::submit::cardinality`]).
     pub searches_left: usize,
-    /// The template of the last new job. The next job can mostly use it too.
+    /// The template of the last created job, which the next job can usually reuse.
     pub last: Option<Arc<JobTemplate>>,
     effects: Vec<Effect>,
-    /// Queues in which a claim may find a job that it did not find before.
+    /// Queues that may have newly claimable jobs.
     ready: BTreeSet<Arc<str>>,
 }
 
@@ -62,7 +62,7 @@ impl<'a> Step<'a> {
     pub fn begin(state: &'a mut State, rows: &'a dyn Rows, index: Index, entry: &Entry) -> Self {
         let before = state.counters.position;
         assert!(index > before.index, "entry {index} comes after {}", before.index);
-        // A new leader's cluster clock starts at the last stamp in the log. So this `max` should never change anything.
+        // A new leader's cluster clock starts at the last timestamp in the log, so this `max` is only a safeguard.
         let cluster = entry.clocks.cluster.max(before.clocks.cluster);
         let clocks = Clocks { cluster, wall: entry.clocks.wall };
         state.counters.position = Position { index, clocks, leader_term: entry.leader_term };
@@ -118,35 +118,35 @@ impl<'a> Step<'a> {
         self.state.live.get(&id).map(|job| &**job)
     }
 
-    /// An ended job, archived or not.
+    /// Reads a finished job, which may be archived.
     pub fn ended(&self, id: JobId) -> Option<Box<Job>> {
         self.ended_whole(id).map(|ended| ended.job)
     }
 
-    /// The same, with the attempt that its row may hold: for code that writes the row again.
+    /// Reads a finished job together with any attempt that is inlined in its row. Use this when rewriting the row.
     pub fn ended_whole(&self, id: JobId) -> Option<Ended> {
         let row = self.read(&RowKey::Ended(id)).or_else(|| self.read(&RowKey::Archived(id)))?;
         Some(row.into_ended().expect("the row of an ended job holds a job"))
     }
 
-    /// A job's spec, and when it was submitted.
+    /// Reads a job's spec and submission time.
     pub fn spec(&self, id: JobId) -> Option<(Arc<Spec>, SubmittedAt)> {
         self.read(&RowKey::Spec(id))?.into_spec()
     }
 
-    /// The job that a request names, if the request's token reaches it.
+    /// Looks up a job that the request specifies, and checks that the token has access to the job.
     pub fn find(&self, id: JobId) -> Result<Found<'_>, Refusal> {
         let found = self.look_up(id).ok_or(Refusal::NotFound { id })?;
         self.rights.as_ref().map_or(Ok(()), |rights| rights.check_job(self, found.job()))?;
         Ok(found)
     }
 
-    /// Any job, whatever the request's token reaches.
+    /// Looks up a job without checking the token's scope.
     pub fn look_up(&self, id: JobId) -> Option<Found<'_>> {
         self.live(id).map(Found::Live).or_else(|| self.ended(id).map(Found::Ended))
     }
 
-    /// The answer of a verb about a job that it has found.
+    /// Builds a command's result for a job that is known to exist.
     pub fn brief(&self, id: JobId, changed: bool) -> JobBrief {
         let found = self.look_up(id).expect("no verb that answers about a job removes it");
         brief(found.job(), changed)
@@ -162,7 +162,7 @@ impl<'a> Step<'a> {
         self.state.counters.last_lease
     }
 
-    /// Wakes the claims of all queues: a pause has ended or a limit has risen.
+    /// Wakes waiting claims on all queues with ready jobs, for example after a pause or a reservation is lifted.
     pub fn wake_all(&mut self) {
         let ready = self.state.indexes.queues().filter(|(_, queue_index)| !queue_index.ready().is_empty());
         self.ready.extend(ready.map(|(queue, _)| queue.clone()));
@@ -172,13 +172,14 @@ impl<'a> Step<'a> {
         self.ready.insert(queue.clone());
     }
 
-    /// Wakes the claims of all queues with ready jobs of this resource group, because the learned needs have changed.
-    /// It looks at all ready shapes, which is cheap enough: learned needs change in large steps.
+    /// Wakes claims on the queues with ready jobs of a resource group whose learned needs have changed. Scanning all
+    /// ready shapes is cheap enough, because learned needs change in coarse steps.
     pub fn wake_group(&mut self, group: &Arc<str>) {
         self.wake_shapes(|shape| shape.resource_group.as_ref() == Some(group));
     }
 
-    /// The same once workers have changed: needs that were learned or raised depend on the largest one.
+    /// Wakes claims on the queues with learned or raised needs after the workers change, because those needs depend on
+    /// the largest worker.
     pub fn wake_for_workers(&mut self) {
         self.wake_shapes(|shape| shape.resource_group.is_some() || shape.ram_floor_mb > 0 || shape.time_floor_s > 0);
     }
@@ -189,7 +190,7 @@ impl<'a> Step<'a> {
         self.ready.extend(ready.map(|(queue, _)| queue.clone()));
     }
 
-    /// Wakes the claims that wait for room in a limit group.
+    /// Wakes the claims that wait for a slot in a limit group.
     pub fn wake_limit(&mut self, limit: &str) {
         self.ready.extend(self.state.indexes.waiting_for(limit).cloned());
     }

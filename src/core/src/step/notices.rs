@@ -1,4 +1,4 @@
-//! Keeps a notice of each failure that somebody wants to hear of ([`raftq_types::notice`]).
+//! Stores a notice for each failure that has a failure command ([`raftq_types::notice`]).
 
 use std::sync::Arc;
 
@@ -14,14 +14,14 @@ use crate::{
     step::Step,
 };
 
-/// Notes the new status of a job. A job that was kicked may fail again at once.
+/// Stores a notice if the job's new status is a failure. A kicked job can fail again immediately.
 pub fn note_job(step: &mut Step, id: JobId, policy: &RunPolicy, status: Status) {
     if matches!(status, Status::Buried | Status::Error) && is_wanted(step, &policy.on_failure) {
         keep(step, Notice::Job(id));
     }
 }
 
-/// Notes that a schedule has submitted no job for a slot.
+/// Stores a notice that a schedule did not submit a job for a slot.
 pub fn note_slot(step: &mut Step, schedule: &Arc<str>, at: WallMs, why: &str) {
     let Some(Row::Spec(spec)) = step.read(&RowKey::ScheduleSpec(schedule.clone())) else { return };
     if is_wanted(step, &spec.policy.on_failure) {

@@ -1,4 +1,4 @@
-//! While tokens are only observed: tells which requests would be refused.
+//! Reports the requests that would be denied while tokens are in observe mode.
 
 use raftq_types::{
     access::{TokenId, permissions},
@@ -12,7 +12,7 @@ pub fn tell(step: &mut Step, token: &TokenId, command: &Command, reason: &'stati
     step.emit(Effect::Observed(Box::new(Observed { token: token.clone(), verb: permissions::verb(command), reason })));
 }
 
-/// The same, for jobs that a finish submits: their submitter's token is short of something, and not that of the worker.
+/// Reports a denial for child jobs. The denial applies to the submitter's token, not to the worker's token.
 pub fn tell_of_jobs(step: &mut Step, token: TokenId, reason: &'static str) {
     step.emit(Effect::Observed(Box::new(Observed { token, verb: "submit", reason })));
 }

@@ -1,11 +1,12 @@
-//! The leases of a pool whose leader leads no more.
+//! Handles the leases of a former leader's pool.
 
 use raftq_types::{ids::JobId, job::Job};
 
 use crate::step::{Step, authorized_job::Named};
 
 impl Step<'_> {
-    /// For the first entry of another leader: gives the leases of the old pool a deadline (docs/jobs.md, Lost workers).
+    /// Sets a deadline on the leases of the previous leader's pool. Runs on the first entry from a new leader
+    /// (docs/jobs.md, Lost workers).
     pub(super) fn end_grace_of_old_pool(&mut self) {
         let deadline = self.now().after(self.state.pool.timeout_ms);
         let ours = (self.leader_term.node, self.leader_term.incarnation);

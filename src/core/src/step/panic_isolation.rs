@@ -1,11 +1,11 @@
-//! What happens to an entry on which the core panics.
+//! Isolates panics that occur while an entry is applied.
 //!
-//! The same entry makes every member panic, and again at each start. So an entry is applied in pieces (a request, one of
-//! its jobs or lease calls, a part of a tick), and the node can leave one out: it loads its state again from the rows,
-//! and applies the entry as if that piece had never been there (`src/raft/src/state/panic_recovery.rs`).
+//! An entry that causes a panic would crash every member, and again on every restart. An entry is therefore applied in
+//! units: a request, one of its jobs or lease calls, or a part of a tick. To skip a unit, the node reloads its state
+//! from the rows and applies the entry again without that unit (`src/raft/src/state/panic_recovery.rs`).
 //!
-//! A client gets a refusal for such a piece. What the queue does by itself is a [`Chore`]: the next tick or claim would
-//! come to it again, so it is held for a while, and everything else goes on.
+//! A client receives an error for a skipped unit. Work that the queue initiates is a [`Chore`]. The next tick or claim
+//! would repeat that work, so the task is suspended for a while and all other work continues.
 
 use std::collections::BTreeSet;
 
@@ -23,10 +23,11 @@ use crate::{
     step::Step,
 };
 
-/// How long a chore is held. Each try may cost every member a minute in which it loads its state.
+/// How long a background task is suspended after a panic. Each retry can cost every member a minute to reload its
+/// state.
 const HELD_MS: u64 = 3_600_000;
-/// Pieces of one request that are left out by themselves. If there are more, the whole request is left out, because the
-/// node loads its state anew for each.
+/// The maximum number of units that are skipped individually in one request. Beyond this limit the entire request is
+/// skipped, because the node reloads its state for each skipped unit.
 const LEFT_OUT_MAX: usize = 8;
 
 fn store_faults(faults: &Faults, changes: &mut Changes) {
@@ -38,7 +39,8 @@ impl State {
         &self.faults
     }
 
-    /// Notes which version all members run. A new one may do what the last one failed on.
+    /// Records the version that all members run. Setting a version resumes suspended tasks, because the new version may
+    /// have fixed the panic.
     pub fn set_version(&mut self, version: Option<Box<str>>) {
         if version.is_some() {
             self.faults.held.clear();
@@ -47,7 +49,7 @@ impl State {
         store_faults(&self.faults, &mut self.changes);
     }
 
-    /// After a panic in this entry: what was under way, in words.
+    /// Describes the part of the entry that was being applied when a panic occurred.
     pub fn under_way(&self, entry: &Entry) -> String {
         let Pieces { requests, job, .. } = &self.pieces;
         let Some(request) = requests.checked_sub(1).and_then(|at| entry.requests.get(at)) else {
@@ -61,20 +63,20 @@ impl State {
         format!("request {requests} of {}, by {:?} ({verb}{job})", entry.requests.len(), request.principal)
     }
 
-    /// After a panic: adds the piece that is to blame to those that are left out. False if no piece is.
+    /// Adds the unit that caused the panic to the skipped units. Returns `false` if no new unit can be blamed.
     pub fn blame(&self, left_out: &mut BTreeSet<u32>) -> bool {
         let under_way = &self.pieces.under_way;
         let (Some(outermost), Some(innermost)) = (under_way.first(), under_way.last()) else { return false };
         let within = left_out.range(outermost..).count();
         let blamed = if within < LEFT_OUT_MAX { *innermost } else { *outermost };
-        // The pieces behind it get other numbers now.
+        // Skipping this unit renumbers the units after it.
         left_out.retain(|piece| *piece < blamed);
         left_out.insert(blamed)
     }
 }
 
 impl Step<'_> {
-    /// Runs a piece of the entry. `None` if it is left out.
+    /// Runs one unit of the entry. Returns `None` if the unit is skipped.
     pub fn piece<T>(&mut self, run: impl FnOnce(&mut Self) -> T) -> Option<T> {
         let pieces = &mut self.state.pieces;
         let number = pieces.begun;
@@ -90,7 +92,7 @@ impl Step<'_> {
         Some(done)
     }
 
-    /// Runs a piece that nobody has asked for. If it is left out, it is held for a while.
+    /// Runs a background task as a unit. A skipped task is suspended for a while.
     pub fn chore<T>(&mut self, chore: Chore, run: impl FnOnce(&mut Self) -> T) -> Option<T> {
         if self.state.faults.holds(&chore) {
             return None;
@@ -105,7 +107,8 @@ impl Step<'_> {
     }
 }
 
-/// Lets chores be tried again whose time has come. Not while the members' versions differ: those that fail would stop.
+/// Resumes background tasks whose suspension has expired. Does nothing while the members run different versions,
+/// because the members that still panic would stop.
 pub fn release(step: &mut Step) {
     let now = step.now();
     let faults = &mut step.state.faults;
@@ -137,7 +140,7 @@ mod tests {
     use super::*;
     use crate::testing::Bench;
 
-    /// Applies an entry as a node does that fails on the jobs of [`PANICS`]. Returns how often it had to begin again.
+    /// Applies an entry like a node that panics on the jobs in [`PANICS`]. Also returns the number of restarts.
     fn apply(bench: &mut Bench, requests: Vec<Request>) -> (Applied, usize) {
         bench.index.0 += 1;
         let entry = Entry { clocks: bench.clocks, leader_term: bench.leader_term, requests };
@@ -232,7 +235,7 @@ mod tests {
         assert_eq!(times, LEFT_OUT_MAX + 1);
     }
 
-    /// Otherwise each tick would have every member load its state again.
+    /// Without the suspension, every tick would force every member to reload its state.
     #[test]
     fn tick_holds_the_job_that_it_fails_on_and_goes_on_with_the_others() {
         let mut bench = Bench::default();
@@ -271,7 +274,7 @@ mod tests {
     fn lease_call_that_the_core_fails_on_leaves_the_others_alone() {
         let mut bench = Bench::default();
         let ids = [PANICS, "a"].map(|queue| submit(&mut bench, queue, When::Now));
-        // Without the fault, as the pool of another version did.
+        // Claim without the injected panic, as the pool of another version would have done.
         let claim = Command::Claim(Claim { max: 5, ..Claim::of("w", Wanted::Ids(ids.into())) });
         let Answer::Claimed(claimed) = bench.apply("ann", None, claim).answers.remove(0) else { panic!("a claim") };
         let items = claimed.into_iter().flatten().map(|claimed| LeaseItem {

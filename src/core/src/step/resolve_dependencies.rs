@@ -1,4 +1,4 @@
-//! What its dependencies mean for a job. Every change of a job ends with this.
+//! Applies dependency outcomes to a job. This is the last step of every job change.
 
 use raftq_types::{
     fail_reason::DEPENDENCY,
@@ -11,7 +11,7 @@ use raftq_types::{
 
 use crate::step::{attempt, writer::Writer};
 
-/// Sets a job's hold by the dependencies of its next op, or ends the job.
+/// Updates a job's hold from the dependencies of its next op, or terminates the job if a dependency has failed.
 pub fn settle(job: &mut Job, deps: &[Dep], writer: &mut Writer, level: FeatureLevel) {
     if !is_settled(job, level) {
         return;
@@ -25,7 +25,8 @@ pub fn settle(job: &mut Job, deps: &[Dep], writer: &mut Writer, level: FeatureLe
     }
 }
 
-/// Whether a failed dependency ends the job now. It does not wait for the end of a delay: the job can never run.
+/// Returns whether a failed dependency terminates the job now. Since feature level 7, a delayed job does not wait for
+/// its delay to expire, because the job can never run.
 pub fn is_settled(job: &Job, level: FeatureLevel) -> bool {
     match job.status() {
         Status::Queued | Status::Blocked => true,

@@ -1,41 +1,42 @@
-//! What a token allows one request.
+//! The permissions that a token grants to one request.
 
 use std::{cell::Cell, sync::Arc};
 
 use raftq_types::{access::Token, refusal::Refusal};
 
-/// What the token of the current request may touch.
+/// The permissions of the current request's token.
 #[derive(Clone, Debug)]
 pub struct Rights {
     pub(super) token: Arc<Token>,
-    /// Only jobs that the token's user has submitted.
+    /// Whether access is restricted to jobs that the token's user submitted.
     pub(super) only_own: bool,
-    /// While tokens are only observed, nothing is refused. Then this is why the request would have been.
+    /// Set in observe mode, where nothing is denied. The cell holds the reason why the request would have been denied.
     pub(super) observed: Option<Cell<Option<&'static str>>>,
 }
 
 impl Rights {
-    /// For new jobs of the user whom this token names.
+    /// Returns the permissions for submitting jobs as the token's user.
     pub(super) fn of_submitter(token: Token) -> Self {
         Self { token: Arc::new(token), only_own: false, observed: None }
     }
 
-    /// The same rights, which refuse nothing and note what they would have refused.
+    /// Switches to observe mode, which records denials instead of enforcing them.
     pub(super) fn observed(self) -> Self {
         Self { observed: Some(Cell::default()), ..self }
     }
 
-    /// Why the request would have been refused.
+    /// Returns the reason why the request would have been denied.
     pub(super) fn noted(&self) -> Option<&'static str> {
         self.observed.as_ref().and_then(Cell::get)
     }
 
-    /// Every refusal for a token's sake passes here.
+    /// Enforces the result of a permission check, or only records a denial in observe mode. Every token check must pass
+    /// through this method.
     pub(super) fn judged(&self, judged: Result<(), Refusal>) -> Result<(), Refusal> {
         let (Some(noted), Err(refusal)) = (&self.observed, &judged) else { return judged };
         let reason = match refusal {
             Refusal::Denied(denial) => denial.reason(),
-            // What is out of reach is answered as if it did not exist.
+            // Anything outside the token's scope is reported as not found rather than denied.
             _ => "queue",
         };
         noted.set(noted.get().or(Some(reason)));

@@ -1,12 +1,13 @@
-//! The jobs that a job submits are judged as the user who has submitted that job, whoever runs it. Else he would reach
-//! every queue that its worker reaches, and could not see what his own job has submitted. From feature level 5 on.
+//! Authorizes child jobs as the user who submitted the parent, regardless of which worker runs the parent. Otherwise
+//! the user would gain access to all of the worker's queues, and could not see the children. Applies since feature
+//! level 5.
 
 use raftq_types::{access::AuthMode, feature_level::FeatureLevel};
 
 use crate::step::{Step, observe, rights::Rights};
 
 impl Step<'_> {
-    /// Does something with the rights of this user, whatever those of the request are.
+    /// Runs `act` with the permissions of `user` instead of the request's permissions.
     pub fn with_rights_of<T>(&mut self, user: Option<&str>, act: impl FnOnce(&mut Self) -> T) -> T {
         let mode = self.state.access.mode;
         if self.state.level < FeatureLevel(5) || mode == AuthMode::Off {

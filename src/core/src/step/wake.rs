@@ -1,4 +1,4 @@
-//! Tells jobs how those that they wait for have ended ([`crate::state::dependencies`]).
+//! Propagates the outcomes of finished jobs to their dependents ([`crate::state::dependencies`]).
 
 use raftq_types::job::{
     Status,
@@ -7,7 +7,7 @@ use raftq_types::job::{
 
 use crate::step::{Step, authorized_job::Named, resolve_dependencies::is_settled};
 
-/// Wakes dependents of ended jobs, as many as the entry may.
+/// Wakes the dependents of finished jobs, up to the entry's remaining budget.
 pub fn dependents(step: &mut Step) {
     while step.wakes_left > 0 {
         let state = &mut *step.state;
@@ -20,7 +20,7 @@ pub fn dependents(step: &mut Step) {
             Verdict::Failed(_) => is_settled(job, step.state.level),
         };
         if is_due {
-            // If this is left out, the job stays as it is.
+            // If this unit is skipped after a panic, the job is left unchanged.
             step.piece(|step| step.change(Named::by_queue(dependent), |_, _| ()));
         }
     }

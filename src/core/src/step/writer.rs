@@ -1,30 +1,30 @@
-//! What a change of one job may write besides the job itself.
+//! Writes the additional rows that accompany a change to one job.
 //!
-//! The newest attempt is held back until the change is complete, because only then it is known where it belongs:
+//! The latest attempt is buffered until the change is complete, because its location depends on the outcome:
 //!
 //! ```text
-//!   the job has ended, with this one attempt     in the row of the job (`Ended`)
-//!   anything else                                in a row of its own (`Attempt`)
+//!   the job finished with this one attempt       in the job's row (`Ended`)
+//!   anything else                                in a separate row (`Attempt`)
 //! ```
 
 use raftq_types::{command::Clocks, fail_reason, feature_level::FeatureLevel, ids::LeaseId, job::Attempt};
 
 use crate::rows::{Changes, Row, RowKey, Rows};
 
-/// An attempt, and the key of its own row.
+/// An attempt and the key under which it is stored as a separate row.
 pub type Recorded = (RowKey, Box<Attempt>);
 
-/// For changes of one job: the rows that may be written besides the job's own.
+/// Gives a job change access to rows other than the job's row.
 pub struct Writer<'a> {
     pub changes: &'a mut Changes,
     pub rows: &'a dyn Rows,
     pub clocks: Clocks,
     pub level: FeatureLevel,
-    /// The newest attempt. If the job ends with it and has no other, both are stored in one row.
+    /// The latest attempt. If the job finishes with this as its only attempt, both are stored in one row.
     pub(super) attempt: Option<Recorded>,
-    /// The lease that ends with this change, if it leaves an attempt.
+    /// The lease that this change terminates, if an attempt was recorded for that lease.
     pub(super) ran: Option<LeaseId>,
-    /// Why the job will not be tried again.
+    /// The reason why the job will not be retried.
     pub(super) given_up: Option<&'static str>,
 }
 
@@ -37,7 +37,7 @@ impl<'a> Writer<'a> {
         self.changes.put_attempt(self.attempt.replace((key, attempt)));
     }
 
-    /// Notes that the job will not be tried again because of its newest attempt.
+    /// Records that the job will not be retried because of its latest attempt.
     pub fn give_up(&mut self) {
         let newest = self.attempt.as_ref().and_then(|(_, attempt)| attempt.fail_reason.as_deref());
         self.given_up = newest.map(fail_reason::of_given_up);

@@ -1,4 +1,4 @@
-//! Jobs that the pool takes ahead of its slots.
+//! Tests for jobs that the pool prefetches.
 
 use std::sync::Arc;
 
@@ -19,7 +19,7 @@ fn submit(bench: &mut Bench, specs: &[&str]) {
     bench.apply("tester", None, Command::Submit { jobs: specs.iter().map(spec).collect(), atomic: false });
 }
 
-/// The jobs that the pool gets, each with whether it waits for a slot.
+/// Claims jobs for the pool. Returns each job's ID and whether the job was prefetched.
 fn claim(bench: &mut Bench, slots: u32, max: u32) -> Vec<(u64, bool)> {
     let wanted = Wanted::Ahead { queues: vec!["default".into()], slots };
     let claim = Claim { pid: 7, pool: true, start: true, max, ..Claim::of("pool-1", wanted) };
@@ -42,7 +42,7 @@ fn claim_ahead_takes_what_keeps_nothing_from_others() {
     }
 }
 
-/// Nobody can tell that the jobs which waited have not run. But it is no reason to give them up.
+/// The cluster cannot prove that the prefetched jobs did not run, but that is no reason to fail them.
 #[test]
 fn jobs_that_waited_in_a_lost_pool_are_queued_and_nothing_is_counted() {
     let mut bench = Bench::default();

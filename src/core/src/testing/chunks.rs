@@ -1,4 +1,4 @@
-//! Work in bounded chunks: each chunk stays small, and nothing is left undone.
+//! Tests that chunked work stays within its bounds and eventually completes.
 
 use std::sync::Arc;
 

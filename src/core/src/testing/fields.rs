@@ -1,4 +1,4 @@
-//! The limits of single requests. Each is exceeded once, and the refusal must name the field.
+//! Tests for per-request limits. Each limit is exceeded once, and the error must identify the field.
 
 use std::sync::Arc;
 
@@ -228,8 +228,8 @@ fn finish(bench: &mut Bench, action: LeaseAction) -> Result<(), Refusal> {
     }
 }
 
-/// Spec, log, outputs and results count together. Beyond the limit, results are refused, outputs are left out, and log
-/// lines are dropped.
+/// The spec, log, outputs and results share one limit. Beyond the limit, results are rejected, outputs are omitted, and
+/// log lines are dropped.
 #[test]
 fn job_of_two_mebibytes_takes_no_more() {
     let mut bench = Bench::default();

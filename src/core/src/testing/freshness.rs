@@ -1,4 +1,4 @@
-//! Which jobs have a row of their own, a bit or a grant, and which rows are left of an ended job.
+//! Tests for whether a live job is stored as a row, a bit or a grant, and for which rows remain after a job finishes.
 
 use std::sync::Arc;
 
@@ -84,14 +84,14 @@ fn jobs_that_their_spec_does_not_tell_whole_have_a_row_at_once() {
     assert_eq!(fresh_rows(&bench), []);
 }
 
-/// Few jobs of a span are looked up one by one, many are read with one scan.
+/// A span with few jobs is loaded with point lookups, and a span with many jobs is loaded with one scan.
 #[test]
 fn state_is_loaded_whatever_has_become_of_their_neighbours() {
     for kept in [1, 2, 20, 47, 48, 63] {
         let mut bench = Bench::default();
         submit(&mut bench, (0..200).map(|_| spec(|_| ())));
         let gone = (64..128).filter(|id| id % 64 >= kept).map(JobId).collect();
-        // After each entry, the bench loads the state from its rows and compares.
+        // After each entry, the harness reloads the state from its rows and compares the two states.
         bench.apply("", None, Command::Delete { ids: gone });
         assert_eq!(fresh_rows(&bench)[1].1.count_ones(), kept as u32);
     }
@@ -140,7 +140,7 @@ fn claimed_jobs_share_rows_until_something_else_happens_to_them() {
     let status = |bench: &Bench, id| live::job(&bench.rows, JobId(id)).map(|job| job.status());
     let statuses = [1, 100, 101, 131].map(|id| status(&bench, id));
     assert_eq!(statuses, [Status::Running, Status::Running, Status::Reserved, Status::Queued].map(Some));
-    // A touch and a start after a claim need a row of the job's own. The end removes the grant.
+    // A touch or a start after a claim requires a separate row for the job. Finishing the job removes the grant.
     let touch = LeaseAction::Touch { log: Vec::new(), log_seq: None, progress: None, checkpoint: None };
     call(&mut bench, &started[..1], &touch);
     call(&mut bench, &reserved[..1], &LeaseAction::Start { host: None, pid: None });
@@ -157,7 +157,7 @@ fn jobs_that_were_not_fresh_have_a_row_when_they_are_claimed() {
     bench.apply("", None, Command::Priority { ids: vec![JobId(1)], priority: Priority(-1) });
     let claimed = claim(&mut bench, [1, 2], true);
     assert_eq!((has_row(&bench, 1), has_row(&bench, 2)), (true, false));
-    // A released job is queued again, but it is no longer as it was submitted.
+    // A released job is requeued, but is no longer in the state in which it was submitted.
     call(&mut bench, &claimed[1..], &LeaseAction::Release { reason: None, delay_ms: 0 });
     claim(&mut bench, [2], true);
     assert_eq!((has_row(&bench, 2), granted_rows(&bench)), (true, vec![]));

@@ -1,4 +1,4 @@
-//! The limits on totals, each reached once: the next name is refused, and what exists stays as it is.
+//! Tests for cluster-wide limits. At each limit, the next name is rejected and existing data is unchanged.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ use crate::{
     testing::{Bench, Memory, words},
 };
 
-/// A replica that is not loaded again after every entry, because filling it takes many entries.
+/// A replica that does not reload its state after every entry, because reaching a limit takes many entries.
 #[derive(Default)]
 struct Filled {
     state: State,
@@ -46,7 +46,7 @@ impl Filled {
         self.apply(vec![request(None, command)]).remove(0)
     }
 
-    /// Submits jobs made by `spec`, and returns the refusals.
+    /// Submits the jobs that `spec` builds, and returns the errors.
     fn submit(&mut self, numbers: std::ops::Range<usize>, spec: impl Fn(usize) -> Spec) -> Vec<Refusal> {
         let jobs = numbers.map(|number| Ok(Arc::new(spec(number)))).collect();
         let Answer::Submitted(results) = self.run(Command::Submit { jobs, atomic: false }) else {
@@ -87,7 +87,7 @@ fn shapes_at_their_limit_refuse_one_more() {
     assert_eq!(filled.submit(limits::SHAPES_MAX..limits::SHAPES_MAX + 1, shaped), [], "an unused one makes room");
 }
 
-/// Many jobs of a batch with the same new name count as one.
+/// A new name is counted once, even if many jobs in the batch use it.
 #[test]
 fn batch_that_brings_the_same_many_times_takes_room_once() {
     let mut filled = Filled::default();
@@ -205,7 +205,7 @@ fn limit_groups_that_jobs_bring_along_make_room_for_others() {
     assert_eq!(limit_groups(&filled), ["c0", "c2", "night", "set"], "the job has its limit again");
 }
 
-/// Otherwise thousands of clients that bring a group each would hold up everything.
+/// Otherwise thousands of clients that each create a group would stall the state machine.
 #[test]
 fn entry_searches_a_few_times_for_groups_that_make_room() {
     let mut filled = Filled::default();
@@ -258,7 +258,7 @@ fn schedules_at_their_limit_refuse_one_more() {
     assert_eq!(filled.run(put("more".to_owned())), Answer::Done, "one that is removed makes room");
 }
 
-/// The largest number of idempotency names.
+/// A row store that contains the maximum number of idempotency names.
 struct Names;
 
 impl Rows for Names {

@@ -1,4 +1,4 @@
-//! Rows in a map: what the state machine's store does, without encoding.
+//! An in-memory row store that behaves like the state machine's store, without encoding.
 
 use std::{collections::BTreeMap, mem::discriminant};
 

@@ -1,7 +1,7 @@
-//! The core under test: a state with its rows in memory.
+//! A test harness for the state machine, with its rows in memory.
 //!
-//! After each entry, the bench checks the invariants and loads the state again from its rows. Both must be the same
-//! replica.
+//! After each entry, the harness checks the invariants and reloads the state from its rows. The reloaded state must
+//! equal the original.
 
 #[cfg(test)]
 mod ahead;
@@ -81,7 +81,7 @@ impl Bench {
         applied
     }
 
-    /// Does what a node does first with a restored backup.
+    /// Restores the state as a node does when it starts from a backup.
     pub fn restore(&mut self, restoration: &Restoration) -> u64 {
         self.index = restoration.index;
         let ended = self.state.restore(&self.rows, restoration);

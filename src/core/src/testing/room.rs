@@ -1,4 +1,4 @@
-//! Jobs that less urgent ones would keep out for ever (docs/jobs.md, Priority).
+//! Tests for jobs that lower-priority jobs would starve without a reservation (docs/jobs.md, Priority).
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::testing::{Bench, words};
 const STEP_S: u64 = 5;
 const RUN_S: u64 = 40;
 
-/// A worker with 24 GB, and jobs that arrive without end.
+/// Simulates a worker with 24 GB of memory and a continuous stream of jobs.
 struct Day {
     bench: Bench,
     now_s: u64,
@@ -33,7 +33,7 @@ impl Day {
         all[0].as_ref().expect("there is room").id
     }
 
-    /// Ends the jobs that are over, and takes what fits. Returns the new ones.
+    /// Advances one step, finishes the completed jobs, and claims the jobs that fit. Returns the newly claimed jobs.
     fn work(&mut self, run_s: impl Fn(JobId) -> u64) -> Vec<JobId> {
         self.bench.advance(STEP_S * 1000);
         self.now_s += STEP_S;
@@ -59,7 +59,7 @@ impl Day {
     }
 }
 
-/// Submits these jobs in each step, and says after how many seconds the other one starts.
+/// Submits `others` in each step, and returns how many seconds the job with `spec` waits before it starts.
 fn starts_after(others: &[&str], spec: &str) -> u64 {
     let mut day = Day::new();
     let more = |day: &mut Day| {
@@ -89,7 +89,7 @@ fn job_in_several_limit_groups_starts_though_others_of_each_keep_coming() {
     assert!((60..=60 + 3 * RUN_S).contains(&after_s), "{after_s}");
 }
 
-/// One of them ends every 22 minutes, and the next one takes its place.
+/// A long job finishes every 22 minutes, and the next long job replaces it.
 #[test]
 fn job_that_needs_much_starts_though_the_others_run_for_longer_than_an_hour() {
     const LONG_S: u64 = 5_400;

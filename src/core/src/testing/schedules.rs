@@ -1,4 +1,5 @@
-//! Schedules in scripts: `schedule NAME every=5000 overlap=skip SPEC...`, then `plan` and `fire` in the leader's place.
+//! Schedule commands for golden scripts. `schedule NAME every=5000 overlap=skip SPEC...` defines a schedule, and `plan`
+//! and `fire` simulate the leader.
 
 use std::{fmt::Write, sync::Arc};
 
@@ -16,7 +17,7 @@ use crate::{
 
 type Words<'a> = ArgumentConsumer<'a>;
 
-/// `None`: the command is not about schedules.
+/// Parses a schedule command. Returns `None` for any other command.
 pub fn change(name: &str, args: &mut Words, known: &Schedules) -> Parsed<Option<ScheduleChange>> {
     let verb = match name {
         "schedule" => put,
@@ -53,8 +54,8 @@ fn put(name: Arc<str>, args: &mut Words) -> Parsed<ScheduleChange> {
     Ok(ScheduleChange::Put { name, definition: Box::new(definition), if_absent })
 }
 
-/// `plan NAME to=2000`, `fire NAME slot=2000 to=3000`. The step begins where the schedule is, unless `from` or
-/// `version` say otherwise.
+/// Parses `plan NAME to=2000` or `fire NAME slot=2000 to=3000`. The transition starts at the schedule's current
+/// position, unless `from` or `version` overrides it.
 fn advance(args: &mut Words, known: &Schedules) -> Parsed<Advance> {
     let name = subject(args)?;
     let (version, from) = known.known().get(&name).map_or((Index(0), Next::Unplanned), |it| (it.version, it.next));

@@ -1,6 +1,6 @@
-//! Runs golden scripts: it applies their commands, and compares answers and states with the expected output.
+//! Runs golden scripts by applying their commands and comparing the responses and states with the expected output.
 //!
-//! `UPDATE_GOLDENFILES=1` writes the expected output anew. Read the difference before you commit it.
+//! `UPDATE_GOLDENFILES=1` regenerates the expected output. Review the diff before you commit it.
 
 use std::{error::Error, sync::Arc};
 
@@ -35,7 +35,7 @@ mod scripts {
         ($($name:ident),* $(,)?) => {
             $(#[test]
             fn $name() {
-                // Beside this file, from whichever package the tests are built.
+                // Resolve the path relative to this file, so that it works in every package that builds these tests.
                 let path = Path::new(file!()).with_file_name(concat!("../testscripts/", stringify!($name)));
                 goldenscript::run(&mut Script::default(), path).expect("the script's trace is as expected");
             })*
@@ -101,7 +101,7 @@ impl goldenscript::Runner for Script {
 }
 
 impl Script {
-    /// Commands that only read the state or move the clocks. They make no entry.
+    /// Runs a command that only reads the state or advances the clocks. These commands do not create an entry.
     fn look(&mut self, name: &str, args: &mut Words) -> Parsed<Option<String>> {
         Ok(Some(match name {
             "advance" => {
@@ -194,7 +194,7 @@ impl Script {
         notices.map(|(id, notice)| format!("{}/{} {notice:?}\n", id.index, id.number)).collect()
     }
 
-    /// The job that tells of a notice: of the oldest one, if none is named.
+    /// Builds the notification job for the specified notice, or for the oldest notice by default.
     fn told(&self, args: &mut Words) -> Parsed<Told> {
         let named = args.lookup("notice").map(|id| id.value.clone());
         let notice = match named.as_deref().and_then(|id| id.split_once('/')) {

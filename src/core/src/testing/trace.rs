@@ -1,4 +1,4 @@
-//! Writes answers, effects and jobs as lines that a person can check.
+//! Formats responses, effects and jobs as human-readable lines.
 
 use std::fmt::Write;
 
@@ -104,7 +104,7 @@ fn effect_line(effect: &Effect) -> String {
     }
 }
 
-/// A job in one line. If it has several ops, each has a line as well.
+/// Formats a job as one line, followed by one line per op if the job has several ops.
 pub fn job(state: &State, job: &Job) -> String {
     let mut text = format!("job {} {} priority {}", job.id, job.status().name(), job.priority());
     match &job.hold {
@@ -150,7 +150,7 @@ fn attempt(op: u32, attempt: &Attempt) -> String {
     format!("attempt {} of op {op} by {:?}: {reason}{error}", attempt.number, attempt.worker)
 }
 
-/// A row as text, for the kinds of rows that scripts look at.
+/// Formats a row, if it is of a kind that scripts inspect.
 pub fn row(key: &RowKey, row: &Row) -> Option<String> {
     Some(match (key, row) {
         (RowKey::Attempt(_, op, _), Row::Attempt(of)) => attempt(*op, of),

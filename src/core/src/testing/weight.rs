@@ -1,4 +1,4 @@
-//! Measures how much memory a queued job takes, indexes included. The allocator of the test binary counts it.
+//! Measures the memory that a queued job uses, including indexes, with a counting allocator in the test binary.
 
 use std::{
     alloc::{GlobalAlloc, Layout, System},
@@ -28,21 +28,21 @@ fn weight(layout: Layout) -> i64 {
 }
 
 fn count(bytes: i64) {
-    // A thread that is ending has no counter any more, and nobody reads it then.
+    // An exiting thread no longer has a counter, and nothing reads the count at that point.
     let _ = HELD.try_with(|held| held.set(held.get() + bytes));
 }
 
-// SAFETY: every call is passed to the system's allocator unchanged. Only a number is counted besides.
+// SAFETY: Every call is forwarded unchanged to the system allocator. This type only updates a counter.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count(weight(layout));
-        // SAFETY: the caller's promises are passed on.
+        // SAFETY: The caller upholds the same contract that the system allocator requires.
         unsafe { System.alloc(layout) }
     }
 
     unsafe fn dealloc(&self, at: *mut u8, layout: Layout) {
         count(-weight(layout));
-        // SAFETY: the caller's promises are passed on.
+        // SAFETY: The caller upholds the same contract that the system allocator requires.
         unsafe { System.dealloc(at, layout) }
     }
 }

@@ -1,4 +1,5 @@
-//! Reads specs and claims from words of a script: `queue=etl priority=-1 ops=exec,exec@5 depends=0:7:success+error`.
+//! Parses specs and claims from script arguments, for example
+//! `queue=etl priority=-1 ops=exec,exec@5 depends=0:7:success+error`.
 
 use std::{error::Error, sync::Arc};
 
@@ -13,7 +14,7 @@ use raftq_types::{
 
 pub type Parsed<T> = Result<T, Box<dyn Error>>;
 
-/// One job's spec.
+/// Parses a job spec.
 pub fn spec(words: &[String]) -> Parsed<Spec> {
     let ops = words.iter().find_map(|word| word.strip_prefix("ops=")).unwrap_or("exec");
     let ops: Vec<OpSpec> = ops.split(',').filter(|op| !op.is_empty()).map(op).collect::<Parsed<_>>()?;
@@ -110,7 +111,7 @@ fn depend(spec: &mut Spec, text: &str) -> Parsed<()> {
     Ok(())
 }
 
-/// A claim: `worker=w queues=a,b max=2 start=true`.
+/// Parses a claim, for example `worker=w queues=a,b max=2 start=true`.
 pub fn claim(words: &[String]) -> Parsed<Claim> {
     let wanted = Wanted::Queues(vec![QUEUE_DEFAULT.into()]);
     let mut claim = Claim { host: "h".into(), pid: 1, ..Claim::of("w", wanted) };

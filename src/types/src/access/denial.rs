@@ -1,4 +1,4 @@
-//! Why a token's request is not carried out.
+//! Reasons for denying a request that carries a token.
 
 use serde::{Deserialize, Serialize};
 
@@ -8,10 +8,10 @@ use crate::{
     ids::{JobId, WallMs},
 };
 
-/// Stands for every queue.
+/// The wildcard that matches every queue.
 pub const ALL_QUEUES: &str = "*";
 
-/// What a token lacks.
+/// The reason why a token does not permit a request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Denial {
     /// The token was deleted.
@@ -30,16 +30,17 @@ pub enum Denial {
         queue: Box<str>,
         reach: Box<str>,
     },
-    /// A submitter's token, and somebody else's job.
+    /// The token has the submit role, but the job belongs to another user.
     OtherSubmitter {
         id: JobId,
     },
-    /// Another user's token took the lease.
+    /// Another user's token holds the lease.
     OtherHolder,
 }
 
 impl Denial {
-    /// For a refusal of each job of a request: names the first queues of the token, and counts the others.
+    /// Shortens a denial that is repeated for each job of a request: lists the token's first queues and counts the
+    /// rest.
     pub fn brief(self, level: FeatureLevel) -> Self {
         const NAMED_MAX: usize = 3;
         match self {
@@ -63,7 +64,7 @@ impl Denial {
         }
     }
 
-    /// A word for programs, in the error's details.
+    /// Returns a machine-readable reason for the error details.
     pub fn reason(&self) -> &'static str {
         match self {
             Self::Unknown => "unknown",
@@ -106,7 +107,7 @@ mod tests {
 
     const PAGE: &str = include_str!("../../../../docs/security.md");
 
-    /// Whoever gets a message looks for it on the page.
+    /// Users search the documentation for the message that they received.
     #[test]
     fn page_quotes_what_a_token_lacks() {
         let role = Denial::Role { needs: Role::Operate, has: Roles::of([Role::Submit]) };

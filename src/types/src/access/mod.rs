@@ -1,13 +1,13 @@
-//! Tokens: who may do what.
+//! Tokens and roles.
 //!
-//! A request that came with a token is a [`Command::As`], and [`judge`] decides whether it is carried out. The decision
-//! depends only on the state, its rows and the entry's clocks, so all members decide alike. Requests without a token
-//! come from the leader itself, from the administrator's socket, or from clients while tokens are not required.
+//! A request with a token is wrapped in [`Command::As`], and the state machine authorizes the request during apply. The
+//! decision depends only on the state, its rows and the entry's clocks, so all members agree. Requests without a token
+//! come from the leader, from the admin socket, or from clients while tokens are optional.
 //!
-//! A token's secret is never here: the state has its SHA-256, and only the node that answers a client compares it.
+//! The state stores only the SHA-256 digest of a token's secret. Only the node that serves the client verifies the
+//! secret.
 //!
 //! [`Command::As`]: crate::command::Command::As
-//! [`judge`]: raftq_core::step::authorize
 
 pub mod denial;
 pub mod permissions;
@@ -20,25 +20,26 @@ use crate::{feature_level::FeatureLevel, ids::WallMs};
 
 pub const ID_BYTES: usize = 8;
 
-/// The public part of a token. Listings, logs and refusals show it.
+/// The public part of a token, which appears in lists, logs and errors.
 pub type TokenId = Arc<str>;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Token {
-    /// For people.
+    /// The display name.
     pub name: Box<str>,
-    /// The principal of its requests. A renewed token keeps the user, and so its jobs and idempotency keys.
+    /// The principal of the token's requests. Renewal preserves the user, and thus the user's jobs and idempotency
+    /// keys.
     pub user: Arc<str>,
     pub roles: Roles,
-    /// The queues it reaches: names, or beginnings of names with a `*`. Empty: all.
+    /// The queues in scope, as names or as prefixes followed by `*`. An empty list permits all queues.
     pub queues: Vec<Arc<str>>,
-    /// Its requests may name any user, as a gateway for several people does.
+    /// Whether the token can act on behalf of any user, as a multiuser gateway does.
     pub speaks_for_others: bool,
-    /// The user under which its commands run. `None`: as the node is configured.
+    /// The OS user that runs the token's commands. `None` uses the node's configuration.
     pub run_as: Option<Box<str>>,
     /// SHA-256 of the secret.
     pub digest: [u8; 32],
-    /// `None`: never.
+    /// `None` if the token never expires.
     pub expires_at: Option<WallMs>,
     pub revoked_at: Option<WallMs>,
     pub created_at: WallMs,
@@ -52,15 +53,15 @@ pub struct Roles(pub u8);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Role {
-    /// Look at everything in reach.
+    /// Read everything in scope.
     Read,
-    /// Submit jobs, and everything with its own.
+    /// Submit jobs and manage the user's own jobs.
     Submit,
-    /// Claim jobs and report about them.
+    /// Claim jobs and report their results.
     Work,
-    /// Every verb on every job in reach; schedules and limits.
+    /// Manage every job in scope, as well as schedules and limits.
     Operate,
-    /// Everything.
+    /// Perform any action.
     Admin,
 }
 
@@ -77,7 +78,7 @@ impl Role {
         }
     }
 
-    /// What it lets somebody do, as docs/security.md says it.
+    /// Describes what the role permits, in the wording of docs/security.md.
     pub fn may(self) -> &'static str {
         match self {
             Self::Read => "see jobs, queues, workers, schedules, settings, events and metrics",
@@ -98,19 +99,19 @@ impl Roles {
         Self(roles.into_iter().fold(0, |bits, role| bits | role.bit()))
     }
 
-    /// Whether these roles include that one: `operate` includes `read` and `submit`, `admin` includes all.
+    /// Returns whether the set includes `role`. `operate` implies `read` and `submit`, and `admin` implies all roles.
     pub fn allow(self, role: Role) -> bool {
         let has = |role: Role| self.0 & role.bit() != 0;
         has(role) || has(Role::Admin) || (has(Role::Operate) && matches!(role, Role::Read | Role::Submit))
     }
 
-    /// The roles that were given, without those that they include.
+    /// Returns the explicitly granted roles, without implied roles.
     pub fn given(self) -> impl Iterator<Item = Role> {
         Role::ALL.into_iter().filter(move |role| self.0 & role.bit() != 0)
     }
 }
 
-/// `submit, work`
+/// Formats the roles as `submit, work`.
 impl std::fmt::Display for Roles {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         let names: Vec<&str> = self.given().map(Role::name).collect();
@@ -123,7 +124,7 @@ impl Token {
         self.queues.is_empty() || self.queues.iter().any(|reach| covers(reach, queue))
     }
 
-    /// Whether the token is no longer valid at this time.
+    /// Returns the token's validity at `now`.
     pub fn state_at(&self, now: WallMs) -> Validity {
         match (self.revoked_at, self.expires_at) {
             (Some(_), _) => Validity::Revoked,
@@ -140,25 +141,25 @@ pub enum Validity {
     Revoked,
 }
 
-/// Whether `queue` is this name, or begins as this name does that ends with `*`.
+/// Returns whether `queue` matches `reach`, which is an exact name or a prefix followed by `*`.
 pub fn covers(reach: &str, queue: &str) -> bool {
     reach.strip_suffix('*').map_or(reach == queue, |beginning| queue.starts_with(beginning))
 }
 
-/// What becomes of requests without a valid token.
+/// How the cluster handles requests without a valid token.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AuthMode {
-    /// They may do everything.
+    /// Allows all requests.
     #[default]
     Off,
-    /// The same, but it is noted who would be refused.
+    /// Allows all requests, but records the requests that would be denied.
     Observe,
-    /// They are refused.
+    /// Denies the requests.
     Require,
-    /// The same, and a pool runs no commands if these could read its node's files. Only commands and rows have this and
-    /// the next one, from feature level 5 on.
+    /// Like `Require`, and pools do not run commands that could read the node's files. This variant and
+    /// `RequireSameUser` appear only in commands and rows, and require feature level 5.
     RequireApart,
-    /// The same, and such commands are run: an administrator has accepted it.
+    /// Like `Require`, but an administrator has accepted commands that can read the node's files.
     RequireSameUser,
 }
 
@@ -173,7 +174,7 @@ impl AuthMode {
         }
     }
 
-    /// Requires tokens, as far as members of this level know how.
+    /// Returns the variant that requires tokens and that members at `level` can decode.
     pub fn requiring(level: FeatureLevel, same_user: bool) -> Self {
         match same_user {
             _ if level < FeatureLevel(5) => Self::Require,
@@ -182,7 +183,7 @@ impl AuthMode {
         }
     }
 
-    /// What becomes of requests, and whether commands may run under the nodes' own users.
+    /// Splits the mode into the base mode and whether commands can run as the node's own user.
     pub fn parts(self) -> (Self, Option<bool>) {
         match self {
             Self::RequireApart => (Self::Require, Some(false)),

@@ -1,5 +1,5 @@
-//! Who may do what: the table that docs/security.md shows. The log judges each command by its row, and each route of the
-//! API names one.
+//! The permission table shown in docs/security.md. The state machine authorizes each command against its row, and each
+//! API route declares a row.
 
 use std::{slice, sync::Arc};
 
@@ -11,7 +11,7 @@ use crate::{
     command::{Claim, Command, ScheduleChange, Wanted, WorkerChange},
 };
 
-/// What a request does, as far as that decides who may.
+/// The category of a request for authorization.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Act {
     SeeJobs,
@@ -19,28 +19,28 @@ pub enum Act {
     Submit,
     ChangeJobs,
     Work,
-    /// What an operator does with what belongs to one queue.
+    /// An operator action on a single queue.
     Operate,
-    /// What he does with what belongs to all queues.
+    /// An operator action that affects all queues.
     OperateAll,
-    /// What an administrator does with one queue.
+    /// An administrator action on a single queue.
     Administer,
     AdministerAll,
 }
 
-/// A row of the table.
+/// The permissions that an action requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Needs {
-    /// Without the next role, this one is for the jobs of its own user.
+    /// The role that permits the action on jobs of the token's own user.
     pub role: Role,
-    /// For the jobs of everybody.
+    /// The role that permits the action on any user's jobs.
     pub for_all_users: Role,
-    /// Whether it concerns all queues. A token that is limited to some may not do it then.
+    /// Whether the action affects all queues, which excludes tokens that are scoped to specific queues.
     pub all_queues: bool,
 }
 
 impl Act {
-    /// Its row on the page.
+    /// The title of the action's row in docs/security.md.
     #[cfg(test)]
     pub fn title(self) -> &'static str {
         match self {
@@ -84,8 +84,8 @@ impl Act {
         }
     }
 
-    /// A command's row, and the queues that the command itself names. What it names by id is checked where that is
-    /// looked up, and the queue of each new job with the job.
+    /// Returns the command's action and the queues that the command lists explicitly. Objects referenced by ID are
+    /// checked at lookup, and the queue of a new job is checked with that job.
     pub fn of(command: &Command) -> (Self, &[Arc<str>]) {
         let act = match command {
             Command::Submit { .. }
@@ -111,7 +111,7 @@ impl Act {
             Command::Pause { queue: Some(queue), .. } | Command::PauseFor { queue: Some(queue), .. } => {
                 return (Self::Administer, slice::from_ref(queue));
             }
-            // The leader proposes some of these itself, and then without a token.
+            // The leader proposes some of these commands itself, without a token.
             Command::Tick { .. }
             | Command::Tell(_)
             | Command::Worker(WorkerChange::Pool { .. })
@@ -148,7 +148,7 @@ fn of_schedule(change: &ScheduleChange) -> (Act, &[Arc<str>]) {
     }
 }
 
-/// Whether the token may do this, as far as that does not depend on what the request names.
+/// Checks the permissions that do not depend on the request's target.
 pub fn check_act(token: &Token, act: Act) -> Result<(), Denial> {
     check_role(token, act)?;
     if act.needs().all_queues { check_reach(token, ALL_QUEUES) } else { Ok(()) }
@@ -158,13 +158,13 @@ pub fn check_role(token: &Token, act: Act) -> Result<(), Denial> {
     let (has, Needs { role, for_all_users, .. }) = (token.roles, act.needs());
     match has.allow(role) || has.allow(for_all_users) {
         true => Ok(()),
-        // Whoever wants to see jobs needs no right to submit any.
+        // Report `read` as the missing role, not `submit`.
         false if act == Act::SeeJobs => Err(Denial::Role { needs: for_all_users, has }),
         false => Err(Denial::Role { needs: role, has }),
     }
 }
 
-/// Whether the token reaches this queue.
+/// Checks that the queue is in the token's scope.
 pub fn check_reach(token: &Token, queue: &str) -> Result<(), Denial> {
     match token.reaches(queue) {
         true => Ok(()),
@@ -172,7 +172,7 @@ pub fn check_reach(token: &Token, queue: &str) -> Result<(), Denial> {
     }
 }
 
-/// The name of a command's verb.
+/// Returns the command's name for reports.
 pub fn verb(command: &Command) -> &'static str {
     match command {
         Command::Submit { .. } | Command::SubmitOnce { .. } | Command::SubmitAgain { .. } => "submit",

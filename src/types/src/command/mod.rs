@@ -1,7 +1,7 @@
-//! What goes into the log: entries, the requests in them, and the verbs.
+//! The contents of the log: entries, requests and commands.
 //!
-//! One entry carries many requests: the leader collects those that arrive while it writes the last entry. Each request
-//! gets one answer. A repeat under the same idempotency key gets that answer again (P7).
+//! One entry carries many requests, because the leader batches the requests that arrive while it writes the previous
+//! entry. Each request gets one response. A retry with the same idempotency key gets the same response (P7).
 
 pub mod panic_record;
 mod worker;
@@ -26,13 +26,13 @@ use crate::{
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
     pub clocks: Clocks,
-    /// The leader term in which the entry was proposed. After a change of leader, the first entry gives the leases of
-    /// the old pool a deadline.
+    /// The leader term in which the entry was proposed. After a leader change, the first entry sets a deadline on the
+    /// previous pool's leases.
     pub leader_term: LeaderTerm,
     pub requests: Vec<Request>,
 }
 
-/// The two clocks of an entry. The leader stamps them, and apply never reads a clock.
+/// The two timestamps of an entry. The leader sets them, so apply never reads a clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Clocks {
     pub cluster: ClusterMs,
@@ -42,7 +42,7 @@ pub struct Clocks {
 /// One command, with its principal and idempotency key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Request {
-    /// Who sent the request. Idempotency keys belong to a principal.
+    /// The sender of the request. Idempotency keys are scoped to a principal.
     #[serde(deserialize_with = "text::shared")]
     pub principal: Arc<str>,
     pub key: Option<Key>,
@@ -55,23 +55,26 @@ pub struct Key {
     #[serde(deserialize_with = "text::shared")]
     pub name: Arc<str>,
     pub number: u64,
-    /// Digest of method, path and body. Another request under the same key is refused as a conflict.
+    /// The digest of the method, path and body. A different request with the same key is rejected as a conflict.
     pub digest: u128,
 }
 
-/// Some verbs have two forms here, such as [`Self::Pause`] and [`Self::PauseFor`]: members of older versions can read
-/// the first one, so the second is proposed only for what the first can't say. `dispatch` gives both to one verb. A
-/// type of its own for the log would repeat every command for the sake of these few.
+/// A replicated command.
+///
+/// Some commands have two variants, such as [`Self::Pause`] and [`Self::PauseFor`]. Older members can decode only the
+/// first, so the second is proposed only when the first cannot express the request. `dispatch` routes both to the same
+/// handler. A separate type for the log would duplicate every command for the sake of these few.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// The leader proposes a tick when `raftq_core::State::next_deadline` has passed. No other command expires
+    /// Expires deadlines. The leader proposes a tick when `State::next_deadline` has passed. No other command expires
     /// anything.
     Tick {
-        /// The leader does not trust its wall clock: what depends on wall time (`run_at`, archiving by age) waits.
+        /// Set when the leader distrusts its wall clock. Work that depends on wall time (`run_at`, archiving by age) is
+        /// postponed.
         hold_wall: bool,
     },
     Submit {
-        /// In order. A job that the API could not decode is replaced by its refusal.
+        /// The jobs in request order. A job that the API could not decode is replaced by its rejection.
         jobs: Vec<Member>,
         atomic: bool,
     },
@@ -111,7 +114,7 @@ pub enum Command {
         drained: bool,
         reason: Option<Box<str>>,
     },
-    /// `None`: all queues.
+    /// Pauses or resumes a queue, or all queues if `queue` is `None`.
     Pause {
         queue: Option<Arc<str>>,
         paused: bool,
@@ -123,21 +126,23 @@ pub enum Command {
     },
     Policy(PolicyChange),
     Worker(WorkerChange),
-    /// Stores a submitter's environment under its digest, so that specs can name it.
+    /// Stores a submitter's environment by digest, so that specs can reference the environment.
     Environment {
         digest: u128,
         value: Json,
     },
     Schedule(ScheduleChange),
-    /// The next chunk of a verb that is applied to many jobs.
+    /// The next chunk of a bulk command.
     Chunk {
-        /// A verb whose answer is [`crate::applied::Answer::Jobs`].
+        /// A command that responds with [`crate::applied::Answer::Jobs`].
         command: Box<Command>,
         ids: Vec<JobId>,
-        /// The version of each job when a filter chose it, 0 if it did not exist. A job that has changed since is left
-        /// alone. Empty if the client named the jobs: then the verb applies whatever they are now.
+        /// The version of each job when the filter selected it, or 0 if the job did not exist. Jobs that have changed
+        /// since then are skipped. Empty if the client listed the IDs, in which case the command applies
+        /// unconditionally.
         versions: Vec<Index>,
-        /// Where the next chunk begins. It is part of the answer, so a repeat under the same key gets it again (P7).
+        /// The start of the next chunk. The response includes this ID, so a retry with the same key receives it too
+        /// (P7).
         next: Option<JobId>,
     },
     /// Applies the command only if the job has not changed since this version.
@@ -146,42 +151,42 @@ pub enum Command {
         version: Index,
         command: Box<Command>,
     },
-    /// Forgets what a resource group has learned, and frees its name.
+    /// Resets the learned usage of a resource group and frees its name.
     Forget {
         resource_group: Arc<str>,
     },
-    /// Adds the counts of a queue's ended jobs to those of "all other queues", and frees its name.
+    /// Moves a queue's finished-job counts to "all other queues" and frees its name.
     ForgetQueue {
         queue: Arc<str>,
     },
-    /// [`Self::Policy`], and the command that is run when a job fails. Proposed from feature level 3 on.
+    /// Like [`Self::Policy`], and also sets the cluster's failure hook. Requires feature level 3.
     PolicyAndFailureCommand(PolicyChange, Option<Arc<str>>),
-    /// Proposed only by the leader, from feature level 3 on.
+    /// Submits failure hook jobs. Only the leader proposes this command. Requires feature level 3.
     Tell(Vec<Told>),
-    /// A request that came with a token. From feature level 4 on, as the next two.
+    /// A request that carries a token. Requires feature level 4, as do `Token` and `AuthMode`.
     As(#[serde(deserialize_with = "text::shared")] TokenId, Box<Command>),
     Token(TokenChange),
     AuthMode(AuthMode),
-    /// A pause that ends by itself. Proposed from feature level 4 on.
+    /// A pause that expires automatically. Requires feature level 4.
     PauseFor {
         queue: Option<Arc<str>>,
         for_ms: u64,
     },
-    /// As [`Self::Submit`], but a unique key counts as taken for as long as a job that succeeded with it exists.
-    /// Proposed from feature level 4 on.
+    /// Like [`Self::Submit`], but a unique key remains taken while a successful job with that key exists. Requires
+    /// feature level 4.
     SubmitOnce {
         jobs: Vec<Member>,
         atomic: bool,
     },
-    /// As [`Self::SubmitOnce`], and in the same step the jobs that have its keys take the new settings or are replaced.
-    /// Proposed from feature level 10 on, as the next one.
+    /// Like [`Self::SubmitOnce`], but also updates or replaces the existing jobs with the same keys in the same step.
+    /// Requires feature level 10, as does `EditNeeds`.
     SubmitAgain {
         jobs: Vec<Member>,
         atomic: bool,
-        /// Jobs up to this id that these wait for stand in earlier requests of the same list.
+        /// Dependencies with IDs up to this value were submitted by earlier requests of the same list.
         earlier: JobId,
     },
-    /// An edit that says the job's needs, and so takes back what failures have added to them.
+    /// An edit that sets the job's resource requests explicitly, which resets any increases caused by failures.
     EditNeeds {
         id: JobId,
         edit: Box<Edit>,
@@ -199,7 +204,7 @@ pub enum TokenChange {
         #[serde(deserialize_with = "text::shared")]
         id: TokenId,
     },
-    /// The token ends at this time, if it would not end sooner.
+    /// Expires the token at this time, unless the token expires sooner.
     Expire {
         #[serde(deserialize_with = "text::shared")]
         id: TokenId,
@@ -209,7 +214,7 @@ pub enum TokenChange {
         #[serde(deserialize_with = "text::shared")]
         id: TokenId,
     },
-    /// Proposed from feature level 6 on.
+    /// Requires feature level 6.
     Edit {
         #[serde(deserialize_with = "text::shared")]
         id: TokenId,
@@ -217,13 +222,13 @@ pub enum TokenChange {
     },
 }
 
-/// What becomes different about a token. `None` leaves it as it is.
+/// Changes to a token. `None` leaves a field unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenEdit {
     pub name: Option<Box<str>>,
     pub roles: Option<Roles>,
     pub queues: Option<Vec<Arc<str>>>,
-    /// Inner `None`: its commands run as the node is configured.
+    /// `Some(None)` runs the token's commands as the user from the node's configuration.
     pub run_as: Option<Option<Box<str>>>,
 }
 
@@ -240,10 +245,10 @@ pub struct NewToken {
     pub expires_at: Option<WallMs>,
 }
 
-/// No queue has this name. It stands for the queues of a worker that takes commands from none.
+/// The placeholder queue of a worker that does not run commands from any queue. No real queue has this name.
 pub const NO_QUEUE: &str = "";
 
-/// The job that runs a command because of a failure. `None`: nothing is left to tell, because the job was deleted.
+/// The failure hook job for a notice. `job` is `None` if the failed job was deleted and there is nothing to report.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Told {
     pub notice: NoticeId,
@@ -251,7 +256,7 @@ pub struct Told {
 }
 
 impl Command {
-    /// Refuses the jobs that members of an older version could not read. Such a member would stop.
+    /// Rejects the jobs that an older member cannot decode, because that member would stop.
     pub fn refuse_newer(&mut self, level: FeatureLevel) {
         let refuse = |job: &mut Member| {
             if let Some(refusal) = job.as_ref().ok().and_then(|spec| spec.check_level(level).err()) {
@@ -275,7 +280,7 @@ impl Command {
         }
     }
 
-    /// The same verb without these jobs.
+    /// Returns a copy of the command without the given jobs.
     pub fn without(&self, left_out: &BTreeSet<JobId>) -> Self {
         let mut command = self.clone();
         if let Self::Cancel { ids, .. }
@@ -293,30 +298,30 @@ impl Command {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum CancelHow {
-    /// Only jobs that do not run.
+    /// Cancels only jobs that are not running.
     Waiting,
-    /// Running jobs too: their holders are told to stop.
+    /// Also cancels running jobs by signaling their holders to stop.
     Kill,
-    /// A running op may end, the later ones are canceled.
+    /// Lets the running op finish and cancels the remaining ops.
     AfterOp,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Autoarchive {
-    /// Only jobs that ended longer ago than this; `None`: all.
+    /// The minimum time since a job finished. `None` selects all finished jobs.
     pub age_ms: Option<u64>,
     pub limit: u32,
-    /// Where the previous chunk ended.
+    /// The position at which the previous chunk stopped.
     pub after: Option<(WallMs, JobId)>,
 }
 
 /// Replaces the spec of a job that has no lease.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Edit {
-    /// `None`: nothing changes. If the API could not make the new spec, this is its refusal.
+    /// The new spec, `None` for no change, or the API's rejection if the spec could not be built.
     pub spec: Result<Option<Arc<Spec>>, Refusal>,
-    /// The version at which the old spec was read. If the job has changed since, the API has to make the new spec
-    /// again.
+    /// The version at which the old spec was read. If the job has changed since then, the API must rebuild the new
+    /// spec.
     pub read_at: Option<Index>,
 }
 
@@ -327,25 +332,25 @@ pub struct PoolChange {
     pub queues: Option<Vec<Arc<str>>>,
 }
 
-/// Settings that an operator changes (`PUT /v1/policy`). `None` leaves a setting as it is.
+/// Changes to the cluster policy (`PUT /v1/policy`). `None` leaves a setting unchanged.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct PolicyChange {
     pub live_jobs_max: Option<u64>,
-    /// Ended jobs are archived after this time; inner `None`: never.
+    /// How long after finishing a job is archived. `Some(None)` disables archiving.
     pub archive_after_ms: Option<Option<u64>>,
-    /// Archived jobs are deleted this long after their end; inner `None`: never.
+    /// How long after finishing an archived job is deleted. `Some(None)` disables deletion.
     pub delete_after_ms: Option<Option<u64>>,
     pub pool_timeout_ms: Option<u64>,
     pub bury_impossible: Option<bool>,
 }
 
-/// A change of a schedule, which submits jobs by itself.
+/// A change to a schedule.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ScheduleChange {
     Put {
         name: Arc<str>,
         definition: Box<Definition>,
-        /// Refuse it if there is a schedule of this name.
+        /// Rejects the change if a schedule with this name exists.
         if_absent: bool,
     },
     Remove {
@@ -363,40 +368,40 @@ pub enum ScheduleChange {
     Advance(Advance),
 }
 
-/// What a user asks of a schedule.
+/// The user-supplied definition of a schedule.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Definition {
     pub timing: Timing,
     pub missed: Missed,
     pub overlap: Overlap,
-    /// `None`: as before; a new schedule is not paused.
+    /// `None` preserves the current state. A new schedule starts unpaused.
     pub paused: Option<bool>,
     pub spec: Arc<Spec>,
 }
 
-/// Moves a schedule from one slot to the next.
+/// Advances a schedule to its next occurrence.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Advance {
     pub name: Arc<str>,
-    /// The version of the definition from which the leader computed the slots.
+    /// The version of the definition from which the leader computed the occurrences.
     pub version: Index,
     pub from: Next,
     pub to: Next,
-    /// The slot that is due; `None` if the leader only plans the first one.
+    /// The due occurrence, or `None` if the leader is only planning the first occurrence.
     pub slot: Option<Slot>,
 }
 
-/// A slot that is due. If several have passed, this is the newest of them.
+/// A due occurrence of a schedule. If several have passed, this is the most recent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Slot {
     pub at: WallMs,
-    /// The same moment as text for people, in the schedule's time zone.
+    /// The human-readable form of `at`, in the schedule's time zone.
     pub text: Box<str>,
-    /// The schedule's rule says that it is too late for a job.
+    /// Whether the schedule's policy considers the occurrence too late to run.
     pub missed: bool,
 }
 
-/// The registry of workers.
+/// A change to the worker registry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum WorkerChange {
     Put {
@@ -408,13 +413,13 @@ pub enum WorkerChange {
     Remove {
         id: Arc<str>,
     },
-    /// The machine of a member's pool. The leader registers it when it begins to lead, and it does not expire.
+    /// Registers the machine of a member's pool when that member becomes the leader. The registration does not expire.
     Pool {
         id: Arc<str>,
         info: Json,
         resources: Free,
     },
-    /// As [`Self::Put`], for a worker that takes commands from these queues. Proposed from feature level 7 on.
+    /// Like [`Self::Put`], for a worker that runs commands from these queues. Requires feature level 7.
     Serving {
         id: Arc<str>,
         info: Json,

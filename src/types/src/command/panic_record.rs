@@ -1,4 +1,4 @@
-//! What is remembered of entries on which the core panics (`raftq_core::step::panic_isolation`).
+//! Records of entries that made the state machine panic.
 
 use std::{collections::BTreeSet, fmt, sync::Arc};
 
@@ -10,17 +10,17 @@ use crate::{
     refusal::Refusal,
 };
 
-/// What is said of a job that is held.
+/// The message for a job that is suspended after a panic.
 pub const HELD: &str =
     "raftq itself fails on it, and tries again later (docs/operations.md, `A request that raftq fails on`)";
 
 /// See [`Pieces::panics`].
 pub const PANICS: &str = "panics";
 
-/// Work that comes again until it is done.
+/// Background work that recurs until it completes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Chore {
-    /// Gives this job to a worker, or ends its delay or lease.
+    /// Grants this job to a worker, or expires its delay or lease.
     Job(JobId),
     DropNames,
     DropWorkers,
@@ -32,7 +32,7 @@ pub enum Chore {
     EndRests,
 }
 
-/// What is not done while it is held.
+/// Describes the work that is skipped while the task is suspended.
 impl fmt::Display for Chore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let what = match self {
@@ -50,35 +50,35 @@ impl fmt::Display for Chore {
     }
 }
 
-/// What the members remember together.
+/// The replicated record of panics.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Faults {
-    /// The version that all members run. `None` if they differ: then what one of them fails on may be no fault of the
-    /// others.
+    /// The version that all members run. `None` if the versions differ, because a panic on one member might then not
+    /// occur on the rest.
     pub version: Option<Box<str>>,
-    /// The last entry of which a piece was left out.
+    /// The last entry in which a unit was skipped.
     pub last: Index,
-    /// Until when chores are not tried again.
+    /// The suspended tasks, each with the time of its next attempt.
     pub held: Vec<(Chore, ClusterMs)>,
 }
 
-/// The pieces of the entry that is being applied. They are numbered in the order in which they begin.
+/// Tracks the units of the entry that is being applied. Units are numbered in the order in which they start.
 #[derive(Clone, Debug, Default)]
 pub struct Pieces {
     /// For tests: debug builds panic whenever a job of the queue [`PANICS`] changes.
     pub panics: bool,
-    /// How many requests have begun.
+    /// The number of requests that have started.
     pub requests: usize,
     /// The job that changed last.
     pub job: Option<JobId>,
     pub begun: u32,
-    /// Those that have not ended, the innermost last. After a panic these are to blame.
+    /// The units in progress, innermost last. A panic is attributed to these units.
     pub under_way: Vec<u32>,
     pub left_out: BTreeSet<u32>,
 }
 
 impl Faults {
-    /// What is not done at the moment.
+    /// Returns the currently suspended tasks.
     pub fn held(&self) -> &[(Chore, ClusterMs)] {
         &self.held
     }
@@ -87,14 +87,14 @@ impl Faults {
         self.held.iter().any(|(held, _)| held == chore)
     }
 
-    /// Whether neither a worker nor a tick takes this job.
+    /// Returns whether claims and ticks must skip this job.
     pub fn holds_job(&self, id: JobId) -> bool {
         self.holds(&Chore::Job(id))
     }
 }
 
 impl Pieces {
-    /// For an entry without these pieces.
+    /// Creates a tracker that skips the given units.
     pub fn without(left_out: BTreeSet<u32>, panics: bool) -> Self {
         Self { panics, left_out, ..Self::default() }
     }
@@ -103,7 +103,7 @@ impl Pieces {
         self.requests += 1;
     }
 
-    /// Call this in the middle of a change.
+    /// Records that `job` is being modified. Call this in the middle of the change.
     pub fn changes(&mut self, job: &Job) {
         self.job = Some(job.id);
         let fails = cfg!(debug_assertions) && self.panics && &*job.shape.queue == PANICS;
@@ -111,7 +111,7 @@ impl Pieces {
     }
 }
 
-/// The answer about a piece that was left out.
+/// Returns the rejection for a skipped unit.
 pub fn refusal() -> Refusal {
     let message =
         "raftq itself has failed on this, and nothing was changed; the log of its nodes says more. Please report it";

@@ -1,4 +1,4 @@
-//! What workers ask: claims, and the calls under a lease (docs/workers.md).
+//! Worker requests: claims and lease operations (docs/workers.md).
 
 use std::sync::Arc;
 
@@ -10,31 +10,32 @@ use crate::{
     refusal::Refusal,
 };
 
-/// A job of a batch: its spec, or the API's refusal to make one.
+/// One job of a batch: its spec, or the API's reason for rejecting the job.
 pub type Member = Result<Arc<Spec>, Refusal>;
 
-/// Takes jobs from queues, or jobs that it names (docs/workers.md, Claim).
+/// A request for jobs from queues or by ID (docs/workers.md, Claim).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Claim {
     pub worker: Box<str>,
     pub host: Box<str>,
     pub pid: u32,
-    /// The claim of the leader's own pool. Its leases have no deadline until another process leads.
+    /// Whether the claim comes from the leader's pool. Pool leases have no deadline until another process becomes the
+    /// leader.
     pub pool: bool,
     pub wanted: Wanted,
-    /// `None`: any kind.
+    /// `None` accepts any kind.
     pub kinds: Option<Vec<Arc<str>>>,
     pub resource_groups: Option<Vec<Arc<str>>>,
     pub max: u32,
-    /// `None`: the lease length of each job's policy.
+    /// `None` uses the lease duration from each job's policy.
     pub lease_ms: Option<u64>,
-    /// Starts the jobs as well, in the same step.
+    /// Whether to also start the jobs in the same step.
     pub start: bool,
     pub free: Option<Free>,
 }
 
 impl Claim {
-    /// A claim that reserves one job, with defaults for everything else.
+    /// Creates a claim that reserves one job, with defaults for all other fields.
     pub fn of(worker: &str, wanted: Wanted) -> Self {
         Self {
             worker: worker.into(),
@@ -55,12 +56,12 @@ impl Claim {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Wanted {
     Queues(Vec<Arc<str>>),
-    /// Exactly these jobs. Each gets an answer.
+    /// Exactly these jobs. The response has one result per job.
     Ids(Vec<JobId>),
-    /// The same, also delayed and buried jobs and those of paused queues. Proposed from feature level 4 on.
+    /// Like `Ids`, but includes delayed and buried jobs and jobs in paused queues. Requires feature level 4.
     AnyState(Vec<JobId>),
-    /// The leader's pool asks for jobs for its free slots, and for some that wait there until a slot is free
-    /// (`raftq_core::commands::placement::claim`). Proposed from feature level 8 on.
+    /// Jobs for the free slots of the leader's pool, plus prefetched jobs that wait for a slot. Requires feature level
+    /// 8.
     Ahead {
         queues: Vec<Arc<str>>,
         slots: u32,
@@ -68,7 +69,7 @@ pub enum Wanted {
 }
 
 impl Wanted {
-    /// The jobs that the claim names.
+    /// Returns the job IDs that the claim lists explicitly.
     pub fn ids(&self) -> &[JobId] {
         match self {
             Self::Ids(ids) | Self::AnyState(ids) => ids,
@@ -77,7 +78,7 @@ impl Wanted {
     }
 }
 
-/// What a worker has left for more jobs. `None` is unlimited.
+/// The resources that a worker has available. `None` means unlimited.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Free {
     pub cores_milli: Option<u64>,
@@ -86,7 +87,7 @@ pub struct Free {
     pub time_s: Option<u64>,
 }
 
-/// One call of a lease's holder (docs/workers.md, The calls).
+/// One operation by a lease holder (docs/workers.md, The calls).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LeaseItem {
     pub job: JobId,
@@ -133,19 +134,20 @@ pub enum LeaseAction {
     Bury {
         reason: Option<Box<str>>,
     },
-    /// [`Self::Success`] for a holder that does not read the answers about its jobs, such as raftq's own runners. Jobs
-    /// that the queue cannot take now are kept, and a faulty one refuses the finish. Proposed from feature level 2 on.
+    /// Like [`Self::Success`], for holders that ignore the results of child submissions, such as the built-in runners.
+    /// Child jobs that the queue cannot accept now are deferred, and an invalid child rejects the finish. Requires
+    /// feature level 2.
     SuccessKeepingJobs {
         result: Option<Json>,
         jobs: Vec<Member>,
         report: Box<Report>,
     },
-    /// An action that also changes the job in another way, in the same step. Proposed from feature level 4 on.
+    /// An action combined with another change to the job in the same step. Requires feature level 4.
     With(Box<LeaseAction>, Extra),
 }
 
 impl LeaseAction {
-    /// The jobs that this finish submits.
+    /// Returns the child jobs that this finish submits.
     pub fn jobs_mut(&mut self) -> &mut [Member] {
         match self {
             LeaseAction::Success { jobs, .. } | LeaseAction::SuccessKeepingJobs { jobs, .. } => jobs,
@@ -154,7 +156,7 @@ impl LeaseAction {
         }
     }
 
-    /// The same action, but jobs that the queue cannot take now are kept for later.
+    /// Converts the action so that child jobs are deferred if the queue cannot accept them now.
     pub fn keeping_jobs(self) -> Self {
         match self {
             Self::Success { result, jobs, atomic_children: false, report } if !jobs.is_empty() => {
@@ -166,16 +168,16 @@ impl LeaseAction {
     }
 }
 
-/// What a call of a lease's holder does besides ([`LeaseAction::With`]).
+/// An additional change that accompanies a lease operation ([`LeaseAction::With`]).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Extra {
-    /// Deletes the job if it ends by this finish.
+    /// Deletes the job if this operation finishes the job.
     Remove,
     /// Sets the priority of the job that is released or buried.
     Priority(Priority),
 }
 
-/// What an attempt measured and wrote. Its holder sends it with the finish.
+/// The measurements and output of an attempt, which the holder sends with the finish.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Report {
     pub exit_code: Option<i32>,
@@ -191,7 +193,7 @@ pub struct Report {
     pub log_seq: Option<u64>,
 }
 
-/// [`LeaseAction::Failure`].
+/// A borrowed view of [`LeaseAction::Failure`].
 pub struct Failure<'a> {
     pub reason: &'a str,
     pub retryable: Option<bool>,

@@ -1,4 +1,4 @@
-//! What a dependency says by itself, and whether those of an op are met.
+//! Evaluates the dependencies of an op.
 
 use std::sync::Arc;
 
@@ -7,15 +7,15 @@ use crate::{
     job::{Dep, FinalStatuses, JobRef, Spec, Status},
 };
 
-/// Whether an op may run, as far as its dependencies go.
+/// The combined state of an op's dependencies.
 pub enum Verdict<'a> {
     Met,
     Open,
-    /// This dependency ended in a way that the op does not accept.
+    /// This dependency finished with a status that the op does not accept.
     Failed(&'a Dep),
 }
 
-/// The first failed dependency decides, or else an open one.
+/// Evaluates the op's dependencies. The first failed dependency takes precedence over pending dependencies.
 pub fn verdict(deps: &[Dep], op: usize) -> Verdict<'_> {
     let mut verdict = Verdict::Met;
     for dep in deps.iter().filter(|dep| dep.op as usize == op) {
@@ -28,7 +28,7 @@ pub fn verdict(deps: &[Dep], op: usize) -> Verdict<'_> {
     verdict
 }
 
-/// The first dependency of the op that ended in a way that it does not accept, so that it can never run.
+/// Returns the first dependency that finished with an unacceptable status, which prevents the op from ever running.
 pub fn failed(deps: &[Dep], op: usize) -> Option<&Dep> {
     match verdict(deps, op) {
         Verdict::Failed(dep) => Some(dep),
@@ -36,7 +36,7 @@ pub fn failed(deps: &[Dep], op: usize) -> Option<&Dep> {
     }
 }
 
-/// Whether the op may run, as far as its dependencies go.
+/// Returns whether all dependencies of the op are satisfied.
 pub fn are_met(deps: &[Dep], op: usize) -> bool {
     matches!(verdict(deps, op), Verdict::Met)
 }
@@ -64,7 +64,7 @@ impl Dep {
         self.accept.allows(outcome)
     }
 
-    /// Why nothing that waits for it can run. Only for one whose outcome is known.
+    /// Describes why the dependent cannot run. Panics if the outcome is not known yet.
     pub fn failure(&self) -> String {
         let outcome = self.outcome.expect("a failed dependency has an outcome");
         format!("job {} ended as {}, required was {}", self.on, outcome.name(), self.required())
@@ -76,13 +76,13 @@ impl Dep {
         named.map(Status::name).collect::<Vec<_>>().join(" or ")
     }
 
-    /// Whether the outcome is not known yet.
+    /// Returns whether the outcome is still unknown.
     pub fn is_open(&self) -> bool {
         self.outcome.is_none()
     }
 }
 
-/// A dependency on a group names no job, but its own position. No job has such an id.
+/// Marks a group dependency, which stores its own position instead of a job ID. No job ID has this bit set.
 const GROUP: u64 = 1 << 62;
 
 impl Dep {
@@ -90,13 +90,13 @@ impl Dep {
         JobId(GROUP | position as u64)
     }
 
-    /// The position of this dependency among those of its job, if it is on a group.
+    /// For a group dependency, returns its position in the job's dependency list.
     pub fn group(&self) -> Option<u32> {
         (self.on.0 & GROUP != 0).then_some((self.on.0 & !GROUP) as u32)
     }
 }
 
-/// The groups that a job's ops wait for, each with the position of the dependency.
+/// Returns the groups that a job's ops depend on, each with the position of the dependency.
 pub fn named_groups(spec: &Spec) -> impl Iterator<Item = (u32, Arc<str>)> {
     let depends = spec.ops.iter().flat_map(|op| &op.depends);
     (0..).zip(depends).filter_map(|(position, depend)| match &depend.on {
@@ -106,7 +106,7 @@ pub fn named_groups(spec: &Spec) -> impl Iterator<Item = (u32, Arc<str>)> {
 }
 
 impl Spec {
-    /// Whether the job may wait for a group. Then its spec is needed to load the state.
+    /// Returns whether the job depends on a group, in which case loading the state requires its spec.
     pub fn names_a_group(&self) -> bool {
         named_groups(self).next().is_some()
     }

@@ -1,6 +1,6 @@
-//! The steps of a job's life that concern no other job, and its status.
+//! A job's status, and the lifecycle transitions that do not involve other jobs.
 //!
-//! Nothing here knows of other jobs, rows or indexes: `raftq_core::step::Step` calls these methods and keeps rows
+//! This module does not access other jobs, rows or indexes. The state machine calls these methods and keeps the rows
 //! and indexes up to date.
 
 use std::{collections::BTreeSet, sync::Arc};
@@ -72,7 +72,7 @@ impl Op {
         self.runs.get_or_insert_default()
     }
 
-    /// When the last run of this op began, if the log knows of it.
+    /// Returns when the op's last run started, if the start has been recorded.
     pub fn run_started_at(&self) -> Option<WallMs> {
         let waits = self.status.lease().is_some_and(Lease::waits_for_slot);
         self.runs().exec_at.time().filter(|_| !waits)
@@ -80,9 +80,10 @@ impl Op {
 }
 
 impl Job {
-    /// Computes the job's status from its ops, in order. A reserved or running op sets it, and a later op may still
-    /// change it. The first op that is canceling, failed or canceled decides. If no op sets it, the job is a success or
-    /// its hold decides.
+    /// Computes the job's status from its ops, in order.
+    ///
+    /// The first canceling, failed or canceled op determines the status. Otherwise, a reserved or running op does. If
+    /// there is neither, the job has succeeded or its hold determines the status.
     pub fn status(&self) -> Status {
         let mut status = None;
         let mut all_success = true;
@@ -111,7 +112,7 @@ impl Job {
         }
     }
 
-    /// The op that runs or runs next, or the one at which the job ended.
+    /// Returns the index of the op that is running or runs next, or the op at which the job finished.
     pub fn current(&self) -> usize {
         let unsuccessful = self.ops.iter().position(|op| op.status != OpStatus::Success);
         unsuccessful.unwrap_or(self.ops.len() - 1)
@@ -126,7 +127,7 @@ impl Job {
         &mut self.ops[current]
     }
 
-    /// The lowest priority of its unfinished ops, 0 if there is none.
+    /// Returns the lowest priority number of the unfinished ops, or 0 if all ops have finished.
     pub fn priority(&self) -> Priority {
         let unfinished = self.ops.iter().filter(|op| !op.status.is_final());
         unfinished.map(|op| op.priority).min().unwrap_or_default()
@@ -136,22 +137,22 @@ impl Job {
         self.current_op().status.lease()
     }
 
-    /// Whether it must not run twice, and nobody knows how its run ended.
+    /// Returns whether the job must not run twice and the outcome of its run is unknown.
     pub fn is_in_doubt(&self) -> bool {
         !self.policy.rerun_on_loss && self.ops.iter().any(|op| op.runs().lost > 0)
     }
 
-    /// Whether a lease of this job has ended.
+    /// Returns whether the job has had a lease that is no longer active.
     pub fn had_leases(&self) -> bool {
         self.ops.iter().any(|op| op.runs().last.is_some())
     }
 
-    /// Whether a worker ever had this job. A job that none had has no results, attempts, progress or checkpoint.
+    /// Returns whether a worker ever held this job. If not, the job has no results, attempts, progress or checkpoint.
     pub fn was_granted(&self) -> bool {
         self.lease().is_some() || self.ops.iter().any(|op| op.runs().last.is_some() || op.runs().recorded > 0)
     }
 
-    /// Whether the job has one op, of which one attempt was recorded.
+    /// Returns whether the job has exactly one op with exactly one recorded attempt.
     pub fn has_one_attempt(&self) -> bool {
         matches!(&*self.ops, [op] if op.runs().recorded == 1)
     }
@@ -168,13 +169,13 @@ impl Job {
         self.extras.get_or_insert_default()
     }
 
-    /// The slots of the reasons given after submission that are still kept, the oldest first.
+    /// Returns the slots of the retained reasons that were added after submission, oldest first.
     pub fn reason_slots(&self) -> impl Iterator<Item = u32> + use<> {
         let given = self.extras().reasons;
         (given.saturating_sub(limits::REASONS_KEPT)..given).map(|number| number % limits::REASONS_KEPT)
     }
 
-    /// The workers that may not claim it for now.
+    /// Returns the workers that currently cannot claim the job.
     pub fn unable(&self) -> &Unable {
         static NONE: Unable = BTreeSet::new();
         match &self.hold {
@@ -187,7 +188,7 @@ impl Job {
         &self.shape.limits
     }
 
-    /// The record of how `lease` ended, if it was the last lease of an op.
+    /// Returns the outcome of `lease`, if it was the last lease of an op.
     pub fn last_of(&self, lease: LeaseId) -> Option<&LastLease> {
         self.ops.iter().filter_map(|op| op.runs().last.as_ref()).find(|last| last.lease == lease)
     }
@@ -201,7 +202,7 @@ impl Job {
         }
     }
 
-    /// queued → reserved.
+    /// Transitions from queued to reserved.
     pub fn reserve(&mut self, lease: Lease, wall: WallMs) {
         let op = self.current_op_mut();
         assert_eq!(op.status, OpStatus::Queued, "only a queued op is claimed");
@@ -210,7 +211,7 @@ impl Job {
         (runs.reserved_at, runs.exec_at, runs.ended_at) = (Stamp::at(wall), Stamp::NONE, Stamp::NONE);
     }
 
-    /// reserved → running. Counts one more attempt.
+    /// Transitions from reserved to running and counts the attempt.
     pub fn start(&mut self, wall: WallMs) {
         let op = self.current_op_mut();
         let OpStatus::Reserved(lease) = std::mem::replace(&mut op.status, OpStatus::Queued) else {
@@ -225,7 +226,7 @@ impl Job {
         }
     }
 
-    /// running → reserved: the op has not started after all.
+    /// Reverts from running to reserved, because the op did not actually start.
     pub fn take_back_start(&mut self) {
         let op = self.current_op_mut();
         let OpStatus::Running(lease) = std::mem::replace(&mut op.status, OpStatus::Queued) else {
@@ -236,7 +237,7 @@ impl Job {
         (runs.attempts, runs.exec_at) = (runs.attempts.saturating_sub(1), Stamp::NONE);
     }
 
-    /// Ends the current op's lease and records how. The op is queued afterwards.
+    /// Removes the current op's lease, records the cause and requeues the op.
     pub fn end_lease(&mut self, ended_by: LeaseEnd, wall: WallMs) -> Lease {
         let op = self.current_op_mut();
         let lease = match std::mem::replace(&mut op.status, OpStatus::Queued) {
@@ -251,7 +252,7 @@ impl Job {
         *lease
     }
 
-    /// Every unfinished op → canceled.
+    /// Cancels every unfinished op.
     pub fn cancel_rest(&mut self, wall: WallMs) {
         self.hold = Hold::None;
         for op in self.ops.iter_mut().filter(|op| !op.status.is_final()) {
@@ -260,7 +261,7 @@ impl Job {
         self.seal(wall);
     }
 
-    /// The current op and every later one → error.
+    /// Fails the current op and all later ops.
     pub fn fail_rest(&mut self, wall: WallMs) {
         self.hold = Hold::None;
         for op in self.ops.iter_mut().filter(|op| !op.status.is_final()) {
@@ -269,13 +270,13 @@ impl Job {
         self.seal(wall);
     }
 
-    /// The current op → error, the later ones → canceled, as a cancel with `after_op` had asked.
+    /// Fails the current op and cancels the later ops, as requested by a cancel with `after_op`.
     pub fn fail_one(&mut self, wall: WallMs) {
         self.current_op_mut().status = OpStatus::Error;
         self.cancel_rest(wall);
     }
 
-    /// The current op → success.
+    /// Marks the current op as successful.
     pub fn succeed(&mut self, wall: WallMs) {
         self.current_op_mut().status = OpStatus::Success;
         if self.status().is_final() {
@@ -287,7 +288,7 @@ impl Job {
         self.ended_at = Stamp::at(wall);
     }
 
-    /// Tells the holder of the running op to stop.
+    /// Signals the holder of the running op to stop.
     pub fn ask_to_stop(&mut self, signal: CancelSignal) {
         let op = self.current_op_mut();
         op.status = match std::mem::replace(&mut op.status, OpStatus::Queued) {
@@ -298,7 +299,7 @@ impl Job {
         };
     }
 
-    /// The cluster time at which a tick must handle this job: the end of its lease or delay.
+    /// Returns the cluster time at which a tick must handle this job because its lease or hold expires.
     pub fn due(&self) -> Option<ClusterMs> {
         match (self.lease(), &self.hold) {
             (Some(lease), _) => lease.deadline,
@@ -311,15 +312,15 @@ impl Job {
 }
 
 impl Lease {
-    /// The pool took the job ahead of its slots, and has not told yet that it has started it.
+    /// Returns whether the pool prefetched the job and has not reported a start yet.
     pub fn waits_for_slot(&self) -> bool {
         self.holder.leader_term.is_some() && self.holder.pid == 0
     }
 }
 
 impl Runs {
-    /// Puts records that were read slot by slot into the order in which they were written. Once all slots are used, the
-    /// slot that is written next holds the oldest.
+    /// Reorders records from slot order to write order. Once the ring is full, the next slot to be written holds the
+    /// oldest record.
     pub fn oldest_first<T>(&self, slots: &mut [T]) {
         if slots.len() == limits::ATTEMPTS_KEPT as usize {
             slots.rotate_left((self.recorded % limits::ATTEMPTS_KEPT) as usize);

@@ -1,11 +1,12 @@
-//! The data model: a job's changing part ([`Job`], [`Op`]) and the records that its attempts leave.
+//! The mutable state of a job ([`Job`], [`Op`]) and the records of its attempts.
 //!
-//! A job is kept in two parts. The [`Spec`] is what the submitter asked for: strings and JSON, written once as a row
-//! and not kept in the state's memory. The [`Job`] is what changes: small, in memory while the job is live, and written
-//! as a row when it changes. Results, attempts and log lines are rows of their own.
+//! A job is stored in two parts. The [`Spec`] is the submitted definition: strings and JSON that are written once as a
+//! row and not held in memory. The [`Job`] is the small mutable part, which stays in memory while the job is live and
+//! is written as a row when it changes. Results, attempts and log lines are separate rows.
 //!
-//! A million live jobs should cost 300 bytes each, indexes included. So a job that nothing has happened to is two
-//! allocations: fields that come with running ([`Runs`], [`Lease`]) or are rarely set ([`JobExtras`]) are boxed.
+//! The memory budget is 300 bytes per live job, including indexes, for a million jobs. An untouched job therefore takes
+//! two allocations, and fields that are needed only for running ([`Runs`], [`Lease`]) or are rarely set ([`JobExtras`])
+//! are boxed.
 
 pub mod dependency;
 mod lifecycle;
@@ -21,20 +22,20 @@ use crate::{
     order::order_by,
 };
 
-/// The status of an op. A status that needs a lease contains it.
+/// The status of an op. Statuses that require a lease contain the lease.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum OpStatus {
     Queued,
     Reserved(Box<Lease>),
     Running(Box<Lease>),
-    /// Running, and its holder was told to stop.
+    /// The op is running, and its holder has been signaled to stop.
     Canceling(Box<Lease>, CancelSignal),
     Success,
     Error,
     Canceled,
 }
 
-/// How hard the holder of a running op is told to stop.
+/// How forcefully the holder must stop a running op.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum CancelSignal {
     Term,
@@ -46,13 +47,13 @@ pub enum CancelSignal {
 pub struct Lease {
     pub id: LeaseId,
     pub holder: Arc<Holder>,
-    /// A touch sets the deadline to this long from now.
+    /// The lease duration. A touch sets the deadline this far in the future.
     pub length_ms: u64,
-    /// `None` for a lease of the pool, until another process leads (docs/jobs.md, Lost workers).
+    /// `None` for a pool lease until another process becomes the leader (docs/jobs.md, Lost workers).
     pub deadline: Option<ClusterMs>,
-    /// The lowest `log_seq` that is new. Lines with a lower one are a repeat and are dropped.
+    /// The next expected `log_seq`. Lines with a lower number are duplicates and are dropped.
     pub log_next: u64,
-    /// Set by a cancel with `after_op`: this op may end, the later ones are canceled.
+    /// Set by a cancel with `after_op`: this op can finish, and the remaining ops are canceled.
     pub cancel_after: bool,
 }
 
@@ -63,26 +64,26 @@ pub struct Holder {
     pub worker: Box<str>,
     pub host: Box<str>,
     pub pid: u32,
-    /// Set for the built-in pool: the leader term in which it got the lease.
+    /// For the built-in pool, the leader term in which the lease was granted.
     pub leader_term: Option<LeaderTerm>,
 }
 
-/// One node's time as leader. A pool's lease has no deadline until another process leads.
+/// One node's period as leader. A pool lease has no deadline until another process becomes the leader.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct LeaderTerm {
     pub term: u64,
     pub node: u64,
-    /// Random at each start of the process.
+    /// A random number that is chosen each time the process starts.
     pub incarnation: u64,
 }
 
-/// The changing part of one op of a live job.
+/// The mutable state of one op of a live job.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Op {
     pub kind: Arc<str>,
     pub priority: Priority,
     pub status: OpStatus,
-    /// `None` until its first lease.
+    /// `None` until the op's first lease.
     pub runs: Option<Box<Runs>>,
 }
 
@@ -90,23 +91,23 @@ pub struct Op {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Runs {
     pub attempts: u32,
-    /// How many of the policy's retries are used.
+    /// The number of retries consumed.
     pub retries_used: u32,
     pub lost: u32,
-    /// How many starts in a row have failed (reason `start_failed`).
+    /// The number of consecutive start failures (reason `start_failed`).
     pub start_failures: u32,
-    /// How many attempts were recorded. The next one goes into the slot of this number modulo
+    /// The number of recorded attempts. The next attempt uses the slot at this number modulo
     /// [`crate::limits::ATTEMPTS_KEPT`].
     pub recorded: u32,
-    /// When the current or last attempt was reserved, started and ended.
+    /// When the current or last attempt was reserved, started and finished.
     pub reserved_at: Stamp,
     pub exec_at: Stamp,
     pub ended_at: Stamp,
-    /// The last lease that ended, and how. A repeat of the call that ended it gets the same answer.
+    /// The outcome of the last lease, so that a retry of the final call gets the same response.
     pub last: Option<LastLease>,
 }
 
-/// How an op's last lease ended.
+/// The outcome of an op's last lease.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LastLease {
     pub lease: LeaseId,
@@ -124,51 +125,51 @@ pub enum LeaseEnd {
     Canceled,
 }
 
-/// Why a job whose next op is queued does not run yet.
+/// The reason why a job whose next op is queued is not running yet.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Hold {
     #[default]
     None,
-    /// Until the cluster clock reaches this.
+    /// Delayed until this cluster time.
     Delayed(ClusterMs),
-    /// Until the wall clock reaches this.
+    /// Delayed until this wall time.
     RunAt(WallMs),
-    /// Waits for other jobs. The dependency index knows which.
+    /// Waiting for other jobs, which the dependency index lists.
     Blocked,
-    /// It failed for good.
+    /// Failed permanently.
     Buried,
-    /// Somebody has put it aside. Its status is `buried` too, but only a kick of this very job lets it run. From feature
-    /// level 7 on.
+    /// Put on hold by a user. The status is also `buried`, but only an explicit kick of this job releases the hold.
+    /// Requires feature level 7.
     Aside,
-    /// None: the job is queued, but for other workers than these. From feature level 7 on.
+    /// The job is claimable, except by the listed workers. Requires feature level 7.
     Elsewhere(Box<Elsewhere>),
-    /// None: the job is queued, and room is kept for it. From feature level 7 on.
+    /// The job is claimable, and capacity is reserved for it. Requires feature level 7.
     Next(Box<Next>),
-    /// No known worker has what it needs. Its status is `buried` until one has (`raftq_core::commands::placement::impossible`).
-    /// From feature level 7 on.
+    /// No known worker has the requested resources. The status is `buried` until a suitable worker appears. Requires
+    /// feature level 7.
     Unserved,
 }
 
-/// Which workers could not start a job, because their machines may lack something (`raftq_core::commands::placement::start_failure`).
+/// The workers that failed to start a job, possibly because of a problem with their machines.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Elsewhere {
     pub unable: Unable,
-    /// From then on they may try again.
+    /// The time at which these workers can claim the job again.
     pub until: ClusterMs,
 }
 
-/// Where room is kept for a job (`raftq_core::commands::placement::reservation`).
+/// A capacity reservation for a job.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Next {
-    /// This worker takes nothing else until the job fits. `None`: only places in its limit groups are kept.
+    /// The worker that accepts no other job until this job fits. `None` reserves only slots in the job's limit groups.
     pub worker: Option<Box<str>>,
     pub until: ClusterMs,
 }
 
-/// Names of workers.
+/// The names of the workers that cannot claim a job.
 pub type Unable = BTreeSet<Box<str>>;
 
-/// The changing part of a live job. Its row has the same structure.
+/// The mutable state of a live job. The job's row has the same structure.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Job {
     pub id: JobId,
@@ -177,12 +178,12 @@ pub struct Job {
     pub hold: Hold,
     pub ops: Box<[Op]>,
     pub received_at: WallMs,
-    /// When its first op first ran.
+    /// When the first op first started.
     pub started_at: Stamp,
-    /// Set if and only if the job has ended.
+    /// Set if and only if the job has finished.
     pub ended_at: Stamp,
     pub changed_at: WallMs,
-    /// Index of the entry that last changed the job. Touches and progress do not count.
+    /// The index of the entry that last changed the job. Touches and progress updates do not change the version.
     pub version: Index,
     pub extras: Option<Box<JobExtras>>,
     /// Size of the spec, which counts against [`crate::limits::JOB_TOTAL_BYTES_MAX`].
@@ -194,20 +195,20 @@ pub struct Job {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobExtras {
     pub unique: Option<Arc<str>>,
-    /// Serial of the newest log line, from 1; 0 if none.
+    /// The serial number of the newest log line, starting at 1, or 0 if the log is empty.
     pub log_serial: u64,
-    /// How many log lines were dropped, the oldest first, because the job had become too large.
+    /// The number of log lines that were dropped, oldest first, because the job exceeded its size limit.
     pub log_dropped: u64,
-    /// Sizes of its log lines, and of its results and outputs.
+    /// The size of the log lines. `output_bytes` is the size of the results and outputs.
     pub log_bytes: u32,
     pub output_bytes: u32,
-    /// How many reasons were appended after submission.
+    /// The number of reasons appended after submission.
     pub reasons: u32,
-    /// The job has dependencies. They are a row of their own.
+    /// Whether the job has dependencies, which are stored in a separate row.
     pub waits: bool,
 }
 
-/// How often a job was released by its holder, buried for whatever reason, and kicked.
+/// How often a job was released by its holder, buried for any reason, and kicked.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct JobCounts {
     pub releases: u32,
@@ -215,29 +216,30 @@ pub struct JobCounts {
     pub kicks: u32,
 }
 
-/// A dependency of one op, with its outcome once that is known.
+/// A dependency of one op, with its outcome once known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Dep {
     pub op: u32,
     pub on: JobId,
     pub accept: FinalStatuses,
-    /// Set when the other job ends. Nothing that happens to that job later changes it.
+    /// Set when the other job finishes. Later changes to that job do not affect the outcome.
     pub outcome: Option<Status>,
 }
 
-/// The fields that a claim compares. Jobs of one shape are in one ordered set, so a claim costs the number of shapes.
+/// The fields that a claim compares. Jobs with the same shape share an ordered set, so the cost of a claim is
+/// proportional to the number of shapes.
 ///
-/// The kind is not one of them, because it belongs to the current op: see `raftq_core::state::indexes::ShapeKey`.
+/// The kind is excluded because it belongs to the current op. The index key, `ShapeKey`, adds the kind.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shape {
     pub queue: Arc<str>,
     pub limits: BTreeSet<Arc<str>>,
-    /// As submitted. [`crate::needs::effective`] computes the needs that count.
+    /// The resource requests as submitted. [`crate::needs::effective`] computes the effective values.
     pub needs: Needs,
-    /// 0: the learned needs, if there are any; 1: the larger of learned and own; 2: own only.
+    /// 0 prefers learned usage, 1 uses the larger of learned and requested, and 2 uses only the requested values.
     pub needs_override: u8,
     pub resource_group: Option<Arc<str>>,
-    /// Minimum of memory and time, raised when an attempt failed for lack of them.
+    /// Lower bounds for memory and time, which are raised when an attempt runs out of either.
     pub ram_floor_mb: u64,
     pub time_floor_s: u64,
 }
@@ -293,10 +295,10 @@ impl Status {
     }
 }
 
-/// The record of one attempt. The last [`crate::limits::ATTEMPTS_KEPT`] of each op are kept as rows.
+/// The record of one attempt. Each op retains its last [`crate::limits::ATTEMPTS_KEPT`] attempts as rows.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Attempt {
-    /// Counts from 1; 0 for a lease that ended before the op started.
+    /// The attempt number, starting at 1, or 0 if the op never started under this lease.
     pub number: u32,
     pub lease: LeaseId,
     pub worker: Box<str>,
@@ -312,7 +314,7 @@ pub struct Attempt {
     pub peak_ram_mb: Option<u64>,
     pub stdout: Option<Box<str>>,
     pub stderr: Option<Box<str>>,
-    /// The shell that ran the command, if one did.
+    /// The shell that ran the command, if any.
     pub shell: Option<Box<str>>,
 }
 
@@ -325,12 +327,12 @@ pub struct LogLine {
     pub text: Box<str>,
 }
 
-/// What an op's success left: its result, and an answer for each job that it submitted.
+/// The result of a successful op, and the submission result of each child job.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpResult {
     pub result: Option<Json>,
     pub jobs: Vec<Generated>,
 }
 
-/// The id of a job that another job submitted, or the code and message of its refusal.
+/// The ID of a child job, or the code and message of its rejection.
 pub type Generated = Result<JobId, (Box<str>, Box<str>)>;

@@ -1,4 +1,4 @@
-//! The spec of a job: what its submitter asks for. It is written once as a row, and is not kept in the state's memory.
+//! The job spec: the definition that a submitter provides. A spec is written once as a row and is not held in memory.
 
 pub mod validate;
 
@@ -29,14 +29,14 @@ pub enum Payload {
     Binary(Bytes),
 }
 
-/// The op kinds that the built-in runner knows. All other kinds are for remote workers.
+/// The op kinds that the built-in runner supports. All other kinds are for remote workers.
 pub const KIND_EXEC: &str = "exec";
 pub const KIND_SLEEP: &str = "sleep";
-/// [`KIND_EXEC`], for commands whose output goes to files. It is a kind of its own because workers of older versions
-/// bury a job with fields that they don't know, and claim only kinds that they do.
+/// Like [`KIND_EXEC`], for commands whose output is stored in files. This is a separate kind because older workers bury
+/// jobs with unknown fields, but never claim unknown kinds.
 pub const KIND_EXEC_TO_FILES: &str = "exec_to_files";
-/// [`KIND_EXEC`], for commands that name their user or a file with their environment. A kind of its own for the same
-/// reason.
+/// Like [`KIND_EXEC`], for commands that specify a user or an environment file. This is a separate kind for the same
+/// reason as `KIND_EXEC_TO_FILES`.
 pub const KIND_EXEC_AS: &str = "exec_as";
 
 /// Whether ops of this kind run a command.
@@ -45,7 +45,7 @@ pub fn is_command(kind: &str) -> bool {
 }
 pub const QUEUE_DEFAULT: &str = "default";
 
-/// What a job needs of the machine that runs it. Used for packing and learning, not as a limit.
+/// The resources that a job requests. The values are used for packing and learning, not as limits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub struct Needs {
     /// Thousandths of a core.
@@ -56,23 +56,24 @@ pub struct Needs {
     pub time_s: u64,
 }
 
-/// What happens to a job when an op of it has failed for good.
+/// What happens to a job when one of its ops fails permanently.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum OnFailure {
-    /// The job is put aside until somebody kicks it. The default for jobs of one op.
+    /// The job is buried until it is kicked. This is the default for jobs with one op.
     Bury,
-    /// The op ends in error, and every later op with it. The default for jobs of several ops.
+    /// The op and all later ops finish with an error. This is the default for jobs with several ops.
     Error,
 }
 
-/// [`OnFailure`], and the command that is run when the job fails (docs/jobs.md, Failure notifications).
+/// [`OnFailure`] combined with the job's failure hook (docs/jobs.md, Failure notifications).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum FailureRule {
-    /// These two leave it to the cluster's command, if there is one.
+    /// `Bury` and `Error` use the cluster's hook, if any.
     Bury,
     Error,
-    /// These two name the job's own command. An empty one stands for none. From feature level 3 on.
+    /// `BuryAndRun` and `ErrorAndRun` specify the job's own hook. An empty string disables the hook. Requires feature
+    /// level 3.
     BuryAndRun(#[serde(deserialize_with = "text::shared")] Arc<str>),
     ErrorAndRun(#[serde(deserialize_with = "text::shared")] Arc<str>),
 }
@@ -94,7 +95,7 @@ impl FailureRule {
         }
     }
 
-    /// The job's own command. `None`: the cluster's counts. Empty: none is run.
+    /// Returns the job's own hook. `None` uses the cluster's hook, and an empty string disables the hook.
     pub fn command(&self) -> Option<&Arc<str>> {
         match self {
             Self::Bury | Self::Error => None,
@@ -103,11 +104,11 @@ impl FailureRule {
     }
 }
 
-/// The values of `needs_override`: which needs count once the resource group has learned some.
+/// The values of `needs_override`, which selects between requested resources and learned usage.
 pub mod needs_override {
     pub const LEARNED: u8 = 0;
     pub const LARGER: u8 = 1;
-    /// The job's own needs. Any other value counts as this one.
+    /// Use only the job's own requests. Unknown values have the same effect.
     pub const OWN: u8 = 2;
 }
 
@@ -120,11 +121,11 @@ pub struct RunPolicy {
     pub lost_limit: u32,
     pub backoff_base_ms: u64,
     pub backoff_cap_ms: u64,
-    /// If an attempt ran longer than this and failed, it is not retried.
+    /// A failed attempt that ran longer than this is not retried.
     pub no_retry_after_ms: Option<u64>,
-    /// The length of a lease.
+    /// The lease duration.
     pub lease_ms: u64,
-    /// 0: learned needs if any; 1: the larger of learned and own; 2: own only.
+    /// 0 prefers learned usage, 1 uses the larger of learned and requested, and 2 uses only the requested values.
     pub needs_override: u8,
     pub resource_group: Option<Arc<str>>,
 }
@@ -159,15 +160,15 @@ order_by!(
     backoff_cap_ms, no_retry_after_ms, lease_ms
 );
 
-/// The job that an op waits for, as the submitter names it.
+/// The target of a dependency, as specified by the submitter.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum JobRef {
     Id(JobId),
-    /// The k-th job before this one in the batch, from 1.
+    /// The k-th preceding job in the batch, starting at 1.
     Back(u32),
     /// The job of the same batch that has `"as": name`.
     Named(Box<str>),
-    /// The jobs of this group that were submitted before and have not ended. From feature level 4 on.
+    /// The unfinished jobs of this group that were submitted earlier. Requires feature level 4.
     Group(Arc<str>),
 }
 
@@ -180,7 +181,7 @@ pub struct FinalStatuses {
 }
 
 impl FinalStatuses {
-    /// Whether this waits for a failure, and for nothing good.
+    /// Returns whether the dependency accepts an error but not a success.
     pub fn wants_failure(self) -> bool {
         self.error && !self.success
     }
@@ -203,12 +204,12 @@ pub struct OpSpec {
     #[serde(deserialize_with = "text::shared")]
     pub kind: Arc<str>,
     pub payload: Payload,
-    /// `None`: the job's priority.
+    /// `None` uses the job's priority.
     pub priority: Option<Priority>,
     pub depends: Vec<Depends>,
 }
 
-/// When a job may first be claimed.
+/// When a job first becomes claimable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum When {
     #[default]
@@ -219,7 +220,7 @@ pub enum When {
     RunAt(WallMs),
 }
 
-/// One entry of a job's trail of reasons.
+/// One entry in a job's reason history.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Reason {
     pub source: Box<str>,
@@ -227,8 +228,8 @@ pub struct Reason {
     pub at: WallMs,
 }
 
-/// What a submitter asks for, and the row that is kept. The API checks types and unknown names; [`Spec::check`] checks
-/// ranges, counts and sizes.
+/// A job definition, as submitted and as stored. The API checks types and unknown field names, and [`Spec::check`]
+/// checks ranges, counts and sizes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Spec {
     #[serde(deserialize_with = "text::shared")]
@@ -237,7 +238,7 @@ pub struct Spec {
     pub groups: BTreeSet<Arc<str>>,
     pub priority: Option<Priority>,
     pub unique: Option<Arc<str>>,
-    /// Limit groups. The number is the ceiling with which the group is created if it does not exist (`"etl:5"`).
+    /// The limit groups. The number is the initial limit if the group does not exist yet (`"etl:5"`).
     pub limits: Vec<(Arc<str>, Option<u32>)>,
     pub needs: Option<Needs>,
     pub policy: RunPolicy,
@@ -245,26 +246,26 @@ pub struct Spec {
     /// A small JSON object.
     pub meta: Option<Json>,
     pub comment: Option<Box<str>>,
-    /// The submitter's reasons. Later ones are rows of their own.
+    /// The submitter's reasons. Reasons added later are separate rows.
     pub reasons: Vec<Reason>,
     pub keep_output: bool,
     /// The job's name in its batch (`as`), for dependencies by name.
     pub batch_name: Option<Box<str>>,
-    /// Digest of the submitter's environment, if it is to be kept. Each distinct environment is stored once.
+    /// The digest of the submitter's environment, if the job retains it. Each distinct environment is stored once.
     pub environment: Option<u128>,
     pub ops: Vec<OpSpec>,
-    /// Who submitted the job: the principal, and the parent job if there is one.
+    /// The principal that submitted the job. `parent` is set if another job submitted this job.
     pub submitted_by: Option<Box<str>>,
     pub parent: Option<JobId>,
 }
 
 impl Spec {
-    /// What its ops wait for.
+    /// Returns the dependency targets of all ops.
     pub fn awaited(&self) -> impl Iterator<Item = &JobRef> {
         self.ops.iter().flat_map(|op| &op.depends).map(|depends| &depends.on)
     }
 
-    /// A spec of these ops, with defaults for everything else.
+    /// Creates a spec with these ops and defaults for all other fields.
     pub fn of_ops(ops: Vec<OpSpec>) -> Self {
         Self {
             queue: QUEUE_DEFAULT.into(),

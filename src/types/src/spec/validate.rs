@@ -1,6 +1,6 @@
-//! Checks a spec before it becomes a job: ranges, counts and sizes. Each refusal names its field.
+//! Validates the ranges, counts and sizes of a spec before it becomes a job. Each rejection identifies the field.
 //!
-//! The API checks types and unknown names. The checks here apply however a spec was submitted.
+//! The API checks types and unknown field names. The checks in this module apply to every submission path.
 
 use std::sync::Arc;
 
@@ -14,12 +14,12 @@ use crate::{
     refusal::Refusal,
 };
 
-/// Refuses commands that are run when a job fails, as long as a member could not read them.
+/// Rejects failure hooks until every member can decode them.
 pub fn check_failure_commands(level: FeatureLevel) -> Result<(), Refusal> {
     needs(FeatureLevel(3), level, "on_failure_run")
 }
 
-/// Refuses tokens, as long as a member could not read them.
+/// Rejects tokens until every member can decode them.
 pub fn check_tokens(level: FeatureLevel) -> Result<(), Refusal> {
     needs(FeatureLevel(4), level, "tokens")
 }
@@ -28,12 +28,12 @@ fn needs(wanted: FeatureLevel, level: FeatureLevel, what: &str) -> Result<(), Re
     if level >= wanted {
         return Ok(());
     }
-    // This refusal may go into the log, so it is one that members of an older version know.
+    // This rejection can be written to the log, so it must use a variant that older members can decode.
     let message = format!("{what} can be used once all members of the cluster run this version");
     Err(Refusal::Busy { message: message.into() })
 }
 
-/// Refuses to change the rights of a token, as long as a member could not read that.
+/// Rejects token edits until every member can decode them.
 pub fn check_token_edits(level: FeatureLevel) -> Result<(), Refusal> {
     if level >= FeatureLevel(6) {
         return Ok(());
@@ -42,8 +42,8 @@ pub fn check_token_edits(level: FeatureLevel) -> Result<(), Refusal> {
 }
 
 impl Command {
-    /// Refuses a command that a member of an older version could not read, because such a member would stop.
-    /// [`Command::refuse_newer`] does it for single jobs.
+    /// Rejects a command that an older member cannot decode, because that member would stop. [`Command::refuse_newer`]
+    /// does the same for individual jobs.
     pub fn check_level(&self, level: FeatureLevel) -> Result<(), Refusal> {
         match self {
             Self::PauseFor { .. } => needs(FeatureLevel(4), level, "for_ms"),
@@ -113,7 +113,7 @@ impl LeaseAction {
 }
 
 impl Spec {
-    /// Refuses a spec that needs a higher feature level than this one.
+    /// Rejects a spec that requires a higher feature level than `level`.
     pub fn check_level(&self, level: FeatureLevel) -> Result<(), Refusal> {
         let mut depends = self.ops.iter().flat_map(|op| &op.depends);
         if level < FeatureLevel(4) && depends.any(|depend| matches!(depend.on, JobRef::Group(_))) {
@@ -183,7 +183,7 @@ impl Spec {
             .try_for_each(|(at, op)| op.check().map_err(|refusal| refusal.within(&format!("ops[{at}]"))))
     }
 
-    /// The size of the spec: its texts and payloads, and a constant for the rest.
+    /// Returns the size of the spec: its strings and payloads, plus a constant for the other fields.
     pub fn bytes(&self) -> usize {
         let text = |text: &Option<Box<str>>| text.as_ref().map_or(0, |text| text.len());
         let ops: usize = self.ops.iter().map(OpSpec::bytes).sum();
@@ -301,8 +301,9 @@ impl LeaseAction {
 }
 
 impl LeaseAction {
-    /// Separate from [`Self::check`] because the limit depends on the feature level. Level 1 compared a checkpoint's
-    /// JSON with the limit for what a command writes, and so refused 200 kB that were not text.
+    /// Validates the checkpoint size. This is separate from [`Self::check`] because the limit depends on the feature
+    /// level. Level 1 applies the limit for raw bytes to the JSON encoding, and therefore rejects 200 kB of binary
+    /// data.
     pub fn check_checkpoint(&self, level: FeatureLevel) -> Result<(), Refusal> {
         let LeaseAction::Touch { checkpoint: Some(json), .. } = self else { return Ok(()) };
         let max = match level >= FeatureLevel(2) {
@@ -339,7 +340,7 @@ pub fn check_priority(field: &str, priority: Option<Priority>) -> Result<(), Ref
     check_range(field, priority, -limits::PRIORITY_MAX, limits::PRIORITY_MAX)
 }
 
-/// Refuses rights that would reach further than they seem to. The API asks this for new tokens.
+/// Rejects permissions that grant more than they appear to. The API calls this for new tokens.
 pub fn check_rights(roles: Roles, queues: &[Arc<str>], run_as: Option<&str>) -> Result<(), Refusal> {
     let reaches_all = queues.is_empty() || queues.iter().any(|reach| covers(reach, ALL_QUEUES));
     if roles.allow(Role::Admin) && !reaches_all {
@@ -350,7 +351,7 @@ pub fn check_rights(roles: Roles, queues: &[Arc<str>], run_as: Option<&str>) -> 
     if user.is_empty() || user.contains(|char: char| char.is_control() || char == ':') {
         return Err(Refusal::invalid("run_as", "name a user of the machines that run commands"));
     }
-    // Such a token could bring in commands of any user.
+    // A token with the work role could introduce commands for any user.
     match roles.allow(Role::Work) {
         true => Err(Refusal::invalid("run_as", "this is for tokens that submit, without the roles work and admin")),
         false => Ok(()),

@@ -1,4 +1,4 @@
-//! Keeps the worker's entry in the registry: its name, its capacity, and that it is alive.
+//! Maintains the worker's registry entry: its name, capacity and liveness.
 
 use std::{cell::Cell, sync::Arc, time::Duration};
 
@@ -11,18 +11,18 @@ use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::Capacity;
 
-/// The page calls a worker silent once a heartbeat is 5 s late. Its entry stays for a minute after that.
+/// The web UI marks a worker as silent when a heartbeat is 5 s late. The entry expires about a minute later.
 const HEARTBEAT: Duration = Duration::from_secs(10);
 pub const EXPIRES_MS: u64 = 70_000;
-/// An operator may replace one node after the other, so the worker asks for the members this often.
+/// How often the worker refreshes the member list, because an operator can replace all nodes in quick succession.
 const MEMBERS_EVERY: Duration = Duration::from_secs(1);
-/// The time limit of a heartbeat. If one is late, the next replaces it.
+/// The timeout of a heartbeat. The next heartbeat supersedes a late one.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// The time limit of the last call if the one before it failed: the nodes may be back, or gone for long.
+/// The timeout of the final request if the previous request failed. The nodes may have recovered or may stay down.
 const LAST_PATIENCE: Duration = Duration::from_secs(1);
 
-/// The disk space that the registry knows. A change of it may make the cluster look at all jobs that wait, so small ones
-/// are not told.
+/// The disk space that is reported to the registry. Small changes are not reported, because each change can make the
+/// cluster rescan all waiting jobs.
 pub struct DiskSpace {
     now_mb: Cell<u64>,
     told_mb: Cell<u64>,
@@ -33,7 +33,7 @@ impl DiskSpace {
         Self { now_mb: Cell::new(mb), told_mb: Cell::new(mb) }
     }
 
-    /// Notes what there is for jobs, with what running ones may have used.
+    /// Records the space available to jobs, including the space that running jobs may have used.
     pub fn is(&self, mb: u64) {
         self.now_mb.set(mb);
     }
@@ -47,15 +47,15 @@ impl DiskSpace {
     }
 }
 
-/// Whether output of commands was lost on this machine lately. No node can see that.
+/// Tracks whether this machine recently lost command output, which the nodes cannot observe.
 pub struct OutputLoss {
     outputs: Option<Arc<Outputs>>,
-    /// How many bytes were lost at the last look, and when that had last grown.
+    /// The number of lost bytes at the last check, and when that number last increased.
     seen: Cell<(u64, Option<Instant>)>,
 }
 
 impl OutputLoss {
-    /// Long enough for whoever collects metrics.
+    /// How long a loss is reported, so that a metrics collector has time to see it.
     const TOLD_FOR: Duration = Duration::from_secs(15 * 60);
 
     pub fn of(outputs: Option<&Arc<Outputs>>) -> Self {
@@ -80,13 +80,13 @@ pub struct Registration<'a> {
     pub loss: OutputLoss,
     pub queues: Vec<String>,
     pub kinds: Vec<String>,
-    /// How long a job may take that it claims first.
+    /// The maximum run time of the first job that the worker claims.
     pub time_s: Option<u64>,
 }
 
 impl Registration<'_> {
-    /// Never returns. A worker without an entry still works, but is not listed. Between the heartbeats it asks which
-    /// nodes are members, for its commands and for itself.
+    /// Sends heartbeats and never returns. A worker without an entry still runs jobs but is not listed. Between
+    /// heartbeats, refreshes the member list for the worker and its commands.
     pub async fn keep(&self) {
         let mut heartbeat = tokio::time::interval(HEARTBEAT);
         let mut members = tokio::time::interval(MEMBERS_EVERY);
@@ -127,12 +127,13 @@ impl Registration<'_> {
         self.context.client.call(call).await.map(drop)
     }
 
-    /// Removes the entry. An entry that has already expired counts as removed, and one of another process with this name
-    /// stays: the worker may have been started again while this one ended.
+    /// Removes the entry. An expired entry is treated as removed. An entry of another process with the same name is
+    /// kept, because the worker may have been restarted during this shutdown.
     pub async fn remove(&self) -> Result<(), ClientError> {
         let patience = self.context.client.unserved_since().map_or(PATIENCE, |_| LAST_PATIENCE);
         let call = Call::read("/v1/workers", Instant::now() + patience);
-        // A token that only works may not look. Then the entry is removed, and a new process soon enters itself again.
+        // A work-only token cannot list workers. In that case, remove the entry anyway: a new process soon registers
+        // again.
         let known = self.context.client.call(call).await.and_then(|answer| answer.json()).unwrap_or(Value::Null);
         let mut entries = known["workers"].as_array().into_iter().flatten();
         if entries.any(|entry| entry["id"] == *self.name && entry["pid"] != std::process::id()) {

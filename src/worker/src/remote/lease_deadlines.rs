@@ -1,4 +1,4 @@
-//! Computes how long the leases of a remote worker last. A lease is counted from when the call that granted or renewed
+//! Computes the lease deadlines of a remote worker. A lease is measured from when the request that granted or renewed
 //! it was *sent*, on a clock that includes suspend.
 
 use std::{collections::BTreeMap, time::Duration};
@@ -6,8 +6,8 @@ use std::{collections::BTreeMap, time::Duration};
 use raftq_api::LeaseId;
 use raftq_common::clock::boottime::Boottime;
 
-/// For the commands, a lease ends this long before it does for the cluster. TERM, the grace and KILL must fit into this
-/// time, if the lease is long enough.
+/// A lease expires this much earlier for commands than for the cluster. SIGTERM, the grace period and SIGKILL must fit
+/// in this margin, if the lease is long enough.
 const MARGIN: Duration = Duration::from_millis(1500);
 
 #[derive(Default)]
@@ -19,13 +19,13 @@ struct Renewal {
 }
 
 impl Renewals {
-    /// Adds a lease that was granted by a call sent at `sent`. Returns until when its command may run.
+    /// Adds a lease that was granted by a request sent at `sent`. Returns the command's deadline.
     pub fn insert(&mut self, lease: LeaseId, lease_ms: u64, sent: Boottime) -> Boottime {
         self.0.insert(lease, Renewal { lease_ms, touch_at: sent.after_ms(lease_ms / 3) });
         valid_until(sent, lease_ms)
     }
 
-    /// The lease was renewed by a call sent at `sent`. Returns until when its command may run.
+    /// Returns the command's new deadline after a renewal that was sent at `sent`.
     pub fn renewed(&self, lease: LeaseId, sent: Boottime) -> Option<Boottime> {
         self.0.get(&lease).map(|renewal| valid_until(sent, renewal.lease_ms))
     }

@@ -1,4 +1,4 @@
-//! Translates lease calls into API requests, and the API's answers into what the lease holder reads.
+//! Translates lease calls into API requests, and API responses into input for the lease holder.
 
 use raftq_api::{ErrorBody, LeaseItem, LeaseResult};
 use serde_json::value::RawValue;
@@ -6,7 +6,7 @@ use serde_json::value::RawValue;
 use super::live_output::LiveOutput;
 use crate::leases::{CancelSignal, LeaseCall, LeaseState, Refused};
 
-/// The API form of a call. Jobs that a command left are sent as it wrote them. A touch also carries new output.
+/// Converts a call to its API form. Child jobs are sent as the command wrote them. A touch also carries new output.
 pub fn item(call: LeaseCall, live: &mut LiveOutput) -> LeaseItem {
     let output = if call.is_touch() { live.take(call.lease) } else { None };
     let LeaseCall { job, lease, action, children } = call;
@@ -14,8 +14,7 @@ pub fn item(call: LeaseCall, live: &mut LiveOutput) -> LeaseItem {
     LeaseItem { job, lease, output, jobs, ..action.into() }
 }
 
-/// A line that is not JSON is sent as a string. That is no valid spec, so the cluster refuses it as it would for the
-/// pool.
+/// Wraps a line that is not JSON in a string. The cluster then rejects the invalid spec, as it does for the pool.
 fn child(line: &str) -> Option<Box<RawValue>> {
     let string = || serde_json::value::to_raw_value(line).ok();
     RawValue::from_string(line.to_owned()).ok().or_else(string)

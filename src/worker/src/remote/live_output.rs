@@ -1,4 +1,4 @@
-//! Collects what running commands have written. Touches carry it to the leader, which shows it to users.
+//! Collects the output of running commands. Touches carry the output to the leader, which shows it to users.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -14,7 +14,7 @@ const LOOK: Duration = Duration::from_secs(1);
 pub struct LiveOutput {
     latest: BTreeMap<LeaseId, Latest>,
     looks: FuturesUnordered<BoxFuture<'static, (Handle, Option<Tail>)>>,
-    /// For each output that was taken, `LEASE:STDOUT:STDERR`: how many bytes were written in all.
+    /// The total byte counts for each output that was taken, as `LEASE:STDOUT:STDERR`.
     totals: Vec<String>,
 }
 
@@ -22,7 +22,7 @@ pub struct LiveOutput {
 struct Latest {
     tail: Tail,
     is_news: bool,
-    /// Nothing follows.
+    /// Whether this is the command's final output.
     is_last: bool,
 }
 
@@ -32,15 +32,15 @@ impl LiveOutput {
         self.looks.push(look(handle));
     }
 
-    /// Waits for the next run that has written something, or for ever while no command runs.
+    /// Waits for the next run with new output. Stays pending while no command is running.
     pub async fn next(&mut self) -> LeaseId {
         loop {
             let Some((handle, tail)) = self.looks.next().await else { return std::future::pending().await };
             let lease = handle.lease();
-            // Without a tail the command has ended.
+            // A missing tail means that the command has exited.
             let (Some(latest), Some(tail)) = (self.latest.get_mut(&lease), tail) else { continue };
             self.looks.push(look(handle));
-            // The memory alone, which always changes, is not worth a touch.
+            // Memory usage changes constantly and does not justify a touch by itself.
             if (&latest.tail.stdout, &latest.tail.stderr) != (&tail.stdout, &tail.stderr) {
                 *latest = Latest { tail, is_news: true, is_last: false };
                 return lease;
@@ -66,7 +66,7 @@ impl LiveOutput {
         (!totals.is_empty()).then(|| totals.join(","))
     }
 
-    /// The command has ended. `rest` is the end of its output, if its report leaves something out.
+    /// Records that the command exited. `rest` is the tail of the output if the command's report is truncated.
     pub fn ended(&mut self, lease: LeaseId, rest: Option<Tail>) {
         match rest {
             Some(tail) => drop(self.latest.insert(lease, Latest { tail, is_news: true, is_last: true })),

@@ -1,4 +1,4 @@
-//! The worker's only loop: it claims jobs, reports to the cluster, and decides when to end.
+//! The worker's event loop, which claims jobs, reports to the cluster and decides when to exit.
 
 mod config;
 mod heartbeat;
@@ -35,27 +35,28 @@ use crate::{
     leases::{Ended, Grant, Instruction, LeaseHolder, Meaning, actions},
 };
 
-/// The longest wait of a claim. A worker that is told to end must wait for the answer, because the leases of a lost
-/// answer count as lost.
+/// The long-poll duration of a claim. A worker that is shutting down must wait for the response, because the leases in
+/// a dropped response are treated as lost.
 const CLAIM_WAIT: Duration = Duration::from_secs(3);
-/// How long a claim may look for a leader.
+/// How long a claim can spend finding a leader.
 const CLAIM_TIMEOUT: Duration = Duration::from_secs(30);
-/// If a report gets no answer for this long, a new one is built, with newer touches.
+/// A report without a response is rebuilt with newer touches after this time.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause after a failed call.
 const PAUSE: Duration = Duration::from_millis(500);
-/// From TERM to KILL for commands that are interrupted when the worker ends.
+/// The time between SIGTERM and SIGKILL for commands that a shutdown interrupts.
 const END_GRACE: Duration = Duration::from_secs(5);
-/// How long an ending worker waits for its last reports.
+/// How long a stopping worker waits for responses to its final reports.
 const END_TIMEOUT: Duration = Duration::from_secs(20);
-/// The same if no node answers or none leads. It is longer than an election, and short enough for a user who waits.
+/// Replaces `END_TIMEOUT` if no node responds or there is no leader. This time is longer than an election but short
+/// enough for a waiting user.
 const UNSERVED_TIMEOUT: Duration = Duration::from_millis(1500);
-/// How long it then takes to send what commands have written.
+/// The additional time for uploading the remaining output.
 const LAST_OUTPUT_TIMEOUT: Duration = Duration::from_secs(10);
-/// The same after a second signal to end. Killed commands are gone sooner.
+/// The shutdown timeout after a second signal. Killed commands exit within this time.
 const HASTENED_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// How often an ending worker checks whether waiting still makes sense.
+/// How often a stopping worker checks whether to keep waiting.
 const END_POLL: Duration = Duration::from_millis(100);
 
 type Asking<'a, T> = Option<Pin<Box<dyn Future<Output = (Boottime, T)> + 'a>>>;
@@ -86,27 +87,27 @@ struct Station<'a> {
     /// Granted jobs that do not run yet.
     granted: BTreeMap<LeaseId, ClaimedJob>,
     telling: Asking<'a, (LeasesRequest, Result<LeasesAnswer, ClientError>)>,
-    /// The call under way carries a claim.
+    /// Whether the request in flight carries a claim.
     telling_claims: bool,
-    /// The last request with reports and a claim was refused as a whole. The claim may be at fault, so for now claims
-    /// go alone.
+    /// Whether claims are sent separately. Set after a combined request was rejected, because the claim may be the
+    /// cause.
     claims_apart: bool,
     claiming: Asking<'a, Result<ClaimAnswer, ClientError>>,
     not_before: Instant,
-    /// The last problem that was printed, while it lasts. So an outage is reported once and not with each attempt.
+    /// The last problem that was printed, so that an outage is reported once instead of on every retry.
     problem: Option<String>,
     ends_at: Option<Instant>,
-    // These four say how the worker ends. They are no phases: one that ends already may meet a fault, and be told to.
-    /// When the worker began to end. It claims nothing since, and ends when everything is reported.
+    // The next four fields describe the shutdown. They are not phases: a stopping worker can still hit a fault or
+    // receive a signal.
+    /// When the shutdown started. The worker stops claiming and exits after reporting everything.
     ending_since: Option<Instant>,
-    /// An error that no repetition can solve. The worker claims nothing more, and ends with this error once its jobs
-    /// are over.
+    /// A permanent error. The worker stops claiming and exits with this error after its jobs finish.
     fault: Option<ClientError>,
-    /// A signal has told the worker to end.
+    /// Whether the worker has received a shutdown signal.
     was_told: bool,
     /// When a second signal came. The worker then kills its commands and waits only briefly.
     hastened_at: Option<Instant>,
-    /// When a command of this worker last ended.
+    /// When a command of this worker last exited.
     last_ended: Instant,
     idle: bool,
 }
@@ -151,7 +152,7 @@ pub async fn run(
     ended
 }
 
-/// The capacity for jobs: the whole machine, or the part that the flags allow.
+/// Returns the capacity for jobs: the entire machine, or the part that the flags allow.
 fn room(config: &RemoteWorkerConfig, runner: &Runner) -> Capacity {
     let machine = runner.machine();
     Capacity {
@@ -200,7 +201,7 @@ impl<'a> Station<'a> {
 
     async fn run(mut self) -> Result<(), WorkerError> {
         let mut ending = Ending::listen()?;
-        // LSF sends it when the time of an allocation is over.
+        // LSF sends SIGUSR2 when an allocation expires.
         let mut time_is_over = signal(SignalKind::user_defined2())?;
         systemd::tell("READY=1\nSTATUS=takes jobs");
         self.context.observer.worker_started(&self.config.queues, self.room.slots);
@@ -229,9 +230,9 @@ impl<'a> Station<'a> {
         }
     }
 
-    /// Handles a signal to end. The second one means that the user does not want to wait.
+    /// Handles a shutdown signal. A second signal skips the grace period.
     fn told_to_end(&mut self) {
-        // The worker may already be ending by itself, and that is not the first signal.
+        // Track signals separately, because the worker may have started to shut down without a signal.
         if !std::mem::replace(&mut self.was_told, true) {
             self.context.observer.note("stopping running jobs; press Ctrl-C again to kill them at once");
             return self.begin_to_end();
@@ -240,7 +241,7 @@ impl<'a> Station<'a> {
         self.interrupt_all(Duration::ZERO);
     }
 
-    /// Claims no more jobs, stops the running ones and gives them back.
+    /// Stops claiming, interrupts the running jobs and releases them.
     fn begin_to_end(&mut self) {
         if self.ending_since.is_none() {
             systemd::tell("STOPPING=1\nSTATUS=ends: stops its commands and gives their jobs back");
@@ -253,8 +254,8 @@ impl<'a> Station<'a> {
         self.holder.table().running().for_each(|(_, lease)| self.holder.interrupt(lease, grace));
     }
 
-    /// When an ending worker stops waiting for answers. Unreported jobs, and grants whose answer was lost, then wait
-    /// until their leases end.
+    /// Returns when a stopping worker gives up waiting for responses. Unreported jobs and grants in lost responses then
+    /// wait until their leases expire.
     fn gives_up_at(&self) -> Option<Instant> {
         let since = self.ending_since?;
         let told_by = since + END_GRACE + END_TIMEOUT;
@@ -270,8 +271,8 @@ impl<'a> Station<'a> {
         quiet && (ends || (self.config.exit_when_idle && self.has_idled()))
     }
 
-    /// A worker that waits for more jobs also ends if no node answers for that long. It has an allocation that others
-    /// could use.
+    /// Returns whether the worker has been idle long enough to exit. Time without a responding node also qualifies,
+    /// because the worker holds an allocation that others could use.
     fn has_idled(&self) -> bool {
         let Some(enough) = self.config.idle_time else { return self.idle };
         let is_unserved = || self.context.client.unserved_since().is_some_and(|since| since.elapsed() >= enough);
@@ -293,7 +294,7 @@ impl<'a> Station<'a> {
         let told = [touch, news].into_iter().flatten().min().filter(|_| self.telling.is_none());
         let end = self.ends_at.filter(|_| self.ending_since.is_none()).map(|at| at - END_GRACE.min(at - now));
         let pause = Some(self.not_before).filter(|at| *at > now);
-        // Whether a node answers may change without an event, so an ending worker checks again soon.
+        // Node availability can change without an event, so a stopping worker polls.
         let look = if self.ending_since.is_some() { END_POLL } else { CLAIM_TIMEOUT };
         // No report is sent before the pause is over.
         let told = told.map(|at| at.max(self.not_before));
@@ -301,8 +302,7 @@ impl<'a> Station<'a> {
         soonest.unwrap_or(now + look).min(now + look)
     }
 
-    /// Sends everything that is to be reported in one request. Adds a claim if a slot is free and no other claim is
-    /// under way.
+    /// Sends all pending reports in one request. Adds a claim if a slot is free and no other claim is in flight.
     fn tell(&mut self) {
         let now = Instant::now();
         if self.telling.is_some() || now < self.not_before {
@@ -343,9 +343,9 @@ impl<'a> Station<'a> {
         self.claiming = Some(Box::pin(async move { (sent, async { client.call(call?).await?.json() }.await) }));
     }
 
-    /// The next claim. A claim in the same request as a finish starts its jobs at once, because the worker is awake. A
-    /// long poll may be answered while the worker is frozen. So its jobs are started by another call, and count no
-    /// attempt until then.
+    /// Builds the next claim. A claim that accompanies a finish starts its jobs immediately, because the worker is
+    /// known to be running. A long poll can complete while the worker is frozen, so its jobs are started by a separate
+    /// call and use no attempt until then.
     fn next_claim(&self, wait: Duration) -> Option<ClaimRequest> {
         let room = match self.config.disk_mb {
             Some(_) => self.room,
@@ -438,13 +438,13 @@ impl<'a> Station<'a> {
         self.granted.retain(|lease, _| holder.table().holds(*lease));
     }
 
-    /// The whole request was refused: for its claim, for one report, or for another reason.
+    /// Handles the rejection of an entire request, which the claim, one report or something else can cause.
     fn refused(&mut self, error: ErrorBody) -> Vec<Instruction> {
         let refused = lease_requests::refused(&error);
         if refused.meaning() != Meaning::Content {
             self.holder.unanswered();
             self.failed(ClientError::Refused(error));
-            // A token that has ended, or lost a queue, may claim no more. Without a claim its reports are accepted.
+            // A token that expired or lost access to a queue cannot claim, but reports without a claim are accepted.
             if self.fault.is_some() && !self.telling_claims {
                 // The cluster will accept no reports about these jobs.
                 self.begin_to_end();
@@ -496,7 +496,7 @@ impl<'a> Station<'a> {
         }
     }
 
-    /// A node has answered.
+    /// Records that a node responded.
     fn served(&mut self) {
         self.context.observer.request_succeeded(self.context.client);
         if self.problem.take().is_some() {
@@ -504,11 +504,11 @@ impl<'a> Station<'a> {
         }
     }
 
-    /// Handles a failed call. Most failures pass: no leader, no disk space, a node that does not answer. Meanwhile
-    /// commands go on running, and their reports are kept.
+    /// Handles a failed request. Most failures are transient: no leader, no disk space or an unreachable node. Commands
+    /// keep running, and their reports are retained.
     fn failed(&mut self, error: ClientError) {
         let problem = error.to_string();
-        // The worker ends with this error, and prints it then.
+        // Avoid printing the error twice if the worker is about to exit with it.
         let is_last_word = is_final(&error) && self.holder.table().is_settled();
         if !is_last_word && self.problem.as_ref() != Some(&problem) {
             self.context.observer.note(&problem);
@@ -517,7 +517,7 @@ impl<'a> Station<'a> {
         }
         self.not_before = Instant::now() + PAUSE;
         if is_revoked(&error) {
-            // Nobody takes its reports any more, and others may run its jobs by now.
+            // The cluster no longer accepts this worker's reports, and other workers may already be running its jobs.
             self.begin_to_end();
             self.hastened_at.get_or_insert_with(Instant::now);
             self.interrupt_all(Duration::ZERO);
@@ -528,13 +528,13 @@ impl<'a> Station<'a> {
     }
 }
 
-/// Whether somebody has taken this worker's token away.
+/// Returns whether this worker's token was revoked.
 fn is_revoked(error: &ClientError) -> bool {
     let ClientError::Refused(error) = error else { return false };
     error.code == "unauthorized" && error.details.get("reason").is_some_and(|reason| reason == "revoked")
 }
 
-/// Whether no repetition can help: the worker asks for something that can't exist, or the node belongs to another
+/// Returns whether retrying is pointless, for example because the request is invalid or the node belongs to another
 /// cluster.
 fn is_final(error: &ClientError) -> bool {
     match error {
@@ -548,7 +548,7 @@ fn is_final(error: &ClientError) -> bool {
     }
 }
 
-/// Waits for the answer to the call. Waits for ever if there is none.
+/// Waits for the response to the request in flight. Stays pending if there is no request.
 async fn answer_of<T>(asking: &mut Asking<'_, T>) -> (Boottime, T) {
     match asking {
         Some(asking) => asking.as_mut().await,

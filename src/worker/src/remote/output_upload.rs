@@ -1,6 +1,6 @@
-//! Sends a node what commands write beyond the ends that their reports keep. It lies in files of this worker until a node
-//! has all of it, so a connection that breaks costs nothing. Each answer says how far the node has come: another node
-//! begins anew.
+//! Uploads the output that does not fit in the head and tail of a command's report. The worker stores the output in
+//! local files until a node has all of it, so a broken connection loses nothing. Each response contains the node's
+//! offset, which lets the upload restart on a different node.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -16,24 +16,24 @@ use tokio::time::Instant;
 
 /// How often to look for new output.
 const LOOK: Duration = Duration::from_millis(100);
-/// After a failure, when to try again.
+/// The delay before retrying a failed upload.
 const PAUSE: Duration = Duration::from_secs(2);
-/// If the cluster's version takes no outputs, when to ask again: it may be upgraded.
+/// The retry delay if the cluster's version does not accept output. The cluster may be upgraded later.
 const PAUSE_OLD: Duration = Duration::from_secs(60);
 const SEND_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a node may take for one piece before another is asked. Links that carry 30 KB a second are fast enough.
+/// The timeout for one piece before trying another node. A link with 30 KB per second is fast enough.
 const ATTEMPT: Duration = Duration::from_secs(10);
 
 pub struct Sender<'a> {
     context: WorkerContext<'a>,
-    /// One of its own: a slow piece must not delay what the worker reports.
+    /// A dedicated client, so that a slow upload cannot delay the worker's reports.
     client: Client,
     outputs: Arc<Outputs>,
-    /// The next byte of each stream that a node lacks.
+    /// The next offset to upload for each stream.
     next: BTreeMap<Run, [u64; 2]>,
     /// The run that was tried last.
     last_tried: Option<Run>,
-    /// The last problem that was printed, while it lasts.
+    /// The last problem that was printed, until it is resolved.
     problem: Option<String>,
 }
 
@@ -48,7 +48,7 @@ impl<'a> Sender<'a> {
         Ok(Self { context, client, outputs, next: BTreeMap::new(), last_tried: None, problem: None })
     }
 
-    /// Never returns.
+    /// Uploads output continuously and never returns.
     pub async fn keep(&mut self) {
         loop {
             let pause = match self.send_all().await {
@@ -66,7 +66,7 @@ impl<'a> Sender<'a> {
         }
     }
 
-    /// Sends what is left, once all commands have ended. Gives up if no node takes it.
+    /// Uploads the remaining output after all commands have exited. Gives up if no node accepts the output.
     pub async fn finish(&mut self, within: Duration) {
         let deadline = Instant::now() + within;
         self.report_evictions();
@@ -95,7 +95,7 @@ impl<'a> Sender<'a> {
         for (run, is_open) in starting_after(runs, self.last_tried) {
             self.last_tried = Some(run);
             match self.send(run, is_open).await {
-                // The job was deleted, or its lease ended long ago.
+                // The job was deleted, or its lease expired long ago.
                 Err(ClientError::Refused(error)) if is_gone(&error) => self.forget(run).await,
                 sent => sent?,
             }
@@ -132,7 +132,7 @@ impl<'a> Sender<'a> {
 
     async fn forget(&mut self, run: Run) {
         self.next.remove(&run);
-        // What stays goes with the worker's directory.
+        // Ignore errors, because remaining files are deleted with the worker's directory.
         drop(self.outputs.run_blocking(Lane::Write, move |outputs| outputs.remove_run(run)).await);
     }
 
@@ -160,7 +160,7 @@ fn starting_after(mut runs: Vec<(Run, bool)>, last: Option<Run>) -> Vec<(Run, bo
     runs
 }
 
-/// Returns the first byte that the node lacks.
+/// Uploads a piece and returns the next offset that the node expects.
 async fn put(client: &Client, parcel: Parcel) -> Result<u64, ClientError> {
     let Parcel { run, stream, from, skip, last, bytes } = parcel;
     let query = [
@@ -178,7 +178,7 @@ fn is_gone(error: &ErrorBody) -> bool {
     error.code == "stale_lease" || error.code == "not_found" && !error.details.is_empty()
 }
 
-/// No node has a version that takes outputs. Without details it is the path that they do not know.
+/// Returns whether the cluster's version does not accept output. `not_found` without details means an unknown route.
 fn is_unknown(error: &ErrorBody) -> bool {
     error.code == "not_found" && error.details.is_empty()
 }

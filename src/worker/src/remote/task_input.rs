@@ -8,7 +8,7 @@ use crate::{
     leases::{Grant, actions},
 };
 
-/// `None` if the cluster granted a job without a lease or an op, which no version does.
+/// Returns `None` if the cluster granted a job without a lease or an op, which no version does.
 pub fn grant(claimed: &ClaimedJob) -> Option<Grant> {
     let op = claimed.op.as_ref()?;
     Some(Grant {
@@ -17,18 +17,18 @@ pub fn grant(claimed: &ClaimedJob) -> Option<Grant> {
         lease: claimed.lease?,
         attempt: op.attempts,
         needs: claimed.job.needs.unwrap_or_default().into(),
-        // The API does not say whether the job may run again.
+        // The API does not report whether the job can be rerun.
         reruns: false,
     })
 }
 
-/// `cluster` is what the command learns of it.
+/// Builds the runner's task. `cluster` is the connection information that the command receives.
 pub fn task(claimed: ClaimedJob, grant: Grant, cluster: ClusterAccess, until: Boottime) -> Task {
     let op = claimed.op.unwrap_or_default();
     let args = match (op.args, op.body) {
         (Some(args), _) => args.get().to_owned(),
         (None, Some(Body::Text(text))) => text.into(),
-        // No kind that runs here has binary arguments. The runner reports the mistake.
+        // No kind that this worker runs has binary arguments. The runner reports the error.
         (None, Some(Body::Binary(_)) | None) => String::new(),
     };
     Task {

@@ -1,4 +1,5 @@
-//! Who was refused for his token, or would be. A node knows only the requests that came to it, so all nodes are asked.
+//! Collects the requests that failed authentication or would fail it. Each node records only the requests that it
+//! received, so this module queries all nodes.
 
 use std::{collections::BTreeMap, time::Duration};
 
@@ -6,7 +7,7 @@ use serde_json::{Value, json};
 
 use crate::{context::Context, error::Failure};
 
-/// The answer to `GET /v1/auth`, with the refusals of all nodes that the client knows.
+/// Returns the `GET /v1/auth` response with the rejections of all known nodes.
 pub async fn everywhere(context: &Context) -> Result<Value, Failure> {
     let mut answer: Value = context.read("/v1/auth", &[]).await?;
     if answer["refused"].is_null() || context.is_local() {

@@ -1,4 +1,4 @@
-//! `raftq auth`: who this command is and what it may do, whether tokens are required, and who is refused.
+//! `raftq auth`: shows the caller's identity and permissions, whether tokens are required, and rejected requests.
 
 mod denials;
 
@@ -31,7 +31,7 @@ pub struct AuthArgs {
 #[derive(Deserialize)]
 struct AuthView {
     mode: String,
-    /// Whose token the request has shown.
+    /// The user whose token authenticated the request.
     you: Option<UserView>,
     refused: Option<Vec<RefusedView>>,
 }
@@ -56,7 +56,7 @@ struct TimesView {
     last_at: u64,
 }
 
-/// Asks whether the cluster may be open to everybody who reaches it, if other machines do.
+/// Prompts before opening the cluster to unauthenticated clients, if other machines can reach the cluster.
 async fn may_open(context: &Context) -> Result<bool, Failure> {
     let answer: Value = context.read("/v1/auth", &[]).await?;
     match answer["reachable"].as_str() {
@@ -101,13 +101,13 @@ pub async fn auth(context: &Context, args: AuthArgs) -> Outcome {
     Ok(Exit::Ok)
 }
 
-/// Whether the queues of his token leave him less than its role says.
+/// Returns whether the token's queue scope restricts its role.
 fn is_narrowed(you: &UserView) -> bool {
     let operates = you.roles.iter().any(|role| matches!(&**role, "operate" | "admin"));
     operates && !you.queues.is_empty() && you.queues.iter().all(|queue| &**queue != "*")
 }
 
-/// Who the command is to the cluster, and what he may do.
+/// Describes the caller's identity and permissions.
 fn about(you: &UserView) -> Vec<(&'static str, String)> {
     let end = you.expires_at.map_or_else(|| "never".to_owned(), |at| units::show_time(at.0));
     let queues = if you.queues.is_empty() { "*".to_owned() } else { you.queues.join(",") };

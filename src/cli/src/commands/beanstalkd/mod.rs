@@ -1,6 +1,6 @@
-//! `raftq beanstalkd`: serves clients of beanstalkd, in the place of that program and with its flags.
+//! `raftq beanstalkd`: a drop-in replacement for beanstalkd that accepts the same flags.
 //!
-//! It listens first and then starts the rest, so that clients which connect too early wait and are not refused.
+//! The process binds its socket before starting anything else, so early clients wait instead of failing to connect.
 
 mod temp_dir;
 
@@ -32,7 +32,7 @@ pub const NOTES: &str = "Without --server and RAFTQ_SERVER it starts a cluster o
                          SIGUSR1: refuse new jobs here from now on. SIGTERM: give back what clients hold, and end.\n\n\
                          Examples:\n  raftq beanstalkd --server n1:7401,n2:7401,n3:7401\n  raftq beanstalkd -b /var/lib/beanstalkd";
 
-/// The largest body: a job's spec may have 1 MiB, and this is left beside the rest of it.
+/// The maximum body size: the 1 MiB limit of a job spec, minus space for the other fields.
 const JOB_BYTES_MAX: u64 = (1 << 20) - 1_024;
 const JOB_BYTES_DEFAULT: u64 = 65_535;
 const LOOPBACK: &str = "127.0.0.1";
@@ -84,7 +84,7 @@ pub struct BeanstalkdArgs {
     never_compact: bool,
 }
 
-/// Runs until the process is told to stop. Call this before any thread is started.
+/// Runs until the process receives a shutdown signal. Call this before starting any thread.
 pub fn run(common: &Common, args: BeanstalkdArgs) -> Outcome {
     let output = Output::choose(common.json).without_waiting();
     if args.version {
@@ -94,7 +94,7 @@ pub fn run(common: &Common, args: BeanstalkdArgs) -> Outcome {
     args.remarks(output);
     let bound = args.bind(output)?;
     let has_cluster = names_a_cluster();
-    // The other user may not be able to read it.
+    // Read the token before switching users, because the new user may not have access to the file.
     let token = if has_cluster { token_source::find(common)? } else { None };
     if let Some(user) = &args.user {
         become_user(user)?;
@@ -106,7 +106,7 @@ pub fn run(common: &Common, args: BeanstalkdArgs) -> Outcome {
 }
 
 impl BeanstalkdArgs {
-    /// Tells of flags that have no effect.
+    /// Warns about flags that have no effect.
     fn remarks(&self, output: Output) {
         for (flag, is_given) in [
             ("-f", self.sync_ms.is_some()),
@@ -125,7 +125,7 @@ impl BeanstalkdArgs {
         }
     }
 
-    /// `worker` is the name under which the cluster knows this process.
+    /// Builds the options. `worker` is the worker ID of this process in the cluster.
     fn options(&self, worker: String) -> Options {
         Options {
             worker: WorkerRef { id: worker.into(), host: raftq_worker::host_name().into(), pid: std::process::id() },
@@ -173,7 +173,7 @@ impl BeanstalkdArgs {
     }
 }
 
-/// Gives up root's rights, as beanstalkd does.
+/// Drops root privileges, as beanstalkd does.
 fn become_user(name: &str) -> Result<(), Failure> {
     let refused = |error: nix::Error| Failure::usage(format!("cannot become user {name}: {error}"));
     let user = User::from_name(name).map_err(refused)?;
@@ -186,7 +186,7 @@ fn become_user(name: &str) -> Result<(), Failure> {
     initgroups(&login, gid).and_then(|()| setgid(gid)).and_then(|()| setuid(user.uid)).map_err(refused)
 }
 
-/// Whether the user has named a cluster. `--server` has a default, which does not count here.
+/// Returns whether the user specified a cluster. The default value of `--server` is ignored.
 fn names_a_cluster() -> bool {
     let Ok(matches) = Cli::command().try_get_matches() else { return false };
     let Some((_, matches)) = matches.subcommand() else { return false };
@@ -195,7 +195,7 @@ fn names_a_cluster() -> bool {
     is_named && servers.any(|server| !server.trim().is_empty())
 }
 
-/// `token_file` is where the token was read.
+/// Creates a client. `token_file` is the file that the token came from.
 fn client_of(
     servers: Vec<String>,
     ca: Option<&Path>,
@@ -211,7 +211,7 @@ fn client_of(
     Ok(Client::with_token_of(options, ca, token, token_file)?)
 }
 
-/// Serves clients beside the application, for a cluster elsewhere.
+/// Serves clients as a proxy for an external cluster.
 fn serve(common: &Common, args: &BeanstalkdArgs, bound: Bound, token: Option<Secret>) -> Outcome {
     node::log_to_stderr(args.log_level());
     raftq_common::os::rlimit::raise_limit();
@@ -232,7 +232,7 @@ fn serve(common: &Common, args: &BeanstalkdArgs, bound: Bound, token: Option<Sec
     })
 }
 
-/// Resolves at SIGUSR1.
+/// Returns a future that resolves on SIGUSR1.
 fn drain() -> std::io::Result<Event> {
     let mut told = signal(SignalKind::user_defined1())?;
     Ok(Box::pin(async move {
@@ -240,16 +240,16 @@ fn drain() -> std::io::Result<Event> {
     }))
 }
 
-/// Serves clients with a cluster of one node inside.
+/// Serves clients from an embedded single-node cluster.
 fn serve_alone(args: &BeanstalkdArgs, bound: Bound) -> Outcome {
     let temporary = args.data_dir.is_none().then(Temporary::new).transpose()?;
     let data_dir = match (&args.data_dir, &temporary) {
-        // The directory may hold beanstalkd's own log, which is left alone.
+        // Use a subdirectory, because the directory may contain beanstalkd's own log.
         (Some(directory), _) => directory.join("raftq"),
         (None, Some(temporary)) => temporary.path.join("data"),
         (None, None) => unreachable!("a process without a directory has a temporary one"),
     };
-    // The cluster inside has no other worker of this name.
+    // The embedded cluster has no other worker with this name.
     let options = Options { owns_cluster: true, ..args.options("beanstalkd".to_owned()) };
     let beside = move |inside: Inside| -> Event {
         Box::pin(async move {

@@ -1,4 +1,4 @@
-//! A directory for the jobs of a process without `-b`. It goes with the process.
+//! The temporary data directory of a process without `-b`. The directory is removed when the process exits.
 
 use std::{
     fs::{self, File},
@@ -14,18 +14,18 @@ use nix::{
 use crate::error::Failure;
 
 const MEMORY: &str = "/dev/shm";
-/// Containers have 64 MB of shared memory, which a few thousand jobs fill.
+/// The minimum free space. Containers have only 64 MB of shared memory, which a few thousand jobs fill.
 const ROOM_MIN: u64 = 1 << 30;
-/// The directories are named like this.
+/// The prefix of the directory names.
 const PREFIX: &str = "raftq-beanstalkd-";
-/// It is there where logind runs.
+/// This path exists on systems that run logind.
 const LOGIND: &str = "/run/systemd/users";
-/// The users below are not people.
+/// Lower user IDs belong to system accounts.
 const FIRST_PERSON: u32 = 1000;
 
 pub struct Temporary {
     pub path: PathBuf,
-    /// Tells other processes that the directory is in use. What cleans such places leaves it alone, too.
+    /// Marks the directory as in use, both for other raftq processes and for temporary file cleaners.
     _lock: File,
 }
 
@@ -38,8 +38,8 @@ impl Temporary {
         Ok(Self::make_in(&choose(memory, disk, logs_out))?)
     }
 
-    /// The directory gets its name once it is locked. Before that, another process that starts would take it for one that
-    /// was left behind.
+    /// Creates and locks the directory before giving it the final name. Otherwise, another starting process could
+    /// mistake the directory for an abandoned one.
     fn make_in(parent: &Path) -> io::Result<Self> {
         let name = format!("{PREFIX}{:016x}", rand::random::<u64>());
         let (unnamed, path) = (parent.join(format!(".{name}")), parent.join(name));
@@ -59,7 +59,7 @@ impl Drop for Temporary {
 
 type Place = (io::Result<u64>, PathBuf);
 
-/// Memory, if it has room and stays. When a person logs out, logind empties it of his files.
+/// Prefers shared memory if it has enough space and is not at risk: logind deletes a user's files there at logout.
 fn choose(memory: Place, disk: Place, logs_out: bool) -> PathBuf {
     match (memory.0, disk.0) {
         // The disk of a container may be read-only.
@@ -70,7 +70,7 @@ fn choose(memory: Place, disk: Place, logs_out: bool) -> PathBuf {
     }
 }
 
-/// How much room there is for this process.
+/// Returns the space that is available to this process, in bytes.
 fn free(directory: &Path) -> io::Result<u64> {
     access(directory, AccessFlags::W_OK)?;
     let disk = statvfs(directory)?;

@@ -1,10 +1,10 @@
-//! `raftq drill`: disturbs the leader again and again under load, and counts what was lost.
+//! `raftq drill`: repeatedly disrupts the leader under load and counts lost jobs.
 //!
-//! The load submits, claims and finishes jobs. A round is one disturbance: a planned handover, or a command from the
-//! user (`--do 'scripts/cluster kill-leader'`). The gap of a round is the longest time before the next round in which
-//! the whole cluster answered nothing. At the end, no acknowledged job may be missing, and none may have been granted
-//! again while its lease was running. All members are read meanwhile, and [`raftq_common::checker`] compares what was said of the
-//! jobs with the promises of docs/guarantees.md.
+//! The load submits, claims and finishes jobs. Each round is one disruption: a leadership transfer or a user's command
+//! (`--do 'scripts/cluster kill-leader'`). The gap of a round is the longest period without any response from the
+//! cluster before the next round. The drill fails if an acknowledged job is missing, or if a job was granted again
+//! during a valid lease. The drill also reads from all members, and [`raftq_common::checker`] checks the observed job states
+//! against docs/guarantees.md.
 
 use std::{collections::HashMap, time::Duration};
 
@@ -43,7 +43,7 @@ pub async fn run(context: &Context, args: DrillArgs) -> Outcome {
     let target = Target::find(&context.client, context.deadline()).await?;
     let requests = Requests::random();
     let (silence, stop) = (SilenceMeter::default(), StopSignal::default());
-    // The run ends after its rounds.
+    // The number of rounds limits the run, so the window has no deadline.
     let window = Window::new(Instant::now(), None);
     let load = Load::single_jobs(context.is_local());
     let witness = Witness::of_run(args.pause * (2 * args.rounds + 1));

@@ -46,7 +46,7 @@ const BARE_LOOP: Duration = Duration::from_secs(2);
 pub async fn run(context: &Context, args: ExecArgs) -> Outcome {
     let pool: PoolView = context.read("/v1/pool", &[]).await?;
     let Some(size) = args.pool_size else { return measure(context, &args, &pool).await };
-    // A signal now ends only the measurement (after the comparison loop), so that the pool gets its old size back.
+    // From here on, a signal stops only the measurement, so that the pool's original size is restored.
     let mut ending = Ending::listen()?;
     let measured = async { measure(context, &args, &resize(context, size).await?).await };
     let outcome = tokio::select! {
@@ -57,7 +57,7 @@ pub async fn run(context: &Context, args: ExecArgs) -> Outcome {
     outcome
 }
 
-/// The exit code that a shell gives for this signal.
+/// Returns the exit code that a shell reports for this signal.
 fn ended_by(signal: SignalKind) -> Exit {
     Exit::Command(128 + signal.as_raw_value() as u8)
 }
@@ -82,7 +82,7 @@ async fn measure(context: &Context, args: &ExecArgs, pool: &PoolView) -> Outcome
     Ok(Exit::ok_if(successes == args.jobs))
 }
 
-/// Submits the commands. Returns the id of the last job.
+/// Submits the commands and returns the ID of the last job.
 async fn submit(context: &Context, args: &ExecArgs, queue: &str, group: &str) -> Result<Option<u64>, Failure> {
     let spec = json!({ "queue": queue, "groups": [group], "argv": args.command, "cwd": "/" });
     let mut left = args.jobs;
@@ -100,8 +100,8 @@ async fn submit(context: &Context, args: &ExecArgs, queue: &str, group: &str) ->
     Ok(last)
 }
 
-/// Waits for the job that was submitted last, and only then checks the others. The last one also starts last, and
-/// reading thousands of ended jobs again and again would slow down what is measured.
+/// Waits for the last submitted job before checking the rest. That job also starts last, and polling thousands of
+/// finished jobs would distort the measurement.
 async fn until_ended(context: &Context, last: Option<u64>, group: &str, patience: Instant) -> Result<Instant, Failure> {
     const LIVE: &str = "queued,delayed,blocked,reserved,running,canceling";
     if let Some(id) = last
@@ -121,7 +121,7 @@ async fn until_ended(context: &Context, last: Option<u64>, group: &str, patience
     }
 }
 
-/// How many jobs of the group have one of these statuses, up to `most`.
+/// Counts the group's jobs that have one of these statuses, up to `most`.
 async fn count(context: &Context, group: &str, status: &str, most: u64) -> Result<u64, Failure> {
     let query = vec![
         ("group", group.to_owned()),
@@ -139,7 +139,7 @@ async fn count(context: &Context, group: &str, status: &str, most: u64) -> Resul
     Ok(found.min(most))
 }
 
-/// Commands per second of `threads` loops that only start a command and wait for it.
+/// Measures the commands per second of `threads` loops that only start a command and wait for it.
 fn bare_rate(command: &[String], threads: usize) -> Result<f64, Failure> {
     let began = WallInstant::now();
     let loops: Vec<_> = (0..threads)

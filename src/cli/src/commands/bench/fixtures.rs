@@ -1,4 +1,4 @@
-//! The jobs of a run: creates those that must exist, checks afterwards that none is missing, and deletes them.
+//! Creates the jobs that a run requires, verifies afterward that no job is missing, and deletes the jobs.
 
 use std::collections::HashSet;
 
@@ -14,7 +14,7 @@ use crate::{
     loadgen::{Mode, PAGE, Page, Requests, Row, Samples, submission, submitted_id},
 };
 
-/// Jobs in each request that prepares the run or checks it.
+/// The number of jobs per request during setup and verification.
 const CHUNK: usize = 1000;
 
 /// Creates the jobs that the run reads, and the other live jobs.
@@ -30,7 +30,7 @@ pub async fn create(context: &Context, args: &LoadArgs, mode: Mode) -> Result<Re
     Ok(requests)
 }
 
-/// Creates jobs that nobody claims. Returns their ids.
+/// Creates jobs that no worker claims and returns their IDs.
 pub async fn create_idle(
     context: &Context,
     requests: &Requests,
@@ -76,7 +76,7 @@ pub async fn count_missing(context: &Context, samples: &Samples) -> Result<u64, 
     Ok(missing)
 }
 
-/// Deletes the jobs of the run. If that fails, the figures are still printed.
+/// Deletes the jobs of the run. A failure is only a warning, so that the results are still printed.
 pub async fn delete(context: &Context, requests: &Requests) {
     if let Err(failure) = delete_all(context, requests).await {
         let Requests { queue, idle_queue, .. } = requests;

@@ -1,10 +1,10 @@
-//! `raftq bench`: measures how fast the cluster is for a client, and checks that it kept what it acknowledged.
+//! `raftq bench`: measures cluster performance from a client and verifies that no acknowledged job was lost.
 //!
-//! [`crate::loadgen`] generates the load: `--in-flight` closed loops. `--without-keys` shows what idempotency keys cost.
-//! After each run this command reads back every job that was acknowledged, and the run fails if one is missing.
+//! [`crate::loadgen`] generates the load with `--in-flight` closed loops. `--without-keys` shows the cost of idempotency
+//! keys. After each run, the command reads back every acknowledged job and fails if any job is missing.
 //!
-//! `--connections`, `--waiting-claims` and `--waiting-jobs` show what many clients cost besides the load. `--total`
-//! with `--keep` fills a cluster. The generator's own CPU time is printed beside the figures.
+//! `--connections`, `--waiting-claims` and `--waiting-jobs` show the overhead of many additional clients. `--total`
+//! with `--keep` fills a cluster. The report includes the load generator's own CPU time.
 
 mod args;
 pub mod drill;

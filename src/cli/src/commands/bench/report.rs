@@ -1,4 +1,4 @@
-//! The figures, with the conditions under which they were measured.
+//! Benchmark results and the conditions under which they were measured.
 
 use serde::Serialize;
 use serde_json::json;
@@ -10,13 +10,13 @@ use crate::{
     loadgen::{Mode, Samples, Target, percentile},
 };
 
-/// The conditions of a run. Without them a figure means nothing.
+/// The conditions of a run, which are required to interpret the results.
 #[derive(Debug, Serialize)]
 pub struct Conditions {
     pub mode: &'static str,
     pub version: String,
     pub nodes: Vec<String>,
-    /// What every acknowledgement guarantees (docs/guarantees.md, P1).
+    /// The guarantee of every acknowledgment (docs/guarantees.md, P1).
     pub durability: &'static str,
     pub cores: usize,
     pub batch: u32,
@@ -26,9 +26,9 @@ pub struct Conditions {
     pub waiting_claims: u64,
     pub waiting_jobs: u64,
     pub idempotency_keys: bool,
-    /// The flags that make the load like that of other HTTP clients.
+    /// The flags that make the load resemble other HTTP clients.
     pub manners: Vec<&'static str>,
-    /// The length of each run. `None` if a run ends after `total_jobs`.
+    /// The duration of each run, or `None` if a run stops after `total_jobs`.
     pub seconds: Option<f64>,
     pub total_jobs: Option<u64>,
     pub warm_up_seconds: f64,
@@ -89,7 +89,7 @@ impl Conditions {
     }
 }
 
-/// The line of one run.
+/// The results of one run.
 #[derive(Debug, Serialize)]
 pub struct Report {
     pub in_flight: usize,

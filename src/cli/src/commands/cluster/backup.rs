@@ -1,4 +1,4 @@
-//! `raftq cluster backup`, `restore` and `verify`: files that hold a whole cluster, and the comparison of replicas.
+//! `raftq cluster backup`, `restore` and `verify`: cluster backup files and replica comparison.
 
 use std::{
     fs,
@@ -29,11 +29,11 @@ use crate::{
 
 /// The longest time that a node may take to read its state before it starts to send a backup.
 const SNAPSHOT_TIME: Duration = Duration::from_secs(3600);
-/// A time limit for sending and restoring a backup of any size. Something is wrong if it takes longer.
+/// The timeout for sending and restoring a backup of any size.
 const RESTORE_TIME: Duration = Duration::from_secs(6 * 3600);
-/// How long a backup may go on without a leader. It needs one only at its beginning, but also when it starts again.
+/// How long a backup can continue without a leader. A backup requires a leader only to start or restart.
 const LEADERLESS_MAX: Duration = Duration::from_secs(60);
-/// How often a download into a file restarts after its connection breaks.
+/// The maximum number of times that a download to a file restarts after a connection failure.
 const RESTARTS_MAX: usize = 2;
 const CHUNK_BYTES: usize = 1 << 20;
 
@@ -81,7 +81,7 @@ pub struct RestoreArgs {
 }
 
 impl BackupArgs {
-    /// What is to be run afterwards. An empty variable counts as not set.
+    /// Returns the command to run after the backup. An empty variable is treated as unset.
     fn line(&self) -> Option<&str> {
         self.then.as_deref().filter(|line| !line.trim().is_empty())
     }
@@ -105,7 +105,7 @@ async fn to_file(context: &Context, args: &BackupArgs, out: &Path) -> Outcome {
         return Err(Failure::usage(format!("{} exists already; name another file", out.display())));
     }
     let partial = Partial::beside(out);
-    // The backup contains everything that jobs were given, including secrets. So only this user may read it.
+    // The backup contains all job input, including secrets, so only the owner can read the file.
     let mut options = fs::OpenOptions::new();
     let options = options.write(true).create(true).truncate(true).mode(0o600);
     let mut file = options.open(&partial.0).with_context(|| format!("cannot write {}", partial.0.display()))?;
@@ -116,7 +116,7 @@ async fn to_file(context: &Context, args: &BackupArgs, out: &Path) -> Outcome {
     Ok(Exit::Ok)
 }
 
-/// Old backups make way before the new one is written, so a full disk stops no backup that has room without them.
+/// Prunes old backups before writing the new backup, so that they cannot cause a failure by filling the disk.
 async fn into_directory(context: &Context, args: &BackupArgs, path: &Path) -> Outcome {
     let unusable = || format!("cannot keep backups in {}", path.display());
     let keep = Keep { hourly: args.keep_hourly, daily: args.keep_daily };
@@ -160,7 +160,7 @@ fn make_space(context: &Context, directory: &Directory, path: &Path, bytes: u64)
     }
 }
 
-/// Has the backup copied elsewhere, and only then tells the cluster of it.
+/// Runs the user's command that copies the backup elsewhere, and only then confirms the backup to the cluster.
 async fn finish(context: &Context, args: &BackupArgs, backup: &Path) -> Result<(), Failure> {
     if let Some(line) = args.line() {
         run(line, backup)?;
@@ -169,7 +169,7 @@ async fn finish(context: &Context, args: &BackupArgs, backup: &Path) -> Result<(
     Ok(())
 }
 
-/// Runs a line of the shell. What it prints goes to standard error, because standard output is for the backup's facts.
+/// Runs a shell command. Its output goes to standard error, because standard output is for the backup summary.
 fn run(line: &str, backup: &Path) -> Result<(), Failure> {
     let mut shell = Command::new("/bin/sh");
     shell.args(["-c", line]).env("RAFTQ_BACKUP", backup).stdin(Stdio::null()).stdout(io::stderr());
@@ -178,8 +178,8 @@ fn run(line: &str, backup: &Path) -> Result<(), Failure> {
     if status.success() { Ok(()) } else { Err(Failure::Other(anyhow::anyhow!(told()))) }
 }
 
-/// Tells the cluster that there is a whole backup. The backup is as good if that fails, but an alert may say that there
-/// is none.
+/// Notifies the cluster that a backup is complete. If the request fails, the backup is still valid, but an alert may
+/// report a missing backup.
 async fn confirm(context: &Context) {
     let path = "/v1/cluster/backup/confirm";
     let told = match Call::write(Method::POST, path, &json!({}), Instant::now() + TIMEOUT_DEFAULT) {
@@ -187,7 +187,7 @@ async fn confirm(context: &Context) {
         Err(error) => Err(error),
     };
     match told {
-        // Older nodes count a backup when they have sent it.
+        // Older nodes record a backup as soon as they have sent it.
         Err(ClientError::Refused(error)) if error.code == "not_found" => {}
         Err(error) => context.output.note(&format!("the backup is complete, but the cluster does not know of it, so an alert may say that there is none: {error}")),
         Ok(_) => {}
@@ -219,8 +219,8 @@ async fn save(
     Ok(summary)
 }
 
-/// Writes the backup to standard output. The reader must check it (`cluster verify`), because nothing is stored here
-/// that could be read again.
+/// Writes the backup to standard output. The consumer must run `cluster verify`, because this process stores no copy to
+/// verify.
 async fn to_standard_output(context: &Context) -> Outcome {
     if io::stdout().is_terminal() {
         return Err(Failure::usage("a backup is binary data: write it to a file or into a pipe"));
@@ -232,7 +232,7 @@ async fn to_standard_output(context: &Context) -> Outcome {
     Ok(Exit::Ok)
 }
 
-/// A file that is deleted unless it got its final name.
+/// A file that is deleted on drop unless it was renamed.
 struct Partial(PathBuf);
 
 impl Partial {
@@ -245,12 +245,12 @@ impl Partial {
 
 impl Drop for Partial {
     fn drop(&mut self) {
-        // The file was renamed, or is of no use.
+        // Ignore errors: the file was either renamed or is useless.
         drop(fs::remove_file(&self.0));
     }
 }
 
-/// Returns once a node begins to send.
+/// Requests a backup and returns when a node starts sending.
 async fn ask(context: &Context) -> Result<Download, Failure> {
     must_be_led(context, context.deadline()).await?;
     let deadline = context.end_of_wait().unwrap_or_else(|| Instant::now() + SNAPSHOT_TIME * 2);
@@ -291,13 +291,13 @@ async fn must_be_led(context: &Context, deadline: Instant) -> Result<(), Failure
         Err(ClientError::Timeout { servers, cause }) => {
             Err(ClientError::Timeout { servers, cause: advised(format!("no leader: {cause}")) }.into())
         }
-        // The backup itself asks for more, and its refusal says for what.
+        // The backup request requires more permissions, and its error identifies them.
         Err(ClientError::Refused(error)) if error.code == "forbidden" => Ok(()),
         outcome => Ok(outcome.map(drop)?),
     }
 }
 
-/// Returns when there has been no leader for a long while.
+/// Returns when the cluster has had no leader for `LEADERLESS_MAX`.
 async fn leader_lost(context: &Context) -> Failure {
     loop {
         tokio::time::sleep(LEADERLESS_MAX / 4).await;
@@ -313,21 +313,21 @@ fn keep(partial: &Path, out: &Path) -> std::io::Result<()> {
     fs::File::open(directory)?.sync_all()
 }
 
-/// Reads a whole backup and prints what it holds.
+/// Reads an entire backup and prints a summary.
 pub fn verify(context: &Context, path: &Path) -> Outcome {
     let summary = examined(context, &open(path)?)?;
     context.output.document(&document(path, &summary))?;
     Ok(Exit::Ok)
 }
 
-/// If a backup can't be read, that is a failure and not a usage error.
+/// Opens a backup. An unreadable file is a failure rather than a usage error.
 fn open(path: &Path) -> Result<Input, Failure> {
     Input::open(path).map_err(|failure| Failure::Other(anyhow::anyhow!(failure.to_string())))
 }
 
 fn examined(context: &Context, backup: &Input) -> Result<BackupSummary, Failure> {
     let mut file = backup.reader().with_context(|| format!("cannot read {}", backup.name()))?;
-    // Reading the first bytes takes them from a stream, so they are put back in front of it.
+    // Reading the first bytes consumes them from a stream, so they are prepended again afterward.
     let mut first = [0; 6];
     let read = file.read(&mut first).with_context(|| format!("cannot read {}", backup.name()))?;
     if let Some(unpack) = unpacked_by(&first[..read]) {
@@ -340,7 +340,7 @@ fn examined(context: &Context, backup: &Input) -> Result<BackupSummary, Failure>
     Ok(summary.with_context(|| format!("{} can't be used as a backup", backup.name()))?)
 }
 
-/// The program that unpacks a file with these first bytes.
+/// Returns the program that decompresses a file with these magic bytes.
 fn unpacked_by(first: &[u8]) -> Option<&'static str> {
     const PACKED: [(&[u8], &str); 4] =
         [(b"\x1f\x8b", "zcat"), (b"\x28\xb5\x2f\xfd", "zstdcat"), (b"\xfd7zXZ\0", "xzcat"), (b"BZh", "bzcat")];
@@ -368,7 +368,7 @@ fn document(path: &Path, summary: &BackupSummary) -> Value {
 
 /// Sends a backup to a node that is not in use yet.
 pub async fn restore(context: &Context, args: &RestoreArgs) -> Outcome {
-    // The file is read twice: to check it, and to send it.
+    // The file is read twice: once for verification and once for the upload.
     let file = open(&args.file)?.rereadable()?;
     let backup = examined(context, &file)?;
     must_be_unused(context).await?;
@@ -389,8 +389,8 @@ pub async fn restore(context: &Context, args: &RestoreArgs) -> Outcome {
     Ok(Exit::Ok)
 }
 
-/// Fails if the node is in a cluster that is in use. This is asked before the file is sent, because a refusal during
-/// the transfer could get lost.
+/// Fails if the node belongs to a cluster that is in use. This check precedes the upload, because an error response
+/// during the transfer could get lost.
 async fn must_be_unused(context: &Context) -> Result<(), Failure> {
     let node: Value = context.client.call(Call::read("/v1/cluster", context.deadline()).local()).await?.json()?;
     if node["role"] == "pristine" {

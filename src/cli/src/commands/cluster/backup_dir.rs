@@ -1,11 +1,11 @@
-//! The directory of `raftq cluster backup --into`: names of backups, and which of them are kept.
+//! Naming and retention of backups in the directory of `raftq cluster backup --into`.
 //!
 //! ```text
-//!   raftq-2026-12-23T200000Z.raftq            a whole backup; the name says when it was begun, in UTC
-//!   raftq-2026-12-23T210000Z.raftq.partial    one that is being written; its writer holds a lock on it
+//!   raftq-2026-12-23T200000Z.raftq            a complete backup, named after its start time in UTC
+//!   raftq-2026-12-23T210000Z.raftq.partial    a backup in progress, locked by its writer
 //! ```
 //!
-//! Nothing else in the directory is touched.
+//! Other files in the directory are never modified.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,16 +21,16 @@ use raftq_common::os::disk::{DiskSpace, disk_space};
 
 const NAME: &str = "raftq-%Y-%m-%dT%H%M%SZ.raftq";
 const PARTIAL: &str = ".partial";
-/// The newest backups of so many days are not deleted for lack of space.
+/// The number of recent days whose newest backup is never deleted to free space.
 const DAYS_SPARED: usize = 7;
-/// A backup leaves so much of the disk free, or a quarter of a small disk. At half of this, a node with data on the
-/// same disk refuses new jobs.
+/// The space that a backup leaves free, capped at a quarter of the disk. At half of this amount, a node with data on
+/// the same disk rejects new jobs.
 const LEFT_FREE_MAX: u64 = 1 << 30;
 
-/// When a backup was begun, in UTC.
+/// The start time of a backup, in UTC.
 type Begun = civil::DateTime;
 
-/// How many hours and days keep a backup. Those without one do not count.
+/// The number of hourly and daily backups to retain. Hours and days without a backup are not counted.
 #[derive(Clone, Copy, Debug)]
 pub struct Keep {
     pub hourly: usize,
@@ -43,7 +43,7 @@ pub struct Directory {
     now: Begun,
 }
 
-/// A file that gets the name of a backup once it is whole.
+/// A backup in progress, which is renamed when complete.
 pub struct Unfinished {
     pub file: Flock<File>,
     pub partial: PathBuf,
@@ -51,13 +51,13 @@ pub struct Unfinished {
 }
 
 impl Directory {
-    /// Makes the directory if it is missing. Only this user may look into it.
+    /// Creates the directory if necessary, with access for the owner only.
     pub fn open(path: &Path, keep: Keep, now: Timestamp) -> io::Result<Self> {
         DirBuilder::new().recursive(true).mode(0o700).create(path)?;
         Ok(Self { path: path.to_owned(), keep, now: now.to_zoned(TimeZone::UTC).datetime() })
     }
 
-    /// Begins a backup. Another one may have begun in the same second.
+    /// Starts a backup, allowing for another backup that started in the same second.
     pub fn begin(&mut self) -> io::Result<Unfinished> {
         loop {
             let whole = self.path.join(name(self.now));
@@ -76,7 +76,7 @@ impl Directory {
         }
     }
 
-    /// Deletes what an interrupted backup has left. A file with a lock is still being written.
+    /// Deletes the files of interrupted backups. A locked file is still being written.
     pub fn delete_abandoned(&self) -> io::Result<()> {
         for name in
             self.names()?.iter().filter(|name| name.strip_suffix(PARTIAL).is_some_and(|name| begun(name).is_some()))
@@ -90,7 +90,7 @@ impl Directory {
         Ok(())
     }
 
-    /// Deletes the backups that are not to be kept once there is another one. The newest stays in any case.
+    /// Deletes the backups that the next backup would make obsolete. The newest backup is always retained.
     pub fn make_way(&self) -> io::Result<Vec<String>> {
         let there = self.backups()?;
         let mut with_next = there.clone();
@@ -98,13 +98,13 @@ impl Directory {
         self.delete(self.keep.superfluous(&with_next).into_iter().filter(|old| Some(old) != there.last()))
     }
 
-    /// Deletes the backups that are not to be kept.
+    /// Deletes the backups that the retention policy does not cover.
     pub fn prune(&self) -> io::Result<Vec<String>> {
         self.delete(self.keep.superfluous(&self.backups()?).into_iter())
     }
 
-    /// Deletes further backups if there is no space for one of `bytes`: those first that are missed least. If even that
-    /// is not enough, deletes nothing and returns how many bytes are lacking.
+    /// Deletes additional backups, least valuable first, to free space for a backup of `bytes`. If that would not be
+    /// enough, deletes nothing and returns the shortfall in bytes.
     pub fn make_space(&self, bytes: u64) -> io::Result<Result<Vec<String>, u64>> {
         let DiskSpace { free, total, .. } = disk_space(&self.path)?;
         let mut lacking = (bytes + LEFT_FREE_MAX.min(total / 4)).saturating_sub(free);
@@ -124,7 +124,7 @@ impl Directory {
         backups.map(name).map(delete).collect()
     }
 
-    /// The backups up to now. A clock that was wrong may have dated others later: these neither count nor are deleted.
+    /// Returns the existing backups. Backups that a wrong clock dated in the future are neither counted nor deleted.
     fn backups(&self) -> io::Result<BTreeSet<Begun>> {
         Ok(self.names()?.iter().filter_map(|name| begun(name)).filter(|begun| *begun <= self.now).collect())
     }
@@ -143,7 +143,7 @@ impl Directory {
 }
 
 impl Keep {
-    /// The backups that are not to be kept. The newest always is.
+    /// Returns the backups that the retention policy does not cover. The newest backup is always retained.
     fn superfluous(self, backups: &BTreeSet<Begun>) -> BTreeSet<Begun> {
         let mut kept = newest_of_each(backups, hour, self.hourly);
         kept.extend(newest_of_each(backups, civil::DateTime::date, self.daily));
@@ -152,15 +152,15 @@ impl Keep {
     }
 }
 
-/// The backups that may be deleted for lack of space, those first that are missed least: of each day all but the
-/// newest, then the oldest days.
+/// Returns the backups that can be deleted to free space, least valuable first: all but the newest backup of each day,
+/// and then the oldest days.
 fn dispensable(backups: &BTreeSet<Begun>) -> Vec<Begun> {
     let days = newest_of_each(backups, civil::DateTime::date, usize::MAX);
     let spared = newest_of_each(backups, civil::DateTime::date, DAYS_SPARED);
     (backups - &days).into_iter().chain(&days - &spared).collect()
 }
 
-/// The newest backup of each of the last `count` spans of time that have one.
+/// Returns the newest backup from each of the last `count` periods that have a backup.
 fn newest_of_each<Span: Ord>(backups: &BTreeSet<Begun>, span: fn(Begun) -> Span, count: usize) -> BTreeSet<Begun> {
     let newest: BTreeMap<Span, Begun> = backups.iter().map(|begun| (span(*begun), *begun)).collect();
     newest.into_values().rev().take(count).collect()
@@ -174,7 +174,7 @@ fn name(begun: Begun) -> String {
     begun.strftime(NAME).to_string()
 }
 
-/// `None` if no backup can have exactly this name.
+/// Parses the start time from a file name. Returns `None` unless the name has exactly the format of a backup.
 fn begun(file: &str) -> Option<Begun> {
     Begun::strptime(NAME, file).ok().filter(|begun| name(*begun) == file)
 }

@@ -1,8 +1,8 @@
-//! Who holds the feature level (docs/operations.md, Upgrade).
+//! Reports which nodes pin the feature level (docs/operations.md, Upgrade).
 
 use serde_json::Value;
 
-/// `at 3 by node 2; level 4 is possible`. `status` is a node's answer to `GET /v1/cluster`.
+/// Describes the pin, such as `at 3 by node 2; level 4 is possible`. `status` is a `GET /v1/cluster` response.
 pub fn held(status: &Value) -> Option<String> {
     let hold = &status["feature_level_hold"];
     let (max, in_force) = (hold["max"].as_u64()?, status["feature_level"].as_u64()?);

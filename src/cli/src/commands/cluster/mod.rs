@@ -1,4 +1,4 @@
-//! `raftq cluster`: forms the cluster, shows its state, changes its members, makes backups and restores them.
+//! `raftq cluster`: initializes the cluster, shows its state, changes its membership, and creates and restores backups.
 
 mod backup;
 mod backup_dir;
@@ -25,13 +25,13 @@ use crate::{
     parse::units,
 };
 
-/// Running jobs get ten seconds of this, and the handover itself the rest.
+/// The time for a leadership transfer: ten seconds for running jobs, and the rest for the transfer itself.
 const HANDOVER_WAIT: Duration = Duration::from_secs(14);
 
-/// If a call takes longer than this, the command says what it waits for.
+/// If a request takes longer than this, the command prints what it is waiting for.
 const SAY_AFTER: Duration = Duration::from_millis(300);
 
-/// A call with less time than this copies next to nothing.
+/// A request with less time than this copies almost nothing.
 const COPYING_MIN: Duration = Duration::from_secs(1);
 
 const CATCHING_UP: &str = "the new node is still catching up: see `raftq cluster status`";
@@ -163,17 +163,17 @@ pub async fn run(context: &Context, args: ClusterArgs) -> Outcome {
     Ok(Exit::Ok)
 }
 
-/// Gives a slow node the whole time. A second attempt would be told that the cluster is formed already.
+/// Gives a slow node the full timeout, because a retry would fail with an already initialized cluster.
 async fn init(context: &Context, insecure: bool) -> Result<Value, Failure> {
     let deadline = context.deadline();
-    // Older nodes know no fields here.
+    // Older nodes accept no fields in this request.
     let order = if insecure { json!({ "insecure": true }) } else { json!({}) };
     let call = Call::write(Method::POST, "/v1/cluster/init", &order, deadline)?;
     context.ask(call.waiting(deadline.saturating_duration_since(Instant::now()))).await
 }
 
-/// Makes a call during which running jobs may end first: those of the node `leaving`, or of any leader if it is `None`.
-/// If the call takes a while and such a node leads, prints how long its jobs have.
+/// Sends a request that first lets running jobs finish: the jobs on node `leaving`, or on any leader if `leaving` is
+/// `None`. If the request is slow and that node is the leader, prints how much time the jobs have.
 async fn hand_over(
     context: &Context,
     method: Method,
@@ -199,7 +199,7 @@ async fn hand_over(
     Ok(answer?.json()?)
 }
 
-/// Whether there is a leader, and whether it is `node` if one is given.
+/// Returns whether there is a leader and, if `node` is given, whether that node is the leader.
 async fn leads(context: &Context, node: Option<u64>) -> bool {
     let call = Call::read("/v1/cluster", Instant::now() + ATTEMPT_DEFAULT).local();
     let Ok(answer) = context.client.call(call).await else { return false };
@@ -207,15 +207,15 @@ async fn leads(context: &Context, node: Option<u64>) -> bool {
     leader.is_some_and(|leader| node.is_none_or(|node| node == leader))
 }
 
-/// Says how long running jobs have, and how to give them more time.
+/// Describes how much time running jobs have and how to extend the time.
 fn time_limit(time: Duration) -> String {
     let seconds = time.as_secs_f64();
     let more = if seconds < 10.0 { "; with --timeout 14s or more it is 10 s" } else { "" };
     format!("running jobs on the leader have {seconds:.1} s to end before another node leads{more}")
 }
 
-/// Adds a node and waits until it can vote. The node first gets everything that the cluster holds, however long that
-/// takes. If a call times out, the next one continues where it was.
+/// Adds a node and waits until the node can vote. The node must first catch up, which can take arbitrarily long. If a
+/// request times out, the retry resumes the catch-up.
 async fn repeat_until_done(context: &Context, path: &str, order: &Value) -> Result<Value, Failure> {
     let mut told = false;
     loop {
@@ -232,7 +232,8 @@ async fn repeat_until_done(context: &Context, path: &str, order: &Value) -> Resu
     }
 }
 
-/// Takes a member away, and waits while it copies output that no other has. Says what of that stays behind all the same.
+/// Removes a member and waits while the member copies output that no other node has. Reports any output that was not
+/// copied.
 async fn after_copying(
     context: &Context,
     take_away: impl AsyncFn() -> Result<Value, Failure>,

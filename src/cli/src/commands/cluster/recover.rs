@@ -88,7 +88,7 @@ async fn find_survivor(context: &Context) -> Result<String, Failure> {
     Ok(context.client.current())
 }
 
-/// Lets the node check its preconditions. Returns its description of what a recovery would do.
+/// Checks the preconditions on the node and returns the node's description of what a recovery would do.
 async fn check(context: &Context, survivor: &Client) -> Result<String, ClientError> {
     let call = Call::write(Method::POST, PATH, &json!({}), context.deadline())?.without_key().waiting(CHECK_WAIT);
     match survivor.call(call).await {

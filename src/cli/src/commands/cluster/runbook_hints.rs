@@ -1,8 +1,8 @@
-//! Which part of docs/operations.md helps with what `raftq cluster status` shows.
+//! Maps problems in `raftq cluster status` to sections of docs/operations.md.
 
 use serde_json::Value;
 
-/// A pointer for each emergency, in the order of the page.
+/// Returns a reference for each emergency, in page order.
 pub fn advice(status: &Value) -> Vec<&'static str> {
     if status["role"] == "pristine" {
         return Vec::new();

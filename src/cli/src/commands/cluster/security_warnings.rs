@@ -1,8 +1,8 @@
-//! What a person should know about who can run commands on a cluster (docs/security.md).
+//! Warnings about who can run commands on a cluster (docs/security.md).
 
 use serde_json::Value;
 
-/// Why other machines can do more than they should. `status` is a node's answer to `GET /v1/cluster`.
+/// Explains why the cluster is exposed to other machines. `status` is a `GET /v1/cluster` response.
 pub fn insecure(status: &Value) -> Option<String> {
     let address = |name: &str| status[name].as_str();
     match (address("insecure"), address("open")) {
@@ -19,7 +19,7 @@ pub fn insecure(status: &Value) -> Option<String> {
     }
 }
 
-/// Whether tokens are required, where that is worth a line: with tokens or with TLS.
+/// Describes whether tokens are required. Returns `None` if the cluster uses neither tokens nor TLS.
 pub fn tokens(status: &Value) -> Option<String> {
     let told = match status["auth"].as_str()? {
         "require" => "required",

@@ -1,5 +1,5 @@
-//! `raftq cluster status`: asks all nodes of the list, because the first one that answers may be cut off or belong to
-//! no cluster.
+//! `raftq cluster status`: queries all configured nodes, because the first node to respond may be partitioned or
+//! uninitialized.
 
 use std::{collections::BTreeSet, time::Duration};
 
@@ -13,18 +13,18 @@ use crate::{
     error::{Exit, Failure, Outcome},
 };
 
-/// The answer of one node, or why it gave none.
+/// One node's response or error.
 struct NodeAnswer {
     server: String,
     answer: Result<Value, String>,
 }
 
-/// The answers of all nodes, and what follows from them.
+/// The combined responses of all nodes.
 pub struct Survey {
-    /// The answer of the leader that a majority follows, because only that node knows which members lag. If there is
-    /// none, the answer of the node that knows most.
+    /// The response of the leader that a majority follows, because only that node knows which members lag. Without such
+    /// a leader, this is the response of the best-informed node.
     pub status: Value,
-    /// Sentences about nodes that don't answer, or that differ from `status`.
+    /// Warnings about nodes that are unreachable or disagree with `status`.
     pub remarks: Vec<String>,
     /// One entry for each node, for `--json`.
     asked: Vec<Value>,
@@ -34,7 +34,7 @@ pub async fn survey(context: &Context) -> Result<Survey, Failure> {
     let asks_others = !context.is_local() && !context.asks_a_socket();
     let mut nodes = if asks_others { ask_all(context, &context.servers()).await } else { Vec::new() };
     if !nodes.iter().any(|node| node.answer.is_ok()) {
-        // A node may be starting, so ask again with the full time limit. If that fails, the error says what to do.
+        // A node may be starting, so retry with the full timeout. If that fails, the error includes a hint.
         let answer = view(context).await?;
         nodes = vec![NodeAnswer { server: context.client.current(), answer: Ok(answer) }];
     }
@@ -77,7 +77,7 @@ pub async fn status(context: &Context) -> Outcome {
 }
 
 async fn ask_all(context: &Context, servers: &[String]) -> Vec<NodeAnswer> {
-    // Without patience: a node that refuses a connection now counts as missing.
+    // Do not retry: a node that rejects the connection is treated as unreachable.
     let answers = context.ask_each(servers, "/v1/cluster", Duration::ZERO).await;
     let cause = |error| match error {
         ClientError::Unreachable { cause, .. } | ClientError::Timeout { cause, .. } => cause,
@@ -90,7 +90,7 @@ async fn ask_all(context: &Context, servers: &[String]) -> Vec<NodeAnswer> {
     servers.iter().zip(answers).map(answered).collect()
 }
 
-/// Also asks the leader if it isn't in the list. The list may be older than the leader's membership.
+/// Also queries the leader if it is not in the server list, which may predate the leader's membership.
 async fn ask_unlisted_leader(context: &Context, nodes: &mut Vec<NodeAnswer>) {
     let Some(leader) = most_informed(nodes).filter(|status| status["role"] != "leader") else { return };
     if let Some(api) = leader["leader"]["api"].as_str().map(str::to_owned)
@@ -100,8 +100,9 @@ async fn ask_unlisted_leader(context: &Context, nodes: &mut Vec<NodeAnswer>) {
     }
 }
 
-/// Also asks members that are not in the list. If the leader can't reach one, that node may know why. Of the others
-/// only the certificate counts: if it is for another address, clients fail as soon as that node leads.
+/// Also queries members that are not in the server list. A member that the leader cannot reach may know the cause. For
+/// the other members, only the certificate matters: a certificate for the wrong address breaks clients as soon as that
+/// node becomes the leader.
 async fn ask_unlisted_members(context: &Context, status: &Value, nodes: &mut Vec<NodeAnswer>) {
     let known: BTreeSet<&str> = nodes.iter().map(|node| node.server.as_str()).collect();
     let members = status["members"].as_array().map_or(&[][..], Vec::as_slice);
@@ -117,11 +118,11 @@ fn has_wrong_certificate(node: &NodeAnswer) -> bool {
     node.answer.as_ref().is_err_and(|cause| cause.contains("its certificate"))
 }
 
-/// The answer of the node that knows most. That is the leader with the highest term that a majority follows. If there
-/// is none, it is a node that knows a leader, or else a member that knows why there is none.
+/// Returns the response of the best-informed node. The first choice is the leader with the highest term that a majority
+/// follows, then a node that knows a leader, and then a member that knows why there is no leader.
 fn most_informed(nodes: &[NodeAnswer]) -> Option<&Value> {
     let answers = || nodes.iter().filter_map(|node| node.answer.as_ref().ok());
-    // The followers of a cut-off leader may still believe in it.
+    // Followers may still report a partitioned leader as their leader.
     let is_cut_off = |id: &Value| answers().any(|status| status["id"] == *id && status["leader"].is_null());
     let rank = |status: &&Value| {
         let follows = !status["leader"].is_null() && !is_cut_off(&status["leader"]["id"]);
@@ -140,10 +141,10 @@ fn most_informed(nodes: &[NodeAnswer]) -> Option<&Value> {
     answers().max_by_key(rank)
 }
 
-/// Where raftq looks for nodes if nobody names any. A machine may have only the first.
+/// The default node addresses. A machine may run only the first node.
 const SERVERS: [&str; 3] = ["127.0.0.1:7401", "127.0.0.1:7402", "127.0.0.1:7403"];
 
-/// A sentence about a node that doesn't answer, or whose answer differs from `status`.
+/// Returns a warning if the node is unreachable or disagrees with `status`.
 fn remark(node: &NodeAnswer, status: &Value) -> Option<String> {
     let members = status["members"].as_array().map_or(&[][..], Vec::as_slice);
     let server = &node.server;

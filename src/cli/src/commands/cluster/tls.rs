@@ -1,24 +1,24 @@
-//! What a person should know about the TLS of one node (docs/security.md).
+//! Summaries and warnings about a node's TLS configuration (docs/security.md).
 
 use raftq_common::tls::{NEW_HOST, replacement};
 use serde_json::{Value, json};
 
-/// From so many days before its end, a certificate is worth a word.
+/// The command warns about a certificate this many days before it expires.
 const SOON_DAYS: u64 = 30;
 const DAY_MS: u64 = 86_400_000;
 
-/// `api require, nodes optional`
+/// Returns the TLS modes, such as `api require, nodes optional`.
 pub fn summary(status: &Value) -> Option<String> {
     let mode = |port: &str| status["tls"][port]["mode"].as_str();
     Some(format!("api {}, nodes {}", mode("api")?, mode("peer")?))
 }
 
-/// `status` is a node's answer to `GET /v1/cluster`.
+/// Returns the TLS warnings for a node. `status` is a `GET /v1/cluster` response.
 pub fn remarks(status: &Value, now_ms: u64) -> Vec<String> {
     let (node, tls) = (&status["id"], &status["tls"]);
     let plain = |port: &str| {
         let from: Vec<&str> = tls[port]["plain_from"].as_array()?.iter().filter_map(Value::as_str).collect();
-        // A port that requires TLS has refused them.
+        // A port that requires TLS has already rejected these connections.
         (tls[port]["mode"] == "optional" && !from.is_empty()).then(|| from.join(", "))
     };
     let mut remarks = Vec::new();
@@ -26,7 +26,7 @@ pub fn remarks(status: &Value, now_ms: u64) -> Vec<String> {
     remarks.extend(plain("api").map(|from| format!("clients ask node {node} without TLS, from {from}")));
     for (of, ends) in tls["certificates_end_at"].as_object().into_iter().flatten() {
         let days = ends.as_u64().unwrap_or(u64::MAX).saturating_sub(now_ms) / DAY_MS;
-        // Nodes of the first version with TLS leave it to their client.
+        // Nodes of the first version with TLS leave this decision to the client.
         let is_soon = match tls["certificates_end_soon"].as_array() {
             Some(soon) => soon.contains(&json!(of)),
             None => days < SOON_DAYS,

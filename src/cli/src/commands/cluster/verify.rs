@@ -1,11 +1,11 @@
-//! `raftq cluster verify` without a file: checks whether the members hold the same state (docs/guarantees.md, P9).
+//! `raftq cluster verify` without a file: checks whether the members have the same state (docs/guarantees.md, P9).
 //!
-//! The members apply new entries while they are asked, so their hashes can be compared only at the same index. Now and
-//! then, the leader lets all members store their hash at one entry. Most of the time, the last stored hash is from the
-//! same entry on all of them. In an idle cluster, the last entry is the same as well.
+//! Members keep applying entries during the check, so hashes are comparable only at the same index. The leader
+//! periodically makes all members store their hash at the same entry, so the last stored hashes usually share an index.
+//! In an idle cluster, the last applied entry is the same as well.
 //!
-//! The leader also has all members hash the same part of their rows, one part after the other. If the last such hashes
-//! differ, the states do.
+//! The leader also makes all members hash the same range of rows, one range at a time. If the latest range hashes
+//! differ, the states have diverged.
 
 use std::time::Duration;
 
@@ -64,7 +64,7 @@ pub async fn members(context: &Context) -> Outcome {
     }
 }
 
-/// Index and hash of each member, if all of them have one for the same index.
+/// Returns each member's index and hash if all indexes are equal.
 fn at_one_index(views: &[&Value], which: &str) -> Option<Vec<Value>> {
     let hashes: Vec<Value> = views.iter().map(|view| view[which].clone()).collect();
     let index = hashes.first()?["index"].as_u64()?;

@@ -1,4 +1,4 @@
-//! `--limit` of `raftq list`. Whether it was typed makes a difference: without it, a listing in a pipe is whole.
+//! The `--limit` flag of `raftq list`. Piped output is limited only if the user passes the flag explicitly.
 
 use clap::{Arg, ArgMatches, Args, Command, Error, FromArgMatches, parser::ValueSource, value_parser};
 

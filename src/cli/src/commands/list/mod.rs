@@ -1,4 +1,4 @@
-//! `raftq list`: shows jobs, with all selections that the API has.
+//! `raftq list`: shows jobs, with every filter that the API supports.
 
 mod limit;
 mod printer;
@@ -23,7 +23,7 @@ use crate::{
     },
 };
 
-/// What `--help` says below the flags.
+/// Returns the text that `--help` prints below the flags.
 pub fn notes() -> String {
     let mut notes = EXAMPLES.to_owned();
     let mut width = usize::MAX;
@@ -105,10 +105,10 @@ pub struct ListArgs {
 }
 
 const FIELDS: [&str; 8] = ["id", "status", "priority", "queue", "name", "attempts", "received_at", "ended_at"];
-/// The fields for `--similar`. Those by which jobs are grouped come first.
+/// The fields for `--similar`, with the grouping fields first.
 const SIMILAR_FIELDS: [&str; 7] = ["id", "status", "exit_code", "fail_reason", "queue", "name", "ended_at"];
 const SIMILAR: &str = "similar";
-/// The time of one long poll.
+/// The duration of one long poll.
 const WAIT: Duration = Duration::from_secs(5);
 
 pub async fn run(context: &Context, args: ListArgs) -> Outcome {
@@ -135,7 +135,7 @@ pub async fn run(context: &Context, args: ListArgs) -> Outcome {
     }
     let mut query = args.query();
     query.push(("fields", asked_for(&fields).join(",")));
-    // `similar` is the size of a group. The API adds it by itself and refuses it in a list of fields.
+    // `similar` is the group size. The API adds this field automatically and rejects it in a field list.
     fields.extend(args.similar.filter(|_| !fields.iter().any(|field| field == SIMILAR)).map(|_| SIMILAR.to_owned()));
     let mut listing = printer::Listing::new(context, fields, for_people);
     loop {
@@ -154,7 +154,7 @@ pub async fn run(context: &Context, args: ListArgs) -> Outcome {
     }
 }
 
-/// Tells people if archived jobs match, which an empty listing has left out.
+/// Prints a hint on a terminal if the result is empty but archived jobs match.
 async fn tell_of_older(context: &Context, args: &ListArgs) {
     let leaves_out = !args.archived && args.since.is_none() && args.may_begin_anywhere();
     if !leaves_out || !context.output.is_terminal() {
@@ -165,13 +165,13 @@ async fn tell_of_older(context: &Context, args: &ListArgs) {
     let newest = [("archived", "true"), ("order", "newest"), ("fields", "id"), ("limit", "1")];
     query.extend(newest.map(|(name, value)| (name, value.to_owned())));
     let found: Result<Page, Failure> = context.read("/v1/jobs", &query).await;
-    // The listing is complete without this, so nobody needs to know if it fails.
+    // The hint is optional, so ignore errors.
     if found.is_ok_and(|page| !page.jobs.is_empty()) {
         context.output.note("older jobs match: add --archived to see them");
     }
 }
 
-/// Reads page after page, and returns the cursor behind the last one if there are more jobs than the limit.
+/// Reads all pages up to the limit. Returns the next cursor if more jobs match.
 async fn read(
     context: &Context,
     args: &ListArgs,
@@ -214,12 +214,12 @@ async fn page(
     context.ask(context.call(call)).await
 }
 
-/// The job was selected by its id and does not exist.
+/// Returns whether the entry represents a requested ID that does not exist.
 fn is_missing(job: &Value) -> bool {
     job["missing"] == true
 }
 
-/// Adds the command line's own column to a refusal that lists the fields of a job.
+/// Adds the CLI's own columns to an error that lists the valid job fields.
 fn with_own_columns(failure: Failure) -> Failure {
     match failure {
         Failure::Client(ClientError::Refused(error))
@@ -234,7 +234,7 @@ fn with_own_columns(failure: Failure) -> Failure {
 
 /// This column comes from the last attempt, which the API returns within the ops.
 const OF_LAST_ATTEMPT: &str = "error";
-/// What the job runs, in the words of the listing for people. It is made of the ops too.
+/// The column for the job's command, as the terminal view shows it. This column is also derived from the ops.
 const COMMAND: &str = "command";
 
 fn asked_for(fields: &[String]) -> Vec<&str> {
@@ -277,19 +277,19 @@ fn chosen_fields(usual: &[&str], typed: Option<&str>) -> Vec<String> {
 }
 
 impl ListArgs {
-    /// Whether the listing has no beginning or order of its own, so that the newest jobs may be shown.
+    /// Returns whether the user specified no starting point or order, so that the newest jobs can be shown.
     fn may_begin_anywhere(&self) -> bool {
         self.after.is_none() && !self.by_priority && !self.wait && self.select.ids.is_empty() && self.limit.jobs > 0
     }
 
-    /// How many jobs to show. Those that are named by their ids are shown all, and so are those in a pipe: a program can't
-    /// know that the rest is missing.
+    /// Returns the number of jobs to show. Explicit IDs are never truncated. Piped output has no default limit, because
+    /// a program cannot detect the truncation.
     fn most(&self, is_terminal: bool) -> u64 {
         let is_whole = !self.select.ids.is_empty() || !(is_terminal || self.limit.is_typed);
         if is_whole && self.limit.jobs > 0 { u64::MAX } else { self.limit.jobs }
     }
 
-    /// Adds when the jobs ran to the filter that was typed.
+    /// Adds the time range to the user's filter.
     fn add_times(&self, query: &mut Vec<(&'static str, String)>) {
         let since = |at| format!("not (ended_at < {at} or status = buried and changed_at < {at})");
         let until = |at| format!("received_at < {at}");
@@ -301,7 +301,7 @@ impl ListArgs {
         query.push(("filter", typed.into_iter().chain(times).collect::<Vec<_>>().join(" and ")));
     }
 
-    /// Everything but the ids, of which there may be more than one request can name.
+    /// Builds the query without the IDs, which may not fit in one request.
     fn query(&self) -> Vec<(&'static str, String)> {
         let mut query = self.select.properties();
         let shorthand = match (self.pending, self.running, self.error, self.finished) {

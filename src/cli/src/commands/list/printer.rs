@@ -1,5 +1,4 @@
-//! Prints a listing: on a terminal at its end, since the columns fit the whole of it, and in a pipe page by page, however
-//! long it is.
+//! Prints list results. Terminal output is buffered to size the columns, and piped output is streamed page by page.
 
 use raftq_api::{ErrorBody, json::big_numbers};
 use serde_json::{Value, json};
@@ -14,10 +13,10 @@ pub struct Listing<'a> {
     context: &'a Context,
     fields: Vec<String>,
     for_people: bool,
-    /// The jobs of a listing for a terminal.
+    /// The buffered jobs for terminal output.
     kept: Vec<Value>,
     count: usize,
-    /// Jobs that were named by their ids and don't exist.
+    /// The requested IDs that do not exist.
     missing: Vec<u64>,
 }
 
@@ -30,7 +29,7 @@ impl<'a> Listing<'a> {
         self.count == 0
     }
 
-    /// Takes the next page.
+    /// Prints or buffers the next page.
     pub fn take(&mut self, mut jobs: Vec<Value>) -> Result<(), Failure> {
         let output = &self.context.output;
         let before = self.count;
@@ -53,7 +52,7 @@ impl<'a> Listing<'a> {
         Ok(())
     }
 
-    /// `next` is the cursor behind the last job, if there are more.
+    /// Completes the output. `next` is the cursor after the last job, if more jobs match.
     pub fn end(self, next: Option<String>) -> Outcome {
         let output = &self.context.output;
         if output.is_json() {
@@ -85,7 +84,7 @@ impl<'a> Listing<'a> {
     }
 }
 
-/// How the answer of the API begins, which `--json` prints as one object.
+/// The start of the API response. `--json` prints all pages as one object.
 const BEGIN: &str = r#"{"jobs":["#;
 
 pub fn for_people(context: &Context, jobs: &[Value]) -> Result<(), Failure> {

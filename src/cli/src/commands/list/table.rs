@@ -1,4 +1,4 @@
-//! The listing for people: one line a job, with its command, and the newest job last, just above the prompt.
+//! The terminal view of `raftq list`: one line per job, with the newest job last, just above the prompt.
 
 use std::{pin::pin, time::Duration};
 
@@ -18,7 +18,7 @@ use crate::{
     },
 };
 
-/// What the view needs of each job.
+/// The job fields that the view requires.
 pub const FIELDS: [&str; 11] = [
     "id",
     "status",
@@ -32,12 +32,12 @@ pub const FIELDS: [&str; 11] = [
     "held_by",
     "ops",
 ];
-/// From this width on there is room for the memory, and for limits.
+/// The minimum terminal width for showing memory usage and limits.
 const WIDE: usize = 100;
-/// How many jobs to read at once with their ops, which may hold output.
+/// The page size, which is small because ops can contain output.
 const JOBS_AT_ONCE: usize = 200;
 
-/// The newest `limit` jobs that the query selects, oldest first, and whether there are older ones.
+/// Returns the newest `limit` matching jobs, oldest first, and whether older jobs match.
 pub async fn newest(context: &Context, mut query: Query, limit: u64) -> Result<(Vec<Value>, bool), Failure> {
     let limit = usize::try_from(limit).unwrap_or(usize::MAX);
     let at_once = limit.saturating_add(1).min(JOBS_AT_ONCE);
@@ -59,12 +59,12 @@ pub async fn newest(context: &Context, mut query: Query, limit: u64) -> Result<(
     Ok((jobs, has_older))
 }
 
-/// Nodes of the first versions list jobs from the oldest on only.
+/// Returns whether the node rejected the sort order. Early versions list jobs only in ascending order.
 fn is_about_order(failure: &Failure) -> bool {
     failure.refusal().is_some_and(|error| error.details.get("field").is_some_and(|field| field == "order"))
 }
 
-/// Such a node shows what is selected of the last thousand jobs.
+/// The fallback for nodes without a sort order: selects from the last thousand jobs.
 async fn among_last(context: &Context, mut query: Query, limit: usize) -> Result<(Vec<Value>, bool), Failure> {
     let stats: Value = context.read("/v1/stats", &[]).await?;
     let first = stats["totals"]["submitted"].as_u64().unwrap_or(0).saturating_sub(PAGE_MAX as u64);
@@ -75,7 +75,7 @@ async fn among_last(context: &Context, mut query: Query, limit: usize) -> Result
     Ok((jobs, first > 0 || older > 0))
 }
 
-/// The table. Names have a column if there are any.
+/// Renders the table. The name column appears only if a job has a name.
 pub fn view(jobs: &[Value], look: Look) -> String {
     let has_names = jobs.iter().any(|job| job["name"].is_string());
     let is_wide = look.width >= WIDE;
@@ -101,7 +101,7 @@ pub fn view(jobs: &[Value], look: Look) -> String {
     columns(&headings, &jobs.iter().map(row).collect::<Vec<_>>(), look)
 }
 
-/// How long its last attempt took, or has run up to now, `of` how long it may run.
+/// Formats the duration of the last or current attempt, optionally followed by `of` and the time limit.
 fn run_time(job: &Value, now: u64, with_limit: bool) -> Option<String> {
     let ms = if is_running(job) {
         let ops = job["ops"].as_array().map_or(&[][..], Vec::as_slice);
@@ -116,7 +116,7 @@ fn run_time(job: &Value, now: u64, with_limit: bool) -> Option<String> {
     Some(show_duration(Duration::from_millis(ms)) + &most)
 }
 
-/// The peak of its last attempt, and how much it may take. Of a running command only the limit is known here.
+/// Formats the last attempt's peak memory and the limit. For a running command, only the limit is available.
 fn memory(job: &Value) -> Option<String> {
     let taken = job_json::last_attempt(job).and_then(|attempt| attempt["peak_ram_mb"].as_u64());
     let most = limit(job, "max_ram_mb").and_then(Value::as_u64).map(megabytes);
@@ -131,7 +131,7 @@ fn is_running(job: &Value) -> bool {
     matches!(job["status"].as_str(), Some("running" | "canceling"))
 }
 
-/// What a command may take before it is killed. Steps with different limits have none in common.
+/// Returns the limit that all of the job's ops share, or `None` if their limits differ.
 fn limit<'j>(job: &'j Value, name: &str) -> Option<&'j Value> {
     let ops = job["ops"].as_array()?;
     let first = &ops.first()?["args"][name];
@@ -142,7 +142,7 @@ fn megabytes(mb: u64) -> String {
     if mb < 10_240 && !mb.is_multiple_of(1024) { format!("{mb} MB") } else { format!("{} GB", (mb + 512) / 1024) }
 }
 
-/// When the job came into its state. Of one that waits, for what.
+/// Returns the wait reason of a waiting job, or else the time of the last state change.
 fn when_or_why(job: &Value, now: u64) -> Cell {
     let waits = |reason: &&str| *reason == UNSERVED || matches!(state(job), "queued" | "blocked");
     let reason = job["held_by"][0].as_str().filter(waits);
@@ -152,7 +152,7 @@ fn when_or_why(job: &Value, now: u64) -> Cell {
     }
 }
 
-/// What the node's sentence is about, as a column has room for it: `job 17`, `paused`.
+/// Shortens the node's wait reason to fit a column: `job 17`, `paused`.
 fn in_short(reason: &str) -> &str {
     match reason {
         "its queue is paused" | "all queues are paused" => "paused",
@@ -184,7 +184,7 @@ pub fn command(job: &Value) -> String {
     }
 }
 
-/// When the job came into its state, or when a delayed one is due.
+/// Returns when the job entered its state, or when a delayed job is due.
 fn when(job: &Value) -> Option<u64> {
     let names: &[&str] = match job["status"].as_str()? {
         "success" | "error" | "canceled" => &["ended_at", "changed_at"],

@@ -1,4 +1,4 @@
-//! Draws the history as lines of blocks.
+//! Draws the history as bar charts of block characters.
 
 use std::time::Duration;
 
@@ -8,19 +8,19 @@ use crate::{
     parse::units::show_duration,
 };
 
-/// Columns for the name, and for the figures beside a chart.
+/// The widths of the name and of the figures next to a chart.
 const NAME_WIDTH: usize = 11;
 const FIGURES_WIDTH: usize = 18;
-/// A chart has two lines of these, so it shows sixteen heights.
+/// A chart has two lines of these blocks, which gives sixteen heights.
 const BLOCKS: [char; 9] = [' ', '▁', '▂', '▃', '▄', '▅', '▆', '▇', '█'];
 const HEIGHTS: u64 = 16;
 
-/// How the points of one column are joined.
+/// How the data points in one column are aggregated.
 #[derive(Clone, Copy)]
 enum Joined {
-    /// They are counts, told by the minute.
+    /// The points are counts, shown per minute.
     Sum,
-    /// They are states, of which the highest counts.
+    /// The points are gauges, and the column shows their maximum.
     Highest,
 }
 
@@ -66,22 +66,22 @@ fn heading(since: u64, range: Range, look: Look) -> String {
     format!("The last {}{seen}\n", range.name())
 }
 
-/// The time that the charts show: the whole range, or what the node has seen of it.
+/// Returns the start time of the charts, which cover the part of the range that the node has data for.
 fn begin(history: &History, range: Range, width: usize, now: u64) -> u64 {
     let seen = now.saturating_sub(history.since.unwrap_or(now));
-    // A column has at least one point, or the chart would have holes.
+    // Each column needs at least one point, or the chart would have gaps.
     let least = width as u64 * history.step_ms * 5 / 4;
     now.saturating_sub(seen.max(least).min(range.milliseconds()))
 }
 
-/// The most in any minute. A point of a longer time counts as even.
+/// Returns the peak count per minute. A point that spans more than a minute is treated as evenly distributed.
 fn most_a_minute(values: &[u64], step_ms: u64) -> u64 {
     let points = (60_000 / step_ms.max(1)).max(1) as usize;
     let most = values.windows(points.min(values.len())).map(|minute| minute.iter().sum::<u64>()).max().unwrap_or(0);
     (most * 60_000).div_ceil(step_ms.max(60_000))
 }
 
-/// One value for each column of the chart, or none for a time that the node has not seen.
+/// Returns one value per chart column, or `None` where the node has no data.
 fn columns(history: &History, values: &[u64], begin: u64, width: usize, now: u64, joined: Joined) -> Vec<Option<u64>> {
     let mut columns: Vec<Vec<u64>> = vec![Vec::new(); width];
     for (at, value) in history.at.iter().zip(values).filter(|(at, _)| **at > begin) {
@@ -99,10 +99,10 @@ fn columns(history: &History, values: &[u64], begin: u64, width: usize, now: u64
     columns.into_iter().map(join).collect()
 }
 
-/// Two lines, with a figure beside each.
+/// Draws a two-line chart with a figure next to each line.
 fn chart(name: &str, columns: &[Option<u64>], figures: [String; 2], style: Style, look: Look) -> String {
     let most = columns.iter().flatten().copied().max().unwrap_or(0).max(1);
-    // Anything but nothing can be seen.
+    // Round up so that every nonzero value is visible.
     let height = |value: u64| (value * HEIGHTS).div_ceil(most);
     let heights: Vec<Option<u64>> = columns.iter().map(|value| value.map(height)).collect();
     let upper = heights.iter().map(|height| BLOCKS[height.unwrap_or(0).saturating_sub(8) as usize]);

@@ -1,4 +1,4 @@
-//! `raftq stats`: totals, rates and learned needs; with `--history` how the last hour, day, week or year went.
+//! `raftq stats`: totals, rates and learned resource usage. `--history` covers the last hour, day, week or year.
 
 mod chart;
 
@@ -50,7 +50,7 @@ impl Range {
     }
 }
 
-/// The answer of `GET /v1/stats/history`. Each list has one member for each point, the oldest first.
+/// The response to `GET /v1/stats/history`. Each list has one element per data point, oldest first.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 struct History {
     since: Option<u64>,
@@ -93,7 +93,7 @@ async fn history(context: &Context, range: Range) -> Outcome {
     Ok(Exit::Ok)
 }
 
-/// A line for each point: time, submitted, succeeded, failed, waiting, milliseconds that the oldest has waited.
+/// Returns a row per data point: time, submitted, succeeded, failed, waiting, and the longest wait in milliseconds.
 fn rows(history: &History) -> Vec<Vec<String>> {
     let History { at, submitted, succeeded, failed, waiting, oldest_ms, .. } = history;
     let values = [submitted, succeeded, failed, waiting, oldest_ms];

@@ -1,4 +1,4 @@
-//! Whether all is well. The nodes decide that, and the web page shows the same sentences.
+//! Fetches the cluster's health. The nodes evaluate it, so the web UI shows the same messages.
 
 use raftq_client::{Call, ClientError, PATIENCE_DEFAULT};
 use serde_json::{Value, json};
@@ -9,7 +9,7 @@ use crate::{context::Context, error::Failure};
 
 const PATH: &str = "/v1/health";
 
-/// The answer of the leader, which knows most, or that of any node.
+/// Returns the leader's health report, which is the most complete, and falls back to any node.
 pub async fn health(context: &Context, cluster: &Value) -> Result<Value, Failure> {
     let leader = cluster["leader"]["api"].as_str().filter(|_| !context.is_local());
     if let Some(leader) = leader
@@ -27,7 +27,7 @@ async fn ask(context: &Context, server: &str, deadline: Instant) -> Result<Value
     context.client.for_node(server, PATIENCE_DEFAULT)?.call(Call::read(PATH, deadline)).await?.json()
 }
 
-/// Nodes of older versions don't judge, so all that is known is what they say about their cluster.
+/// Derives a report from the cluster status, because older nodes do not evaluate health.
 fn of_older(cluster: &Value) -> Value {
     let text = "Whether all is well is not known: the nodes run a version that does not say it.";
     let known = [&cluster["problem"], &cluster["clock_problem"]].into_iter().filter_map(Value::as_str);
@@ -37,12 +37,12 @@ fn of_older(cluster: &Value) -> Value {
     json!({ "level": "warning", "text": text, "problems": problems })
 }
 
-/// A sentence for each problem, the worst first.
+/// Returns a message for each problem, most severe first.
 pub fn texts(health: &Value) -> Vec<&str> {
     items(&health["problems"]).iter().filter_map(|problem| problem["text"].as_str()).collect()
 }
 
-/// The sentences to print: all problems, or that there is none.
+/// Returns all problem messages, or the summary if there are no problems.
 pub fn sentences(health: &Value) -> String {
     let texts = texts(health);
     if texts.is_empty() { health["text"].as_str().unwrap_or_default().to_owned() } else { texts.join(" ") }

@@ -1,7 +1,7 @@
-//! `raftq status`: answers on one screen whether all is well.
+//! `raftq status`: summarizes the cluster's health on one screen.
 //!
-//! The first sentences name what is wrong, the worst first; the node decides that ([`health`]). The rest is for those
-//! who want to know more ([`view`]). With `--watch` the screen is drawn again every two seconds.
+//! The screen starts with the problems that the node reports, most severe first ([`health`]), followed by details
+//! ([`view`]). With `--watch`, the screen refreshes every two seconds.
 
 mod health;
 mod view;
@@ -25,20 +25,20 @@ pub struct StatusArgs {
     watch: bool,
 }
 
-/// How long the leader may take to say how things are before another node is asked.
+/// How long to wait for the leader's health report before querying another node.
 const ASK: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// How many queues with waiting jobs are looked into. The others are counted.
+/// The maximum number of queues with waiting jobs to inspect. Additional queues are only counted.
 const QUEUES_MAX: usize = 6;
 /// How many pages of failed jobs to group. Each covers thousands of jobs.
 const FAILURE_PAGES_MAX: usize = 10;
-/// One call looks at a part of the jobs, so the oldest waiting one may take several.
+/// Each request scans only some of the jobs, so finding the oldest waiting job can take several pages.
 const OLDEST_PAGES_MAX: usize = 5;
 
-/// What the cluster said. All but `health`, `cluster` and `remarks` is null if no node leads.
+/// The data from the cluster. Without a leader, only `health`, `cluster` and `remarks` are populated.
 #[derive(Clone, Debug, Default)]
 struct Facts {
-    /// When they were gathered, in milliseconds since 1970.
+    /// The collection time, in milliseconds since the Unix epoch.
     at: u64,
     /// `{"level": "ok" | "warning" | "critical", "text": "...", "problems": [...]}`
     health: Value,
@@ -50,9 +50,9 @@ struct Facts {
     workers: Value,
     /// `{"paused": bool, "queues": [...]}`
     queues: Value,
-    /// The oldest waiting job of the queues that have most of them.
+    /// The oldest waiting job in each of the queues with the largest backlog.
     oldest: BTreeMap<String, Value>,
-    /// One job of each kind of failure, with `similar` as their number, the most frequent first.
+    /// One job per kind of failure, most frequent first. `similar` holds the count.
     failures: Vec<Value>,
     schedules: Value,
 }
@@ -66,7 +66,7 @@ pub async fn run(context: &Context, args: StatusArgs) -> Outcome {
     loop {
         match Box::pin(Facts::gather(context)).await {
             Ok(facts) => print(context, &facts, true)?,
-            // A cluster that can't answer now is what the user watches for.
+            // Keep watching, because an outage is exactly what the user wants to see.
             Err(failure) if context.output.is_terminal() => {
                 redraw(context, &format!("Not well: {failure}.\n"))?;
             }
@@ -83,7 +83,7 @@ fn print(context: &Context, facts: &Facts, again: bool) -> Result<(), Failure> {
     if context.output.is_json() {
         return Ok(context.output.json(&facts.json())?);
     }
-    // Programs may look for the word that the first release used.
+    // Scripts may depend on the term that the first release used.
     let failed = if context.output.is_terminal() { "failed" } else { view::BURIED };
     let drawn = view::view(facts, context.output.look(), failed);
     match again && context.output.is_terminal() {
@@ -92,7 +92,7 @@ fn print(context: &Context, facts: &Facts, again: bool) -> Result<(), Failure> {
     }
 }
 
-/// Draws over the last screen line by line, which does not flicker as clearing the screen first does.
+/// Overwrites the previous screen line by line, because clearing the screen first would flicker.
 fn redraw(context: &Context, drawn: &str) -> Result<(), Failure> {
     let lines = drawn.replace('\n', "\x1b[K\n");
     Ok(context.output.raw(format!("\x1b[H{lines}\x1b[J").as_bytes())?)
@@ -152,7 +152,7 @@ fn items(list: &Value) -> &[Value] {
     list.as_array().map_or(&[], Vec::as_slice)
 }
 
-/// Queues with live jobs, those with the most waiting ones first.
+/// Returns the queues with live jobs, largest backlog first.
 fn busy_queues(queues: &Value) -> Vec<&Value> {
     const LIVE: [&str; 7] = ["queued", "delayed", "blocked", "buried", "reserved", "running", "canceling"];
     let is_busy = |queue: &&Value| LIVE.iter().any(|status| count(queue, status) > 0);
@@ -183,8 +183,8 @@ async fn oldest(context: &Context, queues: &Value) -> Result<BTreeMap<String, Va
     found.buffered(QUEUES_MAX).try_collect().await
 }
 
-/// The sentence that all slots are busy, if a job that nothing else holds waits for one. If they all hang, that is what
-/// there is to see. `None` too if the job has been claimed meanwhile.
+/// Returns the "all slots are busy" reason if the job is waiting only for a slot. This reason reveals that all running
+/// jobs may be hanging. Returns `None` if the job has since been claimed.
 async fn no_free_slot(context: &Context, id: &Value) -> Option<String> {
     let answer: Value = context.read(&format!("/v1/jobs/{id}/why"), &[]).await.ok()?;
     let mut reasons = items(&answer["why"]).iter().filter_map(Value::as_str);
@@ -193,7 +193,7 @@ async fn no_free_slot(context: &Context, id: &Value) -> Option<String> {
 
 const FAILURE_FIELDS: &str = "id,status,name,exit_code,fail_reason,ended_at,changed_at,ops";
 
-/// One job of each kind of failure, with `similar` as their number. The kinds are those of the web page.
+/// Returns one job per kind of failure, with the count in `similar`. The web UI uses the same grouping.
 async fn failures(context: &Context) -> Result<Vec<Value>, Failure> {
     let answer: Value = match context.read("/v1/failures", &[]).await {
         Err(failure) if failure.refusal().is_some_and(|refusal| refusal.code == "not_found") => {
@@ -221,7 +221,7 @@ async fn failures(context: &Context) -> Result<Vec<Value>, Failure> {
 }
 
 async fn failures_of_older(context: &Context) -> Result<Vec<Value>, Failure> {
-    // Ops may hold output, so a page has few of them.
+    // Ops can contain output, so use small pages.
     let query = vec![
         ("status", "error,buried".to_owned()),
         ("similar", "1".to_owned()),
@@ -231,7 +231,7 @@ async fn failures_of_older(context: &Context) -> Result<Vec<Value>, Failure> {
     Ok(most_frequent(pages(context, query, FAILURE_PAGES_MAX, usize::MAX).await?))
 }
 
-/// Adds up what different pages said about the same kind of failure.
+/// Merges the counts for each kind of failure across pages.
 fn most_frequent(jobs: Vec<Value>) -> Vec<Value> {
     let mut kinds: BTreeMap<String, Value> = BTreeMap::new();
     for job in jobs {
@@ -247,7 +247,7 @@ fn most_frequent(jobs: Vec<Value>) -> Vec<Value> {
     kinds
 }
 
-/// The jobs of at most so many pages, until there are enough.
+/// Reads up to `most` pages and stops early after `enough` jobs.
 async fn pages(context: &Context, query: Query, most: usize, enough: usize) -> Result<Vec<Value>, Failure> {
     let mut pages = pin!(context.jobs(query).take(most));
     let mut jobs = Vec::new();

@@ -12,10 +12,11 @@ use crate::{
 
 /// The word for failed jobs in a pipe.
 pub const BURIED: &str = "buried";
-/// Lines for each of the lower tables.
+/// The maximum number of rows in each of the lower tables.
 const ROWS_MAX: usize = 3;
 
-/// `failed` is the word for jobs that wait after a failure. In a pipe it is [`BURIED`], and those that were put aside count too.
+/// Renders the screen. `failed` is the label for jobs that are buried after a failure. In a pipe, the label is
+/// [`BURIED`] and also covers jobs on hold.
 pub fn view(facts: &Facts, look: Look, failed: &str) -> String {
     let style = match facts.health["level"].as_str() {
         Some("ok") => Style::Good,
@@ -93,19 +94,19 @@ fn pool(facts: &Facts) -> String {
         0 => String::new(),
         others => format!("; {}", format::count(others as u64, "other worker")),
     };
-    // None may be in the token's reach.
+    // The token may have no access to any of the pool's queues.
     let queues = if queues.is_empty() { String::new() } else { format!(", for {}", queues.join(", ")) };
     format!("{off}{} of {} slots busy{queues}{others}", pool["running"], pool["size"])
 }
 
-/// `12 waiting, 2 delayed or blocked, 3 running, 5 failed; 1.5 end per second`. There is no estimate of the time left: it would count jobs
-/// that nothing runs, and `raftq stats` has it.
+/// Summarizes the job counts: `12 waiting, 2 delayed or blocked, 3 running, 5 failed; 1.5 end per second`. There is no
+/// ETA because it would include jobs that no worker can run. `raftq stats` shows an ETA.
 fn jobs(facts: &Facts, failed: &str) -> String {
     let stats = &facts.stats;
     let sum = |names: &[&str]| names.iter().filter_map(|name| stats["live"][*name].as_u64()).sum::<u64>();
     let aside = if failed == BURIED { 0 } else { stats["aside"].as_u64().unwrap_or(0) };
     let failures = sum(&["buried"]).saturating_sub(aside);
-    // Jobs that have ended in error are no longer live, and listed below.
+    // Jobs with the status `error` are no longer live and are listed below.
     let is_told = failures > 0 || failed == BURIED || facts.failures.is_empty();
     let parts = [
         (true, sum(&["queued"]), "waiting"),
@@ -169,9 +170,9 @@ fn queues(facts: &Facts, look: Look, failed: &str) -> Option<String> {
 fn reason(job: &Value, failed: &str) -> Option<String> {
     let reason = job["held_by"][0].as_str()?;
     Some(match reason {
-        // The others of its queue may well run.
+        // Mention the specific job, because other jobs in the queue may be able to run.
         "no known worker has what it needs" if failed != BURIED => format!("job {} is too large", job["id"]),
-        // The node's sentence says more about the pool than a column has room for.
+        // The node's message is too long for a column.
         _ if reason.contains("no worker is known") => "no worker takes it".to_owned(),
         _ => reason.to_owned(),
     })
@@ -211,7 +212,7 @@ fn failures(facts: &Facts, look: Look, failed: &str) -> Option<String> {
     (!rows.is_empty()).then(|| columns(&headings, &rows, look))
 }
 
-/// A reason of failure as people say it.
+/// Translates a failure reason into plain words.
 fn in_words(reason: &str) -> String {
     match reason {
         "time" => "time limit".to_owned(),

@@ -1,7 +1,7 @@
-//! Resolves dependencies on jobs of earlier batches of the same file.
+//! Resolves dependencies on jobs in earlier batches of the same file.
 //!
-//! The cluster understands `-1` and `"@name"` only within one batch. If they mean a job of an earlier batch, they are
-//! replaced by its id. The cluster is told up to which id the awaited jobs stand in earlier batches.
+//! The cluster resolves `-1` and `"@name"` only within a batch, so this module replaces references to earlier batches
+//! with IDs. Each request also carries the highest ID from earlier batches that the request depends on.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -11,19 +11,19 @@ use super::job_reader::What;
 
 #[derive(Default)]
 pub struct Links {
-    /// The ids of all jobs in earlier batches, in order. `None` for a refused job.
+    /// The IDs of all jobs in earlier batches, in order. A rejected job is `None`.
     ids: Vec<Option<JobId>>,
-    /// The index of the job with each name. If several jobs have the same name, the last one counts.
+    /// The job index for each name. If several jobs share a name, the last job wins.
     names: BTreeMap<Box<str>, usize>,
-    /// How many jobs there were so far, including this batch.
+    /// The number of jobs so far, including this batch.
     jobs: usize,
     /// The highest id of each group in earlier batches.
     newest: BTreeMap<Arc<str>, JobId>,
     /// The groups of this batch, with the index of each member.
     members: Vec<(usize, Arc<str>)>,
-    /// The jobs of this batch that wait for a refused one of an earlier batch.
+    /// The jobs in this batch that depend on a rejected job in an earlier batch.
     behind_refused: Vec<usize>,
-    /// The highest id in earlier batches that a job of this one waits for, directly or in a group.
+    /// The highest ID in earlier batches that this batch depends on, directly or through a group.
     pub earlier: Option<JobId>,
 }
 
@@ -44,7 +44,7 @@ impl Links {
         self.ids[self.earlier_job(on, at)?]
     }
 
-    /// The index of the job, if it is one of an earlier batch.
+    /// Returns the index of the referenced job if it is in an earlier batch.
     fn earlier_job(&self, on: &JobRef, at: usize) -> Option<usize> {
         let job = match on {
             JobRef::Back(distance) => (self.ids.len() + at).checked_sub(*distance as usize)?,
@@ -79,7 +79,8 @@ impl Links {
         }
     }
 
-    /// Notes the answers for this batch. The cluster can't know that a job which it does not find was refused, so this says it.
+    /// Records the results of this batch. Clarifies errors about rejected dependencies, which the cluster can only
+    /// report as not found.
     pub fn took(&mut self, results: &mut [SubmitResult]) {
         for at in self.behind_refused.drain(..) {
             if let Some(error) = results.get_mut(at).and_then(|result| result.error.as_mut()) {
@@ -94,7 +95,7 @@ impl Links {
         }
     }
 
-    /// Checks, before anything is submitted, whether the jobs exist that the next job depends on.
+    /// Checks that the next job's dependencies exist, before anything is submitted.
     pub fn check(&mut self, spec: &Spec) -> Result<(), ErrorBody> {
         let too_far =
             |depends: &&Depends| matches!(depends.on, JobRef::Back(distance) if distance as usize > self.jobs);

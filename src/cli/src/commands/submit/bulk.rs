@@ -1,9 +1,9 @@
-//! Submits many jobs from a file, in batches, in order.
+//! Submits jobs from a file in ordered batches.
 //!
-//! A regular file is checked as a whole before any job is submitted, so that the user can correct it and submit it
-//! again. A stream is submitted as it arrives; if a line can't be read, the message says with which line to continue.
+//! A regular file is fully validated before any job is submitted, so that the user can correct and resubmit the file. A
+//! stream is submitted as it arrives. If a line cannot be read, the error reports the line to resume from.
 //!
-//! Batches go one after another. So ids rise with the lines, and a refusal belongs to a known line.
+//! Batches are sent sequentially, so IDs increase with line numbers and each rejection maps to a known line.
 
 use bytes::Bytes;
 use raftq_api::{ErrorBody, JobId, Spec, SubmitAnswer, SubmitResult, job_key};
@@ -29,19 +29,19 @@ pub struct Plan {
     pub input: Input,
     pub form: Form,
     pub atomic: bool,
-    /// Jobs whose unique key has succeeded are left out. Those without a key get that of their command.
+    /// Skips jobs whose unique key has already succeeded. Jobs without a key get a key derived from their command.
     pub once: bool,
     pub batch: usize,
     pub wait: bool,
-    /// What the flags of all jobs name.
+    /// The dependencies and limit groups that the shared flags reference.
     pub named: Named,
 }
 
-/// Well below the 16 MiB that a request may have.
+/// This limit is well below the maximum request size of 16 MiB.
 const BATCH_BYTES_MAX: usize = 4 << 20;
 /// The size limit of a request. An atomic submission cannot be split, so reading more would be pointless.
 const ATOMIC_BYTES_MAX: usize = 16 << 20;
-/// How many faulty lines are reported one by one.
+/// The maximum number of invalid lines to report individually.
 const FAULTS_TOLD: usize = 20;
 
 /// The result of the lines so far.
@@ -51,7 +51,7 @@ struct Tally {
     existed: u64,
     refused: u64,
     kept: Kept,
-    /// The code of the last refusal. It gives the exit code if no job was accepted.
+    /// The code of the last rejection, which determines the exit code if no job was accepted.
     code: Option<String>,
 }
 
@@ -73,7 +73,7 @@ pub async fn run(context: &Context, plan: Plan) -> Outcome {
     if let Some(first) = tally.ids.first().filter(|_| tally.existed == 0) {
         batches.named.tell(context, *first).await;
     }
-    // The job of a refused line is not in the answer, though it is one of the list.
+    // A rejected line has no ID in the response, so its job would wrongly appear to be left behind.
     if tally.refused == 0 {
         batches.groups.tell_left_behind(context, &tally.ids).await;
     }
@@ -84,7 +84,7 @@ pub async fn run(context: &Context, plan: Plan) -> Outcome {
     Ok(tally.exit())
 }
 
-/// Reads the whole file as the cluster would, and returns how many jobs it has. Reports all mistakes at once.
+/// Validates the entire file as the cluster would and returns the number of jobs. Reports all errors together.
 fn check(context: &Context, plan: &Plan) -> Result<u64, Failure> {
     let mut jobs = Jobs::read(&plan.input, &plan.form)?;
     let (mut count, mut faults) = (0, Vec::new());
@@ -138,7 +138,7 @@ async fn submit(context: &Context, Batch { fields, earlier, .. }: &Batch) -> Res
         context.client.call(Call::write_bytes(Method::POST, "/v1/jobs", body, context.deadline())).await
     };
     let answer = match send(earlier.map(|id| format!(r#""earlier":{id},"#)).unwrap_or_default()).await {
-        // A node of an older version does not know it.
+        // Older nodes do not support `earlier`.
         Err(ClientError::Refused(error)) if error.details.get("field").is_some_and(|field| field == "earlier") => {
             send(String::new()).await
         }
@@ -226,14 +226,13 @@ impl<'p> Batches<'p> {
         let environment =
             self.jobs.environment().map(|environment| format!(r#""environment":{},"#, json!(environment)));
         let environment = environment.unwrap_or_default();
-        // A node of an older version knows no `once`.
+        // Older nodes do not support `once`.
         let once = if self.once { r#""once":true,"# } else { "" };
         let fields = format!(r#""atomic":{},{once}{environment}"jobs":[{list}]"#, self.atomic);
         Ok(Some(Batch { lines, fields, earlier: self.links.earlier.filter(|_| self.once) }))
     }
 
-    /// The next job. If reading fails while a batch has begun, that batch ends here, and the next call returns the
-    /// error.
+    /// Returns the next job. If reading fails mid-batch, the batch stops here and the next call returns the error.
     fn next_job(&mut self, has_begun: bool) -> Result<Option<Job>, Failure> {
         if let Some(held) = self.held.take() {
             return Ok(Some(held));
@@ -254,8 +253,7 @@ fn written(spec: &Spec) -> String {
 }
 
 impl Tally {
-    /// Counts the answers. In a pipe, prints the ids, unless the command waits for the jobs: then it prints each as it
-    /// ends.
+    /// Tallies the results and prints the IDs in a pipe. A command that waits prints each job when it finishes instead.
     fn take(
         &mut self,
         context: &Context,
@@ -286,7 +284,7 @@ impl Tally {
         Ok(())
     }
 
-    /// Prints a sentence on a terminal. In a pipe, the ids were already printed.
+    /// Prints a summary on a terminal. In a pipe, the IDs were already printed.
     fn report(&self, context: &Context, plan: &Plan) -> Result<(), Failure> {
         if self.ids.is_empty() && self.refused == 0 {
             context.output.note(&format!("there are no jobs in {}", plan.input.name()));

@@ -1,4 +1,4 @@
-//! Finds the directory in which commands run: that of the submission, under the name that the user knows.
+//! Determines the working directory of submitted commands, preserving the path that the user sees.
 
 use std::{
     fs,
@@ -10,13 +10,13 @@ use crate::error::Failure;
 
 /// The directory as an absolute path, because the node that runs the command has another current directory.
 pub struct Directory {
-    /// The name that the shell uses. A link to the current release stays a link.
+    /// The path as the shell reports it. Symbolic links, such as a link to the current release, are not resolved.
     pub path: String,
-    /// The path with all links resolved. Unique keys are made from it.
+    /// The path with all links resolved. Unique keys are derived from this path.
     pub resolved: String,
 }
 
-/// The directory `given`, or the current one.
+/// Resolves `given`, or the current directory by default.
 pub fn directory(given: Option<&str>) -> Result<Directory, Failure> {
     let given = given.unwrap_or(".");
     let unreadable = |error| Failure::usage(format!("the current directory cannot be read ({error}); give --cwd"));
@@ -34,7 +34,7 @@ fn text(path: PathBuf) -> Result<String, Failure> {
     })
 }
 
-/// `$PWD`, if it names the current directory. A program may have changed one without the other.
+/// Returns `$PWD` if it refers to the current directory. A program can change directories without updating `$PWD`.
 fn shell_directory() -> Option<PathBuf> {
     let path = PathBuf::from(std::env::var_os("PWD")?);
     let is_plain = path.components().all(|part| matches!(part, Component::RootDir | Component::Normal(_)));

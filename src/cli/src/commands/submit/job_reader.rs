@@ -1,4 +1,4 @@
-//! Reads the jobs of a file one after another: specs, or command lines that share the flags of the submission.
+//! Reads jobs from a file, either as specs or as shell commands that share the submission's flags.
 
 use std::{
     collections::BTreeMap,
@@ -25,13 +25,13 @@ pub struct Job {
 
 pub enum What {
     Spec(Box<Spec>),
-    /// A text that is no valid spec. The cluster refuses it.
+    /// An invalid spec, which the cluster rejects.
     Refused(Box<str>, ErrorBody),
 }
 
 /// How a file describes its jobs.
 pub enum Form {
-    /// Commands without a directory of their own run in this one.
+    /// Each job is a spec. `directory` is the default working directory.
     Specs { directory: Option<String> },
     /// Each line is a command line for the shell.
     Commands(Box<Template>),
@@ -71,12 +71,12 @@ impl<'f> Jobs<'f> {
         }
     }
 
-    /// Whether the file itself says that either all of its jobs are submitted, or none.
+    /// Returns whether the file itself requests an atomic submission.
     pub fn is_atomic(&self) -> bool {
         matches!(&self.source, Source::Specs(specs) if specs.atomic)
     }
 
-    /// Whether the file itself says that jobs whose unique key has succeeded are left out.
+    /// Returns whether the file itself requests skipping jobs whose unique key has succeeded.
     pub fn is_once(&self) -> bool {
         matches!(&self.source, Source::Specs(specs) if specs.once)
     }
@@ -104,7 +104,7 @@ fn job(found: Found, directory: Option<&str>) -> Job {
     Job { line: found.line, what }
 }
 
-/// Command lines, as a shell reads them: it skips blank lines and comments, and a `\` at the end continues a line.
+/// Reads command lines as a shell does: blank lines and comments are skipped, and a trailing `\` continues a line.
 struct Lines {
     source: Box<dyn BufRead>,
     line: u64,

@@ -1,9 +1,9 @@
-//! Reads specs from a file: one a line, or over several lines, one after another, in a list, or in the form of the HTTP
-//! API (`{"jobs": [...]}`).
+//! Reads specs from a file. Specs can be on one line each, span several lines, appear in a list, or use the HTTP API
+//! format (`{"jobs": [...]}`).
 //!
-//! Lines are collected until they form complete JSON values. Most files have one value a line, and are read as they
-//! arrive. Rejected: serde_json's own stream over a reader. It stops at a byte order mark between two parts, and has
-//! forgotten the text that explains a mistake.
+//! Lines accumulate until they form complete JSON values. Most files have one value per line and are parsed as they
+//! arrive. serde_json's streaming reader is unsuitable: it fails on a byte order mark between concatenated files, and
+//! it discards the text that is needed to explain an error.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -25,16 +25,16 @@ const READ_BYTES: u64 = 64 << 10;
 /// One spec that was not parsed yet.
 #[derive(Debug)]
 pub struct Found {
-    /// The line on which it begins, from 1.
+    /// The 1-based line on which the spec starts.
     pub line: u64,
     pub text: String,
-    /// The environment of its document, for a job that has none of its own.
+    /// The document's environment, which is the default for its jobs.
     pub environment: Option<Rc<Environment>>,
 }
 
 type Environment = BTreeMap<String, String>;
 
-/// From this line on, nothing can be read.
+/// An error that prevents reading past `line`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Unreadable {
     pub line: u64,
@@ -48,16 +48,15 @@ pub struct Specs {
     spec_size: SpecSize,
     /// How many lines have been read.
     line: u64,
-    /// Text of values that are not complete yet, how many lines it has, and after how many lines to try to parse it
-    /// again.
+    /// The text of incomplete values, its line count, and the line count at which to retry parsing.
     open: String,
     open_lines: u64,
     enough_lines: u64,
     ready: VecDeque<Found>,
     failed: Option<Unreadable>,
-    /// A document says that either all of its jobs are submitted, or none.
+    /// Whether a document requested an atomic submission.
     pub atomic: bool,
-    /// A document says that jobs whose unique key has succeeded are left out.
+    /// Whether a document requested skipping jobs whose unique key has succeeded.
     pub once: bool,
 }
 
@@ -150,7 +149,7 @@ impl Specs {
         self.open_lines >= self.enough_lines || last == "}" || last == "]"
     }
 
-    /// Takes the complete values from the text. The rest waits for more lines, unless this is the end.
+    /// Extracts the complete values. The remainder is kept for more lines, except at the end of the input.
     fn take_values(&mut self, is_end: bool) {
         let text = std::mem::take(&mut self.open);
         let mut at = Position { text: &text, offset: 0, line: self.line + 1 - self.open_lines };
@@ -189,7 +188,7 @@ impl Specs {
         if !text.starts_with('{') {
             return Err(Unreadable { line, what: format!("a spec must be a JSON object, not `{}`", start_of(text)) });
         }
-        // No field of a spec has this name.
+        // `jobs` is not a spec field, so it identifies a batch.
         if !text.contains("\"jobs\"") || !has_jobs(text) {
             self.ready.push_back(Found { line, text: text.to_owned(), environment: None });
             return Ok(());

@@ -57,8 +57,8 @@ pub struct SubmitArgs {
     follow: bool,
 }
 
-/// Written by hand, so that it fits on the smallest terminal and the common case comes first. A test compares it with
-/// the flags.
+/// This help is handwritten so that it fits the smallest terminal and puts the common case first. A test compares the
+/// text with the flags.
 const HELP: &str = "\
 Submit a job, or many. Prints the job's id.
   raftq submit -- ./extract --day 2026-11-20      run a command here
@@ -85,7 +85,7 @@ Submit a job, or many. Prints the job's id.
 TIME: 90, 90s, 5m, 6h, 2d. SIZE: 500, 500M, 2G. Repeat -e, -g, -d, --limit.
 ";
 
-/// `raftq run`: submits a job and follows it, as a command line without a queue would behave.
+/// `raftq run`: submits a job and follows it, as if the command ran locally.
 pub async fn run_here(context: &Context, args: SubmitArgs) -> Outcome {
     let is_one = args.file.is_none() && args.commands.is_none();
     run(context, SubmitArgs { follow: is_one, wait: true, ..args }).await
@@ -152,9 +152,9 @@ async fn submit_one(context: &Context, spec: &Spec, once: bool) -> Result<Submit
     Ok(answer.results.into_iter().next().unwrap_or_default())
 }
 
-/// What `--once` has done with the job that was there.
+/// Describes how `--once` handled the existing job.
 async fn of_the_same(context: &Context, id: u64) -> String {
-    // A token that only submits may not read.
+    // A submit-only token cannot read jobs.
     let job: Value =
         context.read(&format!("/v1/jobs/{id}"), &[("fields", "status".to_owned())]).await.unwrap_or_default();
     match job["status"].as_str() {
@@ -164,11 +164,12 @@ async fn of_the_same(context: &Context, id: u64) -> String {
     }
 }
 
-/// What becomes of the live job that has the unique key. If it has failed, it runs again as this spec says: it would keep
-/// its key, and so each night's job from running, until somebody looks. One that must not run twice is left to people.
+/// Handles the live job that holds the unique key. A failed job is retried or replaced according to this spec.
+/// Otherwise, that job would keep the key and block every nightly submission until an operator intervened. A job that
+/// must not run twice is left to the user.
 async fn with_key(context: &Context, id: u64, spec: &Spec, result: &mut SubmitResult) -> Result<String, Failure> {
     let fields = [("fields", "status,rerun_on_loss".to_owned())];
-    // A token that only submits may not read.
+    // A submit-only token cannot read jobs.
     let job = async || context.read::<Value>(&format!("/v1/jobs/{id}"), &fields).await.unwrap_or_default();
     let before = job().await;
     if before["status"] != "buried" {
@@ -178,7 +179,7 @@ async fn with_key(context: &Context, id: u64, spec: &Spec, result: &mut SubmitRe
         *result = submit_one(context, spec, true).await?;
     }
     if result.id.is_some_and(|now| now.0 != id) {
-        // With `once`, the job of an earlier night that succeeded would count.
+        // Submit without `once`, which would match a successful job from an earlier night.
         if result.existed == Some(true) {
             *result = submit_one(context, spec, false).await?;
         }
@@ -194,7 +195,7 @@ async fn with_key(context: &Context, id: u64, spec: &Spec, result: &mut SubmitRe
     })
 }
 
-/// The id, and whether the job existed before. Or the refusal of this job.
+/// Returns the ID and whether the job already existed, or the job's rejection.
 fn accepted(result: &SubmitResult) -> Result<(u64, bool), Failure> {
     match (result.id, &result.error) {
         (Some(id), _) => Ok((id.0, result.existed == Some(true))),

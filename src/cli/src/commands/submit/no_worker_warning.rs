@@ -1,14 +1,14 @@
-//! Says that nobody serves the queue of a new job. Its name may be misspelt, and the job would wait without a word.
+//! Warns if no worker serves a new job's queue. With a misspelled queue name, the job would wait silently.
 
 use raftq_api::near;
 use serde_json::Value;
 
 use crate::context::Context;
 
-/// Only for people: a program may well submit before its workers start.
+/// Warns only on a terminal, because a program can legitimately submit jobs before its workers start.
 pub async fn tell(context: &Context, id: u64, queue: Option<&str>) {
     let Some(queue) = queue.filter(|_| context.output.is_terminal()) else { return };
-    // The job is submitted. If something can't be read, nothing is said.
+    // The job is already submitted, so ignore read errors.
     let Ok(job) = context.read::<Value>(&format!("/v1/jobs/{id}"), &[("fields", "held_by".to_owned())]).await else {
         return;
     };

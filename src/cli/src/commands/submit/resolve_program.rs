@@ -1,14 +1,15 @@
-//! Finds the program that is meant: `job.sh` is the script here, also if it is in no directory of `PATH` and nobody has made it
+//! Resolves the program to run. `job.sh` refers to the local script, even if the script is not in `PATH` and is not
 //! executable.
 //!
-//! Batch systems take any script. Its `#SBATCH` lines are comments to the shell, and stay that.
+//! Batch systems accept any script in this way. `#SBATCH` lines remain plain shell comments.
 
 use std::{fs::File, io::Read, os::unix::fs::PermissionsExt, path::Path};
 
-/// Linux reads no more of a `#!` line.
+/// Linux reads at most this many bytes of a `#!` line.
 const HEAD_BYTES: usize = 256;
 
-/// The command as it runs in this directory. What is not found here is left as it is: the machine that runs it may have it.
+/// Resolves the command relative to `directory`. A program that is not found is left unchanged, because the worker's
+/// machine may have the program.
 pub fn found(command: Vec<String>, directory: &str) -> Vec<String> {
     let Some((name, arguments)) = command.split_first() else { return command };
     let path = Path::new(directory).join(name);
@@ -32,7 +33,7 @@ fn is_executable(path: &Path) -> bool {
     path.metadata().is_ok_and(|found| found.is_file() && found.permissions().mode() & 0o111 != 0)
 }
 
-/// What the first line names, with its argument; without such a line Python or a shell. `None` if the file is no text.
+/// Returns the `#!` interpreter and its argument, falling back to Python or a shell. Returns `None` for a binary file.
 fn interpreter(path: &Path) -> Option<Vec<String>> {
     let mut head = Vec::new();
     File::open(path).ok()?.take(HEAD_BYTES as u64).read_to_end(&mut head).ok()?;

@@ -19,7 +19,7 @@ use crate::{
     parse::{input, units},
 };
 
-// The aliases are Slurm's words for the same.
+// The aliases are the equivalent Slurm flags.
 #[derive(Debug, Default, clap::Args)]
 pub struct SpecArgs {
     /// The command and its arguments
@@ -128,7 +128,8 @@ pub struct SpecArgs {
     needs_override: Option<u8>,
 }
 
-/// The flags that describe a job. clap gets them one by one, so that its message names only those that were typed.
+/// Returns the flags that describe a job. clap receives them individually, so that its errors mention only the flags
+/// that the user passed.
 pub fn flags() -> Vec<clap::Id> {
     let command = SpecArgs::augment_args(clap::Command::new("spec"));
     command.get_arguments().map(|argument| argument.get_id().clone()).collect()
@@ -149,7 +150,7 @@ impl From<FailureArg> for OnFailure {
     }
 }
 
-/// What all command lines of a file have in common.
+/// The settings that all command lines of a file share.
 #[derive(Debug)]
 pub struct Template {
     spec: Spec,
@@ -183,7 +184,7 @@ impl SpecArgs {
         Ok(self.labels(spec))
     }
 
-    /// With `once`, a job without a unique key of its own gets that of its command.
+    /// With `once`, derives the unique key from the command unless the job has an explicit key.
     pub fn keyed(self, once: bool) -> Self {
         Self { unique_command: self.unique_command || once && self.unique.is_none(), ..self }
     }
@@ -208,19 +209,19 @@ impl SpecArgs {
         program.into_iter().chain(warnings::about_body(self.body.as_deref())).chain(left_out).collect()
     }
 
-    /// What to look up once the jobs are submitted.
+    /// Returns the references to check after submission.
     pub fn named(&self) -> Named {
         let mut named = Named { depends: self.depends.clone(), ..Named::default() };
         named.add_limits(self.limit.iter().map(String::as_str));
         named
     }
 
-    /// The queue, if one was typed.
+    /// Returns the queue if the user specified one.
     pub fn queue(&self) -> Option<String> {
         self.queue.clone()
     }
 
-    /// What the job does. For commands, also the directory in which they run, with all links resolved.
+    /// Builds the spec of the job's work. For commands, also returns the working directory with all links resolved.
     fn work(&mut self) -> Result<(Spec, Option<String>), Failure> {
         let spec = Spec::default();
         if let Some(sleep) = self.sleep {
@@ -372,8 +373,8 @@ fn backoff(text: &str) -> Result<Backoff, String> {
 /// Variables that describe this shell and mean nothing to another process.
 const OF_THE_SHELL: [&str; 4] = ["PWD", "OLDPWD", "SHLVL", "_"];
 
-/// This process's environment, without the variables that raftq itself reads. Also returns the names of variables that
-/// are not UTF-8, because a job can't carry them.
+/// Returns this process's environment without raftq's own variables, and the names of variables that a job cannot carry
+/// because they are not UTF-8.
 #[allow(clippy::unnecessary_debug_formatting, reason = "it shows the bytes that are no UTF-8")]
 fn own_environment() -> (BTreeMap<String, String>, Vec<String>) {
     let (mut kept, mut left_out) = (BTreeMap::new(), Vec::new());

@@ -1,4 +1,5 @@
-//! What a list that is given again leaves behind: a line that was mended is a new job, and the failed one stays in its groups.
+//! Reports failed jobs that a resubmitted list leaves behind. A corrected line creates a new job, while the failed job
+//! stays in its groups.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,11 +9,11 @@ use serde_json::Value;
 use super::{batch_deps::depends, warnings::group};
 use crate::{context::Context, requests::job_json};
 
-/// The groups that the lines of a list are in, or wait for.
+/// The groups that the list's jobs belong to or depend on.
 #[derive(Default)]
 pub struct Groups(BTreeSet<String>);
 
-/// So many buried jobs are looked at, the newest of the cluster, and so many are named.
+/// The number of most recent buried jobs to examine, and the maximum number to report.
 const BURIED_READ: usize = 1000;
 const BURIED_NAMED: usize = 20;
 
@@ -21,7 +22,7 @@ impl Groups {
         self.0.extend(spec.groups.iter().map(|name| &**name).chain(depends(spec).filter_map(group)).map(Into::into));
     }
 
-    /// Names the failed jobs of these groups that are not of the list. If they can't be read, nothing is said.
+    /// Reports failed jobs in these groups that are not part of the list. Ignores read errors.
     pub async fn tell_left_behind(&self, context: &Context, of_list: &[u64]) {
         if self.0.is_empty() {
             return;

@@ -46,31 +46,31 @@ pub fn about_program(command: &[String], cwd: Option<&str>) -> Option<String> {
     Some(format!("`{program}` is taken as the name of a program; to set a variable, use -e {name}=... before `--`"))
 }
 
-/// The line that was meant. The shell has taken the quotes from around its arguments.
+/// Reconstructs the intended line by restoring the quotes that the shell removed.
 fn line_of(command: &[String]) -> String {
     let written = |(at, word): (usize, &String)| match at > 0 && word.contains(char::is_whitespace) {
         true => typed([word.as_str()]),
         false => word.clone(),
     };
-    // The first word may be a whole line.
+    // The first word is not quoted because it can be an entire shell command.
     command.iter().enumerate().map(written).collect::<Vec<_>>().join(" ")
 }
 
-/// What a submission names: it may be a typing error, or never come.
+/// The references in a submission, which may be misspelled or never be satisfied.
 #[derive(Clone, Debug, Default)]
 pub struct Named {
     pub depends: Vec<Depends>,
-    /// The limit groups that it does not create.
+    /// The limit groups that the submission uses but does not create.
     pub limits: BTreeSet<Box<str>>,
 }
 
 impl Named {
-    /// `"etl:5"` creates the group, so it can't be misspelt.
+    /// Records limit groups. Skips the form `"etl:5"`, which creates the group.
     pub fn add_limits<'l>(&mut self, limits: impl IntoIterator<Item = &'l str>) {
         self.limits.extend(limits.into_iter().filter(|limit| !limit.contains(':')).map(Into::into));
     }
 
-    /// Prints what looks wrong, once job `id` is submitted. If something can't be read, nothing is said.
+    /// Prints warnings after job `id` is submitted. Ignores read errors.
     pub async fn tell(&self, context: &Context, id: u64) {
         let mut remarks = Vec::new();
         let groups: Vec<&str> = self.depends.iter().filter_map(group).collect();
@@ -104,7 +104,7 @@ fn job(depends: &Depends) -> Option<(u64, FinalStatuses)> {
     if let JobRef::Id(id) = depends.on { Some((id.0, depends.accept)) } else { None }
 }
 
-/// A job that has failed already may be waited for in vain, or let the other run although it failed.
+/// Warns about a dependency that has already failed. The new job may wait indefinitely or run despite the failure.
 fn about_awaited(job: &Job, accept: FinalStatuses) -> Option<String> {
     let id = job.id();
     match job.status() {
@@ -144,7 +144,7 @@ fn about_groups(job: &Job, groups: &[&str]) -> Vec<String> {
     empty.map(|group| format!("group `{group}` has no active job, so this does not wait for it")).collect()
 }
 
-/// Jobs that existed already and are not as the submission says: they run, or somebody has put them aside.
+/// Existing jobs that the submission did not update because they are running or on hold.
 #[derive(Default)]
 pub struct Kept(BTreeMap<Vec<Box<str>>, Vec<u64>>);
 

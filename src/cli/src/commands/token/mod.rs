@@ -1,4 +1,4 @@
-//! `raftq token`, `raftq auth` and `raftq login`: who may do what (docs/security.md).
+//! `raftq token`, `raftq auth` and `raftq login`: authentication and permissions (docs/security.md).
 
 mod revoke;
 
@@ -120,7 +120,7 @@ struct EditArgs {
     no_run_as: bool,
 }
 
-/// How long a token is valid. `None`: for ever.
+/// The lifetime of a token. `None` means that the token never expires.
 #[derive(Clone, Copy, Debug)]
 struct Life(Option<Duration>);
 
@@ -188,7 +188,7 @@ async fn create(context: &Context, args: CreateArgs) -> Outcome {
     make(context, request).await
 }
 
-/// Draws a token, tells the cluster its digest, and prints it.
+/// Generates a token, registers its digest with the cluster, and prints the token.
 async fn make(context: &Context, request: TokenRequest) -> Outcome {
     let secret = Secret::draw();
     let request = TokenRequest { id: secret.id().into(), sha256: secret.hexadecimal_digest().into(), ..request };
@@ -221,7 +221,7 @@ async fn list(context: &Context) -> Outcome {
     Ok(Exit::Ok)
 }
 
-/// Names the tokens whose queues leave them less than their role says. Older versions let them do more.
+/// Lists the tokens whose queue scope restricts their role. Older versions gave these tokens more permissions.
 fn narrower(tokens: &[TokenView]) -> Vec<String> {
     let limited = tokens.iter().filter(|token| token.revoked_at.is_none() && !token.queues.is_empty());
     let limited: Vec<_> = limited.filter(|token| token.queues.iter().all(|queue| &**queue != "*")).collect();
@@ -299,7 +299,7 @@ async fn renew(context: &Context, id: &str, overlap: Duration, expires: Life) ->
     Ok(Exit::Ok)
 }
 
-/// Reads a token from standard input, checks it, and keeps it for later commands.
+/// Reads a token from standard input, validates the token, and stores it for later commands.
 pub async fn login(context: &Context, servers: &[String]) -> Outcome {
     if std::io::IsTerminal::is_terminal(&std::io::stdin()) {
         context.output.note("paste the token, then press Enter and Ctrl-D");
@@ -307,7 +307,7 @@ pub async fn login(context: &Context, servers: &[String]) -> Outcome {
     let mut text = String::new();
     std::io::stdin().take(1_000).read_to_string(&mut text)?;
     let secret = Secret::parse(&text).map_err(|problem| Failure::usage(problem.to_string()))?;
-    // Without the token, the client would say the name of this machine's user.
+    // Without the token, the client would identify itself as the local user.
     let client = context.client.showing(secret.clone())?;
     let body = json!({ "token": secret.reveal() });
     let answer = client.call(Call::write(Method::POST, "/v1/session", &body, context.deadline())?).await?;

@@ -1,4 +1,4 @@
-//! `raftq token revoke`: ends tokens, and what their users have here.
+//! `raftq token revoke`: revokes tokens and cleans up after their users.
 
 use std::collections::BTreeSet;
 
@@ -54,13 +54,13 @@ pub async fn revoke(context: &Context, args: RevokeArgs) -> Outcome {
     let is_his = |his: &str| user.as_deref().is_some_and(|user| *user == *his);
     let (revoked, valid): (Vec<_>, Vec<_>) =
         known.iter().filter(|token| is_his(&token.user)).partition(|token| token.revoked_at.is_some());
-    // His workers may hold jobs though all are revoked. Revoking one again releases them.
+    // The user's workers can hold jobs even if all tokens are revoked. Revoking a token again releases those jobs.
     let all_his = revoked.into_iter().take(usize::from(valid.is_empty())).chain(valid);
     let ids: Vec<String> = all_his.map(|token| token.id.to_string()).chain(ids).collect();
     let users = known.iter().filter(|token| ids.iter().any(|id| **id == *token.id)).map(|token| token.user.to_string());
     let users: BTreeSet<String> = users.chain(user).collect();
 
-    // The token of this command is the last to end, or it could not do the rest.
+    // Revoke this command's own token last, because the other requests need it.
     let own = context.read::<You>("/v1/auth", &[]).await?.you.map(|you| you.token);
     let (last, first): (Vec<_>, Vec<_>) = ids.iter().partition(|id| own.as_ref() == Some(*id));
     end(context, &first, release).await?;
@@ -72,7 +72,7 @@ pub async fn revoke(context: &Context, args: RevokeArgs) -> Outcome {
             let paused = if paused.is_empty() { String::new() } else { format!(", paused: {}", paused.join(", ")) };
             context.output.note(&match is_known {
                 true => format!("{} of {user} canceled{paused}", count(canceled, "job")),
-                // In a hurry names are misspelt, and this must not look as if it were done.
+                // The name may be misspelled, so the output must not suggest that access was revoked.
                 false => format!("{user} has nothing here; `raftq token list` shows the users"),
             });
         } else if known
@@ -100,7 +100,7 @@ async fn end(context: &Context, ids: &[&String], release: bool) -> Result<(), Fa
     Ok(())
 }
 
-/// The schedules of this user that submit jobs.
+/// Returns the user's schedules that are not paused.
 async fn schedules_of(context: &Context, user: &str) -> Result<Vec<String>, Failure> {
     let known = context.read::<Schedules>("/v1/schedules", &[]).await?.schedules;
     let his = known.into_iter().filter(|schedule| *schedule.created_by == *user && !schedule.paused);
@@ -115,7 +115,7 @@ async fn pause_schedules(context: &Context, user: &str) -> Result<Vec<String>, F
     Ok(names)
 }
 
-/// Cancels everything that this user has submitted and that has not ended. Returns how many jobs that was.
+/// Cancels all of the user's unfinished jobs and returns their number.
 async fn cancel_jobs_of(context: &Context, user: &str) -> Result<u64, Failure> {
     let select = json!({ "filter": format!("submitted_by = {}", json!(user)) });
     let reason = "the token of its submitter was revoked";

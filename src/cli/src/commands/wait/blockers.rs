@@ -1,5 +1,5 @@
-//! Says what holds queued jobs back, for commands that wait for them. Otherwise, a user might wait in silence for a job
-//! that no worker can run.
+//! Reports why jobs are not running, for commands that wait. Otherwise, a user could wait indefinitely, without any
+//! message, for a job that no worker can run.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -27,7 +27,7 @@ pub struct Holds {
 }
 
 impl Holds {
-    /// Prints once what holds queued jobs back, of whatever queue. It looks at one page of them.
+    /// Prints each reason why queued jobs are waiting, once per reason. Examines one page of jobs across all queues.
     pub async fn tell(&mut self, context: &Context) -> Result<(), Failure> {
         let fields = "id,status,held_by".to_owned();
         let query = [("status", "queued".to_owned()), ("fields", fields), ("limit", PAGE_MAX.to_string())];
@@ -37,7 +37,7 @@ impl Holds {
         Ok(())
     }
 
-    /// The same of these jobs, and for which failed jobs the blocked ones wait.
+    /// Like `tell`, but for the given jobs. Also reports failed dependencies of blocked jobs.
     pub async fn tell_of(&mut self, context: &Context, jobs: &[Job]) {
         let failed = failed_blockers(context, jobs).await;
         let failed = failed.into_iter().map(|(blocker, id)| (blocker.to_string(), waits_for_buried(id, blocker)));
@@ -49,7 +49,7 @@ impl Holds {
     }
 }
 
-/// Each failed job for which others wait, and the first of those.
+/// Maps each failed dependency to the first job that waits for it.
 async fn failed_blockers(context: &Context, jobs: &[Job]) -> BTreeMap<u64, u64> {
     let (mut failed, mut groups) = (BTreeMap::new(), BTreeMap::new());
     for job in jobs.iter().filter(|job| job.status() == "blocked") {
@@ -58,7 +58,7 @@ async fn failed_blockers(context: &Context, jobs: &[Job]) -> BTreeMap<u64, u64> 
         awaited.for_each(|reason| _ = groups.entry(reason).or_insert(job.id()));
     }
     for id in groups.into_values() {
-        // A listing does not name the jobs of a group. The job may have been deleted since.
+        // List results omit blockers within a group. Ignore errors, because the job may have been deleted.
         let why: Value = context.read_between(&format!("/v1/jobs/{id}/why"), &[]).await.unwrap_or_default();
         Job(why).blocked_by_buried().into_iter().for_each(|blocker| _ = failed.entry(blocker).or_insert(id));
     }
@@ -69,7 +69,7 @@ pub fn waits_for_buried(id: u64, blocker: u64) -> String {
     format!("job {id} waits for job {blocker}, which has failed or was set aside: `raftq retry {blocker}` runs it")
 }
 
-/// Each reason, and a sentence about it with the id of one such job.
+/// Maps each wait reason to a message that includes the ID of one affected job.
 fn sentences(jobs: &[Job]) -> BTreeMap<String, String> {
     let mut by_reason: BTreeMap<String, (u64, u64)> = BTreeMap::new();
     for job in jobs.iter().filter(|job| job.status() == "queued" && !job.held_by().is_empty()) {

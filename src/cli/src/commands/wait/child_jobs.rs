@@ -5,7 +5,7 @@ use serde_json::Value;
 
 use crate::requests::job_json::Job;
 
-/// A sentence about them. `None` if the commands left no jobs.
+/// Summarizes the child jobs. Returns `None` if the commands wrote no jobs.
 pub fn sentence(job: &Job) -> Option<String> {
     let left: Vec<&Value> = job.ops().iter().filter_map(|op| op["result"]["jobs"].as_array()).flatten().collect();
     let submitted: Vec<String> = left.iter().filter(|job| job[0] == true).map(|job| job[1].to_string()).collect();

@@ -1,4 +1,4 @@
-//! Ctrl-C while a command waits for jobs: it ends the wait, and not the jobs.
+//! Handles Ctrl-C while a command waits for jobs. The wait stops, but the jobs keep running.
 
 use std::{
     cell::RefCell,
@@ -20,13 +20,13 @@ impl Awaited {
         Self(RefCell::new(ids.iter().copied().collect()))
     }
 
-    /// The job is no longer waited for.
+    /// Removes the job from the awaited set.
     pub fn settled(&self, id: u64) {
         self.0.borrow_mut().remove(&id);
     }
 
-    /// Waits. On SIGINT says that the jobs go on, and ends the process by that signal, as if it had no handler: a shell
-    /// then reports 130, and stops the script. If the parent has SIGINT ignored, it stays so.
+    /// Awaits `waiting`. On SIGINT, reports that the jobs keep running and terminates the process with that signal, so
+    /// that a shell reports 130 and stops the script. If the parent process ignores SIGINT, the signal stays ignored.
     pub async fn unless_interrupted<T>(&self, context: &Context, waiting: impl Future<Output = T>) -> T {
         let ignored = inherited_signals::ignored().contains(&(Signal::SIGINT as i32));
         let Some(mut interrupt) = (!ignored).then(|| signal(SignalKind::interrupt()).ok()).flatten() else {
@@ -48,7 +48,7 @@ impl Awaited {
     }
 }
 
-/// Most ranges that are listed. Beyond them, the user has to say which jobs are meant.
+/// The maximum number of ranges to list. With more ranges, the user has to specify the jobs.
 const RANGES_MAX: usize = 5;
 
 fn sentence(open: &BTreeSet<u64>) -> Option<String> {
@@ -61,7 +61,7 @@ fn sentence(open: &BTreeSet<u64>) -> Option<String> {
     }
 }
 
-/// The ids as the command line takes them: `17`, `20-29`.
+/// Formats the IDs in command-line syntax: `17`, `20-29`.
 fn ranges(ids: &BTreeSet<u64>) -> Vec<String> {
     let mut ranges: Vec<(u64, u64)> = Vec::new();
     for id in ids {

@@ -1,8 +1,8 @@
-//! `raftq wait`: waits until jobs have ended, or can't go on by themselves.
+//! `raftq wait`: waits until jobs finish or require intervention.
 //!
-//! It sends long polls with the job's last known version, one after another. The node answers at once if the job is
-//! final. The wait also ends if the job is buried. If the job waits for a buried one, or if no worker can run it, the
-//! command says so, because the user might wait for ever.
+//! The command sends successive long polls with the job's last known version. The node responds immediately if the job
+//! is final. The wait also stops if the job is buried. If the job depends on a buried job or no worker can run the job,
+//! the command prints a warning, because the wait could last indefinitely.
 
 pub mod blockers;
 mod child_jobs;
@@ -42,17 +42,16 @@ pub struct WaitArgs {
     select: Selection,
 }
 
-/// The time of one long poll. It is short, so that a blocker that was buried meanwhile is noticed soon, and a frozen
-/// node is replaced.
+/// The duration of one long poll. A short poll quickly detects a newly buried dependency or a frozen node.
 pub const POLL: Duration = Duration::from_secs(5);
-/// The same between two looks at many jobs.
+/// The duration of the long poll between two reads of many jobs.
 const PAUSE: Duration = Duration::from_secs(1);
-/// The least time between two such looks. A job that writes much changes all the time.
+/// The minimum interval between two such reads, because a job with heavy output changes constantly.
 const READ_MS_MIN: usize = 50;
 const LIVE_FIELDS: &str = "id,status,version,held_by,blocked_by";
-/// How many jobs to read at once with their ops, which may hold output.
+/// The page size for finished jobs, which is small because ops can contain output.
 const ENDED_AT_ONCE: usize = 100;
-/// The answer to one poll.
+/// The response to one poll.
 #[derive(Deserialize)]
 pub struct PollAnswer {
     /// The job, if it has changed.
@@ -61,7 +60,7 @@ pub struct PollAnswer {
     pub log: Vec<Value>,
 }
 
-/// What the caller has seen of the job already.
+/// The job state that the caller has already seen.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Known {
     pub version: Option<u64>,
@@ -100,7 +99,7 @@ pub async fn for_one(context: &Context, id: u64) -> Outcome {
     Ok(command_exit(&job))
 }
 
-/// Says where the output of the job's command is, if the job has none of it.
+/// Reports the location of the command's output if the output was redirected to files.
 pub fn tell_of_files(context: &Context, job: &Job) {
     if let Some(files) = job.files() {
         context.output.note(&files);
@@ -114,14 +113,14 @@ pub fn tell_of_left_jobs(context: &Context, job: &Job) {
     }
 }
 
-/// Waits for many jobs with a progress bar, and prints each as it ends.
+/// Waits for many jobs with a progress bar and prints each job when it finishes.
 pub async fn for_all(context: &Context, ids: &[u64]) -> Outcome {
     let awaited = Awaited::new(ids);
     awaited.unless_interrupted(context, until_all_settled(context, ids, &awaited)).await
 }
 
-/// Reads the next thousand of them at once, so the ends of many jobs cost few requests. Between two reads it waits for one
-/// of them, so it notices at once when the last job ends.
+/// Reads up to a thousand jobs per request to keep the number of requests low. Between reads, long-polls one of the
+/// jobs, so that the completion of the last job is detected immediately.
 async fn until_all_settled(context: &Context, ids: &[u64], awaited: &Awaited) -> Outcome {
     let progress = context.output.progress_of_jobs(ids.len() as u64, "ended");
     let (mut open, mut failed, mut holds) = (ids.to_vec(), 0, Holds::default());
@@ -138,12 +137,12 @@ async fn until_all_settled(context: &Context, ids: &[u64], awaited: &Awaited) ->
             for id in some {
                 let settled = match jobs.remove(id) {
                     Some(job) if job.is_settled() => Ok(job),
-                    // Somebody has just kicked it.
+                    // The job was just kicked.
                     Some(_) => {
                         live_ids.push(*id);
                         continue;
                     }
-                    // The answer to this says why it is missing.
+                    // The response explains why the job is missing.
                     None => wait_until_settled(context, *id).await,
                 };
                 awaited.settled(*id);
@@ -159,11 +158,11 @@ async fn until_all_settled(context: &Context, ids: &[u64], awaited: &Awaited) ->
             let known = Known { version: Some(job.version()), log_serial: None };
             let pause = if rest.is_empty() { PAUSE } else { Duration::ZERO };
             match poll_once(context, job.id(), known, pause).await {
-                // A job that was deleted is told of by the next look.
+                // The next read reports a deleted job.
                 Err(failure) if failure.refusal().is_none() => return Err(failure),
                 _ => {}
             }
-            // However many there are, a node looks at no more than a thousand in a second.
+            // Limit the load on the node to a thousand jobs per second.
             tokio::time::sleep_until(read_at + Duration::from_millis(live.len().max(READ_MS_MIN) as u64)).await;
         }
         open = [rest, live_ids].concat();
@@ -175,7 +174,7 @@ async fn until_all_settled(context: &Context, ids: &[u64], awaited: &Awaited) ->
     Ok(Exit::ok_if(failed == 0))
 }
 
-/// Those of these jobs that exist.
+/// Reads the given jobs and omits missing jobs.
 async fn read(context: &Context, ids: &[u64], fields: &str) -> Result<HashMap<u64, Job>, Failure> {
     let named = ids.iter().map(u64::to_string).collect::<Vec<_>>().join(",");
     let query = [("ids", named), ("fields", fields.to_owned()), ("limit", PAGE_MAX.to_string())];
@@ -220,12 +219,12 @@ pub async fn wait_until_settled(context: &Context, id: u64) -> Result<Job, Failu
 #[derive(Default)]
 pub struct Obstacles {
     status: String,
-    /// What was printed.
+    /// The messages that were already printed.
     told: BTreeSet<String>,
 }
 
 impl Obstacles {
-    /// Prints once what the job waits for, if that may take long. `seen` is the job, if it has changed.
+    /// Prints each reason for a potentially long wait once. `seen` is the job if it has changed.
     pub async fn warn(&mut self, context: &Context, id: u64, seen: Option<&Job>) -> Result<(), Failure> {
         self.status = seen.map_or_else(|| std::mem::take(&mut self.status), |job| job.status().to_owned());
         match (&*self.status, seen) {
@@ -239,13 +238,13 @@ impl Obstacles {
 
     /// Checks the blockers each time, because the job itself does not change when one of them is buried.
     async fn warn_of_buried(&mut self, context: &Context, id: u64) -> Result<(), Failure> {
-        // This answer also names those of a group.
+        // This response also lists blockers within a group.
         let job = context.read_between(&format!("/v1/jobs/{id}/why"), &[]).await.map(Job)?;
         job.blocked_by_buried().into_iter().for_each(|blocker| self.tell(context, waits_for_buried(id, blocker)));
         Ok(())
     }
 
-    /// Whoever follows a command that has failed sees that it runs again.
+    /// Reports when a delayed job is due, so that a user who follows a failed command sees the pending retry.
     async fn tell_until_when(&mut self, context: &Context, id: u64) -> Result<(), Failure> {
         let fields = [("fields", "status,ready_at".to_owned())];
         let job = context.read_between(&format!("/v1/jobs/{id}"), &fields).await.map(Job)?;
@@ -273,8 +272,8 @@ impl Obstacles {
     }
 }
 
-/// One poll. Returns at once if the job is newer than `known` or final, otherwise when it changes or after the time
-/// `poll`.
+/// Sends one long poll. Returns immediately if the job is final or newer than `known`, and otherwise when the job
+/// changes or `poll` elapses.
 pub async fn poll_once(context: &Context, id: u64, known: Known, poll: Duration) -> Result<PollAnswer, Failure> {
     let now = Instant::now();
     let end = context.end_of_wait();
@@ -291,7 +290,7 @@ pub async fn poll_once(context: &Context, id: u64, known: Known, poll: Duration)
     context.ask(call).await
 }
 
-/// Prints one ended job as a row.
+/// Prints one finished job as a row.
 fn report(context: &Context, job: &Job) -> Result<(), Failure> {
     if context.output.is_json() {
         return Ok(context
@@ -305,7 +304,7 @@ fn report(context: &Context, job: &Job) -> Result<(), Failure> {
     Ok(context.output.rows(&[], &[vec![job.id().to_string(), job.status().to_owned(), code]])?)
 }
 
-/// How the job ended, in words. If its command did not start, also why.
+/// Describes the job's outcome, including the cause if its command did not start.
 pub fn ending(job: &Job) -> String {
     let id = job.id();
     let reason = reason(job).filter(|_| !job.succeeded()).map(|reason| format!(" ({reason})")).unwrap_or_default();
@@ -323,18 +322,18 @@ pub fn ending(job: &Job) -> String {
     }
 }
 
-/// What to do with a job that stays until somebody decides.
+/// Suggests next steps for a buried job.
 fn advice(job: &Job) -> String {
     let id = job.id();
     if job.status() == "buried" { format!(", then `raftq retry {id}` or `raftq cancel {id}`") } else { String::new() }
 }
 
-/// The longest last line that a message repeats.
+/// The maximum length of the last output line that a message quotes.
 const LAST_LINE_MAX: usize = 200;
-/// The same for a worker's error. It names files, and says what to do at its end.
+/// The maximum length of a worker's error, which is longer because it contains paths and ends with a hint.
 const ERROR_MAX: usize = 600;
 
-/// How the job failed, the last line that its command wrote to standard error, and where the rest is.
+/// Describes the failure, the command's last line on standard error, and where to find the full output.
 fn failure(job: &Job) -> String {
     if job.error().is_some() {
         return ending(job);

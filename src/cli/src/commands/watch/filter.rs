@@ -1,4 +1,4 @@
-//! Which part of a job's output is meant.
+//! Selects a part of a job's output.
 
 use regex::bytes::Regex;
 
@@ -8,16 +8,16 @@ use crate::requests::output_reader::{Attempt, Name};
 pub struct Selection {
     pub op: Option<u64>,
     pub attempt: Option<u64>,
-    /// `None`: both streams.
+    /// The stream to show, or `None` for both streams.
     pub name: Option<Name>,
-    /// Only lines in which this is found.
+    /// Selects only lines that match this pattern.
     pub pattern: Option<Regex>,
-    /// Only so many of the last lines of each stream, and what comes then.
+    /// Selects this many trailing lines of each stream, plus any later output.
     pub tail: Option<u64>,
 }
 
 impl Selection {
-    /// The newest attempt that is meant.
+    /// Returns the newest attempt that the selection covers.
     pub fn attempt(&self) -> Attempt {
         Attempt { op: self.op, number: self.attempt, lease: None }
     }
@@ -32,11 +32,11 @@ impl Selection {
     }
 }
 
-/// Lets lines through in which a pattern is found. Without a pattern everything passes at once.
+/// Filters lines by a pattern. Without a pattern, all bytes pass without buffering.
 #[derive(Clone, Debug, Default)]
 pub struct Matching {
     pattern: Option<Regex>,
-    /// A line whose end has not come yet.
+    /// The current incomplete line.
     begun: Vec<u8>,
 }
 
@@ -45,7 +45,7 @@ impl Matching {
         Self { pattern, begun: Vec::new() }
     }
 
-    /// What passes, now that these bytes have come.
+    /// Consumes the next bytes and returns the lines that match.
     pub fn pass(&mut self, bytes: &[u8]) -> Vec<u8> {
         let Some(pattern) = &self.pattern else { return bytes.to_vec() };
         let mut passed = Vec::new();
@@ -61,7 +61,7 @@ impl Matching {
         passed
     }
 
-    /// The last line, if it has no end and passes.
+    /// Returns the final unterminated line if it matches.
     pub fn rest(&mut self) -> Vec<u8> {
         let line = std::mem::take(&mut self.begun);
         let passes = self.pattern.as_ref().is_some_and(|pattern| pattern.is_match(&line));

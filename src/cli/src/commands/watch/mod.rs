@@ -1,11 +1,11 @@
-//! `raftq watch`: prints a job's log and output as they arrive, until the job can't go on by itself.
+//! `raftq watch`: streams a job's log and output until the job finishes or requires intervention.
 //!
-//! Log lines are replicated and have serial numbers. Of live output the leader returns the last part, and its length in
-//! bytes. So this module counts the bytes that it has printed, and reads those that the last part lacks from the files of
-//! the nodes ([`streams`]). Only if nobody has them, it prints how many are missing. If a command writes lines for the
-//! job's log to its output, they arrive both ways, and are printed as log lines only (`printed.rs`).
+//! Log lines are replicated and have serial numbers. For live output, the leader returns only the tail and the total
+//! length in bytes. This module counts the printed bytes and reads anything before the tail from the nodes' output
+//! files ([`streams`]). If no node has those bytes, it prints how many are missing. Log lines that a command writes to
+//! its output arrive both ways and are printed only as log lines (`printed.rs`).
 //!
-//! An attempt is known by its lease. One that is interrupted gives its number to the next.
+//! Attempts are identified by lease, because the next attempt reuses the number of an interrupted attempt.
 
 mod filter;
 mod printer;
@@ -45,21 +45,21 @@ pub async fn run(context: &Context, args: WatchArgs) -> Outcome {
     follow(context, args.id).await
 }
 
-/// Prints log lines and output as they arrive, until the job can't go on by itself.
+/// Streams log lines and output until the job finishes or requires intervention.
 pub async fn follow(context: &Context, id: u64) -> Outcome {
     follow_some(context, id, &Selection::default()).await
 }
 
-/// How often to ask for live output.
+/// The poll interval for live output.
 const LIVE_POLL: Duration = Duration::from_millis(500);
-/// The same while a command writes much, so that the leader still has all of it at the next request.
+/// The poll interval during heavy output, so that the leader's buffer does not overflow between requests.
 const BUSY_POLL: Duration = Duration::from_millis(50);
-/// This many new bytes between two requests are much. The leader keeps 32 KiB of each stream.
+/// The number of new bytes per poll that indicates heavy output. The leader buffers 32 KiB of each stream.
 const MUCH_BYTES: u64 = 4 << 10;
-/// How many log lines to ask for at once. The next answer brings the rest.
+/// The maximum number of log lines per request. The next response contains the rest.
 const LOG_LINES_MAX: usize = 1_000;
 
-/// The same for a part of the output. Log lines are only printed beside all of it.
+/// Like `follow`, but for a selection of the output. Log lines are printed only if everything is selected.
 pub async fn follow_some(context: &Context, id: u64, selection: &Selection) -> Outcome {
     let mut known = Known { version: None, log_serial: Some(0) };
     let mut obstacles = Obstacles::default();
@@ -118,32 +118,32 @@ fn end(context: &Context, job: &Job) -> Outcome {
     Ok(wait::command_exit(job))
 }
 
-/// What was printed of each attempt.
+/// Tracks the printed output of each attempt.
 struct Shown<'a> {
     selection: &'a Selection,
-    /// The attempt that runs, as far as is known.
+    /// The running attempt, as of the last poll.
     newest: Option<Attempt>,
-    /// By lease.
+    /// The progress of each attempt, keyed by lease.
     running: BTreeMap<Option<u64>, Printed>,
     ended: BTreeSet<Option<u64>>,
-    /// Where to begin, if not with all of the first attempt: the attempt, and the first byte of each stream.
+    /// The attempt and the stream offsets to start from, if earlier output is skipped.
     begins: Option<(Attempt, [u64; 2])>,
-    /// How many bytes of standard output and of standard error nobody has any more.
+    /// The number of bytes of standard output and standard error that are no longer available.
     omitted: [u64; 2],
-    /// The cluster's version does not know the `all` parameter of the output request.
+    /// Whether the cluster's version predates the `all` parameter of the output request.
     is_old: bool,
-    /// The cluster's version keeps no files of outputs.
+    /// Whether the cluster's version predates output files.
     is_without_files: bool,
 }
 
-/// How long a gap in the output of a running command may be one that its worker still fills.
+/// How long to wait for a worker to fill a gap in a running command's output.
 const GAP_PATIENCE: Duration = Duration::from_secs(2);
 
 #[derive(Deserialize)]
 struct Output {
     op: u64,
     attempt: u64,
-    /// Versions up to bf98193 don't say it.
+    /// Versions up to bf98193 omit this field.
     lease: Option<u64>,
     complete: bool,
     stdout: Option<String>,
@@ -153,11 +153,11 @@ struct Output {
 }
 
 impl Output {
-    /// The output that an ended attempt keeps.
+    /// Extracts the output that a finished attempt's report retains.
     fn kept(op: u64, report: &Value) -> Self {
         let text = |name: &str| report[name].as_str().map(str::to_owned);
         let (stdout, stderr) = (text("stdout"), text("stderr"));
-        // Nobody has counted what a command wrote whose worker was lost.
+        // The byte count is unknown if the worker was lost.
         let is_seen = report["exit_code"].is_i64();
         let total = |text: &Option<String>| match text {
             Some(text) => Written::total_of_kept(text),
@@ -178,7 +178,7 @@ impl Output {
         texts.into_iter().flatten().any(|text| !Written::kept(text).is_whole())
     }
 
-    /// The text that came with the answer, and how many bytes the command has written in all.
+    /// Returns the text in the response and the total number of bytes that the command has written.
     fn window(&self, name: Name) -> (&str, Option<u64>) {
         let (text, total) = match name {
             Name::Stdout => (&self.stdout, self.stdout_bytes),
@@ -202,7 +202,7 @@ impl<'a> Shown<'a> {
         }
     }
 
-    /// Leaves out all but the last lines of what is there already.
+    /// Skips all but the last lines of the existing output.
     async fn begin_with_last_lines(&mut self, context: &Context, id: u64, lines: u64) -> Result<(), Failure> {
         let stream = |name, of| output_reader::Stream { job: id, of, name };
         let of = self.selection.attempt();
@@ -225,18 +225,18 @@ impl<'a> Shown<'a> {
         }
     }
 
-    /// Prints new live output, and returns how many bytes it was.
+    /// Prints new live output and returns its size in bytes.
     async fn live(&mut self, context: &Context, id: u64) -> Result<u64, Failure> {
         let Some(output) = self.ask(context, id).await? else { return Ok(0) };
-        // If it is of an attempt that began after the last poll, older ones may have ended since. The next poll brings them,
-        // and their output must be printed first.
+        // If this attempt started after the last poll, older attempts may have finished since. Their output must be
+        // printed first, and the next poll delivers it.
         match self.newest.filter(|newest| output.of().order(newest).is_eq()) {
             Some(newest) => self.print(context, id, newest, &output).await,
             None => Ok(0),
         }
     }
 
-    /// All output of the newest attempt that the cluster can return. `None` if the job was deleted meanwhile.
+    /// Fetches all available output of the newest attempt. Returns `None` if the job was deleted.
     async fn ask(&mut self, context: &Context, id: u64) -> Result<Option<Output>, Failure> {
         let path = format!("/v1/jobs/{id}/output");
         let is_refused = |failure: &Failure, code: &str| failure.refusal().is_some_and(|error| error.code == code);
@@ -250,7 +250,7 @@ impl<'a> Shown<'a> {
         context.read_between(&path, &[]).await.map(Some)
     }
 
-    /// Prints the output of ended attempts that was not printed live.
+    /// Prints the output of finished attempts that was not printed live.
     async fn ended(&mut self, context: &Context, job: &Job) -> Result<(), Failure> {
         self.newest = running(job);
         let ops = job.ops().iter().enumerate();
@@ -303,7 +303,7 @@ impl<'a> Shown<'a> {
         Ok(bytes)
     }
 
-    /// The attempt's report has been printed. Nothing follows.
+    /// Marks the attempt as complete after its report was printed.
     fn end(&mut self, context: &Context, lease: Option<u64>) -> Result<(), Failure> {
         self.ended.insert(lease);
         let Some(printed) = self.running.remove(&lease) else { return Ok(()) };
@@ -321,14 +321,14 @@ impl<'a> Shown<'a> {
     }
 }
 
-/// The attempt that the job's command makes now.
+/// Returns the job's running attempt.
 fn running(job: &Job) -> Option<Attempt> {
     let runs = |op: &Value| matches!(op["status"].as_str(), Some("running" | "canceling"));
     let (index, op) = job.ops().iter().enumerate().find(|(_, op)| runs(op))?;
     Some(Attempt { op: Some(index as u64), number: op["attempts"].as_u64(), lease: op["lease"].as_u64() })
 }
 
-/// Prints what has come since, from the files of the nodes. Returns false if no node has files.
+/// Prints new output from the nodes' files. Returns false if the nodes do not store output files.
 async fn read_on(
     context: &Context,
     stream: &output_reader::Stream,
@@ -339,7 +339,7 @@ async fn read_on(
     loop {
         let at = printed.stream(stream.name).bytes;
         let piece = match stream.read(context, Range::From(at)).await {
-            // The job was deleted meanwhile.
+            // The job has been deleted.
             Err(failure) if failure.refusal().is_some_and(|error| error.code == "not_found") => return Ok(true),
             piece => piece?,
         };

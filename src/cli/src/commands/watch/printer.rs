@@ -1,4 +1,4 @@
-//! What was printed of an attempt.
+//! Tracks and filters the printed output of one attempt.
 
 use std::time::{Duration, Instant};
 
@@ -11,15 +11,15 @@ use crate::{context::Context, error::Failure, requests::output_reader::Name};
 pub struct Printed {
     stdout: Stream,
     stderr: Stream,
-    /// `None` if log lines are not printed. They then stay in the output.
+    /// `None` if log lines are not printed separately, in which case they stay in the output.
     unlogged: Option<Unlogged>,
     matching: [Matching; 2],
-    /// Standard error is all that is asked for, and goes to standard output.
+    /// Whether only standard error was requested, in which case it is printed to standard output.
     is_error_alone: bool,
 }
 
 impl Printed {
-    /// What comes before these places is left out.
+    /// Starts printing at the given offsets.
     pub fn new(selection: &Selection, [stdout, stderr]: [u64; 2]) -> Self {
         let matching = || Matching::new(selection.pattern.clone());
         Self {
@@ -38,12 +38,12 @@ impl Printed {
         }
     }
 
-    /// How far both streams are printed.
+    /// Returns the sum of both streams' offsets.
     pub fn bytes(&self) -> u64 {
         self.stdout.bytes + self.stderr.bytes
     }
 
-    /// Prints what is meant to be printed of these bytes, which come next.
+    /// Filters and prints the next bytes of a stream.
     pub fn put(&mut self, context: &Context, name: Name, bytes: &[u8]) -> Result<(), Failure> {
         match name {
             Name::Stdout => {
@@ -67,7 +67,7 @@ impl Printed {
         Ok(())
     }
 
-    /// Nothing follows. Returns how many bytes of each stream were missing.
+    /// Flushes the buffered output and returns the number of missing bytes in each stream.
     pub fn end(mut self, context: &Context) -> Result<[u64; 2], Failure> {
         let held = self.unlogged.take().map(Unlogged::rest).unwrap_or_default();
         let mut last = self.matching[0].pass(&held);
@@ -79,17 +79,17 @@ impl Printed {
     }
 }
 
-/// What was printed of one stream.
+/// The progress of one stream.
 #[derive(Default)]
 pub struct Stream {
     pub bytes: u64,
     omitted: u64,
-    /// Since when bytes have been missing that may still come.
+    /// When the current gap was first seen.
     gap_since: Option<Instant>,
 }
 
 impl Stream {
-    /// Whether `window` is not enough to go on: it begins too late, or stands for bytes that are no text.
+    /// Returns whether `window` is insufficient, because it starts too late or replaces bytes that are not valid text.
     pub fn lacks(&self, window: &str, total: Option<u64>) -> bool {
         let Some(total) = total.filter(|total| *total > self.bytes) else { return false };
         let written = Written::of(window, total);
@@ -101,19 +101,19 @@ impl Stream {
         self.gap_since.get_or_insert_with(Instant::now).elapsed() < patience
     }
 
-    /// Notes that so many bytes from `begins` on are printed. Returns the line to print before them, if some are missing.
+    /// Records `count` printed bytes starting at `begins`. Returns the notice to print first if bytes are missing.
     pub fn take_bytes(&mut self, begins: u64, count: u64) -> String {
         let missing = begins.saturating_sub(self.bytes);
         let line_end = if self.bytes == 0 { "" } else { "\n" };
         self.omitted += missing;
-        // Once some were really missing, nobody fills gaps of this stream.
+        // After a permanent gap, later gaps in this stream will not be filled either, so keep the expired timer.
         self.gap_since = self.gap_since.filter(|_| self.omitted > 0);
         self.bytes = begins + count;
         if missing > 0 { format!("{line_end}... omitting {missing} bytes ...\n") } else { String::new() }
     }
 
-    /// The part of `window` that was not printed yet. `window` is the last part of a stream that only grows. Nodes and
-    /// workers of the first version send no number of bytes. Their output is printed once it `is_complete`.
+    /// Returns the unprinted part of `window`, which is the tail of an append-only stream. Nodes and workers of the
+    /// first version send no byte count, so their output is printed once `is_complete` is true.
     pub fn new_part(&mut self, window: &str, total: Option<u64>, is_complete: bool) -> String {
         let Some(total) = total else {
             let is_new = is_complete && self.bytes == 0;
@@ -145,7 +145,7 @@ impl Default for Unlogged {
 }
 
 impl Unlogged {
-    /// The part of `news` to print, after what was held back before.
+    /// Returns the part of `news` to print, preceded by any buffered bytes.
     fn of(&mut self, news: &[u8]) -> Vec<u8> {
         let mut shown = Vec::with_capacity(news.len());
         for part in news.split_inclusive(|byte| *byte == b'\n') {
@@ -169,7 +169,7 @@ impl Unlogged {
         shown
     }
 
-    /// What was held back at the end.
+    /// Returns the bytes that are still buffered at the end of the stream.
     fn rest(self) -> Vec<u8> {
         match self {
             Self::Open(begun) => begun,
@@ -201,7 +201,7 @@ mod tests {
             ("y\ny\n", 10, "y\n"),
             ("y\ny\n", 10, ""),
             ("y\ny\n", 20, "\n... omitting 6 bytes ...\ny\ny\n"),
-            // A leader that has just taken over has no output yet.
+            // A newly elected leader has no output yet.
             ("", 0, ""),
             ("y\ny\n", 22, "y\n"),
         ] {

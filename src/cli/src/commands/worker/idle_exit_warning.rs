@@ -1,5 +1,5 @@
-//! Says which jobs a worker leaves behind that ends because it is idle: a retry may be due in half a minute, with nobody to
-//! run it.
+//! Reports the jobs that remain when an idle worker exits. For example, a retry may be due in 30 seconds with no worker
+//! left to run it.
 
 use std::time::Duration;
 
@@ -8,7 +8,7 @@ use serde::Deserialize;
 
 use crate::context::Context;
 
-/// A worker that ends does not wait for long.
+/// The timeout is short so that the report does not delay the exit.
 const PATIENCE: Duration = Duration::from_secs(2);
 const WAITING: [&str; 3] = ["queued", "delayed", "blocked"];
 
@@ -18,7 +18,7 @@ struct Queues {
 }
 
 pub async fn tell(context: &Context, served: &[String]) {
-    // If it can't be read, nothing is said.
+    // The report is optional, so ignore read errors.
     if let Ok(Ok(Queues { queues })) = tokio::time::timeout(PATIENCE, context.read("/v1/queues", &[])).await {
         sentences(&queues, served).iter().for_each(|sentence| context.output.note(sentence));
     }

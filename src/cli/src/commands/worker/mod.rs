@@ -3,18 +3,19 @@
 //! ```text
 //!            claim (long poll) ─────────► tasks ──► Runner ──► supervisor, commands
 //!   cluster                                            │
-//!            ◄── starts, touches, finishes ── what commands send, how they end
+//!            ◄── starts, touches, finishes ── command messages and exit status
 //! ```
 //!
-//! One claim can return several jobs, and one request carries all touches and finishes. If a slot becomes free, the
-//! next claim goes in the same request as the finish. Leases are counted from when the call that granted or renewed
-//! them was *sent*, on a clock that includes suspend. The supervisor kills commands whose lease has ended, even if this
-//! process is dead or frozen. If the leader changes, the worker repeats its calls and keeps its leases, because the
+//! One claim can return several jobs, and one request carries all touches and finishes. When a slot becomes free, the
+//! next claim shares a request with the finish. A lease is measured from when the request that granted or renewed it
+//! was *sent*, on a clock that includes suspend. The supervisor kills commands whose lease has expired, even if this
+//! process is dead or frozen. After a failover, the worker retries its requests and keeps its leases, because the
 //! cluster stores them. The worker uses the same [`LeaseHolder`](raftq_worker::leases::LeaseHolder) as a node's own
 //! pool.
 //!
-//! After SIGTERM or Ctrl-C, the worker stops its commands and gives their jobs back. After a second signal, it kills
-//! them at once. If no node answers, it does not wait for long: the cluster then finds out when the leases end.
+//! On SIGTERM or Ctrl-C, the worker stops its commands and releases their jobs. A second signal kills the commands
+//! immediately. If no node responds, the worker waits only briefly, and the cluster recovers the jobs when the leases
+//! expire.
 
 mod idle_exit_warning;
 mod progress;

@@ -1,4 +1,4 @@
-//! Tells a person at a terminal what the worker runs. In the log of a service it would repeat what the cluster knows.
+//! Reports the worker's activity on a terminal. In a service log, these messages would duplicate the cluster's records.
 
 use std::{cell::RefCell, io::IsTerminal};
 
@@ -50,7 +50,7 @@ impl Observer for Commentary {
         self.tell(|| format!("job {}: {}", claimed.job.id, command(claimed)));
     }
 
-    /// Tells of the ends that the cluster has taken.
+    /// Reports the finishes that the cluster accepted.
     fn leases_reported(&self, request: &LeasesRequest, answer: &LeasesAnswer) {
         let taken = request.items.iter().zip(&answer.results).filter(|(_, result)| result.error.is_none());
         for (item, _) in taken.filter(|(item, _)| &*item.verb == "finish") {

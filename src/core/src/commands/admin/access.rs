@@ -1,4 +1,4 @@
-//! access: creates and revokes tokens, and says whether they are required.
+//! Commands that create, edit and revoke tokens, and that set the authentication mode.
 
 use std::sync::Arc;
 
@@ -96,7 +96,7 @@ fn edit(step: &mut Step, id: &TokenId, edit: impl FnOnce(&mut Token)) -> Result<
     Ok(())
 }
 
-/// Changes what a token may do. Whoever has its secret keeps it.
+/// Changes a token's permissions. The token's secret stays valid.
 fn edit_rights(step: &mut Step, id: &TokenId, edit: &TokenEdit) -> Result<(), Refusal> {
     let mut token = Token::clone(step.state.access.tokens.get(id).ok_or_else(|| unknown(id))?);
     if token.revoked_at.is_some() {
@@ -115,7 +115,8 @@ fn edit_rights(step: &mut Step, id: &TokenId, edit: &TokenEdit) -> Result<(), Re
     Ok(())
 }
 
-/// Only a token that is over can be forgotten: otherwise its end would not be on record.
+/// Removes an expired or revoked token. Removing a valid token is rejected, because the revocation would not be
+/// recorded.
 fn forget(step: &mut Step, id: &TokenId) -> Result<(), Refusal> {
     let token = step.state.access.tokens.get(id).ok_or_else(|| unknown(id))?;
     if token.state_at(step.wall()) == Validity::Valid {
@@ -136,7 +137,7 @@ fn store(step: &mut Step, id: &TokenId, token: Token) {
 }
 
 pub fn set_mode(step: &mut Step, mode: AuthMode) -> Answer {
-    // Also if it is the same: from now on somebody has said so.
+    // Write the row even if the mode is unchanged, to record that the mode was set explicitly.
     step.state.changes.put(RowKey::AuthMode, Row::AuthMode(mode));
     let (now, access) = (mode.parts(), &mut step.state.access);
     if (access.mode, access.same_user) != now {

@@ -1,4 +1,4 @@
-//! drain: submissions are refused, and everything else goes on (P5).
+//! The `drain` command. A draining cluster rejects submissions and otherwise keeps running (P5).
 
 use raftq_types::{
     applied::{Answer, Effect},
@@ -11,7 +11,8 @@ use crate::{
     step::Step,
 };
 
-/// A second drain changes nothing: the first principal, reason and time stay.
+/// Starts or stops draining. Repeating the command has no effect, so the original principal, reason and time are
+/// preserved.
 pub fn drain(step: &mut Step, drained: bool, reason: Option<&str>) -> Answer {
     if let Err(refusal) = limits::check_text("reason", reason, limits::TEXT_BYTES_MAX) {
         return Answer::Refused(refusal);

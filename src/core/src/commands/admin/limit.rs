@@ -1,8 +1,10 @@
-//! limit: sets how many jobs of a limit group may run. 0 lets none run, and without a number there is no limit.
+//! The `limit` command, which sets how many jobs of a limit group can run concurrently. A limit of 0 blocks all jobs,
+//! and omitting the number removes the limit.
 //!
-//! A job may bring its group along (`"etl:5"`). There may be one for each customer, so such a group makes room for
-//! others once there are too many and no live job is in it: the next job that needs it brings it again, also one that
-//! is kicked. A group stays if an operator has set it, or if a job has named it without a number, and so relies on it.
+//! A job can create its group implicitly (`"etl:5"`). There may be one group per customer, so an implicit group without
+//! live jobs is evicted when there are too many groups. The next submitted or kicked job that needs the group recreates
+//! it. A group is never evicted if an operator set its limit, or if a job relies on the group by referring to it
+//! without a number.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -53,7 +55,7 @@ fn check(step: &Step, name: &str, max: Option<u32>) -> Result<(), Refusal> {
 }
 
 impl State {
-    /// Creates the group that a spec names (`"etl:5"`) if it does not exist. It never changes an existing one.
+    /// Creates the group that a spec declares (`"etl:5"`). An existing group is never changed.
     pub(crate) fn create_limit(&mut self, name: &Arc<str>, max: u32) {
         if self.limits.contains_key(name) {
             return;
@@ -67,15 +69,15 @@ impl State {
         self.changes.put(RowKey::Limit(name.clone()), row);
     }
 
-    /// A job relies on this group without bringing it along.
+    /// Protects a group from eviction, because a job refers to the group without declaring its limit.
     pub(crate) fn keep_limit(&mut self, name: &Arc<str>) {
         if self.brought_limits.remove(name) {
             self.changes.put(RowKey::Limit(name.clone()), Row::Limit(self.limits[name]));
         }
     }
 
-    /// Removes the groups that jobs have brought along and no live one is in, if there is no room for those of `named`
-    /// that are new. All go at once, so that the next ones find room without a search. Returns whether it has searched.
+    /// Evicts the implicit groups without live jobs if the new groups in `named` do not fit. All unused groups are
+    /// evicted together, so that subsequent submissions fit without a search. Returns whether a search was performed.
     pub(crate) fn make_room_for_limits(&mut self, named: &BTreeSet<&Arc<str>>) -> bool {
         let new = named.iter().filter(|name| !self.limits.contains_key(**name)).count();
         let is_full = self.limits.len() + new > limits::LIMIT_GROUPS_MAX;

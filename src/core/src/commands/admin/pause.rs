@@ -1,6 +1,6 @@
-//! pause: claims get no jobs from a queue, or from any. Jobs that run go on.
+//! The `pause` command, which stops claims from one queue or from all queues. Running jobs are not affected.
 //!
-//! A pause lasts until somebody ends it. One with a time ends by itself: a tick resumes the queue, so no client has to.
+//! A pause lasts until the queue is resumed. A tick resumes the queue when a timed pause expires, so no client has to.
 
 use std::sync::Arc;
 
@@ -31,7 +31,7 @@ pub fn pause(step: &mut Step, queue: Option<&Arc<str>>, paused: bool) -> Answer 
     Answer::Done
 }
 
-/// Pauses for this long at least.
+/// Pauses for at least `for_ms` milliseconds.
 pub fn pause_for(step: &mut Step, queue: Option<&Arc<str>>, for_ms: u64) -> Answer {
     let checked = limits::check_range("for_ms", for_ms, 1, limits::DELAY_MS_MAX);
     if let Err(refusal) = checked.and_then(|()| check(step, queue, true)) {
@@ -39,7 +39,7 @@ pub fn pause_for(step: &mut Step, queue: Option<&Arc<str>>, for_ms: u64) -> Answ
     }
     let end = step.now().after(for_ms);
     let before = step.state.paused.known().get(queue.map_or(ALL, |queue| &**queue)).copied();
-    // The longer pause counts, whoever has set it. From feature level 7 on.
+    // Since feature level 7, the longer pause takes precedence, regardless of who set it.
     if step.state.level >= FeatureLevel(7) && before.is_some_and(|before| before.is_none_or(|before| before >= end)) {
         return Answer::Done;
     }
@@ -66,7 +66,7 @@ fn resume(step: &mut Step, name: &Arc<str>) {
     }
 }
 
-/// For a tick: resumes the queues whose time is over.
+/// Resumes at most `chunk` queues whose timed pause has expired.
 pub fn expire(step: &mut Step, chunk: usize) {
     for _ in 0..chunk {
         let Some(name) = step.state.paused.over(step.now()).cloned() else { return };

@@ -1,4 +1,4 @@
-//! pool: size, activity and queues of the built-in workers, which run on the leader.
+//! The `pool` command, which sets the size, activity and queues of the built-in workers on the leader.
 
 use raftq_types::{
     applied::{Answer, Effect},

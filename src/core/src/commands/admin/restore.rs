@@ -1,8 +1,8 @@
-//! restore: the first entry of a cluster that begins with a backup.
+//! Applies the first entry of a cluster that is restored from a backup.
 //!
-//! After the backup was taken, the old cluster gave ids and leases that this state does not know. So both counters jump
-//! past every number that can have been given (P2, P3). All leases end as if they had expired, because their holders
-//! may have finished, or been replaced, after the backup.
+//! After the backup was taken, the old cluster may have issued job IDs and leases that this state does not contain.
+//! Both counters therefore skip every number that could have been issued (P2, P3). All leases are expired, because
+//! their holders may have finished or been replaced since the backup.
 
 use raftq_types::{
     command::{Clocks, Entry},
@@ -17,23 +17,23 @@ use crate::{
     step::{Step, wake},
 };
 
-/// Where the new cluster's log begins. This is not a command, so nobody can propose it.
+/// The starting point of the new cluster's log. This is not a command, so clients cannot propose it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Restoration {
     pub index: Index,
     pub wall: WallMs,
-    /// Job ids and leases will be above these numbers.
+    /// New job IDs and lease IDs are greater than these numbers.
     pub last_job: JobId,
     pub last_lease: LeaseId,
-    /// Pause all queues, until an operator resumes them.
+    /// Whether to pause all queues until an operator resumes them.
     pub paused: bool,
 }
 
 impl State {
-    /// Makes the state of a backup the first state of a new cluster. Returns how many leases ended.
+    /// Turns the state from a backup into the initial state of a new cluster. Returns the number of expired leases.
     pub fn restore(&mut self, rows: &dyn Rows, restoration: &Restoration) -> u64 {
         let Restoration { index, wall, last_job, last_lease, paused } = *restoration;
-        // The cluster clock has stood still since the backup, as it does whenever there is no leader.
+        // The cluster clock has not advanced since the backup, as in any period without a leader.
         let clocks = Clocks { cluster: self.position().clocks.cluster, wall };
         let entry = Entry { clocks, leader_term: LeaderTerm::default(), requests: Vec::new() };
         let mut step = Step::begin(self, rows, index, &entry);
@@ -44,7 +44,7 @@ impl State {
             pause::pause(&mut step, None, true);
         }
         if step.state.faults().version.is_some() {
-            // The new cluster may run another one.
+            // The new cluster may run a different version.
             step.state.set_version(None);
         }
         let ended = end_leases(&mut step);
@@ -56,7 +56,7 @@ impl State {
 }
 
 impl State {
-    /// Leaves out the tokens of a backup. Whether tokens are required stays as it was.
+    /// Removes the tokens that the backup contained. The authentication mode is unchanged.
     pub fn drop_tokens(&mut self) {
         for id in std::mem::take(&mut self.access.tokens).into_keys() {
             self.changes.delete(RowKey::Token(id));

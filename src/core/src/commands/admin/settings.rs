@@ -1,4 +1,4 @@
-//! settings: what an operator changes with `PUT /v1/policy`.
+//! Applies the settings that an operator changes with `PUT /v1/policy`.
 
 use raftq_types::{
     applied::{Answer, Effect},

@@ -1,8 +1,8 @@
-//! The calls of a lease's holder: start, touch, finish, release, bury (docs/workers.md, The calls).
+//! The calls that a lease holder makes: start, touch, finish, release and bury (docs/workers.md, The calls).
 //!
-//! Every call names its lease, and only the op's current lease can change anything (P3). The last lease of an op and
-//! how it ended are stored, so that a repeat of the call that ended it is answered with ok, also after the job has
-//! ended.
+//! Every call includes its lease ID, and only the op's current lease can change anything (P3). Each op stores its last
+//! lease and how that lease terminated. A retry of the terminating call therefore succeeds, even after the job has
+//! finished.
 
 use raftq_types::{
     applied::{Answer, LeaseState},
@@ -34,7 +34,7 @@ pub fn leases(step: &mut Step, items: &[LeaseItem], wanted: Option<&Claim>) -> A
     }
     let one = |item| step.piece(|step| call(step, item)).unwrap_or_else(|| Err(panic_record::refusal()));
     let results = items.iter().map(one).collect();
-    // Jobs that depend on those that end here may be the next to claim.
+    // Wake dependents first, so that the claim below can receive jobs that these calls unblocked.
     wake::dependents(step);
     let claimed = wanted.map_or(Ok(Vec::new()), |wanted| claim::take(step, wanted));
     Answer::Leases { results, claimed: claimed.unwrap_or_else(|refusal| vec![Err(refusal)]) }
@@ -91,7 +91,7 @@ fn act(step: &mut Step, named: Named, action: &LeaseAction) -> Result<(), Refusa
 
 enum Caller {
     Holder(LeaseState),
-    /// A repeat of the call that ended this lease.
+    /// A retry of the call that terminated this lease.
     Repeat,
 }
 
@@ -121,7 +121,7 @@ fn signal(job: &Job) -> Option<CancelSignal> {
     }
 }
 
-/// How a lease ends by this call, if it does.
+/// Returns how the call terminates its lease, or `None` if the lease continues.
 fn ended_by(action: &LeaseAction) -> Option<LeaseEnd> {
     match action {
         LeaseAction::Start { .. } | LeaseAction::Touch { .. } => None,

@@ -1,8 +1,8 @@
-//! expire: everything that happens because time passes. The leader proposes it as a tick.
+//! The `tick` command, which the leader proposes to perform all time-driven work.
 //!
-//! Only a tick expires anything. The leader proposes it after all requests that had arrived before. So a touch that is
-//! late only because the leader stalled is applied first, and its lease is no longer due. A tick handles a bounded
-//! chunk, and the next tick goes on.
+//! Only a tick expires anything. The leader proposes the tick after all requests that arrived earlier. A touch that is
+//! late only because the leader stalled is therefore applied first, and its lease does not expire. Each tick processes
+//! a bounded chunk and leaves the rest to the next tick.
 
 use raftq_types::{
     applied::{Answer, Effect},
@@ -52,19 +52,19 @@ pub fn tick(step: &mut Step, hold_wall: bool) -> Answer {
     Answer::Done
 }
 
-/// The first job whose lease or delay is over.
+/// Returns the first job whose lease, delay or reservation has expired.
 fn next_due(step: &Step) -> Option<JobId> {
     let mut due = step.state.indexes.due().take_while(|(at, _)| *at <= step.now()).map(|(_, id)| *id);
     due.find(|id| !step.state.faults.holds_job(*id))
 }
 
-/// The first job whose `run_at` has come.
+/// Returns the first job whose `run_at` time has been reached.
 fn next_to_run(step: &Step) -> Option<JobId> {
     let mut due = step.state.indexes.run_at().take_while(|(at, _)| *at <= step.wall()).map(|(_, id)| *id);
     due.find(|id| !step.state.faults.holds_job(*id))
 }
 
-/// Ends the lease or the delay of a job that is due.
+/// Expires the lease, reservation or delay of a job that is due.
 fn expire(step: &mut Step, id: JobId) {
     let job = step.live(id).expect("a due job is live");
     if job.lease().is_some() {
@@ -76,7 +76,7 @@ fn expire(step: &mut Step, id: JobId) {
     }
 }
 
-/// Queues jobs whose `run_at` has come. Returns how many.
+/// Queues jobs whose `run_at` time has been reached, and returns their number.
 fn run_due(step: &mut Step, chunk: usize) -> usize {
     let mut ready = 0;
     while ready < chunk {
@@ -87,11 +87,12 @@ fn run_due(step: &mut Step, chunk: usize) -> usize {
     ready
 }
 
-/// Ends a lease that its holder has not renewed. The job is queued again if it was only reserved; if it was started, it
-/// counts as lost.
+/// Expires a lease that its holder did not renew. A reserved job is requeued, and a started job is recorded as a lost
+/// attempt.
 ///
-/// What the pool held ahead of its slots has not started, as far as the log knows, and counts as reserved. If such a job
-/// kills its node each time, it is soon the first in its queue, gets a slot at once, and is counted.
+/// A job that the pool prefetched has not started according to the log, so it is treated as reserved. If that job
+/// crashes its node every time, it soon reaches the front of its queue and starts directly in a slot, where the loss is
+/// counted.
 pub fn expire_lease(step: &mut Step, id: JobId) {
     let lease = step.change(Named::by_queue(id), |job, writer| {
         let is_ahead = writer.level >= FeatureLevel(8) && job.lease().is_some_and(Lease::waits_for_slot);
@@ -122,7 +123,7 @@ fn drop_single_names(step: &mut Step, chunk: usize) {
     }
 }
 
-/// Drops at most `chunk` names that have been unused for too long. Returns how many.
+/// Evicts at most `chunk` idempotency names that have been unused for too long, and returns their number.
 fn drop_names(step: &mut Step, chunk: usize) -> usize {
     let mut dropped = 0;
     while dropped < chunk {
@@ -131,7 +132,7 @@ fn drop_names(step: &mut Step, chunk: usize) -> usize {
         step.state.keys.remove(used, &principal, &name);
         let changes = &mut step.state.changes;
         match is_used_once {
-            // There is one answer, and no need to search for more.
+            // The name has only one stored response, so no scan is needed.
             true => {
                 changes.delete(slot_of(&principal, &name, 0));
                 changes.delete(RowKey::KeyName(principal, name));

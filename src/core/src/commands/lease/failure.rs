@@ -1,4 +1,5 @@
-//! finish with failure: the reason decides whether the op is tried again (docs/jobs.md, Failures and retries).
+//! Handles a finish call that reports a failure. The failure reason determines whether the op is retried
+//! (docs/jobs.md, Failures and retries).
 
 use raftq_types::{
     command::Failure,
@@ -20,10 +21,10 @@ use crate::{
     step::{Step, attempt, authorized_job::Named, writer::Writer},
 };
 
-/// What happens after a failure with a certain reason.
+/// How a failure reason is handled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Rule {
-    /// Whether the command ran at all. If not, this does not count as an attempt.
+    /// Whether the command ran. If not, the failure is not counted as an attempt.
     attempt: bool,
     then: Then,
 }
@@ -33,11 +34,11 @@ enum Then {
     /// Retry as long as the policy has retries left.
     Retry,
     Never,
-    /// Retry up to [`limits::START_FAILURES_MAX`] times in a row, without using a retry.
+    /// Retry up to [`limits::START_FAILURES_MAX`] consecutive times without consuming a retry.
     StartAgain,
-    /// Queue the job again, as after a release.
+    /// Requeue the job, as after a release.
     Release,
-    /// Queue the job again or give it up, as after a lost lease.
+    /// Requeue or fail the job, as after a lost lease.
     Lost,
 }
 
@@ -60,7 +61,7 @@ impl Rule {
             fail_reason::LOST_CONTACT => (true, Then::Lost),
             _ => (true, Then::Retry),
         };
-        // A holder may say that a retry is useless. It cannot ask for a retry that the reason excludes.
+        // A holder can suppress a retry, but cannot request a retry that the reason rules out.
         let then = if then == Then::Retry && retryable == Some(false) { Then::Never } else { then };
         Self { attempt, then }
     }
@@ -106,16 +107,17 @@ pub fn failure(step: &mut Step, named: Named, failed: &Failure) {
     });
 }
 
-/// From feature level 7 on, exit code 128 is tried again as any other: some commands end with it whatever was wrong.
+/// Returns the reason that selects the retry rule. Since feature level 7, exit code 128 is retried like any other exit
+/// code, because some commands use 128 for every error.
 fn counted_reason<'a>(step: &Step, failed: &Failure<'a>) -> &'a str {
     let is_128 = failed.reason == fail_reason::INVALID_EXIT && failed.report.exit_code == Some(128);
     let counts = is_128 && failed.retryable != Some(false) && step.state.level >= FeatureLevel(7);
     if counts { fail_reason::EXIT_NONZERO } else { failed.reason }
 }
 
-/// Corrects the number of attempts. If a reserved op is finished, it counts as started. A command that could not run
-/// does not count as an attempt, even if its holder had reported a start. An interrupted run counts only if the job
-/// must not run twice, because it is then treated as lost.
+/// Corrects the attempt count. Finishing a reserved op implies that the op started. A command that could not run is not
+/// an attempt, even if the holder reported a start. An interrupted run is counted only if the job must not run twice,
+/// because the run is then treated as lost.
 fn count_attempt(job: &mut Job, writer: &Writer, rule: Rule) {
     let lost = rule.then == Then::Release && !job.policy.rerun_on_loss;
     match &job.current_op().status {
@@ -130,7 +132,7 @@ fn count_attempt(job: &mut Job, writer: &Writer, rule: Rule) {
     }
 }
 
-/// Schedules a retry, or gives the job up.
+/// Schedules a retry, or applies the job's failure policy if no retry is allowed.
 fn settle(job: &mut Job, writer: &mut Writer, rule: Rule, failed: &Failure, ran_ms: u64) {
     let (retries, too_long) = (job.policy.retries, job.policy.no_retry_after_ms.is_some_and(|max| ran_ms > max));
     let runs = job.current_op_mut().runs_mut();

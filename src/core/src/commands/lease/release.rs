@@ -1,4 +1,4 @@
-//! release: the holder gives a job back. This uses no retry.
+//! The `release` call, with which a lease holder returns a job without consuming a retry.
 
 use raftq_types::{
     command::Report,
@@ -8,7 +8,7 @@ use raftq_types::{
 
 use crate::step::{Step, attempt, authorized_job::Named, counts, writer::Writer};
 
-/// How a lease ends that has neither succeeded nor failed.
+/// Describes how a lease terminates without a success or a failure.
 pub struct Ending<'a> {
     pub ended_by: LeaseEnd,
     pub delay_ms: u64,
@@ -23,7 +23,7 @@ pub fn release(step: &mut Step, named: Named, delay_ms: u64, reason: Option<&str
     counts::count(step, named.id(), |counts| counts.releases += 1);
 }
 
-/// Queues or delays the job. A started job that must not run twice counts as lost instead.
+/// Requeues or delays the job. A started job that must not run twice is treated as lost instead.
 pub fn give_back(job: &mut Job, writer: &mut Writer, ending: &Ending) {
     let started = !matches!(job.current_op().status, OpStatus::Reserved(_));
     let lost = started && !job.policy.rerun_on_loss;

@@ -1,4 +1,4 @@
-//! finish with success: stores the result of the op, and submits the jobs that came with it.
+//! Handles a finish call that reports success: stores the op's result and submits the child jobs.
 
 use raftq_types::{
     command::{Member, Report},
@@ -39,7 +39,7 @@ pub fn success(step: &mut Step, named: Named, done: &Success) -> Result<(), Refu
         if !canceling {
             keep_result(job, writer, OpResult { result: done.result.clone(), jobs });
         }
-        // After the result, for which there was room: outputs may be left out.
+        // Record the attempt after the result. The result is known to fit, whereas outputs can be omitted.
         attempt::record(job, writer, None, done.report);
         let lease = job.end_lease(LeaseEnd::FinishedSuccess, writer.clocks.wall);
         if !canceling {
@@ -47,7 +47,7 @@ pub fn success(step: &mut Step, named: Named, done: &Success) -> Result<(), Refu
         }
         let rest = !job.status().is_final();
         if rest && !canceling {
-            // Checkpoint and progress belong to the op that has ended.
+            // The checkpoint and progress belong to the op that just finished.
             writer.changes.delete(RowKey::Checkpoint(id));
             writer.changes.delete(RowKey::Progress(id));
         }

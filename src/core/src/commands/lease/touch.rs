@@ -1,4 +1,4 @@
-//! start and touch: the holder of a lease keeps it.
+//! The `start` and `touch` calls, which renew a lease.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::{
     step::{Step, attempt::append_log, authorized_job::Named, writer::Writer},
 };
 
-/// reserved → running. For a running op this is a repeat, which may change host and process id.
+/// Moves a reserved op to running. For a running op, the call is a retry and can only update the host and process ID.
 pub fn start(step: &mut Step, named: Named, host: Option<&str>, pid: Option<u32>) {
     let job = step.live(named.id()).expect("a job under a lease is live");
     if matches!(job.current_op().status, OpStatus::Reserved(_)) {
@@ -48,7 +48,7 @@ fn with_place(holder: &Holder, host: Option<&str>, pid: Option<u32>) -> Holder {
     holder
 }
 
-/// Sets the deadline anew. It does not add to the old one.
+/// Renews the lease. The new deadline is measured from now, not from the old deadline.
 pub fn touch(step: &mut Step, named: Named, action: &LeaseAction) {
     let id = named.id();
     let LeaseAction::Touch { log, log_seq, progress, checkpoint } = action else { panic!("only touches come here") };
@@ -69,15 +69,15 @@ pub fn touch(step: &mut Step, named: Named, action: &LeaseAction) {
     }
 }
 
-/// A pool's lease has no deadline while its leader leads, and the one that it gets afterwards is final (docs/jobs.md,
-/// Lost workers).
+/// Resets a lease's deadline. A pool lease has no deadline while its node is the leader, and the deadline that it
+/// receives afterward cannot be extended (docs/jobs.md, Lost workers).
 fn renew(lease: &mut Lease, now: ClusterMs) {
     if lease.holder.leader_term.is_none() {
         lease.deadline = Some(now.after(lease.length_ms));
     }
 }
 
-/// Appends log lines, unless they are a repeat. Returns whether any were appended.
+/// Appends log lines unless they are duplicates. Returns whether any lines were appended.
 pub fn add_log(job: &mut Job, writer: &mut Writer, lines: &[(Box<str>, Box<str>)], seq: Option<u64>) -> bool {
     let op = job.current();
     let lease = job.ops[op].status.lease_mut().expect("a running or reserved op has a lease");

@@ -1,12 +1,12 @@
-//! claim: queued → reserved, for a worker with free slots (docs/workers.md, Claim).
+//! The `claim` command, which reserves queued jobs for a worker with free slots (docs/workers.md, Claim).
 //!
-//! To find the most urgent op, a claim compares the first jobs of the shapes that it can take. So it costs the number
-//! of shapes in the queues that it names, never the number of jobs. During one claim, the room in limit groups and in
-//! the worker only shrinks. So a shape that does not fit is not looked at again.
+//! To find the highest-priority op, a claim compares the first job of each eligible shape. The cost therefore depends
+//! on the number of shapes in the requested queues, never on the number of jobs. The free capacity of limit groups and
+//! of the worker only shrinks during a claim, so a shape that does not fit is not examined again.
 //!
-//! The leader's pool also claims jobs ahead of its slots, so that a slot need not wait for the log between two short
-//! commands. Such a grant must keep nobody waiting, so it takes a slot and nothing else, and no job that it passes over
-//! is more urgent.
+//! The leader's pool also prefetches jobs, so that a slot does not wait for the log between two short commands.
+//! Prefetching must not delay other jobs. A prefetched job therefore needs nothing but a slot, and prefetching never
+//! skips a job with a higher priority.
 
 use std::{cmp::Reverse, collections::BinaryHeap, sync::Arc};
 
@@ -67,7 +67,7 @@ fn take_for_slots(step: &mut Step, taker: &mut Taker, queues: &[Arc<str>], max: 
     claimed
 }
 
-/// The first job of each shape, ordered by urgency.
+/// The first job of each shape, ordered by priority and then by ID.
 type Heads = BinaryHeap<Reverse<(Priority, JobId, usize)>>;
 
 fn take_most_urgent(step: &mut Step, taker: &mut Taker, queues: &[Arc<str>], max: u32) -> Vec<Claimed> {
@@ -102,13 +102,13 @@ fn take_most_urgent(step: &mut Step, taker: &mut Taker, queues: &[Arc<str>], max
     claimed
 }
 
-/// Takes jobs that wait in the pool for a slot. Ends at the first that must not wait there, whether it fits or not.
+/// Prefetches jobs for the pool. Stops at the first job that cannot be prefetched, whether or not that job fits.
 fn take_ahead(step: &mut Step, taker: &mut Taker, queues: &[Arc<str>], max: u32) -> Vec<Claimed> {
     let mut claimed = Vec::new();
     if start_failure::may_claim(step, &taker.claim.worker) < u32::MAX {
         return claimed;
     }
-    // No process: see `Lease::waits_for_slot`.
+    // A process ID of 0 marks the lease as prefetched. See `Lease::waits_for_slot`.
     taker.holder = Arc::new(Holder { pid: 0, ..(*taker.holder).clone() });
     let shapes: Vec<ShapeKey> = taker.keys(step, queues).cloned().collect();
     let mut heads: Heads = (0..shapes.len()).filter_map(|at| head(step, &shapes, at)).collect();
@@ -123,8 +123,8 @@ fn take_ahead(step: &mut Step, taker: &mut Taker, queues: &[Arc<str>], max: u32)
     claimed
 }
 
-/// Whether a job may wait in the pool: it takes nothing but a slot, and may run again if the pool is lost and nobody
-/// knows whether the job has run.
+/// Returns whether a job can be prefetched. The job must need nothing but a slot. It must also be safe to rerun,
+/// because it is unknown whether the job ran if the pool is lost.
 fn may_wait(step: &Step, shape: &Shape, id: JobId) -> bool {
     let takes_a_slot_only = shape.limits.is_empty() && step.state.needs(shape) == Needs::default();
     takes_a_slot_only && step.live(id).is_some_and(|job| job.policy.rerun_on_loss)
@@ -144,7 +144,8 @@ impl Taker<'_> {
         let id = named.id();
         let (lease_id, now) = (step.next_lease_id(), step.now());
         let (claim, holder) = (self.claim, self.holder.clone());
-        // The needs that count, learned and raised ones included: otherwise one claim would take more than fits.
+        // Subtract the effective needs, including learned and raised values. Otherwise a claim could overcommit the
+        // worker.
         self.free.take(&step.state.needs(&step.live(id).expect("a job in the index is live").shape));
         step.grant(named, |job, writer| {
             let length_ms = claim.lease_ms.unwrap_or(job.policy.lease_ms);
@@ -157,7 +158,7 @@ impl Taker<'_> {
     }
 }
 
-/// Takes one of the jobs that the claim names.
+/// Claims a job that the request specifies by ID.
 fn take_one(step: &mut Step, taker: &mut Taker, id: JobId) -> Result<Claimed, Refusal> {
     let found = step.find(id)?;
     let named = found.named();

@@ -1,4 +1,4 @@
-//! Who claims, what room is left there, and which shapes of jobs the claim asks for.
+//! The context of a claim: the lease holder, its remaining resources, and the job shapes that match.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -9,7 +9,7 @@ use raftq_types::{
 
 use crate::{state::indexes::ShapeKey, step::Step};
 
-/// A claim that is being served.
+/// A claim that is being processed.
 pub struct Taker<'a> {
     pub claim: &'a Claim,
     pub holder: Arc<Holder>,
@@ -23,12 +23,12 @@ impl<'a> Taker<'a> {
         Self { claim, holder: Arc::new(holder), free: claim.free.unwrap_or_default() }
     }
 
-    /// The shapes in these queues that the claim can take.
+    /// Returns the shapes in these queues that match the claim and fit its remaining resources.
     pub fn shapes(&self, step: &Step, queues: &[Arc<str>]) -> Vec<ShapeKey> {
         self.keys(step, queues).filter(|(_, shape, _)| self.free.fits(&step.state.needs(shape))).cloned().collect()
     }
 
-    /// The shapes in these queues that the claim asks for, also if it has no room for them.
+    /// Returns the shapes in these queues that match the claim, whether or not they fit.
     pub fn keys<'s>(&self, step: &'s Step, queues: &[Arc<str>]) -> impl Iterator<Item = &'s ShapeKey> {
         let queues: BTreeSet<&Arc<str>> = queues.iter().filter(|queue| !step.state.is_paused(queue)).collect();
         let ready = queues.into_iter().flat_map(|queue| step.state.indexes.ready(queue));
@@ -36,7 +36,7 @@ impl<'a> Taker<'a> {
         ready.map(|(key, _)| key).filter(move |(kind, shape, unable)| is_able(unable) && self.wants(kind, shape))
     }
 
-    /// Whether the claim asks for such jobs, whatever they need.
+    /// Returns whether the claim's kind and resource group filters match. Needs are not considered.
     pub fn wants(&self, kind: &Arc<str>, shape: &Shape) -> bool {
         let kind_fits = self.claim.kinds.as_ref().is_none_or(|kinds| kinds.contains(kind));
         let group_fits = self

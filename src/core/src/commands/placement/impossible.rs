@@ -1,12 +1,12 @@
-//! The policy `bury_impossible`: a job that no known worker can ever take is buried, with that reason.
+//! The `bury_impossible` policy, which buries jobs that no known worker can ever run.
 //!
-//! A job is checked when it becomes ready. All ready jobs are checked again when a worker comes, leaves or offers less,
-//! when needs have risen, and when the policy or the pool changes. The next tick does that: it compares the ready
-//! shapes, not the jobs, with the offers, in bounded chunks.
+//! A job is checked when it becomes ready. All ready jobs are rechecked when a worker joins, leaves or offers fewer
+//! resources, when needs increase, and when the policy or the pool changes. The next tick performs the recheck in
+//! bounded chunks, and compares ready shapes rather than individual jobs with the workers' offers.
 //!
-//! From feature level 7 on, what a worker had counts for some minutes after it has left, because workers are started
-//! again. A worker that names its queues counts only for these. And a job that was buried for this reason is queued again
-//! once a worker has what it needs.
+//! Since feature level 7, a departed worker's resources are still considered for a few minutes, because workers
+//! restart. A worker that lists its queues is considered only for those queues. A job that this policy buried is
+//! requeued once a worker satisfies its needs.
 
 use raftq_types::{ids::JobId, job::Hold};
 
@@ -20,7 +20,7 @@ use crate::{
     },
 };
 
-/// Forgets what no longer counts.
+/// Removes the offers of departed workers whose grace period has expired.
 fn forget_gone(step: &mut Step) {
     let now = step.now();
     if step.state.looks.forget_gone(&mut step.state.changes, now) {
@@ -29,8 +29,8 @@ fn forget_gone(step: &mut Step) {
     }
 }
 
-/// Buries at most `chunk` ready jobs that no worker can take, and queues those again that one can take now. Returns how
-/// many.
+/// Requeues jobs that have become schedulable and buries ready jobs that no worker can run. Changes at most `chunk`
+/// jobs, and returns their number.
 pub fn bury_ready(step: &mut Step, chunk: usize) -> usize {
     forget_gone(step);
     if !step.state.looks.due || chunk == 0 {
@@ -47,14 +47,14 @@ pub fn bury_ready(step: &mut Step, chunk: usize) -> usize {
     back.len() + found.len()
 }
 
-/// The first `max` ready jobs that no worker can take.
+/// Returns the first `max` ready jobs that no worker can run.
 fn impossible(state: &State, max: usize) -> Vec<JobId> {
     let ready = state.indexes.queues().flat_map(|(_, queue_index)| queue_index.ready());
     let lost = ready.filter(|((kind, shape, _), _): &(&ShapeKey, _)| offers::is_impossible(state, kind, shape));
     lost.flat_map(|(_, jobs)| jobs.iter()).map(|(_, id)| id).take(max).collect()
 }
 
-/// The first `max` jobs that were buried for this reason, and that a worker can take now.
+/// Returns the first `max` jobs that were buried as unschedulable and that a worker can now run.
 fn served(state: &State, max: usize) -> Vec<JobId> {
     let fits = |(kind, shape, _): &ShapeKey| {
         let needs = state.needs(shape);

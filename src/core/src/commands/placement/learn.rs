@@ -1,5 +1,5 @@
-//! What a resource group learns from a run, how to forget it, and what a failure for lack of memory or time changes in
-//! the job itself.
+//! Learns a resource group's needs from its runs, resets learned needs, and raises a job's needs after the job runs out
+//! of memory or time.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -21,7 +21,7 @@ use crate::{
     step::{Step, impossible},
 };
 
-/// Adds a run to what the job's resource group has learned.
+/// Adds a run's resource usage to the statistics of the job's resource group.
 pub fn learn(step: &mut Step, id: JobId, report: &Report) {
     let job = step.live(id).expect("a job under a lease is live");
     let Some(group) = job.shape.resource_group.clone() else { return };
@@ -30,7 +30,7 @@ pub fn learn(step: &mut Step, id: JobId, report: &Report) {
     }
     let asked = job.shape.needs;
     let state = &mut *step.state;
-    // The group was forgotten while the job waited, and other groups have taken its place.
+    // The group was removed while the job waited, and other groups have since filled the table.
     if state.learned.len() >= limits::RESOURCE_GROUPS_MAX && !state.learned.contains_key(&group) {
         return;
     }
@@ -48,8 +48,8 @@ pub fn learn(step: &mut Step, id: JobId, report: &Report) {
     }
 }
 
-/// Forgets what a group has learned, and frees its name. Its jobs then need what they ask for themselves. The next job
-/// or run of the group creates it again.
+/// Removes a resource group and its learned needs. Its jobs fall back to the needs in their specs. The group's next
+/// submission or run recreates the group.
 pub fn forget(step: &mut Step, group: &Arc<str>) -> Answer {
     if step.state.learned.remove(group).is_none() {
         return Answer::Refused(Refusal::NoResourceGroup { name: (&**group).into() });
@@ -61,8 +61,9 @@ pub fn forget(step: &mut Step, group: &Arc<str>) -> Answer {
 }
 
 impl State {
-    /// Forgets half of the groups that no live job is in, if there is no room for those of `named` that are new. Those
-    /// with the fewest runs go: a job with a group of its own has taught it next to nothing. Returns whether it has searched.
+    /// Evicts half of the groups without live jobs if the new groups in `named` do not fit. Groups with the fewest runs
+    /// are evicted first, because a group with a single job has learned almost nothing. Returns whether a search was
+    /// performed.
     pub(crate) fn make_room_for_learned(&mut self, named: &BTreeSet<&Arc<str>>) -> bool {
         let new = named.iter().filter(|group| !self.learned.contains_key(**group)).count();
         let is_full = self.learned.len() + new > limits::RESOURCE_GROUPS_MAX;
@@ -83,14 +84,15 @@ impl State {
     }
 }
 
-/// The most that one worker has which may take the job. `None` if one has no limit, or doesn't say what it has.
+/// The largest amount of each resource among the workers that can run a job. A field is `None` if a worker has no limit
+/// or does not report its resources.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Most {
     ram_mb: Option<u64>,
     time_s: Option<u64>,
 }
 
-/// What the largest workers have for this job. From feature level 7 on.
+/// Returns the largest resources that a worker offers for this job. There is no limit before feature level 7.
 pub fn most(step: &Step, id: JobId) -> Most {
     let (state, job) = (&*step.state, step.live(id).expect("a job under a lease is live"));
     if state.level < FeatureLevel(7) {
@@ -112,7 +114,8 @@ pub fn most(step: &Step, id: JobId) -> Most {
     Most { ram_mb: most(|free| free.ram_mb), time_s: most(|free| free.time_s) }
 }
 
-/// After a failure with `ram` or `time` the job asks for more, but not for more than a worker has: none would take it.
+/// Raises a job's needs after a `ram` or `time` failure. The needs are capped at the largest worker, because no worker
+/// would claim the job otherwise.
 pub fn raise(job: &mut Job, asked: Needs, failed: &Failure, most: Most) {
     let shape = Arc::make_mut(&mut job.shape);
     if failed.reason == "ram" {
@@ -120,7 +123,8 @@ pub fn raise(job: &mut Job, asked: Needs, failed: &Failure, most: Most) {
         let most_mb = most.ram_mb.map_or(u64::MAX, |most_mb| most_mb.max(asked.ram_mb));
         shape.ram_floor_mb = needs::raised_ram_mb(asked.ram_mb, peak_mb).min(most_mb);
     } else {
-        // The time of a worker runs out, so a job that asks for all of it would wait for a new one.
+        // A worker's remaining time keeps shrinking, so a job that requests all of that time would wait for a new
+        // worker.
         let raised_s = needs::raised_time_s(asked.time_s);
         shape.time_floor_s = if most.time_s.is_none_or(|most_s| raised_s <= most_s) { raised_s } else { asked.time_s };
     }

@@ -1,12 +1,12 @@
-//! Keeps room for a job that less urgent ones keep out (docs/jobs.md, Priority).
+//! Reserves capacity for a job that lower-priority jobs would otherwise starve (docs/jobs.md, Priority).
 //!
-//! A job that needs much, or several limit groups, would wait for ever while others take each place that becomes free. So
-//! once it has waited for a minute, one worker takes nothing less urgent until the job fits, and a place is kept for it in
-//! each of its limit groups.
+//! A job with large needs or several limit groups could wait forever while other jobs use all capacity that becomes
+//! free. After the job has waited for a minute, one worker stops claiming lower-priority jobs until the job fits, and a
+//! slot is reserved in each of the job's limit groups.
 //!
-//! What keeps it out may never end. So only jobs count that have run for less than half as long as it has waited: either
-//! they end soon enough, or the worker goes on with others. And room is kept for a few minutes at a time, as long as
-//! claims ask for the job.
+//! The blocking jobs might never finish. A running job is therefore considered only if it has run for less than half of
+//! the waiting job's wait time. Either the blocking jobs finish soon, or the worker resumes claiming other jobs. A
+//! reservation lasts a few minutes, and is renewed as long as claims match the job.
 
 use std::sync::Arc;
 
@@ -23,29 +23,30 @@ use crate::{
     step::{Step, authorized_job::Named},
 };
 
-/// How long a job waits before room is kept for it.
+/// How long a job waits before capacity is reserved for it.
 const WAITED_MS: u64 = 60_000;
 const KEPT_MS: u64 = 120_000;
-/// A longer wait counts as this. Pauses and outages are a part of it, and a worker must not stand idle for days.
+/// The cap on a job's wait time. The wait includes pauses and outages, and a worker must not be idle for days.
 const WAITED_MAX_MS: u64 = 86_400_000;
-/// The same before feature level 8. Beside jobs that ran for longer than an hour, a large one could wait for ever.
+/// The cap before feature level 8. With this cap, jobs that run longer than an hour can starve a large job.
 const WAITED_MAX_MS_BEFORE: u64 = 7_200_000;
-/// How many of those that hold places in a limit group are looked at.
+/// The maximum number of running jobs to examine per limit group.
 const HOLDERS_MAX: usize = 100;
 
 type Urgency = (Priority, JobId);
 
-/// What a worker does about the job for which it keeps its room.
+/// The state of a worker's reservation.
 pub enum Kept {
-    /// It keeps none, or no longer.
+    /// The worker has no reservation that applies to this claim.
     None,
-    /// The job fits now.
+    /// The reserved job fits now.
     Fits(JobId),
-    /// It takes nothing that is less urgent.
+    /// The reserved job does not fit yet, so the worker must not claim lower-priority jobs.
     Waits(Urgency),
 }
 
-/// Looks at the job for which this worker keeps its room, if the claim asks for it.
+/// Checks the worker's reservation if the claim matches the reserved job, and renews or releases the reservation as
+/// needed.
 pub fn kept(step: &mut Step, taker: &Taker, queues: &[Arc<str>]) -> Kept {
     let Some(id) = step.state.indexes.next_at(&taker.claim.worker) else { return Kept::None };
     let job = step.live(id).expect("a job in the index is live");
@@ -68,7 +69,7 @@ pub fn kept(step: &mut Step, taker: &Taker, queues: &[Arc<str>]) -> Kept {
     Kept::None
 }
 
-/// The most urgent job that would fit this worker if less urgent ones had not taken its room.
+/// Returns the highest-priority job that would fit this worker if lower-priority jobs were not using its capacity.
 pub fn kept_out(step: &Step, taker: &Taker, queues: &[Arc<str>]) -> Option<Urgency> {
     if step.state.level < FeatureLevel(7) || taker.claim.free.is_none() {
         return None;
@@ -78,7 +79,7 @@ pub fn kept_out(step: &Step, taker: &Taker, queues: &[Arc<str>]) -> Option<Urgen
     too_large.filter_map(|key| waiting(step, key).filter(|job| is_it(job)).map(urgency)).min()
 }
 
-/// Keeps a place in each limit group of the most urgent job that less urgent ones keep out of them.
+/// Reserves a slot in each limit group of the highest-priority job that lower-priority jobs block from those groups.
 pub fn keep_places(step: &mut Step, shapes: &[ShapeKey]) {
     if step.state.level < FeatureLevel(7) {
         return;
@@ -90,7 +91,7 @@ pub fn keep_places(step: &mut Step, shapes: &[ShapeKey]) {
     }
 }
 
-/// Keeps room for the job, at this worker or only in its limit groups. What is kept already is kept for longer.
+/// Creates or renews a reservation for the job. Without a `worker`, the reservation covers only the job's limit groups.
 pub fn keep(step: &mut Step, id: JobId, worker: Option<&str>) {
     let job = step.live(id).expect("a job in the index is live");
     if !matches!(&job.hold, Hold::Next(next) if is_fresh(step, next)) {
@@ -99,13 +100,13 @@ pub fn keep(step: &mut Step, id: JobId, worker: Option<&str>) {
     }
 }
 
-/// Lets others have the room again.
+/// Releases a job's reservation, so that other jobs can use the capacity.
 pub fn release(step: &mut Step, id: JobId) {
     step.renew(Named::by_queue(id), |job, _| job.hold = Hold::None);
     step.wake_all();
 }
 
-/// The first job of this kind and shape for which no room is kept yet, if it has waited for long enough.
+/// Returns the first job of this kind and shape that needs a reservation, if that job has waited long enough.
 fn waiting<'a>(step: &'a Step, key: &ShapeKey) -> Option<&'a Job> {
     if !key.2.is_empty() {
         return None;
@@ -132,7 +133,7 @@ fn urgency(job: &Job) -> Urgency {
     (job.priority(), job.id)
 }
 
-/// Whether the job would fit without the less urgent ones that this worker holds.
+/// Returns whether the job would fit without the lower-priority jobs that this worker holds.
 fn is_kept_out(step: &Step, taker: &Taker, job: &Job) -> bool {
     let mut free: Free = taker.free;
     let held = step.state.indexes.held_by(&taker.claim.worker).filter_map(|id| step.live(id));
@@ -154,7 +155,8 @@ fn is_kept_out_of_limits(step: &Step, job: &Job) -> bool {
         && job.limits().iter().any(takes_place)
 }
 
-/// Whether this running job is less urgent, and has run for less than half as long as the other one has waited.
+/// Returns whether `held` has a lower priority than `job` and has run for less than half of the time that `job` has
+/// waited.
 fn keeps_out(step: &Step, held: &Job, job: &Job) -> bool {
     let since = held.current_op().runs().reserved_at.time().unwrap_or(step.wall());
     let most_ms = if step.state.level >= FeatureLevel(8) { WAITED_MAX_MS } else { WAITED_MAX_MS_BEFORE };

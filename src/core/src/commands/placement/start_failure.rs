@@ -1,10 +1,10 @@
-//! A failure that may be the machine's fault: no such directory, program or file, no process, no space (docs/jobs.md, It
-//! may be the machine).
+//! Handles failures that the machine may have caused: a missing directory, program or file, a failed spawn, or a full
+//! disk (docs/jobs.md, It may be the machine).
 //!
-//! One machine that lacks something fails a job within a millisecond, and so would take nearly all jobs of a queue. So the
-//! job goes back to its queue for other workers, and is given up only once none is left that could try. A worker to which
-//! this happens several times without a success between takes no more than one job each second, if another can take them. If a job fails
-//! everywhere, it is the job's own fault, and is not held against the workers.
+//! A misconfigured machine fails a job within a millisecond, so it would consume nearly all jobs in a queue. The job is
+//! therefore requeued for other workers, and fails only when no eligible worker remains. A worker with several
+//! consecutive start failures is throttled to one job per second if another worker can run the jobs. A job that fails
+//! everywhere is itself at fault, so its failures are not held against the workers.
 
 use raftq_types::{
     command::{Failure, Report},
@@ -22,20 +22,21 @@ use crate::{
     step::{Step, attempt},
 };
 
-/// How many workers may fail to start a job before it is given up, though others are left.
+/// The number of workers that can fail to start a job before the job fails, even if other workers remain.
 const UNABLE_MAX: usize = 10;
-/// How often it is tried for the sake of a member that may lead next.
+/// The maximum number of retries for a job that another member could run after becoming the leader.
 const TRIES_MAX: u32 = 10;
 const REST_MS: u64 = 1_000;
-/// A command that ran for longer has done something before it found no program.
+/// A command that ran longer than this did some work before it reported a missing program.
 const START_MS: u64 = 5_000;
-/// How long a worker leaves such a job to others. What its machine lacks may be there by then.
+/// How long a worker is excluded from a job that it failed to start. The machine may have been fixed by then.
 const LEFT_TO_OTHERS_MS: u64 = 60_000;
 
-/// Where a job goes after this failure, if another worker is to try it. Notes what the failure says about workers.
+/// Returns the hold that excludes the failed workers, if the job should be retried on another worker. Also updates the
+/// workers' start failure streaks.
 pub fn hold(step: &mut Step, id: JobId, failed: &Failure) -> Option<Hold> {
     let job = step.live(id).expect("a job under a lease is live");
-    // A holder that sets the delay itself has decided already.
+    // A holder that sets an explicit delay has already decided how to retry.
     if step.state.level < FeatureLevel(7) || failed.delay_ms.is_some() || !may_be_the_machine(step, job, failed) {
         return None;
     }
@@ -55,9 +56,10 @@ pub fn hold(step: &mut Step, id: JobId, failed: &Failure) -> Option<Hold> {
 }
 
 fn may_be_the_machine(step: &Step, job: &Job, failed: &Failure) -> bool {
-    // A shell may have run a part of its line before it found no program.
+    // A shell may have run part of the command before it failed to find a program.
     let may_have_run = [fail_reason::NOT_FOUND, fail_reason::NOT_EXECUTABLE].contains(&failed.reason);
-    // Each process takes time and memory, so this is how a holder says that there was none. From feature level 10 on.
+    // Every process uses time and memory, so zero usage means that no process was spawned. This applies since feature
+    // level 10.
     let Report { wall_ms, peak_ram_mb, error, stdout, stderr, .. } = failed.report;
     let had_no_process =
         matches!((wall_ms, peak_ram_mb, error, stdout, stderr), (Some(0), Some(0), Some(_), None, None));
@@ -69,7 +71,7 @@ fn may_be_the_machine(step: &Step, job: &Job, failed: &Failure) -> bool {
         && (!may_have_run || (job.policy.rerun_on_loss && ran_ms <= most_ms))
 }
 
-/// A full disk counts from feature level 10 on.
+/// Returns whether the failure reason points to the machine. A full disk qualifies since feature level 10.
 fn is_of_machines(step: &Step, reason: &str, error: Option<&str>) -> bool {
     let lacked_space =
         reason == fail_reason::EXIT_NONZERO && error.is_some_and(|error| error.starts_with(fail_reason::NO_SPACE));
@@ -84,7 +86,8 @@ const REASONS: [&str; 5] = [
     fail_reason::NOT_EXECUTABLE,
 ];
 
-/// The pool says so after it has asked the other members, which may lead next.
+/// Returns whether another member could run the job after becoming the leader. The pool queries the other members, and
+/// reports the result by marking the failure as retryable.
 fn is_had_by_a_member(job: &Job, failed: &Failure) -> bool {
     let is_pool = job.lease().is_some_and(|lease| lease.holder.leader_term.is_some());
     let is_said = is_pool
@@ -93,7 +96,7 @@ fn is_had_by_a_member(job: &Job, failed: &Failure) -> bool {
     is_said && job.current_op().runs().start_failures < TRIES_MAX
 }
 
-/// The holder, and those that failed in the same way just before it.
+/// Returns the lease holder and the workers whose immediately preceding attempts were also start failures.
 fn unable(step: &Step, job: &Job) -> Unable {
     let (op, runs) = (job.current(), job.current_op().runs());
     let holder = job.lease().expect("a job under a lease has one").holder.worker.clone();
@@ -113,7 +116,8 @@ fn unable(step: &Step, job: &Job) -> Unable {
     attempts.chain([holder]).collect()
 }
 
-/// Whether a worker is known that takes commands of this queue, has what the job needs, and has not failed.
+/// Returns whether a known worker runs commands from the job's queue, satisfies the job's needs, and has not failed to
+/// start the job.
 fn has_another(step: &Step, job: &Job, unable: &Unable) -> bool {
     if !is_command(&job.current_op().kind) {
         return false;
@@ -128,14 +132,14 @@ fn has_another(step: &Step, job: &Job, unable: &Unable) -> bool {
     let leading = format!("pool-{}", step.leader_term.node);
     let works = pool.active && pool.size > 0 && offers::is_for_pool(step.state, &job.current_op().kind, &job.shape);
     let runs_it = |pool: &Worker| {
-        // Where tokens are required, a pool whose commands could read the node's keys runs none.
+        // When tokens are required, a pool does not run commands if they could read the node's keys.
         let runs_none = step.state.access.keeps_commands_apart() && pool.info.0.contains(EXPOSES_THE_NODE);
         !runs_none && pool.resources.is_none_or(|free| free.fits(&needs))
     };
     works && !unable.contains(&*leading) && workers.known().get(&*leading).is_some_and(runs_it)
 }
 
-/// Notes that the job's holder could not start it.
+/// Records that the lease holder failed to start the job.
 fn note_trouble(step: &mut Step, id: JobId, failed: &Failure) {
     let holder = step.live(id).and_then(Job::lease).expect("a job under a lease has one").holder.clone();
     if step.is_worker_of_other(&holder.worker) {
@@ -156,7 +160,7 @@ fn note_trouble(step: &mut Step, id: JobId, failed: &Failure) {
     });
 }
 
-/// The job's holder has done its work, so its machine is well.
+/// Resets the lease holder's start failure streak, because a success shows that the machine works.
 pub fn note_success(step: &mut Step, id: JobId) {
     if let Some(holder) = step.live(id).and_then(Job::lease).map(|lease| lease.holder.clone())
         && !step.is_worker_of_other(&holder.worker)
@@ -174,27 +178,28 @@ fn end_trouble(step: &mut Step, worker: &str) {
     }
 }
 
-/// How many jobs a worker may claim now.
+/// Returns how many jobs a worker can claim now.
 pub fn may_claim(step: &Step, worker: &str) -> u32 {
     suspicion(step, worker).map_or(u32::MAX, |trouble| u32::from(trouble.rests_until <= step.now()))
 }
 
-/// A suspect worker rests after it has got a job.
+/// Starts the cooldown of a suspect worker that has just claimed a job.
 pub fn begin_rest(step: &mut Step, worker: &str) {
     if suspicion(step, worker).is_some() {
         let until = end_of_rest(step, worker);
         step.state.workers.change(worker, &mut step.state.changes, |more| {
             more.trouble.iter_mut().for_each(|trouble| trouble.rests_until = until);
         });
-        // It has got fewer jobs than it asked for, and no end of a rest will say that there are more.
+        // The worker received fewer jobs than it requested, and no cooldown will expire to wake it for the rest.
         if until == ClusterMs(0) {
             step.state.pool.queues.clone().iter().for_each(|queue| step.wake(queue));
         }
     }
 }
 
-/// From feature level 10 on, a pool that leaves its jobs to nobody does not rest: those that it can run would wait for hours
-/// behind those that it can't.
+/// Returns when the worker's next cooldown expires, or 0 for no cooldown. Since feature level 10, a pool has no
+/// cooldown if no other worker serves its queues. Otherwise runnable jobs would wait for hours behind the jobs that
+/// fail.
 fn end_of_rest(step: &Step, worker: &str) -> ClusterMs {
     let State { workers, pool, level, .. } = &*step.state;
     let shares_a_queue = |other: &Worker| other.more.queues.iter().any(|queue| pool.queues.contains(queue));
@@ -209,7 +214,7 @@ fn suspicion<'a>(step: &'a Step, worker: &str) -> Option<&'a Trouble> {
     (!step.is_worker_of_other(worker)).then_some(trouble)
 }
 
-/// Lets workers claim again whose rest is over.
+/// Clears expired cooldowns, so that the affected workers can claim jobs again.
 pub fn end_rests(step: &mut Step, chunk: usize) {
     let over = step.state.workers.rested(step.now(), chunk);
     for worker in &over {

@@ -1,5 +1,5 @@
-//! Limits the new names that submissions bring: queues, shapes, limit groups and resource groups. Each takes memory,
-//! and listings show all of them.
+//! Limits the number of distinct queues, shapes, limit groups and resource groups that submissions create. Each uses
+//! memory and appears in list results.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -17,7 +17,7 @@ use crate::{
     step::Step,
 };
 
-/// The new names of the jobs of one batch.
+/// The queues, shapes and groups that one batch would create.
 #[derive(Default)]
 pub struct Kinds {
     queues: BTreeSet<Arc<str>>,
@@ -27,7 +27,7 @@ pub struct Kinds {
 }
 
 impl Kinds {
-    /// Adds the new names of one more job, or refuses it if there are too many already.
+    /// Adds the names that a job would create, or rejects the job if that would exceed a limit.
     pub fn add(&mut self, state: &State, spec: &Spec, shape: &Arc<Shape>) -> Result<(), Refusal> {
         let brought = Self::brought(state, spec, shape);
         if brought.is_empty() {
@@ -74,12 +74,12 @@ impl Kinds {
     }
 }
 
-/// Checks whether there is room for the queue, shape and groups of this spec.
+/// Checks that the queue, shape and groups of the spec fit within the limits.
 pub fn check_room_for(step: &Step, spec: &Spec) -> Result<(), Refusal> {
     Kinds::default().add(step.state, spec, &step.state.shared.template(spec).shape)
 }
 
-/// How many names of one kind exist, and how many may.
+/// The current and maximum number of names of one kind.
 struct Room {
     known: usize,
     max: usize,
@@ -87,7 +87,7 @@ struct Room {
 }
 
 impl Room {
-    /// Checks whether `more` fit, besides those that the batch has brought so far.
+    /// Checks that `more` fits in addition to the names that the batch has added so far.
     fn check<T: Ord>(&self, so_far: &BTreeSet<T>, more: &BTreeSet<T>) -> Result<(), Refusal> {
         let new = more.difference(so_far).count();
         if new == 0 || self.known + so_far.len() + new <= self.max {
@@ -108,8 +108,8 @@ fn check_limits(state: &State, so_far: &BTreeSet<Arc<str>>, more: &BTreeSet<Arc<
     Room { known, max, advice: "limit groups already; remove one" }.check(so_far, more)
 }
 
-/// Lets the groups of earlier jobs make room for those of these jobs. If live jobs are in all groups, each submission that
-/// brings another one would search in vain, so an entry does so only a few times.
+/// Evicts unused groups if the groups of these jobs would not fit. If all groups have live jobs, every submission with
+/// a new group would repeat an unsuccessful search, so the number of searches per entry is limited.
 pub fn make_room(step: &mut Step, jobs: &[Member]) {
     let state = &mut *step.state;
     if step.searches_left > 0 && state.limits.len() + jobs.len() * limits::LIMITS_PER_JOB_MAX > limits::LIMIT_GROUPS_MAX
@@ -125,7 +125,8 @@ pub fn make_room(step: &mut Step, jobs: &[Member]) {
     }
 }
 
-/// Creates the limit groups of an ended job that runs again. They may have made room for others since.
+/// Recreates the limit groups of a finished job that is revived. The groups may have been evicted since the job
+/// finished.
 pub fn bring_limits_again(step: &mut Step, job: &Job) -> Result<(), Refusal> {
     if job.limits().is_empty() {
         return Ok(());
@@ -146,8 +147,8 @@ fn create_limits(step: &mut Step, spec: &Spec) {
     }
 }
 
-/// Creates the limit groups (`"etl:5"`) and the resource group that a spec names. They exist from the first job on, so
-/// that none is refused later, when there is something to count or to learn.
+/// Creates the limit groups (`"etl:5"`) and the resource group that a spec refers to. Creating them with the first job
+/// ensures that they cannot be rejected later, when there is something to count or learn.
 pub fn create(step: &mut Step, spec: &Spec) {
     create_limits(step, spec);
     if let Some(group) = spec.policy.resource_group.as_ref().filter(|group| !step.state.learned.contains_key(*group)) {

@@ -1,4 +1,5 @@
-//! Jobs that a finish submits. They are submitted in the same entry as the finish, and each gets its own answer.
+//! Child jobs, which a worker submits with a finish call. Children are submitted in the same log entry as the finish,
+//! and each child has a separate result.
 
 use std::sync::Arc;
 
@@ -19,18 +20,18 @@ use crate::{
     step::Step,
 };
 
-/// What happens to a finish if some of its jobs are refused.
+/// How a finish call handles rejected child jobs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OnRefusal {
-    /// The finish is accepted, and its answer says which jobs were refused.
+    /// Accept the finish, and report the rejected children in the response.
     Tell,
-    /// The finish is refused.
+    /// Reject the finish.
     Refuse,
-    /// A faulty job refuses the finish. Jobs that the queue only cannot take now are kept for later.
+    /// Reject the finish if a child is invalid. Defer the children if the queue is only full or draining.
     Keep,
 }
 
-/// How much of its reasons a job hands down to each of its children. There may be 10 000 of them.
+/// The maximum size of the reasons that each child inherits. The limit is small because a job can have 10,000 children.
 const REASONS_BYTES_MAX: usize = 1 << 10;
 
 /// Submits the jobs that came with the finish of `parent`.
@@ -75,14 +76,14 @@ fn handed_down(step: &Step, parent: JobId, jobs: &[Member]) -> Vec<Member> {
 }
 
 fn submit_or_keep(step: &mut Step, parent: JobId, jobs: Vec<Member>) -> Result<Vec<Generated>, Refusal> {
-    // Jobs that are kept are submitted later, without the token.
+    // Check permissions now, because deferred jobs are submitted later without the token.
     for (at, spec) in jobs.iter().enumerate().filter_map(|(at, job)| Some((at, job.as_ref().ok()?))) {
         step.check_new(&spec.queue, spec.unique.as_deref()).map_err(|fault| of_child(at, named(step, fault)))?;
     }
     let faults = submit::faults(step, &jobs);
     let full = faults.iter().map(|(_, fault)| fault).find(|fault| matches!(fault, Refusal::QueueFull { .. })).cloned();
     if let Some(closed) = full.or_else(|| step.state.drain.refusal().filter(|_| faults.is_empty())) {
-        // All jobs are specs: otherwise the refusal of a job would be among the faults.
+        // Only valid specs can be deferred, so a child that is already rejected fails the finish.
         if let Some((at, fault)) = jobs.iter().enumerate().find_map(|(at, job)| Some((at, job.as_ref().err()?))) {
             return Err(of_child(at, fault.clone()));
         }
@@ -98,7 +99,8 @@ fn submit_or_keep(step: &mut Step, parent: JobId, jobs: Vec<Member>) -> Result<V
     }
 }
 
-/// A queue out of reach is a fault of the job, and will be one for ever. A holder tries again what is only forbidden.
+/// Reports a queue outside the submitter's scope as an invalid job. The error is permanent, and a lease holder would
+/// keep retrying a call that is merely forbidden.
 fn named(step: &Step, fault: Refusal) -> Refusal {
     match fault {
         Refusal::Denied(Denial::Queue { queue, reach }) if step.state.level >= FeatureLevel(5) => {
@@ -110,12 +112,12 @@ fn named(step: &Step, fault: Refusal) -> Refusal {
     }
 }
 
-/// Names the field as part of the finish, so that its holder sees that a job is at fault.
+/// Prefixes the error's field with the child's position, so that the lease holder can identify the invalid child.
 fn of_child(at: usize, fault: Refusal) -> Refusal {
     fault.within(&format!("jobs[{at}]"))
 }
 
-/// The newest reasons of a live job.
+/// Returns the most recent reasons of a live job.
 pub fn reasons(spec: &Spec, job: &Job, read: impl Fn(&RowKey) -> Option<Row>) -> Vec<Reason> {
     let mut reasons = spec.reasons.clone();
     for slot in job.reason_slots() {
@@ -128,7 +130,8 @@ pub fn reasons(spec: &Spec, job: &Job, read: impl Fn(&RowKey) -> Option<Row>) ->
     reasons
 }
 
-/// Keeps the newest reasons that are short enough together, and the beginning of the last one.
+/// Retains the most recent reasons that fit the size limit together. The last reason is always retained, and is
+/// truncated if necessary.
 pub fn fit(reasons: &mut Vec<Reason>) {
     let mut left = REASONS_BYTES_MAX;
     let fitting = reasons.iter().rev().take_while(|reason| {
@@ -143,12 +146,12 @@ pub fn fit(reasons: &mut Vec<Reason>) {
     }
 }
 
-/// What a job inherits from the job that submitted it, unless its spec says otherwise.
+/// The defaults that a child inherits from its parent. Values in the child's spec take precedence.
 struct Parent {
     id: JobId,
     priority: Priority,
     reasons: Vec<Reason>,
-    /// From feature level 5 on.
+    /// Inherited since feature level 5.
     submitted_by: Option<Box<str>>,
 }
 

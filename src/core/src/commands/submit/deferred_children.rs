@@ -1,15 +1,15 @@
-//! Jobs that came with a finish while the queue took none. They are stored with their parent, without ids, and a tick
-//! submits them once the queue is open and has room.
+//! Deferred children: jobs that came with a finish call while the queue was full or draining. They are stored with
+//! their parent, without IDs, and a tick submits them once the queue accepts submissions and has capacity.
 //!
-//! The finish itself does not wait for this, because a full queue gets room only through finishes. Only a holder that
-//! asks for it has its jobs kept ([`raftq_types::command::LeaseAction::SuccessKeepingJobs`]). Other finishes
-//! are answered with the refusals.
+//! The finish call does not wait for the submission, because a full queue regains capacity only when jobs finish.
+//! Children are deferred only if the holder opts in with
+//! [`raftq_types::command::LeaseAction::SuccessKeepingJobs`]. Other finish calls receive the errors.
 //!
-//! From feature level 3 on, kept jobs count as live where a limit is checked. Otherwise later submissions would take
-//! every place that becomes free, and the kept jobs would wait for ever.
+//! Since feature level 3, deferred jobs count toward the live job limit. Otherwise later submissions would use all
+//! capacity that becomes free, and the deferred jobs would starve.
 //!
-//! From feature level 7 on, as many are submitted as there is room for, each after those of its list that it waits for.
-//! From level 8 on they are judged then too, by what the tokens of their user reach.
+//! Since feature level 7, a tick submits as many deferred jobs as fit, in dependency order. Since feature level 8, they
+//! are also authorized at that time, against the scope of their user's tokens.
 
 use std::{
     cmp::Reverse,
@@ -35,7 +35,8 @@ use crate::{
     step::Step,
 };
 
-/// Stores the jobs of a finish for later. The parent's result says of each why it is not submitted yet.
+/// Defers the children of a finish call. Returns the entries for the parent's result, which explain why each child has
+/// not been submitted yet.
 pub fn keep(step: &mut Step, parent: JobId, jobs: Vec<Arc<Spec>>, closed: &Refusal) -> Vec<Generated> {
     let op = step.live(parent).expect("a job under a lease is live").current() as u32;
     let told = vec![Err((KEPT.into(), message(closed).into())); jobs.len()];
@@ -52,7 +53,7 @@ fn message(closed: &Refusal) -> &'static str {
     }
 }
 
-/// Refuses to delete a live job that a kept one waits for. From feature level 10 on.
+/// Rejects the deletion of a live job that a deferred job depends on. Applies since feature level 10.
 pub fn check_deletion(step: &Step, job: &Job) -> Result<(), Refusal> {
     let is_awaited = !job.status().is_final() && step.state.kept_jobs.waiting_for(job.id).next().is_some();
     if !is_awaited || step.state.level < FeatureLevel(10) {
@@ -62,10 +63,12 @@ pub fn check_deletion(step: &Step, job: &Job) -> Result<(), Refusal> {
     Err(Refusal::Conflict { message: message.into() })
 }
 
-/// Stands in a kept job for one that did not end as required, and is gone. No job has this id.
+/// A placeholder in a deferred job for a dependency that was deleted without reaching the required status. No job has
+/// this ID.
 const UNMET: JobId = JobId(0);
 
-/// A kept job does not wait for one that is gone, so it notes if that has not ended as required. From feature level 10 on.
+/// Marks unsatisfied dependencies on a job that is being deleted. Without the mark, a deferred job would drop the
+/// dependency and run. Applies since feature level 10.
 pub fn note_removal(step: &mut Step, job: &Job) {
     let is_unmet = |accept: FinalStatuses| !(job.status().is_final() && accept.allows(job.status()));
     let waiting = step.state.kept_jobs.waiting_for(job.id).filter(|_| step.state.level >= FeatureLevel(10));
@@ -83,7 +86,7 @@ pub fn note_removal(step: &mut Step, job: &Job) {
     }
 }
 
-/// Submits the kept jobs of the oldest parent, if the queue takes them. The next tick goes on.
+/// Submits the deferred jobs of the oldest parent, if the queue accepts them. The next tick continues with the rest.
 pub fn submit_next(step: &mut Step) {
     let Some((parent, op)) = next(step.state) else { return };
     let row = RowKey::KeptJobs(parent, op);
@@ -103,13 +106,13 @@ pub fn submit_next(step: &mut Step) {
     tell_parent(step, parent, op, told);
 }
 
-/// Submits as many of these jobs as there is room for, and keeps the others.
+/// Submits as many of the jobs as fit, and defers the rest again.
 fn submit_part(step: &mut Step, parent: JobId, op: u32, jobs: &[Arc<Spec>]) {
     let room = step.state.settings.live_jobs_max.saturating_sub(step.state.live.len() as u64);
     let awaited = awaited(jobs);
     let mut now = first(&awaited, room);
     if now.is_empty() && step.state.level >= FeatureLevel(8) {
-        // Those that wait for each other have no first one. They are refused, as within one request.
+        // Jobs in a cycle have no dependency order. Submit them all, so that they are rejected as in a regular request.
         now = (0..jobs.len()).collect();
     }
     let part = now.iter().map(|at| possible(step, with_refs(&jobs[*at], *at, &awaited, &now, |_| None)));
@@ -128,7 +131,7 @@ fn submit_part(step: &mut Step, parent: JobId, op: u32, jobs: &[Arc<Spec>]) {
     tell_parent_of(step, parent, op, told);
 }
 
-/// The jobs of the same list that each one waits for, dependency by dependency.
+/// Returns, for each dependency of each job, the position of its target if the target is in the same list.
 fn awaited(jobs: &[Arc<Spec>]) -> Vec<Vec<Option<usize>>> {
     let members: Vec<Member> = jobs.iter().cloned().map(Ok).collect();
     let names = batch::names(&members);
@@ -142,7 +145,8 @@ fn awaited(jobs: &[Arc<Spec>]) -> Vec<Vec<Option<usize>>> {
     jobs.iter().enumerate().map(of_job).collect()
 }
 
-/// The first jobs that may be submitted together: always the first of those that wait for none that is left.
+/// Selects up to `room` jobs in dependency order, always choosing the earliest job whose dependencies are already
+/// selected.
 fn first(awaited: &[Vec<Option<usize>>], room: u64) -> BTreeSet<usize> {
     let mut waiters: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
     let mut open: Vec<usize> = vec![0; awaited.len()];
@@ -166,7 +170,7 @@ fn first(awaited: &[Vec<Option<usize>>], room: u64) -> BTreeSet<usize> {
     chosen
 }
 
-/// The spec for a list that has only `members`. Those that were `submitted` have ids.
+/// Rewrites a spec's references for a list that contains only `members`. References to `submitted` jobs become IDs.
 fn with_refs(
     spec: &Arc<Spec>,
     at: usize,
@@ -191,8 +195,8 @@ fn with_refs(
     spec
 }
 
-/// Nothing is lost because something was deleted while the job was kept: it no longer waits for jobs that are gone, and
-/// does without an environment that is. But it is refused if it could never have run.
+/// Drops references to jobs and environments that were deleted while the job was deferred, so that the job is not lost.
+/// Rejects the job if a deleted dependency could never have been satisfied.
 fn possible(step: &Step, mut spec: Arc<Spec>) -> Member {
     if step.state.level >= FeatureLevel(10) && spec.awaited().any(|on| *on == JobRef::Id(UNMET)) {
         return Err(Refusal::invalid("depends", "a job that it waits for did not end as required, and was deleted"));
@@ -209,7 +213,7 @@ fn possible(step: &Step, mut spec: Arc<Spec>) -> Member {
     Ok(spec)
 }
 
-/// Refuses the jobs that are left and wait for a refused one, as within one request.
+/// Rejects the remaining jobs that depend on a rejected job, as a regular request does.
 fn refuse_waiters(step: &Step, awaited: &[Vec<Option<usize>>], told: &mut BTreeMap<usize, Generated>) {
     let mut refused = told.values().filter(|child| child.is_err()).count();
     while refused > 0 {
@@ -227,7 +231,8 @@ fn refuse_waiters(step: &Step, awaited: &[Vec<Option<usize>>], told: &mut BTreeM
     }
 }
 
-/// Says in the parent's result what happened to these of the jobs that were still kept.
+/// Updates the parent's result for some of its deferred jobs. The keys of `told` are positions among the jobs that were
+/// still deferred.
 fn tell_parent_of(step: &mut Step, parent: JobId, op: u32, told: BTreeMap<usize, Generated>) {
     let Some(Row::Result(result)) = step.read(&RowKey::Result(parent, op)) else { return };
     let mut jobs = result.jobs;
@@ -240,7 +245,7 @@ fn tell_parent_of(step: &mut Step, parent: JobId, op: u32, told: BTreeMap<usize,
     tell_parent(step, parent, op, jobs);
 }
 
-/// Replaces the parent's result by what happened to each job. A deleted parent has no result.
+/// Replaces the children's outcomes in the parent's result. Does nothing if the parent was deleted.
 fn tell_parent(step: &mut Step, parent: JobId, op: u32, jobs: Vec<Generated>) {
     let row = RowKey::Result(parent, op);
     if let Some(Row::Result(mut result)) = step.read(&row) {

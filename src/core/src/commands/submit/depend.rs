@@ -1,5 +1,5 @@
-//! Resolves the dependencies of a batch, by id, by distance and by name, and refuses those that can never be met
-//! (docs/jobs.md, Dependencies).
+//! Resolves a batch's dependencies by ID, by relative position and by name, and rejects dependencies that can never be
+//! satisfied (docs/jobs.md, Dependencies).
 
 use std::sync::Arc;
 
@@ -15,8 +15,8 @@ use raftq_types::{
 
 use crate::{commands::submit::environment, step::Step};
 
-/// Looks up every dependency of a batch. It refuses jobs that are unknown or out of range, and jobs that wait for
-/// themselves or in a circle.
+/// Resolves every dependency in a batch. Rejects jobs with unknown or out-of-range references, self-references or
+/// cyclic dependencies.
 pub fn resolve(step: &Step, jobs: &[Member]) -> Links {
     let names = names(jobs);
     let mut links: Links = jobs
@@ -35,8 +35,8 @@ pub fn resolve(step: &Step, jobs: &[Member]) -> Links {
     links
 }
 
-/// A job that waits for a group waits for jobs with lower ids. So that none of these can wait for it in turn, no job of
-/// its batch may wait for a later one.
+/// Rejects group dependencies in a batch that contains a forward reference. A group dependency waits for jobs with
+/// lower IDs, and a forward reference from one of those jobs could create a cycle.
 fn refuse_groups_beside_later_jobs(links: &mut Links) {
     if !links.iter().enumerate().any(|(at, link)| members(link).any(|member| member > at)) {
         return;
@@ -73,7 +73,7 @@ fn target(step: &Step, on: &JobRef, at: usize, names: &Names) -> Result<Target, 
     }
 }
 
-/// The spec with every dependency as a job id.
+/// Returns the spec with every job reference replaced by a job ID.
 pub fn with_ids(mut spec: Arc<Spec>, ids: &[JobId]) -> Arc<Spec> {
     if ids.is_empty() {
         return spec;
@@ -85,12 +85,13 @@ pub fn with_ids(mut spec: Arc<Spec>, ids: &[JobId]) -> Arc<Spec> {
     spec
 }
 
-/// Whether all jobs of the group that were submitted before this one have ended.
+/// Returns `Success` once all jobs of the group that were submitted before job `id` have finished.
 pub fn outcome_of_group(step: &Step, group: &Arc<str>, id: JobId) -> Option<Status> {
     (!step.state.dependencies.groups.holds(group, id)).then_some(Status::Success)
 }
 
-/// What a job that waits for this one knows of it. If it waits for a failure, a buried job is one. From feature level 7 on.
+/// Returns the outcome of job `on` as a dependent sees it. Since feature level 7, a job that was buried after a failure
+/// satisfies a dependent that waits for a failure.
 pub fn known_outcome(step: &Step, on: JobId, accept: FinalStatuses) -> Option<Status> {
     let has_failed = |job: &Job| job.hold == Hold::Buried && job.status() == Status::Buried;
     match step.live(on) {
@@ -101,7 +102,7 @@ pub fn known_outcome(step: &Step, on: JobId, accept: FinalStatuses) -> Option<St
     }
 }
 
-/// How the job ended, if it has. A job of this batch that does not exist yet has not.
+/// Returns the job's final status. Returns `None` for a live job, and for a job of this batch that does not exist yet.
 pub fn outcome(step: &Step, on: JobId) -> Option<Status> {
     match step.live(on) {
         Some(_) => None,

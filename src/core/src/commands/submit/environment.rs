@@ -1,4 +1,4 @@
-//! environment: stores a submitter's environment, once for all jobs that name it.
+//! Stores a submitter's environment once for all jobs that refer to it.
 
 use raftq_types::{
     applied::Answer,
@@ -12,7 +12,7 @@ use crate::{
     step::Step,
 };
 
-/// Stores an environment, so that jobs that are submitted afterwards may name its digest.
+/// Stores an environment, so that subsequently submitted jobs can refer to its digest.
 pub fn environment(step: &mut Step, digest: u128, value: &Json) -> Answer {
     if let Err(refusal) = limits::check_text("environment", Some(&value.0), limits::ENVIRONMENT_BYTES_MAX) {
         return Answer::Refused(refusal);
@@ -31,7 +31,7 @@ pub fn environment(step: &mut Step, digest: u128, value: &Json) -> Answer {
     Answer::Done
 }
 
-/// Refuses a spec whose environment is not stored.
+/// Rejects a spec whose environment is not stored.
 pub fn check(step: &Step, spec: &Spec) -> Result<(), Refusal> {
     match spec.environment {
         Some(digest) if !step.state.environments.knows(digest) => {

@@ -1,12 +1,14 @@
-//! submit: checks and creates new jobs. Each gets its own answer, or an atomic batch is accepted or refused as a whole.
+//! The `submit` command, which validates and creates jobs. Each job has a separate result, unless the batch is atomic.
 //!
-//! All jobs are planned before any is created. The order of the passes decides which refusal a job gets:
+//! All jobs are planned before any job is created. The order of the passes determines which error a job receives:
 //!
-//! 1. [`check_request`]: submissions are closed, there are too many jobs, or an environment is gone. That refuses all.
-//! 2. [`depend::resolve`]: the fields, then the jobs that it waits for, then circles among these.
-//! 3. [`Planner::plan`]: the rights to queue and unique key, then room. A job whose key is taken is not created.
-//! 4. Circles that arise because jobs with the same unique key are one.
-//! 5. Jobs that wait for a refused one.
+//! 1. [`check_request`] rejects the entire request if the cluster is draining, there are too many jobs, or an
+//!    environment is missing.
+//! 2. [`depend::resolve`] checks the fields, then the dependencies, then cycles.
+//! 3. [`Planner::plan`] checks access to the queue and the unique key, then capacity. A job whose key is in use is not
+//!    created.
+//! 4. Cycles that result from merging jobs with the same unique key are rejected.
+//! 5. Jobs that depend on a rejected job are rejected.
 
 pub mod cardinality;
 pub mod children;
@@ -49,15 +51,15 @@ use crate::{
     step::{Step, attempt, authorized_job::Named},
 };
 
-/// What becomes of a job whose unique key has succeeded before.
+/// Determines which earlier jobs with the same unique key prevent a new job from being created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Succeeded {
-    /// Only live jobs hold their keys.
+    /// Only live jobs hold their keys, so a job that succeeded runs again.
     RunAgain,
-    /// Nor do jobs that have failed.
+    /// Only live jobs hold their keys, except for jobs that were buried after a failure.
     FailedToo,
-    /// It is answered with the job that succeeded, archived or not, until that is deleted. So the submitter wants all
-    /// that has not succeeded to run, and a buried job is kicked.
+    /// A job that succeeded holds its key until it is deleted, even if it is archived. The submitter wants everything
+    /// else to run, so a buried job is kicked.
     AreDone,
 }
 
@@ -70,7 +72,7 @@ pub fn submit(step: &mut Step, jobs: &[Member], atomic: bool, succeeded: Succeed
     Answer::Submitted(carry_out_if(step, plans, atomic, succeeded))
 }
 
-/// Submits a list that may have been given before. Only lines that are accepted change the jobs that have their keys.
+/// Submits a list that may have been submitted before. Only accepted lines change the existing jobs with their keys.
 pub fn submit_again(step: &mut Step, jobs: &[Member], atomic: bool, earlier: JobId) -> Answer {
     if let Err(refusal) = check_request(step, jobs) {
         return Answer::Refused(refusal);
@@ -107,15 +109,15 @@ fn check_request(step: &Step, jobs: &[Member]) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// What will happen to a job of a batch.
+/// The planned outcome for one job in a batch.
 #[derive(Clone, Debug)]
 enum Plan {
     New(Arc<Spec>, Vec<Target>, Arc<JobTemplate>),
-    /// A live job has its unique key.
+    /// A live job has the same unique key.
     Existing(Arc<Spec>, JobId),
-    /// An earlier job of the batch has its unique key.
+    /// An earlier job in the batch has the same unique key.
     Same(Arc<Spec>, usize),
-    /// This job has succeeded with its unique key, or may have.
+    /// A finished job with the same unique key succeeded, or may have succeeded.
     Done(Arc<Spec>, JobId),
 }
 
@@ -129,7 +131,8 @@ fn line(plan: &Result<Plan, Refusal>) -> Line {
     }
 }
 
-/// Plans all jobs before it changes anything, so that an atomic batch can still be refused as a whole.
+/// Submits a batch. All jobs are planned before anything changes, so that an atomic batch can still be rejected
+/// entirely.
 pub fn submit_batch(step: &mut Step, jobs: &[Member], atomic: bool) -> Vec<Result<Submitted, Refusal>> {
     kinds::make_room(step, jobs);
     let plans = plan(step, jobs, kept_jobs::reserved(step.state), Succeeded::RunAgain);
@@ -143,7 +146,7 @@ fn carry_out_if(step: &mut Step, plans: Plans, atomic: bool, succeeded: Succeede
     carry_out(step, plans, succeeded)
 }
 
-/// Submits the job of a schedule. One failure must not stop a schedule, so a failed job does not keep its key from it.
+/// Submits a schedule's job. One failure must not stop a schedule, so a failed job does not hold its unique key here.
 pub fn submit_scheduled(step: &mut Step, job: Arc<Spec>) -> Result<Submitted, Refusal> {
     let succeeded = if step.state.level >= FeatureLevel(7) { Succeeded::FailedToo } else { Succeeded::RunAgain };
     let jobs = [Ok(job)];
@@ -152,14 +155,14 @@ pub fn submit_scheduled(step: &mut Step, job: Arc<Spec>) -> Result<Submitted, Re
     carry_out(step, plans, succeeded).remove(0)
 }
 
-/// Submits jobs that were kept. They may take the places that are reserved for kept jobs.
+/// Submits deferred jobs, which can use the capacity that is reserved for them.
 pub fn submit_kept(step: &mut Step, jobs: &[Member]) -> Vec<Result<Submitted, Refusal>> {
     kinds::make_room(step, jobs);
     let plans = plan(step, jobs, 0, Succeeded::RunAgain);
     carry_out(step, plans, Succeeded::RunAgain)
 }
 
-/// Which jobs of a batch would be refused now, and why.
+/// Returns the positions and errors of the jobs in a batch that would be rejected now.
 pub fn faults(step: &mut Step, jobs: &[Member]) -> Vec<(usize, Refusal)> {
     kinds::make_room(step, jobs);
     plan(step, jobs, kept_jobs::reserved(step.state), Succeeded::RunAgain)
@@ -173,7 +176,7 @@ fn plan(step: &Step, jobs: &[Member], reserved: u64, succeeded: Succeeded) -> Pl
     plan_without(step, jobs, reserved, succeeded, &BTreeSet::new())
 }
 
-/// Plans as if the jobs that are `replaced` had ended.
+/// Plans the batch as if the `replaced` jobs had finished.
 fn plan_without(
     step: &Step,
     jobs: &[Member],
@@ -195,7 +198,7 @@ fn plan_without(
     plans
 }
 
-/// Jobs of a batch with the same unique key become one job. So a circle may arise that was not in the batch.
+/// Rejects cycles that appear only after jobs with the same unique key are merged.
 fn refuse_circles_by_unique_key(jobs: &[Member], plans: &mut Plans, level: FeatureLevel) {
     if !plans.iter().any(|plan| matches!(plan, Ok(Plan::Same(..)))) {
         return;
@@ -209,8 +212,8 @@ fn refuse_circles_by_unique_key(jobs: &[Member], plans: &mut Plans, level: Featu
     }
 }
 
-/// The jobs of the batch that this one waits for. A job with the unique key of an earlier one becomes that job, so it
-/// is treated as waiting for it.
+/// Returns the targets that a planned job depends on. A job with the same unique key as an earlier job is merged into
+/// that job, so it is treated as a dependent.
 fn link(plan: &Result<Plan, Refusal>) -> Result<Vec<Target>, Refusal> {
     match plan {
         Err(refusal) => Err(refusal.clone()),
@@ -220,8 +223,8 @@ fn link(plan: &Result<Plan, Refusal>) -> Result<Vec<Target>, Refusal> {
     }
 }
 
-/// Refuses every job that waits for a refused one, directly or not. This includes a job with the unique key of a
-/// refused one.
+/// Rejects every job that depends on a rejected job, directly or transitively. This includes jobs that share a unique
+/// key with a rejected job.
 fn refuse_waiters(plans: &mut Plans) {
     let mut waiters: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
     for (at, plan) in plans.iter().enumerate() {
@@ -244,22 +247,22 @@ fn refuse_waiters(plans: &mut Plans) {
 
 struct Planner<'a, 's> {
     step: &'a Step<'s>,
-    /// Places of the queue that kept jobs will take.
+    /// The capacity that is reserved for deferred jobs.
     reserved: u64,
     succeeded: Succeeded,
-    /// Each leaves its key and its place in the queue to a new job.
+    /// Jobs that pass their unique key and their share of the capacity to a new job.
     replaced: &'a BTreeSet<JobId>,
-    /// How many more places are taken.
+    /// The number of live jobs that the batch has added so far.
     new: u64,
     /// The unique keys of the jobs planned so far.
     unique: BTreeMap<&'a str, usize>,
     kinds: Kinds,
-    /// The template of the job planned last; at first that of the newest job.
+    /// The template of the most recently planned job. Initially, this is the template of the last created job.
     last: Option<Arc<JobTemplate>>,
 }
 
 impl<'a> Planner<'a, '_> {
-    /// Checks the unique key, then room. The fields were checked before.
+    /// Checks the unique key and then the capacity. The fields are already validated.
     fn plan(&mut self, at: usize, spec: &'a Arc<Spec>, targets: Vec<Target>) -> Result<Plan, Refusal> {
         self.step.check_new(&spec.queue, spec.unique.as_deref())?;
         let holder = spec.unique.as_ref().and_then(|unique| self.step.state.indexes.unique(unique));
@@ -335,14 +338,14 @@ fn carry_out(step: &mut Step, plans: Plans, succeeded: Succeeded) -> Vec<Result<
     results
 }
 
-/// Whether a live job is buried because it has failed. From feature level 8 on, one that must not run twice has not
-/// if nobody knows how it ended.
+/// Returns whether a live job is buried because it failed. Since feature level 8, this excludes a job that must not run
+/// twice and whose outcome is unknown.
 fn has_failed(step: &Step, id: JobId) -> bool {
     let is_in_doubt = |job: &Job| step.state.level >= FeatureLevel(8) && job.is_in_doubt();
     step.live(id).is_some_and(|job| job.status() == Status::Buried && job.hold == Hold::Buried && !is_in_doubt(job))
 }
 
-/// The id that each job will have, because jobs may wait for later ones of the batch.
+/// Computes each job's ID in advance, because a job can depend on a later job in the batch.
 fn ids(step: &Step, plans: &Plans) -> Vec<Option<JobId>> {
     let mut last = step.state.counters.last_job.0;
     let mut ids: Vec<Option<JobId>> = Vec::with_capacity(plans.len());
@@ -360,7 +363,8 @@ fn ids(step: &Step, plans: &Plans) -> Vec<Option<JobId>> {
     ids
 }
 
-/// For a job whose unique key another has: adds its groups to that one, as long as there is room.
+/// Merges a duplicate submission into the job that has its unique key. The duplicate's groups are added if they fit the
+/// size limits.
 fn join(step: &mut Step, spec: &Spec, id: JobId) -> Submitted {
     let existed = Submitted { id, existed: true };
     let (mut stored, submitted_at) = step.spec(id).expect("each job has a spec");
@@ -384,12 +388,13 @@ fn join(step: &mut Step, spec: &Spec, id: JobId) -> Submitted {
         step.state.changes.put(RowKey::Group(group, id), Row::Mark);
     }
     step.state.changes.put(RowKey::Spec(id), Row::Born(stored, submitted_at));
-    // The job gets a row of its own now, because its stored spec is no longer the one that it was made from.
+    // The job now needs a separate row, because the stored spec differs from the spec that the job was created from.
     set_spec_size(step, id, bytes);
     existed
 }
 
-/// Sets the size of a job's spec. The job may have ended, perhaps at its submission, because of a dependency.
+/// Updates the size of a job's spec. The job may be finished, possibly since its submission because of a failed
+/// dependency.
 fn set_spec_size(step: &mut Step, id: JobId, spec_bytes: usize) {
     if step.live(id).is_some() {
         return step.change(Named::by_queue(id), |job, writer| attempt::count_spec(job, writer, spec_bytes));
@@ -413,8 +418,8 @@ fn create(step: &mut Step, spec: Arc<Spec>, template: Arc<JobTemplate>, on: &[Jo
     let submitted_at = step.submitted_at();
     let mut job = submitted_at.template(id, &spec, &template);
     if let (When::RunAt(at), true) = (spec.when, step.state.level >= FeatureLevel(2)) {
-        // A tick decides whether the time has come, because only a tick knows whether the leader's clock is right. 0
-        // means at once.
+        // Only a tick knows whether the leader's clock is trustworthy, so a tick decides when the job is due. A time of
+        // 0 means immediately.
         job.hold = if at == WallMs(0) { Hold::None } else { Hold::RunAt(at) };
     }
     step.last = Some(template);
@@ -428,7 +433,7 @@ fn create(step: &mut Step, spec: Arc<Spec>, template: Arc<JobTemplate>, on: &[Jo
     id
 }
 
-/// The dependencies of all ops, with the outcomes that are known already.
+/// Returns the dependencies of all ops, with the outcomes that are already known.
 fn deps(step: &Step, id: JobId, spec: &Spec) -> Box<[Dep]> {
     let mut deps: Vec<Dep> = Vec::new();
     for (op, depends) in spec.ops.iter().enumerate() {
@@ -444,7 +449,7 @@ fn deps(step: &Step, id: JobId, spec: &Spec) -> Box<[Dep]> {
     deps.into()
 }
 
-/// Sets the submitter's name, if the API has not.
+/// Sets the submitter to `principal` unless the API has already set a submitter.
 pub fn signed(mut spec: Arc<Spec>, principal: &Arc<str>) -> Arc<Spec> {
     if spec.submitted_by.is_none() && !principal.is_empty() {
         Arc::make_mut(&mut spec).submitted_by = Some((&**principal).into());

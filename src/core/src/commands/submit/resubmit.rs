@@ -1,4 +1,5 @@
-//! What a list that is given again does to the jobs that have its keys ([`crate::query::resubmit`]). From feature level 10 on.
+//! Updates or replaces the jobs whose unique keys appear in a resubmitted list ([`crate::query::resubmit`]). Requires
+//! feature level 10.
 
 use std::sync::Arc;
 
@@ -14,13 +15,14 @@ use crate::{
     step::Step,
 };
 
-/// Cancels a job whose key a new one takes.
+/// Cancels job `id` because job `new` takes over its unique key.
 pub fn replace(step: &mut Step, id: JobId, new: JobId) {
     let reason = resubmit::replaced_by(new);
     step.check_change(id).and_then(|()| cancel::cancel_one(step, id, CancelHow::Waiting, Some(&reason))).ok();
 }
 
-/// Gives a job the new settings. If it can't be changed it stays as it is, and the API says how it differs.
+/// Applies the resubmitted settings to a job. A job that cannot be edited is left unchanged, and the API reports the
+/// differences.
 pub fn renew(step: &mut Step, id: JobId, new: &Spec) {
     let renewed =
         || resubmit::renewed(step.live(id)?, &step.spec(id)?.0, new).filter(|_| step.check_change(id).is_ok());

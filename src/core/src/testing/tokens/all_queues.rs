@@ -1,4 +1,4 @@
-//! What belongs to all queues, and tokens whose rights change.
+//! Tests for cluster-wide operations, and for tokens whose permissions change.
 
 use raftq_types::command::TokenEdit;
 
@@ -50,7 +50,7 @@ fn rights_change_in_place_and_never_to_more_than_they_seem() {
     assert!(matches!(refused, Answer::Refused(Refusal::Conflict { .. })), "{refused:?}");
 }
 
-/// A worker's token and that of the submitter are noted each for itself.
+/// Denials are recorded separately for the worker's token and the submitter's token.
 #[test]
 fn observing_tells_of_leases_of_others_and_of_jobs_that_a_job_submits() {
     let mut bench = bench();

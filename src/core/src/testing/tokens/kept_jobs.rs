@@ -1,4 +1,4 @@
-//! Jobs that a finish submits while the queue takes none. They are submitted later, when no token asks for it.
+//! Tests for deferred child jobs, which are submitted later by a request that has no token.
 
 use raftq_types::{
     command::{PolicyChange, TokenEdit},
@@ -8,7 +8,7 @@ use raftq_types::{
 use super::*;
 use crate::rows::{Row, RowKey};
 
-/// The job of ann, whose token reaches `build`.
+/// Submits and claims a job for a user whose token has access to `build`.
 fn held(bench: &mut Bench) -> (JobId, LeaseId) {
     token(bench, "aaaaaaaa", &[Role::Submit], &["build"]);
     token(bench, "wwwwwwww", &[Role::Work], &["build"]);
@@ -16,7 +16,7 @@ fn held(bench: &mut Bench) -> (JobId, LeaseId) {
     claim(bench, "wwwwwwww", "build").expect("in reach").expect("a job")
 }
 
-/// Finishes the job, and lets its jobs be submitted once `open` has made that possible.
+/// Finishes the job, calls `open` to make the queue accept submissions, and lets the deferred jobs be submitted.
 fn submit_later(bench: &mut Bench, (job, lease): (JobId, LeaseId), jobs: Vec<Spec>, open: impl FnOnce(&mut Bench)) {
     let before = bench.state.counters().last_job;
     let jobs = jobs.into_iter().map(|spec| Ok(spec.into())).collect();
@@ -29,13 +29,13 @@ fn submit_later(bench: &mut Bench, (job, lease): (JobId, LeaseId), jobs: Vec<Spe
     ask(bench, Command::Tick { hold_wall: false });
 }
 
-/// What became of the jobs of this one, as its result says: the code of each refusal.
+/// Returns the children's outcomes from the parent's result, with the error code for each rejected child.
 fn told(bench: &Bench, parent: JobId) -> Vec<&str> {
     let Some(Row::Result(result)) = bench.rows.rows.get(&RowKey::Result(parent, 0)) else { panic!("it has a result") };
     result.jobs.iter().map(|job| job.as_ref().map_or_else(|(code, _)| &**code, |_| "submitted")).collect()
 }
 
-/// Its user would learn how that one ends.
+/// Otherwise the user would learn the outcome of the hidden job.
 #[test]
 fn kept_job_waits_for_none_out_of_reach() {
     let mut bench = bench();

@@ -1,4 +1,4 @@
-//! What a token may do, entry by entry. The state is loaded anew after each of them.
+//! Tests for token authorization. The state is reloaded after each entry.
 
 mod all_queues;
 mod kept_jobs;
@@ -37,7 +37,7 @@ fn ask(bench: &mut Bench, command: Command) -> Answer {
     bench.apply("root", None, command).answers.remove(0)
 }
 
-/// Makes a token of this name, which is its id and user too.
+/// Creates a token that uses `name` as its name, ID and user.
 fn token(bench: &mut Bench, name: &str, roles: &[Role], queues: &[&str]) {
     let token = NewToken {
         name: name.into(),
@@ -194,7 +194,7 @@ fn only_administrators_make_tokens_and_a_repeat_is_answered_alike() {
     for _ in 0..2 {
         assert_eq!(bench.apply("root", key(), revoke.clone()).answers, [Answer::Done]);
     }
-    // While tokens are not required, nobody is refused.
+    // No request is denied while tokens are not required.
     assert_eq!(ask(&mut bench, Command::AuthMode(AuthMode::Observe)), Answer::Done);
     assert_eq!(by(&mut bench, "aaaaaaaa", off), Answer::Done);
 }
@@ -241,7 +241,7 @@ fn key_of_a_job_out_of_reach_is_taken_whatever_brings_it() {
         by(&mut bench, "aaaaaaaa", Command::Edit { id: own, edit: edit.into() }),
         Answer::Jobs(vec![Err(taken.clone())])
     );
-    // A job that ended while it had the key, and is to run again.
+    // A job that finished while it held the key, and is now kicked.
     ask(&mut bench, Command::Cancel { ids: vec![far], how: CancelHow::Waiting, reason: None });
     let ended = submitted(by(&mut bench, "aaaaaaaa", submission_of(keyed("build"))));
     assert_eq!(cancel(&mut bench, "aaaaaaaa", ended), Ok(()));
@@ -336,11 +336,12 @@ fn worker_keeps_no_job_for_a_queue_out_of_its_reach() {
     let finish = Command::Leases { items: vec![LeaseItem { job, lease, action }], claim: None };
     let Answer::Leases { mut results, .. } = by(&mut bench, "wwwwwwww", finish) else { panic!("it is judged") };
     let refused = results.remove(0);
-    // Its holder must not try this again for ever.
+    // The error must be permanent, so that the lease holder does not retry forever.
     assert!(matches!(&refused, Err(Refusal::Invalid { field, .. }) if &**field == "jobs[0].queue"), "{refused:?}");
 }
 
-/// Finishes the job as a worker that keeps what can't be submitted now. No worker: the leader's pool.
+/// Finishes the job, deferring any child that cannot be submitted now. Without a `worker`, the call comes from the
+/// leader's pool.
 fn finish_with(bench: &mut Bench, worker: Option<&str>, (job, lease): (JobId, LeaseId), queue: &str) -> Answer {
     let jobs = vec![Ok(spec(queue).into())];
     let action = LeaseAction::SuccessKeepingJobs { result: None, jobs, report: Box::default() };
@@ -415,7 +416,7 @@ fn other_users_learn_nothing_about_a_lease_and_leave_workers_alone() {
     assert_eq!(by(&mut bench, "vvvvvvvv", put()), Answer::Done, "the name is free");
 }
 
-/// What a member of an older version answers and stores must stay the same until it has gone.
+/// Responses and stored rows must match an older member's until that member is upgraded.
 #[test]
 fn older_levels_judge_as_they_did() {
     let clocks = Clocks { cluster: ClusterMs(0), wall: WallMs(1_000_000) };

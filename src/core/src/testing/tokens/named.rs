@@ -1,4 +1,4 @@
-//! Answers that name another job than the one that was asked about.
+//! Tests for responses that mention a job other than the requested job.
 
 use raftq_types::job::{Depends, FinalStatuses, JobRef};
 
@@ -14,7 +14,8 @@ fn refusal(answer: Answer) -> Refusal {
     first.expect("it is refused")
 }
 
-/// A job that ended before another user's job took its key, a queued one, and one that waits for a job of `prod`.
+/// Creates a job that finished before another user's job acquired its key, a queued job, and a job that depends on a
+/// job in `prod`.
 fn stage(bench: &mut Bench) -> [JobId; 3] {
     token(bench, "aaaaaaaa", &[Role::Submit], &["build"]);
     token(bench, "cccccccc", &[Role::Operate], &[]);
@@ -30,7 +31,7 @@ fn stage(bench: &mut Bench) -> [JobId; 3] {
     [ended, queued, submitted(ask(bench, submission_of(waiting)))]
 }
 
-/// What is answered to whom sees the other job, and to whom does not.
+/// Returns the errors for a caller who can see the other job and for a caller who cannot.
 fn asked(bench: &mut Bench) -> [[Refusal; 2]; 3] {
     let [ended, queued, waiting] = stage(bench);
     let edit = Edit { spec: Ok(Some(keyed("build").into())), read_at: None };

@@ -1,4 +1,4 @@
-//! A user with several tokens, and tokens whose rights change while he works.
+//! Tests for a user with several tokens, and for tokens whose permissions change while in use.
 
 use raftq_types::{
     access::covers,
@@ -13,12 +13,12 @@ use crate::{
     state::State,
 };
 
-/// Makes a token of ann.
+/// Creates a token for the user `ann`.
 fn token_of_ann(bench: &mut Bench, id: &str, roles: &[Role], queues: &[&str]) {
     token_of(bench, "ann", id, roles, queues);
 }
 
-/// Makes a token of this user. That of the gateway speaks for others.
+/// Creates a token for `user`. The gateway's token can act on behalf of other users.
 fn token_of(bench: &mut Bench, user: &str, id: &str, roles: &[Role], queues: &[&str]) {
     let token = NewToken {
         name: id.into(),
@@ -34,7 +34,7 @@ fn token_of(bench: &mut Bench, user: &str, id: &str, roles: &[Role], queues: &[&
     assert_eq!(ask(bench, Command::Token(create)), Answer::Done);
 }
 
-/// What ann is answered if she shows this token.
+/// Sends a command as `ann` with the given token, and returns the response.
 fn by_ann(bench: &mut Bench, id: &str, key: Option<Key>, command: Command) -> Answer {
     bench.apply("ann", key, Command::As(id.into(), Box::new(command))).answers.remove(0)
 }
@@ -79,7 +79,7 @@ fn worker_loses_the_jobs_of_a_queue_that_is_taken_from_its_token() {
     }
 }
 
-/// What a job of ann submits when it ends.
+/// Finishes a job that `ann` submitted with a child in `queue`, and returns the outcome.
 fn child(bench: &mut Bench, queue: &str) -> Result<(), Refusal> {
     let held = claim(bench, "wwwwwwww", "build").expect("in reach").expect("a job");
     let Answer::Leases { mut results, .. } = finish_with(bench, Some("wwwwwwww"), held, queue) else {
@@ -121,7 +121,7 @@ fn jobs_of_people_without_tokens_submit_where_their_gateway_reaches() {
     assert_eq!(child(&mut bench, "test"), Ok(()));
 }
 
-/// Lets a job fail for good.
+/// Makes a job fail permanently.
 fn fail(bench: &mut Bench, job: JobId) {
     let claim = Claim { start: true, ..Claim::of("w", Wanted::Ids(vec![job])) };
     let Answer::Claimed(claimed) = ask(bench, Command::Claim(claim)) else { panic!("it is claimed") };
@@ -160,7 +160,7 @@ fn pattern_covers_what_begins_so_and_a_name_itself_alone() {
     ] {
         assert_eq!(covers(reach, queue), is_covered, "{reach} {queue}");
     }
-    // A `*` elsewhere is no pattern, and no queue has it in its name.
+    // A `*` is a wildcard only as the last character, and queue names cannot contain it.
     let mut bench = bench();
     token(&mut bench, "aaaaaaaa", &[Role::Read], &["*"]);
     for queue in ["b*d", "**", "*-build"] {
@@ -171,7 +171,7 @@ fn pattern_covers_what_begins_so_and_a_name_itself_alone() {
     }
 }
 
-/// Claims and releases a job `count` times. Returns the rows that say whose token held each lease.
+/// Claims and releases a job `count` times. Returns the rows that record which user held each lease.
 fn release_often(bench: &mut Bench, job: JobId, count: usize) -> Vec<(RowKey, Row)> {
     let mut held = Vec::new();
     for worker in ["wwwwwwww", "vvvvvvvv"].into_iter().cycle().take(count) {
@@ -188,7 +188,7 @@ fn kept_holders(bench: &Bench) -> Vec<(RowKey, Row)> {
     rows.map(|(key, row)| (key.clone(), row.clone())).collect()
 }
 
-/// Output may come after the end of a lease, from this user alone.
+/// Output can arrive after the lease has terminated, but only from the user who held the lease.
 #[test]
 fn ended_lease_keeps_its_user_as_long_as_its_attempt() {
     const FORGOTTEN: usize = 3;

@@ -1,11 +1,11 @@
-//! Every verb on jobs that a token does not reach.
+//! Tests every command on jobs outside a token's scope.
 
 use raftq_types::{applied::JobBrief, ids::Priority};
 
 use super::*;
 use crate::{rows::RowKey, testing::Memory};
 
-/// The verbs that change a job for a client.
+/// Returns the commands with which a client can change a job.
 fn verbs(id: JobId) -> Vec<Command> {
     let ids = vec![id];
     vec![
@@ -77,7 +77,7 @@ fn worker_learns_the_statuses_of_jobs_in_its_queues_and_of_no_others() {
     }
 }
 
-/// Older members answer an archive so, but for the canceled job: there they die.
+/// Older members respond the same way, except for the canceled job, on which they panic.
 #[test]
 fn archive_out_of_reach_answers_at_older_levels_as_before() {
     let clocks = Clocks { cluster: ClusterMs(0), wall: WallMs(1_000_000) };
@@ -99,7 +99,7 @@ fn archive_out_of_reach_answers_at_older_levels_as_before() {
     assert_eq!(rows(&bench).rows, before.rows);
 }
 
-/// What the job submits is judged as its user.
+/// The job's children are authorized as the job's user.
 #[test]
 fn operator_of_one_queue_puts_no_command_into_the_job_of_who_reaches_more() {
     for (reach, may) in [(&[][..], false), (&["build", "prod"], false), (&["build"], true)] {

@@ -1,4 +1,5 @@
-//! A schedule is judged when it is defined. Its jobs are submitted without a token, so no queue is out of its reach.
+//! Tests that a schedule is authorized when it is defined. Its jobs are submitted without a token, so no scope
+//! restricts them.
 
 use raftq_types::{
     command::{Advance, Slot, TokenEdit},
@@ -20,7 +21,7 @@ fn put(bench: &mut Bench, name: &str, spec: Spec) {
     assert_eq!(by(bench, name, Command::Schedule(put)), Answer::Done);
 }
 
-/// Takes its first slot, as the leader does.
+/// Fires the schedule's first slot, as the leader does.
 fn take_slot(bench: &mut Bench) -> Option<Outcome> {
     let version = bench.state.schedules().known()["hourly"].version;
     let (now, later) = (WallMs(1_000_000), WallMs(1_060_000));
@@ -58,7 +59,7 @@ fn schedule_goes_on_whatever_becomes_of_the_token_that_defined_it() {
     }
 }
 
-/// What its jobs submit is judged as its user.
+/// The children of a schedule's jobs are authorized as the schedule's owner.
 #[test]
 fn schedule_that_is_replaced_with_less_reach_changes_its_user() {
     for (reach, user) in [(&[][..], "cccccccc"), (&["build", "prod"], "cccccccc"), (&["build"], "aaaaaaaa")] {

@@ -1,4 +1,4 @@
-//! Names that belong to all queues, and what a token that reaches one queue notices of the others.
+//! Tests for names that all queues share, and for what a token with access to one queue can learn about other queues.
 
 use std::sync::Arc;
 
@@ -15,7 +15,7 @@ fn submission_creates_a_limit_for_all_queues_and_changes_none() {
     let mut bench = bench();
     token(&mut bench, "aaaaaaaa", &[Role::Submit], &["build"]);
     token(&mut bench, "wwwwwwww", &[Role::Work], &[]);
-    // This one names it first, without a size.
+    // This job refers to the group first, without a limit.
     ask(&mut bench, submission_of(Spec { limits: vec![("db".into(), None)], ..spec("prod") }));
     for max in [1, 5] {
         let limits = vec![("db".into(), Some(max))];
@@ -64,7 +64,8 @@ fn fail_as_known(bench: &mut Bench, name: &str) {
     by(bench, name, Command::Leases { items, claim: None });
 }
 
-/// A worker that fails to start several jobs gets few. Anybody may claim under its name, also for one queue alone.
+/// A worker that fails to start several jobs is throttled. Any user can claim under the worker's name, even with access
+/// to only one queue.
 #[test]
 fn worker_answers_for_nothing_that_others_do_under_its_name() {
     for (name, failed) in [("wwwwwwww", Some(3)), ("vvvvvvvv", None)] {
@@ -88,7 +89,7 @@ fn worker_answers_for_nothing_that_others_do_under_its_name() {
     }
 }
 
-/// Jobs that are too large for all others would wait for it.
+/// Otherwise jobs that are too large for all other workers would wait for this worker.
 #[test]
 fn worker_counts_for_no_queue_out_of_its_reach() {
     let mut bench = bench();
