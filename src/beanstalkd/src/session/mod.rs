@@ -33,7 +33,6 @@ use super::{
     session::{
         reservations::{Held, LEASE_MAX, MARGIN, SessionId},
         state::{Counted, Door, InLine},
-        stats as statistics,
         tubes::DEFAULT,
     },
 };
@@ -89,12 +88,12 @@ impl Session {
             Command::Watch(tube) => Ok(self.watch(&tube)),
             Command::Ignore(tube) => self.ignore(&tube),
             Command::ListTubeUsed => Ok(line(format!("USING {}", self.used))),
-            Command::ListTubesWatched => Ok(statistics::list(&self.watched)),
-            Command::ListTubes => statistics::tubes(&self.door).await,
+            Command::ListTubesWatched => Ok(stats::list(&self.watched)),
+            Command::ListTubes => stats::tubes(&self.door).await,
             Command::PauseTube { tube, delay_s } => self.pause(&tube, delay_s).await,
-            Command::Stats => statistics::server(&self.door).await,
-            Command::StatsTube(tube) => statistics::tube(&self.door, &tube).await,
-            Command::StatsJob(id) => statistics::job(&self.door, id).await,
+            Command::Stats => stats::server(&self.door).await,
+            Command::StatsTube(tube) => stats::tube(&self.door, &tube).await,
+            Command::StatsJob(id) => stats::job(&self.door, id).await,
             Command::Put(_) | Command::Reserve | Command::ReserveWithTimeout { .. } | Command::Quit => {
                 unreachable!("the connection handles these commands")
             }
@@ -351,7 +350,7 @@ impl Session {
     }
 
     async fn pause(&mut self, name: &str, delay_s: u32) -> Reply {
-        if !statistics::exists(&self.door, name).await? {
+        if !stats::exists(&self.door, name).await? {
             return Err(NOT_FOUND);
         }
         let length = Duration::from_secs(delay_s.into());

@@ -26,7 +26,7 @@ use serde_json::{Value, json};
 
 use super::{
     output::{
-        format::{self as view, Look, Style},
+        format::{Look, Style},
         terminal_state::Cursor,
     },
     parse::units,
@@ -115,7 +115,7 @@ impl Output {
     /// Prints a line. On a terminal, control characters in it are made visible.
     pub fn line(&self, text: &str) -> io::Result<()> {
         match self.format {
-            Format::Table => self.raw(format!("{}{}\n", CURSOR.begin_line(), view::harmless(text)).as_bytes()),
+            Format::Table => self.raw(format!("{}{}\n", CURSOR.begin_line(), format::harmless(text)).as_bytes()),
             Format::Plain | Format::Json => self.raw(format!("{text}\n").as_bytes()),
         }
     }
@@ -180,7 +180,7 @@ impl Output {
             .iter()
             .map(|(name, value)| match self.format {
                 Format::Table => {
-                    let (name, value) = (view::one_line(name), view::harmless(value));
+                    let (name, value) = (format::one_line(name), format::harmless(value));
                     format!("{name:width$}  {}\n", value.replace('\n', &format!("\n{:width$}  ", "")))
                 }
                 Format::Plain | Format::Json => format!("{name}\t{}\n", escape(value)),
@@ -218,7 +218,7 @@ impl Output {
 
     /// Prints a line to standard error. A failed write does not stop the command.
     fn remark(&self, json: &Value, text: &str) {
-        let line = if self.is_json() { format!("{json}\n") } else { format!("raftq: {}\n", view::harmless(text)) };
+        let line = if self.is_json() { format!("{json}\n") } else { format!("raftq: {}\n", format::harmless(text)) };
         if self.waits_for_reader {
             if io::stderr().is_terminal() {
                 let _unread = io::stderr().write_all(CURSOR.begin_line().as_bytes());
@@ -306,7 +306,7 @@ fn table(headings: &[&str], rows: &[Vec<String>]) -> String {
     }
     table.set_header(headings.iter().map(|heading| heading.to_uppercase()));
     for row in rows {
-        table.add_row(row.iter().map(|cell| view::one_line(cell)));
+        table.add_row(row.iter().map(|cell| format::one_line(cell)));
     }
     table.lines().map(|line| format!("{}\n", line.trim_end())).collect()
 }

@@ -22,7 +22,7 @@ use super::{
     size::{Size, in_words},
     state::Memory,
 };
-use crate::{self as worker, KINDS};
+use crate::KINDS;
 
 /// The user's settings for the dispatcher.
 #[derive(Clone, Debug)]
@@ -78,7 +78,7 @@ impl<'a> Dispatcher<'a> {
         orders: Orders,
         tell: &'a dyn Fn(&str),
     ) -> Result<Self, ClientError> {
-        let host = worker::host_name();
+        let host = crate::host_name();
         launch.queues.sort();
         launch.queues.dedup();
         // With local workers, each machine manages its workers independently.

@@ -42,10 +42,7 @@ use raftq_types::{
 };
 
 use self::tasks::LeaseRuns;
-use super::{
-    Handle, Outcome, Report, Runner, Task, Updates,
-    leases::actions::{self as lease_actions, Finish},
-};
+use super::{Handle, Outcome, Report, Runner, Task, Updates, leases::actions::Finish};
 
 /// How long to collect log lines and progress before a touch carries them.
 const GATHER: Duration = Duration::from_millis(100);
@@ -238,11 +235,11 @@ impl LeaseHolder {
         let mut rest = self.runs.take_updates(lease);
         if rest.wants_touch() || (self.sends_output && self.runs.wrote_much(lease)) {
             let updates = std::mem::take(&mut rest);
-            self.table.touch(lease, |number| lease_actions::touch(updates, number));
+            self.table.touch(lease, |number| actions::touch(updates, number));
         }
         self.runs.forget(lease);
         self.table.ended(lease, |number, grant| {
-            let mut finish = lease_actions::finish(report, rest, number, grant.reruns);
+            let mut finish = actions::finish(report, rest, number, grant.reruns);
             if let LeaseAction::Failure { retryable, .. } = &mut finish.action
                 && had_elsewhere
             {
@@ -294,7 +291,7 @@ impl LeaseHolder {
         if !self.noted.remove(&lease) && is_needless(&updates) {
             return;
         }
-        self.table.touch(lease, |number| lease_actions::touch(updates, number));
+        self.table.touch(lease, |number| actions::touch(updates, number));
     }
 
     /// Takes the next request. Pass the outcome to [`Self::answered`], [`Self::refused`] or [`Self::unanswered`].

@@ -41,7 +41,6 @@ use super::{
         report::Report,
         scratch::Scratches,
         scratch_root::SIGN_OF_LIFE_EVERY,
-        shutdown_detection as stop_signal,
         supervisor_client::{Options, Outbox, Supervisor, keep},
         task_state::{Run, Tail, Updates},
     },
@@ -173,7 +172,7 @@ impl Runner {
             told_to_stop: watch::Sender::new(None),
             drivers: TaskTracker::new(),
         });
-        shared.drivers.spawn(vital(FAILURE, stop_signal::watch(shared.clone())));
+        shared.drivers.spawn(vital(FAILURE, shutdown_detection::watch(shared.clone())));
         shared.drivers.spawn(vital(FAILURE, show_life(shared.clone())));
         let keeper = link_runtime.spawn(vital(FAILURE, keep(shared.clone(), supervisor)));
         Self { shared, link_runtime, keeper: Arc::new(Mutex::new(Some(keeper))) }

@@ -8,7 +8,6 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::{
-    commands::auth::denials as refusals,
     context::Context,
     error::{Exit, Failure, Outcome},
     output::confirm,
@@ -74,7 +73,7 @@ pub async fn auth(context: &Context, args: AuthArgs) -> Outcome {
         context.write::<Value>(Method::PUT, "/v1/auth", &request).await?;
         return Ok(Exit::Ok);
     }
-    let answer = refusals::everywhere(context).await?;
+    let answer = denials::everywhere(context).await?;
     if context.output.is_json() {
         context.output.json(&answer)?;
         return Ok(Exit::Ok);

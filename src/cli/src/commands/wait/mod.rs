@@ -20,7 +20,6 @@ use tokio::time::Instant;
 
 use super::wait::{
     blockers::{Holds, TELL_AGAIN, waits_for_buried},
-    child_jobs as left_jobs,
     ctrl_c::Awaited,
 };
 use crate::{
@@ -108,7 +107,7 @@ pub fn tell_of_files(context: &Context, job: &Job) {
 
 /// Prints what became of the jobs that this job's commands submitted. They don't change this job's result.
 pub fn tell_of_left_jobs(context: &Context, job: &Job) {
-    if let Some(sentence) = left_jobs::sentence(job) {
+    if let Some(sentence) = child_jobs::sentence(job) {
         context.output.note(&sentence);
     }
 }

@@ -36,15 +36,9 @@ use raftq_types::{
 };
 
 use crate::{
-    commands::{
-        kick,
-        submit::{
-            cardinality::{self as kinds, Kinds},
-            resubmit as again,
-        },
-    },
+    commands::{kick, submit::cardinality::Kinds},
     query::{
-        deferred_children as kept_jobs, once,
+        once,
         resubmit::{self as list, Line},
     },
     rows::{Row, RowKey},
@@ -67,8 +61,8 @@ pub fn submit(step: &mut Step, jobs: &[Member], atomic: bool, succeeded: Succeed
     if let Err(refusal) = check_request(step, jobs) {
         return Answer::Refused(refusal);
     }
-    kinds::make_room(step, jobs);
-    let plans = plan(step, jobs, kept_jobs::reserved(step.state), succeeded);
+    cardinality::make_room(step, jobs);
+    let plans = plan(step, jobs, deferred_children::reserved(step.state), succeeded);
     Answer::Submitted(carry_out_if(step, plans, atomic, succeeded))
 }
 
@@ -77,8 +71,8 @@ pub fn submit_again(step: &mut Step, jobs: &[Member], atomic: bool, earlier: Job
     if let Err(refusal) = check_request(step, jobs) {
         return Answer::Refused(refusal);
     }
-    kinds::make_room(step, jobs);
-    let (reserved, succeeded) = (kept_jobs::reserved(step.state), Succeeded::AreDone);
+    cardinality::make_room(step, jobs);
+    let (reserved, succeeded) = (deferred_children::reserved(step.state), Succeeded::AreDone);
     let mut plans = plan(step, jobs, reserved, succeeded);
     let lines: Vec<Line> = plans.iter().map(line).collect();
     let mut outdated = list::outdated(step.state, jobs, &lines, earlier, |id| step.may_change(id));
@@ -89,8 +83,8 @@ pub fn submit_again(step: &mut Step, jobs: &[Member], atomic: bool, earlier: Job
     let mut renewed = BTreeSet::new();
     for ((plan, line), new) in plans.iter().zip(lines).zip(ids(step, &plans)).filter(|_| !is_aborted) {
         match (plan, line, new) {
-            (Ok(Plan::Existing(spec, id)), ..) if renewed.insert(*id) => again::renew(step, *id, spec),
-            (Ok(_), Line::Job(id), Some(new)) if outdated.remove(&id) => again::replace(step, id, new),
+            (Ok(Plan::Existing(spec, id)), ..) if renewed.insert(*id) => resubmit::renew(step, *id, spec),
+            (Ok(_), Line::Job(id), Some(new)) if outdated.remove(&id) => resubmit::replace(step, id, new),
             _ => {}
         }
     }
@@ -134,8 +128,8 @@ fn line(plan: &Result<Plan, Refusal>) -> Line {
 /// Submits a batch. All jobs are planned before anything changes, so that an atomic batch can still be rejected
 /// entirely.
 pub fn submit_batch(step: &mut Step, jobs: &[Member], atomic: bool) -> Vec<Result<Submitted, Refusal>> {
-    kinds::make_room(step, jobs);
-    let plans = plan(step, jobs, kept_jobs::reserved(step.state), Succeeded::RunAgain);
+    cardinality::make_room(step, jobs);
+    let plans = plan(step, jobs, deferred_children::reserved(step.state), Succeeded::RunAgain);
     carry_out_if(step, plans, atomic, Succeeded::RunAgain)
 }
 
@@ -150,22 +144,22 @@ fn carry_out_if(step: &mut Step, plans: Plans, atomic: bool, succeeded: Succeede
 pub fn submit_scheduled(step: &mut Step, job: Arc<Spec>) -> Result<Submitted, Refusal> {
     let succeeded = if step.state.level >= FeatureLevel(7) { Succeeded::FailedToo } else { Succeeded::RunAgain };
     let jobs = [Ok(job)];
-    kinds::make_room(step, &jobs);
-    let plans = plan(step, &jobs, kept_jobs::reserved(step.state), succeeded);
+    cardinality::make_room(step, &jobs);
+    let plans = plan(step, &jobs, deferred_children::reserved(step.state), succeeded);
     carry_out(step, plans, succeeded).remove(0)
 }
 
 /// Submits deferred jobs, which can use the capacity that is reserved for them.
 pub fn submit_kept(step: &mut Step, jobs: &[Member]) -> Vec<Result<Submitted, Refusal>> {
-    kinds::make_room(step, jobs);
+    cardinality::make_room(step, jobs);
     let plans = plan(step, jobs, 0, Succeeded::RunAgain);
     carry_out(step, plans, Succeeded::RunAgain)
 }
 
 /// Returns the positions and errors of the jobs in a batch that would be rejected now.
 pub fn faults(step: &mut Step, jobs: &[Member]) -> Vec<(usize, Refusal)> {
-    kinds::make_room(step, jobs);
-    plan(step, jobs, kept_jobs::reserved(step.state), Succeeded::RunAgain)
+    cardinality::make_room(step, jobs);
+    plan(step, jobs, deferred_children::reserved(step.state), Succeeded::RunAgain)
         .into_iter()
         .enumerate()
         .filter_map(|(at, plan)| Some((at, plan.err()?)))
@@ -408,7 +402,7 @@ fn set_spec_size(step: &mut Step, id: JobId, spec_bytes: usize) {
 fn create(step: &mut Step, spec: Arc<Spec>, template: Arc<JobTemplate>, on: &[JobId]) -> JobId {
     let id = step.next_job_id();
     let spec = depend::with_ids(signed(spec, &step.principal), on);
-    kinds::create(step, &spec);
+    cardinality::create(step, &spec);
     if let Some(digest) = spec.environment {
         step.state.environments.add_use(&mut step.state.changes, digest);
     }

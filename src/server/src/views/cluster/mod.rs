@@ -10,8 +10,6 @@ use raftq_raft::{DiskState, LevelHold, MemberStatus, Role, SliceStatus, Status, 
 use raftq_types::access::AuthMode;
 use serde_json::{Value, json};
 
-use super::cluster::clock_skew as clocks;
-
 /// Returns everything that a node knows about the cluster and itself.
 pub fn status(status: &Status, auth: AuthMode, ports: &Ports, pool: &PoolView) -> Value {
     let members: Vec<Value> = status.members.iter().map(member).collect();
@@ -38,7 +36,7 @@ pub fn status(status: &Status, auth: AuthMode, ports: &Ports, pool: &PoolView) -
         "feature_level_hold": status.level_hold.as_ref().map(level_hold),
         "space": status.space.map(space),
         "members": members,
-        "clock_problem": clocks::problem(status),
+        "clock_problem": clock_skew::problem(status),
         "change": status.voter_change.as_ref().map(voter_change),
         "pool": pool,
         "version": env!("CARGO_PKG_VERSION"),

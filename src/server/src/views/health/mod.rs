@@ -26,7 +26,7 @@ use serde_json::Value;
 
 use super::{
     cluster::{self, clock_skew},
-    health::{exec_disabled as held_commands, stalled_queue::standstill},
+    health::stalled_queue::standstill,
     queues::{
         pool_view,
         workers::{trouble, trouble_text},
@@ -238,7 +238,7 @@ fn of_queues(state: &State, now: WallMs, sight: Option<&Sight>) -> Vec<Problem> 
     if sight.is_none() {
         problems.extend(troubled(state));
     }
-    problems.extend(held_commands::of_pool(state).map(|text| Problem::warning("commands", text.to_owned())));
+    problems.extend(exec_disabled::of_pool(state).map(|text| Problem::warning("commands", text.to_owned())));
     let failed = state.failed();
     if failed > 0 {
         let text = match failed {
