@@ -215,7 +215,7 @@ pub mod queue {
     }
 
     pub mod list {
-        pub use raftq_core::query::resubmit::{Line, outdated, renewed, replaced_by, replacement};
+        pub use raftq_core::query::resubmitted_list::{Line, outdated, renewed, replaced_by, replacement};
     }
 
     pub mod live {
@@ -345,7 +345,7 @@ pub mod tls {
     };
 
     pub mod directory {
-        pub use raftq_common::tls::directory::{
+        pub use raftq_common::tls::cert_dir::{
             RENEW_WITHIN_S, Renewed, read_authorities, read_certificate, renew_node, write_authorities, write_node,
         };
     }

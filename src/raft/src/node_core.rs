@@ -12,6 +12,7 @@ use std::{
 
 use futures::future::{Either, FutureExt, ready};
 use openraft::{RaftMetrics, async_runtime::WatchReceiver};
+use raftq_common::os::disk::disk_room;
 use raftq_core::{brings_many_jobs, shorten};
 use raftq_types::{applied::Answer, command::Request, feature_level::FeatureLevel, refusal::Refusal};
 use tokio::{
@@ -24,7 +25,7 @@ use crate::{
     backup::last_backup::LastBackup,
     fatal::{Stop, StopReason},
     leadership::{
-        acknowledged::Acknowledged,
+        last_ack::Acknowledged,
         leader_lease::LeaderLeaseClock,
         permit::{PermitTerms, sets_pool_timeout},
         reachability::Reachability,
@@ -49,7 +50,6 @@ use crate::{
     storage::{ClusterId, DataDir, DiskId, Identity, Journal},
     types::{LeaderId, Member, StoredMembership, TypeConfig},
 };
-use raftq_common::os::disk::disk_room;
 
 pub type Raft = openraft::Raft<TypeConfig, StateMachine>;
 

@@ -6,13 +6,13 @@
 //! therefore parses the text once, on arrival.
 
 pub mod big_numbers;
-pub(crate) mod decode;
+pub mod decode;
 mod diagnostics;
-pub(crate) mod lenient_integers;
-pub(crate) mod number;
-pub(crate) mod object;
-pub(crate) mod raw;
-pub(crate) mod suggest;
+pub mod lenient_integers;
+pub mod number;
+pub mod object;
+pub mod raw;
+pub mod suggest;
 
 use std::fmt;
 

@@ -4,14 +4,14 @@
 //! have them as fields of the op or of the job. One flat type covers all forms, because serde's tagged and flattened
 //! types would copy every value first.
 
-pub(crate) mod command_key;
+pub mod command_key;
 // Small modules that several others use.
 pub mod exec_args;
-pub(crate) mod from_model;
-pub(crate) mod inline_environment;
+pub mod from_model;
+pub mod inline_environment;
 mod op_args;
-pub(crate) mod redact;
-pub(crate) mod run_as;
+pub mod redact;
+pub mod run_as;
 mod submit_dir;
 mod to_model;
 

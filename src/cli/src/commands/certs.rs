@@ -7,7 +7,7 @@ use raftq_common::{
     clock::Clock,
     tls::{
         Authorities, Certificate, Credentials, PortFiles, TlsError,
-        directory::{self, Renewed},
+        cert_dir::{self, Renewed},
     },
 };
 use serde_json::{Value, json};
@@ -92,7 +92,7 @@ pub fn run(output: Output, args: CertsArgs) -> Outcome {
     match args.what {
         CertsCommand::Init { directory, name, only_for } => {
             let authorities = Authorities::found(&name, only_for.as_deref(), now)?;
-            directory::write_authorities(&directory, &authorities)?;
+            cert_dir::write_authorities(&directory, &authorities)?;
             output.note(&format!(
                 "anyone with the keys in {} can join the cluster: don't copy them to the nodes",
                 directory.display()
@@ -100,8 +100,8 @@ pub fn run(output: Output, args: CertsArgs) -> Outcome {
             Ok(Exit::Ok)
         }
         CertsCommand::Node { id, ca, host, out } => {
-            let authorities = directory::read_authorities(&ca)?;
-            directory::write_node(&out, &authorities.sign_node(id, &host, now)?, &authorities)?;
+            let authorities = cert_dir::read_authorities(&ca)?;
+            cert_dir::write_node(&out, &authorities.sign_node(id, &host, now)?, &authorities)?;
             Ok(Exit::Ok)
         }
         CertsCommand::Renew { ca, nodes, all, host } => {
@@ -120,9 +120,9 @@ pub fn run(output: Output, args: CertsArgs) -> Outcome {
 }
 
 fn renew(output: Output, ca: &Path, nodes: &[PathBuf], which: Renewed<'_>, now: u64) -> Outcome {
-    let authorities = directory::read_authorities(ca)?;
+    let authorities = cert_dir::read_authorities(ca)?;
     for node in nodes {
-        let renewed = directory::renew_node(node, &authorities, which, now)?;
+        let renewed = cert_dir::renew_node(node, &authorities, which, now)?;
         for path in &renewed {
             output.line(&path.display().to_string())?;
         }
@@ -142,7 +142,7 @@ const FIELDS: [&str; 5] = ["file", "for", "signed_by", "ends_at", "days_left"];
 fn show(output: Output, directory: &Path, now: u64) -> Outcome {
     let found = FILES.iter().filter(|name| directory.join(name).exists());
     let found: Result<Vec<Value>, TlsError> =
-        found.map(|name| Ok(row(name, &directory::read_certificate(&directory.join(name))?, now))).collect();
+        found.map(|name| Ok(row(name, &cert_dir::read_certificate(&directory.join(name))?, now))).collect();
     let found = found?;
     if found.is_empty() {
         return Err(Failure::usage(format!(

@@ -1,7 +1,7 @@
 //! The two private CAs of a cluster, and the certificates that they sign (`raftq certs`).
 //!
 //! One CA signs for the peer port and the other for the API port, so the peer port never accepts a certificate that a
-//! client can obtain. This module only generates PEM strings. [`super::directory`] writes them to disk.
+//! client can obtain. This module only generates PEM strings. [`super::cert_dir`] writes them to disk.
 
 use std::{net::Ipv6Addr, time::Duration};
 
@@ -17,7 +17,7 @@ use rustls::{
 use super::{
     error::TlsError,
     files,
-    names::{self, PeerNames},
+    peer_names::{self, PeerNames},
 };
 
 const DAY: Duration = Duration::from_secs(86_400);
@@ -62,7 +62,7 @@ impl Authorities {
     /// domain, because a browser otherwise trusts a CA for all sites.
     pub fn found(cluster: &str, only_for: Option<&str>, now: u64) -> Result<Self, TlsError> {
         check_cluster(cluster)?;
-        let domain = names::domain(cluster);
+        let domain = peer_names::domain(cluster);
         let within = |names: &[&str]| {
             let permitted_subtrees = names.iter().map(|name| GeneralSubtree::DnsName((*name).to_owned())).collect();
             NameConstraints { permitted_subtrees, excluded_subtrees: Vec::new() }

@@ -13,11 +13,11 @@ use std::{
 };
 
 use super::{
+    ca::{Authorities, NodePairs, Pair},
     certificate::Certificate,
     error::TlsError,
     files::PortFiles,
-    issue::{Authorities, NodePairs, Pair},
-    names::PeerNames,
+    peer_names::PeerNames,
 };
 use crate::small_file;
 

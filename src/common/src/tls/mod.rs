@@ -14,20 +14,20 @@
 //! The [`Mode`] of a port is `off`, `optional` or `require`. The first byte of a connection shows whether it uses TLS,
 //! so a cluster can migrate from `off` to `require` one node at a time.
 
+#[cfg(feature = "node")]
+mod ca;
+#[cfg(feature = "node")]
+pub mod cert_dir;
 mod certificate;
 mod connector;
-#[cfg(feature = "node")]
-pub mod directory;
 mod error;
 mod files;
 mod handshake;
 mod handshake_limit;
-#[cfg(feature = "node")]
-mod issue;
 mod mode;
-mod names;
 mod node;
 mod peer;
+mod peer_names;
 mod plaintext_tracker;
 mod port;
 mod provider;
@@ -38,16 +38,16 @@ pub mod testing;
 #[cfg(test)]
 mod tests;
 
+#[cfg(feature = "node")]
+pub use ca::{Authorities, NodePairs};
 pub use certificate::Certificate;
 pub use connector::Connector;
 pub use error::TlsError;
 pub use files::{Credentials, PortFiles, date};
 pub use handshake::{Trust, accept, is_greeting, refuse};
-#[cfg(feature = "node")]
-pub use issue::{Authorities, NodePairs};
 pub use mode::Mode;
-pub use names::PeerNames;
 pub use node::{InUse, NEW_HOST, PortSettings, Ports, Settings};
+pub use peer_names::PeerNames;
 pub use plaintext_tracker::PlainGuard;
 pub use port::{Changes, PeerFacts, PeerStream, Port};
 pub use reload::{Reloader, replacement};

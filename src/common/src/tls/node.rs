@@ -10,8 +10,8 @@ use super::{
     files::{Credentials, PortFiles},
     handshake,
     mode::Mode,
-    names::PeerNames,
     peer,
+    peer_names::PeerNames,
     port::{Port, Terms},
 };
 

@@ -18,7 +18,7 @@ use rustls::{
 };
 
 use super::{
-    certificate::Certificate, error::TlsError, files::Credentials, handshake::refused, names::PeerNames,
+    certificate::Certificate, error::TlsError, files::Credentials, handshake::refused, peer_names::PeerNames,
     provider::provider, stream::Stream,
 };
 

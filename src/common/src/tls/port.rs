@@ -21,8 +21,8 @@ use super::{
     handshake::{accept, explained, greet, is_greeting},
     handshake_limit::Strangers,
     mode::Mode,
-    names::PeerNames,
     peer::node_of,
+    peer_names::PeerNames,
     plaintext_tracker::{PlainGuard, PlainSeen},
     stream::Stream,
 };

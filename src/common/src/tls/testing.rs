@@ -6,7 +6,7 @@ use tempfile::TempDir;
 
 use crate::{
     clock::Clock,
-    tls::{Authorities, Mode, PortFiles, PortSettings, Ports, Settings, directory},
+    tls::{Authorities, Mode, PortFiles, PortSettings, Ports, Settings, cert_dir},
 };
 
 pub fn now() -> u64 {
@@ -21,10 +21,10 @@ impl Certificates {
     pub fn new(nodes: &[u64], at: u64) -> Self {
         let place = Self(tempfile::tempdir().expect("a directory"));
         let authorities = Authorities::found("prod", None, at).expect("made");
-        directory::write_authorities(&place.path("ca"), &authorities).expect("written");
+        cert_dir::write_authorities(&place.path("ca"), &authorities).expect("written");
         for &id in nodes {
             let pairs = authorities.sign_node(id, &["n.example".to_owned()], at).expect("signed");
-            directory::write_node(&place.path(&format!("node{id}")), &pairs, &authorities).expect("written");
+            cert_dir::write_node(&place.path(&format!("node{id}")), &pairs, &authorities).expect("written");
         }
         place
     }

@@ -7,9 +7,9 @@ use tokio::{
     net::TcpListener,
 };
 
-use super::testing::{Certificates, now};
 use super::{
-    directory::Renewed::{All, EndingSoon, WithHosts},
+    cert_dir::Renewed::{All, EndingSoon, WithHosts},
+    testing::{Certificates, now},
     *,
 };
 
@@ -67,20 +67,20 @@ fn certificates_that_end_are_refused_and_renewed() {
     let ended = Credentials::load(&files, begun + 366 * DAY_S).expect_err("a year is over");
     assert!(ended.to_string().contains("raftq certs renew"), "{ended}");
 
-    let authorities = directory::read_authorities(&ca).expect("as written");
-    let renewed = directory::renew_node(&node, &authorities, EndingSoon, now()).expect("renewed");
+    let authorities = cert_dir::read_authorities(&ca).expect("as written");
+    let renewed = cert_dir::renew_node(&node, &authorities, EndingSoon, now()).expect("renewed");
     assert_eq!(renewed, [node.join("peer.pem"), node.join("api.pem")]);
     assert!(Credentials::load(&files, now() + 364 * DAY_S).is_ok());
-    assert!(directory::renew_node(&node, &authorities, EndingSoon, now()).expect("nothing to do").is_empty());
+    assert!(cert_dir::renew_node(&node, &authorities, EndingSoon, now()).expect("nothing to do").is_empty());
 
     // Other nodes would not trust another CA's certificate.
     let other = Authorities::found("prod", None, now()).expect("made");
-    let refused = directory::renew_node(&node, &other, All, now()).expect_err("unknown here");
+    let refused = cert_dir::renew_node(&node, &other, All, now()).expect_err("unknown here");
     assert!(refused.to_string().contains("Append that to the file on every node first"), "{refused}");
 
     // Trusting that CA would not help, because the cluster name is part of each node's name.
     let renamed = Authorities::found("test", None, now()).expect("made");
-    let refused = directory::renew_node(&node, &renamed, All, now()).expect_err("another name");
+    let refused = cert_dir::renew_node(&node, &renamed, All, now()).expect_err("another name");
     assert!(refused.to_string().contains("with the --name of the old one"), "{refused}");
 }
 
@@ -97,9 +97,9 @@ fn node_that_has_moved_says_so_until_its_certificate_is_for_the_new_host() {
     let moved = Settings { host: Some("10.0.0.33".to_owned()), ..place.settings(1, Mode::Require) };
     let (ports, mut reloader) = Reloader::open(moved, 1, now()).expect("valid");
     assert_eq!(ports.host_without_certificate().as_deref(), Some("10.0.0.33"));
-    let authorities = directory::read_authorities(&place.path("ca")).expect("as written");
+    let authorities = cert_dir::read_authorities(&place.path("ca")).expect("as written");
     let (node, hosts) = (place.path("node1"), ["10.0.0.33".to_owned()]);
-    let renewed = directory::renew_node(&node, &authorities, WithHosts(&hosts), now()).expect("renewed");
+    let renewed = cert_dir::renew_node(&node, &authorities, WithHosts(&hosts), now()).expect("renewed");
     assert_eq!(renewed, [node.join("api.pem")]);
     reloader.look(now());
     assert_eq!(ports.host_without_certificate(), None);
@@ -111,13 +111,13 @@ fn node_that_has_moved_says_so_until_its_certificate_is_for_the_new_host() {
 fn cas_are_written_once_and_never_into_a_nodes_data() {
     let place = Certificates::new(&[1], now());
     let authorities = Authorities::found("prod", None, now()).expect("made");
-    let again = directory::write_authorities(&place.path("ca"), &authorities).expect_err("there");
+    let again = cert_dir::write_authorities(&place.path("ca"), &authorities).expect_err("there");
     assert!(matches!(again, TlsError::Exists { .. }));
     let data = place.path("data");
     fs::create_dir_all(data.join("state")).expect("made");
     fs::create_dir_all(data.join("log")).expect("made");
     fs::write(data.join("state/CURRENT"), "1").expect("written");
-    let inside = directory::write_authorities(&data.join("tls/ca"), &authorities).expect_err("inside");
+    let inside = cert_dir::write_authorities(&data.join("tls/ca"), &authorities).expect_err("inside");
     assert!(inside.to_string().contains("a node's data"), "{inside}");
     for name in ["", "Prod", "a.b", "-a", "a b"] {
         assert!(Authorities::found(name, None, now()).is_err(), "{name}");
@@ -196,11 +196,11 @@ async fn nodes_of_another_ca_are_refused_and_both_sides_say_why() {
 #[tokio::test]
 async fn certificates_of_the_api_open_no_port_between_nodes() {
     let place = Certificates::new(&[1, 2], now());
-    let authorities = directory::read_authorities(&place.path("ca")).expect("as written");
+    let authorities = cert_dir::read_authorities(&place.path("ca")).expect("as written");
     for host in ["n.example", "n2.peer.prod.raftq.internal"] {
         let pairs = authorities.sign_node(2, &[host.to_owned()], now()).expect("signed");
         let client = place.path(host);
-        directory::write_node(&client, &pairs, &authorities).expect("written");
+        cert_dir::write_node(&client, &pairs, &authorities).expect("written");
         let (node, names) = (load(&client, "peer").expect("valid"), PeerNames::of_cluster("prod"));
         let shown = Credentials { roots: node.roots, ..load(&client, "api").expect("valid") };
         let client = Some(peer::client(&shown, &names).expect("usable"));
@@ -273,9 +273,9 @@ fn new_files_are_used_once_they_fit_together() {
 #[test]
 fn unfit_files_never_replace_good_ones() {
     let place = Certificates::new(&[1, 2], now());
-    let authorities = directory::read_authorities(&place.path("ca")).expect("as written");
+    let authorities = cert_dir::read_authorities(&place.path("ca")).expect("as written");
     let old = authorities.sign_node(1, &["n.example".to_owned()], now() - 400 * DAY_S).expect("signed");
-    directory::write_node(&place.path("old"), &old, &authorities).expect("written");
+    cert_dir::write_node(&place.path("old"), &old, &authorities).expect("written");
     let (ports, mut reloader) = Reloader::open(place.settings(1, Mode::Require), 1, now()).expect("valid");
     let own = place.path("node1");
     let read = |name: &str| fs::read(place.path(name)).expect("there");

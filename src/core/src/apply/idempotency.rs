@@ -6,7 +6,7 @@ use raftq_types::{
 
 use crate::{
     rows::{KeySlot, Row, RowKey, SingleKey},
-    state::{keys::slot_of, single_keys::Place},
+    state::{idempotency_keys::slot_of, single_use_keys::Place},
     step::Step,
 };
 

@@ -16,7 +16,7 @@ use raftq_types::{
 use crate::{
     commands::submit::{cardinality, environment},
     rows::{Row, RowKey},
-    step::{Step, attempt, authorized_job::Named, impossible},
+    step::{Step, attempt, authorized_job::Named, unschedulable},
 };
 
 /// Edits a job. If the job has changed since its spec was read, the entire request is rejected. The API then rebuilds
@@ -156,6 +156,6 @@ fn replace(
         }
     });
     if step.live(id).is_some_and(|job| job.hold == Hold::Unserved) {
-        impossible::look_again(step);
+        unschedulable::look_again(step);
     }
 }

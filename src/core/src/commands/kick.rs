@@ -21,7 +21,7 @@ use raftq_types::{
 
 use crate::{
     commands::submit::{cardinality, depend},
-    query::{deferred_children, resubmit},
+    query::{deferred_children, resubmitted_list},
     rows::{Row, RowKey},
     step::{
         Step,
@@ -218,7 +218,7 @@ fn check_key(step: &Step, job: &Job) -> Result<(), Refusal> {
 fn check_revival(step: &Step, job: &Job) -> Result<(), Refusal> {
     step.check_new(&job.shape.queue, job.extras().unique.as_deref())?;
     if step.state.level >= FeatureLevel(10)
-        && let Some(reason) = resubmit::replacement(job, |key| step.read(key))
+        && let Some(reason) = resubmitted_list::replacement(job, |key| step.read(key))
     {
         let message = format!("{reason}; kick or rerun that one instead");
         return Err(Refusal::Conflict { message: message.into() });

@@ -18,7 +18,7 @@ use raftq_types::{
 use crate::{
     rows::{RowKey, Worker, WorkerMore},
     state::workers::{self, Offer},
-    step::{Step, impossible},
+    step::{Step, unschedulable},
 };
 
 pub fn worker(step: &mut Step, change: &WorkerChange) -> Answer {
@@ -70,8 +70,8 @@ fn put(
     step.state.workers.put(id.clone(), worker, owner);
     // This may be the first worker that reports its resources.
     if has_changed {
-        before.into_iter().for_each(|before| impossible::note_gone(step, before));
-        impossible::look_again(step);
+        before.into_iter().for_each(|before| unschedulable::note_gone(step, before));
+        unschedulable::look_again(step);
         step.wake_for_workers();
     }
     Ok(())
@@ -124,8 +124,8 @@ fn remove(step: &mut Step, id: &Arc<str>) -> bool {
     step.state.workers.remove(id);
     step.state.changes.delete(RowKey::Worker(id.clone()));
     step.emit(Effect::SettingsChanged);
-    impossible::note_gone(step, offer);
-    impossible::look_again(step);
+    unschedulable::note_gone(step, offer);
+    unschedulable::look_again(step);
     true
 }
 

@@ -1,11 +1,11 @@
 //! Read-only queries: why a job waits, its position in the queue, and how many workers are needed.
 
 mod deadline;
-pub(crate) mod deferred_children;
+pub mod deferred_children;
 pub(crate) mod demand;
 pub mod jobs;
-pub(crate) mod offers;
+pub mod offers;
 pub mod once;
 mod pool_view;
 mod queue_position;
-pub mod resubmit;
+pub mod resubmitted_list;

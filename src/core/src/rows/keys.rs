@@ -97,7 +97,7 @@ macro_rules! row_keys {
             Faults = SETTINGS 21 Apart;
             /// The user whose token held this lease, if the attempt was recorded. Requires feature level 8.
             WasHeldBy(job: JobId, lease: u64) = JOBS 10 Several;
-            /// A single-use idempotency name, ordered by time of use ([`crate::state::single_keys`]). Requires
+            /// A single-use idempotency name, ordered by time of use ([`crate::state::single_use_keys`]). Requires
             /// feature level 9.
             SingleKey(step: u32, fingerprint: u32) = INDEX 10 Apart;
         }

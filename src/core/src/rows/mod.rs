@@ -231,7 +231,7 @@ pub struct KeySlot {
     pub answer: Answer,
 }
 
-/// An idempotency name that was used only with number 0, and its response ([`crate::state::single_keys`]).
+/// An idempotency name that was used only with number 0, and its response ([`crate::state::single_use_keys`]).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SingleKey {
     pub principal: Arc<str>,

@@ -4,24 +4,24 @@
 //! and settings. Everything else (specs, results, finished jobs) exists only in rows. The state is a function of its
 //! rows ([`State::load`]), and the rows are a function of the log.
 
-pub(crate) mod access;
+pub mod access;
 pub(crate) mod deferred_children;
-pub(crate) mod dependencies;
-pub(crate) mod ended_index;
+pub mod dependencies;
+pub mod ended_index;
 pub(crate) mod environments;
-pub(crate) mod feasibility_scan;
+pub mod feasibility_scan;
 pub(crate) mod groups;
-pub(crate) mod indexes;
+pub mod idempotency_keys;
+pub mod indexes;
 pub(crate) mod intern;
 pub mod invariants;
-pub(crate) mod keys;
-pub(crate) mod learned;
+pub mod learned;
 pub(crate) mod live_rows;
-pub(crate) mod pauses;
-pub(crate) mod schedules;
-pub(crate) mod single_keys;
-pub(crate) mod totals;
-pub(crate) mod workers;
+pub mod pauses;
+pub mod schedules;
+pub mod single_use_keys;
+pub mod totals;
+pub mod workers;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -45,9 +45,9 @@ use crate::{
     rows::{Changes, Counters, Row, RowKey, Rows, live, load},
     state::{
         access::Access, deferred_children::KeptJobs, dependencies::Dependencies, ended_index::EndedIndex,
-        environments::Environments, feasibility_scan::Looks, indexes::Indexes, intern::Interner, keys::Keys,
-        live_rows::LiveRows, pauses::Pauses, schedules::Schedules, single_keys::SingleKeys, totals::Totals,
-        workers::Workers,
+        environments::Environments, feasibility_scan::Looks, idempotency_keys::Keys, indexes::Indexes,
+        intern::Interner, live_rows::LiveRows, pauses::Pauses, schedules::Schedules, single_use_keys::SingleKeys,
+        totals::Totals, workers::Workers,
     },
 };
 

@@ -1,6 +1,6 @@
 //! Single-use idempotency names, which were used for one request with number 0. Requires feature level 9.
 //!
-//! Web applications generate a random name for each request. As a regular name ([`super::keys`]), each would take two
+//! Web applications generate a random name for each request. As a regular name ([`super::idempotency_keys`]), each would take two
 //! rows and several hundred bytes of memory, and 1,000 requests per second would reach the name limit. A single-use
 //! name has one row, which is adjacent to the rows from the same few seconds. Memory holds only a fingerprint and the
 //! time of use.
@@ -17,7 +17,7 @@ use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::{
     rows::{Row, RowKey, Rows, load},
-    state::keys::{USE_STEP_MS, rounded_use},
+    state::idempotency_keys::{USE_STEP_MS, rounded_use},
 };
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -24,7 +24,7 @@ use raftq_types::{
 use crate::{
     rows::{Row, RowKey, Worker},
     state::State,
-    step::{Step, observe, rights::Rights},
+    step::{Step, observe, permissions::Rights},
 };
 
 /// Runs a command with the permissions of the request's token.

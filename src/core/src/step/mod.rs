@@ -8,14 +8,14 @@ pub mod authorize;
 pub mod authorized_job;
 mod change;
 pub mod counts;
-pub mod impossible;
 pub mod notices;
 mod observe;
 mod old_pool;
 pub mod panic_isolation;
+mod permissions;
 mod resolve_dependencies;
-mod rights;
 mod submitter;
+pub mod unschedulable;
 pub mod wake;
 pub mod writer;
 
@@ -34,7 +34,7 @@ use raftq_types::{
 use crate::{
     rows::{Ended, Row, RowKey, Rows},
     state::{State, indexes::ShapeKey},
-    step::{authorized_job::Found, rights::Rights},
+    step::{authorized_job::Found, permissions::Rights},
 };
 
 pub struct Step<'a> {

@@ -4,7 +4,7 @@
 
 use raftq_types::{access::AuthMode, feature_level::FeatureLevel};
 
-use crate::step::{Step, observe, rights::Rights};
+use crate::step::{Step, observe, permissions::Rights};
 
 impl Step<'_> {
     /// Runs `act` with the permissions of `user` instead of the request's permissions.

@@ -1,4 +1,4 @@
-//! The parts of the `bury_impossible` policy that react to a change. [`crate::commands::placement::impossible`] contains the
+//! The parts of the `bury_impossible` policy that react to a change. [`crate::commands::placement::unschedulable`] contains the
 //! rest.
 
 use raftq_types::{fail_reason::RESOURCES_IMPOSSIBLE, feature_level::FeatureLevel, ids::JobId, job::Hold};

@@ -12,12 +12,12 @@ use raftq_types::{
 
 use crate::{
     rows::{Row, RowKey, Rows},
-    testing::{Bench, words},
+    testing::{Bench, script_args},
 };
 
 fn submit(bench: &mut Bench, specs: &[&str]) -> Answer {
     let words = |spec: &str| spec.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
-    let member = |spec: &&str| Ok(Arc::new(words::spec(&words(spec)).expect("a spec of the test")));
+    let member = |spec: &&str| Ok(Arc::new(script_args::spec(&words(spec)).expect("a spec of the test")));
     let command = Command::Submit { jobs: specs.iter().map(member).collect(), atomic: false };
     bench.apply("tester", None, command).answers.remove(0)
 }
@@ -105,7 +105,7 @@ fn jobs_that_became_impossible_are_buried_in_chunks() {
 fn log_too_large_drops_its_oldest_lines_and_counts_them() {
     let mut bench = Bench::default();
     submit(&mut bench, &["lease=60000"]);
-    let claim = words::claim(&["start=true".to_owned()]).expect("a claim of the test");
+    let claim = script_args::claim(&["start=true".to_owned()]).expect("a claim of the test");
     bench.apply("tester", None, Command::Claim(claim));
     let line = "x".repeat(limits::LOG_LINE_BYTES_MAX);
     for _ in 0..6 {
@@ -134,7 +134,8 @@ fn attempts_beyond_the_last_ten_are_forgotten() {
     let mut bench = Bench::default();
     submit(&mut bench, &["lost_limit=100"]);
     for _ in 0..13 {
-        let claim = words::claim(&["start=true".to_owned(), "lease=100".to_owned()]).expect("a claim of the test");
+        let claim =
+            script_args::claim(&["start=true".to_owned(), "lease=100".to_owned()]).expect("a claim of the test");
         bench.apply("tester", None, Command::Claim(claim));
         bench.advance(100);
         tick(&mut bench);

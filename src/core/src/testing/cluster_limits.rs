@@ -19,7 +19,7 @@ use raftq_types::{
 use crate::{
     rows::{KeyName, Row, RowKey, Rows},
     state::State,
-    testing::{Bench, Memory, words},
+    testing::{Bench, Memory, script_args},
 };
 
 /// A replica that does not reload its state after every entry, because reaching a limit takes many entries.
@@ -62,7 +62,7 @@ fn request(key: Option<Key>, command: Command) -> Request {
 
 fn spec(text: &str) -> Spec {
     let words: Vec<String> = text.split_whitespace().map(str::to_owned).collect();
-    words::spec(&words).expect("a spec of the test")
+    script_args::spec(&words).expect("a spec of the test")
 }
 
 #[test]
@@ -122,7 +122,7 @@ fn resource_groups_that_learned_least_make_room_for_others() {
     let more = limits::RESOURCE_GROUPS_MAX..limits::RESOURCE_GROUPS_MAX + 1;
     assert_eq!(filled.submit(0..limits::RESOURCE_GROUPS_MAX, taught), []);
     assert_eq!(filled.submit(more.clone(), taught)[0].code(), "busy", "live jobs are in all of them");
-    let claim = words::claim(&["start=true".to_owned()]).expect("a claim of the test");
+    let claim = script_args::claim(&["start=true".to_owned()]).expect("a claim of the test");
     filled.run(Command::Claim(claim));
     let report = Box::new(Report { peak_ram_mb: Some(10), ..Report::default() });
     let action = LeaseAction::Success { result: None, jobs: Vec::new(), atomic_children: false, report };
@@ -141,7 +141,7 @@ fn resource_group_that_was_forgotten_learns_no_more_when_there_is_no_room() {
     let mut filled = Filled::default();
     let taught = |number: usize| spec(&format!("resource_group=g{number}"));
     filled.submit(0..limits::RESOURCE_GROUPS_MAX, taught);
-    let claim = words::claim(&["start=true".to_owned()]).expect("a claim of the test");
+    let claim = script_args::claim(&["start=true".to_owned()]).expect("a claim of the test");
     filled.run(Command::Claim(claim));
     filled.run(Command::Forget { resource_group: "g0".into() });
     filled.run(Command::Delete { ids: vec![JobId(2)] });

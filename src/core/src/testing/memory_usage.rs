@@ -13,7 +13,7 @@ use raftq_types::{
 
 use crate::{
     state::State,
-    testing::{Bench, Memory, words},
+    testing::{Bench, Memory, script_args},
 };
 
 /// Counts the bytes that this thread holds, rounded as glibc rounds them.
@@ -55,7 +55,7 @@ const BATCH: usize = 1_000;
 const BYTES_PER_JOB_MAX: i64 = 300;
 
 fn fill(state: &mut State, spec: &str) {
-    let spec = words::spec(&[spec.to_owned()]).expect("a spec of the test");
+    let spec = script_args::spec(&[spec.to_owned()]).expect("a spec of the test");
     let bench = Bench::default();
     let rows = Memory::default();
     for index in 1..=JOBS / BATCH {
@@ -90,7 +90,7 @@ fn queued_job_weighs_at_most_300_bytes() {
 fn ended_jobs_weigh_nothing() {
     let mut bench = Bench::default();
     let round = |bench: &mut Bench| {
-        let spec = words::spec(&["unique=u".to_owned()]).expect("a spec of the test");
+        let spec = script_args::spec(&["unique=u".to_owned()]).expect("a spec of the test");
         bench.apply("t", None, Command::Submit { jobs: vec![Ok(Arc::new(spec))], atomic: false });
         let last = bench.state.counters().last_job;
         bench.apply("t", None, Command::Delete { ids: vec![last] });

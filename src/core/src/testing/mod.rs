@@ -4,30 +4,30 @@
 //! equal the original.
 
 #[cfg(test)]
-mod ahead;
-#[cfg(test)]
 mod chunks;
 #[cfg(test)]
-mod fields;
-#[cfg(test)]
-mod freshness;
-#[cfg(test)]
-mod full;
+mod cluster_limits;
 mod memory;
 #[cfg(test)]
-mod room;
+mod memory_usage;
+#[cfg(test)]
+mod prefetch;
+#[cfg(test)]
+mod request_limits;
+#[cfg(test)]
+mod reservation;
+#[cfg(test)]
+mod row_layout;
 #[cfg(test)]
 mod schedules;
 #[cfg(test)]
 mod script;
 #[cfg(test)]
+mod script_args;
+#[cfg(test)]
 mod tokens;
 #[cfg(test)]
 mod trace;
-#[cfg(test)]
-mod weight;
-#[cfg(test)]
-mod words;
 
 use raftq_types::{
     applied::Applied,

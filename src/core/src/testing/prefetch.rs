@@ -9,12 +9,12 @@ use raftq_types::{
     job::{LeaderTerm, Status},
 };
 
-use crate::testing::{Bench, words};
+use crate::testing::{Bench, script_args};
 
 fn submit(bench: &mut Bench, specs: &[&str]) {
     let spec = |text: &&str| {
         let words: Vec<String> = text.split_whitespace().map(str::to_owned).collect();
-        Ok(Arc::new(words::spec(&words).expect("a spec of the test")))
+        Ok(Arc::new(script_args::spec(&words).expect("a spec of the test")))
     };
     bench.apply("tester", None, Command::Submit { jobs: specs.iter().map(spec).collect(), atomic: false });
 }

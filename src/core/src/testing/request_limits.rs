@@ -14,17 +14,17 @@ use raftq_types::{
 
 use crate::{
     rows::{Row, RowKey, Rows},
-    testing::{Bench, words},
+    testing::{Bench, script_args},
 };
 
 fn spec(text: &str) -> Spec {
     let words: Vec<String> = text.split_whitespace().map(str::to_owned).collect();
-    words::spec(&words).expect("a spec of the test")
+    script_args::spec(&words).expect("a spec of the test")
 }
 
 fn claim(text: &str) -> Claim {
     let words: Vec<String> = text.split_whitespace().map(str::to_owned).collect();
-    words::claim(&words).expect("a claim of the test")
+    script_args::claim(&words).expect("a claim of the test")
 }
 
 fn text(bytes: usize) -> Box<str> {

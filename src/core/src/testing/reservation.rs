@@ -8,7 +8,7 @@ use raftq_types::{
     ids::JobId,
 };
 
-use crate::testing::{Bench, words};
+use crate::testing::{Bench, script_args};
 
 const STEP_S: u64 = 5;
 const RUN_S: u64 = 40;
@@ -27,7 +27,7 @@ impl Day {
 
     fn submit(&mut self, spec: &str) -> JobId {
         let words: Vec<String> = spec.split_whitespace().map(str::to_owned).collect();
-        let spec = Arc::new(words::spec(&words).expect("a spec of the test"));
+        let spec = Arc::new(script_args::spec(&words).expect("a spec of the test"));
         let command = Command::Submit { jobs: vec![Ok(spec)], atomic: false };
         let Answer::Submitted(all) = self.bench.apply("tester", None, command).answers.remove(0) else { panic!() };
         all[0].as_ref().expect("there is room").id
@@ -50,7 +50,7 @@ impl Day {
         };
         let used: u64 = self.held.iter().map(|(_, held)| needs(held)).sum();
         let claim = ["max=9", "start=true", "lease=80000000", &format!("ram={}", 24_000 - used)].map(str::to_owned);
-        let claim = Some(words::claim(&claim).expect("a claim of the test"));
+        let claim = Some(script_args::claim(&claim).expect("a claim of the test"));
         let answer = self.bench.apply("w", None, Command::Leases { items, claim }).answers.remove(0);
         let Answer::Leases { claimed, .. } = answer else { panic!("{answer:?}") };
         let claimed: Vec<Claimed> = claimed.into_iter().flatten().collect();

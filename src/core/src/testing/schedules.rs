@@ -12,7 +12,7 @@ use raftq_types::{
 
 use crate::{
     state::schedules::Schedules,
-    testing::words::{self, Parsed},
+    testing::script_args::{self, Parsed},
 };
 
 type Words<'a> = ArgumentConsumer<'a>;
@@ -50,7 +50,7 @@ fn put(name: Arc<str>, args: &mut Words) -> Parsed<ScheduleChange> {
     let paused = args.lookup_parse("paused")?;
     let if_absent = args.lookup_parse("if_absent")?.unwrap_or(false);
     let spec: Vec<String> = args.rest_key().iter().map(|arg| format!("{}={}", arg.name(), arg.value)).collect();
-    let definition = Definition { timing, missed, overlap, paused, spec: Arc::new(words::spec(&spec)?) };
+    let definition = Definition { timing, missed, overlap, paused, spec: Arc::new(script_args::spec(&spec)?) };
     Ok(ScheduleChange::Put { name, definition: Box::new(definition), if_absent })
 }
 

@@ -10,6 +10,7 @@ use raftq_types::{
         Autoarchive, CancelHow, Command, Edit, Extra, Free, Key, LeaseAction, LeaseItem, Member, PolicyChange,
         PoolChange, Report, Told, WorkerChange,
     },
+    demand::Demand,
     ids::{Index, JobId, LeaseId, Priority, WallMs},
     job::{Json, LeaderTerm, Needs, Status},
     notice::NoticeId,
@@ -20,11 +21,11 @@ use crate::{
     query::jobs::Listing,
     rows::{Row, RowKey, Rows},
     testing::{
-        Bench, schedules, trace,
-        words::{self, Parsed},
+        Bench, schedules,
+        script_args::{self, Parsed},
+        trace,
     },
 };
-use raftq_types::demand::Demand;
 
 mod scripts {
     use std::path::Path;
@@ -118,7 +119,7 @@ impl Script {
                 String::new()
             }
             "restore" => self.restore(args)?,
-            "job" => self.jobs(&words::ids(&text(args)?)?),
+            "job" => self.jobs(&script_args::ids(&text(args)?)?),
             "jobs" => self.jobs(&self.bench.state.ids(Listing::default(), JobId(0), 100)),
             "list" => self.list(args)?,
             "rows" => self.rows(JobId(number(args)?)),
@@ -202,7 +203,7 @@ impl Script {
             None => self.bench.state.notices().keys().next().copied().unwrap_or_default(),
         };
         let is_there = args.lookup_parse("job")?.unwrap_or(true);
-        let job = is_there.then(|| words::spec(&rest(args))).transpose()?.map(Arc::new);
+        let job = is_there.then(|| script_args::spec(&rest(args))).transpose()?.map(Arc::new);
         Ok(Told { notice, job })
     }
 
@@ -236,7 +237,7 @@ impl Script {
         let reason: Option<Box<str>> = reason.map(|reason| reason.value.as_str().into());
         Ok(match name {
             "tick" => Command::Tick { hold_wall: args.lookup_parse("hold_wall")?.unwrap_or(false) },
-            "submit" => Command::Submit { jobs: vec![Ok(Arc::new(words::spec(&rest(args))?))], atomic: false },
+            "submit" => Command::Submit { jobs: vec![Ok(Arc::new(script_args::spec(&rest(args))?))], atomic: false },
             "batch" => {
                 let atomic = args.lookup_parse("atomic")?.unwrap_or(false);
                 match args.lookup_parse("once")?.unwrap_or(false) {
@@ -244,15 +245,15 @@ impl Script {
                     false => Command::Submit { jobs: members(args.rest_pos())?, atomic },
                 }
             }
-            "claim" => Command::Claim(words::claim(&rest(args))?),
+            "claim" => Command::Claim(script_args::claim(&rest(args))?),
             "start" | "touch" | "success" | "success-keeping" | "failure" | "release" | "bury-held" => {
-                let claim = args.lookup("then").map(|claim| words::claim(&split(&claim.value))).transpose()?;
+                let claim = args.lookup("then").map(|claim| script_args::claim(&split(&claim.value))).transpose()?;
                 Command::Leases { items: vec![self.item(name, args, reason)?], claim }
             }
             "cancel" => Command::Cancel { ids: ids(args)?, how: how(args)?, reason },
             "kick-piece" => {
                 let (ids, next) = (ids(args)?, args.lookup_parse("next")?.map(JobId));
-                let versions = args.lookup("versions").map(|versions| words::ids(&versions.value)).transpose()?;
+                let versions = args.lookup("versions").map(|versions| script_args::ids(&versions.value)).transpose()?;
                 let versions = versions.unwrap_or_default().into_iter().map(|id| Index(id.0)).collect();
                 Command::Chunk { command: Box::new(Command::Kick { ids: ids.clone() }), ids, versions, next }
             }
@@ -273,7 +274,7 @@ impl Script {
                 let id = JobId(number(args)?);
                 let version = args.lookup_parse("if_version")?.map(Index);
                 let read_at = args.lookup_parse("read_at")?.map(Index);
-                let spec = Ok(Some(Arc::new(words::spec(&rest(args))?)));
+                let spec = Ok(Some(Arc::new(script_args::spec(&rest(args))?)));
                 let edit = Command::Edit { id, edit: Box::new(Edit { spec, read_at }) };
                 match version {
                     Some(version) => Command::IfVersion { id, version, command: Box::new(edit) },
@@ -376,7 +377,7 @@ fn number(args: &mut Words) -> Parsed<u64> {
 }
 
 fn ids(args: &mut Words) -> Parsed<Vec<JobId>> {
-    words::ids(&text(args)?)
+    script_args::ids(&text(args)?)
 }
 
 fn rest(args: &mut Words) -> Vec<String> {
@@ -392,7 +393,7 @@ fn split(text: &str) -> Vec<String> {
 }
 
 fn members(args: Vec<&Argument>) -> Parsed<Vec<Member>> {
-    args.into_iter().map(|arg| Ok(Ok(Arc::new(words::spec(&split(&arg.value))?)))).collect()
+    args.into_iter().map(|arg| Ok(Ok(Arc::new(script_args::spec(&split(&arg.value))?)))).collect()
 }
 
 /// `TYPE:TEXT,TYPE:TEXT`
@@ -430,7 +431,7 @@ fn worker(args: &mut Words) -> Parsed<WorkerChange> {
     let resources: Vec<&Argument> = args.rest_key();
     let mut free = Free::default();
     for one in &resources {
-        words::free(&mut free, one.name(), &one.value)?;
+        script_args::free(&mut free, one.name(), &one.value)?;
     }
     let (info, resources) = (Json("{}".into()), (!resources.is_empty()).then_some(free));
     Ok(match ttl_ms {

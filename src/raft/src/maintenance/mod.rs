@@ -2,7 +2,7 @@
 //! The leader also checks the members' state hashes, clocks and disk space.
 
 pub mod consistency_check;
-pub mod data_check;
+pub mod data_dir_check;
 pub mod stall_check;
 pub mod status_report;
 

@@ -1,7 +1,7 @@
 //! [`Node`] is the interface between replication and the other modules. [`Node::open`] builds the components, and the
 //! methods delegate to them. This file therefore lists every available operation, and [`NodeCore`] stays internal.
 
-mod founding;
+mod bootstrap;
 
 use std::{
     sync::{
@@ -25,14 +25,14 @@ use crate::{
     backup::{Backup, BackupError, last_backup::LastBackup},
     fatal::{Stop, StopReason},
     leadership::{
-        acknowledged::Acknowledged,
         fast_failover,
+        last_ack::Acknowledged,
         leader_lease::LeaderLeaseClock,
         permit::CommandPermit,
         read_index::{self, Consistency, ReadError, ReadIndexes},
     },
     log::store::{LogStore, LogWriter},
-    maintenance::{Maintenance, data_check},
+    maintenance::{Maintenance, data_dir_check},
     membership::{error::MembershipError, peer_identities::Introductions, stop_requests::StopRequests},
     node_core::{NodeCore, Raft},
     options::{IfOpen, NodeOptions},
@@ -203,7 +203,10 @@ impl Node {
         node.spawn("the node's upkeep", Maintenance::new(Arc::clone(&node.core)).run());
         node.spawn_critical("the task that watches Raft", watch_raft(Arc::clone(&node.core)));
         node.spawn_critical("the leader lease task", Arc::clone(&node.core).maintain_lease());
-        node.spawn("the check of the data directory", data_check::watch(Arc::clone(&node.core), node.tasks.clone()));
+        node.spawn(
+            "the check of the data directory",
+            data_dir_check::watch(Arc::clone(&node.core), node.tasks.clone()),
+        );
         if node.core.options.raft.crash_hint {
             node.spawn_critical(
                 "the task that watches the leader's process",

@@ -2,11 +2,10 @@
 
 mod apply;
 mod clocks;
+mod clones;
 mod cluster;
 mod commits;
-mod copies;
 mod crash;
-mod departures;
 mod determinism;
 mod disk;
 mod every_row;
@@ -15,6 +14,7 @@ mod features;
 mod large;
 mod members;
 mod nemesis;
+mod output_evacuation;
 mod permits;
 mod recoveries;
 mod restores;

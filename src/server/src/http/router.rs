@@ -51,16 +51,16 @@ pub fn routes() -> Routes {
 fn with_parameters() -> Routes {
     use crate::http::handlers::{
         admin::{backup, schedules},
-        jobs::{get as job, list, output_upload, wait},
+        jobs::{list, output_upload, read, wait},
         monitoring::{events, failures, stats},
         stream,
         workers::demand,
     };
     Routes::default()
         .route("/v1/jobs", needs(SEE_JOBS, get(list::list)))
-        .route("/v1/jobs/{id}", needs(SEE_JOBS, get(job::show)))
-        .route("/v1/jobs/{id}/log", needs(SEE_JOBS, get(job::log)))
-        .route("/v1/jobs/{id}/output", needs(SEE_JOBS, get(job::output)))
+        .route("/v1/jobs/{id}", needs(SEE_JOBS, get(read::show)))
+        .route("/v1/jobs/{id}/log", needs(SEE_JOBS, get(read::log)))
+        .route("/v1/jobs/{id}/output", needs(SEE_JOBS, get(read::output)))
         .route(
             "/v1/jobs/{id}/output/stdout",
             needs(SEE_JOBS, get(stream::stdout)).and(needs(WORK, put(output_upload::stdout))),

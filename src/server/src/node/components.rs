@@ -27,12 +27,12 @@ use tokio_util::sync::CancellationToken;
 
 use super::{
     Phase, ServerError, admin_socket,
-    first_token::{self, first_token},
+    bootstrap_token::{self, first_token},
     listeners::{self, Listeners},
     output_gc,
     reload::Changeable,
     scratch_access, service_status,
-    stop_order::{self, JOBS_TIMEOUT},
+    shutdown_order::{self, JOBS_TIMEOUT},
 };
 use crate::{
     config::Config,
@@ -93,7 +93,7 @@ impl Running {
         }
         if node.status().cluster.is_none() {
             if config.members.iter().any(|member| member.id == config.id) {
-                first_token::check().map_err(ServerError::FirstToken)?;
+                bootstrap_token::check().map_err(ServerError::FirstToken)?;
             }
             output_gc::put_away(&node).await;
             http::forget_history(&config.data_dir);
@@ -130,7 +130,8 @@ impl Running {
     /// Runs until the node receives a stop signal or must stop. Then stops all components in order.
     pub async fn until_end(self, mut phase: watch::Receiver<Phase>) -> Result<(), ServerError> {
         let mut stopped = self.node.stopped();
-        let permitting = stop_order::let_needed_members_stop(self.node.clone(), self.duties.handover(), phase.clone());
+        let permitting =
+            shutdown_order::let_needed_members_stop(self.node.clone(), self.duties.handover(), phase.clone());
         let permitting = tokio::spawn(self.node.watch_over("the task that lets members stop", permitting));
         let tidying = output_gc::clean_up(self.node.clone());
         let tidying = tokio::spawn(self.node.watch_over("the task that deletes old output", tidying));
@@ -177,7 +178,7 @@ impl Running {
         let handover = self.duties.handover();
         let in_order = async {
             handover.finish_jobs(JOBS_TIMEOUT).await;
-            stop_order::wait_for_permission(&self.node).await;
+            shutdown_order::wait_for_permission(&self.node).await;
             // While this node waited, it may have become leader, and its pool may have claimed the jobs that the last
             // leader interrupted.
             handover.finish_jobs(JOBS_TIMEOUT).await;

@@ -14,12 +14,11 @@
 //! destructor.
 
 mod admin_socket;
+mod bootstrap_token;
 mod components;
 mod data_lock;
 mod embedded;
 mod error;
-mod first_token;
-mod greeting;
 mod listeners;
 mod logging;
 mod output_gc;
@@ -27,8 +26,9 @@ mod reload;
 mod scratch_access;
 mod service_status;
 mod shutdown;
+mod shutdown_order;
+mod startup_message;
 mod startup_retry;
-mod stop_order;
 mod terminal;
 
 use std::{sync::Arc, time::Duration};
@@ -135,7 +135,8 @@ async fn run(
         Some(beside) => embedded::run(&config, listeners, supervisor, changeable, beside, signals.phase()).await,
         None => match Running::start(&config, listeners, supervisor, changeable).await {
             Ok(running) => {
-                let greeting = config.greets.then(|| tokio::spawn(greeting::run(running.node.clone(), config.clone())));
+                let greeting =
+                    config.greets.then(|| tokio::spawn(startup_message::run(running.node.clone(), config.clone())));
                 let outcome = running.until_end(signals.phase()).await;
                 greeting.inspect(tokio::task::JoinHandle::abort);
                 outcome

@@ -2,18 +2,18 @@
 //! reports.
 
 mod attempt;
-pub(crate) mod exec_args;
+pub mod exec_args;
 mod inherit_cwd;
 mod jobs_file;
 pub mod missing_paths;
 mod orphans;
 mod output_writer;
-pub(crate) mod report;
-pub(crate) mod scratch;
+pub mod report;
+pub mod scratch;
 mod scratch_root;
-pub(crate) mod shutdown_detection;
-pub(crate) mod supervisor_client;
-pub(crate) mod task_state;
+pub mod shutdown_detection;
+pub mod supervisor_client;
+pub mod task_state;
 
 use std::{
     collections::{BTreeMap, HashMap, VecDeque},

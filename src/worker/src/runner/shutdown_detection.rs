@@ -84,7 +84,7 @@ pub fn handles_term(pid: i32) -> Option<bool> {
 
 /// Records when this process receives a stop signal, and notifies the supervisor. Other code handles the shutdown
 /// itself.
-pub async fn watch(shared: Arc<Shared>) {
+pub(super) async fn watch(shared: Arc<Shared>) {
     let signals =
         (signal(SignalKind::terminate()), signal(SignalKind::interrupt()), signal(SignalKind::user_defined2()));
     let (Ok(mut terminate), Ok(mut interrupt), Ok(mut time_is_over)) = signals else {
@@ -103,7 +103,7 @@ pub async fn watch(shared: Arc<Shared>) {
 }
 
 /// Sets the reason of an end to `interrupted` if a signal to all processes caused it.
-pub async fn attribute(shared: &Shared, ended: Ended) -> Ended {
+pub(super) async fn attribute(shared: &Shared, ended: Ended) -> Ended {
     if ended.stopped.is_some() {
         return ended;
     }

@@ -1,12 +1,12 @@
 //! Access to users, processes, cgroups and memory through the operating system.
 
-pub(crate) mod blocking;
-pub(crate) mod capacity;
-pub(crate) mod cgroup;
+pub mod blocking;
+pub mod capacity;
+pub mod cgroup;
 mod cgroup_limits;
 pub mod inherited_signals;
-pub(crate) mod meminfo;
-pub(crate) mod memory_pressure;
-pub(crate) mod process_tree;
-pub(crate) mod procfs;
-pub(crate) mod user;
+pub mod meminfo;
+pub mod memory_pressure;
+pub mod process_tree;
+pub mod procfs;
+pub mod user;

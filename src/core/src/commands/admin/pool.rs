@@ -9,7 +9,7 @@ use raftq_types::{
 
 use crate::{
     rows::{Row, RowKey},
-    step::{Step, impossible},
+    step::{Step, unschedulable},
 };
 
 pub fn pool(step: &mut Step, change: &PoolChange) -> Answer {
@@ -26,7 +26,7 @@ pub fn pool(step: &mut Step, change: &PoolChange) -> Answer {
     if *pool != before {
         step.state.changes.put(RowKey::Pool, Row::Pool(step.state.pool.clone()));
         step.emit(Effect::SettingsChanged);
-        impossible::look_again(step);
+        unschedulable::look_again(step);
         step.wake_for_workers();
     }
     Answer::Pool(step.state.pool.clone())

@@ -9,7 +9,7 @@ use raftq_types::{
 
 use crate::{
     rows::{Row, RowKey},
-    step::{Step, impossible},
+    step::{Step, unschedulable},
 };
 
 pub fn settings(step: &mut Step, change: &PolicyChange) -> Answer {
@@ -26,7 +26,7 @@ pub fn settings(step: &mut Step, change: &PolicyChange) -> Answer {
         step.state.pool.timeout_ms = timeout_ms;
         step.state.changes.put(RowKey::Pool, Row::Pool(step.state.pool.clone()));
     }
-    impossible::look_again(step);
+    unschedulable::look_again(step);
     step.emit(Effect::SettingsChanged);
     Answer::Done
 }

@@ -19,12 +19,12 @@ use crate::{
         admin::pause,
         autoarchive,
         lease::release::is_canceling,
-        placement::{impossible, reservation, start_failure},
+        placement::{reservation, start_failure, unschedulable},
         submit::deferred_children,
         worker,
     },
     rows::RowKey,
-    state::keys::slot_of,
+    state::idempotency_keys::slot_of,
     step::{Step, attempt, authorized_job::Named, panic_isolation},
 };
 
@@ -43,7 +43,7 @@ pub fn tick(step: &mut Step, hold_wall: bool) -> Answer {
     step.chore(Chore::DropWorkers, |step| worker::expire(step, limits::TICK_CHUNK));
     step.chore(Chore::EndRests, |step| start_failure::end_rests(step, limits::TICK_CHUNK));
     step.chore(Chore::EndPauses, |step| pause::expire(step, limits::TICK_CHUNK));
-    chunk -= step.chore(Chore::BuryImpossible, |step| impossible::bury_ready(step, chunk)).unwrap_or(0);
+    chunk -= step.chore(Chore::BuryImpossible, |step| unschedulable::bury_ready(step, chunk)).unwrap_or(0);
     if !hold_wall {
         chunk -= run_due(step, chunk);
         step.chore(Chore::ArchiveAndDelete, |step| autoarchive::by_policy(step, chunk));

@@ -16,9 +16,8 @@ use raftq_types::{
 use crate::{
     query::offers,
     rows::{RowKey, Worker},
-    state::learned::learned_row,
-    state::{State, workers::Offer},
-    step::{Step, impossible},
+    state::{State, learned::learned_row, workers::Offer},
+    step::{Step, unschedulable},
 };
 
 /// Adds a run's resource usage to the statistics of the job's resource group.
@@ -44,7 +43,7 @@ pub fn learn(step: &mut Step, id: JobId, report: &Report) {
     state.changes.put(RowKey::Learned(group.clone()), learned_row(&learned));
     if has_changed {
         step.wake_group(&group);
-        impossible::look_again(step);
+        unschedulable::look_again(step);
     }
 }
 
@@ -56,7 +55,7 @@ pub fn forget(step: &mut Step, group: &Arc<str>) -> Answer {
     }
     step.state.changes.delete(RowKey::Learned(group.clone()));
     step.wake_all();
-    impossible::look_again(step);
+    unschedulable::look_again(step);
     Answer::Done
 }
 

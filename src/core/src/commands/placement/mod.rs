@@ -2,7 +2,7 @@
 
 pub mod claim;
 pub mod claim_context;
-pub mod impossible;
 pub mod learn;
 pub mod reservation;
 pub mod start_failure;
+pub mod unschedulable;

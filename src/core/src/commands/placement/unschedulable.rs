@@ -16,7 +16,7 @@ use crate::{
     step::{
         Step,
         authorized_job::Named,
-        impossible::{bury_unserved, look_again},
+        unschedulable::{bury_unserved, look_again},
     },
 };
 

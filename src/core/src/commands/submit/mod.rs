@@ -35,11 +35,12 @@ use raftq_types::{
     template::JobTemplate,
 };
 
+use crate::query::deferred_children::reserved;
 use crate::{
     commands::{kick, submit::cardinality::Kinds},
     query::{
         once,
-        resubmit::{self as list, Line},
+        resubmitted_list::{self, Line},
     },
     rows::{Row, RowKey},
     step::{Step, attempt, authorized_job::Named},
@@ -62,7 +63,7 @@ pub fn submit(step: &mut Step, jobs: &[Member], atomic: bool, succeeded: Succeed
         return Answer::Refused(refusal);
     }
     cardinality::make_room(step, jobs);
-    let plans = plan(step, jobs, deferred_children::reserved(step.state), succeeded);
+    let plans = plan(step, jobs, reserved(step.state), succeeded);
     Answer::Submitted(carry_out_if(step, plans, atomic, succeeded))
 }
 
@@ -72,10 +73,10 @@ pub fn submit_again(step: &mut Step, jobs: &[Member], atomic: bool, earlier: Job
         return Answer::Refused(refusal);
     }
     cardinality::make_room(step, jobs);
-    let (reserved, succeeded) = (deferred_children::reserved(step.state), Succeeded::AreDone);
+    let (reserved, succeeded) = (reserved(step.state), Succeeded::AreDone);
     let mut plans = plan(step, jobs, reserved, succeeded);
     let lines: Vec<Line> = plans.iter().map(line).collect();
-    let mut outdated = list::outdated(step.state, jobs, &lines, earlier, |id| step.may_change(id));
+    let mut outdated = resubmitted_list::outdated(step.state, jobs, &lines, earlier, |id| step.may_change(id));
     if !outdated.is_empty() {
         plans = plan_without(step, jobs, reserved, succeeded, &outdated);
     }
@@ -129,7 +130,7 @@ fn line(plan: &Result<Plan, Refusal>) -> Line {
 /// entirely.
 pub fn submit_batch(step: &mut Step, jobs: &[Member], atomic: bool) -> Vec<Result<Submitted, Refusal>> {
     cardinality::make_room(step, jobs);
-    let plans = plan(step, jobs, deferred_children::reserved(step.state), Succeeded::RunAgain);
+    let plans = plan(step, jobs, reserved(step.state), Succeeded::RunAgain);
     carry_out_if(step, plans, atomic, Succeeded::RunAgain)
 }
 
@@ -145,7 +146,7 @@ pub fn submit_scheduled(step: &mut Step, job: Arc<Spec>) -> Result<Submitted, Re
     let succeeded = if step.state.level >= FeatureLevel(7) { Succeeded::FailedToo } else { Succeeded::RunAgain };
     let jobs = [Ok(job)];
     cardinality::make_room(step, &jobs);
-    let plans = plan(step, &jobs, deferred_children::reserved(step.state), succeeded);
+    let plans = plan(step, &jobs, reserved(step.state), succeeded);
     carry_out(step, plans, succeeded).remove(0)
 }
 
@@ -159,7 +160,7 @@ pub fn submit_kept(step: &mut Step, jobs: &[Member]) -> Vec<Result<Submitted, Re
 /// Returns the positions and errors of the jobs in a batch that would be rejected now.
 pub fn faults(step: &mut Step, jobs: &[Member]) -> Vec<(usize, Refusal)> {
     cardinality::make_room(step, jobs);
-    plan(step, jobs, deferred_children::reserved(step.state), Succeeded::RunAgain)
+    plan(step, jobs, reserved(step.state), Succeeded::RunAgain)
         .into_iter()
         .enumerate()
         .filter_map(|(at, plan)| Some((at, plan.err()?)))

@@ -1,4 +1,4 @@
-//! Updates or replaces the jobs whose unique keys appear in a resubmitted list ([`crate::query::resubmit`]). Requires
+//! Updates or replaces the jobs whose unique keys appear in a resubmitted list ([`crate::query::resubmitted_list`]). Requires
 //! feature level 10.
 
 use std::sync::Arc;
@@ -11,13 +11,13 @@ use raftq_types::{
 
 use crate::{
     commands::{cancel, edit},
-    query::resubmit,
+    query::resubmitted_list,
     step::Step,
 };
 
 /// Cancels job `id` because job `new` takes over its unique key.
 pub fn replace(step: &mut Step, id: JobId, new: JobId) {
-    let reason = resubmit::replaced_by(new);
+    let reason = resubmitted_list::replaced_by(new);
     step.check_change(id).and_then(|()| cancel::cancel_one(step, id, CancelHow::Waiting, Some(&reason))).ok();
 }
 
@@ -25,7 +25,7 @@ pub fn replace(step: &mut Step, id: JobId, new: JobId) {
 /// differences.
 pub fn renew(step: &mut Step, id: JobId, new: &Spec) {
     let renewed =
-        || resubmit::renewed(step.live(id)?, &step.spec(id)?.0, new).filter(|_| step.check_change(id).is_ok());
+        || resubmitted_list::renewed(step.live(id)?, &step.spec(id)?.0, new).filter(|_| step.check_change(id).is_ok());
     if let Some(spec) = renewed() {
         edit::edit_one(step, id, &Edit { spec: Ok(Some(Arc::new(spec))), read_at: None }, false).ok();
     }

@@ -1,11 +1,11 @@
 //! Tests for token authorization. The state is reloaded after each entry.
 
 mod all_queues;
-mod kept_jobs;
-mod named;
+mod deferred_children;
+mod disclosure;
 mod one_user;
-mod reach;
 mod schedules;
+mod scope;
 mod shared_names;
 
 use raftq_types::{

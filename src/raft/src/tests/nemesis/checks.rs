@@ -12,7 +12,7 @@ use raftq_types::{command::PolicyChange, job::Status};
 use super::{
     super::*,
     client::status,
-    patience::{EVER, Patience, within},
+    timeouts::{EVER, Patience, within},
     world::World,
 };
 use crate::storage::{BROKEN, DiskFault};

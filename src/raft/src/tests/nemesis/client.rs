@@ -22,8 +22,8 @@ use rand::{Rng, SeedableRng, rngs::StdRng, seq::IteratorRandom};
 
 use super::{
     super::*,
-    patience::{EVER, Patience, within},
     roles,
+    timeouts::{EVER, Patience, within},
 };
 
 /// How long a client waits for a response before it tries another node.

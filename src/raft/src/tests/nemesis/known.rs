@@ -7,7 +7,7 @@ use std::process::{Child, Command as Process, Stdio};
 
 use futures::future::join_all;
 
-use super::{super::*, Setting, act::Act, run};
+use super::{super::*, Setting, action::Act, run};
 use crate::reverted_fixes::{self, Repair};
 
 struct Known {

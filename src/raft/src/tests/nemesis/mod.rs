@@ -21,16 +21,16 @@
 //! $ RAFTQ_MINUTES=600 cargo test --lib nemesis_finds_no_fault        # new ones for so long; the last line sums up
 //! ```
 
-mod act;
+mod action;
 mod checks;
 mod client;
-mod found;
 mod known;
 mod operator;
 mod outputs;
-mod patience;
+mod regressions;
 mod roles;
-mod tally;
+mod summary;
+mod timeouts;
 mod world;
 
 use std::{
@@ -47,10 +47,10 @@ use rand::{Rng, SeedableRng, rngs::StdRng};
 use tokio::{runtime::Handle, task::JoinSet};
 
 use self::{
-    act::Act,
+    action::Act,
     client::{Client, Shared},
-    patience::{ever, until_there_is_room, within},
-    tally::Tally,
+    summary::Tally,
+    timeouts::{ever, until_there_is_room, within},
     world::World,
 };
 use super::*;
@@ -192,7 +192,7 @@ async fn shortened(seed: u64, mut acts: Vec<Act>, mut fault: String) -> (Vec<Act
         fewer.remove(at);
         for _ in 0..TRIES {
             if let Err(again) = run(Setting::of(seed), &fewer).await
-                && tally::kind(&again) == tally::kind(&fault)
+                && summary::kind(&again) == summary::kind(&fault)
             {
                 (acts, fault) = (fewer, again);
                 break;

@@ -9,8 +9,8 @@ use super::{
         restores::{AT_ONCE, download, sent_to},
         *,
     },
-    act::Act,
-    patience::{EVER, Patience, within},
+    action::Act,
+    timeouts::{EVER, Patience, within},
     world::World,
 };
 use crate::storage::DiskFault;

@@ -5,7 +5,7 @@ use raftq_types::ids::LeaseId;
 
 use super::{
     super::*,
-    patience::{Patience, within},
+    timeouts::{Patience, within},
     world::World,
 };
 

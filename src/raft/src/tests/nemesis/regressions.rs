@@ -1,6 +1,6 @@
 //! Regression cases from the randomized test: the seed and the shortest list of actions that reproduced each bug.
 
-use super::{Setting, act::Act, run};
+use super::{Setting, action::Act, run};
 
 const FOUND: &[(u64, &[Act])] = &[
     // A leader that had just lost its majority waited forever for the new member to be committed.

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use super::{super::*, client::Shared, outputs::WrittenOutput, patience::Patience};
+use super::{super::*, client::Shared, outputs::WrittenOutput, timeouts::Patience};
 use crate::{
     storage::{self, DiskFault, StorageError},
     transport::drop_injection::{self, Lost},

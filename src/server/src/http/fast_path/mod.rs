@@ -26,7 +26,7 @@ use super::{
     auth::Need,
     error::Failure,
     handlers::{
-        jobs::{get, submit},
+        jobs::{read, submit},
         workers::{claim, leases},
     },
     request::{Call, response::Reply},
@@ -70,7 +70,7 @@ impl FastRoute {
             Self::Submit => submit::submit(call).await,
             Self::Claim => claim::claim(call).await,
             Self::Leases => leases::leases(call).await,
-            Self::Show(id) => get::show_whole(id, call).await,
+            Self::Show(id) => read::show_whole(id, call).await,
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The positions that an event stream sends between events.
 
-use super::{operate::events, *};
+use super::{admin::events, *};
 
 /// The log index of the last `id` line.
 fn last_index(text: &str) -> Option<u64> {

@@ -1,27 +1,27 @@
 //! The API over real nodes, disks and sockets, in one process.
 
 mod access;
+mod admin;
+mod anonymous_clients;
 mod audit;
+mod blocking_work;
+mod bootstrap;
 mod cluster;
 mod deletion;
 mod demand;
 mod events;
-mod founding;
+mod fast_path;
+mod health;
 mod isolation;
 mod jobs;
-mod long_work;
+mod leases;
 mod metrics;
 mod middleware;
-mod operate;
 mod output;
-mod plain;
-mod reach;
+mod revalidation;
 mod schedules;
-mod standing;
-mod strangers;
-mod token_ends;
-mod verdict;
-mod work;
+mod scope;
+mod token_expiry;
 
 use std::{sync::Arc, time::Duration};
 

@@ -2,7 +2,7 @@
 
 use serde_json::json;
 
-use super::{operate::events, *};
+use super::{admin::events, *};
 
 const NIGHTLY: &str = r#"{"cron": "30 2 * * *", "time_zone": "Europe/Berlin", "overlap": "skip",
                           "spec": {"argv": ["./extract"], "cwd": "/srv", "queue": "etl", "retries": 2}}"#;

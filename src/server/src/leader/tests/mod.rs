@@ -2,7 +2,7 @@
 
 #[cfg(test)]
 pub mod harness;
-mod jobs_ahead;
+mod prefetch;
 
 use std::{
     sync::Arc,

@@ -8,7 +8,7 @@ use raftq_types::ids::{JobId, Priority};
 use serde::Deserialize;
 use tokio::time::Instant;
 
-use super::get::{observe, parse_fields};
+use super::read::{observe, parse_fields};
 use crate::{
     http::{
         error::Failure,

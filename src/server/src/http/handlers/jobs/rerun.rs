@@ -13,7 +13,7 @@ use raftq_types::{
     refusal::Refusal,
 };
 
-use super::get::find;
+use super::read::find;
 use crate::http::{
     auth::audit,
     error::Failure,

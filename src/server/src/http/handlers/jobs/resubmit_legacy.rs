@@ -9,7 +9,7 @@ use raftq_core::{
     State,
     query::{
         once,
-        resubmit::{self, Line},
+        resubmitted_list::{self, Line},
     },
     rows::{Changes, Row, RowKey, Rows},
 };
@@ -74,10 +74,10 @@ fn changes(view: &View, Submission { jobs, atomic, earlier, .. }: &Submission) -
     let edit = |(new, job): (&Member, &Option<Job>)| {
         let job = job.as_ref()?;
         let (old, _) = rows.get(&RowKey::Spec(job.id)).and_then(Row::into_spec)?;
-        let spec = Ok(Some(Arc::new(resubmit::renewed(job, &old, new.as_ref().ok()?)?)));
+        let spec = Ok(Some(Arc::new(resubmitted_list::renewed(job, &old, new.as_ref().ok()?)?)));
         Some(Command::Edit { id: job.id, edit: Box::new(Edit { spec, read_at: Some(job.version) }) })
     };
-    let outdated = read::look(view, |state| resubmit::outdated(state, jobs, &lines, *earlier, |_| true)).value;
+    let outdated = read::look(view, |state| resubmitted_list::outdated(state, jobs, &lines, *earlier, |_| true)).value;
     (jobs.iter().zip(holders).filter_map(edit).collect(), Vec::from_iter(outdated))
 }
 

@@ -7,7 +7,7 @@ use raftq_api::{Submission, SubmitAnswer, SubmitResult, decode_submission, statu
 use raftq_raft::Committed;
 use raftq_types::{applied::Answer, command::Command, feature_level::FeatureLevel, job::Json, refusal::Refusal};
 
-use super::{resubmit_legacy, submit_next::submit_next, unique_keys};
+use super::{resubmit_legacy, unique_keys, unique_until_start::submit_next};
 use crate::http::{
     error::Failure,
     request::{Call, off_the_runtime, params, response::Reply},

@@ -10,7 +10,7 @@ use raftq_types::{ids::JobId, job::Job};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 
-use super::get::{LOG_LINES_MAX, find, parse_fields};
+use super::read::{LOG_LINES_MAX, find, parse_fields};
 use crate::{
     http::{
         error::Failure,

@@ -2,7 +2,7 @@
 
 use raftq_api::Field;
 
-use super::get::find;
+use super::read::find;
 use crate::{
     http::{
         error::Failure,

@@ -27,7 +27,7 @@ use self::{
     cursor::Cursor,
     range::Range,
 };
-use super::jobs::get::find;
+use super::jobs::read::find;
 use crate::{
     http::{
         error::Failure,

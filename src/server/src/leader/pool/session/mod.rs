@@ -1,6 +1,6 @@
 //! The pool in one leader term: it claims jobs for free slots, runs them, and reports to the queue.
 
-mod waiting;
+mod prefetched;
 
 use std::{
     pin::Pin,

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use raftq_api::{Blocker, Field, JobParts, StatusName, last_line, spec::exec_args::output_files};
-use raftq_core::{State, query::resubmit, rows::Rows};
+use raftq_core::{State, query::resubmitted_list, rows::Rows};
 use raftq_types::{
     fail_reason::INTERRUPTED,
     ids::JobId,
@@ -49,7 +49,7 @@ pub fn why(rows: &dyn Rows, parts: &mut JobParts, around: Around, veil: &Veil) -
         }
         Status::Success | Status::Error | Status::Canceled | Status::Buried => {
             read::complete(rows, parts, &[Field::Ops, Field::Reasons]);
-            let is_replaced = resubmit::replacement(&parts.job, |key| rows.get(key)).is_some();
+            let is_replaced = resubmitted_list::replacement(&parts.job, |key| rows.get(key)).is_some();
             ending(parts, around.reasons, is_replaced)
         }
         Status::Delayed => {
