@@ -1,32 +1,41 @@
-//! Encodes values as bytes for the log, rows, snapshots, requests between nodes, and messages between a node and its
-//! supervisor.
-//!
-//! The layout is bincode's, which does not describe itself. So every encoded value begins with a format byte, and a
-//! version refuses formats that it does not know instead of misreading them. Two rules keep old bytes readable. Enum
-//! variants are only ever appended. A struct that changes gets a new format byte ([`Format::version`]) and a decoder
-//! for the old layout.
+//! The binary format of the log, rows, snapshots, peer messages and messages to the supervisor.
 //!
 //! ```text
 //! | format byte | bincode 2, standard configuration, serde mode |
 //! ```
 //!
-//! The [`encoder`] and [`decoder`] are our own. bincode itself is no longer maintained (RUSTSEC-2025-0141), and only
-//! tests compare with it. It was also slow: half of its work for a number was to count bytes against a limit and to
-//! pass on an error that never came, and every node decodes each entry and encodes its rows. Floating-point numbers and
-//! `char` are not supported, because no format has them.
+//! bincode is not self-describing, so every value starts with a format byte, and a node rejects an unknown format
+//! instead of misreading it. Two rules keep old bytes readable. Enum variants are only appended. A struct that changes
+//! gets a new format byte ([`Format::version`]) and a decoder for the old layout.
 
-mod decoder;
-mod encoder;
-mod number;
 #[cfg(test)]
 mod tests;
 
-use decoder::Decoder;
-use encoder::{Encoder, Unencodable};
+use bincode::{
+    BorrowDecode,
+    config::{self, Configuration},
+    de::{
+        Decoder, DecoderImpl,
+        read::{Reader, SliceReader},
+    },
+    enc::write::Writer,
+    error::{DecodeError, EncodeError},
+    serde::BorrowCompat,
+};
 use serde::{Serialize, de::DeserializeOwned};
 
-/// The kind of a value, and the version of its layout. It has no largest size. A node must read whatever it wrote, and
-/// checksums guard that. What comes from elsewhere is limited where it is received.
+const CONFIG: Configuration = config::standard();
+/// The compile-time limit of the decoder, of which each call leaves only the share that its input justifies.
+const DECODER_LIMIT: usize = usize::MAX / 2;
+/// bincode charges an integer at its size in memory, so one byte of input can account for a whole `u128`.
+const DECODED_BYTES_PER_BYTE: usize = size_of::<u128>();
+/// A request with a small job fits without reallocating.
+const PART_BYTES: usize = 512;
+/// The spare capacity that is reserved after a string longer than this.
+const SPARE_BYTES: usize = 4 << 10;
+
+/// The kind of a value and the version of its layout. A format has no maximum size, because a node must be able to read
+/// whatever it wrote. The size of input from other nodes is limited where the input is received.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Format {
     pub name: &'static str,
@@ -56,47 +65,33 @@ pub enum CodecError {
     Malformed { what: &'static str, reason: String },
 }
 
-/// Encodes a value. Panics only if its type cannot be encoded at all, which no input can cause.
+/// Encodes a value. Panics only if the type cannot be encoded at all, which no input can cause.
 pub fn encode<T: Serialize + ?Sized>(format: Format, value: &T) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(128);
     encode_into(format, value, &mut bytes);
     bytes
 }
 
-/// As [`encode`], but appends to `bytes`.
+/// Like [`encode`], but appends to `bytes`.
 pub fn encode_into<T: Serialize + ?Sized>(format: Format, value: &T, bytes: &mut Vec<u8>) {
     bytes.push(format.version);
-    append(value, bytes);
+    append(value, bytes, usize::MAX);
 }
 
-/// A request with a small job fits without growing.
-const PART_BYTES: usize = 512;
-
-/// Encodes a value that becomes part of another one, for [`encode_list`].
+/// Encodes a list element for [`encode_list`].
 pub fn encode_part<T: Serialize + ?Sized>(value: &T) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(PART_BYTES);
-    append(value, &mut bytes);
+    append(value, &mut bytes, usize::MAX);
     bytes
 }
 
-/// As [`encode_part`], but gives up once there are more than `most` bytes. `None` if the value is longer.
-pub fn encode_part_within<T: Serialize + ?Sized>(value: &T, most: usize) -> Option<Vec<u8>> {
+/// Like [`encode_part`], but stops early and returns `None` if the encoding is longer than `limit` bytes.
+pub fn encode_part_within<T: Serialize + ?Sized>(value: &T, limit: usize) -> Option<Vec<u8>> {
     let mut bytes = Vec::with_capacity(PART_BYTES);
-    match value.serialize(&mut Encoder::within(&mut bytes, most)) {
-        Ok(()) => Some(bytes).filter(|bytes| bytes.len() <= most),
-        Err(Unencodable::Long) => None,
-        Err(Unencodable::Type(what)) => panic!("{UNSUPPORTED}: {what}"),
-    }
+    (append(value, &mut bytes, limit) && bytes.len() <= limit).then_some(bytes)
 }
 
-const UNSUPPORTED: &str = "all encoded types consist of what the layout supports";
-
-fn append<T: Serialize + ?Sized>(value: &T, bytes: &mut Vec<u8>) {
-    value.serialize(&mut Encoder::new(bytes)).expect(UNSUPPORTED);
-}
-
-/// As [`encode`], for a value that consists of `head` and a list. The members of the list were encoded by
-/// [`encode_part`].
+/// Like [`encode`], for a value that consists of `head` and a list whose elements [`encode_part`] has encoded.
 pub fn encode_list<T: Serialize>(format: Format, head: &T, members: &[Vec<u8>]) -> Vec<u8> {
     const HEAD_BYTES: usize = 64;
     let mut bytes = Vec::with_capacity(HEAD_BYTES + members.iter().map(Vec::len).sum::<usize>());
@@ -110,22 +105,17 @@ pub fn encode_list<T: Serialize>(format: Format, head: &T, members: &[Vec<u8>]) 
 /// Decodes a value, which must use all of `bytes`.
 ///
 /// # Errors
-/// The format is another one, or the bytes are no such value.
+/// Fails if the format byte differs or the bytes do not encode a `T`.
 pub fn decode<T: DeserializeOwned>(format: Format, bytes: &[u8]) -> Result<T, CodecError> {
     let what = format.name;
     let (&found, body) = bytes.split_first().ok_or(CodecError::Empty { what })?;
     if found != format.version {
         return Err(CodecError::Newer { what, found, known: format.version });
     }
-    let mut decoder = Decoder::of(body);
-    let value = T::deserialize(&mut decoder).map_err(|e| CodecError::Malformed { what, reason: e.to_string() })?;
-    match decoder.left() {
-        0 => Ok(value),
-        left => Err(CodecError::Malformed { what, reason: format!("{left} bytes are left over") }),
-    }
+    decode_bounded(body).map_err(|error| CodecError::Malformed { what, reason: error.to_string() })
 }
 
-/// As [`decode`], but also accepts the previous version of the format, whose layout is `O`.
+/// Like [`decode`], but also accepts the previous version of the format, whose layout is `O`.
 pub fn decode_or_older<T, O>(format: Format, bytes: &[u8]) -> Result<T, CodecError>
 where
     T: DeserializeOwned,
@@ -135,5 +125,49 @@ where
     match bytes.first() {
         Some(&found) if found == older.version => decode::<O>(older, bytes).map(Into::into),
         _ => decode(format, bytes),
+    }
+}
+
+/// Decodes all of `bytes` with a memory budget proportional to their length, so that a forged length cannot make the
+/// decoder allocate without bound.
+fn decode_bounded<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, DecodeError> {
+    let mut decoder = DecoderImpl::new(SliceReader::new(bytes), CONFIG.with_limit::<DECODER_LIMIT>(), ());
+    decoder.claim_bytes_read(DECODER_LIMIT.saturating_sub(bytes.len().saturating_mul(DECODED_BYTES_PER_BYTE)))?;
+    let BorrowCompat(value) = BorrowCompat::borrow_decode(&mut decoder)?;
+    match decoder.reader().peek_read(1) {
+        None => Ok(value),
+        Some(_) => Err(DecodeError::Other("bytes are left over")),
+    }
+}
+
+/// Appends the encoding of `value`. Returns false if a long string would grow `bytes` beyond `limit`.
+fn append<T: Serialize + ?Sized>(value: &T, bytes: &mut Vec<u8>, limit: usize) -> bool {
+    match bincode::serde::encode_into_writer(value, BoundedWriter { bytes, limit }, CONFIG) {
+        Ok(()) => true,
+        Err(EncodeError::UnexpectedEnd) => false,
+        Err(error) => panic!("every stored or sent type can be encoded: {error}"),
+    }
+}
+
+struct BoundedWriter<'a> {
+    bytes: &'a mut Vec<u8>,
+    limit: usize,
+}
+
+impl Writer for BoundedWriter<'_> {
+    #[inline]
+    fn write(&mut self, bytes: &[u8]) -> Result<(), EncodeError> {
+        // The compiler removes this branch for integers, whose length is a constant.
+        if bytes.len() > size_of::<u128>() {
+            if self.bytes.len() + bytes.len() > self.limit {
+                return Err(EncodeError::UnexpectedEnd);
+            }
+            if bytes.len() > SPARE_BYTES {
+                // Otherwise, growing for the few bytes that follow would copy the string again.
+                self.bytes.reserve(bytes.len() + SPARE_BYTES);
+            }
+        }
+        self.bytes.extend_from_slice(bytes);
+        Ok(())
     }
 }

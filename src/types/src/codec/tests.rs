@@ -1,4 +1,4 @@
-//! Compares encoder and decoder with bincode.
+//! Tests of the format byte, the size limits and the stored layout.
 
 use std::collections::BTreeMap;
 
@@ -60,9 +60,19 @@ fn decode_forged_length_reserves_nothing() {
     // A vector that claims 2^63 elements.
     let bytes = [1, 253, 0, 0, 0, 0, 0, 0, 0, 128];
     assert!(decode::<Vec<u64>>(Format::META, &bytes).is_err());
+    // A string and a buffer that claim 2^40 bytes. Allocating that much would abort the process.
+    let bytes = [1, 253, 0, 0, 0, 0, 0, 1, 0, 0];
+    assert!(decode::<String>(Format::META, &bytes).is_err());
+    assert!(decode::<bytes::Bytes>(Format::META, &bytes).is_err());
 }
 
-/// As in bincode, a number is refused if its encoding is wider than its type, even if the value would fit.
+#[test]
+fn decode_of_small_values_of_wide_types_stays_within_the_budget() {
+    let value = vec![0_u128; 1000];
+    assert_eq!(decode::<Vec<u128>>(Format::META, &encode(Format::META, &value)).unwrap(), value);
+}
+
+/// A number is rejected if its encoding is wider than its type, even if the value would fit.
 #[test]
 fn decode_of_a_number_wider_than_its_type_is_refused() {
     for wide in [&[1, 252, 44, 1, 0, 0][..], &[1, 253, 44, 1, 0, 0, 0, 0, 0, 0]] {
@@ -145,7 +155,7 @@ proptest! {
         prop_assert_eq!(decode::<Everything>(Format::META, &bytes).expect("it decodes"), value);
     }
 
-    /// Damaged bytes are refused exactly if bincode refuses them, and never cause a panic.
+    /// The memory budget rejects no input that is otherwise valid, and damaged bytes never cause a panic.
     #[test]
     fn decode_of_damaged_bytes_gives_what_bincode_gives(value in everything(), at in any::<prop::sample::Index>(), byte in any::<u8>(), cut in any::<bool>()) {
         let mut bytes = encode(Format::META, &value);
