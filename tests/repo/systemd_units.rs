@@ -1,4 +1,4 @@
-//! What docs/security.md says of the packaged services. `scripts/test-package` starts them.
+//! What docs/security.md says of the packaged services. `tests/system/package/check` starts them.
 
 use std::{collections::BTreeMap, fs};
 

@@ -60,7 +60,7 @@ fn namespaces() -> String {
 /// Starts the script in its own process group, so that all of its processes can be ended together.
 fn start_cut_drill(directory: &Path) -> Child {
     let said = File::create(directory.join("said")).expect("a file can be made");
-    Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("scripts/cut-drill"))
+    Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("benches/drills/network-partition"))
         .arg("1")
         .env("RAFTQ_BIN", env!("CARGO_BIN_EXE_raftq"))
         .env("TMPDIR", directory)

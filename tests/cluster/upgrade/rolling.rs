@@ -109,7 +109,7 @@ pub fn released_program(release: &[&str]) -> Option<PathBuf> {
     if !run("git", &["cat-file", "-e", "0ea4714^{commit}"]).status.success() {
         return None;
     }
-    let built = run("scripts/build-released", release);
+    let built = run("scripts/dev/build-released", release);
     assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
     Some(String::from_utf8(built.stdout).expect("a path").trim().into())
 }

@@ -11,11 +11,11 @@ const PROGRAMS: [&str; 3] = ["raftq ", "sudo ", "systemctl "];
 
 /// Parts whose commands other tests run.
 const ELSEWHERE: [(&str, &str); 6] = [
-    ("Three machines from scratch", "scripts/lib/use-package"),
-    ("Without the package", "scripts/lib/use-package"),
+    ("Three machines from scratch", "tests/system/package/upgrade-scenario"),
+    ("Without the package", "tests/system/package/upgrade-scenario"),
     ("Upgrade", "tests/cluster/upgrade/rolling.rs"),
     ("Hold the level", "tests/cluster/upgrade/level_pin.rs"),
-    ("Downgrade", "scripts/lib/use-package"),
+    ("Downgrade", "tests/system/package/upgrade-scenario"),
     ("Metrics", "tests/repo/doc_tables.rs"),
 ];
 

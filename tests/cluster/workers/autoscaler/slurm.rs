@@ -39,8 +39,9 @@ impl Slurm {
         if PORTS.into_iter().any(|port| std::net::TcpListener::bind(("127.0.0.1", port)).is_err()) {
             return Err(format!("one of the ports {PORTS:?} is taken"));
         }
-        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/fetch-slurm");
-        let fetched = Command::new(script).env("RAFTQ_INSTALL", "no").output().map_err(|error| error.to_string())?;
+        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/dev/fetch");
+        let fetched =
+            Command::new(script).arg("slurm").env("RAFTQ_INSTALL", "no").output().map_err(|error| error.to_string())?;
         if !fetched.status.success() {
             return Err(String::from_utf8_lossy(&fetched.stderr).trim().to_owned());
         }
