@@ -12,11 +12,14 @@ use std::{
 use criterion::{BenchmarkId, Criterion, criterion_group, criterion_main};
 use raftq_core::{
     State,
-    rows::{Row, RowKey, Rows},
+    rows::{Row, RowKey, RowReader},
 };
 use raftq_types::{
-    applied::{Answer, Claimed},
-    command::{Claim, Clocks, Command, Entry, LeaseAction, LeaseItem, PolicyChange, Report, Request, Wanted},
+    applied::{ClaimGrant, CommandResponse},
+    command::{
+        Claim, ClaimTarget, Command, CommandRequest, EntryClocks, FinishReport, LeaseAction, LeaseItem, PolicyChange,
+        QueueEntry,
+    },
     ids::{ClusterMs, Index, WallMs},
     job::{Json, LeaderTerm, OpSpec, Payload, Spec},
 };
@@ -39,7 +42,7 @@ struct Engine {
 #[derive(Default)]
 struct Map(BTreeMap<RowKey, Row>);
 
-impl Rows for Map {
+impl RowReader for Map {
     fn get(&self, key: &RowKey) -> Option<Row> {
         self.0.get(key).cloned()
     }
@@ -70,12 +73,15 @@ impl Engine {
     }
 
     /// Applies one command in an entry of its own, and returns how long that took.
-    fn apply(&mut self, command: Command) -> (Answer, Duration) {
+    fn apply(&mut self, command: Command) -> (CommandResponse, Duration) {
         self.index += 1;
-        let clocks = Clocks { cluster: ClusterMs(self.index), wall: WallMs(1_800_000_000_000 + self.index) };
-        let request = Request { principal: "bench".into(), key: None, command };
-        let entry =
-            Entry { clocks, leader_term: LeaderTerm { term: 1, node: 1, incarnation: 1 }, requests: vec![request] };
+        let clocks = EntryClocks { cluster: ClusterMs(self.index), wall: WallMs(1_800_000_000_000 + self.index) };
+        let request = CommandRequest { principal: "bench".into(), key: None, command };
+        let entry = QueueEntry {
+            clocks,
+            leader_term: LeaderTerm { term: 1, node: 1, incarnation: 1 },
+            requests: vec![request],
+        };
         let began = Instant::now();
         let mut applied = self.state.apply(&self.rows, Index(self.index), &entry);
         let changes = self.state.take_changes();
@@ -94,18 +100,18 @@ impl Engine {
         self.apply(Command::Submit { jobs, atomic: false }).1
     }
 
-    fn claim(&mut self) -> (Claimed, Duration) {
-        let claim = Claim { start: true, ..Claim::of("bench", Wanted::Queues(vec![MEASURED.into()])) };
+    fn claim(&mut self) -> (ClaimGrant, Duration) {
+        let claim = Claim { start: true, ..Claim::of("bench", ClaimTarget::Queues(vec![MEASURED.into()])) };
         match self.apply(Command::Claim(claim)) {
-            (Answer::Claimed(mut claimed), took) => (claimed.remove(0).expect("a job was submitted"), took),
+            (CommandResponse::Claimed(mut claimed), took) => (claimed.remove(0).expect("a job was submitted"), took),
             (answer, _) => panic!("a claim answered {answer:?}"),
         }
     }
 
-    fn lease(&mut self, held: &Claimed, action: LeaseAction) -> Duration {
+    fn lease(&mut self, held: &ClaimGrant, action: LeaseAction) -> Duration {
         let item = LeaseItem { job: held.job, lease: held.lease, action };
         match self.apply(Command::Leases { items: vec![item], claim: None }) {
-            (Answer::Leases { results, .. }, took) if results[0].is_ok() => took,
+            (CommandResponse::Leases { results, .. }, took) if results[0].is_ok() => took,
             (answer, _) => panic!("a lease call answered {answer:?}"),
         }
     }
@@ -121,7 +127,7 @@ fn touch() -> LeaseAction {
 }
 
 fn success() -> LeaseAction {
-    let report = Box::new(Report::default());
+    let report = Box::new(FinishReport::default());
     LeaseAction::Success { result: Some(Json("1".into())), jobs: Vec::new(), atomic_children: false, report }
 }
 

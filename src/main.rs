@@ -15,7 +15,7 @@ const NEEDS_SSE: bool = option_env!("RAFTQ_ROCKSDB_NEEDS_SSE").is_some();
 #[cfg(target_arch = "x86_64")]
 #[used]
 #[unsafe(link_section = ".preinit_array")]
-static FIRST: extern "C" fn() = check_processor;
+static EARLY_CPU_CHECK: extern "C" fn() = check_processor;
 
 #[cfg(target_arch = "x86_64")]
 extern "C" fn check_processor() {
@@ -31,7 +31,7 @@ extern "C" fn check_processor() {
 }
 
 fn main() -> ExitCode {
-    raftq_worker::sys::inherited_signals::settle_inherited();
-    raftq_worker::supervisor::run_if_asked();
+    raftq_worker::sys::inherited_signals::reset_inherited();
+    raftq_worker::supervisor::run_if_supervisor();
     raftq_cli::run()
 }

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use raftq_core::query::jobs::HeldBy;
+use raftq_core::query::jobs::WaitReason;
 use raftq_types::{
-    applied::{Answer, ScheduleNews},
-    command::{Command, Extra, LeaseAction, ScheduleChange},
+    applied::{CommandResponse, ScheduleEvent},
+    command::{Command, LeaseAction, LeaseActionModifier, ScheduleChange},
     feature_level::FeatureLevel,
     job::CancelSignal,
     refusal::Refusal,
-    schedule::Outcome,
+    schedule::SlotOutcome,
 };
 
 use crate::{
@@ -112,32 +112,37 @@ fn the_generator_reaches_every_verb_and_refusal() {
 
 type Seen = BTreeMap<(&'static str, &'static str), u32>;
 
-fn count(seen: &mut Seen, command: &Command, answer: &Answer) {
+fn count(seen: &mut Seen, command: &Command, answer: &CommandResponse) {
     let mut note = |verb, outcome| *seen.entry((verb, outcome)).or_default() += 1;
     match answer {
-        Answer::Refused(Refusal::Conflict { .. })
+        CommandResponse::Refused(Refusal::Conflict { .. })
             if !matches!(command, Command::Schedule(_) | Command::IfVersion { .. }) =>
         {
             note("any", "key conflict");
         }
-        Answer::Refused(refusal @ Refusal::KeyExpired { .. }) => note("any", refusal.code()),
-        Answer::Refused(Refusal::Invalid { field, .. }) if &**field == "idempotency-key" => note("any", "wrong key"),
-        Answer::Refused(refusal) => note(verb(command), refusal.code()),
-        Answer::Submitted(all) => all.iter().for_each(|each| {
+        CommandResponse::Refused(refusal @ Refusal::KeyExpired { .. }) => note("any", refusal.code()),
+        CommandResponse::Refused(Refusal::Invalid { field, .. }) if &**field == "idempotency-key" => {
+            note("any", "wrong key")
+        }
+        CommandResponse::Refused(refusal) => note(verb(command), refusal.code()),
+        CommandResponse::Submitted(all) => all.iter().for_each(|each| {
             let outcome = each.as_ref().map(|submitted| if submitted.existed { "existed" } else { "ok" });
             let verb = if let Command::Schedule(_) = command { verb(command) } else { "submit" };
             note(verb, outcome.unwrap_or_else(Refusal::code));
         }),
-        Answer::Claimed(all) => all.iter().for_each(|each| note("claim", code(each))),
-        Answer::Jobs(all) | Answer::Chunk { results: all, .. } => all.iter().for_each(|each| {
+        CommandResponse::Claimed(all) => all.iter().for_each(|each| note("claim", code(each))),
+        CommandResponse::Jobs(all) | CommandResponse::Chunk { results: all, .. } => all.iter().for_each(|each| {
             let outcome = each.as_ref().map(|brief| if brief.changed { "ok" } else { "unchanged" });
             note(verb(command), outcome.unwrap_or_else(Refusal::code));
         }),
-        Answer::Leases { results, .. } => {
+        CommandResponse::Leases { results, .. } => {
             let Command::Leases { items, .. } = command else { panic!("only calls under leases are answered so") };
             items.iter().zip(results).for_each(|(item, result)| note(action(&item.action), code(result)));
         }
-        Answer::Done | Answer::Archived { .. } | Answer::Drain(_) | Answer::Pool(_) => note(verb(command), "ok"),
+        CommandResponse::Done
+        | CommandResponse::Archived { .. }
+        | CommandResponse::Drain(_)
+        | CommandResponse::Pool(_) => note(verb(command), "ok"),
     }
 }
 
@@ -171,13 +176,13 @@ fn count_effects(seen: &mut Seen, effects: &Effects) {
     }
 }
 
-fn tidings(news: &ScheduleNews) -> &'static str {
+fn tidings(news: &ScheduleEvent) -> &'static str {
     match news {
-        ScheduleNews::Defined => "defined",
-        ScheduleNews::Paused => "paused",
-        ScheduleNews::Resumed => "resumed",
-        ScheduleNews::Removed => "removed",
-        ScheduleNews::Taken(_) => "slot",
+        ScheduleEvent::Defined => "defined",
+        ScheduleEvent::Paused => "paused",
+        ScheduleEvent::Resumed => "resumed",
+        ScheduleEvent::Removed => "removed",
+        ScheduleEvent::Taken(_) => "slot",
     }
 }
 
@@ -216,35 +221,35 @@ fn verb(command: &Command) -> &'static str {
     }
 }
 
-fn outcome(outcome: &Outcome) -> &'static str {
+fn outcome(outcome: &SlotOutcome) -> &'static str {
     match outcome {
-        Outcome::Submitted(_) => "submitted",
-        Outcome::Existed(_) => "existed",
-        Outcome::Overlapped(_) => "overlapped",
-        Outcome::Missed => "missed",
-        Outcome::Refused(_) => "refused",
+        SlotOutcome::Submitted(_) => "submitted",
+        SlotOutcome::Existed(_) => "existed",
+        SlotOutcome::Overlapped(_) => "overlapped",
+        SlotOutcome::Missed => "missed",
+        SlotOutcome::Refused(_) => "refused",
     }
 }
 
-fn obstacle(held_by: &HeldBy) -> &'static str {
+fn obstacle(held_by: &WaitReason) -> &'static str {
     match held_by {
-        HeldBy::Worker(_) => "worker",
-        HeldBy::Delay => "delay",
-        HeldBy::RunAt => "run_at",
-        HeldBy::Job(_) => "job",
-        HeldBy::Group(_) => "group",
-        HeldBy::Buried => "buried",
-        HeldBy::Aside => "aside",
-        HeldBy::Unserved => "unserved",
-        HeldBy::Place(_) => "place",
-        HeldBy::Room(_) => "room",
-        HeldBy::Unable(_) => "unable",
-        HeldBy::QueuePaused => "queue",
-        HeldBy::AllPaused => "all",
-        HeldBy::Limit { .. } => "limit",
-        HeldBy::PoolInactive => "pool",
-        HeldBy::NoWorker => "nobody",
-        HeldBy::NoFittingWorker => "unfit",
+        WaitReason::Worker(_) => "worker",
+        WaitReason::Delay => "delay",
+        WaitReason::RunAt => "run_at",
+        WaitReason::Job(_) => "job",
+        WaitReason::Group(_) => "group",
+        WaitReason::Buried => "buried",
+        WaitReason::Held => "aside",
+        WaitReason::Unschedulable => "unserved",
+        WaitReason::LimitSlotReserved(_) => "place",
+        WaitReason::WorkerReserved(_) => "room",
+        WaitReason::StartFailed(_) => "unable",
+        WaitReason::QueuePaused => "queue",
+        WaitReason::AllPaused => "all",
+        WaitReason::Limit { .. } => "limit",
+        WaitReason::PoolInactive => "pool",
+        WaitReason::NoWorker => "nobody",
+        WaitReason::NoFittingWorker => "unfit",
     }
 }
 
@@ -257,7 +262,7 @@ fn action(action: &LeaseAction) -> &'static str {
         LeaseAction::Failure { .. } => "failure",
         LeaseAction::Release { .. } => "release",
         LeaseAction::Bury { .. } => "bury held",
-        LeaseAction::With(_, Extra::Remove) => "remove",
-        LeaseAction::With(_, Extra::Priority(_)) => "with priority",
+        LeaseAction::With(_, LeaseActionModifier::Remove) => "remove",
+        LeaseAction::With(_, LeaseActionModifier::Priority(_)) => "with priority",
     }
 }

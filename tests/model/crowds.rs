@@ -1,10 +1,10 @@
 //! More work at once than one entry does.
 
 use raftq_types::{
-    applied::Answer,
+    applied::CommandResponse,
     command::{CancelHow, Command},
     ids::{JobId, WallMs},
-    job::{JobRef, Spec, Status, When},
+    job::{JobRef, Spec, StartTime, Status},
 };
 
 use crate::log::{Log, after, cancel, request, spec};
@@ -18,7 +18,7 @@ const WAKES: usize = 10_000;
 
 /// Submits ten jobs more than one tick handles. They come in batches, because the model compares the jobs of a batch in
 /// pairs.
-fn crowd(log: &mut Log, when: When) {
+fn crowd(log: &mut Log, when: StartTime) {
     let batch = |size: usize| Command::Submit { jobs: vec![Ok(Spec { when, ..spec() }.into()); size], atomic: false };
     let batches = (0..8).map(|_| request(batch(CHUNK / 8))).chain([request(batch(10))]);
     log.entry(batches.collect());
@@ -32,7 +32,7 @@ fn tick(log: &mut Log) -> usize {
 #[test]
 fn delays_that_end_together_end_in_chunks() {
     let mut log = Log::new();
-    crowd(&mut log, When::Delay(5));
+    crowd(&mut log, StartTime::Delay(5));
     log.cluster_ms += 5;
     assert_eq!([tick(&mut log), tick(&mut log)], [10, 0]);
 }
@@ -40,7 +40,7 @@ fn delays_that_end_together_end_in_chunks() {
 #[test]
 fn times_to_run_that_come_together_are_kept_in_chunks() {
     let mut log = Log::new();
-    crowd(&mut log, When::RunAt(WallMs(1_700_000_000_000 + 2_000)));
+    crowd(&mut log, StartTime::RunAt(WallMs(1_700_000_000_000 + 2_000)));
     log.cluster_ms += 1_000;
     assert_eq!([tick(&mut log), tick(&mut log)], [10, 0]);
 }
@@ -49,7 +49,7 @@ fn times_to_run_that_come_together_are_kept_in_chunks() {
 fn jobs_that_grow_old_together_are_archived_and_deleted_in_chunks() {
     use raftq_types::command::PolicyChange;
     let mut log = Log::new();
-    crowd(&mut log, When::Now);
+    crowd(&mut log, StartTime::Now);
     let ids = log.pair.model.jobs.keys().copied().collect();
     log.run(Command::Cancel { ids, how: CancelHow::Waiting, reason: None });
     let (archive_after_ms, delete_after_ms) = (Some(Some(10)), Some(Some(20)));
@@ -96,8 +96,8 @@ fn dependents_beyond_a_chunk_hear_after_restarts_too() {
     assert_eq!(of_status(&log, Status::Queued), WAKES + WAKES / 50);
 }
 
-fn code(answer: &Answer) -> &'static str {
-    let Answer::Jobs(jobs) = answer else { panic!("an answer for each job: {answer:?}") };
+fn code(answer: &CommandResponse) -> &'static str {
+    let CommandResponse::Jobs(jobs) = answer else { panic!("an answer for each job: {answer:?}") };
     jobs[0].as_ref().map_or_else(|refusal| refusal.code(), |_| "ok")
 }
 

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use raftq_types::{
-    applied::Answer,
-    command::{CancelHow, Command, Edit, Free, LeaseAction, PolicyChange, PoolChange, Report, WorkerChange},
+    applied::CommandResponse,
+    command::{CancelHow, Command, FinishReport, Free, JobEdit, LeaseAction, PolicyChange, PoolChange, WorkerChange},
     ids::JobId,
     job::{Json, Needs, Spec, Status},
 };
@@ -35,7 +35,7 @@ fn job(log: &Log) -> &Job {
 }
 
 /// Claims and starts the job, and applies this action.
-fn run(log: &mut Log, action: LeaseAction) -> Answer {
+fn run(log: &mut Log, action: LeaseAction) -> CommandResponse {
     log.run(Command::Claim(claim(true)));
     let lease = job(log).held().expect("nothing keeps the job from running").1.id;
     log.call(1, lease.0, action)
@@ -48,7 +48,7 @@ fn success_with(result: usize, output: usize) -> LeaseAction {
 }
 
 fn interrupted(output: usize) -> LeaseAction {
-    let report = Box::new(Report { stdout: Some(text(output)), ..Report::default() });
+    let report = Box::new(FinishReport { stdout: Some(text(output)), ..FinishReport::default() });
     LeaseAction::Failure { fail_reason: "interrupted".into(), retryable: None, delay_ms: None, report }
 }
 
@@ -57,8 +57,8 @@ fn touch(lines: usize) -> LeaseAction {
     LeaseAction::Touch { log, log_seq: None, progress: None, checkpoint: None }
 }
 
-fn is_ok(answer: &Answer) -> bool {
-    matches!(answer, Answer::Leases { results, .. } if results[0].is_ok())
+fn is_ok(answer: &CommandResponse) -> bool {
+    matches!(answer, CommandResponse::Leases { results, .. } if results[0].is_ok())
 }
 
 /// The bug: outputs were counted first and took the room that the result needed, so the job became too large.
@@ -127,8 +127,8 @@ fn reason_without_an_attempt_takes_the_place_and_the_room_of_one() {
     assert_eq!(job(&log).room() + grown, full + OUTPUT);
 }
 
-fn edit(log: &mut Log, spec: Spec) -> Answer {
-    log.run(Command::Edit { id: JobId(1), edit: Box::new(Edit { spec: Ok(Some(Arc::new(spec))), read_at: None }) })
+fn edit(log: &mut Log, spec: Spec) -> CommandResponse {
+    log.run(Command::Edit { id: JobId(1), edit: Box::new(JobEdit { spec: Ok(Some(Arc::new(spec))), read_at: None }) })
 }
 
 /// The bug: the edit ignored what the job had kept already.
@@ -140,9 +140,9 @@ fn edit_that_leaves_no_room_for_what_is_kept_is_refused() {
     let grown = |by: usize| Spec { comment: Some(text(by)), ..spec_of(&log) };
     let (fits, beyond) = (grown(1_000), grown(1_001));
     assert!(
-        matches!(edit(&mut log, beyond), Answer::Jobs(jobs) if jobs[0].as_ref().is_err_and(|why| why.code() == "too_large"))
+        matches!(edit(&mut log, beyond), CommandResponse::Jobs(jobs) if jobs[0].as_ref().is_err_and(|why| why.code() == "too_large"))
     );
-    assert!(matches!(edit(&mut log, fits), Answer::Jobs(jobs) if jobs[0].is_ok()));
+    assert!(matches!(edit(&mut log, fits), CommandResponse::Jobs(jobs) if jobs[0].is_ok()));
     assert_eq!(job(&log).room(), 0);
 }
 
@@ -159,7 +159,7 @@ fn edit_drops_lines_for_a_larger_spec() {
     run(&mut log, touch(4));
     log.call(1, 2, interrupted(0));
     let grown = Spec { comment: Some(text(4_000)), ..spec_of(&log) };
-    assert!(matches!(edit(&mut log, grown), Answer::Jobs(jobs) if jobs[0].is_ok()));
+    assert!(matches!(edit(&mut log, grown), CommandResponse::Jobs(jobs) if jobs[0].is_ok()));
     assert_eq!(job(&log).log_dropped, 1);
 }
 

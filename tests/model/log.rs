@@ -3,8 +3,11 @@
 use std::sync::Arc;
 
 use raftq_types::{
-    applied::Answer,
-    command::{CancelHow, Claim, Clocks, Command, Entry, LeaseAction, LeaseItem, Report, Request, Wanted},
+    applied::CommandResponse,
+    command::{
+        CancelHow, Claim, ClaimTarget, Command, CommandRequest, EntryClocks, FinishReport, LeaseAction, LeaseItem,
+        QueueEntry,
+    },
     feature_level::FeatureLevel,
     ids::{ClusterMs, JobId, LeaseId, WallMs},
     job::{Depends, FinalStatuses, JobRef, Json, LeaderTerm, OpSpec, Payload, Spec, Status},
@@ -28,14 +31,14 @@ impl Log {
         Self { pair: Pair::at(level), cluster_ms: 1_000, leader_term: LeaderTerm { term: 1, node: 1, incarnation: 1 } }
     }
 
-    pub fn entry(&mut self, requests: Vec<Request>) -> Vec<Answer> {
+    pub fn entry(&mut self, requests: Vec<CommandRequest>) -> Vec<CommandResponse> {
         let wall = WallMs(1_700_000_000_000 + self.cluster_ms);
-        let clocks = Clocks { cluster: ClusterMs(self.cluster_ms), wall };
-        let entry = Entry { clocks, leader_term: self.leader_term, requests };
+        let clocks = EntryClocks { cluster: ClusterMs(self.cluster_ms), wall };
+        let entry = QueueEntry { clocks, leader_term: self.leader_term, requests };
         self.pair.apply(&entry).unwrap_or_else(|what| panic!("{what}")).answers
     }
 
-    pub fn run(&mut self, command: Command) -> Answer {
+    pub fn run(&mut self, command: Command) -> CommandResponse {
         self.entry(vec![request(command)]).remove(0)
     }
 
@@ -43,11 +46,11 @@ impl Log {
         self.pair.restart().unwrap_or_else(|what| panic!("{what}"));
     }
 
-    pub fn submit(&mut self, jobs: Vec<Spec>) -> Answer {
+    pub fn submit(&mut self, jobs: Vec<Spec>) -> CommandResponse {
         self.run(Command::Submit { jobs: jobs.into_iter().map(|spec| Ok(Arc::new(spec))).collect(), atomic: false })
     }
 
-    pub fn call(&mut self, job: u64, lease: u64, action: LeaseAction) -> Answer {
+    pub fn call(&mut self, job: u64, lease: u64, action: LeaseAction) -> CommandResponse {
         let item = LeaseItem { job: JobId(job), lease: LeaseId(lease), action };
         self.run(Command::Leases { items: vec![item], claim: None })
     }
@@ -57,8 +60,8 @@ impl Log {
     }
 }
 
-pub fn request(command: Command) -> Request {
-    Request { principal: "alice".into(), key: None, command }
+pub fn request(command: Command) -> CommandRequest {
+    CommandRequest { principal: "alice".into(), key: None, command }
 }
 
 pub fn spec() -> Spec {
@@ -72,11 +75,11 @@ pub fn after(on: JobRef) -> Spec {
 }
 
 pub fn claim(start: bool) -> Claim {
-    Claim { max: 10, start, ..Claim::of("w", Wanted::Queues(vec!["default".into()])) }
+    Claim { max: 10, start, ..Claim::of("w", ClaimTarget::Queues(vec!["default".into()])) }
 }
 
 pub fn success(peak_ram_mb: Option<u64>) -> LeaseAction {
-    let report = Box::new(Report { peak_ram_mb, ..Report::default() });
+    let report = Box::new(FinishReport { peak_ram_mb, ..FinishReport::default() });
     LeaseAction::Success { result: None, jobs: Vec::new(), atomic_children: false, report }
 }
 

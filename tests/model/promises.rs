@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use raftq_core::rows::{Row, RowKey};
 use raftq_types::{
-    applied::{Answer, Applied, NextDeadline},
-    command::{Claim, Command, Entry, Key, LeaseAction, Request, Wanted},
+    applied::{ApplyResult, CommandResponse, NextDeadline},
+    command::{Claim, ClaimTarget, Command, CommandRequest, IdempotencyKey, LeaseAction, QueueEntry},
     ids::{ClusterMs, JobId, LeaseId, WallMs},
     job::{Hold, Job, LeaderTerm, Lease, OpStatus, Status},
     refusal::Refusal,
@@ -36,7 +36,7 @@ pub struct Promises {
 struct Kept {
     used: ClusterMs,
     highest: u64,
-    answers: BTreeMap<u64, (u128, Answer)>,
+    answers: BTreeMap<u64, (u128, CommandResponse)>,
     /// The name may have been dropped after numbers up to this.
     unsure_to: Option<u64>,
 }
@@ -61,7 +61,7 @@ enum Novelty {
 type Verdict = Result<(), String>;
 
 /// Replaces chunks and conditional commands by the verbs inside them. These carry the promises.
-fn unwrapped(entry: &Entry, applied: &Applied) -> (Entry, Vec<Answer>) {
+fn unwrapped(entry: &QueueEntry, applied: &ApplyResult) -> (QueueEntry, Vec<CommandResponse>) {
     let mut entry = entry.clone();
     for request in &mut entry.requests {
         if let Command::Chunk { command, .. } | Command::IfVersion { command, .. } = &request.command {
@@ -69,7 +69,7 @@ fn unwrapped(entry: &Entry, applied: &Applied) -> (Entry, Vec<Answer>) {
         }
     }
     let answers = applied.answers.iter().map(|answer| match answer {
-        Answer::Chunk { results, .. } => Answer::Jobs(results.clone()),
+        CommandResponse::Chunk { results, .. } => CommandResponse::Jobs(results.clone()),
         other => other.clone(),
     });
     (entry, answers.collect())
@@ -77,7 +77,7 @@ fn unwrapped(entry: &Entry, applied: &Applied) -> (Entry, Vec<Answer>) {
 
 impl Promises {
     /// Checks one applied entry and the rows that it left.
-    pub fn see(&mut self, entry: &Entry, applied: &Applied, next: NextDeadline, store: &Store) -> Verdict {
+    pub fn see(&mut self, entry: &QueueEntry, applied: &ApplyResult, next: NextDeadline, store: &Store) -> Verdict {
         let (entry, answers) = &unwrapped(entry, applied);
         self.new_leader(entry);
         for (request, answer) in entry.requests.iter().zip(answers) {
@@ -107,7 +107,7 @@ impl Promises {
     }
 
     /// After the first entry of another leader, the old pool's leases last at least this long.
-    fn new_leader(&mut self, entry: &Entry) {
+    fn new_leader(&mut self, entry: &QueueEntry) {
         for grant in self.grants.values_mut().filter(|grant| grant.until.is_none()) {
             let same =
                 |by: LeaderTerm| (by.node, by.incarnation) == (entry.leader_term.node, entry.leader_term.incarnation);
@@ -117,18 +117,18 @@ impl Promises {
         }
     }
 
-    fn request(&mut self, entry: &Entry, command: &Command, answer: &Answer) -> Verdict {
+    fn request(&mut self, entry: &QueueEntry, command: &Command, answer: &CommandResponse) -> Verdict {
         match (command, answer) {
             (
                 Command::Submit { .. } | Command::SubmitOnce { .. } | Command::SubmitAgain { .. },
-                Answer::Submitted(all),
+                CommandResponse::Submitted(all),
             ) => {
                 self.p5_drained_means_closed()?;
                 let new = all.iter().flatten().filter(|submitted| !submitted.existed);
                 new.map(|submitted| submitted.id).try_for_each(|id| self.p2_ids_rise(id))
             }
-            (Command::Claim(claim), Answer::Claimed(_)) => self.claimed(entry, claim, answer),
-            (Command::Leases { items, claim }, Answer::Leases { results, .. }) => {
+            (Command::Claim(claim), CommandResponse::Claimed(_)) => self.claimed(entry, claim, answer),
+            (Command::Leases { items, claim }, CommandResponse::Leases { results, .. }) => {
                 for (item, result) in items.iter().zip(results) {
                     let Ok(state) = result else { continue };
                     match item.action {
@@ -144,12 +144,12 @@ impl Promises {
                 }
                 claim.as_ref().map_or(Ok(()), |claim| self.claimed(entry, claim, answer))
             }
-            (Command::Cancel { .. }, Answer::Jobs(all)) => {
+            (Command::Cancel { .. }, CommandResponse::Jobs(all)) => {
                 let canceled = all.iter().flatten().filter(|job| job.status == Status::Canceled);
                 self.canceled.extend(canceled.map(|job| job.id));
                 Ok(())
             }
-            (Command::Drain { drained, .. }, Answer::Drain(_)) => {
+            (Command::Drain { drained, .. }, CommandResponse::Drain(_)) => {
                 self.drained = Some(*drained);
                 Ok(())
             }
@@ -174,8 +174,10 @@ impl Promises {
         if self.drained == Some(true) { Err("P5: a submission was accepted while drained".into()) } else { Ok(()) }
     }
 
-    fn claimed(&mut self, entry: &Entry, claim: &Claim, answer: &Answer) -> Verdict {
-        let (Answer::Claimed(claimed) | Answer::Leases { claimed, .. }) = answer else { return Ok(()) };
+    fn claimed(&mut self, entry: &QueueEntry, claim: &Claim, answer: &CommandResponse) -> Verdict {
+        let (CommandResponse::Claimed(claimed) | CommandResponse::Leases { claimed, .. }) = answer else {
+            return Ok(());
+        };
         for grant in claimed.iter().flatten() {
             if grant.lease <= self.last_lease {
                 return Err(format!("P3: lease {} was granted after {}", grant.lease, self.last_lease));
@@ -188,16 +190,21 @@ impl Promises {
         Ok(())
     }
 
-    fn touched(&mut self, entry: &Entry, lease: LeaseId, lease_ms: u64) {
+    fn touched(&mut self, entry: &QueueEntry, lease: LeaseId, lease_ms: u64) {
         if let Some(grant) = self.grants.get_mut(&lease).filter(|grant| grant.leader_term.is_none()) {
             grant.until = Some(entry.clocks.cluster.after(lease_ms));
         }
     }
 
     /// Within the window a repeat gets the first answer. The answers are kept until the name was unused for 15 minutes.
-    fn p7_repeats(&mut self, entry: &Entry, request: &Request, answer: &Answer) -> Result<Novelty, String> {
-        let Some(Key { name, number, digest }) = &request.key else { return Ok(Novelty::New) };
-        if matches!(answer, Answer::Refused(Refusal::Invalid { field, .. }) if &**field == "idempotency-key") {
+    fn p7_repeats(
+        &mut self,
+        entry: &QueueEntry,
+        request: &CommandRequest,
+        answer: &CommandResponse,
+    ) -> Result<Novelty, String> {
+        let Some(IdempotencyKey { name, number, digest }) = &request.key else { return Ok(Novelty::New) };
+        if matches!(answer, CommandResponse::Refused(Refusal::Invalid { field, .. }) if &**field == "idempotency-key") {
             return Ok(Novelty::Repeat);
         }
         let now = entry.clocks.cluster;
@@ -216,8 +223,8 @@ impl Promises {
         // These answers are not final, and the same command comes again under the same key: a claim that found nothing,
         // and an edit of a job that has changed.
         let is_nothing = match answer {
-            Answer::Claimed(claimed) => claimed.is_empty(),
-            Answer::Refused(refusal) => matches!(refusal, Refusal::Changed { .. } | Refusal::EnvironmentGone),
+            CommandResponse::Claimed(claimed) => claimed.is_empty(),
+            CommandResponse::Refused(refusal) => matches!(refusal, Refusal::Changed { .. } | Refusal::EnvironmentGone),
             _ => false,
         };
         if is_nothing && !kept.answers.contains_key(number) {
@@ -250,7 +257,7 @@ impl Promises {
     }
 
     /// A canceled job never starts, unless an operator kicks it, which takes the cancel back.
-    fn p4_canceled_never_starts(&mut self, entry: &Entry, store: &Store) -> Verdict {
+    fn p4_canceled_never_starts(&mut self, entry: &QueueEntry, store: &Store) -> Verdict {
         let kicked = named(entry, |command| if let Command::Kick { ids } = command { Some(ids) } else { None });
         self.canceled.retain(|id| !kicked.contains(id));
         match store.jobs().find(|(_, job)| self.canceled.contains(&job.id) && job.status() != Status::Canceled) {
@@ -260,7 +267,7 @@ impl Promises {
     }
 
     /// A lease ends by a call of its holder, by a cancel, or when its deadline has passed.
-    fn p10_leases_last(&mut self, entry: &Entry, live: &BTreeMap<JobId, &Job>) -> Verdict {
+    fn p10_leases_last(&mut self, entry: &QueueEntry, live: &BTreeMap<JobId, &Job>) -> Verdict {
         let canceled = named(entry, |command| if let Command::Cancel { ids, .. } = command { Some(ids) } else { None });
         let now = entry.clocks.cluster;
         let held = |id: LeaseId, job: JobId| live.get(&job).is_some_and(|job| leases(job).any(|lease| lease.id == id));
@@ -280,11 +287,11 @@ impl Promises {
     }
 
     /// A delay ends when its time has come, or by a kick.
-    fn p10_delays_last(&self, entry: &Entry, live: &BTreeMap<JobId, &Job>) -> Verdict {
+    fn p10_delays_last(&self, entry: &QueueEntry, live: &BTreeMap<JobId, &Job>) -> Verdict {
         let kicked = named(entry, |command| match command {
             Command::Kick { ids } => Some(ids),
-            Command::Claim(Claim { wanted: Wanted::AnyState(ids), .. })
-            | Command::Leases { claim: Some(Claim { wanted: Wanted::AnyState(ids), .. }), .. } => Some(ids),
+            Command::Claim(Claim { wanted: ClaimTarget::AnyState(ids), .. })
+            | Command::Leases { claim: Some(Claim { wanted: ClaimTarget::AnyState(ids), .. }), .. } => Some(ids),
             _ => None,
         });
         for (id, hold) in &self.holds {
@@ -310,7 +317,7 @@ impl Promises {
 
 /// Every live job can be claimed, has a lease that can end, or has a visible obstacle. The state asks for a tick when
 /// the first of these ends.
-fn p12_nothing_is_forgotten(entry: &Entry, next: NextDeadline, live: &BTreeMap<JobId, &Job>) -> Verdict {
+fn p12_nothing_is_forgotten(entry: &QueueEntry, next: NextDeadline, live: &BTreeMap<JobId, &Job>) -> Verdict {
     let mut first: (Option<ClusterMs>, Option<WallMs>) = (None, None);
     for job in live.values() {
         if job.status().is_final() {
@@ -361,6 +368,6 @@ fn leases(job: &Job) -> impl Iterator<Item = &Lease> {
 }
 
 /// All jobs that commands of one kind in this entry name.
-fn named<'a>(entry: &'a Entry, ids: impl Fn(&'a Command) -> Option<&'a Vec<JobId>>) -> BTreeSet<JobId> {
+fn named<'a>(entry: &'a QueueEntry, ids: impl Fn(&'a Command) -> Option<&'a Vec<JobId>>) -> BTreeSet<JobId> {
     entry.requests.iter().filter_map(|request| ids(&request.command)).flatten().copied().collect()
 }

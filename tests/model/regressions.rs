@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use raftq_types::{
-    applied::Answer,
-    command::{CancelHow, Claim, Command, Free, Key, LeaseAction, Request},
+    applied::CommandResponse,
+    command::{CancelHow, Claim, Command, CommandRequest, Free, IdempotencyKey, LeaseAction},
     feature_level::FeatureLevel,
     ids::JobId,
     job::{FinalStatuses, JobRef, LeaderTerm, Needs, RunPolicy, Spec, Status},
@@ -22,8 +22,8 @@ fn delete_twice_in_one_entry_second_finds_nothing() {
     let delete = || request(Command::Delete { ids: vec![JobId(1)] });
     let kick = request(Command::Kick { ids: vec![JobId(1)] });
     let answers = log.entry(vec![delete(), delete(), kick]);
-    assert_eq!(answers[1], Answer::Jobs(vec![Err(Refusal::NotFound { id: JobId(1) })]));
-    assert_eq!(answers[2], Answer::Jobs(vec![Err(Refusal::NotFound { id: JobId(1) })]));
+    assert_eq!(answers[1], CommandResponse::Jobs(vec![Err(Refusal::NotFound { id: JobId(1) })]));
+    assert_eq!(answers[2], CommandResponse::Jobs(vec![Err(Refusal::NotFound { id: JobId(1) })]));
 }
 
 #[test]
@@ -32,7 +32,7 @@ fn cancel_kill_third_time_changes_nothing() {
     log.submit(vec![spec()]);
     log.run(Command::Claim(claim(true)));
     for changed in [true, true, false] {
-        let Answer::Jobs(jobs) = log.run(cancel(1, CancelHow::Kill)) else { panic!("jobs are answered") };
+        let CommandResponse::Jobs(jobs) = log.run(cancel(1, CancelHow::Kill)) else { panic!("jobs are answered") };
         assert_eq!(jobs[0].as_ref().expect("it is canceled").changed, changed);
     }
 }
@@ -42,9 +42,9 @@ fn cancel_kill_third_time_changes_nothing() {
 #[test]
 fn key_repeated_for_longer_than_its_window_keeps_its_answer() {
     let mut log = Log::new();
-    let key = Some(Key { name: "client".into(), number: 0, digest: 1 });
+    let key = Some(IdempotencyKey { name: "client".into(), number: 0, digest: 1 });
     let submit = Command::Submit { jobs: vec![Ok(Arc::new(spec()))], atomic: false };
-    let submit = Request { key, ..request(submit) };
+    let submit = CommandRequest { key, ..request(submit) };
     let first = log.entry(vec![submit.clone()]);
     for _ in 0..4 {
         log.cluster_ms += 10 * 60_000;
@@ -80,7 +80,9 @@ fn claim_of_several_takes_learned_needs_from_what_is_free() {
     log.call(1, 1, success(Some(800)));
     log.submit(vec![grouped(), grouped()]);
     let free = Some(Free { ram_mb: Some(1_000), ..Free::default() });
-    let Answer::Claimed(claimed) = log.run(Command::Claim(Claim { free, ..claim(true) })) else { panic!("a claim") };
+    let CommandResponse::Claimed(claimed) = log.run(Command::Claim(Claim { free, ..claim(true) })) else {
+        panic!("a claim")
+    };
     assert_eq!(claimed.len(), 1);
 }
 
@@ -93,7 +95,7 @@ fn finish_whose_jobs_must_all_be_taken_is_refused_while_the_queue_is_closed() {
         log.run(Command::Drain { drained: is_closed, reason: None });
         let (jobs, report) = (vec![Ok(Arc::new(spec()))], Box::default());
         let finish = LeaseAction::Success { result: None, jobs, atomic_children: true, report };
-        let Answer::Leases { results, .. } = log.call(1, 1, finish) else { panic!("it is judged") };
+        let CommandResponse::Leases { results, .. } = log.call(1, 1, finish) else { panic!("it is judged") };
         assert_eq!(matches!(results[0], Err(Refusal::Drained { .. })), is_closed, "{results:?}");
     }
     assert_eq!(log.status(2), Status::Queued);
@@ -106,7 +108,7 @@ fn submit_waiting_for_the_twin_of_a_refused_member_is_refused() {
     let unique = |spec| Spec { unique: Some("u".into()), ..spec };
     let wrong = Spec { queue: "-".into(), ..spec() };
     let batch = vec![wrong, unique(after(JobRef::Back(1))), unique(spec()), after(JobRef::Back(1)), spec()];
-    let Answer::Submitted(results) = log.submit(batch) else { panic!("submissions are answered") };
+    let CommandResponse::Submitted(results) = log.submit(batch) else { panic!("submissions are answered") };
     assert_eq!(results.iter().map(Result::is_ok).collect::<Vec<_>>(), [false, false, false, false, true]);
 }
 
@@ -131,7 +133,9 @@ fn kick_after_what_it_waited_for_is_gone_is_refused() {
     log.run(cancel(1, CancelHow::Waiting));
     log.submit(vec![after(JobRef::Id(JobId(1)))]);
     log.run(Command::Delete { ids: vec![JobId(1)] });
-    let Answer::Jobs(kicked) = log.run(Command::Kick { ids: vec![JobId(2)] }) else { panic!("jobs are answered") };
+    let CommandResponse::Jobs(kicked) = log.run(Command::Kick { ids: vec![JobId(2)] }) else {
+        panic!("jobs are answered")
+    };
     assert_eq!(kicked[0].as_ref().map_err(Refusal::code), Err("conflict"));
     assert_eq!(log.status(2), Status::Canceled);
     log.pair.check_memory().unwrap_or_else(|what| panic!("{what}"));
@@ -164,7 +168,7 @@ fn submit_waiting_for_its_own_twin_is_refused() {
     let unique = |spec| Spec { unique: Some("u".into()), ..spec };
     let first = unique(after(JobRef::Named("second".into())));
     let second = Spec { batch_name: Some("second".into()), ..unique(spec()) };
-    let Answer::Submitted(results) = log.submit(vec![first, second, spec()]) else {
+    let CommandResponse::Submitted(results) = log.submit(vec![first, second, spec()]) else {
         panic!("submissions are answered")
     };
     assert_eq!(results.iter().map(Result::is_ok).collect::<Vec<_>>(), [false, false, true]);

@@ -4,15 +4,15 @@ use std::sync::Arc;
 
 use raftq_core::{
     State,
-    rows::{Changes, Row},
+    rows::{Row, RowChanges},
 };
 use raftq_types::{
     access::{AuthMode, Role, Roles},
-    applied::{Answer, Applied},
+    applied::{ApplyResult, CommandResponse},
     codec::{self, Format},
     command::{
-        Claim, Clocks, Command, Entry, Key, LeaseAction, LeaseItem, NewToken, PolicyChange, Request, TokenChange,
-        Wanted,
+        Claim, ClaimTarget, Command, CommandRequest, EntryClocks, IdempotencyKey, LeaseAction, LeaseItem, NewToken,
+        PolicyChange, QueueEntry, TokenChange,
     },
     feature_level::FeatureLevel,
     ids::{ClusterMs, Index, JobId, LeaseId, WallMs},
@@ -34,7 +34,7 @@ const ANSWERS_BYTES_MAX: usize = 64 << 20;
 const REQUEST_BYTES_MAX: usize = 48 << 20;
 
 /// Encodes all of it, and reads it again.
-pub fn check(entry: &Entry, applied: &Applied, changes: &Changes) -> Result<(), String> {
+pub fn check(entry: &QueueEntry, applied: &ApplyResult, changes: &RowChanges) -> Result<(), String> {
     if entry.requests.iter().any(|request| codec::encode_part(request).len() > REQUEST_BYTES_MAX) {
         return Ok(());
     }
@@ -76,10 +76,10 @@ impl Core {
     }
 
     #[track_caller]
-    fn run(&mut self, request: Request) -> Answer {
-        let clocks = Clocks { cluster: ClusterMs(1_000), wall: WallMs(1_700_000_000_000) };
+    fn run(&mut self, request: CommandRequest) -> CommandResponse {
+        let clocks = EntryClocks { cluster: ClusterMs(1_000), wall: WallMs(1_700_000_000_000) };
         let leader_term = LeaderTerm { term: 1, node: 1, incarnation: 1 };
-        let entry = Entry { clocks, leader_term, requests: vec![request] };
+        let entry = QueueEntry { clocks, leader_term, requests: vec![request] };
         let index = Index(self.state.position().index.0 + 1);
         let mut applied = self.state.apply(&self.store, index, &entry);
         let changes = self.state.take_changes();
@@ -92,13 +92,13 @@ impl Core {
     #[track_caller]
     fn submit(&mut self, jobs: Vec<Spec>) -> usize {
         let jobs = jobs.into_iter().map(|spec| Ok(Arc::new(spec))).collect();
-        let key = Some(Key { name: "k".into(), number: 1, digest: 1 });
-        refused(&self.run(Request { key, ..request(Command::Submit { jobs, atomic: false }) }))
+        let key = Some(IdempotencyKey { name: "k".into(), number: 1, digest: 1 });
+        refused(&self.run(CommandRequest { key, ..request(Command::Submit { jobs, atomic: false }) }))
     }
 }
 
-fn refused(answer: &Answer) -> usize {
-    let Answer::Submitted(results) = answer else { panic!("a submission has results") };
+fn refused(answer: &CommandResponse) -> usize {
+    let CommandResponse::Submitted(results) = answer else { panic!("a submission has results") };
     results.iter().filter(|result| result.is_err()).count()
 }
 
@@ -130,7 +130,7 @@ fn answer_to_jobs_out_of_the_reach_of_a_token_is_bounded() {
     let token = NewToken {
         name: "ci".into(),
         user: "ci".into(),
-        roles: Roles::of([Role::Submit]),
+        roles: Roles::from_roles([Role::Submit]),
         queues: (0..limits::TOKEN_QUEUES_MAX).map(|at| (*long_name(at)).into()).collect(),
         speaks_for_others: false,
         run_as: None,
@@ -138,11 +138,11 @@ fn answer_to_jobs_out_of_the_reach_of_a_token_is_bounded() {
         expires_at: None,
     };
     let create = TokenChange::Create { id: TOKEN.into(), token: Box::new(token) };
-    assert_eq!(core.run(request(Command::Token(create))), Answer::Done);
-    assert_eq!(core.run(request(Command::AuthMode(AuthMode::Require))), Answer::Done);
+    assert_eq!(core.run(request(Command::Token(create))), CommandResponse::Done);
+    assert_eq!(core.run(request(Command::AuthMode(AuthMode::Require))), CommandResponse::Done);
     let submit = Command::Submit { jobs: vec![Ok(Arc::new(spec())); MOST], atomic: false };
-    let key = Some(Key { name: "k".into(), number: 1, digest: 1 });
-    let answer = core.run(Request { key, ..request(Command::As(TOKEN.into(), Box::new(submit))) });
+    let key = Some(IdempotencyKey { name: "k".into(), number: 1, digest: 1 });
+    let answer = core.run(CommandRequest { key, ..request(Command::As(TOKEN.into(), Box::new(submit))) });
     assert_eq!(refused(&answer), MOST);
 }
 
@@ -152,7 +152,10 @@ fn talkative() -> Core {
     let text = || "r".repeat(limits::TEXT_BYTES_MAX).into();
     let reason = |_| Reason { source: "submit".into(), text: text(), at: WallMs(0) };
     core.submit(vec![Spec { reasons: (0..limits::REASONS_KEPT).map(reason).collect(), ..spec() }]);
-    core.run(request(Command::Claim(Claim { start: true, ..Claim::of("w", Wanted::Queues(vec!["default".into()])) })));
+    core.run(request(Command::Claim(Claim {
+        start: true,
+        ..Claim::of("w", ClaimTarget::Queues(vec!["default".into()]))
+    })));
     core.run(request(Command::Drain { drained: true, reason: Some(text()) }));
     core
 }
@@ -164,7 +167,7 @@ fn finish(core: &mut Core, keeps: bool) {
     let action = if keeps { action.keeping_jobs() } else { action };
     let item = LeaseItem { job: JobId(1), lease: LeaseId(1), action };
     let answer = core.run(request(Command::Leases { items: vec![item], claim: None }));
-    assert!(matches!(answer, Answer::Leases { results, .. } if results[0].is_ok()));
+    assert!(matches!(answer, CommandResponse::Leases { results, .. } if results[0].is_ok()));
 }
 
 #[test]

@@ -3,7 +3,7 @@
 
 use std::{borrow::Cow, collections::BTreeMap};
 
-use raftq_core::rows::{Changes, Row, RowKey, Rows, live};
+use raftq_core::rows::{Row, RowChanges, RowKey, RowReader, live};
 use raftq_types::job::Job;
 
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -13,7 +13,7 @@ pub struct Store {
 
 impl Store {
     /// Stores one batch.
-    pub fn take(&mut self, changes: Changes) {
+    pub fn take(&mut self, changes: RowChanges) {
         for id in changes.dropped_jobs {
             self.rows.retain(|key, _| key.job() != Some(id));
         }
@@ -52,7 +52,7 @@ pub enum Place {
     Archived,
 }
 
-impl Rows for Store {
+impl RowReader for Store {
     fn get(&self, key: &RowKey) -> Option<Row> {
         self.rows.get(key).cloned()
     }

@@ -1,8 +1,8 @@
 //! Random logs under tokens of every kind. The model knows no tokens, so nothing is compared: whatever a token may do,
 //! the core survives, keeps its invariants, and is a function of its rows.
 //!
-//! The steps make sense only in the model's state. So the log without tokens goes on beside, and after every few entries
-//! the core begins again from there.
+//! The steps make sense only in the model's state. So the log without tokens goes on beside, and after every few
+//! entries the core begins again from there.
 
 use std::{
     collections::BTreeMap,
@@ -13,8 +13,8 @@ use std::{
 use raftq_core::{State, state::invariants};
 use raftq_types::{
     access::{AuthMode, Role, Roles},
-    applied::Answer,
-    command::{Command, Entry, NewToken, Request, TokenChange, TokenEdit},
+    applied::CommandResponse,
+    command::{Command, CommandRequest, NewToken, QueueEntry, TokenChange, TokenEdit},
     feature_level::FeatureLevel,
     ids::{Index, WallMs},
     refusal::Refusal,
@@ -76,11 +76,11 @@ impl Branch {
         commands.push(Command::AuthMode(*known.choose(random).expect("there are modes")));
         let requests = commands.into_iter().map(by_root);
         let (requests, leader_term) = (requests.collect(), branch.state.position().leader_term);
-        branch.run(&Entry { clocks, leader_term, requests });
+        branch.run(&QueueEntry { clocks, leader_term, requests });
         branch
     }
 
-    fn apply(&mut self, mut entry: Entry, random: &mut StdRng, seen: &mut Seen) {
+    fn apply(&mut self, mut entry: QueueEntry, random: &mut StdRng, seen: &mut Seen) {
         for request in &mut entry.requests {
             if !matches!(request.command, Command::Tick { .. }) && random.random_bool(0.9) {
                 let command = std::mem::replace(&mut request.command, Command::Tick { hold_wall: true });
@@ -98,7 +98,7 @@ impl Branch {
         }
     }
 
-    fn run(&mut self, entry: &Entry) -> Vec<Answer> {
+    fn run(&mut self, entry: &QueueEntry) -> Vec<CommandResponse> {
         let index = Index(self.state.position().index.0 + 1);
         let apply = AssertUnwindSafe(|| {
             let answers = self.state.apply(&self.store, index, entry).answers;
@@ -121,8 +121,8 @@ fn id(number: usize) -> Arc<str> {
     format!("tokenaa{}", char::from(b'a' + number as u8)).into()
 }
 
-fn by_root(command: Command) -> Request {
-    Request { principal: "root".into(), key: None, command }
+fn by_root(command: Command) -> CommandRequest {
+    CommandRequest { principal: "root".into(), key: None, command }
 }
 
 /// What an administrator does to a token while clients use it.
@@ -142,8 +142,8 @@ fn change(level: FeatureLevel, now: WallMs, random: &mut StdRng) -> TokenChange 
 
 fn roles(random: &mut StdRng) -> Roles {
     let is_given = |role: &Role| random.random_bool(if *role == Role::Admin { 0.1 } else { 0.5 });
-    let roles = Roles::of(Role::ALL.into_iter().filter(is_given));
-    if roles == Roles::default() { Roles::of([Role::Submit]) } else { roles }
+    let roles = Roles::from_roles(Role::ALL.into_iter().filter(is_given));
+    if roles == Roles::default() { Roles::from_roles([Role::Submit]) } else { roles }
 }
 
 fn queues(random: &mut StdRng) -> Vec<Arc<str>> {
@@ -174,7 +174,7 @@ fn create(number: usize, now: WallMs, random: &mut StdRng) -> Command {
 
 type Seen = BTreeMap<(&'static str, &'static str), u32>;
 
-fn note(seen: &mut Seen, command: &Command, answer: &Answer) {
+fn note(seen: &mut Seen, command: &Command, answer: &CommandResponse) {
     let verb = match command {
         Command::Cancel { .. } => "cancel",
         Command::Kick { .. } => "kick",
@@ -189,10 +189,10 @@ fn note(seen: &mut Seen, command: &Command, answer: &Answer) {
     };
     let code = |refusal: Option<&Refusal>| refusal.map_or("ok", Refusal::code);
     let codes: Vec<&'static str> = match answer {
-        Answer::Jobs(results) => results.iter().map(|result| code(result.as_ref().err())).collect(),
-        Answer::Leases { results, .. } => results.iter().map(|result| code(result.as_ref().err())).collect(),
-        Answer::Claimed(claimed) => claimed.iter().map(|result| code(result.as_ref().err())).collect(),
-        Answer::Refused(refusal) => vec![refusal.code()],
+        CommandResponse::Jobs(results) => results.iter().map(|result| code(result.as_ref().err())).collect(),
+        CommandResponse::Leases { results, .. } => results.iter().map(|result| code(result.as_ref().err())).collect(),
+        CommandResponse::Claimed(claimed) => claimed.iter().map(|result| code(result.as_ref().err())).collect(),
+        CommandResponse::Refused(refusal) => vec![refusal.code()],
         _ => return,
     };
     codes.into_iter().for_each(|code| *seen.entry((verb, code)).or_default() += 1);

@@ -8,7 +8,7 @@ use raftq_types::{
     job::{DEPENDENCY, LEASE_MS_MAX, LEASE_MS_MIN, PRECEDING_OP, RESOURCES_IMPOSSIBLE},
     limits,
 };
-use raftq_worker::Reason;
+use raftq_worker::FailureReason;
 use serde_json::Value;
 
 use crate::lint::{root, sources};
@@ -48,10 +48,10 @@ fn codes_in_use_are_known() {
 fn reasons_of_failure_are_those_that_runs_end_with() {
     let rows = table("docs/workers.md", "Reasons");
     let of_queue = [DEPENDENCY, PRECEDING_OP, RESOURCES_IMPOSSIBLE].map(str::to_owned);
-    let known = Reason::all().map(|reason| reason.to_string()).chain(of_queue);
+    let known = FailureReason::all().map(|reason| reason.to_string()).chain(of_queue);
     let listed = rows.iter().map(|row| row[0].clone()).filter(|reason| reason != "any other");
     compare("docs/workers.md, Reasons", known, listed);
-    for reason in Reason::all() {
+    for reason in FailureReason::all() {
         let row = rows.iter().find(|row| row[0] == reason.as_str()).expect("listed");
         let says_no = row[2].starts_with("no retry") || row[2].starts_with("as `release`");
         assert_eq!(says_no, !reason.is_retryable(), "{row:?}");

@@ -27,7 +27,7 @@ pub use error::{CODES, ErrorBody, ErrorEnvelope, status_of};
 pub use filter::text_search::Words;
 pub use filter::{Filter, Times};
 #[doc(hidden)]
-pub use json::decode::NameProblem;
+pub use json::decode::FieldNameError;
 pub use json::decode::decode;
 pub use json::number::{Cores, Priority, parse_priority};
 pub use json::raw::raw_value;

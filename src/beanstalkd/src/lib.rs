@@ -27,29 +27,30 @@ use std::{
 use tokio::time::sleep;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use self::session::state::Door;
+use self::session::state::BridgeState;
 pub use self::{
-    backend::PATIENCE,
+    backend::LEADER_TIMEOUT,
     session::{
-        listener::{Address, Bound, Listener},
-        state::Options,
+        listener::{BoundSocket, ListenAddress, Listener},
+        state::BridgeOptions,
         stats::VERSION,
     },
 };
 use raftq_client::Client;
 
 /// Printed before the process aborts because a task panicked. The other tasks would otherwise wait indefinitely.
-const FAILURE: &str = "a part of the bridge has failed; the process ends, and its jobs run again when their leases end";
+const PANIC_MESSAGE: &str =
+    "a part of the bridge has failed; the process ends, and its jobs run again when their leases end";
 /// How long shutdown waits for the remaining clients' jobs to be released.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
 /// The delay after a failed `accept`, which is usually caused by too many open connections.
-const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 
 /// Serves clients until `stop`, then closes their connections and releases their jobs. Commands received before the
 /// cluster has `started` wait for startup to complete.
-pub async fn serve(listener: Listener, client: Client, options: Options, events: Events) {
-    let Events { started, drain, stop } = events;
-    let door = Door::new(client, options);
+pub async fn serve(listener: Listener, client: Client, options: BridgeOptions, events: LifecycleEvents) {
+    let LifecycleEvents { started, drain, stop } = events;
+    let door = BridgeState::new(client, options);
     let sessions = TaskTracker::new();
     let accepting = async {
         loop {
@@ -57,15 +58,15 @@ pub async fn serve(listener: Listener, client: Client, options: Options, events:
                 Ok(stream) => stream.serve(&door, &sessions, &stop),
                 Err(error) => {
                     tracing::warn!(%error, "a connection was not accepted");
-                    sleep(ACCEPT_PAUSE).await;
+                    sleep(ACCEPT_RETRY_DELAY).await;
                 }
             }
         }
     };
     tokio::select! {
         () = accepting => {}
-        () = open_when_started(&door, started) => {}
-        () = drain_when_told(&door, drain) => {}
+        () = mark_ready_on_start(&door, started) => {}
+        () = drain_on_event(&door, drain) => {}
         () = stop.cancelled() => {}
     }
     drop(listener);
@@ -74,31 +75,31 @@ pub async fn serve(listener: Listener, client: Client, options: Options, events:
 }
 
 /// A future that resolves when a lifecycle event occurs.
-pub type Event = futures::future::BoxFuture<'static, ()>;
+pub type LifecycleEvent = futures::future::BoxFuture<'static, ()>;
 
 /// The process's lifecycle events.
-pub struct Events {
-    pub started: Event,
+pub struct LifecycleEvents {
+    pub started: LifecycleEvent,
     /// New jobs are rejected after this event.
-    pub drain: Event,
+    pub drain: LifecycleEvent,
     pub stop: CancellationToken,
 }
 
-async fn open_when_started(door: &Door, started: Event) {
+async fn mark_ready_on_start(door: &BridgeState, started: LifecycleEvent) {
     started.await;
     if door.options.owns_cluster {
         if let Err(trouble) = door.release_inherited().await {
             tracing::warn!(?trouble, "jobs that earlier clients held come back only when their ttr ends");
         }
-        if let Err(trouble) = door.raise_limit().await {
+        if let Err(trouble) = door.raise_job_limit().await {
             tracing::warn!(?trouble, "there is room for a million jobs only");
         }
     }
-    door.cluster.open();
+    door.cluster.mark_ready();
     std::future::pending::<()>().await;
 }
 
-async fn drain_when_told(door: &Arc<Door>, drain: Event) {
+async fn drain_on_event(door: &Arc<BridgeState>, drain: LifecycleEvent) {
     drain.await;
     tracing::info!("new jobs are refused from now on");
     door.is_draining.store(true, Ordering::Relaxed);

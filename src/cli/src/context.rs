@@ -8,7 +8,7 @@ use serde::{Serialize, de::DeserializeOwned};
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::{Common, error::Failure, output::Output, parse::units, requests::token_source};
+use super::{GlobalArgs, error::CliError, output::Console, parse::units, requests::token_source};
 
 /// How often a waiting command polls the number of remaining jobs.
 pub const POLL_INTERVAL: Duration = Duration::from_millis(500);
@@ -16,11 +16,11 @@ pub const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long a wait without `--timeout` continues while no node responds.
 pub const UNREACHABLE_MAX: Duration = Duration::from_secs(60);
 /// Extra time for the response to the last request.
-const LAST_ANSWER: Duration = Duration::from_millis(500);
+const LAST_RESPONSE_GRACE: Duration = Duration::from_millis(500);
 
-pub struct Context {
+pub struct CliContext {
     pub client: Client,
-    pub output: Output,
+    pub output: Console,
     /// The files that the user specified, for commands that run in another directory.
     pub ca: Option<PathBuf>,
     pub token_file: Option<PathBuf>,
@@ -29,15 +29,15 @@ pub struct Context {
     local: bool,
 }
 
-impl Context {
-    pub fn new(common: &Common, output: Output) -> Result<Self, Failure> {
+impl CliContext {
+    pub fn new(common: &GlobalArgs, output: Console) -> Result<Self, CliError> {
         let mut options = Options::new(common.server.clone());
-        options.user = user();
+        options.user = current_user();
         if let Some(timeout) = common.timeout {
             options.patience = options.patience.min(timeout);
         }
         let token = token_source::find(common)?;
-        let client = Client::with_token_of(options, common.ca.as_deref(), token, common.token_file.as_deref())?;
+        let client = Client::with_token_from_file(options, common.ca.as_deref(), token, common.token_file.as_deref())?;
         let absolute = |path: &Option<PathBuf>| path.as_deref().and_then(|path| std::path::absolute(path).ok());
         let (ca, token_file) = (absolute(&common.ca), absolute(&common.token_file));
         Ok(Self {
@@ -52,8 +52,8 @@ impl Context {
     }
 
     /// Warns if other local users can read this command's token.
-    pub fn warn_of_open_files(self, common: &Common) -> Self {
-        if let Some(exposure) = token_source::exposure(common) {
+    pub fn warn_if_token_exposed(self, common: &GlobalArgs) -> Self {
+        if let Some(exposure) = token_source::exposure_warning(common) {
             self.output.note(&exposure);
         }
         self
@@ -68,7 +68,7 @@ impl Context {
     }
 
     /// Returns the deadline of a command that waits for jobs, or `None` if the command waits indefinitely.
-    pub fn end_of_wait(&self) -> Option<Instant> {
+    pub fn wait_deadline(&self) -> Option<Instant> {
         self.timeout.map(|timeout| self.started + timeout)
     }
 
@@ -76,7 +76,7 @@ impl Context {
     /// a request of the same duration.
     pub async fn pause_before_next(&self, rest: Duration) -> bool {
         let next = Instant::now() + rest;
-        match self.end_of_wait() {
+        match self.wait_deadline() {
             Some(end) if next + rest > end => {
                 tokio::time::sleep_until(end).await;
                 false
@@ -89,13 +89,18 @@ impl Context {
     }
 
     /// Sends a read between two polls. The last poll returns at the deadline, so this read gets extra time.
-    pub async fn read_between<T: DeserializeOwned>(&self, path: &str, query: &[(&str, String)]) -> Result<T, Failure> {
-        self.ask(self.call(Call::read(path_with_query(path, query), self.deadline_between()))).await
+    pub async fn read_between_polls<T: DeserializeOwned>(
+        &self,
+        path: &str,
+        query: &[(&str, String)],
+    ) -> Result<T, CliError> {
+        self.send_json(self.apply_consistency(Call::read(path_with_query(path, query), self.deadline_between_polls())))
+            .await
     }
 
     /// Returns the deadline for a read between polls, which tolerates the same outages as the polls.
-    pub fn deadline_between(&self) -> Instant {
-        self.end_of_wait().map_or_else(|| Instant::now() + UNREACHABLE_MAX, |end| end + LAST_ANSWER)
+    pub fn deadline_between_polls(&self) -> Instant {
+        self.wait_deadline().map_or_else(|| Instant::now() + UNREACHABLE_MAX, |end| end + LAST_RESPONSE_GRACE)
     }
 
     /// Returns the node addresses as the user specified them.
@@ -104,7 +109,7 @@ impl Context {
     }
 
     /// Returns whether the command uses a node's Unix socket, which grants no access to other nodes.
-    pub fn asks_a_socket(&self) -> bool {
+    pub fn uses_admin_socket(&self) -> bool {
         self.servers().iter().any(|server| server.starts_with("unix:"))
     }
 
@@ -113,16 +118,16 @@ impl Context {
         self.local
     }
 
-    pub async fn read<T: DeserializeOwned>(&self, path: &str, query: &[(&str, String)]) -> Result<T, Failure> {
-        let call = self.call(Call::read(path_with_query(path, query), self.deadline()));
-        self.ask(call).await
+    pub async fn read<T: DeserializeOwned>(&self, path: &str, query: &[(&str, String)]) -> Result<T, CliError> {
+        let call = self.apply_consistency(Call::read(path_with_query(path, query), self.deadline()));
+        self.send_json(call).await
     }
 
     /// Sends a request and decodes the response. Numbers in user-supplied JSON retain their full precision until
-    /// [`Output`] prints them.
-    pub async fn ask<T: DeserializeOwned>(&self, call: Call) -> Result<T, Failure> {
+    /// [`Console`] prints them.
+    pub async fn send_json<T: DeserializeOwned>(&self, call: Call) -> Result<T, CliError> {
         let mut answer = self.client.call(call.in_time_zone(units::time_zone())).await?;
-        if let Ok(Cow::Owned(held)) = std::str::from_utf8(&answer.body).map(big_numbers::held) {
+        if let Ok(Cow::Owned(held)) = std::str::from_utf8(&answer.body).map(big_numbers::escape_numbers) {
             answer.body = held.into();
         }
         Ok(answer.json()?)
@@ -133,23 +138,23 @@ impl Context {
         method: Method,
         path: &str,
         body: &impl Serialize,
-    ) -> Result<T, Failure> {
+    ) -> Result<T, CliError> {
         let body = serde_json::to_string(body).map_err(anyhow::Error::from)?;
-        let body = big_numbers::given_back(body).into();
-        self.ask(Call::write_bytes(method, path, body, self.deadline())).await
+        let body = big_numbers::restore_numbers(body).into();
+        self.send_json(Call::write_bytes(method, path, body, self.deadline())).await
     }
 
-    pub async fn post(&self, path: &str, body: &impl Serialize) -> Result<Value, Failure> {
+    pub async fn post(&self, path: &str, body: &impl Serialize) -> Result<Value, CliError> {
         self.write(Method::POST, path, body).await
     }
 
     /// Applies `--local` to `call`.
-    pub fn call(&self, call: Call) -> Call {
+    pub fn apply_consistency(&self, call: Call) -> Call {
         if self.local { call.local() } else { call }
     }
 }
 
 /// The user's name, from the operating system and not from the environment.
-pub fn user() -> Option<String> {
+pub fn current_user() -> Option<String> {
     nix::unistd::User::from_uid(nix::unistd::geteuid()).ok().flatten().map(|user| user.name)
 }

@@ -11,7 +11,7 @@ use crate::loadgen::LoadError;
 
 /// The exit code of a command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Exit {
+pub enum ExitKind {
     Ok,
     /// The job failed, or the operation failed for some IDs.
     Failed,
@@ -19,52 +19,52 @@ pub enum Exit {
     /// No node responds, or there is no leader.
     Unreachable,
     /// The queue is drained or full, or the request is not allowed.
-    Refused,
+    Rejected,
     OutcomeUnknown,
     TimedOut,
     /// The exit code of the command that `submit --wait` waited for, or of a node that stopped.
     Command(u8),
 }
 
-impl Exit {
+impl ExitKind {
     pub fn code(self) -> u8 {
         match self {
-            Exit::Ok => 0,
-            Exit::Failed => 1,
-            Exit::Usage => 2,
-            Exit::Unreachable => 3,
-            Exit::Refused => 4,
-            Exit::OutcomeUnknown => 5,
-            Exit::TimedOut => 6,
-            Exit::Command(code) => code,
+            ExitKind::Ok => 0,
+            ExitKind::Failed => 1,
+            ExitKind::Usage => 2,
+            ExitKind::Unreachable => 3,
+            ExitKind::Rejected => 4,
+            ExitKind::OutcomeUnknown => 5,
+            ExitKind::TimedOut => 6,
+            ExitKind::Command(code) => code,
         }
     }
 
     /// `Ok` or `Failed`.
     pub fn ok_if(ok: bool) -> Self {
-        if ok { Exit::Ok } else { Exit::Failed }
+        if ok { ExitKind::Ok } else { ExitKind::Failed }
     }
 }
 
-impl From<Exit> for ExitCode {
-    fn from(exit: Exit) -> Self {
+impl From<ExitKind> for ExitCode {
+    fn from(exit: ExitKind) -> Self {
         ExitCode::from(exit.code())
     }
 }
 
 /// The reason why a command failed.
 #[derive(Debug, thiserror::Error)]
-pub enum Failure {
-    #[error("{}", advise(.0))]
+pub enum CliError {
+    #[error("{}", add_hint(.0))]
     Client(#[from] ClientError),
     #[error("{0}")]
     Usage(String),
     /// The API rejected one job of a batch.
     #[error("{}", .0.message)]
-    Refused(ErrorBody),
+    Rejected(ErrorBody),
     /// The command failed partway. The message starts with the work that was completed.
     #[error("{done}; then: {failure}")]
-    Partly { done: String, failure: Box<Failure> },
+    Partial { done: String, failure: Box<CliError> },
     /// A node could not start, or had to stop.
     #[error("{0}")]
     Server(ServerError),
@@ -74,63 +74,63 @@ pub enum Failure {
     Other(#[from] anyhow::Error),
 }
 
-impl From<io::Error> for Failure {
+impl From<io::Error> for CliError {
     fn from(error: io::Error) -> Self {
-        Failure::Other(error.into())
+        CliError::Other(error.into())
     }
 }
 
-impl From<LoadError> for Failure {
+impl From<LoadError> for CliError {
     fn from(error: LoadError) -> Self {
         match error {
-            LoadError::Client(error) => Failure::Client(error),
-            LoadError::Refused(error) => Failure::Refused(error),
-            LoadError::TimedOut(message) => Failure::TimedOut(message),
-            LoadError::Invalid(message) => Failure::Usage(message),
+            LoadError::Client(error) => CliError::Client(error),
+            LoadError::Rejected(error) => CliError::Rejected(error),
+            LoadError::TimedOut(message) => CliError::TimedOut(message),
+            LoadError::Invalid(message) => CliError::Usage(message),
             LoadError::Io(error) => error.into(),
         }
     }
 }
 
-impl From<WorkerError> for Failure {
+impl From<WorkerError> for CliError {
     fn from(error: WorkerError) -> Self {
         match error {
-            WorkerError::Client(error) => Failure::Client(error),
-            WorkerError::UnreportedResults => Failure::TimedOut(error.to_string()),
+            WorkerError::Client(error) => CliError::Client(error),
+            WorkerError::UnreportedResults => CliError::TimedOut(error.to_string()),
             WorkerError::Signals(error) => error.into(),
         }
     }
 }
 
-pub type Outcome = Result<Exit, Failure>;
+pub type CliResult = Result<ExitKind, CliError>;
 
-impl Failure {
+impl CliError {
     pub fn usage(message: impl Into<String>) -> Self {
-        Failure::Usage(message.into())
+        CliError::Usage(message.into())
     }
 
     /// Adds what was done before the failure.
-    pub fn after(self, done: impl Into<String>) -> Self {
-        Failure::Partly { done: done.into(), failure: Box::new(self) }
+    pub fn with_progress(self, done: impl Into<String>) -> Self {
+        CliError::Partial { done: done.into(), failure: Box::new(self) }
     }
 
     /// Returns the API error if the cluster rejected the request or one of its jobs.
-    pub fn refusal(&self) -> Option<&ErrorBody> {
+    pub fn rejection(&self) -> Option<&ErrorBody> {
         match self {
-            Failure::Client(ClientError::Refused(error)) | Failure::Refused(error) => Some(error),
+            CliError::Client(ClientError::Refused(error)) | CliError::Rejected(error) => Some(error),
             _ => None,
         }
     }
 
-    pub fn exit(&self) -> Exit {
+    pub fn exit(&self) -> ExitKind {
         match self {
-            Failure::Client(error) => exit_of(error),
-            Failure::Usage(_) => Exit::Usage,
-            Failure::Refused(error) => exit_of_code(&error.code),
-            Failure::Partly { failure, .. } => failure.exit(),
-            Failure::Server(error) => Exit::Command(error.exit_code()),
-            Failure::TimedOut(_) => Exit::TimedOut,
-            Failure::Other(_) => Exit::Failed,
+            CliError::Client(error) => exit_for_error(error),
+            CliError::Usage(_) => ExitKind::Usage,
+            CliError::Rejected(error) => exit_for_code(&error.code),
+            CliError::Partial { failure, .. } => failure.exit(),
+            CliError::Server(error) => ExitKind::Command(error.exit_code()),
+            CliError::TimedOut(_) => ExitKind::TimedOut,
+            CliError::Other(_) => ExitKind::Failed,
         }
     }
 
@@ -138,23 +138,23 @@ impl Failure {
     pub fn body(&self) -> ErrorBody {
         let message = self.to_string();
         match self {
-            Failure::Client(ClientError::Refused(error)) | Failure::Refused(error) => {
+            CliError::Client(ClientError::Refused(error)) | CliError::Rejected(error) => {
                 ErrorBody { message, ..error.clone() }
             }
-            Failure::Client(ClientError::OutcomeUnknown { key, .. }) => {
+            CliError::Client(ClientError::OutcomeUnknown { key, .. }) => {
                 ErrorBody::new("outcome_unknown", message).with("key", key.as_str())
             }
-            Failure::Client(error) => ErrorBody::new(code_of(error), message),
-            Failure::Partly { done, failure } => ErrorBody { message, ..failure.body() }.with("done", done.as_str()),
-            Failure::Usage(_) => ErrorBody::new(USAGE, message),
-            Failure::TimedOut(_) => ErrorBody::new("timeout", message),
-            Failure::Server(_) | Failure::Other(_) => ErrorBody::new("failed", message),
+            CliError::Client(error) => ErrorBody::new(error_code(error), message),
+            CliError::Partial { done, failure } => ErrorBody { message, ..failure.body() }.with("done", done.as_str()),
+            CliError::Usage(_) => ErrorBody::new(USAGE, message),
+            CliError::TimedOut(_) => ErrorBody::new("timeout", message),
+            CliError::Server(_) | CliError::Other(_) => ErrorBody::new("failed", message),
         }
     }
 
     /// Returns whether standard output was closed (`raftq list | head`). This is not a failure and needs no message.
     pub fn is_broken_pipe(&self) -> bool {
-        let Failure::Other(error) = self else { return false };
+        let CliError::Other(error) = self else { return false };
         error.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::BrokenPipe)
     }
 }
@@ -162,7 +162,7 @@ impl Failure {
 /// The error code for an invalid command line.
 pub const USAGE: &str = "usage";
 
-fn code_of(error: &ClientError) -> &'static str {
+fn error_code(error: &ClientError) -> &'static str {
     match error {
         ClientError::Unreachable { .. } => "unreachable",
         ClientError::NoLeader { .. } => "no_leader",
@@ -174,32 +174,32 @@ fn code_of(error: &ClientError) -> &'static str {
     }
 }
 
-fn exit_of(error: &ClientError) -> Exit {
+fn exit_for_error(error: &ClientError) -> ExitKind {
     match error {
         ClientError::Unreachable { .. } | ClientError::NoLeader { .. } | ClientError::Protocol { .. } => {
-            Exit::Unreachable
+            ExitKind::Unreachable
         }
-        ClientError::Refused(refused) => exit_of_code(&refused.code),
-        ClientError::OutcomeUnknown { .. } => Exit::OutcomeUnknown,
-        ClientError::Timeout { .. } => Exit::TimedOut,
-        ClientError::Usage(_) => Exit::Usage,
+        ClientError::Refused(refused) => exit_for_code(&refused.code),
+        ClientError::OutcomeUnknown { .. } => ExitKind::OutcomeUnknown,
+        ClientError::Timeout { .. } => ExitKind::TimedOut,
+        ClientError::Usage(_) => ExitKind::Usage,
     }
 }
 
 /// Maps an API error code to an exit code. Errors about a job are job failures, and invalid requests are usage errors.
-pub fn exit_of_code(code: &str) -> Exit {
+pub fn exit_for_code(code: &str) -> ExitKind {
     match code {
-        "invalid" | "too_large" | "unsupported_media_type" => Exit::Usage,
+        "invalid" | "too_large" | "unsupported_media_type" => ExitKind::Usage,
         "not_found" | "gone" | "finished" | "not_final" | "not_cancelable" | "canceling" | "not_claimed"
-        | "claimed" | "stale_lease" | "conflict" => Exit::Failed,
-        "unavailable" | "tls_required" => Exit::Unreachable,
-        "outcome_unknown" => Exit::OutcomeUnknown,
-        _ => Exit::Refused,
+        | "claimed" | "stale_lease" | "conflict" => ExitKind::Failed,
+        "unavailable" | "tls_required" => ExitKind::Unreachable,
+        "outcome_unknown" => ExitKind::OutcomeUnknown,
+        _ => ExitKind::Rejected,
     }
 }
 
 /// Adds a hint to the client's error message.
-fn advise(error: &ClientError) -> String {
+fn add_hint(error: &ClientError) -> String {
     match error {
         ClientError::Unreachable { cause, .. } if cause.contains("not signed by any CA") => {
             format!("{error}: name their CA with --ca or RAFTQ_CA")
@@ -242,7 +242,7 @@ fn advise(error: &ClientError) -> String {
 mod tests {
     use super::*;
 
-    fn refused(code: &'static str) -> Failure {
+    fn refused(code: &'static str) -> CliError {
         ClientError::Refused(ErrorBody::new(code, "no")).into()
     }
 
@@ -251,7 +251,7 @@ mod tests {
         let servers = || "a:1".to_string();
         let cause = || "refused".to_string();
         for (failure, code) in [
-            (Failure::usage("what"), 2),
+            (CliError::usage("what"), 2),
             (ClientError::Unreachable { servers: servers(), cause: cause() }.into(), 3),
             (ClientError::NoLeader { servers: servers(), problem: None }.into(), 3),
             (refused("drained"), 4),
@@ -268,7 +268,7 @@ mod tests {
         ] {
             assert_eq!(failure.exit().code(), code, "{failure}");
         }
-        assert_eq!(Exit::Command(77).code(), 77);
+        assert_eq!(ExitKind::Command(77).code(), 77);
     }
 
     #[test]
@@ -276,13 +276,13 @@ mod tests {
         let drained = ClientError::Refused(ErrorBody::new("drained", "closed").with("by", "ops"));
         let unknown = ClientError::OutcomeUnknown { key: "k/0".into(), cause: "silence".into() };
         for (failure, code, details) in [
-            (Failure::from(drained), "drained", serde_json::json!({ "by": "ops" })),
-            (refused("drained").after("3 submitted"), "drained", serde_json::json!({ "done": "3 submitted" })),
-            (Failure::from(unknown), "outcome_unknown", serde_json::json!({ "key": "k/0" })),
+            (CliError::from(drained), "drained", serde_json::json!({ "by": "ops" })),
+            (refused("drained").with_progress("3 submitted"), "drained", serde_json::json!({ "done": "3 submitted" })),
+            (CliError::from(unknown), "outcome_unknown", serde_json::json!({ "key": "k/0" })),
             (ClientError::NoLeader { servers: "a:1".into(), problem: None }.into(), "no_leader", serde_json::json!({})),
-            (Failure::usage("what"), "usage", serde_json::json!({})),
-            (Failure::TimedOut("late".into()), "timeout", serde_json::json!({})),
-            (Failure::Other(anyhow::anyhow!("odd")), "failed", serde_json::json!({})),
+            (CliError::usage("what"), "usage", serde_json::json!({})),
+            (CliError::TimedOut("late".into()), "timeout", serde_json::json!({})),
+            (CliError::Other(anyhow::anyhow!("odd")), "failed", serde_json::json!({})),
         ] {
             let body = failure.body();
             assert_eq!((&*body.code, &serde_json::json!(body.details)), (code, &details), "{failure}");

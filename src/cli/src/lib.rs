@@ -1,8 +1,8 @@
 //! The command-line interface.
 //!
 //! Each group of commands has its own file. A command reads its flags, sends requests through [`raftq_client`], and
-//! prints through [`output::Output`]. A command returns a [`error::Exit`] (0 ok, 1 the job or some IDs failed, 2
-//! usage, 3 unreachable or no leader, 4 rejected, 5 outcome unknown, 6 timeout) or a [`error::Failure`]. A failure is
+//! prints through [`output::Console`]. A command returns a [`error::ExitKind`] (0 ok, 1 the job or some IDs failed, 2
+//! usage, 3 unreachable or no leader, 4 rejected, 5 outcome unknown, 6 timeout) or a [`error::CliError`]. A failure is
 //! printed to standard error as one sentence, or with `--json` as an API error object.
 //!
 //! No other module uses clap or prints.
@@ -27,9 +27,9 @@ use self::{
         beanstalkd, bench, certs, cluster, drain, generated, inspect, list, logs, modify, node, pool, priority, queues,
         rerun, runners, schedule, show, stats, status, submit, token, wait, watch, worker,
     },
-    context::Context,
-    error::{Exit, Failure, Outcome},
-    output::{ColorWhen, Output},
+    context::CliContext,
+    error::{CliError, CliResult, ExitKind},
+    output::{ColorWhen, Console},
     parse::{completion, implicit_separator, suggestions, units},
     requests::{cluster_id_check, token_expiry, token_source},
 };
@@ -54,7 +54,7 @@ use self::{
 )]
 struct Cli {
     #[command(flatten)]
-    common: Common,
+    common: GlobalArgs,
     #[command(subcommand)]
     command: Command,
 }
@@ -62,7 +62,7 @@ struct Cli {
 /// Flags that every command has.
 #[derive(Clone, Debug, clap::Args)]
 #[command(next_help_heading = "Every command")]
-struct Common {
+struct GlobalArgs {
     /// Nodes to ask, separated by commas. Any one of them is enough
     #[arg(
         long,
@@ -76,7 +76,7 @@ struct Common {
     server: Vec<String>,
     /// Speak TLS, and trust nodes whose certificates are signed by a CA in this file (api-ca.pem) [default: the
     /// system's CAs, for servers named with https://]
-    #[arg(long, global = true, env = "RAFTQ_CA", hide_env_values = true, value_name = "FILE", value_parser = units::path())]
+    #[arg(long, global = true, env = "RAFTQ_CA", hide_env_values = true, value_name = "FILE", value_parser = units::parse_path())]
     ca: Option<PathBuf>,
     /// Show the token in this file to the nodes [default: that of RAFTQ_TOKEN or of `raftq login`]
     #[arg(
@@ -85,7 +85,7 @@ struct Common {
         env = "RAFTQ_TOKEN_FILE",
         hide_env_values = true,
         value_name = "FILE",
-        value_parser = units::path()
+        value_parser = units::parse_path()
     )]
     token_file: Option<PathBuf>,
     /// Print JSON instead of a table, and errors as JSON on standard error
@@ -93,7 +93,7 @@ struct Common {
     json: bool,
     /// Give up after this long (90, 90s, 5m, 6h, 2d); commands that wait for jobs have no limit by default [default:
     /// 10s]
-    #[arg(long, global = true, value_name = "TIME", value_parser = units::timeout, hide_default_value = true)]
+    #[arg(long, global = true, value_name = "TIME", value_parser = units::parse_timeout, hide_default_value = true)]
     timeout: Option<Duration>,
     /// Read what the asked node knows, without asking the leader
     #[arg(long, global = true)]
@@ -119,7 +119,7 @@ enum Command {
     /// List jobs
     #[command(
         aliases = ["ps", "ls"],
-        after_help = list::notes()
+        after_help = list::help_notes()
     )]
     List(list::ListArgs),
     /// Show jobs in full
@@ -291,7 +291,7 @@ enum Command {
 }
 
 /// Unsets empty variables, so that `RAFTQ_CA=` in an environment file means no CA.
-fn forget_empty_variables() {
+fn unset_empty_variables() {
     let is_empty = |(name, value): &(OsString, OsString)| name.as_bytes().starts_with(b"RAFTQ_") && value.is_empty();
     for (name, _) in std::env::vars_os().filter(is_empty) {
         // SAFETY: no other thread runs yet.
@@ -301,18 +301,19 @@ fn forget_empty_variables() {
 
 /// Parses the command line, runs the command, and returns its exit code.
 pub fn run() -> ExitCode {
-    forget_empty_variables();
-    completion::answer_shell();
-    let as_meant = |error| implicit_separator::understood(error, &std::env::args_os().skip(1).collect::<Vec<_>>());
+    unset_empty_variables();
+    completion::complete_if_requested();
+    let as_meant =
+        |error| implicit_separator::insert_separator(error, &std::env::args_os().skip(1).collect::<Vec<_>>());
     let cli = match Cli::try_parse().or_else(as_meant) {
         Ok(cli) => cli,
-        Err(error) => return usage_advice(&error),
+        Err(error) => return handle_usage_error(&error),
     };
     let output = match cli.command {
         Command::Node(_) | Command::Worker(_) | Command::Beanstalkd(_) => {
-            Output::choose(cli.common.json).colored(cli.common.color).without_waiting()
+            Console::detect(cli.common.json).with_color(cli.common.color).nonblocking()
         }
-        _ => Output::choose(cli.common.json).colored(cli.common.color),
+        _ => Console::detect(cli.common.json).with_color(cli.common.color),
     };
     let outcome = match cli.command {
         Command::Node(args) => node::run(*args),
@@ -321,11 +322,11 @@ pub fn run() -> ExitCode {
         Command::Completions(args) => generated::completions(output, args),
         Command::Man(args) => generated::man(args),
         Command::Certs(args) => certs::run(output, args),
-        command => ask(&cli.common, command),
+        command => run_client_command(&cli.common, command),
     };
     match outcome {
         Ok(exit) => exit.into(),
-        Err(failure) if failure.is_broken_pipe() => Exit::Ok.into(),
+        Err(failure) if failure.is_broken_pipe() => ExitKind::Ok.into(),
         Err(failure) => {
             output.error(failure.body());
             failure.exit().into()
@@ -335,56 +336,58 @@ pub fn run() -> ExitCode {
 
 /// Handles a command line that clap did not accept. Requests for help or the version also come here, and clap prints
 /// those.
-fn usage_advice(error: &clap::Error) -> ExitCode {
+fn handle_usage_error(error: &clap::Error) -> ExitCode {
     let words: Vec<_> = std::env::args_os().skip(1).collect();
-    let ours = suggestions::advice(error, &words);
+    let ours = suggestions::suggest(error, &words);
     let json = words.iter().take_while(|word| *word != "--").any(|word| word == "--json");
     if !error.use_stderr() {
         return match error.print() {
             Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
-                Output::choose(false).error(Failure::from(output::unwritable(error)).body());
-                Exit::Failed.into()
+                Console::detect(false).error(CliError::from(output::stdout_error(error)).body());
+                ExitKind::Failed.into()
             }
-            _ => Exit::Ok.into(),
+            _ => ExitKind::Ok.into(),
         };
     }
     if !json && ours.is_none() {
         error.exit();
     }
-    let message = ours.unwrap_or_else(|| what_is_wrong(&error.to_string()));
-    Output::choose(json).error(ErrorBody::new(error::USAGE, message));
-    Exit::Usage.into()
+    let message = ours.unwrap_or_else(|| usage_error_summary(&error.to_string()));
+    Console::detect(json).error(ErrorBody::new(error::USAGE, message));
+    ExitKind::Usage.into()
 }
 
 /// The first part of clap's message, in one line, without the usage hint.
-fn what_is_wrong(told: &str) -> String {
+fn usage_error_summary(told: &str) -> String {
     let told = told.strip_prefix("error: ").unwrap_or(told);
     let first = told.split("\n\n").next().unwrap_or(told);
     first.split_whitespace().collect::<Vec<_>>().join(" ")
 }
 
 /// Runs a client command. A single thread is enough and leaves the other cores to the nodes.
-fn ask(common: &Common, command: Command) -> Outcome {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(Failure::from)?;
-    let context = Context::new(common, Output::choose(common.json).colored(common.color))?.warn_of_open_files(common);
+fn run_client_command(common: &GlobalArgs, command: Command) -> CliResult {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(CliError::from)?;
+    let context =
+        CliContext::new(common, Console::detect(common.json).with_color(common.color))?.warn_if_token_exposed(common);
     let (client, output) = (context.client.clone(), context.output);
     // `login` reads its token from standard input.
     let is_login = matches!(command, Command::Login);
-    let outcome = runtime.block_on(cluster_id_check::noticed(client.clone(), output, dispatch(context, command)));
-    token_expiry::Reminder::default().say(&client, output);
-    outcome.map_err(|failure| if is_login { failure } else { token_source::named_in(failure, common) })
+    let outcome =
+        runtime.block_on(cluster_id_check::with_cluster_id_check(client.clone(), output, dispatch(context, command)));
+    token_expiry::ExpiryWarning::default().print_if_due(&client, output);
+    outcome.map_err(|failure| if is_login { failure } else { token_source::add_source_hint(failure, common) })
 }
 
-async fn dispatch(context: Context, command: Command) -> Outcome {
+async fn dispatch(context: CliContext, command: Command) -> CliResult {
     match command {
         Command::Submit(args) => submit::run(&context, *args).await,
-        Command::Run(args) => Box::pin(submit::run_here(&context, *args)).await,
+        Command::Run(args) => Box::pin(submit::submit_and_follow(&context, *args)).await,
         Command::Status(args) => status::run(&context, args).await,
         Command::List(args) => list::run(&context, args).await,
         Command::Logs(args) => logs::run(&context, args).await,
         Command::Tail(args) => logs::follow(&context, args).await,
-        Command::Show(args) => match args.output_of() {
-            Some(ids) => logs::run(&context, logs::LogsArgs::of(ids)).await,
+        Command::Show(args) => match args.output_only_jobs() {
+            Some(ids) => logs::run(&context, logs::LogsArgs::for_jobs(ids)).await,
             None => show::run(&context, args).await,
         },
         Command::Wait(args) => wait::run(&context, args).await,

@@ -59,7 +59,7 @@ pub struct Call {
 }
 
 /// The headers that one attempt adds to a call.
-pub(super) struct Headers<'a> {
+pub(super) struct AttemptHeaders<'a> {
     pub key: Option<&'a str>,
     pub user: Option<&'a str>,
     pub token: Option<Arc<Secret>>,
@@ -166,7 +166,7 @@ impl Call {
         self.method == Method::GET
     }
 
-    pub(super) fn is_about_members(&self) -> bool {
+    pub(super) fn is_membership_change(&self) -> bool {
         self.path.starts_with("/v1/cluster")
     }
 
@@ -183,7 +183,7 @@ impl Call {
     }
 
     /// Builds the HTTP request for one attempt at `node`.
-    pub(super) fn request(&self, node: &Authority, headers: &Headers<'_>) -> Result<Request<Body>, ClientError> {
+    pub(super) fn request(&self, node: &Authority, headers: &AttemptHeaders<'_>) -> Result<Request<Body>, ClientError> {
         let mut request = Request::builder()
             .method(&self.method)
             .uri(format!("http://{}{}", node.as_str(), self.path))

@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use super::{
     Client,
-    call::{Call, Headers},
+    call::{AttemptHeaders, Call},
 };
 
 /// What a node without a cluster sends in place of the cluster's id.
@@ -20,11 +20,11 @@ impl Client {
     /// Groups the configured nodes by cluster, skipping nodes that do not respond. Returns as soon as two clusters are
     /// found.
     pub async fn clusters(&self) -> BTreeMap<String, Vec<String>> {
-        let nodes = self.shared.nodes.all_named();
+        let nodes = self.shared.nodes.configured();
         if nodes.len() < 2 {
             return BTreeMap::new();
         }
-        let mut asking: FuturesUnordered<_> = nodes.iter().map(|node| self.cluster_of(node)).collect();
+        let mut asking: FuturesUnordered<_> = nodes.iter().map(|node| self.fetch_cluster_id(node)).collect();
         let mut clusters = BTreeMap::<String, Vec<String>>::new();
         while let Some(found) = asking.next().await {
             if let Some((cluster, node)) = found {
@@ -37,9 +37,9 @@ impl Client {
         clusters
     }
 
-    async fn cluster_of(&self, node: &Authority) -> Option<(String, String)> {
+    async fn fetch_cluster_id(&self, node: &Authority) -> Option<(String, String)> {
         let end = Instant::now() + TIMEOUT;
-        let headers = Headers { key: None, user: None, token: None, timeout: TIMEOUT, forwards: false };
+        let headers = AttemptHeaders { key: None, user: None, token: None, timeout: TIMEOUT, forwards: false };
         let request = Call::read("/healthz", end).local().request(node, &headers).ok()?;
         let answer = self.shared.transport.send(request, end).await.ok()?;
         let (cluster, _) = answer.headers.get("raftq-index")?.to_str().ok()?.rsplit_once('.')?;

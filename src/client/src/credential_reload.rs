@@ -12,42 +12,42 @@ use std::{
 use raftq_common::token::Secret;
 use tokio::time::Instant;
 
-use super::security::Security;
+use super::security::SecurityConfig;
 
 /// How often the client checks the files for changes. Nodes check their certificates at the same interval.
-const LOOK_INTERVAL: Duration = Duration::from_secs(10);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A file's inode and modification time.
-type Version = Option<(u64, i64, i64)>;
+type FileVersion = Option<(u64, i64, i64)>;
 
 #[derive(Debug)]
-pub(super) struct Files {
+pub(super) struct CredentialFiles {
     token: Option<PathBuf>,
     ca: Option<PathBuf>,
-    seen: Mutex<Seen>,
+    seen: Mutex<LoadedVersions>,
 }
 
 #[derive(Debug)]
-struct Seen {
+struct LoadedVersions {
     at: Instant,
-    token: Version,
-    ca: Version,
+    token: FileVersion,
+    ca: FileVersion,
 }
 
-impl Files {
-    /// Records the current versions of the files, which the client's `Security` must just have been loaded from.
+impl CredentialFiles {
+    /// Records the current versions of the files, which the client's `SecurityConfig` must just have been loaded from.
     pub fn new(token: Option<&Path>, ca: Option<&Path>) -> Self {
-        let seen = Seen { at: Instant::now(), token: token.and_then(version), ca: ca.and_then(version) };
+        let seen = LoadedVersions { at: Instant::now(), token: token.and_then(version), ca: ca.and_then(version) };
         Self { token: token.map(Path::to_owned), ca: ca.map(Path::to_owned), seen: Mutex::new(seen) }
     }
 
-    /// Reloads changed files, at most once per [`LOOK_INTERVAL`]. The files are small enough to read synchronously.
-    pub fn look(&self, security: &Security) {
+    /// Reloads changed files, at most once per [`RELOAD_INTERVAL`]. The files are small enough to read synchronously.
+    pub fn reload_if_changed(&self, security: &SecurityConfig) {
         if self.token.is_none() && self.ca.is_none() {
             return;
         }
         let mut seen = self.seen.lock().expect("nothing panics under this lock");
-        if seen.at.elapsed() < LOOK_INTERVAL {
+        if seen.at.elapsed() < RELOAD_INTERVAL {
             return;
         }
         seen.at = Instant::now();
@@ -59,26 +59,26 @@ impl Files {
         let ca = self.ca.as_deref().and_then(version);
         if let Some(path) = self.ca.as_deref().filter(|_| ca != seen.ca) {
             seen.ca = ca;
-            security.trust_those_in(path);
+            security.reload_ca(path);
         }
     }
 
     /// Rereads the token file, and returns whether the token differs from the rejected one.
-    pub fn have_other_token(&self, security: &Security, refused: Option<&Secret>) -> bool {
+    pub fn is_token_replaced(&self, security: &SecurityConfig, refused: Option<&Secret>) -> bool {
         self.read_token(security);
         security.token().as_deref() != refused
     }
 
     /// Keeps the old token if the file has no valid token, because another process may be writing it.
-    fn read_token(&self, security: &Security) {
+    fn read_token(&self, security: &SecurityConfig) {
         let text = self.token.as_ref().and_then(|path| raftq_common::small_file::read_to_string(path).ok());
         if let Some(secret) = text.and_then(|text| Secret::parse(&text).ok()) {
-            security.show(secret);
+            security.set_token(secret);
         }
     }
 }
 
-fn version(path: &Path) -> Version {
+fn version(path: &Path) -> FileVersion {
     let file = fs::metadata(path).ok()?;
     Some((file.ino(), file.mtime(), file.mtime_nsec()))
 }

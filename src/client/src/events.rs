@@ -28,20 +28,20 @@ pub struct Events {
     client: Client,
     from: Option<String>,
     body: Option<Incoming>,
-    parser: Parser,
+    parser: EventParser,
 }
 
 /// How long a stream tries to reach a node before it fails.
-const PATIENCE: Duration = Duration::from_secs(60);
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(60);
 /// Nodes send their position more often than this, so a stream that is silent for longer is broken.
-const SILENCE_MAX: Duration = Duration::from_secs(45);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(45);
 /// Longer than any event.
 const EVENT_BYTES_MAX: usize = 4 << 20;
 
 impl Client {
     /// Streams all events after `from`, or all new events if `from` is `None`.
     pub fn events(&self, from: Option<String>) -> Events {
-        Events { client: self.clone(), from, body: None, parser: Parser::default() }
+        Events { client: self.clone(), from, body: None, parser: EventParser::default() }
     }
 }
 
@@ -59,7 +59,7 @@ impl Events {
             }
             if self.body.is_none() {
                 self.body = Some(self.open().await?);
-                self.parser = Parser::default();
+                self.parser = EventParser::default();
             }
             if !self.read_more().await {
                 self.body = None;
@@ -70,7 +70,7 @@ impl Events {
     /// Reads more bytes. False if the connection can't be used any longer.
     async fn read_more(&mut self) -> bool {
         let Some(body) = &mut self.body else { return false };
-        match tokio::time::timeout(SILENCE_MAX, body.frame()).await {
+        match tokio::time::timeout(IDLE_TIMEOUT, body.frame()).await {
             Ok(Some(Ok(frame))) => {
                 if let Ok(data) = frame.into_data() {
                     self.parser.bytes.extend_from_slice(&data);
@@ -89,10 +89,12 @@ impl Events {
         let mut gone: Option<ErrorBody> = None;
         for node in nodes.known() {
             nodes.prefer(node);
-            let call = Call::read(path_with_query("/v1/events", &query), Instant::now() + PATIENCE);
+            let call = Call::read(path_with_query("/v1/events", &query), Instant::now() + CONNECT_TIMEOUT);
             match self.client.open(call).await {
                 Err(ClientError::Refused(error)) if error.code == "gone" => {
-                    gone = Some(gone.into_iter().chain([error]).min_by_key(oldest).expect("the list has this error"));
+                    gone = Some(
+                        gone.into_iter().chain([error]).min_by_key(oldest_position).expect("the list has this error"),
+                    );
                 }
                 answered => return Ok(answered?.into_body()),
             }
@@ -102,25 +104,25 @@ impl Events {
 }
 
 /// Returns the position after which the node that returned this error has all events.
-fn oldest(error: &ErrorBody) -> (u64, u32) {
+fn oldest_position(error: &ErrorBody) -> (u64, u32) {
     let kept = error.details.get("oldest").and_then(|oldest| oldest.as_str()?.split_once('.'));
     kept.and_then(|(index, number)| index.parse().ok().zip(number.parse().ok())).unwrap_or((u64::MAX, u32::MAX))
 }
 
 /// Parses events from a stream of bytes that may be split anywhere.
 #[derive(Default)]
-struct Parser {
+struct EventParser {
     bytes: BytesMut,
     event: Event,
 }
 
-impl Parser {
+impl EventParser {
     fn next(&mut self) -> Option<Event> {
         while let Some(end) = self.bytes.iter().position(|byte| *byte == b'\n') {
             let line = String::from_utf8_lossy(&self.bytes[..end]).trim_end_matches('\r').to_owned();
             self.bytes.advance(end + 1);
             if !line.is_empty() {
-                self.take(&line);
+                self.parse_line(&line);
             } else if self.event != Event::default() {
                 return Some(std::mem::take(&mut self.event));
             }
@@ -128,7 +130,7 @@ impl Parser {
         None
     }
 
-    fn take(&mut self, line: &str) {
+    fn parse_line(&mut self, line: &str) {
         let (name, value) = line.split_once(':').unwrap_or((line, ""));
         let value = value.strip_prefix(' ').unwrap_or(value);
         match name {
@@ -149,7 +151,7 @@ mod tests {
     #[test]
     fn events_are_read_from_chunks() {
         let text = ": hello\r\n\r\nid: 17.0\r\nevent: posted\r\ndata: {\"job\":1}\r\n\r\nid:17.1\nevent:finished\ndata:a\ndata:b\n\n";
-        let mut parser = Parser::default();
+        let mut parser = EventParser::default();
         let mut events = Vec::new();
         for chunk in text.as_bytes().chunks(7) {
             parser.bytes.extend_from_slice(chunk);

@@ -5,12 +5,12 @@ use std::sync::{
     atomic::{AtomicU64, Ordering},
 };
 
-pub(super) struct Keys {
+pub(super) struct KeyGenerator {
     name: String,
     next: AtomicU64,
 }
 
-impl Keys {
+impl KeyGenerator {
     /// Generates a name of 96 random bits, so that clients do not collide. Using one name per client keeps the
     /// cluster's table of names small.
     pub fn random() -> Self {

@@ -66,13 +66,13 @@ pub use {
 
 use raftq_api::ErrorBody;
 use raftq_common::{
-    net::{Authority, Opened},
+    net::{Authority, NodeConnection},
     token::Secret,
 };
 
 use self::{
-    call::Headers, credential_reload::Files, idempotency::Keys, nodes::Nodes, retry::Verdict, security::Security,
-    transport::Transport,
+    call::AttemptHeaders, credential_reload::CredentialFiles, idempotency::KeyGenerator, nodes::NodeSelector,
+    retry::RetryDecision, security::SecurityConfig, transport::Transport,
 };
 
 /// Options that apply to all calls of a client.
@@ -106,16 +106,16 @@ impl Options {
 /// A connection pool for one cluster. Clones share it.
 #[derive(Clone)]
 pub struct Client {
-    shared: Arc<Shared>,
+    shared: Arc<ClientInner>,
 }
 
-struct Shared {
+struct ClientInner {
     options: Options,
-    nodes: Nodes,
-    keys: Keys,
+    nodes: NodeSelector,
+    keys: KeyGenerator,
     transport: Transport,
-    security: Security,
-    files: Files,
+    security: SecurityConfig,
+    files: CredentialFiles,
     /// When the token expires, if that is soon, and otherwise 0.
     token_ends_at: AtomicU64,
 }
@@ -139,42 +139,42 @@ impl Client {
 
     /// Like [`Client::trusting`], but authenticates with a token.
     pub fn with_token(options: Options, ca: Option<&Path>, token: Option<Secret>) -> Result<Self, ClientError> {
-        Self::with_token_of(options, ca, token, None)
+        Self::with_token_from_file(options, ca, token, None)
     }
 
     /// Like [`Client::with_token`], for a token that was read from `file`. If the file is replaced, the client switches
     /// to the new token.
     #[doc(hidden)]
-    pub fn with_token_of(
+    pub fn with_token_from_file(
         options: Options,
         ca: Option<&Path>,
         token: Option<Secret>,
         file: Option<&Path>,
     ) -> Result<Self, ClientError> {
-        let security = Security::new(&options.servers, ca)?.showing(token);
-        Self::with(options, security, Files::new(file, ca))
+        let security = SecurityConfig::new(&options.servers, ca)?.with_token(token);
+        Self::from_parts(options, security, CredentialFiles::new(file, ca))
     }
 
     /// Creates a client for the same nodes that authenticates with this token.
     #[doc(hidden)]
-    pub fn showing(&self, token: Secret) -> Result<Self, ClientError> {
-        let security = self.shared.security.clone().showing(Some(token));
-        Self::with(self.shared.options.clone(), security, Files::new(None, None))
+    pub fn clone_with_token(&self, token: Secret) -> Result<Self, ClientError> {
+        let security = self.shared.security.clone().with_token(Some(token));
+        Self::from_parts(self.shared.options.clone(), security, CredentialFiles::new(None, None))
     }
 
     /// A client for one node. It trusts the same CAs as this client.
     pub fn for_node(&self, server: &str, patience: Duration) -> Result<Self, ClientError> {
         let options = Options { patience, ..Options::new(vec![server.to_owned()]) };
-        Self::with(options, self.shared.security.clone(), Files::new(None, None))
+        Self::from_parts(options, self.shared.security.clone(), CredentialFiles::new(None, None))
     }
 
     /// Creates a client with the same credentials but independent node selection, so that failures of long-running
     /// calls do not make this client switch nodes. The new client starts at a random node, which spreads many of them
     /// over the cluster.
     #[doc(hidden)]
-    pub fn apart(&self, attempt: Duration) -> Result<Self, ClientError> {
+    pub fn detached(&self, attempt: Duration) -> Result<Self, ClientError> {
         let options = Options { attempt, ..self.shared.options.clone() };
-        let apart = Self::with(options, self.shared.security.clone(), Files::new(None, None))?;
+        let apart = Self::from_parts(options, self.shared.security.clone(), CredentialFiles::new(None, None))?;
         let known = self.shared.nodes.known();
         apart.shared.nodes.prefer(known[rand::random_range(0..known.len())].clone());
         Ok(apart)
@@ -182,21 +182,22 @@ impl Client {
 
     /// Copies the list of known nodes from another client.
     #[doc(hidden)]
-    pub fn learn_from(&self, other: &Self) {
-        self.shared.nodes.learn(other.shared.nodes.known());
+    pub fn copy_nodes_from(&self, other: &Self) {
+        self.shared.nodes.set_members(other.shared.nodes.known());
     }
 
-    fn with(options: Options, security: Security, files: Files) -> Result<Self, ClientError> {
-        let nodes = Nodes::new(&options.servers)?;
+    fn from_parts(options: Options, security: SecurityConfig, files: CredentialFiles) -> Result<Self, ClientError> {
+        let nodes = NodeSelector::new(&options.servers)?;
         let transport = Transport::new(security.connector());
         let token_ends_at = AtomicU64::new(0);
-        let shared = Shared { options, nodes, keys: Keys::random(), transport, security, files, token_ends_at };
+        let shared =
+            ClientInner { options, nodes, keys: KeyGenerator::random(), transport, security, files, token_ends_at };
         Ok(Self { shared: Arc::new(shared) })
     }
 
     /// Opens a dedicated connection to a node with the client's CA and token, for a load generator.
     #[doc(hidden)]
-    pub async fn connection_to(&self, node: &str) -> std::io::Result<Opened> {
+    pub async fn connection_to(&self, node: &str) -> std::io::Result<NodeConnection> {
         self.shared.security.open(node).await
     }
 
@@ -207,7 +208,7 @@ impl Client {
 
     /// The nodes as the user wrote them, for messages.
     pub fn servers(&self) -> String {
-        self.shared.nodes.named()
+        self.shared.nodes.configured_list()
     }
 
     /// All known nodes, in the form that `--server` accepts: first the preferred node, then members that were learned,
@@ -222,7 +223,7 @@ impl Client {
     /// configured nodes have been replaced. The known nodes are unchanged if no response arrives by `end`.
     pub async fn learn_members(&self, end: Instant) {
         if let Some(members) = self.shared.members_seen_by(&self.shared.nodes.current(), end).await {
-            self.shared.nodes.learn(members);
+            self.shared.nodes.set_members(members);
         }
     }
 
@@ -233,7 +234,7 @@ impl Client {
 
     /// Returns the token's ID and expiry if the last response reported that it expires soon.
     #[doc(hidden)]
-    pub fn token_ends_soon(&self) -> Option<(String, u64)> {
+    pub fn expiring_token(&self) -> Option<(String, u64)> {
         let at = self.shared.token_ends_at.load(Ordering::Relaxed);
         self.shared.security.token().filter(|_| at > 0).map(|token| (token.id().to_owned(), at))
     }
@@ -254,48 +255,48 @@ impl Client {
     /// Sends `call`, follows redirects to the leader, and retries until a response arrives or the deadline passes.
     pub async fn call(&self, call: Call) -> Result<Answer, ClientError> {
         let key = call.is_write().then(|| self.shared.keys.next());
-        let mut tries = Tries::new(&self.shared, &call, key);
+        let mut tries = RetryState::new(&self.shared, &call, key);
         loop {
-            self.shared.files.look(&self.shared.security);
+            self.shared.files.reload_if_changed(&self.shared.security);
             let node = self.shared.nodes.current();
             let headers = tries.headers();
             let (request, shown) = (call.request(&node, &headers)?, headers.token);
             let verdict = tokio::select! {
-                outcome = self.shared.transport.send(request, tries.attempt_end()) => retry::of(&call, outcome),
-                leader = self.successor(&node, &call), if !tries.forwards => tries.superseded(leader),
+                outcome = self.shared.transport.send(request, tries.attempt_deadline()) => retry::decide(&call, outcome),
+                leader = self.find_new_leader(&node, &call), if !tries.forwards => tries.abandon_attempt(leader),
             };
             match verdict {
-                Verdict::Answer(answer) => {
-                    self.shared.nodes.served(&node);
-                    self.shared.note_end_of_token(&answer);
+                RetryDecision::Done(answer) => {
+                    self.shared.nodes.mark_served(&node);
+                    self.shared.record_token_expiry(&answer);
                     return Ok(answer);
                 }
-                Verdict::Refused(refused) => {
-                    self.shared.nodes.served(&node);
-                    if tries.doubts(&refused) {
+                RetryDecision::Rejected(refused) => {
+                    self.shared.nodes.mark_served(&node);
+                    if tries.should_try_another_node(&refused) {
                         self.shared.nodes.avoid(&node, true);
-                    } else if &*refused.code != UNAUTHORIZED || !self.shared.has_other_token(shown.as_deref()) {
-                        return Err(tries.refused(refused));
+                    } else if &*refused.code != UNAUTHORIZED || !self.shared.is_token_replaced(shown.as_deref()) {
+                        return Err(tries.rejection_error(refused));
                     }
-                    tries.followed().await?;
+                    tries.record_redirect().await?;
                 }
-                Verdict::Broken(message) => return Err(tries.broken(&node, message)),
-                Verdict::Follow(leader) => {
-                    self.shared.nodes.reached(&node);
-                    tries.forwards = self.shared.nodes.is_out_of_reach(&leader);
+                RetryDecision::InvalidResponse(message) => return Err(tries.protocol_error(&node, message)),
+                RetryDecision::Redirect(leader) => {
+                    self.shared.nodes.mark_reached(&node);
+                    tries.forwards = self.shared.nodes.is_unreachable(&leader);
                     if !tries.forwards {
                         self.shared.nodes.prefer(leader.clone());
                     }
                     tries.led_to = Some(leader);
-                    tries.followed().await?;
+                    tries.record_redirect().await?;
                 }
-                Verdict::Retry(why) => {
-                    if matches!(why, retry::Retry::NotSent(_)) && tries.led_to.as_ref() == Some(&node) {
-                        self.shared.nodes.is_not_reached(&node);
+                RetryDecision::Retry(why) => {
+                    if matches!(why, retry::RetryReason::NotSent(_)) && tries.led_to.as_ref() == Some(&node) {
+                        self.shared.nodes.mark_unreachable(&node);
                     }
                     tries.forwards = false;
-                    self.shared.nodes.avoid(&node, why.heard());
-                    tries.failed(why).await?;
+                    self.shared.nodes.avoid(&node, why.has_response());
+                    tries.record_failure(why).await?;
                 }
             }
         }
@@ -309,7 +310,7 @@ impl Client {
     /// A frozen leader neither responds nor closes the connection, so a write would otherwise wait out its attempt even
     /// after a failover. Stale information is harmless, because the write keeps its idempotency key and is redirected
     /// back.
-    async fn successor(&self, node: &Authority, call: &Call) -> Authority {
+    async fn find_new_leader(&self, node: &Authority, call: &Call) -> Authority {
         let shared = &self.shared;
         let mut asked = 0;
         tokio::time::sleep(call.wait()).await;
@@ -317,8 +318,8 @@ impl Client {
         loop {
             // The polling interval grows with the outage, so the delay in noticing a recovery is small relative to its
             // length.
-            let pause = (silent_since.elapsed() / PAUSE_DIVISOR).min(SILENCE_BEFORE_ASKING);
-            tokio::time::sleep(if asked == 0 { SILENCE_BEFORE_ASKING } else { pause }).await;
+            let pause = (silent_since.elapsed() / PAUSE_DIVISOR).min(LEADER_PROBE_DELAY);
+            tokio::time::sleep(if asked == 0 { LEADER_PROBE_DELAY } else { pause }).await;
             let Some(other) = shared.nodes.other_than(node, asked) else { return std::future::pending().await };
             asked += 1;
             if let Some(leader) = shared.leader_seen_by(&other).await.filter(|leader| leader != node) {
@@ -329,23 +330,23 @@ impl Client {
 }
 
 /// Longer than a healthy node takes to respond, and short enough for interactive use.
-const SILENCE_BEFORE_ASKING: Duration = Duration::from_millis(250);
+const LEADER_PROBE_DELAY: Duration = Duration::from_millis(250);
 /// The interval between polls of other nodes is the time without a response, divided by this.
 const PAUSE_DIVISOR: u32 = 8;
 
-impl Shared {
+impl ClientInner {
     /// Returns whether the rejected token has since been replaced.
-    fn has_other_token(&self, refused: Option<&Secret>) -> bool {
-        self.files.have_other_token(&self.security, refused)
+    fn is_token_replaced(&self, refused: Option<&Secret>) -> bool {
+        self.files.is_token_replaced(&self.security, refused)
     }
 
-    fn note_end_of_token(&self, answer: &Answer) {
+    fn record_token_expiry(&self, answer: &Answer) {
         let at = answer.headers.get(TOKEN_EXPIRES).and_then(|at| at.to_str().ok()?.parse().ok());
         self.token_ends_at.store(at.unwrap_or(0), Ordering::Relaxed);
     }
 
     async fn leader_seen_by(&self, node: &Authority) -> Option<Authority> {
-        let cluster = self.cluster_seen_by(node, Instant::now() + SILENCE_BEFORE_ASKING).await?;
+        let cluster = self.cluster_seen_by(node, Instant::now() + LEADER_PROBE_DELAY).await?;
         Authority::parse(cluster["leader"]["api"].as_str()?)
     }
 
@@ -360,15 +361,15 @@ impl Shared {
     async fn cluster_seen_by(&self, node: &Authority, end: Instant) -> Option<serde_json::Value> {
         let call = Call::read("/v1/cluster", end).local();
         let timeout = end.saturating_duration_since(Instant::now());
-        let headers = Headers { key: None, user: None, token: self.security.token(), timeout, forwards: false };
+        let headers = AttemptHeaders { key: None, user: None, token: self.security.token(), timeout, forwards: false };
         let answer = self.transport.send(call.request(node, &headers).ok()?, end).await.ok()?;
         answer.json().ok()
     }
 }
 
 /// The state of one call over all its attempts.
-struct Tries<'a> {
-    shared: &'a Shared,
+struct RetryState<'a> {
+    shared: &'a ClientInner,
     call: &'a Call,
     key: Option<Arc<str>>,
     started: Instant,
@@ -388,7 +389,7 @@ struct Tries<'a> {
     leaderless: bool,
     /// The reason for that, if a node gave one.
     problem: Option<String>,
-    last: Option<retry::Retry>,
+    last: Option<retry::RetryReason>,
     /// The target of the last redirect.
     led_to: Option<Authority>,
     /// The client can't reach that leader, perhaps because it can only reach a load balancer, so a node must forward
@@ -397,12 +398,12 @@ struct Tries<'a> {
 }
 
 /// The number of redirects that the client follows immediately. After that, it backs off before each one.
-const FOLLOWS_MAX: u32 = 3;
+const REDIRECTS_MAX: u32 = 3;
 const BACKOFF_FIRST: Duration = Duration::from_millis(15);
 const BACKOFF_MAX: Duration = Duration::from_millis(400);
 
-impl<'a> Tries<'a> {
-    fn new(shared: &'a Shared, call: &'a Call, key: Option<Arc<str>>) -> Self {
+impl<'a> RetryState<'a> {
+    fn new(shared: &'a ClientInner, call: &'a Call, key: Option<Arc<str>>) -> Self {
         Self {
             shared,
             call,
@@ -423,8 +424,8 @@ impl<'a> Tries<'a> {
     }
 
     /// Returns the headers for the next attempt.
-    fn headers(&self) -> Headers<'_> {
-        Headers {
+    fn headers(&self) -> AttemptHeaders<'_> {
+        AttemptHeaders {
             key: self.key.as_deref(),
             user: self.shared.options.user.as_deref(),
             token: self.shared.security.token(),
@@ -441,34 +442,34 @@ impl<'a> Tries<'a> {
 
     /// Returns when the client abandons an attempt. This is shortly after the timeout sent to the server, so that the
     /// server's own response arrives first.
-    fn attempt_end(&self) -> Instant {
+    fn attempt_deadline(&self) -> Instant {
         const GRACE: Duration = Duration::from_millis(100);
         Instant::now() + self.attempt_timeout() + GRACE
     }
 
     /// Abandons the attempt in favor of another leader. The first node may still have received the write.
-    fn superseded(&mut self, leader: Authority) -> Verdict {
+    fn abandon_attempt(&mut self, leader: Authority) -> RetryDecision {
         self.maybe_done |= self.call.is_write();
-        Verdict::Follow(leader)
+        RetryDecision::Redirect(leader)
     }
 
     /// Returns whether to retry a rejected request on another node. Token expiry depends on the node's clock, which may
     /// be wrong. An unknown path may be newer than the node's version. An internal error during a read may be caused by
     /// that node's disk.
-    fn doubts(&mut self, refused: &ErrorBody) -> bool {
+    fn should_try_another_node(&mut self, refused: &ErrorBody) -> bool {
         let has_ended = refused.details.get("reason").is_some_and(|reason| reason == "expired");
         let has_failed = self.call.is_read() && refused.code == "internal";
         if has_failed {
             self.node_failure = Some(refused.clone());
         }
-        let is_doubtful = has_ended || has_failed || self.call.is_new() && retry::is_of_path(refused);
+        let is_doubtful = has_ended || has_failed || self.call.is_new() && retry::is_unknown_route(refused);
         self.doubted += usize::from(is_doubtful);
         is_doubtful && self.doubted < self.shared.nodes.count()
     }
 
     /// Converts a rejection to an error. A rejection implies that nothing was applied, but if an earlier attempt may
     /// have succeeded, only a rejection from the log proves that.
-    fn refused(&self, refused: ErrorBody) -> ClientError {
+    fn rejection_error(&self, refused: ErrorBody) -> ClientError {
         match &self.key {
             Some(key) if self.maybe_done && !retry::is_from_log(self.call, &refused) => {
                 ClientError::OutcomeUnknown { key: key.to_string(), cause: refused.message }
@@ -477,25 +478,25 @@ impl<'a> Tries<'a> {
         }
     }
 
-    fn broken(&self, node: &Authority, message: String) -> ClientError {
+    fn protocol_error(&self, node: &Authority, message: String) -> ClientError {
         match &self.key {
             Some(key) if self.maybe_done => ClientError::OutcomeUnknown { key: key.to_string(), cause: message },
             _ => ClientError::Protocol { server: node.to_string(), message },
         }
     }
 
-    async fn followed(&mut self) -> Result<(), ClientError> {
+    async fn record_redirect(&mut self) -> Result<(), ClientError> {
         self.follows += 1;
-        if self.follows > FOLLOWS_MAX { self.back_off().await } else { self.check_deadline(Instant::now()) }
+        if self.follows > REDIRECTS_MAX { self.back_off().await } else { self.check_deadline(Instant::now()) }
     }
 
-    async fn failed(&mut self, why: retry::Retry) -> Result<(), ClientError> {
+    async fn record_failure(&mut self, why: retry::RetryReason) -> Result<(), ClientError> {
         self.maybe_done |= self.call.is_write() && why.may_have_happened();
-        if let retry::Retry::NoLeader(problem) = &why {
+        if let retry::RetryReason::NoLeader(problem) = &why {
             self.leaderless = true;
             self.problem = problem.clone().or(self.problem.take());
         }
-        self.unconnected = if matches!(why, retry::Retry::NotSent(_)) { self.unconnected + 1 } else { 0 };
+        self.unconnected = if matches!(why, retry::RetryReason::NotSent(_)) { self.unconnected + 1 } else { 0 };
         // The failed node has stopped and no other node runs, so its error is the best explanation.
         if self.unconnected >= self.shared.nodes.count()
             && let Some(error) = self.node_failure.take()
@@ -505,14 +506,14 @@ impl<'a> Tries<'a> {
         self.failures += 1;
         self.follows = 0;
         self.last = Some(why);
-        if self.hopeless() {
+        if self.should_fail_fast() {
             return Err(self.give_up());
         }
         self.back_off().await
     }
 
     /// No node has ever been reached. A person at a terminal should learn that soon, not at the deadline.
-    fn hopeless(&self) -> bool {
+    fn should_fail_fast(&self) -> bool {
         !self.maybe_done
             && !self.shared.nodes.ever_reached()
             && self.started.elapsed() >= self.shared.options.patience
@@ -532,10 +533,10 @@ impl<'a> Tries<'a> {
     }
 
     fn give_up(&self) -> ClientError {
-        if let (Some(retry::Retry::Busy(error)), false) = (&self.last, self.maybe_done) {
+        if let (Some(retry::RetryReason::Busy(error)), false) = (&self.last, self.maybe_done) {
             return ClientError::Refused(error.clone());
         }
-        let servers = self.shared.nodes.named();
+        let servers = self.shared.nodes.configured_list();
         let unsaid = if self.follows > 0 { "redirected without end" } else { "no time was left for it" };
         let cause = self.last.as_ref().map_or_else(|| unsaid.into(), ToString::to_string);
         match &self.key {
@@ -543,7 +544,9 @@ impl<'a> Tries<'a> {
             _ if !self.shared.nodes.ever_reached() => ClientError::Unreachable { servers, cause },
             // The missing leader matters more to the user than other nodes that are down, and may be caused by them.
             _ if self.leaderless => ClientError::NoLeader { servers, problem: self.problem.clone() },
-            _ if matches!(self.last, Some(retry::Retry::NotSent(_))) => ClientError::Unreachable { servers, cause },
+            _ if matches!(self.last, Some(retry::RetryReason::NotSent(_))) => {
+                ClientError::Unreachable { servers, cause }
+            }
             _ => ClientError::Timeout { servers, cause },
         }
     }

@@ -13,9 +13,9 @@ use super::ClientError;
 const KNOWN_MAX: usize = 32;
 
 /// How long the client avoids an unreachable leader that other nodes keep redirecting to.
-const OUT_OF_REACH: Duration = Duration::from_secs(30);
+const UNREACHABLE_COOLDOWN: Duration = Duration::from_secs(30);
 
-pub(super) struct Nodes {
+pub(super) struct NodeSelector {
     /// Held for a few instructions, never across an await.
     inner: Mutex<Inner>,
 }
@@ -32,7 +32,7 @@ struct Inner {
     out_of_reach: Option<(Authority, Instant)>,
 }
 
-impl Nodes {
+impl NodeSelector {
     pub fn new(servers: &[String]) -> Result<Self, ClientError> {
         let mut known = Vec::new();
         for server in servers.iter().flat_map(|list| list.split(',')).filter(|server| !server.trim().is_empty()) {
@@ -72,13 +72,13 @@ impl Nodes {
         self.lock().known.len()
     }
 
-    pub fn named(&self) -> String {
+    pub fn configured_list(&self) -> String {
         let inner = self.lock();
         let named: Vec<String> = inner.known[..inner.named].iter().map(ToString::to_string).collect();
         named.join(", ")
     }
 
-    pub fn all_named(&self) -> Vec<Authority> {
+    pub fn configured(&self) -> Vec<Authority> {
         let inner = self.lock();
         inner.known[..inner.named].to_vec()
     }
@@ -87,7 +87,7 @@ impl Nodes {
         !self.lock().heard.is_empty()
     }
 
-    pub fn reached(&self, node: &Authority) {
+    pub fn mark_reached(&self, node: &Authority) {
         let mut inner = self.lock();
         if !inner.heard.contains(node) {
             inner.heard.insert(node.clone());
@@ -95,8 +95,8 @@ impl Nodes {
     }
 
     /// Records that `node` served or rejected a request.
-    pub fn served(&self, node: &Authority) {
-        self.reached(node);
+    pub fn mark_served(&self, node: &Authority) {
+        self.mark_reached(node);
         self.lock().unserved_since = None;
     }
 
@@ -105,14 +105,14 @@ impl Nodes {
     }
 
     /// Records that the leader from a redirect was unreachable.
-    pub fn is_not_reached(&self, leader: &Authority) {
+    pub fn mark_unreachable(&self, leader: &Authority) {
         self.lock().out_of_reach = Some((leader.clone(), Instant::now()));
     }
 
     /// Returns whether this leader was recently unreachable.
-    pub fn is_out_of_reach(&self, leader: &Authority) -> bool {
+    pub fn is_unreachable(&self, leader: &Authority) -> bool {
         let known = self.lock().out_of_reach.clone();
-        known.is_some_and(|(known, tried)| known == *leader && tried.elapsed() < OUT_OF_REACH)
+        known.is_some_and(|(known, tried)| known == *leader && tried.elapsed() < UNREACHABLE_COOLDOWN)
     }
 
     /// Makes `leader` the preferred node.
@@ -130,7 +130,7 @@ impl Nodes {
     /// preferred, the next node in the list replaces it.
     pub fn avoid(&self, node: &Authority, heard: bool) {
         if heard {
-            self.reached(node);
+            self.mark_reached(node);
         }
         let mut inner = self.lock();
         inner.unserved_since.get_or_insert_with(Instant::now);
@@ -147,7 +147,7 @@ impl Nodes {
     }
 
     /// Sets the members of the cluster. Learned nodes that are no longer members are forgotten.
-    pub fn learn(&self, members: Vec<Authority>) {
+    pub fn set_members(&self, members: Vec<Authority>) {
         let mut inner = self.lock();
         let current = inner.known[inner.at].clone();
         let named = inner.named;
@@ -188,7 +188,7 @@ mod tests {
 
     #[test]
     fn nodes_move_on_only_once_per_failure() {
-        let nodes = Nodes::new(&["a:1,b:2".into(), "c:3".into(), "a:1".into()]).expect("valid list");
+        let nodes = NodeSelector::new(&["a:1,b:2".into(), "c:3".into(), "a:1".into()]).expect("valid list");
         let first = nodes.current();
         nodes.avoid(&first, false);
         nodes.avoid(&first, false);
@@ -197,35 +197,35 @@ mod tests {
         assert_eq!(nodes.current().to_string(), "d:4");
         nodes.avoid(&nodes.current(), false);
         assert_eq!(nodes.current().to_string(), "a:1");
-        assert_eq!(nodes.named(), "a:1, b:2, c:3");
+        assert_eq!(nodes.configured_list(), "a:1, b:2, c:3");
     }
 
     #[test]
     fn members_take_the_place_of_those_learned_before() {
         let parse = |text: &str| Authority::parse(text).expect("valid");
-        let nodes = Nodes::new(&["a:1,b:2".into()]).expect("valid list");
-        let known = |nodes: &Nodes| nodes.known().iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
-        nodes.learn(vec![parse("b:2"), parse("c:3"), parse("d:4")]);
+        let nodes = NodeSelector::new(&["a:1,b:2".into()]).expect("valid list");
+        let known = |nodes: &NodeSelector| nodes.known().iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
+        nodes.set_members(vec![parse("b:2"), parse("c:3"), parse("d:4")]);
         assert_eq!(known(&nodes), "a:1,b:2,c:3,d:4");
         nodes.prefer(parse("d:4"));
-        nodes.learn(vec![parse("d:4"), parse("e:5")]);
+        nodes.set_members(vec![parse("d:4"), parse("e:5")]);
         assert_eq!(known(&nodes), "d:4,e:5,a:1,b:2");
-        nodes.learn(vec![parse("e:5")]);
+        nodes.set_members(vec![parse("e:5")]);
         assert_eq!(known(&nodes), "d:4,e:5,a:1,b:2", "the one that answers stays");
-        assert_eq!(nodes.named(), "a:1, b:2");
+        assert_eq!(nodes.configured_list(), "a:1, b:2");
     }
 
     #[test]
     fn nodes_are_unserved_from_the_first_failure_until_one_serves() {
-        let nodes = Nodes::new(&["a:1,b:2".into()]).expect("valid list");
+        let nodes = NodeSelector::new(&["a:1,b:2".into()]).expect("valid list");
         assert_eq!(nodes.unserved_since(), None);
         nodes.avoid(&nodes.current(), false);
         let since = nodes.unserved_since();
         assert!(since.is_some());
         nodes.avoid(&nodes.current(), true);
-        nodes.reached(&nodes.current());
+        nodes.mark_reached(&nodes.current());
         assert_eq!(nodes.unserved_since(), since, "an excuse is an answer, and serves nobody");
-        nodes.served(&nodes.current());
+        nodes.mark_served(&nodes.current());
         assert_eq!(nodes.unserved_since(), None);
     }
 }

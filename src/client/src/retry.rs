@@ -7,24 +7,24 @@ use raftq_common::net::Authority;
 
 use super::{
     Call,
-    transport::{Answer, NoAnswer},
+    transport::{Answer, TransportError},
 };
 
 #[derive(Debug)]
-pub(super) enum Verdict {
-    Answer(Answer),
+pub(super) enum RetryDecision {
+    Done(Answer),
     /// Send the request to this node.
-    Follow(Authority),
+    Redirect(Authority),
     /// Retry the request after a backoff.
-    Retry(Retry),
-    Refused(ErrorBody),
+    Retry(RetryReason),
+    Rejected(ErrorBody),
     /// The response does not come from a raftq node.
-    Broken(String),
+    InvalidResponse(String),
 }
 
 /// The reason for a retry.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Retry {
+pub(super) enum RetryReason {
     #[error("{0}")]
     NotSent(String),
     #[error("{0}")]
@@ -41,50 +41,50 @@ pub(super) enum Retry {
     Busy(ErrorBody),
 }
 
-impl Retry {
+impl RetryReason {
     /// Returns whether a write may be in the log even though it was not acknowledged.
     pub fn may_have_happened(&self) -> bool {
-        matches!(self, Retry::Lost(_) | Retry::Unknown)
+        matches!(self, RetryReason::Lost(_) | RetryReason::Unknown)
     }
 
     /// Returns whether the node responded at all.
-    pub fn heard(&self) -> bool {
-        !matches!(self, Retry::NotSent(_) | Retry::Lost(_))
+    pub fn has_response(&self) -> bool {
+        !matches!(self, RetryReason::NotSent(_) | RetryReason::Lost(_))
     }
 }
 
-pub(super) fn of(call: &Call, outcome: Result<Answer, NoAnswer>) -> Verdict {
+pub(super) fn decide(call: &Call, outcome: Result<Answer, TransportError>) -> RetryDecision {
     match outcome {
-        Err(NoAnswer::NotSent(cause)) => Verdict::Retry(Retry::NotSent(cause)),
-        Err(NoAnswer::Lost(cause)) => Verdict::Retry(Retry::Lost(cause)),
-        Ok(answer) if answer.status.is_success() => Verdict::Answer(answer),
-        Ok(answer) if answer.status == StatusCode::TEMPORARY_REDIRECT => follow(&answer),
-        Ok(answer) => refusal(call, &answer),
+        Err(TransportError::NotSent(cause)) => RetryDecision::Retry(RetryReason::NotSent(cause)),
+        Err(TransportError::Lost(cause)) => RetryDecision::Retry(RetryReason::Lost(cause)),
+        Ok(answer) if answer.status.is_success() => RetryDecision::Done(answer),
+        Ok(answer) if answer.status == StatusCode::TEMPORARY_REDIRECT => decide_redirect(&answer),
+        Ok(answer) => decide_rejection(call, &answer),
     }
 }
 
-fn follow(answer: &Answer) -> Verdict {
+fn decide_redirect(answer: &Answer) -> RetryDecision {
     let location = answer.headers.get(header::LOCATION).and_then(|value| value.to_str().ok());
-    match location.and_then(Authority::parse).or_else(|| leader_of(answer)) {
-        Some(leader) => Verdict::Follow(leader),
-        None => Verdict::Broken("a redirect that names no node".into()),
+    match location.and_then(Authority::parse).or_else(|| leader_address(answer)) {
+        Some(leader) => RetryDecision::Redirect(leader),
+        None => RetryDecision::InvalidResponse("a redirect that names no node".into()),
     }
 }
 
 /// The leader's api address from `details.leader`.
-fn leader_of(answer: &Answer) -> Option<Authority> {
+fn leader_address(answer: &Answer) -> Option<Authority> {
     let envelope: ErrorEnvelope = serde_json::from_slice(&answer.body).ok()?;
     let leader = envelope.error.details.get("leader")?;
     Authority::parse(leader.as_str().or_else(|| leader["api"].as_str())?)
 }
 
 /// The reason why there is no leader.
-fn problem_of(error: &ErrorBody) -> Option<String> {
+fn no_leader_reason(error: &ErrorBody) -> Option<String> {
     Some(error.details.get("problem")?.as_str()?.to_owned())
 }
 
 /// Decodes the error in a node's response.
-pub(super) fn error_of(answer: &Answer) -> Option<ErrorBody> {
+pub(super) fn decode_error(answer: &Answer) -> Option<ErrorBody> {
     serde_json::from_slice(&answer.body).ok().map(|ErrorEnvelope { error }| error)
 }
 
@@ -105,36 +105,36 @@ pub(super) fn is_from_log(call: &Call, refused: &ErrorBody) -> bool {
         "queue_full",
         "drained",
     ];
-    let is_missing = refused.code == "not_found" && !is_of_path(refused);
-    (codes.contains(&&*refused.code) || is_missing) && !call.is_about_members()
+    let is_missing = refused.code == "not_found" && !is_unknown_route(refused);
+    (codes.contains(&&*refused.code) || is_missing) && !call.is_membership_change()
 }
 
 /// Returns whether the node does not know the path. A `not_found` error for a missing resource has details.
-pub(super) fn is_of_path(refused: &ErrorBody) -> bool {
+pub(super) fn is_unknown_route(refused: &ErrorBody) -> bool {
     refused.code == "not_found" && refused.details.is_empty()
 }
 
-fn refusal(call: &Call, answer: &Answer) -> Verdict {
-    let Some(error) = error_of(answer) else {
+fn decide_rejection(call: &Call, answer: &Answer) -> RetryDecision {
+    let Some(error) = decode_error(answer) else {
         let message = format!("status {} without an error body", answer.status.as_u16());
         let is_gateway = matches!(answer.status.as_u16(), 502..=504);
         // A load balancer may have forwarded the write and lost the node's response.
         return match is_gateway && call.is_write() {
-            true => Verdict::Retry(Retry::Lost(message)),
-            false => Verdict::Broken(message),
+            true => RetryDecision::Retry(RetryReason::Lost(message)),
+            false => RetryDecision::InvalidResponse(message),
         };
     };
     match &*error.code {
-        "no_leader" => match leader_of(answer) {
-            Some(leader) => Verdict::Follow(leader),
-            None => Verdict::Retry(Retry::NoLeader(problem_of(&error))),
+        "no_leader" => match leader_address(answer) {
+            Some(leader) => RetryDecision::Redirect(leader),
+            None => RetryDecision::Retry(RetryReason::NoLeader(no_leader_reason(&error))),
         },
         // A timeout with details explains the delay, so the caller decides whether to keep waiting.
-        "timeout" if error.details.is_empty() => Verdict::Retry(Retry::TimedOut),
-        "busy" => Verdict::Retry(Retry::Busy(error)),
-        "outcome_unknown" => Verdict::Retry(Retry::Unknown),
+        "timeout" if error.details.is_empty() => RetryDecision::Retry(RetryReason::TimedOut),
+        "busy" => RetryDecision::Retry(RetryReason::Busy(error)),
+        "outcome_unknown" => RetryDecision::Retry(RetryReason::Unknown),
         // The node itself failed. A write is safe to retry with its key, and only a response reveals its outcome.
-        "internal" if call.is_write() => Verdict::Retry(Retry::Unknown),
-        _ => Verdict::Refused(error),
+        "internal" if call.is_write() => RetryDecision::Retry(RetryReason::Unknown),
+        _ => RetryDecision::Rejected(error),
     }
 }

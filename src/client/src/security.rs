@@ -8,8 +8,8 @@ use std::{
 
 use hyper::Uri;
 use raftq_common::{
-    net::Opened,
-    tls::{Connector, Trust},
+    net::NodeConnection,
+    tls::{Connector, TrustStore},
     token::Secret,
 };
 use tower_service::Service;
@@ -21,13 +21,13 @@ const HTTP: &str = "http://";
 
 /// A client uses TLS with all nodes or with none, because the cluster reports member addresses without a scheme.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Security {
-    trust: Option<Trust>,
+pub(super) struct SecurityConfig {
+    trust: Option<TrustStore>,
     /// Shared between clones, so a new token applies to all of them.
     token: Arc<RwLock<Option<Arc<Secret>>>>,
 }
 
-impl Security {
+impl SecurityConfig {
     /// Enables TLS if a server address starts with `https://`, or if a CA is given and no address starts with
     /// `http://`. Without a CA, the client trusts the system's CAs.
     pub fn new(servers: &[String], ca: Option<&Path>) -> Result<Self, ClientError> {
@@ -39,13 +39,13 @@ impl Security {
             (true, false) => Ok(Self::default()),
             (false, false) if ca.is_none() => Ok(Self::default()),
             (false, _) => {
-                let trust = Trust::new(ca).map_err(|error| ClientError::Usage(error.to_string()))?;
+                let trust = TrustStore::new(ca).map_err(|error| ClientError::Usage(error.to_string()))?;
                 Ok(Self { trust: Some(trust), token: Arc::default() })
             }
         }
     }
 
-    pub fn showing(self, token: Option<Secret>) -> Self {
+    pub fn with_token(self, token: Option<Secret>) -> Self {
         Self { token: Arc::new(RwLock::new(token.map(Arc::new))), ..self }
     }
 
@@ -54,15 +54,15 @@ impl Security {
     }
 
     /// Uses this token for future requests.
-    pub fn show(&self, token: Secret) {
+    pub fn set_token(&self, token: Secret) {
         *self.token.write().expect("nothing panics under this lock") = Some(Arc::new(token));
     }
 
     /// Replaces the trusted CAs with the CAs in this file, unless the file has none.
-    pub fn trust_those_in(&self, ca: &Path) {
+    pub fn reload_ca(&self, ca: &Path) {
         if let Some(trust) = &self.trust {
             // Another process may be writing the file. The next change triggers another reload.
-            let _ = trust.renew(ca);
+            let _ = trust.reload(ca);
         }
     }
 
@@ -71,11 +71,11 @@ impl Security {
     }
 
     /// Opens a connection to `host:port` with these TLS settings and this token.
-    pub async fn open(&self, node: &str) -> io::Result<Opened> {
+    pub async fn open(&self, node: &str) -> io::Result<NodeConnection> {
         let uri = Uri::try_from(format!("http://{node}/")).map_err(io::Error::other)?;
         let wire = Box::new(self.connector().call(uri).await?.into_inner());
         let header = |token: Arc<Secret>| format!("authorization: Bearer {}\r\nraftq-forward: 0\r\n", token.reveal());
-        Ok(Opened { wire, node: node.to_owned(), headers: self.token().map(header).unwrap_or_default().into() })
+        Ok(NodeConnection { wire, node: node.to_owned(), headers: self.token().map(header).unwrap_or_default().into() })
     }
 
     /// Returns the prefix for `host:port` that makes another client use TLS if this one does.
@@ -94,7 +94,7 @@ mod tests {
     fn tls_is_spoken_with_all_servers_or_with_none() {
         let place = Certificates::new(&[], now());
         let ca = &*place.path("ca/api-ca.pem");
-        let asked = |servers: &str, ca: Option<&Path>| Security::new(&[servers.to_owned()], ca);
+        let asked = |servers: &str, ca: Option<&Path>| SecurityConfig::new(&[servers.to_owned()], ca);
         let scheme = |servers: &str, ca: Option<&Path>| asked(servers, ca).expect("valid").scheme();
         assert_eq!(scheme("a:1, b:2", None), "");
         assert_eq!(scheme("a:1, b:2", Some(ca)), HTTPS);

@@ -13,13 +13,13 @@ use hyper::{
 use tokio::time::Instant;
 
 use super::{
-    Call, Client, ClientError, Tries,
-    retry::{self, Verdict},
-    transport::{Answer, NoAnswer, innermost},
+    Call, Client, ClientError, RetryState,
+    retry::{self, RetryDecision},
+    transport::{Answer, TransportError, root_cause},
 };
 
 /// The connection is considered broken if a node stalls for this long in the middle of a response.
-const SILENCE_MAX: Duration = Duration::from_secs(30);
+const IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 const MEDIA_TYPE: &str = "application/octet-stream";
 
 /// A response that arrives in chunks.
@@ -36,7 +36,7 @@ impl Download {
     /// The next chunk, or `None` after the last one.
     pub async fn next(&mut self) -> Result<Option<Bytes>, ClientError> {
         loop {
-            match tokio::time::timeout(SILENCE_MAX, self.body.frame()).await {
+            match tokio::time::timeout(IDLE_TIMEOUT, self.body.frame()).await {
                 Ok(None) => return Ok(None),
                 Ok(Some(Ok(frame))) => {
                     // Trailers are not used.
@@ -44,13 +44,13 @@ impl Download {
                         return Ok(Some(data));
                     }
                 }
-                Ok(Some(Err(error))) => return Err(self.broke_off(innermost(&error))),
-                Err(_) => return Err(self.broke_off("nothing more arrived".to_owned())),
+                Ok(Some(Err(error))) => return Err(self.interrupted_error(root_cause(&error))),
+                Err(_) => return Err(self.interrupted_error("nothing more arrived".to_owned())),
             }
         }
     }
 
-    fn broke_off(&self, cause: String) -> ClientError {
+    fn interrupted_error(&self, cause: String) -> ClientError {
         ClientError::Timeout { servers: self.server.clone(), cause: format!("the answer broke off: {cause}") }
     }
 }
@@ -68,35 +68,37 @@ impl Client {
     /// Returns once the response headers have arrived. The body is read later.
     pub(super) async fn open(&self, call: Call) -> Result<Response<Incoming>, ClientError> {
         let shared = &self.shared;
-        let mut tries = Tries::new(shared, &call, None);
+        let mut tries = RetryState::new(shared, &call, None);
         loop {
             let node = shared.nodes.current();
             let request = call.request(&node, &tries.headers())?;
-            let head = tokio::time::timeout_at(tries.attempt_end(), shared.transport.open(request)).await;
-            let outcome = match head.unwrap_or_else(|_| Err(NoAnswer::Lost("no answer in time".into()))) {
+            let head = tokio::time::timeout_at(tries.attempt_deadline(), shared.transport.open(request)).await;
+            let outcome = match head.unwrap_or_else(|_| Err(TransportError::Lost("no answer in time".into()))) {
                 Ok(response) if response.status().is_success() => {
-                    shared.nodes.served(&node);
+                    shared.nodes.mark_served(&node);
                     return Ok(response);
                 }
-                Ok(response) => Answer::collect(response, tries.attempt_end()).await,
+                Ok(response) => Answer::collect(response, tries.attempt_deadline()).await,
                 Err(no_answer) => Err(no_answer),
             };
-            match retry::of(&call, outcome) {
-                Verdict::Follow(leader) => {
+            match retry::decide(&call, outcome) {
+                RetryDecision::Redirect(leader) => {
                     shared.nodes.prefer(leader);
-                    tries.followed().await?;
+                    tries.record_redirect().await?;
                 }
-                Verdict::Retry(why) => {
-                    shared.nodes.avoid(&node, why.heard());
-                    tries.failed(why).await?;
+                RetryDecision::Retry(why) => {
+                    shared.nodes.avoid(&node, why.has_response());
+                    tries.record_failure(why).await?;
                 }
-                Verdict::Refused(error) if tries.doubts(&error) => {
+                RetryDecision::Rejected(error) if tries.should_try_another_node(&error) => {
                     shared.nodes.avoid(&node, true);
-                    tries.followed().await?;
+                    tries.record_redirect().await?;
                 }
-                Verdict::Refused(error) => return Err(ClientError::Refused(error)),
-                Verdict::Broken(message) => return Err(ClientError::Protocol { server: node.to_string(), message }),
-                Verdict::Answer(_) => {
+                RetryDecision::Rejected(error) => return Err(ClientError::Refused(error)),
+                RetryDecision::InvalidResponse(message) => {
+                    return Err(ClientError::Protocol { server: node.to_string(), message });
+                }
+                RetryDecision::Done(_) => {
                     let message = "an answer in place of a stream".to_owned();
                     return Err(ClientError::Protocol { server: node.to_string(), message });
                 }
@@ -127,12 +129,12 @@ impl Client {
         let unknown = |cause| ClientError::OutcomeUnknown { key: "none".to_owned(), cause };
         match outcome {
             Ok(answer) if answer.status.is_success() => Ok(answer),
-            Ok(answer) => Err(retry::error_of(&answer).map_or_else(
+            Ok(answer) => Err(retry::decode_error(&answer).map_or_else(
                 || ClientError::Protocol { server: node.to_string(), message: answer.status.to_string() },
                 ClientError::Refused,
             )),
-            Err(NoAnswer::NotSent(cause)) => Err(ClientError::Unreachable { servers: node.to_string(), cause }),
-            Err(NoAnswer::Lost(cause)) => Err(unknown(cause)),
+            Err(TransportError::NotSent(cause)) => Err(ClientError::Unreachable { servers: node.to_string(), cause }),
+            Err(TransportError::Lost(cause)) => Err(unknown(cause)),
         }
     }
 }

@@ -17,8 +17,8 @@ use tokio::{
 use super::{Call, Client, ClientError, Method, Options};
 
 /// What a scripted node does with one request.
-enum Reply {
-    Say(u16, Value),
+enum ScriptedReply {
+    Respond(u16, Value),
     /// 307 to another node.
     Redirect(String),
     /// Reads the request and closes the connection.
@@ -29,27 +29,27 @@ enum Reply {
 
 /// A request that a node received.
 #[derive(Clone, Debug, PartialEq)]
-struct Heard {
+struct ReceivedRequest {
     line: String,
     key: Option<String>,
     forward: Option<String>,
     body: String,
 }
 
-struct Node {
+struct MockNode {
     address: String,
-    heard: Arc<Mutex<Vec<Heard>>>,
+    heard: Arc<Mutex<Vec<ReceivedRequest>>>,
     task: JoinHandle<()>,
 }
 
-impl Drop for Node {
+impl Drop for MockNode {
     fn drop(&mut self) {
         self.task.abort();
     }
 }
 
-impl Node {
-    async fn start(script: impl IntoIterator<Item = Reply>) -> Self {
+impl MockNode {
+    async fn start(script: impl IntoIterator<Item = ScriptedReply>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
         let address = listener.local_addr().expect("bound").to_string();
         let heard = Arc::default();
@@ -58,7 +58,7 @@ impl Node {
         Self { address, heard, task }
     }
 
-    fn heard(&self) -> Vec<Heard> {
+    fn heard(&self) -> Vec<ReceivedRequest> {
         self.heard.lock().expect("not poisoned").clone()
     }
 
@@ -67,22 +67,30 @@ impl Node {
     }
 }
 
-async fn serve(listener: TcpListener, script: Arc<Mutex<VecDeque<Reply>>>, heard: Arc<Mutex<Vec<Heard>>>) {
+async fn serve(
+    listener: TcpListener,
+    script: Arc<Mutex<VecDeque<ScriptedReply>>>,
+    heard: Arc<Mutex<Vec<ReceivedRequest>>>,
+) {
     let mut connections = tokio::task::JoinSet::new();
     while let Ok((stream, _)) = listener.accept().await {
         connections.spawn(converse(stream, Arc::clone(&script), Arc::clone(&heard)));
     }
 }
 
-async fn converse(mut stream: TcpStream, script: Arc<Mutex<VecDeque<Reply>>>, heard: Arc<Mutex<Vec<Heard>>>) {
+async fn converse(
+    mut stream: TcpStream,
+    script: Arc<Mutex<VecDeque<ScriptedReply>>>,
+    heard: Arc<Mutex<Vec<ReceivedRequest>>>,
+) {
     while let Some(request) = read_request(&mut stream).await {
         heard.lock().expect("not poisoned").push(request);
         let reply = script.lock().expect("not poisoned").pop_front().expect("the script covers every request");
         let (status, location, body) = match reply {
-            Reply::Say(status, body) => (status, String::new(), body.to_string()),
-            Reply::Redirect(to) => (307, format!("location: http://{to}/v1/jobs\r\n"), "{}".into()),
-            Reply::Drop => return,
-            Reply::Hang => return std::future::pending().await,
+            ScriptedReply::Respond(status, body) => (status, String::new(), body.to_string()),
+            ScriptedReply::Redirect(to) => (307, format!("location: http://{to}/v1/jobs\r\n"), "{}".into()),
+            ScriptedReply::Drop => return,
+            ScriptedReply::Hang => return std::future::pending().await,
         };
         let text = format!("HTTP/1.1 {status} X\r\n{location}content-length: {}\r\n\r\n{body}", body.len());
         if stream.write_all(text.as_bytes()).await.is_err() {
@@ -91,7 +99,7 @@ async fn converse(mut stream: TcpStream, script: Arc<Mutex<VecDeque<Reply>>>, he
     }
 }
 
-async fn read_request(stream: &mut TcpStream) -> Option<Heard> {
+async fn read_request(stream: &mut TcpStream) -> Option<ReceivedRequest> {
     let mut bytes = Vec::new();
     let head_end = loop {
         if let Some(end) = bytes.windows(4).position(|window| window == b"\r\n\r\n") {
@@ -112,7 +120,7 @@ async fn read_request(stream: &mut TcpStream) -> Option<Heard> {
         stream.read_buf(&mut bytes).await.ok().filter(|read| *read > 0)?;
     }
     let body = String::from_utf8(bytes[head_end..].to_vec()).expect("JSON is text");
-    Some(Heard {
+    Some(ReceivedRequest {
         line: head.lines().next().unwrap_or("").to_owned(),
         key: header("idempotency-key"),
         forward: header("raftq-forward"),
@@ -120,7 +128,7 @@ async fn read_request(stream: &mut TcpStream) -> Option<Heard> {
     })
 }
 
-fn client(nodes: &[&Node]) -> Client {
+fn client(nodes: &[&MockNode]) -> Client {
     client_of(nodes.iter().map(|node| node.address.clone()).collect())
 }
 
@@ -153,8 +161,12 @@ async fn nobody() -> String {
 
 #[tokio::test]
 async fn redirect_is_followed_with_the_same_key_and_remembered() {
-    let leader = Node::start([Reply::Say(200, json!({ "n": 1 })), Reply::Say(200, json!({ "n": 2 }))]).await;
-    let follower = Node::start([Reply::Redirect(leader.address.clone())]).await;
+    let leader = MockNode::start([
+        ScriptedReply::Respond(200, json!({ "n": 1 })),
+        ScriptedReply::Respond(200, json!({ "n": 2 })),
+    ])
+    .await;
+    let follower = MockNode::start([ScriptedReply::Redirect(leader.address.clone())]).await;
     let client = client(&[&follower]);
     client.call(write(LATER)).await.expect("answered");
     let second: Value = client.call(write(LATER)).await.expect("answered").json().expect("JSON");
@@ -169,9 +181,9 @@ async fn redirect_is_followed_with_the_same_key_and_remembered() {
 #[tokio::test]
 async fn node_passes_on_what_is_for_a_leader_out_of_reach() {
     let leader = nobody().await;
-    let answer = |n: u32| Reply::Say(200, json!({ "n": n }));
-    let redirect = || Reply::Redirect(leader.clone());
-    let balancer = Node::start([redirect(), redirect(), answer(1), redirect(), answer(2)]).await;
+    let answer = |n: u32| ScriptedReply::Respond(200, json!({ "n": n }));
+    let redirect = || ScriptedReply::Redirect(leader.clone());
+    let balancer = MockNode::start([redirect(), redirect(), answer(1), redirect(), answer(2)]).await;
     let client = client(&[&balancer]);
     for expected in [1, 2] {
         let told: Value = client.call(write(LATER)).await.expect("answered").json().expect("JSON");
@@ -185,20 +197,20 @@ async fn node_passes_on_what_is_for_a_leader_out_of_reach() {
 
 #[tokio::test]
 async fn leader_in_the_details_is_followed() {
-    let leader = Node::start([Reply::Say(200, json!({}))]).await;
+    let leader = MockNode::start([ScriptedReply::Respond(200, json!({}))]).await;
     let details = json!({ "leader": { "id": 2, "api": leader.address } });
     let busy = json!({ "error": { "code": "no_leader", "message": "not me", "details": details } });
-    let follower = Node::start([Reply::Say(503, busy)]).await;
+    let follower = MockNode::start([ScriptedReply::Respond(503, busy)]).await;
     client(&[&follower]).call(write(LATER)).await.expect("answered");
     assert_eq!(leader.heard().len(), 1);
 }
 
 #[tokio::test]
 async fn no_leader_is_asked_again_until_there_is_one() {
-    let node = Node::start([
-        Reply::Say(503, refusal("no_leader")),
-        Reply::Say(503, refusal("no_leader")),
-        Reply::Say(200, json!({ "ok": true })),
+    let node = MockNode::start([
+        ScriptedReply::Respond(503, refusal("no_leader")),
+        ScriptedReply::Respond(503, refusal("no_leader")),
+        ScriptedReply::Respond(200, json!({ "ok": true })),
     ])
     .await;
     client(&[&node]).call(write(LATER)).await.expect("answered");
@@ -209,34 +221,36 @@ async fn no_leader_is_asked_again_until_there_is_one() {
 
 #[tokio::test]
 async fn busy_node_is_asked_again_and_at_last_believed() {
-    let calm = Node::start([Reply::Say(429, refusal("busy")), Reply::Say(200, json!({}))]).await;
+    let calm =
+        MockNode::start([ScriptedReply::Respond(429, refusal("busy")), ScriptedReply::Respond(200, json!({}))]).await;
     client(&[&calm]).call(write(LATER)).await.expect("answered");
-    let busy = Node::start((0..100).map(|_| Reply::Say(429, refusal("busy")))).await;
+    let busy = MockNode::start((0..100).map(|_| ScriptedReply::Respond(429, refusal("busy")))).await;
     let error = client(&[&busy]).call(write(SOON)).await.expect_err("refused");
     assert_eq!(error.code(), Some("busy"));
 }
 
 #[tokio::test]
 async fn dropped_connection_repeats_the_same_key_at_the_next_node() {
-    let first = Node::start([Reply::Drop]).await;
-    let second = Node::start([Reply::Say(200, json!({}))]).await;
+    let first = MockNode::start([ScriptedReply::Drop]).await;
+    let second = MockNode::start([ScriptedReply::Respond(200, json!({}))]).await;
     client(&[&first, &second]).call(write(LATER)).await.expect("answered");
     assert_eq!(first.heard(), second.heard());
 }
 
 #[tokio::test]
 async fn silent_node_is_left_for_the_next() {
-    let first = Node::start([Reply::Hang]).await;
-    let second = Node::start([Reply::Say(200, json!({}))]).await;
+    let first = MockNode::start([ScriptedReply::Hang]).await;
+    let second = MockNode::start([ScriptedReply::Respond(200, json!({}))]).await;
     client(&[&first, &second]).call(read(LATER)).await.expect("answered");
     assert_eq!(second.heard().len(), 1);
 }
 
 #[tokio::test]
 async fn frozen_leader_is_left_when_another_node_names_a_new_one() {
-    let leader = Node::start([Reply::Say(200, json!({}))]).await;
-    let frozen = Node::start([Reply::Hang]).await;
-    let witness = Node::start([Reply::Say(200, json!({ "leader": { "id": 2, "api": leader.address } }))]).await;
+    let leader = MockNode::start([ScriptedReply::Respond(200, json!({}))]).await;
+    let frozen = MockNode::start([ScriptedReply::Hang]).await;
+    let witness =
+        MockNode::start([ScriptedReply::Respond(200, json!({ "leader": { "id": 2, "api": leader.address } }))]).await;
     let patient = Options { attempt: LATER, ..Options::new(vec![frozen.address.clone(), witness.address.clone()]) };
     let client = Client::new(patient).expect("valid addresses");
     client.call(write(LATER)).await.expect("answered");
@@ -245,10 +259,10 @@ async fn frozen_leader_is_left_when_another_node_names_a_new_one() {
 
 #[tokio::test]
 async fn unknown_outcome_is_repeated_and_settled() {
-    let node = Node::start([
-        Reply::Say(504, refusal("outcome_unknown")),
-        Reply::Say(500, refusal("internal")),
-        Reply::Say(200, json!({ "results": [] })),
+    let node = MockNode::start([
+        ScriptedReply::Respond(504, refusal("outcome_unknown")),
+        ScriptedReply::Respond(500, refusal("internal")),
+        ScriptedReply::Respond(200, json!({ "results": [] })),
     ])
     .await;
     client(&[&node]).call(write(LATER)).await.expect("answered");
@@ -258,8 +272,13 @@ async fn unknown_outcome_is_repeated_and_settled() {
 
 #[tokio::test]
 async fn read_after_internal_error_uses_the_next_node() {
-    let failing = Node::start([Reply::Say(500, refusal("internal")), Reply::Say(500, refusal("internal"))]).await;
-    let healthy = Node::start([Reply::Say(200, json!({})), Reply::Say(200, json!({}))]).await;
+    let failing = MockNode::start([
+        ScriptedReply::Respond(500, refusal("internal")),
+        ScriptedReply::Respond(500, refusal("internal")),
+    ])
+    .await;
+    let healthy =
+        MockNode::start([ScriptedReply::Respond(200, json!({})), ScriptedReply::Respond(200, json!({}))]).await;
     let patient = || Client::new(patient_options(&[&failing, &healthy])).expect("valid addresses");
     let read = || Call::read("/v1/cluster/backup", Instant::now() + LATER).waiting(LATER);
     patient().call(read()).await.expect("the second node responds");
@@ -269,21 +288,21 @@ async fn read_after_internal_error_uses_the_next_node() {
 
 #[tokio::test]
 async fn read_with_internal_error_on_every_node_reports_it() {
-    let first = Node::start([Reply::Say(500, refusal("internal"))]).await;
-    let second = Node::start([Reply::Say(500, refusal("internal"))]).await;
+    let first = MockNode::start([ScriptedReply::Respond(500, refusal("internal"))]).await;
+    let second = MockNode::start([ScriptedReply::Respond(500, refusal("internal"))]).await;
     let client = Client::new(patient_options(&[&first, &second])).expect("valid addresses");
     let read = Call::read("/v1/jobs", Instant::now() + LATER).waiting(LATER);
     assert_eq!(client.call(read).await.expect_err("both fail").code(), Some("internal"));
     assert_eq!((first.heard().len(), second.heard().len()), (1, 1));
 }
 
-fn patient_options(nodes: &[&Node]) -> Options {
+fn patient_options(nodes: &[&MockNode]) -> Options {
     Options { attempt: LATER, ..Options::new(nodes.iter().map(|node| node.address.clone()).collect()) }
 }
 
 #[tokio::test]
 async fn write_that_was_sent_and_never_answered_is_unknown() {
-    let node = Node::start((0..100).map(|_| Reply::Drop)).await;
+    let node = MockNode::start((0..100).map(|_| ScriptedReply::Drop)).await;
     let error = client(&[&node]).call(write(SOON)).await.expect_err("no answer");
     let ClientError::OutcomeUnknown { key, .. } = &error else { panic!("{error:?}") };
     assert_eq!(*key, node.keys()[0]);
@@ -291,8 +310,9 @@ async fn write_that_was_sent_and_never_answered_is_unknown() {
 
 #[tokio::test]
 async fn unknown_stays_unknown_when_the_last_word_is_no_leader() {
-    let script = std::iter::once(Reply::Drop).chain((0..100).map(|_| Reply::Say(503, refusal("no_leader"))));
-    let node = Node::start(script).await;
+    let script =
+        std::iter::once(ScriptedReply::Drop).chain((0..100).map(|_| ScriptedReply::Respond(503, refusal("no_leader"))));
+    let node = MockNode::start(script).await;
     let error = client(&[&node]).call(write(SOON)).await.expect_err("no answer");
     assert!(matches!(error, ClientError::OutcomeUnknown { .. }), "{error:?}");
 }
@@ -309,8 +329,12 @@ async fn refusal_by_a_node_does_not_settle_a_write_that_was_sent_before() {
         (409, "conflict", true),
         (503, "drained", true),
     ] {
-        let node =
-            Node::start([Reply::Drop, Reply::Say(status, refusal(code)), Reply::Say(status, refusal(code))]).await;
+        let node = MockNode::start([
+            ScriptedReply::Drop,
+            ScriptedReply::Respond(status, refusal(code)),
+            ScriptedReply::Respond(status, refusal(code)),
+        ])
+        .await;
         let client = client(&[&node]);
         let error = client.call(write(LATER)).await.expect_err("refused");
         match is_settled {
@@ -324,14 +348,16 @@ async fn refusal_by_a_node_does_not_settle_a_write_that_was_sent_before() {
 
 #[tokio::test]
 async fn answer_of_a_stranger_does_not_settle_a_write_that_was_sent_before() {
-    let node = Node::start([Reply::Drop, Reply::Say(404, json!("not found"))]).await;
+    let node = MockNode::start([ScriptedReply::Drop, ScriptedReply::Respond(404, json!("not found"))]).await;
     let error = client(&[&node]).call(write(LATER)).await.expect_err("no raftq");
     assert!(matches!(error, ClientError::OutcomeUnknown { .. }), "{error:?}");
 }
 
 #[tokio::test]
 async fn write_whose_answer_a_load_balancer_lost_is_repeated() {
-    let node = Node::start([Reply::Say(502, json!("bad gateway")), Reply::Say(200, json!({}))]).await;
+    let node =
+        MockNode::start([ScriptedReply::Respond(502, json!("bad gateway")), ScriptedReply::Respond(200, json!({}))])
+            .await;
     client(&[&node]).call(write(LATER)).await.expect("answered");
     let keys = node.keys();
     assert!(keys.len() == 2 && keys[0] == keys[1], "{keys:?}");
@@ -341,33 +367,35 @@ async fn write_whose_answer_a_load_balancer_lost_is_repeated() {
 async fn end_of_a_token_is_believed_only_if_all_nodes_say_it() {
     let ended = || {
         let error = json!({ "code": "unauthorized", "message": "it ended", "details": { "reason": "expired" } });
-        Reply::Say(401, json!({ "error": error }))
+        ScriptedReply::Respond(401, json!({ "error": error }))
     };
-    let (wrong, right) = (Node::start([ended(), ended()]).await, Node::start([Reply::Say(200, json!({}))]).await);
+    let (wrong, right) =
+        (MockNode::start([ended(), ended()]).await, MockNode::start([ScriptedReply::Respond(200, json!({}))]).await);
     client(&[&wrong, &right]).call(write(LATER)).await.expect("the other node's clock is right");
-    let other = Node::start([ended()]).await;
+    let other = MockNode::start([ended()]).await;
     let error = client(&[&wrong, &other]).call(write(LATER)).await.expect_err("all say it");
     assert_eq!(error.code(), Some("unauthorized"));
 }
 
 #[tokio::test]
 async fn path_that_an_old_node_does_not_know_is_asked_of_the_others() {
-    let unknown = || Reply::Say(404, refusal("not_found"));
+    let unknown = || ScriptedReply::Respond(404, refusal("not_found"));
     let put = || Call::put_bytes("/v1/jobs/17/output/stdout", "text".into(), Instant::now() + LATER).of_new_versions();
-    let (old, new) = (Node::start([unknown()]).await, Node::start([Reply::Say(200, json!({}))]).await);
+    let (old, new) =
+        (MockNode::start([unknown()]).await, MockNode::start([ScriptedReply::Respond(200, json!({}))]).await);
     client(&[&old, &new]).call(put()).await.expect("one knows it");
     assert_eq!(old.heard()[0].body, new.heard()[0].body);
-    let (old, older) = (Node::start([unknown()]).await, Node::start([unknown()]).await);
+    let (old, older) = (MockNode::start([unknown()]).await, MockNode::start([unknown()]).await);
     let error = client(&[&old, &older]).call(put()).await.expect_err("none knows it");
     assert_eq!((error.code(), old.heard().len(), older.heard().len()), (Some("not_found"), 1, 1));
 }
 
 #[tokio::test]
 async fn client_apart_makes_the_first_leave_no_node() {
-    let answer = || Reply::Say(200, json!({}));
-    let (first, second) = (Node::start([Reply::Hang, answer()]).await, Node::start([answer()]).await);
+    let answer = || ScriptedReply::Respond(200, json!({}));
+    let (first, second) = (MockNode::start([ScriptedReply::Hang, answer()]).await, MockNode::start([answer()]).await);
     let client = client(&[&first, &second]);
-    let apart = client.apart(Duration::from_millis(80)).expect("the same nodes");
+    let apart = client.detached(Duration::from_millis(80)).expect("the same nodes");
     apart.prefer(&first.address);
     apart.call(read(LATER)).await.expect("the second one answers");
     assert_eq!((apart.current(), client.current()), (second.address.clone(), first.address.clone()));
@@ -377,7 +405,7 @@ async fn client_apart_makes_the_first_leave_no_node() {
 
 #[tokio::test]
 async fn write_that_nobody_led_is_known_not_to_be_done() {
-    let node = Node::start((0..100).map(|_| Reply::Say(503, refusal("no_leader")))).await;
+    let node = MockNode::start((0..100).map(|_| ScriptedReply::Respond(503, refusal("no_leader")))).await;
     let error = client(&[&node]).call(write(SOON)).await.expect_err("no leader");
     assert!(matches!(error, ClientError::NoLeader { .. }), "{error:?}");
 }
@@ -387,14 +415,14 @@ async fn why_nobody_leads_is_said_by_a_node_that_knows() {
     let unformed =
         json!({ "error": { "code": "no_leader", "message": "-", "details": { "problem": "no cluster yet" } } });
     let script = std::iter::once(unformed).chain((0..100).map(|_| refusal("no_leader")));
-    let node = Node::start(script.map(|body| Reply::Say(503, body))).await;
+    let node = MockNode::start(script.map(|body| ScriptedReply::Respond(503, body))).await;
     let error = client(&[&node]).call(read(SOON)).await.expect_err("no leader");
     assert_eq!(error.to_string(), format!("no leader among {}: no cluster yet", node.address));
 }
 
 #[tokio::test]
 async fn minority_says_no_leader_although_others_are_down() {
-    let alone = Node::start((0..100).map(|_| Reply::Say(503, refusal("no_leader")))).await;
+    let alone = MockNode::start((0..100).map(|_| ScriptedReply::Respond(503, refusal("no_leader")))).await;
     let client = client_of(vec![nobody().await, alone.address.clone(), nobody().await]);
     let error = client.call(write(SOON)).await.expect_err("no leader");
     assert!(matches!(error, ClientError::NoLeader { .. }), "{error:?}");
@@ -402,7 +430,7 @@ async fn minority_says_no_leader_although_others_are_down() {
 
 #[tokio::test]
 async fn read_that_is_never_answered_times_out() {
-    let node = Node::start((0..100).map(|_| Reply::Say(504, refusal("timeout")))).await;
+    let node = MockNode::start((0..100).map(|_| ScriptedReply::Respond(504, refusal("timeout")))).await;
     let error = client(&[&node]).call(read(SOON)).await.expect_err("no answer");
     assert!(matches!(error, ClientError::Timeout { .. }), "{error:?}");
 }
@@ -419,13 +447,13 @@ async fn nobody_there_is_said_soon_and_names_the_servers() {
 
 #[tokio::test]
 async fn dead_node_in_the_list_is_skipped() {
-    let alive = Node::start([Reply::Say(200, json!({}))]).await;
+    let alive = MockNode::start([ScriptedReply::Respond(200, json!({}))]).await;
     client_of(vec![nobody().await, alive.address.clone()]).call(write(LATER)).await.expect("answered");
 }
 
 #[tokio::test]
 async fn refusal_comes_back_at_once_with_its_code() {
-    let node = Node::start([Reply::Say(503, refusal("drained"))]).await;
+    let node = MockNode::start([ScriptedReply::Respond(503, refusal("drained"))]).await;
     let error = client(&[&node]).call(write(LATER)).await.expect_err("refused");
     assert_eq!((error.code(), error.to_string().as_str()), (Some("drained"), "as scripted"));
     assert_eq!(node.heard().len(), 1);
@@ -433,7 +461,7 @@ async fn refusal_comes_back_at_once_with_its_code() {
 
 #[tokio::test]
 async fn strangers_are_recognized() {
-    let node = Node::start([Reply::Say(404, json!("not found"))]).await;
+    let node = MockNode::start([ScriptedReply::Respond(404, json!("not found"))]).await;
     let error = client(&[&node]).call(read(LATER)).await.expect_err("no raftq");
     assert!(matches!(error, ClientError::Protocol { .. }), "{error:?}");
 }
@@ -442,11 +470,11 @@ async fn strangers_are_recognized() {
 async fn two_nodes_that_name_each_other_do_not_spin() {
     let first = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = first.local_addr().expect("bound").to_string();
-    let second = Node::start((0..1000).map(|_| Reply::Redirect(address.clone()))).await;
+    let second = MockNode::start((0..1000).map(|_| ScriptedReply::Redirect(address.clone()))).await;
     let heard = Arc::default();
-    let script = (0..1000).map(|_| Reply::Redirect(second.address.clone())).collect::<VecDeque<_>>();
+    let script = (0..1000).map(|_| ScriptedReply::Redirect(second.address.clone())).collect::<VecDeque<_>>();
     let task = tokio::spawn(serve(first, Arc::new(Mutex::new(script)), Arc::clone(&heard)));
-    let first = Node { address, heard, task };
+    let first = MockNode { address, heard, task };
     client(&[&first, &second]).call(read(SOON)).await.expect_err("no leader");
     assert!(first.heard().len() < 100, "{} requests", first.heard().len());
 }

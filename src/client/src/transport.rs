@@ -14,7 +14,7 @@ use serde::de::DeserializeOwned;
 use tokio::time::Instant;
 
 use super::ClientError;
-use crate::raw::connection::ANSWER_BYTES_MAX;
+use crate::raw::connection::RESPONSE_BYTES_MAX;
 
 /// A response with any status.
 #[derive(Clone, Debug)]
@@ -26,12 +26,12 @@ pub struct Answer {
 
 impl Answer {
     /// Reads the body of a response whose headers have arrived.
-    pub(super) async fn collect(response: Response<Incoming>, end: Instant) -> Result<Self, NoAnswer> {
+    pub(super) async fn collect(response: Response<Incoming>, end: Instant) -> Result<Self, TransportError> {
         let (parts, body) = response.into_parts();
-        match tokio::time::timeout_at(end, Limited::new(body, ANSWER_BYTES_MAX).collect()).await {
+        match tokio::time::timeout_at(end, Limited::new(body, RESPONSE_BYTES_MAX).collect()).await {
             Ok(Ok(body)) => Ok(Self { status: parts.status, headers: parts.headers, body: body.to_bytes() }),
-            Ok(Err(error)) => Err(NoAnswer::Lost(format!("the answer broke off: {error}"))),
-            Err(_) => Err(NoAnswer::Lost("no answer in time".into())),
+            Ok(Err(error)) => Err(TransportError::Lost(format!("the answer broke off: {error}"))),
+            Err(_) => Err(TransportError::Lost("no answer in time".into())),
         }
     }
 
@@ -46,7 +46,7 @@ impl Answer {
 
 /// The reason why no response arrived.
 #[derive(Debug)]
-pub(super) enum NoAnswer {
+pub(super) enum TransportError {
     /// The connection failed, so the node has not received the request.
     NotSent(String),
     /// The connection broke or the time ran out. The node may have received the request.
@@ -72,24 +72,24 @@ impl Transport {
     }
 
     /// Sends the request and reads the full response, or returns why it did not arrive by `end`.
-    pub async fn send(&self, request: Request<Body>, end: Instant) -> Result<Answer, NoAnswer> {
+    pub async fn send(&self, request: Request<Body>, end: Instant) -> Result<Answer, TransportError> {
         match tokio::time::timeout_at(end, self.open(request)).await {
             Ok(response) => Answer::collect(response?, end).await,
-            Err(_) => Err(NoAnswer::Lost("no answer in time".into())),
+            Err(_) => Err(TransportError::Lost("no answer in time".into())),
         }
     }
 
     /// Returns once the response headers have arrived. The body is read later.
-    pub async fn open(&self, request: Request<Body>) -> Result<Response<Incoming>, NoAnswer> {
+    pub async fn open(&self, request: Request<Body>) -> Result<Response<Incoming>, TransportError> {
         self.pool.request(request).await.map_err(|error| {
-            let cause = innermost(&error);
-            if error.is_connect() { NoAnswer::NotSent(cause) } else { NoAnswer::Lost(cause) }
+            let cause = root_cause(&error);
+            if error.is_connect() { TransportError::NotSent(cause) } else { TransportError::Lost(cause) }
         })
     }
 }
 
 /// hyper wraps the operating system's error several times. The innermost message is the one that people know.
-pub(super) fn innermost(error: &dyn std::error::Error) -> String {
+pub(super) fn root_cause(error: &dyn std::error::Error) -> String {
     let mut error = error;
     while let Some(source) = error.source() {
         error = source;

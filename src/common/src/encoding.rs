@@ -6,18 +6,18 @@
 
 use std::borrow::Cow;
 
-const UTF8_MARK: &[u8] = b"\xef\xbb\xbf";
-const UTF16_LE_MARK: &[u8] = b"\xff\xfe";
-const UTF16_BE_MARK: &[u8] = b"\xfe\xff";
+const UTF8_BOM: &[u8] = b"\xef\xbb\xbf";
+const UTF16_LE_BOM: &[u8] = b"\xff\xfe";
+const UTF16_BE_BOM: &[u8] = b"\xfe\xff";
 
 /// Converts the text to UTF-8 and strips the BOM. Input without a BOM is returned unchanged.
-pub fn without_mark(bytes: &[u8]) -> Cow<'_, [u8]> {
-    if let Some(text) = bytes.strip_prefix(UTF8_MARK) {
+pub fn decode_with_bom(bytes: &[u8]) -> Cow<'_, [u8]> {
+    if let Some(text) = bytes.strip_prefix(UTF8_BOM) {
         return text.into();
     }
     let units: fn([u8; 2]) -> u16 = match bytes {
-        _ if bytes.starts_with(UTF16_LE_MARK) => u16::from_le_bytes,
-        _ if bytes.starts_with(UTF16_BE_MARK) => u16::from_be_bytes,
+        _ if bytes.starts_with(UTF16_LE_BOM) => u16::from_le_bytes,
+        _ if bytes.starts_with(UTF16_BE_BOM) => u16::from_be_bytes,
         _ => return bytes.into(),
     };
     let (pairs, odd) = bytes[2..].as_chunks::<2>();
@@ -30,11 +30,11 @@ pub fn without_mark(bytes: &[u8]) -> Cow<'_, [u8]> {
 
 /// Returns whether the text starts with a UTF-16 BOM.
 pub fn is_utf16(bytes: &[u8]) -> bool {
-    bytes.starts_with(UTF16_LE_MARK) || bytes.starts_with(UTF16_BE_MARK)
+    bytes.starts_with(UTF16_LE_BOM) || bytes.starts_with(UTF16_BE_BOM)
 }
 
 /// Returns an error message with a suggested fix if `bytes` is not valid UTF-8.
-pub fn fault(bytes: &[u8]) -> Option<String> {
+pub fn utf8_error_message(bytes: &[u8]) -> Option<String> {
     let at = std::str::from_utf8(bytes).err()?.valid_up_to();
     let byte = bytes[at];
     // Most non-UTF-8 files use Latin-1, which maps directly to the first 256 Unicode code points.
@@ -61,14 +61,14 @@ mod tests {
             (b"\xff\xfe{", b"\xff\xfe{"),
             (b"\xff\xfe\x3d\xd8", b"\xff\xfe\x3d\xd8"),
         ] {
-            assert_eq!(&*without_mark(bytes), text, "{bytes:x?}");
+            assert_eq!(&*decode_with_bom(bytes), text, "{bytes:x?}");
         }
     }
 
     #[test]
     fn text_of_a_code_page_is_named() {
-        assert_eq!(fault("caf\u{e9}".as_bytes()), None);
-        let told = fault(b"caf\xe9").unwrap_or_default();
+        assert_eq!(utf8_error_message("caf\u{e9}".as_bytes()), None);
+        let told = utf8_error_message(b"caf\xe9").unwrap_or_default();
         assert!(told.starts_with("byte 0xe9 (`\u{e9}` in Latin-1) is no UTF-8"), "{told}");
     }
 }

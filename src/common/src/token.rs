@@ -40,9 +40,9 @@ impl Secret {
     pub fn draw() -> Self {
         let mut text = String::with_capacity(CHARS);
         text.push_str(PREFIX);
-        draw_into(&mut text, ID_CHARS);
+        append_random_chars(&mut text, ID_CHARS);
         text.push('_');
-        draw_into(&mut text, SECRET_CHARS);
+        append_random_chars(&mut text, SECRET_CHARS);
         let checksum = checksum(&text);
         text.push_str(&checksum);
         Self { text: text.into() }
@@ -98,7 +98,7 @@ impl std::fmt::Debug for Secret {
     }
 }
 
-fn draw_into(text: &mut String, chars: usize) {
+fn append_random_chars(text: &mut String, chars: usize) {
     text.extend((0..chars).map(|_| char::from(ALPHABET[rand::random_range(0..ALPHABET.len())])));
 }
 

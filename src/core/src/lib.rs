@@ -66,7 +66,7 @@
 //! - **A live job is in memory. On disk it has a `Live` row or is part of a row that 64 jobs share ([`rows`]).** A
 //!   finished job has neither.
 //! - **Only the current op of a job can have a lease** (P3).
-//! - **[`state::indexes::Indexes`] is a function of the live jobs.** A command removes a job from the indexes before a
+//! - **[`state::indexes::JobIndexes`] is a function of the live jobs.** A command removes a job from the indexes before a
 //!   change and reinserts the job afterward.
 //! - **The state is a function of its rows**: [`State::load`] produces an identical replica. Every test checks this
 //!   after every step.
@@ -85,8 +85,8 @@ mod step;
 pub mod testing;
 
 pub use commands::{
-    admin::restore::Restoration,
-    legacy_batch_limit::{brings_many_jobs, shorten},
+    admin::restore::RestorePoint,
+    legacy_batch_limit::{is_large_batch, rewrite_large_batch},
 };
 pub use rows::live;
-pub use state::{State, access::Access, invariants, schedules::Schedules};
+pub use state::{State, access::AccessState, invariants, schedules::Schedules};

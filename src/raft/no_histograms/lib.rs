@@ -1,8 +1,8 @@
 //! What openraft calls of `base2histogram`, without any histogram.
 //!
-//! openraft counts its own batches in histograms, and nobody here reads them. The first one makes tables for 16 precisions,
-//! of which openraft uses one: 27 MB that a node keeps until its end. In a debug build that takes a third of the
-//! processor time of a start. If openraft calls more of the crate one day, it does not compile.
+//! openraft counts its own batches in histograms, and nobody here reads them. The first one makes tables for 16
+//! precisions, of which openraft uses one: 27 MB that a node keeps until its end. In a debug build that takes a third
+//! of the processor time of a start. If openraft calls more of the crate one day, it does not compile.
 
 use std::{fmt, marker::PhantomData};
 

@@ -19,12 +19,12 @@ use crate::storage::{ClusterId, StorageError};
 
 /// The reason why a node must stop.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum StopReason {
+pub enum FatalError {
     #[error("the disk failed: {0}")]
     Disk(String),
     /// A file is corrupt or missing, which a restart cannot fix.
     #[error("{0}")]
-    Damaged(String),
+    Corrupt(String),
     #[error("raft stopped: {0}")]
     Raft(String),
     #[error(
@@ -37,7 +37,7 @@ pub enum StopReason {
         "{part} has failed by a fault in raftq, and its message stands above in the log; nothing was lost. Start the node \
          again, and report the message"
     )]
-    PartPanicked { part: &'static str },
+    TaskPanicked { part: &'static str },
     #[error("this node was removed from the cluster; its id is spent, a new node needs a new one")]
     Removed,
     #[error("{0}")]
@@ -47,7 +47,7 @@ pub enum StopReason {
          it had among them, or correct its [[member]] entries; if that directory is lost, start it with an empty one under a \
          new id: raftq cluster replace (docs/operations.md, `Replace a node`)", path.display()
     )]
-    OtherCluster { path: PathBuf, own: ClusterId, other: ClusterId, at: String },
+    ClusterMismatch { path: PathBuf, own: ClusterId, other: ClusterId, at: String },
     /// A member of this node's cluster has bootstrapped a new cluster from the same disk.
     #[error(
         "cannot rejoin: node {survivor} replaced this node's cluster with cluster {cluster} (raftq cluster recover). Move {} \
@@ -62,7 +62,7 @@ pub enum StopReason {
          there, stop that one and delete its data; then start this one again, and say `raftq cluster add {node} --api {api} --peer {peer}` \
          (docs/operations.md, `A copy of a node runs`)", path.display()
     )]
-    Copy { node: u64, at: String, path: PathBuf, api: String, peer: String },
+    Cloned { node: u64, at: String, path: PathBuf, api: String, peer: String },
     #[error(
         "this node's state differs from the other members' at index {index}; its data is kept for examination. \
          Bring it back with an empty data directory under a new id: raftq cluster replace \
@@ -80,55 +80,55 @@ pub enum StopReason {
     Stalled { stalled_ms: u64 },
 }
 
-impl StopReason {
-    pub fn of(error: &StorageError) -> Self {
+impl FatalError {
+    pub fn from_storage_error(error: &StorageError) -> Self {
         match error {
-            StorageError::Corrupt { .. } | StorageError::Lost { .. } => Self::Damaged(error.to_string()),
+            StorageError::Corrupt { .. } | StorageError::Lost { .. } => Self::Corrupt(error.to_string()),
             _ => Self::Disk(error.to_string()),
         }
     }
 }
 
 /// Whether any node in this process has started shutting down Raft.
-static RAFT_ENDS: AtomicBool = AtomicBool::new(false);
+static RAFT_SHUTTING_DOWN: AtomicBool = AtomicBool::new(false);
 
 /// Holds the first reason to stop. Clones share the reason.
 #[derive(Clone, Debug, Default)]
-pub struct Stop(Arc<Shared>);
+pub struct FatalErrorSlot(Arc<FatalErrorState>);
 
 #[derive(Debug, Default)]
-struct Shared {
-    reason: watch::Sender<Option<StopReason>>,
+struct FatalErrorState {
+    reason: watch::Sender<Option<FatalError>>,
     /// Set when this node deliberately shuts down Raft.
     ends_raft: AtomicBool,
 }
 
 /// Whether this process has started shutting down Raft. From then on, the library logs errors because it no longer
 /// responds.
-pub fn raft_ends() -> bool {
-    RAFT_ENDS.load(Ordering::Relaxed)
+pub fn is_raft_shutting_down() -> bool {
+    RAFT_SHUTTING_DOWN.load(Ordering::Relaxed)
 }
 
-impl Stop {
+impl FatalErrorSlot {
     pub fn new() -> Self {
         Self::default()
     }
 
     /// Records that this node is about to shut down Raft.
-    pub fn end_raft(&self) {
+    pub fn mark_raft_shutdown(&self) {
         self.0.ends_raft.store(true, Ordering::SeqCst);
-        RAFT_ENDS.store(true, Ordering::Relaxed);
+        RAFT_SHUTTING_DOWN.store(true, Ordering::Relaxed);
     }
 
     /// Records the reason if Raft has stopped unexpectedly.
-    pub fn raft_has_ended(&self, reason: StopReason) {
+    pub fn record_raft_exit(&self, reason: FatalError) {
         if !self.0.ends_raft.load(Ordering::SeqCst) {
-            self.because(reason);
+            self.set(reason);
         }
     }
 
     /// Records the reason, unless a reason is already set.
-    pub fn because(&self, reason: StopReason) {
+    pub fn set(&self, reason: FatalError) {
         self.0.reason.send_if_modified(|first| {
             if first.is_some() {
                 return false;
@@ -139,14 +139,14 @@ impl Stop {
         });
     }
 
-    pub fn watch(&self) -> watch::Receiver<Option<StopReason>> {
+    pub fn watch(&self) -> watch::Receiver<Option<FatalError>> {
         self.0.reason.subscribe()
     }
 
     /// Runs a task that the node cannot work without. If the task panics, the node stops.
-    pub async fn watch_over(self, part: &'static str, task: impl Future<Output = ()>) {
+    pub async fn supervise(self, part: &'static str, task: impl Future<Output = ()>) {
         if AssertUnwindSafe(task).catch_unwind().await.is_err() {
-            self.because(StopReason::PartPanicked { part });
+            self.set(FatalError::TaskPanicked { part });
         }
     }
 
@@ -156,7 +156,7 @@ impl Stop {
 }
 
 /// The error for file operations that the node's shutdown interrupted. It is not reported as a disk failure.
-pub fn node_stops() -> io::Error {
+pub fn shutdown_error() -> io::Error {
     io::Error::other("the node stops")
 }
 
@@ -166,10 +166,10 @@ mod tests {
 
     #[tokio::test]
     async fn part_that_panics_stops_the_node_and_one_that_ends_does_not() {
-        let stop = Stop::new();
-        stop.clone().watch_over("a part", async {}).await;
+        let stop = FatalErrorSlot::new();
+        stop.clone().supervise("a part", async {}).await;
         assert!(!stop.is_set());
-        stop.clone().watch_over("the clock", async { panic!("on purpose") }).await;
-        assert_eq!(*stop.watch().borrow(), Some(StopReason::PartPanicked { part: "the clock" }));
+        stop.clone().supervise("the clock", async { panic!("on purpose") }).await;
+        assert_eq!(*stop.watch().borrow(), Some(FatalError::TaskPanicked { part: "the clock" }));
     }
 }

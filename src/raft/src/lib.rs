@@ -56,7 +56,7 @@
 //!   failover interrupts every command in the pool.
 //! - **Readers see rows and state at one index.** A reader holds the read lock while it pins the rows.
 //! - **Nothing is repaired by guessing.** A failed disk, an unreadable log, or a state that differs from the majority's
-//!   stops the node ([`StopReason`]) and leaves its data intact.
+//!   stops the node ([`FatalError`]) and leaves its data intact.
 //!
 //! # Out of scope
 //!
@@ -89,31 +89,31 @@ mod upgrade;
 /// The `tracing` target of the Raft library.
 pub const RAFT_LOG_TARGET: &str = "openraft";
 
-pub use backup::recover::{RecoverError, RecoverOptions, Recovered};
-pub use backup::restore::{RestoreError, RestoreOptions, Restored};
-pub use backup::{Backup, BackupError, BackupSummary, examine, examine_stream};
-pub use fatal::{StopReason, raft_ends};
+pub use backup::recover::{RecoverError, RecoverOptions, RecoveryOutcome};
+pub use backup::restore::{RestoreError, RestoreOptions, RestoreOutcome};
+pub use backup::{Backup, BackupError, BackupSummary, verify_backup, verify_backup_stream};
+pub use fatal::{FatalError, is_raft_shutting_down};
 pub use leadership::permit::{CommandPermit, PermitExtension, PermitGuard};
 pub use leadership::read_index::{Consistency, ReadError};
 pub use membership::error::MembershipError;
 pub use membership::insecure_guard::ExposureError;
-pub use membership::joint_config::VoterChange;
+pub use membership::joint_config::JointConfig;
 pub use node::{Node, OpenError};
-pub use options::{Exposure, Founder, IfOpen, NodeOptions, RaftOptions, Timers};
-pub use outputs::locate::{ClusterOutputs, OutputPlace, PIECE_BYTES_MAX};
+pub use options::{Exposure, InitialMember, InsecurePolicy, NodeOptions, RaftOptions, Timers};
+pub use outputs::locate::{CHUNK_BYTES_MAX, ClusterOutputs, OutputLocation};
 pub use proposal::admission::DiskState;
-pub use proposal::handle::{Committed, ProposeError};
+pub use proposal::handle::{CommittedResponse, ProposeError};
 pub use raftq_types::feature_level::FeatureLevel;
 pub use snapshot::file::SnapshotError;
-pub use snapshot::{Incoming, SnapshotFile};
-pub use state::panic_recovery::Program;
-pub use state::replica::{AppliedBatch, AppliedEntry, Reading};
+pub use snapshot::{SnapshotFile, TempSnapshotFile};
+pub use state::panic_recovery::RecoveryPolicy;
+pub use state::replica::{AppliedBatch, AppliedEntry, ReadGuard};
 pub use state::rows::PinnedRows;
-pub use state::view::View;
-pub use status::Leader;
-pub use status::{LeaderInfo, Leadership, MemberStatus, Role, SliceStatus, Status, SyncStatus};
+pub use state::view::StateView;
+pub use status::KnownLeader;
+pub use status::{LeaderInfo, Leadership, MemberStatus, RaftRole, RaftStatus, RangeHashStatus, SyncStatus};
 pub use types::Member;
-pub use upgrade::level_pin::{LevelHold, LevelMax};
+pub use upgrade::level_pin::{LevelLimit, LevelPin};
 
 #[cfg(test)]
 mod tests;

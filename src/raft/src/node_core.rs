@@ -12,9 +12,9 @@ use std::{
 
 use futures::future::{Either, FutureExt, ready};
 use openraft::{RaftMetrics, async_runtime::WatchReceiver};
-use raftq_common::os::disk::disk_room;
-use raftq_core::{brings_many_jobs, shorten};
-use raftq_types::{applied::Answer, command::Request, feature_level::FeatureLevel, refusal::Refusal};
+use raftq_common::os::disk::usable_disk_space;
+use raftq_core::{is_large_batch, rewrite_large_batch};
+use raftq_types::{applied::CommandResponse, command::CommandRequest, feature_level::FeatureLevel, refusal::Refusal};
 use tokio::{
     runtime::Handle,
     sync::{RwLock, Semaphore, watch},
@@ -23,31 +23,32 @@ use tokio::{
 
 use crate::{
     backup::last_backup::LastBackup,
-    fatal::{Stop, StopReason},
+    fatal::{FatalError, FatalErrorSlot},
     leadership::{
-        last_ack::Acknowledged,
+        last_ack::LastAck,
         leader_lease::LeaderLeaseClock,
-        permit::{PermitTerms, sets_pool_timeout},
+        permit::{PermitConditions, sets_pool_timeout},
         reachability::Reachability,
-        wall_clock::WallClock,
+        wall_clock::ClockConsensus,
     },
     log::store::LogStore,
-    membership::{peer_identities::Introductions, stop_requests::StopRequests},
+    membership::{peer_identities::PeerIdentities, stop_requests::StopRequests},
     options::NodeOptions,
     proposal::{
         admission::{DiskState, FreeSpace, accepts},
-        handle::{self, Committed, Proposals, ProposeError, Proposed},
+        handle::{self, CommittedResponse, ProposalSender, ProposalStats, ProposeError},
     },
     rpc::{
         message::{
-            Envelope, Invitation, LevelReply, PROTOCOL, PeerRefusal, ProbeReply, Propose, Removed, StatusReply, Topic,
+            Envelope, ForwardedProposal, Invitation, LevelReply, PROTOCOL_VERSION, PeerRejection, ProbeReply,
+            RemovedNotification, RpcKind, StatusReply,
         },
-        pool::{CallError, Peers, Purpose},
+        pool::{CallError, ConnectionKind, PeerPool},
     },
-    snapshot::{Snapshots, state_machine::StateMachine},
+    snapshot::{SnapshotManager, state_machine::StateMachine},
     state::{apply::Applier, replica::Replica},
-    status::{ExpectedMember, Leader, Leadership, SliceStatus},
-    storage::{ClusterId, DataDir, DiskId, Identity, Journal},
+    status::{ExpectedMember, KnownLeader, Leadership, RangeHashStatus},
+    storage::{ClusterId, DataDir, DiskId, DiskIdentity, Journal},
     types::{LeaderId, Member, StoredMembership, TypeConfig},
 };
 
@@ -61,14 +62,14 @@ pub struct NodeCore {
     /// The runtime of the consensus thread, which runs openraft and the peer port.
     pub consensus: Handle,
     pub replica: Arc<Replica>,
-    pub snapshots: Arc<Snapshots>,
+    pub snapshots: Arc<SnapshotManager>,
     pub applier: Applier,
     pub log: LogStore,
     pub journal: Arc<Journal>,
     pub data: DataDir,
-    pub identity: Arc<Mutex<Identity>>,
-    pub peers: Peers,
-    pub stop: Stop,
+    pub identity: Arc<Mutex<DiskIdentity>>,
+    pub peers: PeerPool,
+    pub stop: FatalErrorSlot,
     /// A random number chosen at process start. It is part of the leader term stamped on entries, and distinguishes
     /// this node from a copy of it.
     pub incarnation: u64,
@@ -78,24 +79,24 @@ pub struct NodeCore {
     /// The reason why this node is not serving requests, if known.
     pub problem: watch::Sender<Option<String>>,
     /// The latest comparison of the members' wall clocks.
-    pub wall_clock: watch::Sender<WallClock>,
-    pub introductions: Introductions,
+    pub wall_clock: watch::Sender<ClockConsensus>,
+    pub introductions: PeerIdentities,
     pub reachability: Reachability,
     /// The most recently requested slice of this node's rows.
-    pub rows: watch::Sender<Option<SliceStatus>>,
+    pub rows: watch::Sender<Option<RangeHashStatus>>,
     pub last_backup: LastBackup,
     /// Held while the membership is being changed.
     pub changing: tokio::sync::Mutex<()>,
 
     // Leader state. Information about members comes from their latest responses.
     /// The proposer's queue. Set when the proposer is created.
-    pub proposals: OnceLock<Proposals>,
+    pub proposals: OnceLock<ProposalSender>,
     /// Limits the number of proposed entries in flight.
     pub in_flight: Arc<Semaphore>,
-    pub proposed: Proposed,
+    pub proposed: ProposalStats,
     pub lease: LeaderLeaseClock,
     /// Read-locked while the pool relies on an extended [`crate::CommandPermit`].
-    pub permit_terms: Arc<RwLock<PermitTerms>>,
+    pub permit_terms: Arc<RwLock<PermitConditions>>,
     pub space: watch::Sender<DiskState>,
     /// The free disk space of the members.
     pub disks: watch::Sender<BTreeMap<u64, FreeSpace>>,
@@ -105,7 +106,7 @@ pub struct NodeCore {
     pub stop_requests: StopRequests,
 
     // Follower state.
-    pub acknowledged: Acknowledged,
+    pub acknowledged: LastAck,
     /// The leader whose process this node is connected to (see [`crate::leadership::fast_failover`]).
     pub line_to: watch::Sender<Option<u64>>,
     /// When this node last accepted a message from a leader, in milliseconds of the boot-time clock.
@@ -124,7 +125,7 @@ pub struct NodeCore {
 }
 
 impl NodeCore {
-    pub fn identity(&self) -> Identity {
+    pub fn identity(&self) -> DiskIdentity {
         self.identity.lock().expect("no holder of this lock panics").clone()
     }
 
@@ -138,30 +139,30 @@ impl NodeCore {
     }
 
     /// The leader, if this node knows one.
-    pub fn leader(&self) -> Option<Leader> {
+    pub fn leader(&self) -> Option<KnownLeader> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
-        let id = metrics.current_leader.filter(|&id| id == self.options.id || self.hears_leader())?;
+        let id = metrics.current_leader.filter(|&id| id == self.options.id || self.has_recent_leader_contact())?;
         let member = metrics.membership_config.membership().get_node(&id)?.clone();
-        Some(Leader { id, member })
+        Some(KnownLeader { id, member })
     }
 
     /// Whether a leader has contacted this node within two election timeouts. Raft remembers a leader until another is
     /// elected, which never happens without a majority, so clients could otherwise be redirected to a dead leader
     /// forever.
-    fn hears_leader(&self) -> bool {
+    fn has_recent_leader_contact(&self) -> bool {
         let silent_ms = self.options.clock.monotonic_ms().saturating_sub(self.heard_leader_ms.load(Ordering::Relaxed));
         silent_ms <= self.options.raft.timers.election_max_ms * 2
     }
 
     /// Records that this node accepted a message from a leader.
-    pub(crate) fn heard_leader(&self, from: IpAddr) {
+    pub(crate) fn record_leader_contact(&self, from: IpAddr) {
         *self.leader_at.lock().expect("no holder of this lock panics") = Some(from);
         self.heard_leader_ms.store(self.options.clock.monotonic_ms(), Ordering::Relaxed);
     }
 
     /// This node's leader ID and Raft term, or `None` if it is not the leader.
-    pub fn leading(&self) -> Option<LeaderId> {
+    pub fn own_leadership(&self) -> Option<LeaderId> {
         let metrics = self.raft.metrics();
         let metrics = metrics.borrow_watched();
         if !metrics.state.is_leader() || metrics.running_state.is_err() || !metrics.vote.committed {
@@ -173,17 +174,17 @@ impl NodeCore {
     /// Proposes a request. Every request enters the log through this method, regardless of its origin.
     pub fn propose(
         &self,
-        request: Request,
+        request: CommandRequest,
         deadline: Instant,
-    ) -> impl Future<Output = Result<Committed, ProposeError>> + use<> {
-        match self.admitted(request) {
+    ) -> impl Future<Output = Result<CommittedResponse, ProposeError>> + use<> {
+        match self.admit_proposal(request) {
             Ok(Ok((proposals, request))) if sets_pool_timeout(&request.command) => {
                 Either::Left(Either::Left(self.propose_pool_timeout(proposals.clone(), request, deadline).boxed()))
             }
             Ok(Ok((proposals, request))) => Either::Left(Either::Right(proposals.propose(request, deadline))),
             Ok(Err(refusal)) => {
-                let (index, answer) = (self.replica.summary().index, Answer::Refused(refusal));
-                Either::Right(ready(Ok(Committed { index, answer })))
+                let (index, answer) = (self.replica.summary().index, CommandResponse::Refused(refusal));
+                Either::Right(ready(Ok(CommittedResponse { index, answer })))
             }
             Err(error) => Either::Right(ready(Err(error))),
         }
@@ -191,21 +192,24 @@ impl NodeCore {
 
     /// Returns the proposer's queue and the request. Fails if this node must not propose the request, or if a member
     /// could not decode it.
-    fn admitted(&self, mut request: Request) -> Result<Result<(&Proposals, Request), Refusal>, ProposeError> {
+    fn admit_proposal(
+        &self,
+        mut request: CommandRequest,
+    ) -> Result<Result<(&ProposalSender, CommandRequest), Refusal>, ProposeError> {
         let not_leader = || {
             let leader = self.leader().filter(|leader| leader.id != self.options.id);
             ProposeError::NotLeader { leader }
         };
-        let proposals = self.proposals.get().filter(|_| self.leading().is_some()).ok_or_else(not_leader)?;
+        let proposals = self.proposals.get().filter(|_| self.own_leadership().is_some()).ok_or_else(not_leader)?;
         if !accepts(*self.space.borrow(), &request.command) {
             return Err(ProposeError::NoSpace);
         }
         let level = self.replica.summary().feature_level;
         if level < self.replica.knows {
             request.command.refuse_newer(level);
-            if level < FeatureLevel(6) && brings_many_jobs(&mut request.command) {
+            if level < FeatureLevel(6) && is_large_batch(&mut request.command) {
                 let reading = self.replica.read();
-                shorten(&mut request.command, reading.state(), &reading);
+                rewrite_large_batch(&mut request.command, reading.state(), &reading);
             }
             if let Err(refusal) = request.command.check_level(level) {
                 return Ok(Err(refusal));
@@ -215,42 +219,49 @@ impl NodeCore {
     }
 
     /// Proposes locally if this node is the leader, and otherwise forwards the request to the leader.
-    pub async fn propose_anywhere(&self, request: Request, deadline: Instant) -> Result<Committed, ProposeError> {
+    pub async fn propose_or_forward(
+        &self,
+        request: CommandRequest,
+        deadline: Instant,
+    ) -> Result<CommittedResponse, ProposeError> {
         match self.propose(request.clone(), deadline).await {
             Err(ProposeError::NotLeader { leader: Some(leader) }) => {
                 // Check the size locally, because the leader could only report a generic failure.
                 let (request, _) = handle::encode(request).await?;
                 let within = deadline.saturating_duration_since(Instant::now());
                 let within_ms = u64::try_from(within.as_millis()).unwrap_or(u64::MAX);
-                let question = Propose { request, within_ms };
-                let asked = self.ask((leader.id, &leader.member), Topic::Propose, &question, within).await;
+                let question = ForwardedProposal { request, within_ms };
+                let asked = self.call_member((leader.id, &leader.member), RpcKind::Propose, &question, within).await;
                 asked.map_err(|error| {
                     tracing::debug!(leader = leader.id, %error, "the leader did not propose for this node");
-                    ProposeError::Unknown
+                    ProposeError::OutcomeUnknown
                 })
             }
             outcome => outcome,
         }
     }
 
-    pub(crate) async fn propose_for_member(&self, question: Propose) -> Result<Committed, PeerRefusal> {
+    pub(crate) async fn handle_forwarded_proposal(
+        &self,
+        question: ForwardedProposal,
+    ) -> Result<CommittedResponse, PeerRejection> {
         let deadline = Instant::now() + Duration::from_millis(question.within_ms);
         self.propose(question.request, deadline).await.map_err(|error| match error {
-            ProposeError::NotLeader { leader } => PeerRefusal::NotLeader { leader: leader.map(|leader| leader.id) },
-            error => PeerRefusal::Failed(error.to_string()),
+            ProposeError::NotLeader { leader } => PeerRejection::NotLeader { leader: leader.map(|leader| leader.id) },
+            error => PeerRejection::Failed(error.to_string()),
         })
     }
 
     /// Sends a request to a member and waits for the response.
-    pub async fn ask<Q: serde::Serialize, A: serde::de::DeserializeOwned>(
+    pub async fn call_member<Q: serde::Serialize, A: serde::de::DeserializeOwned>(
         &self,
         (id, member): (u64, &Member),
-        topic: Topic,
+        topic: RpcKind,
         question: &Q,
         within: Duration,
     ) -> Result<A, CallError> {
         let envelope = self.envelope(id, Some(member.disk));
-        let line = self.peers.line(&member.peer, Purpose::Service);
+        let line = self.peers.link(&member.peer, ConnectionKind::Service);
         let response: Result<A, CallError> = line.call(topic, envelope, question, within).await;
         self.reachability.record(id, topic, response.as_ref().err());
         response
@@ -259,38 +270,38 @@ impl NodeCore {
     /// Queries the identity of the node at an address.
     pub async fn probe(&self, peer: &str, within: Duration) -> Result<ProbeReply, CallError> {
         let envelope = self.envelope(0, None);
-        let line = self.peers.line(peer, Purpose::Service);
-        line.call(Topic::Probe, envelope, &crate::rpc::message::Probe, within).await
+        let line = self.peers.link(peer, ConnectionKind::Service);
+        line.call(RpcKind::Probe, envelope, &crate::rpc::message::ProbeRequest, within).await
     }
 
     pub(crate) fn envelope(&self, to: u64, disk: Option<DiskId>) -> Envelope {
-        Envelope { protocol: PROTOCOL, cluster: self.identity().cluster, from: self.options.id, to, disk }
+        Envelope { protocol: PROTOCOL_VERSION, cluster: self.identity().cluster, from: self.options.id, to, disk }
     }
 
     /// Permanently records which cluster this disk belongs to.
-    pub fn join(&self, cluster: ClusterId) -> Result<(), PeerRefusal> {
+    pub fn join_cluster(&self, cluster: ClusterId) -> Result<(), PeerRejection> {
         self.change_identity(|identity| match identity.cluster.replace(cluster) {
-            Some(own) if own != cluster => Err(PeerRefusal::OtherCluster),
+            Some(own) if own != cluster => Err(PeerRejection::OtherCluster),
             _ => Ok(()),
         })
     }
 
-    /// Like [`NodeCore::join`], but for an invitation from another node. A node rejects invitations while it is
+    /// Like [`NodeCore::join_cluster`], but for an invitation from another node. A node rejects invitations while it is
     /// restoring a cluster and once it is a voter. An invitation that arrives then is stale, and its sender must not
     /// continue.
-    fn accept(&self, invitation: Invitation) -> Result<(), PeerRefusal> {
+    fn accept_invitation(&self, invitation: Invitation) -> Result<(), PeerRejection> {
         self.change_identity(|identity| match identity.cluster.replace(invitation.cluster) {
-            Some(own) if own != invitation.cluster => Err(PeerRefusal::OtherCluster),
-            _ if self.restoring.load(Ordering::SeqCst) => Err(PeerRefusal::OtherCluster),
-            _ if self.voters().contains(&self.options.id) => Err(PeerRefusal::OtherCluster),
+            Some(own) if own != invitation.cluster => Err(PeerRejection::OtherCluster),
+            _ if self.restoring.load(Ordering::SeqCst) => Err(PeerRejection::OtherCluster),
+            _ if self.voters().contains(&self.options.id) => Err(PeerRejection::OtherCluster),
             _ => Ok(()),
         })
     }
 
     fn change_identity(
         &self,
-        change: impl FnOnce(&mut Identity) -> Result<(), PeerRefusal>,
-    ) -> Result<(), PeerRefusal> {
+        change: impl FnOnce(&mut DiskIdentity) -> Result<(), PeerRejection>,
+    ) -> Result<(), PeerRejection> {
         let mut identity = self.identity.lock().expect("no holder of this lock panics");
         let mut changed = identity.clone();
         change(&mut changed)?;
@@ -298,18 +309,18 @@ impl NodeCore {
             return Ok(());
         }
         if identity.cluster.is_none() && changed.cluster.is_some() {
-            self.last_backup.forget();
+            self.last_backup.clear();
         }
         let state = self.replica.store();
-        self.data.identify_as(&self.journal, &state, &changed).map_err(|error| {
-            self.stop.because(StopReason::of(&error));
-            PeerRefusal::Failed(error.to_string())
+        self.data.write_identity(&self.journal, &state, &changed).map_err(|error| {
+            self.stop.set(FatalError::from_storage_error(&error));
+            PeerRejection::Failed(error.to_string())
         })?;
         *identity = changed;
         Ok(())
     }
 
-    pub(crate) fn probed(&self, envelope: &Envelope) -> ProbeReply {
+    pub(crate) fn handle_probe(&self, envelope: &Envelope) -> ProbeReply {
         let identity = self.identity();
         let same_cluster = envelope.cluster.is_none() || envelope.cluster == identity.cluster;
         let membership = self.membership();
@@ -318,20 +329,20 @@ impl NodeCore {
             node: identity.node,
             disk: identity.disk,
             cluster: identity.cluster,
-            formed: self.is_formed(),
+            formed: self.is_bootstrapped(),
             api: self.options.api.clone(),
             peer: self.options.peer.clone(),
             your_disk: known.map(|member| member.disk),
         }
     }
 
-    pub(crate) async fn invited(self: &Arc<Self>, invitation: Invitation) -> Result<(), PeerRefusal> {
+    pub(crate) async fn handle_invitation(self: &Arc<Self>, invitation: Invitation) -> Result<(), PeerRejection> {
         let this = Arc::clone(self);
-        let joining = tokio::task::spawn_blocking(move || this.accept(invitation));
-        joining.await.map_err(|e| PeerRefusal::Failed(e.to_string()))?
+        let joining = tokio::task::spawn_blocking(move || this.accept_invitation(invitation));
+        joining.await.map_err(|e| PeerRejection::Failed(e.to_string()))?
     }
 
-    pub(crate) fn told_removed(&self, removed: Removed) -> Result<(), PeerRefusal> {
+    pub(crate) fn handle_removed(&self, removed: RemovedNotification) -> Result<(), PeerRejection> {
         if self.membership().log_id().is_none_or(|own| own.index <= removed.membership) {
             self.retire();
         }
@@ -345,21 +356,21 @@ impl NodeCore {
             identity.removed = true;
             Ok(())
         }));
-        self.stop.because(StopReason::Removed);
+        self.stop.set(FatalError::Removed);
     }
 
     pub(crate) fn free_space(&self) -> FreeSpace {
-        FreeSpace::of(disk_room(self.data.path()).unwrap_or_default(), &self.options.raft)
+        FreeSpace::from_disk(usable_disk_space(self.data.path()).unwrap_or_default(), &self.options.raft)
     }
 
-    pub(crate) fn own_level(&self) -> LevelReply {
+    pub(crate) fn local_level(&self) -> LevelReply {
         LevelReply { knows: self.replica.knows, max: self.options.level_max.get() }
     }
 
-    pub(crate) fn own_status(&self) -> StatusReply {
+    pub(crate) fn local_status(&self) -> StatusReply {
         let summary = self.replica.summary();
-        let disk = disk_room(self.data.path()).unwrap_or_default();
-        let wall_ms = self.options.clock.own_wall_ms();
+        let disk = usable_disk_space(self.data.path()).unwrap_or_default();
+        let wall_ms = self.options.clock.local_wall_ms();
         StatusReply {
             applied: summary.index,
             mark: summary.mark,
@@ -367,7 +378,7 @@ impl NodeCore {
             disk_total: disk.total,
             wall_ms,
             // Leaders of every version wait for it.
-            knows: self.own_level().allowed(),
+            knows: self.local_level().allowed_level(),
         }
     }
 }

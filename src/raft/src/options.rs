@@ -3,11 +3,11 @@
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use openraft::{Config, SnapshotPolicy};
-use raftq_common::{clock::Clock, output_store::Outputs, tls::Ports};
+use raftq_common::{clock::Clock, output_store::OutputStore, tls::TlsPorts};
 use raftq_types::feature_level::FeatureLevel;
 use serde::{Deserialize, Serialize};
 
-use crate::{state::panic_recovery::Program, upgrade::level_pin::LevelMax};
+use crate::{state::panic_recovery::RecoveryPolicy, upgrade::level_pin::LevelLimit};
 
 /// The settings that a node needs in order to start.
 #[derive(Clone, Debug)]
@@ -18,15 +18,15 @@ pub struct NodeOptions {
     pub api: String,
     pub peer: String,
     /// The initial members, including this node. Empty if the node waits to be added.
-    pub founders: Vec<Founder>,
+    pub founders: Vec<InitialMember>,
     pub exposure: Exposure,
     /// Whether this node's ports use TLS.
-    pub tls: Ports,
+    pub tls: TlsPorts,
     pub raft: RaftOptions,
     /// The command output stored on this node.
-    pub outputs: Arc<Outputs>,
+    pub outputs: Arc<OutputStore>,
     /// The highest feature level that this node allows.
-    pub level_max: LevelMax,
+    pub level_max: LevelLimit,
     pub clock: Clock,
 }
 
@@ -41,13 +41,13 @@ pub struct Exposure {
 
 /// What to do if a new cluster would be open to any client that can reach it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum IfOpen {
-    Refuse,
-    Form,
+pub enum InsecurePolicy {
+    Reject,
+    Allow,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Founder {
+pub struct InitialMember {
     pub id: u64,
     pub api: String,
     pub peer: String,
@@ -68,7 +68,7 @@ pub(crate) const KILL_BUDGET_MS: u64 = 1_000;
 /// A leader keeps sending heartbeats for at least this long without responses. If it fell silent when its lease
 /// expires, a brief pause of the leader or of a majority would cause the election that the followers had not yet
 /// started.
-const SILENT_AFTER_MS_MIN: u64 = 1_000;
+const HEARTBEAT_CUTOFF_MS_MIN: u64 = 1_000;
 
 impl Timers {
     /// The shortest time that a new leader gives the previous leader's pool to stop its commands: the leader lease, and
@@ -82,8 +82,9 @@ impl Timers {
     /// A leader that has lost its majority can still reach a follower whose vote the other members need. The leader
     /// therefore alternates between silence, for long enough to allow an election, and probing whether the majority is
     /// back.
-    pub fn silence(&self, since_quorum: Duration) -> Option<Duration> {
-        let overdue = since_quorum.checked_sub(Duration::from_millis(self.election_max_ms.max(SILENT_AFTER_MS_MIN)))?;
+    pub fn remaining_silence(&self, since_quorum: Duration) -> Option<Duration> {
+        let overdue =
+            since_quorum.checked_sub(Duration::from_millis(self.election_max_ms.max(HEARTBEAT_CUTOFF_MS_MIN)))?;
         let (overdue, period) = (overdue.as_micros() as u64, (self.election_max_ms * 2 + 1) * 1_000);
         (overdue / period).is_multiple_of(2).then(|| Duration::from_micros(period - overdue % period))
     }
@@ -125,7 +126,7 @@ pub struct RaftOptions {
     /// The newest feature level that this node supports. Always [`FeatureLevel::NEWEST`], except in tests that simulate
     /// other versions.
     pub feature_level: FeatureLevel,
-    pub program: Program,
+    pub program: RecoveryPolicy,
     /// New jobs are rejected if a majority of the disks has less free space than this. Below `space_full_bytes`,
     /// workers' results are also rejected.
     pub space_low_bytes: u64,
@@ -137,12 +138,12 @@ pub struct RaftOptions {
 
 impl Default for RaftOptions {
     fn default() -> Self {
-        Self::with(Timers::LAN)
+        Self::with_timers(Timers::LAN)
     }
 }
 
 impl RaftOptions {
-    pub fn with(timers: Timers) -> Self {
+    pub fn with_timers(timers: Timers) -> Self {
         Self {
             timers,
             snapshot_bytes: 128 << 20,
@@ -152,7 +153,7 @@ impl RaftOptions {
             crash_hint: true,
             hash_interval: Duration::from_secs(10),
             feature_level: FeatureLevel::NEWEST,
-            program: Program::default(),
+            program: RecoveryPolicy::default(),
             space_low_bytes: 512 << 20,
             space_full_bytes: 128 << 20,
             is_alone: false,
@@ -160,8 +161,8 @@ impl RaftOptions {
     }
 
     /// For tests.
-    pub fn test() -> Self {
-        Self::with(Timers::TEST)
+    pub fn for_tests() -> Self {
+        Self::with_timers(Timers::TEST)
     }
 
     /// How long an append request waits for the follower's disk before it is retried.
@@ -175,7 +176,7 @@ impl RaftOptions {
         Duration::from_millis(self.timers.heartbeat_ms) / 2
     }
 
-    pub(crate) fn openraft(&self) -> Config {
+    pub(crate) fn openraft_config(&self) -> Config {
         Config {
             cluster_name: "raftq".to_owned(),
             heartbeat_interval: self.timers.heartbeat_ms,
@@ -184,7 +185,7 @@ impl RaftOptions {
             enable_pre_vote: Some(true),
             // A restarted leader must win a new election, because its state may be behind what it acknowledged.
             enable_leader_restore: Some(false),
-            // The transport does this instead, and starts later (`Timers::silence`).
+            // The transport does this instead, and starts later (`Timers::remaining_silence`).
             quorum_loss_probe_interval: None,
             // A follower whose disk lost the tail of the log receives those entries again. Committed entries stay
             // committed.
@@ -211,14 +212,14 @@ mod tests {
     fn leader_without_answers_is_silent_long_enough_for_an_election() {
         let (timers, ms) =
             (Timers { heartbeat_ms: 10, election_min_ms: 50, election_max_ms: 100 }, Duration::from_millis);
-        assert_eq!(timers.silence(ms(999)), None, "the lease has expired, but the pause can still be brief");
-        assert_eq!(timers.silence(ms(1_000)), Some(ms(201)));
-        assert_eq!(timers.silence(ms(1_200)), Some(ms(1)));
+        assert_eq!(timers.remaining_silence(ms(999)), None, "the lease has expired, but the pause can still be brief");
+        assert_eq!(timers.remaining_silence(ms(1_000)), Some(ms(201)));
+        assert_eq!(timers.remaining_silence(ms(1_200)), Some(ms(1)));
         assert_eq!(
-            (timers.silence(ms(1_201)), timers.silence(ms(1_401))),
+            (timers.remaining_silence(ms(1_201)), timers.remaining_silence(ms(1_401))),
             (None, None),
             "it tries whether they are back"
         );
-        assert_eq!(timers.silence(ms(1_402)), Some(ms(201)));
+        assert_eq!(timers.remaining_silence(ms(1_402)), Some(ms(201)));
     }
 }

@@ -13,7 +13,7 @@ use crate::types::StoredMembership;
 pub const VARIABLE: &str = "RAFTQ_WITHOUT";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Repair {
+pub enum BugFix {
     /// A node rejects requests that it could write but not read back.
     LimitOfRequests,
     /// A node votes for a candidate that joined while the node was down.
@@ -28,7 +28,7 @@ pub enum Repair {
     TransfersToVoters,
 }
 
-impl Repair {
+impl BugFix {
     pub const ALL: [Self; 6] = [
         Self::LimitOfRequests,
         Self::VotesForNewMembers,
@@ -39,24 +39,24 @@ impl Repair {
     ];
 
     /// The fix that is disabled in this process, if any.
-    pub fn undone() -> Option<Self> {
-        static UNDONE: LazyLock<Option<Repair>> = LazyLock::new(|| {
+    pub fn disabled() -> Option<Self> {
+        static DISABLED_FIX: LazyLock<Option<BugFix>> = LazyLock::new(|| {
             let name = std::env::var(VARIABLE).ok()?;
-            let named = Repair::ALL.into_iter().find(|repair| format!("{repair:?}") == name);
-            Some(named.unwrap_or_else(|| panic!("{VARIABLE} is one of {:?}", Repair::ALL)))
+            let named = BugFix::ALL.into_iter().find(|repair| format!("{repair:?}") == name);
+            Some(named.unwrap_or_else(|| panic!("{VARIABLE} is one of {:?}", BugFix::ALL)))
         });
-        *UNDONE
+        *DISABLED_FIX
     }
 
-    pub fn is_undone(self) -> bool {
-        Self::undone() == Some(self)
+    pub fn is_disabled(self) -> bool {
+        Self::disabled() == Some(self)
     }
 }
 
 /// Reproduces the bug that made very large entries unreadable.
 pub fn check_entry(bytes: &[u8]) -> Result<(), CodecError> {
     const READABLE: usize = 64 << 20;
-    match Repair::LimitOfRequests.is_undone() && bytes.len() > READABLE {
+    match BugFix::LimitOfRequests.is_disabled() && bytes.len() > READABLE {
         true => Err(CodecError::Malformed { what: "log record", reason: "it is too large".to_owned() }),
         false => Ok(()),
     }
@@ -64,15 +64,15 @@ pub fn check_entry(bytes: &[u8]) -> Result<(), CodecError> {
 
 /// Reproduces the bug that denied votes to nodes missing from the newest membership in the voter's log. The committed
 /// membership cannot be used, because a node that has just started does not know it yet.
-pub fn is_stranger(membership: &StoredMembership, candidate: u64) -> bool {
+pub fn is_unknown_candidate(membership: &StoredMembership, candidate: u64) -> bool {
     let mut members = membership.membership().nodes().map(|(id, _)| *id).peekable();
-    Repair::VotesForNewMembers.is_undone() && members.peek().is_some() && members.all(|id| id != candidate)
+    BugFix::VotesForNewMembers.is_disabled() && members.peek().is_some() && members.all(|id| id != candidate)
 }
 
 /// Reproduces the bug that used the median of only the responding members' clocks, which is the later clock if two
 /// members responded.
-pub fn middle_clock(members: &BTreeMap<u64, i64>, answered: &BTreeSet<u64>) -> Option<i64> {
-    let heard = members.iter().filter(|(id, _)| Repair::ClocksOfSilentMembers.is_undone() && answered.contains(id));
+pub fn median_clock(members: &BTreeMap<u64, i64>, answered: &BTreeSet<u64>) -> Option<i64> {
+    let heard = members.iter().filter(|(id, _)| BugFix::ClocksOfSilentMembers.is_disabled() && answered.contains(id));
     let mut clocks: Vec<i64> = heard.map(|(_, clock)| *clock).collect();
     clocks.sort_unstable();
     clocks.get(clocks.len() / 2).copied()

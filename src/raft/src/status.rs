@@ -6,15 +6,15 @@ use raftq_types::feature_level::FeatureLevel;
 use tokio::time::Instant;
 
 use crate::{
-    membership::joint_config::VoterChange,
+    membership::joint_config::JointConfig,
     proposal::admission::{DiskState, FreeSpace},
     storage::{ClusterId, DiskId},
     types::Member,
-    upgrade::level_pin::LevelHold,
+    upgrade::level_pin::LevelPin,
 };
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Role {
+pub enum RaftRole {
     Leader,
     Follower,
     Candidate,
@@ -26,10 +26,10 @@ pub enum Role {
     Stopped,
 }
 
-/// The role, term and leader. This subset of [`Status`] is cheap to watch for changes.
+/// The role, term and leader. This subset of [`RaftStatus`] is cheap to watch for changes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Leadership {
-    pub role: Role,
+    pub role: RaftRole,
     pub term: u64,
     pub leader: Option<LeaderInfo>,
 }
@@ -41,10 +41,10 @@ pub struct LeaderInfo {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Status {
+pub struct RaftStatus {
     pub id: u64,
     pub cluster: Option<ClusterId>,
-    pub role: Role,
+    pub role: RaftRole,
     pub term: u64,
     pub leader: Option<LeaderInfo>,
     /// The reason why this node is not serving requests, if known.
@@ -65,18 +65,18 @@ pub struct Status {
     /// Whether this node's wall clock is or may be wrong. If so, a leader suspends actions triggered by wall time.
     pub is_wall_clock_off: bool,
     /// The voter change in progress, if any.
-    pub voter_change: Option<VoterChange>,
+    pub voter_change: Option<JointConfig>,
     /// The last applied index, and the state hash at that index.
     pub hash: (u64, u128),
     /// The last entry at which all members record their state hash, and this node's hash at that entry.
     pub mark: Option<(u64, u128)>,
     /// The last slice of the rows that the members have compared.
-    pub rows: Option<SliceStatus>,
+    pub rows: Option<RangeHashStatus>,
     /// The active feature level. `knows` is the newest level that this node supports.
     pub feature_level: FeatureLevel,
     pub knows: FeatureLevel,
     /// The nodes that pin the feature level. Only the leader knows about other nodes' pins.
-    pub level_hold: Option<LevelHold>,
+    pub level_hold: Option<LevelPin>,
     pub disk: FreeSpace,
     /// The disk state of a majority. Only the leader knows it.
     pub space: Option<DiskState>,
@@ -90,7 +90,7 @@ pub struct Status {
 
 /// The hash of a slice of a node's rows. Hashes are comparable only for the same slice at the same index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SliceStatus {
+pub struct RangeHashStatus {
     pub index: u64,
     pub slice: u64,
     pub hash: u128,
@@ -124,13 +124,13 @@ pub struct MemberStatus {
 
 /// The leader, as far as this node knows.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Leader {
+pub struct KnownLeader {
     pub id: u64,
     pub member: Member,
 }
 
-impl From<Leader> for LeaderInfo {
-    fn from(leader: Leader) -> Self {
+impl From<KnownLeader> for LeaderInfo {
+    fn from(leader: KnownLeader) -> Self {
         Self { id: leader.id, api: leader.member.api }
     }
 }

@@ -8,9 +8,9 @@ use std::{
 use bytes::Bytes;
 use openraft::{RaftTypeConfig, raft::responder::Responder};
 use raftq_types::{
-    applied::Answer,
+    applied::CommandResponse,
     codec::{self, CodecError, Format},
-    command::Entry,
+    command::QueueEntry,
     feature_level::FeatureLevel,
 };
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -23,7 +23,7 @@ pub struct TypeConfig;
 
 impl RaftTypeConfig for TypeConfig {
     type D = Payload;
-    type R = Answers;
+    type R = EntryResponses;
     type NodeId = u64;
     type Node = Member;
     type Term = u64;
@@ -33,7 +33,7 @@ impl RaftTypeConfig for TypeConfig {
     type Entry = openraft::Entry<LeaderId, Self::Payload>;
     type AsyncRuntime = openraft::impls::TokioRuntime;
     type Responder<T>
-        = Callback<T>
+        = ProposalCallback<T>
     where
         T: Send + 'static;
     type Batch<T>
@@ -46,15 +46,15 @@ impl RaftTypeConfig for TypeConfig {
 /// Passes the outcome of a proposal directly to the callers, on the thread that applied it. Each caller is woken once,
 /// without an intermediate task. Dropping the callback without calling it closes the callers' channels, which signals
 /// that the outcome is unknown.
-pub struct Callback<T>(Box<dyn FnOnce(T) + Send>);
+pub struct ProposalCallback<T>(Box<dyn FnOnce(T) + Send>);
 
-impl<T> Callback<T> {
+impl<T> ProposalCallback<T> {
     pub fn new(call: impl FnOnce(T) + Send + 'static) -> Self {
         Self(Box::new(call))
     }
 }
 
-impl<T: Send + 'static> Responder<TypeConfig, T> for Callback<T> {
+impl<T: Send + 'static> Responder<TypeConfig, T> for ProposalCallback<T> {
     fn on_complete(self, result: T) {
         (self.0)(result);
     }
@@ -82,20 +82,20 @@ pub struct Member {
 /// The content of a log entry. The proposing node encodes it once, and the log, replication and the apply thread share
 /// the bytes. A follower decodes them once, when it applies the entry.
 #[derive(Clone)]
-pub struct Payload(Arc<Inner>);
+pub struct Payload(Arc<PayloadInner>);
 
-struct Inner {
+struct PayloadInner {
     bytes: Bytes,
     /// Retained only until the entry is applied. The newest entries stay in memory for followers, which need only the
     /// bytes.
-    decoded: Mutex<Option<Body>>,
+    decoded: Mutex<Option<EntryBody>>,
 }
 
 /// The content of a [`Payload`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Body {
+pub enum EntryBody {
     /// Requests for the queue.
-    Queue(Entry),
+    Queue(QueueEntry),
     /// Every node records its state hash at this entry, for later comparison.
     HashMark,
     /// The members' state hashes at the entry `mark`.
@@ -107,24 +107,24 @@ pub enum Body {
 }
 
 impl Payload {
-    pub fn new(body: Body) -> Self {
+    pub fn new(body: EntryBody) -> Self {
         let bytes = Bytes::from(codec::encode(Format::ENTRY, &body));
-        Self(Arc::new(Inner { bytes, decoded: Mutex::new(Some(body)) }))
+        Self(Arc::new(PayloadInner { bytes, decoded: Mutex::new(Some(body)) }))
     }
 
     /// Builds a queue entry from requests that their callers have already encoded.
-    pub fn of_requests(entry: Entry, requests: &[Vec<u8>]) -> Self {
-        /// The index of the variant `Queue` in [`Body`].
+    pub fn from_requests(entry: QueueEntry, requests: &[Vec<u8>]) -> Self {
+        /// The index of the variant `Queue` in [`EntryBody`].
         const QUEUE: u32 = 0;
         let bytes = codec::encode_list(Format::ENTRY, &(QUEUE, entry.clocks, entry.leader_term), requests);
-        Self(Arc::new(Inner { bytes: Bytes::from(bytes), decoded: Mutex::new(Some(Body::Queue(entry))) }))
+        Self(Arc::new(PayloadInner { bytes: Bytes::from(bytes), decoded: Mutex::new(Some(EntryBody::Queue(entry))) }))
     }
 
     /// Takes the decoded content. The apply thread calls this once. A second call has to decode the bytes again.
     ///
     /// # Errors
     /// Fails if the bytes were written by a newer version or are not a valid entry.
-    pub fn take_body(&self) -> Result<Body, CodecError> {
+    pub fn take_body(&self) -> Result<EntryBody, CodecError> {
         let decoded = self.0.decoded.lock().expect("no holder of this lock panics").take();
         decoded.map_or_else(|| codec::decode(Format::ENTRY, &self.0.bytes), Ok)
     }
@@ -161,15 +161,15 @@ impl Serialize for Payload {
 impl<'de> Deserialize<'de> for Payload {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         let bytes = Bytes::deserialize(deserializer)?;
-        Ok(Self(Arc::new(Inner { bytes, decoded: Mutex::new(None) })))
+        Ok(Self(Arc::new(PayloadInner { bytes, decoded: Mutex::new(None) })))
     }
 }
 
 /// The result of applying an entry: one response per request.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Answers(pub Vec<Answer>);
+pub struct EntryResponses(pub Vec<CommandResponse>);
 
-impl fmt::Display for Answers {
+impl fmt::Display for EntryResponses {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} answers", self.0.len())
     }
@@ -192,18 +192,18 @@ pub fn entry_disk_bytes(entry: &LogEntry) -> u64 {
 #[cfg(test)]
 mod tests {
     use raftq_types::{
-        command::{Clocks, Command, Request},
+        command::{Command, CommandRequest, EntryClocks},
         ids::{ClusterMs, WallMs},
         job::LeaderTerm,
     };
 
     use super::*;
 
-    fn entry() -> Body {
+    fn entry() -> EntryBody {
         let requests =
-            vec![Request { principal: Arc::from("ann"), key: None, command: Command::Tick { hold_wall: true } }];
-        let clocks = Clocks { cluster: ClusterMs(300), wall: WallMs(1_700_000_000_000) };
-        Body::Queue(Entry { clocks, leader_term: LeaderTerm { term: 7, node: 2, incarnation: 9 }, requests })
+            vec![CommandRequest { principal: Arc::from("ann"), key: None, command: Command::Tick { hold_wall: true } }];
+        let clocks = EntryClocks { cluster: ClusterMs(300), wall: WallMs(1_700_000_000_000) };
+        EntryBody::Queue(QueueEntry { clocks, leader_term: LeaderTerm { term: 7, node: 2, incarnation: 9 }, requests })
     }
 
     /// An entry as version 1 wrote it. If this test fails, logs on disk can no longer be read: give the new layout a
@@ -216,14 +216,14 @@ mod tests {
         assert_eq!(hex, STORED);
         let bytes: Vec<u8> =
             (0..STORED.len()).step_by(2).map(|at| u8::from_str_radix(&STORED[at..at + 2], 16).unwrap()).collect();
-        assert_eq!(codec::decode::<Body>(Format::ENTRY, &bytes).unwrap(), entry());
+        assert_eq!(codec::decode::<EntryBody>(Format::ENTRY, &bytes).unwrap(), entry());
     }
 
     #[test]
     fn payload_of_encoded_requests_is_the_encoded_body() {
-        let Body::Queue(entry) = entry() else { panic!("an entry is work") };
+        let EntryBody::Queue(entry) = entry() else { panic!("an entry is work") };
         let requests: Vec<Vec<u8>> = entry.requests.iter().map(codec::encode_part).collect();
-        assert_eq!(Payload::of_requests(entry.clone(), &requests), Payload::new(Body::Queue(entry)));
+        assert_eq!(Payload::from_requests(entry.clone(), &requests), Payload::new(EntryBody::Queue(entry)));
     }
 
     #[test]

@@ -10,10 +10,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::{
     access::TokenId,
-    command::Clocks,
+    command::EntryClocks,
     feature_level::FeatureLevel,
     ids::{ClusterMs, Index, JobId, LeaseId, WallMs},
-    job::{CancelSignal, Generated, LeaderTerm, Status},
+    job::{CancelSignal, ChildResult, LeaderTerm, Status},
     limits,
     refusal::Refusal,
     schedule::Taken,
@@ -25,23 +25,23 @@ pub const KEPT: &str = "kept";
 
 /// The result of applying one entry.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Applied {
+pub struct ApplyResult {
     /// One response per request, in request order.
-    pub answers: Vec<Answer>,
+    pub answers: Vec<CommandResponse>,
     pub effects: Vec<Effect>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Answer {
+pub enum CommandResponse {
     /// The request succeeded and has no result.
     Done,
     /// The entire request was rejected.
     Refused(Refusal),
     Submitted(Vec<Result<Submitted, Refusal>>),
-    Claimed(Vec<Result<Claimed, Refusal>>),
+    Claimed(Vec<Result<ClaimGrant, Refusal>>),
     Leases {
         results: Vec<Result<LeaseState, Refusal>>,
-        claimed: Vec<Result<Claimed, Refusal>>,
+        claimed: Vec<Result<ClaimGrant, Refusal>>,
     },
     /// The response to a job command: one result per ID, in request order.
     Jobs(Vec<Result<JobBrief, Refusal>>),
@@ -67,7 +67,7 @@ pub struct Submitted {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Claimed {
+pub struct ClaimGrant {
     pub job: JobId,
     pub op: u32,
     pub lease: LeaseId,
@@ -128,7 +128,7 @@ pub enum Effect {
         queue: Arc<str>,
     },
     /// The job's last attempt failed, and the job was buried or finished with an error. The reason is an element of
-    /// [`crate::fail_reason::OF_GIVEN_UP`].
+    /// [`crate::fail_reason::TERMINAL_REASONS`].
     GivenUp {
         job: JobId,
         reason: &'static str,
@@ -137,18 +137,18 @@ pub enum Effect {
     Schedule {
         name: Arc<str>,
         queue: Arc<str>,
-        news: ScheduleNews,
+        news: ScheduleEvent,
     },
     /// The pool settings, a drain, a pause, a limit or the set of workers changed.
     SettingsChanged,
     /// A token or the authentication mode changed.
     AccessChanged,
     /// A request would have been denied if tokens were required.
-    Observed(Box<Observed>),
+    Observed(Box<ObservedDenial>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum ScheduleNews {
+pub enum ScheduleEvent {
     /// Created or replaced.
     Defined,
     Paused,
@@ -166,15 +166,15 @@ pub struct NextDeadline {
 
 /// The index, clocks and leader term of the last applied entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Position {
+pub struct EntryPosition {
     pub index: Index,
-    pub clocks: Clocks,
+    pub clocks: EntryClocks,
     pub leader_term: LeaderTerm,
 }
 
 /// A request that would have been denied if tokens were required.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Observed {
+pub struct ObservedDenial {
     pub token: TokenId,
     /// The name of the command.
     pub verb: &'static str,
@@ -182,11 +182,11 @@ pub struct Observed {
 }
 
 /// The maximum stored size of a child job's rejection message. The parent's result contains all of these messages.
-const REFUSAL_BYTES_MAX: usize = 500;
+const CHILD_REJECTION_BYTES_MAX: usize = 500;
 
 /// Converts the submission results of child jobs into the form stored in the parent's result.
-pub fn told(results: Vec<Result<Submitted, Refusal>>, level: FeatureLevel) -> Vec<Generated> {
-    let most = if level >= FeatureLevel(6) { REFUSAL_BYTES_MAX } else { usize::MAX };
-    let told = |refusal: Refusal| (refusal.code().into(), limits::fit(&refusal.to_string(), most).into());
+pub fn to_child_results(results: Vec<Result<Submitted, Refusal>>, level: FeatureLevel) -> Vec<ChildResult> {
+    let most = if level >= FeatureLevel(6) { CHILD_REJECTION_BYTES_MAX } else { usize::MAX };
+    let told = |refusal: Refusal| (refusal.code().into(), limits::truncate_text(&refusal.to_string(), most).into());
     results.into_iter().map(|result| result.map(|submitted| submitted.id).map_err(told)).collect()
 }

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use crate::{command::Member, ids::JobId, job::JobRef, refusal::Refusal};
+use crate::{command::BatchItem, ids::JobId, job::JobRef, refusal::Refusal};
 
 /// The job that a dependency refers to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Target {
+pub enum DependencyTarget {
     Job(JobId),
     /// Another job of the same batch.
     Member(usize),
@@ -14,25 +14,25 @@ pub enum Target {
     Group,
 }
 
-impl Target {
+impl DependencyTarget {
     pub fn id(&self, members: &[Option<JobId>]) -> JobId {
         match self {
-            Target::Job(id) => *id,
-            Target::Member(at) => members[*at].expect("a job that waits for a refused one is refused"),
+            DependencyTarget::Job(id) => *id,
+            DependencyTarget::Member(at) => members[*at].expect("a job that waits for a refused one is refused"),
             // This ID is a placeholder. The spec still refers to the group by name.
-            Target::Group => JobId(0),
+            DependencyTarget::Group => JobId(0),
         }
     }
 }
 
 /// For each job in the batch, either the targets of its dependencies in op order or the reason for its rejection.
-pub type Links = Vec<Result<Vec<Target>, Refusal>>;
+pub type BatchDependencies = Vec<Result<Vec<DependencyTarget>, Refusal>>;
 
-pub type Names<'a> = BTreeMap<&'a str, usize>;
+pub type BatchNames<'a> = BTreeMap<&'a str, usize>;
 
 /// Maps each batch-local name to the position of the first job with that name.
-pub fn names(jobs: &[Member]) -> Names<'_> {
-    let mut names = Names::new();
+pub fn index_names(jobs: &[BatchItem]) -> BatchNames<'_> {
+    let mut names = BatchNames::new();
     for (at, job) in jobs.iter().enumerate() {
         if let Some(name) = job.as_ref().ok().and_then(|spec| spec.batch_name.as_deref()) {
             names.entry(name).or_insert(at);
@@ -41,31 +41,31 @@ pub fn names(jobs: &[Member]) -> Names<'_> {
     names
 }
 
-pub fn target_in_batch(on: &JobRef, at: usize, names: &Names) -> Result<Target, String> {
+pub fn resolve_reference(on: &JobRef, at: usize, names: &BatchNames) -> Result<DependencyTarget, String> {
     match on {
-        JobRef::Id(id) => Ok(Target::Job(*id)),
+        JobRef::Id(id) => Ok(DependencyTarget::Job(*id)),
         JobRef::Back(0) => Err("a job cannot wait for itself".to_owned()),
         JobRef::Back(distance) => match at.checked_sub(*distance as usize) {
-            Some(member) => Ok(Target::Member(member)),
+            Some(member) => Ok(DependencyTarget::Member(member)),
             None => Err(format!("-{distance} points before the first job of this batch")),
         },
         JobRef::Named(name) => match names.get(&**name) {
             Some(member) if *member == at => Err("a job cannot wait for itself".to_owned()),
-            Some(member) => Ok(Target::Member(*member)),
+            Some(member) => Ok(DependencyTarget::Member(*member)),
             None => Err(format!("no job of this batch says \"as\": \"{name}\"")),
         },
-        JobRef::Group(_) => Ok(Target::Group),
+        JobRef::Group(_) => Ok(DependencyTarget::Group),
     }
 }
 
 /// Returns the error for a job that depends on the rejected job at position `at` of its batch.
-pub fn waits_for_refused(at: usize) -> Refusal {
+pub fn rejected_dependency_error(at: usize) -> Refusal {
     Refusal::invalid("depends", format!("job {} of the batch, for which it waits, is refused", at + 1))
 }
 
-pub fn members(link: &Result<Vec<Target>, Refusal>) -> impl Iterator<Item = usize> {
+pub fn batch_targets(link: &Result<Vec<DependencyTarget>, Refusal>) -> impl Iterator<Item = usize> {
     link.iter().flatten().filter_map(|target| match target {
-        Target::Member(member) => Some(*member),
-        Target::Job(_) | Target::Group => None,
+        DependencyTarget::Member(member) => Some(*member),
+        DependencyTarget::Job(_) | DependencyTarget::Group => None,
     })
 }

@@ -1,37 +1,39 @@
 //! Detects dependency cycles within a batch. Jobs in a cycle could never run, so they are rejected.
 
 use crate::{
-    batch::{self, Links, Target, members},
-    command::Member,
+    batch::{self, BatchDependencies, DependencyTarget, batch_targets},
+    command::BatchItem,
     feature_level::FeatureLevel,
     refusal::Refusal,
 };
 
 /// The maximum number of jobs that a cycle's error message lists. Every job in the cycle receives that message.
-const NAMED_MAX: usize = 10;
+const LISTED_JOBS_MAX: usize = 10;
 /// The maximum number of detection passes over the remaining jobs. A job in an undetected cycle also depends on a
 /// rejected job, and is rejected for that reason.
 const ROUNDS_MAX: usize = 10;
 
 /// Rejects cycles and their dependents before the request is appended to the log. This check does not need the state.
-pub fn refuse_in_request(jobs: &mut [Member]) {
-    let names = batch::names(jobs);
-    let targets = |(at, job): (usize, &Member)| -> Result<Vec<Target>, Refusal> {
+pub fn reject_in_request(jobs: &mut [BatchItem]) {
+    let names = batch::index_names(jobs);
+    let targets = |(at, job): (usize, &BatchItem)| -> Result<Vec<DependencyTarget>, Refusal> {
         let depends = job.as_ref().map_err(Refusal::clone)?.ops.iter().flat_map(|op| &op.depends);
         // Invalid dependencies are rejected later, when the state is available.
-        Ok(depends.filter_map(|depend| batch::target_in_batch(&depend.on, at, &names).ok()).collect())
+        Ok(depends.filter_map(|depend| batch::resolve_reference(&depend.on, at, &names).ok()).collect())
     };
-    let mut links: Links = jobs.iter().enumerate().map(targets).collect();
-    if are_apart(&links) {
+    let mut links: BatchDependencies = jobs.iter().enumerate().map(targets).collect();
+    if has_no_internal_dependencies(&links) {
         return;
     }
-    let open = unordered(&links);
-    let circles = circles(&links, &open);
-    refuse_each(jobs, &mut links, circles, FeatureLevel::NEWEST);
+    let open = unsortable_jobs(&links);
+    let circles = find_cycles(&links, &open);
+    reject_each(jobs, &mut links, circles, FeatureLevel::NEWEST);
     for at in (0..jobs.len()).filter(|at| open[*at]) {
         jobs[at] = Err(match &links[at] {
             Err(refusal) => refusal.clone(),
-            Ok(_) => batch::waits_for_refused(members(&links[at]).find(|member| open[*member]).unwrap_or(at)),
+            Ok(_) => {
+                batch::rejected_dependency_error(batch_targets(&links[at]).find(|member| open[*member]).unwrap_or(at))
+            }
         });
     }
 }
@@ -39,28 +41,28 @@ pub fn refuse_in_request(jobs: &mut [Member]) {
 /// Rejects the jobs that form dependency cycles, with an error that describes the cycle.
 ///
 /// The planner rejects jobs that depend on a cycle without being part of it.
-pub fn refuse(jobs: &[Member], links: &mut Links, level: FeatureLevel) {
-    if are_apart(links) {
+pub fn reject_cycles(jobs: &[BatchItem], links: &mut BatchDependencies, level: FeatureLevel) {
+    if has_no_internal_dependencies(links) {
         return;
     }
     let rounds = if level >= FeatureLevel(6) { ROUNDS_MAX } else { usize::MAX };
     for _ in 0..rounds {
-        let circles = circles(links, &unordered(links));
+        let circles = find_cycles(links, &unsortable_jobs(links));
         if circles.is_empty() {
             return;
         }
-        refuse_each(jobs, links, circles, level);
+        reject_each(jobs, links, circles, level);
     }
 }
 
 /// Returns whether the batch has no internal dependencies.
-fn are_apart(links: &Links) -> bool {
-    links.iter().all(|link| members(link).next().is_none())
+fn has_no_internal_dependencies(links: &BatchDependencies) -> bool {
+    links.iter().all(|link| batch_targets(link).next().is_none())
 }
 
-fn refuse_each(jobs: &[Member], links: &mut Links, circles: Vec<Vec<usize>>, level: FeatureLevel) {
+fn reject_each(jobs: &[BatchItem], links: &mut BatchDependencies, circles: Vec<Vec<usize>>, level: FeatureLevel) {
     for circle in circles {
-        let refusal = refusal(jobs, &circle, level);
+        let refusal = cycle_error(jobs, &circle, level);
         for at in circle {
             links[at] = Err(refusal.clone());
         }
@@ -68,11 +70,11 @@ fn refuse_each(jobs: &[Member], links: &mut Links, circles: Vec<Vec<usize>>, lev
 }
 
 /// Builds the error for a cycle, for example `these wait for each other: @a waits for @b waits for @a`.
-fn refusal(jobs: &[Member], circle: &[usize], level: FeatureLevel) -> Refusal {
+fn cycle_error(jobs: &[BatchItem], circle: &[usize], level: FeatureLevel) -> Refusal {
     // Before feature level 6, the message lists every job in the cycle.
     let is_short = level >= FeatureLevel(6);
-    let more = if is_short { circle.len().saturating_sub(NAMED_MAX) } else { 0 };
-    let named = if more > 0 { NAMED_MAX } else { circle.len() + 1 };
+    let more = if is_short { circle.len().saturating_sub(LISTED_JOBS_MAX) } else { 0 };
+    let named = if more > 0 { LISTED_JOBS_MAX } else { circle.len() + 1 };
     let labels = circle.iter().chain(circle.first()).take(named).map(|at| label(jobs, *at));
     let mut text = format!("these wait for each other: {}", labels.collect::<Vec<_>>().join(" waits for "));
     if more > 0 {
@@ -83,10 +85,10 @@ fn refusal(jobs: &[Member], circle: &[usize], level: FeatureLevel) -> Refusal {
 }
 
 /// Marks the jobs that a topological sort cannot order: the members of cycles and their dependents.
-fn unordered(links: &Links) -> Vec<bool> {
+fn unsortable_jobs(links: &BatchDependencies) -> Vec<bool> {
     let mut waiting: Vec<usize> = vec![0; links.len()];
     let mut waiters: Vec<Vec<usize>> = vec![Vec::new(); links.len()];
-    for (at, members) in links.iter().enumerate().map(|(at, link)| (at, members(link))) {
+    for (at, members) in links.iter().enumerate().map(|(at, link)| (at, batch_targets(link))) {
         for member in members {
             waiting[at] += 1;
             waiters[member].push(at);
@@ -105,7 +107,7 @@ fn unordered(links: &Links) -> Vec<bool> {
 }
 
 /// Finds cycles by following the first open dependency of each open job. A walk that revisits a job has found a cycle.
-fn circles(links: &Links, open: &[bool]) -> Vec<Vec<usize>> {
+fn find_cycles(links: &BatchDependencies, open: &[bool]) -> Vec<Vec<usize>> {
     const NEVER: usize = usize::MAX;
     let mut walked_by = vec![NEVER; links.len()];
     let mut circles = Vec::new();
@@ -115,7 +117,7 @@ fn circles(links: &Links, open: &[bool]) -> Vec<Vec<usize>> {
         while walked_by[at] == NEVER {
             walked_by[at] = start;
             path.push(at);
-            at = members(&links[at]).find(|member| open[*member]).expect("an open job waits for an open one");
+            at = batch_targets(&links[at]).find(|member| open[*member]).expect("an open job waits for an open one");
         }
         if walked_by[at] == start {
             let from = path.iter().position(|step| *step == at).expect("this walk has visited the job");
@@ -125,7 +127,7 @@ fn circles(links: &Links, open: &[bool]) -> Vec<Vec<usize>> {
     circles
 }
 
-fn label(jobs: &[Member], at: usize) -> String {
+fn label(jobs: &[BatchItem], at: usize) -> String {
     match jobs[at].as_ref().ok().and_then(|spec| spec.batch_name.as_deref()) {
         Some(name) => format!("@{name}"),
         None => format!("job {} of the batch", at + 1),

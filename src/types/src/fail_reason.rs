@@ -28,7 +28,7 @@ pub const OTHER: &str = "other";
 pub const NO_SPACE: &str = "there is no space left in ";
 
 /// The reasons for which a job fails permanently. [`OTHER`] is last.
-pub const OF_GIVEN_UP: [&str; 14] = [
+pub const TERMINAL_REASONS: [&str; 14] = [
     EXIT_NONZERO,
     SIGNAL,
     RAM,
@@ -45,7 +45,7 @@ pub const OF_GIVEN_UP: [&str; 14] = [
     OTHER,
 ];
 
-/// Maps a reason to its category in [`OF_GIVEN_UP`].
-pub fn of_given_up(reason: &str) -> &'static str {
-    OF_GIVEN_UP.into_iter().find(|known| *known == reason).unwrap_or(OTHER)
+/// Maps a reason to its category in [`TERMINAL_REASONS`].
+pub fn terminal_category(reason: &str) -> &'static str {
+    TERMINAL_REASONS.into_iter().find(|known| *known == reason).unwrap_or(OTHER)
 }

@@ -7,14 +7,14 @@ use serde::{Deserialize, Serialize};
 use crate::{
     id_bitmap,
     ids::{ClusterMs, Index, JobId, LeaseId, WallMs},
-    job::{Holder, Job, Lease, OpStatus},
+    job::{Job, Lease, LeaseOwner, OpStatus},
 };
 
 /// The grants of a span of 64 job IDs.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Grants {
+pub struct SpanGrants {
     /// The distinct holders. A few workers typically hold many jobs.
-    holders: Vec<Arc<Holder>>,
+    holders: Vec<Arc<LeaseOwner>>,
     grants: Vec<Grant>,
 }
 
@@ -22,7 +22,7 @@ pub struct Grants {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 struct Grant {
     job: JobId,
-    /// Index in [`Grants::holders`].
+    /// Index in [`SpanGrants::holders`].
     holder: u32,
     lease: LeaseId,
     length_ms: u64,
@@ -32,9 +32,9 @@ struct Grant {
     wall: WallMs,
 }
 
-impl Grants {
+impl SpanGrants {
     /// Collects the grants of jobs whose only change was a claim.
-    pub fn of<'a>(jobs: impl Iterator<Item = &'a Job>) -> Self {
+    pub fn from_jobs<'a>(jobs: impl Iterator<Item = &'a Job>) -> Self {
         let (mut holders, mut places) = (Vec::new(), BTreeMap::new());
         let of = |job: &'a Job| {
             let lease = job.lease().expect("a granted job has a lease");
@@ -42,7 +42,7 @@ impl Grants {
                 holders.push(Arc::clone(&lease.holder));
                 holders.len() as u32 - 1
             });
-            Grant::of(job, lease, place)
+            Grant::from_job(job, lease, place)
         };
         let grants = jobs.map(of).collect();
         Self { holders, grants }
@@ -50,7 +50,7 @@ impl Grants {
 
     /// Returns the bitmap of the span's jobs that have a grant.
     pub fn bits(&self) -> u64 {
-        self.grants.iter().fold(0, |bits, grant| bits | id_bitmap::place(grant.job).1)
+        self.grants.iter().fold(0, |bits, grant| bits | id_bitmap::span_and_bit(grant.job).1)
     }
 
     /// Replays the stored grant on `job`.
@@ -70,7 +70,7 @@ impl Grants {
 }
 
 impl Grant {
-    fn of(job: &Job, lease: &Lease, holder: u32) -> Self {
+    fn from_job(job: &Job, lease: &Lease, holder: u32) -> Self {
         Self {
             job: job.id,
             holder,

@@ -10,11 +10,11 @@ use std::{
 
 use crate::ids::{JobId, Priority};
 
-const SPAN: u64 = u64::BITS as u64;
+const SPAN_LEN: u64 = u64::BITS as u64;
 
 /// Returns the span of an ID and the ID's bit mask within that span.
-pub fn place(id: JobId) -> (u64, u64) {
-    (id.0 / SPAN, 1 << (id.0 % SPAN))
+pub fn span_and_bit(id: JobId) -> (u64, u64) {
+    (id.0 / SPAN_LEN, 1 << (id.0 % SPAN_LEN))
 }
 
 /// Returns the IDs whose bits are set, in ascending order.
@@ -27,41 +27,41 @@ pub fn ids(span: u64, mut bits: u64) -> impl Iterator<Item = JobId> {
 }
 
 /// Returns the IDs whose bits are set, in descending order.
-fn ids_down(span: u64, mut bits: u64) -> impl Iterator<Item = JobId> {
+fn ids_descending(span: u64, mut bits: u64) -> impl Iterator<Item = JobId> {
     iter::from_fn(move || {
         let bit = bits.checked_ilog2()?;
         bits &= !(1 << bit);
-        Some(JobId(span * SPAN + u64::from(bit)))
+        Some(JobId(span * SPAN_LEN + u64::from(bit)))
     })
 }
 
 fn first(span: u64, bits: u64) -> Option<JobId> {
-    (bits != 0).then(|| JobId(span * SPAN + u64::from(bits.trailing_zeros())))
+    (bits != 0).then(|| JobId(span * SPAN_LEN + u64::from(bits.trailing_zeros())))
 }
 
 /// Clears the bits below `bit`.
-fn from(bits: u64, bit: u64) -> u64 {
+fn bits_from(bits: u64, bit: u64) -> u64 {
     bits & !(bit - 1)
 }
 
 /// A set of job IDs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Ids {
+pub struct JobIdSet {
     /// Bitmaps by span. Empty bitmaps are removed.
     bits: BTreeMap<u64, u64>,
     count: usize,
 }
 
-impl Ids {
+impl JobIdSet {
     pub fn insert(&mut self, id: JobId) {
-        let (span, bit) = place(id);
+        let (span, bit) = span_and_bit(id);
         let bits = self.bits.entry(span).or_default();
         self.count += usize::from(*bits & bit == 0);
         *bits |= bit;
     }
 
     pub fn remove(&mut self, id: JobId) {
-        let (span, bit) = place(id);
+        let (span, bit) = span_and_bit(id);
         let Some(bits) = self.bits.get_mut(&span).filter(|bits| **bits & bit != 0) else { return };
         *bits &= !bit;
         self.count -= 1;
@@ -79,38 +79,38 @@ impl Ids {
     }
 
     /// Returns the IDs starting at `start`, in ascending order.
-    pub fn since(&self, start: JobId) -> impl Iterator<Item = JobId> {
-        let (first, bit) = place(start);
+    pub fn iter_from(&self, start: JobId) -> impl Iterator<Item = JobId> {
+        let (first, bit) = span_and_bit(start);
         let spans = self.bits.range(first..);
-        spans.flat_map(move |(&span, &bits)| ids(span, if span == first { from(bits, bit) } else { bits }))
+        spans.flat_map(move |(&span, &bits)| ids(span, if span == first { bits_from(bits, bit) } else { bits }))
     }
 
     /// Returns the IDs below `end`, in descending order.
-    pub fn before(&self, end: JobId) -> impl Iterator<Item = JobId> {
-        let (last, bit) = place(end);
+    pub fn iter_before(&self, end: JobId) -> impl Iterator<Item = JobId> {
+        let (last, bit) = span_and_bit(end);
         let spans = self.bits.range(..=last).rev();
-        spans.flat_map(move |(&span, &bits)| ids_down(span, if span == last { bits & (bit - 1) } else { bits }))
+        spans.flat_map(move |(&span, &bits)| ids_descending(span, if span == last { bits & (bit - 1) } else { bits }))
     }
 }
 
 /// A set of jobs in claim order: ascending by priority number, then by ID.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct ByUrgency {
+pub struct PriorityJobSet {
     /// Bitmaps by priority and span. Empty bitmaps are removed.
     bits: BTreeMap<(Priority, u64), u64>,
     count: usize,
 }
 
-impl ByUrgency {
+impl PriorityJobSet {
     pub fn insert(&mut self, priority: Priority, id: JobId) {
-        let (span, bit) = place(id);
+        let (span, bit) = span_and_bit(id);
         let bits = self.bits.entry((priority, span)).or_default();
         self.count += usize::from(*bits & bit == 0);
         *bits |= bit;
     }
 
     pub fn remove(&mut self, priority: Priority, id: JobId) {
-        let (span, bit) = place(id);
+        let (span, bit) = span_and_bit(id);
         let Some(bits) = self.bits.get_mut(&(priority, span)).filter(|bits| **bits & bit != 0) else { return };
         *bits &= !bit;
         self.count -= 1;
@@ -133,15 +133,15 @@ impl ByUrgency {
     }
 
     pub fn iter(&self) -> impl Iterator<Item = (Priority, JobId)> {
-        self.since(Priority(i64::MIN), JobId(0))
+        self.iter_from(Priority(i64::MIN), JobId(0))
     }
 
     /// Returns the jobs in claim order, starting at the given position.
-    pub fn since(&self, priority: Priority, id: JobId) -> impl Iterator<Item = (Priority, JobId)> {
-        let (span, bit) = place(id);
+    pub fn iter_from(&self, priority: Priority, id: JobId) -> impl Iterator<Item = (Priority, JobId)> {
+        let (span, bit) = span_and_bit(id);
         let start = (priority, span);
         self.bits.range(start..).flat_map(move |(&place, &bits)| {
-            let bits = if place == start { from(bits, bit) } else { bits };
+            let bits = if place == start { bits_from(bits, bit) } else { bits };
             ids(place.1, bits).map(move |id| (place.0, id))
         })
     }
@@ -149,7 +149,7 @@ impl ByUrgency {
 
 /// A set of job IDs that tracks which spans must be written.
 #[derive(Clone, Debug, Default)]
-pub struct Spans {
+pub struct PersistentIdSet {
     /// Bitmaps by span. Empty bitmaps are removed.
     bits: BTreeMap<u64, u64>,
     /// Spans that have changed since their row was written.
@@ -158,32 +158,32 @@ pub struct Spans {
 
 /// Ignores `changed`, which only tracks pending writes. An always-equal wrapper type for these fields would take more
 /// code than the few manual implementations.
-impl PartialEq for Spans {
+impl PartialEq for PersistentIdSet {
     fn eq(&self, other: &Self) -> bool {
         self.bits == other.bits
     }
 }
 
-impl Spans {
+impl PersistentIdSet {
     /// Adds a span that was read from storage.
     pub fn load(&mut self, span: u64, bits: u64) {
         self.bits.insert(span, bits);
     }
 
     pub fn contains(&self, id: JobId) -> bool {
-        let (span, bit) = place(id);
+        let (span, bit) = span_and_bit(id);
         self.bits.get(&span).is_some_and(|bits| bits & bit != 0)
     }
 
     pub fn add(&mut self, id: JobId) {
-        let (span, bit) = place(id);
+        let (span, bit) = span_and_bit(id);
         *self.bits.entry(span).or_default() |= bit;
         self.changed.insert(span);
     }
 
     /// Removes the ID and returns whether it was in the set.
     pub fn remove(&mut self, id: JobId) -> bool {
-        let (span, bit) = place(id);
+        let (span, bit) = span_and_bit(id);
         let Some(bits) = self.bits.get_mut(&span).filter(|bits| **bits & bit != 0) else { return false };
         *bits &= !bit;
         if *bits == 0 {
@@ -211,7 +211,7 @@ mod tests {
     #[test]
     fn ids_are_those_that_were_placed() {
         let all = [0, 1, 63, 64, 127, 6400, 6463].map(JobId);
-        let mut spans = Spans::default();
+        let mut spans = PersistentIdSet::default();
         all.iter().for_each(|id| spans.add(*id));
         let found: Vec<JobId> = spans.iter().flat_map(|(span, bits)| ids(span, bits)).collect();
         assert_eq!(found, all);
@@ -221,29 +221,29 @@ mod tests {
     #[test]
     fn ids_since_one_are_in_order_and_counted() {
         let all = [0, 1, 63, 64, 127, 6400, 6463].map(JobId);
-        let mut ids = Ids::default();
+        let mut ids = JobIdSet::default();
         all.iter().chain(&all).for_each(|id| ids.insert(*id));
         for start in 0..6500 {
             let since = all.iter().copied().filter(|id| id.0 >= start);
-            assert!(ids.since(JobId(start)).eq(since), "since {start}");
+            assert!(ids.iter_from(JobId(start)).eq(since), "since {start}");
             let before = all.iter().copied().rev().filter(|id| id.0 < start);
-            assert!(ids.before(JobId(start)).eq(before), "before {start}");
+            assert!(ids.iter_before(JobId(start)).eq(before), "before {start}");
         }
         assert_eq!(ids.len(), all.len());
         ids.remove(JobId(2));
         all.iter().for_each(|id| ids.remove(*id));
-        assert_eq!(ids, Ids::default());
+        assert_eq!(ids, JobIdSet::default());
     }
 
     #[test]
     fn by_urgency_goes_by_priority_and_then_by_id() {
         let order =
             [(-5, 300), (0, 1), (0, 64), (0, 65), (7, 0), (7, 2)].map(|(priority, id)| (Priority(priority), JobId(id)));
-        let mut jobs = ByUrgency::default();
+        let mut jobs = PriorityJobSet::default();
         order.iter().rev().for_each(|(priority, id)| jobs.insert(*priority, *id));
         assert!(jobs.iter().eq(order));
         for (at, (priority, id)) in order.into_iter().enumerate() {
-            assert!(jobs.since(priority, id).eq(order[at..].iter().copied()), "since {priority} {id}");
+            assert!(jobs.iter_from(priority, id).eq(order[at..].iter().copied()), "since {priority} {id}");
         }
         for (priority, id) in order {
             assert_eq!(jobs.first(), Some((priority, id)));
@@ -254,7 +254,7 @@ mod tests {
 
     #[test]
     fn changed_are_spans_since_the_last_call_the_emptied_ones_too() {
-        let mut spans = Spans::default();
+        let mut spans = PersistentIdSet::default();
         [1, 2, 64].map(JobId).into_iter().for_each(|id| spans.add(id));
         assert_eq!(spans.take_changed().collect::<Vec<_>>(), [(0, 0b110), (1, 1)]);
         assert_eq!(spans.take_changed().count(), 0);

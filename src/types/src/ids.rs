@@ -66,10 +66,10 @@ impl std::fmt::Display for Priority {
 /// An optional wall time in eight bytes. 0 means none, because no job event occurs at the Unix epoch.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(transparent)]
-pub struct Stamp(u64);
+pub struct OptionalWallMs(u64);
 
-impl Stamp {
-    pub const NONE: Stamp = Stamp(0);
+impl OptionalWallMs {
+    pub const NONE: OptionalWallMs = OptionalWallMs(0);
 
     pub fn at(time: WallMs) -> Self {
         Self(time.0.max(1))

@@ -1,8 +1,8 @@
 //! The limits of the state machine, each with its rationale. A rejection reports the limit that was exceeded.
 
-use crate::{command::Key, ids::NUMBER_LIMIT, refusal::Refusal};
+use crate::{command::IdempotencyKey, ids::NUMBER_LIMIT, refusal::Refusal};
 
-pub use crate::text::{fit, quoted};
+pub use crate::text::{truncate_for_quote, truncate_text};
 
 /// One request must fit into one entry, and into memory on every node.
 pub const JOBS_PER_REQUEST_MAX: usize = 10_000;
@@ -151,12 +151,12 @@ pub fn check_count(field: &str, count: usize, max: usize) -> Result<(), Refusal>
     Ok(())
 }
 
-pub fn check_key(key: &Key) -> Result<(), Refusal> {
+pub fn check_key(key: &IdempotencyKey) -> Result<(), Refusal> {
     check_name("idempotency-key", &key.name)?;
     check_key_number(key)
 }
 
 /// Validates only the number, for a key whose name is known and was therefore already validated.
-pub fn check_key_number(key: &Key) -> Result<(), Refusal> {
+pub fn check_key_number(key: &IdempotencyKey) -> Result<(), Refusal> {
     check_range("idempotency-key", key.number, 0, NUMBER_LIMIT - 1)
 }

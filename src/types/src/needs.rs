@@ -10,8 +10,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    command::{Free, Report},
-    job::{Needs, Shape, needs_override},
+    command::{FinishReport, Free},
+    job::{JobShape, Needs, needs_override},
     limits,
 };
 
@@ -26,7 +26,7 @@ const DOUBLE_UP_TO_MB: u64 = 8192;
 
 /// The observed resource usage of a resource group.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Learned {
+pub struct LearnedUsage {
     ram: Histogram,
     time: Histogram,
     /// The recommendations are cached when a run is added, because claims are far more frequent than finished runs.
@@ -67,9 +67,9 @@ impl Histogram {
     }
 }
 
-impl Learned {
+impl LearnedUsage {
     /// Records a run that succeeded or ran out of memory or time.
-    pub fn add(&mut self, report: &Report) {
+    pub fn add(&mut self, report: &FinishReport) {
         if let Some(peak_ram_mb) = report.peak_ram_mb {
             self.ram.add(peak_ram_mb, RAM_STEP_MB);
             self.ram_mb = self.ram.recommended(RAM_STEP_MB);
@@ -81,7 +81,7 @@ impl Learned {
     }
 
     /// Records the requests of a job whose run is about to be added. Requires feature level 7.
-    pub fn note_asked(&mut self, needs: &Needs) {
+    pub fn record_request(&mut self, needs: &Needs) {
         if self.asked.is_some() || self.runs() == 0 {
             let asked = self.asked.get_or_insert_default();
             (asked.ram_mb, asked.time_s) = (asked.ram_mb.max(needs.ram_mb), asked.time_s.max(needs.time_s));
@@ -102,26 +102,26 @@ impl Learned {
 }
 
 /// Selects one resource of a worker. `None` means unreported or unlimited.
-pub type Has = fn(&Free) -> Option<u64>;
+pub type ResourceSelector = fn(&Free) -> Option<u64>;
 
 /// Computes the effective resource requests of a shape from its resource group's learned usage.
 ///
 /// `all_have_less` returns whether the shape has workers and each has less than the given amount. `is_out_of_reach`
 /// additionally requires that no sufficient worker is expected to return.
 pub fn effective(
-    shape: &Shape,
-    learned: Option<&Learned>,
-    all_have_less: impl Fn(Has, u64) -> bool,
-    is_out_of_reach: impl Fn(Has, u64) -> bool,
+    shape: &JobShape,
+    learned: Option<&LearnedUsage>,
+    all_have_less: impl Fn(ResourceSelector, u64) -> bool,
+    is_out_of_reach: impl Fn(ResourceSelector, u64) -> bool,
 ) -> Needs {
     let own = shape.needs;
     // Round learned usage up, but never beyond the largest worker, or the group's jobs could no longer run there.
-    let rounded = |amount: u64, step: u64, has: Has| {
+    let rounded = |amount: u64, step: u64, has: ResourceSelector| {
         let below = amount.saturating_sub(step);
         if all_have_less(has, amount) && !all_have_less(has, below + 1) { below } else { amount }
     };
-    let ram_mb = learned.and_then(Learned::ram_mb).map(|mb| rounded(mb, RAM_STEP_MB, |free| free.ram_mb));
-    let time_s = learned.and_then(Learned::time_s).map(|s| rounded(s, TIME_STEP_S, |free| free.time_s));
+    let ram_mb = learned.and_then(LearnedUsage::ram_mb).map(|mb| rounded(mb, RAM_STEP_MB, |free| free.ram_mb));
+    let time_s = learned.and_then(LearnedUsage::time_s).map(|s| rounded(s, TIME_STEP_S, |free| free.time_s));
     let asked = learned.and_then(|learned| learned.asked);
     // Runs of small jobs do not predict the usage of a job that requests more than any of them.
     let tells = |own: u64, asked: Option<u64>| asked.is_none_or(|asked| own <= asked);
@@ -132,7 +132,7 @@ pub fn effective(
         _ => own,
     };
     // The worker that the floor was raised for might be gone, or the job might have moved to another queue.
-    let raised = |floor: u64, has: Has| {
+    let raised = |floor: u64, has: ResourceSelector| {
         if floor > 0 && is_out_of_reach(has, floor) { 0 } else { floor }
     };
     Needs {
@@ -187,10 +187,14 @@ impl Free {
 mod tests {
     use super::*;
 
-    fn learned(peaks: impl IntoIterator<Item = u64>) -> Learned {
-        let mut learned = Learned::default();
+    fn learned(peaks: impl IntoIterator<Item = u64>) -> LearnedUsage {
+        let mut learned = LearnedUsage::default();
         for peak_ram_mb in peaks {
-            learned.add(&Report { peak_ram_mb: Some(peak_ram_mb), wall_ms: Some(1_000), ..Report::default() });
+            learned.add(&FinishReport {
+                peak_ram_mb: Some(peak_ram_mb),
+                wall_ms: Some(1_000),
+                ..FinishReport::default()
+            });
         }
         learned
     }

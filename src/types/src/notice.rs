@@ -21,7 +21,7 @@ pub struct NoticeId {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Notice {
+pub enum FailureNotice {
     /// The job was buried or finished with an error.
     Job(JobId),
     /// The schedule did not submit a job for this occurrence.
@@ -34,4 +34,4 @@ pub enum Notice {
 }
 
 /// The notices for which no job has been submitted yet, oldest first.
-pub type Notices = BTreeMap<NoticeId, Notice>;
+pub type PendingNotices = BTreeMap<NoticeId, FailureNotice>;

@@ -120,7 +120,7 @@ impl Refusal {
     pub fn short(self) -> Self {
         const TEXT_BYTES_MAX: usize = 1_000;
         let cut = |text: Box<str>| match text.len() > TEXT_BYTES_MAX {
-            true => text::fit(&text, TEXT_BYTES_MAX).into(),
+            true => text::truncate_text(&text, TEXT_BYTES_MAX).into(),
             false => text,
         };
         match self {

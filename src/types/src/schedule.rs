@@ -48,7 +48,7 @@ pub enum Overlap {
 
 /// The next slot of a schedule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Next {
+pub enum NextSlot {
     /// The leader has not computed the next slot yet.
     Unplanned,
     Slot(WallMs),
@@ -58,7 +58,7 @@ pub enum Next {
 
 /// What happened at a slot.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Outcome {
+pub enum SlotOutcome {
     Submitted(JobId),
     /// No job was submitted because a live job has the unique key.
     Existed(JobId),
@@ -75,7 +75,7 @@ pub enum Outcome {
 pub struct Taken {
     pub slot: WallMs,
     pub at: WallMs,
-    pub outcome: Outcome,
+    pub outcome: SlotOutcome,
 }
 
 /// A range of consecutively processed slots, without gaps.
@@ -86,7 +86,7 @@ pub struct TakenSpan {
 }
 
 /// The number of retained spans. A new span starts only after missed slots or a clock change.
-const SPANS_KEPT: usize = 16;
+const SPANS_MAX: usize = 16;
 
 /// A schedule without its job spec, which is a separate row and is not held in memory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -101,7 +101,7 @@ pub struct Schedule {
     pub defined_at: WallMs,
     /// Index of the entry that last defined, paused or resumed the schedule.
     pub version: Index,
-    pub next: Next,
+    pub next: NextSlot,
     pub last: Option<Taken>,
     /// The newest job of the schedule, submitted by a slot or on request.
     pub last_job: Option<JobId>,
@@ -121,16 +121,16 @@ impl Schedule {
     }
 
     /// Records that `slot` was processed while `planned` was the next slot.
-    pub fn remember(&mut self, planned: Next, slot: WallMs) {
+    pub fn remember(&mut self, planned: NextSlot, slot: WallMs) {
         if let (true, Some(last)) = (self.spans.is_empty(), &self.last) {
             self.spans.push(TakenSpan { from: last.slot, to: last.slot });
         }
         match self.spans.last_mut() {
-            Some(span) if planned == Next::Slot(slot) && span.to < slot => span.to = slot,
+            Some(span) if planned == NextSlot::Slot(slot) && span.to < slot => span.to = slot,
             _ => self.spans.push(TakenSpan { from: slot, to: slot }),
         }
-        if self.spans.len() > SPANS_KEPT {
-            let oldest = (0..SPANS_KEPT).min_by_key(|at| self.spans[*at].to).expect("there are some spans");
+        if self.spans.len() > SPANS_MAX {
+            let oldest = (0..SPANS_MAX).min_by_key(|at| self.spans[*at].to).expect("there are some spans");
             self.spans.remove(oldest);
         }
     }

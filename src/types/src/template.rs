@@ -5,16 +5,16 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    command::Clocks,
-    ids::{Index, JobId, Stamp},
-    job::{Hold, Job, JobExtras, Needs, Op, RunPolicy, Shape, Spec, When},
+    command::EntryClocks,
+    ids::{Index, JobId, OptionalWallMs},
+    job::{Hold, Job, JobExtras, JobShape, Needs, Op, RunPolicy, Spec, StartTime},
 };
 
 /// The entry that submitted a job, which is stored with the job's spec.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SubmittedAt {
     pub index: Index,
-    pub clocks: Clocks,
+    pub clocks: EntryClocks,
 }
 
 impl SubmittedAt {
@@ -22,12 +22,12 @@ impl SubmittedAt {
     ///
     /// Stored jobs are reconstructed with this function. Any change must preserve the result for existing specs, or
     /// members that run different versions would diverge.
-    pub fn of(self, id: JobId, spec: &Spec) -> Job {
-        self.template(id, spec, &JobTemplate::of(spec))
+    pub fn build_job(self, id: JobId, spec: &Spec) -> Job {
+        self.build_job_from_template(id, spec, &JobTemplate::from_spec(spec))
     }
 
     /// Builds the job as submitted, reusing an existing template.
-    pub fn template(self, id: JobId, spec: &Spec, template: &JobTemplate) -> Job {
+    pub fn build_job_from_template(self, id: JobId, spec: &Spec, template: &JobTemplate) -> Job {
         let wall = self.clocks.wall;
         let ops = spec.ops.iter().map(|op| {
             let priority = op.priority.or(spec.priority).unwrap_or_default();
@@ -40,8 +40,8 @@ impl SubmittedAt {
             hold: self.hold(spec.when),
             ops: ops.collect(),
             received_at: wall,
-            started_at: Stamp::NONE,
-            ended_at: Stamp::NONE,
+            started_at: OptionalWallMs::NONE,
+            ended_at: OptionalWallMs::NONE,
             changed_at: wall,
             version: self.index,
             extras: extras(spec),
@@ -50,12 +50,12 @@ impl SubmittedAt {
         }
     }
 
-    fn hold(self, when: When) -> Hold {
-        let Clocks { cluster, wall } = self.clocks;
+    fn hold(self, when: StartTime) -> Hold {
+        let EntryClocks { cluster, wall } = self.clocks;
         match when {
-            When::Delay(delay_ms) if delay_ms > 0 => Hold::Delayed(cluster.after(delay_ms)),
-            When::RunAt(at) if at > wall => Hold::RunAt(at),
-            When::Now | When::Delay(_) | When::RunAt(_) => Hold::None,
+            StartTime::Delay(delay_ms) if delay_ms > 0 => Hold::Delayed(cluster.after(delay_ms)),
+            StartTime::RunAt(at) if at > wall => Hold::RunAt(at),
+            StartTime::Now | StartTime::Delay(_) | StartTime::RunAt(_) => Hold::None,
         }
     }
 }
@@ -70,18 +70,18 @@ fn extras(spec: &Spec) -> Option<Box<JobExtras>> {
 pub struct JobTemplate {
     limits: Vec<(Arc<str>, Option<u32>)>,
     needs: Option<Needs>,
-    pub shape: Arc<Shape>,
+    pub shape: Arc<JobShape>,
     pub policy: Arc<RunPolicy>,
 }
 
 impl JobTemplate {
-    pub fn of(spec: &Spec) -> Self {
+    pub fn from_spec(spec: &Spec) -> Self {
         let (shape, policy) = (Arc::new(shape(spec)), Arc::new(spec.policy.clone()));
         Self { limits: spec.limits.clone(), needs: spec.needs, shape, policy }
     }
 
     /// Returns whether this template matches `spec`.
-    pub fn is_of(&self, spec: &Spec) -> bool {
+    pub fn matches(&self, spec: &Spec) -> bool {
         self.shape.queue == spec.queue
             && self.limits == spec.limits
             && self.needs == spec.needs
@@ -89,8 +89,8 @@ impl JobTemplate {
     }
 }
 
-fn shape(spec: &Spec) -> Shape {
-    Shape {
+fn shape(spec: &Spec) -> JobShape {
+    JobShape {
         queue: spec.queue.clone(),
         limits: spec.limits.iter().map(|(name, _)| name.clone()).collect(),
         needs: spec.needs.unwrap_or_default(),

@@ -10,12 +10,12 @@ use serde::{
 /// Deserializes an `Arc<str>` with one allocation, for use with `deserialize_with`. By default, Serde builds a `String`
 /// and then copies it. An entry has four of these strings per submission.
 pub fn shared<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Arc<str>, D::Error> {
-    deserializer.deserialize_str(Shared)
+    deserializer.deserialize_str(ArcStrVisitor)
 }
 
-struct Shared;
+struct ArcStrVisitor;
 
-impl Visitor<'_> for Shared {
+impl Visitor<'_> for ArcStrVisitor {
     type Value = Arc<str>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -29,7 +29,7 @@ impl Visitor<'_> for Shared {
 
 /// Truncates `text` to `max` bytes and marks the cut with an ellipsis. Use this for text from a command or the system,
 /// where no client could respond to a rejection by shortening the text.
-pub fn fit(text: &str, max: usize) -> Cow<'_, str> {
+pub fn truncate_text(text: &str, max: usize) -> Cow<'_, str> {
     const MARK: &str = "...";
     if text.len() <= max {
         return text.into();
@@ -42,9 +42,9 @@ pub fn fit(text: &str, max: usize) -> Cow<'_, str> {
 /// The maximum length of client input that a message quotes.
 pub const QUOTED_BYTES_MAX: usize = 200;
 
-/// Like [`fit`], for text that a message quotes.
-pub fn quoted(text: &str) -> Cow<'_, str> {
-    fit(text, QUOTED_BYTES_MAX)
+/// Like [`truncate_text`], for text that a message quotes.
+pub fn truncate_for_quote(text: &str) -> Cow<'_, str> {
+    truncate_text(text, QUOTED_BYTES_MAX)
 }
 
 #[cfg(test)]
@@ -60,7 +60,7 @@ mod tests {
             ("\u{e9}\u{e9}\u{e9}", 5, "\u{e9}..."),
             ("\u{e9}\u{e9}", 3, "..."),
         ] {
-            assert_eq!(fit(text, max), kept);
+            assert_eq!(truncate_text(text, max), kept);
         }
     }
 }

@@ -14,8 +14,9 @@
 //! **Why a separate process.** Commands must be dead before another worker reruns their jobs, even if the node received
 //! SIGKILL or SIGSTOP and cannot act. The commands therefore belong to the [`supervisor`], a child subreaper that holds
 //! one end of a socket. The supervisor kills every tree when the socket closes or the node's permit expires
-//! ([`Runner::alive`], or [`Runner::extend`] for a remote worker). Rejected alternative: PR_SET_PDEATHSIG, which kills
-//! only the shell and not its children, fires when the spawning *thread* exits, and is cleared by setuid programs.
+//! ([`Runner::set_leadership_deadline`], or [`Runner::extend_lease`] for a remote worker). Rejected alternative:
+//! PR_SET_PDEATHSIG, which kills only the shell and not its children, fires when the spawning *thread* exits, and is
+//! cleared by setuid programs.
 //!
 //! **When a job finishes.** A job finishes when its entire process tree is gone. The supervisor terminates a command's
 //! background processes (TERM, grace period, KILL) and reaps them before reporting. After a report, no process of that
@@ -32,19 +33,19 @@ pub mod runner;
 pub mod supervisor;
 pub mod sys;
 
-pub use protocol::Output;
-pub use protocol::capture::{LOG_PREFIX, bytes_behind};
-pub use protocol::failure_reason::Reason;
+pub use protocol::CapturedOutput;
+pub use protocol::capture::{LOG_PREFIX, source_byte_count};
+pub use protocol::failure_reason::FailureReason;
 pub use raftq_common::clock::boottime::Boottime;
-pub use runner::exec_args::{KINDS, Shell, kinds_of};
-pub use runner::missing_paths::lacks;
-pub use runner::report::{Outcome, Report};
-pub use runner::supervisor_client::{KeepOutputs, Options, Supervisor};
-pub use runner::task_state::{Progress, Tail, Updates};
-pub use runner::{Cancel, ClusterAccess, Handle, RunPermit, Runner, StillRunning, Task};
+pub use runner::exec_args::{KINDS, Shell, claimable_kinds};
+pub use runner::missing_paths::missing_paths;
+pub use runner::report::{AttemptOutcome, AttemptReport};
+pub use runner::supervisor_client::{OutputSink, SupervisorHandle, SupervisorOptions};
+pub use runner::task_state::{LiveTail, Progress, TaskUpdates};
+pub use runner::{CancelMode, ClusterAccess, KillTimeoutError, RunPermit, Runner, Task, TaskHandle};
 pub use sys::blocking::run_blocking;
 pub use sys::capacity::Capacity;
-pub use sys::user::{Users, hide_memory};
+pub use sys::user::{RunAsPolicy, set_non_dumpable};
 
 /// The host name under which a worker is listed. Jobs also run if it can't be read.
 pub fn host_name() -> String {

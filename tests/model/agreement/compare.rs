@@ -4,7 +4,7 @@ use std::{borrow::Cow, collections::BTreeMap};
 
 use raftq_core::State;
 use raftq_types::{
-    applied::{Answer, LeaseState},
+    applied::{CommandResponse, LeaseState},
     ids::JobId,
     job::{self, Hold},
     refusal::Refusal,
@@ -16,22 +16,28 @@ use crate::{
 };
 
 /// An answer without the parts that may differ: messages, and the lease length if no lease is left.
-pub fn plain(answer: &Answer) -> Answer {
+pub fn plain(answer: &CommandResponse) -> CommandResponse {
     match answer.clone() {
-        Answer::Refused(refusal) => Answer::Refused(plain_refusal(refusal)),
-        Answer::Submitted(all) => Answer::Submitted(all.into_iter().map(|each| each.map_err(plain_refusal)).collect()),
-        Answer::Claimed(all) => Answer::Claimed(all.into_iter().map(|each| each.map_err(plain_refusal)).collect()),
-        Answer::Leases { results, claimed } => Answer::Leases {
+        CommandResponse::Refused(refusal) => CommandResponse::Refused(plain_refusal(refusal)),
+        CommandResponse::Submitted(all) => {
+            CommandResponse::Submitted(all.into_iter().map(|each| each.map_err(plain_refusal)).collect())
+        }
+        CommandResponse::Claimed(all) => {
+            CommandResponse::Claimed(all.into_iter().map(|each| each.map_err(plain_refusal)).collect())
+        }
+        CommandResponse::Leases { results, claimed } => CommandResponse::Leases {
             results: results
                 .into_iter()
                 .map(|each| each.map(|state| LeaseState { lease_ms: 0, ..state }).map_err(plain_refusal))
                 .collect(),
             claimed: claimed.into_iter().map(|each| each.map_err(plain_refusal)).collect(),
         },
-        Answer::Jobs(all) => Answer::Jobs(all.into_iter().map(|each| each.map_err(plain_refusal)).collect()),
-        Answer::Chunk { ids, results, next } => {
+        CommandResponse::Jobs(all) => {
+            CommandResponse::Jobs(all.into_iter().map(|each| each.map_err(plain_refusal)).collect())
+        }
+        CommandResponse::Chunk { ids, results, next } => {
             let results = results.into_iter().map(|each| each.map_err(plain_refusal)).collect();
-            Answer::Chunk { ids, results, next }
+            CommandResponse::Chunk { ids, results, next }
         }
         other => other,
     }
@@ -108,7 +114,7 @@ fn same_op(mine: &Op, theirs: &job::Op) -> Result<(), String> {
     same("failures to start", &mine.start_failures, &runs.start_failures)?;
     same("what it left behind", &(mine.history.len() as u32), &runs.recorded)?;
     same("last lease", &mine.last, &runs.last.as_ref().map(|last| (last.lease, last.ended_by)))?;
-    let theirs = [runs.reserved_at, runs.exec_at, runs.ended_at].map(raftq_types::ids::Stamp::time);
+    let theirs = [runs.reserved_at, runs.exec_at, runs.ended_at].map(raftq_types::ids::OptionalWallMs::time);
     same("reserved, started, ended", &[mine.reserved_at, mine.exec_at, mine.lease_ended_at], &theirs)
 }
 

@@ -2,7 +2,8 @@
 
 use raftq_types::{
     command::{
-        CancelHow, Claim, Clocks, Command, Entry, LeaseAction, LeaseItem, PolicyChange, Report, Request, Wanted,
+        CancelHow, Claim, ClaimTarget, Command, CommandRequest, EntryClocks, FinishReport, LeaseAction, LeaseItem,
+        PolicyChange, QueueEntry,
     },
     ids::{ClusterMs, JobId, WallMs},
     job::Status,
@@ -56,7 +57,7 @@ impl Pair {
                 result: None,
                 jobs: Vec::new(),
                 atomic_children: false,
-                report: Box::<Report>::default(),
+                report: Box::<FinishReport>::default(),
             },
         };
         let held = self.model.jobs.values().filter_map(|job| job.held().map(|(_, lease)| (job.id, lease.id)));
@@ -68,16 +69,20 @@ impl Pair {
     }
 
     /// An entry that is a day later.
-    fn entry(&self, commands: Vec<Command>) -> Entry {
+    fn entry(&self, commands: Vec<Command>) -> QueueEntry {
         const DAY: u64 = 86_400_000;
         let now = self.model.now;
-        let clocks = Clocks { cluster: ClusterMs(now.cluster.0 + DAY), wall: WallMs(now.wall.0 + 400 * DAY) };
-        let request = |command| Request { principal: "operator".into(), key: None, command };
-        Entry { clocks, leader_term: self.model.leader_term, requests: commands.into_iter().map(request).collect() }
+        let clocks = EntryClocks { cluster: ClusterMs(now.cluster.0 + DAY), wall: WallMs(now.wall.0 + 400 * DAY) };
+        let request = |command| CommandRequest { principal: "operator".into(), key: None, command };
+        QueueEntry {
+            clocks,
+            leader_term: self.model.leader_term,
+            requests: commands.into_iter().map(request).collect(),
+        }
     }
 }
 
 fn claim_all() -> Command {
-    let wanted = Wanted::Queues(["default", "slow", "q.$3"].map(Into::into).to_vec());
+    let wanted = ClaimTarget::Queues(["default", "slow", "q.$3"].map(Into::into).to_vec());
     Command::Claim(Claim { max: 1000, start: true, ..Claim::of("last", wanted) })
 }

@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use raftq_types::{
-    applied::{Effect, ScheduleNews},
+    applied::{Effect, ScheduleEvent},
     ids::{JobId, LeaseId},
     job::{CancelSignal, Needs, Status},
 };
@@ -22,7 +22,7 @@ struct Reported<'a> {
     leases_ended: BTreeSet<(JobId, LeaseId)>,
     removed: BTreeSet<JobId>,
     given_up: BTreeSet<JobId>,
-    schedules: Vec<(std::sync::Arc<str>, ScheduleNews)>,
+    schedules: Vec<(std::sync::Arc<str>, ScheduleEvent)>,
     settings: bool,
     ready: BTreeSet<&'a str>,
 }

@@ -2,12 +2,12 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use raftq_core::rows::{Counters, Row, RowKey, Worker, WorkerMore};
+use raftq_core::rows::{Counters, Row, RowKey, WorkerDetails, WorkerRecord};
 use raftq_types::{
-    applied::Position,
+    applied::EntryPosition,
     feature_level::FeatureLevel,
     ids::WallMs,
-    job::{Dep, JobCounts, OpResult, Status},
+    job::{Dependency, JobCounts, OpResult, Status},
     totals::Ends,
 };
 
@@ -105,11 +105,15 @@ fn expect_for_next_attempt(rows: &mut Expected<'_>, job: &Job, is_final: bool) {
 
 fn expect_dependencies(rows: &mut Expected<'_>, job: &Job) {
     let of_op = |(op, latches): (u32, &Vec<_>)| {
-        let dep =
-            |latch: &crate::reference::Latch| Dep { op, on: latch.on, accept: latch.accept, outcome: latch.outcome };
+        let dep = |latch: &crate::reference::Latch| Dependency {
+            op,
+            on: latch.on,
+            accept: latch.accept,
+            outcome: latch.outcome,
+        };
         latches.iter().map(dep).collect::<Vec<_>>()
     };
-    let deps: Box<[Dep]> = (0..).zip(&job.depends).flat_map(of_op).collect();
+    let deps: Box<[Dependency]> = (0..).zip(&job.depends).flat_map(of_op).collect();
     if !deps.is_empty() {
         rows.insert(RowKey::Dependencies(job.id), Mine::Exactly(Row::Dependencies(deps)));
     }
@@ -181,10 +185,10 @@ fn expect_settings(rows: &mut Expected<'_>, model: &Model) {
     rows.extend(model.limits.iter().map(limit));
     for (id, known) in &model.workers {
         let expires = known.expires.unwrap_or(raftq_types::ids::ClusterMs::NEVER);
-        let more = WorkerMore { queues: known.queues.clone(), trouble: known.trouble.clone().map(Box::new) };
+        let more = WorkerDetails { queues: known.queues.clone(), trouble: known.trouble.clone().map(Box::new) };
         let (info, seen_at, resources) = (known.info.clone(), known.seen_at, known.has);
-        let worker = Box::new(Worker { info, expires, seen_at, resources, more: WorkerMore::default() });
-        let row = match more == WorkerMore::default() {
+        let worker = Box::new(WorkerRecord { info, expires, seen_at, resources, more: WorkerDetails::default() });
+        let row = match more == WorkerDetails::default() {
             true => Row::Worker(worker),
             false => Row::WorkerAndMore(worker, None, more),
         };
@@ -226,7 +230,7 @@ fn counters(model: &Model) -> Counters {
     Counters {
         last_job: model.last_job,
         last_lease: model.last_lease,
-        position: Position { index: model.index, clocks: model.now, leader_term: model.leader_term },
+        position: EntryPosition { index: model.index, clocks: model.now, leader_term: model.leader_term },
         ends,
         archived: model.jobs.values().filter(|job| job.archived).count() as u64,
         ended: model.jobs.values().filter(|job| job.status().is_final()).count() as u64,

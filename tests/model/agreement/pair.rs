@@ -2,10 +2,10 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use raftq_core::{Restoration, State, state::invariants};
+use raftq_core::{RestorePoint, State, state::invariants};
 use raftq_types::{
-    applied::{Answer, Applied},
-    command::{Entry, Request},
+    applied::{ApplyResult, CommandResponse},
+    command::{CommandRequest, QueueEntry},
     feature_level::FeatureLevel,
     ids::Index,
 };
@@ -38,8 +38,8 @@ pub struct Pair {
 
 /// One step of a log: an entry, and sometimes a restore before it.
 pub struct Happened {
-    pub restoration: Option<Restoration>,
-    pub entry: Entry,
+    pub restoration: Option<RestorePoint>,
+    pub entry: QueueEntry,
 }
 
 impl Pair {
@@ -68,13 +68,13 @@ impl Pair {
         }
         let (requests, mine) = self.requests(seed);
         let (clocks, leader_term) = (self.model.now, self.model.leader_term);
-        let entry = Entry { clocks, leader_term, requests };
+        let entry = QueueEntry { clocks, leader_term, requests };
         self.compare(&entry, &mine)?;
         Ok(Happened { restoration, entry })
     }
 
     /// The requests that the seed makes in the model's present state, and the model's answers.
-    pub fn model_only(&mut self, seed: &EntrySeed) -> (Vec<Request>, Vec<Answer>) {
+    pub fn model_only(&mut self, seed: &EntrySeed) -> (Vec<CommandRequest>, Vec<CommandResponse>) {
         if let Some(restoration) = self.restoration(seed) {
             self.model.restore(&restoration);
             self.index = restoration.index;
@@ -82,11 +82,11 @@ impl Pair {
         self.requests(seed)
     }
 
-    fn restoration(&self, seed: &EntrySeed) -> Option<Restoration> {
+    fn restoration(&self, seed: &EntrySeed) -> Option<RestorePoint> {
         seed.restore.map(|paused| self.hand.restoration(&self.model, paused))
     }
 
-    fn requests(&mut self, seed: &EntrySeed) -> (Vec<Request>, Vec<Answer>) {
+    fn requests(&mut self, seed: &EntrySeed) -> (Vec<CommandRequest>, Vec<CommandResponse>) {
         let (clocks, leader_term) = self.hand.begin(seed);
         self.index = Index(self.index.0 + 1);
         self.model.begin(self.index, clocks, leader_term);
@@ -102,7 +102,7 @@ impl Pair {
     }
 
     /// Restores the core as a node does, from rows.
-    fn restore(&mut self, restoration: &Restoration) -> Result<(), String> {
+    fn restore(&mut self, restoration: &RestorePoint) -> Result<(), String> {
         self.trace.push(format!("{restoration:?}"));
         self.index = restoration.index;
         self.load();
@@ -136,21 +136,21 @@ impl Pair {
     }
 
     /// Applies an entry to both sides and compares.
-    pub fn apply(&mut self, entry: &Entry) -> Result<Applied, String> {
+    pub fn apply(&mut self, entry: &QueueEntry) -> Result<ApplyResult, String> {
         self.index = Index(self.index.0 + 1);
         let mine = self.model.apply(self.index, entry);
         self.compare(entry, &mine)
     }
 
-    fn compare(&mut self, entry: &Entry, mine: &[Answer]) -> Result<Applied, String> {
+    fn compare(&mut self, entry: &QueueEntry, mine: &[CommandResponse]) -> Result<ApplyResult, String> {
         let applied = self.apply_to_core(entry).map_err(|what| self.with_trace(&what))?;
         self.differ(entry, mine, &applied).map_err(|what| self.with_trace(&what))?;
         Ok(applied)
     }
 
     /// Turns a panic of the core into an error, so that the trace is printed.
-    fn apply_to_core(&mut self, entry: &Entry) -> Result<Applied, String> {
-        let Entry { clocks, leader_term, requests } = entry;
+    fn apply_to_core(&mut self, entry: &QueueEntry) -> Result<ApplyResult, String> {
+        let QueueEntry { clocks, leader_term, requests } = entry;
         let (cluster, wall, node) = (clocks.cluster, clocks.wall, leader_term.node);
         self.trace.push(format!(
             "entry {}: cluster {cluster}, wall {wall}, node {node}, term {}",
@@ -184,7 +184,7 @@ impl Pair {
         Ok(())
     }
 
-    fn differ(&mut self, entry: &Entry, mine: &[Answer], applied: &Applied) -> Result<(), String> {
+    fn differ(&mut self, entry: &QueueEntry, mine: &[CommandResponse], applied: &ApplyResult) -> Result<(), String> {
         if applied.answers.len() != mine.len() {
             return Err(format!("{} answers to {} requests", applied.answers.len(), mine.len()));
         }
@@ -200,8 +200,8 @@ impl Pair {
     }
 }
 
-fn asked(request: &Request) -> String {
-    let Request { principal, key, command } = request;
+fn asked(request: &CommandRequest) -> String {
+    let CommandRequest { principal, key, command } = request;
     format!("  {principal} {key:?} {}", short(&format!("{command:?}")))
 }
 

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use raftq_core::rows::{KeyName, KeySlot, Row, RowKey};
+use raftq_core::rows::{KeyNameRecord, Row, RowKey, StoredResponse};
 use raftq_types::{
-    applied::Answer,
+    applied::CommandResponse,
     ids::ClusterMs,
     job::{Attempt, LogLine, OpResult, Reason, Spec},
     settings::{ClusterPolicy, Pool},
@@ -38,7 +38,7 @@ pub enum Mine<'a> {
     Log(&'a LogLine),
     Reason(&'a Reason),
     Name(&'a Name),
-    Answer(u64, u128, &'a Answer),
+    Answer(u64, u128, &'a CommandResponse),
 }
 
 pub fn same_rows(model: &Model, store: &Store) -> Result<(), String> {
@@ -63,8 +63,8 @@ fn as_ordinary(key: &RowKey, row: &Row) -> Option<[(RowKey, Row); 2]> {
     let (principal, name) = (single.principal.clone(), single.name.clone());
     let used = ClusterMs(u64::from(*step) * USE_STEP_MS);
     Some([
-        (RowKey::KeyName(principal.clone(), name.clone()), Row::KeyName(KeyName { highest: 0, used })),
-        (RowKey::KeySlot(principal, name, 0), Row::KeySlot(Box::new(KeySlot::from(*single.clone())))),
+        (RowKey::KeyName(principal.clone(), name.clone()), Row::KeyName(KeyNameRecord { highest: 0, used })),
+        (RowKey::KeySlot(principal, name, 0), Row::KeySlot(Box::new(StoredResponse::from(*single.clone())))),
     ])
 }
 
@@ -96,16 +96,16 @@ impl Mine<'_> {
             (Mine::Log(mine), Row::Log(theirs)) => same("it", *mine, theirs),
             (Mine::Reason(mine), Row::Reason(theirs)) => same("it", *mine, theirs),
             (Mine::Result(mine), Row::Result(theirs)) => same_result(mine, theirs),
-            (Mine::Name(mine), Row::KeyName(KeyName { highest, used })) => {
+            (Mine::Name(mine), Row::KeyName(KeyNameRecord { highest, used })) => {
                 same("it", &(mine.highest, mine.used), &(*highest, *used))
             }
-            (Mine::Name(mine), Row::KeyAhead(KeyName { highest, used })) => {
+            (Mine::Name(mine), Row::KeyAhead(KeyNameRecord { highest, used })) => {
                 same("when it was used", &mine.used, used)?;
                 let is_near = *highest <= mine.highest && mine.highest - highest < LAG_MAX;
                 same("whether its number is near the highest", &true, &is_near)
             }
             (Mine::Answer(number, digest, answer), Row::KeySlot(theirs)) => {
-                let KeySlot { number: theirs_number, digest: theirs_digest, answer: theirs, .. } = &**theirs;
+                let StoredResponse { number: theirs_number, digest: theirs_digest, answer: theirs, .. } = &**theirs;
                 same("what was asked", &(*number, *digest), &(*theirs_number, *theirs_digest))?;
                 same("what was answered", &plain(answer), &plain(theirs))
             }

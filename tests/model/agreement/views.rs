@@ -13,8 +13,8 @@ use raftq_core::{
 use raftq_types::{
     ids::{Index, JobId, Priority},
     job::{Attempt, Status},
-    notice::Notices,
-    schedule::{self, Next},
+    notice::PendingNotices,
+    schedule::{self, NextSlot},
     totals::Ends,
 };
 
@@ -32,7 +32,7 @@ pub fn same_views(model: &Model, core: &State) -> Result<(), String> {
     same("live jobs", &live, &core.jobs_after(JobId(0)).map(|job| job.id).collect())?;
     for (position, status) in Status::ALL.into_iter().enumerate() {
         let mine = model.live().filter(|job| job.status() == status).count();
-        same(&format!("count of {}", status.name()), &mine, &core.counts()[position])?;
+        same(&format!("count of {}", status.name()), &mine, &core.status_counts()[position])?;
     }
     for queue in ["default", "slow", "q.$3"] {
         same(&format!("order of {queue}"), &order(model, queue), &core.ready_after(queue, None, ANY))?;
@@ -43,7 +43,7 @@ pub fn same_views(model: &Model, core: &State) -> Result<(), String> {
         same(&format!("what job {} waits for", job.id), &open.collect(), &core.blocked_by(job.id))?;
     }
     for job in model.live() {
-        same(&format!("what holds job {}", job.id), &model.held_by(job), &core.held_by(job.id))?;
+        same(&format!("what holds job {}", job.id), &model.held_by(job), &core.wait_reasons(job.id))?;
     }
     let (ended, pool) = (model.jobs.len() - live.len(), model.live().filter(|job| in_pool(job)).count());
     same("ended jobs", &(ended as u64), &core.counters().ended)?;
@@ -64,7 +64,7 @@ pub fn same_views(model: &Model, core: &State) -> Result<(), String> {
 }
 
 /// What each entry has left to tell, whatever its order.
-fn unnumbered(notices: &Notices) -> BTreeSet<(Index, String)> {
+fn unnumbered(notices: &PendingNotices) -> BTreeSet<(Index, String)> {
     notices.iter().map(|(id, notice)| (id.index, format!("{notice:?}"))).collect()
 }
 
@@ -74,18 +74,18 @@ fn totals(model: &Model) -> BTreeMap<Arc<str>, Ends> {
 
 fn same_schedules(model: &Model, core: &State) -> Result<(), String> {
     let mine = model.schedules.iter().map(|(name, schedule)| (name.clone(), as_kept(schedule))).collect();
-    same("schedules", &mine, core.schedules().known())?;
+    same("schedules", &mine, core.schedules().all())?;
     let wanting = |schedule: &&Schedule| match schedule.next {
-        Next::Unplanned => !schedule.paused,
-        Next::Slot(slot) => !schedule.paused && slot <= model.now.wall,
-        Next::Never => false,
+        NextSlot::Unplanned => !schedule.paused,
+        NextSlot::Slot(slot) => !schedule.paused && slot <= model.now.wall,
+        NextSlot::Never => false,
     };
     let mine = model.schedules.values().filter(wanting).count();
-    same("schedules to advance", &mine, &core.schedules().to_advance(model.now.wall, ANY).len())
+    same("schedules to advance", &mine, &core.schedules().due_for_advance(model.now.wall, ANY).len())
 }
 
 pub fn as_kept(schedule: &Schedule) -> schedule::Schedule {
-    let gave_a_job = |taken: &&schedule::Taken| matches!(taken.outcome, schedule::Outcome::Submitted(_));
+    let gave_a_job = |taken: &&schedule::Taken| matches!(taken.outcome, schedule::SlotOutcome::Submitted(_));
     let submitted = schedule.taken.iter().filter(gave_a_job).count() as u64;
     schedule::Schedule {
         timing: schedule.definition.timing.clone(),
@@ -139,7 +139,7 @@ pub fn same_histories(model: &Model, store: &Store) -> Result<(), String> {
                     .iter()
                     .filter_map(|key| attempt(store.rows.get(key)?)),
             );
-            op.runs().oldest_first(&mut theirs);
+            op.runs().sort_oldest_first(&mut theirs);
             let mine: Vec<&Attempt> =
                 mine.ops[number as usize].attempts_kept().iter().map(|attempt| &**attempt).collect();
             same(&format!("attempts at op {number} of job {}", job.id), &mine, &theirs)?;

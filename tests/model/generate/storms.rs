@@ -20,7 +20,8 @@ pub fn storm() -> BoxedStrategy<Requests> {
     prop_oneof![3 => life(), 1 => reasons(), 1 => numbers(), 1 => names(), 3 => restart(), 4 => list()].boxed()
 }
 
-/// A list is given several times. In between some of its jobs fail or succeed, and lines get another key or other settings.
+/// A list is given several times. In between some of its jobs fail or succeed, and lines get another key or other
+/// settings.
 fn list() -> BoxedStrategy<Requests> {
     let line = (eager(), vec(dependency(), 0..3), option::of(0..2usize)).prop_map(|(mut spec, depends, group)| {
         spec.ops.truncate(1);

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use raftq_types::{
-    applied::Answer,
-    command::{CancelHow, Edit, Member},
+    applied::CommandResponse,
+    command::{BatchItem, CancelHow, JobEdit},
     ids::JobId,
     job::{Hold, JobRef, Spec},
     refusal::Refusal,
@@ -29,7 +29,7 @@ impl Job {
 }
 
 impl Model {
-    pub(super) fn submit_again(&mut self, jobs: &[Member], atomic: bool, earlier: JobId) -> Answer {
+    pub(super) fn submit_again(&mut self, jobs: &[BatchItem], atomic: bool, earlier: JobId) -> CommandResponse {
         let submit = |model: &mut Model| {
             let replaced = List { model, jobs, plans: &model.plan(jobs, true, &[]), earlier }.replaced();
             let plans = model.plan(jobs, true, &replaced);
@@ -58,7 +58,8 @@ impl Model {
         self.if_open(jobs, |model| model.all_or_each(atomic, submit))
     }
 
-    /// The job takes the settings of its line. What it waits for, when it may start, and who has submitted it and why stay.
+    /// The job takes the settings of its line. What it waits for, when it may start, and who has submitted it and why
+    /// stay.
     fn take_settings(&mut self, id: JobId, line: &Spec) {
         let job = &self.jobs[&id];
         let mut spec = Spec::clone(&job.spec);
@@ -71,7 +72,7 @@ impl Model {
             (op.kind, op.payload, op.priority) = (new.kind.clone(), new.payload.clone(), new.priority);
         }
         if is_left_to_the_list(job) && line.ops.len() == job.ops.len() && spec != *job.spec {
-            self.edit(id, &Edit { spec: Ok(Some(Arc::new(spec))), read_at: None }, false).ok();
+            self.edit(id, &JobEdit { spec: Ok(Some(Arc::new(spec))), read_at: None }, false).ok();
         }
     }
 }
@@ -82,7 +83,7 @@ fn is_left_to_the_list(job: &Job) -> bool {
 
 struct List<'a> {
     model: &'a Model,
-    jobs: &'a [Member],
+    jobs: &'a [BatchItem],
     plans: &'a Plans,
     earlier: JobId,
 }
@@ -145,7 +146,8 @@ impl List<'_> {
         new.into_iter().filter_map(|at| self.job(at)).map(|job| job.id).collect()
     }
 
-    /// Whether a job waits for a failed one, or for a group whose oldest job has failed, and its line no longer says so.
+    /// Whether a job waits for a failed one, or for a group whose oldest job has failed, and its line no longer says
+    /// so.
     fn waits_in_vain(&self, at: usize, spec: &Spec, latch: &Latch) -> bool {
         let awaited = match &latch.group {
             Some(group) => self.model.live().find(|job| job.spec.groups.contains(group)),

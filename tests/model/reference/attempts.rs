@@ -7,7 +7,7 @@
 use std::sync::Arc;
 
 use raftq_types::{
-    command::Report,
+    command::FinishReport,
     ids::JobId,
     job::{Attempt, LogLine, Spec},
     refusal::Refusal,
@@ -98,7 +98,7 @@ fn weight(attempt: &Attempt) -> usize {
 
 impl Model {
     /// Records the attempt of a lease that is about to end.
-    pub(super) fn remember(&mut self, id: JobId, op: usize, reason: Option<&str>, report: &Report) {
+    pub(super) fn remember(&mut self, id: JobId, op: usize, reason: Option<&str>, report: &FinishReport) {
         let wall = self.now.wall;
         let job = self.jobs.get_mut(&id).expect("its lease was found");
         let of = &job.ops[op];
@@ -125,7 +125,7 @@ impl Model {
     }
 
     /// If a lease ends without an outcome, it was an attempt only if the op was started.
-    pub(super) fn remember_started(&mut self, id: JobId, op: usize, reason: &str, report: &Report) {
+    pub(super) fn remember_started(&mut self, id: JobId, op: usize, reason: &str, report: &FinishReport) {
         if !matches!(self.jobs[&id].ops[op].status, OpStatus::Reserved(_)) {
             self.remember(id, op, Some(reason), report);
         }

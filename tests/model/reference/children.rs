@@ -9,7 +9,7 @@ use raftq_types::{
     applied::Submitted,
     feature_level::FeatureLevel,
     ids::JobId,
-    job::{Generated, JobRef, Spec},
+    job::{ChildResult, JobRef, Spec},
     refusal::Refusal,
 };
 
@@ -29,7 +29,7 @@ impl Model {
         op: usize,
         jobs: &[Member],
         atomic: bool,
-    ) -> Result<Vec<Generated>, Refusal> {
+    ) -> Result<Vec<ChildResult>, Refusal> {
         if jobs.is_empty() || matches!(self.jobs[&parent].ops[op].status, OpStatus::Canceling(..)) {
             return Ok(Vec::new());
         }
@@ -53,7 +53,7 @@ impl Model {
         parent: JobId,
         op: usize,
         jobs: &[Member],
-    ) -> Result<Vec<Generated>, Refusal> {
+    ) -> Result<Vec<ChildResult>, Refusal> {
         if jobs.is_empty() || matches!(self.jobs[&parent].ops[op].status, OpStatus::Canceling(..)) {
             return Ok(Vec::new());
         }
@@ -103,7 +103,7 @@ impl Model {
             self.kept_jobs.remove(&(parent, op)).expect("the key was read above").into_iter().map(Ok).collect();
         // The places that were reserved for kept jobs are theirs.
         let others = std::mem::take(&mut self.kept_jobs);
-        let answers: Vec<Generated> = self.submit_batch(&jobs, false).into_iter().map(child).collect();
+        let answers: Vec<ChildResult> = self.submit_batch(&jobs, false).into_iter().map(child).collect();
         self.kept_jobs = others;
         if let Some(job) = self.jobs.get_mut(&parent) {
             let result = Arc::make_mut(&mut job.ops[op as usize].result);
@@ -135,9 +135,9 @@ impl Model {
         let part = now.iter().map(|at| self.possible(&told_apart(&jobs[*at], *at, &on[*at], &now, &BTreeMap::new())));
         let part: Vec<Member> = part.collect();
         let answers = self.submit_batch(&part, false).into_iter().map(child);
-        let mut told: BTreeMap<usize, Generated> = now.iter().copied().zip(answers).collect();
+        let mut told: BTreeMap<usize, ChildResult> = now.iter().copied().zip(answers).collect();
         self.kept_jobs = others;
-        let hopeless = |told: &BTreeMap<usize, Generated>| {
+        let hopeless = |told: &BTreeMap<usize, ChildResult>| {
             let waits = |at: &usize| on[*at].iter().flatten().any(|on| told.get(on).is_some_and(Result::is_err));
             (0..jobs.len()).find(|at| !told.contains_key(at) && waits(at))
         };
@@ -237,6 +237,6 @@ fn told_apart(
 }
 
 /// The answer in the parent's result, without the message, which may differ.
-fn child(verdict: Result<Submitted, Refusal>) -> Generated {
+fn child(verdict: Result<Submitted, Refusal>) -> ChildResult {
     verdict.map(|submitted| submitted.id).map_err(|refusal| (refusal.code().into(), "".into()))
 }

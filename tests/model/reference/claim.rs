@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use raftq_types::{
-    applied::Claimed,
-    command::{Claim, Wanted},
+    applied::ClaimGrant,
+    command::{Claim, ClaimTarget},
     ids::{JobId, LeaseId},
     job::{Hold, Needs, Status},
     refusal::Refusal,
@@ -18,17 +18,19 @@ use super::{
 };
 
 impl Model {
-    pub(super) fn claim(&mut self, claim: &Claim) -> Result<Vec<Result<Claimed, Refusal>>, Refusal> {
+    pub(super) fn claim(&mut self, claim: &Claim) -> Result<Vec<Result<ClaimGrant, Refusal>>, Refusal> {
         allow(wrong_claim(claim))?;
         let claim = &mut claim.clone();
         let max = claim.max;
         match &claim.wanted.clone() {
-            Wanted::Ids(ids) | Wanted::AnyState(ids) => Ok(ids.iter().map(|id| self.claim_by_id(claim, *id)).collect()),
-            Wanted::Queues(queues) => {
+            ClaimTarget::Ids(ids) | ClaimTarget::AnyState(ids) => {
+                Ok(ids.iter().map(|id| self.claim_by_id(claim, *id)).collect())
+            }
+            ClaimTarget::Queues(queues) => {
                 let claimed = self.claim_for_slots(claim, queues, max);
                 Ok(claimed.into_iter().map(Ok).collect())
             }
-            Wanted::Ahead { queues, slots } => {
+            ClaimTarget::Ahead { queues, slots } => {
                 let mut claimed = self.claim_for_slots(claim, queues, max.min(*slots));
                 if claimed.len() == *slots as usize && self.may_claim(&claim.worker) == u32::MAX {
                     claim.pid = 0;
@@ -43,7 +45,7 @@ impl Model {
         }
     }
 
-    fn claim_for_slots(&mut self, claim: &mut Claim, queues: &[Arc<str>], max: u32) -> Vec<Claimed> {
+    fn claim_for_slots(&mut self, claim: &mut Claim, queues: &[Arc<str>], max: u32) -> Vec<ClaimGrant> {
         let max = self.may_claim(&claim.worker).min(max);
         if max == 0 {
             return Vec::new();
@@ -67,7 +69,7 @@ impl Model {
         (takes_a_slot_only && first.spec.policy.rerun_on_loss).then_some(first.id)
     }
 
-    fn claim_most_urgent(&mut self, claim: &mut Claim, queues: &[Arc<str>], max: usize) -> Vec<Claimed> {
+    fn claim_most_urgent(&mut self, claim: &mut Claim, queues: &[Arc<str>], max: usize) -> Vec<ClaimGrant> {
         let mut claimed = Vec::new();
         let mut kept_for = None;
         match self.room_kept(claim, queues) {
@@ -104,7 +106,7 @@ impl Model {
             .map(|job| job.id)
     }
 
-    fn claim_by_id(&mut self, claim: &mut Claim, id: JobId) -> Result<Claimed, Refusal> {
+    fn claim_by_id(&mut self, claim: &mut Claim, id: JobId) -> Result<ClaimGrant, Refusal> {
         let job = self.jobs.get(&id).ok_or(Refusal::NotFound { id })?;
         let status = job.status();
         if let Some((_, lease)) = job.held() {
@@ -114,10 +116,10 @@ impl Model {
             return Err(Refusal::Finished { status });
         }
         let is_ready = match claim.wanted {
-            Wanted::AnyState(_) if matches!(status, Status::Delayed | Status::Buried) => {
+            ClaimTarget::AnyState(_) if matches!(status, Status::Delayed | Status::Buried) => {
                 job.depends[job.current()].iter().all(Latch::is_met)
             }
-            Wanted::AnyState(_) => status == Status::Queued,
+            ClaimTarget::AnyState(_) => status == Status::Queued,
             _ => status == Status::Queued && !self.is_paused(&job.spec.queue),
         };
         if !is_ready || !self.limits_have_room(job) || !is_asked_for(claim, job) || !self.fits(claim, job) {
@@ -126,7 +128,7 @@ impl Model {
         Ok(self.grant(claim, id))
     }
 
-    fn grant(&mut self, claim: &mut Claim, id: JobId) -> Claimed {
+    fn grant(&mut self, claim: &mut Claim, id: JobId) -> ClaimGrant {
         self.use_up(claim, id);
         self.last_lease = LeaseId(self.last_lease.0 + 1);
         let leader_term = claim.pool.then_some(self.leader_term);
@@ -155,7 +157,7 @@ impl Model {
         }
         let attempts = job.ops[number].attempts;
         self.changed(id);
-        Claimed { job: id, op: number as u32, lease: id_of_lease, lease_ms: length_ms, attempts }
+        ClaimGrant { job: id, op: number as u32, lease: id_of_lease, lease_ms: length_ms, attempts }
     }
 
     pub(super) fn is_paused(&self, queue: &str) -> bool {

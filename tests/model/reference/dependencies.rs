@@ -127,8 +127,8 @@ impl Model {
         self.changed(id);
     }
 
-    /// What a job that waits for this one with these statuses knows of it. A buried job has not ended, but it has failed
-    /// for whoever waits for a failure only.
+    /// What a job that waits for this one with these statuses knows of it. A buried job has not ended, but it has
+    /// failed for whoever waits for a failure only.
     pub(super) fn outcome_for(&self, other: &super::Job, accept: FinalStatuses) -> Option<Status> {
         let is_wanted = self.level >= FeatureLevel(7) && wants_failure(accept);
         match other.status() {
@@ -205,9 +205,9 @@ impl Model {
         }
     }
 
-    /// What a job that is kicked knows of the jobs that it waits for: it waits again for those that have not ended, also
-    /// if they had before. For the others an end that it accepted counts, then how they ended last. What nobody can know
-    /// any more is dropped.
+    /// What a job that is kicked knows of the jobs that it waits for: it waits again for those that have not ended,
+    /// also if they had before. For the others an end that it accepted counts, then how they ended last. What nobody
+    /// can know any more is dropped.
     pub(super) fn known_anew(&self, id: JobId) -> Vec<Vec<Latch>> {
         let job = &self.jobs[&id];
         let next = job.next_op();
@@ -228,8 +228,8 @@ impl Model {
         job.depends.iter().enumerate().map(renew).collect()
     }
 
-    /// Before feature level 7, for a job that is kicked after its end. Outcomes that it accepted stay; for the others, the jobs are looked up
-    /// again. A dependency on a deleted job is dropped, because its outcome can never be known.
+    /// Before feature level 7, for a job that is kicked after its end. Outcomes that it accepted stay; for the others,
+    /// the jobs are looked up again. A dependency on a deleted job is dropped, because its outcome can never be known.
     pub(super) fn reopen_dependencies(&mut self, id: JobId) {
         let now: BTreeMap<JobId, Status> = self.jobs.values().map(|job| (job.id, job.status())).collect();
         let groups = self.jobs[&id].depends.iter().flatten().filter_map(|latch| latch.group.clone());

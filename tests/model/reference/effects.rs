@@ -7,7 +7,7 @@ use std::{
 };
 
 use raftq_types::{
-    applied::ScheduleNews,
+    applied::ScheduleEvent,
     ids::{JobId, LeaseId},
     job::{CancelSignal, Needs, Status},
 };
@@ -33,7 +33,7 @@ pub struct Effects {
     pub removed: BTreeSet<JobId>,
     /// Jobs that will not be tried again after a failure.
     pub given_up: BTreeSet<JobId>,
-    pub schedules: Vec<(Arc<str>, ScheduleNews)>,
+    pub schedules: Vec<(Arc<str>, ScheduleEvent)>,
     /// Whether settings have changed.
     pub settings: bool,
 }

@@ -2,11 +2,11 @@
 
 use std::collections::BTreeSet;
 
-use raftq_core::rows::Trouble;
+use raftq_core::rows::StartFailureStreak;
 use raftq_types::{
     feature_level::FeatureLevel,
     ids::{ClusterMs, JobId},
-    job::{Elsewhere, Hold},
+    job::{Hold, WorkerExclusion},
 };
 
 use super::{
@@ -99,9 +99,9 @@ impl Model {
             let since = worker.trouble.as_ref().map_or(wall, |trouble| trouble.since);
             let rests_until = if jobs < SUSPECT_FROM { ClusterMs(0) } else { rest };
             let (reason, error) = (failure.reason.into(), failure.report.error.clone());
-            worker.trouble = Some(Trouble { jobs, job: id, reason, error, since, rests_until });
+            worker.trouble = Some(StartFailureStreak { jobs, job: id, reason, error, since, rests_until });
         }
-        Some(Lasting::exactly(Hold::Elsewhere(Box::new(Elsewhere { unable, until }))))
+        Some(Lasting::exactly(Hold::Elsewhere(Box::new(WorkerExclusion { unable, until }))))
     }
 
     fn has_another(&self, job: &Job, unable: &BTreeSet<Box<str>>) -> bool {

@@ -4,8 +4,8 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use raftq_types::{
-    applied::Answer,
-    command::{Command, Key},
+    applied::CommandResponse,
+    command::{Command, IdempotencyKey},
     feature_level::FeatureLevel,
     ids::ClusterMs,
     refusal::Refusal,
@@ -29,7 +29,7 @@ pub const USE_STEP_MS: u64 = 10_000;
 #[derive(Clone, Debug, Default)]
 pub struct Name {
     /// By number: the digest of the request, and its answer.
-    pub answers: BTreeMap<u64, (u128, Arc<Answer>)>,
+    pub answers: BTreeMap<u64, (u128, Arc<CommandResponse>)>,
     pub highest: u64,
     pub used: ClusterMs,
     /// How often the highest number has risen since `used` last changed.
@@ -51,7 +51,7 @@ impl Name {
         }
     }
 
-    fn keep(&mut self, key: &Key, answer: &Answer) {
+    fn keep(&mut self, key: &IdempotencyKey, answer: &CommandResponse) {
         self.rises += u64::from(key.number > self.highest);
         self.highest = self.highest.max(key.number);
         self.answers.insert(key.number, (key.digest, Arc::new(answer.clone())));
@@ -65,32 +65,32 @@ impl Name {
 
 impl Model {
     /// Names belong to a principal: others may use the same one.
-    pub(super) fn under_key(&mut self, key: &Key, command: &Command) -> Answer {
+    pub(super) fn under_key(&mut self, key: &IdempotencyKey, command: &Command) -> CommandResponse {
         if let Err(refusal) = allow(wrong_key(key)) {
-            return Answer::Refused(refusal);
+            return CommandResponse::Refused(refusal);
         }
         let (id, now) = ((self.principal.clone(), key.name.clone()), self.now.cluster);
         if let Some(name) = self.keys.get_mut(&id) {
             if key.number < name.oldest() {
-                return Answer::Refused(Refusal::KeyExpired { oldest: name.oldest() });
+                return CommandResponse::Refused(Refusal::KeyExpired { oldest: name.oldest() });
             }
             match name.answers.get(&key.number).cloned() {
                 Some((digest, answer)) if digest == key.digest => {
                     name.use_now(now);
-                    return Answer::clone(&answer);
+                    return CommandResponse::clone(&answer);
                 }
-                Some(_) => return Answer::Refused(Refusal::Conflict { message: "".into() }),
+                Some(_) => return CommandResponse::Refused(Refusal::Conflict { message: "".into() }),
                 None => {}
             }
         } else if self.keys.len() >= NAMES_MAX {
-            return Answer::Refused(Refusal::Busy { message: "".into() });
+            return CommandResponse::Refused(Refusal::Busy { message: "".into() });
         }
         let answer = self.command(command);
         match &answer {
             // A claim that waits is proposed again under the same key until it finds something.
-            Answer::Claimed(claimed) if claimed.is_empty() => return answer,
+            CommandResponse::Claimed(claimed) if claimed.is_empty() => return answer,
             // An edit is made again, and proposed under the same key.
-            Answer::Refused(Refusal::Changed { .. } | Refusal::EnvironmentGone) => return answer,
+            CommandResponse::Refused(Refusal::Changed { .. } | Refusal::EnvironmentGone) => return answer,
             _ => {}
         }
         let is_single = self.level >= FeatureLevel(9) && key.number == 0 && !self.keys.contains_key(&id);

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use raftq_types::{
-    applied::{Answer, LeaseState},
-    command::{Claim, Extra, LeaseAction, LeaseItem, Report},
+    applied::{CommandResponse, LeaseState},
+    command::{Claim, FinishReport, LeaseAction, LeaseActionModifier, LeaseItem},
     feature_level::FeatureLevel,
     ids::{ClusterMs, JobId, LeaseId},
     job::{Hold, Json, LeaseEnd, LogLine, OnFailure, OpResult},
@@ -34,18 +34,18 @@ enum Retry {
 }
 
 impl Model {
-    pub(super) fn leases(&mut self, items: &[LeaseItem], claim: Option<&Claim>) -> Answer {
+    pub(super) fn leases(&mut self, items: &[LeaseItem], claim: Option<&Claim>) -> CommandResponse {
         let results = items.iter().map(|item| self.lease_item(item)).collect();
         self.wake_all();
         match claim.map(|claim| self.claim(claim)) {
-            None => Answer::Leases { results, claimed: Vec::new() },
-            Some(Ok(claimed)) => Answer::Leases { results, claimed },
-            Some(Err(refusal)) => Answer::Leases { results, claimed: vec![Err(refusal)] },
+            None => CommandResponse::Leases { results, claimed: Vec::new() },
+            Some(Ok(claimed)) => CommandResponse::Leases { results, claimed },
+            Some(Err(refusal)) => CommandResponse::Leases { results, claimed: vec![Err(refusal)] },
         }
     }
 
     fn lease_item(&mut self, item: &LeaseItem) -> Result<LeaseState, Refusal> {
-        let removes = matches!(item.action, LeaseAction::With(_, Extra::Remove));
+        let removes = matches!(item.action, LeaseAction::With(_, LeaseActionModifier::Remove));
         if removes && self.removed.get(&item.lease) == Some(&item.job) {
             return Ok(LeaseState { cancel: None, lease_ms: 0 });
         }
@@ -114,7 +114,7 @@ impl Model {
                     id,
                     op,
                     lease,
-                    &Return { delay_ms: *delay_ms, how: LeaseEnd::Released, reason, report: &Report::default() },
+                    &Return { delay_ms: *delay_ms, how: LeaseEnd::Released, reason, report: &FinishReport::default() },
                 );
                 self.count(id, |counts| counts.releases += 1);
             }
@@ -122,14 +122,14 @@ impl Model {
                 self.add_reason(id, reason.as_deref());
                 self.bury_held(id, op, lease);
             }
-            LeaseAction::With(action, Extra::Remove) => {
+            LeaseAction::With(action, LeaseActionModifier::Remove) => {
                 self.holders_call(id, op, lease, action)?;
                 if self.jobs[&id].status().is_final() {
                     self.removed.insert(lease.id, id);
                     self.remove(id);
                 }
             }
-            LeaseAction::With(action, Extra::Priority(priority)) => {
+            LeaseAction::With(action, LeaseActionModifier::Priority(priority)) => {
                 self.holders_call(id, op, lease, action)?;
                 self.reprioritize(id, *priority)?;
             }
@@ -177,7 +177,7 @@ impl Model {
         }
     }
 
-    fn log_report(&mut self, id: JobId, op: usize, report: &Report) {
+    fn log_report(&mut self, id: JobId, op: usize, report: &FinishReport) {
         self.log(id, op, &report.log, report.log_seq);
     }
 
@@ -210,7 +210,7 @@ impl Model {
         }
     }
 
-    fn success(&mut self, id: JobId, op: usize, lease: &Lease, result: OpResult, report: &Report) {
+    fn success(&mut self, id: JobId, op: usize, lease: &Lease, result: OpResult, report: &FinishReport) {
         self.count_start(id, op);
         self.log_report(id, op, report);
         let job = self.jobs.get_mut(&id).expect("its lease was found");
@@ -335,7 +335,7 @@ impl Model {
     pub(super) fn fail_for_good(&mut self, id: JobId, op: usize) {
         self.effects.given_up.insert(id);
         let job = self.jobs.get_mut(&id).expect("the job had a lease above");
-        match job.spec.policy.on_failure.then() {
+        match job.spec.policy.on_failure.action() {
             OnFailure::Error => self.fail_from(id, op),
             OnFailure::Bury => {
                 job.ops[op].status = OpStatus::Queued;
@@ -368,7 +368,7 @@ impl Model {
     }
 
     fn bury_held(&mut self, id: JobId, op: usize, lease: &Lease) {
-        self.remember_started(id, op, "buried", &Report::default());
+        self.remember_started(id, op, "buried", &FinishReport::default());
         if self.ends_canceled(id, op, lease, LeaseEnd::Buried) {
             return;
         }
@@ -422,14 +422,14 @@ struct Return<'a> {
     delay_ms: u64,
     how: LeaseEnd,
     reason: &'a str,
-    report: &'a Report,
+    report: &'a FinishReport,
 }
 
 pub struct Failure<'a> {
     pub reason: &'a str,
     pub retryable: Option<bool>,
     pub delay_ms: Option<u64>,
-    pub report: &'a Report,
+    pub report: &'a FinishReport,
 }
 
 /// The table in docs/jobs.md, Failures and retries. Any other reason is a worker's own, and the worker says whether to

@@ -1,10 +1,10 @@
 //! The limits of one request. The first field that exceeds one is refused.
 
 use raftq_types::{
-    command::{Claim, Command, Extra, Key, LeaseAction, Report, Wanted},
+    command::{Claim, ClaimTarget, Command, FinishReport, IdempotencyKey, LeaseAction, LeaseActionModifier},
     feature_level::FeatureLevel,
     ids::Priority,
-    job::{Needs, Spec, When},
+    job::{Needs, Spec, StartTime},
     refusal::Refusal,
 };
 
@@ -57,9 +57,9 @@ fn wrong_priority(priority: Option<Priority>) -> Field {
 pub fn wrong_policy(spec: &Spec) -> Field {
     let (policy, needs) = (&spec.policy, spec.needs.unwrap_or_default());
     let when = match spec.when {
-        When::Now => None,
-        When::Delay(ms) => more("delay_ms", ms, TEN_YEARS_MS),
-        When::RunAt(at) => more("run_at_ms", at.0, EXACT),
+        StartTime::Now => None,
+        StartTime::Delay(ms) => more("delay_ms", ms, TEN_YEARS_MS),
+        StartTime::RunAt(at) => more("run_at_ms", at.0, EXACT),
     };
     wrong_priority(spec.priority)
         .or_else(|| wrong_needs(&needs))
@@ -104,8 +104,8 @@ pub fn wrong_claim(claim: &Claim) -> Field {
     let wrong_max = !(1..=CLAIM).contains(&(claim.max as usize));
     let wrong_lease = claim.lease_ms.is_some_and(|ms| !LEASE_MS.contains(&ms));
     wrong_max.then_some("max").or(wrong_lease.then_some("lease_ms")).or_else(|| match &claim.wanted {
-        Wanted::Queues(queues) | Wanted::Ahead { queues, .. } => over("queues", queues.len(), CLAIM),
-        Wanted::Ids(ids) | Wanted::AnyState(ids) => over("ids", ids.len(), CLAIM),
+        ClaimTarget::Queues(queues) | ClaimTarget::Ahead { queues, .. } => over("queues", queues.len(), CLAIM),
+        ClaimTarget::Ids(ids) | ClaimTarget::AnyState(ids) => over("ids", ids.len(), CLAIM),
     })
 }
 
@@ -127,14 +127,14 @@ pub fn wrong_call(action: &LeaseAction, level: FeatureLevel) -> Field {
             more("delay_ms", *delay_ms, TEN_YEARS_MS).or_else(|| long("reason", reason.as_deref(), TEXT_BYTES))
         }
         LeaseAction::Bury { reason } => long("reason", reason.as_deref(), TEXT_BYTES),
-        LeaseAction::With(action, Extra::Remove) => wrong_call(action, level),
-        LeaseAction::With(action, Extra::Priority(priority)) => {
+        LeaseAction::With(action, LeaseActionModifier::Remove) => wrong_call(action, level),
+        LeaseAction::With(action, LeaseActionModifier::Priority(priority)) => {
             wrong_priority(Some(*priority)).or_else(|| wrong_call(action, level))
         }
     }
 }
 
-fn wrong_report(report: &Report) -> Field {
+fn wrong_report(report: &FinishReport) -> Field {
     long("error", report.error.as_deref(), TEXT_BYTES)
         .or_else(|| long("stdout", report.stdout.as_deref(), OUTPUT_BYTES))
         .or_else(|| long("stderr", report.stderr.as_deref(), OUTPUT_BYTES))
@@ -148,7 +148,7 @@ fn long_line(log: &[(Box<str>, Box<str>)]) -> Field {
     log.iter().find_map(|(_, text)| long("log.text", Some(text), TEXT_BYTES))
 }
 
-pub fn wrong_key(key: &Key) -> Field {
+pub fn wrong_key(key: &IdempotencyKey) -> Field {
     let printable = !key.name.chars().any(char::is_control);
     let right = printable && (1..=NAME_BYTES).contains(&key.name.len()) && key.number < 1 << 53;
     (!right).then_some("idempotency-key")

@@ -36,8 +36,8 @@ use std::{
 };
 
 use raftq_types::{
-    applied::{Answer, JobBrief},
-    command::{Clocks, Command, Entry, Request},
+    applied::{CommandResponse, JobBrief},
+    command::{Command, CommandRequest, EntryClocks, QueueEntry},
     feature_level::FeatureLevel,
     ids::{ClusterMs, Index, JobId, LeaseId},
     job::{Json, LeaderTerm, Spec, Status},
@@ -66,7 +66,7 @@ pub struct Model {
     pub last_job: JobId,
     pub last_lease: LeaseId,
     pub index: Index,
-    pub now: Clocks,
+    pub now: EntryClocks,
     pub leader_term: LeaderTerm,
     pub drain: Drain,
     pub pool: Pool,
@@ -119,14 +119,14 @@ impl Model {
     }
 
     /// Applies a whole entry.
-    pub fn apply(&mut self, index: Index, entry: &Entry) -> Vec<Answer> {
+    pub fn apply(&mut self, index: Index, entry: &QueueEntry) -> Vec<CommandResponse> {
         self.begin(index, entry.clocks, entry.leader_term);
         entry.requests.iter().map(|request| self.request(request)).collect()
     }
 
     /// What an entry does before its first request: it sets the clocks, and gives the leases of another leader's pool a
     /// deadline.
-    pub fn begin(&mut self, index: Index, clocks: Clocks, leader_term: LeaderTerm) {
+    pub fn begin(&mut self, index: Index, clocks: EntryClocks, leader_term: LeaderTerm) {
         self.begin_effects();
         self.wakes_left = WAKES_CHUNK;
         self.index = index;
@@ -134,7 +134,7 @@ impl Model {
         self.enter_leader_term(leader_term);
     }
 
-    pub fn request(&mut self, request: &Request) -> Answer {
+    pub fn request(&mut self, request: &CommandRequest) -> CommandResponse {
         self.principal = request.principal.clone();
         match &request.key {
             None => self.command(&request.command),
@@ -142,7 +142,7 @@ impl Model {
         }
     }
 
-    fn command(&mut self, command: &Command) -> Answer {
+    fn command(&mut self, command: &Command) -> CommandResponse {
         let answer = self.verb(command);
         self.wake_all();
         answer
@@ -158,9 +158,9 @@ impl Model {
         }
     }
 
-    fn verb(&mut self, command: &Command) -> Answer {
+    fn verb(&mut self, command: &Command) -> CommandResponse {
         if let Err(refusal) = allow(wrong_request(command)) {
-            return Answer::Refused(refusal);
+            return CommandResponse::Refused(refusal);
         }
         match command {
             Command::Tick { hold_wall } => self.tick(*hold_wall),
@@ -168,8 +168,8 @@ impl Model {
             Command::SubmitOnce { jobs, atomic } => self.submit(jobs, *atomic, true),
             Command::SubmitAgain { jobs, atomic, earlier } => self.submit_again(jobs, *atomic, *earlier),
             Command::Claim(claim) => match self.claim(claim) {
-                Ok(claimed) => Answer::Claimed(claimed),
-                Err(refusal) => Answer::Refused(refusal),
+                Ok(claimed) => CommandResponse::Claimed(claimed),
+                Err(refusal) => CommandResponse::Refused(refusal),
             },
             Command::Leases { items, claim } => self.leases(items, claim.as_ref()),
             Command::Cancel { ids, how, reason } => {
@@ -185,8 +185,8 @@ impl Model {
                 .each(&[*id], |model, id| model.edit(id, edit, matches!(command, Command::EditNeeds { .. })))
             {
                 // The whole call is refused, because the API makes the edit again.
-                Answer::Jobs(all) if matches!(all[..], [Err(Refusal::Changed { .. })]) => {
-                    Answer::Refused(Refusal::Changed { id: *id })
+                CommandResponse::Jobs(all) if matches!(all[..], [Err(Refusal::Changed { .. })]) => {
+                    CommandResponse::Refused(Refusal::Changed { id: *id })
                 }
                 answer => answer,
             },
@@ -201,8 +201,8 @@ impl Model {
             Command::Chunk { command, ids, versions, next } => self.chunk(command, ids, versions, *next),
             Command::IfVersion { id, version, command } => match self.job(*id).map(|job| job.version) {
                 Ok(now) if now == *version => self.verb(command),
-                Ok(_) => Answer::Refused(Refusal::Conflict { message: "".into() }),
-                Err(refusal) => Answer::Refused(refusal),
+                Ok(_) => CommandResponse::Refused(Refusal::Conflict { message: "".into() }),
+                Err(refusal) => CommandResponse::Refused(refusal),
             },
             Command::Schedule(change) => self.schedule(change),
             Command::Forget { resource_group } => self.forget(resource_group),
@@ -213,33 +213,37 @@ impl Model {
             }
             Command::Environment { digest, value } => {
                 self.environments.entry(*digest).or_insert_with(|| value.clone());
-                Answer::Done
+                CommandResponse::Done
             }
         }
     }
 
-    fn each(&mut self, ids: &[JobId], mut verb: impl FnMut(&mut Model, JobId) -> Result<JobBrief, Refusal>) -> Answer {
+    fn each(
+        &mut self,
+        ids: &[JobId],
+        mut verb: impl FnMut(&mut Model, JobId) -> Result<JobBrief, Refusal>,
+    ) -> CommandResponse {
         let one = |id: &JobId| {
             let brief = verb(self, *id)?;
             self.bury_stirred();
             Ok(self.jobs.get(id).map_or(brief, |job| job.brief(brief.changed)))
         };
-        Answer::Jobs(ids.iter().map(one).collect())
+        CommandResponse::Jobs(ids.iter().map(one).collect())
     }
 
     /// Applies the verb to each job that has not changed since it was chosen.
-    fn chunk(&mut self, command: &Command, ids: &[JobId], versions: &[Index], next: Option<JobId>) -> Answer {
+    fn chunk(&mut self, command: &Command, ids: &[JobId], versions: &[Index], next: Option<JobId>) -> CommandResponse {
         let is_other = |at: usize| {
             let now = self.jobs.get(&ids[at]).map_or(0, |job| job.version.0);
             versions.get(at).is_some_and(|chosen| chosen.0 != now)
         };
         let others: BTreeSet<JobId> = (0..ids.len()).filter(|at| is_other(*at)).map(|at| ids[at]).collect();
         match self.verb(&command.without(&others)) {
-            Answer::Jobs(mut results) => {
+            CommandResponse::Jobs(mut results) => {
                 for (at, id) in ids.iter().enumerate().filter(|(_, id)| others.contains(id)) {
                     results.insert(at, Err(Refusal::Changed { id: *id }));
                 }
-                Answer::Chunk { ids: ids.to_vec(), results, next }
+                CommandResponse::Chunk { ids: ids.to_vec(), results, next }
             }
             refused => refused,
         }

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use raftq_types::{
-    applied::Answer,
-    command::{Claim, Free, Report},
+    applied::CommandResponse,
+    command::{Claim, FinishReport, Free},
     feature_level::FeatureLevel,
     ids::JobId,
     job::{Needs, Spec},
@@ -98,7 +98,7 @@ impl Model {
     }
 
     /// Learns from successes, and from failures for lack of memory or time, if they report something.
-    pub(super) fn learn(&mut self, id: JobId, report: &Report) {
+    pub(super) fn learn(&mut self, id: JobId, report: &FinishReport) {
         if report.peak_ram_mb.is_none() && report.wall_ms.is_none() {
             return;
         }
@@ -122,16 +122,16 @@ impl Model {
         self.learned.keys()
     }
 
-    pub(super) fn forget(&mut self, group: &str) -> Answer {
+    pub(super) fn forget(&mut self, group: &str) -> CommandResponse {
         match self.learned.remove(group) {
-            Some(_) => Answer::Done,
-            None => Answer::Refused(Refusal::NoResourceGroup { name: group.into() }),
+            Some(_) => CommandResponse::Done,
+            None => CommandResponse::Refused(Refusal::NoResourceGroup { name: group.into() }),
         }
     }
 
     /// After `ram`: max(2 x peak up to 8192 MB, else 1.3 x peak; peak + 1000), rounded up to 100, never lower. After
     /// `time`: one hour more. If the report has no peak, the job is assumed to have needed what it asked for.
-    pub(super) fn raise(&mut self, id: JobId, reason: &str, report: &Report) {
+    pub(super) fn raise(&mut self, id: JobId, reason: &str, report: &FinishReport) {
         if self.level >= FeatureLevel(4) && self.jobs[&id].spec.policy.needs_override == 2 {
             return;
         }

@@ -3,12 +3,12 @@
 use std::{collections::BTreeMap, sync::Arc};
 
 use raftq_types::{
-    applied::Answer,
-    command::{PolicyChange, Told},
+    applied::CommandResponse,
+    command::{Notification, PolicyChange},
     feature_level::FeatureLevel,
     ids::JobId,
     job::{FailureRule, Hold, Spec, Status},
-    notice::{Notice, NoticeId, Notices},
+    notice::{FailureNotice, NoticeId, PendingNotices},
     refusal::Refusal,
 };
 
@@ -20,18 +20,18 @@ pub struct Failures {
     /// The cluster's command.
     pub command: Option<Arc<str>>,
     /// What was not told yet. The core chooses the numbers within one entry.
-    pub notices: Notices,
+    pub notices: PendingNotices,
     /// The status of each job when it last changed.
     statuses: BTreeMap<JobId, Status>,
 }
 
 impl Model {
-    pub(super) fn set_policy(&mut self, change: &PolicyChange, command: Option<&Arc<str>>) -> Answer {
+    pub(super) fn set_policy(&mut self, change: &PolicyChange, command: Option<&Arc<str>>) -> CommandResponse {
         if let Some(field) = wrong_text("on_failure_run", command.map(|command| &**command)) {
-            return Answer::Refused(Refusal::invalid(field, ""));
+            return CommandResponse::Refused(Refusal::invalid(field, ""));
         }
         let answer = self.set_settings(change);
-        if answer == Answer::Done {
+        if answer == CommandResponse::Done {
             self.failures.command = command.filter(|command| !command.trim().is_empty()).cloned();
         }
         answer
@@ -44,13 +44,13 @@ impl Model {
         if was != Some(status) && matches!(status, Status::Buried | Status::Error) {
             // What a person has put aside is no failure.
             if self.jobs[&id].hold.hold != Hold::Aside {
-                self.note(&rule, Notice::Job(id));
+                self.note(&rule, FailureNotice::Job(id));
             }
             self.count(id, |counts| counts.buries += u32::from(status == Status::Buried));
         }
     }
 
-    pub(super) fn note(&mut self, rule: &FailureRule, notice: Notice) {
+    pub(super) fn note(&mut self, rule: &FailureRule, notice: FailureNotice) {
         let is_told = match rule.command() {
             Some(own) => !own.trim().is_empty(),
             None => self.failures.command.is_some(),
@@ -62,14 +62,14 @@ impl Model {
     }
 
     /// A notice stays if the queue takes no jobs now.
-    pub(super) fn tell(&mut self, told: &[Told]) -> Answer {
-        for Told { notice, job } in told {
+    pub(super) fn tell(&mut self, told: &[Notification]) -> CommandResponse {
+        for Notification { notice, job } in told {
             let is_known = self.failures.notices.contains_key(notice);
             if is_known && job.as_ref().is_none_or(|job| self.takes(job)) {
                 self.failures.notices.remove(notice);
             }
         }
-        Answer::Done
+        CommandResponse::Done
     }
 
     fn takes(&mut self, job: &Spec) -> bool {

@@ -6,11 +6,11 @@ use std::{
 };
 
 use raftq_types::{
-    applied::{Answer, JobBrief},
-    command::{Autoarchive, Edit},
+    applied::{CommandResponse, JobBrief},
+    command::{Autoarchive, JobEdit},
     feature_level::FeatureLevel,
     ids::{JobId, Priority, WallMs},
-    job::{Hold, JobRef, Needs, Spec, Status, When},
+    job::{Hold, JobRef, Needs, Spec, StartTime, Status},
     refusal::Refusal,
 };
 
@@ -23,15 +23,15 @@ use super::{
 
 impl Model {
     /// Jobs that are kicked together run in their order, so each is kicked after those that it waits for.
-    pub(super) fn kick_all(&mut self, ids: &[JobId]) -> Answer {
+    pub(super) fn kick_all(&mut self, ids: &[JobId]) -> CommandResponse {
         if self.level < FeatureLevel(7) {
             return self.each(ids, Model::kick);
         }
         let (together, mut order) = (ids.iter().copied().collect::<BTreeSet<_>>(), Vec::new());
         together.iter().for_each(|id| self.put_behind_awaited(*id, &together, &mut order));
-        let Answer::Jobs(results) = self.each(&order, Model::kick) else { panic!("it answers for each job") };
+        let CommandResponse::Jobs(results) = self.each(&order, Model::kick) else { panic!("it answers for each job") };
         let results: BTreeMap<JobId, _> = order.into_iter().zip(results).collect();
-        Answer::Jobs(ids.iter().map(|id| results[id].clone()).collect())
+        CommandResponse::Jobs(ids.iter().map(|id| results[id].clone()).collect())
     }
 
     fn put_behind_awaited(&self, id: JobId, together: &BTreeSet<JobId>, order: &mut Vec<JobId>) {
@@ -86,8 +86,10 @@ impl Model {
             op.start_failures = 0;
         }
         let planned = match job.spec.when {
-            When::Delay(ms) if job.submitted_at.after(ms) > now.cluster => Hold::Delayed(job.submitted_at.after(ms)),
-            When::RunAt(at) if at > now.wall => Hold::RunAt(at),
+            StartTime::Delay(ms) if job.submitted_at.after(ms) > now.cluster => {
+                Hold::Delayed(job.submitted_at.after(ms))
+            }
+            StartTime::RunAt(at) if at > now.wall => Hold::RunAt(at),
             _ => Hold::None,
         };
         let waits = keeps_time && job.ops.iter().all(|op| op.last.is_none());
@@ -165,7 +167,7 @@ impl Model {
     }
 
     /// Archives jobs that ended longer ago than the age, by their end, one chunk at a time.
-    pub(super) fn autoarchive(&mut self, which: &Autoarchive) -> Answer {
+    pub(super) fn autoarchive(&mut self, which: &Autoarchive) -> CommandResponse {
         let now = self.now.wall.0;
         let old = |end: u64| which.age_ms.is_none_or(|age| end.saturating_add(age) < now);
         let mut eligible: Vec<_> = (self.jobs.values())
@@ -181,11 +183,11 @@ impl Model {
         }
         let left = (eligible.len() - chunk.len()) as u64;
         let next = chunk.last().copied().filter(|_| left > 0 && chunk.len() == which.limit as usize);
-        Answer::Archived { archived: chunk.len() as u64, left, next }
+        CommandResponse::Archived { archived: chunk.len() as u64, left, next }
     }
 
     /// Deletes jobs for good. Jobs that are deleted together may depend on each other.
-    pub(super) fn delete(&mut self, ids: &[JobId]) -> Answer {
+    pub(super) fn delete(&mut self, ids: &[JobId]) -> CommandResponse {
         let mut going: Vec<JobId> = ids.iter().copied().filter(|id| self.may_go(*id).is_ok()).collect();
         while let Some(at) = going.iter().position(|id| self.waits_for(*id, &going).is_some()) {
             going.remove(at);
@@ -231,7 +233,7 @@ impl Model {
     }
 
     /// Changes fields of a job without a lease. Ops that have ended, and dependencies, stay as they are.
-    pub(super) fn edit(&mut self, id: JobId, edit: &Edit, names_needs: bool) -> Result<JobBrief, Refusal> {
+    pub(super) fn edit(&mut self, id: JobId, edit: &JobEdit, names_needs: bool) -> Result<JobBrief, Refusal> {
         let job = self.job(id)?;
         if edit.read_at.is_some_and(|version| version != job.version) {
             return Err(Refusal::Changed { id });

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
-use raftq_core::{query::jobs::HeldBy, rows::Trouble};
+use raftq_core::{query::jobs::WaitReason, rows::StartFailureStreak};
 use raftq_types::{
-    applied::Answer,
+    applied::CommandResponse,
     command::{Free, WorkerChange},
     feature_level::FeatureLevel,
     ids::{ClusterMs, JobId, WallMs},
@@ -30,7 +30,7 @@ pub struct Worker {
     pub seen_at: WallMs,
     /// The queues from which it takes commands, as far as it says so.
     pub queues: Vec<Arc<str>>,
-    pub trouble: Option<Trouble>,
+    pub trouble: Option<StartFailureStreak>,
 }
 
 impl Worker {
@@ -65,17 +65,17 @@ pub fn fits(needs: &Needs, free: &Free) -> bool {
 }
 
 impl Model {
-    pub(super) fn worker(&mut self, change: &WorkerChange) -> Answer {
+    pub(super) fn worker(&mut self, change: &WorkerChange) -> CommandResponse {
         let seen_at = self.now.wall;
         match change {
             WorkerChange::Put { ttl_ms: 0 | TTL_MS_MAX_AND_MORE.., .. }
             | WorkerChange::Serving { ttl_ms: 0 | TTL_MS_MAX_AND_MORE.., .. } => {
-                return Answer::Refused(Refusal::invalid("ttl_ms", ""));
+                return CommandResponse::Refused(Refusal::invalid("ttl_ms", ""));
             }
             WorkerChange::Put { id, .. } | WorkerChange::Serving { id, .. }
                 if self.workers.get(id).is_some_and(Worker::is_pool) =>
             {
-                return Answer::Refused(Refusal::Conflict { message: "".into() });
+                return CommandResponse::Refused(Refusal::Conflict { message: "".into() });
             }
             WorkerChange::Put { id, ttl_ms, resources, info } => {
                 let (expires, info) = (Some(self.now.cluster.after(*ttl_ms)), info.clone());
@@ -93,12 +93,12 @@ impl Model {
                 let known = self.workers.remove(id);
                 known.iter().for_each(|worker| self.note_gone(worker));
                 if known.is_none() {
-                    return Answer::Refused(Refusal::NoWorker { name: (&**id).into() });
+                    return CommandResponse::Refused(Refusal::NoWorker { name: (&**id).into() });
                 }
                 self.effects.settings = true;
             }
         }
-        Answer::Done
+        CommandResponse::Done
     }
 
     /// A worker that reports again is still in the trouble that it was in.
@@ -202,62 +202,64 @@ impl Model {
     }
 
     /// The obstacles that keep a live job from running.
-    pub fn held_by(&self, job: &Job) -> Vec<HeldBy> {
+    pub fn held_by(&self, job: &Job) -> Vec<WaitReason> {
         if let Some((_, lease)) = job.held() {
-            return vec![HeldBy::Worker(lease.worker.clone())];
+            return vec![WaitReason::Worker(lease.worker.clone())];
         }
         match &job.hold.hold {
             Hold::None => self.obstacles(job),
             Hold::Elsewhere(elsewhere) => {
-                let unable = elsewhere.unable.iter().cloned().map(HeldBy::Unable);
+                let unable = elsewhere.unable.iter().cloned().map(WaitReason::StartFailed);
                 unable.chain(self.obstacles(job)).collect()
             }
-            Hold::Next(next) => next.worker.clone().map(HeldBy::Room).into_iter().chain(self.obstacles(job)).collect(),
-            Hold::Delayed(_) => vec![HeldBy::Delay],
-            Hold::RunAt(_) => vec![HeldBy::RunAt],
+            Hold::Next(next) => {
+                next.worker.clone().map(WaitReason::WorkerReserved).into_iter().chain(self.obstacles(job)).collect()
+            }
+            Hold::Delayed(_) => vec![WaitReason::Delay],
+            Hold::RunAt(_) => vec![WaitReason::RunAt],
             Hold::Blocked => {
                 let open = job.depends[job.current()].iter().filter(|latch| latch.outcome.is_none());
                 let (groups, jobs): (Vec<_>, Vec<_>) = open.partition(|latch| latch.group.is_some());
-                let groups = groups.into_iter().filter_map(|latch| latch.group.clone()).map(HeldBy::Group);
-                jobs.into_iter().map(|latch| HeldBy::Job(latch.on)).chain(groups).collect()
+                let groups = groups.into_iter().filter_map(|latch| latch.group.clone()).map(WaitReason::Group);
+                jobs.into_iter().map(|latch| WaitReason::Job(latch.on)).chain(groups).collect()
             }
-            Hold::Buried => vec![HeldBy::Buried],
-            Hold::Aside => vec![HeldBy::Aside],
-            Hold::Unserved => vec![HeldBy::Unserved],
+            Hold::Buried => vec![WaitReason::Buried],
+            Hold::Aside => vec![WaitReason::Held],
+            Hold::Unserved => vec![WaitReason::Unschedulable],
         }
     }
 
-    fn obstacles(&self, job: &Job) -> Vec<HeldBy> {
+    fn obstacles(&self, job: &Job) -> Vec<WaitReason> {
         let mut obstacles = Vec::new();
         if self.paused.contains_key("") {
-            obstacles.push(HeldBy::AllPaused);
+            obstacles.push(WaitReason::AllPaused);
         } else if self.is_paused(&job.spec.queue) {
-            obstacles.push(HeldBy::QueuePaused);
+            obstacles.push(WaitReason::QueuePaused);
         }
         let mut groups: Vec<Arc<str>> = job.spec.limits.iter().map(|(name, _)| name.clone()).collect();
         groups.sort();
         groups.dedup();
         let full = groups.into_iter().filter(|name| !self.has_room(name, job.id));
         obstacles.extend(full.map(|name| match self.limits[&name] {
-            max if self.places_held(&name) >= max as usize => HeldBy::Limit { max, name },
-            _ => HeldBy::Place(name),
+            max if self.places_held(&name) >= max as usize => WaitReason::Limit { max, name },
+            _ => WaitReason::LimitSlotReserved(name),
         }));
         obstacles.extend(self.lacks_worker(job));
         obstacles
     }
 
     /// An active pool whose machine is not known yet may take any job.
-    fn lacks_worker(&self, job: &Job) -> Option<HeldBy> {
+    fn lacks_worker(&self, job: &Job) -> Option<WaitReason> {
         let (is_for_pool, works) = (self.is_for_pool(job), self.pool.active && self.pool.size > 0);
         let is_known = self.workers.values().any(Worker::is_pool);
         let needs = self.needs(job);
         let has_taker = self.takers(job, is_for_pool && works).any(|worker| worker.holds(&needs));
         match (has_taker, is_for_pool) {
             (true, _) => None,
-            (false, true) if !works => Some(HeldBy::PoolInactive),
+            (false, true) if !works => Some(WaitReason::PoolInactive),
             (false, true) if !is_known => None,
-            (false, _) if self.takers(job, is_for_pool && works).next().is_none() => Some(HeldBy::NoWorker),
-            (false, _) => Some(HeldBy::NoFittingWorker),
+            (false, _) if self.takers(job, is_for_pool && works).next().is_none() => Some(WaitReason::NoWorker),
+            (false, _) => Some(WaitReason::NoFittingWorker),
         }
     }
 }

@@ -1,14 +1,14 @@
 //! A restore: all leases count as lost, and no id or lease number is given again.
 
-use raftq_core::Restoration;
-use raftq_types::{command::Clocks, ids::JobId, job::LeaderTerm};
+use raftq_core::RestorePoint;
+use raftq_types::{command::EntryClocks, ids::JobId, job::LeaderTerm};
 
 use super::Model;
 
 impl Model {
     /// Makes the state of a backup the first state of a new cluster, without leases.
-    pub fn restore(&mut self, restoration: &Restoration) {
-        let clocks = Clocks { cluster: self.now.cluster, wall: restoration.wall };
+    pub fn restore(&mut self, restoration: &RestorePoint) {
+        let clocks = EntryClocks { cluster: self.now.cluster, wall: restoration.wall };
         self.begin(restoration.index, clocks, LeaderTerm::default());
         self.last_job = self.last_job.max(restoration.last_job);
         self.last_lease = self.last_lease.max(restoration.last_lease);

@@ -6,7 +6,7 @@ use raftq_types::{
     command::{Claim, Free},
     feature_level::FeatureLevel,
     ids::{JobId, Priority},
-    job::{Hold, Next, Status},
+    job::{CapacityReservation, Hold, Status},
 };
 
 use super::{
@@ -28,7 +28,7 @@ impl Job {
         (self.priority(), self.id)
     }
 
-    fn next(&self) -> Option<&Next> {
+    fn next(&self) -> Option<&CapacityReservation> {
         match &self.hold.hold {
             Hold::Next(next) if self.status() == Status::Queued => Some(next),
             _ => None,
@@ -94,7 +94,7 @@ impl Model {
         let now = self.now.cluster;
         let job = self.jobs.get_mut(&id).expect("the caller found it");
         if job.next().is_none_or(|next| next.until <= now.after(KEPT_MS / 2)) {
-            let next = Next { worker: worker.map(Into::into), until: now.after(KEPT_MS) };
+            let next = CapacityReservation { worker: worker.map(Into::into), until: now.after(KEPT_MS) };
             job.hold = Lasting::exactly(Hold::Next(Box::new(next)));
         }
     }

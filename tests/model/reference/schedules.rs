@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use raftq_types::{
-    applied::{Answer, ScheduleNews, Submitted},
-    command::{Advance, Definition, ScheduleChange, Slot},
+    applied::{CommandResponse, ScheduleEvent, Submitted},
+    command::{Definition, DueSlot, ScheduleAdvance, ScheduleChange},
     feature_level::FeatureLevel,
     ids::{Index, JobId, WallMs},
-    job::{Hold, Reason, Spec, Status, When},
-    notice::Notice,
+    job::{Hold, Reason, Spec, StartTime, Status},
+    notice::FailureNotice,
     refusal::Refusal,
-    schedule::{Next, Outcome, Overlap, Taken, TakenSpan, Timing},
+    schedule::{NextSlot, Overlap, SlotOutcome, Taken, TakenSpan, Timing},
 };
 
 use super::{Model, limits::TEN_YEARS_MS, submit::check};
@@ -27,7 +27,7 @@ pub struct Schedule {
     pub created_at: WallMs,
     pub defined_at: WallMs,
     pub version: Index,
-    pub next: Next,
+    pub next: NextSlot,
     /// Every slot that was taken, in order.
     pub taken: Vec<Taken>,
     /// Ranges of slots that were taken one after the other.
@@ -36,7 +36,7 @@ pub struct Schedule {
 }
 
 impl Model {
-    pub(super) fn schedule(&mut self, change: &ScheduleChange) -> Answer {
+    pub(super) fn schedule(&mut self, change: &ScheduleChange) -> CommandResponse {
         let done = match change {
             ScheduleChange::Put { name, definition, if_absent } => self.define(name, definition, *if_absent),
             ScheduleChange::Remove { name } => self.remove_schedule(name),
@@ -44,12 +44,12 @@ impl Model {
             ScheduleChange::Advance(to) => self.advance(to),
             ScheduleChange::Run { name } => {
                 return match self.run_schedule(name) {
-                    Ok(submitted) => Answer::Submitted(vec![Ok(submitted)]),
-                    Err(refusal) => Answer::Refused(refusal),
+                    Ok(submitted) => CommandResponse::Submitted(vec![Ok(submitted)]),
+                    Err(refusal) => CommandResponse::Refused(refusal),
                 };
             }
         };
-        done.map_or_else(Answer::Refused, |()| Answer::Done)
+        done.map_or_else(CommandResponse::Refused, |()| CommandResponse::Done)
     }
 
     /// A new definition keeps the creator of the first one, and the slots that were taken.
@@ -68,20 +68,20 @@ impl Model {
             created_at: old.map_or(now, |old| old.created_at),
             defined_at: now,
             version: self.index,
-            next: Next::Unplanned,
+            next: NextSlot::Unplanned,
             taken: old.map_or(Vec::new(), |old| old.taken.clone()),
             spans: old.map_or(Vec::new(), |old| old.spans.clone()),
             last_job: old.and_then(|old| old.last_job),
         };
         self.schedules.insert(name.clone(), schedule);
-        self.effects.schedules.push((name.clone(), ScheduleNews::Defined));
+        self.effects.schedules.push((name.clone(), ScheduleEvent::Defined));
         Ok(())
     }
 
     /// Removes a schedule. Its jobs stay.
     fn remove_schedule(&mut self, name: &Arc<str>) -> Result<(), Refusal> {
         self.schedules.remove(name).ok_or_else(|| unknown(name))?;
-        self.effects.schedules.push((name.clone(), ScheduleNews::Removed));
+        self.effects.schedules.push((name.clone(), ScheduleEvent::Removed));
         Ok(())
     }
 
@@ -89,15 +89,15 @@ impl Model {
         let index = self.index;
         let schedule = self.schedules.get_mut(name).ok_or_else(|| unknown(name))?;
         if schedule.paused != paused {
-            (schedule.paused, schedule.version, schedule.next) = (paused, index, Next::Unplanned);
-            let news = if paused { ScheduleNews::Paused } else { ScheduleNews::Resumed };
+            (schedule.paused, schedule.version, schedule.next) = (paused, index, NextSlot::Unplanned);
+            let news = if paused { ScheduleEvent::Paused } else { ScheduleEvent::Resumed };
             self.effects.schedules.push((name.clone(), news));
         }
         Ok(())
     }
 
     /// Does nothing if the schedule is paused, or is no longer at the slot from which the step starts.
-    fn advance(&mut self, to: &Advance) -> Result<(), Refusal> {
+    fn advance(&mut self, to: &ScheduleAdvance) -> Result<(), Refusal> {
         let schedule = self.schedules.get(&to.name).ok_or_else(|| unknown(&to.name))?.clone();
         if schedule.paused || schedule.version != to.version || schedule.next != to.from {
             return Ok(());
@@ -111,21 +111,21 @@ impl Model {
         let schedule = self.schedules.get_mut(&to.name).expect("the schedule was found above");
         schedule.next = to.to;
         if let (true, Some(taken)) = (remembers, &taken) {
-            schedule.remember(to.from == Next::Slot(taken.slot), taken.slot);
+            schedule.remember(to.from == NextSlot::Slot(taken.slot), taken.slot);
         }
-        if let Some(Taken { outcome: Outcome::Submitted(job), .. }) = taken {
+        if let Some(Taken { outcome: SlotOutcome::Submitted(job), .. }) = taken {
             schedule.last_job = Some(job);
         }
         if let Some(taken) = taken {
             schedule.taken.push(taken.clone());
-            self.effects.schedules.push((to.name.clone(), ScheduleNews::Taken(Box::new(taken))));
+            self.effects.schedules.push((to.name.clone(), ScheduleEvent::Taken(Box::new(taken))));
         }
         Ok(())
     }
 
     /// A slot may be taken if it is due, was not taken, and is before the next one. At level 1, no later slot may have
     /// been taken either.
-    fn may_take(&self, schedule: &Schedule, slot: &Slot, next: Next) -> bool {
+    fn may_take(&self, schedule: &Schedule, slot: &DueSlot, next: NextSlot) -> bool {
         let come = slot.at <= self.now.wall;
         let new = if self.level == FeatureLevel::FIRST {
             schedule.taken.iter().all(|taken| taken.slot < slot.at)
@@ -133,14 +133,14 @@ impl Model {
             schedule.spans.iter().all(|span| slot.at < span.from || span.to < slot.at)
         };
         let ahead = match next {
-            Next::Slot(next) => slot.at < next,
-            Next::Never => true,
-            Next::Unplanned => false,
+            NextSlot::Slot(next) => slot.at < next,
+            NextSlot::Never => true,
+            NextSlot::Unplanned => false,
         };
         come && new && ahead
     }
 
-    fn take(&mut self, name: &str, schedule: &Schedule, slot: &Slot) -> Taken {
+    fn take(&mut self, name: &str, schedule: &Schedule, slot: &DueSlot) -> Taken {
         let busy = |job: &JobId| {
             self.jobs.get(job).is_some_and(|job| match job.status() {
                 Status::Buried => job.hold.hold == Hold::Unserved,
@@ -148,21 +148,21 @@ impl Model {
             })
         };
         let outcome = match schedule.last_job.filter(busy) {
-            _ if slot.missed => Outcome::Missed,
-            Some(job) if schedule.definition.overlap == Overlap::Skip => Outcome::Overlapped(job),
+            _ if slot.missed => SlotOutcome::Missed,
+            Some(job) if schedule.definition.overlap == Overlap::Skip => SlotOutcome::Overlapped(job),
             _ => match self.submit_for(name, schedule, &format!("schedule {name}, slot {}", slot.text)) {
-                Ok(Submitted { id, existed: true }) => Outcome::Existed(id),
-                Ok(Submitted { id, existed: false }) => Outcome::Submitted(id),
-                Err(refusal) => Outcome::Refused(refusal),
+                Ok(Submitted { id, existed: true }) => SlotOutcome::Existed(id),
+                Ok(Submitted { id, existed: false }) => SlotOutcome::Submitted(id),
+                Err(refusal) => SlotOutcome::Refused(refusal),
             },
         };
         let why = match &outcome {
-            Outcome::Missed => Some(format!("slot {} was missed", slot.text)),
-            Outcome::Refused(refusal) => Some(format!("slot {} got no job: {refusal}", slot.text)),
-            Outcome::Submitted(_) | Outcome::Existed(_) | Outcome::Overlapped(_) => None,
+            SlotOutcome::Missed => Some(format!("slot {} was missed", slot.text)),
+            SlotOutcome::Refused(refusal) => Some(format!("slot {} got no job: {refusal}", slot.text)),
+            SlotOutcome::Submitted(_) | SlotOutcome::Existed(_) | SlotOutcome::Overlapped(_) => None,
         };
         if let Some(why) = why {
-            let notice = Notice::Slot { schedule: name.into(), at: slot.at, why: why.into() };
+            let notice = FailureNotice::Slot { schedule: name.into(), at: slot.at, why: why.into() };
             self.note(&schedule.definition.spec.policy.on_failure, notice);
         }
         Taken { slot: slot.at, at: self.now.wall, outcome }
@@ -240,7 +240,7 @@ fn check_definition(definition: &Definition) -> Result<(), Refusal> {
         other => other,
     })?;
     let wrong = None
-        .or(matches!(spec.when, When::RunAt(_)).then_some("run_at_ms"))
+        .or(matches!(spec.when, StartTime::RunAt(_)).then_some("run_at_ms"))
         .or(spec.ops.iter().any(|op| !op.depends.is_empty()).then_some("depends"))
         .or(spec.batch_name.is_some().then_some("as"));
     wrong.map_or(Ok(()), |field| Err(Refusal::invalid(format!("spec.{field}"), "")))

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use raftq_types::{
-    applied::Answer,
+    applied::CommandResponse,
     command::{PolicyChange, PoolChange},
     feature_level::FeatureLevel,
     ids::ClusterMs,
@@ -20,38 +20,38 @@ const LIVE_JOBS_MAX_MAX: u64 = 1_000_000_000;
 
 impl Model {
     /// A second drain keeps the first principal, reason and time.
-    pub(super) fn set_drain(&mut self, drained: bool, reason: Option<Box<str>>) -> Answer {
+    pub(super) fn set_drain(&mut self, drained: bool, reason: Option<Box<str>>) -> CommandResponse {
         if drained != self.drain.drained {
             let by = self.principal.as_ref().into();
             self.effects.settings = true;
             self.drain = Drain { drained, reason, by, since: Some(self.now.wall) };
         }
-        Answer::Drain(self.drain.clone())
+        CommandResponse::Drain(self.drain.clone())
     }
 
-    pub(super) fn set_pause(&mut self, queue: Option<Arc<str>>, paused: bool) -> Answer {
+    pub(super) fn set_pause(&mut self, queue: Option<Arc<str>>, paused: bool) -> CommandResponse {
         let queue = queue.unwrap_or_else(|| Arc::from(""));
         self.effects.settings |= match paused {
             true => self.paused.insert(queue, None) != Some(None),
             false => self.paused.remove(&queue).is_some(),
         };
-        Answer::Done
+        CommandResponse::Done
     }
 
     /// The last pause counts, whatever the one before was.
-    pub(super) fn pause_for(&mut self, queue: Option<Arc<str>>, for_ms: u64) -> Answer {
+    pub(super) fn pause_for(&mut self, queue: Option<Arc<str>>, for_ms: u64) -> CommandResponse {
         if !(1..=AGE_MS_MAX).contains(&for_ms) {
-            return Answer::Refused(Refusal::invalid("for_ms", ""));
+            return CommandResponse::Refused(Refusal::invalid("for_ms", ""));
         }
         let end = Some(self.now.cluster.after(for_ms));
         let queue = queue.unwrap_or_else(|| Arc::from(""));
         let lasts_longer = |before: &Option<ClusterMs>| before.is_none() || *before >= end;
         if self.level >= FeatureLevel(7) && self.paused.get(&queue).is_some_and(lasts_longer) {
-            return Answer::Done;
+            return CommandResponse::Done;
         }
         let before = self.paused.insert(queue, end);
         self.effects.settings |= before != Some(end);
-        Answer::Done
+        CommandResponse::Done
     }
 
     pub(super) fn end_pauses(&mut self) {
@@ -60,20 +60,20 @@ impl Model {
         self.effects.settings |= self.paused.len() < before;
     }
 
-    pub(super) fn forget_queue(&mut self, queue: &Arc<str>) -> Answer {
+    pub(super) fn forget_queue(&mut self, queue: &Arc<str>) -> CommandResponse {
         let Some(ends) = self.totals.remove(queue) else {
-            return Answer::Refused(Refusal::NoQueue { name: (&**queue).into() });
+            return CommandResponse::Refused(Refusal::NoQueue { name: (&**queue).into() });
         };
         let forgotten = self.totals.entry("".into()).or_default();
         for (status, count) in ends {
             *forgotten.entry(status).or_default() += count;
         }
-        Answer::Done
+        CommandResponse::Done
     }
 
-    pub(super) fn set_pool(&mut self, change: &PoolChange) -> Answer {
+    pub(super) fn set_pool(&mut self, change: &PoolChange) -> CommandResponse {
         if change.size.is_some_and(|size| size > POOL_SIZE_MAX) {
-            return Answer::Refused(Refusal::invalid("size", ""));
+            return CommandResponse::Refused(Refusal::invalid("size", ""));
         }
         let before = self.pool.clone();
         let pool = &mut self.pool;
@@ -81,22 +81,22 @@ impl Model {
         pool.size = change.size.unwrap_or(pool.size);
         pool.queues = change.queues.clone().unwrap_or_else(|| pool.queues.clone());
         self.effects.settings |= *pool != before;
-        Answer::Pool(pool.clone())
+        CommandResponse::Pool(pool.clone())
     }
 
-    pub(super) fn set_limit(&mut self, name: Arc<str>, max: Option<u32>) -> Answer {
+    pub(super) fn set_limit(&mut self, name: Arc<str>, max: Option<u32>) -> CommandResponse {
         self.brought_limits.remove(&name);
         let before = match max {
             Some(max) => self.limits.insert(name, max),
             None => self.limits.remove(&name),
         };
         self.effects.settings |= before != max;
-        Answer::Done
+        CommandResponse::Done
     }
 
-    pub(super) fn set_settings(&mut self, change: &PolicyChange) -> Answer {
+    pub(super) fn set_settings(&mut self, change: &PolicyChange) -> CommandResponse {
         if let Some(field) = wrong_field(change) {
-            return Answer::Refused(Refusal::invalid(field, ""));
+            return CommandResponse::Refused(Refusal::invalid(field, ""));
         }
         self.effects.settings = true;
         let settings = &mut self.settings;
@@ -105,7 +105,7 @@ impl Model {
         settings.delete_after_ms = change.delete_after_ms.unwrap_or(settings.delete_after_ms);
         settings.bury_impossible = change.bury_impossible.unwrap_or(settings.bury_impossible);
         self.pool.timeout_ms = change.pool_timeout_ms.unwrap_or(self.pool.timeout_ms);
-        Answer::Done
+        CommandResponse::Done
     }
 }
 

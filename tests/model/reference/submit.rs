@@ -4,10 +4,10 @@
 use std::sync::Arc;
 
 use raftq_types::{
-    applied::{Answer, Submitted},
+    applied::{CommandResponse, Submitted},
     feature_level::FeatureLevel,
     ids::{JobId, Priority, WallMs},
-    job::{Depends, Hold, JobCounts, JobRef, Needs, OpResult, OpSpec, Spec, Status, When},
+    job::{Depends, Hold, JobCounts, JobRef, Needs, OpResult, OpSpec, Spec, StartTime, Status},
     refusal::Refusal,
 };
 
@@ -25,19 +25,23 @@ type Verdict = Result<Submitted, Refusal>;
 
 impl Model {
     /// With `once` a job is left out as well if its unique key belongs to one that has succeeded.
-    pub(super) fn submit(&mut self, jobs: &[Member], atomic: bool, once: bool) -> Answer {
+    pub(super) fn submit(&mut self, jobs: &[Member], atomic: bool, once: bool) -> CommandResponse {
         self.if_open(jobs, |model| model.submit_if(jobs, atomic, once))
     }
 
-    pub(super) fn if_open(&mut self, jobs: &[Member], submit: impl FnOnce(&mut Self) -> Vec<Verdict>) -> Answer {
+    pub(super) fn if_open(
+        &mut self,
+        jobs: &[Member],
+        submit: impl FnOnce(&mut Self) -> Vec<Verdict>,
+    ) -> CommandResponse {
         match self.drained() {
-            Some(drained) => Answer::Refused(drained),
+            Some(drained) => CommandResponse::Refused(drained),
             None => match allow(too_many_jobs(jobs.len())) {
                 Ok(()) if self.level > FeatureLevel::FIRST && self.lacks_environment(jobs) => {
-                    Answer::Refused(Refusal::EnvironmentGone)
+                    CommandResponse::Refused(Refusal::EnvironmentGone)
                 }
-                Ok(()) => Answer::Submitted(submit(self)),
-                Err(refusal) => Answer::Refused(refusal),
+                Ok(()) => CommandResponse::Submitted(submit(self)),
+                Err(refusal) => CommandResponse::Refused(refusal),
             },
         }
     }
@@ -271,13 +275,15 @@ impl Model {
         }
     }
 
-    fn first_hold(&self, when: When) -> Lasting {
+    fn first_hold(&self, when: StartTime) -> Lasting {
         match when {
-            When::Now => Lasting::exactly(Hold::None),
-            When::Delay(ms) => self.delayed(ms),
-            When::RunAt(WallMs(0)) => Lasting::exactly(Hold::None),
-            When::RunAt(at) if at <= self.now.wall && self.level == FeatureLevel::FIRST => Lasting::exactly(Hold::None),
-            When::RunAt(at) => Lasting::exactly(Hold::RunAt(at)),
+            StartTime::Now => Lasting::exactly(Hold::None),
+            StartTime::Delay(ms) => self.delayed(ms),
+            StartTime::RunAt(WallMs(0)) => Lasting::exactly(Hold::None),
+            StartTime::RunAt(at) if at <= self.now.wall && self.level == FeatureLevel::FIRST => {
+                Lasting::exactly(Hold::None)
+            }
+            StartTime::RunAt(at) => Lasting::exactly(Hold::RunAt(at)),
         }
     }
 }

@@ -2,8 +2,8 @@
 //! entries set the clocks and end nothing, so a request that arrived before a deadline is served before it.
 
 use raftq_types::{
-    applied::Answer,
-    command::Report,
+    applied::CommandResponse,
+    command::FinishReport,
     feature_level::FeatureLevel,
     ids::{ClusterMs, JobId, WallMs},
     job::{Hold, LeaderTerm, LeaseEnd},
@@ -38,7 +38,7 @@ fn time_to_run(job: &Job) -> Option<WallMs> {
 
 impl Model {
     /// First what is due on the cluster clock, then dependents, then what is due on the wall clock.
-    pub(super) fn tick(&mut self, hold_wall: bool) -> Answer {
+    pub(super) fn tick(&mut self, hold_wall: bool) -> CommandResponse {
         let mut left = CHUNK;
         for id in self.first_due(&mut left, cluster_deadline, self.now.cluster) {
             self.expire_lease(id);
@@ -58,7 +58,7 @@ impl Model {
             self.keep_policy(left);
         }
         self.submit_kept_children();
-        Answer::Done
+        CommandResponse::Done
     }
 
     /// The earliest jobs that are due, as many as are left of the chunk.
@@ -125,7 +125,7 @@ impl Model {
                 of.status = OpStatus::Reserved(lease.clone());
             }
         }
-        self.remember_started(id, op, "lost_contact", &Report::default());
+        self.remember_started(id, op, "lost_contact", &FinishReport::default());
         self.effects.leases_ended.insert((id, lease.id));
         if self.ends_canceled(id, op, lease, LeaseEnd::Expired) {
             return;

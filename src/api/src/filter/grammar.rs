@@ -15,10 +15,10 @@ const BYTES_MAX: usize = 4_096;
 const DEPTH_MAX: usize = 50;
 
 /// A parsed expression, before names are looked up and regular expressions are compiled.
-pub enum Parsed {
-    Or(Vec<Parsed>),
-    And(Vec<Parsed>),
-    Not(Box<Parsed>),
+pub enum ParsedExpression {
+    Or(Vec<ParsedExpression>),
+    And(Vec<ParsedExpression>),
+    Not(Box<ParsedExpression>),
     Compare(String, Operator, Vec<Literal>),
 }
 
@@ -53,7 +53,7 @@ impl Literal {
 
 /// # Errors
 /// Returns a message with the position of the error and what is allowed there.
-pub fn parse(text: &str) -> Result<Parsed, String> {
+pub fn parse(text: &str) -> Result<ParsedExpression, String> {
     if text.len() > BYTES_MAX {
         return Err(format!("a filter has at most {BYTES_MAX} bytes"));
     }
@@ -81,19 +81,23 @@ fn expected(what: &'static str) -> StrContext {
 }
 
 /// `depth` is the number of parentheses and `not`s around this part.
-fn or(depth: usize, input: &mut &str) -> ModalResult<Parsed> {
+fn or(depth: usize, input: &mut &str) -> ModalResult<ParsedExpression> {
     let and = |input: &mut &str| and(depth, input);
-    let others = repeat(0.., preceded(word("or"), cut_err(and)));
-    (and, others).map(|(first, others)| joined(first, others, Parsed::Or)).parse_next(input)
+    let others = repeat(0.., preceded(whole_word("or"), cut_err(and)));
+    (and, others).map(|(first, others)| join_operands(first, others, ParsedExpression::Or)).parse_next(input)
 }
 
-fn and(depth: usize, input: &mut &str) -> ModalResult<Parsed> {
+fn and(depth: usize, input: &mut &str) -> ModalResult<ParsedExpression> {
     let term = |input: &mut &str| term(depth, input);
-    let others = repeat(0.., preceded(word("and"), cut_err(term)));
-    (term, others).map(|(first, others)| joined(first, others, Parsed::And)).parse_next(input)
+    let others = repeat(0.., preceded(whole_word("and"), cut_err(term)));
+    (term, others).map(|(first, others)| join_operands(first, others, ParsedExpression::And)).parse_next(input)
 }
 
-fn joined(first: Parsed, mut others: Vec<Parsed>, join: impl FnOnce(Vec<Parsed>) -> Parsed) -> Parsed {
+fn join_operands(
+    first: ParsedExpression,
+    mut others: Vec<ParsedExpression>,
+    join: impl FnOnce(Vec<ParsedExpression>) -> ParsedExpression,
+) -> ParsedExpression {
     if others.is_empty() {
         return first;
     }
@@ -101,27 +105,27 @@ fn joined(first: Parsed, mut others: Vec<Parsed>, join: impl FnOnce(Vec<Parsed>)
     join(others)
 }
 
-fn term(depth: usize, input: &mut &str) -> ModalResult<Parsed> {
+fn term(depth: usize, input: &mut &str) -> ModalResult<ParsedExpression> {
     if depth > DEPTH_MAX {
         return fail.context(expected("fewer parentheses and nots; this is too deep")).parse_next(input);
     }
     let inner_term = |input: &mut &str| term(depth + 1, input);
     let inner_or = |input: &mut &str| or(depth + 1, input);
-    let negated = preceded(word("not"), cut_err(inner_term)).map(|inner| Parsed::Not(Box::new(inner)));
+    let negated = preceded(whole_word("not"), cut_err(inner_term)).map(|inner| ParsedExpression::Not(Box::new(inner)));
     let nested = delimited(symbol("("), cut_err(inner_or), cut_err(symbol(")").context(expected("`)`"))));
     preceded(multispace0, alt((negated, nested, comparison)))
         .context(expected("a comparison as in `priority < 0`"))
         .parse_next(input)
 }
 
-fn comparison(input: &mut &str) -> ModalResult<Parsed> {
+fn comparison(input: &mut &str) -> ModalResult<ParsedExpression> {
     let field = name.parse_next(input)?;
     let operator = cut_err(operator.context(expected("an operator (= != < <= > >= =~ !~ in)"))).parse_next(input)?;
     let values = match operator {
         Operator::In => cut_err(list.context(expected("a list as in `(queued, running)`"))).parse_next(input)?,
         _ => vec![cut_err(value.context(expected("a value: a number, a word, or \"text\""))).parse_next(input)?],
     };
-    Ok(Parsed::Compare(field, operator, values))
+    Ok(ParsedExpression::Compare(field, operator, values))
 }
 
 fn operator(input: &mut &str) -> ModalResult<Operator> {
@@ -136,7 +140,7 @@ fn operator(input: &mut &str) -> ModalResult<Operator> {
         "<".value(Operator::Less),
         ">".value(Operator::Greater),
     ));
-    alt((preceded(multispace0, symbols), word("in").value(Operator::In))).parse_next(input)
+    alt((preceded(multispace0, symbols), whole_word("in").value(Operator::In))).parse_next(input)
 }
 
 fn list(input: &mut &str) -> ModalResult<Vec<Literal>> {
@@ -144,7 +148,7 @@ fn list(input: &mut &str) -> ModalResult<Vec<Literal>> {
 }
 
 fn value(input: &mut &str) -> ModalResult<Literal> {
-    preceded(multispace0, alt((quoted, bare))).parse_next(input)
+    preceded(multispace0, alt((quoted, bare_literal))).parse_next(input)
 }
 
 /// Text in double or single quotes. A backslash makes the next character literal.
@@ -156,7 +160,7 @@ fn quoted(input: &mut &str) -> ModalResult<Literal> {
     terminated(characters, closed).map(Literal::Quoted).parse_next(input)
 }
 
-fn bare(input: &mut &str) -> ModalResult<Literal> {
+fn bare_literal(input: &mut &str) -> ModalResult<Literal> {
     let text = take_while(1.., |c: char| is_word(c) || matches!(c, '-' | '.' | '/' | ':' | '@'));
     text.map(|text: &str| Literal::Bare(text.to_owned())).parse_next(input)
 }
@@ -174,7 +178,7 @@ fn word_character(input: &mut &str) -> ModalResult<char> {
 }
 
 /// A keyword that is not the beginning of a longer word.
-fn word<'i>(keyword: &'static str) -> impl Parser<&'i str, &'i str, ErrMode<ContextError>> {
+fn whole_word<'i>(keyword: &'static str) -> impl Parser<&'i str, &'i str, ErrMode<ContextError>> {
     delimited(multispace0, Caseless(keyword), peek(not(word_character)))
 }
 

@@ -25,8 +25,8 @@ use regex::{Regex, RegexBuilder};
 use serde_json::Value;
 
 use self::{
-    field_types::Named,
-    grammar::{Literal, Operator, Parsed},
+    field_types::TypedField,
+    grammar::{Literal, Operator, ParsedExpression},
 };
 use super::messages::job::Field;
 
@@ -49,11 +49,11 @@ enum Expression {
 struct Comparison {
     /// The field, and the names of nested fields within it.
     path: Vec<String>,
-    test: Test,
+    test: Predicate,
 }
 
 #[derive(Clone, Debug)]
-enum Test {
+enum Predicate {
     Is(Value),
     IsNot(Value),
     /// The results of a comparison that satisfy the operator.
@@ -63,7 +63,7 @@ enum Test {
     Within(Vec<Range<u64>>),
     Outside(Vec<Range<u64>>),
     Matches(Regex),
-    MatchesNot(Regex),
+    NotMatches(Regex),
 }
 
 /// The largest compiled size of one regular expression.
@@ -86,7 +86,7 @@ impl Filter {
     /// As [`Self::parse`].
     pub fn parse_at(text: &str, times: Times<'_>) -> Result<Self, String> {
         let mut fields = BTreeSet::new();
-        let expression = check(grammar::parse(text)?, times, &mut fields)?;
+        let expression = compile(grammar::parse(text)?, times, &mut fields)?;
         Ok(Self { expression, fields: fields.into_iter().collect() })
     }
 
@@ -97,24 +97,25 @@ impl Filter {
 
     /// Whether the filter matches a job, given as JSON with at least these fields.
     pub fn fits(&self, job: &Value) -> bool {
-        self.expression.fits(job)
+        self.expression.matches(job)
     }
 }
 
-fn check(parsed: Parsed, times: Times<'_>, fields: &mut BTreeSet<Field>) -> Result<Expression, String> {
-    let mut each =
-        |terms: Vec<Parsed>| terms.into_iter().map(|term| check(term, times, fields)).collect::<Result<_, _>>();
+fn compile(parsed: ParsedExpression, times: Times<'_>, fields: &mut BTreeSet<Field>) -> Result<Expression, String> {
+    let mut each = |terms: Vec<ParsedExpression>| {
+        terms.into_iter().map(|term| compile(term, times, fields)).collect::<Result<_, _>>()
+    };
     match parsed {
-        Parsed::Or(terms) => each(terms).map(Expression::Or),
-        Parsed::And(terms) => each(terms).map(Expression::And),
-        Parsed::Not(term) => check(*term, times, fields).map(|term| Expression::Not(Box::new(term))),
-        Parsed::Compare(name, operator, literals) => {
+        ParsedExpression::Or(terms) => each(terms).map(Expression::Or),
+        ParsedExpression::And(terms) => each(terms).map(Expression::And),
+        ParsedExpression::Not(term) => compile(*term, times, fields).map(|term| Expression::Not(Box::new(term))),
+        ParsedExpression::Compare(name, operator, literals) => {
             let path: Vec<String> = name.split('.').map(str::to_owned).collect();
             let field = Field::named(&path[0])?;
-            let named = Named::find(&name, field, &path[1..])?;
-            let test = match spans(&named, &literals, times) {
-                Some(spans) => within(operator, spans).ok_or_else(|| named.no_pattern())?,
-                None => test(&named, operator, &literals)?,
+            let named = TypedField::find(&name, field, &path[1..])?;
+            let test = match time_spans(&named, &literals, times) {
+                Some(spans) => time_predicate(operator, spans).ok_or_else(|| named.no_pattern_message())?,
+                None => build_predicate(&named, operator, &literals)?,
             };
             fields.insert(field);
             Ok(Expression::Compare(Comparison { path, test }))
@@ -123,8 +124,8 @@ fn check(parsed: Parsed, times: Times<'_>, fields: &mut BTreeSet<Field>) -> Resu
 }
 
 /// Interprets the literals as time spans. Returns `None` if the field is not a time or the literals are plain numbers.
-fn spans(named: &Named, literals: &[Literal], times: Times<'_>) -> Option<Vec<Range<u64>>> {
-    let is_coming = named.is_time()?;
+fn time_spans(named: &TypedField, literals: &[Literal], times: Times<'_>) -> Option<Vec<Range<u64>>> {
+    let is_coming = named.is_future_time()?;
     let number = |text: &str| text.parse().ok().map(|at: u64| at..at + 1);
     let spans: Vec<_> = literals.iter().map(|literal| times(literal.text(), is_coming)).collect();
     let is_any_time = spans.iter().any(Option::is_some);
@@ -132,90 +133,94 @@ fn spans(named: &Named, literals: &[Literal], times: Times<'_>) -> Option<Vec<Ra
     if is_any_time { spans.collect() } else { None }
 }
 
-fn within(operator: Operator, mut spans: Vec<Range<u64>>) -> Option<Test> {
+fn time_predicate(operator: Operator, mut spans: Vec<Range<u64>>) -> Option<Predicate> {
     const NOT_BEFORE: &[Ordering] = &[Ordering::Greater, Ordering::Equal];
     match operator {
-        Operator::Is | Operator::In => return Some(Test::Within(spans)),
-        Operator::IsNot => return Some(Test::Outside(spans)),
+        Operator::Is | Operator::In => return Some(Predicate::Within(spans)),
+        Operator::IsNot => return Some(Predicate::Outside(spans)),
         _ => {}
     }
     let Range { start, end } = spans.pop()?;
     match operator {
-        Operator::Less => Some(Test::Order(&[Ordering::Less], start.into())),
-        Operator::LessOrEqual => Some(Test::Order(&[Ordering::Less], end.into())),
-        Operator::Greater | Operator::GreaterOrEqual => Some(Test::Order(NOT_BEFORE, start.into())),
+        Operator::Less => Some(Predicate::Order(&[Ordering::Less], start.into())),
+        Operator::LessOrEqual => Some(Predicate::Order(&[Ordering::Less], end.into())),
+        Operator::Greater | Operator::GreaterOrEqual => Some(Predicate::Order(NOT_BEFORE, start.into())),
         _ => None,
     }
 }
 
-fn test(named: &Named, operator: Operator, literals: &[Literal]) -> Result<Test, String> {
+fn build_predicate(named: &TypedField, operator: Operator, literals: &[Literal]) -> Result<Predicate, String> {
     // `status = failed` is one of two statuses.
     if let Some(meant) = literals.iter().map(|literal| named.statuses(literal)).collect::<Option<Vec<_>>>() {
         let meant = meant.concat();
         match operator {
-            Operator::Is | Operator::In => return Ok(Test::In(meant)),
-            Operator::IsNot => return Ok(Test::NotIn(meant)),
+            Operator::Is | Operator::In => return Ok(Predicate::In(meant)),
+            Operator::IsNot => return Ok(Predicate::NotIn(meant)),
             _ => {}
         }
     }
     let operands = literals.iter().map(|literal| named.operand(operator, literal));
     let mut operands = operands.collect::<Result<Vec<_>, _>>()?;
     if operator == Operator::In {
-        return Ok(Test::In(operands));
+        return Ok(Predicate::In(operands));
     }
     let value = operands.pop().unwrap_or(Value::Null);
     Ok(match operator {
-        Operator::Is | Operator::In => Test::Is(value),
-        Operator::IsNot => Test::IsNot(value),
-        Operator::Less => Test::Order(&[Ordering::Less], value),
-        Operator::LessOrEqual => Test::Order(&[Ordering::Less, Ordering::Equal], value),
-        Operator::Greater => Test::Order(&[Ordering::Greater], value),
-        Operator::GreaterOrEqual => Test::Order(&[Ordering::Greater, Ordering::Equal], value),
-        Operator::Matches => Test::Matches(regex(&value)?),
-        Operator::MatchesNot => Test::MatchesNot(regex(&value)?),
+        Operator::Is | Operator::In => Predicate::Is(value),
+        Operator::IsNot => Predicate::IsNot(value),
+        Operator::Less => Predicate::Order(&[Ordering::Less], value),
+        Operator::LessOrEqual => Predicate::Order(&[Ordering::Less, Ordering::Equal], value),
+        Operator::Greater => Predicate::Order(&[Ordering::Greater], value),
+        Operator::GreaterOrEqual => Predicate::Order(&[Ordering::Greater, Ordering::Equal], value),
+        Operator::Matches => Predicate::Matches(compile_regex(&value)?),
+        Operator::MatchesNot => Predicate::NotMatches(compile_regex(&value)?),
     })
 }
 
-fn regex(pattern: &Value) -> Result<Regex, String> {
+fn compile_regex(pattern: &Value) -> Result<Regex, String> {
     let text = pattern.as_str().unwrap_or_default();
     let built = RegexBuilder::new(text).size_limit(REGEX_BYTES_MAX).build();
     built.map_err(|_| format!("`{text}` is no regular expression that can be used here"))
 }
 
 impl Expression {
-    fn fits(&self, job: &Value) -> bool {
+    fn matches(&self, job: &Value) -> bool {
         match self {
-            Expression::Or(terms) => terms.iter().any(|term| term.fits(job)),
-            Expression::And(terms) => terms.iter().all(|term| term.fits(job)),
-            Expression::Not(term) => !term.fits(job),
-            Expression::Compare(comparison) => comparison.fits(job),
+            Expression::Or(terms) => terms.iter().any(|term| term.matches(job)),
+            Expression::And(terms) => terms.iter().all(|term| term.matches(job)),
+            Expression::Not(term) => !term.matches(job),
+            Expression::Compare(comparison) => comparison.matches(job),
         }
     }
 }
 
 impl Comparison {
-    fn fits(&self, job: &Value) -> bool {
+    fn matches(&self, job: &Value) -> bool {
         match &self.test {
-            Test::Is(value) => any(job, &self.path, &|found| same(found, value)),
-            Test::IsNot(value) => !any(job, &self.path, &|found| same(found, value)),
-            Test::In(values) => any(job, &self.path, &|found| values.iter().any(|value| same(found, value))),
-            Test::NotIn(values) => !any(job, &self.path, &|found| values.iter().any(|value| same(found, value))),
-            Test::Within(spans) => any(job, &self.path, &|found| is_within(found, spans)),
-            Test::Outside(spans) => !any(job, &self.path, &|found| is_within(found, spans)),
-            Test::Order(orders, value) => {
-                any(job, &self.path, &|found| order(found, value).is_some_and(|order| orders.contains(&order)))
+            Predicate::Is(value) => any_at_path(job, &self.path, &|found| values_equal(found, value)),
+            Predicate::IsNot(value) => !any_at_path(job, &self.path, &|found| values_equal(found, value)),
+            Predicate::In(values) => {
+                any_at_path(job, &self.path, &|found| values.iter().any(|value| values_equal(found, value)))
             }
-            Test::Matches(regex) => any(job, &self.path, &|found| matches(found, regex)),
-            Test::MatchesNot(regex) => !any(job, &self.path, &|found| matches(found, regex)),
+            Predicate::NotIn(values) => {
+                !any_at_path(job, &self.path, &|found| values.iter().any(|value| values_equal(found, value)))
+            }
+            Predicate::Within(spans) => any_at_path(job, &self.path, &|found| is_within(found, spans)),
+            Predicate::Outside(spans) => !any_at_path(job, &self.path, &|found| is_within(found, spans)),
+            Predicate::Order(orders, value) => any_at_path(job, &self.path, &|found| {
+                compare_values(found, value).is_some_and(|order| orders.contains(&order))
+            }),
+            Predicate::Matches(regex) => any_at_path(job, &self.path, &|found| matches(found, regex)),
+            Predicate::NotMatches(regex) => !any_at_path(job, &self.path, &|found| matches(found, regex)),
         }
     }
 }
 
 /// Returns whether the test holds for the value at this path. For a list along the path, any element can satisfy it.
-fn any(value: &Value, path: &[String], test: &dyn Fn(&Value) -> bool) -> bool {
+fn any_at_path(value: &Value, path: &[String], test: &dyn Fn(&Value) -> bool) -> bool {
     match (value, path) {
-        (Value::Array(members), _) => members.iter().any(|member| any(member, path, test)),
-        (value, [name, inner @ ..]) => any(&value[name.as_str()], inner, test),
+        (Value::Array(members), _) => members.iter().any(|member| any_at_path(member, path, test)),
+        (value, [name, inner @ ..]) => any_at_path(&value[name.as_str()], inner, test),
         (value, []) => test(value),
     }
 }
@@ -224,15 +229,15 @@ fn is_within(found: &Value, spans: &[Range<u64>]) -> bool {
     found.as_u64().is_some_and(|at| spans.iter().any(|span| span.contains(&at)))
 }
 
-fn same(found: &Value, value: &Value) -> bool {
+fn values_equal(found: &Value, value: &Value) -> bool {
     match (found, value) {
         // Users may have stored numbers in `meta` as strings.
         (Value::String(found), Value::Number(number)) => *found == number.to_string(),
-        (found, value) => found == value || order(found, value) == Some(Ordering::Equal),
+        (found, value) => found == value || compare_values(found, value) == Some(Ordering::Equal),
     }
 }
 
-fn order(found: &Value, value: &Value) -> Option<Ordering> {
+fn compare_values(found: &Value, value: &Value) -> Option<Ordering> {
     match (found, value) {
         (Value::Number(found), Value::Number(value)) => match (found.as_i64(), value.as_i64()) {
             (Some(found), Some(value)) => Some(found.cmp(&value)),

@@ -1,9 +1,9 @@
 //! Preserves numbers that [`Value`] would round, because users can write more digits than a double holds.
 //!
-//! Code that parses user JSON into a `Value`, to select from it or merge into it, must parse the output of [`held`] and
-//! pass its own output through [`given_back`]. In between, each affected number is represented as a string with a
-//! marker prefix. serde_json's `arbitrary_precision` feature was rejected because it turns every number in the program
-//! into a string and passes visitors an object instead of a number.
+//! Code that parses user JSON into a `Value`, to select from it or merge into it, must parse the output of
+//! [`escape_numbers`] and pass its own output through [`restore_numbers`]. In between, each affected number is
+//! represented as a string with a marker prefix. serde_json's `arbitrary_precision` feature was rejected because it
+//! turns every number in the program into a string and passes visitors an object instead of a number.
 
 use std::borrow::Cow;
 
@@ -13,12 +13,12 @@ use serde_json::Value;
 const MARK: char = '\u{fdd0}';
 
 /// The JSON text, with a marked string in place of each number that [`Value`] would change.
-pub fn held(json: &str) -> Cow<'_, str> {
+pub fn escape_numbers(json: &str) -> Cow<'_, str> {
     let mut held = String::new();
     let mut copied = 0;
-    for (start, end) in numbers(json) {
+    for (start, end) in number_ranges(json) {
         let number = &json[start..end];
-        if !survives(number) {
+        if !round_trips(number) {
             held.push_str(&json[copied..start]);
             held.extend(['"', MARK]);
             held.push_str(number);
@@ -34,7 +34,7 @@ pub fn held(json: &str) -> Cow<'_, str> {
 }
 
 /// Restores the original numbers. A marked string may appear with or without its quotes.
-pub fn given_back(text: String) -> String {
+pub fn restore_numbers(text: String) -> String {
     if !text.contains(MARK) {
         return text;
     }
@@ -43,7 +43,7 @@ pub fn given_back(text: String) -> String {
     for chunk in chunks {
         let quoted = whole.ends_with('"');
         whole.truncate(whole.len() - usize::from(quoted));
-        let end = chunk.find(|letter| !is_of_number(letter)).unwrap_or(chunk.len());
+        let end = chunk.find(|letter| !is_number_char(letter)).unwrap_or(chunk.len());
         let (number, rest) = chunk.split_at(end);
         whole.push_str(number);
         whole.push_str(if quoted { rest.strip_prefix('"').unwrap_or(rest) } else { rest });
@@ -52,7 +52,7 @@ pub fn given_back(text: String) -> String {
 }
 
 /// The ranges of the numbers outside of strings.
-fn numbers(json: &str) -> impl Iterator<Item = (usize, usize)> {
+fn number_ranges(json: &str) -> impl Iterator<Item = (usize, usize)> {
     let bytes = json.as_bytes();
     let mut at = 0;
     std::iter::from_fn(move || {
@@ -61,7 +61,7 @@ fn numbers(json: &str) -> impl Iterator<Item = (usize, usize)> {
                 b'"' => at = end_of_string(bytes, at + 1),
                 b'-' | b'0'..=b'9' => {
                     let start = at;
-                    at += bytes[at..].iter().take_while(|byte| is_of_number(char::from(**byte))).count();
+                    at += bytes[at..].iter().take_while(|byte| is_number_char(char::from(**byte))).count();
                     return Some((start, at));
                 }
                 _ => at += 1,
@@ -78,11 +78,11 @@ fn end_of_string(bytes: &[u8], mut at: usize) -> usize {
     at + 1
 }
 
-fn is_of_number(letter: char) -> bool {
+fn is_number_char(letter: char) -> bool {
     matches!(letter, '0'..='9' | '-' | '+' | '.' | 'e' | 'E')
 }
 
-fn survives(number: &str) -> bool {
+fn round_trips(number: &str) -> bool {
     let is_short = number.len() <= 15 && number.bytes().all(|digit| digit.is_ascii_digit());
     let written = || serde_json::from_str(number).map(|value: Value| value.to_string());
     is_short || written().is_ok_and(|written| written == number)
@@ -100,15 +100,15 @@ mod tests {
             r#"{"a":{"1e2":1E2}}"#,
             r#"["",0.30000000000000001]"#,
         ] {
-            let value: Value = serde_json::from_str(&held(json)).expect(json);
-            assert_eq!(given_back(value.to_string()), json);
+            let value: Value = serde_json::from_str(&escape_numbers(json)).expect(json);
+            assert_eq!(restore_numbers(value.to_string()), json);
         }
-        assert!(matches!(held(r#"{"id":17,"rate":0.0,"cores":1.5}"#), Cow::Borrowed(_)));
+        assert!(matches!(escape_numbers(r#"{"id":17,"rate":0.0,"cores":1.5}"#), Cow::Borrowed(_)));
     }
 
     #[test]
     fn marked_string_is_a_number_as_text() {
-        let value: Value = serde_json::from_str(&held("1e2")).expect("JSON");
-        assert_eq!(given_back(format!("b  {}", value.as_str().expect("a marked string"))), "b  1e2");
+        let value: Value = serde_json::from_str(&escape_numbers("1e2")).expect("JSON");
+        assert_eq!(restore_numbers(format!("b  {}", value.as_str().expect("a marked string"))), "b  1e2");
     }
 }

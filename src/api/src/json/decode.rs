@@ -3,11 +3,11 @@
 //! A valid request is decoded in one pass of serde_json. Only if that fails is the text parsed again, with a path
 //! tracker and with support for integers in any notation. Valid requests therefore don't pay for good error messages.
 
-use raftq_types::{limits::quoted, refusal::Refusal};
+use raftq_types::{limits::truncate_for_quote, refusal::Refusal};
 use serde::de::DeserializeOwned;
 use serde_json::value::RawValue;
 
-use super::{lenient_integers::AnyNumberForm, suggest::near};
+use super::{lenient_integers::LenientIntegers, suggest::near};
 
 /// Decodes a request body. The error's field is the path to the invalid value, or `body` if the text is not JSON.
 pub fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refusal> {
@@ -15,7 +15,7 @@ pub fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refusal> {
     if !is_object(body) {
         return Err(Refusal::invalid("body", "send a JSON object"));
     }
-    serde_json::from_slice(body).or_else(|_| decode_again(body)).map_err(Refusal::short)
+    serde_json::from_slice(body).or_else(|_| decode_lenient(body)).map_err(Refusal::short)
 }
 
 pub fn is_object(body: &[u8]) -> bool {
@@ -23,13 +23,13 @@ pub fn is_object(body: &[u8]) -> bool {
 }
 
 /// Accepts integers in any notation, and reports any other error with its path.
-fn decode_again<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refusal> {
-    let text: &RawValue = serde_json::from_slice(body).map_err(|error| no_json(&error))?;
-    serde_path_to_error::deserialize(AnyNumberForm(text.get())).map_err(|error| {
+fn decode_lenient<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refusal> {
+    let text: &RawValue = serde_json::from_slice(body).map_err(|error| invalid_json(&error))?;
+    serde_path_to_error::deserialize(LenientIntegers(text.get())).map_err(|error| {
         let inner = error.inner();
         let message = strip_position(&inner.to_string());
-        let named = NameProblem::read(&message).map(|problem| problem.name());
-        let field = field_at(&error.path().to_string(), named);
+        let named = FieldNameError::parse(&message).map(|problem| problem.name());
+        let field = error_field_path(&error.path().to_string(), named);
         let message = if inner.is_syntax() || inner.is_eof() {
             format!("this is not JSON: {message}")
         } else {
@@ -39,7 +39,7 @@ fn decode_again<T: DeserializeOwned>(body: &[u8]) -> Result<T, Refusal> {
     })
 }
 
-fn no_json(error: &serde_json::Error) -> Refusal {
+fn invalid_json(error: &serde_json::Error) -> Refusal {
     let message = error.to_string();
     if message.starts_with("trailing characters") {
         return Refusal::invalid("body", "there is something after the end of the JSON value; send one value");
@@ -48,15 +48,15 @@ fn no_json(error: &serde_json::Error) -> Refusal {
 }
 
 /// A serde error about a field name.
-pub enum NameProblem<'m> {
+pub enum FieldNameError<'m> {
     Unknown { name: &'m str, known: Vec<&'m str> },
     Missing { name: &'m str },
     Duplicate { name: &'m str },
 }
 
-impl<'m> NameProblem<'m> {
+impl<'m> FieldNameError<'m> {
     /// Reads a message such as: unknown field `a`, expected one of `b`, `c`
-    pub fn read(message: &'m str) -> Option<Self> {
+    pub fn parse(message: &'m str) -> Option<Self> {
         let (problem, rest) = message.split_once(" field `")?;
         let mut names = rest.split('`').step_by(2);
         let name = names.next()?;
@@ -77,22 +77,22 @@ impl<'m> NameProblem<'m> {
 
 /// Rewrites serde's message, which describes the problem in Rust types (`expected u32`), into advice in JSON terms.
 fn rewrite_message(message: &str) -> String {
-    match NameProblem::read(message) {
-        Some(NameProblem::Unknown { name, known }) => return no_such_field(name, &known),
-        Some(NameProblem::Missing { .. }) => return "this field is needed".to_owned(),
-        Some(NameProblem::Duplicate { .. }) => return "this field stands here twice; say it once".to_owned(),
+    match FieldNameError::parse(message) {
+        Some(FieldNameError::Unknown { name, known }) => return unknown_field_message(name, &known),
+        Some(FieldNameError::Missing { .. }) => return "this field is needed".to_owned(),
+        Some(FieldNameError::Duplicate { .. }) => return "this field stands here twice; say it once".to_owned(),
         None => {}
     }
     let wrong = ["invalid type: ", "invalid value: ", "unknown variant "];
     let wrong = wrong.iter().find_map(|prefix| message.strip_prefix(prefix)?.split_once(", expected "));
     wrong.map_or_else(
         || message.to_owned(),
-        |(found, expected)| format!("give {}, not {}", expected_json(expected), quoted(found_value(found))),
+        |(found, expected)| format!("give {}, not {}", expected_json(expected), truncate_for_quote(found_value(found))),
     )
 }
 
 /// Suggests a similar field, if there is one. A list of all known fields would be too long.
-fn no_such_field(unknown: &str, known: &[&str]) -> String {
+fn unknown_field_message(unknown: &str, known: &[&str]) -> String {
     match near(unknown, known) {
         Some(meant) => format!("there is no such field; perhaps {meant} is meant"),
         None => "there is no such field; look at the contract for its name".to_owned(),
@@ -128,7 +128,7 @@ fn found_value(found: &str) -> &str {
 }
 
 /// Returns the path to the invalid value. If the tracker stopped at the parent, appends the field from the message.
-fn field_at(path: &str, named: Option<&str>) -> String {
+fn error_field_path(path: &str, named: Option<&str>) -> String {
     match (path, named) {
         (".", None) => "body".to_owned(),
         (".", Some(name)) => name.to_owned(),

@@ -9,7 +9,7 @@ pub struct Mistake {
 
 /// Explains `error`, which serde_json found in `text`.
 pub fn explain(text: &str, error: &serde_json::Error) -> Mistake {
-    let place = Place::of(text, error);
+    let place = ErrorLocation::new(text, error);
     let message = error.to_string();
     let message = message.split(" at line ").next().unwrap_or(&message);
     if error.is_eof() {
@@ -23,10 +23,10 @@ pub fn explain(text: &str, error: &serde_json::Error) -> Mistake {
     }
     let misses_comma = message.starts_with("expected `,` or ") && place.rest.starts_with(['"', '{', '[']);
     if misses_comma && line_before < place.line() {
-        let what = format!("{} is missing at the end of the line", missing(message));
+        let what = format!("{} is missing at the end of the line", expected_tokens(message));
         return Mistake { line: line_before, what };
     }
-    Mistake { line: place.line(), what: place.what(message) }
+    Mistake { line: place.line(), what: place.describe(message) }
 }
 
 fn line_at_end(text: &str) -> usize {
@@ -34,18 +34,18 @@ fn line_at_end(text: &str) -> usize {
 }
 
 /// "expected `,` or `}`" without its first word.
-fn missing(message: &str) -> &str {
+fn expected_tokens(message: &str) -> &str {
     message.strip_prefix("expected ").unwrap_or(message)
 }
 
-struct Place<'t> {
+struct ErrorLocation<'t> {
     before: &'t str,
     /// The remaining text, starting with the character at which serde_json stopped.
     rest: &'t str,
 }
 
-impl<'t> Place<'t> {
-    fn of(text: &'t str, error: &serde_json::Error) -> Self {
+impl<'t> ErrorLocation<'t> {
+    fn new(text: &'t str, error: &serde_json::Error) -> Self {
         // If serde_json stops at a line break, it reports column 0 of the next line.
         let begin: usize = text.split_inclusive('\n').take(error.line().saturating_sub(1)).map(str::len).sum();
         let mut at = (begin + error.column()).saturating_sub(1).min(text.len());
@@ -59,7 +59,7 @@ impl<'t> Place<'t> {
         line_at_end(self.before)
     }
 
-    fn what(&self, message: &str) -> String {
+    fn describe(&self, message: &str) -> String {
         let found = self.rest.chars().next();
         if message.starts_with("control character") {
             // serde_json stops at or just after the control character.
@@ -82,11 +82,11 @@ impl<'t> Place<'t> {
                 "there is a space of another kind (such as a no-break space); type an ordinary one".to_owned()
             }
             Some('\0') => "there are zero bytes in it, as in UTF-16; save it as UTF-8".to_owned(),
-            _ => self.about_words(message),
+            _ => self.describe_bare_word(message),
         }
     }
 
-    fn about_words(&self, message: &str) -> String {
+    fn describe_bare_word(&self, message: &str) -> String {
         let is_of_word = |letter: &char| letter.is_alphanumeric() || *letter == '_';
         let begun =
             self.before.len() - self.before.chars().rev().take_while(is_of_word).map(char::len_utf8).sum::<usize>();
@@ -109,7 +109,11 @@ impl<'t> Place<'t> {
             }
             None if message.starts_with("expected value") => "a value is missing".to_owned(),
             None if message.starts_with("expected `,` or ") => {
-                format!("{} is missing before `{}`", missing(message), self.rest.chars().take(10).collect::<String>())
+                format!(
+                    "{} is missing before `{}`",
+                    expected_tokens(message),
+                    self.rest.chars().take(10).collect::<String>()
+                )
             }
             None => message.to_owned(),
         }

@@ -18,15 +18,15 @@ use serde_json::{Error, value::RawValue};
 
 /// The text of one JSON value.
 #[derive(Clone, Copy)]
-pub struct AnyNumberForm<'de>(pub &'de str);
+pub struct LenientIntegers<'de>(pub &'de str);
 
-impl<'de> AnyNumberForm<'de> {
+impl<'de> LenientIntegers<'de> {
     fn text(self) -> serde_json::Deserializer<serde_json::de::StrRead<'de>> {
         serde_json::Deserializer::from_str(self.0)
     }
 
     fn integer<V: Visitor<'de>>(self, visitor: V) -> Result<V::Value, Error> {
-        match parse_whole(self.0) {
+        match parse_integer(self.0) {
             Some(number) if number >= 0 => visitor.visit_u64(number as u64),
             Some(number) => visitor.visit_i64(number as i64),
             None => self.text().deserialize_i64(visitor),
@@ -35,7 +35,7 @@ impl<'de> AnyNumberForm<'de> {
 }
 
 /// The value of a number without a fraction, if it fits into 64 bits.
-pub fn parse_whole(text: &str) -> Option<i128> {
+pub fn parse_integer(text: &str) -> Option<i128> {
     let (mantissa, exponent) = text.split_once(['e', 'E']).unwrap_or((text, "0"));
     let (integer, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
     let fraction = fraction.trim_end_matches('0');
@@ -70,7 +70,7 @@ macro_rules! as_written {
     };
 }
 
-impl<'de> Deserializer<'de> for AnyNumberForm<'de> {
+impl<'de> Deserializer<'de> for LenientIntegers<'de> {
     type Error = Error;
 
     integers! { deserialize_u8 deserialize_u16 deserialize_u32 deserialize_u64 deserialize_i8 deserialize_i16 deserialize_i32 deserialize_i64 }
@@ -97,7 +97,7 @@ impl<'de> Deserializer<'de> for AnyNumberForm<'de> {
             return self.text().deserialize_seq(visitor);
         }
         let items: Vec<&RawValue> = serde_json::from_str(self.0)?;
-        let mut items = SeqDeserializer::new(items.into_iter().map(|item| AnyNumberForm(item.get())));
+        let mut items = SeqDeserializer::new(items.into_iter().map(|item| LenientIntegers(item.get())));
         let list = visitor.visit_seq(&mut items)?;
         items.end().map(|()| list)
     }
@@ -108,7 +108,7 @@ impl<'de> Deserializer<'de> for AnyNumberForm<'de> {
         }
         let Entries(entries) = serde_json::from_str(self.0)?;
         let mut entries =
-            MapDeserializer::new(entries.into_iter().map(|(name, value)| (name, AnyNumberForm(value.get()))));
+            MapDeserializer::new(entries.into_iter().map(|(name, value)| (name, LenientIntegers(value.get()))));
         let map = visitor.visit_map(&mut entries)?;
         entries.end().map(|()| map)
     }
@@ -149,7 +149,7 @@ impl<'de> Deserializer<'de> for AnyNumberForm<'de> {
     }
 }
 
-impl<'de> IntoDeserializer<'de, Error> for AnyNumberForm<'de> {
+impl<'de> IntoDeserializer<'de, Error> for LenientIntegers<'de> {
     type Deserializer = Self;
 
     fn into_deserializer(self) -> Self {
@@ -202,10 +202,10 @@ mod tests {
             ("0e9", 0),
             ("1.8446744073709551615e19", i128::from(u64::MAX)),
         ] {
-            assert_eq!(parse_whole(text), Some(number), "{text}");
+            assert_eq!(parse_integer(text), Some(number), "{text}");
         }
         for text in ["1.5", "1e-1", "1e400", "1e-400", "18446744073709551616", "null", "\"2\"", "[1]", "-", "15e-3"] {
-            assert_eq!(parse_whole(text), None, "{text}");
+            assert_eq!(parse_integer(text), None, "{text}");
         }
     }
 }

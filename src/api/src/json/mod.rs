@@ -36,18 +36,18 @@ struct ValidJson;
 
 impl<'de> Deserialize<'de> for ValidJson {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        Nested { levels_left: NESTING_MAX }.deserialize(deserializer).map(|()| ValidJson)
+        DepthLimit { levels_left: NESTING_MAX }.deserialize(deserializer).map(|()| ValidJson)
     }
 }
 
 /// A value that may nest this many levels deep.
 #[derive(Clone, Copy)]
-struct Nested {
+struct DepthLimit {
     levels_left: usize,
 }
 
-impl Nested {
-    fn deeper<E: de::Error>(self) -> Result<Self, E> {
+impl DepthLimit {
+    fn descend<E: de::Error>(self) -> Result<Self, E> {
         match self.levels_left.checked_sub(1) {
             Some(levels_left) => Ok(Self { levels_left }),
             None => Err(E::custom(format!("lists and objects go at most {NESTING_MAX} deep"))),
@@ -55,7 +55,7 @@ impl Nested {
     }
 }
 
-impl<'de> DeserializeSeed<'de> for Nested {
+impl<'de> DeserializeSeed<'de> for DepthLimit {
     type Value = ();
 
     fn deserialize<D: Deserializer<'de>>(self, deserializer: D) -> Result<(), D::Error> {
@@ -63,7 +63,7 @@ impl<'de> DeserializeSeed<'de> for Nested {
     }
 }
 
-impl<'de> de::Visitor<'de> for Nested {
+impl<'de> de::Visitor<'de> for DepthLimit {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -95,13 +95,13 @@ impl<'de> de::Visitor<'de> for Nested {
     }
 
     fn visit_seq<A: de::SeqAccess<'de>>(self, mut list: A) -> Result<(), A::Error> {
-        let inner = self.deeper()?;
+        let inner = self.descend()?;
         while list.next_element_seed(inner)?.is_some() {}
         Ok(())
     }
 
     fn visit_map<A: de::MapAccess<'de>>(self, mut map: A) -> Result<(), A::Error> {
-        let inner = self.deeper()?;
+        let inner = self.descend()?;
         // A key is a string, which does not nest.
         while map.next_key_seed(inner)?.is_some() {
             map.next_value_seed(inner)?;

@@ -67,7 +67,7 @@ impl de::Visitor<'_> for PriorityVisitor {
 
     fn visit_f64<E: de::Error>(self, number: f64) -> Result<Priority, E> {
         let unwanted = || E::invalid_type(de::Unexpected::Float(number), &self);
-        whole_of(number).map(Priority).ok_or_else(unwanted)
+        float_to_integer(number).map(Priority).ok_or_else(unwanted)
     }
 
     fn visit_str<E: de::Error>(self, text: &str) -> Result<Priority, E> {
@@ -76,7 +76,7 @@ impl de::Visitor<'_> for PriorityVisitor {
 }
 
 /// Converts `5.0` to 5, within the range in which a double represents every integer.
-pub(crate) fn whole_of(number: f64) -> Option<i64> {
+pub(crate) fn float_to_integer(number: f64) -> Option<i64> {
     (number.fract() == 0.0 && number.abs() < ids::NUMBER_LIMIT as f64).then_some(number as i64)
 }
 

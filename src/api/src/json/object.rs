@@ -32,12 +32,12 @@ pub fn optional_list<'de, T: Deserialize<'de>, D: Deserializer<'de>>(field: D) -
 
 /// Deserializes a list up to the per-request limit. Parsing stops at the limit, before a longer list can use memory.
 pub fn short_list<'de, T: Deserialize<'de>, D: Deserializer<'de>>(field: D) -> Result<Vec<T>, D::Error> {
-    Short::deserialize(field).map(|Short(list)| list)
+    BoundedList::deserialize(field).map(|BoundedList(list)| list)
 }
 
 pub fn short_list_or_absent<'de, T: Deserialize<'de>, D: Deserializer<'de>>(field: D) -> Result<Vec<T>, D::Error> {
-    let field: Option<Short<T>> = Deserialize::deserialize(field)?;
-    Ok(field.map(|Short(list)| list).unwrap_or_default())
+    let field: Option<BoundedList<T>> = Deserialize::deserialize(field)?;
+    Ok(field.map(|BoundedList(list)| list).unwrap_or_default())
 }
 
 pub fn short_list_of_objects<'de, T: Deserialize<'de>, D: Deserializer<'de>>(field: D) -> Result<Vec<T>, D::Error> {
@@ -58,17 +58,17 @@ pub fn list_or_absent<'de, T: Deserialize<'de>, D: Deserializer<'de>>(field: D) 
     Ok(optional_list(field)?.unwrap_or_default())
 }
 
-struct Short<T>(Vec<T>);
+struct BoundedList<T>(Vec<T>);
 
-impl<'de, T: Deserialize<'de>> Deserialize<'de> for Short<T> {
+impl<'de, T: Deserialize<'de>> Deserialize<'de> for BoundedList<T> {
     fn deserialize<D: Deserializer<'de>>(field: D) -> Result<Self, D::Error> {
-        field.deserialize_seq(OfMembers(PhantomData)).map(Self)
+        field.deserialize_seq(BoundedListVisitor(PhantomData)).map(Self)
     }
 }
 
-struct OfMembers<T>(PhantomData<T>);
+struct BoundedListVisitor<T>(PhantomData<T>);
 
-impl<'de, T: Deserialize<'de>> Visitor<'de> for OfMembers<T> {
+impl<'de, T: Deserialize<'de>> Visitor<'de> for BoundedListVisitor<T> {
     type Value = Vec<T>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -94,13 +94,13 @@ pub struct Object<T>(pub T);
 
 impl<'de, T: Deserialize<'de>> Deserialize<'de> for Object<T> {
     fn deserialize<D: Deserializer<'de>>(field: D) -> Result<Self, D::Error> {
-        field.deserialize_map(OfMap(PhantomData)).map(Self)
+        field.deserialize_map(ObjectVisitor(PhantomData)).map(Self)
     }
 }
 
-struct OfMap<T>(PhantomData<T>);
+struct ObjectVisitor<T>(PhantomData<T>);
 
-impl<'de, T: Deserialize<'de>> Visitor<'de> for OfMap<T> {
+impl<'de, T: Deserialize<'de>> Visitor<'de> for ObjectVisitor<T> {
     type Value = T;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

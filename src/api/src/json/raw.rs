@@ -8,9 +8,9 @@ use crate::json;
 
 /// JSON text that was validated on receipt and is serialized unchanged.
 #[derive(Clone, Copy)]
-pub struct Raw<'a>(pub &'a Json);
+pub struct RawJson<'a>(pub &'a Json);
 
-impl Serialize for Raw<'_> {
+impl Serialize for RawJson<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         match serde_json::from_str::<&RawValue>(&self.0.0) {
             Ok(raw) => raw.serialize(serializer),
@@ -21,7 +21,7 @@ impl Serialize for Raw<'_> {
 }
 
 /// Validates user-supplied JSON. The error describes what readers would fail to parse.
-pub(crate) fn checked_json(raw: Box<RawValue>) -> Result<Json, String> {
+pub(crate) fn validate_json(raw: Box<RawValue>) -> Result<Json, String> {
     json::check(raw.get()).map_err(|error| format!("this is not JSON that can be kept: {error}"))?;
     Ok(Json(raw.into()))
 }

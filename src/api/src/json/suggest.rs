@@ -2,7 +2,7 @@
 
 /// Maps names from other queues, shells and everyday use to raftq's equivalents. An equivalent is suggested only if it
 /// is among the known fields.
-const ELSEWHERE: [(&[&str], &[&str]); 17] = [
+const SYNONYMS: [(&[&str], &[&str]); 17] = [
     (&["command", "cmd", "exec", "run", "program", "script"], &["argv", "shell"]),
     (&["arguments", "params", "parameters", "payload", "data", "input"], &["args", "body"]),
     (&["dir", "directory", "workdir", "working_directory", "chdir"], &["cwd"]),
@@ -30,14 +30,14 @@ pub fn near(name: &str, known: &[&str]) -> Option<String> {
     if name.len() > NAME_BYTES_MAX {
         return None;
     }
-    let name = written_our_way(name);
-    let listed: Vec<&str> = ELSEWHERE
+    let name = to_snake_case(name);
+    let listed: Vec<&str> = SYNONYMS
         .iter()
-        .find(|(names, _)| names.contains(&name.as_str()) || names.contains(&stem(&name)))
+        .find(|(names, _)| names.contains(&name.as_str()) || names.contains(&strip_unit(&name)))
         .map_or(&[][..], |(_, ours)| ours)
         .to_vec();
     let listed: Vec<&str> = listed.into_iter().filter(|ours| known.contains(ours)).collect();
-    let in_other_units = |ours: &&&str| stem(ours) == stem(&name);
+    let in_other_units = |ours: &&&str| strip_unit(ours) == strip_unit(&name);
     let found = match (listed.as_slice(), known.iter().find(in_other_units)) {
         (_, Some(ours)) => vec![*ours],
         ([], None) => vec![closest(&name, known)?],
@@ -47,7 +47,7 @@ pub fn near(name: &str, known: &[&str]) -> Option<String> {
 }
 
 /// Changes `runAt` and `run-at` into `run_at`.
-fn written_our_way(name: &str) -> String {
+fn to_snake_case(name: &str) -> String {
     let mut written = String::new();
     for letter in name.chars() {
         if letter.is_uppercase() && !written.is_empty() && !written.ends_with('_') {
@@ -59,7 +59,7 @@ fn written_our_way(name: &str) -> String {
 }
 
 /// The name without its unit.
-fn stem(name: &str) -> &str {
+fn strip_unit(name: &str) -> &str {
     let units = ["_milliseconds", "_seconds", "_sec", "_ms", "_s", "_mb", "_gb", "_bytes"];
     units.iter().find_map(|unit| name.strip_suffix(unit)).unwrap_or(name)
 }

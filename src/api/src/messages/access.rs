@@ -7,7 +7,7 @@ use raftq_types::{
     command::{NewToken, TokenChange, TokenEdit},
     ids::WallMs,
     refusal::Refusal,
-    spec::validate::check_rights,
+    spec::validate::check_token_permissions,
 };
 use serde::{Deserialize, Serialize};
 
@@ -117,7 +117,7 @@ impl TryFrom<TokenRequest> for TokenChange {
     fn try_from(request: TokenRequest) -> Result<Self, Refusal> {
         let TokenRequest { id, name, user, roles, queues, speaks_for_others, run_as, sha256, expires_at } = request;
         let roles = parse_roles(&roles)?;
-        check_rights(roles, &queues, run_as.as_deref())?;
+        check_token_permissions(roles, &queues, run_as.as_deref())?;
         let token = NewToken {
             user: user.unwrap_or_else(|| (&*name).into()),
             name,
@@ -148,7 +148,7 @@ fn parse_roles(names: &[Box<str>]) -> Result<Roles, Refusal> {
         let role = Role::ALL.into_iter().find(|role| role.name() == name);
         role.ok_or_else(|| Refusal::invalid("roles", format!("`{name}` is no role; there are {}", known())))
     };
-    Ok(Roles::of(names.iter().map(|name| parse(name)).collect::<Result<Vec<_>, _>>()?))
+    Ok(Roles::from_roles(names.iter().map(|name| parse(name)).collect::<Result<Vec<_>, _>>()?))
 }
 
 fn parse_digest(text: &str) -> Option<[u8; 32]> {
@@ -167,8 +167,8 @@ impl AuthRequest {
     }
 }
 
-fn names(roles: Roles) -> Vec<Box<str>> {
-    roles.given().map(|role| role.name().into()).collect()
+fn role_names(roles: Roles) -> Vec<Box<str>> {
+    roles.granted().map(|role| role.name().into()).collect()
 }
 
 impl TokenView {
@@ -177,7 +177,7 @@ impl TokenView {
             id: Arc::clone(id),
             name: token.name.clone(),
             user: Arc::clone(&token.user),
-            roles: names(token.roles),
+            roles: role_names(token.roles),
             queues: token.queues.clone(),
             speaks_for_others: token.speaks_for_others,
             run_as: token.run_as.clone(),
@@ -195,7 +195,7 @@ impl UserView {
         Self {
             token: Arc::clone(id),
             user: Arc::clone(&token.user),
-            roles: names(token.roles),
+            roles: role_names(token.roles),
             queues: token.queues.clone(),
             expires_at: token.expires_at,
         }
@@ -203,7 +203,7 @@ impl UserView {
 
     /// Describes what each of the token's roles permits.
     pub fn may(&self) -> impl Iterator<Item = &'static str> {
-        Role::ALL.into_iter().filter(|role| self.roles.iter().any(|has| **has == *role.name())).map(Role::may)
+        Role::ALL.into_iter().filter(|role| self.roles.iter().any(|has| **has == *role.name())).map(Role::description)
     }
 }
 

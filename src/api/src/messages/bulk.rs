@@ -71,32 +71,36 @@ impl BulkDo {
     /// The command that applies the verb to these jobs.
     pub fn command(&self, ids: Vec<JobId>) -> Result<Command, Refusal> {
         match self {
-            BulkDo::Verb(verb) => command(verb, &Map::new(), ids).map_err(|refusal| named(refusal, beside)),
-            BulkDo::Beside(verb, fields) => command(verb, fields, ids).map_err(|refusal| named(refusal, beside)),
+            BulkDo::Verb(verb) => build_command(verb, &Map::new(), ids)
+                .map_err(|refusal| rename_error_field(refusal, top_level_field_name)),
+            BulkDo::Beside(verb, fields) => {
+                build_command(verb, fields, ids).map_err(|refusal| rename_error_field(refusal, top_level_field_name))
+            }
             BulkDo::With(fields) => {
                 let mut fields = fields.clone();
                 let Some(Value::String(verb)) = fields.remove("verb") else {
                     return Err(Refusal::invalid("do.verb", "name the verb"));
                 };
-                command(&verb, &fields, ids).map_err(|refusal| named(refusal, |field| format!("do.{field}")))
+                build_command(&verb, &fields, ids)
+                    .map_err(|refusal| rename_error_field(refusal, |field| format!("do.{field}")))
             }
         }
     }
 }
 
 /// Returns the name of an invalid field as the client wrote it. In this form, `do` itself holds the action.
-fn beside(field: &str) -> String {
+fn top_level_field_name(field: &str) -> String {
     if field == "verb" { "do".to_owned() } else { field.to_owned() }
 }
 
-fn named(refusal: Refusal, place: impl Fn(&str) -> String) -> Refusal {
+fn rename_error_field(refusal: Refusal, place: impl Fn(&str) -> String) -> Refusal {
     match refusal {
         Refusal::Invalid { field, message } => Refusal::invalid(place(&field), message),
         other => other,
     }
 }
 
-fn command(verb: &str, fields: &Map<String, Value>, ids: Vec<JobId>) -> Result<Command, Refusal> {
+fn build_command(verb: &str, fields: &Map<String, Value>, ids: Vec<JobId>) -> Result<Command, Refusal> {
     let fields = &serde_json::to_vec(fields).expect("JSON values encode");
     Ok(match verb {
         "cancel" => {

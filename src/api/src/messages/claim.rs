@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use raftq_types::{
-    command::{self, Claim, Wanted},
+    command::{self, Claim, ClaimTarget},
     ids::{JobId, LeaseId},
     limits,
     refusal::Refusal,
@@ -95,10 +95,10 @@ impl ClaimRequest {
             }
             (Some(queues), None) => {
                 queues.iter().try_for_each(|queue| limits::check_queue("queues", queue))?;
-                Wanted::Queues(queues)
+                ClaimTarget::Queues(queues)
             }
-            (None, Some(ids)) if self.any_state => Wanted::AnyState(ids),
-            (None, Some(ids)) => Wanted::Ids(ids),
+            (None, Some(ids)) if self.any_state => ClaimTarget::AnyState(ids),
+            (None, Some(ids)) => ClaimTarget::Ids(ids),
             (None, None) => {
                 return Err(Refusal::invalid("queues", "name the queues to claim from, or the ids to claim"));
             }

@@ -18,7 +18,7 @@ use serde::{
 use super::{job_actions::StatusName, op::OpDoc};
 use crate::{
     NeedsSpec,
-    json::{raw::Raw, suggest::near},
+    json::{raw::RawJson, suggest::near},
 };
 
 /// The data of one job, limited to what the client requested and what has been read so far.
@@ -249,7 +249,7 @@ impl JobParts {
             Field::EffectiveNeeds => map.serialize_value(&NeedsSpec::from(self.needs)),
             Field::NeedsOverride => map.serialize_value(&policy.needs_override),
             Field::LeaseMs => map.serialize_value(&policy.lease_ms),
-            Field::OnFailure => map.serialize_value(&policy.on_failure.then()),
+            Field::OnFailure => map.serialize_value(&policy.on_failure.action()),
             Field::OnFailureRun => map.serialize_value(&policy.on_failure.command()),
             Field::RerunOnLoss => map.serialize_value(&policy.rerun_on_loss),
             Field::Retries => map.serialize_value(&policy.retries),
@@ -275,8 +275,8 @@ impl JobParts {
             Field::LogDropped => map.serialize_value(&job.extras().log_dropped),
             Field::Ops => map.serialize_value(&OpsDoc(self)),
             Field::Reasons => map.serialize_value(&ReasonsDoc(self)),
-            Field::Progress => map.serialize_value(&self.progress.as_ref().map(Raw)),
-            Field::Checkpoint => map.serialize_value(&self.checkpoint.as_ref().map(Raw)),
+            Field::Progress => map.serialize_value(&self.progress.as_ref().map(RawJson)),
+            Field::Checkpoint => map.serialize_value(&self.checkpoint.as_ref().map(RawJson)),
             Field::ExitCode => map.serialize_value(&self.last_attempt().and_then(|attempt| attempt.exit_code)),
             Field::FailReason => {
                 map.serialize_value(&self.last_attempt().and_then(|attempt| attempt.fail_reason.as_deref()))
@@ -336,7 +336,7 @@ impl JobParts {
             Field::Name => map.serialize_value(&spec.name),
             Field::Groups => map.serialize_value(&spec.groups),
             Field::Needs => map.serialize_value(&spec.needs.map(NeedsSpec::from)),
-            Field::Meta => map.serialize_value(&spec.meta.as_ref().map(Raw)),
+            Field::Meta => map.serialize_value(&spec.meta.as_ref().map(RawJson)),
             Field::Comment => map.serialize_value(&spec.comment),
             Field::SubmittedBy => map.serialize_value(&spec.submitted_by),
             Field::Parent => map.serialize_value(&spec.parent),

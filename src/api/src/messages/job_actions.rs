@@ -14,7 +14,7 @@ use raftq_types::{
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 
 use crate::{
-    json::number::{Priority, whole_of},
+    json::number::{Priority, float_to_integer},
     spec::Depends,
 };
 
@@ -178,7 +178,7 @@ impl de::Visitor<'_> for AgeVisitor {
     }
 
     fn visit_f64<E: de::Error>(self, seconds: f64) -> Result<ArchiveAge, E> {
-        let whole = whole_of(seconds).and_then(|seconds| u64::try_from(seconds).ok());
+        let whole = float_to_integer(seconds).and_then(|seconds| u64::try_from(seconds).ok());
         whole.map(ArchiveAge::Seconds).ok_or_else(|| E::invalid_type(de::Unexpected::Float(seconds), &self))
     }
 

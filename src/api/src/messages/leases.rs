@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use raftq_types::{
     applied::LeaseState,
-    command::{self, Extra, LeaseAction, Report},
-    cycles::refuse_in_request as refuse_circles,
+    command::{self, FinishReport, LeaseAction, LeaseActionModifier},
+    cycles::reject_in_request as refuse_circles,
     fail_reason,
     ids::{JobId, LeaseId},
     job::{CancelSignal, Json},
@@ -24,7 +24,7 @@ use crate::{
         decode::decode,
         number::Priority,
         object,
-        raw::{checked_json, raw_value},
+        raw::{raw_value, validate_json},
     },
 };
 
@@ -151,8 +151,8 @@ impl From<LeaseAction> for LeaseItem {
                 Self { verb: "release".into(), delay_ms: Some(delay_ms), reason, ..Self::default() }
             }
             LeaseAction::Bury { reason } => Self { verb: "bury".into(), reason, ..Self::default() },
-            LeaseAction::With(action, Extra::Remove) => Self { remove: true, ..(*action).into() },
-            LeaseAction::With(action, Extra::Priority(priority)) => {
+            LeaseAction::With(action, LeaseActionModifier::Remove) => Self { remove: true, ..(*action).into() },
+            LeaseAction::With(action, LeaseActionModifier::Priority(priority)) => {
                 Self { priority: Some(priority.into()), ..(*action).into() }
             }
         }
@@ -160,7 +160,7 @@ impl From<LeaseAction> for LeaseItem {
 }
 
 impl LeaseItem {
-    fn finish_with(report: Report) -> Self {
+    fn finish_with(report: FinishReport) -> Self {
         Self {
             verb: "finish".into(),
             exit_code: report.exit_code,
@@ -230,7 +230,7 @@ impl LeaseCalls {
 /// A request with unparsed items, so that each item can be rejected individually.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Unread<'a> {
+struct RawLeasesRequest<'a> {
     #[serde(borrow, deserialize_with = "object::short_list")]
     items: Vec<&'a RawValue>,
     #[serde(default, deserialize_with = "object::optional")]
@@ -242,16 +242,16 @@ struct Unread<'a> {
 pub fn decode_leases(body: &[u8]) -> Result<LeaseCalls, Refusal> {
     let mut calls = match decode::<LeasesRequest>(body) {
         Ok(LeasesRequest { items, claim }) => LeaseCalls { items, claim, unread: BTreeMap::new() },
-        Err(refusal) => match serde_json::from_slice::<Unread<'_>>(body) {
-            Ok(unread) if unread.items.len() > 1 => read_each(unread),
+        Err(refusal) => match serde_json::from_slice::<RawLeasesRequest<'_>>(body) {
+            Ok(unread) if unread.items.len() > 1 => decode_items(unread),
             _ => return Err(refusal),
         },
     };
-    tell_of_no_jobs(&mut calls.items, body);
+    mark_empty_job_lists(&mut calls.items, body);
     Ok(calls)
 }
 
-fn read_each(Unread { items, claim }: Unread<'_>) -> LeaseCalls {
+fn decode_items(RawLeasesRequest { items, claim }: RawLeasesRequest<'_>) -> LeaseCalls {
     let mut unread = BTreeMap::new();
     let read = items.into_iter().enumerate().map(|(at, item)| {
         decode(item.get().as_bytes()).unwrap_or_else(|refusal| {
@@ -265,33 +265,33 @@ fn read_each(Unread { items, claim }: Unread<'_>) -> LeaseCalls {
 
 /// Which items have a list of submitted jobs, even an empty one.
 #[derive(Deserialize)]
-struct Bringing {
-    items: Vec<Brought>,
+struct JobListsProbe {
+    items: Vec<JobListProbe>,
 }
 
 #[derive(Deserialize)]
-struct Brought {
+struct JobListProbe {
     #[serde(default)]
     jobs: Option<Vec<IgnoredAny>>,
 }
 
 /// Adds an explicitly empty `jobs` list to the result of a successful op. Results list the submitted jobs, and readers
 /// rely on the field even if the list is empty.
-fn tell_of_no_jobs(items: &mut [LeaseItem], body: &[u8]) {
+fn mark_empty_job_lists(items: &mut [LeaseItem], body: &[u8]) {
     // Few requests submit jobs, so avoid parsing the rest twice.
     if !std::str::from_utf8(body).is_ok_and(|text| text.contains("\"jobs\"")) {
         return;
     }
-    let Ok(Bringing { items: brought }) = serde_json::from_slice(body) else { return };
+    let Ok(JobListsProbe { items: brought }) = serde_json::from_slice(body) else { return };
     for (item, brought) in items.iter_mut().zip(brought) {
         if item.outcome.as_deref() == Some("success") && brought.jobs.is_some_and(|jobs| jobs.is_empty()) {
-            item.result = Some(with_no_jobs(item.result.take()));
+            item.result = Some(with_empty_job_list(item.result.take()));
         }
     }
 }
 
 /// Adds an empty `jobs` list to the result. A result that is not an object is first wrapped in a `result` field.
-fn with_no_jobs(result: Option<Box<RawValue>>) -> Box<RawValue> {
+fn with_empty_job_list(result: Option<Box<RawValue>>) -> Box<RawValue> {
     let none = to_raw_value(&[(); 0]).expect("an empty list is JSON");
     let mut fields: BTreeMap<String, Box<RawValue>> = match &result {
         None => BTreeMap::new(),
@@ -341,9 +341,9 @@ impl LeaseItem {
         Ok(command::LeaseItem { job, lease, action })
     }
 
-    fn extra(&self) -> Option<Extra> {
-        let priority = self.priority.map(|priority| Extra::Priority(priority.into()));
-        priority.or(self.remove.then_some(Extra::Remove))
+    fn extra(&self) -> Option<LeaseActionModifier> {
+        let priority = self.priority.map(|priority| LeaseActionModifier::Priority(priority.into()));
+        priority.or(self.remove.then_some(LeaseActionModifier::Remove))
     }
 
     fn finish(mut self) -> Result<LeaseAction, Refusal> {
@@ -371,8 +371,8 @@ impl LeaseItem {
         }
     }
 
-    fn take_report(&mut self) -> Report {
-        Report {
+    fn take_report(&mut self) -> FinishReport {
+        FinishReport {
             exit_code: self.exit_code,
             error: self.error.take(),
             stdout: self.stdout.take(),
@@ -431,7 +431,7 @@ impl LeaseItem {
 }
 
 fn json(field: &'static str, raw: Option<Box<RawValue>>) -> Result<Option<Json>, Refusal> {
-    raw.map(checked_json).transpose().map_err(|message| Refusal::invalid(field, message))
+    raw.map(validate_json).transpose().map_err(|message| Refusal::invalid(field, message))
 }
 
 fn lines(log: Vec<LogEntry>) -> Vec<(Box<str>, Box<str>)> {

@@ -5,7 +5,7 @@ use std::{borrow::Cow, collections::BTreeMap};
 use base64::{Engine, engine::general_purpose::STANDARD};
 use raftq_types::{
     ids::{JobId, LeaseId, WallMs},
-    job::{Attempt, Generated, Json, OpResult, Payload},
+    job::{Attempt, ChildResult, Json, OpResult, Payload},
 };
 use serde::{
     Serialize, Serializer,
@@ -14,7 +14,7 @@ use serde::{
 use serde_json::{json, value::RawValue};
 
 use super::{job::JobParts, job_actions::StatusName};
-use crate::{Depends, json::raw::Raw};
+use crate::{Depends, json::raw::RawJson};
 
 pub(crate) struct OpDoc<'a> {
     pub parts: &'a JobParts,
@@ -42,7 +42,7 @@ impl Serialize for OpDoc<'_> {
             let holder = &lease.holder;
             map.serialize_entry("lease", &lease.id)?;
             map.serialize_entry("worker", &holder.worker)?;
-            map.serialize_entry("host", &given(&holder.host))?;
+            map.serialize_entry("host", &non_empty(&holder.host))?;
             map.serialize_entry("pid", &Some(holder.pid).filter(|pid| *pid > 0))?;
             if let Some(at) = self.parts.heard_at {
                 map.serialize_entry("heard_at", &at)?;
@@ -59,7 +59,7 @@ impl OpDoc<'_> {
         let spec = self.parts.spec.as_deref().and_then(|spec| spec.ops.get(self.index));
         let Some(spec) = spec else { return Ok(()) };
         match &spec.payload {
-            Payload::Args(args) => map.serialize_entry("args", &Raw(args))?,
+            Payload::Args(args) => map.serialize_entry("args", &RawJson(args))?,
             Payload::Text(text) => map.serialize_entry("body", text)?,
             Payload::Binary(bytes) => map.serialize_entry("body", &json!({ "base64": STANDARD.encode(bytes) }))?,
         }
@@ -75,7 +75,7 @@ impl Serialize for ResultDoc<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let OpResult { result, jobs } = self.0;
         if jobs.is_empty() {
-            return result.as_ref().map(Raw).serialize(serializer);
+            return result.as_ref().map(RawJson).serialize(serializer);
         }
         let mut map = serializer.serialize_map(None)?;
         match result.as_ref().map(|json| (json, object(json))) {
@@ -85,7 +85,7 @@ impl Serialize for ResultDoc<'_> {
                     map.serialize_entry(name, value)?;
                 }
             }
-            Some((json, None)) => map.serialize_entry("result", &Raw(json))?,
+            Some((json, None)) => map.serialize_entry("result", &RawJson(json))?,
         }
         map.serialize_entry("jobs", &ChildrenDoc(jobs))?;
         map.end()
@@ -102,7 +102,7 @@ fn object(json: &Json) -> Option<BTreeMap<Cow<'_, str>, &RawValue>> {
 }
 
 /// `[true, id]` or `[false, {code, message}]`.
-struct ChildrenDoc<'a>(&'a [Generated]);
+struct ChildrenDoc<'a>(&'a [ChildResult]);
 
 impl Serialize for ChildrenDoc<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
@@ -120,7 +120,7 @@ impl Serialize for ChildrenDoc<'_> {
 }
 
 /// Returns `None` for an empty string. A worker can omit its host, and an op that never ran has none.
-fn given(text: &str) -> Option<&str> {
+fn non_empty(text: &str) -> Option<&str> {
     (!text.is_empty()).then_some(text)
 }
 
@@ -153,8 +153,8 @@ impl Serialize for HistoryDoc<'_> {
             list.serialize_element(&AttemptDoc {
                 attempt: attempt.number,
                 lease: Some(attempt.lease).filter(|lease| lease.0 > 0),
-                worker: given(&attempt.worker),
-                host: given(&attempt.host),
+                worker: non_empty(&attempt.worker),
+                host: non_empty(&attempt.host),
                 pid: Some(attempt.pid).filter(|pid| *pid > 0),
                 started_at: attempt.started_at,
                 ended_at: attempt.ended_at,

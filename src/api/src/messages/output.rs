@@ -22,15 +22,15 @@ const MARK: (&str, &str) = ("... omitting ", " bytes ...\n");
 impl<'t> Written<'t> {
     /// Parses a text when the total number of written bytes is known.
     pub fn of(text: &'t str, total: u64) -> Self {
-        let marked = Self::marked(text).filter(|written| written.total() == total && bytes_of(text) != total);
-        marked.unwrap_or_else(|| Self { head: "", omitted: total.saturating_sub(bytes_of(text)), tail: text })
+        let marked = Self::marked(text).filter(|written| written.total() == total && original_length(text) != total);
+        marked.unwrap_or_else(|| Self { head: "", omitted: total.saturating_sub(original_length(text)), tail: text })
     }
 
     /// Parses a text from a finished attempt. The text is either complete or has a mark with the number of omitted
     /// bytes.
     pub fn kept(text: &'t str) -> Self {
         // A command could print a line that looks like the mark, but is unlikely to do so at exactly this offset.
-        let is_end = |part: &str| bytes_of(part) == END_BYTES;
+        let is_end = |part: &str| original_length(part) == END_BYTES;
         let marked =
             Self::marked(text).filter(|Self { head, tail, .. }| (head.is_empty() || is_end(head)) && is_end(tail));
         marked.unwrap_or(Self { head: "", omitted: 0, tail: text })
@@ -54,12 +54,12 @@ impl<'t> Written<'t> {
 
     /// Returns the known parts, each with the offset of its first byte.
     pub fn parts(&self) -> [(u64, &'t str); 2] {
-        [(0, self.head), (self.total() - bytes_of(self.tail), self.tail)]
+        [(0, self.head), (self.total() - original_length(self.tail), self.tail)]
     }
 
     /// How many bytes the command has written.
     pub fn total(&self) -> u64 {
-        bytes_of(self.head) + self.omitted + bytes_of(self.tail)
+        original_length(self.head) + self.omitted + original_length(self.tail)
     }
 
     /// Whether nothing is omitted.
@@ -69,12 +69,12 @@ impl<'t> Written<'t> {
 
     /// Returns how many bytes after offset `seen` are omitted.
     pub fn omitted_since(&self, seen: u64) -> u64 {
-        self.omitted.saturating_sub(seen.saturating_sub(bytes_of(self.head)))
+        self.omitted.saturating_sub(seen.saturating_sub(original_length(self.head)))
     }
 
     /// The text after the first `seen` bytes, with a mark if some of it is missing.
     pub fn since(&self, seen: u64) -> String {
-        let behind = seen.saturating_sub(bytes_of(self.head));
+        let behind = seen.saturating_sub(original_length(self.head));
         let omitted = self.omitted_since(seen);
         if omitted == 0 {
             return format!("{}{}", after(self.head, seen), after(self.tail, behind - self.omitted));
@@ -93,13 +93,13 @@ impl<'t> Written<'t> {
     #[must_use]
     pub fn with_tail(self, tail: &'t str) -> Self {
         let total = self.total();
-        let begins = total.saturating_sub(bytes_of(tail));
-        if begins > total - bytes_of(self.tail) {
+        let begins = total.saturating_sub(original_length(tail));
+        if begins > total - original_length(self.tail) {
             return self;
         }
-        let head_bytes = bytes_of(self.head);
+        let head_bytes = original_length(self.head);
         let head = &self.head[..self.head.len() - after(self.head, begins.min(head_bytes)).len()];
-        Self { head, omitted: begins.saturating_sub(bytes_of(head)), tail }
+        Self { head, omitted: begins.saturating_sub(original_length(head)), tail }
     }
 }
 
@@ -110,17 +110,17 @@ fn after(text: &str, seen: u64) -> &str {
     let mut position = 0;
     let begins = text.char_indices().find(|(_, char)| {
         let is_there = position >= seen;
-        position += bytes_behind(*char);
+        position += original_char_length(*char);
         is_there
     });
     begins.map_or("", |(at, _)| &text[at..])
 }
 
-fn bytes_of(text: &str) -> u64 {
-    text.chars().map(bytes_behind).sum()
+fn original_length(text: &str) -> u64 {
+    text.chars().map(original_char_length).sum()
 }
 
-fn bytes_behind(char: char) -> u64 {
+fn original_char_length(char: char) -> u64 {
     if char == char::REPLACEMENT_CHARACTER { 1 } else { char.len_utf8() as u64 }
 }
 

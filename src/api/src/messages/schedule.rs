@@ -7,11 +7,11 @@ use raftq_types::{
     ids::{Index, JobId, WallMs},
     job::{self, Json},
     refusal::Refusal,
-    schedule::{self, Missed, Next, Outcome, Overlap, Timing},
+    schedule::{self, Missed, NextSlot, Overlap, SlotOutcome, Timing},
 };
 use serde::{Deserialize, Serialize};
 
-use super::submit::kept;
+use super::submit::encode_environment;
 use crate::{error::ErrorBody, json::object, spec::Spec};
 
 /// The default time zone of a cron expression.
@@ -54,8 +54,13 @@ impl ScheduleRequest {
         let Some(mut spec) = self.spec else {
             return Err(Refusal::invalid("spec", "say what its jobs are, as in a submission"));
         };
-        let environment =
-            spec.environment.take().as_ref().map(kept).transpose().map_err(|refusal| refusal.within("spec"))?;
+        let environment = spec
+            .environment
+            .take()
+            .as_ref()
+            .map(encode_environment)
+            .transpose()
+            .map_err(|refusal| refusal.within("spec"))?;
         let spec = spec.into_queue().map_err(|refusal| refusal.within("spec"))?;
         let spec = job::Spec { environment: environment.as_ref().map(|(digest, _)| *digest), ..spec };
         let definition = command::Definition {
@@ -154,8 +159,8 @@ impl ScheduleView {
             overlap: schedule.overlap,
             paused: schedule.paused,
             next_at: match schedule.next {
-                Next::Slot(WallMs(at)) => Some(at),
-                Next::Unplanned | Next::Never => None,
+                NextSlot::Slot(WallMs(at)) => Some(at),
+                NextSlot::Unplanned | NextSlot::Never => None,
             },
             next: None,
             last: schedule.last.as_ref().map(TakenView::from),
@@ -176,11 +181,11 @@ impl ScheduleView {
 impl From<&schedule::Taken> for TakenView {
     fn from(taken: &schedule::Taken) -> Self {
         let (outcome, job, error) = match &taken.outcome {
-            Outcome::Submitted(job) => ("submitted", Some(*job), None),
-            Outcome::Existed(job) => ("existed", Some(*job), None),
-            Outcome::Overlapped(job) => ("overlapped", Some(*job), None),
-            Outcome::Missed => ("missed", None, None),
-            Outcome::Refused(refusal) => ("refused", None, Some(ErrorBody::from(refusal))),
+            SlotOutcome::Submitted(job) => ("submitted", Some(*job), None),
+            SlotOutcome::Existed(job) => ("existed", Some(*job), None),
+            SlotOutcome::Overlapped(job) => ("overlapped", Some(*job), None),
+            SlotOutcome::Missed => ("missed", None, None),
+            SlotOutcome::Refused(refusal) => ("refused", None, Some(ErrorBody::from(refusal))),
         };
         Self { slot_at: taken.slot.0, taken_at: taken.at.0, outcome: outcome.into(), job, error }
     }

@@ -131,11 +131,11 @@ impl WorkerRequest {
         check_worker("id", &id)?;
         let ttl_ms = self.ttl_ms.take().unwrap_or(WORKER_TTL_MS_DEFAULT);
         let resources = self.resources.map(Into::into);
-        let info = json::big_numbers::given_back(serde_json::to_string(&self).expect("plain JSON"));
+        let info = json::big_numbers::restore_numbers(serde_json::to_string(&self).expect("plain JSON"));
         json::check(&info).map_err(|message| Refusal::invalid("metadata", message))?;
         let info = Json(info.into());
-        let none = || (level >= FeatureLevel(8) && self.takes_no_commands()).then(|| vec![NO_QUEUE.into()]);
-        match self.queues_of_commands().or_else(none) {
+        let none = || (level >= FeatureLevel(8) && self.excludes_commands()).then(|| vec![NO_QUEUE.into()]);
+        match self.command_queues().or_else(none) {
             Some(queues) if level >= FeatureLevel(7) => {
                 Ok(WorkerChange::Serving { id, info, ttl_ms, resources, queues })
             }
@@ -144,7 +144,7 @@ impl WorkerRequest {
     }
 
     /// Returns whether this is a Python worker that lists its kinds and handles none of raftq's built-in kinds.
-    fn takes_no_commands(&self) -> bool {
+    fn excludes_commands(&self) -> bool {
         let metadata = self.metadata.as_ref().filter(|_| self.kind.as_deref() == Some("python"));
         let kinds = metadata.and_then(|metadata| metadata.get("kinds")?.as_array());
         let is_own = |kind: &str| is_command(kind) || kind == KIND_SLEEP;
@@ -152,7 +152,7 @@ impl WorkerRequest {
     }
 
     /// Returns the queues from which a `raftq worker` claims commands. They are unknown for other workers.
-    fn queues_of_commands(&self) -> Option<Vec<Arc<str>>> {
+    fn command_queues(&self) -> Option<Vec<Arc<str>>> {
         let metadata = self.metadata.as_ref().filter(|_| self.kind.as_deref() == Some("runner"))?;
         let texts = |name: &str| {
             let list = metadata.get(name)?.as_array()?;

@@ -8,7 +8,7 @@ use std::{
 use raftq_types::{
     applied::Submitted,
     command::Command,
-    cycles::refuse_in_request as refuse_circles,
+    cycles::reject_in_request as refuse_circles,
     ids::JobId,
     job::{self, JobRef, Json},
     limits,
@@ -66,7 +66,7 @@ pub struct Submission {
 /// so that each can be rejected individually.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields, bound = "S: Deserialize<'de>")]
-pub(crate) struct Batch<S> {
+pub(crate) struct DecodedBatch<S> {
     #[serde(deserialize_with = "object::short_list")]
     jobs: Vec<S>,
     #[serde(default, deserialize_with = "object::or_absent")]
@@ -79,13 +79,13 @@ pub(crate) struct Batch<S> {
 
 /// Only counts the jobs.
 #[derive(Deserialize)]
-struct Count {
+struct JobCountProbe {
     jobs: Vec<IgnoredAny>,
 }
 
 /// Only finds out whether the text is a batch: whether it has a field `jobs`, even if that is `null`.
 #[derive(Deserialize)]
-struct Probe<'a> {
+struct BatchProbe<'a> {
     #[serde(borrow, default, deserialize_with = "present")]
     jobs: Option<&'a RawValue>,
 }
@@ -108,14 +108,14 @@ pub fn decode_submission(body: &[u8], submitter: &str) -> Result<Submission, Ref
     {
         return Ok(lone(spec));
     }
-    if let Ok(batch) = serde_json::from_slice::<Batch<Object<Spec>>>(body) {
-        return Ok(Submission::of_batch(batch, |Object(spec)| Ok(spec), submitter));
+    if let Ok(batch) = serde_json::from_slice::<DecodedBatch<Object<Spec>>>(body) {
+        return Ok(Submission::from_batch(batch, |Object(spec)| Ok(spec), submitter));
     }
-    match serde_json::from_slice::<Probe<'_>>(body) {
-        Ok(Probe { jobs: Some(_) }) => decode_batch(body, submitter),
+    match serde_json::from_slice::<BatchProbe<'_>>(body) {
+        Ok(BatchProbe { jobs: Some(_) }) => decode_batch(body, submitter),
         // The text is not JSON. The decoder of a spec would stop at the field `jobs` before it reached the error.
         Err(_) => Err(decode::<IgnoredAny>(body).err().unwrap_or(Refusal::invalid("jobs", "say jobs once"))),
-        Ok(Probe { jobs: None }) => decode(body).map(lone),
+        Ok(BatchProbe { jobs: None }) => decode(body).map(lone),
     }
 }
 
@@ -126,22 +126,22 @@ fn begins_with_jobs(body: &[u8]) -> bool {
 
 /// At least one spec is wrong, so each is decoded on its own.
 fn decode_batch(body: &[u8], submitter: &str) -> Result<Submission, Refusal> {
-    if let Ok(Count { jobs }) = serde_json::from_slice(body) {
+    if let Ok(JobCountProbe { jobs }) = serde_json::from_slice(body) {
         limits::check_count("jobs", jobs.len(), limits::JOBS_PER_REQUEST_MAX)?;
     }
-    let batch: Batch<&RawValue> = match serde_json::from_slice(body) {
+    let batch: DecodedBatch<&RawValue> = match serde_json::from_slice(body) {
         Ok(batch) => batch,
         Err(_) => {
-            return Err(decode::<Batch<IgnoredAny>>(body)
+            return Err(decode::<DecodedBatch<IgnoredAny>>(body)
                 .err()
                 .unwrap_or(Refusal::invalid("jobs", "jobs is a list of specs")));
         }
     };
-    Ok(Submission::of_batch(batch, |raw| decode::<Spec>(raw.get().as_bytes()), submitter))
+    Ok(Submission::from_batch(batch, |raw| decode::<Spec>(raw.get().as_bytes()), submitter))
 }
 
 impl Submission {
-    fn of_batch<S>(batch: Batch<S>, read: impl Fn(S) -> Result<Spec, Refusal>, submitter: &str) -> Self {
+    fn from_batch<S>(batch: DecodedBatch<S>, read: impl Fn(S) -> Result<Spec, Refusal>, submitter: &str) -> Self {
         let submission = Self::of(batch.jobs.into_iter().map(read), batch.environment, submitter);
         Self { atomic: batch.atomic, earlier: batch.earlier.unwrap_or_default(), ..submission }.once(batch.once)
     }
@@ -153,7 +153,7 @@ impl Submission {
     ) -> Self {
         let mut environments = BTreeMap::new();
         let mut keep = |environment: &Environment| {
-            let (digest, json) = kept(environment)?;
+            let (digest, json) = encode_environment(environment)?;
             environments.entry(digest).or_insert(json);
             Ok(digest)
         };
@@ -209,7 +209,7 @@ fn take_until_start(spec: &mut Spec) -> Result<bool, Refusal> {
 }
 
 /// Returns the digest and stored text of an environment. Variables are sorted, so equal environments have equal text.
-pub(crate) fn kept(environment: &Environment) -> Result<(u128, Json), Refusal> {
+pub(crate) fn encode_environment(environment: &Environment) -> Result<(u128, Json), Refusal> {
     check_lengths(environment).map_err(|message| Refusal::invalid("environment", message))?;
     let text = serde_json::to_string(environment).expect("a map of strings encodes");
     Ok((xxh3_128(text.as_bytes()), Json(text.into())))
@@ -218,7 +218,7 @@ pub(crate) fn kept(environment: &Environment) -> Result<(u128, Json), Refusal> {
 impl Spec {
     /// Checks whatever does not depend on the cluster's state.
     pub fn check(mut self) -> Result<(), Refusal> {
-        self.environment.take().as_ref().map(kept).transpose()?;
+        self.environment.take().as_ref().map(encode_environment).transpose()?;
         take_until_start(&mut self)?;
         self.into_queue()?.check()
     }

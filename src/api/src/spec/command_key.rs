@@ -16,9 +16,9 @@ use crate::spec::exec_args::{ExecArgs, SUBMIT_DIR};
 
 const PREFIX: &str = "command-";
 /// The prefix of the first part for a job with several ops. The digest covers all fields of the ops, including limits.
-const OF_OPS: &str = "ops-";
+const OPS_PREFIX: &str = "ops-";
 /// The prefix of the full key for a job with several ops.
-const OF_WORK: &str = "work-";
+const WORK_PREFIX: &str = "work-";
 
 /// Returns a key that identifies a command and its directory. `directory` replaces the spec's `cwd`, which may be a
 /// link to it.
@@ -33,13 +33,13 @@ pub fn command_key(spec: &Spec, directory: Option<&str>) -> String {
 pub fn job_key(spec: &Spec) -> String {
     match &spec.ops {
         None => command_key(spec, spec.cwd.as_deref()),
-        Some(ops) => format!("{OF_OPS}{:032x}", xxh3_128(&serde_json::to_vec(ops).expect("specs encode"))),
+        Some(ops) => format!("{OPS_PREFIX}{:032x}", xxh3_128(&serde_json::to_vec(ops).expect("specs encode"))),
     }
 }
 
 /// Splits a command key into its two parts. The second exists only if more than the command and its directory
 /// identifies the work.
-pub(crate) fn parts(unique: &str) -> Option<(&str, Option<&str>)> {
+pub(crate) fn split_key(unique: &str) -> Option<(&str, Option<&str>)> {
     let digests = unique.strip_prefix(PREFIX)?;
     let (first, second) = digests.split_once('-').map_or((digests, None), |(first, second)| (first, Some(second)));
     let are_digests = [Some(first), second].into_iter().flatten().all(is_digest);
@@ -52,13 +52,13 @@ fn is_digest(text: &str) -> bool {
 
 /// Whether this may be the first part of a key.
 pub fn is_first_part(unique: &str) -> bool {
-    unique.strip_prefix(OF_OPS).is_some_and(is_digest) || matches!(parts(unique), Some((_, None)))
+    unique.strip_prefix(OPS_PREFIX).is_some_and(is_digest) || matches!(split_key(unique), Some((_, None)))
 }
 
 /// Returns a digest of an inherited environment without its session variables, or `None` if no variables remain.
 pub fn inherited(environment: &Json) -> Option<Inherited> {
     let variables: BTreeMap<String, String> = serde_json::from_str(&environment.0).ok()?;
-    let telling: BTreeMap<_, _> = variables.into_iter().filter(|(name, _)| !is_of_the_session(name)).collect();
+    let telling: BTreeMap<_, _> = variables.into_iter().filter(|(name, _)| !is_session_variable(name)).collect();
     (!telling.is_empty()).then(|| digest(&telling))
 }
 
@@ -68,19 +68,19 @@ pub type Inherited = u128;
 /// command key.
 pub fn whole_key(spec: &job::Spec, inherited: Option<Inherited>) -> Option<String> {
     let unique = spec.unique.as_deref()?;
-    if unique.strip_prefix(OF_OPS).is_some_and(is_digest) {
-        let Work { ops, inherited } = Work::of(spec, inherited, true);
-        return Some(format!("{OF_WORK}{:032x}", digest(&(ops, inherited))));
+    if unique.strip_prefix(OPS_PREFIX).is_some_and(is_digest) {
+        let WorkFingerprint { ops, inherited } = WorkFingerprint::from_spec(spec, inherited, true);
+        return Some(format!("{WORK_PREFIX}{:032x}", digest(&(ops, inherited))));
     }
-    match parts(unique)? {
-        (first, None) => Some(with_rest(first, spec, inherited)).filter(|whole| whole != unique),
+    match split_key(unique)? {
+        (first, None) => Some(append_work_digest(first, spec, inherited)).filter(|whole| whole != unique),
         (_, Some(_)) => None,
     }
 }
 
 /// Appends a digest of everything other than the command and its directory to the first part of a key.
-pub(crate) fn with_rest(first: &str, spec: &job::Spec, inherited: Option<Inherited>) -> String {
-    match Work::of(spec, inherited, true).rest() {
+pub(crate) fn append_work_digest(first: &str, spec: &job::Spec, inherited: Option<Inherited>) -> String {
+    match WorkFingerprint::from_spec(spec, inherited, true).rest() {
         Some(rest) => format!("{first}-{:032x}", digest(&rest)),
         None => first.to_owned(),
     }
@@ -89,8 +89,8 @@ pub(crate) fn with_rest(first: &str, spec: &job::Spec, inherited: Option<Inherit
 /// Returns whether `old`, whose key has only the first part, does the same work as `new`. Jobs from the first release
 /// did not record their submit directory.
 pub fn does_the_same(new: (&job::Spec, Option<Inherited>), old: (&job::Spec, Option<Inherited>)) -> bool {
-    let old = Work::of(old.0, old.1, true);
-    [true, false].into_iter().any(|with_directory| Work::of(new.0, new.1, with_directory) == old)
+    let old = WorkFingerprint::from_spec(old.0, old.1, true);
+    [true, false].into_iter().any(|with_directory| WorkFingerprint::from_spec(new.0, new.1, with_directory) == old)
 }
 
 fn digest(what: &impl serde::Serialize) -> u128 {
@@ -99,20 +99,20 @@ fn digest(what: &impl serde::Serialize) -> u128 {
 
 /// What the ops of a job do, whatever limits and priorities they have.
 #[derive(PartialEq)]
-struct Work {
-    ops: Vec<OpWork>,
+struct WorkFingerprint {
+    ops: Vec<OpFingerprint>,
     inherited: Option<Inherited>,
 }
 
 #[derive(PartialEq, serde::Serialize)]
-enum OpWork {
+enum OpFingerprint {
     Command(Box<ExecArgs>),
     /// The kind, and the digest of its input.
     Other(Arc<str>, u128),
 }
 
-impl Work {
-    fn of(spec: &job::Spec, inherited: Option<Inherited>, with_directory: bool) -> Self {
+impl WorkFingerprint {
+    fn from_spec(spec: &job::Spec, inherited: Option<Inherited>, with_directory: bool) -> Self {
         let op = |op: &job::OpSpec| match &op.payload {
             Payload::Args(args) if is_command(&op.kind) => {
                 let mut exec: ExecArgs = serde_json::from_str(&args.0).unwrap_or_default();
@@ -121,19 +121,19 @@ impl Work {
                     env.remove(SUBMIT_DIR);
                 }
                 exec.env = exec.env.filter(|env| !env.is_empty());
-                OpWork::Command(exec.into())
+                OpFingerprint::Command(exec.into())
             }
             Payload::Args(Json(text)) | Payload::Text(text) => {
-                OpWork::Other(op.kind.clone(), xxh3_128(text.as_bytes()))
+                OpFingerprint::Other(op.kind.clone(), xxh3_128(text.as_bytes()))
             }
-            Payload::Binary(bytes) => OpWork::Other(op.kind.clone(), xxh3_128(bytes)),
+            Payload::Binary(bytes) => OpFingerprint::Other(op.kind.clone(), xxh3_128(bytes)),
         };
         Self { ops: spec.ops.iter().map(op).collect(), inherited }
     }
 
     /// Returns `None` if the command line and directory alone identify the command.
     fn rest(self) -> Option<(ExecArgs, Option<Inherited>)> {
-        let OpWork::Command(exec) = self.ops.into_iter().next()? else { return None };
+        let OpFingerprint::Command(exec) = self.ops.into_iter().next()? else { return None };
         let rest = ExecArgs { argv: None, shell: None, cwd: None, ..*exec };
         (rest != ExecArgs::default() || self.inherited.is_some()).then_some((rest, self.inherited))
     }
@@ -141,7 +141,7 @@ impl Work {
 
 /// Variables that a login, a terminal or a service manager sets for each session. They are ignored so that a list
 /// resubmitted the next day has the same keys.
-const OF_THE_SESSION: [&str; 24] = [
+const SESSION_VARIABLES: [&str; 24] = [
     "COLORTERM",
     "COLUMNS",
     "DBUS_SESSION_BUS_ADDRESS",
@@ -167,14 +167,14 @@ const OF_THE_SESSION: [&str; 24] = [
     "XDG_VTNR",
     "VTE_VERSION",
 ];
-const OF_THE_SESSION_BEGIN: [&str; 4] = ["SSH_", "SUDO_", "TERM_", "XDG_SESSION_"];
+const SESSION_VARIABLE_PREFIXES: [&str; 4] = ["SSH_", "SUDO_", "TERM_", "XDG_SESSION_"];
 
-fn is_of_the_session(name: &str) -> bool {
-    OF_THE_SESSION.contains(&name) || OF_THE_SESSION_BEGIN.iter().any(|begin| name.starts_with(begin))
+fn is_session_variable(name: &str) -> bool {
+    SESSION_VARIABLES.contains(&name) || SESSION_VARIABLE_PREFIXES.iter().any(|begin| name.starts_with(begin))
 }
 
 /// Returns the first part of the key for a stored spec, which has a kind even if the submitter omitted it.
-pub(crate) fn key_of_stored(spec: &Spec) -> String {
+pub(crate) fn stored_spec_key(spec: &Spec) -> String {
     let kind = spec.kind.clone().filter(|kind| ![KIND_EXEC, KIND_SLEEP, KIND_BODY].contains(&&**kind));
     command_key(&Spec { kind, ..spec.clone() }, spec.cwd.as_deref())
 }
@@ -249,7 +249,7 @@ mod tests {
     #[test]
     fn keys_of_others_are_left_alone() {
         for unique in ["mine", "command-1", "command-1ddbc326091226ca2465eb43596d19a7-x"] {
-            assert_eq!(parts(unique), None, "{unique}");
+            assert_eq!(split_key(unique), None, "{unique}");
             let spec = job::Spec { unique: Some(unique.into()), ..stored(r#"{"shell": "x", "env": {"A": "1"}}"#) };
             assert_eq!(whole_key(&spec, None), None, "{unique}");
         }

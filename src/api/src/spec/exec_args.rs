@@ -22,7 +22,7 @@ pub struct ExecArgs {
     pub env: Option<BTreeMap<String, String>>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stdin_file: Option<String>,
-    /// `%j` expands to the job ID. See [`in_file_name`].
+    /// `%j` expands to the job ID. See [`expand_file_name`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stdout_file: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -74,7 +74,7 @@ pub fn check_lengths(env: &BTreeMap<String, String>) -> Result<(), &'static str>
 }
 
 /// Expands `%j` in a file name to the job ID. Returns `None` if a `%` is followed by anything other than `j` or `%`.
-pub fn in_file_name(name: &str, job: u64) -> Option<String> {
+pub fn expand_file_name(name: &str, job: u64) -> Option<String> {
     let mut written = String::new();
     let mut rest = name.chars();
     while let Some(char) = rest.next() {
@@ -89,12 +89,12 @@ pub fn in_file_name(name: &str, job: u64) -> Option<String> {
 }
 
 /// Formats a command's arguments as a shell command line.
-pub fn typed<'w>(words: impl IntoIterator<Item = &'w str>) -> String {
-    words.into_iter().map(quoted).collect::<Vec<_>>().join(" ")
+pub fn format_command_line<'w>(words: impl IntoIterator<Item = &'w str>) -> String {
+    words.into_iter().map(shell_quote).collect::<Vec<_>>().join(" ")
 }
 
 /// Quotes a word for the shell. The quoting avoids backslashes, because piped list output doubles them.
-fn quoted(word: &str) -> Cow<'_, str> {
+fn shell_quote(word: &str) -> Cow<'_, str> {
     let is_plain = |char: char| char.is_alphanumeric() || "_@%+=:,./-".contains(char);
     if !word.is_empty() && word.chars().all(is_plain) {
         return word.into();
@@ -109,7 +109,7 @@ const SHELL_WORDS: &[&str] = &[
 ];
 
 /// Returns whether `program` is a known shell builtin or keyword.
-pub fn is_of_shell(program: &str) -> bool {
+pub fn is_shell_builtin(program: &str) -> bool {
     SHELL_WORDS.contains(&program)
 }
 
@@ -118,7 +118,7 @@ pub fn output_files(args: &Value, job: u64) -> Vec<(&'static str, String)> {
     let directory = args["cwd"].as_str().or_else(|| args["env"][SUBMIT_DIR].as_str());
     let directory = directory.filter(|directory| directory.starts_with('/'));
     let file = |name: &str| {
-        let name = in_file_name(name, job)?;
+        let name = expand_file_name(name, job)?;
         Some(match directory.filter(|_| !name.starts_with('/')) {
             Some(directory) => format!("{}/{name}", directory.trim_end_matches('/')),
             None => name,
@@ -181,7 +181,7 @@ impl ExecArgs {
             if name.is_empty() || name.ends_with('/') {
                 return Err((field, "name a file, or leave it out to keep the output in the job"));
             }
-            if in_file_name(name, 0).is_none() {
+            if expand_file_name(name, 0).is_none() {
                 return Err((field, "after % only j is known, for the job's id; write %% for a percent sign"));
             }
         }
@@ -275,9 +275,12 @@ mod tests {
 
     #[test]
     fn commands_can_be_typed_again() {
-        assert_eq!(typed(["rm", "my report.txt", "", "--day=2026-11-20"]), "rm 'my report.txt' '' --day=2026-11-20");
+        assert_eq!(
+            format_command_line(["rm", "my report.txt", "", "--day=2026-11-20"]),
+            "rm 'my report.txt' '' --day=2026-11-20"
+        );
         for word in ["it's", "$HOME", "a\nb", "*", "~", "\\", "#x", "été", "a;b"] {
-            let line = typed(["printf", "%s", word]);
+            let line = format_command_line(["printf", "%s", word]);
             let printed = std::process::Command::new("sh").args(["-c", &line]).output().expect("a shell");
             assert_eq!(String::from_utf8_lossy(&printed.stdout), word, "{line}");
         }

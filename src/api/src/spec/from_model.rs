@@ -4,19 +4,19 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use raftq_types::{
     ids::Index,
-    job::{self, KIND_EXEC, KIND_SLEEP, Payload, When, is_command},
+    job::{self, KIND_EXEC, KIND_SLEEP, Payload, StartTime, is_command},
     refusal::Refusal,
 };
 use serde_json::value::{RawValue, to_raw_value};
 
 use super::{
     Backoff, Body, Depends, NeedsSpec, OpSpec, Spec,
-    command_key::{Inherited, key_of_stored, parts, with_rest},
+    command_key::{Inherited, append_work_digest, split_key, stored_spec_key},
 };
 use crate::json::{
     self,
     decode::{decode, is_object},
-    lenient_integers::parse_whole,
+    lenient_integers::parse_integer,
     raw::raw_value,
 };
 
@@ -24,7 +24,7 @@ use crate::json::{
 /// `null` removes a field. Fields of a job's only op may be given at the job, as in a submission. In addition to a
 /// spec's fields it may have `version`: the job must still have this version.
 pub struct Patch {
-    changes: Fields,
+    changes: RawFields,
     pub version: Option<Index>,
 }
 
@@ -32,11 +32,11 @@ impl Patch {
     pub fn read(text: &[u8]) -> Result<Self, Refusal> {
         let mut changes = patch_fields(text)?;
         let version = changes.remove("version").map(|version| {
-            let number = parse_whole(version.get()).and_then(|number| u64::try_from(number).ok());
+            let number = parse_integer(version.get()).and_then(|number| u64::try_from(number).ok());
             number.map(Index).ok_or_else(|| Refusal::invalid("version", "give the job's version as you read it"))
         });
-        if let Some(field) = UNCHANGEABLE.iter().find(|field| changes.contains_key(**field)) {
-            return Err(cannot_be_edited(field));
+        if let Some(field) = IMMUTABLE_FIELDS.iter().find(|field| changes.contains_key(**field)) {
+            return Err(immutable_field_error(field));
         }
         for (field, value) in &changes {
             json::check(value.get()).map_err(|error| Refusal::invalid(&**field, error))?;
@@ -51,8 +51,8 @@ impl Patch {
     /// Applies the patch to `old`. `inherited` is the environment's contribution to the job's unique key.
     pub fn over(&self, old: &job::Spec, inherited: Option<Inherited>) -> Result<job::Spec, Refusal> {
         let mut fields = stored_fields(old);
-        let key = old.unique.as_deref().and_then(parts).filter(|_| !self.changes.contains_key("unique"));
-        let before = key.and_then(|(first, _)| Some((first, key_of_stored(&read_back(&fields)?))));
+        let key = old.unique.as_deref().and_then(split_key).filter(|_| !self.changes.contains_key("unique"));
+        let before = key.and_then(|(first, _)| Some((first, stored_spec_key(&spec_from_fields(&fields)?))));
         if self.changes.contains_key("ops") {
             SHORT_FORM.iter().for_each(|field| drop(fields.remove(*field)));
         }
@@ -65,10 +65,10 @@ impl Patch {
         merge(&mut fields, &self.changes);
         let text = serde_json::to_vec(&fields).expect("JSON text encodes");
         let new = decode::<Spec>(&text)?;
-        let key = before.as_ref().map(|_| key_of_stored(&new));
+        let key = before.as_ref().map(|_| stored_spec_key(&new));
         let mut new = new.into_queue()?;
         if let (Some((first, before)), Some(key)) = (before, key) {
-            follow_command(old, &mut new, (first, before, key), inherited);
+            update_command_key(old, &mut new, (first, before, key), inherited);
         }
         let reasons = std::mem::take(&mut new.reasons);
         new.reasons = old.reasons.iter().cloned().chain(reasons).collect();
@@ -76,7 +76,7 @@ impl Patch {
         (new.submitted_by, new.parent) = (old.submitted_by.clone(), old.parent);
         let edited = WHEN.into_iter().find(|field| self.changes.contains_key(*field));
         match edited {
-            Some(field) if new.when != old.when => Err(cannot_be_edited(field)),
+            Some(field) if new.when != old.when => Err(immutable_field_error(field)),
             // The old time is kept, because a newer version may read the stored form differently.
             _ => Ok(job::Spec { when: old.when, ..new }),
         }
@@ -99,25 +99,30 @@ pub fn differences(new: &job::Spec, old: &job::Spec) -> Vec<Box<str>> {
 
 const WHEN: [&str; 2] = ["run_at_ms", "delay_ms"];
 
-fn read_back(fields: &Fields) -> Option<Spec> {
+fn spec_from_fields(fields: &RawFields) -> Option<Spec> {
     serde_json::from_slice(&serde_json::to_vec(fields).ok()?).ok()
 }
 
 /// Updates a command-derived key when the command changes. Resubmitting the old command then creates a separate job,
 /// and submitting the new command is a duplicate. `keys` holds the job's current first part, followed by the first
 /// parts computed from the old and new specs. The job's own key may spell the directory differently.
-fn follow_command(old: &job::Spec, new: &mut job::Spec, keys: (&str, String, String), inherited: Option<Inherited>) {
+fn update_command_key(
+    old: &job::Spec,
+    new: &mut job::Spec,
+    keys: (&str, String, String),
+    inherited: Option<Inherited>,
+) {
     let (first, before, now) = keys;
     let first = if now == before { first } else { &now };
-    if now != before || with_rest("", old, inherited) != with_rest("", new, inherited) {
-        new.unique = Some(with_rest(first, new, inherited).into());
+    if now != before || append_work_digest("", old, inherited) != append_work_digest("", new, inherited) {
+        new.unique = Some(append_work_digest(first, new, inherited).into());
     }
 }
 
 /// These fields belong to the submission, not to the job.
-const UNCHANGEABLE: [&str; 3] = ["as", "environment", "unique_until"];
+const IMMUTABLE_FIELDS: [&str; 3] = ["as", "environment", "unique_until"];
 
-fn cannot_be_edited(field: &str) -> Refusal {
+fn immutable_field_error(field: &str) -> Refusal {
     Refusal::invalid(field, "cannot be edited; submit a new job, or kick this one to run it now")
 }
 
@@ -142,14 +147,14 @@ const SHORT_FORM: [&str; 16] = [
 ];
 
 /// Values as text, so that an edit leaves the user's JSON in other fields exactly as it was.
-type Fields = BTreeMap<String, Box<RawValue>>;
+type RawFields = BTreeMap<String, Box<RawValue>>;
 
-fn merge(fields: &mut Fields, changes: &Fields) {
+fn merge(fields: &mut RawFields, changes: &RawFields) {
     for (field, value) in changes {
-        let value = match serde_json::from_str::<Fields>(value.get()) {
+        let value = match serde_json::from_str::<RawFields>(value.get()) {
             Ok(changes) => {
                 let old = fields.get(field).and_then(|old| serde_json::from_str(old.get()).ok());
-                let mut inner: Fields = old.unwrap_or_default();
+                let mut inner: RawFields = old.unwrap_or_default();
                 merge(&mut inner, &changes);
                 to_raw_value(&inner).expect("JSON text encodes")
             }
@@ -163,20 +168,20 @@ fn merge(fields: &mut Fields, changes: &Fields) {
     }
 }
 
-fn patch_fields(patch: &[u8]) -> Result<Fields, Refusal> {
+fn patch_fields(patch: &[u8]) -> Result<RawFields, Refusal> {
     if !is_object(patch) {
         return Err(Refusal::invalid("body", "send a JSON object with the fields to change"));
     }
     serde_json::from_slice(patch).map_err(|error| Refusal::invalid("body", format!("this is not JSON: {error}")))
 }
 
-fn stored_fields(spec: &job::Spec) -> Fields {
+fn stored_fields(spec: &job::Spec) -> RawFields {
     let written = serde_json::to_vec(&Spec::from(spec)).expect("a spec is plain JSON");
-    let mut fields: Fields = serde_json::from_slice(&written).expect("a structure is an object");
+    let mut fields: RawFields = serde_json::from_slice(&written).expect("a structure is an object");
     if spec.ops.len() == 1
         && let Some(ops) = fields.remove("ops")
     {
-        let ops: Vec<Fields> = serde_json::from_str(ops.get()).expect("ops are a list of objects");
+        let ops: Vec<RawFields> = serde_json::from_str(ops.get()).expect("ops are a list of objects");
         fields.extend(ops.into_iter().flatten());
     }
     fields
@@ -186,9 +191,9 @@ impl From<&job::Spec> for Spec {
     fn from(spec: &job::Spec) -> Self {
         let policy = &spec.policy;
         let (delay_ms, run_at_ms) = match spec.when {
-            When::Now => (None, None),
-            When::Delay(delay) => (Some(delay), None),
-            When::RunAt(at) => (None, Some(at.0)),
+            StartTime::Now => (None, None),
+            StartTime::Delay(delay) => (Some(delay), None),
+            StartTime::RunAt(at) => (None, Some(at.0)),
         };
         Self {
             queue: Some(spec.queue.clone()),
@@ -201,7 +206,7 @@ impl From<&job::Spec> for Spec {
             needs: spec.needs.map(NeedsSpec::from),
             needs_override: Some(policy.needs_override),
             lease_ms: Some(policy.lease_ms),
-            on_failure: Some(policy.on_failure.then()),
+            on_failure: Some(policy.on_failure.action()),
             on_failure_run: policy.on_failure.command().cloned(),
             rerun_on_loss: Some(policy.rerun_on_loss),
             retries: Some(policy.retries),

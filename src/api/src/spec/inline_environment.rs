@@ -23,7 +23,7 @@ impl Submission {
         let named = |spec: &job::Spec| spec.environment.and_then(|digest| environments.get(&digest));
         let added = self.jobs.iter().flatten().filter_map(|spec| Some(added_bytes(spec, named(spec)?)));
         if added.sum::<usize>() > ADDED_BYTES_MAX {
-            return Err(too_large("submit fewer jobs at a time"));
+            return Err(too_large_error("submit fewer jobs at a time"));
         }
         for spec in self.jobs.iter_mut().flatten() {
             if let Some(environment) = named(spec) {
@@ -42,7 +42,7 @@ fn added_bytes(spec: &job::Spec, environment: &Json) -> usize {
 /// Adds the inherited variables to the command's own, which override them.
 pub fn write_environment(spec: &mut job::Spec, environment: &Json) -> Result<(), Refusal> {
     if added_bytes(spec, environment) > ADDED_BYTES_MAX {
-        return Err(too_large("give the job fewer commands"));
+        return Err(too_large_error("give the job fewer commands"));
     }
     let inherited: Environment = serde_json::from_str(&environment.0).expect("`kept` has written it");
     for op in &mut spec.ops {
@@ -51,18 +51,18 @@ pub fn write_environment(spec: &mut job::Spec, environment: &Json) -> Result<(),
             command.env = Some(inherited.clone().into_iter().chain(own).collect());
         });
         if !is_written && &*op.kind != KIND_SLEEP {
-            return Err(no_room("submit without one"));
+            return Err(limit_reached_error("submit without one"));
         }
     }
     spec.environment = None;
     Ok(())
 }
 
-fn no_room(advice: &str) -> Refusal {
+fn limit_reached_error(advice: &str) -> Refusal {
     Refusal::Busy { message: explain(advice).into() }
 }
 
-fn too_large(advice: &str) -> Refusal {
+fn too_large_error(advice: &str) -> Refusal {
     Refusal::TooLarge { message: explain(advice).into() }
 }
 

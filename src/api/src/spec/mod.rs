@@ -25,7 +25,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer, de, ser::Serialize
 use serde_json::{Number, value::RawValue};
 
 use super::json::{
-    number::{Cores, Priority, whole_of},
+    number::{Cores, Priority, float_to_integer},
     object,
 };
 
@@ -298,18 +298,18 @@ impl<'de> de::Visitor<'de> for DependsVisitor {
     }
 
     fn visit_seq<A: de::SeqAccess<'de>>(self, mut pair: A) -> Result<Depends, A::Error> {
-        let Some(On(on)) = pair.next_element()? else {
+        let Some(DependencyTarget(on)) = pair.next_element()? else {
             return Err(de::Error::custom("a dependency is [job, [statuses]]"));
         };
         let accept = pair.next_element::<Vec<Box<str>>>()?.unwrap_or_default();
         if pair.next_element::<de::IgnoredAny>()?.is_some() {
             return Err(de::Error::custom("a dependency is [job, [statuses]], and no more"));
         }
-        Ok(Depends { on, accept: accepted(&accept).map_err(de::Error::custom)? })
+        Ok(Depends { on, accept: parse_accepted_statuses(&accept).map_err(de::Error::custom)? })
     }
 }
 
-fn accepted(names: &[Box<str>]) -> Result<FinalStatuses, String> {
+fn parse_accepted_statuses(names: &[Box<str>]) -> Result<FinalStatuses, String> {
     let mut accept = FinalStatuses::default();
     for name in names {
         match &**name {
@@ -326,50 +326,50 @@ fn accepted(names: &[Box<str>]) -> Result<FinalStatuses, String> {
 const GROUP: &str = "group:";
 
 /// The first element of a dependency.
-struct On(JobRef);
+struct DependencyTarget(JobRef);
 
-impl<'de> Deserialize<'de> for On {
+impl<'de> Deserialize<'de> for DependencyTarget {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_any(OnVisitor)
+        deserializer.deserialize_any(DependencyTargetVisitor)
     }
 }
 
-struct OnVisitor;
+struct DependencyTargetVisitor;
 
-impl de::Visitor<'_> for OnVisitor {
-    type Value = On;
+impl de::Visitor<'_> for DependencyTargetVisitor {
+    type Value = DependencyTarget;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a job id, -k for the k-th job before in this batch, \"@name\" or \"group:name\"")
     }
 
-    fn visit_u64<E: de::Error>(self, id: u64) -> Result<On, E> {
+    fn visit_u64<E: de::Error>(self, id: u64) -> Result<DependencyTarget, E> {
         match id {
             0 => Err(E::custom("job ids begin at 1")),
-            id => Ok(On(JobRef::Id(JobId(id)))),
+            id => Ok(DependencyTarget(JobRef::Id(JobId(id)))),
         }
     }
 
-    fn visit_i64<E: de::Error>(self, back: i64) -> Result<On, E> {
+    fn visit_i64<E: de::Error>(self, back: i64) -> Result<DependencyTarget, E> {
         match u32::try_from(back.unsigned_abs()) {
-            Ok(back) => Ok(On(JobRef::Back(back))),
+            Ok(back) => Ok(DependencyTarget(JobRef::Back(back))),
             Err(_) => Err(E::custom("no batch is that long")),
         }
     }
 
-    fn visit_f64<E: de::Error>(self, number: f64) -> Result<On, E> {
-        match whole_of(number) {
+    fn visit_f64<E: de::Error>(self, number: f64) -> Result<DependencyTarget, E> {
+        match float_to_integer(number) {
             Some(id) if id >= 0 => self.visit_u64(id as u64),
             Some(back) => self.visit_i64(back),
             None => Err(E::invalid_type(de::Unexpected::Float(number), &self)),
         }
     }
 
-    fn visit_str<E: de::Error>(self, name: &str) -> Result<On, E> {
+    fn visit_str<E: de::Error>(self, name: &str) -> Result<DependencyTarget, E> {
         match name.strip_prefix('@') {
-            Some(name) if !name.is_empty() => Ok(On(JobRef::Named(name.into()))),
+            Some(name) if !name.is_empty() => Ok(DependencyTarget(JobRef::Named(name.into()))),
             _ => match name.strip_prefix(GROUP) {
-                Some(group) => Ok(On(JobRef::Group(group.into()))),
+                Some(group) => Ok(DependencyTarget(JobRef::Group(group.into()))),
                 None => Err(E::custom("a job of the same batch is written \"@name\", a group \"group:name\"")),
             },
         }

@@ -11,7 +11,7 @@ use super::op_args::edit_command;
 pub fn run_as(spec: &mut Arc<Spec>, user: &str) {
     let spec = Arc::make_mut(spec);
     if !spec.ops.iter().any(|op| is_command(&op.kind)) {
-        spec.policy.on_failure = FailureRule::new(spec.policy.on_failure.then(), None);
+        spec.policy.on_failure = FailureRule::new(spec.policy.on_failure.action(), None);
     }
     for op in &mut spec.ops {
         if edit_command(op, |command| command.run_as = Some(user.to_owned())) {

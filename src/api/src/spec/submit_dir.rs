@@ -11,7 +11,7 @@ use crate::spec::exec_args::{ExecArgs, SUBMIT_DIR};
 /// The command of a job or of an op, which have the same fields for it.
 macro_rules! command_of {
     ($spec:ident) => {
-        Command {
+        CommandFields {
             kind: &$spec.kind,
             written: $spec.argv.is_some() || $spec.shell.is_some(),
             cwd: &$spec.cwd,
@@ -24,19 +24,19 @@ macro_rules! command_of {
 impl Spec {
     /// Makes commands without a `cwd` run in `directory`, if the machine that runs them has it.
     pub fn submitted_in(&mut self, directory: &str) {
-        command_of!(self).submitted_in(directory);
-        self.ops.iter_mut().flatten().for_each(|op| op.submitted_in(directory));
+        command_of!(self).set_submit_dir(directory);
+        self.ops.iter_mut().flatten().for_each(|op| op.set_submit_dir(directory));
     }
 }
 
 impl OpSpec {
-    fn submitted_in(&mut self, directory: &str) {
-        command_of!(self).submitted_in(directory);
+    fn set_submit_dir(&mut self, directory: &str) {
+        command_of!(self).set_submit_dir(directory);
     }
 }
 
 /// The fields of a command, which can belong to an op or to a job with one op.
-struct Command<'s> {
+struct CommandFields<'s> {
     kind: &'s Option<Arc<str>>,
     /// The command uses inline fields instead of `args`.
     written: bool,
@@ -45,23 +45,23 @@ struct Command<'s> {
     args: &'s mut Option<Box<RawValue>>,
 }
 
-impl Command<'_> {
-    fn submitted_in(self, directory: &str) {
+impl CommandFields<'_> {
+    fn set_submit_dir(self, directory: &str) {
         if self.written && self.cwd.is_none() {
-            put(self.env, directory);
+            set_dir_variable(self.env, directory);
         }
         let in_args = self.args.as_ref().filter(|_| self.kind.as_deref() == Some(KIND_EXEC));
         // Malformed args are left unchanged for the server to reject.
         if let Some(mut exec) = in_args.and_then(|args| serde_json::from_str::<ExecArgs>(args.get()).ok())
             && exec.cwd.is_none()
         {
-            put(&mut exec.env, directory);
+            set_dir_variable(&mut exec.env, directory);
             *self.args = to_raw_value(&exec).ok();
         }
     }
 }
 
-fn put(env: &mut Option<BTreeMap<String, String>>, directory: &str) {
+fn set_dir_variable(env: &mut Option<BTreeMap<String, String>>, directory: &str) {
     env.get_or_insert_default().entry(SUBMIT_DIR.to_owned()).or_insert_with(|| directory.to_owned());
 }
 

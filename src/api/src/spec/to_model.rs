@@ -10,7 +10,7 @@ use raftq_types::{
     ids::WallMs,
     job::{
         self, FailureRule, Json, KIND_EXEC, KIND_EXEC_AS, KIND_EXEC_TO_FILES, KIND_SLEEP, Needs, Payload,
-        QUEUE_DEFAULT, Reason, RunPolicy, When, is_command,
+        QUEUE_DEFAULT, Reason, RunPolicy, StartTime, is_command,
     },
     limits,
     refusal::Refusal,
@@ -20,7 +20,7 @@ use serde_json::value::RawValue;
 
 use super::{Body, Depends, NeedsSpec, OpSpec, Spec, UniqueUntil, op_args::encode_args};
 use crate::{
-    json::raw::checked_json,
+    json::raw::validate_json,
     spec::exec_args::{ExecArgs, SleepArgs},
 };
 
@@ -31,7 +31,7 @@ pub const KIND_BODY: &str = "body";
 const REASON_SOURCE: &str = "submit";
 
 /// The ops in the submitter's form.
-struct Written {
+struct SubmittedOps {
     ops: Vec<OpSpec>,
     /// False if the job's own fields describe its only op.
     is_list: bool,
@@ -50,7 +50,7 @@ impl Spec {
                 "only a job that is submitted by itself can free its key at its start",
             ));
         }
-        let Written { ops: written, is_list } = self.take_ops()?;
+        let SubmittedOps { ops: written, is_list } = self.take_ops()?;
         let mut ops = Vec::with_capacity(written.len());
         for (index, op) in written.into_iter().enumerate() {
             ops.push(op.into_queue().map_err(|refusal| match is_list {
@@ -68,7 +68,7 @@ impl Spec {
         }
         let policy = self.policy(ops.len());
         let when = self.when()?;
-        let limits = self.limits.iter().map(|text| limit(text)).collect::<Result<_, _>>()?;
+        let limits = self.limits.iter().map(|text| parse_limit(text)).collect::<Result<_, _>>()?;
         Ok(job::Spec {
             queue: self.queue.unwrap_or_else(|| QUEUE_DEFAULT.into()),
             name: self.name,
@@ -91,18 +91,18 @@ impl Spec {
         })
     }
 
-    fn take_ops(&mut self) -> Result<Written, Refusal> {
+    fn take_ops(&mut self) -> Result<SubmittedOps, Refusal> {
         let own = self.take_short_op();
         match (self.ops.take(), own.first_field()) {
             (Some(_), Some(field)) => {
                 Err(Refusal::invalid(field, "give this in an op, or leave `ops` out to make a job of one op"))
             }
             (Some(ops), None) if ops.is_empty() => Err(Refusal::invalid("ops", "a job has at least one op")),
-            (Some(ops), None) => Ok(Written { ops, is_list: true }),
+            (Some(ops), None) => Ok(SubmittedOps { ops, is_list: true }),
             (None, None) => {
                 Err(Refusal::invalid("ops", "a job has at least one op: give ops, or one of argv, shell, sleep, body"))
             }
-            (None, Some(_)) => Ok(Written { ops: vec![own], is_list: false }),
+            (None, Some(_)) => Ok(SubmittedOps { ops: vec![own], is_list: false }),
         }
     }
 
@@ -145,7 +145,7 @@ impl Spec {
         let backoff = self.backoff.unwrap_or_default();
         RunPolicy {
             on_failure: FailureRule::new(
-                self.on_failure.unwrap_or(default.on_failure.then()),
+                self.on_failure.unwrap_or(default.on_failure.action()),
                 self.on_failure_run.clone(),
             ),
             rerun_on_loss: self.rerun_on_loss.unwrap_or(default.rerun_on_loss),
@@ -160,19 +160,19 @@ impl Spec {
         }
     }
 
-    fn when(&self) -> Result<When, Refusal> {
+    fn when(&self) -> Result<StartTime, Refusal> {
         match (self.delay_ms, self.run_at_ms) {
             (Some(_), Some(_)) => Err(Refusal::invalid("run_at_ms", "give delay_ms or run_at_ms, not both")),
-            (Some(0) | None, None) => Ok(When::Now),
-            (Some(delay), None) => check_delay(delay).map(|()| When::Delay(delay)),
-            (None, Some(at)) => Ok(When::RunAt(moment(at))),
+            (Some(0) | None, None) => Ok(StartTime::Now),
+            (Some(delay), None) => check_delay(delay).map(|()| StartTime::Delay(delay)),
+            (None, Some(at)) => Ok(StartTime::RunAt(parse_timestamp(at))),
         }
     }
 }
 
 /// Interprets a ten-digit timestamp as seconds, which `date +%s` and most languages produce. As milliseconds, it would
 /// fall in early 1970 and the job would run immediately.
-pub(crate) fn moment(at: u64) -> WallMs {
+pub(crate) fn parse_timestamp(at: u64) -> WallMs {
     WallMs(if (1_000_000_000..10_000_000_000).contains(&at) { at * 1000 } else { at })
 }
 
@@ -195,12 +195,12 @@ fn check_cores(needs: NeedsSpec) -> Result<NeedsSpec, Refusal> {
 /// Parses a limit group. `"etl:5"` is the group etl, created with a limit of 5 if it does not exist. The last colon
 /// always starts the limit, because a mistyped limit would otherwise create a new, unlimited group. A name that
 /// contains a colon therefore requires a limit.
-fn limit(text: &str) -> Result<(std::sync::Arc<str>, Option<u32>), Refusal> {
+fn parse_limit(text: &str) -> Result<(std::sync::Arc<str>, Option<u32>), Refusal> {
     let Some((name, max)) = text.rsplit_once(':') else { return Ok((text.into(), None)) };
     match max.parse() {
         Ok(max) => Ok((name.into(), Some(max))),
         Err(_) => {
-            let (text, max) = (limits::quoted(text), limits::quoted(max));
+            let (text, max) = (limits::truncate_for_quote(text), limits::truncate_for_quote(max));
             let message = format!("`{text}`: a limit is NAME or NAME:MAX, and `{max}` is no whole number from 0");
             Err(Refusal::invalid("limits", message))
         }
@@ -209,7 +209,7 @@ fn limit(text: &str) -> Result<(std::sync::Arc<str>, Option<u32>), Refusal> {
 
 fn meta(raw: Box<RawValue>) -> Result<Json, Refusal> {
     match raw.get().starts_with('{') {
-        true => checked_json(raw).map_err(|message| Refusal::invalid("meta", message)),
+        true => validate_json(raw).map_err(|message| Refusal::invalid("meta", message)),
         false => Err(Refusal::invalid("meta", "meta is a JSON object")),
     }
 }
@@ -311,8 +311,8 @@ impl OpSpec {
             (false, true) => KIND_EXEC_TO_FILES.into(),
             (false, false) => KIND_EXEC.into(),
         };
-        self.refuse("body", self.body.is_some(), KIND_EXEC)?;
-        self.refuse("sleep", self.sleep.is_some(), KIND_EXEC)?;
+        self.reject_field("body", self.body.is_some(), KIND_EXEC)?;
+        self.reject_field("sleep", self.sleep.is_some(), KIND_EXEC)?;
         if let (Some(_), Some((_, field))) = (&self.args, self.inline_kind()) {
             return Err(Refusal::invalid(field, "give this inside args, or leave args out"));
         }
@@ -338,7 +338,7 @@ impl OpSpec {
     }
 
     fn sleep_payload(self) -> Result<Payload, Refusal> {
-        self.refuse("body", self.body.is_some(), KIND_SLEEP)?;
+        self.reject_field("body", self.body.is_some(), KIND_SLEEP)?;
         match (self.args, self.sleep) {
             (Some(_), Some(_)) => Err(Refusal::invalid("sleep", "give the seconds in args or in sleep, not both")),
             (Some(args), None) => checked_args(args, SleepArgs::check).map(|(_, payload)| payload),
@@ -354,14 +354,14 @@ impl OpSpec {
     fn opaque_payload(self) -> Result<Payload, Refusal> {
         match (self.args, self.body) {
             (Some(_), Some(_)) => Err(Refusal::invalid("body", "give args or body, not both")),
-            (Some(args), None) => kept_args(args),
+            (Some(args), None) => stored_args(args),
             (None, Some(Body::Text(text))) => Ok(Payload::Text(text)),
             (None, Some(Body::Binary(bytes))) => Ok(Payload::Binary(Bytes::from(bytes))),
             (None, None) => Ok(Payload::Args(Json("null".into()))),
         }
     }
 
-    fn refuse(&self, field: &str, present: bool, kind: &str) -> Result<(), Refusal> {
+    fn reject_field(&self, field: &str, present: bool, kind: &str) -> Result<(), Refusal> {
         match present {
             true => Err(Refusal::invalid(field, format!("an op of kind {kind} has no {field}"))),
             false => Ok(()),
@@ -382,7 +382,7 @@ fn checked_args<T: DeserializeOwned + Serialize>(
         None => decode_args(&args)?,
     };
     check(&read).map_err(|(field, message)| Refusal::invalid(format!("args.{field}"), message))?;
-    let payload = if is_kept { kept_args(args)? } else { encode_args(&read) };
+    let payload = if is_kept { stored_args(args)? } else { encode_args(&read) };
     Ok((read, payload))
 }
 
@@ -393,6 +393,6 @@ fn decode_args<T: DeserializeOwned>(args: &RawValue) -> Result<T, Refusal> {
     })
 }
 
-fn kept_args(args: Box<RawValue>) -> Result<Payload, Refusal> {
-    checked_json(args).map(Payload::Args).map_err(|message| Refusal::invalid("args", message))
+fn stored_args(args: Box<RawValue>) -> Result<Payload, Refusal> {
+    validate_json(args).map(Payload::Args).map_err(|message| Refusal::invalid("args", message))
 }

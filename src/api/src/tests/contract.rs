@@ -36,7 +36,7 @@ fn requests_have_the_fields_that_are_described() {
         ("Op", read::<OpSpec>()),
         ("Needs", read::<NeedsSpec>()),
         ("Backoff", read::<Backoff>()),
-        ("Batch", read::<crate::messages::submit::Batch<Spec>>()),
+        ("Batch", read::<crate::messages::submit::DecodedBatch<Spec>>()),
         ("Cancel", read::<CancelRequest>()),
         ("Bury", read::<BuryRequest>()),
         ("Rerun", read::<crate::RerunRequest>()),

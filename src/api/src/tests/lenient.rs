@@ -5,7 +5,7 @@ use std::sync::Arc;
 use raftq_types::{
     command::LeaseAction,
     ids::WallMs,
-    job::{self, Payload, When},
+    job::{self, Payload, StartTime},
     refusal::Refusal,
 };
 use serde_json::Value;
@@ -86,12 +86,12 @@ fn null_counts_as_absent_in_a_submission() {
 fn ten_digits_are_seconds() {
     let when = |at: &str| spec(&format!(r#"{{"sleep": 1, "run_at_ms": {at}}}"#)).when;
     for at in ["1795284000", "1795284000000", "1795284000.0"] {
-        assert_eq!(when(at), When::RunAt(WallMs(1_795_284_000_000)), "{at}");
+        assert_eq!(when(at), StartTime::RunAt(WallMs(1_795_284_000_000)), "{at}");
     }
-    assert_eq!((when("0"), when("7")), (When::RunAt(WallMs(0)), When::RunAt(WallMs(7))));
+    assert_eq!((when("0"), when("7")), (StartTime::RunAt(WallMs(0)), StartTime::RunAt(WallMs(7))));
     assert!(refused(r#"{"sleep": 1, "delay_ms": 1795284000000}"#).contains("give it as run_at_ms"));
     // The delay is three weeks, not a point in time.
-    assert_eq!(spec(r#"{"sleep": 1, "delay_ms": 1795284000}"#).when, When::Delay(1_795_284_000));
+    assert_eq!(spec(r#"{"sleep": 1, "delay_ms": 1795284000}"#).when, StartTime::Delay(1_795_284_000));
 }
 
 #[test]

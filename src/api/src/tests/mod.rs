@@ -10,10 +10,10 @@ mod size;
 use std::sync::Arc;
 
 use raftq_types::{
-    command::{LeaseAction, Report, Wanted},
+    command::{ClaimTarget, FinishReport, LeaseAction},
     feature_level::FeatureLevel,
     ids::{JobId, WallMs},
-    job::{self, FailureRule, FinalStatuses, JobRef, Payload, When},
+    job::{self, FailureRule, FinalStatuses, JobRef, Payload, StartTime},
     refusal::Refusal,
 };
 
@@ -83,7 +83,7 @@ fn short_forms_make_one_op() {
     let depending = spec(r#"{"sleep": 1, "depends": [[-2], ["@a", []]]}"#);
     assert_eq!(depending.ops[0].depends[0].on, JobRef::Back(2));
     assert_eq!(depending.ops[0].depends[1].on, JobRef::Named("a".into()));
-    assert_eq!(spec(r#"{"sleep": 1, "run_at_ms": 7}"#).when, When::RunAt(WallMs(7)));
+    assert_eq!(spec(r#"{"sleep": 1, "run_at_ms": 7}"#).when, StartTime::RunAt(WallMs(7)));
 }
 
 #[test]
@@ -177,7 +177,7 @@ fn worker_is_called_something_and_not_as_a_pool_is() {
 fn claim_checks_its_shape() {
     let claim = |text: &str| decode::<ClaimRequest>(text.as_bytes()).and_then(ClaimRequest::into_queue);
     let queues = claim(r#"{"worker": {"id": "w"}, "queues": ["q"], "free": {"cores": 0.5}}"#).unwrap();
-    assert_eq!(queues.wanted, Wanted::Queues(vec!["q".into()]));
+    assert_eq!(queues.wanted, ClaimTarget::Queues(vec!["q".into()]));
     assert_eq!((queues.max, queues.free.unwrap().cores_milli), (1, Some(500)));
     for (text, field) in [
         (r#"{"queues": ["q"]}"#, "worker"),
@@ -268,7 +268,7 @@ fn json_that_no_reader_could_read_is_refused_where_it_comes_in() {
 fn call_under_a_lease_is_written_as_it_is_read() {
     let json = |text: &str| Some(job::Json(text.into()));
     let report = || {
-        Box::new(Report {
+        Box::new(FinishReport {
             exit_code: Some(3),
             error: Some("e".into()),
             stdout: Some("o".into()),

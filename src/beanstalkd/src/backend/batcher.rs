@@ -5,68 +5,68 @@
 
 use std::collections::VecDeque;
 
-use raftq_common::os::abort_on_panic::vital;
+use raftq_common::os::abort_on_panic::abort_on_panic;
 use tokio::{
     sync::{mpsc, oneshot},
     task::yield_now,
 };
 
-use super::error::Trouble;
-use crate::FAILURE;
+use super::error::BackendError;
+use crate::PANIC_MESSAGE;
 
 /// The maximum number of operations per request.
-const QUESTIONS_MAX: usize = 1_000;
+const OPERATIONS_MAX: usize = 1_000;
 /// The maximum request size, counting 4 bytes for every 3 body bytes. A node accepts 16 MiB, and JSON escaping can
 /// expand one byte to six.
 const BYTES_MAX: usize = 3 << 20;
 /// How many times to yield to other tasks before sending a request. Sessions that receive responses together tend to
 /// send their next commands together. Without yielding, the first command would be sent alone and the rest would wait
 /// for the next request.
-const GATHERINGS: usize = 3;
+const YIELDS_BEFORE_SEND: usize = 3;
 
-pub struct Lane<Q, A> {
-    sender: mpsc::UnboundedSender<Asked<Q, A>>,
+pub struct RequestBatcher<Q, A> {
+    sender: mpsc::UnboundedSender<PendingOperation<Q, A>>,
 }
 
-struct Asked<Q, A> {
+struct PendingOperation<Q, A> {
     question: Q,
     bytes: usize,
-    answer: oneshot::Sender<Result<A, Trouble>>,
+    answer: oneshot::Sender<Result<A, BackendError>>,
 }
 
-impl<Q: Send + 'static, A: Send + 'static> Lane<Q, A> {
+impl<Q: Send + 'static, A: Send + 'static> RequestBatcher<Q, A> {
     /// Starts the batching task. `send` must submit a batch as one request and return one result per operation, in
     /// order.
-    pub fn open<F>(send: impl Fn(Vec<Q>) -> F + Send + 'static) -> Self
+    pub fn start<F>(send: impl Fn(Vec<Q>) -> F + Send + 'static) -> Self
     where
-        F: Future<Output = Result<Vec<A>, Trouble>> + Send + 'static,
+        F: Future<Output = Result<Vec<A>, BackendError>> + Send + 'static,
     {
         let (sender, receiver) = mpsc::unbounded_channel();
-        tokio::spawn(vital(FAILURE, run(receiver, send)));
+        tokio::spawn(abort_on_panic(PANIC_MESSAGE, run(receiver, send)));
         Self { sender }
     }
 
     /// Submits an operation and waits for the result. `bytes` estimates the operation's encoded size.
-    pub async fn ask(&self, question: Q, bytes: usize) -> Result<A, Trouble> {
-        self.put(question, bytes).await.unwrap_or(Err(Trouble::Silence))
+    pub async fn call(&self, question: Q, bytes: usize) -> Result<A, BackendError> {
+        self.enqueue(question, bytes).await.unwrap_or(Err(BackendError::NoResponse))
     }
 
     /// Submits an operation without waiting for the result.
-    pub fn tell(&self, question: Q) {
-        drop(self.put(question, 0));
+    pub fn call_detached(&self, question: Q) {
+        drop(self.enqueue(question, 0));
     }
 
-    fn put(&self, question: Q, bytes: usize) -> oneshot::Receiver<Result<A, Trouble>> {
+    fn enqueue(&self, question: Q, bytes: usize) -> oneshot::Receiver<Result<A, BackendError>> {
         let (answer, answered) = oneshot::channel();
         // The batching task exits only at runtime shutdown, when no caller remains to receive a result.
-        drop(self.sender.send(Asked { question, bytes, answer }));
+        drop(self.sender.send(PendingOperation { question, bytes, answer }));
         answered
     }
 }
 
-async fn run<Q, A, F>(mut receiver: mpsc::UnboundedReceiver<Asked<Q, A>>, send: impl Fn(Vec<Q>) -> F)
+async fn run<Q, A, F>(mut receiver: mpsc::UnboundedReceiver<PendingOperation<Q, A>>, send: impl Fn(Vec<Q>) -> F)
 where
-    F: Future<Output = Result<Vec<A>, Trouble>>,
+    F: Future<Output = Result<Vec<A>, BackendError>>,
 {
     let mut gathered = VecDeque::new();
     loop {
@@ -74,7 +74,7 @@ where
             let Some(first) = receiver.recv().await else { return };
             gathered.push_back(first);
         }
-        for _ in 0..GATHERINGS {
+        for _ in 0..YIELDS_BEFORE_SEND {
             yield_now().await;
             while let Ok(more) = receiver.try_recv() {
                 gathered.push_back(more);
@@ -91,12 +91,12 @@ where
     }
 }
 
-type Answerer<A> = oneshot::Sender<Result<A, Trouble>>;
+type OperationResponder<A> = oneshot::Sender<Result<A, BackendError>>;
 
 /// Removes the oldest operations that fit in one request, always including at least one.
-fn take_batch<Q, A>(gathered: &mut VecDeque<Asked<Q, A>>) -> Vec<(Q, Answerer<A>)> {
+fn take_batch<Q, A>(gathered: &mut VecDeque<PendingOperation<Q, A>>) -> Vec<(Q, OperationResponder<A>)> {
     let (mut count, mut bytes) = (0, 0);
-    for next in gathered.iter().take(QUESTIONS_MAX) {
+    for next in gathered.iter().take(OPERATIONS_MAX) {
         bytes += next.bytes;
         if count > 0 && bytes > BYTES_MAX {
             break;
@@ -116,11 +116,11 @@ mod tests {
     async fn questions_of_one_moment_share_a_request() {
         let requests = Arc::new(Mutex::new(Vec::new()));
         let seen = Arc::clone(&requests);
-        let lane = Lane::open(move |questions: Vec<usize>| {
+        let lane = RequestBatcher::start(move |questions: Vec<usize>| {
             seen.lock().expect("no panics").push(questions.len());
             async move { Ok(questions.into_iter().map(|number| number * 2).collect()) }
         });
-        let asked = (0..100).map(|number| lane.ask(number, 1));
+        let asked = (0..100).map(|number| lane.call(number, 1));
         let answers: Vec<_> = futures::future::join_all(asked).await;
         assert!(
             answers.iter().enumerate().all(|(number, answer)| matches!(answer, Ok(double) if *double == 2 * number))
@@ -130,8 +130,9 @@ mod tests {
 
     #[tokio::test]
     async fn large_questions_are_spread_over_requests() {
-        let lane = Lane::open(|questions: Vec<()>| async move { Ok(vec![questions.len(); questions.len()]) });
-        let asked = (0..5).map(|_| lane.ask((), BYTES_MAX / 2));
+        let lane =
+            RequestBatcher::start(|questions: Vec<()>| async move { Ok(vec![questions.len(); questions.len()]) });
+        let asked = (0..5).map(|_| lane.call((), BYTES_MAX / 2));
         let answers: Vec<usize> = futures::future::join_all(asked).await.into_iter().flatten().collect();
         assert_eq!(answers, [2, 2, 2, 2, 1]);
     }

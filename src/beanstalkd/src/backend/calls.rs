@@ -6,28 +6,28 @@ use raftq_api::{ClaimRequest, ClaimedJob, JobId, LeaseId, LeaseItem, PauseReques
 use raftq_client::{Method, path_segment};
 use serde_json::Value;
 
-use super::{Cluster, error::Outcome};
-use crate::session::reservations::Held;
+use super::{Backend, error::BackendResult};
+use crate::session::reservations::Reservation;
 
 /// The longest delay or pause that the cluster accepts: ten years.
 pub const DELAY_MAX: Duration = Duration::from_secs(10 * 366 * 86_400);
 
-pub fn item(held: &Held, verb: &str) -> LeaseItem {
+pub fn lease_item(held: &Reservation, verb: &str) -> LeaseItem {
     LeaseItem { job: held.id, lease: held.lease, verb: verb.into(), ..LeaseItem::default() }
 }
 
 /// Finishes a job successfully, and removes the job unless `keep` is set.
-pub fn finish(held: &Held, keep: bool) -> LeaseItem {
-    LeaseItem { outcome: Some("success".into()), remove: !keep, ..item(held, "finish") }
+pub fn finish(held: &Reservation, keep: bool) -> LeaseItem {
+    LeaseItem { outcome: Some("success".into()), remove: !keep, ..lease_item(held, "finish") }
 }
 
-pub fn release(held: &Held, priority: u32, delay: Duration) -> LeaseItem {
+pub fn release(held: &Reservation, priority: u32, delay: Duration) -> LeaseItem {
     let (priority, delay_ms) = (Some(Priority(priority.into())), Some(delay.min(DELAY_MAX).as_millis() as u64));
-    LeaseItem { delay_ms, priority, ..item(held, "release") }
+    LeaseItem { delay_ms, priority, ..lease_item(held, "release") }
 }
 
-pub fn bury(held: &Held, priority: u32) -> LeaseItem {
-    LeaseItem { priority: Some(Priority(priority.into())), ..item(held, "bury") }
+pub fn bury(held: &Reservation, priority: u32) -> LeaseItem {
+    LeaseItem { priority: Some(Priority(priority.into())), ..lease_item(held, "bury") }
 }
 
 /// Releases a job whose client disconnected. The reservation is still counted, because frameworks use that count to
@@ -38,27 +38,27 @@ pub fn abandon(job: JobId, lease: LeaseId) -> LeaseItem {
 }
 
 /// Returns a job that was never delivered to a client, without incrementing its counters.
-pub fn give_back(job: JobId, lease: LeaseId) -> LeaseItem {
-    failure(LeaseItem { job, lease, verb: "finish".into(), ..LeaseItem::default() }, "interrupted")
+pub fn release_undelivered(job: JobId, lease: LeaseId) -> LeaseItem {
+    with_failure(LeaseItem { job, lease, verb: "finish".into(), ..LeaseItem::default() }, "interrupted")
 }
 
 /// Terminates a reservation whose time to run expired before its lease.
-pub fn lose(held: &Held) -> LeaseItem {
-    failure(item(held, "finish"), "lost_contact")
+pub fn expire(held: &Reservation) -> LeaseItem {
+    with_failure(lease_item(held, "finish"), "lost_contact")
 }
 
-fn failure(item: LeaseItem, reason: &str) -> LeaseItem {
+fn with_failure(item: LeaseItem, reason: &str) -> LeaseItem {
     LeaseItem { outcome: Some("failure".into()), fail_reason: Some(reason.into()), ..item }
 }
 
 /// Claims a specific job, whether it is ready, delayed or buried.
-pub async fn claim_one(cluster: &Cluster, id: JobId) -> Outcome<Option<ClaimedJob>> {
+pub async fn claim_one(cluster: &Backend, id: JobId) -> BackendResult<Option<ClaimedJob>> {
     let request = ClaimRequest { ids: Some(vec![id]), any_state: true, start: true, ..ClaimRequest::default() };
     Ok(cluster.claim(request).await?.into_iter().next().filter(|job| job.ok))
 }
 
 /// Pauses a queue for `length`. A length of zero resumes the queue.
-pub async fn pause(cluster: &Cluster, tube: &str, length: Duration) -> Outcome<()> {
+pub async fn pause(cluster: &Backend, tube: &str, length: Duration) -> BackendResult<()> {
     let for_ms = length.min(DELAY_MAX).as_millis() as u64;
     let request = match for_ms {
         0 => PauseRequest { paused: Some(false), for_ms: None },

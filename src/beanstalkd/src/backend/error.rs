@@ -4,35 +4,35 @@ use raftq_api::ErrorBody;
 use raftq_client::ClientError;
 
 #[derive(Clone, Debug)]
-pub enum Trouble {
-    Refused(ErrorBody),
+pub enum BackendError {
+    Rejected(ErrorBody),
     /// No response arrived, so the outcome is unknown.
-    Silence,
+    NoResponse,
 }
 
-pub type Outcome<T> = Result<T, Trouble>;
+pub type BackendResult<T> = Result<T, BackendError>;
 
-impl Trouble {
+impl BackendError {
     /// Returns the error code if the request was rejected.
     pub fn code(&self) -> Option<&str> {
         match self {
-            Trouble::Refused(error) => Some(&error.code),
-            Trouble::Silence => None,
+            BackendError::Rejected(error) => Some(&error.code),
+            BackendError::NoResponse => None,
         }
     }
 }
 
-impl From<ClientError> for Trouble {
+impl From<ClientError> for BackendError {
     fn from(error: ClientError) -> Self {
         match error {
-            ClientError::Refused(error) => Trouble::Refused(error),
+            ClientError::Refused(error) => BackendError::Rejected(error),
             ClientError::Usage(_) => {
                 tracing::error!(%error, "the cluster was not asked");
-                Trouble::Refused(ErrorBody::new("internal", error.to_string()))
+                BackendError::Rejected(ErrorBody::new("internal", error.to_string()))
             }
             error => {
                 tracing::warn!(%error, "no answer from the cluster");
-                Trouble::Silence
+                BackendError::NoResponse
             }
         }
     }

@@ -9,20 +9,20 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, value::RawValue};
 
 use super::{
-    Cluster, KIND,
-    error::{Outcome, Trouble},
+    Backend, KIND,
+    error::{BackendError, BackendResult},
 };
 use crate::session::reservations::LEASE_MAX;
 
 /// The exclusive upper bound on the cluster's job IDs.
 const ID_LIMIT: u64 = 1 << 53;
 /// The number of jobs per list page and per bulk request.
-pub const PAGE: usize = 1_000;
+pub const PAGE_SIZE: usize = 1_000;
 
 /// Job attributes specific to beanstalkd. They are stored in the job's `meta` if any is set.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Meta {
+pub struct JobMeta {
     /// The time to run in seconds, if it exceeds the maximum lease duration.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ttr: Option<u32>,
@@ -33,7 +33,7 @@ pub struct Meta {
 
 /// A job's state, under beanstalkd's name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum State {
+pub enum BeanstalkState {
     Ready,
     Reserved,
     Delayed,
@@ -73,39 +73,39 @@ pub struct OpView {
 }
 
 #[derive(Deserialize)]
-pub struct Listing {
+pub struct JobPage {
     pub jobs: Vec<JobView>,
     pub next: Option<Value>,
 }
 
-impl State {
-    pub fn of(status: &str) -> Option<Self> {
+impl BeanstalkState {
+    pub fn from_status(status: &str) -> Option<Self> {
         match status {
-            "queued" => Some(State::Ready),
-            "reserved" | "running" | "canceling" => Some(State::Reserved),
-            "delayed" | "blocked" => Some(State::Delayed),
-            "buried" => Some(State::Buried),
+            "queued" => Some(BeanstalkState::Ready),
+            "reserved" | "running" | "canceling" => Some(BeanstalkState::Reserved),
+            "delayed" | "blocked" => Some(BeanstalkState::Delayed),
+            "buried" => Some(BeanstalkState::Buried),
             _ => None,
         }
     }
 
     pub fn name(self) -> &'static str {
         match self {
-            State::Ready => "ready",
-            State::Reserved => "reserved",
-            State::Delayed => "delayed",
-            State::Buried => "buried",
+            BeanstalkState::Ready => "ready",
+            BeanstalkState::Reserved => "reserved",
+            BeanstalkState::Delayed => "delayed",
+            BeanstalkState::Buried => "buried",
         }
     }
 }
 
 impl JobView {
     /// Returns the job's state, or `None` if the job is not visible to beanstalkd clients.
-    pub fn state(&self) -> Option<State> {
-        State::of(&self.status).filter(|_| &*self.kind == KIND)
+    pub fn state(&self) -> Option<BeanstalkState> {
+        BeanstalkState::from_status(&self.status).filter(|_| &*self.kind == KIND)
     }
 
-    pub fn meta(&self) -> Meta {
+    pub fn meta(&self) -> JobMeta {
         self.meta.clone().and_then(|meta| serde_json::from_value(meta).ok()).unwrap_or_default()
     }
 
@@ -134,14 +134,14 @@ pub fn claimed_body(job: &ClaimedJob) -> Bytes {
 }
 
 /// Returns the duration of a reservation: the lease duration, or the job's time to run if that exceeds `LEASE_MAX`.
-pub fn ttr(lease_ms: u64, meta: Meta) -> Duration {
+pub fn ttr(lease_ms: u64, meta: JobMeta) -> Duration {
     let longer = meta.ttr.map(|seconds| Duration::from_secs(seconds.into())).filter(|ttr| *ttr > LEASE_MAX);
     longer.unwrap_or(Duration::from_millis(lease_ms))
 }
 
-impl Cluster {
+impl Backend {
     /// Fetches a job. Returns `None` if the job is not visible to beanstalkd clients.
-    pub async fn job(&self, id: u64, fields: &str) -> Outcome<Option<JobView>> {
+    pub async fn job(&self, id: u64, fields: &str) -> BackendResult<Option<JobView>> {
         if id >= ID_LIMIT {
             return Ok(None);
         }
@@ -154,30 +154,30 @@ impl Cluster {
     }
 
     /// Lists at most one page of a tube's jobs with the given status, excluding other job kinds.
-    pub async fn list(&self, tube: &str, status: &str, more: &[(&str, &str)]) -> Outcome<Vec<JobView>> {
+    pub async fn list(&self, tube: &str, status: &str, more: &[(&str, &str)]) -> BackendResult<Vec<JobView>> {
         let mut query = vec![("queue", tube.to_owned()), ("status", status.to_owned())];
         query.extend(more.iter().map(|(name, value)| (*name, (*value).to_owned())));
-        let listing: Listing = self.read("/v1/jobs", &query).await?;
+        let listing: JobPage = self.read("/v1/jobs", &query).await?;
         Ok(listing.jobs.into_iter().filter(|job| job.state().is_some()).collect())
     }
 
     /// Lists at most one page of the jobs with the given statuses that are leased to this process, with their lease
     /// IDs.
-    pub async fn leased(&self, status: &str) -> Outcome<Vec<(JobId, LeaseId)>> {
+    pub async fn list_leased(&self, status: &str) -> BackendResult<Vec<(JobId, LeaseId)>> {
         let text = |text: &str| text.to_owned();
         let query = [("worker", text(self.worker_name())), ("status", text(status)), ("fields", text("id,ops"))];
-        let listing: Listing = self.read("/v1/jobs", &query).await?;
+        let listing: JobPage = self.read("/v1/jobs", &query).await?;
         let lease = |job: JobView| Some((job.id, job.ops.into_iter().find_map(|op| op.lease)?));
         Ok(listing.jobs.into_iter().filter_map(lease).collect())
     }
 
     /// Returns the first `count` job IDs. Buried jobs are ordered by when they were buried, and delayed jobs by when
     /// they become ready.
-    pub async fn first_ids(&self, tube: &str, state: State, count: usize) -> Outcome<Vec<JobId>> {
+    pub async fn first_ids(&self, tube: &str, state: BeanstalkState, count: usize) -> BackendResult<Vec<JobId>> {
         let (status, field) =
-            if state == State::Buried { ("buried", "version") } else { ("delayed,blocked", "ready_at") };
+            if state == BeanstalkState::Buried { ("buried", "version") } else { ("delayed,blocked", "ready_at") };
         let place = |job: &JobView| match state {
-            State::Buried => (job.version, job.id),
+            BeanstalkState::Buried => (job.version, job.id),
             _ => (job.ready_at.unwrap_or(u64::MAX), job.id),
         };
         let (mut first, mut filter, mut after) = (Vec::new(), kind_filter(), None::<String>);
@@ -186,11 +186,11 @@ impl Cluster {
                 ("queue", tube.to_owned()),
                 ("status", status.to_owned()),
                 ("fields", "id,kind,status,version,ready_at".to_owned()),
-                ("limit", PAGE.to_string()),
+                ("limit", PAGE_SIZE.to_string()),
                 ("filter", filter.clone()),
             ];
             query.extend(after.map(|after| ("after", after)));
-            let listing: Listing = self.read("/v1/jobs", &query).await?;
+            let listing: JobPage = self.read("/v1/jobs", &query).await?;
             first.extend(listing.jobs.iter().filter(|job| job.state().is_some()).map(place));
             let is_over = listing.next.is_none();
             if is_over || first.len() >= count.saturating_mul(2) {
@@ -210,7 +210,7 @@ impl Cluster {
     }
 
     /// Returns the job that would be reserved next.
-    pub async fn first_ready(&self, tube: &str) -> Outcome<Option<JobView>> {
+    pub async fn first_ready(&self, tube: &str) -> BackendResult<Option<JobView>> {
         let fields = ("fields", "id,kind,status,ops");
         let first = [fields, ("order", "priority"), ("limit", "1")];
         let kind = kind_filter();
@@ -222,27 +222,27 @@ impl Cluster {
     }
 
     /// Requeues the given jobs and returns the number requeued.
-    pub async fn kick(&self, ids: &[JobId], state: State) -> Outcome<u64> {
+    pub async fn kick(&self, ids: &[JobId], state: BeanstalkState) -> BackendResult<u64> {
         #[derive(Deserialize)]
-        struct Kicked {
+        struct KickResponse {
             changed: u64,
         }
-        let status = if state == State::Buried { "buried" } else { "delayed,blocked" };
+        let status = if state == BeanstalkState::Buried { "buried" } else { "delayed,blocked" };
         let ids: Vec<String> = ids.iter().map(ToString::to_string).collect();
         let select = serde_json::json!({ "ids": ids.join(","), "status": status });
         let request = serde_json::json!({ "do": "kick", "select": select });
-        let kicked: Kicked = self.write(Method::POST, "/v1/jobs/bulk", &request).await?;
+        let kicked: KickResponse = self.write(Method::POST, "/v1/jobs/bulk", &request).await?;
         Ok(kicked.changed)
     }
 
     /// Deletes an unreserved job. Returns `false` if the cluster rejects the deletion, for example because the job does
     /// not exist.
-    pub async fn delete(&self, id: JobId) -> Outcome<bool> {
-        let deleted: Outcome<Value> =
+    pub async fn delete(&self, id: JobId) -> BackendResult<bool> {
+        let deleted: BackendResult<Value> =
             self.write(Method::DELETE, &format!("/v1/jobs/{id}"), &serde_json::json!({})).await;
         match deleted {
             Ok(_) => Ok(true),
-            Err(Trouble::Refused(error)) if error.code != "internal" => Ok(false),
+            Err(BackendError::Rejected(error)) if error.code != "internal" => Ok(false),
             Err(trouble) => Err(trouble),
         }
     }

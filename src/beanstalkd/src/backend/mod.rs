@@ -1,7 +1,7 @@
 //! Requests to the cluster's HTTP API.
 //!
-//! Puts and lease operations each go through a [`Lane`], which batches many sessions into one request. All other
-//! requests are sent individually.
+//! Puts and lease operations each go through a [`RequestBatcher`], which batches many sessions into one request. All
+//! other requests are sent individually.
 
 mod batcher;
 pub mod calls;
@@ -19,44 +19,44 @@ use serde::{Serialize, de::DeserializeOwned};
 use tokio::{sync::watch, time::Instant};
 
 use super::backend::{
-    batcher::Lane,
-    error::{Outcome, Trouble},
+    batcher::RequestBatcher,
+    error::{BackendError, BackendResult},
 };
 
 /// How long a command waits for a leader. After this timeout, the connection is closed without a response, because
 /// clients can handle a lost connection and any response could be wrong.
-pub const PATIENCE: Duration = Duration::from_secs(30);
+pub const LEADER_TIMEOUT: Duration = Duration::from_secs(30);
 /// The kind of every job that beanstalkd clients put, see or reserve. Other kinds are left to their own workers.
 pub const KIND: &str = "body";
 
-pub struct Cluster {
+pub struct Backend {
     client: Client,
-    puts: Lane<Spec, SubmitResult>,
-    leases: Lane<LeaseItem, LeaseResult>,
+    puts: RequestBatcher<Spec, SubmitResult>,
+    leases: RequestBatcher<LeaseItem, LeaseResult>,
     worker: WorkerRef,
     is_open: watch::Sender<bool>,
 }
 
-impl Cluster {
+impl Backend {
     /// Must be called within a runtime.
     pub fn new(client: Client, worker: WorkerRef) -> Self {
         let (putting, leasing) = (client.clone(), client.clone());
         Self {
             client,
-            puts: Lane::open(move |jobs| submit(putting.clone(), jobs)),
-            leases: Lane::open(move |items| call_leases(leasing.clone(), items)),
+            puts: RequestBatcher::start(move |jobs| submit(putting.clone(), jobs)),
+            leases: RequestBatcher::start(move |items| call_leases(leasing.clone(), items)),
             worker,
             is_open: watch::Sender::new(false),
         }
     }
 
     /// Allows client commands to reach the cluster.
-    pub fn open(&self) {
+    pub fn mark_ready(&self) {
         self.is_open.send_replace(true);
     }
 
     /// Waits until client commands are allowed to reach the cluster.
-    pub async fn opened(&self) {
+    pub async fn wait_until_ready(&self) {
         drop(self.is_open.subscribe().wait_for(|is_open| *is_open).await);
     }
 
@@ -65,30 +65,30 @@ impl Cluster {
         &self.worker.id
     }
 
-    pub async fn put(&self, job: Spec, bytes: usize) -> Outcome<JobId> {
-        let result = self.puts.ask(job, bytes).await?;
-        result.id.ok_or_else(|| Trouble::Refused(result.error.unwrap_or_else(odd_answer)))
+    pub async fn put(&self, job: Spec, bytes: usize) -> BackendResult<JobId> {
+        let result = self.puts.call(job, bytes).await?;
+        result.id.ok_or_else(|| BackendError::Rejected(result.error.unwrap_or_else(unexpected_response)))
     }
 
     /// Performs a lease operation.
-    pub async fn lease(&self, item: LeaseItem) -> Outcome<()> {
-        match self.leases.ask(item, 1).await?.error {
-            Some(error) => Err(Trouble::Refused(error)),
+    pub async fn call_lease(&self, item: LeaseItem) -> BackendResult<()> {
+        match self.leases.call(item, 1).await?.error {
+            Some(error) => Err(BackendError::Rejected(error)),
             None => Ok(()),
         }
     }
 
     /// Sends a lease operation without waiting for the result. If the request is lost, the lease eventually expires.
-    pub fn tell(&self, item: LeaseItem) {
-        self.leases.tell(item);
+    pub fn call_lease_detached(&self, item: LeaseItem) {
+        self.leases.call_detached(item);
     }
 
     /// Claims jobs from the requested queues, waiting up to `wait_ms` for jobs to arrive.
-    pub async fn claim(&self, mut request: ClaimRequest) -> Outcome<Vec<ClaimedJob>> {
+    pub async fn claim(&self, mut request: ClaimRequest) -> BackendResult<Vec<ClaimedJob>> {
         let wait = Duration::from_millis(request.wait_ms);
         request.worker = self.worker.clone();
         request.kinds = Some(vec![Arc::from(KIND)]);
-        let deadline = Instant::now() + wait + PATIENCE;
+        let deadline = Instant::now() + wait + LEADER_TIMEOUT;
         let call = Call::write(Method::POST, "/v1/claim", &request, deadline)?.waiting(wait);
         // A long poll has no idempotency key, because many other requests may be sent while it waits. If the response
         // is lost, `strays` recovers the granted jobs.
@@ -96,33 +96,43 @@ impl Cluster {
         Ok(self.client.call(call).await?.json::<ClaimAnswer>()?.jobs)
     }
 
-    pub async fn read<T: DeserializeOwned>(&self, path: &str, query: &[(&str, String)]) -> Outcome<T> {
-        let call = Call::read(path_with_query(path, query), Instant::now() + PATIENCE);
+    pub async fn read<T: DeserializeOwned>(&self, path: &str, query: &[(&str, String)]) -> BackendResult<T> {
+        let call = Call::read(path_with_query(path, query), Instant::now() + LEADER_TIMEOUT);
         Ok(self.client.call(call).await?.json()?)
     }
 
-    pub async fn write<T: DeserializeOwned>(&self, method: Method, path: &str, body: &impl Serialize) -> Outcome<T> {
+    pub async fn write<T: DeserializeOwned>(
+        &self,
+        method: Method,
+        path: &str,
+        body: &impl Serialize,
+    ) -> BackendResult<T> {
         write(&self.client, method, path, body).await
     }
 }
 
-async fn submit(client: Client, jobs: Vec<Spec>) -> Outcome<Vec<SubmitResult>> {
+async fn submit(client: Client, jobs: Vec<Spec>) -> BackendResult<Vec<SubmitResult>> {
     let request = SubmitRequest { jobs, ..SubmitRequest::default() };
     let answer: SubmitAnswer = write(&client, Method::POST, "/v1/jobs", &request).await?;
     Ok(answer.results)
 }
 
-async fn call_leases(client: Client, items: Vec<LeaseItem>) -> Outcome<Vec<LeaseResult>> {
+async fn call_leases(client: Client, items: Vec<LeaseItem>) -> BackendResult<Vec<LeaseResult>> {
     let request = LeasesRequest { items, claim: None };
     let answer: LeasesAnswer = write(&client, Method::POST, "/v1/leases", &request).await?;
     Ok(answer.results)
 }
 
-async fn write<T: DeserializeOwned>(client: &Client, method: Method, path: &str, body: &impl Serialize) -> Outcome<T> {
-    let call = Call::write(method, path, body, Instant::now() + PATIENCE)?;
+async fn write<T: DeserializeOwned>(
+    client: &Client,
+    method: Method,
+    path: &str,
+    body: &impl Serialize,
+) -> BackendResult<T> {
+    let call = Call::write(method, path, body, Instant::now() + LEADER_TIMEOUT)?;
     Ok(client.call(call).await?.json()?)
 }
 
-fn odd_answer() -> ErrorBody {
+fn unexpected_response() -> ErrorBody {
     ErrorBody::new("internal", "the cluster answered with neither an id nor an error")
 }

@@ -1,7 +1,7 @@
 //! Parses a command line. The rules match beanstalkd exactly, including its quirks, because clients depend on them.
 //!
-//! Commands are matched by prefix, in the order of [`Verb::ALL`]. For example, `reservex` is a `reserve` with trailing
-//! garbage, and `delete` without a space is an unknown command.
+//! Commands are matched by prefix, in the order of [`CommandName::ALL`]. For example, `reservex` is a `reserve` with
+//! trailing garbage, and `delete` without a space is an unknown command.
 
 /// The maximum line length, including the CRLF.
 pub const LINE_BYTES_MAX: usize = 224;
@@ -13,7 +13,7 @@ const TIMEOUT_MAX_S: u32 = i32::MAX as u32;
 /// A command, with its numbers as the client wrote them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
-    Put(Put),
+    Put(PutArgs),
     PeekJob(u64),
     PeekReady,
     PeekDelayed,
@@ -42,7 +42,7 @@ pub enum Command {
 
 /// The command line of a `put`. The body follows unless the line is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Put {
+pub struct PutArgs {
     pub priority: u32,
     pub delay_s: u32,
     pub ttr_s: u32,
@@ -53,13 +53,13 @@ pub struct Put {
 
 /// The reason that a line failed to parse.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fault {
+pub enum ParseError {
     BadFormat,
     Unknown,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verb {
+pub enum CommandName {
     Put,
     PeekJob,
     PeekReady,
@@ -87,99 +87,99 @@ pub enum Verb {
     PauseTube,
 }
 
-impl Verb {
+impl CommandName {
     /// The prefix of each command, in matching order.
-    pub const ALL: [(&'static str, Verb); 25] = [
-        ("put ", Verb::Put),
-        ("peek ", Verb::PeekJob),
-        ("peek-ready", Verb::PeekReady),
-        ("peek-delayed", Verb::PeekDelayed),
-        ("peek-buried", Verb::PeekBuried),
-        ("reserve-with-timeout ", Verb::ReserveWithTimeout),
-        ("reserve-job ", Verb::ReserveJob),
-        ("reserve", Verb::Reserve),
-        ("delete ", Verb::Delete),
-        ("release ", Verb::Release),
-        ("bury ", Verb::Bury),
-        ("kick ", Verb::Kick),
-        ("kick-job ", Verb::KickJob),
-        ("touch ", Verb::Touch),
-        ("stats-job ", Verb::StatsJob),
-        ("stats-tube ", Verb::StatsTube),
-        ("stats", Verb::Stats),
-        ("use ", Verb::Use),
-        ("watch ", Verb::Watch),
-        ("ignore ", Verb::Ignore),
-        ("list-tubes-watched", Verb::ListTubesWatched),
-        ("list-tube-used", Verb::ListTubeUsed),
-        ("list-tubes", Verb::ListTubes),
-        ("quit", Verb::Quit),
-        ("pause-tube", Verb::PauseTube),
+    pub const ALL: [(&'static str, CommandName); 25] = [
+        ("put ", CommandName::Put),
+        ("peek ", CommandName::PeekJob),
+        ("peek-ready", CommandName::PeekReady),
+        ("peek-delayed", CommandName::PeekDelayed),
+        ("peek-buried", CommandName::PeekBuried),
+        ("reserve-with-timeout ", CommandName::ReserveWithTimeout),
+        ("reserve-job ", CommandName::ReserveJob),
+        ("reserve", CommandName::Reserve),
+        ("delete ", CommandName::Delete),
+        ("release ", CommandName::Release),
+        ("bury ", CommandName::Bury),
+        ("kick ", CommandName::Kick),
+        ("kick-job ", CommandName::KickJob),
+        ("touch ", CommandName::Touch),
+        ("stats-job ", CommandName::StatsJob),
+        ("stats-tube ", CommandName::StatsTube),
+        ("stats", CommandName::Stats),
+        ("use ", CommandName::Use),
+        ("watch ", CommandName::Watch),
+        ("ignore ", CommandName::Ignore),
+        ("list-tubes-watched", CommandName::ListTubesWatched),
+        ("list-tube-used", CommandName::ListTubeUsed),
+        ("list-tubes", CommandName::ListTubes),
+        ("quit", CommandName::Quit),
+        ("pause-tube", CommandName::PauseTube),
     ];
 }
 
 impl Command {
     /// Parses a line without its CRLF. The returned verb is used for the command counters.
-    pub fn parse(line: &[u8]) -> Result<(Verb, Command), Fault> {
+    pub fn parse(line: &[u8]) -> Result<(CommandName, Command), ParseError> {
         if line.contains(&0) {
-            return Err(Fault::BadFormat);
+            return Err(ParseError::BadFormat);
         }
-        let begun = Verb::ALL.iter().find(|(beginning, _)| line.starts_with(beginning.as_bytes()));
-        let (beginning, verb) = begun.ok_or(Fault::Unknown)?;
-        let command = arguments(*verb, Rest(&line[beginning.len()..])).ok_or(Fault::BadFormat)?;
+        let begun = CommandName::ALL.iter().find(|(beginning, _)| line.starts_with(beginning.as_bytes()));
+        let (beginning, verb) = begun.ok_or(ParseError::Unknown)?;
+        let command = arguments(*verb, ArgParser(&line[beginning.len()..])).ok_or(ParseError::BadFormat)?;
         Ok((*verb, command))
     }
 }
 
 /// Parses the arguments after the command name. Returns `None` if they are malformed.
-fn arguments(verb: Verb, mut rest: Rest<'_>) -> Option<Command> {
+fn arguments(verb: CommandName, mut rest: ArgParser<'_>) -> Option<Command> {
     Some(match verb {
-        Verb::Put => Command::Put(rest.put()?),
-        Verb::PeekJob => Command::PeekJob(rest.last_u64()?),
-        Verb::PeekReady => rest.nothing(Command::PeekReady)?,
-        Verb::PeekDelayed => rest.nothing(Command::PeekDelayed)?,
-        Verb::PeekBuried => rest.nothing(Command::PeekBuried)?,
+        CommandName::Put => Command::Put(rest.put()?),
+        CommandName::PeekJob => Command::PeekJob(rest.last_u64()?),
+        CommandName::PeekReady => rest.expect_end(Command::PeekReady)?,
+        CommandName::PeekDelayed => rest.expect_end(Command::PeekDelayed)?,
+        CommandName::PeekBuried => rest.expect_end(Command::PeekBuried)?,
         // beanstalkd ignores what follows this number.
-        Verb::ReserveWithTimeout => {
+        CommandName::ReserveWithTimeout => {
             let timeout_s = rest.u32().filter(|seconds| *seconds <= TIMEOUT_MAX_S)?;
             Command::ReserveWithTimeout { timeout_s }
         }
-        Verb::ReserveJob => Command::ReserveJob(rest.last_u64()?),
-        Verb::Reserve => rest.nothing(Command::Reserve)?,
-        Verb::Delete => Command::Delete(rest.last_u64()?),
-        Verb::Release => Command::Release { id: rest.u64()?, priority: rest.u32()?, delay_s: rest.last_u32()? },
-        Verb::Bury => Command::Bury { id: rest.u64()?, priority: rest.last_u32()? },
-        Verb::Kick => Command::Kick { count: rest.loose_number()? },
-        Verb::KickJob => Command::KickJob(rest.last_u64()?),
-        Verb::Touch => Command::Touch(rest.last_u64()?),
-        Verb::StatsJob => Command::StatsJob(rest.last_u64()?),
-        Verb::StatsTube => Command::StatsTube(tube(rest.0)?),
-        Verb::Stats => rest.nothing(Command::Stats)?,
-        Verb::Use => Command::Use(tube(rest.0)?),
-        Verb::Watch => Command::Watch(tube(rest.0)?),
-        Verb::Ignore => Command::Ignore(tube(rest.0)?),
-        Verb::ListTubesWatched => rest.nothing(Command::ListTubesWatched)?,
-        Verb::ListTubeUsed => rest.nothing(Command::ListTubeUsed)?,
-        Verb::ListTubes => rest.nothing(Command::ListTubes)?,
-        Verb::Quit => Command::Quit,
-        Verb::PauseTube => {
-            let name = rest.word();
-            Command::PauseTube { delay_s: rest.last_u32()?, tube: tube(name)? }
+        CommandName::ReserveJob => Command::ReserveJob(rest.last_u64()?),
+        CommandName::Reserve => rest.expect_end(Command::Reserve)?,
+        CommandName::Delete => Command::Delete(rest.last_u64()?),
+        CommandName::Release => Command::Release { id: rest.u64()?, priority: rest.u32()?, delay_s: rest.last_u32()? },
+        CommandName::Bury => Command::Bury { id: rest.u64()?, priority: rest.last_u32()? },
+        CommandName::Kick => Command::Kick { count: rest.strtoul()? },
+        CommandName::KickJob => Command::KickJob(rest.last_u64()?),
+        CommandName::Touch => Command::Touch(rest.last_u64()?),
+        CommandName::StatsJob => Command::StatsJob(rest.last_u64()?),
+        CommandName::StatsTube => Command::StatsTube(parse_tube_name(rest.0)?),
+        CommandName::Stats => rest.expect_end(Command::Stats)?,
+        CommandName::Use => Command::Use(parse_tube_name(rest.0)?),
+        CommandName::Watch => Command::Watch(parse_tube_name(rest.0)?),
+        CommandName::Ignore => Command::Ignore(parse_tube_name(rest.0)?),
+        CommandName::ListTubesWatched => rest.expect_end(Command::ListTubesWatched)?,
+        CommandName::ListTubeUsed => rest.expect_end(Command::ListTubeUsed)?,
+        CommandName::ListTubes => rest.expect_end(Command::ListTubes)?,
+        CommandName::Quit => Command::Quit,
+        CommandName::PauseTube => {
+            let name = rest.tube_name();
+            Command::PauseTube { delay_s: rest.last_u32()?, tube: parse_tube_name(name)? }
         }
     })
 }
 
 /// The part of a line that has not been read yet.
-struct Rest<'a>(&'a [u8]);
+struct ArgParser<'a>(&'a [u8]);
 
-impl<'a> Rest<'a> {
-    fn nothing(&self, command: Command) -> Option<Command> {
+impl<'a> ArgParser<'a> {
+    fn expect_end(&self, command: Command) -> Option<Command> {
         self.0.is_empty().then_some(command)
     }
 
-    fn put(&mut self) -> Option<Put> {
+    fn put(&mut self) -> Option<PutArgs> {
         let (priority, delay_s, ttr_s, size) = (self.u32()?, self.u32()?, self.u32()?, self.u32()?);
-        Some(Put { priority, delay_s, ttr_s, size, has_rubbish: !self.0.is_empty() })
+        Some(PutArgs { priority, delay_s, ttr_s, size, has_rubbish: !self.0.is_empty() })
     }
 
     /// Parses digits after optional leading spaces.
@@ -202,7 +202,7 @@ impl<'a> Rest<'a> {
     }
 
     /// Parses the count of a `kick` like C's `strtoul`, which allows a sign and ignores trailing characters.
-    fn loose_number(&mut self) -> Option<u32> {
+    fn strtoul(&mut self) -> Option<u32> {
         self.skip(|byte| byte.is_ascii_whitespace() || byte == 0x0b);
         let is_negative = self.0.first() == Some(&b'-');
         if matches!(self.0.first(), Some(b'-' | b'+')) {
@@ -216,9 +216,9 @@ impl<'a> Rest<'a> {
     }
 
     /// Parses a tube name after optional leading spaces.
-    fn word(&mut self) -> &'a [u8] {
+    fn tube_name(&mut self) -> &'a [u8] {
         self.skip(|byte| byte == b' ');
-        self.take(is_letter)
+        self.take(is_tube_name_byte)
     }
 
     fn skip(&mut self, skipped: impl Fn(u8) -> bool) {
@@ -233,12 +233,13 @@ impl<'a> Rest<'a> {
     }
 }
 
-fn is_letter(byte: u8) -> bool {
+fn is_tube_name_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"-+/;.$_()".contains(&byte)
 }
 
-fn tube(name: &[u8]) -> Option<Box<str>> {
-    let is_valid = (1..=TUBE_BYTES_MAX).contains(&name.len()) && name[0] != b'-' && name.iter().copied().all(is_letter);
+fn parse_tube_name(name: &[u8]) -> Option<Box<str>> {
+    let is_valid =
+        (1..=TUBE_BYTES_MAX).contains(&name.len()) && name[0] != b'-' && name.iter().copied().all(is_tube_name_byte);
     std::str::from_utf8(name).ok().filter(|_| is_valid).map(Into::into)
 }
 
@@ -247,7 +248,7 @@ mod tests {
     use super::*;
 
     #[track_caller]
-    fn check(line: &str, expect: Result<Command, Fault>) {
+    fn check(line: &str, expect: Result<Command, ParseError>) {
         assert_eq!(Command::parse(line.as_bytes()).map(|(_, command)| command), expect, "{line}");
     }
 
@@ -255,17 +256,17 @@ mod tests {
     fn lines_are_recognised_by_how_they_begin() {
         for (line, expect) in [
             ("reserve", Ok(Command::Reserve)),
-            ("reservex", Err(Fault::BadFormat)),
+            ("reservex", Err(ParseError::BadFormat)),
             ("reserve-job 7", Ok(Command::ReserveJob(7))),
-            ("reserve-job", Err(Fault::BadFormat)),
-            ("delete", Err(Fault::Unknown)),
-            ("put", Err(Fault::Unknown)),
+            ("reserve-job", Err(ParseError::BadFormat)),
+            ("delete", Err(ParseError::Unknown)),
+            ("put", Err(ParseError::Unknown)),
             ("quitx", Ok(Command::Quit)),
-            ("stats-job", Err(Fault::BadFormat)),
-            ("list-tube", Err(Fault::Unknown)),
-            ("", Err(Fault::Unknown)),
-            ("stats\0", Err(Fault::BadFormat)),
-            ("PUT 1 2 3 4", Err(Fault::Unknown)),
+            ("stats-job", Err(ParseError::BadFormat)),
+            ("list-tube", Err(ParseError::Unknown)),
+            ("", Err(ParseError::Unknown)),
+            ("stats\0", Err(ParseError::BadFormat)),
+            ("PUT 1 2 3 4", Err(ParseError::Unknown)),
         ] {
             check(line, expect);
         }
@@ -275,17 +276,17 @@ mod tests {
     fn numbers_are_digits_that_fit_their_type() {
         for (line, expect) in [
             ("peek 18446744073709551615", Ok(Command::PeekJob(u64::MAX))),
-            ("peek 18446744073709551616", Err(Fault::BadFormat)),
+            ("peek 18446744073709551616", Err(ParseError::BadFormat)),
             ("peek   7", Ok(Command::PeekJob(7))),
-            ("peek 7 ", Err(Fault::BadFormat)),
-            ("peek -7", Err(Fault::BadFormat)),
-            ("peek 7x", Err(Fault::BadFormat)),
-            ("peek ", Err(Fault::BadFormat)),
+            ("peek 7 ", Err(ParseError::BadFormat)),
+            ("peek -7", Err(ParseError::BadFormat)),
+            ("peek 7x", Err(ParseError::BadFormat)),
+            ("peek ", Err(ParseError::BadFormat)),
             ("release 7 4294967295 0", Ok(Command::Release { id: 7, priority: u32::MAX, delay_s: 0 })),
-            ("release 7 4294967296 0", Err(Fault::BadFormat)),
-            ("bury 7", Err(Fault::BadFormat)),
+            ("release 7 4294967296 0", Err(ParseError::BadFormat)),
+            ("bury 7", Err(ParseError::BadFormat)),
             ("reserve-with-timeout 2147483647", Ok(Command::ReserveWithTimeout { timeout_s: 2_147_483_647 })),
-            ("reserve-with-timeout 2147483648", Err(Fault::BadFormat)),
+            ("reserve-with-timeout 2147483648", Err(ParseError::BadFormat)),
             ("reserve-with-timeout 1x", Ok(Command::ReserveWithTimeout { timeout_s: 1 })),
         ] {
             check(line, expect);
@@ -299,9 +300,9 @@ mod tests {
             ("kick +5 jobs", Ok(5)),
             ("kick -1", Ok(u32::MAX)),
             ("kick  \t5x", Ok(5)),
-            ("kick x", Err(Fault::BadFormat)),
-            ("kick - 5", Err(Fault::BadFormat)),
-            ("kick 99999999999999999999", Err(Fault::BadFormat)),
+            ("kick x", Err(ParseError::BadFormat)),
+            ("kick - 5", Err(ParseError::BadFormat)),
+            ("kick 99999999999999999999", Err(ParseError::BadFormat)),
         ] {
             check(line, expect.map(|count| Command::Kick { count }));
         }
@@ -309,27 +310,27 @@ mod tests {
 
     #[test]
     fn put_tells_rubbish_from_wrong_numbers() {
-        let put = |has_rubbish| Ok(Command::Put(Put { priority: 1, delay_s: 2, ttr_s: 3, size: 4, has_rubbish }));
+        let put = |has_rubbish| Ok(Command::Put(PutArgs { priority: 1, delay_s: 2, ttr_s: 3, size: 4, has_rubbish }));
         check("put 1 2 3 4", put(false));
         check("put 1 2 3 4 ", put(true));
         check("put 1 2 3 4b", put(true));
-        check("put 1 2 3", Err(Fault::BadFormat));
-        check("put 1 -2 3 4", Err(Fault::BadFormat));
+        check("put 1 2 3", Err(ParseError::BadFormat));
+        check("put 1 -2 3 4", Err(ParseError::BadFormat));
     }
 
     #[test]
     fn tubes_have_beanstalkds_alphabet() {
         let long = "x".repeat(TUBE_BYTES_MAX);
         check(&format!("use {long}"), Ok(Command::Use(long.as_str().into())));
-        check(&format!("use {long}x"), Err(Fault::BadFormat));
+        check(&format!("use {long}x"), Err(ParseError::BadFormat));
         check("use a-+/;.$_()", Ok(Command::Use("a-+/;.$_()".into())));
         for wrong in ["use ", "use -a", "use a b", "use  a", "use a:b", "use ä"] {
-            check(wrong, Err(Fault::BadFormat));
+            check(wrong, Err(ParseError::BadFormat));
         }
         let paused = |tube: &str| Ok(Command::PauseTube { tube: tube.into(), delay_s: 60 });
         check("pause-tube  a 60", paused("a"));
         check("pause-tubea 60", paused("a"));
-        check("pause-tube a", Err(Fault::BadFormat));
-        check("pause-tube -a 60", Err(Fault::BadFormat));
+        check("pause-tube a", Err(ParseError::BadFormat));
+        check("pause-tube -a 60", Err(ParseError::BadFormat));
     }
 }

@@ -10,9 +10,9 @@ use super::command::LINE_BYTES_MAX;
 const CRLF: &[u8] = b"\r\n";
 const READ_BYTES: usize = 16 << 10;
 /// The limit on pipelined input buffered while a client waits for a job. The input is read only to detect EOF.
-const AHEAD_BYTES_MAX: usize = 1 << 20;
+const READ_AHEAD_BYTES_MAX: usize = 1 << 20;
 
-pub struct Wire<S> {
+pub struct FramedStream<S> {
     stream: S,
     received: BytesMut,
     /// The client has closed its sending side.
@@ -21,42 +21,42 @@ pub struct Wire<S> {
 
 /// What the client has sent.
 #[derive(Debug, PartialEq, Eq)]
-pub enum Line {
+pub enum InputLine {
     /// A line without its CRLF.
-    Whole(Bytes),
+    Complete(Bytes),
     TooLong,
 }
 
-impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> FramedStream<S> {
     pub fn new(stream: S) -> Self {
         Self { stream, received: BytesMut::new(), has_ended: false }
     }
 
     /// Reads the next line. Returns `None` at EOF.
-    pub async fn line(&mut self) -> io::Result<Option<Line>> {
+    pub async fn read_line(&mut self) -> io::Result<Option<InputLine>> {
         let mut is_too_long = false;
         loop {
             if let Some(end) = find_crlf(&self.received) {
                 let line = self.received.split_to(end + CRLF.len()).freeze();
                 is_too_long |= line.len() > LINE_BYTES_MAX;
-                return Ok(Some(if is_too_long { Line::TooLong } else { Line::Whole(line.slice(..end)) }));
+                return Ok(Some(if is_too_long { InputLine::TooLong } else { InputLine::Complete(line.slice(..end)) }));
             }
             if self.received.len() >= LINE_BYTES_MAX {
                 is_too_long = true;
                 // The last byte may be the first half of the CRLF.
                 drop(self.received.split_to(self.received.len() - 1));
             }
-            if !self.receive().await? {
+            if !self.fill_buffer().await? {
                 return Ok(None);
             }
         }
     }
 
     /// Reads the next `size` bytes. Returns `None` if EOF comes first.
-    pub async fn body(&mut self, size: usize) -> io::Result<Option<Bytes>> {
+    pub async fn read_body(&mut self, size: usize) -> io::Result<Option<Bytes>> {
         while self.received.len() < size {
             self.received.reserve(size - self.received.len());
-            if !self.receive().await? {
+            if !self.fill_buffer().await? {
                 return Ok(None);
             }
         }
@@ -72,19 +72,19 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
             if size == 0 {
                 return Ok(true);
             }
-            if !self.receive().await? {
+            if !self.fill_buffer().await? {
                 return Ok(false);
             }
         }
     }
 
     /// Waits until the client closes its sending side. Input received before then is buffered.
-    pub async fn ended(&mut self) {
+    pub async fn wait_for_eof(&mut self) {
         while !self.has_ended {
-            if self.received.len() >= AHEAD_BYTES_MAX {
+            if self.received.len() >= READ_AHEAD_BYTES_MAX {
                 return std::future::pending().await;
             }
-            if self.receive().await.is_err() {
+            if self.fill_buffer().await.is_err() {
                 self.has_ended = true;
             }
         }
@@ -96,7 +96,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Wire<S> {
     }
 
     /// Reads more input into the buffer. Returns `false` at EOF.
-    async fn receive(&mut self) -> io::Result<bool> {
+    async fn fill_buffer(&mut self) -> io::Result<bool> {
         if self.has_ended {
             return Ok(false);
         }
@@ -114,16 +114,16 @@ fn find_crlf(bytes: &[u8]) -> Option<usize> {
 mod tests {
     use super::*;
 
-    async fn lines(sent: &[u8]) -> Vec<Line> {
+    async fn lines(sent: &[u8]) -> Vec<InputLine> {
         let (mut client, server) = tokio::io::duplex(64);
-        let mut wire = Wire::new(server);
+        let mut wire = FramedStream::new(server);
         let sent = async {
             client.write_all(sent).await.expect("the wire reads");
             drop(client);
         };
         let read = async {
             let mut lines = Vec::new();
-            while let Ok(Some(line)) = wire.line().await {
+            while let Ok(Some(line)) = wire.read_line().await {
                 lines.push(line);
             }
             lines
@@ -133,7 +133,7 @@ mod tests {
 
     #[tokio::test]
     async fn only_crlf_ends_a_line() {
-        let whole = |text: &'static str| Line::Whole(Bytes::from_static(text.as_bytes()));
+        let whole = |text: &'static str| InputLine::Complete(Bytes::from_static(text.as_bytes()));
         assert_eq!(lines(b"a\nb\r\n\r\nrest").await, [whole("a\nb"), whole("")]);
     }
 
@@ -143,19 +143,19 @@ mod tests {
         {
             let sent = [&vec![b'a'; length][..], b"\r\nb\r\n"].concat();
             let read = lines(&sent).await;
-            assert_eq!(read[0] != Line::TooLong, is_whole, "{length}");
-            assert_eq!(read[1..], [Line::Whole(Bytes::from_static(b"b"))], "{length}");
+            assert_eq!(read[0] != InputLine::TooLong, is_whole, "{length}");
+            assert_eq!(read[1..], [InputLine::Complete(Bytes::from_static(b"b"))], "{length}");
         }
     }
 
     #[tokio::test]
     async fn end_is_noticed_behind_what_was_sent_ahead() {
         let (mut client, server) = tokio::io::duplex(64);
-        let mut wire = Wire::new(server);
+        let mut wire = FramedStream::new(server);
         client.write_all(b"stats\r\n").await.expect("there is room");
         drop(client);
-        wire.ended().await;
-        assert_eq!(wire.line().await.expect("readable"), Some(Line::Whole(Bytes::from_static(b"stats"))));
-        assert_eq!(wire.line().await.expect("readable"), None);
+        wire.wait_for_eof().await;
+        assert_eq!(wire.read_line().await.expect("readable"), Some(InputLine::Complete(Bytes::from_static(b"stats"))));
+        assert_eq!(wire.read_line().await.expect("readable"), None);
     }
 }

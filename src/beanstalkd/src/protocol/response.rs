@@ -3,29 +3,29 @@
 use bytes::Bytes;
 use raftq_api::JobId;
 
-use crate::backend::error::Trouble;
+use crate::backend::error::BackendError;
 
 /// The reason that a command has no normal response.
 #[derive(Debug)]
-pub enum Refusal {
-    Word(&'static str),
+pub enum ErrorResponse {
+    Status(&'static str),
     /// The outcome is unknown and any response could be wrong, so the connection is closed.
-    Hangup,
+    Disconnect,
 }
 
-pub type Reply = Result<Bytes, Refusal>;
+pub type CommandResult = Result<Bytes, ErrorResponse>;
 
-pub const NOT_FOUND: Refusal = Refusal::Word("NOT_FOUND");
-const OUT_OF_MEMORY: Refusal = Refusal::Word("OUT_OF_MEMORY");
-const INTERNAL_ERROR: Refusal = Refusal::Word("INTERNAL_ERROR");
+pub const NOT_FOUND: ErrorResponse = ErrorResponse::Status("NOT_FOUND");
+const OUT_OF_MEMORY: ErrorResponse = ErrorResponse::Status("OUT_OF_MEMORY");
+const INTERNAL_ERROR: ErrorResponse = ErrorResponse::Status("INTERNAL_ERROR");
 
-impl From<Trouble> for Refusal {
-    fn from(trouble: Trouble) -> Self {
+impl From<BackendError> for ErrorResponse {
+    fn from(trouble: BackendError) -> Self {
         match trouble.code() {
-            None => Refusal::Hangup,
+            None => ErrorResponse::Disconnect,
             Some("queue_full" | "no_space" | "busy") => OUT_OF_MEMORY,
-            Some("drained") => Refusal::Word("DRAINING"),
-            Some("too_large") => Refusal::Word("JOB_TOO_BIG"),
+            Some("drained") => ErrorResponse::Status("DRAINING"),
+            Some("too_large") => ErrorResponse::Status("JOB_TOO_BIG"),
             Some(code) => {
                 tracing::warn!(code, ?trouble, "the cluster refused a command");
                 INTERNAL_ERROR

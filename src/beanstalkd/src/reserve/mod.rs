@@ -21,37 +21,37 @@ use std::sync::{
     atomic::{AtomicU64, Ordering},
 };
 
-use raftq_common::os::abort_on_panic::vital;
+use raftq_common::os::abort_on_panic::abort_on_panic;
 use tokio::sync::{mpsc, oneshot};
 
 use self::{
-    wait_queue::Line,
-    waiter::{Message, Waiter},
+    wait_queue::WaitQueue,
+    waiter::{WaitMessage, Waiter},
 };
-use super::{FAILURE, backend::Cluster, session::reservations::Holdings};
+use super::{PANIC_MESSAGE, backend::Backend, session::reservations::Reservations};
 
-pub use self::waiter::{End, Limit, Waiting, Why};
+pub use self::waiter::{WaitDeadline, WaitHandle, WaitResult, WakeReason};
 
 pub struct Waiters {
-    sender: mpsc::UnboundedSender<Message>,
+    sender: mpsc::UnboundedSender<WaitMessage>,
     next: AtomicU64,
 }
 
 impl Waiters {
     /// Must be called within a runtime.
-    pub fn new(cluster: &Arc<Cluster>, held: &Arc<Mutex<Holdings>>) -> Self {
+    pub fn new(cluster: &Arc<Backend>, held: &Arc<Mutex<Reservations>>) -> Self {
         let (sender, receiver) = mpsc::unbounded_channel();
-        tokio::spawn(vital(FAILURE, Line::new(Arc::clone(cluster), held).run(receiver)));
+        tokio::spawn(abort_on_panic(PANIC_MESSAGE, WaitQueue::new(Arc::clone(cluster), held).run(receiver)));
         Self { sender, next: AtomicU64::new(0) }
     }
 
-    pub fn join(&self, tubes: &[Arc<str>], limit: Option<Limit>) -> Waiting {
+    pub fn join(&self, tubes: &[Arc<str>], limit: Option<WaitDeadline>) -> WaitHandle {
         let mut tubes = tubes.to_vec();
         tubes.sort_unstable();
         let number = self.next.fetch_add(1, Ordering::Relaxed);
         let (sender, answer) = oneshot::channel();
         let waiter = Waiter { tubes: tubes.into(), limit, answer: sender };
-        drop(self.sender.send(Message::Came(number, waiter)));
-        Waiting { number, sender: self.sender.clone(), answer }
+        drop(self.sender.send(WaitMessage::Joined(number, waiter)));
+        WaitHandle { number, sender: self.sender.clone(), answer }
     }
 }

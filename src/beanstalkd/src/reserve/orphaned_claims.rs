@@ -11,7 +11,7 @@ use std::{
 };
 
 use raftq_api::{JobId, LeaseId};
-use raftq_common::os::abort_on_panic::vital;
+use raftq_common::os::abort_on_panic::abort_on_panic;
 use tokio::{
     sync::Notify,
     task::AbortHandle,
@@ -19,36 +19,36 @@ use tokio::{
 };
 
 use crate::{
-    FAILURE,
-    backend::{Cluster, calls},
-    session::reservations::Holdings,
+    PANIC_MESSAGE,
+    backend::{Backend, calls},
+    session::reservations::Reservations,
 };
 
 /// The delay between canceling a poll and the first scan.
-const FIRST_LOOK: Duration = Duration::from_millis(50);
+const FIRST_SCAN_DELAY: Duration = Duration::from_millis(50);
 /// The scan interval when no poll has been canceled.
 const INTERVAL: Duration = Duration::from_secs(5);
 /// The time allowed between grant and start. A job found by two scans this far apart is a stray.
-const SECOND_LOOK: Duration = Duration::from_millis(250);
+const CONFIRM_SCAN_DELAY: Duration = Duration::from_millis(250);
 
-pub(super) struct Strays {
+pub(super) struct OrphanReaper {
     dropped: Arc<Notify>,
 }
 
-impl Strays {
-    pub fn new(cluster: &Arc<Cluster>, held: &Arc<Mutex<Holdings>>) -> Self {
+impl OrphanReaper {
+    pub fn new(cluster: &Arc<Backend>, held: &Arc<Mutex<Reservations>>) -> Self {
         let dropped = Arc::new(Notify::new());
-        tokio::spawn(vital(FAILURE, watch(Arc::clone(cluster), Arc::clone(held), Arc::clone(&dropped))));
+        tokio::spawn(abort_on_panic(PANIC_MESSAGE, watch(Arc::clone(cluster), Arc::clone(held), Arc::clone(&dropped))));
         Self { dropped }
     }
 
-    pub fn drop_poll(&self, poll: &AbortHandle) {
+    pub fn cancel_poll(&self, poll: &AbortHandle) {
         poll.abort();
         self.dropped.notify_one();
     }
 }
 
-async fn watch(cluster: Arc<Cluster>, held: Arc<Mutex<Holdings>>, dropped: Arc<Notify>) {
+async fn watch(cluster: Arc<Backend>, held: Arc<Mutex<Reservations>>, dropped: Arc<Notify>) {
     // A session may have a job whose start has not reached the cluster yet.
     let is_held = |job, lease| {
         let held = held.lock().expect("nothing panics under this lock");
@@ -56,22 +56,22 @@ async fn watch(cluster: Arc<Cluster>, held: Arc<Mutex<Holdings>>, dropped: Arc<N
     };
     loop {
         if timeout(INTERVAL, dropped.notified()).await.is_ok() {
-            sleep(FIRST_LOOK).await;
+            sleep(FIRST_SCAN_DELAY).await;
         }
-        let first = reserved(&cluster).await;
+        let first = unstarted_grants(&cluster).await;
         if first.is_empty() {
             continue;
         }
-        sleep(SECOND_LOOK).await;
-        let second = reserved(&cluster).await.into_iter().filter(|seen| first.contains(seen));
+        sleep(CONFIRM_SCAN_DELAY).await;
+        let second = unstarted_grants(&cluster).await.into_iter().filter(|seen| first.contains(seen));
         for (job, lease) in second.filter(|(job, lease)| !is_held(*job, *lease)) {
             tracing::debug!(%job, "a job that nobody waits for any longer is given back");
-            cluster.tell(calls::give_back(job, lease));
+            cluster.call_lease_detached(calls::release_undelivered(job, lease));
         }
     }
 }
 
 /// Jobs that were granted to this process and not started.
-async fn reserved(cluster: &Cluster) -> Vec<(JobId, LeaseId)> {
-    cluster.leased("reserved").await.unwrap_or_default()
+async fn unstarted_grants(cluster: &Backend) -> Vec<(JobId, LeaseId)> {
+    cluster.list_leased("reserved").await.unwrap_or_default()
 }

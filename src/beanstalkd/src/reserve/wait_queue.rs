@@ -14,15 +14,15 @@ use tokio::{
 };
 
 use super::{
-    orphaned_claims::Strays,
-    waiter::{End, Grant, Limit, Message, Waiter, WatchSet, Why},
+    orphaned_claims::OrphanReaper,
+    waiter::{JobGrant, WaitDeadline, WaitMessage, WaitResult, Waiter, WakeReason, WatchSet},
 };
 use crate::{
     backend::{
-        Cluster,
-        error::{Outcome, Trouble},
+        Backend,
+        error::{BackendError, BackendResult},
     },
-    session::reservations::Holdings,
+    session::reservations::Reservations,
 };
 
 /// The maximum duration of a long poll. A poll that is no longer needed is canceled early.
@@ -32,21 +32,21 @@ const POLL_MARGIN: Duration = Duration::from_millis(3);
 /// The maximum number of jobs per claim.
 const CLAIM_MAX: usize = 1_000;
 /// How many times to yield to other tasks, so that concurrent sessions share a claim.
-const GATHERINGS: usize = 3;
+const YIELDS_BEFORE_CLAIM: usize = 3;
 
-pub(super) struct Line {
-    cluster: Arc<Cluster>,
+pub(super) struct WaitQueue {
+    cluster: Arc<Backend>,
     /// Keyed by an increasing sequence number, so the first entry has waited longest.
     waiters: BTreeMap<u64, Waiter>,
     /// The sessions that wait for the same tubes share their claims.
-    groups: HashMap<WatchSet, Group>,
+    groups: HashMap<WatchSet, WatchGroup>,
     ends: BTreeSet<(Instant, u64)>,
-    calls: JoinSet<Done>,
-    strays: Strays,
+    calls: JoinSet<CompletedRequest>,
+    strays: OrphanReaper,
 }
 
 #[derive(Default)]
-struct Group {
+struct WatchGroup {
     members: BTreeSet<u64>,
     /// Members for which no claim has been sent yet.
     fresh: BTreeSet<u64>,
@@ -55,68 +55,68 @@ struct Group {
 }
 
 /// A completed request.
-enum Done {
+enum CompletedRequest {
     /// The first claim for these sessions.
-    Asked {
+    Claimed {
         tubes: WatchSet,
         numbers: Vec<u64>,
         since: Instant,
-        jobs: Outcome<Vec<ClaimedJob>>,
+        jobs: BackendResult<Vec<ClaimedJob>>,
     },
     Polled {
         tubes: WatchSet,
-        jobs: Outcome<Vec<ClaimedJob>>,
+        jobs: BackendResult<Vec<ClaimedJob>>,
     },
 }
 
-impl Line {
-    pub fn new(cluster: Arc<Cluster>, held: &Arc<Mutex<Holdings>>) -> Self {
-        let strays = Strays::new(&cluster, held);
+impl WaitQueue {
+    pub fn new(cluster: Arc<Backend>, held: &Arc<Mutex<Reservations>>) -> Self {
+        let strays = OrphanReaper::new(&cluster, held);
         let (waiters, groups, ends, calls) = Default::default();
         Self { cluster, waiters, groups, ends, calls, strays }
     }
 
-    pub async fn run(mut self, mut receiver: mpsc::UnboundedReceiver<Message>) {
+    pub async fn run(mut self, mut receiver: mpsc::UnboundedReceiver<WaitMessage>) {
         loop {
             let next_end = self.ends.first().map(|(at, _)| *at);
             tokio::select! {
                 message = receiver.recv() => match message {
-                    Some(message) => self.hear(message),
+                    Some(message) => self.handle_message(message),
                     None => return,
                 },
-                Some(done) = self.calls.join_next() => self.finish(done.ok()),
-                () = at(next_end) => self.end_waits(Instant::now()),
+                Some(done) = self.calls.join_next() => self.handle_completed(done.ok()),
+                () = sleep_until_optional(next_end) => self.expire_waits(Instant::now()),
             }
-            for _ in 0..GATHERINGS {
+            for _ in 0..YIELDS_BEFORE_CLAIM {
                 yield_now().await;
                 while let Ok(message) = receiver.try_recv() {
-                    self.hear(message);
+                    self.handle_message(message);
                 }
                 while let Some(done) = self.calls.try_join_next() {
-                    self.finish(done.ok());
+                    self.handle_completed(done.ok());
                 }
             }
-            self.call();
+            self.send_due_claims();
         }
     }
 
-    fn hear(&mut self, message: Message) {
+    fn handle_message(&mut self, message: WaitMessage) {
         match message {
-            Message::Came(number, waiter) => {
+            WaitMessage::Joined(number, waiter) => {
                 self.group(&waiter.tubes).fresh.insert(number);
                 self.insert(number, waiter);
             }
-            Message::Left(number) => drop(self.remove(number)),
+            WaitMessage::Left(number) => drop(self.remove(number)),
         }
     }
 
-    fn group(&mut self, tubes: &WatchSet) -> &mut Group {
+    fn group(&mut self, tubes: &WatchSet) -> &mut WatchGroup {
         self.groups.entry(Arc::clone(tubes)).or_default()
     }
 
     fn insert(&mut self, number: u64, waiter: Waiter) {
         self.group(&waiter.tubes).members.insert(number);
-        if let Some(Limit::At(at, _)) = waiter.limit {
+        if let Some(WaitDeadline::At(at, _)) = waiter.limit {
             self.ends.insert((at, number));
         }
         self.waiters.insert(number, waiter);
@@ -124,7 +124,7 @@ impl Line {
 
     fn remove(&mut self, number: u64) -> Option<Waiter> {
         let waiter = self.waiters.remove(&number)?;
-        if let Some(Limit::At(at, _)) = waiter.limit {
+        if let Some(WaitDeadline::At(at, _)) = waiter.limit {
             self.ends.remove(&(at, number));
         }
         let group = self.groups.get_mut(&waiter.tubes).expect("a waiter has a group");
@@ -133,37 +133,45 @@ impl Line {
         Some(waiter)
     }
 
-    fn end(&mut self, number: u64, end: End) {
+    fn complete_wait(&mut self, number: u64, end: WaitResult) {
         if let Some(waiter) = self.remove(number) {
             drop(waiter.answer.send(end));
         }
     }
 
     /// Fails the given waits because the cluster rejected the claim or did not respond.
-    fn fail(&mut self, numbers: &[u64], trouble: &Trouble) {
-        numbers.iter().for_each(|number| self.end(*number, End::Failed(trouble.clone())));
+    fn fail(&mut self, numbers: &[u64], trouble: &BackendError) {
+        numbers.iter().for_each(|number| self.complete_wait(*number, WaitResult::Failed(trouble.clone())));
     }
 
     /// Completes the waits whose deadlines have passed.
-    fn end_waits(&mut self, now: Instant) {
+    fn expire_waits(&mut self, now: Instant) {
         while let Some((at, number)) = self.ends.first().copied().filter(|(at, _)| *at <= now) {
-            let why = self.waiters.get(&number).and_then(|waiter| waiter.why()).unwrap_or(Why::TimedOut);
+            let why = self.waiters.get(&number).and_then(|waiter| waiter.wake_reason()).unwrap_or(WakeReason::TimedOut);
             self.ends.remove(&(at, number));
-            self.end(number, End::Without(why));
+            self.complete_wait(number, WaitResult::NoJob(why));
         }
     }
 
-    fn finish(&mut self, done: Option<Done>) {
+    fn handle_completed(&mut self, done: Option<CompletedRequest>) {
         match done {
             // A poll was canceled.
             None => {}
-            Some(Done::Asked { tubes, numbers, since, jobs }) => self.asked(&tubes, &numbers, since, jobs),
-            Some(Done::Polled { tubes, jobs }) => self.polled(&tubes, jobs),
+            Some(CompletedRequest::Claimed { tubes, numbers, since, jobs }) => {
+                self.handle_claim_response(&tubes, &numbers, since, jobs)
+            }
+            Some(CompletedRequest::Polled { tubes, jobs }) => self.handle_poll_response(&tubes, jobs),
         }
     }
 
     /// Distributes the jobs returned by an immediate claim.
-    fn asked(&mut self, tubes: &WatchSet, numbers: &[u64], since: Instant, jobs: Outcome<Vec<ClaimedJob>>) {
+    fn handle_claim_response(
+        &mut self,
+        tubes: &WatchSet,
+        numbers: &[u64],
+        since: Instant,
+        jobs: BackendResult<Vec<ClaimedJob>>,
+    ) {
         self.group(tubes).is_asking = false;
         let jobs = match jobs {
             Ok(jobs) => jobs,
@@ -171,10 +179,10 @@ impl Line {
         };
         let mut displaced = 0;
         for job in jobs {
-            let grant = Grant::new(&self.cluster, job, since, true);
-            if let Some(number) = self.next_for(&grant) {
+            let grant = JobGrant::new(&self.cluster, job, since, true);
+            if let Some(number) = self.oldest_waiter_for(&grant) {
                 displaced += usize::from(!numbers.contains(&number));
-                self.end(number, End::Job(grant));
+                self.complete_wait(number, WaitResult::Job(grant));
             }
         }
         for number in numbers {
@@ -183,14 +191,14 @@ impl Line {
                 // An older session received the job, so claim again in case more are available.
                 displaced -= 1;
                 self.group(tubes).fresh.insert(*number);
-            } else if let Some(Limit::Now(why)) = waiter.limit {
-                self.end(*number, End::Without(why));
+            } else if let Some(WaitDeadline::Now(why)) = waiter.limit {
+                self.complete_wait(*number, WaitResult::NoJob(why));
             }
         }
     }
 
     /// Distributes the jobs returned by a long poll.
-    fn polled(&mut self, tubes: &WatchSet, jobs: Outcome<Vec<ClaimedJob>>) {
+    fn handle_poll_response(&mut self, tubes: &WatchSet, jobs: BackendResult<Vec<ClaimedJob>>) {
         // This group may have a newer poll by now.
         self.group(tubes).poll.take_if(|poll| poll.is_finished());
         let jobs = match jobs {
@@ -201,41 +209,41 @@ impl Line {
             }
         };
         for job in jobs {
-            let grant = Grant::new(&self.cluster, job, Instant::now(), false);
-            if let Some(number) = self.next_for(&grant) {
-                self.end(number, End::Job(grant));
+            let grant = JobGrant::new(&self.cluster, job, Instant::now(), false);
+            if let Some(number) = self.oldest_waiter_for(&grant) {
+                self.complete_wait(number, WaitResult::Job(grant));
             }
         }
     }
 
     /// The session that has waited longest for this job's tube.
-    fn next_for(&self, grant: &Grant) -> Option<u64> {
+    fn oldest_waiter_for(&self, grant: &JobGrant) -> Option<u64> {
         let tube = grant.job.as_ref()?.job.queue.as_ref()?;
         let groups = self.groups.iter().filter(|(tubes, _)| tubes.binary_search(tube).is_ok());
         groups.filter_map(|(_, group)| group.first(&self.waiters)).min()
     }
 
     /// Sends the claims and long polls that are due.
-    fn call(&mut self) {
+    fn send_due_claims(&mut self) {
         let (cluster, waiters, strays) = (&self.cluster, &self.waiters, &self.strays);
         self.groups.retain(|tubes, group| {
             if group.members.is_empty() {
-                group.poll.take().inspect(|poll| strays.drop_poll(poll));
+                group.poll.take().inspect(|poll| strays.cancel_poll(poll));
                 return group.is_asking;
             }
             if !group.fresh.is_empty() && !group.is_asking {
                 group.is_asking = true;
                 let numbers: Vec<u64> = std::iter::from_fn(|| group.fresh.pop_first()).take(CLAIM_MAX).collect();
                 // Request enough jobs to also serve the sessions that are already waiting.
-                self.calls.spawn(ask(Arc::clone(cluster), Arc::clone(tubes), numbers, group.members.len()));
+                self.calls.spawn(claim_now(Arc::clone(cluster), Arc::clone(tubes), numbers, group.members.len()));
             }
             let waiting = group.members.len() - group.fresh.len();
             if waiting > 0 && group.poll.is_none() && !group.is_asking {
-                let ends = group.members.iter().filter_map(|number| waiters[number].end()).min();
+                let ends = group.members.iter().filter_map(|number| waiters[number].deadline()).min();
                 let until = ends.map_or(POLL_MAX, |end| end.saturating_duration_since(Instant::now() + POLL_MARGIN));
                 // If the deadline is too close for a poll, let the wait time out.
                 if !until.is_zero() {
-                    let poll = poll(Arc::clone(cluster), Arc::clone(tubes), waiting, until.min(POLL_MAX));
+                    let poll = long_poll(Arc::clone(cluster), Arc::clone(tubes), waiting, until.min(POLL_MAX));
                     group.poll = Some(self.calls.spawn(poll));
                 }
             }
@@ -244,7 +252,7 @@ impl Line {
     }
 }
 
-impl Group {
+impl WatchGroup {
     /// Returns the oldest member whose receiver is still open.
     fn first(&self, waiters: &BTreeMap<u64, Waiter>) -> Option<u64> {
         self.members.iter().copied().find(|number| !waiters[number].answer.is_closed())
@@ -252,40 +260,40 @@ impl Group {
 }
 
 impl Waiter {
-    fn end(&self) -> Option<Instant> {
+    fn deadline(&self) -> Option<Instant> {
         match self.limit {
-            Some(Limit::At(at, _)) => Some(at),
+            Some(WaitDeadline::At(at, _)) => Some(at),
             _ => None,
         }
     }
 
-    fn why(&self) -> Option<Why> {
+    fn wake_reason(&self) -> Option<WakeReason> {
         match self.limit? {
-            Limit::At(_, why) | Limit::Now(why) => Some(why),
+            WaitDeadline::At(_, why) | WaitDeadline::Now(why) => Some(why),
         }
     }
 }
 
-async fn at(moment: Option<Instant>) {
+async fn sleep_until_optional(moment: Option<Instant>) {
     match moment {
         Some(moment) => sleep_until(moment).await,
         None => std::future::pending().await,
     }
 }
 
-async fn ask(cluster: Arc<Cluster>, tubes: WatchSet, numbers: Vec<u64>, max: usize) -> Done {
-    cluster.opened().await;
+async fn claim_now(cluster: Arc<Backend>, tubes: WatchSet, numbers: Vec<u64>, max: usize) -> CompletedRequest {
+    cluster.wait_until_ready().await;
     let since = Instant::now();
-    let request = ClaimRequest { start: true, ..request(&tubes, max) };
-    Done::Asked { tubes, numbers, since, jobs: cluster.claim(request).await }
+    let request = ClaimRequest { start: true, ..claim_request(&tubes, max) };
+    CompletedRequest::Claimed { tubes, numbers, since, jobs: cluster.claim(request).await }
 }
 
-async fn poll(cluster: Arc<Cluster>, tubes: WatchSet, max: usize, until: Duration) -> Done {
-    cluster.opened().await;
-    let request = ClaimRequest { wait_ms: until.as_millis() as u64, ..request(&tubes, max) };
-    Done::Polled { tubes, jobs: cluster.claim(request).await }
+async fn long_poll(cluster: Arc<Backend>, tubes: WatchSet, max: usize, until: Duration) -> CompletedRequest {
+    cluster.wait_until_ready().await;
+    let request = ClaimRequest { wait_ms: until.as_millis() as u64, ..claim_request(&tubes, max) };
+    CompletedRequest::Polled { tubes, jobs: cluster.claim(request).await }
 }
 
-fn request(tubes: &WatchSet, max: usize) -> ClaimRequest {
+fn claim_request(tubes: &WatchSet, max: usize) -> ClaimRequest {
     ClaimRequest { queues: Some(tubes.to_vec()), max: Some(max.min(CLAIM_MAX) as u32), ..ClaimRequest::default() }
 }

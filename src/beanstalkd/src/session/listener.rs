@@ -19,23 +19,23 @@ use nix::{
 use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use super::{connection, state::Door};
+use super::{connection, state::BridgeState};
 
 /// Connections that may wait to be accepted, while the process starts or is busy.
 const BACKLOG: i32 = 4096;
 /// The first descriptor that systemd passes (sd_listen_fds(3)).
-const INHERITED: RawFd = 3;
+const LISTEN_FDS_START: RawFd = 3;
 
 /// The listen address from the command line.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Address {
+pub enum ListenAddress {
     Tcp { host: String, port: u16 },
     Unix(PathBuf),
 }
 
 /// A bound socket. Clients can connect, but their connections are not accepted yet.
 #[derive(Debug)]
-pub enum Bound {
+pub enum BoundSocket {
     Tcp(std::net::TcpListener),
     Unix(std::os::unix::net::UnixListener),
 }
@@ -45,29 +45,29 @@ pub enum Listener {
     Unix(UnixListener),
 }
 
-pub enum Stream {
+pub enum ClientStream {
     Tcp(TcpStream),
     Unix(UnixStream),
 }
 
-impl Address {
+impl ListenAddress {
     /// Parses `host` as either `unix:PATH` or a host name to combine with `port`.
     pub fn new(host: &str, port: u16) -> Self {
         match host.strip_prefix("unix:") {
-            Some(path) => Address::Unix(path.into()),
-            None => Address::Tcp { host: host.to_owned(), port },
+            Some(path) => ListenAddress::Unix(path.into()),
+            None => ListenAddress::Tcp { host: host.to_owned(), port },
         }
     }
 
-    pub fn bind(&self) -> io::Result<Bound> {
+    pub fn bind(&self) -> io::Result<BoundSocket> {
         match self {
-            Address::Tcp { host, port } => Bound::Tcp(std::net::TcpListener::bind((host.as_str(), *port))?),
-            Address::Unix(path) => {
+            ListenAddress::Tcp { host, port } => BoundSocket::Tcp(std::net::TcpListener::bind((host.as_str(), *port))?),
+            ListenAddress::Unix(path) => {
                 remove_socket(path)?;
-                Bound::Unix(std::os::unix::net::UnixListener::bind(path)?)
+                BoundSocket::Unix(std::os::unix::net::UnixListener::bind(path)?)
             }
         }
-        .prepared()
+        .prepare()
     }
 }
 
@@ -80,32 +80,32 @@ fn remove_socket(path: &Path) -> io::Result<()> {
     }
 }
 
-impl Bound {
+impl BoundSocket {
     /// The socket that systemd has opened for this process, if there is one.
-    pub fn inherited() -> Option<io::Result<Self>> {
+    pub fn from_systemd() -> Option<io::Result<Self>> {
         let number = |name: &str| env::var(name).ok()?.parse::<u32>().ok();
         let is_ours = number("LISTEN_PID") == Some(std::process::id()) && number("LISTEN_FDS") > Some(0);
         is_ours.then(|| {
             // SAFETY: the process that set these variables passes this descriptor, and nothing else here uses it.
-            let socket = unsafe { OwnedFd::from_raw_fd(INHERITED) };
+            let socket = unsafe { OwnedFd::from_raw_fd(LISTEN_FDS_START) };
             // Job commands must not inherit the socket.
             fcntl(&socket, FcntlArg::F_SETFD(FdFlag::FD_CLOEXEC))?;
             let tcp = std::net::TcpListener::from(socket);
             match tcp.local_addr() {
-                Ok(_) => Bound::Tcp(tcp),
-                Err(_) => Bound::Unix(OwnedFd::from(tcp).into()),
+                Ok(_) => BoundSocket::Tcp(tcp),
+                Err(_) => BoundSocket::Unix(OwnedFd::from(tcp).into()),
             }
-            .prepared()
+            .prepare()
         })
     }
 
-    fn prepared(self) -> io::Result<Self> {
+    fn prepare(self) -> io::Result<Self> {
         match &self {
-            Bound::Tcp(listener) => {
+            BoundSocket::Tcp(listener) => {
                 listen(&listener.as_fd(), Backlog::new(BACKLOG)?)?;
                 listener.set_nonblocking(true)?;
             }
-            Bound::Unix(listener) => {
+            BoundSocket::Unix(listener) => {
                 listen(&listener.as_fd(), Backlog::new(BACKLOG)?)?;
                 listener.set_nonblocking(true)?;
             }
@@ -116,21 +116,21 @@ impl Bound {
     /// The TCP address, if there is one.
     pub fn address(&self) -> Option<SocketAddr> {
         match self {
-            Bound::Tcp(listener) => listener.local_addr().ok(),
-            Bound::Unix(_) => None,
+            BoundSocket::Tcp(listener) => listener.local_addr().ok(),
+            BoundSocket::Unix(_) => None,
         }
     }
 
     /// Returns whether the socket is reachable from other machines.
-    pub fn is_open_to_others(&self) -> bool {
+    pub fn is_remotely_reachable(&self) -> bool {
         self.address().is_some_and(|address| !is_loopback(address.ip()))
     }
 
     /// Must be called within a runtime.
     pub fn listen(self) -> io::Result<Listener> {
         Ok(match self {
-            Bound::Tcp(listener) => Listener::Tcp(TcpListener::from_std(listener)?),
-            Bound::Unix(listener) => Listener::Unix(UnixListener::from_std(listener)?),
+            BoundSocket::Tcp(listener) => Listener::Tcp(TcpListener::from_std(listener)?),
+            BoundSocket::Unix(listener) => Listener::Unix(UnixListener::from_std(listener)?),
         })
     }
 }
@@ -140,25 +140,25 @@ fn is_loopback(ip: IpAddr) -> bool {
 }
 
 impl Listener {
-    pub async fn accept(&self) -> io::Result<Stream> {
+    pub async fn accept(&self) -> io::Result<ClientStream> {
         Ok(match self {
             Listener::Tcp(listener) => {
                 let (stream, _) = listener.accept().await?;
                 stream.set_nodelay(true)?;
-                Stream::Tcp(stream)
+                ClientStream::Tcp(stream)
             }
-            Listener::Unix(listener) => Stream::Unix(listener.accept().await?.0),
+            Listener::Unix(listener) => ClientStream::Unix(listener.accept().await?.0),
         })
     }
 }
 
-impl Stream {
+impl ClientStream {
     /// Spawns a task that serves the client.
-    pub fn serve(self, door: &Arc<Door>, sessions: &TaskTracker, stop: &CancellationToken) {
+    pub fn serve(self, door: &Arc<BridgeState>, sessions: &TaskTracker, stop: &CancellationToken) {
         let (door, stop) = (Arc::clone(door), stop.clone());
         match self {
-            Stream::Tcp(stream) => drop(sessions.spawn(connection::serve(door, stream, stop))),
-            Stream::Unix(stream) => drop(sessions.spawn(connection::serve(door, stream, stop))),
+            ClientStream::Tcp(stream) => drop(sessions.spawn(connection::serve(door, stream, stop))),
+            ClientStream::Unix(stream) => drop(sessions.spawn(connection::serve(door, stream, stop))),
         }
     }
 }
@@ -170,9 +170,10 @@ mod tests {
     #[test]
     fn local_socket_takes_the_place_of_an_old_one_and_of_nothing_else() {
         let directory = tempfile::tempdir().expect("a directory can be made");
-        let address = |name: &str| Address::new(&format!("unix:{}", directory.path().join(name).display()), 11300);
+        let address =
+            |name: &str| ListenAddress::new(&format!("unix:{}", directory.path().join(name).display()), 11300);
         drop(address("socket").bind().expect("a new socket"));
-        assert!(!address("socket").bind().expect("in the place of the old one").is_open_to_others());
+        assert!(!address("socket").bind().expect("in the place of the old one").is_remotely_reachable());
         fs::write(directory.path().join("file"), "text").expect("writable");
         assert_eq!(address("file").bind().expect_err("it is no socket").kind(), ErrorKind::AlreadyExists);
     }
@@ -180,8 +181,8 @@ mod tests {
     #[test]
     fn only_loopback_is_closed_to_others() {
         for (host, is_open) in [("127.0.0.1", false), ("::1", false), ("localhost", false)] {
-            let bound = Address::new(host, 0).bind().unwrap_or_else(|error| panic!("{host}: {error}"));
-            assert_eq!(bound.is_open_to_others(), is_open, "{host}");
+            let bound = ListenAddress::new(host, 0).bind().unwrap_or_else(|error| panic!("{host}: {error}"));
+            assert_eq!(bound.is_remotely_reachable(), is_open, "{host}");
         }
         for (ip, expect) in [("0.0.0.0", false), ("::", false), ("10.0.0.1", false), ("::ffff:127.0.0.1", true)] {
             assert_eq!(is_loopback(ip.parse().expect("an address")), expect, "{ip}");

@@ -22,17 +22,17 @@ use tokio::time::{Instant, sleep};
 use super::{
     backend::{
         KIND, calls,
-        error::Trouble,
-        job_view::{JobView, Meta, PAGE, State, claimed_body, ttr},
+        error::BackendError,
+        job_view::{BeanstalkState, JobMeta, JobView, PAGE_SIZE, claimed_body, ttr},
     },
     protocol::{
-        command::{Command, Put},
-        response::{NOT_FOUND, Refusal, Reply, line, with_body},
+        command::{Command, PutArgs},
+        response::{CommandResult, ErrorResponse, NOT_FOUND, line, with_body},
     },
-    reserve::{End, Limit, Waiting, Why},
+    reserve::{WaitDeadline, WaitHandle, WaitResult, WakeReason},
     session::{
-        reservations::{Held, LEASE_MAX, MARGIN, SessionId},
-        state::{Counted, Door, InLine},
+        reservations::{DEADLINE_SOON_MARGIN, LEASE_MAX, Reservation, SessionId},
+        state::{BridgeState, GaugeGuard, WaitingGuard},
         tubes::DEFAULT,
     },
 };
@@ -41,37 +41,37 @@ use super::{
 const LOST_LIMIT: u32 = 100_000;
 /// A reservation expires here slightly before the cluster's lease. `delete` retries so that the worker can still delete
 /// the job during that window.
-const LEASE_END_TRIES: u32 = 10;
-const LEASE_END_PAUSE: Duration = Duration::from_millis(10);
+const LEASE_EXPIRY_RETRIES: u32 = 10;
+const LEASE_EXPIRY_RETRY_DELAY: Duration = Duration::from_millis(10);
 
 pub struct Session {
-    pub door: Arc<Door>,
+    pub door: Arc<BridgeState>,
     pub number: SessionId,
     used: Arc<str>,
     watched: Vec<Arc<str>>,
-    producer: Option<Counted>,
-    worker: Option<Counted>,
-    _connection: Counted,
+    producer: Option<GaugeGuard>,
+    worker: Option<GaugeGuard>,
+    _connection: GaugeGuard,
 }
 
 impl Session {
-    pub fn new(door: Arc<Door>) -> Self {
+    pub fn new(door: Arc<BridgeState>) -> Self {
         let number = door.counters.sessions.fetch_add(1, Ordering::Relaxed);
         let name: Arc<str> = {
             let mut tubes = door.tubes();
-            let tube = tubes.get(DEFAULT);
+            let tube = tubes.get_or_create(DEFAULT);
             tube.using += 1;
             tube.watching += 1;
             Arc::clone(&tube.name)
         };
-        let connection = door.count(|counters| &counters.connections);
+        let connection = door.increment_gauge(|counters| &counters.connections);
         let (used, watched) = (Arc::clone(&name), vec![name]);
         Self { door, number, used, watched, producer: None, worker: None, _connection: connection }
     }
 
     /// Executes a command. `put`, `reserve` and `reserve-with-timeout` have separate methods.
-    pub async fn act(&mut self, command: Command) -> Reply {
-        self.door.cluster.opened().await;
+    pub async fn execute(&mut self, command: Command) -> CommandResult {
+        self.door.cluster.wait_until_ready().await;
         match command {
             Command::Delete(id) => self.delete(id).await,
             Command::Release { id, priority, delay_s } => self.release(id, priority, delay_s).await,
@@ -80,41 +80,41 @@ impl Session {
             Command::ReserveJob(id) => self.reserve_job(id).await,
             Command::Kick { count } => self.kick(count).await,
             Command::KickJob(id) => self.kick_job(id).await,
-            Command::PeekJob(id) => found(self.door.cluster.job(id, "ops").await?),
-            Command::PeekReady => found(self.door.cluster.first_ready(&self.used).await?),
-            Command::PeekDelayed => self.peek_first(State::Delayed).await,
-            Command::PeekBuried => self.peek_first(State::Buried).await,
+            Command::PeekJob(id) => found_response(self.door.cluster.job(id, "ops").await?),
+            Command::PeekReady => found_response(self.door.cluster.first_ready(&self.used).await?),
+            Command::PeekDelayed => self.peek_first(BeanstalkState::Delayed).await,
+            Command::PeekBuried => self.peek_first(BeanstalkState::Buried).await,
             Command::Use(tube) => Ok(self.use_tube(&tube)),
             Command::Watch(tube) => Ok(self.watch(&tube)),
             Command::Ignore(tube) => self.ignore(&tube),
             Command::ListTubeUsed => Ok(line(format!("USING {}", self.used))),
             Command::ListTubesWatched => Ok(stats::list(&self.watched)),
-            Command::ListTubes => stats::tubes(&self.door).await,
+            Command::ListTubes => stats::list_tubes(&self.door).await,
             Command::PauseTube { tube, delay_s } => self.pause(&tube, delay_s).await,
-            Command::Stats => stats::server(&self.door).await,
-            Command::StatsTube(tube) => stats::tube(&self.door, &tube).await,
-            Command::StatsJob(id) => stats::job(&self.door, id).await,
+            Command::Stats => stats::server_stats(&self.door).await,
+            Command::StatsTube(tube) => stats::tube_stats(&self.door, &tube).await,
+            Command::StatsJob(id) => stats::job_stats(&self.door, id).await,
             Command::Put(_) | Command::Reserve | Command::ReserveWithTimeout { .. } | Command::Quit => {
                 unreachable!("the connection handles these commands")
             }
         }
     }
 
-    pub fn becomes_producer(&mut self) {
-        self.producer.get_or_insert_with(|| self.door.count(|counters| &counters.producers));
+    pub fn mark_producer(&mut self) {
+        self.producer.get_or_insert_with(|| self.door.increment_gauge(|counters| &counters.producers));
     }
 
-    pub async fn put(&mut self, put: Put, body: Bytes) -> Reply {
+    pub async fn put(&mut self, put: PutArgs, body: Bytes) -> CommandResult {
         let received = Instant::now();
-        self.door.cluster.opened().await;
+        self.door.cluster.wait_until_ready().await;
         // The delay starts when the job is received, even if the embedded cluster is still starting.
         let waited_ms = received.elapsed().as_millis() as u64;
         if self.door.is_draining.load(Ordering::Relaxed) {
-            return Err(Refusal::Word("DRAINING"));
+            return Err(ErrorResponse::Status("DRAINING"));
         }
         let ttr = Duration::from_secs(put.ttr_s.max(1).into());
         let delay = Duration::from_secs(put.delay_s.into());
-        let meta = Meta {
+        let meta = JobMeta {
             ttr: Some(put.ttr_s).filter(|_| ttr > LEASE_MAX),
             delay: Some(put.delay_s).filter(|delay| *delay > 0),
         };
@@ -128,7 +128,7 @@ impl Session {
             delay_ms,
             lease_ms: Some(ttr.min(LEASE_MAX).as_millis() as u64),
             lost_limit: Some(LOST_LIMIT),
-            meta: (meta != Meta::default()).then(|| serde_json::value::to_raw_value(&meta).ok()).flatten(),
+            meta: (meta != JobMeta::default()).then(|| serde_json::value::to_raw_value(&meta).ok()).flatten(),
             body: Some(match std::str::from_utf8(&body) {
                 Ok(text) => Body::Text(text.into()),
                 Err(_) => Body::Binary(body.to_vec()),
@@ -140,43 +140,44 @@ impl Session {
     }
 
     /// Starts waiting for a job from the watched tubes.
-    pub fn reserve(&mut self, timeout_s: Option<u32>) -> (Waiting, InLine) {
-        self.becomes_worker();
-        let soon = self.door.held().soonest(self.number).map(|end| match end - MARGIN {
-            soon if soon <= Instant::now() => Limit::Now(Why::DeadlineSoon),
-            soon => Limit::At(soon, Why::DeadlineSoon),
-        });
-        let limit = match (timeout_s.map(Limit::after), soon) {
-            (Some(limit), Some(soon)) => Some(limit.or_sooner(soon)),
+    pub fn reserve(&mut self, timeout_s: Option<u32>) -> (WaitHandle, WaitingGuard) {
+        self.mark_worker();
+        let soon =
+            self.door.reservations().earliest_deadline(self.number).map(|end| match end - DEADLINE_SOON_MARGIN {
+                soon if soon <= Instant::now() => WaitDeadline::Now(WakeReason::DeadlineSoon),
+                soon => WaitDeadline::At(soon, WakeReason::DeadlineSoon),
+            });
+        let limit = match (timeout_s.map(WaitDeadline::after), soon) {
+            (Some(limit), Some(soon)) => Some(limit.earliest(soon)),
             (limit, soon) => limit.or(soon),
         };
         let waiting = self.door.waiters.join(&self.watched, limit);
-        (waiting, InLine::new(&self.door, &self.watched))
+        (waiting, WaitingGuard::new(&self.door, &self.watched))
     }
 
     /// Builds the response to a `reserve` from the outcome of the wait.
-    pub fn reserved(&mut self, end: End) -> Reply {
+    pub fn reserve_response(&mut self, end: WaitResult) -> CommandResult {
         match end {
-            End::Job(grant) => {
+            WaitResult::Job(grant) => {
                 let is_started = grant.is_started;
                 let (job, since) = grant.accept();
-                Ok(self.hold(&job, since, is_started))
+                Ok(self.add_reservation(&job, since, is_started))
             }
-            End::Without(Why::TimedOut) => Ok(Bytes::from_static(b"TIMED_OUT\r\n")),
-            End::Without(Why::DeadlineSoon) => Ok(Bytes::from_static(b"DEADLINE_SOON\r\n")),
-            End::Failed(trouble) => Err(trouble.into()),
+            WaitResult::NoJob(WakeReason::TimedOut) => Ok(Bytes::from_static(b"TIMED_OUT\r\n")),
+            WaitResult::NoJob(WakeReason::DeadlineSoon) => Ok(Bytes::from_static(b"DEADLINE_SOON\r\n")),
+            WaitResult::Failed(trouble) => Err(trouble.into()),
         }
     }
 
-    fn becomes_worker(&mut self) {
-        self.worker.get_or_insert_with(|| self.door.count(|counters| &counters.workers));
+    fn mark_worker(&mut self) {
+        self.worker.get_or_insert_with(|| self.door.increment_gauge(|counters| &counters.workers));
     }
 
-    fn hold(&self, job: &ClaimedJob, since: Instant, is_started: bool) -> Bytes {
+    fn add_reservation(&self, job: &ClaimedJob, since: Instant, is_started: bool) -> Bytes {
         let summary = &job.job;
         let attempts = job.op.as_ref().map_or(0, |op| u64::from(op.attempts));
         let meta = summary.meta.as_ref().and_then(|meta| serde_json::from_str(meta.get()).ok());
-        let held = Held {
+        let held = Reservation {
             id: summary.id,
             lease: job.lease.unwrap_or_default(),
             tube: summary.queue.clone().unwrap_or_default(),
@@ -187,112 +188,112 @@ impl Session {
         };
         if !is_started {
             // The client's next operation on this lease uses the same lane, so it is ordered after this `start`.
-            self.door.cluster.tell(calls::item(&held, "start"));
+            self.door.cluster.call_lease_detached(calls::lease_item(&held, "start"));
         }
-        self.door.held().insert(self.number, held);
+        self.door.reservations().insert(self.number, held);
         with_body("RESERVED", summary.id, &claimed_body(job))
     }
 
-    async fn reserve_job(&mut self, id: u64) -> Reply {
+    async fn reserve_job(&mut self, id: u64) -> CommandResult {
         if self.door.cluster.job(id, "queue").await?.is_none() {
             return Err(NOT_FOUND);
         }
         let since = Instant::now();
         match calls::claim_one(&self.door.cluster, JobId(id)).await? {
             Some(job) => {
-                self.becomes_worker();
-                Ok(self.hold(&job, since, true))
+                self.mark_worker();
+                Ok(self.add_reservation(&job, since, true))
             }
             None => Err(NOT_FOUND),
         }
     }
 
     /// The job, if this session holds it.
-    fn own(&self, id: u64) -> Result<Held, Refusal> {
-        self.door.held().get(self.number, JobId(id)).cloned().ok_or(NOT_FOUND)
+    fn own_reservation(&self, id: u64) -> Result<Reservation, ErrorResponse> {
+        self.door.reservations().get(self.number, JobId(id)).cloned().ok_or(NOT_FOUND)
     }
 
     /// Removes a reservation after a lease operation. Returns `NOT_FOUND` if the lease was no longer valid, because the
     /// session no longer owns the job.
-    fn let_go(&self, held: &Held, outcome: Result<(), Trouble>) -> Result<(), Refusal> {
-        if !matches!(outcome, Err(Trouble::Silence)) {
-            self.door.held().remove(self.number, held.id);
+    fn remove_reservation(&self, held: &Reservation, outcome: Result<(), BackendError>) -> Result<(), ErrorResponse> {
+        if !matches!(outcome, Err(BackendError::NoResponse)) {
+            self.door.reservations().remove(self.number, held.id);
         }
         match outcome {
-            Err(trouble) if is_lost(&trouble) => Err(NOT_FOUND),
+            Err(trouble) if is_lease_lost(&trouble) => Err(NOT_FOUND),
             outcome => Ok(outcome?),
         }
     }
 
-    async fn delete(&mut self, id: u64) -> Reply {
-        if let Ok(held) = self.own(id) {
-            let done = self.door.cluster.lease(calls::finish(&held, self.door.options.keep_finished)).await;
-            match self.let_go(&held, done) {
-                Err(Refusal::Word("NOT_FOUND")) => {}
+    async fn delete(&mut self, id: u64) -> CommandResult {
+        if let Ok(held) = self.own_reservation(id) {
+            let done = self.door.cluster.call_lease(calls::finish(&held, self.door.options.keep_finished)).await;
+            match self.remove_reservation(&held, done) {
+                Err(ErrorResponse::Status("NOT_FOUND")) => {}
                 Err(refusal) => return Err(refusal),
-                Ok(()) => return Ok(self.deleted(&held.tube, false)),
+                Ok(()) => return Ok(self.record_deletion(&held.tube, false)),
             }
         }
-        for _ in 0..LEASE_END_TRIES {
+        for _ in 0..LEASE_EXPIRY_RETRIES {
             let job = self.door.cluster.job(id, "queue,ops").await?.ok_or(NOT_FOUND)?;
-            let is_held = job.state() == Some(State::Reserved);
+            let is_held = job.state() == Some(BeanstalkState::Reserved);
             if !is_held && self.door.cluster.delete(JobId(id)).await? {
-                return Ok(self.deleted(&job.queue, true));
+                return Ok(self.record_deletion(&job.queue, true));
             }
-            let is_ending =
-                job.worker() == Some(self.door.cluster.worker_name()) && self.door.held().find(JobId(id)).is_none();
+            let is_ending = job.worker() == Some(self.door.cluster.worker_name())
+                && self.door.reservations().find(JobId(id)).is_none();
             if is_held && !is_ending {
                 break;
             }
-            sleep(LEASE_END_PAUSE).await;
+            sleep(LEASE_EXPIRY_RETRY_DELAY).await;
         }
         Err(NOT_FOUND)
     }
 
-    fn deleted(&self, tube: &str, is_untold: bool) -> Bytes {
+    fn record_deletion(&self, tube: &str, is_untold: bool) -> Bytes {
         let mut tubes = self.door.tubes();
-        let tube = tubes.get(tube);
+        let tube = tubes.get_or_create(tube);
         tube.deletes += 1;
         tube.untold += u64::from(is_untold);
         Bytes::from_static(b"DELETED\r\n")
     }
 
-    async fn release(&mut self, id: u64, priority: u32, delay_s: u32) -> Reply {
-        let held = self.own(id)?;
+    async fn release(&mut self, id: u64, priority: u32, delay_s: u32) -> CommandResult {
+        let held = self.own_reservation(id)?;
         let delay = Duration::from_secs(delay_s.into());
-        let released = self.door.cluster.lease(calls::release(&held, priority, delay)).await;
-        self.let_go(&held, released)?;
-        self.door.held().notes.of(held.id).delay_s = Some(delay_s);
+        let released = self.door.cluster.call_lease(calls::release(&held, priority, delay)).await;
+        self.remove_reservation(&held, released)?;
+        self.door.reservations().notes.entry(held.id).delay_s = Some(delay_s);
         Ok(Bytes::from_static(b"RELEASED\r\n"))
     }
 
-    async fn bury(&mut self, id: u64, priority: u32) -> Reply {
-        let held = self.own(id)?;
-        let buried = self.door.cluster.lease(calls::bury(&held, priority)).await;
-        self.let_go(&held, buried)?;
+    async fn bury(&mut self, id: u64, priority: u32) -> CommandResult {
+        let held = self.own_reservation(id)?;
+        let buried = self.door.cluster.call_lease(calls::bury(&held, priority)).await;
+        self.remove_reservation(&held, buried)?;
         Ok(Bytes::from_static(b"BURIED\r\n"))
     }
 
-    async fn touch(&mut self, id: u64) -> Reply {
-        let (held, since) = (self.own(id)?, Instant::now());
-        match self.door.cluster.lease(calls::item(&held, "touch")).await {
+    async fn touch(&mut self, id: u64) -> CommandResult {
+        let (held, since) = (self.own_reservation(id)?, Instant::now());
+        match self.door.cluster.call_lease(calls::lease_item(&held, "touch")).await {
             Ok(()) => {}
-            lost => self.let_go(&held, lost)?,
+            lost => self.remove_reservation(&held, lost)?,
         }
-        if let Some(held) = self.door.held().get(self.number, held.id) {
+        if let Some(held) = self.door.reservations().get(self.number, held.id) {
             (held.since, held.renewed) = (since, since);
         }
         Ok(Bytes::from_static(b"TOUCHED\r\n"))
     }
 
-    async fn kick(&mut self, count: u32) -> Reply {
+    async fn kick(&mut self, count: u32) -> CommandResult {
         let mut kicked = 0;
-        for state in [State::Buried, State::Delayed] {
+        for state in [BeanstalkState::Buried, BeanstalkState::Delayed] {
             let ids = match count {
                 0 => Vec::new(),
                 count => self.door.cluster.first_ids(&self.used, state, count as usize).await?,
             };
-            for page in ids.chunks(PAGE) {
+            for page in ids.chunks(PAGE_SIZE) {
                 kicked += self.door.cluster.kick(page, state).await?;
             }
             if !ids.is_empty() {
@@ -302,27 +303,29 @@ impl Session {
         Ok(line(format!("KICKED {kicked}")))
     }
 
-    async fn kick_job(&mut self, id: u64) -> Reply {
+    async fn kick_job(&mut self, id: u64) -> CommandResult {
         let job = self.door.cluster.job(id, "queue").await?.ok_or(NOT_FOUND)?;
         match job.state() {
-            Some(state @ (State::Buried | State::Delayed)) if self.door.cluster.kick(&[job.id], state).await? > 0 => {
+            Some(state @ (BeanstalkState::Buried | BeanstalkState::Delayed))
+                if self.door.cluster.kick(&[job.id], state).await? > 0 =>
+            {
                 Ok(Bytes::from_static(b"KICKED\r\n"))
             }
             _ => Err(NOT_FOUND),
         }
     }
 
-    async fn peek_first(&self, state: State) -> Reply {
+    async fn peek_first(&self, state: BeanstalkState) -> CommandResult {
         let first = self.door.cluster.first_ids(&self.used, state, 1).await?.pop().ok_or(NOT_FOUND)?;
-        found(self.door.cluster.job(first.0, "ops").await?)
+        found_response(self.door.cluster.job(first.0, "ops").await?)
     }
 
     fn use_tube(&mut self, name: &str) -> Bytes {
         let mut tubes = self.door.tubes();
-        let tube = tubes.get(name);
+        let tube = tubes.get_or_create(name);
         tube.using += 1;
         let name = Arc::clone(&tube.name);
-        tubes.get(&self.used).using -= 1;
+        tubes.get_or_create(&self.used).using -= 1;
         self.used = name;
         line(format!("USING {}", self.used))
     }
@@ -330,32 +333,32 @@ impl Session {
     fn watch(&mut self, name: &str) -> Bytes {
         if !self.watched.iter().any(|tube| **tube == *name) {
             let mut tubes = self.door.tubes();
-            let tube = tubes.get(name);
+            let tube = tubes.get_or_create(name);
             tube.watching += 1;
             self.watched.push(Arc::clone(&tube.name));
         }
         line(format!("WATCHING {}", self.watched.len()))
     }
 
-    fn ignore(&mut self, name: &str) -> Reply {
+    fn ignore(&mut self, name: &str) -> CommandResult {
         if let Some(place) = self.watched.iter().position(|tube| **tube == *name) {
             if self.watched.len() == 1 {
-                return Err(Refusal::Word("NOT_IGNORED"));
+                return Err(ErrorResponse::Status("NOT_IGNORED"));
             }
             // Like beanstalkd, move the last tube into the vacated position.
             self.watched.swap_remove(place);
-            self.door.tubes().get(name).watching -= 1;
+            self.door.tubes().get_or_create(name).watching -= 1;
         }
         Ok(line(format!("WATCHING {}", self.watched.len())))
     }
 
-    async fn pause(&mut self, name: &str, delay_s: u32) -> Reply {
-        if !stats::exists(&self.door, name).await? {
+    async fn pause(&mut self, name: &str, delay_s: u32) -> CommandResult {
+        if !stats::tube_exists(&self.door, name).await? {
             return Err(NOT_FOUND);
         }
         let length = Duration::from_secs(delay_s.into());
         calls::pause(&self.door.cluster, name, length).await?;
-        self.door.tubes().get(name).paused(length);
+        self.door.tubes().get_or_create(name).set_pause(length);
         Ok(Bytes::from_static(b"PAUSED\r\n"))
     }
 }
@@ -363,19 +366,19 @@ impl Session {
 impl Drop for Session {
     fn drop(&mut self) {
         let mut tubes = self.door.tubes();
-        tubes.get(&self.used).using -= 1;
+        tubes.get_or_create(&self.used).using -= 1;
         for tube in &self.watched {
-            tubes.get(tube).watching -= 1;
+            tubes.get_or_create(tube).watching -= 1;
         }
     }
 }
 
 /// Returns whether an operation was rejected because its lease is no longer valid.
-fn is_lost(trouble: &Trouble) -> bool {
+fn is_lease_lost(trouble: &BackendError) -> bool {
     matches!(trouble.code(), Some("stale_lease" | "not_claimed" | "not_found" | "finished"))
 }
 
-fn found(job: Option<JobView>) -> Reply {
+fn found_response(job: Option<JobView>) -> CommandResult {
     let job = job.ok_or(NOT_FOUND)?;
     Ok(with_body("FOUND", job.id, &job.body()))
 }

@@ -13,14 +13,14 @@ use raftq_api::{JobId, LeaseId};
 use tokio::time::Instant;
 
 /// How long before a reservation expires its holder receives `DEADLINE_SOON`.
-pub const MARGIN: Duration = Duration::from_secs(1);
+pub const DEADLINE_SOON_MARGIN: Duration = Duration::from_secs(1);
 /// The longest lease that the cluster grants.
 pub const LEASE_MAX: Duration = Duration::from_secs(86_400);
 
 pub type SessionId = u64;
 
 #[derive(Clone, Debug)]
-pub struct Held {
+pub struct Reservation {
     pub id: JobId,
     pub lease: LeaseId,
     pub tube: std::sync::Arc<str>,
@@ -34,71 +34,71 @@ pub struct Held {
     pub reserves: u64,
 }
 
-impl Held {
-    pub fn ends(&self) -> Instant {
+impl Reservation {
+    pub fn expires_at(&self) -> Instant {
         self.since + self.ttr
     }
 }
 
 #[derive(Default)]
-pub struct Holdings {
-    by_session: HashMap<SessionId, BTreeMap<JobId, Held>>,
+pub struct Reservations {
+    by_session: HashMap<SessionId, BTreeMap<JobId, Reservation>>,
     holders: HashMap<JobId, SessionId>,
     /// The number of expired reservations.
     pub timeouts: u64,
-    pub notes: Notes,
+    pub notes: LocalJobStats,
 }
 
 /// Per-job statistics that the cluster does not store. They are local to this process and cover only the newest jobs.
 #[derive(Default)]
-pub struct Notes(BTreeMap<JobId, Note>);
+pub struct LocalJobStats(BTreeMap<JobId, JobStats>);
 
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Note {
+pub struct JobStats {
     /// The delay of the job's last release, in seconds. The cluster discards a delay once it has elapsed.
     pub delay_s: Option<u32>,
     /// How often the job was released because its client disconnected. The cluster includes these in its release count.
     pub abandoned: u64,
 }
 
-impl Notes {
-    const KEPT: usize = 10_000;
+impl LocalJobStats {
+    const CAPACITY: usize = 10_000;
 
-    pub fn of(&mut self, id: JobId) -> &mut Note {
-        if self.0.len() >= Self::KEPT && !self.0.contains_key(&id) {
+    pub fn entry(&mut self, id: JobId) -> &mut JobStats {
+        if self.0.len() >= Self::CAPACITY && !self.0.contains_key(&id) {
             self.0.pop_first();
         }
         self.0.entry(id).or_default()
     }
 
-    pub fn get(&self, id: JobId) -> Note {
+    pub fn get(&self, id: JobId) -> JobStats {
         self.0.get(&id).copied().unwrap_or_default()
     }
 }
 
-impl Holdings {
-    pub fn insert(&mut self, session: SessionId, held: Held) {
+impl Reservations {
+    pub fn insert(&mut self, session: SessionId, held: Reservation) {
         // Another session may still have an expired reservation for this job, because expiry is checked lazily.
         self.holders.insert(held.id, session).inspect(|former| self.forget(*former, held.id));
         self.by_session.entry(session).or_default().insert(held.id, held);
     }
 
     /// Returns the job if this session still holds it.
-    pub fn get(&mut self, session: SessionId, id: JobId) -> Option<&mut Held> {
+    pub fn get(&mut self, session: SessionId, id: JobId) -> Option<&mut Reservation> {
         self.expire(session);
         self.by_session.get_mut(&session)?.get_mut(&id)
     }
 
     /// Returns the earliest deadline among this session's reservations.
-    pub fn soonest(&mut self, session: SessionId) -> Option<Instant> {
+    pub fn earliest_deadline(&mut self, session: SessionId) -> Option<Instant> {
         self.expire(session);
-        self.by_session.get(&session)?.values().map(Held::ends).min()
+        self.by_session.get(&session)?.values().map(Reservation::expires_at).min()
     }
 
     /// Returns the job if any session holds it.
-    pub fn find(&self, id: JobId) -> Option<&Held> {
+    pub fn find(&self, id: JobId) -> Option<&Reservation> {
         let held = self.by_session.get(self.holders.get(&id)?)?.get(&id)?;
-        Some(held).filter(|held| held.ends() > Instant::now())
+        Some(held).filter(|held| held.expires_at() > Instant::now())
     }
 
     pub fn remove(&mut self, session: SessionId, id: JobId) {
@@ -109,9 +109,10 @@ impl Holdings {
     }
 
     /// Removes and returns the unexpired reservations of a closing session.
-    pub fn remove_all(&mut self, session: SessionId) -> Vec<Held> {
+    pub fn remove_all(&mut self, session: SessionId) -> Vec<Reservation> {
         self.expire(session);
-        let held: Vec<Held> = self.by_session.remove(&session).into_iter().flat_map(BTreeMap::into_values).collect();
+        let held: Vec<Reservation> =
+            self.by_session.remove(&session).into_iter().flat_map(BTreeMap::into_values).collect();
         for held in &held {
             self.holders.remove(&held.id);
         }
@@ -125,13 +126,13 @@ impl Holdings {
     }
 
     /// Returns the jobs whose time to run exceeds `LEASE_MAX`.
-    pub fn long(&mut self) -> impl Iterator<Item = &mut Held> {
+    pub fn long_running(&mut self) -> impl Iterator<Item = &mut Reservation> {
         self.by_session.values_mut().flat_map(BTreeMap::values_mut).filter(|held| held.ttr > LEASE_MAX)
     }
 
     fn expire(&mut self, session: SessionId) {
         let (Some(held), now) = (self.by_session.get_mut(&session), Instant::now()) else { return };
-        let over: Vec<JobId> = held.values().filter(|held| held.ends() <= now).map(|held| held.id).collect();
+        let over: Vec<JobId> = held.values().filter(|held| held.expires_at() <= now).map(|held| held.id).collect();
         for id in over {
             self.timeouts += 1;
             self.remove(session, id);
@@ -153,20 +154,20 @@ mod tests {
     use super::*;
 
     /// A job that was reserved a minute ago.
-    fn held(id: u64, ttr_s: u64) -> Held {
+    fn held(id: u64, ttr_s: u64) -> Reservation {
         let (since, ttr) = (Instant::now() - Duration::from_secs(60), Duration::from_secs(ttr_s));
-        Held { id: JobId(id), lease: LeaseId(id), tube: "t".into(), ttr, since, renewed: since, reserves: 1 }
+        Reservation { id: JobId(id), lease: LeaseId(id), tube: "t".into(), ttr, since, renewed: since, reserves: 1 }
     }
 
     #[test]
     fn reservation_ends_with_its_time() {
-        let mut holdings = Holdings::default();
+        let mut holdings = Reservations::default();
         for (session, id, ttr_s) in [(1, 7, 60), (1, 8, 90), (1, 9, 80), (2, 10, 50)] {
             holdings.insert(session, held(id, ttr_s));
         }
         assert!(holdings.find(JobId(7)).is_none() && holdings.get(1, JobId(7)).is_none());
         assert!(holdings.find(JobId(8)).is_some() && holdings.get(2, JobId(8)).is_none());
-        let soonest = holdings.soonest(1).expect("two are left") - Instant::now();
+        let soonest = holdings.earliest_deadline(1).expect("two are left") - Instant::now();
         assert!(soonest > Duration::from_secs(10) && soonest < Duration::from_secs(21), "{soonest:?}");
         holdings.expire_all();
         assert_eq!(holdings.timeouts, 2);

@@ -10,22 +10,22 @@ use std::{
 
 use raftq_api::{PolicyRequest, PolicyView, WorkerRef};
 use raftq_client::{Client, Method};
-use raftq_common::os::abort_on_panic::vital;
+use raftq_common::os::abort_on_panic::abort_on_panic;
 use tokio::time::{Instant, sleep};
 
 use super::{
-    reservations::{Held, Holdings, LEASE_MAX, SessionId},
+    reservations::{LEASE_MAX, Reservation, Reservations, SessionId},
     tubes::Tubes,
 };
 use crate::{
-    FAILURE,
-    backend::{Cluster, calls, error::Outcome},
-    protocol::command::Verb,
+    PANIC_MESSAGE,
+    backend::{Backend, calls, error::BackendResult},
+    protocol::command::CommandName,
     reserve::Waiters,
 };
 
 /// How often to check the leases of jobs whose time to run exceeds `LEASE_MAX`.
-const RENEWAL: Duration = Duration::from_secs(1);
+const RENEWAL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The default and maximum values of the cluster's limit on live jobs.
 const LIVE_JOBS_DEFAULT: u64 = 1_000_000;
@@ -33,7 +33,7 @@ const LIVE_JOBS_MAX: u64 = 1_000_000_000;
 
 /// Options from the command line.
 #[derive(Clone, Debug)]
-pub struct Options {
+pub struct BridgeOptions {
     /// This process's worker identity in the cluster.
     pub worker: WorkerRef,
     /// The largest body that a client may put.
@@ -45,9 +45,9 @@ pub struct Options {
     pub owns_cluster: bool,
 }
 
-pub struct Door {
-    pub options: Options,
-    pub cluster: Arc<Cluster>,
+pub struct BridgeState {
+    pub options: BridgeOptions,
+    pub cluster: Arc<Backend>,
     pub waiters: Waiters,
     pub counters: Counters,
     pub started: Instant,
@@ -56,14 +56,14 @@ pub struct Door {
     /// Whether new jobs are rejected.
     pub is_draining: AtomicBool,
     // Both locks are held only briefly, and never across an await.
-    held: Arc<Mutex<Holdings>>,
+    held: Arc<Mutex<Reservations>>,
     tubes: Mutex<Tubes>,
 }
 
 /// Counters for this process since startup.
 #[derive(Default)]
 pub struct Counters {
-    commands: [AtomicU64; Verb::ALL.len()],
+    commands: [AtomicU64; CommandName::ALL.len()],
     pub sessions: AtomicU64,
     pub connections: Gauge,
     pub producers: Gauge,
@@ -76,19 +76,19 @@ pub struct Counters {
 pub struct Gauge(AtomicU64);
 
 /// A guard that decrements a gauge when dropped.
-pub struct Counted(Arc<Door>, fn(&Counters) -> &Gauge);
+pub struct GaugeGuard(Arc<BridgeState>, fn(&Counters) -> &Gauge);
 
 /// A guard that marks a session as waiting, both globally and in each watched tube.
-pub struct InLine {
-    door: Arc<Door>,
+pub struct WaitingGuard {
+    door: Arc<BridgeState>,
     tubes: Vec<Arc<str>>,
-    _session: Counted,
+    _session: GaugeGuard,
 }
 
-impl Door {
+impl BridgeState {
     /// Must be called within a runtime.
-    pub fn new(client: Client, options: Options) -> Arc<Self> {
-        let cluster = Arc::new(Cluster::new(client, options.worker.clone()));
+    pub fn new(client: Client, options: BridgeOptions) -> Arc<Self> {
+        let cluster = Arc::new(Backend::new(client, options.worker.clone()));
         let held = Arc::default();
         let door = Arc::new(Self {
             options,
@@ -101,11 +101,11 @@ impl Door {
             held,
             tubes: Mutex::default(),
         });
-        tokio::spawn(vital(FAILURE, renew_long(Arc::clone(&door))));
+        tokio::spawn(abort_on_panic(PANIC_MESSAGE, renew_long_leases(Arc::clone(&door))));
         door
     }
 
-    pub fn held(&self) -> MutexGuard<'_, Holdings> {
+    pub fn reservations(&self) -> MutexGuard<'_, Reservations> {
         self.held.lock().expect("nothing panics under this lock")
     }
 
@@ -114,7 +114,7 @@ impl Door {
     }
 
     /// Raises the cluster's job limit to the maximum to match beanstalkd, unless an operator has changed the limit.
-    pub async fn raise_limit(&self) -> Outcome<()> {
+    pub async fn raise_job_limit(&self) -> BackendResult<()> {
         let policy: PolicyView = self.cluster.read("/v1/policy", &[]).await?;
         if policy.live_jobs_max == LIVE_JOBS_DEFAULT {
             let request = PolicyRequest { live_jobs_max: Some(LIVE_JOBS_MAX), ..PolicyRequest::default() };
@@ -124,13 +124,13 @@ impl Door {
     }
 
     /// Releases the jobs that clients held when an earlier process was killed.
-    pub async fn release_inherited(&self) -> Outcome<()> {
+    pub async fn release_inherited(&self) -> BackendResult<()> {
         loop {
-            let leased = self.cluster.leased("reserved,running").await?;
+            let leased = self.cluster.list_leased("reserved,running").await?;
             if leased.is_empty() {
                 return Ok(());
             }
-            let released = leased.into_iter().map(|(job, lease)| self.cluster.lease(calls::abandon(job, lease)));
+            let released = leased.into_iter().map(|(job, lease)| self.cluster.call_lease(calls::abandon(job, lease)));
             for outcome in futures::future::join_all(released).await {
                 outcome?;
             }
@@ -140,67 +140,71 @@ impl Door {
     /// Releases all of a session's jobs, which become ready immediately.
     pub async fn release_all(&self, session: SessionId) {
         let held = {
-            let mut holdings = self.held();
+            let mut holdings = self.reservations();
             let held = holdings.remove_all(session);
-            held.iter().for_each(|held| holdings.notes.of(held.id).abandoned += 1);
+            held.iter().for_each(|held| holdings.notes.entry(held.id).abandoned += 1);
             held
         };
-        let released = held.iter().map(|held| self.cluster.lease(calls::abandon(held.id, held.lease)));
+        let released = held.iter().map(|held| self.cluster.call_lease(calls::abandon(held.id, held.lease)));
         futures::future::join_all(released).await;
     }
 
-    pub fn count(self: &Arc<Self>, gauge: fn(&Counters) -> &Gauge) -> Counted {
+    pub fn increment_gauge(self: &Arc<Self>, gauge: fn(&Counters) -> &Gauge) -> GaugeGuard {
         gauge(&self.counters).0.fetch_add(1, Ordering::Relaxed);
-        Counted(Arc::clone(self), gauge)
+        GaugeGuard(Arc::clone(self), gauge)
     }
 }
 
 impl Counters {
-    pub fn command(&self, verb: Verb) {
+    pub fn record_command(&self, verb: CommandName) {
         self.commands[verb as usize].fetch_add(1, Ordering::Relaxed);
     }
 
-    pub fn commands(&self, verb: Verb) -> u64 {
+    pub fn command_count(&self, verb: CommandName) -> u64 {
         self.commands[verb as usize].load(Ordering::Relaxed)
     }
 }
 
 impl Gauge {
-    pub fn now(&self) -> u64 {
+    pub fn get(&self) -> u64 {
         self.0.load(Ordering::Relaxed)
     }
 }
 
-impl InLine {
-    pub fn new(door: &Arc<Door>, tubes: &[Arc<str>]) -> Self {
-        tubes.iter().for_each(|tube| door.tubes().get(tube).waiting += 1);
-        Self { _session: door.count(|counters| &counters.waiting), door: Arc::clone(door), tubes: tubes.to_vec() }
+impl WaitingGuard {
+    pub fn new(door: &Arc<BridgeState>, tubes: &[Arc<str>]) -> Self {
+        tubes.iter().for_each(|tube| door.tubes().get_or_create(tube).waiting += 1);
+        Self {
+            _session: door.increment_gauge(|counters| &counters.waiting),
+            door: Arc::clone(door),
+            tubes: tubes.to_vec(),
+        }
     }
 }
 
-impl Drop for InLine {
+impl Drop for WaitingGuard {
     fn drop(&mut self) {
-        self.tubes.iter().for_each(|tube| self.door.tubes().get(tube).waiting -= 1);
+        self.tubes.iter().for_each(|tube| self.door.tubes().get_or_create(tube).waiting -= 1);
     }
 }
 
-impl Drop for Counted {
+impl Drop for GaugeGuard {
     fn drop(&mut self) {
         self.1(&self.0.counters).0.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
 /// Renews the leases of jobs whose time to run exceeds `LEASE_MAX`, and terminates each lease when that time expires.
-async fn renew_long(door: Arc<Door>) {
+async fn renew_long_leases(door: Arc<BridgeState>) {
     loop {
-        sleep(RENEWAL).await;
+        sleep(RENEWAL_INTERVAL).await;
         let now = Instant::now();
-        let due = |held: &Held| now >= held.renewed + LEASE_MAX / 2 || now >= held.ends();
+        let due = |held: &Reservation| now >= held.renewed + LEASE_MAX / 2 || now >= held.expires_at();
         let mut items = Vec::new();
-        for held in door.held().long().filter(|held| due(held)) {
-            items.push(if now >= held.ends() { calls::lose(held) } else { calls::item(held, "touch") });
+        for held in door.reservations().long_running().filter(|held| due(held)) {
+            items.push(if now >= held.expires_at() { calls::expire(held) } else { calls::lease_item(held, "touch") });
             held.renewed = now;
         }
-        items.into_iter().for_each(|item| door.cluster.tell(item));
+        items.into_iter().for_each(|item| door.cluster.call_lease_detached(item));
     }
 }

@@ -17,18 +17,18 @@ use serde_json::Value;
 use tokio::time::Instant;
 
 use super::{
-    reservations::Note,
-    state::Door,
+    reservations::JobStats,
+    state::BridgeState,
     tubes::{DEFAULT, Tube},
 };
 use crate::{
     backend::{
-        error::Outcome,
-        job_view::{JobView, Listing, PAGE, State, ttr},
+        error::BackendResult,
+        job_view::{BeanstalkState, JobPage, JobView, PAGE_SIZE, ttr},
     },
     protocol::{
-        command::Verb,
-        response::{NOT_FOUND, Reply},
+        command::CommandName,
+        response::{CommandResult, NOT_FOUND},
     },
 };
 
@@ -43,49 +43,49 @@ const JOB_FIELDS: &str =
     "queue,priority,lease_ms,meta,received_at,changed_at,ready_at,attempts,lost,releases,buries,kicks";
 
 /// The counted commands, in output order.
-const COUNTED: [(&str, Verb); 22] = [
-    ("put", Verb::Put),
-    ("peek", Verb::PeekJob),
-    ("peek-ready", Verb::PeekReady),
-    ("peek-delayed", Verb::PeekDelayed),
-    ("peek-buried", Verb::PeekBuried),
-    ("reserve", Verb::Reserve),
-    ("reserve-with-timeout", Verb::ReserveWithTimeout),
-    ("delete", Verb::Delete),
-    ("release", Verb::Release),
-    ("use", Verb::Use),
-    ("watch", Verb::Watch),
-    ("ignore", Verb::Ignore),
-    ("bury", Verb::Bury),
-    ("kick", Verb::Kick),
-    ("touch", Verb::Touch),
-    ("stats", Verb::Stats),
-    ("stats-job", Verb::StatsJob),
-    ("stats-tube", Verb::StatsTube),
-    ("list-tubes", Verb::ListTubes),
-    ("list-tube-used", Verb::ListTubeUsed),
-    ("list-tubes-watched", Verb::ListTubesWatched),
-    ("pause-tube", Verb::PauseTube),
+const COUNTED_COMMANDS: [(&str, CommandName); 22] = [
+    ("put", CommandName::Put),
+    ("peek", CommandName::PeekJob),
+    ("peek-ready", CommandName::PeekReady),
+    ("peek-delayed", CommandName::PeekDelayed),
+    ("peek-buried", CommandName::PeekBuried),
+    ("reserve", CommandName::Reserve),
+    ("reserve-with-timeout", CommandName::ReserveWithTimeout),
+    ("delete", CommandName::Delete),
+    ("release", CommandName::Release),
+    ("use", CommandName::Use),
+    ("watch", CommandName::Watch),
+    ("ignore", CommandName::Ignore),
+    ("bury", CommandName::Bury),
+    ("kick", CommandName::Kick),
+    ("touch", CommandName::Touch),
+    ("stats", CommandName::Stats),
+    ("stats-job", CommandName::StatsJob),
+    ("stats-tube", CommandName::StatsTube),
+    ("list-tubes", CommandName::ListTubes),
+    ("list-tube-used", CommandName::ListTubeUsed),
+    ("list-tubes-watched", CommandName::ListTubesWatched),
+    ("pause-tube", CommandName::PauseTube),
 ];
 
 /// Jobs by state.
 #[derive(Clone, Copy, Default)]
-struct Counts {
+struct TubeJobCounts {
     ready: u64,
     reserved: u64,
     delayed: u64,
     buried: u64,
 }
 
-impl Counts {
-    fn of(queue: &QueueView) -> Self {
+impl TubeJobCounts {
+    fn from_queue(queue: &QueueView) -> Self {
         let mut counts = Self::default();
         for (status, count) in &queue.counts {
-            match State::of(status) {
-                Some(State::Ready) => counts.ready += count,
-                Some(State::Reserved) => counts.reserved += count,
-                Some(State::Delayed) => counts.delayed += count,
-                Some(State::Buried) => counts.buried += count,
+            match BeanstalkState::from_status(status) {
+                Some(BeanstalkState::Ready) => counts.ready += count,
+                Some(BeanstalkState::Reserved) => counts.reserved += count,
+                Some(BeanstalkState::Delayed) => counts.delayed += count,
+                Some(BeanstalkState::Buried) => counts.buried += count,
                 None => {}
             }
         }
@@ -98,9 +98,9 @@ impl Counts {
 }
 
 /// Lines of `key: value`.
-struct Yaml(String);
+struct YamlWriter(String);
 
-impl Yaml {
+impl YamlWriter {
     fn new() -> Self {
         Self("---\n".to_owned())
     }
@@ -113,7 +113,7 @@ impl Yaml {
         self.add(key, format_args!("\"{value}\""));
     }
 
-    fn jobs(&mut self, urgent: u64, counts: Counts) {
+    fn add_job_counts(&mut self, urgent: u64, counts: TubeJobCounts) {
         self.add("current-jobs-urgent", urgent);
         self.add("current-jobs-ready", counts.ready);
         self.add("current-jobs-reserved", counts.reserved);
@@ -121,47 +121,47 @@ impl Yaml {
         self.add("current-jobs-buried", counts.buried);
     }
 
-    fn answer(self) -> Bytes {
+    fn into_response(self) -> Bytes {
         format!("OK {}\r\n{}\r\n", self.0.len(), self.0).into()
     }
 }
 
 pub fn list(tubes: &[Arc<str>]) -> Bytes {
-    let mut yaml = Yaml::new();
+    let mut yaml = YamlWriter::new();
     tubes.iter().for_each(|tube| yaml.0 += &format!("- {tube}\n"));
-    yaml.answer()
+    yaml.into_response()
 }
 
-async fn queues(door: &Door) -> Outcome<QueueList> {
+async fn queues(door: &BridgeState) -> BackendResult<QueueList> {
     door.cluster.read("/v1/queues", &[]).await
 }
 
-pub async fn tubes(door: &Door) -> Reply {
+pub async fn list_tubes(door: &BridgeState) -> CommandResult {
     let queues = queues(door).await?;
     let names: Vec<Arc<str>> = door.tubes().update(&queues).iter().map(|tube| Arc::clone(&tube.name)).collect();
     Ok(list(&names))
 }
 
 /// Returns the tube and its cluster queue, if the tube exists.
-async fn find(door: &Door, name: &str) -> Outcome<Option<(Tube, QueueView)>> {
+async fn find_tube(door: &BridgeState, name: &str) -> BackendResult<Option<(Tube, QueueView)>> {
     let queues = queues(door).await?;
     let tube = door.tubes().update(&queues).iter().find(|tube| &*tube.name == name).cloned();
     let queue = queues.queues.into_iter().find(|queue| &*queue.name == name);
     Ok(tube.map(|tube| (tube, queue.unwrap_or_default())))
 }
 
-pub async fn exists(door: &Door, name: &str) -> Outcome<bool> {
-    Ok(name == DEFAULT || find(door, name).await?.is_some())
+pub async fn tube_exists(door: &BridgeState, name: &str) -> BackendResult<bool> {
+    Ok(name == DEFAULT || find_tube(door, name).await?.is_some())
 }
 
-pub async fn tube(door: &Door, name: &str) -> Reply {
-    let (tube, queue) = find(door, name).await?.ok_or(NOT_FOUND)?;
-    let counts = Counts::of(&queue);
+pub async fn tube_stats(door: &BridgeState, name: &str) -> CommandResult {
+    let (tube, queue) = find_tube(door, name).await?.ok_or(NOT_FOUND)?;
+    let counts = TubeJobCounts::from_queue(&queue);
     let ended = queue.totals.success + queue.totals.error + queue.totals.canceled;
     let (pause_s, pause_left_s) = pause_s(&tube, &queue);
-    let mut yaml = Yaml::new();
+    let mut yaml = YamlWriter::new();
     yaml.add_text("name", name);
-    yaml.jobs(urgent(door, counts, Some(name)).await?, counts);
+    yaml.add_job_counts(count_urgent(door, counts, Some(name)).await?, counts);
     yaml.add("total-jobs", counts.sum() + ended + tube.untold);
     yaml.add("current-using", tube.using);
     yaml.add("current-watching", tube.watching);
@@ -170,12 +170,12 @@ pub async fn tube(door: &Door, name: &str) -> Reply {
     yaml.add("cmd-pause-tube", tube.pauses);
     yaml.add("pause", pause_s);
     yaml.add("pause-time-left", pause_left_s);
-    Ok(yaml.answer())
+    Ok(yaml.into_response())
 }
 
 /// Returns the total and remaining pause in seconds. For a pause set by another process, only the end time is known.
 fn pause_s(tube: &Tube, queue: &QueueView) -> (u64, u64) {
-    if let Some(pause) = tube.pause() {
+    if let Some(pause) = tube.active_pause() {
         return (pause.length.as_secs(), (pause.ends - Instant::now()).as_secs());
     }
     let left_ms = queue.until.map_or(0, |until| until.0.saturating_sub(Clock::system().wall_ms()));
@@ -183,7 +183,7 @@ fn pause_s(tube: &Tube, queue: &QueueView) -> (u64, u64) {
 }
 
 /// Counts the ready jobs with a priority below `URGENT_BELOW`, in one tube or in all tubes.
-async fn urgent(door: &Door, counts: Counts, tube: Option<&str>) -> Outcome<u64> {
+async fn count_urgent(door: &BridgeState, counts: TubeJobCounts, tube: Option<&str>) -> BackendResult<u64> {
     let (mut count, mut after) = (0, None);
     for _ in 0..URGENT_PAGES_MAX {
         if counts.ready == 0 {
@@ -191,10 +191,10 @@ async fn urgent(door: &Door, counts: Counts, tube: Option<&str>) -> Outcome<u64>
         }
         let text = |text: &str| text.to_owned();
         let mut query = vec![("order", text("priority")), ("status", text("queued")), ("fields", text("priority"))];
-        query.push(("limit", PAGE.to_string()));
+        query.push(("limit", PAGE_SIZE.to_string()));
         query.extend(tube.map(|tube| ("queue", text(tube))));
         query.extend(after.map(|after| ("after", after)));
-        let page: Listing = door.cluster.read("/v1/jobs", &query).await?;
+        let page: JobPage = door.cluster.read("/v1/jobs", &query).await?;
         let found = page.jobs.iter().filter(|job| job.priority < URGENT_BELOW).count();
         count += found as u64;
         after = page.next.as_ref().and_then(Value::as_str).map(text);
@@ -215,20 +215,23 @@ struct Totals {
     submitted: u64,
 }
 
-pub async fn server(door: &Door) -> Reply {
+pub async fn server_stats(door: &BridgeState) -> CommandResult {
     let queues = queues(door).await?;
     let stats: Stats = door.cluster.read("/v1/stats", &[]).await?;
-    let counts = queues.queues.iter().map(Counts::of).fold(Counts::default(), |sum, of| Counts {
-        ready: sum.ready + of.ready,
-        reserved: sum.reserved + of.reserved,
-        delayed: sum.delayed + of.delayed,
-        buried: sum.buried + of.buried,
-    });
-    let mut yaml = Yaml::new();
-    yaml.jobs(urgent(door, counts, None).await?, counts);
-    COUNTED.iter().for_each(|(name, verb)| yaml.add(format_args!("cmd-{name}"), door.counters.commands(*verb)));
+    let counts =
+        queues.queues.iter().map(TubeJobCounts::from_queue).fold(TubeJobCounts::default(), |sum, of| TubeJobCounts {
+            ready: sum.ready + of.ready,
+            reserved: sum.reserved + of.reserved,
+            delayed: sum.delayed + of.delayed,
+            buried: sum.buried + of.buried,
+        });
+    let mut yaml = YamlWriter::new();
+    yaml.add_job_counts(count_urgent(door, counts, None).await?, counts);
+    COUNTED_COMMANDS
+        .iter()
+        .for_each(|(name, verb)| yaml.add(format_args!("cmd-{name}"), door.counters.command_count(*verb)));
     let timeouts = {
-        let mut held = door.held();
+        let mut held = door.reservations();
         held.expire_all();
         held.timeouts
     };
@@ -236,22 +239,22 @@ pub async fn server(door: &Door) -> Reply {
     yaml.add("total-jobs", stats.totals.submitted);
     yaml.add("max-job-size", door.options.job_bytes_max);
     yaml.add("current-tubes", door.tubes().update(&queues).len());
-    clients(&mut yaml, door);
-    process(&mut yaml, door);
-    Ok(yaml.answer())
+    add_client_stats(&mut yaml, door);
+    add_process_stats(&mut yaml, door);
+    Ok(yaml.into_response())
 }
 
-fn clients(yaml: &mut Yaml, door: &Door) {
+fn add_client_stats(yaml: &mut YamlWriter, door: &BridgeState) {
     let counters = &door.counters;
-    yaml.add("current-connections", counters.connections.now());
-    yaml.add("current-producers", counters.producers.now());
-    yaml.add("current-workers", counters.workers.now());
-    yaml.add("current-waiting", counters.waiting.now());
+    yaml.add("current-connections", counters.connections.get());
+    yaml.add("current-producers", counters.producers.get());
+    yaml.add("current-workers", counters.workers.get());
+    yaml.add("current-waiting", counters.waiting.get());
     yaml.add("total-connections", counters.sessions.load(Ordering::Relaxed));
 }
 
 /// Adds process statistics. The binlog fields are placeholders, because the cluster has no beanstalkd binlog.
-fn process(yaml: &mut Yaml, door: &Door) {
+fn add_process_stats(yaml: &mut YamlWriter, door: &BridgeState) {
     yaml.add("pid", std::process::id());
     yaml.add_text("version", VERSION);
     if let Ok(usage) = getrusage(UsageWho::RUSAGE_SELF) {
@@ -271,26 +274,26 @@ fn process(yaml: &mut Yaml, door: &Door) {
     }
     yaml.add("draining", door.is_draining.load(Ordering::Relaxed));
     yaml.add("id", format_args!("{:016x}", door.id));
-    yaml.add_text("hostname", &kernel("hostname"));
-    yaml.add_text("os", &kernel("version"));
+    yaml.add_text("hostname", &uname_field("hostname"));
+    yaml.add_text("os", &uname_field("version"));
     yaml.add_text("platform", std::env::consts::ARCH);
 }
 
 /// Reads a `uname` field without calling into C.
-fn kernel(name: &str) -> String {
+fn uname_field(name: &str) -> String {
     fs::read_to_string(format!("/proc/sys/kernel/{name}")).unwrap_or_default().trim_end().to_owned()
 }
 
-pub async fn job(door: &Door, id: u64) -> Reply {
+pub async fn job_stats(door: &BridgeState, id: u64) -> CommandResult {
     let job = door.cluster.job(id, JOB_FIELDS).await?.ok_or(NOT_FOUND)?;
     let state = job.state().ok_or(NOT_FOUND)?;
     let ttr = ttr(job.lease_ms, job.meta());
     let now_ms = Clock::system().wall_ms();
     let (held, note) = {
-        let held = door.held();
+        let held = door.reservations();
         (held.find(job.id).cloned(), held.notes.get(job.id))
     };
-    let mut yaml = Yaml::new();
+    let mut yaml = YamlWriter::new();
     yaml.add("id", id);
     yaml.add_text("tube", &job.queue);
     yaml.add("state", state.name());
@@ -299,12 +302,12 @@ pub async fn job(door: &Door, id: u64) -> Reply {
     yaml.add("delay", delay_s(&job, note, state));
     yaml.add("ttr", ttr.as_secs());
     let left_s = match state {
-        State::Reserved => {
+        BeanstalkState::Reserved => {
             let of_others = (job.changed_at + ttr.as_millis() as u64).saturating_sub(now_ms) / 1_000;
-            held.as_ref().map_or(of_others, |held| (held.ends() - Instant::now()).as_secs())
+            held.as_ref().map_or(of_others, |held| (held.expires_at() - Instant::now()).as_secs())
         }
-        State::Delayed => job.ready_at.unwrap_or(0).saturating_sub(now_ms) / 1_000,
-        State::Ready | State::Buried => 0,
+        BeanstalkState::Delayed => job.ready_at.unwrap_or(0).saturating_sub(now_ms) / 1_000,
+        BeanstalkState::Ready | BeanstalkState::Buried => 0,
     };
     yaml.add("time-left", left_s);
     yaml.add("file", 0);
@@ -314,13 +317,13 @@ pub async fn job(door: &Door, id: u64) -> Reply {
     yaml.add("releases", job.releases.saturating_sub(note.abandoned));
     yaml.add("buries", job.buries);
     yaml.add("kicks", job.kicks);
-    Ok(yaml.answer())
+    Ok(yaml.into_response())
 }
 
 /// The delay with which the job was put, or last released.
-fn delay_s(job: &JobView, note: Note, state: State) -> u64 {
+fn delay_s(job: &JobView, note: JobStats, state: BeanstalkState) -> u64 {
     match (state, job.ready_at) {
-        (State::Delayed, Some(ready_at)) => (ready_at.saturating_sub(job.changed_at) + 500) / 1_000,
+        (BeanstalkState::Delayed, Some(ready_at)) => (ready_at.saturating_sub(job.changed_at) + 500) / 1_000,
         _ => note.delay_s.or(job.meta().delay).unwrap_or(0).into(),
     }
 }

@@ -25,23 +25,23 @@ pub struct Tube {
     /// Deleted jobs that the cluster's totals do not count.
     pub untold: u64,
     pub pauses: u64,
-    pause: Option<Pause>,
+    pause: Option<TubePause>,
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct Pause {
+pub struct TubePause {
     pub length: Duration,
     pub ends: Instant,
 }
 
 impl Tube {
-    pub fn paused(&mut self, length: Duration) {
+    pub fn set_pause(&mut self, length: Duration) {
         self.pauses += 1;
-        self.pause = Some(Pause { length, ends: Instant::now() + length });
+        self.pause = Some(TubePause { length, ends: Instant::now() + length });
     }
 
     /// Returns the active pause, if any.
-    pub fn pause(&self) -> Option<Pause> {
+    pub fn active_pause(&self) -> Option<TubePause> {
         self.pause.filter(|pause| pause.ends > Instant::now())
     }
 }
@@ -54,7 +54,7 @@ impl Default for Tubes {
 
 impl Tubes {
     /// Returns the named tube, creating it if necessary.
-    pub fn get(&mut self, name: &str) -> &mut Tube {
+    pub fn get_or_create(&mut self, name: &str) -> &mut Tube {
         let place = self.tubes.iter().position(|tube| &*tube.name == name).unwrap_or_else(|| {
             self.tubes.push(Tube { name: name.into(), ..Tube::default() });
             self.tubes.len() - 1
@@ -75,7 +75,7 @@ impl Tubes {
             }
         }
         for queue in queues.queues.iter().filter(|queue| live_jobs(queue) > 0) {
-            self.get(&queue.name);
+            self.get_or_create(&queue.name);
         }
         &self.tubes
     }
@@ -102,10 +102,10 @@ mod tests {
     fn tube_exists_while_it_has_clients_or_jobs() {
         let mut tubes = Tubes::default();
         let names = |tubes: &[Tube]| tubes.iter().map(|tube| tube.name.to_string()).collect::<Vec<_>>();
-        tubes.get("w").watching += 1;
-        tubes.get("u").using += 1;
+        tubes.get_or_create("w").watching += 1;
+        tubes.get_or_create("u").using += 1;
         assert_eq!(names(tubes.update(&queues(&["a", "default"]))), ["default", "w", "u", "a"]);
-        tubes.get("w").watching -= 1;
+        tubes.get_or_create("w").watching -= 1;
         assert_eq!(names(tubes.update(&queues(&["a"]))), ["default", "a", "u"]);
         assert_eq!(names(tubes.update(&queues(&[]))), ["default", "u"]);
     }

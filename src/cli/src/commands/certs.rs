@@ -6,15 +6,15 @@ use clap::Subcommand;
 use raftq_common::{
     clock::Clock,
     tls::{
-        Authorities, Certificate, Credentials, PortFiles, TlsError,
-        cert_dir::{self, Renewed},
+        CertificateInfo, ClusterCas, Credentials, PortFiles, TlsError,
+        cert_dir::{self, RenewalScope},
     },
 };
 use serde_json::{Value, json};
 
 use crate::{
-    error::{Exit, Failure, Outcome},
-    output::Output,
+    error::{CliError, CliResult, ExitKind},
+    output::Console,
     parse::units,
 };
 
@@ -30,7 +30,7 @@ enum CertsCommand {
     #[command(after_help = "Examples:\n  raftq certs init ca --name prod")]
     Init {
         /// The directory to write them to
-        #[arg(value_parser = units::path())]
+        #[arg(value_parser = units::parse_path())]
         directory: PathBuf,
         /// A name for the cluster. It becomes a part of the certificates
         #[arg(long, value_name = "NAME", default_value = "raftq")]
@@ -46,13 +46,13 @@ enum CertsCommand {
         #[arg(value_parser = clap::value_parser!(u64).range(1..))]
         id: u64,
         /// The directory of the CAs
-        #[arg(long, value_name = "DIR", value_parser = units::path())]
+        #[arg(long, value_name = "DIR", value_parser = units::parse_path())]
         ca: PathBuf,
         /// A name or address by which clients ask this node. May be repeated
         #[arg(long, value_name = "HOST", value_delimiter = ',')]
         host: Vec<String>,
         /// The directory to write them to
-        #[arg(long, value_name = "DIR", value_parser = units::path())]
+        #[arg(long, value_name = "DIR", value_parser = units::parse_path())]
         out: PathBuf,
     },
     /// Replace certificates that end within 90 days
@@ -60,10 +60,10 @@ enum CertsCommand {
                             raftq certs renew --ca ca --host 10.0.0.33 node3")]
     Renew {
         /// The directory of the CAs
-        #[arg(long, value_name = "DIR", value_parser = units::path())]
+        #[arg(long, value_name = "DIR", value_parser = units::parse_path())]
         ca: PathBuf,
         /// The directories of the nodes
-        #[arg(required = true, value_name = "DIR", value_parser = units::path())]
+        #[arg(required = true, value_name = "DIR", value_parser = units::parse_path())]
         nodes: Vec<PathBuf>,
         /// Replace all certificates, whenever they end
         #[arg(long)]
@@ -76,42 +76,42 @@ enum CertsCommand {
     #[command(after_help = "Examples:\n  raftq certs show node1")]
     Show {
         /// The directory of a node or of the CAs
-        #[arg(value_parser = units::path())]
+        #[arg(value_parser = units::parse_path())]
         directory: PathBuf,
     },
 }
 
-impl From<TlsError> for Failure {
+impl From<TlsError> for CliError {
     fn from(error: TlsError) -> Self {
-        Failure::usage(error.to_string())
+        CliError::usage(error.to_string())
     }
 }
 
-pub fn run(output: Output, args: CertsArgs) -> Outcome {
+pub fn run(output: Console, args: CertsArgs) -> CliResult {
     let now = Clock::system().wall_ms() / 1000;
     match args.what {
         CertsCommand::Init { directory, name, only_for } => {
-            let authorities = Authorities::found(&name, only_for.as_deref(), now)?;
+            let authorities = ClusterCas::generate(&name, only_for.as_deref(), now)?;
             cert_dir::write_authorities(&directory, &authorities)?;
             output.note(&format!(
                 "anyone with the keys in {} can join the cluster: don't copy them to the nodes",
                 directory.display()
             ));
-            Ok(Exit::Ok)
+            Ok(ExitKind::Ok)
         }
         CertsCommand::Node { id, ca, host, out } => {
             let authorities = cert_dir::read_authorities(&ca)?;
             cert_dir::write_node(&out, &authorities.sign_node(id, &host, now)?, &authorities)?;
-            Ok(Exit::Ok)
+            Ok(ExitKind::Ok)
         }
         CertsCommand::Renew { ca, nodes, all, host } => {
             if !host.is_empty() && nodes.len() > 1 {
-                return Err(Failure::usage("--host changes one node at a time; give only its directory"));
+                return Err(CliError::usage("--host changes one node at a time; give only its directory"));
             }
             let which = match () {
-                () if all => Renewed::All,
-                () if host.is_empty() => Renewed::EndingSoon,
-                () => Renewed::WithHosts(&host),
+                () if all => RenewalScope::All,
+                () if host.is_empty() => RenewalScope::ExpiringSoon,
+                () => RenewalScope::WithHosts(&host),
             };
             renew(output, &ca, &nodes, which, now)
         }
@@ -119,7 +119,7 @@ pub fn run(output: Output, args: CertsArgs) -> Outcome {
     }
 }
 
-fn renew(output: Output, ca: &Path, nodes: &[PathBuf], which: Renewed<'_>, now: u64) -> Outcome {
+fn renew(output: Console, ca: &Path, nodes: &[PathBuf], which: RenewalScope<'_>, now: u64) -> CliResult {
     let authorities = cert_dir::read_authorities(ca)?;
     for node in nodes {
         let renewed = cert_dir::renew_node(node, &authorities, which, now)?;
@@ -133,35 +133,35 @@ fn renew(output: Output, ca: &Path, nodes: &[PathBuf], which: Renewed<'_>, now: 
             ));
         }
     }
-    Ok(Exit::Ok)
+    Ok(ExitKind::Ok)
 }
 
 const FILES: [&str; 4] = ["peer.pem", "api.pem", "peer-ca.pem", "api-ca.pem"];
 const FIELDS: [&str; 5] = ["file", "for", "signed_by", "ends_at", "days_left"];
 
-fn show(output: Output, directory: &Path, now: u64) -> Outcome {
+fn show(output: Console, directory: &Path, now: u64) -> CliResult {
     let found = FILES.iter().filter(|name| directory.join(name).exists());
     let found: Result<Vec<Value>, TlsError> =
         found.map(|name| Ok(row(name, &cert_dir::read_certificate(&directory.join(name))?, now))).collect();
     let found = found?;
     if found.is_empty() {
-        return Err(Failure::usage(format!(
+        return Err(CliError::usage(format!(
             "there are no certificates in {}: none of {}",
             directory.display(),
             FILES.join(", ")
         )));
     }
     // A directory of CAs has no certificate that a node could use.
-    let ports = ["peer", "api"].map(|port| PortFiles::within(directory, port));
+    let ports = ["peer", "api"].map(|port| PortFiles::in_directory(directory, port));
     let used = ports.iter().filter(|files| files.certificate.exists());
     let problems: Vec<String> =
         used.filter_map(|files| Credentials::load(files, now).err()).map(|error| error.to_string()).collect();
     output.listing(&FIELDS, &json!({ "certificates": found, "problems": problems }), "certificates")?;
     problems.iter().for_each(|problem| output.note(problem));
-    Ok(Exit::ok_if(problems.is_empty()))
+    Ok(ExitKind::ok_if(problems.is_empty()))
 }
 
-fn row(file: &str, certificate: &Certificate, now: u64) -> Value {
+fn row(file: &str, certificate: &CertificateInfo, now: u64) -> Value {
     let names =
         if certificate.names.is_empty() { vec![certificate.subject.clone()] } else { certificate.names.clone() };
     json!({

@@ -9,10 +9,10 @@ use serde::Deserialize;
 use serde_json::json;
 use tokio::time::Instant;
 
-use super::wait::blockers::{Holds, TELL_AGAIN};
+use super::wait::blockers::{BlockerReporter, REPORT_INTERVAL};
 use crate::{
-    context::{Context, POLL_INTERVAL},
-    error::{Exit, Failure, Outcome},
+    context::{CliContext, POLL_INTERVAL},
+    error::{CliError, CliResult, ExitKind},
     parse::units,
 };
 
@@ -30,7 +30,7 @@ enum DrainCommand {
     )]
     On {
         /// The reason, which is shown with each refused submission
-        #[arg(long, value_name = "TEXT", value_parser = units::reason)]
+        #[arg(long, value_name = "TEXT", value_parser = units::parse_reason)]
         reason: Option<String>,
         /// Wait until no job waits or runs any more. Prints how long that may take and what holds jobs back. Failed
         /// jobs do not count
@@ -43,29 +43,29 @@ enum DrainCommand {
     Status,
 }
 
-pub async fn run(context: &Context, args: DrainArgs) -> Outcome {
+pub async fn run(context: &CliContext, args: DrainArgs) -> CliResult {
     let (view, waits) = match args.what {
         DrainCommand::Status => (context.read("/v1/drain", &[]).await?, false),
-        DrainCommand::On { reason, wait } => (set(context, true, reason).await?, wait),
-        DrainCommand::Off => (set(context, false, None).await?, false),
+        DrainCommand::On { reason, wait } => (set_drain(context, true, reason).await?, wait),
+        DrainCommand::Off => (set_drain(context, false, None).await?, false),
     };
     print(context, &view)?;
-    if waits { until_done(context).await } else { Ok(Exit::Ok) }
+    if waits { wait_until_drained(context).await } else { Ok(ExitKind::Ok) }
 }
 
-async fn set(context: &Context, drained: bool, reason: Option<String>) -> Result<DrainView, Failure> {
+async fn set_drain(context: &CliContext, drained: bool, reason: Option<String>) -> Result<DrainView, CliError> {
     let request = DrainRequest { drained, reason: reason.map(Into::into) };
     context.write(Method::PUT, "/v1/drain", &request).await
 }
 
-fn print(context: &Context, view: &DrainView) -> Result<(), Failure> {
+fn print(context: &CliContext, view: &DrainView) -> Result<(), CliError> {
     if context.output.is_json() {
         return Ok(context.output.json(&json!(view))?);
     }
     let mut record = vec![("drained", view.drained.to_string())];
     record.extend(view.by.as_ref().map(|by| ("by", by.to_string())));
     record.extend(view.reason.as_ref().map(|reason| ("reason", reason.to_string())));
-    record.extend(view.since.map(|since| ("since", units::show_time(since.0))));
+    record.extend(view.since.map(|since| ("since", units::format_time(since.0))));
     Ok(context.output.record(&record)?)
 }
 
@@ -79,39 +79,39 @@ struct Stats {
 }
 
 /// Polls the job counts instead of each job, as `raftq wait` does. Each poll is one read for any number of jobs.
-async fn until_done(context: &Context) -> Outcome {
-    let (mut told, mut tell_at, mut holds) = (None, Instant::now(), Holds::default());
+async fn wait_until_drained(context: &CliContext) -> CliResult {
+    let (mut told, mut tell_at, mut holds) = (None, Instant::now(), BlockerReporter::default());
     loop {
         let stats: Stats = context.read("/v1/stats", &[]).await?;
-        let left = stats.left();
+        let left = stats.remaining();
         if left == 0 {
-            return Ok(Exit::Ok);
+            return Ok(ExitKind::Ok);
         }
         if Instant::now() >= tell_at {
             if told != Some(left) {
-                context.output.note(&stats.sentence());
+                context.output.note(&stats.describe());
             }
-            holds.tell(context).await?;
-            (told, tell_at) = (Some(left), Instant::now() + TELL_AGAIN);
+            holds.report(context).await?;
+            (told, tell_at) = (Some(left), Instant::now() + REPORT_INTERVAL);
         }
         if !context.pause_before_next(POLL_INTERVAL).await {
-            return Err(Failure::TimedOut(format!("{left} jobs are not done; the queue stays drained")));
+            return Err(CliError::TimedOut(format!("{left} jobs are not done; the queue stays drained")));
         }
     }
 }
 
 impl Stats {
     /// Counts the waiting and running jobs, excluding buried jobs.
-    fn left(&self) -> u64 {
+    fn remaining(&self) -> u64 {
         self.live.iter().filter(|(status, _)| *status != "buried").map(|(_, count)| count).sum()
     }
 
     /// Describes the remaining jobs. Includes buried jobs, because blocked jobs may depend on them.
-    fn sentence(&self) -> String {
+    fn describe(&self) -> String {
         let counts = self.live.iter().filter(|(_, count)| **count > 0);
         let counts: Vec<String> = counts.map(|(status, count)| format!("{count} {status}")).collect();
         let etc =
-            self.etc_ms.map(|ms| format!("; about {} at this rate", units::show_duration(Duration::from_millis(ms))));
+            self.etc_ms.map(|ms| format!("; about {} at this rate", units::format_duration(Duration::from_millis(ms))));
         format!("{}{}", counts.join(", "), etc.unwrap_or_default())
     }
 }
@@ -125,7 +125,7 @@ mod tests {
         let live = [("buried", 2), ("queued", 40), ("reserved", 0), ("running", 3)];
         let live: BTreeMap<String, u64> = live.map(|(status, count)| (status.to_owned(), count)).into();
         let stats = Stats { live, etc_ms: Some(250_000) };
-        assert_eq!(stats.left(), 43);
-        assert_eq!(stats.sentence(), "2 buried, 40 queued, 3 running; about 4m10s at this rate");
+        assert_eq!(stats.remaining(), 43);
+        assert_eq!(stats.describe(), "2 buried, 40 queued, 3 running; about 4m10s at this rate");
     }
 }

@@ -11,29 +11,30 @@ use futures::TryStreamExt;
 use raftq_api::{ErrorBody, JobId, LeaseItem, LeasesAnswer, LeasesRequest};
 use raftq_client::{Method, path_segment};
 use raftq_common::clock::Clock;
-use raftq_worker::Reason;
+use raftq_worker::FailureReason;
 use serde_json::{Value, json};
 
 use crate::{
-    context::Context,
-    error::{Exit, Failure, Outcome},
+    context::CliContext,
+    error::{CliError, CliResult, ExitKind},
     parse::units,
 };
-use raftq_worker::remote::EXPIRES_MS;
+use raftq_worker::remote::TTL_MS;
 
 /// Limits the size of a single log entry.
 const JOBS_PER_CALL: usize = 500;
 
-pub async fn forget(context: &Context, worker: &str, force: bool) -> Outcome {
-    let entry = entry(context, worker).await?;
+pub async fn evict_worker(context: &CliContext, worker: &str, force: bool) -> CliResult {
+    let entry = registry_entry(context, worker).await?;
     // Never revoke the leases of a node's pool, because the node knows whether it is the leader.
     let is_pool = entry.as_ref().is_some_and(|entry| entry["expires_in_ms"].is_null());
-    let Held { items: held, heard_at } = if is_pool { Held::default() } else { held(context, worker).await? };
+    let WorkerLeases { items: held, heard_at } =
+        if is_pool { WorkerLeases::default() } else { fetch_worker_leases(context, worker).await? };
     if !held.is_empty()
         && !force
-        && let Some(wait_ms) = may_live_ms(entry.as_ref(), heard_at, Clock::system().wall_ms())
+        && let Some(wait_ms) = remaining_liveness_ms(entry.as_ref(), heard_at, Clock::system().wall_ms())
     {
-        return Err(Failure::Refused(may_live(worker, wait_ms, held.len())));
+        return Err(CliError::Rejected(still_alive_error(worker, wait_ms, held.len())));
     }
     let lost = end_leases(context, worker, held).await?;
     if entry.is_some() || lost.is_empty() {
@@ -41,15 +42,15 @@ pub async fn forget(context: &Context, worker: &str, force: bool) -> Outcome {
         let removed: Value = context.write(Method::DELETE, &path, &json!({})).await?;
         if lost.is_empty() {
             context.output.document(&removed)?;
-            return Ok(Exit::Ok);
+            return Ok(ExitKind::Ok);
         }
     }
     context.output.document(&json!({ "id": worker, "removed": entry.is_some(), "lost": lost }))?;
-    Ok(Exit::Ok)
+    Ok(ExitKind::Ok)
 }
 
 /// The worker's entry in the registry, if there is one.
-async fn entry(context: &Context, worker: &str) -> Result<Option<Value>, Failure> {
+async fn registry_entry(context: &CliContext, worker: &str) -> Result<Option<Value>, CliError> {
     let mut answer: Value = context.read("/v1/workers", &[]).await?;
     let workers = answer["workers"].as_array_mut().map(std::mem::take).unwrap_or_default();
     Ok(workers.into_iter().find(|entry| entry["id"] == worker))
@@ -57,7 +58,7 @@ async fn entry(context: &Context, worker: &str) -> Result<Option<Value>, Failure
 
 /// A worker's leases.
 #[derive(Default)]
-struct Held {
+struct WorkerLeases {
     /// The calls that revoke the currently known leases.
     items: Vec<LeaseItem>,
     /// When the worker last claimed a job or renewed a lease. Older nodes do not report this time.
@@ -65,19 +66,19 @@ struct Held {
 }
 
 /// Returns how much longer the worker is presumed alive, or `None` if the worker is presumed dead.
-fn may_live_ms(entry: Option<&Value>, heard_at: Option<u64>, now: u64) -> Option<u64> {
+fn remaining_liveness_ms(entry: Option<&Value>, heard_at: Option<u64>, now: u64) -> Option<u64> {
     let by_entry = entry.map(|entry| entry["expires_in_ms"].as_u64().unwrap_or(0));
-    let by_lease = heard_at.map(|at| EXPIRES_MS.saturating_sub(now.saturating_sub(at))).filter(|wait| *wait > 0);
+    let by_lease = heard_at.map(|at| TTL_MS.saturating_sub(now.saturating_sub(at))).filter(|wait| *wait > 0);
     by_entry.max(by_lease)
 }
 
-async fn held(context: &Context, worker: &str) -> Result<Held, Failure> {
-    let mut held = Held::default();
+async fn fetch_worker_leases(context: &CliContext, worker: &str) -> Result<WorkerLeases, CliError> {
+    let mut held = WorkerLeases::default();
     // Ops can contain output, so use small pages.
     let query = vec![("worker", worker.to_owned()), ("fields", "id,ops".to_owned()), ("limit", "100".to_owned())];
-    let mut pages = pin!(context.jobs::<Value>(query));
+    let mut pages = pin!(context.list_jobs::<Value>(query));
     while let Some(jobs) = pages.try_next().await? {
-        held.items.extend(jobs.iter().filter_map(|job| lost(worker, job)));
+        held.items.extend(jobs.iter().filter_map(|job| lost_lease_item(worker, job)));
         let ops = jobs.iter().filter_map(|job| job["ops"].as_array()).flatten().filter(|op| op["worker"] == worker);
         held.heard_at = held.heard_at.max(ops.filter_map(|op| op["heard_at"].as_u64()).max());
     }
@@ -85,7 +86,7 @@ async fn held(context: &Context, worker: &str) -> Result<Held, Failure> {
 }
 
 /// Builds the call that revokes one lease. A reserved job has not run, so its release is not a lost attempt.
-fn lost(worker: &str, job: &Value) -> Option<LeaseItem> {
+fn lost_lease_item(worker: &str, job: &Value) -> Option<LeaseItem> {
     let op = job["ops"].as_array()?.iter().find(|op| op["worker"] == worker)?;
     let (job, lease) = (JobId(job["id"].as_u64()?), serde_json::from_value(op["lease"].clone()).ok()?);
     let error = format!("worker {worker} has gone for good, as an operator says");
@@ -98,7 +99,7 @@ fn lost(worker: &str, job: &Value) -> Option<LeaseItem> {
             lease,
             verb: "finish".into(),
             outcome: Some("failure".into()),
-            fail_reason: Some(Reason::LostContact.as_str().into()),
+            fail_reason: Some(FailureReason::LostContact.as_str().into()),
             error: Some(error.into()),
             ..LeaseItem::default()
         },
@@ -106,7 +107,7 @@ fn lost(worker: &str, job: &Value) -> Option<LeaseItem> {
 }
 
 /// Revokes the leases and returns the affected jobs. Skips jobs whose lease has changed since the lookup.
-async fn end_leases(context: &Context, worker: &str, items: Vec<LeaseItem>) -> Result<Vec<JobId>, Failure> {
+async fn end_leases(context: &CliContext, worker: &str, items: Vec<LeaseItem>) -> Result<Vec<JobId>, CliError> {
     let mut lost = Vec::new();
     for chunk in items.chunks(JOBS_PER_CALL) {
         let request = LeasesRequest { items: chunk.to_vec(), claim: None };
@@ -115,24 +116,25 @@ async fn end_leases(context: &Context, worker: &str, items: Vec<LeaseItem>) -> R
         lost.extend(ended.map(|(item, _)| item.job));
     }
     if !lost.is_empty() {
-        context
-            .output
-            .note(&format!("{} taken from {worker}; they run elsewhere, if they may run again", jobs(lost.len())));
+        context.output.note(&format!(
+            "{} taken from {worker}; they run elsewhere, if they may run again",
+            format_job_count(lost.len())
+        ));
     }
     Ok(lost)
 }
 
-fn may_live(worker: &str, wait_ms: u64, held: usize) -> ErrorBody {
+fn still_alive_error(worker: &str, wait_ms: u64, held: usize) -> ErrorBody {
     let message = format!(
         "{worker} holds {} and was heard from recently, so it may still be working: try again in {}, or add --force if it is \
          gone for good",
-        jobs(held),
-        units::show_duration(Duration::from_secs(wait_ms.div_ceil(1000)))
+        format_job_count(held),
+        units::format_duration(Duration::from_secs(wait_ms.div_ceil(1000)))
     );
     ErrorBody::new("conflict", message).with("held", held)
 }
 
-fn jobs(count: usize) -> String {
+fn format_job_count(count: usize) -> String {
     if count == 1 { "1 job".to_owned() } else { format!("{count} jobs") }
 }
 
@@ -147,16 +149,16 @@ mod tests {
         let silent_for = |ms: u64| Some(now - ms);
         for (entry, heard_at, wait_ms) in [
             (None, None, None),
-            (None, silent_for(0), Some(EXPIRES_MS)),
-            (None, silent_for(EXPIRES_MS - 1), Some(1)),
-            (None, silent_for(EXPIRES_MS), None),
+            (None, silent_for(0), Some(TTL_MS)),
+            (None, silent_for(TTL_MS - 1), Some(1)),
+            (None, silent_for(TTL_MS), None),
             (Some(entry(5_000)), None, Some(5_000)),
-            (Some(entry(5_000)), silent_for(EXPIRES_MS), Some(5_000)),
-            (Some(entry(5_000)), silent_for(EXPIRES_MS - 9_000), Some(9_000)),
+            (Some(entry(5_000)), silent_for(TTL_MS), Some(5_000)),
+            (Some(entry(5_000)), silent_for(TTL_MS - 9_000), Some(9_000)),
             // The node's clock is ahead of the local clock.
-            (None, Some(now + 5_000), Some(EXPIRES_MS)),
+            (None, Some(now + 5_000), Some(TTL_MS)),
         ] {
-            assert_eq!(may_live_ms(entry.as_ref(), heard_at, now), wait_ms, "{entry:?}, {heard_at:?}");
+            assert_eq!(remaining_liveness_ms(entry.as_ref(), heard_at, now), wait_ms, "{entry:?}, {heard_at:?}");
         }
     }
 }

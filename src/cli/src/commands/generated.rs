@@ -10,8 +10,8 @@ use clap_mangen::{
 
 use crate::{
     Cli,
-    error::{Exit, Failure, Outcome},
-    output::Output,
+    error::{CliError, CliResult, ExitKind},
+    output::Console,
     parse::{completion, units},
 };
 
@@ -24,57 +24,57 @@ pub struct CompletionsArgs {
 #[derive(Debug, clap::Args)]
 pub struct ManArgs {
     /// The directory for the pages, which is made if it is not there
-    #[arg(value_name = "DIR", value_parser = units::path())]
+    #[arg(value_name = "DIR", value_parser = units::parse_path())]
     directory: PathBuf,
 }
 
-pub fn completions(output: Output, args: CompletionsArgs) -> Outcome {
+pub fn completions(output: Console, args: CompletionsArgs) -> CliResult {
     output.raw(&completion::script(args.shell)?)?;
-    Ok(Exit::Ok)
+    Ok(ExitKind::Ok)
 }
 
 /// Writes `raftq.1`, and a page such as `raftq-cluster-status.1` for each command below it.
-pub fn man(args: ManArgs) -> Outcome {
+pub fn man(args: ManArgs) -> CliResult {
     let directory = &args.directory;
-    let unwritable = |error| Failure::usage(format!("{} cannot be written: {error}", directory.display()));
+    let unwritable = |error| CliError::usage(format!("{} cannot be written: {error}", directory.display()));
     std::fs::create_dir_all(directory).map_err(unwritable)?;
-    for command in shown(tree()) {
+    for command in visible_commands(command_tree()) {
         let man = Man::new(command.clone()).source(concat!("raftq ", env!("CARGO_PKG_VERSION")));
-        std::fs::write(directory.join(man.get_filename()), page(&man, &command)).map_err(unwritable)?;
+        std::fs::write(directory.join(man.get_filename()), render_man_page(&man, &command)).map_err(unwritable)?;
     }
-    Ok(Exit::Ok)
+    Ok(ExitKind::Ok)
 }
 
-fn tree() -> Command {
+fn command_tree() -> Command {
     let mut tree = Cli::command().disable_help_subcommand(true);
     tree.build();
     tree
 }
 
 /// Returns the command and all of its visible subcommands, recursively.
-fn shown(command: Command) -> Vec<Command> {
+fn visible_commands(command: Command) -> Vec<Command> {
     let below: Vec<_> = command.get_subcommands().filter(|below| !below.is_hide_set()).cloned().collect();
-    std::iter::once(command).chain(below.into_iter().flat_map(shown)).collect()
+    std::iter::once(command).chain(below.into_iter().flat_map(visible_commands)).collect()
 }
 
 /// Renders a page with clap_mangen's sections where they are suitable. Its synopsis lists every flag, and its last
 /// section joins the lines of examples.
-fn page(man: &Man, command: &Command) -> Vec<u8> {
+fn render_man_page(man: &Man, command: &Command) -> Vec<u8> {
     let mut page = Vec::new();
     let written = man.render_title(&mut page).and_then(|()| man.render_name_section(&mut page));
     written.expect("memory can be written to");
     let mut text = Roff::new();
     text.control("SH", ["SYNOPSIS"]);
     let usage = command.clone().render_usage().to_string();
-    as_written(&mut text, usage.trim_start_matches("Usage:").trim_start());
+    preformatted(&mut text, usage.trim_start_matches("Usage:").trim_start());
     text.control("SH", ["DESCRIPTION"]);
-    if is_written_by_hand(command) {
-        as_written(&mut text, &command.clone().render_help().to_string());
+    if has_custom_help(command) {
+        preformatted(&mut text, &command.clone().render_help().to_string());
     } else {
         text.text([roman(command.get_about().map(ToString::to_string).unwrap_or_default())]);
     }
     text.to_writer(&mut page).expect("memory can be written to");
-    if !is_written_by_hand(command) {
+    if !has_custom_help(command) {
         man.render_options_section(&mut page).expect("memory can be written to");
     }
     if command.get_subcommands().any(|below| !below.is_hide_set()) {
@@ -87,12 +87,12 @@ fn page(man: &Man, command: &Command) -> Vec<u8> {
 }
 
 /// Returns whether the command has handwritten help, which explains the flags in a table instead of individually.
-fn is_written_by_hand(command: &Command) -> bool {
+fn has_custom_help(command: &Command) -> bool {
     command.get_arguments().any(|argument| !argument.is_hide_set() && argument.get_help().is_none())
 }
 
 /// Keeps the line breaks.
-fn as_written(roff: &mut Roff, text: &str) {
+fn preformatted(roff: &mut Roff, text: &str) {
     roff.control("nf", []);
     for line in text.lines() {
         roff.text([roman(line)]);
@@ -108,7 +108,7 @@ fn notes(text: &str) -> Roff {
         if line.is_empty() {
             roff.control("PP", []);
         } else if line.starts_with("  ") {
-            as_written(&mut roff, line);
+            preformatted(&mut roff, line);
         } else {
             roff.text([roman(line)]);
         }
@@ -123,10 +123,10 @@ mod tests {
     /// Handwritten help can refer to another page for some flags.
     #[test]
     fn each_shown_command_has_a_page_with_its_flags() {
-        let commands = shown(tree());
+        let commands = visible_commands(command_tree());
         assert!(commands.len() > 40, "{}", commands.len());
-        for command in commands.into_iter().filter(|command| !is_written_by_hand(command)) {
-            let page = page(&Man::new(command.clone()), &command);
+        for command in commands.into_iter().filter(|command| !has_custom_help(command)) {
+            let page = render_man_page(&Man::new(command.clone()), &command);
             let page = String::from_utf8(page).expect("text").replace("\\-", "-");
             for flag in command.get_arguments().filter(|flag| !flag.is_hide_set()).filter_map(clap::Arg::get_long) {
                 let is_said = page.contains(&format!("--{flag}")) || flag == "help" || flag == "version";

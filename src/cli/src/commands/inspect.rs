@@ -5,18 +5,18 @@ use serde_json::{Value, json};
 
 use super::{evict_worker, wait::blockers};
 use crate::{
-    context::Context,
-    error::{Exit, Failure, Outcome},
-    output::{self, format::distance},
-    parse::units::{self, Ids},
-    requests::job_json::{self, Job},
+    context::CliContext,
+    error::{CliError, CliResult, ExitKind},
+    output::{self, format::relative_time},
+    parse::units::{self, IdRange},
+    requests::job_json::{self, JobJson},
 };
 
 #[derive(Debug, clap::Args)]
 pub struct WhyArgs {
     /// Job ids, or ranges: 17 20-29
     #[arg(required = true, value_name = "ID")]
-    ids: Vec<Ids>,
+    ids: Vec<IdRange>,
 }
 
 #[derive(Debug, clap::Args)]
@@ -36,7 +36,7 @@ pub struct EventsArgs {
 pub struct WorkersArgs {
     /// Remove this worker, which must be gone for good, and give its jobs to others. A worker that is alive registers
     /// again
-    #[arg(long, value_name = "ID", value_parser = units::name)]
+    #[arg(long, value_name = "ID", value_parser = units::parse_name)]
     forget: Option<String>,
     /// Take the worker's jobs even if it was heard of not long ago
     #[arg(long, requires = "forget")]
@@ -44,12 +44,12 @@ pub struct WorkersArgs {
 }
 
 /// Prints why a job is not running.
-pub async fn why(context: &Context, args: WhyArgs) -> Outcome {
+pub async fn why(context: &CliContext, args: WhyArgs) -> CliResult {
     let ids: Vec<u64> = args.ids.iter().flat_map(|ids| ids.iter()).collect();
     if let [id] = ids[..] {
-        return why_one(context, id, "").await.map(|()| Exit::Ok);
+        return why_one(context, id, "").await.map(|()| ExitKind::Ok);
     }
-    let mut exit = Exit::Ok;
+    let mut exit = ExitKind::Ok;
     for id in ids {
         if let Err(failure) = why_one(context, id, &format!("{id} ")).await {
             context.output.error(failure.body());
@@ -60,46 +60,48 @@ pub async fn why(context: &Context, args: WhyArgs) -> Outcome {
 }
 
 /// Prints the reasons for one job, with `name` as the prefix of each line.
-async fn why_one(context: &Context, id: u64, name: &str) -> Result<(), Failure> {
+async fn why_one(context: &CliContext, id: u64, name: &str) -> Result<(), CliError> {
     let answer: Value = context.read(&format!("/v1/jobs/{id}/why"), &[]).await?;
     if context.output.is_json() {
         return Ok(context.output.json(&answer)?);
     }
     let reasons = answer["why"].as_array().map_or(&[][..], Vec::as_slice);
-    let status = output::cell("status", &answer["status"]);
+    let status = output::format_cell("status", &answer["status"]);
     let mut due = match answer["ready_at"].as_u64() {
-        Some(at) => format!("; due {}", units::show_time(at)),
+        Some(at) => format!("; due {}", units::format_time(at)),
         None => String::new(),
     };
     // The due time belongs to the first reason, which is what the job waits for.
-    let plain = |reason| format!("{status}: {}{}", output::cell("why", reason), std::mem::take(&mut due));
+    let plain = |reason| format!("{status}: {}{}", output::format_cell("why", reason), std::mem::take(&mut due));
     let lines: Vec<String> = match context.output.is_terminal() {
-        true => for_people(&answer, &called(context, &answer).await, context.output.look().now),
+        true => {
+            terminal_explanation(&answer, &status_label(context, &answer).await, context.output.render_context().now)
+        }
         false => reasons.iter().map(plain).collect(),
     };
     lines.iter().try_for_each(|line| context.output.line(&format!("{name}{line}")))?;
     // Use a note, because standard output must stay compatible with the first release.
-    for blocker in Job(answer).blocked_by_buried() {
-        context.output.note(&blockers::waits_for_buried(id, blocker));
+    for blocker in JobJson(answer).blocked_by_buried() {
+        context.output.note(&blockers::buried_blocker_message(id, blocker));
     }
     Ok(())
 }
 
 /// Returns the state as `raftq list` shows it. The response does not distinguish failed jobs from jobs on hold.
-async fn called(context: &Context, answer: &Value) -> String {
+async fn status_label(context: &CliContext, answer: &Value) -> String {
     let read = match answer["status"] == "buried" {
         true => context.read(&format!("/v1/jobs/{}", answer["id"]), &[("fields", "status,held_by".to_owned())]).await,
         false => Ok(Value::Null),
     };
     let job = read.ok().filter(|job: &Value| job["status"] == answer["status"]);
-    job_json::state(job.as_ref().unwrap_or(answer)).to_owned()
+    job_json::display_status(job.as_ref().unwrap_or(answer)).to_owned()
 }
 
 /// Formats the reasons for a terminal. Piped output stays compatible with the first release.
-fn for_people(answer: &Value, state: &str, now: u64) -> Vec<String> {
+fn terminal_explanation(answer: &Value, state: &str, now: u64) -> Vec<String> {
     let reasons = answer["why"].as_array().map_or(&[][..], Vec::as_slice).iter().filter_map(Value::as_str);
     let due = answer["ready_at"].as_u64();
-    let start = due.map(|at| format!("starts at {}, {}", units::show_time(at), distance(at, now)));
+    let start = due.map(|at| format!("starts at {}, {}", units::format_time(at), relative_time(at, now)));
     // The due time replaces the first reason, which is less specific.
     let others =
         reasons.skip(usize::from(due.is_some())).map(|reason| match reason.strip_prefix("its last attempt failed: ") {
@@ -115,9 +117,9 @@ fn for_people(answer: &Value, state: &str, now: u64) -> Vec<String> {
 
 const WORKER_FIELDS: [&str; 7] = ["id", "kind", "host", "version", "slots", "last_seen_at", "held"];
 
-pub async fn workers(context: &Context, args: WorkersArgs) -> Outcome {
+pub async fn workers(context: &CliContext, args: WorkersArgs) -> CliResult {
     if let Some(id) = &args.forget {
-        return evict_worker::forget(context, id, args.force).await;
+        return evict_worker::evict_worker(context, id, args.force).await;
     }
     let answer: Value = context.read("/v1/workers", &[]).await?;
     context.output.listing(&WORKER_FIELDS, &answer, "workers")?;
@@ -126,34 +128,34 @@ pub async fn workers(context: &Context, args: WorkersArgs) -> Outcome {
             context.output.note(&format!("{id} is in trouble: {trouble}"));
         }
     }
-    Ok(Exit::Ok)
+    Ok(ExitKind::Ok)
 }
 
-async fn in_time<T>(context: &Context, coming: impl Future<Output = T>) -> Result<T, Failure> {
-    let Some(end) = context.end_of_wait() else { return Ok(coming.await) };
-    tokio::time::timeout_at(end, coming).await.map_err(|_| Failure::TimedOut("no more events came in time".into()))
+async fn with_timeout<T>(context: &CliContext, coming: impl Future<Output = T>) -> Result<T, CliError> {
+    let Some(end) = context.wait_deadline() else { return Ok(coming.await) };
+    tokio::time::timeout_at(end, coming).await.map_err(|_| CliError::TimedOut("no more events came in time".into()))
 }
 
 /// Prints each event's ID, kind and data as the event arrives.
-pub async fn events(context: &Context, args: EventsArgs) -> Outcome {
+pub async fn events(context: &CliContext, args: EventsArgs) -> CliResult {
     let mut events = context.client.events(args.from);
     let mut left = args.count.unwrap_or(u64::MAX);
     while left > 0 {
-        let event = in_time(context, events.next()).await??;
+        let event = with_timeout(context, events.next()).await??;
         if !args.kind.is_empty() && !args.kind.contains(&event.kind) {
             continue;
         }
         left -= 1;
         if context.output.is_json() {
             let data: Value =
-                serde_json::from_str(&big_numbers::held(&event.data)).unwrap_or(Value::String(event.data));
+                serde_json::from_str(&big_numbers::escape_numbers(&event.data)).unwrap_or(Value::String(event.data));
             context.output.json(&json!({ "id": event.id, "event": event.kind, "data": data }))?;
         } else {
             context.output.rows(&[], &[vec![event.id, event.kind, event.data]])?;
         }
-        context.output.check_reader()?;
+        context.output.check_stdout_open()?;
     }
-    Ok(Exit::Ok)
+    Ok(ExitKind::Ok)
 }
 
 #[cfg(test)]
@@ -163,7 +165,7 @@ mod tests {
     #[test]
     fn reasons_are_told_in_usual_words() {
         let told = |state: &str, why: &[&str], ready_at: Option<u64>| {
-            for_people(&json!({ "why": why, "ready_at": ready_at }), state, 1_000).join("\n")
+            terminal_explanation(&json!({ "why": why, "ready_at": ready_at }), state, 1_000).join("\n")
         };
         let failed = [
             "its last attempt failed: exit code 3 (exit_nonzero)",

@@ -7,15 +7,15 @@ use regex::bytes::{Regex, RegexBuilder};
 use super::{
     show::{self, ShowArgs},
     wait,
-    watch::{self, Matching, Selection},
+    watch::{self, LineMatcher, OutputFilter},
 };
 use crate::{
-    context::Context,
-    error::{Exit, Failure, Outcome},
-    parse::units::Ids,
+    context::CliContext,
+    error::{CliError, CliResult, ExitKind},
+    parse::units::IdRange,
     requests::{
-        job_json::Job,
-        output_reader::{self, Attempt, Name, Piece, Range, Stream},
+        job_json::JobJson,
+        output_reader::{self, AttemptRef, ByteRange, OutputStream, StreamChunk, StreamName},
     },
 };
 
@@ -23,7 +23,7 @@ use crate::{
 pub struct LogsArgs {
     /// Job ids, or ranges: 17 20-29
     #[arg(required = true, value_name = "ID")]
-    ids: Vec<Ids>,
+    ids: Vec<IdRange>,
     /// Go on until the job has ended, as `raftq watch` does
     #[arg(long, short)]
     follow: bool,
@@ -34,7 +34,7 @@ pub struct LogsArgs {
     #[arg(long, value_name = "N", conflicts_with_all = ["tail", "follow"])]
     head: Option<u64>,
     /// Print only lines in which this regular expression is found
-    #[arg(long, value_name = "PATTERN", value_parser = pattern, allow_hyphen_values = true)]
+    #[arg(long, value_name = "PATTERN", value_parser = parse_pattern, allow_hyphen_values = true)]
     grep: Option<Regex>,
     /// Print another attempt than the newest; `raftq show` lists them
     #[arg(long, value_name = "N")]
@@ -51,13 +51,13 @@ pub struct LogsArgs {
 }
 
 /// Compiles a pattern. An invalid regular expression is matched literally.
-fn pattern(text: &str) -> Result<Regex, String> {
+fn parse_pattern(text: &str) -> Result<Regex, String> {
     RegexBuilder::new(text).build().or_else(|_| Regex::new(&regex::escape(text))).map_err(|error| error.to_string())
 }
 
 impl LogsArgs {
     /// Selects the full output of these jobs' newest attempts.
-    pub fn of(ids: &[Ids]) -> Self {
+    pub fn for_jobs(ids: &[IdRange]) -> Self {
         Self {
             ids: ids.to_vec(),
             follow: false,
@@ -71,54 +71,54 @@ impl LogsArgs {
         }
     }
 
-    fn selection(&self) -> Selection {
+    fn output_filter(&self) -> OutputFilter {
         let name = match (self.stdout, self.stderr) {
-            (true, _) => Some(Name::Stdout),
-            (_, true) => Some(Name::Stderr),
+            (true, _) => Some(StreamName::Stdout),
+            (_, true) => Some(StreamName::Stderr),
             (false, false) => None,
         };
-        Selection { op: self.op, attempt: self.attempt, name, pattern: self.grep.clone(), tail: self.tail }
+        OutputFilter { op: self.op, attempt: self.attempt, name, pattern: self.grep.clone(), tail: self.tail }
     }
 }
 
-pub async fn run(context: &Context, args: LogsArgs) -> Outcome {
+pub async fn run(context: &CliContext, args: LogsArgs) -> CliResult {
     if args.follow {
         return follow(context, args).await;
     }
-    let selection = args.selection();
+    let selection = args.output_filter();
     // The JSON object stays compatible with the first release.
     if context.output.is_json() && selection.is_everything() && args.head.is_none() {
-        return show::run(context, ShowArgs::of_output(args.ids)).await;
+        return show::run(context, ShowArgs::for_output(args.ids)).await;
     }
     let mut is_missing = false;
     let ids = || args.ids.iter().flat_map(|ids| ids.iter());
     for id in ids() {
         match print(context, id, &selection, args.head).await {
             Ok(()) => {}
-            Err(failure) if failure.refusal().is_some() && ids().nth(1).is_some() => {
-                context.output.refused("job", id, &failure.body());
+            Err(failure) if failure.rejection().is_some() && ids().nth(1).is_some() => {
+                context.output.report_rejection("job", id, &failure.body());
                 is_missing = true;
             }
             Err(failure) => return Err(failure),
         }
-        context.output.check_reader()?;
+        context.output.check_stdout_open()?;
     }
-    Ok(Exit::ok_if(!is_missing))
+    Ok(ExitKind::ok_if(!is_missing))
 }
 
 /// `raftq logs -f` and `raftq tail`.
-pub async fn follow(context: &Context, args: LogsArgs) -> Outcome {
+pub async fn follow(context: &CliContext, args: LogsArgs) -> CliResult {
     let mut ids = args.ids.iter().flat_map(|ids| ids.iter());
     match (ids.next(), ids.next()) {
-        (Some(id), None) => watch::follow_some(context, id, &args.selection()).await,
-        _ => Err(Failure::usage("one job can be followed at a time; `raftq wait` waits for several")),
+        (Some(id), None) => watch::follow_filtered(context, id, &args.output_filter()).await,
+        _ => Err(CliError::usage("one job can be followed at a time; `raftq wait` waits for several")),
     }
 }
 
-async fn print(context: &Context, id: u64, selection: &Selection, head: Option<u64>) -> Result<(), Failure> {
-    let mut stream = Stream { job: id, of: selection.attempt(), name: Name::Stdout };
+async fn print(context: &CliContext, id: u64, selection: &OutputFilter, head: Option<u64>) -> Result<(), CliError> {
+    let mut stream = OutputStream { job: id, of: selection.attempt(), name: StreamName::Stdout };
     let (mut is_silent, mut absent) = (false, None);
-    for name in Name::BOTH.into_iter().filter(|name| selection.has(*name)) {
+    for name in StreamName::BOTH.into_iter().filter(|name| selection.includes(*name)) {
         stream.name = name;
         // Read both streams from the same attempt, even if a new attempt starts in between.
         let printed = print_stream(context, stream, selection, head, &mut absent).await?;
@@ -127,11 +127,11 @@ async fn print(context: &Context, id: u64, selection: &Selection, head: Option<u
         is_silent |= end == 0;
     }
     if let Some(members) = absent {
-        output_reader::tell_of_absent(context, id, &members);
+        output_reader::warn_unreachable_members(context, id, &members);
     }
     if is_silent {
         let job = context.read(&format!("/v1/jobs/{id}"), &[("fields", "id,ops".to_owned())]).await?;
-        wait::tell_of_files(context, &Job(job));
+        wait::report_output_files(context, &JobJson(job));
     }
     Ok(())
 }
@@ -139,37 +139,37 @@ async fn print(context: &Context, id: u64, selection: &Selection, head: Option<u
 /// Returns the attempt that was printed and the final offset, or `None` if the job has nothing more to print. Sets
 /// `absent` to the members that may have missing output.
 async fn print_stream(
-    context: &Context,
-    mut stream: Stream,
-    selection: &Selection,
+    context: &CliContext,
+    mut stream: OutputStream,
+    selection: &OutputFilter,
     head: Option<u64>,
     absent: &mut Option<String>,
-) -> Result<Option<(Attempt, u64)>, Failure> {
-    let mut sink = Sink::new(context, stream.name, selection, head);
+) -> Result<Option<(AttemptRef, u64)>, CliError> {
+    let mut sink = LineSink::new(context, stream.name, selection, head);
     let (mut at, mut attempt) = match selection.tail.filter(|_| selection.pattern.is_none()) {
-        Some(lines) => output_reader::last_lines(context, stream, lines).await?,
+        Some(lines) => output_reader::find_last_lines(context, stream, lines).await?,
         None => (0, None),
     };
     loop {
         // Pin the attempt, because a new attempt can start between reads.
         stream.of = attempt.unwrap_or(stream.of);
-        match stream.read(context, Range::From(at)).await? {
-            Piece::Unknown => {
+        match stream.read(context, ByteRange::From(at)).await? {
+            StreamChunk::Unsupported => {
                 let id = stream.job;
                 context.output.note(&format!("this version of the cluster keeps only the ends of job {id}'s output"));
-                show::run(context, ShowArgs::of_output(vec![Ids::one(id)])).await?;
+                show::run(context, ShowArgs::for_output(vec![IdRange::single(id)])).await?;
                 return Ok(None);
             }
-            Piece::Nothing { of, absent: members, .. } => {
+            StreamChunk::Empty { of, absent: members, .. } => {
                 *absent = members.or(absent.take());
-                sink.end()?;
+                sink.finish()?;
                 return Ok(attempt.or(of).map(|of| (of, at)));
             }
-            Piece::Bytes { of: None, .. } => {
+            StreamChunk::Bytes { of: None, .. } => {
                 context.output.note(&format!("job {} has not run yet", stream.job));
                 return Ok(None);
             }
-            Piece::Bytes { begins, bytes, total, of, absent: members } => {
+            StreamChunk::Bytes { begins, bytes, total, of, absent: members } => {
                 if begins > at && !(at == 0 && selection.tail.is_some()) {
                     *absent = members.or(absent.take());
                     let line_end = if at == 0 { "" } else { "\n" };
@@ -181,33 +181,33 @@ async fn print_stream(
                 sink.put(&bytes)?;
                 (at, attempt) = (begins + bytes.len() as u64, of);
                 if total.is_some_and(|total| at >= total) || sink.is_done() {
-                    sink.end()?;
+                    sink.finish()?;
                     return Ok(attempt.map(|of| (of, at)));
                 }
             }
         }
-        context.output.check_reader()?;
+        context.output.check_stdout_open()?;
     }
 }
 
 /// Prints the selected lines of a stream.
-struct Sink<'a> {
-    context: &'a Context,
+struct LineSink<'a> {
+    context: &'a CliContext,
     is_error: bool,
-    matching: Matching,
+    matching: LineMatcher,
     /// The number of lines left to print.
     head: Option<u64>,
     /// The most recent matching lines, which are printed at the end, and their maximum number.
     last: Option<(VecDeque<Vec<u8>>, usize)>,
 }
 
-impl<'a> Sink<'a> {
-    fn new(context: &'a Context, name: Name, selection: &Selection, head: Option<u64>) -> Self {
+impl<'a> LineSink<'a> {
+    fn new(context: &'a CliContext, name: StreamName, selection: &OutputFilter, head: Option<u64>) -> Self {
         let most = selection.tail.filter(|_| selection.pattern.is_some());
         Self {
             context,
-            is_error: name == Name::Stderr && selection.name.is_none(),
-            matching: Matching::new(selection.pattern.clone()),
+            is_error: name == StreamName::Stderr && selection.name.is_none(),
+            matching: LineMatcher::new(selection.pattern.clone()),
             head,
             last: most.map(|most| (VecDeque::new(), usize::try_from(most).unwrap_or(usize::MAX))),
         }
@@ -217,12 +217,12 @@ impl<'a> Sink<'a> {
         self.head == Some(0)
     }
 
-    fn put(&mut self, bytes: &[u8]) -> Result<(), Failure> {
-        let passed = self.matching.pass(bytes);
+    fn put(&mut self, bytes: &[u8]) -> Result<(), CliError> {
+        let passed = self.matching.filter(bytes);
         self.take(&passed)
     }
 
-    fn take(&mut self, passed: &[u8]) -> Result<(), Failure> {
+    fn take(&mut self, passed: &[u8]) -> Result<(), CliError> {
         let Some((last, most)) = &mut self.last else {
             let shown = self.head.as_mut().map_or(passed, |left| first_lines(passed, left));
             return self.print(shown);
@@ -236,8 +236,8 @@ impl<'a> Sink<'a> {
         Ok(())
     }
 
-    fn end(mut self) -> Result<(), Failure> {
-        let rest = self.matching.rest();
+    fn finish(mut self) -> Result<(), CliError> {
+        let rest = self.matching.flush();
         self.take(&rest)?;
         match self.last.take() {
             Some((last, _)) => self.print(&Vec::from(last).concat()),
@@ -245,10 +245,10 @@ impl<'a> Sink<'a> {
         }
     }
 
-    fn print(&self, bytes: &[u8]) -> Result<(), Failure> {
+    fn print(&self, bytes: &[u8]) -> Result<(), CliError> {
         match self.is_error {
-            true => self.context.output.raw_error(bytes),
-            false => self.context.output.command(bytes)?,
+            true => self.context.output.raw_stderr(bytes),
+            false => self.context.output.command_stdout(bytes)?,
         }
         Ok(())
     }
@@ -283,7 +283,7 @@ mod tests {
 
     #[test]
     fn pattern_that_is_no_expression_is_text() {
-        assert!(pattern("foo(").expect("taken").is_match(b"a foo( b"));
-        assert!(pattern("a|b").expect("taken").is_match(b"b"));
+        assert!(parse_pattern("foo(").expect("taken").is_match(b"a foo( b"));
+        assert!(parse_pattern("a|b").expect("taken").is_match(b"b"));
     }
 }

@@ -4,11 +4,11 @@ use std::path::PathBuf;
 
 use raftq_api::near;
 use raftq_server::{
-    config::{self, Commands, Config, ConfigError, Overrides, Pool, Raft, Tls},
+    config::{self, Config, ConfigError, Overrides, RawCommands, RawPool, RawRaft, RawTls},
     node,
 };
 
-use crate::error::{Exit, Failure, Outcome};
+use crate::error::{CliError, CliResult, ExitKind};
 
 #[derive(Debug, clap::Args)]
 pub struct NodeArgs {
@@ -160,13 +160,13 @@ struct PoolArgs {
     pool_timeout_ms: Option<u64>,
 }
 
-impl From<TlsArgs> for Tls {
+impl From<TlsArgs> for RawTls {
     fn from(args: TlsArgs) -> Self {
         Self { dir: args.tls_dir, api_mode: args.tls_api_mode, peer_mode: args.tls_peer_mode, ..Self::default() }
     }
 }
 
-impl From<CommandArgs> for Commands {
+impl From<CommandArgs> for RawCommands {
     fn from(args: CommandArgs) -> Self {
         Self {
             user: args.commands_user,
@@ -177,13 +177,13 @@ impl From<CommandArgs> for Commands {
     }
 }
 
-impl From<OutputArgs> for config::Output {
+impl From<OutputArgs> for config::RawOutput {
     fn from(args: OutputArgs) -> Self {
         Self { stream_mb: args.output_stream_mb, node_mb: args.output_node_mb, days: args.output_days }
     }
 }
 
-impl From<TimerArgs> for Raft {
+impl From<TimerArgs> for RawRaft {
     fn from(args: TimerArgs) -> Self {
         Self {
             profile: args.profile,
@@ -195,7 +195,7 @@ impl From<TimerArgs> for Raft {
     }
 }
 
-impl From<PoolArgs> for Pool {
+impl From<PoolArgs> for RawPool {
     fn from(args: PoolArgs) -> Self {
         Self {
             active: args.pool_active,
@@ -223,7 +223,7 @@ impl NodeArgs {
             tls: self.tls.into(),
             commands: self.commands.into(),
             output: self.output.into(),
-            log: config::Logging { level: self.log_level, format: self.log_format },
+            log: config::RawLogging { level: self.log_level, format: self.log_format },
             insecure: self.insecure.then_some(true),
             feature_level_max: self.feature_level_max,
             leave_out_of: self.leave_out_of,
@@ -235,7 +235,7 @@ impl NodeArgs {
 
 /// Variables and prefixes (`TOKEN` covers `TOKEN_FILE`) that belong to clients, commands, tests and packages. They can
 /// legitimately be set in a node's environment.
-const OF_OTHERS: [&str; 30] = [
+const NON_NODE_VARIABLES: [&str; 30] = [
     "ATTEMPT",
     "BACKUP",
     "BENCH",
@@ -273,7 +273,7 @@ fn unknown_variables(names: impl Iterator<Item = String>) -> Vec<String> {
     let known = Overrides::variables();
     let known: Vec<&str> = known.iter().map(String::as_str).collect();
     let name = |name: String| name.strip_prefix("RAFTQ_").map(str::to_owned);
-    let is_known = |name: &String| known.contains(&name.to_lowercase().as_str()) || is_of_others(name);
+    let is_known = |name: &String| known.contains(&name.to_lowercase().as_str()) || is_non_node_variable(name);
     let unknown = names.filter_map(name).filter(|name| !is_known(name)).map(|name| {
         let meant = near(&name.to_lowercase(), &known).map(|near| near.replace('`', "").to_uppercase());
         let meant = meant.map(|meant| format!("; did you mean RAFTQ_{meant}?")).unwrap_or_default();
@@ -282,15 +282,15 @@ fn unknown_variables(names: impl Iterator<Item = String>) -> Vec<String> {
     unknown.collect()
 }
 
-fn is_of_others(name: &str) -> bool {
+fn is_non_node_variable(name: &str) -> bool {
     let group = name.split_once('_').map_or(name, |(group, _)| group);
-    OF_OTHERS.contains(&group) || name == "WORKER_FLAGS"
+    NON_NODE_VARIABLES.contains(&group) || name == "WORKER_FLAGS"
 }
 
 /// Runs the node. Call this before any thread is started.
-pub fn run(args: NodeArgs) -> Outcome {
+pub fn run(args: NodeArgs) -> CliResult {
     let path = args.config.clone();
-    let variables = Overrides::from_environment().map_err(|error| Failure::usage(error.to_string()))?;
+    let variables = Overrides::from_environment().map_err(|error| CliError::usage(error.to_string()))?;
     let overrides = args.overrides().or(variables);
     let unknown = unknown_variables(std::env::vars_os().filter_map(|(name, _)| name.into_string().ok()));
     let read = move || {
@@ -301,9 +301,9 @@ pub fn run(args: NodeArgs) -> Outcome {
         config.without_effect.extend(unknown.iter().cloned());
         Ok::<_, ConfigError>(config)
     };
-    let config = read().map_err(|error| Failure::usage(error.to_string()))?;
-    node::serve(config, Box::new(read)).map_err(Failure::Server)?;
-    Ok(Exit::Ok)
+    let config = read().map_err(|error| CliError::usage(error.to_string()))?;
+    node::serve(config, Box::new(read)).map_err(CliError::Server)?;
+    Ok(ExitKind::Ok)
 }
 
 #[cfg(test)]
@@ -313,7 +313,7 @@ mod tests {
     use super::*;
 
     #[derive(Parser)]
-    struct Line {
+    struct TestCli {
         #[command(flatten)]
         node: NodeArgs,
     }
@@ -322,9 +322,9 @@ mod tests {
     fn flags_lie_over_every_part_of_the_file() {
         let line = "node --config n.toml --pool-size 3 --pool-queues a,b --pool-active false --names q.example --profile wan \
                     --election-max-ms 900 --crash-hint false";
-        let overrides = Line::try_parse_from(line.split_whitespace()).expect("parses").node.overrides();
+        let overrides = TestCli::try_parse_from(line.split_whitespace()).expect("parses").node.overrides();
         let queues = Some(vec!["a".to_owned(), "b".to_owned()]);
-        assert_eq!(overrides.pool, Pool { active: Some(false), size: Some(3), queues, timeout_ms: None });
+        assert_eq!(overrides.pool, RawPool { active: Some(false), size: Some(3), queues, timeout_ms: None });
         assert_eq!((overrides.raft.election_max_ms, overrides.raft.crash_hint), (Some(900), Some(false)));
         assert_eq!(overrides.names, Some(vec!["q.example".to_owned()]));
     }

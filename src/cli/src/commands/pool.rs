@@ -9,8 +9,8 @@ use serde_json::json;
 
 use super::wait;
 use crate::{
-    context::Context,
-    error::{Exit, Failure, Outcome},
+    context::CliContext,
+    error::{CliError, CliResult, ExitKind},
 };
 
 #[derive(Debug, clap::Args)]
@@ -38,7 +38,7 @@ enum PoolCommand {
     Quiesce,
 }
 
-pub async fn run(context: &Context, args: PoolArgs) -> Outcome {
+pub async fn run(context: &CliContext, args: PoolArgs) -> CliResult {
     let request = match args.what {
         PoolCommand::Status => return print(context, &context.read("/v1/pool", &[]).await?),
         PoolCommand::Quiesce => return quiesce(context).await,
@@ -49,10 +49,10 @@ pub async fn run(context: &Context, args: PoolArgs) -> Outcome {
     print(context, &context.write(Method::PUT, "/v1/pool", &request).await?)
 }
 
-fn print(context: &Context, pool: &PoolView) -> Outcome {
+fn print(context: &CliContext, pool: &PoolView) -> CliResult {
     if context.output.is_json() {
         context.output.json(&json!(pool))?;
-        return Ok(Exit::Ok);
+        return Ok(ExitKind::Ok);
     }
     context.output.record(&[
         ("active", pool.active.to_string()),
@@ -60,14 +60,14 @@ fn print(context: &Context, pool: &PoolView) -> Outcome {
         ("running", pool.running.to_string()),
         ("queues", pool.queues.join(",")),
     ])?;
-    Ok(Exit::Ok)
+    Ok(ExitKind::Ok)
 }
 
 /// Waits for the jobs that exist now and ignores jobs that are submitted later.
-async fn quiesce(context: &Context) -> Outcome {
+async fn quiesce(context: &CliContext) -> CliResult {
     let pool: PoolView = context.read("/v1/pool", &[]).await?;
     if !pool.active || pool.size == 0 {
-        return Err(Failure::usage(
+        return Err(CliError::usage(
             "the pool is off, so its jobs would never finish: run `raftq pool activate`, and `raftq pool resize N` for its size",
         ));
     }
@@ -75,7 +75,7 @@ async fn quiesce(context: &Context) -> Outcome {
     for queue in &pool.queues {
         ids.extend(live_jobs(context, queue).await?);
     }
-    wait::for_all(context, &ids).await
+    wait::wait_for_jobs(context, &ids).await
 }
 
 #[derive(Deserialize)]
@@ -83,9 +83,9 @@ struct Row {
     id: u64,
 }
 
-async fn live_jobs(context: &Context, queue: &str) -> Result<Vec<u64>, Failure> {
+async fn live_jobs(context: &CliContext, queue: &str) -> Result<Vec<u64>, CliError> {
     let status = "queued,delayed,blocked,reserved,running,canceling";
     let query = vec![("queue", queue.to_owned()), ("status", status.to_owned()), ("fields", "id".to_owned())];
-    let jobs: Vec<Row> = context.jobs(query).try_concat().await?;
+    let jobs: Vec<Row> = context.list_jobs(query).try_concat().await?;
     Ok(jobs.iter().map(|row| row.id).collect())
 }

@@ -3,11 +3,11 @@
 
 use raftq_api::{Priority, PriorityRequest, parse_priority};
 
-use super::modify::{self, Target, Verb};
+use super::modify::{self, JobAction, RequiredSelector};
 use crate::{
-    context::Context,
-    error::{Exit, Failure, Outcome},
-    parse::units::Ids,
+    context::CliContext,
+    error::{CliError, CliResult, ExitKind},
+    parse::units::IdRange,
 };
 
 #[derive(Debug, clap::Args)]
@@ -20,31 +20,31 @@ pub struct PriorityArgs {
     #[arg(long, value_name = "PRIORITY", value_parser = parse_priority, allow_hyphen_values = true)]
     to: Option<Priority>,
     #[command(flatten)]
-    select: Target,
+    select: RequiredSelector,
 }
 
-pub async fn run(context: &Context, args: PriorityArgs) -> Outcome {
-    let (priority, jobs) = args.read().map_err(Failure::usage)?;
-    let verb = Verb::new("priority", "priority --to high", "/priority", &PriorityRequest { priority });
+pub async fn run(context: &CliContext, args: PriorityArgs) -> CliResult {
+    let (priority, jobs) = args.resolve().map_err(CliError::usage)?;
+    let verb = JobAction::new("priority", "priority --to high", "/priority", &PriorityRequest { priority });
     let priority = priority.0;
-    let verb = verb.saying(format!("has priority {priority}"));
+    let verb = verb.with_message(format!("has priority {priority}"));
     let exit = modify::apply(context, &jobs, &verb).await?;
-    let all_have_it = exit == Exit::Ok && !verb.found_ended();
+    let all_have_it = exit == ExitKind::Ok && !verb.was_already_finished();
     let ids = &jobs.selection.ids;
     if all_have_it && !ids.is_empty() && !jobs.dry_run && !context.output.is_terminal() {
         // In a pipe, the printed rows do not contain the priority.
-        context.output.note(&done(priority, ids));
+        context.output.note(&success_message(priority, ids));
     }
     Ok(exit)
 }
 
 impl PriorityArgs {
     /// Returns the priority and the jobs from either argument order.
-    fn read(self) -> Result<(Priority, Target), String> {
+    fn resolve(self) -> Result<(Priority, RequiredSelector), String> {
         let Self { priority: first, to, select: mut jobs } = self;
         match (to, first) {
             (Some(priority), first) => {
-                let first: Option<Ids> = first.map(|word| word.parse()).transpose()?;
+                let first: Option<IdRange> = first.map(|word| word.parse()).transpose()?;
                 jobs.selection.ids.splice(..0, first);
                 Ok((priority, jobs))
             }
@@ -54,8 +54,8 @@ impl PriorityArgs {
 }
 
 /// Describes the change, such as `job 5 has priority 6`.
-fn done(priority: i64, jobs: &[Ids]) -> String {
-    match one(jobs) {
+fn success_message(priority: i64, jobs: &[IdRange]) -> String {
+    match single_id(jobs) {
         Some(job) => format!("job {job} has priority {priority}"),
         None => {
             let named: Vec<String> = jobs.iter().map(ToString::to_string).collect();
@@ -64,7 +64,7 @@ fn done(priority: i64, jobs: &[Ids]) -> String {
     }
 }
 
-fn one(jobs: &[Ids]) -> Option<u64> {
+fn single_id(jobs: &[IdRange]) -> Option<u64> {
     let mut ids = jobs.iter().flat_map(|ids| ids.iter());
     ids.next().filter(|_| ids.next().is_none())
 }
@@ -76,7 +76,7 @@ mod tests {
     use super::*;
 
     #[derive(clap::Parser)]
-    struct Line {
+    struct TestCli {
         #[command(flatten)]
         args: PriorityArgs,
     }
@@ -96,7 +96,7 @@ mod tests {
             ("--group night --to low", 10, ""),
         ] {
             let words = ["priority"].into_iter().chain(line.split(' '));
-            let read = Line::try_parse_from(words).unwrap_or_else(|error| panic!("{line}: {error}")).args.read();
+            let read = TestCli::try_parse_from(words).unwrap_or_else(|error| panic!("{line}: {error}")).args.resolve();
             let (read, jobs) = read.unwrap_or_else(|error| panic!("{line}: {error}"));
             let named: Vec<String> = jobs.selection.ids.iter().map(ToString::to_string).collect();
             assert_eq!((read.0, named.join(" ").as_str()), (priority, ids), "{line}");

@@ -7,19 +7,19 @@ use raftq_client::{Method, path_segment};
 use serde_json::{Map, Value, json};
 
 use crate::{
-    context::{Context, POLL_INTERVAL},
-    error::{Exit, Failure, Outcome},
+    context::{CliContext, POLL_INTERVAL},
+    error::{CliError, CliResult, ExitKind},
     output::confirm,
     parse::units,
-    requests::pagination::Page,
+    requests::pagination::JobPage,
 };
 
 #[derive(Debug, clap::Args)]
 pub struct PauseArgs {
     #[command(flatten)]
-    which: Which,
+    which: QueueSelector,
     /// Resume by itself after this time, such as `10m`
-    #[arg(long = "for", value_name = "TIME", value_parser = units::duration)]
+    #[arg(long = "for", value_name = "TIME", value_parser = units::parse_duration)]
     lasting: Option<Duration>,
     /// Wait until no job of the queue runs any more
     #[arg(long, short)]
@@ -32,26 +32,26 @@ pub struct PauseArgs {
 #[derive(Debug, clap::Args)]
 pub struct ResumeArgs {
     #[command(flatten)]
-    which: Which,
+    which: QueueSelector,
 }
 
 #[derive(Debug, clap::Args)]
-struct Which {
+struct QueueSelector {
     /// The queue
-    #[arg(required_unless_present = "all", value_parser = units::name)]
+    #[arg(required_unless_present = "all", value_parser = units::parse_name)]
     queue: Option<String>,
     /// All queues
     #[arg(long, conflicts_with = "queue")]
     all: bool,
 }
 
-impl Which {
+impl QueueSelector {
     /// Returns the queue name for the API path, where `*` means all queues.
     fn name(&self) -> &str {
         self.queue.as_deref().unwrap_or("*")
     }
 
-    fn is(&self, queue: &QueueView) -> bool {
+    fn matches(&self, queue: &QueueView) -> bool {
         self.queue.as_deref().is_none_or(|name| name == &*queue.name)
     }
 }
@@ -60,28 +60,28 @@ impl Which {
 const COLUMNS: [&str; 7] = ["queued", "delayed", "blocked", "buried", "reserved", "running", "canceling"];
 /// The columns for finished jobs.
 const TOTALS: [&str; 3] = ["success", "error", "canceled"];
-const UNDER_WAY: [&str; 3] = ["reserved", "running", "canceling"];
+const IN_PROGRESS: [&str; 3] = ["reserved", "running", "canceling"];
 
 #[derive(Debug, clap::Args)]
 pub struct QueuesArgs {
     /// Move this queue's totals to those of "further queues". Only 10 000 queues have totals of their own
-    #[arg(long, value_name = "QUEUE", value_parser = units::name)]
+    #[arg(long, value_name = "QUEUE", value_parser = units::parse_name)]
     forget: Option<String>,
 }
 
-pub async fn queues(context: &Context, args: QueuesArgs) -> Outcome {
+pub async fn queues(context: &CliContext, args: QueuesArgs) -> CliResult {
     let Some(queue) = &args.forget else { return list(context).await };
     let path = format!("/v1/queues/{}", path_segment(queue));
     let answer: Value = context.write(Method::DELETE, &path, &json!({})).await?;
     context.output.document(&answer)?;
-    Ok(Exit::Ok)
+    Ok(ExitKind::Ok)
 }
 
-async fn list(context: &Context) -> Outcome {
+async fn list(context: &CliContext) -> CliResult {
     let list: QueueList = context.read("/v1/queues", &[]).await?;
     if context.output.is_json() {
         context.output.json(&json!(list))?;
-        return Ok(Exit::Ok);
+        return Ok(ExitKind::Ok);
     }
     let headings: Vec<&str> = ["queue", "paused"].into_iter().chain(COLUMNS).chain(TOTALS).collect();
     let row = |queue: &QueueView| {
@@ -94,26 +94,26 @@ async fn list(context: &Context) -> Outcome {
     context.output.rows(&headings, &rows)?;
     let ends = list.queues.iter().filter_map(|queue| Some((&*queue.name, queue.until?)));
     for (name, end) in ends.chain(list.until.map(|end| ("all queues", end))) {
-        context.output.note(&format!("{name}: paused until {}", units::show_time(end.0)));
+        context.output.note(&format!("{name}: paused until {}", units::format_time(end.0)));
     }
     if let Some(QueueTotals { success, error, canceled }) = list.other_totals {
         context.output.note(&format!("in further queues: {success} success, {error} error, {canceled} canceled"));
     }
-    Ok(Exit::Ok)
+    Ok(ExitKind::Ok)
 }
 
 fn count(queue: &QueueView, status: &str) -> u64 {
     queue.counts.get(status).copied().unwrap_or(0)
 }
 
-pub async fn pause(context: &Context, args: PauseArgs) -> Outcome {
-    if args.which.all && !args.yes && confirm::is_typed() {
+pub async fn pause(context: &CliContext, args: PauseArgs) -> CliResult {
+    if args.which.all && !args.yes && confirm::is_interactive() {
         let queued = async {
             let list: QueueList = context.read("/v1/queues", &[]).await?;
-            Ok::<u64, Failure>(list.queues.iter().map(|queue| count(queue, "queued")).sum())
+            Ok::<u64, CliError>(list.queues.iter().map(|queue| count(queue, "queued")).sum())
         };
-        if !confirm::agrees(context, "pause all queues, with", queued.await?)? {
-            return Ok(Exit::Failed);
+        if !confirm::confirm_jobs(context, "pause all queues, with", queued.await?)? {
+            return Ok(ExitKind::Failed);
         }
     }
     match args.lasting {
@@ -121,16 +121,16 @@ pub async fn pause(context: &Context, args: PauseArgs) -> Outcome {
         None => set_paused(context, &args.which, true).await?,
     }
     if let Some(queue) = &args.which.queue
-        && is_unheard_of(context, queue).await
+        && is_unknown_queue(context, queue).await
     {
         context.output.note(&format!("queue `{queue}` has had no jobs yet; `raftq queues` lists those that have"));
     }
-    if args.wait { until_still(context, &args.which).await } else { Ok(Exit::Ok) }
+    if args.wait { wait_until_idle(context, &args.which).await } else { Ok(ExitKind::Ok) }
 }
 
 /// Returns whether the name is probably a typo: the queue has never had a job, and the pool does not serve it. Returns
 /// false if this cannot be determined.
-async fn is_unheard_of(context: &Context, queue: &str) -> bool {
+async fn is_unknown_queue(context: &CliContext, queue: &str) -> bool {
     let Ok(list) = context.read::<QueueList>("/v1/queues", &[]).await else { return false };
     let had_jobs =
         |view: &QueueView| view.counts.values().any(|count| *count > 0) || view.totals != QueueTotals::default();
@@ -145,55 +145,55 @@ async fn is_unheard_of(context: &Context, queue: &str) -> bool {
         .is_ok_and(|pool| pool.queues.iter().all(|served| &**served != queue))
 }
 
-pub async fn resume(context: &Context, args: ResumeArgs) -> Outcome {
+pub async fn resume(context: &CliContext, args: ResumeArgs) -> CliResult {
     set_paused(context, &args.which, false).await?;
-    Ok(Exit::Ok)
+    Ok(ExitKind::Ok)
 }
 
-async fn set_paused(context: &Context, which: &Which, paused: bool) -> Result<(), Failure> {
+async fn set_paused(context: &CliContext, which: &QueueSelector, paused: bool) -> Result<(), CliError> {
     let path = format!("/v1/queues/{}", path_segment(which.name()));
     let answer: Value = context.write(Method::PUT, &path, &QueueRequest { paused }).await?;
     Ok(context.output.document(&answer)?)
 }
 
-async fn pause_for(context: &Context, which: &Which, time: Duration) -> Result<(), Failure> {
+async fn pause_for(context: &CliContext, which: &QueueSelector, time: Duration) -> Result<(), CliError> {
     let path = format!("/v1/queues/{}", path_segment(which.name()));
     let request = PauseRequest { paused: Some(true), for_ms: Some(time.as_millis() as u64) };
-    let answer: Value = context.write(Method::PUT, &path, &request).await.map_err(Failure::of_flags)?;
+    let answer: Value = context.write(Method::PUT, &path, &request).await.map_err(CliError::with_flag_names)?;
     Ok(context.output.document(&answer)?)
 }
 
 /// Waits until the queue has no running jobs. Prints their number and, if they specify a run time, an ETA.
-async fn until_still(context: &Context, which: &Which) -> Outcome {
+async fn wait_until_idle(context: &CliContext, which: &QueueSelector) -> CliResult {
     let mut told = None;
     loop {
         let list: QueueList = context.read("/v1/queues", &[]).await?;
-        let queues = list.queues.iter().filter(|queue| which.is(queue));
-        let running: u64 = queues.map(|queue| UNDER_WAY.iter().map(|status| count(queue, status)).sum::<u64>()).sum();
+        let queues = list.queues.iter().filter(|queue| which.matches(queue));
+        let running: u64 = queues.map(|queue| IN_PROGRESS.iter().map(|status| count(queue, status)).sum::<u64>()).sum();
         if running == 0 {
-            return Ok(Exit::Ok);
+            return Ok(ExitKind::Ok);
         }
         if told != Some(running) {
             told = Some(running);
-            let end = estimated_end(context, which).await?.map(units::show_time);
+            let end = estimated_end(context, which).await?.map(units::format_time);
             let end = end.map(|end| format!(", about until {end}")).unwrap_or_default();
             context.output.note(&format!("{running} still running{end}"));
         }
         if !context.pause_before_next(POLL_INTERVAL).await {
-            return Err(Failure::TimedOut(format!("{running} jobs still run; the queue stays paused")));
+            return Err(CliError::TimedOut(format!("{running} jobs still run; the queue stays paused")));
         }
     }
 }
 
 /// Estimates when the last running job will finish. Returns `None` if no expected run time is known.
-async fn estimated_end(context: &Context, which: &Which) -> Result<Option<u64>, Failure> {
+async fn estimated_end(context: &CliContext, which: &QueueSelector) -> Result<Option<u64>, CliError> {
     let mut query = vec![
-        ("status", UNDER_WAY.join(",")),
+        ("status", IN_PROGRESS.join(",")),
         ("fields", "id,started_at,effective_needs".to_owned()),
         ("limit", "1000".to_owned()),
     ];
     query.extend(which.queue.iter().map(|queue| ("queue", queue.clone())));
-    let page: Page = context.read("/v1/jobs", &query).await?;
+    let page: JobPage = context.read("/v1/jobs", &query).await?;
     let end = |job: &Value| {
         let time_s = job["effective_needs"]["time_s"].as_u64().filter(|time| *time > 0)?;
         Some(job["started_at"].as_u64()? + time_s * 1000)
@@ -204,22 +204,22 @@ async fn estimated_end(context: &Context, which: &Which) -> Result<Option<u64>, 
 #[derive(Debug, clap::Args)]
 pub struct LimitArgs {
     /// The limit group. Without it, list all
-    #[arg(value_parser = units::name)]
+    #[arg(value_parser = units::parse_name)]
     name: Option<String>,
     /// How many jobs of the group may run at once; 0 for none. Without it, show the limit
-    #[arg(value_name = "MAX", value_parser = jobs_at_once)]
+    #[arg(value_name = "MAX", value_parser = parse_concurrency)]
     max: Option<u32>,
     /// Remove the limit
     #[arg(long, conflicts_with = "max", requires = "name")]
     remove: bool,
 }
 
-fn jobs_at_once(text: &str) -> Result<u32, String> {
+fn parse_concurrency(text: &str) -> Result<u32, String> {
     let wrong = "is not a number of jobs; the name of the limit group comes first, as in `raftq limit db 4`";
     text.parse().map_err(|_| format!("`{text}` {wrong}"))
 }
 
-pub async fn limit(context: &Context, args: LimitArgs) -> Outcome {
+pub async fn limit(context: &CliContext, args: LimitArgs) -> CliResult {
     let Some(name) = &args.name else { return list_limits(context).await };
     let path = format!("/v1/limits/{}", path_segment(name));
     let answer: Value = if args.max.is_none() && !args.remove {
@@ -228,13 +228,13 @@ pub async fn limit(context: &Context, args: LimitArgs) -> Outcome {
         context.write(Method::PUT, &path, &json!({ "max": args.max })).await?
     };
     context.output.document(&answer)?;
-    Ok(Exit::Ok)
+    Ok(ExitKind::Ok)
 }
 
-async fn list_limits(context: &Context) -> Outcome {
+async fn list_limits(context: &CliContext) -> CliResult {
     let answer: Value = context.read("/v1/limits", &[]).await?;
     context.output.listing(&["name", "max", "running"], &answer, "limits")?;
-    Ok(Exit::Ok)
+    Ok(ExitKind::Ok)
 }
 
 #[derive(Debug, clap::Args)]
@@ -243,11 +243,11 @@ pub struct PolicyArgs {
     #[arg(long, value_name = "N")]
     live_jobs_max: Option<u64>,
     /// Archive jobs that ended longer ago than this, or `never`
-    #[arg(long, value_name = "TIME", value_parser = time_or_never)]
-    archive_after: Option<Limit>,
+    #[arg(long, value_name = "TIME", value_parser = parse_duration_or_never)]
+    archive_after: Option<OptionalDuration>,
     /// Delete jobs that ended longer ago than this, or `never`. Lowers --archive-after if that is longer
-    #[arg(long, value_name = "TIME", value_parser = time_or_never)]
-    delete_after: Option<Limit>,
+    #[arg(long, value_name = "TIME", value_parser = parse_duration_or_never)]
+    delete_after: Option<OptionalDuration>,
     /// Bury jobs that are too large for every known worker
     #[arg(long, value_name = "true|false")]
     bury_impossible: Option<bool>,
@@ -259,15 +259,19 @@ pub struct PolicyArgs {
 
 /// A duration, or `never`.
 #[derive(Clone, Copy, Debug)]
-struct Limit(Option<Duration>);
+struct OptionalDuration(Option<Duration>);
 
-fn time_or_never(text: &str) -> Result<Limit, String> {
-    if text == "never" { Ok(Limit(None)) } else { units::duration(text).map(|time| Limit(Some(time))) }
+fn parse_duration_or_never(text: &str) -> Result<OptionalDuration, String> {
+    if text == "never" {
+        Ok(OptionalDuration(None))
+    } else {
+        units::parse_duration(text).map(|time| OptionalDuration(Some(time)))
+    }
 }
 
-pub async fn policy(context: &Context, args: PolicyArgs) -> Outcome {
+pub async fn policy(context: &CliContext, args: PolicyArgs) -> CliResult {
     let mut change = Map::new();
-    let milliseconds = |limit: Limit| limit.0.map_or(Value::Null, |time| json!(time.as_millis() as u64));
+    let milliseconds = |limit: OptionalDuration| limit.0.map_or(Value::Null, |time| json!(time.as_millis() as u64));
     change.extend(args.live_jobs_max.map(|max| ("live_jobs_max".to_owned(), max.into())));
     change.extend(args.archive_after.map(|limit| ("archive_after_ms".to_owned(), milliseconds(limit))));
     change.extend(args.delete_after.map(|limit| ("delete_after_ms".to_owned(), milliseconds(limit))));
@@ -277,15 +281,15 @@ pub async fn policy(context: &Context, args: PolicyArgs) -> Outcome {
     let mut answer: Value = if change.is_empty() {
         context.read("/v1/policy", &[]).await?
     } else {
-        context.write(Method::PUT, "/v1/policy", &change).await.map_err(Failure::of_flags)?
+        context.write(Method::PUT, "/v1/policy", &change).await.map_err(CliError::with_flag_names)?
     };
     // The notice goes to standard error, so that standard output contains only the policy.
     let notice = answer.as_object_mut().and_then(|fields| fields.remove("notice"));
     if let Some(message) = notice.as_ref().and_then(|notice| notice["message"].as_str()) {
         let age = answer["archive_after_ms"].as_u64().map(Duration::from_millis);
-        let age = age.map_or_else(|| "never".to_owned(), units::show_duration);
+        let age = age.map_or_else(|| "never".to_owned(), units::format_duration);
         context.output.note(&format!("--archive-after is now {age}: {message}"));
     }
     context.output.document(&answer)?;
-    Ok(Exit::Ok)
+    Ok(ExitKind::Ok)
 }

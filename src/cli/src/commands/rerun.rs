@@ -12,37 +12,37 @@ use serde::Deserialize;
 use serde_json::json;
 
 use crate::{
-    context::Context,
-    error::{Exit, Failure, Outcome, exit_of_code},
+    context::CliContext,
+    error::{CliError, CliResult, ExitKind, exit_for_code},
     output::error_messages,
-    parse::units::Ids,
+    parse::units::IdRange,
     requests::pagination::PAGE_MAX,
 };
 
 /// The maximum number of dependencies per job.
 const DEPENDS_MAX: usize = 100;
 /// The maximum number of jobs that a message lists.
-const NAMED_MAX: usize = 20;
+const LISTED_MAX: usize = 20;
 
 #[derive(Debug, clap::Args)]
 pub struct RerunArgs {
     /// Job ids, or ranges: 17 20-29. Jobs among them that depend on each other run in their order
     #[arg(required = true, value_name = "ID")]
-    ids: Vec<Ids>,
+    ids: Vec<IdRange>,
 }
 
 /// Prints the IDs of the new jobs, one per line, as `submit` does.
-pub async fn run(context: &Context, args: RerunArgs) -> Outcome {
+pub async fn run(context: &CliContext, args: RerunArgs) -> CliResult {
     let ids: Vec<JobId> = args.ids.iter().flat_map(|ids| ids.iter()).map(JobId).collect();
-    let mut reruns = Reruns::read(context, &ids).await?;
+    let mut reruns = RerunBatch::read(context, &ids).await?;
     let (mut results, mut failed) = (Vec::new(), false);
     for id in ids {
-        match reruns.take(context, id).await.map_err(|failure| reruns.so_far(failure))? {
+        match reruns.rerun_with_dependencies(context, id).await.map_err(|failure| reruns.add_progress(failure))? {
             Ok(new) if context.output.is_json() => results.push(json!({ "of": id, "ok": true, "id": new })),
             Ok(new) => context.output.line(&new.to_string())?,
             Err(error) => {
                 failed = true;
-                context.output.refused("job", id.0, &error_messages::said(&error));
+                context.output.report_rejection("job", id.0, &error_messages::with_field_flags(&error));
                 results.push(json!({ "of": id, "ok": false, "error": error }));
             }
         }
@@ -50,45 +50,45 @@ pub async fn run(context: &Context, args: RerunArgs) -> Outcome {
     if context.output.is_json() {
         context.output.json(&json!({ "results": results }))?;
     }
-    Ok(Exit::ok_if(!failed))
+    Ok(ExitKind::ok_if(!failed))
 }
 
 #[derive(Deserialize)]
-struct Job {
+struct OriginalJob {
     id: JobId,
     #[serde(default)]
     groups: Vec<Arc<str>>,
     #[serde(default)]
-    ops: Vec<Op>,
+    ops: Vec<OriginalOp>,
 }
 
 #[derive(Deserialize)]
-struct Op {
+struct OriginalOp {
     #[serde(default)]
     depends: Vec<Depends>,
 }
 
 /// The new job's ID, or the error that prevented the rerun.
-type Rerun = Result<JobId, ErrorBody>;
+type RerunResult = Result<JobId, ErrorBody>;
 
 /// The jobs that are rerun together.
 #[derive(Default)]
-struct Reruns {
+struct RerunBatch {
     /// The dependencies of each job, across all of its ops.
     depends: BTreeMap<JobId, Vec<Depends>>,
     members: BTreeMap<Arc<str>, BTreeSet<JobId>>,
-    done: BTreeMap<JobId, Rerun>,
+    done: BTreeMap<JobId, RerunResult>,
     /// The IDs processed so far. A job that is listed twice runs twice.
     taken: BTreeSet<JobId>,
 }
 
-impl Reruns {
-    async fn read(context: &Context, ids: &[JobId]) -> Result<Self, Failure> {
+impl RerunBatch {
+    async fn read(context: &CliContext, ids: &[JobId]) -> Result<Self, CliError> {
         let mut reruns = Self::default();
         for some in ids.chunks(PAGE_MAX).filter(|_| ids.len() > 1) {
             let some = some.iter().map(JobId::to_string).collect::<Vec<_>>().join(",");
-            let jobs: Vec<Job> =
-                context.jobs(vec![("ids", some), ("fields", "id,groups,ops".to_owned())]).try_concat().await?;
+            let jobs: Vec<OriginalJob> =
+                context.list_jobs(vec![("ids", some), ("fields", "id,groups,ops".to_owned())]).try_concat().await?;
             for job in jobs.into_iter().filter(|job| !job.ops.is_empty()) {
                 job.groups.into_iter().for_each(|group| _ = reruns.members.entry(group).or_default().insert(job.id));
                 reruns.depends.insert(job.id, job.ops.into_iter().flat_map(|op| op.depends).collect());
@@ -98,7 +98,7 @@ impl Reruns {
     }
 
     /// Reruns the job after its dependencies within the set. Dependencies cannot form cycles.
-    async fn take(&mut self, context: &Context, id: JobId) -> Result<Rerun, Failure> {
+    async fn rerun_with_dependencies(&mut self, context: &CliContext, id: JobId) -> Result<RerunResult, CliError> {
         if !self.taken.insert(id) {
             self.done.remove(&id);
         }
@@ -109,7 +109,9 @@ impl Reruns {
             }
             if seen.insert(next) {
                 path.push(next);
-                path.extend(self.awaited(next).filter(|on| !self.done.contains_key(on) && !seen.contains(on)).rev());
+                path.extend(
+                    self.dependencies(next).filter(|on| !self.done.contains_key(on) && !seen.contains(on)).rev(),
+                );
             } else {
                 let rerun = self.submit(context, next).await?;
                 self.done.insert(next, rerun);
@@ -119,24 +121,24 @@ impl Reruns {
     }
 
     /// Adds the jobs that were already resubmitted to the error, because retrying the command would run them twice.
-    fn so_far(&self, failure: Failure) -> Failure {
+    fn add_progress(&self, failure: CliError) -> CliError {
         let mut done = self.done.iter().filter_map(|(of, new)| Some(format!("{of} as {}", new.as_ref().ok()?)));
-        let named: Vec<String> = done.by_ref().take(NAMED_MAX).collect();
+        let named: Vec<String> = done.by_ref().take(LISTED_MAX).collect();
         let more =
             Some(done.count()).filter(|more| *more > 0).map(|more| format!(", and {more} more")).unwrap_or_default();
         if named.is_empty() {
             failure
         } else {
-            failure.after(format!("these run again already: {}{more}", named.join(", ")))
+            failure.with_progress(format!("these run again already: {}{more}", named.join(", ")))
         }
     }
 
-    fn awaited(&self, id: JobId) -> impl DoubleEndedIterator<Item = JobId> {
-        self.depends.get(&id).into_iter().flatten().flat_map(move |depends| self.named_by(id, &depends.on))
+    fn dependencies(&self, id: JobId) -> impl DoubleEndedIterator<Item = JobId> {
+        self.depends.get(&id).into_iter().flatten().flat_map(move |depends| self.dependency_targets(id, &depends.on))
     }
 
     /// Returns the jobs in the set that a dependency of job `id` refers to.
-    fn named_by(&self, id: JobId, on: &JobRef) -> Vec<JobId> {
+    fn dependency_targets(&self, id: JobId, on: &JobRef) -> Vec<JobId> {
         match on {
             JobRef::Id(on) => Vec::from_iter(self.depends.contains_key(on).then_some(*on)),
             JobRef::Group(group) => {
@@ -146,14 +148,14 @@ impl Reruns {
         }
     }
 
-    async fn submit(&self, context: &Context, id: JobId) -> Result<Rerun, Failure> {
-        if let Some(on) = self.awaited(id).find(|on| matches!(self.done.get(on), Some(Err(_)))) {
+    async fn submit(&self, context: &CliContext, id: JobId) -> Result<RerunResult, CliError> {
+        if let Some(on) = self.dependencies(id).find(|on| matches!(self.done.get(on), Some(Err(_)))) {
             return Ok(Err(ErrorBody::new("conflict", format!("it waits for job {on}, which was not run again"))));
         }
         // A group also includes old buried jobs, so use the group only if there are too many jobs to list by ID.
-        let names_all = self.awaited(id).count() <= DEPENDS_MAX;
+        let names_all = self.dependencies(id).count() <= DEPENDS_MAX;
         let anew = |said: &Depends| {
-            let (named, is_group) = (self.named_by(id, &said.on), matches!(said.on, JobRef::Group(_)));
+            let (named, is_group) = (self.dependency_targets(id, &said.on), matches!(said.on, JobRef::Group(_)));
             if is_group && !names_all {
                 return Vec::from_iter((!named.is_empty()).then(|| said.clone()));
             }
@@ -164,8 +166,8 @@ impl Reruns {
         };
         let request = RerunRequest { depends: self.depends.get(&id).into_iter().flatten().flat_map(anew).collect() };
         let path = format!("/v1/jobs/{id}/rerun");
-        let mut answer: Result<SubmitResult, Failure> = context.write(Method::POST, &path, &request).await;
-        if answer.as_ref().is_err_and(|failure| failure.refusal().is_some_and(knows_no_depends)) {
+        let mut answer: Result<SubmitResult, CliError> = context.write(Method::POST, &path, &request).await;
+        if answer.as_ref().is_err_and(|failure| failure.rejection().is_some_and(is_depends_unsupported)) {
             context
                 .output
                 .note(&format!("job {id} runs again without waiting for the others: the node is of an older version"));
@@ -173,18 +175,18 @@ impl Reruns {
         }
         match answer {
             Ok(new) => Ok(Ok(new.id.unwrap_or_default())),
-            Err(failure) => failure.refusal().filter(|error| is_about_the_job(error)).cloned().map(Err).ok_or(failure),
+            Err(failure) => failure.rejection().filter(|error| is_job_error(error)).cloned().map(Err).ok_or(failure),
         }
     }
 }
 
 /// Returns whether the error affects only one job, so that the other jobs can still be rerun.
-fn is_about_the_job(error: &ErrorBody) -> bool {
+fn is_job_error(error: &ErrorBody) -> bool {
     let is_of_other = error.details.get("reason").is_some_and(|reason| reason == "submitter");
-    is_of_other || exit_of_code(&error.code) == Exit::Failed
+    is_of_other || exit_for_code(&error.code) == ExitKind::Failed
 }
 
-fn knows_no_depends(error: &ErrorBody) -> bool {
+fn is_depends_unsupported(error: &ErrorBody) -> bool {
     error.details.get("field").is_some_and(|field| field == "depends")
         && error.message.contains("there is no such field")
 }

@@ -2,17 +2,17 @@
 
 use std::{path::PathBuf, time::Duration};
 
-use raftq_common::os::{shutdown_signals::Ending, systemd};
-use raftq_worker::autoscaler::{Dispatcher, Launch, Orders, Via};
+use raftq_common::os::{shutdown_signals::TerminationSignals, systemd};
+use raftq_worker::autoscaler::{Autoscaler, AutoscalerConfig, BackendKind, WorkerTemplate};
 
 use crate::{
-    context::Context,
-    error::{Exit, Failure, Outcome},
+    context::CliContext,
+    error::{CliError, CliResult, ExitKind},
     parse::units,
 };
 
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
-enum ViaName {
+enum BatchSystemArg {
     Slurm,
     Lsf,
     Local,
@@ -22,7 +22,7 @@ enum ViaName {
 pub struct RunnersArgs {
     /// The batch system. `local` starts processes on this machine
     #[arg(long, value_enum)]
-    via: ViaName,
+    via: BatchSystemArg,
     /// Queues whose jobs get workers
     #[arg(long, short, default_value = "default", value_delimiter = ',')]
     queue: Vec<String>,
@@ -36,16 +36,16 @@ pub struct RunnersArgs {
     #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
     partition: Vec<String>,
     /// How long a worker may stay if its jobs do not say how long they take
-    #[arg(long, value_name = "TIME", default_value = "12h", value_parser = units::duration)]
+    #[arg(long, value_name = "TIME", default_value = "12h", value_parser = units::parse_duration)]
     max_time: Duration,
     /// Look at least this often, up to 20s
-    #[arg(long, value_name = "TIME", default_value = "15s", value_parser = units::duration)]
+    #[arg(long, value_name = "TIME", default_value = "15s", value_parser = units::parse_duration)]
     every: Duration,
     /// File to which the workers append what they have to say [default: none]
-    #[arg(long, value_name = "FILE", value_parser = units::path())]
+    #[arg(long, value_name = "FILE", value_parser = units::parse_path())]
     log: Option<PathBuf>,
     /// The raftq that the machines of the batch system run [default: this one]
-    #[arg(long, value_name = "PATH", value_parser = units::path())]
+    #[arg(long, value_name = "PATH", value_parser = units::parse_path())]
     program: Option<PathBuf>,
     /// More options for sbatch or bsub
     #[arg(last = true, value_name = "OPTION")]
@@ -53,40 +53,40 @@ pub struct RunnersArgs {
 }
 
 /// Runs until the process receives a signal.
-pub async fn run(context: &Context, args: RunnersArgs) -> Outcome {
-    let mut ending = Ending::listen()?;
+pub async fn run(context: &CliContext, args: RunnersArgs) -> CliResult {
+    let mut ending = TerminationSignals::listen()?;
     let via = match args.via {
-        ViaName::Slurm => Via::Slurm,
-        ViaName::Lsf => Via::Lsf,
-        ViaName::Local => Via::Local,
+        BatchSystemArg::Slurm => BackendKind::Slurm,
+        BatchSystemArg::Lsf => BackendKind::Lsf,
+        BatchSystemArg::Local => BackendKind::Local,
     };
     let tell = |text: &str| {
         context.output.note(text);
-        systemd::status(text);
+        systemd::set_status(text);
     };
     // Discover all members, so that workers find the cluster even if the configured nodes are replaced.
     context.client.learn_members(context.deadline()).await;
     let dispatcher =
-        Dispatcher::new(context.client.clone(), via, launch(context, &args)?, orders(&args), &tell).await?;
-    systemd::tell("READY=1");
+        Autoscaler::new(context.client.clone(), via, launch(context, &args)?, orders(&args), &tell).await?;
+    systemd::notify("READY=1");
     tokio::select! {
         () = dispatcher.run() => {}
         _ = ending.next() => {}
     }
-    systemd::tell("STOPPING=1");
+    systemd::notify("STOPPING=1");
     tokio::select! {
-        () = dispatcher.end() => {}
-        _ = ending.next() => dispatcher.hasten().await,
+        () = dispatcher.shutdown() => {}
+        _ = ending.next() => dispatcher.shutdown_now().await,
     }
-    Ok(Exit::Ok)
+    Ok(ExitKind::Ok)
 }
 
-fn launch(context: &Context, args: &RunnersArgs) -> Result<Launch, Failure> {
+fn launch(context: &CliContext, args: &RunnersArgs) -> Result<WorkerTemplate, CliError> {
     let program = match &args.program {
         Some(program) => program.clone(),
         None => std::env::current_exe()?,
     };
-    Ok(Launch {
+    Ok(WorkerTemplate {
         program,
         servers: context.client.known_servers(),
         ca: context.ca.clone(),
@@ -94,12 +94,12 @@ fn launch(context: &Context, args: &RunnersArgs) -> Result<Launch, Failure> {
         queues: args.queue.clone(),
         log: args.log.as_deref().map(std::path::absolute).transpose()?,
         options: args.options.clone(),
-        ..Launch::default()
+        ..WorkerTemplate::default()
     })
 }
 
-fn orders(args: &RunnersArgs) -> Orders {
-    Orders {
+fn orders(args: &RunnersArgs) -> AutoscalerConfig {
+    AutoscalerConfig {
         max: args.max,
         max_waiting: args.max_pending,
         partitions: args.partition.clone(),

@@ -10,8 +10,8 @@ use serde_json::{Value, json};
 
 use super::submit::spec_args::SpecArgs;
 use crate::{
-    context::Context,
-    error::{Exit, Failure, Outcome},
+    context::CliContext,
+    error::{CliError, CliResult, ExitKind},
     parse::units,
 };
 
@@ -30,31 +30,31 @@ enum ScheduleCommand {
     /// Show one schedule, with its next slots and its job
     Show {
         /// Name of the schedule
-        #[arg(value_parser = units::name)]
+        #[arg(value_parser = units::parse_name)]
         name: String,
     },
     /// Delete a schedule. Its jobs stay
     Remove {
         /// Name of the schedule
-        #[arg(value_parser = units::name)]
+        #[arg(value_parser = units::parse_name)]
         name: String,
     },
     /// Submit no jobs until the schedule is resumed
     Pause {
         /// Name of the schedule
-        #[arg(value_parser = units::name)]
+        #[arg(value_parser = units::parse_name)]
         name: String,
     },
     /// Submit jobs again, from now on
     Resume {
         /// Name of the schedule
-        #[arg(value_parser = units::name)]
+        #[arg(value_parser = units::parse_name)]
         name: String,
     },
     /// Submit a job of the schedule now, whatever its slots are. Prints the job's id
     Run {
         /// Name of the schedule
-        #[arg(value_parser = units::name)]
+        #[arg(value_parser = units::parse_name)]
         name: String,
     },
 }
@@ -62,13 +62,13 @@ enum ScheduleCommand {
 #[derive(Debug, clap::Args)]
 #[command(override_help = ADD_HELP, group = clap::ArgGroup::new("when").required(true).args(["cron", "every"]))]
 struct AddArgs {
-    #[arg(value_name = "NAME", value_parser = units::name)]
+    #[arg(value_name = "NAME", value_parser = units::parse_name)]
     schedule: String,
     #[arg(long, value_name = "EXPRESSION")]
     cron: Option<String>,
     #[arg(long, value_name = "ZONE", conflicts_with = "every")]
     time_zone: Option<String>,
-    #[arg(long, value_name = "TIME", value_parser = units::duration)]
+    #[arg(long, value_name = "TIME", value_parser = units::parse_duration)]
     every: Option<Duration>,
     #[arg(long, value_name = "once|skip", default_value = "once")]
     missed: MissedArg,
@@ -120,7 +120,7 @@ enum OverlapArg {
 }
 
 impl AddArgs {
-    fn into_request(self) -> Result<ScheduleRequest, Failure> {
+    fn into_request(self) -> Result<ScheduleRequest, CliError> {
         Ok(ScheduleRequest {
             cron: self.cron.map(Into::into),
             time_zone: self.time_zone.map(Into::into),
@@ -140,20 +140,20 @@ impl AddArgs {
     }
 }
 
-pub async fn run(context: &Context, args: ScheduleArgs) -> Outcome {
+pub async fn run(context: &CliContext, args: ScheduleArgs) -> CliResult {
     match args.what {
         ScheduleCommand::Add(add) => {
-            add.spec.remarks().iter().for_each(|remark| context.output.note(remark));
+            add.spec.warnings().iter().for_each(|remark| context.output.note(remark));
             let path = path(&add.schedule, "");
             let added = context.write(Method::PUT, &path, &add.into_request()?).await;
-            show(context, &added.map_err(|failure| with_replace(failure.of_flags()))?)
+            show(context, &added.map_err(|failure| add_replace_hint(failure.with_flag_names()))?)
         }
         ScheduleCommand::List => list(context).await,
         ScheduleCommand::Show { name } => show(context, &context.read(&path(&name, ""), &[]).await?),
         ScheduleCommand::Remove { name } => {
             let answer: Value = context.write(Method::DELETE, &path(&name, ""), &json!({})).await?;
             context.output.document(&answer)?;
-            Ok(Exit::Ok)
+            Ok(ExitKind::Ok)
         }
         ScheduleCommand::Pause { name } => post(context, &name, "/pause").await,
         ScheduleCommand::Resume { name } => post(context, &name, "/resume").await,
@@ -162,11 +162,11 @@ pub async fn run(context: &Context, args: ScheduleArgs) -> Outcome {
 }
 
 /// Adds `--replace` to the error about an existing schedule.
-fn with_replace(failure: Failure) -> Failure {
+fn add_replace_hint(failure: CliError) -> CliError {
     match failure {
-        Failure::Client(ClientError::Refused(error)) => {
+        CliError::Client(ClientError::Refused(error)) => {
             let message = error.message.replace("already; replace it,", "already; replace it with --replace,");
-            Failure::Client(ClientError::Refused(ErrorBody { message, ..error }))
+            CliError::Client(ClientError::Refused(ErrorBody { message, ..error }))
         }
         other => other,
     }
@@ -176,90 +176,90 @@ fn path(name: &str, verb: &str) -> String {
     format!("/v1/schedules/{}{verb}", path_segment(name))
 }
 
-async fn post(context: &Context, name: &str, verb: &str) -> Outcome {
+async fn post(context: &CliContext, name: &str, verb: &str) -> CliResult {
     show(context, &context.write(Method::POST, &path(name, verb), &json!({})).await?)
 }
 
-async fn submit_now(context: &Context, name: &str) -> Outcome {
+async fn submit_now(context: &CliContext, name: &str) -> CliResult {
     let answer: RunAnswer = context.write(Method::POST, &path(name, "/run"), &json!({})).await?;
     if context.output.is_json() {
         context.output.json(&json!(answer))?;
-        return Ok(Exit::Ok);
+        return Ok(ExitKind::Ok);
     }
     if answer.existed {
         context.output.note(&format!("job {} already has this unique key; no other was submitted", answer.id));
     }
     context.output.line(&answer.id.to_string())?;
-    Ok(Exit::Ok)
+    Ok(ExitKind::Ok)
 }
 
 #[derive(Deserialize)]
-struct Schedules {
+struct ScheduleList {
     schedules: Vec<ScheduleView>,
 }
 
 const HEADINGS: [&str; 6] = ["name", "when", "paused", "next", "last", "outcome"];
 
-async fn list(context: &Context) -> Outcome {
+async fn list(context: &CliContext) -> CliResult {
     let answer: Value = context.read("/v1/schedules", &[]).await?;
     if context.output.is_json() {
         context.output.json(&answer)?;
-        return Ok(Exit::Ok);
+        return Ok(ExitKind::Ok);
     }
-    let list: Schedules = serde_json::from_value(answer).map_err(anyhow::Error::from)?;
+    let list: ScheduleList = serde_json::from_value(answer).map_err(anyhow::Error::from)?;
     let row = |schedule: &ScheduleView| {
         let last = schedule.last.as_ref();
         vec![
             schedule.name.to_string(),
-            when(schedule),
+            format_timing(schedule),
             schedule.paused.to_string(),
-            schedule.next_at.map_or("-".into(), units::show_time),
-            last.map_or("-".into(), |last| units::show_time(last.slot_at)),
-            last.map_or("-".into(), outcome),
+            schedule.next_at.map_or("-".into(), units::format_time),
+            last.map_or("-".into(), |last| units::format_time(last.slot_at)),
+            last.map_or("-".into(), format_outcome),
         ]
     };
     context.output.rows(&HEADINGS, &list.schedules.iter().map(row).collect::<Vec<_>>())?;
-    Ok(Exit::Ok)
+    Ok(ExitKind::Ok)
 }
 
-fn show(context: &Context, schedule: &ScheduleView) -> Outcome {
+fn show(context: &CliContext, schedule: &ScheduleView) -> CliResult {
     if context.output.is_json() {
         context.output.json(&json!(schedule))?;
-        return Ok(Exit::Ok);
+        return Ok(ExitKind::Ok);
     }
-    let next: Vec<String> = schedule.next.iter().flatten().copied().map(units::show_time).collect();
+    let next: Vec<String> = schedule.next.iter().flatten().copied().map(units::format_time).collect();
     let mut record = vec![
         ("name", schedule.name.to_string()),
-        ("when", when(schedule)),
+        ("when", format_timing(schedule)),
         ("paused", schedule.paused.to_string()),
         ("next", next.join(", ")),
-        ("missed", word(&schedule.missed)),
-        ("overlap", word(&schedule.overlap)),
+        ("missed", wire_name(&schedule.missed)),
+        ("overlap", wire_name(&schedule.overlap)),
         ("submitted", schedule.submitted.to_string()),
         ("skipped", schedule.skipped.to_string()),
     ];
     if let Some(last) = &schedule.last {
-        record.extend([("last slot", units::show_time(last.slot_at)), ("last outcome", outcome(last))]);
+        record.extend([("last slot", units::format_time(last.slot_at)), ("last outcome", format_outcome(last))]);
     }
     record.extend(schedule.last_job.map(|job| ("last job", job.to_string())));
-    let created = format!("{} by {}", units::show_time(schedule.created_at), schedule.created_by);
+    let created = format!("{} by {}", units::format_time(schedule.created_at), schedule.created_by);
     record.extend([("created", created), ("spec", json!(schedule.spec).to_string())]);
     record.extend(schedule.notes.iter().map(|note| ("note", note.to_string())));
     context.output.record(&record)?;
-    Ok(Exit::Ok)
+    Ok(ExitKind::Ok)
 }
 
 /// `30 2 * * * Europe/Berlin`, `every 5m00s`
-fn when(schedule: &ScheduleView) -> String {
+fn format_timing(schedule: &ScheduleView) -> String {
     match (&schedule.cron, &schedule.time_zone, schedule.every_ms) {
         (Some(cron), Some(zone), _) => format!("{cron} {zone}"),
-        (_, _, Some(ms)) => format!("every {}", units::show_duration(Duration::from_millis(ms))),
+        (_, _, Some(ms)) => format!("every {}", units::format_duration(Duration::from_millis(ms))),
         _ => "-".into(),
     }
 }
 
 /// `submitted (job 17)`, `refused (drained: ...)`
-fn outcome(last: &TakenView) -> String {
+fn format_outcome(last: &TakenView) -> String {
     match (&last.job, &last.error) {
         (Some(job), _) => format!("{} (job {job})", last.outcome),
         (None, Some(error)) => format!("{} ({error})", last.outcome),
@@ -268,7 +268,7 @@ fn outcome(last: &TakenView) -> String {
 }
 
 /// An enum value as the API writes it.
-fn word(value: &impl serde::Serialize) -> String {
+fn wire_name(value: &impl serde::Serialize) -> String {
     json!(value).as_str().unwrap_or_default().to_owned()
 }
 
@@ -279,14 +279,14 @@ mod tests {
     use super::*;
 
     #[derive(Parser)]
-    struct Alone {
+    struct TestCli {
         #[command(flatten)]
         args: AddArgs,
     }
 
     fn request(line: &str) -> Result<String, String> {
         let words = std::iter::once("add").chain(line.split(' '));
-        let alone = Alone::try_parse_from(words).map_err(|error| error.to_string())?;
+        let alone = TestCli::try_parse_from(words).map_err(|error| error.to_string())?;
         let request = alone.args.into_request().map_err(|failure| failure.to_string())?;
         Ok(serde_json::to_string(&request).expect("a request encodes"))
     }
@@ -324,7 +324,7 @@ mod tests {
     #[test]
     fn refusal_of_a_second_schedule_names_the_flag() {
         let refused = ErrorBody::new("conflict", "there is a schedule s already; replace it, or take another name");
-        let told = with_replace(ClientError::Refused(refused).into()).to_string();
+        let told = add_replace_hint(ClientError::Refused(refused).into()).to_string();
         assert!(told.ends_with("replace it with --replace, or take another name"), "{told}");
     }
 
@@ -332,7 +332,7 @@ mod tests {
     fn help_names_every_flag_of_its_own() {
         let of_submit = crate::commands::submit::spec_args::flags();
         assert!(ADD_HELP.lines().all(|line| line.chars().count() <= 110));
-        for argument in Alone::command().get_arguments().filter(|argument| !of_submit.contains(argument.get_id())) {
+        for argument in TestCli::command().get_arguments().filter(|argument| !of_submit.contains(argument.get_id())) {
             if let Some(flag) = argument.get_long() {
                 assert!(ADD_HELP.contains(&format!("--{flag}")), "--{flag}");
             }

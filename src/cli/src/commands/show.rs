@@ -2,23 +2,23 @@
 
 use std::time::Duration;
 
-use raftq_api::spec::exec_args::{output_files, typed};
+use raftq_api::spec::exec_args::{format_command_line, output_files};
 use serde_json::{Value, json};
 
 use super::wait;
 use crate::{
-    context::Context,
-    error::{Exit, Failure, Outcome},
+    context::CliContext,
+    error::{CliError, CliResult, ExitKind},
     output,
-    parse::units::{self, Ids},
-    requests::job_json::{self, Job},
+    parse::units::{self, IdRange},
+    requests::job_json::{self, JobJson},
 };
 
 #[derive(Debug, clap::Args)]
 pub struct ShowArgs {
     /// Job ids, or ranges: 17 20-29
     #[arg(required = true, value_name = "ID")]
-    ids: Vec<Ids>,
+    ids: Vec<IdRange>,
     /// Show every field, even those that have their default value
     #[arg(long, short)]
     all: bool,
@@ -29,35 +29,35 @@ pub struct ShowArgs {
 
 impl ShowArgs {
     /// Returns the jobs if only their output was requested.
-    pub fn output_of(&self) -> Option<&[Ids]> {
+    pub fn output_only_jobs(&self) -> Option<&[IdRange]> {
         self.output.then_some(&self.ids)
     }
 
     /// `show --output`.
-    pub fn of_output(ids: Vec<Ids>) -> Self {
+    pub fn for_output(ids: Vec<IdRange>) -> Self {
         Self { ids, all: false, output: true }
     }
 }
 
-pub async fn run(context: &Context, args: ShowArgs) -> Outcome {
+pub async fn run(context: &CliContext, args: ShowArgs) -> CliResult {
     let mut missing = false;
     let what = if args.output { "/output" } else { "" };
     for (index, id) in args.ids.iter().flat_map(|ids| ids.iter()).enumerate() {
         match context.read::<Value>(&format!("/v1/jobs/{id}{what}"), &[]).await {
             Ok(output) if args.output => print_output(context, id, &output).await?,
-            Ok(job) => print(context, &Job(job), index > 0, &args)?,
-            Err(failure) if failure.refusal().is_some() && args.ids.len() > 1 => {
-                context.output.refused("job", id, &failure.body());
+            Ok(job) => print(context, &JobJson(job), index > 0, &args)?,
+            Err(failure) if failure.rejection().is_some() && args.ids.len() > 1 => {
+                context.output.report_rejection("job", id, &failure.body());
                 missing = true;
             }
             Err(failure) => return Err(failure),
         }
-        context.output.check_reader()?;
+        context.output.check_stdout_open()?;
     }
-    Ok(Exit::ok_if(!missing))
+    Ok(ExitKind::ok_if(!missing))
 }
 
-fn print(context: &Context, job: &Job, again: bool, args: &ShowArgs) -> Result<(), Failure> {
+fn print(context: &CliContext, job: &JobJson, again: bool, args: &ShowArgs) -> Result<(), CliError> {
     if context.output.is_json() {
         return Ok(context.output.json(&job.0)?);
     }
@@ -65,15 +65,15 @@ fn print(context: &Context, job: &Job, again: bool, args: &ShowArgs) -> Result<(
         context.output.line("")?;
     }
     let view = match (args.all, context.output.is_terminal()) {
-        (true, _) => View::All,
-        (false, true) => View::People,
-        (false, false) => View::Scripts,
+        (true, _) => DetailMode::All,
+        (false, true) => DetailMode::Terminal,
+        (false, false) => DetailMode::Piped,
     };
     Ok(context.output.record(&record(job, view))?)
 }
 
 /// Prints the output of the running attempt so far, or of the last one.
-async fn print_output(context: &Context, id: u64, output: &Value) -> Result<(), Failure> {
+async fn print_output(context: &CliContext, id: u64, output: &Value) -> Result<(), CliError> {
     if context.output.is_json() {
         return Ok(context.output.json(output)?);
     }
@@ -82,34 +82,34 @@ async fn print_output(context: &Context, id: u64, output: &Value) -> Result<(), 
     }
     let text = |name: &str| output[name].as_str().unwrap_or("").to_owned();
     let (stdout, stderr) = (text("stdout"), text("stderr"));
-    context.output.command(stdout.as_bytes())?;
-    context.output.raw_error(&stderr);
+    context.output.command_stdout(stdout.as_bytes())?;
+    context.output.raw_stderr(&stderr);
     if stdout.is_empty() || stderr.is_empty() {
         let job = context.read(&format!("/v1/jobs/{id}"), &[("fields", "id,ops".to_owned())]).await?;
-        wait::tell_of_files(context, &Job(job));
+        wait::report_output_files(context, &JobJson(job));
     }
     Ok(())
 }
 
 /// These fields come first, in this order. The remaining fields follow in API order.
-const FIRST: [&str; 8] = ["id", "name", "status", "queue", "priority", "groups", "blocked_by", "held_by"];
+const LEADING_FIELDS: [&str; 8] = ["id", "name", "status", "queue", "priority", "groups", "blocked_by", "held_by"];
 
 /// These fields duplicate the last attempt, so the terminal view shows them only once.
-const REPEATED: [&str; 2] = ["exit_code", "fail_reason"];
+const REDUNDANT_FIELDS: [&str; 2] = ["exit_code", "fail_reason"];
 
 /// What to show of a job.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum View {
+enum DetailMode {
     /// Every field.
     All,
     /// Omits default values and duplicates.
-    People,
+    Terminal,
     /// Omits default values, but keeps the duplicates of the first release because scripts may rely on them.
-    Scripts,
+    Piped,
 }
 
 /// Returns whether a field has its default value and can be omitted.
-fn is_usual(name: &str, value: &Value) -> bool {
+fn is_default(name: &str, value: &Value) -> bool {
     let usual = match name {
         "lease_ms" => json!(60_000),
         "lost_limit" => json!(3),
@@ -124,53 +124,53 @@ fn is_usual(name: &str, value: &Value) -> bool {
     *value == usual
 }
 
-fn record(job: &Job, view: View) -> Vec<(&str, String)> {
+fn record(job: &JobJson, view: DetailMode) -> Vec<(&str, String)> {
     let Some(fields) = job.0.as_object() else { return Vec::new() };
     let is_told = |name: &str, value: &Value| {
-        let is_repeated = view == View::People && REPEATED.contains(&name);
+        let is_repeated = view == DetailMode::Terminal && REDUNDANT_FIELDS.contains(&name);
         let is_set = !value.is_null() && *value != Value::Array(Vec::new());
-        is_set && !is_repeated && (view == View::All || !is_usual(name, value))
+        is_set && !is_repeated && (view == DetailMode::All || !is_default(name, value))
     };
-    let first = FIRST.iter().filter_map(|name| fields.get_key_value(*name));
-    let rest = fields.iter().filter(|(name, _)| !FIRST.contains(&name.as_str()) && *name != "ops");
+    let first = LEADING_FIELDS.iter().filter_map(|name| fields.get_key_value(*name));
+    let rest = fields.iter().filter(|(name, _)| !LEADING_FIELDS.contains(&name.as_str()) && *name != "ops");
     let told = first.chain(rest).filter(|(name, value)| is_told(name, value));
     let cell = |name: &str, value: &Value| match view {
-        View::People => for_people(job, name, value),
-        View::All | View::Scripts => output::cell(name, value),
+        DetailMode::Terminal => terminal_field(job, name, value),
+        DetailMode::All | DetailMode::Piped => output::format_cell(name, value),
     };
     let mut record: Vec<(&str, String)> = told.map(|(name, value)| (name.as_str(), cell(name, value))).collect();
-    let held = held_op(job).filter(|_| view == View::People);
+    let held = held_op(job).filter(|_| view == DetailMode::Terminal);
     for (index, op) in job.ops().iter().enumerate() {
         let status = match held == Some(index) {
-            true => job_json::state(&job.0),
-            false if view == View::People => job_json::state(op),
+            true => job_json::display_status(&job.0),
+            false if view == DetailMode::Terminal => job_json::display_status(op),
             false => op["status"].as_str().unwrap_or("?"),
         };
         record.push(("op", headline(index, op, status)));
         record.extend(output_files(&op["args"], job.id()));
-        record.extend(outcome(op));
+        record.extend(outcome_fields(op));
         if let Some((last, earlier)) = job_json::attempts(op).split_last() {
-            record.extend(earlier.iter().map(|attempt| ("attempt", in_brief(attempt))));
-            record.extend(attempt(last));
+            record.extend(earlier.iter().map(|attempt| ("attempt", summarize_attempt(attempt))));
+            record.extend(attempt_fields(last));
         }
     }
     record
 }
 
 /// Formats a field with the terms of `raftq list`, which avoids the word "buried".
-fn for_people(job: &Job, name: &str, value: &Value) -> String {
+fn terminal_field(job: &JobJson, name: &str, value: &Value) -> String {
     match name {
-        "status" => job_json::state(&job.0).to_owned(),
+        "status" => job_json::display_status(&job.0).to_owned(),
         "held_by" if job.status() == "buried" => {
-            let told = output::cell(name, value).replace("buried until", "waits until");
+            let told = output::format_cell(name, value).replace("buried until", "waits until");
             told.replace("buried; kick it to run it again", &format!("run it again: `raftq retry {}`", job.id()))
         }
-        _ => output::cell(name, value),
+        _ => output::format_cell(name, value),
     }
 }
 
 /// Returns the next op of a buried, delayed or blocked job. The API reports this op as queued.
-fn held_op(job: &Job) -> Option<usize> {
+fn held_op(job: &JobJson) -> Option<usize> {
     let is_held = matches!(job.status(), "buried" | "delayed" | "blocked");
     job.ops().iter().position(|op| op["status"] == "queued").filter(|_| is_held)
 }
@@ -178,21 +178,21 @@ fn held_op(job: &Job) -> Option<usize> {
 /// `0: exec ./extract --day 2026-11-20, success`.
 fn headline(index: usize, op: &Value, status: &str) -> String {
     let kind = op["kind"].as_str().unwrap_or("?");
-    format!("{index}: {kind} {}, {status}", work(op))
+    format!("{index}: {kind} {}, {status}", describe_op(op))
 }
 
 /// Summarizes the time, host, outcome and resource usage of an earlier attempt, such as
 /// `1: 2026-11-21 18:00:00, on n1, exit_nonzero, exit code 3, after 1.2s, 20 MB`.
-fn in_brief(attempt: &Value) -> String {
+fn summarize_attempt(attempt: &Value) -> String {
     let text = |name: &str| attempt[name].as_str().map(str::to_owned);
     let number = |name: &str| attempt[name].as_u64();
     let signal = text("error").filter(|error| error.starts_with("ended by signal"));
     let parts = [
-        number("started_at").or(number("ended_at")).map(units::show_time),
+        number("started_at").or(number("ended_at")).map(units::format_time),
         text("host").or(text("worker")).map(|place| format!("on {place}")),
         text("fail_reason").or(Some("success".to_owned())),
         attempt["exit_code"].as_i64().map(|code| format!("exit code {code}")).or(signal),
-        number("wall_ms").map(|ms| format!("after {}", units::show_duration(Duration::from_millis(ms)))),
+        number("wall_ms").map(|ms| format!("after {}", units::format_duration(Duration::from_millis(ms)))),
         number("peak_ram_mb").map(|megabytes| format!("{megabytes} MB")),
     ];
     let parts: Vec<String> = parts.into_iter().flatten().collect();
@@ -200,10 +200,10 @@ fn in_brief(attempt: &Value) -> String {
 }
 
 /// Formats an op's work as a user would type it.
-pub fn work(op: &Value) -> String {
+pub fn describe_op(op: &Value) -> String {
     let args = &op["args"];
     if let Some(argv) = args["argv"].as_array() {
-        return typed(argv.iter().filter_map(Value::as_str));
+        return format_command_line(argv.iter().filter_map(Value::as_str));
     }
     if let Some(shell) = args["shell"].as_str() {
         return shell.to_owned();
@@ -211,22 +211,23 @@ pub fn work(op: &Value) -> String {
     match (&op["body"], args) {
         (Value::Null, Value::Null) => String::new(),
         (Value::Null, args) => args.to_string(),
-        (body, _) => output::cell("body", body),
+        (body, _) => output::format_cell("body", body),
     }
 }
 
-fn outcome(op: &Value) -> impl Iterator<Item = (&str, String)> {
+fn outcome_fields(op: &Value) -> impl Iterator<Item = (&str, String)> {
     ["result", "retries_left", "lost"]
         .into_iter()
         .filter(|name| !op[*name].is_null() && op[*name] != 0)
-        .map(|name| (name, output::cell(name, &op[name])))
+        .map(|name| (name, output::format_cell(name, &op[name])))
 }
 
 /// Describes the last attempt's outcome, resource usage and output.
-fn attempt(attempt: &Value) -> Vec<(&str, String)> {
-    let told = |name: &'static str| (!attempt[name].is_null()).then(|| (name, output::cell(name, &attempt[name])));
+fn attempt_fields(attempt: &Value) -> Vec<(&str, String)> {
+    let told =
+        |name: &'static str| (!attempt[name].is_null()).then(|| (name, output::format_cell(name, &attempt[name])));
     let ran =
-        |name: &'static str| attempt[name].as_u64().map(|ms| (name, units::show_duration(Duration::from_millis(ms))));
+        |name: &'static str| attempt[name].as_u64().map(|ms| (name, units::format_duration(Duration::from_millis(ms))));
     let written = |name: &'static str| {
         attempt[name]
             .as_str()
@@ -255,13 +256,13 @@ mod tests {
 
     #[test]
     fn record_begins_with_what_matters_and_ends_with_the_ops() {
-        let job = Job(json!({
+        let job = JobJson(json!({
             "attempts": 1, "id": 17, "lease_ms": 60_000, "lost": 0, "queue": "default", "status": "buried", "name": "nightly", "groups": [], "blocked_by": null,
             "ops": [{ "index": 0, "kind": "exec", "args": { "argv": ["ls", "/my x"], "cwd": "/", "stdout_file": "o-%j" }, "status": "queued", "retries_left": 0,
                       "history": [{ "exit_code": 2, "wall_ms": 1234, "stderr": "no such file\n", "stdout": "" }] }]
         }));
         let record: Vec<String> =
-            record(&job, View::Scripts).into_iter().map(|(name, value)| format!("{name}={value}")).collect();
+            record(&job, DetailMode::Piped).into_iter().map(|(name, value)| format!("{name}={value}")).collect();
         assert_eq!(
             record,
             [
@@ -285,7 +286,7 @@ mod tests {
             json!({ "attempt": number, "started_at": 0, "host": "n1", "exit_code": number, "fail_reason": "exit_nonzero",
                     "wall_ms": 1234, "peak_ram_mb": 20 })
         };
-        let job = Job(json!({
+        let job = JobJson(json!({
             "id": 17, "status": "buried", "exit_code": 2, "fail_reason": "exit_nonzero",
             "ops": [{ "kind": "exec", "args": { "shell": "make" }, "status": "queued", "history": [attempt(1), attempt(2)] },
                     { "kind": "exec", "args": { "shell": "make install" }, "status": "queued", "history": [] }]
@@ -293,7 +294,7 @@ mod tests {
         let shown =
             |view| record(&job, view).into_iter().map(|(name, value)| format!("{name}={value}")).collect::<Vec<_>>();
         let earlier =
-            format!("attempt=1: {}, on n1, exit_nonzero, exit code 1, after 1.2s, 20 MB", units::show_time(0));
+            format!("attempt=1: {}, on n1, exit_nonzero, exit code 1, after 1.2s, 20 MB", units::format_time(0));
         let last = ["exit_code=2", "fail_reason=exit_nonzero", "host=n1", "wall_ms=1.2s", "peak_ram_mb=20"];
         let ops = |status| {
             [
@@ -303,10 +304,13 @@ mod tests {
             ]
             .concat()
         };
-        assert_eq!(shown(View::People), [vec!["id=17".to_owned(), "status=failed".to_owned()], ops("failed")].concat());
-        let held = for_people(&job, "held_by", &json!(["buried; kick it to run it again"]));
+        assert_eq!(
+            shown(DetailMode::Terminal),
+            [vec!["id=17".to_owned(), "status=failed".to_owned()], ops("failed")].concat()
+        );
+        let held = terminal_field(&job, "held_by", &json!(["buried; kick it to run it again"]));
         assert_eq!(held, "run it again: `raftq retry 17`");
-        assert!(shown(View::Scripts).ends_with(&ops("queued")));
-        assert_eq!(shown(View::Scripts).iter().filter(|line| *line == "exit_code=2").count(), 2);
+        assert!(shown(DetailMode::Piped).ends_with(&ops("queued")));
+        assert_eq!(shown(DetailMode::Piped).iter().filter(|line| *line == "exit_code=2").count(), 2);
     }
 }

@@ -6,18 +6,18 @@ use raftq_client::raw::{
     connection::{RawConnection, RawRequest},
     pipelined::{PipelinedAnswer, PipelinedConnection},
 };
-use raftq_common::net::Opened;
+use raftq_common::net::NodeConnection;
 use tokio::sync::Mutex;
 
-use super::{http2::Streams, target::Target};
+use super::{http2::Http2Connection, target::TargetCluster};
 
 /// What Python's `requests` adds to each request. Go's `net/http` adds the first two, in a shorter form.
-const USUAL_HEADERS: &str =
+const TYPICAL_HEADERS: &str =
     "User-Agent: python-requests/2.32.3\r\nAccept-Encoding: gzip, deflate\r\nAccept: */*\r\nConnection: keep-alive\r\n";
 
 /// Options that make the load resemble other HTTP clients.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Manners {
+pub struct ConnectionOptions {
     pub usual_headers: bool,
     pub http2: bool,
     /// Each request has a new connection.
@@ -25,39 +25,42 @@ pub struct Manners {
 }
 
 /// A connection shared by several loops. The first loop to need the connection opens it while the other loops wait.
-pub type SharedConnection = Rc<(RefCell<Option<Shared>>, Mutex<()>)>;
+pub type SharedConnection = Rc<(RefCell<Option<MultiplexedConnection>>, Mutex<()>)>;
 
 /// A connection with several requests in flight.
 #[derive(Clone)]
-pub enum Shared {
+pub enum MultiplexedConnection {
     Pipelined(PipelinedConnection),
-    Streams(Rc<Streams>),
+    Http2(Rc<Http2Connection>),
 }
 
-pub struct Connections {
-    manners: Manners,
-    of: Whose,
+pub struct LoopConnections {
+    manners: ConnectionOptions,
+    of: ConnectionMode,
 }
 
-enum Whose {
+enum ConnectionMode {
     /// Connections dedicated to this loop, used in round-robin order.
-    Own { connections: Vec<Option<RawConnection>>, current: usize },
+    Dedicated { connections: Vec<Option<RawConnection>>, current: usize },
     /// A connection that several loops share, and the one that this loop used last.
-    Shared { connection: SharedConnection, used: Option<Shared> },
+    Shared { connection: SharedConnection, used: Option<MultiplexedConnection> },
 }
 
-impl Connections {
-    pub fn own(count: usize, manners: Manners) -> Self {
-        Self { manners, of: Whose::Own { connections: (0..count.max(1)).map(|_| None).collect(), current: 0 } }
+impl LoopConnections {
+    pub fn dedicated(count: usize, manners: ConnectionOptions) -> Self {
+        Self {
+            manners,
+            of: ConnectionMode::Dedicated { connections: (0..count.max(1)).map(|_| None).collect(), current: 0 },
+        }
     }
 
-    pub fn shared(connection: &SharedConnection, manners: Manners) -> Self {
-        Self { manners, of: Whose::Shared { connection: Rc::clone(connection), used: None } }
+    pub fn shared(connection: &SharedConnection, manners: ConnectionOptions) -> Self {
+        Self { manners, of: ConnectionMode::Shared { connection: Rc::clone(connection), used: None } }
     }
 
     /// Selects the connection for a new request. Retries use the same connection.
     pub fn advance(&mut self) {
-        if let Whose::Own { connections, current } = &mut self.of {
+        if let ConnectionMode::Dedicated { connections, current } = &mut self.of {
             *current = (*current + 1) % connections.len();
             connections[*current].take_if(|_| self.manners.reconnect);
         }
@@ -66,12 +69,12 @@ impl Connections {
     /// Sends a request and waits for the response, connecting to `node` first if necessary.
     pub async fn exchange(
         &mut self,
-        target: &Target,
+        target: &TargetCluster,
         node: &str,
         request: RawRequest<'_>,
     ) -> io::Result<PipelinedAnswer> {
         match &mut self.of {
-            Whose::Own { connections, current } => {
+            ConnectionMode::Dedicated { connections, current } => {
                 let connection = match &mut connections[*current] {
                     Some(connection) => connection,
                     none => none.insert(RawConnection::over(self.manners.open(target, node).await?)),
@@ -79,10 +82,10 @@ impl Connections {
                 let answer = connection.exchange(request).await?;
                 Ok(PipelinedAnswer { status: answer.status, leader: answer.leader, body: answer.body.to_vec() })
             }
-            Whose::Shared { connection, used } => {
-                match used.insert(self.manners.share(connection, target, node).await?) {
-                    Shared::Pipelined(connection) => connection.exchange(request).await,
-                    Shared::Streams(connection) => Box::pin(connection.exchange(request)).await,
+            ConnectionMode::Shared { connection, used } => {
+                match used.insert(self.manners.open_shared(connection, target, node).await?) {
+                    MultiplexedConnection::Pipelined(connection) => connection.exchange(request).await,
+                    MultiplexedConnection::Http2(connection) => Box::pin(connection.exchange(request)).await,
                 }
             }
         }
@@ -91,29 +94,34 @@ impl Connections {
     /// Closes the connection that was used last. Returns its node.
     pub fn close_last(&mut self) -> Option<String> {
         match &mut self.of {
-            Whose::Own { connections, current } => {
+            ConnectionMode::Dedicated { connections, current } => {
                 connections[*current].take().map(|connection| connection.node().to_owned())
             }
-            Whose::Shared { connection, used } => {
+            ConnectionMode::Shared { connection, used } => {
                 let used = used.take()?;
                 // Another loop may have opened a new connection since.
-                connection.0.borrow_mut().take_if(|connection| connection.is(&used));
+                connection.0.borrow_mut().take_if(|connection| connection.ptr_eq(&used));
                 Some(used.node().to_owned())
             }
         }
     }
 }
 
-impl Manners {
-    async fn open(self, target: &Target, node: &str) -> io::Result<Opened> {
+impl ConnectionOptions {
+    async fn open(self, target: &TargetCluster, node: &str) -> io::Result<NodeConnection> {
         let mut opened = target.open(node).await?;
         if self.usual_headers {
-            opened.headers = format!("{}{USUAL_HEADERS}", opened.headers).into();
+            opened.headers = format!("{}{TYPICAL_HEADERS}", opened.headers).into();
         }
         Ok(opened)
     }
 
-    async fn share(self, shared: &SharedConnection, target: &Target, node: &str) -> io::Result<Shared> {
+    async fn open_shared(
+        self,
+        shared: &SharedConnection,
+        target: &TargetCluster,
+        node: &str,
+    ) -> io::Result<MultiplexedConnection> {
         let (shared, opening) = &**shared;
         let usable = || shared.borrow().clone().filter(|connection| !connection.is_broken());
         if let Some(connection) = usable() {
@@ -125,25 +133,25 @@ impl Manners {
         }
         let opened = self.open(target, node).await?;
         let made = match self.http2 {
-            true => Shared::Streams(Rc::new(Box::pin(Streams::over(opened)).await?)),
-            false => Shared::Pipelined(PipelinedConnection::over(opened)),
+            true => MultiplexedConnection::Http2(Rc::new(Box::pin(Http2Connection::handshake(opened)).await?)),
+            false => MultiplexedConnection::Pipelined(PipelinedConnection::over(opened)),
         };
         Ok(shared.borrow_mut().insert(made).clone())
     }
 }
 
-impl Shared {
+impl MultiplexedConnection {
     fn is_broken(&self) -> bool {
         match self {
             Self::Pipelined(connection) => connection.is_broken(),
-            Self::Streams(connection) => connection.is_broken(),
+            Self::Http2(connection) => connection.is_broken(),
         }
     }
 
-    fn is(&self, other: &Self) -> bool {
+    fn ptr_eq(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Pipelined(one), Self::Pipelined(other)) => one.is(other),
-            (Self::Streams(one), Self::Streams(other)) => Rc::ptr_eq(one, other),
+            (Self::Http2(one), Self::Http2(other)) => Rc::ptr_eq(one, other),
             _ => false,
         }
     }
@@ -151,7 +159,7 @@ impl Shared {
     fn node(&self) -> &str {
         match self {
             Self::Pipelined(connection) => connection.node(),
-            Self::Streams(connection) => &connection.node,
+            Self::Http2(connection) => &connection.node,
         }
     }
 }

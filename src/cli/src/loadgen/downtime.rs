@@ -7,19 +7,19 @@ use std::{
 
 use tokio::time::Instant;
 
-use super::samples::Window;
+use super::samples::MeasurementWindow;
 
 /// Tracks the gaps between responses across all loops of a run.
 #[derive(Debug, Default)]
-pub struct SilenceMeter {
+pub struct DowntimeMeter {
     last_answer: Cell<Option<Instant>>,
     longest: Cell<Duration>,
     /// The longest gap in each round of a drill.
     rounds: RefCell<Vec<Duration>>,
 }
 
-impl SilenceMeter {
-    pub fn answer_arrived(&self, now: Instant, window: Window) {
+impl DowntimeMeter {
+    pub fn record_response(&self, now: Instant, window: MeasurementWindow) {
         let last = self.last_answer.replace(Some(now)).filter(|last| window.contains(*last));
         let Some(silence) = last.map(|last| now - last) else { return };
         self.longest.set(self.longest.get().max(silence));
@@ -50,12 +50,12 @@ mod tests {
     fn silence_counts_for_the_round_it_ends_in() {
         let start = Instant::now();
         let at = |ms| start + Duration::from_millis(ms);
-        let (silence, window) = (SilenceMeter::default(), Window { from: start, to: at(9000) });
-        silence.answer_arrived(at(0), window);
-        silence.answer_arrived(at(20), window);
+        let (silence, window) = (DowntimeMeter::default(), MeasurementWindow { from: start, to: at(9000) });
+        silence.record_response(at(0), window);
+        silence.record_response(at(20), window);
         silence.begin_round();
-        silence.answer_arrived(at(320), window);
-        silence.answer_arrived(at(325), window);
+        silence.record_response(at(320), window);
+        silence.record_response(at(325), window);
         let longest = Duration::from_millis(300);
         assert_eq!((silence.rounds(), silence.longest()), (vec![longest], longest));
     }

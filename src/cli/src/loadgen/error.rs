@@ -11,7 +11,7 @@ pub enum LoadError {
     Client(#[from] ClientError),
     /// The cluster rejected a request, or one job in a request.
     #[error("{}", .0.message)]
-    Refused(ErrorBody),
+    Rejected(ErrorBody),
     #[error("{0}")]
     TimedOut(String),
     /// An unexpected response or a limit on the local machine invalidates the measurement.

@@ -7,20 +7,20 @@ use http_body_util::{BodyExt, Full, Limited};
 use hyper::{Request, client::conn::http2, header};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use raftq_client::raw::{
-    connection::{ANSWER_BYTES_MAX, RawRequest},
+    connection::{RESPONSE_BYTES_MAX, RawRequest},
     pipelined::PipelinedAnswer,
 };
-use raftq_common::net::{Authority, Opened};
+use raftq_common::net::{Authority, NodeConnection};
 
-pub struct Streams {
+pub struct Http2Connection {
     sender: http2::SendRequest<Full<Bytes>>,
     pub node: String,
-    /// As [`Opened::headers`].
+    /// As [`NodeConnection::headers`].
     headers: Arc<str>,
 }
 
-impl Streams {
-    pub async fn over(Opened { wire, node, headers }: Opened) -> io::Result<Self> {
+impl Http2Connection {
+    pub async fn handshake(NodeConnection { wire, node, headers }: NodeConnection) -> io::Result<Self> {
         let made = http2::handshake(TokioExecutor::new(), TokioIo::new(wire)).await;
         let (sender, connection) = made.map_err(io::Error::other)?;
         // The task exits when the sender is dropped. Connection errors surface through the requests.
@@ -46,7 +46,7 @@ impl Streams {
         let body = Full::new(Bytes::copy_from_slice(asked.body));
         let request = request.header("raftq-timeout-ms", asked.timeout_ms).body(body).map_err(io::Error::other)?;
         let (head, body) = self.sender.clone().send_request(request).await.map_err(io::Error::other)?.into_parts();
-        let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await.map_err(io::Error::other)?.to_bytes();
+        let body = Limited::new(body, RESPONSE_BYTES_MAX).collect().await.map_err(io::Error::other)?.to_bytes();
         let location =
             head.headers.get(header::LOCATION).and_then(|location| Authority::parse(location.to_str().ok()?));
         let leader = location.map(|location| location.to_string());

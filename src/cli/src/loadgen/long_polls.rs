@@ -11,10 +11,10 @@ use raftq_client::raw::connection::{RawConnection, RawRequest};
 use raftq_common::os::rlimit;
 use tokio::{task::JoinSet, time::Instant};
 
-use super::{error::LoadError, requests::Requests, target::Target};
+use super::{error::LoadError, requests::RequestFactory, target::TargetCluster};
 
 /// The pending requests. Dropping this value cancels them.
-pub struct WaitingRequests {
+pub struct LongPolls {
     tasks: JoinSet<io::Result<()>>,
 }
 
@@ -24,10 +24,10 @@ const NEWEST_VERSION: u64 = (1 << 53) - 1;
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(50);
 /// Descriptors that this process needs for everything else.
-const DESCRIPTORS_SPARE: u64 = 256;
+const RESERVED_DESCRIPTORS: u64 = 256;
 
 /// One waiting request.
-struct Request {
+struct LongPoll {
     method: Method,
     path: String,
     body: Vec<u8>,
@@ -36,33 +36,38 @@ struct Request {
 /// Fails if this process may not open that many connections.
 pub fn check_open_files(connections: u64) -> Result<(), LoadError> {
     let allowed = rlimit::raise_limit();
-    if connections > allowed.saturating_sub(DESCRIPTORS_SPARE) {
+    if connections > allowed.saturating_sub(RESERVED_DESCRIPTORS) {
         let problem = format!("{connections} connections are too many for {allowed} open files (`ulimit -n`)");
         return Err(LoadError::Invalid(problem));
     }
     Ok(())
 }
 
-impl WaitingRequests {
+impl LongPolls {
     /// Sends `claims` claims and one wait request per job, and returns once all of them are waiting.
-    pub async fn start(target: &Target, requests: &Requests, claims: u64, jobs: &[u64]) -> Result<Self, LoadError> {
+    pub async fn start(
+        target: &TargetCluster,
+        requests: &RequestFactory,
+        claims: u64,
+        jobs: &[u64],
+    ) -> Result<Self, LoadError> {
         let leader = target.leader();
         let mut waiting = Self { tasks: JoinSet::new() };
-        let claim = requests.claim_without_jobs(WAIT_MS_MAX).to_string().into_bytes();
-        let claims = (0..claims).map(|_| Request::claim(claim.clone()));
-        for request in claims.chain(jobs.iter().map(|id| Request::wait_for(*id))) {
+        let claim = requests.empty_queue_claim(WAIT_MS_MAX).to_string().into_bytes();
+        let claims = (0..claims).map(|_| LongPoll::claim(claim.clone()));
+        for request in claims.chain(jobs.iter().map(|id| LongPoll::wait_for(*id))) {
             // Connect sequentially, because the kernel's accept queue is short.
             let connection = RawConnection::over(target.open(&leader).await?);
             waiting.tasks.spawn(repeat(connection, request));
         }
-        waiting.until_all_wait(target, &leader).await?;
+        waiting.wait_until_pending(target, &leader).await?;
         Ok(waiting)
     }
 
-    async fn until_all_wait(&mut self, target: &Target, leader: &str) -> Result<(), LoadError> {
+    async fn wait_until_pending(&mut self, target: &TargetCluster, leader: &str) -> Result<(), LoadError> {
         let count = self.tasks.len() as u64;
         let give_up = Instant::now() + START_TIMEOUT;
-        while count > 0 && waiting_at(target, leader).await? < count {
+        while count > 0 && pending_count(target, leader).await? < count {
             self.check()?;
             if Instant::now() >= give_up {
                 return Err(LoadError::TimedOut(format!("{count} requests should wait, and do not after a minute")));
@@ -84,7 +89,7 @@ impl WaitingRequests {
     }
 }
 
-impl Request {
+impl LongPoll {
     fn claim(body: Vec<u8>) -> Self {
         Self { method: Method::POST, path: "/v1/claim".to_owned(), body }
     }
@@ -95,9 +100,9 @@ impl Request {
     }
 }
 
-async fn repeat(mut connection: RawConnection, request: Request) -> io::Result<()> {
+async fn repeat(mut connection: RawConnection, request: LongPoll) -> io::Result<()> {
     loop {
-        let Request { method, path, body } = &request;
+        let LongPoll { method, path, body } = &request;
         let request = RawRequest { method, path, key: None, local: false, timeout_ms: WAIT_MS_MAX, body };
         let answer = connection.exchange(request).await?;
         if answer.status >= 300 {
@@ -108,7 +113,7 @@ async fn repeat(mut connection: RawConnection, request: Request) -> io::Result<(
 }
 
 /// The number of waiting requests, as the node counts them.
-async fn waiting_at(target: &Target, node: &str) -> Result<u64, LoadError> {
+async fn pending_count(target: &TargetCluster, node: &str) -> Result<u64, LoadError> {
     let mut connection = RawConnection::over(target.open(node).await?);
     let (method, path) = (&Method::GET, "/metrics");
     let request = RawRequest { method, path, key: None, local: true, timeout_ms: WAIT_MS_MAX, body: b"" };

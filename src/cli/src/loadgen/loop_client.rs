@@ -8,11 +8,11 @@ use raftq_api::{ErrorBody, ErrorEnvelope};
 use raftq_client::raw::connection::RawRequest;
 use tokio::time::Instant;
 
-use super::{connections::Connections, error::LoadError, target::Target};
+use super::{connections::LoopConnections, error::LoadError, target::TargetCluster};
 
 /// Which node a loop sends to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Receiver {
+pub enum Destination {
     Leader,
     /// A fixed member. Any member can serve reads.
     Member(usize),
@@ -20,7 +20,7 @@ pub enum Receiver {
 
 /// The idempotency keys that writes carry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Keys {
+pub enum KeyMode {
     None,
     /// One name for each loop, with rising numbers.
     Numbered,
@@ -31,8 +31,8 @@ pub enum Keys {
 /// How a loop sends its requests.
 #[derive(Clone, Copy, Debug)]
 pub struct SendOptions {
-    pub receiver: Receiver,
-    pub keys: Keys,
+    pub receiver: Destination,
+    pub keys: KeyMode,
     /// Whether the node serves reads from its local state.
     pub local: bool,
     /// How long to wait for a response before retrying.
@@ -40,9 +40,9 @@ pub struct SendOptions {
 }
 
 pub struct LoopClient<'a> {
-    target: &'a Target,
+    target: &'a TargetCluster,
     options: SendOptions,
-    connections: Connections,
+    connections: LoopConnections,
     /// The random name in this loop's keys, and how many keys it has used.
     key_name: String,
     keys_used: u64,
@@ -51,24 +51,24 @@ pub struct LoopClient<'a> {
 
 /// The timeout for a request, including all retries. The run fails if this timeout expires.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
-const PAUSE: Duration = Duration::from_millis(10);
+const RETRY_DELAY: Duration = Duration::from_millis(10);
 
 /// The outcome of a single attempt.
 enum SendOutcome {
-    Answered(Vec<u8>),
-    Refused(ErrorBody),
+    Success(Vec<u8>),
+    Rejected(ErrorBody),
     /// The request must be retried because of a missing response, a missing leader or a leader change.
-    Repeat,
+    Retry,
 }
 
 impl<'a> LoopClient<'a> {
-    pub fn new(target: &'a Target, options: SendOptions, connections: Connections) -> Self {
+    pub fn new(target: &'a TargetCluster, options: SendOptions, connections: LoopConnections) -> Self {
         let key_name = format!("bench-{:016x}", rand::random::<u64>());
         Self { target, options, connections, key_name, keys_used: 0, repeats: 0 }
     }
 
     pub async fn read(&mut self, path: &str) -> Result<Vec<u8>, LoadError> {
-        self.send_until_answered(&Method::GET, path, None, b"").await
+        self.send_with_retries(&Method::GET, path, None, b"").await
     }
 
     /// Attempts a read once. Returns `None` if the read would need a retry, and `Some(Err(_))` if it was rejected.
@@ -77,23 +77,23 @@ impl<'a> LoopClient<'a> {
         let SendOptions { local, answer_timeout, .. } = self.options;
         let timeout_ms = answer_timeout.as_millis() as u64;
         match self.send_once(RawRequest { method: &Method::GET, path, key: None, local, timeout_ms, body: b"" }).await {
-            SendOutcome::Answered(body) => Some(Ok(body)),
-            SendOutcome::Refused(error) => Some(Err(error)),
-            SendOutcome::Repeat => None,
+            SendOutcome::Success(body) => Some(Ok(body)),
+            SendOutcome::Rejected(error) => Some(Err(error)),
+            SendOutcome::Retry => None,
         }
     }
 
     pub async fn post(&mut self, path: &str, body: &[u8]) -> Result<Vec<u8>, LoadError> {
         let key = match self.options.keys {
-            Keys::None => None,
-            Keys::Numbered => Some(format!("{}/{}", self.key_name, self.keys_used)),
-            Keys::Random => Some(format!("{:032x}-key", rand::random::<u128>())),
+            KeyMode::None => None,
+            KeyMode::Numbered => Some(format!("{}/{}", self.key_name, self.keys_used)),
+            KeyMode::Random => Some(format!("{:032x}-key", rand::random::<u128>())),
         };
         self.keys_used += 1;
-        self.send_until_answered(&Method::POST, path, key.as_deref(), body).await
+        self.send_with_retries(&Method::POST, path, key.as_deref(), body).await
     }
 
-    async fn send_until_answered(
+    async fn send_with_retries(
         &mut self,
         method: &Method,
         path: &str,
@@ -106,12 +106,12 @@ impl<'a> LoopClient<'a> {
             let timeout_ms = self.options.answer_timeout.as_millis() as u64;
             let request = RawRequest { method, path, key, local: self.options.local, timeout_ms, body };
             match self.send_once(request).await {
-                SendOutcome::Answered(body) => return Ok(body),
-                SendOutcome::Refused(error) => return Err(LoadError::Refused(error)),
-                SendOutcome::Repeat if Instant::now() >= give_up => {
+                SendOutcome::Success(body) => return Ok(body),
+                SendOutcome::Rejected(error) => return Err(LoadError::Rejected(error)),
+                SendOutcome::Retry if Instant::now() >= give_up => {
                     return Err(LoadError::TimedOut("the cluster did not answer for a minute; the run ends".into()));
                 }
-                SendOutcome::Repeat => self.repeats += 1,
+                SendOutcome::Retry => self.repeats += 1,
             }
         }
     }
@@ -122,16 +122,16 @@ impl<'a> LoopClient<'a> {
             Ok(Err(_)) | Err(_) => {
                 let node = self.connections.close_last().unwrap_or_else(|| self.node());
                 self.target.avoid(&node);
-                tokio::time::sleep(PAUSE).await;
-                SendOutcome::Repeat
+                tokio::time::sleep(RETRY_DELAY).await;
+                SendOutcome::Retry
             }
         }
     }
 
     fn node(&self) -> String {
         match self.options.receiver {
-            Receiver::Leader => self.target.leader(),
-            Receiver::Member(number) => self.target.members[number % self.target.members.len()].clone(),
+            Destination::Leader => self.target.leader(),
+            Destination::Member(number) => self.target.members[number % self.target.members.len()].clone(),
         }
     }
 
@@ -141,15 +141,15 @@ impl<'a> LoopClient<'a> {
         if let (307, Some(leader)) = (answer.status, answer.leader) {
             self.target.set_leader(leader);
             self.connections.close_last();
-            return Ok(SendOutcome::Repeat);
+            return Ok(SendOutcome::Retry);
         }
         if answer.status < 300 {
-            return Ok(SendOutcome::Answered(answer.body));
+            return Ok(SendOutcome::Success(answer.body));
         }
         let error = serde_json::from_slice::<ErrorEnvelope>(&answer.body).map_err(io::Error::other)?.error;
         match &*error.code {
             "no_leader" | "timeout" | "outcome_unknown" | "busy" => Err(io::Error::other(error.code)),
-            _ => Ok(SendOutcome::Refused(error)),
+            _ => Ok(SendOutcome::Rejected(error)),
         }
     }
 }

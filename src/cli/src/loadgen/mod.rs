@@ -12,11 +12,11 @@
 //! response. By default, every write carries an idempotency key and is retried with the same key, as any client should
 //! do.
 //!
-//! The generator is one thread with simple connections ([`raftq_client::raw::connection::RawConnection`]), because it usually shares
-//! the machine with the nodes.
+//! The generator is one thread with simple connections ([`raftq_client::raw::connection::RawConnection`]), because it
+//! usually shares the machine with the nodes.
 //!
-//! `raftq bench` and `raftq drill` (`src/cli/src/commands/bench/mod.rs`) create the jobs that a run needs, verify them afterward, and
-//! print the results.
+//! `raftq bench` and `raftq drill` (`src/cli/src/commands/bench/mod.rs`) create the jobs that a run needs, verify them
+//! afterward, and print the results.
 
 mod connections;
 mod downtime;
@@ -32,15 +32,15 @@ mod stop;
 mod target;
 
 pub use self::{
-    connections::Manners,
-    downtime::SilenceMeter,
+    connections::ConnectionOptions,
+    downtime::DowntimeMeter,
     error::LoadError,
-    long_polls::{WaitingRequests, check_open_files},
-    loop_client::Keys,
-    recorder::Witness,
-    requests::{PAGE, Page, Requests, Row, submission, submitted_id},
-    run::{ANSWER_TIMEOUT, Load, Mode, Run},
-    samples::{Samples, Window, percentile},
+    long_polls::{LongPolls, check_open_files},
+    loop_client::KeyMode,
+    recorder::HistoryRecorder,
+    requests::{PAGE_SIZE, Page, RequestFactory, Row, submission, submitted_id},
+    run::{LoadConfig, LoadRun, RESPONSE_TIMEOUT, Workload},
+    samples::{MeasurementWindow, Samples, percentile},
     stop::StopSignal,
-    target::Target,
+    target::TargetCluster,
 };

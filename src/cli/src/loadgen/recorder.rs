@@ -4,36 +4,36 @@
 use std::time::Duration;
 
 use raftq_api::ErrorBody;
-use raftq_common::checker::{self, Ask, History, JobId, Outcome};
+use raftq_common::checker::{self, CallOutcome, History, JobId, Operation};
 use serde::Deserialize;
 
 use super::{
-    connections::{Connections, Manners},
-    loop_client::{Keys, LoopClient, Receiver, SendOptions},
+    connections::{ConnectionOptions, LoopConnections},
+    loop_client::{Destination, KeyMode, LoopClient, SendOptions},
     stop::StopSignal,
-    target::Target,
+    target::TargetCluster,
 };
 
-const PAUSE: Duration = Duration::from_millis(20);
+const READ_INTERVAL: Duration = Duration::from_millis(20);
 /// How many recent jobs to read. Older jobs no longer change.
-const NEWEST: usize = 8;
+const RECENT_JOBS: usize = 8;
 /// The history is limited to about as many jobs as are submitted in this many seconds.
-const JOBS_OF_S: u64 = 100;
+const HISTORY_SPAN_S: u64 = 100;
 
-pub struct Witness {
+pub struct HistoryRecorder {
     history: History,
     /// The sampling interval in job IDs, which bounds memory use in runs that last hours.
     every: u64,
 }
 
 #[derive(Deserialize)]
-struct Read {
+struct ReadResponse {
     status: Box<str>,
 }
 
-impl Witness {
-    pub fn of_run(length: Duration) -> Self {
-        Self { history: History::default(), every: 1 + length.as_secs() / JOBS_OF_S }
+impl HistoryRecorder {
+    pub fn for_duration(length: Duration) -> Self {
+        Self { history: History::default(), every: 1 + length.as_secs() / HISTORY_SPAN_S }
     }
 
     pub fn now(&self) -> u64 {
@@ -41,59 +41,64 @@ impl Witness {
     }
 
     /// Records a successful call that started at `begun`.
-    pub fn note(&self, job: JobId, begun: u64, ask: Ask) {
-        self.tell(job, begun, ask, Outcome::Done);
+    pub fn record_success(&self, job: JobId, begun: u64, ask: Operation) {
+        self.record(job, begun, ask, CallOutcome::Done);
     }
 
-    fn tell(&self, job: JobId, begun: u64, ask: Ask, outcome: Outcome) {
+    fn record(&self, job: JobId, begun: u64, ask: Operation, outcome: CallOutcome) {
         if job.0.is_multiple_of(self.every) {
-            self.history.told().job(job, (begun, self.now()), ask, Some(outcome));
+            self.history.observations().record_job_call(job, (begun, self.now()), ask, Some(outcome));
         }
     }
 
     /// Reads from every member until the run stops.
-    pub async fn read(&self, target: &Target, stop: &StopSignal, answer_timeout: Duration) {
-        let options =
-            |member| SendOptions { receiver: Receiver::Member(member), keys: Keys::None, local: false, answer_timeout };
+    pub async fn read(&self, target: &TargetCluster, stop: &StopSignal, answer_timeout: Duration) {
+        let options = |member| SendOptions {
+            receiver: Destination::Member(member),
+            keys: KeyMode::None,
+            local: false,
+            answer_timeout,
+        };
         let members = 0..target.members.len();
-        let clients =
-            members.map(|member| LoopClient::new(target, options(member), Connections::own(1, Manners::default())));
-        futures::future::join_all(clients.map(|client| self.read_through(client, stop))).await;
+        let clients = members.map(|member| {
+            LoopClient::new(target, options(member), LoopConnections::dedicated(1, ConnectionOptions::default()))
+        });
+        futures::future::join_all(clients.map(|client| self.read_from(client, stop))).await;
     }
 
-    async fn read_through(&self, mut client: LoopClient<'_>, stop: &StopSignal) {
+    async fn read_from(&self, mut client: LoopClient<'_>, stop: &StopSignal) {
         for round in 0.. {
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(READ_INTERVAL).await;
             if stop.is_set() {
                 return;
             }
-            let Some(job) = self.newest(round) else { continue };
+            let Some(job) = self.recent_job(round) else { continue };
             let begun = self.now();
             let answer = client.try_read(&format!("/v1/jobs/{job}")).await;
             if let Some(outcome) = answer.and_then(|answer| status(answer.as_deref())) {
-                self.tell(job, begun, Ask::Read, outcome);
+                self.record(job, begun, Operation::Read, outcome);
             }
         }
     }
 
-    fn newest(&self, round: usize) -> Option<JobId> {
-        self.history.told().jobs.keys().rev().nth(round % NEWEST).copied()
+    fn recent_job(&self, round: usize) -> Option<JobId> {
+        self.history.observations().jobs.keys().rev().nth(round % RECENT_JOBS).copied()
     }
 
     /// # Errors
     /// Returns the violated guarantee and the evidence.
-    pub fn verdict(&self) -> Result<(), String> {
-        checker::judge(&self.history.told())
+    pub fn check_history(&self) -> Result<(), String> {
+        checker::check_guarantees(&self.history.observations())
     }
 }
 
 /// Extracts a job's status from a response. Errors other than `not_found` carry no information about the job.
-fn status(answer: Result<&[u8], &ErrorBody>) -> Option<Outcome> {
+fn status(answer: Result<&[u8], &ErrorBody>) -> Option<CallOutcome> {
     match answer {
         Ok(body) => {
-            let read: Read = serde_json::from_slice(body).ok()?;
-            Outcome::of_status(&read.status)
+            let read: ReadResponse = serde_json::from_slice(body).ok()?;
+            CallOutcome::from_status(&read.status)
         }
-        Err(error) => (&*error.code == "not_found").then_some(Outcome::Is(None)),
+        Err(error) => (&*error.code == "not_found").then_some(CallOutcome::Is(None)),
     }
 }

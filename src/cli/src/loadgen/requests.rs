@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 use super::error::LoadError;
 
 /// The queues and jobs that a run's requests refer to.
-pub struct Requests {
+pub struct RequestFactory {
     /// The queue of this run, from which no other worker claims.
     pub queue: String,
     /// The queue for jobs that only have to exist.
@@ -17,7 +17,7 @@ pub struct Requests {
 }
 
 /// The number of jobs per page.
-pub const PAGE: u64 = 100;
+pub const PAGE_SIZE: u64 = 100;
 /// A kind that no pool claims.
 const KIND: &str = "bench";
 
@@ -35,7 +35,7 @@ pub struct Row {
     pub missing: bool,
 }
 
-impl Requests {
+impl RequestFactory {
     /// Generates queue names that are unique to this run.
     pub fn random() -> Self {
         let name: u32 = rand::random();
@@ -51,7 +51,7 @@ impl Requests {
     }
 
     /// Builds a claim that waits on an empty queue.
-    pub fn claim_without_jobs(&self, wait_ms: u64) -> Value {
+    pub fn empty_queue_claim(&self, wait_ms: u64) -> Value {
         json!({ "worker": { "id": "bench" }, "queues": [format!("{}-none", self.queue)], "wait_ms": wait_ms })
     }
 
@@ -68,7 +68,7 @@ impl Requests {
 
 /// Returns the path for one page of the unfiltered job list.
 pub fn page_path() -> (String, u64) {
-    (format!("/v1/jobs?limit={PAGE}"), PAGE)
+    (format!("/v1/jobs?limit={PAGE_SIZE}"), PAGE_SIZE)
 }
 
 pub fn stats_path() -> (String, u64) {
@@ -85,7 +85,7 @@ pub fn submission(queue: &str, count: u64, payload: usize) -> Value {
 pub fn submitted_id(result: SubmitResult) -> Result<u64, LoadError> {
     match (result.id, result.error) {
         (Some(id), _) => Ok(id.0),
-        (None, Some(error)) => Err(LoadError::Refused(error)),
+        (None, Some(error)) => Err(LoadError::Rejected(error)),
         (None, None) => {
             let problem = "a submission was answered with neither an id nor an error";
             Err(std::io::Error::other(problem).into())

@@ -5,118 +5,118 @@ use std::{rc::Rc, time::Duration};
 use futures::{StreamExt, stream::FuturesUnordered};
 use nix::sys::resource::{UsageWho, getrusage};
 use raftq_api::{ClaimAnswer, ClaimedJob, LeasesAnswer, SubmitAnswer};
-use raftq_common::checker::{Ask, How, JobId};
+use raftq_common::checker::{FinishKind, JobId, Operation};
 use serde::de::DeserializeOwned;
 use serde_json::json;
 use tokio::time::Instant;
 
 use super::{
-    connections::{Connections, Manners, SharedConnection},
-    downtime::SilenceMeter,
+    connections::{ConnectionOptions, LoopConnections, SharedConnection},
+    downtime::DowntimeMeter,
     error::LoadError,
-    loop_client::{Keys, LoopClient, Receiver, SendOptions},
-    recorder::Witness,
-    requests::{self, Requests},
-    samples::{Samples, Window},
+    loop_client::{Destination, KeyMode, LoopClient, SendOptions},
+    recorder::HistoryRecorder,
+    requests::{self, RequestFactory},
+    samples::{MeasurementWindow, Samples},
     stop::StopSignal,
-    target::Target,
+    target::TargetCluster,
 };
 
 /// What a loop does in each round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mode {
+pub enum Workload {
     Submit,
-    Life { take_next: bool },
+    Lifecycle { take_next: bool },
     Read { jobs: u64 },
     Page,
     Stats,
 }
 
-impl Mode {
+impl Workload {
     pub fn name(self) -> &'static str {
         match self {
-            Mode::Submit => "submit",
-            Mode::Life { take_next: false } => "life",
-            Mode::Life { take_next: true } => "life, take next",
-            Mode::Read { .. } => "read",
-            Mode::Page => "page",
-            Mode::Stats => "stats",
+            Workload::Submit => "submit",
+            Workload::Lifecycle { take_next: false } => "life",
+            Workload::Lifecycle { take_next: true } => "life, take next",
+            Workload::Read { .. } => "read",
+            Workload::Page => "page",
+            Workload::Stats => "stats",
         }
     }
 
     /// Returns the node that loop `number` sends to. Any member can serve reads.
-    fn receiver(self, number: usize) -> Receiver {
+    fn destination(self, number: usize) -> Destination {
         match self {
-            Mode::Submit | Mode::Life { .. } => Receiver::Leader,
-            Mode::Read { .. } | Mode::Page | Mode::Stats => Receiver::Member(number),
+            Workload::Submit | Workload::Lifecycle { .. } => Destination::Leader,
+            Workload::Read { .. } | Workload::Page | Workload::Stats => Destination::Member(number),
         }
     }
 }
 
 /// The response timeouts under normal load and during leader disruption. A drill cannot measure downtime shorter than
 /// the second timeout.
-pub const ANSWER_TIMEOUT: Duration = Duration::from_millis(1500);
-pub const ANSWER_TIMEOUT_DISTURBED: Duration = Duration::from_millis(100);
+pub const RESPONSE_TIMEOUT: Duration = Duration::from_millis(1500);
+pub const DISRUPTED_RESPONSE_TIMEOUT: Duration = Duration::from_millis(100);
 
 /// The load that a run puts on the cluster.
 #[derive(Clone, Copy, Debug)]
-pub struct Load {
-    pub mode: Mode,
+pub struct LoadConfig {
+    pub mode: Workload,
     /// Jobs in each request.
     pub batch: u32,
     /// Bytes in a job's body.
     pub payload: usize,
     /// The number of connections. `None` is one for each loop.
     pub connections: Option<usize>,
-    pub keys: Keys,
-    pub manners: Manners,
+    pub keys: KeyMode,
+    pub manners: ConnectionOptions,
     /// Whether nodes serve reads from their local state.
     pub local: bool,
     /// How long a loop waits for a response before retrying, possibly on another node.
     pub answer_timeout: Duration,
 }
 
-impl Load {
+impl LoadConfig {
     /// Submits, claims and finishes one job at a time, like a worker with one slot.
     pub fn single_jobs(local: bool) -> Self {
         Self {
-            mode: Mode::Life { take_next: false },
+            mode: Workload::Lifecycle { take_next: false },
             batch: 1,
             payload: 200,
             connections: None,
-            keys: Keys::Numbered,
-            manners: Manners::default(),
+            keys: KeyMode::Numbered,
+            manners: ConnectionOptions::default(),
             local,
-            answer_timeout: ANSWER_TIMEOUT_DISTURBED,
+            answer_timeout: DISRUPTED_RESPONSE_TIMEOUT,
         }
     }
 }
 
 /// What all loops of a run share.
 #[derive(Clone, Copy)]
-pub struct Run<'a> {
-    pub target: &'a Target,
-    pub requests: &'a Requests,
-    pub silence: &'a SilenceMeter,
+pub struct LoadRun<'a> {
+    pub target: &'a TargetCluster,
+    pub requests: &'a RequestFactory,
+    pub silence: &'a DowntimeMeter,
     pub stop: &'a StopSignal,
-    pub window: Window,
-    pub load: Load,
-    /// Records every operation on individual jobs ([`Load::single_jobs`]).
-    pub witness: Option<&'a Witness>,
+    pub window: MeasurementWindow,
+    pub load: LoadConfig,
+    /// Records every operation on individual jobs ([`LoadConfig::single_jobs`]).
+    pub witness: Option<&'a HistoryRecorder>,
 }
 
-impl Run<'_> {
+impl LoadRun<'_> {
     /// Runs this many loops until the window has closed or the stop signal is set.
-    pub async fn go(self, in_flight: usize) -> Result<Samples, LoadError> {
+    pub async fn execute(self, in_flight: usize) -> Result<Samples, LoadError> {
         let before = cpu_time();
         let connections = self.load.connections.unwrap_or(in_flight);
         let shared: Vec<SharedConnection> = (0..connections.min(in_flight)).map(|_| Rc::default()).collect();
         let connections = |number: usize| match connections < in_flight || self.load.manners.http2 {
-            true => Connections::shared(&shared[number % shared.len()], self.load.manners),
-            false => Connections::own(connections.div_ceil(in_flight), self.load.manners),
+            true => LoopConnections::shared(&shared[number % shared.len()], self.load.manners),
+            false => LoopConnections::dedicated(connections.div_ceil(in_flight), self.load.manners),
         };
         let mut loops: FuturesUnordered<_> =
-            (0..in_flight).map(|number| Loop::new(self, number, connections(number)).run()).collect();
+            (0..in_flight).map(|number| LoadLoop::new(self, number, connections(number)).run()).collect();
         let mut samples = Samples::default();
         while let Some(ended) = loops.next().await {
             samples.merge(ended?);
@@ -140,8 +140,8 @@ fn cpu_time() -> Duration {
     Duration::from_micros(micros(usage.user_time()) + micros(usage.system_time()))
 }
 
-struct Loop<'a> {
-    run: Run<'a>,
+struct LoadLoop<'a> {
+    run: LoadRun<'a>,
     client: LoopClient<'a>,
     batch: u64,
     /// The body of a submission, which is the same in every round.
@@ -150,11 +150,11 @@ struct Loop<'a> {
     number: usize,
 }
 
-impl<'a> Loop<'a> {
-    fn new(run: Run<'a>, number: usize, connections: Connections) -> Self {
+impl<'a> LoadLoop<'a> {
+    fn new(run: LoadRun<'a>, number: usize, connections: LoopConnections) -> Self {
         let batch = u64::from(run.load.batch);
         let options = SendOptions {
-            receiver: run.load.mode.receiver(number),
+            receiver: run.load.mode.destination(number),
             keys: run.load.keys,
             local: run.load.local,
             answer_timeout: run.load.answer_timeout,
@@ -171,10 +171,10 @@ impl<'a> Loop<'a> {
 
     async fn run(mut self) -> Result<Samples, LoadError> {
         match self.run.load.mode {
-            Mode::Submit => self.repeat_submit().await?,
-            Mode::Life { take_next: false } => self.repeat_life().await?,
-            Mode::Life { take_next: true } => self.repeat_life_taking_next().await?,
-            Mode::Read { .. } | Mode::Page | Mode::Stats => self.repeat_read().await?,
+            Workload::Submit => self.repeat_submit().await?,
+            Workload::Lifecycle { take_next: false } => self.repeat_lifecycle().await?,
+            Workload::Lifecycle { take_next: true } => self.repeat_lifecycle_combined().await?,
+            Workload::Read { .. } | Workload::Page | Workload::Stats => self.repeat_read().await?,
         }
         self.samples.repeats = self.client.repeats;
         Ok(self.samples)
@@ -188,7 +188,7 @@ impl<'a> Loop<'a> {
     }
 
     /// Sends three requests per round: submit, claim and start, and finish.
-    async fn repeat_life(&mut self) -> Result<(), LoadError> {
+    async fn repeat_lifecycle(&mut self) -> Result<(), LoadError> {
         while !self.run.is_over() {
             let began = Instant::now();
             self.submit(0).await?;
@@ -197,22 +197,22 @@ impl<'a> Loop<'a> {
             let claimed: ClaimAnswer = self.post("/v1/claim", claim.as_bytes(), 0).await?;
             self.samples.granted.extend(claimed.jobs.iter().map(|granted| granted.job.id.0));
             for granted in &claimed.jobs {
-                granted.lease.inspect(|lease| self.note(granted.job.id, begun, Ask::Grant(*lease)));
+                granted.lease.inspect(|lease| self.record(granted.job.id, begun, Operation::Grant(*lease)));
             }
             self.finish(&claimed.jobs, false).await?;
-            self.samples.round(self.run.window, began);
+            self.samples.record_round(self.run.window, began);
         }
         Ok(())
     }
 
     /// Sends two requests per round: submit, and a combined finish and claim.
-    async fn repeat_life_taking_next(&mut self) -> Result<(), LoadError> {
+    async fn repeat_lifecycle_combined(&mut self) -> Result<(), LoadError> {
         let mut held = Vec::new();
         while !self.run.is_over() {
             let began = Instant::now();
             self.submit(0).await?;
             held = self.finish(&held, true).await?;
-            self.samples.round(self.run.window, began);
+            self.samples.record_round(self.run.window, began);
         }
         self.finish(&held, false).await.map(drop)
     }
@@ -221,15 +221,17 @@ impl<'a> Loop<'a> {
         let mut round = self.number;
         while !self.run.is_over() {
             let (path, jobs) = match self.run.load.mode {
-                Mode::Page => requests::page_path(),
-                Mode::Stats => requests::stats_path(),
-                Mode::Submit | Mode::Life { .. } | Mode::Read { .. } => self.run.requests.read_path(round, self.batch),
+                Workload::Page => requests::page_path(),
+                Workload::Stats => requests::stats_path(),
+                Workload::Submit | Workload::Lifecycle { .. } | Workload::Read { .. } => {
+                    self.run.requests.read_path(round, self.batch)
+                }
             };
             round = round.wrapping_add(7919);
             let sent = Instant::now();
             let body = self.client.read(&path).await?;
-            self.run.silence.answer_arrived(Instant::now(), self.run.window);
-            self.samples.request(self.run.window, sent, jobs);
+            self.run.silence.record_response(Instant::now(), self.run.window);
+            self.samples.record_request(self.run.window, sent, jobs);
             requests::check_read(&body, jobs)?;
         }
         Ok(())
@@ -237,23 +239,23 @@ impl<'a> Loop<'a> {
 
     /// Returns the witness's current timestamp, or 0 if there is no witness.
     fn now(&self) -> u64 {
-        self.run.witness.map_or(0, Witness::now)
+        self.run.witness.map_or(0, HistoryRecorder::now)
     }
 
-    fn note(&self, job: JobId, begun: u64, ask: Ask) {
-        self.run.witness.inspect(|witness| witness.note(job, begun, ask));
+    fn record(&self, job: JobId, begun: u64, ask: Operation) {
+        self.run.witness.inspect(|witness| witness.record_success(job, begun, ask));
     }
 
     /// Submits jobs and adds `counted` to the job total. Pass 0 if jobs are counted when they finish.
     async fn submit(&mut self, counted: u64) -> Result<(), LoadError> {
         let (sent, begun) = (Instant::now(), self.now());
         let body = self.client.post("/v1/jobs", &self.submission).await?;
-        self.run.silence.answer_arrived(Instant::now(), self.run.window);
-        self.samples.request(self.run.window, sent, counted);
+        self.run.silence.record_response(Instant::now(), self.run.window);
+        self.samples.record_request(self.run.window, sent, counted);
         for result in decode::<SubmitAnswer>(&body)?.results {
             let id = requests::submitted_id(result)?;
             self.samples.submitted.push(id);
-            self.note(JobId(id), begun, Ask::Submit);
+            self.record(JobId(id), begun, Operation::Submit);
         }
         self.run.stop.count_submitted(self.batch);
         Ok(())
@@ -280,9 +282,10 @@ impl<'a> Loop<'a> {
             match result.error {
                 None => {
                     self.samples.finished.push(held.job.id.0);
-                    held.lease.inspect(|lease| self.note(held.job.id, begun, Ask::End(*lease, How::Success)));
+                    held.lease
+                        .inspect(|lease| self.record(held.job.id, begun, Operation::End(*lease, FinishKind::Success)));
                 }
-                Some(error) => return Err(LoadError::Refused(error)),
+                Some(error) => return Err(LoadError::Rejected(error)),
             }
         }
         self.samples.granted.extend(answer.jobs.iter().map(|granted| granted.job.id.0));
@@ -292,8 +295,8 @@ impl<'a> Loop<'a> {
     async fn post<T: DeserializeOwned>(&mut self, path: &str, body: &[u8], jobs: u64) -> Result<T, LoadError> {
         let sent = Instant::now();
         let answer = self.client.post(path, body).await?;
-        self.run.silence.answer_arrived(Instant::now(), self.run.window);
-        self.samples.request(self.run.window, sent, jobs);
+        self.run.silence.record_response(Instant::now(), self.run.window);
+        self.samples.record_request(self.run.window, sent, jobs);
         decode(&answer)
     }
 }

@@ -6,7 +6,7 @@ use tokio::time::Instant;
 
 /// The part of a run that is measured.
 #[derive(Clone, Copy, Debug)]
-pub struct Window {
+pub struct MeasurementWindow {
     pub from: Instant,
     pub to: Instant,
 }
@@ -36,7 +36,7 @@ pub struct Samples {
 }
 
 impl Samples {
-    pub fn request(&mut self, window: Window, sent: Instant, jobs: u64) {
+    pub fn record_request(&mut self, window: MeasurementWindow, sent: Instant, jobs: u64) {
         let now = Instant::now();
         if window.contains(now) {
             self.requests += 1;
@@ -45,7 +45,7 @@ impl Samples {
         }
     }
 
-    pub fn round(&mut self, window: Window, began: Instant) {
+    pub fn record_round(&mut self, window: MeasurementWindow, began: Instant) {
         let now = Instant::now();
         if window.contains(now) {
             self.rounds.push(micros(now - began));
@@ -72,7 +72,7 @@ impl Samples {
 /// The window length for open-ended runs, which stop on a signal or a request timeout.
 const DAY: Duration = Duration::from_secs(86_400);
 
-impl Window {
+impl MeasurementWindow {
     /// Creates a window that starts at `from`. A `length` of `None` measures until the run stops.
     pub fn new(from: Instant, length: Option<Duration>) -> Self {
         Self { from, to: from + length.unwrap_or(DAY) }

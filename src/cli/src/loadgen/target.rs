@@ -3,7 +3,7 @@
 use std::{cell::RefCell, io, time::Duration};
 
 use raftq_client::{Call, Client, ClientError};
-use raftq_common::net::Opened;
+use raftq_common::net::NodeConnection;
 use serde::Deserialize;
 use serde_json::Value;
 use tokio::time::Instant;
@@ -11,7 +11,7 @@ use tokio::time::Instant;
 use super::error::LoadError;
 
 /// The members of the cluster, and the leader as far as it is known.
-pub struct Target {
+pub struct TargetCluster {
     client: Client,
     pub members: Vec<String>,
     leader: RefCell<String>,
@@ -22,7 +22,7 @@ const LEADER_POLL: Duration = Duration::from_millis(20);
 
 /// The fields of GET /v1/cluster that the load generator needs.
 #[derive(Deserialize)]
-struct Cluster {
+struct ClusterResponse {
     leader: Option<Value>,
     #[serde(default)]
     members: Vec<Value>,
@@ -30,13 +30,13 @@ struct Cluster {
     version: Value,
 }
 
-impl Target {
+impl TargetCluster {
     /// Waits until a node responds and reports a leader, because the cluster may have just started.
-    pub async fn find(client: &Client, deadline: Instant) -> Result<Self, LoadError> {
+    pub async fn discover(client: &Client, deadline: Instant) -> Result<Self, LoadError> {
         let api = |node: &Value| node["api"].as_str().map(str::to_owned);
         loop {
             let call = Call::read("/v1/cluster", deadline).local();
-            let cluster: Cluster = client.call(call).await?.json()?;
+            let cluster: ClusterResponse = client.call(call).await?.json()?;
             if let Some(leader) = cluster.leader.as_ref().and_then(api) {
                 let members = cluster.members.iter().filter_map(api).collect();
                 let version = cluster.version.as_str().unwrap_or("unknown").to_owned();
@@ -50,7 +50,7 @@ impl Target {
     }
 
     /// Opens a connection to a node, as the client would.
-    pub(super) async fn open(&self, node: &str) -> io::Result<Opened> {
+    pub(super) async fn open(&self, node: &str) -> io::Result<NodeConnection> {
         self.client.connection_to(node).await
     }
 

@@ -5,24 +5,24 @@
 
 use std::io::{self, BufRead, IsTerminal, Write};
 
-use super::format::{count, harmless};
-use crate::{context::Context, error::Failure};
+use super::format::{pluralize, sanitize};
+use crate::{context::CliContext, error::CliError};
 
 /// Specifying more job IDs than this triggers a prompt. A user who lists only a few IDs knows which jobs they are.
-pub const NAMED_MAX: usize = 10;
+pub const UNCONFIRMED_IDS_MAX: usize = 10;
 
-pub fn is_typed() -> bool {
+pub fn is_interactive() -> bool {
     let leads = nix::unistd::getpgrp() == nix::unistd::getpid();
     leads && io::stdin().is_terminal() && io::stderr().is_terminal()
 }
 
 /// Prompts with `cancel 230 jobs? [y/N]`. If the user declines, reports that nothing was changed.
-pub fn agrees(context: &Context, what: &str, jobs: u64) -> Result<bool, Failure> {
-    agrees_to(context, &format!("{} {}", harmless(what), count(jobs, "job")))
+pub fn confirm_jobs(context: &CliContext, what: &str, jobs: u64) -> Result<bool, CliError> {
+    confirm_prompt(context, &format!("{} {}", sanitize(what), pluralize(jobs, "job")))
 }
 
 /// Like `agrees`, but prompts with `WHAT? [y/N]`.
-pub fn agrees_to(context: &Context, what: &str) -> Result<bool, Failure> {
+pub fn confirm_prompt(context: &CliContext, what: &str) -> Result<bool, CliError> {
     write!(io::stderr(), "{what}? [y/N] ")?;
     let mut answer = String::new();
     io::stdin().lock().read_line(&mut answer)?;

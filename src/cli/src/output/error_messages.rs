@@ -4,7 +4,7 @@
 use raftq_api::ErrorBody;
 use raftq_client::ClientError;
 
-use crate::error::Failure;
+use crate::error::CliError;
 
 /// The unit of a field.
 #[derive(Clone, Copy)]
@@ -30,19 +30,21 @@ const FLAGS: [(&str, &str, Unit); 11] = [
     ("lost_limit", "lost-limit", Unit::Plain),
 ];
 
-impl Failure {
+impl CliError {
     /// Rewrites the error of a request that was built from flags.
-    pub fn of_flags(self) -> Self {
+    pub fn with_flag_names(self) -> Self {
         match self {
-            Failure::Refused(error) => Failure::Refused(of_flags(error)),
-            Failure::Client(ClientError::Refused(error)) => Failure::Client(ClientError::Refused(of_flags(error))),
+            CliError::Rejected(error) => CliError::Rejected(translate_error(error)),
+            CliError::Client(ClientError::Refused(error)) => {
+                CliError::Client(ClientError::Refused(translate_error(error)))
+            }
             other => other,
         }
     }
 }
 
-fn of_flags(error: ErrorBody) -> ErrorBody {
-    let told = error.details.get("field").and_then(|field| in_flags(field.as_str()?, &error.message));
+fn translate_error(error: ErrorBody) -> ErrorBody {
+    let told = error.details.get("field").and_then(|field| translate_message(field.as_str()?, &error.message));
     match told {
         Some(message) => ErrorBody { message, ..error },
         None => error,
@@ -52,18 +54,18 @@ fn of_flags(error: ErrorBody) -> ErrorBody {
 /// Turns `delay_ms: must be from 0 to 316224000000` into `--delay: must be from 0 to 3660d`.
 ///
 /// The limits are parsed from the message because older nodes report them nowhere else.
-fn in_flags(field: &str, message: &str) -> Option<String> {
+fn translate_message(field: &str, message: &str) -> Option<String> {
     let what = message.strip_prefix(field)?.strip_prefix(": ")?;
-    let (flag, unit) = flag(field.strip_prefix("spec.").unwrap_or(field))?;
+    let (flag, unit) = flag_for_field(field.strip_prefix("spec.").unwrap_or(field))?;
     let bounds = what.strip_prefix("must be from ").and_then(|bounds| bounds.split_once(" to "));
-    let what = match bounds.map(|(least, most)| (unit.show(least), unit.show(most))) {
+    let what = match bounds.map(|(least, most)| (unit.format(least), unit.format(most))) {
         Some((Some(least), Some(most))) => format!("must be from {least} to {most}"),
         _ => what.replace("run_at_ms", "--run-at"),
     };
     Some(format!("--{flag}: {what}"))
 }
 
-fn flag(field: &str) -> Option<(String, Unit)> {
+fn flag_for_field(field: &str) -> Option<(String, Unit)> {
     if let Some((_, flag, unit)) = FLAGS.iter().find(|(name, ..)| *name == field) {
         return Some(((*flag).to_owned(), *unit));
     }
@@ -72,7 +74,7 @@ fn flag(field: &str) -> Option<(String, Unit)> {
 }
 
 impl Unit {
-    fn show(self, number: &str) -> Option<String> {
+    fn format(self, number: &str) -> Option<String> {
         let steps: &[(&str, f64)] = match self {
             Unit::Plain => return Some(number.to_owned()),
             Unit::Milliseconds | Unit::Seconds => {
@@ -92,7 +94,7 @@ impl Unit {
 }
 
 /// Replaces field names in an error message with the corresponding flags.
-pub fn said(error: &ErrorBody) -> ErrorBody {
+pub fn with_field_flags(error: &ErrorBody) -> ErrorBody {
     let message = match &*error.code {
         "not_cancelable" => error.message.replace("with kill, or after_op", "with --kill, or --after-op"),
         _ => error.message.clone(),
@@ -117,8 +119,8 @@ mod tests {
             ("every_ms", "must be at least a second", "--every: must be at least a second"),
             ("delay_ms", "give it as run_at_ms", "--delay: give it as --run-at"),
         ] {
-            assert_eq!(in_flags(field, &format!("{field}: {message}")).as_deref(), Some(told));
+            assert_eq!(translate_message(field, &format!("{field}: {message}")).as_deref(), Some(told));
         }
-        assert_eq!(in_flags("queue", "queue: may contain letters"), None);
+        assert_eq!(translate_message("queue", "queue: may contain letters"), None);
     }
 }

@@ -6,7 +6,7 @@ use unicode_width::{UnicodeWidthChar, UnicodeWidthStr};
 
 /// The rendering parameters of a view.
 #[derive(Clone, Copy, Debug)]
-pub struct Look {
+pub struct RenderContext {
     /// Columns of the terminal.
     pub width: usize,
     pub color: bool,
@@ -27,7 +27,7 @@ pub enum Style {
 
 impl Style {
     /// Returns the color of a job status.
-    pub fn of_status(status: &str) -> Self {
+    pub fn for_status(status: &str) -> Self {
         match status {
             "success" => Self::Good,
             "error" | "buried" => Self::Bad,
@@ -58,14 +58,14 @@ impl Style {
 /// Sanitizes user text so that it cannot move the cursor, change colors, ring the bell or reverse the text direction.
 /// Color sequences are removed, and other control characters are escaped, as in `\x1b`. Line breaks and tabs are
 /// preserved.
-pub fn harmless(text: &str) -> String {
+pub fn sanitize(text: &str) -> String {
     if !text.chars().any(is_control) {
         return text.to_owned();
     }
     let mut shown = String::with_capacity(text.len());
     let mut rest = text;
     while let Some(letter) = rest.chars().next() {
-        if let Some(behind) = behind_color(rest) {
+        if let Some(behind) = strip_color_prefix(rest) {
             rest = behind;
             continue;
         }
@@ -82,8 +82,8 @@ pub fn harmless(text: &str) -> String {
 }
 
 /// Like `harmless`, but escapes line breaks as `\n`.
-pub fn one_line(text: &str) -> String {
-    harmless(text).replace('\n', "\\n").replace('\t', " ")
+pub fn sanitize_line(text: &str) -> String {
+    sanitize(text).replace('\n', "\\n").replace('\t', " ")
 }
 
 fn is_control(letter: char) -> bool {
@@ -93,13 +93,13 @@ fn is_control(letter: char) -> bool {
 }
 
 /// Strips a leading color sequence such as `ESC [ 1 ; 31 m`. Returns `None` if there is no such sequence.
-fn behind_color(text: &str) -> Option<&str> {
+fn strip_color_prefix(text: &str) -> Option<&str> {
     let numbers = text.strip_prefix("\x1b[")?;
     numbers.trim_start_matches(|letter: char| letter.is_ascii_digit() || matches!(letter, ';' | ':')).strip_prefix('m')
 }
 
 /// Truncates the text to `width` columns and marks the truncation with `…`.
-pub fn fit(text: &str, width: usize) -> String {
+pub fn truncate_to_width(text: &str, width: usize) -> String {
     if text.width() <= width {
         return text.to_owned();
     }
@@ -115,7 +115,7 @@ pub fn fit(text: &str, width: usize) -> String {
 
 /// Formats a relative time: `3 min ago`, `in 2 h`, `now`. Future times are rounded, so a job that was just delayed by 5
 /// h shows 5 h instead of 4 h.
-pub fn distance(at: u64, now: u64) -> String {
+pub fn relative_time(at: u64, now: u64) -> String {
     let seconds = at.abs_diff(now) / 1000;
     let whole = |unit: u64| (seconds + if at > now { unit / 2 } else { 0 }) / unit;
     let distance = match seconds {
@@ -129,7 +129,7 @@ pub fn distance(at: u64, now: u64) -> String {
 }
 
 /// `1 job`, `3 jobs`.
-pub fn count(number: u64, one: &str) -> String {
+pub fn pluralize(number: u64, one: &str) -> String {
     if number == 1 { format!("1 {one}") } else { format!("{number} {one}s") }
 }
 
@@ -141,7 +141,7 @@ pub struct Cell {
 
 impl Cell {
     pub fn new(text: impl AsRef<str>, style: Style) -> Self {
-        Self { text: one_line(text.as_ref()), style }
+        Self { text: sanitize_line(text.as_ref()), style }
     }
 }
 
@@ -153,49 +153,49 @@ impl<T: AsRef<str>> From<T> for Cell {
 
 /// How wide a column may become.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Room {
+pub enum ColumnWidth {
     /// As wide as its longest cell.
-    Whole,
+    Content,
     /// As wide as its longest cell, up to a sixth of the terminal.
-    Part,
+    Capped,
     /// The width that the other columns leave.
-    Rest,
+    Fill,
 }
 
-const GAP: usize = 2;
+const COLUMN_GAP: usize = 2;
 /// The minimum width of the flexible column, even on a narrow terminal.
-const REST_LEAST: usize = 8;
+const FILL_WIDTH_MIN: usize = 8;
 
 /// Writes rows under their headings, one line each, within the width of the terminal.
-pub fn columns(headings: &[(&str, Room)], rows: &[Vec<Cell>], look: Look) -> String {
+pub fn render_columns(headings: &[(&str, ColumnWidth)], rows: &[Vec<Cell>], look: RenderContext) -> String {
     let natural = |index: usize| {
         let cells = rows.iter().filter_map(|row| row.get(index)).map(|cell| cell.text.width());
         cells.chain([headings[index].0.width()]).max().unwrap_or(0)
     };
     let mut widths: Vec<usize> = (0..headings.len()).map(natural).collect();
     for (width, (heading, room)) in widths.iter_mut().zip(headings) {
-        if *room == Room::Part {
+        if *room == ColumnWidth::Capped {
             *width = (*width).min((look.width / 6).max(heading.width()));
         }
     }
     let others: usize =
-        widths.iter().zip(headings).filter(|(_, (_, room))| *room != Room::Rest).map(|(width, _)| width).sum();
-    let rest = look.width.saturating_sub(others + GAP * headings.len().saturating_sub(1)).max(REST_LEAST);
-    for (width, _) in widths.iter_mut().zip(headings).filter(|(_, (_, room))| *room == Room::Rest) {
+        widths.iter().zip(headings).filter(|(_, (_, room))| *room != ColumnWidth::Fill).map(|(width, _)| width).sum();
+    let rest = look.width.saturating_sub(others + COLUMN_GAP * headings.len().saturating_sub(1)).max(FILL_WIDTH_MIN);
+    for (width, _) in widths.iter_mut().zip(headings).filter(|(_, (_, room))| *room == ColumnWidth::Fill) {
         *width = (*width).min(rest);
     }
     let head: Vec<Cell> = headings.iter().map(|(heading, _)| Cell::new(heading, Style::Dim)).collect();
-    std::iter::once(&head).chain(rows).map(|row| line(row, &widths, look.color)).collect()
+    std::iter::once(&head).chain(rows).map(|row| render_row(row, &widths, look.color)).collect()
 }
 
-fn line(row: &[Cell], widths: &[usize], color: bool) -> String {
+fn render_row(row: &[Cell], widths: &[usize], color: bool) -> String {
     let last = row.iter().rposition(|cell| !cell.text.is_empty()).unwrap_or(0);
     let mut line = String::new();
     for (index, (cell, width)) in row.iter().zip(widths).enumerate().take(last + 1) {
-        let text = fit(&cell.text, *width);
+        let text = truncate_to_width(&cell.text, *width);
         line.push_str(&cell.style.paint(&text, color && !text.is_empty()));
         if index < last {
-            line.push_str(&" ".repeat(width.saturating_sub(text.width()) + GAP));
+            line.push_str(&" ".repeat(width.saturating_sub(text.width()) + COLUMN_GAP));
         }
     }
     line + "\n"
@@ -220,9 +220,9 @@ mod tests {
             // Removing a color sequence must not create a new escape sequence.
             ("\x1b\x1b[31m[2J", "\\x1b[2J"),
         ] {
-            assert_eq!(harmless(text), shown, "{text:?}");
+            assert_eq!(sanitize(text), shown, "{text:?}");
         }
-        assert_eq!(one_line("a\nb\tc"), "a\\nb c");
+        assert_eq!(sanitize_line("a\nb\tc"), "a\\nb c");
     }
 
     #[test]
@@ -234,8 +234,8 @@ mod tests {
             ("夜夜夜", 4, "夜…"),
             ("abc", 0, ""),
         ] {
-            assert_eq!(fit(text, width), shown);
-            assert!(fit(text, width).width() <= width);
+            assert_eq!(truncate_to_width(text, width), shown);
+            assert!(truncate_to_width(text, width).width() <= width);
         }
     }
 
@@ -252,7 +252,7 @@ mod tests {
             (300, "in 5 min"),
             (17_999, "in 5 h"),
         ] {
-            assert_eq!(distance(now.saturating_add_signed(seconds * 1000), now), told);
+            assert_eq!(relative_time(now.saturating_add_signed(seconds * 1000), now), told);
         }
     }
 }

@@ -4,7 +4,7 @@
 //! one JSON object per line: `{"note"}` or `{"error"}`.
 //!
 //! The reader can close the pipe early (`| head -1`). The command then completes its work without further output and
-//! returns its normal exit code. A command that has only printing left exits early ([`Output::check_reader`]).
+//! returns its normal exit code. A command that has only printing left exits early ([`Console::check_stdout_open`]).
 
 pub mod confirm;
 pub mod error_messages;
@@ -26,14 +26,14 @@ use serde_json::{Value, json};
 
 use super::{
     output::{
-        format::{Look, Style},
-        terminal_state::Cursor,
+        format::{RenderContext, Style},
+        terminal_state::TerminalState,
     },
     parse::units,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Format {
+pub enum OutputFormat {
     Json,
     /// Aligned columns with headings, fitted to the terminal.
     Table,
@@ -52,7 +52,7 @@ pub enum ColorWhen {
 
 impl ColorWhen {
     /// Returns whether to use color. `NO_COLOR` applies only if it is not empty (no-color.org).
-    fn is_on(self, terminal: bool) -> bool {
+    fn is_enabled(self, terminal: bool) -> bool {
         let is_set = |name: &str| std::env::var_os(name).is_some_and(|value| !value.is_empty());
         match self {
             Self::Auto => terminal && !is_set("NO_COLOR") && std::env::var_os("TERM").is_none_or(|name| name != "dumb"),
@@ -63,8 +63,8 @@ impl ColorWhen {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct Output {
-    format: Format,
+pub struct Console {
+    format: OutputFormat,
     color: bool,
     /// Whether to show progress bars.
     progress: bool,
@@ -72,58 +72,60 @@ pub struct Output {
     waits_for_reader: bool,
 }
 
-impl Output {
-    pub fn choose(json: bool) -> Self {
+impl Console {
+    pub fn detect(json: bool) -> Self {
         let terminal = io::stdout().is_terminal();
         let format = match (json, terminal) {
-            (true, _) => Format::Json,
-            (false, true) => Format::Table,
-            (false, false) => Format::Plain,
+            (true, _) => OutputFormat::Json,
+            (false, true) => OutputFormat::Table,
+            (false, false) => OutputFormat::Plain,
         };
-        let color = ColorWhen::Auto.is_on(terminal);
+        let color = ColorWhen::Auto.is_enabled(terminal);
         Self { format, color, progress: io::stderr().is_terminal(), waits_for_reader: true }
     }
 
-    pub fn colored(self, when: ColorWhen) -> Self {
-        Self { color: when.is_on(io::stdout().is_terminal()), ..self }
+    pub fn with_color(self, when: ColorWhen) -> Self {
+        Self { color: when.is_enabled(io::stdout().is_terminal()), ..self }
     }
 
     /// Returns the current rendering parameters.
-    pub fn look(&self) -> Look {
-        let width = terminal_size::terminal_size().map_or(WIDTH_ELSE, |(width, _)| usize::from(width.0));
-        Look { width, color: self.color, now: Clock::system().wall_ms() }
+    pub fn render_context(&self) -> RenderContext {
+        let width = terminal_size::terminal_size().map_or(FALLBACK_WIDTH, |(width, _)| usize::from(width.0));
+        RenderContext { width, color: self.color, now: Clock::system().wall_ms() }
     }
 
     /// Makes messages nonblocking, for commands that must keep working when standard error is not being read.
-    pub fn without_waiting(self) -> Self {
+    pub fn nonblocking(self) -> Self {
         Self { waits_for_reader: false, ..self }
     }
 
     pub fn is_json(&self) -> bool {
-        self.format == Format::Json
+        self.format == OutputFormat::Json
     }
 
     pub fn is_terminal(&self) -> bool {
-        self.format == Format::Table
+        self.format == OutputFormat::Table
     }
 
     /// Prints one JSON document on one line.
     pub fn json(&self, value: &Value) -> io::Result<()> {
-        self.line(&big_numbers::given_back(value.to_string()))
+        self.line(&big_numbers::restore_numbers(value.to_string()))
     }
 
     /// Prints a line. On a terminal, control characters in it are made visible.
     pub fn line(&self, text: &str) -> io::Result<()> {
         match self.format {
-            Format::Table => self.raw(format!("{}{}\n", CURSOR.begin_line(), format::harmless(text)).as_bytes()),
-            Format::Plain | Format::Json => self.raw(format!("{text}\n").as_bytes()),
+            OutputFormat::Table => {
+                self.raw(format!("{}{}\n", TERMINAL_STATE.line_prefix(), format::sanitize(text)).as_bytes())
+            }
+            OutputFormat::Plain | OutputFormat::Json => self.raw(format!("{text}\n").as_bytes()),
         }
     }
 
     /// Prints a job's standard output unchanged.
-    pub fn command(&self, bytes: &[u8]) -> io::Result<()> {
+    pub fn command_stdout(&self, bytes: &[u8]) -> io::Result<()> {
         if io::stdout().is_terminal() {
-            CURSOR.follows(bytes);
+            TERMINAL_STATE.record_output(bytes);
         }
         self.raw(bytes)
     }
@@ -133,32 +135,32 @@ impl Output {
         let mut out = io::stdout().lock();
         match out.write_all(bytes).and_then(|()| out.flush()) {
             Err(error) if error.kind() == io::ErrorKind::BrokenPipe => {
-                READER_HAS_GONE.store(true, Ordering::Relaxed);
+                STDOUT_CLOSED.store(true, Ordering::Relaxed);
                 Ok(())
             }
-            written => written.map_err(unwritable),
+            written => written.map_err(stdout_error),
         }
     }
 
     /// Fails with a broken pipe if the reader has closed standard output. Call this when only printing remains.
-    pub fn check_reader(&self) -> io::Result<()> {
-        if READER_HAS_GONE.load(Ordering::Relaxed) { Err(io::ErrorKind::BrokenPipe.into()) } else { Ok(()) }
+    pub fn check_stdout_open(&self) -> io::Result<()> {
+        if STDOUT_CLOSED.load(Ordering::Relaxed) { Err(io::ErrorKind::BrokenPipe.into()) } else { Ok(()) }
     }
 
     /// Prints text unchanged to standard error. Ignores write errors, because there is nowhere to report them.
-    pub fn raw_error(&self, text: impl AsRef<[u8]>) {
+    pub fn raw_stderr(&self, text: impl AsRef<[u8]>) {
         if io::stderr().is_terminal() {
-            CURSOR.follows(text.as_ref());
+            TERMINAL_STATE.record_output(text.as_ref());
         }
         let _unread = io::stderr().lock().write_all(text.as_ref());
     }
 
     pub fn rows(&self, headings: &[&str], rows: &[Vec<String>]) -> io::Result<()> {
         let text = match self.format {
-            Format::Table if rows.is_empty() => return Ok(()),
-            Format::Table => table(headings, rows),
-            Format::Plain if self.color => plain(&painted(headings, rows)),
-            Format::Plain | Format::Json => plain(rows),
+            OutputFormat::Table if rows.is_empty() => return Ok(()),
+            OutputFormat::Table => render_table(headings, rows),
+            OutputFormat::Plain if self.color => render_plain(&colorize_rows(headings, rows)),
+            OutputFormat::Plain | OutputFormat::Json => render_plain(rows),
         };
         self.raw(text.as_bytes())
     }
@@ -169,7 +171,7 @@ impl Output {
             return self.json(answer);
         }
         let items = answer[name].as_array().map_or(&[][..], Vec::as_slice);
-        let row = |item: &Value| fields.iter().map(|field| cell(field, &item[*field])).collect();
+        let row = |item: &Value| fields.iter().map(|field| format_cell(field, &item[*field])).collect();
         self.rows(fields, &items.iter().map(row).collect::<Vec<_>>())
     }
 
@@ -179,14 +181,14 @@ impl Output {
         let lines: String = fields
             .iter()
             .map(|(name, value)| match self.format {
-                Format::Table => {
-                    let (name, value) = (format::one_line(name), format::harmless(value));
+                OutputFormat::Table => {
+                    let (name, value) = (format::sanitize_line(name), format::sanitize(value));
                     format!("{name:width$}  {}\n", value.replace('\n', &format!("\n{:width$}  ", "")))
                 }
-                Format::Plain | Format::Json => format!("{name}\t{}\n", escape(value)),
+                OutputFormat::Plain | OutputFormat::Json => format!("{name}\t{}\n", escape(value)),
             })
             .collect();
-        self.raw(big_numbers::given_back(lines).as_bytes())
+        self.raw(big_numbers::restore_numbers(lines).as_bytes())
     }
 
     /// Prints any response: unchanged with `--json`, and otherwise as one path and value per field.
@@ -202,30 +204,30 @@ impl Output {
 
     /// Prints a note to standard error.
     pub fn note(&self, text: &str) {
-        self.remark(&json!({ "note": text }), text);
+        self.stderr_line(&json!({ "note": text }), text);
     }
 
     /// Reports that one item (`job 17`, `line 3`) was rejected. The command continues with the other items.
-    pub fn refused(&self, what: &'static str, number: u64, error: &ErrorBody) {
-        self.remark(&json!({ what: number, "error": error }), &format!("{what} {number}: {}", error.message));
+    pub fn report_rejection(&self, what: &'static str, number: u64, error: &ErrorBody) {
+        self.stderr_line(&json!({ what: number, "error": error }), &format!("{what} {number}: {}", error.message));
     }
 
     /// Prints why the command failed. This is the last line on standard error.
     pub fn error(&self, error: ErrorBody) {
         let message = error.message.clone();
-        self.remark(&json!(ErrorEnvelope { error }), &message);
+        self.stderr_line(&json!(ErrorEnvelope { error }), &message);
     }
 
     /// Prints a line to standard error. A failed write does not stop the command.
-    fn remark(&self, json: &Value, text: &str) {
-        let line = if self.is_json() { format!("{json}\n") } else { format!("raftq: {}\n", format::harmless(text)) };
+    fn stderr_line(&self, json: &Value, text: &str) {
+        let line = if self.is_json() { format!("{json}\n") } else { format!("raftq: {}\n", format::sanitize(text)) };
         if self.waits_for_reader {
             if io::stderr().is_terminal() {
-                let _unread = io::stderr().write_all(CURSOR.begin_line().as_bytes());
+                let _unread = io::stderr().write_all(TERMINAL_STATE.line_prefix().as_bytes());
             }
-            return self.raw_error(&line);
+            return self.raw_stderr(&line);
         }
-        let dropped = stderr::put(line.as_bytes());
+        let dropped = stderr::write_or_drop(line.as_bytes());
         if dropped > 0 {
             self.note(&format!("{dropped} lines before the last one are missing: they could not be written"));
         }
@@ -241,7 +243,7 @@ impl Output {
 
     /// Returns a progress bar for awaited jobs. The bar has no ETA, because finished jobs do not predict the duration
     /// of the remaining jobs.
-    pub fn progress_of_jobs(&self, count: u64, what: &'static str) -> ProgressBar {
+    pub fn job_progress(&self, count: u64, what: &'static str) -> ProgressBar {
         self.bar(ProgressBar::new(count), "{msg} {bar:32} {human_pos}/{human_len}  {elapsed}", what)
     }
 
@@ -253,7 +255,7 @@ impl Output {
         let write_left = |state: &ProgressState, into: &mut dyn fmt::Write| {
             let left = time_left(state.elapsed(), state.pos(), state.len().unwrap_or(0));
             // If the estimate can't be written, the bar is drawn without it.
-            let _drawn = left.map(|left| write!(into, "  about {} left", units::show_duration(left)));
+            let _drawn = left.map(|left| write!(into, "  about {} left", units::format_duration(left)));
         };
         let style = ProgressStyle::with_template(template).expect("the templates above are valid");
         let bar = bar.with_style(style.with_key("left", write_left)).with_message(what);
@@ -264,13 +266,13 @@ impl Output {
 }
 
 /// The cursor state is global because the process has only one terminal.
-static CURSOR: Cursor = Cursor::new();
+static TERMINAL_STATE: TerminalState = TerminalState::new();
 
 /// Set when a write to standard output fails with a broken pipe. The flag is global, like standard output.
-static READER_HAS_GONE: AtomicBool = AtomicBool::new(false);
+static STDOUT_CLOSED: AtomicBool = AtomicBool::new(false);
 
 /// Adds context to a write error, because `No space left on device` alone could refer to the cluster.
-pub fn unwritable(error: io::Error) -> io::Error {
+pub fn stdout_error(error: io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("standard output can't be written: {error}"))
 }
 
@@ -285,20 +287,20 @@ fn time_left(elapsed: Duration, done: u64, of: u64) -> Option<Duration> {
 }
 
 /// The width of a view when there is no terminal.
-const WIDTH_ELSE: usize = 120;
+const FALLBACK_WIDTH: usize = 120;
 
 /// Colors the status column, for `--color always`.
-fn painted(headings: &[&str], rows: &[Vec<String>]) -> Vec<Vec<String>> {
+fn colorize_rows(headings: &[&str], rows: &[Vec<String>]) -> Vec<Vec<String>> {
     let mut rows = rows.to_vec();
     if let Some(column) = headings.iter().position(|heading| *heading == "status") {
-        rows.iter_mut().for_each(|row| row[column] = Style::of_status(&row[column]).paint(&row[column], true));
+        rows.iter_mut().for_each(|row| row[column] = Style::for_status(&row[column]).paint(&row[column], true));
     }
     rows
 }
 
 /// Renders a table that wraps long cells. Views truncate cells instead ([`super::output::format::columns`]), because they show
 /// one line per job.
-fn table(headings: &[&str], rows: &[Vec<String>]) -> String {
+fn render_table(headings: &[&str], rows: &[Vec<String>]) -> String {
     let mut table = Table::new();
     table.load_preset(presets::NOTHING).set_content_arrangement(ContentArrangement::Dynamic);
     if let Some((width, _)) = terminal_size::terminal_size() {
@@ -306,12 +308,12 @@ fn table(headings: &[&str], rows: &[Vec<String>]) -> String {
     }
     table.set_header(headings.iter().map(|heading| heading.to_uppercase()));
     for row in rows {
-        table.add_row(row.iter().map(|cell| format::one_line(cell)));
+        table.add_row(row.iter().map(|cell| format::sanitize_line(cell)));
     }
     table.lines().map(|line| format!("{}\n", line.trim_end())).collect()
 }
 
-fn plain(rows: &[Vec<String>]) -> String {
+fn render_plain(rows: &[Vec<String>]) -> String {
     rows.iter().map(|row| row.iter().map(|cell| escape(cell)).collect::<Vec<_>>().join("\t") + "\n").collect()
 }
 
@@ -328,23 +330,23 @@ fn flatten(path: &str, value: &Value, fields: &mut Vec<(String, String)>) {
         Value::Array(items) if items.iter().any(|item| item.is_object() || item.is_array()) => {
             items.iter().enumerate().for_each(|(index, item)| flatten(&below(&index.to_string()), item, fields));
         }
-        value => fields.push((path.to_owned(), cell(path.rsplit('.').next().unwrap_or(path), value))),
+        value => fields.push((path.to_owned(), format_cell(path.rsplit('.').next().unwrap_or(path), value))),
     }
 }
 
 /// Formats a job field for display: timestamps in local time, `-` for a missing value, and comma-separated lists.
-pub fn cell(name: &str, value: &Value) -> String {
+pub fn format_cell(name: &str, value: &Value) -> String {
     match value {
         Value::Null => "-".into(),
-        Value::String(text) => big_numbers::given_back(text.clone()),
+        Value::String(text) => big_numbers::restore_numbers(text.clone()),
         Value::Number(number) if matches!(name, "at" | "until") || name.ends_with("_at") => {
-            number.as_u64().map_or_else(|| number.to_string(), units::show_time)
+            number.as_u64().map_or_else(|| number.to_string(), units::format_time)
         }
         Value::Array(items) if items.is_empty() => "-".into(),
         Value::Array(items) if items.iter().all(|item| !item.is_object() && !item.is_array()) => {
-            items.iter().map(|item| cell("", item)).collect::<Vec<_>>().join(",")
+            items.iter().map(|item| format_cell("", item)).collect::<Vec<_>>().join(",")
         }
-        other => big_numbers::given_back(other.to_string()),
+        other => big_numbers::restore_numbers(other.to_string()),
     }
 }
 
@@ -357,13 +359,13 @@ mod tests {
     #[test]
     fn plain_rows_keep_one_line_each() {
         let rows = vec![vec!["17".into(), "two\nlines\tand a tab".into()], vec!["18".into(), "-".into()]];
-        assert_eq!(plain(&rows), "17\ttwo\\nlines\\tand a tab\n18\t-\n");
+        assert_eq!(render_plain(&rows), "17\ttwo\\nlines\\tand a tab\n18\t-\n");
     }
 
     #[test]
     fn table_has_headings_and_columns() {
         let rows = vec![vec!["17".into(), "queued".into()], vec!["1234".into(), "success".into()]];
-        assert_eq!(table(&["id", "status"], &rows), " ID    STATUS\n 17    queued\n 1234  success\n");
+        assert_eq!(render_table(&["id", "status"], &rows), " ID    STATUS\n 17    queued\n 1234  success\n");
     }
 
     #[test]
@@ -398,7 +400,7 @@ mod tests {
             ("attempts", json!(3), "3"),
             ("archived", json!(true), "true"),
         ] {
-            assert_eq!(cell(name, &value), expect);
+            assert_eq!(format_cell(name, &value), expect);
         }
     }
 }

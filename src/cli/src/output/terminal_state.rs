@@ -5,18 +5,18 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 const ESCAPE: u8 = 0x1b;
 
-pub struct Cursor {
+pub struct TerminalState {
     is_within_line: AtomicBool,
     may_have_style: AtomicBool,
 }
 
-impl Cursor {
+impl TerminalState {
     pub const fn new() -> Self {
         Self { is_within_line: AtomicBool::new(false), may_have_style: AtomicBool::new(false) }
     }
 
     /// Records that these bytes were printed.
-    pub fn follows(&self, bytes: &[u8]) {
+    pub fn record_output(&self, bytes: &[u8]) {
         let Some(last) = bytes.last() else { return };
         self.is_within_line.store(*last != b'\n', Ordering::Relaxed);
         if bytes.contains(&ESCAPE) {
@@ -25,7 +25,7 @@ impl Cursor {
     }
 
     /// Returns the prefix that resets the terminal before a raftq message.
-    pub fn begin_line(&self) -> &'static str {
+    pub fn line_prefix(&self) -> &'static str {
         let may_have_style = self.may_have_style.swap(false, Ordering::Relaxed);
         match (may_have_style, self.is_within_line.swap(false, Ordering::Relaxed)) {
             (true, true) => "\x1b[0m\n",
@@ -42,7 +42,7 @@ mod tests {
 
     #[test]
     fn own_line_begins_behind_the_end_of_a_commands_output() {
-        let cursor = Cursor::new();
+        let cursor = TerminalState::new();
         for (printed, begin) in [
             (&[""][..], ""),
             (&["one\n"], ""),
@@ -51,8 +51,8 @@ mod tests {
             (&["\x1b[31mone\n"], "\x1b[0m"),
             (&["\x1b[31mone", "two"], "\x1b[0m\n"),
         ] {
-            printed.iter().for_each(|text| cursor.follows(text.as_bytes()));
-            assert_eq!((cursor.begin_line(), cursor.begin_line()), (begin, ""), "{printed:?}");
+            printed.iter().for_each(|text| cursor.record_output(text.as_bytes()));
+            assert_eq!((cursor.line_prefix(), cursor.line_prefix()), (begin, ""), "{printed:?}");
         }
     }
 }

@@ -10,77 +10,80 @@ use clap_complete::{
 };
 use serde_json::Value;
 
-use crate::{Cli, commands::list::table, context::Context, error::Failure, output::Output, requests::job_json};
+use crate::{Cli, commands::list::table, context::CliContext, error::CliError, output::Console, requests::job_json};
 
 const VARIABLE: &str = "RAFTQ_COMPLETE";
 const NAME: &str = "raftq";
 /// The timeout is short because the user is waiting after pressing Tab.
-const PATIENCE: Duration = Duration::from_millis(800);
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(800);
 /// The number of most recent jobs to offer.
-const JOBS: usize = 30;
+const JOB_CANDIDATES_MAX: usize = 30;
 /// zsh loads the script during the first completion and expects candidates from that same call.
-const ZSH_ANSWERS_AT_ONCE: &str = "[ \"$funcstack[1]\" = _raftq ] && _clap_dynamic_completer_raftq \"$@\"\n";
+const ZSH_AUTOLOAD_SUFFIX: &str = "[ \"$funcstack[1]\" = _raftq ] && _clap_dynamic_completer_raftq \"$@\"\n";
 
 /// Prints completions and exits if a shell requested them.
-pub fn answer_shell() {
-    CompleteEnv::with_factory(|| with_names(Cli::command())).var(VARIABLE).complete();
+pub fn complete_if_requested() {
+    CompleteEnv::with_factory(|| with_completers(Cli::command())).var(VARIABLE).complete();
 }
 
 /// The script that a shell loads.
-pub fn script(shell: Shell) -> Result<Vec<u8>, Failure> {
+pub fn script(shell: Shell) -> Result<Vec<u8>, CliError> {
     let mut script = Vec::new();
     let shells = Shells::builtins();
     let completer = shells.completer(&shell.to_string()).expect("all shells of this type are built in");
     completer.write_registration(VARIABLE, NAME, NAME, NAME, &mut script)?;
     if shell == Shell::Zsh {
-        script.write_all(ZSH_ANSWERS_AT_ONCE.as_bytes())?;
+        script.write_all(ZSH_AUTOLOAD_SUFFIX.as_bytes())?;
     }
     Ok(script)
 }
 
 /// Attaches completers that fetch each argument's candidates from the cluster.
-fn with_names(command: clap::Command) -> clap::Command {
+fn with_completers(command: clap::Command) -> clap::Command {
     let of_schedules = command.get_name() == "schedule";
     let command = command.mut_args(|arg| match arg.get_id().as_str() {
-        "ids" => arg.add(ArgValueCandidates::new(jobs)),
-        "queue" => arg.add(ArgValueCandidates::new(|| names("/v1/queues", "queues", "name"))),
-        "worker" => arg.add(ArgValueCandidates::new(|| names("/v1/workers", "workers", "id"))),
+        "ids" => arg.add(ArgValueCandidates::new(job_candidates)),
+        "queue" => arg.add(ArgValueCandidates::new(|| name_candidates("/v1/queues", "queues", "name"))),
+        "worker" => arg.add(ArgValueCandidates::new(|| name_candidates("/v1/workers", "workers", "id"))),
         _ => arg,
     });
     command.mut_subcommands(|command| match of_schedules {
         true => command.mut_args(|arg| match arg.get_id().as_str() {
-            "name" => arg.add(ArgValueCandidates::new(|| names("/v1/schedules", "schedules", "name"))),
+            "name" => arg.add(ArgValueCandidates::new(|| name_candidates("/v1/schedules", "schedules", "name"))),
             _ => arg,
         }),
-        false => with_names(command),
+        false => with_completers(command),
     })
 }
 
-fn names(path: &str, list: &str, field: &str) -> Vec<CompletionCandidate> {
-    let answer = ask(path, &[]);
+fn name_candidates(path: &str, list: &str, field: &str) -> Vec<CompletionCandidate> {
+    let answer = fetch(path, &[]);
     let all = answer[list].as_array().into_iter().flatten();
     all.filter_map(|one| one[field].as_str()).map(CompletionCandidate::new).collect()
 }
 
 /// The newest jobs, each with its state and command.
-fn jobs() -> Vec<CompletionCandidate> {
-    let query =
-        [("order", "newest".to_owned()), ("limit", JOBS.to_string()), ("fields", "id,status,held_by,name,ops".into())];
-    let answer = ask("/v1/jobs", &query);
+fn job_candidates() -> Vec<CompletionCandidate> {
+    let query = [
+        ("order", "newest".to_owned()),
+        ("limit", JOB_CANDIDATES_MAX.to_string()),
+        ("fields", "id,status,held_by,name,ops".into()),
+    ];
+    let answer = fetch("/v1/jobs", &query);
     let offer = |job: &Value| {
-        let told = format!("{} {}", job_json::state(job), table::command(job));
+        let told = format!("{} {}", job_json::display_status(job), table::command(job));
         CompletionCandidate::new(job["id"].to_string()).help(Some(told.into()))
     };
     answer["jobs"].as_array().into_iter().flatten().map(offer).collect()
 }
 
 /// Queries the cluster. Returns `null`, which yields no candidates, if no node responds in time.
-fn ask(path: &str, query: &[(&str, String)]) -> Value {
+fn fetch(path: &str, query: &[(&str, String)]) -> Value {
     let cli = Cli::try_parse_from([NAME, "list"]).expect("a test parses it");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let context = Context::new(&cli.common, Output::choose(true));
+    let context = CliContext::new(&cli.common, Console::detect(true));
     let (Ok(runtime), Ok(context)) = (runtime, context) else { return Value::Null };
-    let answer = async { tokio::time::timeout(PATIENCE, context.read::<Value>(path, query)).await };
+    let answer = async { tokio::time::timeout(REQUEST_TIMEOUT, context.read::<Value>(path, query)).await };
     runtime.block_on(answer).ok().and_then(Result::ok).unwrap_or_default()
 }
 
@@ -99,7 +102,7 @@ mod tests {
 
     #[test]
     fn arguments_with_ids_and_names_ask_the_cluster() {
-        let command = with_names(Cli::command());
+        let command = with_completers(Cli::command());
         let asks = |path: &[&str], id: &str| {
             let command = path.iter().fold(&command, |command, name| command.find_subcommand(name).expect("a command"));
             let argument = command.get_arguments().find(|argument| argument.get_id() == id).expect("an argument");

@@ -11,9 +11,9 @@ use serde_json::{Value, json, value::RawValue};
 
 /// Returns the first interpretation that the field accepts. If none fits, the cluster gets the value and reports the
 /// error.
-pub fn value(field: &str, text: &str) -> Value {
+pub fn coerce_value(field: &str, text: &str) -> Value {
     let word = Value::from(text);
-    let json: Value = serde_json::from_str(&big_numbers::held(text)).unwrap_or_else(|_| word.clone());
+    let json: Value = serde_json::from_str(&big_numbers::escape_numbers(text)).unwrap_or_else(|_| word.clone());
     // `null` removes the field.
     if json.is_null() {
         return json;
@@ -23,12 +23,12 @@ pub fn value(field: &str, text: &str) -> Value {
     // Lists and objects are not wrapped in a list either.
     let is_one = is_one && !json.is_array() && !json.is_object();
     let lists = [json!([json]), json!([word])].into_iter().filter(|_| is_one);
-    let mut readings = [json.clone(), word].into_iter().chain(of_texts(text)).chain(lists);
-    readings.find(|value| takes(field, value)).unwrap_or(json)
+    let mut readings = [json.clone(), word].into_iter().chain(stringify_values(text)).chain(lists);
+    readings.find(|value| field_accepts(field, value)).unwrap_or(json)
 }
 
 /// Parses a list or object and converts its scalars to strings: `argv=["sleep",5]`, `env={"PORT":8080}`.
-fn of_texts(text: &str) -> Option<Value> {
+fn stringify_values(text: &str) -> Option<Value> {
     let as_text = |member: &RawValue| match member.get() {
         typed if typed == "null" || typed.starts_with(['"', '[', '{']) => {
             serde_json::from_str(typed).unwrap_or_default()
@@ -42,9 +42,9 @@ fn of_texts(text: &str) -> Option<Value> {
     Some(object.into_iter().map(|(name, member)| (name, as_text(member))).collect())
 }
 
-fn takes(field: &str, value: &Value) -> bool {
+fn field_accepts(field: &str, value: &Value) -> bool {
     let spec = field.rsplit('.').fold(value.clone(), |inside, name| json!({ name: inside }));
-    decode::<Spec>(big_numbers::given_back(spec.to_string()).as_bytes()).is_ok()
+    decode::<Spec>(big_numbers::restore_numbers(spec.to_string()).as_bytes()).is_ok()
 }
 
 #[cfg(test)]
@@ -80,7 +80,7 @@ mod tests {
             ("colour=5", "5"),
         ] {
             let (field, text) = typed.split_once('=').expect(typed);
-            assert_eq!(big_numbers::given_back(value(field, text).to_string()), json, "{typed}");
+            assert_eq!(big_numbers::restore_numbers(coerce_value(field, text).to_string()), json, "{typed}");
         }
     }
 }

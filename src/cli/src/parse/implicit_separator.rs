@@ -11,17 +11,17 @@ use clap::{
     error::{ContextKind, ContextValue, ErrorKind},
 };
 
-use super::suggestions::{Around, behind, flags_behind, is_line, submitting, unquoted_line};
+use super::suggestions::{ArgContext, arg_context, is_shell_command, submit_command, trailing_flags, unquoted_line};
 use crate::Cli;
 
 /// Parses the command line again if only the `--` was missing. Otherwise returns the error, which can concern a flag
 /// before the command.
-pub fn understood(error: clap::Error, words: &[OsString]) -> Result<Cli, clap::Error> {
-    let Some((at, around)) = found(&error, words) else { return Err(error) };
-    if unquoted_line(&around).is_some() || !flags_behind(words, at).0.is_empty() {
+pub fn insert_separator(error: clap::Error, words: &[OsString]) -> Result<Cli, clap::Error> {
+    let Some((at, around)) = command_position(&error, words) else { return Err(error) };
+    if unquoted_line(&around).is_some() || !trailing_flags(words, at).0.is_empty() {
         return Err(error);
     }
-    let is_one_line = at + 1 == words.len() && words[at].to_str().is_some_and(is_line);
+    let is_one_line = at + 1 == words.len() && words[at].to_str().is_some_and(is_shell_command);
     let is_shell = is_one_line && !std::path::Path::new(&words[at]).exists();
     let mark = if is_shell { "--shell" } else { "--" };
     let line = [OsString::from("raftq")].into_iter().chain(words[..at].iter().cloned());
@@ -29,13 +29,13 @@ pub fn understood(error: clap::Error, words: &[OsString]) -> Result<Cli, clap::E
 }
 
 /// Locates the argument that clap rejected, if the subcommand submits jobs.
-fn found(error: &clap::Error, words: &[OsString]) -> Option<(usize, Around)> {
+fn command_position(error: &clap::Error, words: &[OsString]) -> Option<(usize, ArgContext)> {
     let word = match error.get(ContextKind::InvalidArg)? {
         ContextValue::String(word) if error.kind() == ErrorKind::UnknownArgument && !word.starts_with('-') => word,
         _ => return None,
     };
-    submitting(words)?;
-    let around = behind(word, words);
+    submit_command(words)?;
+    let around = arg_context(word, words);
     Some((around.at?, around))
 }
 
@@ -47,7 +47,7 @@ mod tests {
     fn read(line: &str) -> Result<String, clap::Error> {
         let words: Vec<OsString> = words(line).into_iter().map(OsString::from).collect();
         let error = Cli::try_parse_from(std::iter::once("raftq".into()).chain(words.clone())).expect_err(line);
-        understood(error, &words).map(|cli| format!("{:?}", cli.command))
+        insert_separator(error, &words).map(|cli| format!("{:?}", cli.command))
     }
 
     #[test]

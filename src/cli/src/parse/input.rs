@@ -14,7 +14,7 @@ use raftq_api::JOB_BYTES_MAX;
 use raftq_common::{encoding, small_file};
 use raftq_server::config::home;
 
-use crate::error::Failure;
+use crate::error::CliError;
 
 /// The size limit of a job's spec.
 pub const SPEC_BYTES_MAX: u64 = JOB_BYTES_MAX as u64;
@@ -25,24 +25,24 @@ const FILE_DOCUMENT_BYTES_MAX: u64 = 1 << 30;
 const STREAM_DOCUMENT_BYTES_MAX: u64 = 256 << 20;
 
 #[derive(Debug)]
-pub struct Input {
+pub struct InputFile {
     name: String,
     file: File,
     /// The position at which the input begins. `None` for a stream.
     start: Option<u64>,
 }
 
-impl Input {
+impl InputFile {
     /// Opens a file; `-` is standard input. Also expands `~`, because shells don't do that in `--file=~/jobs` and
     /// `@~/body`.
-    pub fn open(path: &Path) -> Result<Self, Failure> {
-        let path = &home::expand(path).map_err(|error| Failure::usage(error.to_string()))?;
+    pub fn open(path: &Path) -> Result<Self, CliError> {
+        let path = &home::expand(path).map_err(|error| CliError::usage(error.to_string()))?;
         let name = if path == Path::new("-") { "standard input".into() } else { path.display().to_string() };
-        let unreadable = |error: io::Error| Failure::usage(format!("{name} cannot be read: {error}"));
+        let unreadable = |error: io::Error| CliError::usage(format!("{name} cannot be read: {error}"));
         let mut file = open(path).map_err(unreadable)?;
         let kind = file.metadata().map_err(unreadable)?.file_type();
         if kind.is_dir() {
-            return Err(Failure::usage(format!("{name} is a directory; name a file")));
+            return Err(CliError::usage(format!("{name} is a directory; name a file")));
         }
         let start = if kind.is_file() { file.stream_position().ok() } else { None };
         Ok(Self { name, file, start })
@@ -73,13 +73,13 @@ impl Input {
     }
 
     /// Makes the input readable more than once. A stream is copied to a file that disappears when it is closed.
-    pub fn rereadable(self) -> Result<Self, Failure> {
+    pub fn make_rereadable(self) -> Result<Self, CliError> {
         if !self.is_stream() {
             return Ok(self);
         }
         let directory = std::env::temp_dir();
-        let copied = copy(self.reader()?, &directory).map_err(|error| {
-            Failure::usage(format!(
+        let copied = spool(self.reader()?, &directory).map_err(|error| {
+            CliError::usage(format!(
                 "{} cannot be copied into {}: {error}; set TMPDIR to use another directory",
                 self.name,
                 directory.display()
@@ -96,7 +96,7 @@ impl Input {
             return Ok(Box::new(reader));
         }
         let bytes = small_file::read_at_most(reader, self.document_bytes_max())?;
-        Ok(Box::new(Cursor::new(encoding::without_mark(&bytes).into_owned())))
+        Ok(Box::new(Cursor::new(encoding::decode_with_bom(&bytes).into_owned())))
     }
 
     /// Returns the maximum number of bytes of this input to hold in memory.
@@ -116,7 +116,7 @@ impl Input {
     }
 }
 
-fn copy(mut stream: File, directory: &Path) -> io::Result<File> {
+fn spool(mut stream: File, directory: &Path) -> io::Result<File> {
     let path = directory.join(format!("raftq-{}", std::process::id()));
     let mut options = OpenOptions::new();
     let mut file = options.read(true).write(true).create_new(true).mode(0o600).open(&path)?;
@@ -137,18 +137,18 @@ fn open(path: &Path) -> io::Result<File> {
 }
 
 /// Opens the file in an option value: `@FILE` is a file and `@-` is standard input.
-pub fn open_value(path: &str) -> Result<Input, String> {
+pub fn open_value(path: &str) -> Result<InputFile, String> {
     match path {
         "" => Err("give the name of a file after `@`; `@-` is standard input".to_owned()),
-        _ => Input::open(Path::new(path)).map_err(|failure| failure.to_string()),
+        _ => InputFile::open(Path::new(path)).map_err(|failure| failure.to_string()),
     }
 }
 
 /// Reads the file in an option value as text.
-pub fn text_of(path: &str) -> Result<String, String> {
+pub fn read_text(path: &str) -> Result<String, String> {
     let bytes = open_value(path)?.read_job_field(SPEC_TEXT_BYTES_MAX)?;
-    let text = encoding::without_mark(&bytes);
-    match encoding::fault(&text) {
+    let text = encoding::decode_with_bom(&bytes);
+    match encoding::utf8_error_message(&text) {
         Some(fault) => Err(format!("{path}: {fault}")),
         None => Ok(String::from_utf8_lossy(&text).into_owned()),
     }
@@ -160,7 +160,7 @@ mod tests {
 
     use super::*;
 
-    fn read(input: &Input) -> String {
+    fn read(input: &InputFile) -> String {
         let mut text = String::new();
         input.text().and_then(|mut reader| reader.read_to_string(&mut text)).expect("text");
         text
@@ -171,7 +171,7 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("jobs");
         fs::write(&path, "one\ntwo\n").expect("written");
-        let file = Input::open(&path).expect("it is there");
+        let file = InputFile::open(&path).expect("it is there");
         assert_eq!((file.is_stream(), file.length()), (false, Some(8)));
         assert_eq!((&*read(&file), &*read(&file)), ("one\ntwo\n", "one\ntwo\n"));
 
@@ -179,7 +179,7 @@ mod tests {
         write_end.write_all(b"one\n").expect("it has room");
         drop(write_end);
         let path = format!("/proc/self/fd/{}", std::os::fd::AsRawFd::as_raw_fd(&read_end));
-        let stream = Input::open(Path::new(&path)).expect("it is there");
+        let stream = InputFile::open(Path::new(&path)).expect("it is there");
         assert_eq!((stream.is_stream(), stream.length()), (true, None));
         assert_eq!((&*read(&stream), &*read(&stream)), ("one\n", ""));
     }
@@ -188,7 +188,7 @@ mod tests {
     fn read_endless_value_fails_at_the_limit() {
         let body = open_value("/dev/zero").and_then(|input| input.read_job_field(SPEC_BYTES_MAX));
         assert!(body.is_err_and(|error| error.contains("larger than 1 MiB")));
-        assert!(text_of("/dev/zero").is_err_and(|error| error.contains("limited to 1 MiB")));
+        assert!(read_text("/dev/zero").is_err_and(|error| error.contains("limited to 1 MiB")));
     }
 
     #[test]
@@ -202,12 +202,12 @@ mod tests {
             (b"caf\xe9", Err("0xe9")),
         ] {
             fs::write(&path, bytes).expect("written");
-            match (text_of(path.to_str().expect("text")), text) {
+            match (read_text(path.to_str().expect("text")), text) {
                 (Ok(read), Ok(text)) => assert_eq!(read, text),
                 (Err(fault), Err(part)) => assert!(fault.contains(part), "{fault}"),
                 (read, _) => panic!("{bytes:x?}: {read:?}"),
             }
         }
-        assert!(Input::open(directory.path()).is_err_and(|failure| failure.to_string().contains("is a directory")));
+        assert!(InputFile::open(directory.path()).is_err_and(|failure| failure.to_string().contains("is a directory")));
     }
 }

@@ -2,42 +2,42 @@
 
 use std::collections::HashSet;
 
-use super::units::Ids;
+use super::units::IdRange;
 
 /// The help heading. Each flag sets the heading individually, because a struct-level heading would also apply to the
 /// command's own flags that follow.
-const WHICH: &str = "Which jobs";
+const HELP_HEADING: &str = "Which jobs";
 
 /// The selection that `raftq list` and the bulk commands share.
 #[derive(Clone, Debug, Default, clap::Args)]
-pub struct Selection {
+pub struct SelectorArgs {
     /// Job ids, or ranges: 17 20-29
     #[arg(value_name = "ID")]
-    pub ids: Vec<Ids>,
+    pub ids: Vec<IdRange>,
     /// Statuses, with commas: queued, delayed, blocked, buried, reserved, running, canceling, success, error, canceled
-    #[arg(help_heading = WHICH, long, value_name = "STATUS,...", hide_possible_values = true)]
+    #[arg(help_heading = HELP_HEADING, long, value_name = "STATUS,...", hide_possible_values = true)]
     pub status: Option<String>,
     /// Jobs of this queue
-    #[arg(help_heading = WHICH, long, short)]
+    #[arg(help_heading = HELP_HEADING, long, short)]
     pub queue: Option<String>,
     /// Jobs of this group
-    #[arg(help_heading = WHICH, long, short)]
+    #[arg(help_heading = HELP_HEADING, long, short)]
     pub group: Option<String>,
     /// Jobs with this name
-    #[arg(help_heading = WHICH, long, short)]
+    #[arg(help_heading = HELP_HEADING, long, short)]
     pub name: Option<String>,
     /// Jobs that this worker holds
-    #[arg(help_heading = WHICH, long)]
+    #[arg(help_heading = HELP_HEADING, long)]
     pub worker: Option<String>,
     /// The job with this unique key
-    #[arg(help_heading = WHICH, long, value_name = "KEY")]
+    #[arg(help_heading = HELP_HEADING, long, value_name = "KEY")]
     pub unique: Option<String>,
     /// Jobs that match an expression: `priority < 0 and name =~ "night"`
-    #[arg(help_heading = WHICH, long, value_name = "EXPRESSION")]
+    #[arg(help_heading = HELP_HEADING, long, value_name = "EXPRESSION")]
     pub filter: Option<String>,
 }
 
-impl Selection {
+impl SelectorArgs {
     /// The flags that select jobs by their properties.
     pub const PROPERTIES: [&str; 7] = ["status", "queue", "group", "name", "worker", "unique", "filter"];
 
@@ -53,7 +53,7 @@ impl Selection {
     }
 
     /// Splits the IDs into comma-separated chunks of at most `most`. Returns a single `None` if there are no IDs.
-    pub fn ids_of_pages(&self, most: usize) -> Vec<Option<String>> {
+    pub fn id_chunks(&self, most: usize) -> Vec<Option<String>> {
         let text = |ids: &[u64]| Some(ids.iter().map(u64::to_string).collect::<Vec<_>>().join(","));
         match &*self.ids() {
             [] => vec![None],
@@ -88,9 +88,9 @@ mod tests {
     #[test]
     fn ids_that_are_said_twice_are_meant_once() {
         let ids = ["5", "3-6", "5"].map(|ids| ids.parse().expect("ids")).to_vec();
-        let selection = Selection { ids, ..Selection::default() };
+        let selection = SelectorArgs { ids, ..SelectorArgs::default() };
         assert_eq!(selection.ids(), [5, 3, 4, 6]);
-        assert_eq!(selection.ids_of_pages(3), [Some("5,3,4".to_owned()), Some("6".to_owned())]);
-        assert_eq!(Selection::default().ids_of_pages(3), [None]);
+        assert_eq!(selection.id_chunks(3), [Some("5,3,4".to_owned()), Some("6".to_owned())]);
+        assert_eq!(SelectorArgs::default().id_chunks(3), [None]);
     }
 }

@@ -6,13 +6,13 @@ use clap::{
     CommandFactory, Parser,
     error::{ContextKind, ContextValue, ErrorKind},
 };
-use raftq_api::{parse_priority, spec::exec_args::typed};
+use raftq_api::{parse_priority, spec::exec_args::format_command_line};
 
 use crate::Cli;
 
 /// The message that replaces clap's, if there is a better one.
 #[allow(clippy::unnecessary_debug_formatting, reason = "it shows the bytes that are no UTF-8")]
-pub fn advice(error: &clap::Error, words: &[OsString]) -> Option<String> {
+pub fn suggest(error: &clap::Error, words: &[OsString]) -> Option<String> {
     match error.kind() {
         ErrorKind::InvalidUtf8 => {
             let word = words.iter().find(|word| word.to_str().is_none())?;
@@ -22,7 +22,7 @@ pub fn advice(error: &clap::Error, words: &[OsString]) -> Option<String> {
             ))
         }
         ErrorKind::InvalidSubcommand => match error.get(ContextKind::InvalidSubcommand)? {
-            ContextValue::String(word) => command_of_other_tools(word, behind_command(word, words)?),
+            ContextValue::String(word) => foreign_command_hint(word, args_after_command(word, words)?),
             _ => None,
         },
         ErrorKind::UnknownArgument => match error.get(ContextKind::InvalidArg)? {
@@ -31,11 +31,11 @@ pub fn advice(error: &clap::Error, words: &[OsString]) -> Option<String> {
                 "`raftq kill ID...` takes no signal: it sends TERM, and KILL 5 s later; a second one kills at once"
                     .into(),
             ),
-            ContextValue::String(flag) => unknown_flag(flag, error, words),
+            ContextValue::String(flag) => unknown_flag_hint(flag, error, words),
             _ => None,
         },
         ErrorKind::ValueValidation => match error.get(ContextKind::InvalidValue)? {
-            ContextValue::String(word) => priority_behind_ids(word, words),
+            ContextValue::String(word) => priority_order_hint(word, words),
             _ => None,
         },
         _ => None,
@@ -43,7 +43,7 @@ pub fn advice(error: &clap::Error, words: &[OsString]) -> Option<String> {
 }
 
 /// Commands of other tools that have no single counterpart here, or one with a different name.
-const COMMANDS_OF_OTHER_TOOLS: [(&str, &str); 18] = [
+const FOREIGN_COMMANDS: [(&str, &str); 18] = [
     ("sbatch", "it is `raftq submit job.sh` here"),
     ("srun", "it is `raftq run COMMAND` here"),
     ("squeue", "it is `raftq list` here, and `raftq list --pending` shows only waiting jobs"),
@@ -65,15 +65,15 @@ const COMMANDS_OF_OTHER_TOOLS: [(&str, &str); 18] = [
 ];
 
 /// Returns the arguments after `word` if `word` is the top-level command, unlike `stop` in `raftq cluster stop`.
-fn behind_command<'w>(word: &str, words: &'w [OsString]) -> Option<&'w [OsString]> {
+fn args_after_command<'w>(word: &str, words: &'w [OsString]) -> Option<&'w [OsString]> {
     let (at, tree) = (words.iter().position(|one| one.to_str() == Some(word))?, Cli::command());
     let is_first = words[..at].iter().all(|one| tree.find_subcommand(one).is_none());
     is_first.then(|| &words[at + 1..])
 }
 
 /// Suggests the equivalent raftq command, including the user's IDs so that the suggestion can be run as is.
-fn command_of_other_tools(word: &str, words: &[OsString]) -> Option<String> {
-    let (_, meant) = COMMANDS_OF_OTHER_TOOLS.iter().find(|(name, _)| *name == word)?;
+fn foreign_command_hint(word: &str, words: &[OsString]) -> Option<String> {
+    let (_, meant) = FOREIGN_COMMANDS.iter().find(|(name, _)| *name == word)?;
     let ids = words.iter().filter_map(|word| word.to_str()).filter(|word| word.parse::<u64>().is_ok());
     let ids = ids.collect::<Vec<_>>().join(" ");
     let meant = if ids.is_empty() { (*meant).to_owned() } else { meant.replace("ID...", &ids) };
@@ -81,13 +81,13 @@ fn command_of_other_tools(word: &str, words: &[OsString]) -> Option<String> {
 }
 
 /// Handles `raftq priority 17 high`.
-fn priority_behind_ids(word: &str, words: &[OsString]) -> Option<String> {
+fn priority_order_hint(word: &str, words: &[OsString]) -> Option<String> {
     let is_meant = words.iter().any(|word| word == "priority") && parse_priority(word).is_ok();
     is_meant.then(|| format!("`{word}` is not a job id: write `raftq priority ID... --to {word}`"))
 }
 
 /// Slurm flags for which clap would suggest the wrong flag or nothing.
-const FLAGS_OF_SLURM: [(&[&str], &str); 10] = [
+const SLURM_FLAGS: [(&[&str], &str); 10] = [
     (&["--mem"], "`--ram SIZE` says what the job needs, and `--ram-limit SIZE` ends it if it takes more"),
     (&["--cpus", "-c"], "it is `--cores N` here"),
     (&["--output", "-o"], "it is `--stdout FILE` here; without it, `raftq show ID --output` has the end of the output"),
@@ -102,16 +102,15 @@ const FLAGS_OF_SLURM: [(&[&str], &str); 10] = [
 
 /// Handles `raftq submit --priorty high -- ./load`. clap would suggest passing the flag after `--`, where the flag
 /// would become the program.
-fn unknown_flag(flag: &str, error: &clap::Error, words: &[OsString]) -> Option<String> {
-    let command = submitting(words)?;
+fn unknown_flag_hint(flag: &str, error: &clap::Error, words: &[OsString]) -> Option<String> {
+    let command = submit_command(words)?;
     let name = flag.split('=').next().unwrap_or(flag);
     // A long flag after a shell command is probably intended for raftq.
-    let line = if flag.starts_with("--") { None } else { unquoted_line(&behind(flag, words)) };
+    let line = if flag.starts_with("--") { None } else { unquoted_line(&arg_context(flag, words)) };
     if let Some(line) = line {
         return Some(quote(command, &line));
     }
-    let of_slurm =
-        FLAGS_OF_SLURM.iter().find(|(names, _)| names.contains(&name)).map(|(_, meant)| format!(": {meant}"));
+    let of_slurm = SLURM_FLAGS.iter().find(|(names, _)| names.contains(&name)).map(|(_, meant)| format!(": {meant}"));
     let near = match error.get(ContextKind::SuggestedArg) {
         Some(ContextValue::String(near)) if !is_alias(near) => format!("; did you mean `{near}`?"),
         _ => format!("; see `raftq {command} --help`"),
@@ -128,7 +127,7 @@ fn is_alias(flag: &str) -> bool {
 }
 
 /// Returns the name of the subcommand if that subcommand submits jobs.
-pub fn submitting(words: &[OsString]) -> Option<&'static str> {
+pub fn submit_command(words: &[OsString]) -> Option<&'static str> {
     let tree = Cli::command();
     let mut words = words.iter().take_while(|word| *word != "--");
     // Flags and their values can precede the subcommand.
@@ -143,7 +142,7 @@ pub fn submitting(words: &[OsString]) -> Option<&'static str> {
 
 /// The arguments around the word that clap rejected.
 #[derive(Default)]
-pub struct Around {
+pub struct ArgContext {
     /// The index of the word.
     pub at: Option<usize>,
     /// The two preceding words.
@@ -152,7 +151,7 @@ pub struct Around {
     rest: Vec<String>,
 }
 
-pub fn behind(word: &str, words: &[OsString]) -> Around {
+pub fn arg_context(word: &str, words: &[OsString]) -> ArgContext {
     let words: Vec<String> = words.iter().map(|word| word.to_string_lossy().into_owned()).collect();
     // The same word can also be the value of an earlier flag, so find the first occurrence that clap rejects.
     let stops = |end: &usize| {
@@ -160,10 +159,10 @@ pub fn behind(word: &str, words: &[OsString]) -> Around {
         Cli::try_parse_from(line).is_err_and(|error| error.kind() == ErrorKind::UnknownArgument)
     };
     let Some(at) = (0..words.len()).filter(|at| words[*at].starts_with(word)).find(stops) else {
-        return Around::default();
+        return ArgContext::default();
     };
     let more = words[at + 1..].iter().take_while(|word| !word.starts_with("--"));
-    Around {
+    ArgContext {
         at: Some(at),
         before: words[at.saturating_sub(2)..at].to_vec(),
         rest: words[at..=at].iter().chain(more).cloned().collect(),
@@ -171,7 +170,7 @@ pub fn behind(word: &str, words: &[OsString]) -> Around {
 }
 
 /// Returns the intended shell command if its quotes are missing, as in `--shell sort nums`.
-pub fn unquoted_line(Around { before, rest, .. }: &Around) -> Option<String> {
+pub fn unquoted_line(ArgContext { before, rest, .. }: &ArgContext) -> Option<String> {
     let first = match &before[..] {
         [flag, first] if flag == "--shell" || flag == "--wrap" => first,
         [.., flag] => flag.strip_prefix("--shell=").or_else(|| flag.strip_prefix("--wrap="))?,
@@ -182,29 +181,30 @@ pub fn unquoted_line(Around { before, rest, .. }: &Around) -> Option<String> {
 }
 
 fn quote(command: &str, line: &str) -> String {
-    format!("quote the line, so that it is one word: `raftq {command} ... --shell {}`", quoted(line))
+    format!("quote the line, so that it is one word: `raftq {command} ... --shell {}`", shell_quote(line))
 }
 
-pub fn is_line(word: &str) -> bool {
+pub fn is_shell_command(word: &str) -> bool {
     word.contains(|letter: char| letter.is_whitespace() || "|&;<>$`*".contains(letter))
 }
 
 /// Handles `raftq submit ls -l --wait`.
 fn command_before_dashes(word: &str, words: &[OsString]) -> Option<String> {
-    let command = submitting(words)?;
-    let around = behind(word, words);
+    let command = submit_command(words)?;
+    let around = arg_context(word, words);
     if let Some(line) = unquoted_line(&around) {
         return Some(quote(command, &line));
     }
     let command = if command == "schedule add" { "schedule add NAME" } else { command };
-    Some(if is_line(word) {
-        format!("`{word}` is a line of the shell: write `raftq {command} ... --shell {}`", quoted(word))
+    Some(if is_shell_command(word) {
+        format!("`{word}` is a line of the shell: write `raftq {command} ... --shell {}`", shell_quote(word))
     } else {
         let at = around.at?;
-        let (flags, rest) = flags_behind(words, at);
+        let (flags, rest) = trailing_flags(words, at);
         let before = words[..at].iter().map(|word| word.to_string_lossy().into_owned());
         let line = before.chain(flags).chain(["--".to_owned()]).chain(rest);
-        let line: Vec<String> = line.map(|word| if is_line(&word) { quoted(&word) } else { word }).collect();
+        let line: Vec<String> =
+            line.map(|word| if is_shell_command(&word) { shell_quote(&word) } else { word }).collect();
         format!(
             "Put `--` before the command: raftq {}. All that stands behind `--` goes to the command",
             line.join(" ")
@@ -213,7 +213,7 @@ fn command_before_dashes(word: &str, words: &[OsString]) -> Option<String> {
 }
 
 /// Splits the words of a job's command into long `raftq submit` flags with their values, and the remaining command.
-pub fn flags_behind(words: &[OsString], at: usize) -> (Vec<String>, Vec<String>) {
+pub fn trailing_flags(words: &[OsString], at: usize) -> (Vec<String>, Vec<String>) {
     let tree = Cli::command();
     let submit = tree.find_subcommand("submit").expect("it exists");
     let known = |word: &str| {
@@ -237,8 +237,8 @@ pub fn flags_behind(words: &[OsString], at: usize) -> (Vec<String>, Vec<String>)
 }
 
 /// Quotes the text as a single shell word.
-fn quoted(text: &str) -> String {
-    typed([text])
+fn shell_quote(text: &str) -> String {
+    format_command_line([text])
 }
 
 #[cfg(test)]
@@ -286,7 +286,7 @@ mod tests {
             let words: Vec<OsString> = words(line).into_iter().map(OsString::from).collect();
             let line = std::iter::once("raftq".into()).chain(words.clone());
             let error = Cli::try_parse_from(line).expect_err("it is misread");
-            let message = advice(&error, &words).unwrap_or_else(|| panic!("{error}"));
+            let message = suggest(&error, &words).unwrap_or_else(|| panic!("{error}"));
             assert!(message.contains(told), "{message}");
         }
     }
@@ -298,7 +298,7 @@ mod tests {
         {
             let words: Vec<OsString> = words(line).into_iter().map(OsString::from).collect();
             let error = Cli::try_parse_from(std::iter::once("raftq".into()).chain(words.clone())).expect_err(line);
-            assert_eq!(advice(&error, &words), None, "{line}");
+            assert_eq!(suggest(&error, &words), None, "{line}");
         }
     }
 }

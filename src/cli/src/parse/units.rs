@@ -12,20 +12,20 @@ use jiff::{Timestamp, civil, tz::TimeZone};
 use raftq_api::{Cores, WallMs};
 use raftq_common::clock::Clock;
 use raftq_server::{
-    calendar::{Present, Toward},
+    calendar::{Direction, ReferenceTime},
     config::{ConfigError, home},
 };
 
 /// Parses `90`, `90s`, `1500ms`, `5m`, `6h` or `2d`. A bare number means seconds. Also accepts `1h30m`, which raftq
 /// prints, and Slurm's `1:00:00` and `2-12:00:00`.
-pub fn duration(text: &str) -> Result<Duration, String> {
-    if let Some(time) = of_clock(text) {
+pub fn parse_duration(text: &str) -> Result<Duration, String> {
+    if let Some(time) = parse_clock_duration(text) {
         return Ok(time);
     }
     let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
     let before = digits.trim_end_matches(|c: char| c.is_ascii_digit() || c == '.');
     if before.ends_with(['d', 'h', 'm', 's']) && digits.len() < text.len() {
-        let sum = duration(before)?.checked_add(duration(&text[before.len()..])?);
+        let sum = parse_duration(before)?.checked_add(parse_duration(&text[before.len()..])?);
         return sum.ok_or_else(|| format!("`{text}` is out of range"));
     }
     let number: f64 = digits.parse().map_err(|_| format!("unknown duration {text}: write 1h, 90m or 3600"))?;
@@ -41,7 +41,7 @@ pub fn duration(text: &str) -> Result<Duration, String> {
 }
 
 /// Parses `HOURS:MINUTES:SECONDS` with an optional `DAYS-` prefix. A time with only two parts would be ambiguous.
-fn of_clock(text: &str) -> Option<Duration> {
+fn parse_clock_duration(text: &str) -> Option<Duration> {
     let (days, clock) = text.split_once('-').unwrap_or(("0", text));
     let parts: Option<Vec<u64>> = clock.split(':').map(|part| part.parse().ok()).collect();
     let [hours, minutes, seconds] = parts?[..] else { return None };
@@ -51,12 +51,12 @@ fn of_clock(text: &str) -> Option<Duration> {
 }
 
 /// Parses a path. Expands a leading `~` or `$HOME`, because a shell does not expand the path in `--out=~/q.raftq`.
-pub fn path() -> impl TypedValueParser<Value = PathBuf> {
+pub fn parse_path() -> impl TypedValueParser<Value = PathBuf> {
     PathBufValueParser::new().try_map(|path| home::expand(&path))
 }
 
 /// Like `path`, but for a path that a job stores as a string.
-pub fn path_text() -> impl TypedValueParser<Value = String> {
+pub fn parse_path_string() -> impl TypedValueParser<Value = String> {
     StringValueParser::new().try_map(|path| {
         let path = home::expand(Path::new(&path))?;
         Ok::<_, ConfigError>(path.to_string_lossy().into_owned())
@@ -64,24 +64,24 @@ pub fn path_text() -> impl TypedValueParser<Value = String> {
 }
 
 /// Parses a name for use in a URL path. An empty name would address a different resource.
-pub fn name(text: &str) -> Result<String, String> {
+pub fn parse_name(text: &str) -> Result<String, String> {
     if text.is_empty() { Err("a name needs at least one character".to_owned()) } else { Ok(text.to_owned()) }
 }
 
 /// Parses a command's timeout. Rejects zero, because no response could arrive but a write might still be applied.
-pub fn timeout(text: &str) -> Result<Duration, String> {
-    let timeout = duration(text)?;
+pub fn parse_timeout(text: &str) -> Result<Duration, String> {
+    let timeout = parse_duration(text)?;
     let long_enough = timeout >= Duration::from_millis(1);
     long_enough.then_some(timeout).ok_or_else(|| format!("`{text}` leaves no time for an answer; give at least 1ms"))
 }
 
 /// Parses a number of cores, such as `2` or `0.5`.
-pub fn cores(text: &str) -> Result<Cores, String> {
+pub fn parse_cores(text: &str) -> Result<Cores, String> {
     serde_json::from_str(text).map_err(|_| format!("`{text}` is not a number of cores; write 2, or 0.5"))
 }
 
 /// Megabytes: `500`, `500M`, `2G`, `1T`; a bare number is MB.
-pub fn megabytes(text: &str) -> Result<u64, String> {
+pub fn parse_megabytes(text: &str) -> Result<u64, String> {
     let digits = text.trim_end_matches(|c: char| c.is_ascii_alphabetic());
     let number: f64 = digits.parse().map_err(|_| format!("`{text}` is not a size; write 500, 500M or 2G"))?;
     let factor = match text[digits.len()..].to_ascii_uppercase().trim_end_matches('B') {
@@ -96,13 +96,13 @@ pub fn megabytes(text: &str) -> Result<u64, String> {
 
 /// A job ID (`17`) or an inclusive range of IDs (`17-30`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Ids {
+pub struct IdRange {
     first: u64,
     last: u64,
 }
 
-impl Ids {
-    pub fn one(id: u64) -> Self {
+impl IdRange {
+    pub fn single(id: u64) -> Self {
         Self { first: id, last: id }
     }
 
@@ -112,7 +112,7 @@ impl Ids {
 }
 
 /// Prints the ids in the form in which they were typed.
-impl fmt::Display for Ids {
+impl fmt::Display for IdRange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.first == self.last {
             true => write!(f, "{}", self.first),
@@ -124,7 +124,7 @@ impl fmt::Display for Ids {
 /// The maximum size of a range, because every ID is sent to the cluster individually.
 const RANGE_MAX: u64 = 1_000_000;
 
-impl FromStr for Ids {
+impl FromStr for IdRange {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
@@ -143,13 +143,13 @@ impl FromStr for Ids {
 }
 
 /// The id of one job.
-pub fn one_id(text: &str) -> Result<u64, String> {
-    let ids: Ids = text.parse()?;
+pub fn parse_job_id(text: &str) -> Result<u64, String> {
+    let ids: IdRange = text.parse()?;
     if ids.first == ids.last { Ok(ids.first) } else { Err(format!("`{text}` is several jobs; give one id")) }
 }
 
 /// Parses the reason for a change. Rejects a blank reason, which can result from an unset shell variable.
-pub fn reason(text: &str) -> Result<String, String> {
+pub fn parse_reason(text: &str) -> Result<String, String> {
     let says_something = !text.trim().is_empty();
     says_something
         .then(|| text.to_owned())
@@ -157,7 +157,7 @@ pub fn reason(text: &str) -> Result<String, String> {
 }
 
 /// Reads ten digits as seconds since 1970, as `date +%s` and `date +%s.%N` print them.
-fn of_seconds(text: &str) -> Option<u64> {
+fn parse_unix_seconds(text: &str) -> Option<u64> {
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
     let are_digits = [whole, fraction].iter().all(|part| part.bytes().all(|digit| digit.is_ascii_digit()));
     if whole.len() != 10 || whole.starts_with('0') || !are_digits {
@@ -167,8 +167,8 @@ fn of_seconds(text: &str) -> Option<u64> {
 }
 
 /// Returns the current time in the local time zone.
-fn present() -> Present {
-    Present::here(WallMs(Clock::system().wall_ms()))
+fn reference_time() -> ReferenceTime {
+    ReferenceTime::in_system_zone(WallMs(Clock::system().wall_ms()))
 }
 
 /// The name of this machine's time zone, if it has one.
@@ -179,21 +179,21 @@ pub fn time_zone() -> Option<String> {
 const PAST_FORMS: &str = "write today, yesterday, 06:10, 2h or 2026-12-24";
 
 /// The first millisecond of a time in the past: `yesterday`, `06:10`, `2h`, `2026-12-24`.
-pub fn since(text: &str) -> Result<u64, String> {
-    let span = present().span(text, Toward::Past).map(|span| span.start);
-    span.or_else(|| wall_time(text).ok()).ok_or_else(|| format!("unknown time {text}: {PAST_FORMS}"))
+pub fn parse_since(text: &str) -> Result<u64, String> {
+    let span = reference_time().parse_span(text, Direction::Past).map(|span| span.start);
+    span.or_else(|| parse_wall_time(text).ok()).ok_or_else(|| format!("unknown time {text}: {PAST_FORMS}"))
 }
 
 /// Like `since`, but returns the end of the period.
-pub fn until(text: &str) -> Result<u64, String> {
-    let span = present().span(text, Toward::Past).map(|span| span.end);
-    span.or_else(|| wall_time(text).ok()).ok_or_else(|| format!("unknown time {text}: {PAST_FORMS}"))
+pub fn parse_until(text: &str) -> Result<u64, String> {
+    let span = reference_time().parse_span(text, Direction::Past).map(|span| span.end);
+    span.or_else(|| parse_wall_time(text).ok()).ok_or_else(|| format!("unknown time {text}: {PAST_FORMS}"))
 }
 
 /// Milliseconds since 1970, from `2026-11-21T18:00:00Z`, `2026-11-21 18:00` (local time), `18:00`, `tomorrow 6:00`, or the number
 /// itself.
-pub fn wall_time(text: &str) -> Result<u64, String> {
-    if let Some(milliseconds) = of_seconds(text) {
+pub fn parse_wall_time(text: &str) -> Result<u64, String> {
+    if let Some(milliseconds) = parse_unix_seconds(text) {
         return Ok(milliseconds);
     }
     if let Ok(number) = text.parse() {
@@ -202,14 +202,14 @@ pub fn wall_time(text: &str) -> Result<u64, String> {
     let local = || text.parse::<civil::DateTime>().ok()?.to_zoned(TimeZone::system()).ok().map(|time| time.timestamp());
     let time = text.parse::<Timestamp>().ok().or_else(local);
     let milliseconds = time.and_then(|time| u64::try_from(time.as_millisecond()).ok());
-    let coming = || present().span(text, Toward::Future).map(|span| span.start);
+    let coming = || reference_time().parse_span(text, Direction::Future).map(|span| span.start);
     milliseconds
         .or_else(coming)
         .ok_or_else(|| format!("unknown time {text}: write 18:00, tomorrow 6:00 or 2026-11-21T18:00"))
 }
 
 /// A time in the local time zone, to the second.
-pub fn show_time(milliseconds: u64) -> String {
+pub fn format_time(milliseconds: u64) -> String {
     match i64::try_from(milliseconds).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok()) {
         Some(time) => time.to_zoned(TimeZone::system()).strftime("%Y-%m-%d %H:%M:%S").to_string(),
         None => milliseconds.to_string(),
@@ -217,7 +217,7 @@ pub fn show_time(milliseconds: u64) -> String {
 }
 
 /// A duration in at most two units: `850ms`, `12.3s`, `4m05s`, `2h10m`, `3d4h`.
-pub fn show_duration(duration: Duration) -> String {
+pub fn format_duration(duration: Duration) -> String {
     let seconds = duration.as_secs();
     match seconds {
         0 => format!("{}ms", duration.as_millis()),
@@ -248,22 +248,22 @@ mod tests {
             ("1:00:00", 3_600_000),
             ("2-12:30:05", 217_805_000),
         ] {
-            assert_eq!(duration(text).map(|d| d.as_millis()), Ok(milliseconds), "{text}");
+            assert_eq!(parse_duration(text).map(|d| d.as_millis()), Ok(milliseconds), "{text}");
         }
         for text in ["", "s", "5 m", "-1", "5y", "1e400", "1h30", "h5m", "1h-5m", "10:00", "1:60:00"] {
-            assert!(duration(text).is_err(), "{text}");
+            assert!(parse_duration(text).is_err(), "{text}");
         }
     }
 
     #[test]
     fn sizes_and_ids_are_read() {
-        assert_eq!(megabytes("500"), Ok(500));
-        assert_eq!(megabytes("1.5G"), Ok(1536));
-        assert_eq!(megabytes("2gb"), Ok(2048));
-        assert!(megabytes("2X").is_err());
-        assert_eq!("17".parse::<Ids>().map(|ids| ids.iter().collect()), Ok(vec![17]));
-        assert_eq!("17-19".parse::<Ids>().map(|ids| ids.iter().collect()), Ok(vec![17, 18, 19]));
-        assert_eq!("1-1000000".parse::<Ids>().map(|ids| ids.iter().count()), Ok(1_000_000));
+        assert_eq!(parse_megabytes("500"), Ok(500));
+        assert_eq!(parse_megabytes("1.5G"), Ok(1536));
+        assert_eq!(parse_megabytes("2gb"), Ok(2048));
+        assert!(parse_megabytes("2X").is_err());
+        assert_eq!("17".parse::<IdRange>().map(|ids| ids.iter().collect()), Ok(vec![17]));
+        assert_eq!("17-19".parse::<IdRange>().map(|ids| ids.iter().collect()), Ok(vec![17, 18, 19]));
+        assert_eq!("1-1000000".parse::<IdRange>().map(|ids| ids.iter().count()), Ok(1_000_000));
         for (text, why) in [
             ("0", "the first is 1"),
             ("0-3", "the first is 1"),
@@ -272,41 +272,43 @@ mod tests {
             ("1-", "not a job id"),
             ("1-1000001", "more than 1000000 jobs"),
         ] {
-            let told = text.parse::<Ids>().expect_err(text);
+            let told = text.parse::<IdRange>().expect_err(text);
             assert!(told.contains(why), "{text}: {told}");
         }
     }
 
     #[test]
     fn one_id_is_no_range() {
-        assert_eq!(one_id("17"), Ok(17));
+        assert_eq!(parse_job_id("17"), Ok(17));
         for (text, why) in [("build", "`build` is not a job id"), ("17-19", "is several jobs")] {
-            assert!(one_id(text).is_err_and(|told| told.contains(why)), "{text}");
+            assert!(parse_job_id(text).is_err_and(|told| told.contains(why)), "{text}");
         }
     }
 
     #[test]
     fn reasons_say_something() {
-        assert_eq!(reason("noon").as_deref(), Ok("noon"));
-        assert!(["", " "].iter().all(|text| reason(text).is_err()));
+        assert_eq!(parse_reason("noon").as_deref(), Ok("noon"));
+        assert!(["", " "].iter().all(|text| parse_reason(text).is_err()));
     }
 
     #[test]
     fn times_are_read_and_shown() {
-        assert_eq!(wall_time("2026-11-21T18:00:00Z"), Ok(1_795_284_000_000));
-        assert_eq!(wall_time("1795284000000"), Ok(1_795_284_000_000));
-        assert_eq!(wall_time("1795284000"), Ok(1_795_284_000_000));
-        assert_eq!(wall_time("1795284000.25"), Ok(1_795_284_000_250));
-        assert_eq!(wall_time("1795284000.123456789"), Ok(1_795_284_000_123));
-        assert_eq!((wall_time("0"), wall_time("17")), (Ok(0), Ok(17)));
-        assert!(wall_time("2026-11-21T18:00").is_ok());
-        assert!(wall_time("tomorrow").is_ok_and(|at| at > Clock::system().wall_ms()));
-        assert!(wall_time("soon").is_err() && since("soon").is_err());
-        assert!(since("yesterday").is_ok_and(
-            |at| until("yesterday") == Ok(since("today").expect("a day")) && at < until("now").expect("now")
-        ));
-        assert_eq!(show_duration(Duration::from_millis(850)), "850ms");
-        assert_eq!(show_duration(Duration::from_secs(245)), "4m05s");
-        assert_eq!(show_duration(Duration::from_secs(90_061)), "1d1h");
+        assert_eq!(parse_wall_time("2026-11-21T18:00:00Z"), Ok(1_795_284_000_000));
+        assert_eq!(parse_wall_time("1795284000000"), Ok(1_795_284_000_000));
+        assert_eq!(parse_wall_time("1795284000"), Ok(1_795_284_000_000));
+        assert_eq!(parse_wall_time("1795284000.25"), Ok(1_795_284_000_250));
+        assert_eq!(parse_wall_time("1795284000.123456789"), Ok(1_795_284_000_123));
+        assert_eq!((parse_wall_time("0"), parse_wall_time("17")), (Ok(0), Ok(17)));
+        assert!(parse_wall_time("2026-11-21T18:00").is_ok());
+        assert!(parse_wall_time("tomorrow").is_ok_and(|at| at > Clock::system().wall_ms()));
+        assert!(parse_wall_time("soon").is_err() && parse_since("soon").is_err());
+        assert!(
+            parse_since("yesterday")
+                .is_ok_and(|at| parse_until("yesterday") == Ok(parse_since("today").expect("a day"))
+                    && at < parse_until("now").expect("now"))
+        );
+        assert_eq!(format_duration(Duration::from_millis(850)), "850ms");
+        assert_eq!(format_duration(Duration::from_secs(245)), "4m05s");
+        assert_eq!(format_duration(Duration::from_secs(90_061)), "1d1h");
     }
 }

@@ -6,13 +6,13 @@ use std::{collections::BTreeMap, pin::pin, time::Duration};
 use raftq_client::Client;
 use tokio::time::timeout;
 
-use crate::output::Output;
+use crate::output::Console;
 
 /// How long to wait for the responses after the command finishes. They have almost always arrived by then.
 const TIMEOUT: Duration = Duration::from_millis(50);
 
 /// Runs a command, and prints a warning if its nodes belong to different clusters.
-pub async fn noticed<T>(client: Client, output: Output, command: impl Future<Output = T>) -> T {
+pub async fn with_cluster_id_check<T>(client: Client, output: Console, command: impl Future<Output = T>) -> T {
     let (mut command, mut asking) = (pin!(command), pin!(client.clusters()));
     tokio::select! {
         outcome = command.as_mut() => {
@@ -28,7 +28,7 @@ pub async fn noticed<T>(client: Client, output: Output, command: impl Future<Out
     }
 }
 
-fn warn(output: Output, clusters: &BTreeMap<String, Vec<String>>) {
+fn warn(output: Console, clusters: &BTreeMap<String, Vec<String>>) {
     if clusters.len() > 1 {
         output.note(&warning(clusters));
     }

@@ -7,9 +7,9 @@ use raftq_api::{PRECEDING_OP, last_line, spec::exec_args::output_files};
 use serde_json::Value;
 
 #[derive(Clone, Debug)]
-pub struct Job(pub Value);
+pub struct JobJson(pub Value);
 
-impl Job {
+impl JobJson {
     pub fn id(&self) -> u64 {
         self.0["id"].as_u64().unwrap_or(0)
     }
@@ -57,7 +57,7 @@ impl Job {
     /// Returns the signal that terminated the command, if known.
     pub fn signal(&self) -> Option<u8> {
         let attempt = self.last_attempt().filter(|attempt| attempt["exit_code"].is_null())?;
-        let told = attempt["error"].as_str().and_then(signal_in);
+        let told = attempt["error"].as_str().and_then(parse_signal);
         // If the command exceeded its memory limit, the text may omit the signal, which is always SIGKILL.
         told.or_else(|| (attempt["fail_reason"] == "ram").then_some(SIGKILL))
     }
@@ -66,11 +66,11 @@ impl Job {
     /// invalid. Returns `None` if the text only reports the signal, which [`Self::signal`] returns.
     pub fn error(&self) -> Option<&str> {
         let attempt = self.last_attempt().filter(|attempt| !attempt["fail_reason"].is_null())?;
-        last_line(attempt["error"].as_str()?).filter(|error| signal_in(error).is_none())
+        last_line(attempt["error"].as_str()?).filter(|error| parse_signal(error).is_none())
     }
 
     /// Describes the location of the command's output if the output is redirected to files.
-    pub fn files(&self) -> Option<String> {
+    pub fn output_files(&self) -> Option<String> {
         let has_begun = |op: &&Value| op["worker"].is_string() || attempts(op).iter().any(is_own);
         let op = self.ops().iter().rev().find(has_begun)?;
         let files = output_files(&op["args"], self.id());
@@ -82,7 +82,7 @@ impl Job {
     }
 
     /// Why the job is not running.
-    pub fn held_by(&self) -> Vec<&str> {
+    pub fn wait_reason(&self) -> Vec<&str> {
         let reasons = self.0["held_by"].as_array().map_or(&[][..], Vec::as_slice);
         reasons.iter().filter_map(Value::as_str).collect()
     }
@@ -99,7 +99,7 @@ impl Job {
 pub const UNSERVED: &str = "buried until a worker has what it needs";
 
 /// Returns the user-facing status. A buried job has failed, is on hold, or is waiting for a larger worker.
-pub fn state(job: &Value) -> &str {
+pub fn display_status(job: &Value) -> &str {
     let reason = job["held_by"][0].as_str().unwrap_or_default();
     match job["status"].as_str().unwrap_or_default() {
         "buried" if reason == UNSERVED || reason.starts_with("put aside") => "aside",
@@ -111,7 +111,7 @@ pub fn state(job: &Value) -> &str {
 const SIGKILL: u8 = 9;
 
 /// Parses the signal from an attempt's text (`ended by signal 9`), because the API has no separate field.
-fn signal_in(text: &str) -> Option<u8> {
+fn parse_signal(text: &str) -> Option<u8> {
     let (_, number) = text.split_once("ended by signal ")?;
     number.split(|c: char| !c.is_ascii_digit()).next()?.parse().ok()
 }
@@ -143,9 +143,9 @@ mod tests {
         let ran = json!([{ "fail_reason": "exit_nonzero", "host": "n1" }]);
         let ops =
             json!([op("first", json!([])), op("e-%j", ran), op("last", json!([{ "fail_reason": PRECEDING_OP }]))]);
-        let files = Job(json!({ "id": 17, "ops": ops })).files();
+        let files = JobJson(json!({ "id": 17, "ops": ops })).output_files();
         assert_eq!(files.as_deref(), Some("job 17 writes stderr to /srv/e-17, on n1"));
         let none = json!([{ "args": { "argv": ["ls"] }, "history": [{ "host": "n1" }] }]);
-        assert_eq!(Job(json!({ "id": 17, "ops": none })).files(), None);
+        assert_eq!(JobJson(json!({ "id": 17, "ops": none })).output_files(), None);
     }
 }

@@ -8,18 +8,18 @@ use raftq_api::ErrorBody;
 use raftq_client::{Answer, Call, path_with_query};
 use regex::bytes::Regex;
 
-use crate::{context::Context, error::Failure};
+use crate::{context::CliContext, error::CliError};
 
 /// The maximum number of bytes per request.
-pub const PIECE_BYTES: u64 = 1 << 20;
+pub const CHUNK_BYTES: u64 = 1 << 20;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Name {
+pub enum StreamName {
     Stdout,
     Stderr,
 }
 
-impl Name {
+impl StreamName {
     pub const BOTH: [Self; 2] = [Self::Stdout, Self::Stderr];
 
     pub fn as_str(self) -> &'static str {
@@ -32,7 +32,7 @@ impl Name {
 
 /// Identifies an attempt. An omitted field selects the newest attempt.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Attempt {
+pub struct AttemptRef {
     pub op: Option<u64>,
     pub number: Option<u64>,
     /// Only the lease is unique, because the next attempt reuses the number of an interrupted attempt. Versions up to
@@ -40,9 +40,9 @@ pub struct Attempt {
     pub lease: Option<u64>,
 }
 
-impl Attempt {
+impl AttemptRef {
     /// Compares two attempts by start order.
-    pub fn order(&self, other: &Self) -> Ordering {
+    pub fn sort_key(&self, other: &Self) -> Ordering {
         match (self.lease, other.lease) {
             (Some(lease), Some(other)) => lease.cmp(&other),
             _ => (self.op, self.number).cmp(&(other.op, other.number)),
@@ -52,15 +52,15 @@ impl Attempt {
 
 /// A stream of a job.
 #[derive(Clone, Copy, Debug)]
-pub struct Stream {
+pub struct OutputStream {
     pub job: u64,
-    pub of: Attempt,
-    pub name: Name,
+    pub of: AttemptRef,
+    pub name: StreamName,
 }
 
 /// Which bytes are wanted.
 #[derive(Clone, Copy, Debug)]
-pub enum Range {
+pub enum ByteRange {
     From(u64),
     /// A half-open range of offsets.
     Between(u64, u64),
@@ -68,56 +68,57 @@ pub enum Range {
 }
 
 #[derive(Debug)]
-pub enum Piece {
+pub enum StreamChunk {
     /// Contiguous bytes starting at `begins`. `total` is the length of a complete stream. `of` is `None` if the job has
     /// not run. `absent` lists the members that may have missing parts of the stream.
-    Bytes { begins: u64, bytes: Bytes, total: Option<u64>, of: Option<Attempt>, absent: Option<String> },
+    Bytes { begins: u64, bytes: Bytes, total: Option<u64>, of: Option<AttemptRef>, absent: Option<String> },
     /// The range is currently empty. `next` is the offset of the first stored byte after the range.
-    Nothing { of: Option<Attempt>, next: Option<u64>, absent: Option<String> },
+    Empty { of: Option<AttemptRef>, next: Option<u64>, absent: Option<String> },
     /// The cluster's version does not store full output.
-    Unknown,
+    Unsupported,
 }
 
-impl Stream {
-    pub async fn read(&self, context: &Context, range: Range) -> Result<Piece, Failure> {
-        match self.ask(context, range).await? {
+impl OutputStream {
+    pub async fn read(&self, context: &CliContext, range: ByteRange) -> Result<StreamChunk, CliError> {
+        match self.fetch(context, range).await? {
             // The entire range is missing.
-            Piece::Nothing { next: Some(next), .. } => self.ask(context, Range::From(next)).await,
+            StreamChunk::Empty { next: Some(next), .. } => self.fetch(context, ByteRange::From(next)).await,
             piece => Ok(piece),
         }
     }
 
-    async fn ask(&self, context: &Context, range: Range) -> Result<Piece, Failure> {
+    async fn fetch(&self, context: &CliContext, range: ByteRange) -> Result<StreamChunk, CliError> {
         if self.of.lease.is_some() {
-            let asked = self.ask_for(context, [("lease", self.of.lease)], range).await;
-            if !asked.as_ref().is_err_and(|failure| is_about(failure, "lease")) {
+            let asked = self.send_request(context, [("lease", self.of.lease)], range).await;
+            if !asked.as_ref().is_err_and(|failure| rejects_field(failure, "lease")) {
                 return asked;
             }
         }
-        self.ask_for(context, [("op", self.of.op), ("attempt", self.of.number)], range).await
+        self.send_request(context, [("op", self.of.op), ("attempt", self.of.number)], range).await
     }
 
-    async fn ask_for(
+    async fn send_request(
         &self,
-        context: &Context,
+        context: &CliContext,
         attempt: impl IntoIterator<Item = (&'static str, Option<u64>)>,
-        range: Range,
-    ) -> Result<Piece, Failure> {
+        range: ByteRange,
+    ) -> Result<StreamChunk, CliError> {
         let query: Vec<_> =
             attempt.into_iter().filter_map(|(name, number)| Some((name, number?.to_string()))).collect();
         let path = path_with_query(&format!("/v1/jobs/{}/output/{}", self.job, self.name.as_str()), &query);
         let range = match range {
-            Range::From(first) => format!("bytes={first}-{}", first + PIECE_BYTES - 1),
-            Range::Between(first, end) => format!("bytes={first}-{}", end - 1),
-            Range::Last(count) => format!("bytes=-{count}"),
+            ByteRange::From(first) => format!("bytes={first}-{}", first + CHUNK_BYTES - 1),
+            ByteRange::Between(first, end) => format!("bytes={first}-{}", end - 1),
+            ByteRange::Last(count) => format!("bytes=-{count}"),
         };
-        let call = context.call(Call::read(path, context.deadline_between()).with_range(range).of_new_versions());
-        match context.client.call(call).await.map_err(Failure::from) {
-            Ok(answer) => Ok(piece(answer)),
-            Err(failure) => match failure.refusal() {
-                Some(error) if is_about(&failure, "range") => Ok(nothing(error)),
+        let call = context
+            .apply_consistency(Call::read(path, context.deadline_between_polls()).with_range(range).of_new_versions());
+        match context.client.call(call).await.map_err(CliError::from) {
+            Ok(answer) => Ok(chunk_from_response(answer)),
+            Err(failure) => match failure.rejection() {
+                Some(error) if rejects_field(&failure, "range") => Ok(chunk_from_error(error)),
                 // `not_found` without details means that the node does not have this route.
-                Some(error) if error.code == "not_found" && error.details.is_empty() => Ok(Piece::Unknown),
+                Some(error) if error.code == "not_found" && error.details.is_empty() => Ok(StreamChunk::Unsupported),
                 _ => Err(failure),
             },
         }
@@ -125,21 +126,25 @@ impl Stream {
 }
 
 /// Returns whether the node rejected this parameter or header.
-fn is_about(failure: &Failure, name: &str) -> bool {
-    let field = failure.refusal().and_then(|error| error.details.get("field"));
+fn rejects_field(failure: &CliError, name: &str) -> bool {
+    let field = failure.rejection().and_then(|error| error.details.get("field"));
     field.is_some_and(|field| field == name)
 }
 
 /// Returns the offset of a stream's last `lines` lines, and the attempt that was read.
-pub async fn last_lines(context: &Context, mut stream: Stream, lines: u64) -> Result<(u64, Option<Attempt>), Failure> {
+pub async fn find_last_lines(
+    context: &CliContext,
+    mut stream: OutputStream,
+    lines: u64,
+) -> Result<(u64, Option<AttemptRef>), CliError> {
     let (mut begins, mut found, mut attempt) = (None, 0, None);
     loop {
-        let range =
-            begins.map_or(Range::Last(PIECE_BYTES), |end: u64| Range::Between(end.saturating_sub(PIECE_BYTES), end));
+        let range = begins
+            .map_or(ByteRange::Last(CHUNK_BYTES), |end: u64| ByteRange::Between(end.saturating_sub(CHUNK_BYTES), end));
         let (first, bytes, of) = match stream.read(context, range).await? {
-            Piece::Bytes { begins: first, bytes, of, .. } => (first, bytes, of),
-            Piece::Nothing { of, .. } => return Ok((begins.unwrap_or(0), attempt.or(of))),
-            Piece::Unknown => return Ok((begins.unwrap_or(0), attempt)),
+            StreamChunk::Bytes { begins: first, bytes, of, .. } => (first, bytes, of),
+            StreamChunk::Empty { of, .. } => return Ok((begins.unwrap_or(0), attempt.or(of))),
+            StreamChunk::Unsupported => return Ok((begins.unwrap_or(0), attempt)),
         };
         let end = first + bytes.len() as u64;
         // Lines before a gap cannot be counted.
@@ -164,41 +169,41 @@ pub async fn last_lines(context: &Context, mut stream: Stream, lines: u64) -> Re
     }
 }
 
-/// Like [`last_lines`], but counts only lines that match `pattern`. This reads the entire stream.
-pub async fn last_matches(
-    context: &Context,
-    mut stream: Stream,
+/// Like [`find_last_lines`], but counts only lines that match `pattern`. This reads the entire stream.
+pub async fn find_last_matches(
+    context: &CliContext,
+    mut stream: OutputStream,
     lines: u64,
     pattern: &Regex,
-) -> Result<(u64, Option<Attempt>), Failure> {
-    let (mut matches, mut attempt) = (Matches::default(), None);
+) -> Result<(u64, Option<AttemptRef>), CliError> {
+    let (mut matches, mut attempt) = (MatchOffsets::default(), None);
     loop {
-        match stream.read(context, Range::From(matches.at)).await? {
-            Piece::Bytes { begins, bytes, total, of: Some(of), .. } => {
-                matches.read(begins, &bytes, lines, pattern);
+        match stream.read(context, ByteRange::From(matches.at)).await? {
+            StreamChunk::Bytes { begins, bytes, total, of: Some(of), .. } => {
+                matches.scan(begins, &bytes, lines, pattern);
                 (attempt, stream.of) = (Some(of), of);
                 if total.is_some_and(|total| matches.at >= total) {
-                    matches.end(lines, pattern);
-                    return Ok((matches.begin(), attempt));
+                    matches.finish_line(lines, pattern);
+                    return Ok((matches.start_offset(), attempt));
                 }
             }
-            Piece::Nothing { of, .. } => return Ok((matches.begin(), attempt.or(of))),
-            Piece::Bytes { .. } | Piece::Unknown => return Ok((matches.begin(), attempt)),
+            StreamChunk::Empty { of, .. } => return Ok((matches.start_offset(), attempt.or(of))),
+            StreamChunk::Bytes { .. } | StreamChunk::Unsupported => return Ok((matches.start_offset(), attempt)),
         }
     }
 }
 
 /// Tracks the offsets of the last matching lines in a stream.
 #[derive(Default)]
-struct Matches {
+struct MatchOffsets {
     at: u64,
     /// The current incomplete line.
     begun: Vec<u8>,
     found: VecDeque<u64>,
 }
 
-impl Matches {
-    fn read(&mut self, begins: u64, bytes: &[u8], lines: u64, pattern: &Regex) {
+impl MatchOffsets {
+    fn scan(&mut self, begins: u64, bytes: &[u8], lines: u64, pattern: &Regex) {
         if begins > self.at {
             self.begun.clear();
         }
@@ -207,13 +212,13 @@ impl Matches {
             self.begun.extend_from_slice(part);
             self.at += part.len() as u64;
             if part.ends_with(b"\n") {
-                self.end(lines, pattern);
+                self.finish_line(lines, pattern);
             }
         }
     }
 
     /// Completes the current line, at a newline or at the end of the stream.
-    fn end(&mut self, lines: u64, pattern: &Regex) {
+    fn finish_line(&mut self, lines: u64, pattern: &Regex) {
         if !self.begun.is_empty() && pattern.is_match(self.begun.strip_suffix(b"\n").unwrap_or(&self.begun)) {
             self.found.push_back(self.at - self.begun.len() as u64);
         }
@@ -224,31 +229,31 @@ impl Matches {
     }
 
     /// Returns the offset of the first retained match, or of the next line if nothing matched.
-    fn begin(&self) -> u64 {
+    fn start_offset(&self) -> u64 {
         self.found.front().copied().unwrap_or(self.at - self.begun.len() as u64)
     }
 }
 
-fn nothing(error: &ErrorBody) -> Piece {
+fn chunk_from_error(error: &ErrorBody) -> StreamChunk {
     let number = |name: &str| error.details.get(name).and_then(serde_json::Value::as_u64);
     let absent = error.details.get("unasked").and_then(serde_json::Value::as_str).map(str::to_owned);
-    let of = Attempt { op: number("op"), number: number("attempt"), lease: number("lease") };
-    Piece::Nothing { of: of.number.map(|_| of), next: number("next"), absent }
+    let of = AttemptRef { op: number("op"), number: number("attempt"), lease: number("lease") };
+    StreamChunk::Empty { of: of.number.map(|_| of), next: number("next"), absent }
 }
 
 /// Reports which nodes may have a job's missing output. `members` uses the nodes' format: `2,3`.
-pub fn tell_of_absent(context: &Context, job: u64, members: &str) {
+pub fn warn_unreachable_members(context: &CliContext, job: u64, members: &str) {
     let members = members.replace(',', " or ");
     context
         .output
         .note(&format!("a part of job {job}'s output is missing: node {members} may have it, and does not answer"));
 }
 
-fn piece(answer: Answer) -> Piece {
+fn chunk_from_response(answer: Answer) -> StreamChunk {
     let header = |name: &str| answer.headers.get(name).and_then(|value| value.to_str().ok());
     let lease = header("raftq-lease").and_then(|lease| lease.parse().ok());
     let numbers = header("raftq-attempt").and_then(|of| of.split_once('.'));
-    let of = numbers.map(|(op, number)| Attempt { op: op.parse().ok(), number: number.parse().ok(), lease });
+    let of = numbers.map(|(op, number)| AttemptRef { op: op.parse().ok(), number: number.parse().ok(), lease });
     // Without this header, the response is the entire stream: the stream is empty, or a proxy dropped the range.
     let place = header("content-range").and_then(|range| range.strip_prefix("bytes ")?.split_once('/'));
     let begins = place.and_then(|(range, _)| range.split('-').next()?.parse().ok()).unwrap_or(0);
@@ -257,7 +262,7 @@ fn piece(answer: Answer) -> Piece {
         None => Some(answer.body.len() as u64),
     };
     let absent = header("raftq-unasked").map(str::to_owned);
-    Piece::Bytes { begins, bytes: answer.body, total, of, absent }
+    StreamChunk::Bytes { begins, bytes: answer.body, total, of, absent }
 }
 
 #[cfg(test)]
@@ -270,11 +275,11 @@ mod tests {
         let pattern = Regex::new("^error").expect("valid");
         for size in [1, 5, 100] {
             for (lines, begin) in [(0, 34), (1, 21), (2, 13), (9, 0)] {
-                let mut matches = Matches::default();
+                let mut matches = MatchOffsets::default();
                 for chunk in text.chunks(size) {
-                    matches.read(matches.at, chunk, lines, &pattern);
+                    matches.scan(matches.at, chunk, lines, &pattern);
                 }
-                assert_eq!(matches.begin(), begin, "{lines} lines in pieces of {size}");
+                assert_eq!(matches.start_offset(), begin, "{lines} lines in pieces of {size}");
             }
         }
     }
@@ -283,16 +288,16 @@ mod tests {
     fn last_line_of_a_stream_that_has_ended_counts_without_an_end() {
         let pattern = Regex::new("error").expect("valid");
         for (text, lines, begin) in [("error 1\nerror 2", 1, 8), ("error 1\nfine", 1, 0), ("error 1\nerror 2", 0, 15)] {
-            let mut matches = Matches::default();
-            matches.read(0, text.as_bytes(), lines, &pattern);
-            matches.end(lines, &pattern);
-            assert_eq!(matches.begin(), begin, "{lines} of {text:?}");
+            let mut matches = MatchOffsets::default();
+            matches.scan(0, text.as_bytes(), lines, &pattern);
+            matches.finish_line(lines, &pattern);
+            assert_eq!(matches.start_offset(), begin, "{lines} of {text:?}");
         }
     }
 
     #[test]
     fn attempts_are_told_apart_by_their_leases_and_else_by_their_numbers() {
-        let attempt = |op, number, lease| Attempt { op: Some(op), number: Some(number), lease };
+        let attempt = |op, number, lease| AttemptRef { op: Some(op), number: Some(number), lease };
         for (one, other, order) in [
             (attempt(0, 1, Some(5)), attempt(0, 1, Some(7)), Ordering::Less),
             // An interrupted attempt no longer has a number.
@@ -300,7 +305,7 @@ mod tests {
             (attempt(0, 1, None), attempt(0, 1, Some(7)), Ordering::Equal),
             (attempt(1, 1, None), attempt(0, 2, Some(7)), Ordering::Greater),
         ] {
-            assert_eq!(one.order(&other), order, "{one:?} {other:?}");
+            assert_eq!(one.sort_key(&other), order, "{one:?} {other:?}");
         }
     }
 }

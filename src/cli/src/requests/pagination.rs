@@ -9,7 +9,7 @@ use serde::{Deserialize, de::DeserializeOwned};
 use serde_json::Value;
 use tokio::time::Instant;
 
-use crate::{context::Context, error::Failure};
+use crate::{context::CliContext, error::CliError};
 
 /// The maximum number of jobs per page and of IDs per request (docs/http.md, Listings).
 pub const PAGE_MAX: usize = 1000;
@@ -19,13 +19,13 @@ const NODE_TIMEOUT: Duration = Duration::from_secs(2);
 pub type Query = Vec<(&'static str, String)>;
 
 #[derive(Deserialize)]
-pub struct Page<J = Value> {
+pub struct JobPage<J = Value> {
     pub jobs: Vec<J>,
     #[serde(default)]
     next: Option<Value>,
 }
 
-impl<J> Page<J> {
+impl<J> JobPage<J> {
     /// The cursor of the next page, if there is one.
     pub fn next(&self) -> Option<String> {
         match self.next.as_ref()? {
@@ -36,36 +36,36 @@ impl<J> Page<J> {
     }
 }
 
-impl Context {
+impl CliContext {
     /// Streams the selected jobs in pages. Uses the maximum page size if the query has no `limit`.
-    pub fn jobs<J: DeserializeOwned>(&self, mut query: Query) -> impl Stream<Item = Result<Vec<J>, Failure>> {
+    pub fn list_jobs<J: DeserializeOwned>(&self, mut query: Query) -> impl Stream<Item = Result<Vec<J>, CliError>> {
         if !query.iter().any(|(name, _)| *name == "limit") {
             query.push(("limit", PAGE_MAX.to_string()));
         }
         stream::try_unfold(Some(query), move |query| async move {
             let Some(mut query) = query else { return Ok(None) };
-            let page: Page<J> = self.read("/v1/jobs", &query).await?;
+            let page: JobPage<J> = self.read("/v1/jobs", &query).await?;
             let next = page.next().map(|next| {
                 query.retain(|(name, _)| *name != "after");
                 query.push(("after", next));
                 query
             });
-            Ok::<_, Failure>(Some((page.jobs, next)))
+            Ok::<_, CliError>(Some((page.jobs, next)))
         })
     }
 
     /// Changes the selected jobs, one chunk per request.
-    pub fn bulk(&self, request: BulkRequest) -> impl Stream<Item = Result<BulkAnswer, Failure>> {
+    pub fn bulk(&self, request: BulkRequest) -> impl Stream<Item = Result<BulkAnswer, CliError>> {
         stream::try_unfold(Some(request), move |request| async move {
             let Some(request) = request else { return Ok(None) };
             let answer: BulkAnswer = self.write(Method::POST, "/v1/jobs/bulk", &request).await?;
             let next = answer.next.clone().map(|after| BulkRequest { after: Some(after), ..request });
-            Ok::<_, Failure>(Some((answer, next)))
+            Ok::<_, CliError>(Some((answer, next)))
         })
     }
 
     /// Queries each node's local state concurrently. `patience` is how long to retry failed connections.
-    pub async fn ask_each(
+    pub async fn query_each_node(
         &self,
         servers: &[String],
         path: &str,

@@ -5,30 +5,30 @@ use std::time::Duration;
 use raftq_client::Client;
 use tokio::time::Instant;
 
-use crate::{output::Output, parse::units};
+use crate::{output::Console, parse::units};
 
 /// A worker runs for months, so the reminder repeats to stay visible in recent logs.
-const AGAIN_AFTER: Duration = Duration::from_secs(86_400);
+const REPEAT_INTERVAL: Duration = Duration::from_secs(86_400);
 
 #[derive(Debug, Default)]
-pub struct Reminder {
+pub struct ExpiryWarning {
     said_at: Option<Instant>,
 }
 
-impl Reminder {
+impl ExpiryWarning {
     /// Prints the reminder at most once a day.
-    pub fn say(&mut self, client: &Client, output: Output) {
-        let Some((id, at)) = client.token_ends_soon() else { return };
-        if self.said_at.is_none_or(|said| said.elapsed() >= AGAIN_AFTER) {
+    pub fn print_if_due(&mut self, client: &Client, output: Console) {
+        let Some((id, at)) = client.expiring_token() else { return };
+        if self.said_at.is_none_or(|said| said.elapsed() >= REPEAT_INTERVAL) {
             self.said_at = Some(Instant::now());
-            output.note(&reminder(&id, at));
+            output.note(&expiry_message(&id, at));
         }
     }
 }
 
-fn reminder(id: &str, at: u64) -> String {
+fn expiry_message(id: &str, at: u64) -> String {
     format!(
         "the token {id} ends on {}: an administrator makes a new one with `raftq token renew {id}`",
-        units::show_time(at)
+        units::format_time(at)
     )
 }

@@ -12,7 +12,7 @@ use raftq_api::ErrorBody;
 use raftq_client::ClientError;
 use raftq_common::{small_file, token::Secret};
 
-use crate::{Common, error::Failure};
+use crate::{GlobalArgs, error::CliError};
 
 const VARIABLE: &str = "RAFTQ_TOKEN";
 /// The errors that mean that `raftq login` has stored nothing for this user.
@@ -20,92 +20,93 @@ const ABSENT: [io::ErrorKind; 3] =
     [io::ErrorKind::NotFound, io::ErrorKind::NotADirectory, io::ErrorKind::PermissionDenied];
 
 /// The token of a command, from the first of: `--token-file` or RAFTQ_TOKEN_FILE, RAFTQ_TOKEN, `raftq login`.
-pub fn find(common: &Common) -> Result<Option<Secret>, Failure> {
+pub fn find(common: &GlobalArgs) -> Result<Option<Secret>, CliError> {
     Ok(find_with_source(common)?.map(|(secret, _)| secret))
 }
 
 /// Adds the token's source to an authentication error, because a stale variable is the usual cause.
-pub fn named_in(failure: Failure, common: &Common) -> Failure {
+pub fn add_source_hint(failure: CliError, common: &GlobalArgs) -> CliError {
     match failure {
-        Failure::Client(ClientError::Refused(error)) if error.code == "unauthorized" => {
+        CliError::Client(ClientError::Refused(error)) if error.code == "unauthorized" => {
             let source = find_with_source(common).ok().flatten().map(|(_, source)| source);
             let told = source.map(|source| format!(" (the token is from {source})")).unwrap_or_default();
-            Failure::Client(ClientError::Refused(ErrorBody { message: error.message + &told, ..error }))
+            CliError::Client(ClientError::Refused(ErrorBody { message: error.message + &told, ..error }))
         }
         failure => failure,
     }
 }
 
-fn find_with_source(common: &Common) -> Result<Option<(Secret, String)>, Failure> {
+fn find_with_source(common: &GlobalArgs) -> Result<Option<(Secret, String)>, CliError> {
     if let Some(path) = &common.token_file {
-        let text = small_file::read_to_string(path).map_err(|error| unreadable(path, &error))?;
+        let text = small_file::read_to_string(path).map_err(|error| read_error(path, &error))?;
         return parse(&text, path.display().to_string()).map(Some);
     }
     if let Some(text) = std::env::var(VARIABLE).ok().filter(|text| !text.trim().is_empty()) {
         return parse(&text, VARIABLE.to_owned()).map(Some);
     }
-    let Some(path) = store() else { return Ok(None) };
+    let Some(path) = store_path() else { return Ok(None) };
     let stored = read(&path)?;
-    let found = common.server.iter().find_map(|server| stored.get(key(server)));
+    let found = common.server.iter().find_map(|server| stored.get(server_key(server)));
     found.map(|text| parse(text, path.display().to_string())).transpose()
 }
 
 /// Returns a warning if other local users can read the token file.
-pub fn exposure(common: &Common) -> Option<String> {
+pub fn exposure_warning(common: &GlobalArgs) -> Option<String> {
     let path = common.token_file.as_ref()?;
-    is_open(path).then(|| {
+    is_world_readable(path).then(|| {
         let path = path.display();
         format!("others on this machine can read the token in {path}: chmod go-rwx {path}")
     })
 }
 
 /// Returns whether the file is world-readable and all of its parent directories are world-searchable.
-fn is_open(path: &Path) -> bool {
+fn is_world_readable(path: &Path) -> bool {
     let Ok(path) = path.canonicalize() else { return false };
     let allows = |path: &Path, bit: u32| fs::metadata(path).is_ok_and(|found| found.mode() & bit != 0);
     path.is_file() && allows(&path, 0o004) && path.ancestors().skip(1).all(|directory| allows(directory, 0o001))
 }
 
-fn parse(text: &str, source: String) -> Result<(Secret, String), Failure> {
+fn parse(text: &str, source: String) -> Result<(Secret, String), CliError> {
     match Secret::parse(text) {
         Ok(secret) => Ok((secret, source)),
-        Err(problem) => Err(Failure::usage(format!("the token from {source}: {problem}"))),
+        Err(problem) => Err(CliError::usage(format!("the token from {source}: {problem}"))),
     }
 }
 
-fn unreadable(path: &Path, error: &io::Error) -> Failure {
-    Failure::usage(format!("no token can be read from {}: {error}", path.display()))
+fn read_error(path: &Path, error: &io::Error) -> CliError {
+    CliError::usage(format!("no token can be read from {}: {error}", path.display()))
 }
 
 /// Stores a token for the given servers.
-pub fn keep(servers: &[String], secret: &Secret) -> Result<PathBuf, Failure> {
-    let path = store().ok_or_else(|| Failure::usage("this user has no home directory; use --token-file instead"))?;
+pub fn save_token(servers: &[String], secret: &Secret) -> Result<PathBuf, CliError> {
+    let path =
+        store_path().ok_or_else(|| CliError::usage("this user has no home directory; use --token-file instead"))?;
     let mut stored = read(&path)?;
-    stored.extend(servers.iter().map(|server| (key(server).to_owned(), secret.reveal().to_owned())));
-    write(&path, &stored).map_err(|error| Failure::usage(format!("cannot write {}: {error}", path.display())))?;
+    stored.extend(servers.iter().map(|server| (server_key(server).to_owned(), secret.reveal().to_owned())));
+    write(&path, &stored).map_err(|error| CliError::usage(format!("cannot write {}: {error}", path.display())))?;
     Ok(path)
 }
 
 /// Strips the scheme from a server address, because the token is the same with and without TLS.
-fn key(server: &str) -> &str {
+fn server_key(server: &str) -> &str {
     let server = server.trim();
     server.strip_prefix("https://").or(server.strip_prefix("http://")).unwrap_or(server).trim_end_matches('/')
 }
 
-fn store() -> Option<PathBuf> {
+fn store_path() -> Option<PathBuf> {
     let named = std::env::var_os("XDG_CONFIG_HOME").map(PathBuf::from).filter(|path| path.is_absolute());
     let config = named.or_else(|| Some(std::env::home_dir()?.join(".config")))?;
     Some(config.join("raftq").join("credentials.toml"))
 }
 
-fn read(path: &Path) -> Result<BTreeMap<String, String>, Failure> {
+fn read(path: &Path) -> Result<BTreeMap<String, String>, CliError> {
     match small_file::read_to_string(path) {
         Ok(text) => toml::from_str(&text).map_err(|error| {
-            Failure::usage(format!("{} is not a list of tokens: {}", path.display(), error.message()))
+            CliError::usage(format!("{} is not a list of tokens: {}", path.display(), error.message()))
         }),
         // A service often inherits another user's home directory, which the service cannot access.
         Err(error) if ABSENT.contains(&error.kind()) => Ok(BTreeMap::new()),
-        Err(error) => Err(unreadable(path, &error)),
+        Err(error) => Err(read_error(path, &error)),
     }
 }
 
@@ -136,14 +137,14 @@ mod tests {
             for (path, mode) in [(directory.path(), of_directory), (&file, of_file)] {
                 fs::set_permissions(path, Permissions::from_mode(mode)).expect("allowed");
             }
-            assert_eq!(is_open(&file), expected, "{of_directory:o} {of_file:o}");
+            assert_eq!(is_world_readable(&file), expected, "{of_directory:o} {of_file:o}");
         }
     }
 
     #[test]
     fn token_is_that_of_the_address_with_and_without_a_scheme() {
         for server in ["n1:7401", " n1:7401 ", "https://n1:7401", "http://n1:7401/"] {
-            assert_eq!(key(server), "n1:7401");
+            assert_eq!(server_key(server), "n1:7401");
         }
     }
 }

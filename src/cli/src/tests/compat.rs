@@ -12,7 +12,7 @@ use std::{
 
 use clap::{Arg, ArgAction, Command, CommandFactory, Parser};
 
-use crate::{Cli, parse::implicit_separator::understood};
+use crate::{Cli, parse::implicit_separator::insert_separator};
 
 const RELEASED: [&str; 6] = [
     include_str!("../../../../tests/fixtures/released/0ea4714/cli.txt"),
@@ -25,36 +25,36 @@ const RELEASED: [&str; 6] = [
 const REQUIRED: &str = "required";
 
 /// Maps `raftq list --limit` to the facts about that flag, and `raftq list` to the facts about positional arguments.
-type Facts = BTreeMap<String, BTreeSet<String>>;
+type CliSurface = BTreeMap<String, BTreeSet<String>>;
 
-fn facts() -> Facts {
+fn cli_surface() -> CliSurface {
     let mut tree = Cli::command();
     tree.build();
-    let mut facts = Facts::new();
+    let mut facts = CliSurface::new();
     describe("raftq", &tree, &mut facts);
     facts
 }
 
-fn describe(path: &str, command: &Command, facts: &mut Facts) {
+fn describe(path: &str, command: &Command, facts: &mut CliSurface) {
     let (flags, words): (Vec<&Arg>, Vec<&Arg>) =
         command.get_arguments().partition(|argument| !argument.is_positional());
-    facts.insert(path.to_owned(), words.into_iter().flat_map(of_argument).collect());
+    facts.insert(path.to_owned(), words.into_iter().flat_map(describe_argument).collect());
     // Flags that every command has are listed at the root only.
     let is_own = |flag: &&Arg| path == "raftq" || !flag.is_global_set();
     for flag in flags.into_iter().filter(is_own).filter(|flag| flag.get_long() != Some("help")) {
         let name = flag.get_long().expect("each flag has a long name");
-        facts.insert(format!("{path} --{name}"), of_argument(flag).collect());
+        facts.insert(format!("{path} --{name}"), describe_argument(flag).collect());
     }
     for below in command.get_subcommands().filter(|below| below.get_name() != "help") {
         describe(&format!("{path} {}", below.get_name()), below, facts);
     }
 }
 
-fn of_argument(argument: &Arg) -> impl Iterator<Item = String> {
+fn describe_argument(argument: &Arg) -> impl Iterator<Item = String> {
     let mut facts = Vec::new();
     facts.extend(argument.get_short().map(|short| format!("-{short}")));
     let range = argument.get_num_args().expect("the tree is built");
-    facts.extend((0..=2).filter(|count| (range.min_values()..=range.max_values()).contains(count)).map(takes));
+    facts.extend((0..=2).filter(|count| (range.min_values()..=range.max_values()).contains(count)).map(describe_arity));
     facts.extend(matches!(argument.get_action(), ArgAction::Append).then(|| "repeated".to_owned()));
     facts.extend(argument.get_value_delimiter().map(|delimiter| format!("split at {delimiter}")));
     let written = |value: &std::ffi::OsStr| value.to_string_lossy().into_owned();
@@ -65,21 +65,21 @@ fn of_argument(argument: &Arg) -> impl Iterator<Item = String> {
     facts.into_iter()
 }
 
-fn takes(count: usize) -> String {
+fn describe_arity(count: usize) -> String {
     format!("takes {}", ["nothing", "one", "several"][count])
 }
 
 #[test]
 #[ignore = "prints what belongs into the file of a new release"]
 fn released_form() {
-    for (name, facts) in facts() {
+    for (name, facts) in cli_surface() {
         println!("{name}: {}", facts.into_iter().collect::<Vec<_>>().join("; "));
     }
 }
 
 #[test]
 fn released_flags_are_taken_with_their_meaning() {
-    let today = facts();
+    let today = cli_surface();
     let mut broken = Vec::new();
     for line in RELEASED.iter().flat_map(|release| release.lines()).filter(|line| !line.starts_with('$')) {
         let (name, released) = line.split_once(':').expect("a name and its facts");
@@ -114,7 +114,7 @@ fn released_command_lines_need_nothing_new() {
         for line in lines {
             let words: Vec<OsString> = super::words(line).into_iter().map(OsString::from).collect();
             Cli::try_parse_from(&words)
-                .or_else(|error| understood(error, &words[1..]))
+                .or_else(|error| insert_separator(error, &words[1..]))
                 .unwrap_or_else(|error| panic!("{line}: {error}"));
         }
     }

@@ -60,7 +60,7 @@ fn misread_lines_are_told_in_one_sentence() {
         ),
     ] {
         let error = Cli::try_parse_from(line.split(' ')).expect_err(line);
-        assert_eq!(what_is_wrong(&error.to_string()), sentence);
+        assert_eq!(usage_error_summary(&error.to_string()), sentence);
     }
 }
 

@@ -5,12 +5,12 @@
 use std::io;
 
 use hyper::Method;
-use raftq_common::net::{Authority, Opened};
+use raftq_common::net::{Authority, NodeConnection};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 /// A keep-alive HTTP/1.1 connection to one node.
 pub struct RawConnection {
-    opened: Opened,
+    opened: NodeConnection,
     sent: Vec<u8>,
     received: Vec<u8>,
 }
@@ -60,16 +60,16 @@ impl RawRequest<'_> {
 
 const HEADERS_MAX: usize = 32;
 /// The largest valid response is a page of jobs. A response above this limit cannot come from a raftq node.
-pub const ANSWER_BYTES_MAX: usize = 64 << 20;
+pub const RESPONSE_BYTES_MAX: usize = 64 << 20;
 const READ_BYTES: usize = 16 << 10;
 
 impl RawConnection {
     pub async fn connect(node: &str) -> io::Result<Self> {
-        Ok(Self::over(Opened::plain(node).await?))
+        Ok(Self::over(NodeConnection::connect_plain(node).await?))
     }
 
     #[doc(hidden)]
-    pub fn over(opened: Opened) -> Self {
+    pub fn over(opened: NodeConnection) -> Self {
         Self { opened, sent: Vec::new(), received: Vec::with_capacity(READ_BYTES) }
     }
 
@@ -98,7 +98,7 @@ impl RawConnection {
     }
 
     async fn read_more(&mut self) -> io::Result<()> {
-        if self.received.len() > ANSWER_BYTES_MAX {
+        if self.received.len() > RESPONSE_BYTES_MAX {
             return Err(io::Error::other("the answer is too long"));
         }
         self.received.reserve(READ_BYTES);
@@ -110,7 +110,7 @@ impl RawConnection {
 }
 
 /// The parsed head of a response.
-pub(crate) struct Head {
+pub(crate) struct ResponseHead {
     pub status: u16,
     pub leader: Option<String>,
     pub length: usize,
@@ -118,7 +118,7 @@ pub(crate) struct Head {
 }
 
 /// Parses the head of a response. Returns `None` if the head is incomplete.
-pub(crate) fn parse_head(bytes: &[u8]) -> io::Result<Option<Head>> {
+pub(crate) fn parse_head(bytes: &[u8]) -> io::Result<Option<ResponseHead>> {
     let mut headers = [httparse::EMPTY_HEADER; HEADERS_MAX];
     let mut response = httparse::Response::new(&mut headers);
     let httparse::Status::Complete(length) = response.parse(bytes).map_err(io::Error::other)? else {
@@ -129,7 +129,7 @@ pub(crate) fn parse_head(bytes: &[u8]) -> io::Result<Option<Head>> {
         found.and_then(|header| std::str::from_utf8(header.value).ok())
     };
     let body_length = header("content-length").and_then(|length| length.trim().parse().ok());
-    Ok(Some(Head {
+    Ok(Some(ResponseHead {
         status: response.code.unwrap_or(0),
         leader: header("location").and_then(|location| Some(Authority::parse(location)?.to_string())),
         length,

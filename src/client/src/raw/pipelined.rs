@@ -15,17 +15,17 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
-use raftq_common::net::connection::{Opened, Wire};
+use raftq_common::net::connection::{AsyncStream, NodeConnection};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::connection::{ANSWER_BYTES_MAX, RawRequest, parse_head};
+use super::connection::{RESPONSE_BYTES_MAX, RawRequest, parse_head};
 
 const READ_BYTES: usize = 16 << 10;
 
 /// A keep-alive HTTP/1.1 connection to one node; clones share it.
 #[derive(Clone)]
 pub struct PipelinedConnection {
-    shared: Rc<RefCell<Shared>>,
+    shared: Rc<RefCell<PipelineState>>,
     node: Rc<str>,
     headers: Arc<str>,
 }
@@ -39,19 +39,19 @@ pub struct PipelinedAnswer {
     pub body: Vec<u8>,
 }
 
-struct Shared {
-    wire: Box<dyn Wire>,
+struct PipelineState {
+    wire: Box<dyn AsyncStream>,
     unsent: Vec<u8>,
     received: Vec<u8>,
     /// Whether a loop will write the batch once the other loops have added their requests.
     is_gathering: bool,
     /// The requests that await a response, in the order in which they were added.
-    pending: VecDeque<Rc<RefCell<PendingAnswer>>>,
+    pending: VecDeque<Rc<RefCell<PendingResponse>>>,
     is_broken: bool,
 }
 
 #[derive(Default)]
-struct PendingAnswer {
+struct PendingResponse {
     answer: Option<PipelinedAnswer>,
     waker: Option<Waker>,
 }
@@ -60,14 +60,14 @@ impl PipelinedConnection {
     /// # Errors
     /// Returns an error if the connection to the node fails.
     pub async fn connect(node: &str) -> io::Result<Self> {
-        Ok(Self::over(Opened::plain(node).await?))
+        Ok(Self::over(NodeConnection::connect_plain(node).await?))
     }
 
     #[doc(hidden)]
-    pub fn over(opened: Opened) -> Self {
-        let Opened { wire, node, headers } = opened;
+    pub fn over(opened: NodeConnection) -> Self {
+        let NodeConnection { wire, node, headers } = opened;
         let (unsent, received, pending) = Default::default();
-        let shared = Shared { wire, unsent, received, is_gathering: false, pending, is_broken: false };
+        let shared = PipelineState { wire, unsent, received, is_gathering: false, pending, is_broken: false };
         Self { shared: Rc::new(RefCell::new(shared)), node: node.into(), headers }
     }
 
@@ -90,12 +90,12 @@ impl PipelinedConnection {
     /// # Errors
     /// Returns an error if the connection has closed or another loop has canceled its request.
     pub async fn exchange(&self, request: RawRequest<'_>) -> io::Result<PipelinedAnswer> {
-        let pending = Rc::new(RefCell::new(PendingAnswer::default()));
+        let pending = Rc::new(RefCell::new(PendingResponse::default()));
         let turn = {
             let mut shared = self.shared.borrow_mut();
             request.write(&self.node, &self.headers, &mut shared.unsent);
             shared.pending.push_back(Rc::clone(&pending));
-            if std::mem::replace(&mut shared.is_gathering, true) { Turn::Wait } else { Turn::Gather }
+            if std::mem::replace(&mut shared.is_gathering, true) { ExchangeStep::Wait } else { ExchangeStep::Gather }
         };
         Exchange { shared: Rc::clone(&self.shared), pending, turn, is_done: false }.await
     }
@@ -103,14 +103,14 @@ impl PipelinedConnection {
 
 /// A request that was added to the connection.
 struct Exchange {
-    shared: Rc<RefCell<Shared>>,
-    pending: Rc<RefCell<PendingAnswer>>,
-    turn: Turn,
+    shared: Rc<RefCell<PipelineState>>,
+    pending: Rc<RefCell<PendingResponse>>,
+    turn: ExchangeStep,
     is_done: bool,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Turn {
+enum ExchangeStep {
     /// Lets the other loops add their requests, to write all of them together.
     Gather,
     Write,
@@ -124,21 +124,21 @@ impl Future for Exchange {
         let shared = Rc::clone(&self.shared);
         let mut shared = shared.borrow_mut();
         match self.turn {
-            Turn::Gather => {
-                self.turn = Turn::Write;
+            ExchangeStep::Gather => {
+                self.turn = ExchangeStep::Write;
                 task.waker().wake_by_ref();
                 return Poll::Pending;
             }
-            Turn::Write => {
-                self.turn = Turn::Wait;
+            ExchangeStep::Write => {
+                self.turn = ExchangeStep::Wait;
                 shared.is_gathering = false;
             }
-            Turn::Wait => {}
+            ExchangeStep::Wait => {}
         }
         if self.pending.borrow().answer.is_none() {
             self.pending.borrow_mut().waker = Some(task.waker().clone());
             if let Err(error) = shared.write_and_read(task) {
-                shared.break_off();
+                shared.mark_broken();
                 self.is_done = true;
                 return Poll::Ready(Err(error));
             }
@@ -154,12 +154,12 @@ impl Future for Exchange {
 impl Drop for Exchange {
     fn drop(&mut self) {
         if !self.is_done {
-            self.shared.borrow_mut().break_off();
+            self.shared.borrow_mut().mark_broken();
         }
     }
 }
 
-impl Shared {
+impl PipelineState {
     /// Writes and reads as much as is possible now.
     fn write_and_read(&mut self, task: &mut Context<'_>) -> io::Result<()> {
         if self.is_broken {
@@ -185,7 +185,7 @@ impl Shared {
     }
 
     fn read(&mut self, task: &mut Context<'_>) -> Poll<io::Result<usize>> {
-        if self.received.len() > ANSWER_BYTES_MAX {
+        if self.received.len() > RESPONSE_BYTES_MAX {
             return Poll::Ready(Err(io::Error::other("the answer is too long")));
         }
         let before = self.received.len();
@@ -220,7 +220,7 @@ impl Shared {
     }
 
     /// Marks the connection as broken and wakes all loops that wait for responses.
-    fn break_off(&mut self) {
+    fn mark_broken(&mut self) {
         self.is_broken = true;
         for pending in self.pending.drain(..) {
             pending.borrow().waker.iter().for_each(Waker::wake_by_ref);

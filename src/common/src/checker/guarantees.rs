@@ -8,50 +8,50 @@ use raftq_types::{
 };
 
 use super::{
-    history::{Ask, DoorCall, How, Job, JobCall, Outcome, Told, Wait},
-    linearizability::{Timed, is_linearizable},
+    history::{CallOutcome, DrainOperation, FinishKind, JobCall, JobModel, Observations, Operation, ResponseTime},
+    linearizability::{TimedCall, is_linearizable},
 };
 
-type Verdict = Result<(), String>;
-type Promise = (&'static str, fn(&Told) -> Verdict);
+type CheckResult = Result<(), String>;
+type Guarantee = (&'static str, fn(&Observations) -> CheckResult);
 
-const PROMISES: [Promise; 12] = [
-    ("P1", p01_acknowledged_jobs_are_there),
-    ("P2", p02_ids_rise),
-    ("P3", p03_leases_rise),
+const GUARANTEES: [Guarantee; 12] = [
+    ("P1", p01_acknowledged_jobs_exist),
+    ("P2", p02_ids_increase),
+    ("P3", p03_leases_increase),
     ("P4", p04_canceled_jobs_never_start),
     ("P5", p05_drain_holds),
-    ("P7", p07_repeat_has_one_effect),
-    ("P8", p08_ended_jobs_stay_readable),
+    ("P7", p07_retries_apply_once),
+    ("P8", p08_finished_jobs_stay_readable),
     ("P10", p10_nothing_fires_early),
     // P6 comes after the checks above because their violations can also fail P6, which has a less specific message.
     ("P6", p06_each_job_is_one_register),
     ("P9", p09_members_agree),
-    ("P11", p11_all_is_answered_in_time),
+    ("P11", p11_responses_meet_deadlines),
     ("P12", p12_no_job_is_forgotten),
 ];
 
 /// How long after its deadline a response may arrive, to allow for a busy process.
-const LATE: Duration = Duration::from_secs(2);
+const DEADLINE_TOLERANCE: Duration = Duration::from_secs(2);
 
 /// # Errors
 /// Returns the first violated guarantee and the evidence.
-pub fn judge(told: &Told) -> Verdict {
+pub fn check_guarantees(told: &Observations) -> CheckResult {
     if let Some(fault) = told.faults.first() {
         return Err(fault.clone());
     }
-    PROMISES.iter().try_for_each(|(name, holds)| holds(told).map_err(|what| format!("{name}: {what}")))
+    GUARANTEES.iter().try_for_each(|(name, holds)| holds(told).map_err(|what| format!("{name}: {what}")))
 }
 
-fn p01_acknowledged_jobs_are_there(told: &Told) -> Verdict {
-    match missing(told).find(|(_, has_ended)| !has_ended) {
+fn p01_acknowledged_jobs_exist(told: &Observations) -> CheckResult {
+    match missing_jobs(told).find(|(_, has_ended)| !has_ended) {
         Some((id, _)) => Err(format!("job {id} was acknowledged and is gone: {:?}", told.jobs[&id])),
         None => Ok(()),
     }
 }
 
-fn p08_ended_jobs_stay_readable(told: &Told) -> Verdict {
-    match missing(told).find(|(_, has_ended)| *has_ended) {
+fn p08_finished_jobs_stay_readable(told: &Observations) -> CheckResult {
+    match missing_jobs(told).find(|(_, has_ended)| *has_ended) {
         Some((id, _)) => Err(format!("job {id} has ended and is gone: {:?}", told.jobs[&id])),
         None => Ok(()),
     }
@@ -59,22 +59,25 @@ fn p08_ended_jobs_stay_readable(told: &Told) -> Verdict {
 
 /// Returns the acknowledged jobs that a read did not find and that no client could have deleted, along with whether
 /// each job had finished.
-fn missing(told: &Told) -> impl Iterator<Item = (JobId, bool)> {
+fn missing_jobs(told: &Observations) -> impl Iterator<Item = (JobId, bool)> {
     let reads = told.jobs.iter().flat_map(|(id, calls)| calls.iter().map(move |read| (*id, calls, read)));
-    reads.filter(|(.., read)| read.call.outcome == Some(Outcome::Is(None))).filter_map(|(id, calls, read)| {
-        let before = |timed: &&Timed<JobCall>| timed.ended < read.begun && timed.call.outcome == Some(Outcome::Done);
-        let done = |ask: fn(Ask) -> bool| calls.iter().filter(before).any(|timed| ask(timed.call.ask));
-        let is_deletion = |timed: &Timed<JobCall>| {
-            timed.call.ask == Ask::Delete && timed.begun < read.ended && timed.call.outcome != Some(Outcome::Refused)
+    reads.filter(|(.., read)| read.call.outcome == Some(CallOutcome::Is(None))).filter_map(|(id, calls, read)| {
+        let before =
+            |timed: &&TimedCall<JobCall>| timed.ended < read.begun && timed.call.outcome == Some(CallOutcome::Done);
+        let done = |ask: fn(Operation) -> bool| calls.iter().filter(before).any(|timed| ask(timed.call.ask));
+        let is_deletion = |timed: &TimedCall<JobCall>| {
+            timed.call.ask == Operation::Delete
+                && timed.begun < read.ended
+                && timed.call.outcome != Some(CallOutcome::Refused)
         };
-        let is_missing = done(|ask| ask == Ask::Submit) && !calls.iter().any(is_deletion);
-        is_missing.then(|| (id, done(|ask| matches!(ask, Ask::Cancel | Ask::End(_, How::Success)))))
+        let is_missing = done(|ask| ask == Operation::Submit) && !calls.iter().any(is_deletion);
+        is_missing.then(|| (id, done(|ask| matches!(ask, Operation::Cancel | Operation::End(_, FinishKind::Success)))))
     })
 }
 
 /// Checks that the numbers issued to sequential calls increase, and that no number is issued twice, even in a restored
 /// cluster.
-fn rise(what: &str, given: &[Timed<u64>], elsewhere: impl Iterator<Item = u64>) -> Verdict {
+fn check_increasing(what: &str, given: &[TimedCall<u64>], elsewhere: impl Iterator<Item = u64>) -> CheckResult {
     let ends = given.iter().map(|timed| (timed.ended, true, timed.call));
     let mut moments: Vec<_> = given.iter().map(|timed| (timed.begun, false, timed.call)).chain(ends).collect();
     moments.sort_unstable();
@@ -95,33 +98,33 @@ fn rise(what: &str, given: &[Timed<u64>], elsewhere: impl Iterator<Item = u64>) 
 }
 
 /// Returns the numbers issued to the calls that `number` selects.
-fn given(told: &Told, number: impl Fn(JobId, Ask) -> Option<u64>) -> Vec<Timed<u64>> {
+fn issued_numbers(told: &Observations, number: impl Fn(JobId, Operation) -> Option<u64>) -> Vec<TimedCall<u64>> {
     let calls = told.jobs.iter().flat_map(|(id, calls)| calls.iter().map(|timed| (*id, timed)));
-    let given = |(id, timed): (JobId, &Timed<JobCall>)| {
-        Some(Timed { begun: timed.begun, ended: timed.ended, call: number(id, timed.call.ask)? })
+    let given = |(id, timed): (JobId, &TimedCall<JobCall>)| {
+        Some(TimedCall { begun: timed.begun, ended: timed.ended, call: number(id, timed.call.ask)? })
     };
     calls.filter_map(given).collect()
 }
 
-fn p02_ids_rise(told: &Told) -> Verdict {
-    let submitted = given(told, |id, ask| (ask == Ask::Submit).then_some(id.0));
-    rise("job", &submitted, told.restored.iter().map(|(job, _)| job.0))
+fn p02_ids_increase(told: &Observations) -> CheckResult {
+    let submitted = issued_numbers(told, |id, ask| (ask == Operation::Submit).then_some(id.0));
+    check_increasing("job", &submitted, told.restored.iter().map(|(job, _)| job.0))
 }
 
-fn p03_leases_rise(told: &Told) -> Verdict {
-    let granted = given(told, |_, ask| match ask {
-        Ask::Grant(lease) => Some(lease.0),
+fn p03_leases_increase(told: &Observations) -> CheckResult {
+    let granted = issued_numbers(told, |_, ask| match ask {
+        Operation::Grant(lease) => Some(lease.0),
         _ => None,
     });
-    rise("lease", &granted, told.restored.iter().map(|(_, lease)| lease.0))
+    check_increasing("lease", &granted, told.restored.iter().map(|(_, lease)| lease.0))
 }
 
-fn p04_canceled_jobs_never_start(told: &Told) -> Verdict {
+fn p04_canceled_jobs_never_start(told: &Observations) -> CheckResult {
     for (id, calls) in &told.jobs {
-        let canceled = calls.iter().filter(|timed| timed.call.ask == Ask::Cancel);
-        for cancel in canceled.filter(|timed| timed.call.outcome == Some(Outcome::Done)) {
-            let kicked = calls.iter().any(|timed| timed.call.ask == Ask::Kick && timed.ended > cancel.begun);
-            let started = |timed: &Timed<JobCall>| matches!(timed.call.ask, Ask::Grant(_));
+        let canceled = calls.iter().filter(|timed| timed.call.ask == Operation::Cancel);
+        for cancel in canceled.filter(|timed| timed.call.outcome == Some(CallOutcome::Done)) {
+            let kicked = calls.iter().any(|timed| timed.call.ask == Operation::Kick && timed.ended > cancel.begun);
+            let started = |timed: &TimedCall<JobCall>| matches!(timed.call.ask, Operation::Grant(_));
             if !kicked && calls.iter().any(|timed| started(timed) && timed.begun > cancel.ended) {
                 return Err(format!("job {id} was canceled and started: {calls:?}"));
             }
@@ -130,10 +133,10 @@ fn p04_canceled_jobs_never_start(told: &Told) -> Verdict {
     Ok(())
 }
 
-fn p05_drain_holds(told: &Told) -> Verdict {
-    let step = |is_open: &bool, call: &DoorCall| match call {
-        DoorCall::Submit { accepted } => (accepted == is_open).then_some(*is_open),
-        DoorCall::Drain(drained) => Some(!drained),
+fn p05_drain_holds(told: &Observations) -> CheckResult {
+    let step = |is_open: &bool, call: &DrainOperation| match call {
+        DrainOperation::Submit { accepted } => (accepted == is_open).then_some(*is_open),
+        DrainOperation::Drain(drained) => Some(!drained),
     };
     match is_linearizable(true, &told.door, step) {
         true => Ok(()),
@@ -141,9 +144,9 @@ fn p05_drain_holds(told: &Told) -> Verdict {
     }
 }
 
-fn p06_each_job_is_one_register(told: &Told) -> Verdict {
-    for (id, calls) in told.jobs.iter().filter(|(id, _)| told.is_changed(**id)) {
-        if !is_linearizable(Job::default(), calls, Job::after) {
+fn p06_each_job_is_one_register(told: &Observations) -> CheckResult {
+    for (id, calls) in told.jobs.iter().filter(|(id, _)| told.is_mutable(**id)) {
+        if !is_linearizable(JobModel::default(), calls, JobModel::step) {
             let mut calls = calls.clone();
             calls.sort_by_key(|timed| timed.begun);
             return Err(format!("no order explains what was said of job {id}: {calls:?}"));
@@ -153,13 +156,13 @@ fn p06_each_job_is_one_register(told: &Told) -> Verdict {
 }
 
 /// Submitters retry until they get a response, so a job unknown to every submitter is a duplicate created by a retry.
-fn p07_repeat_has_one_effect(told: &Told) -> Verdict {
+fn p07_retries_apply_once(told: &Observations) -> CheckResult {
     if let Some([first, again]) = told.repeats.iter().find(|[first, again]| first != again) {
         return Err(format!("a write was answered with {first:?}, and repeated with {again:?}"));
     }
-    let is_unknown = |calls: &[Timed<JobCall>]| {
-        let is_there = |timed: &Timed<JobCall>| !matches!(timed.call.outcome, Some(Outcome::Is(None)));
-        calls.iter().any(is_there) && calls.iter().all(|timed| timed.call.ask != Ask::Submit)
+    let is_unknown = |calls: &[TimedCall<JobCall>]| {
+        let is_there = |timed: &TimedCall<JobCall>| !matches!(timed.call.outcome, Some(CallOutcome::Is(None)));
+        calls.iter().any(is_there) && calls.iter().all(|timed| timed.call.ask != Operation::Submit)
     };
     match told.jobs.iter().find(|(_, calls)| is_unknown(calls)) {
         Some((id, calls)) => Err(format!("no submitter was told of job {id}: {calls:?}")),
@@ -167,7 +170,7 @@ fn p07_repeat_has_one_effect(told: &Told) -> Verdict {
     }
 }
 
-fn p09_members_agree(told: &Told) -> Verdict {
+fn p09_members_agree(told: &Observations) -> CheckResult {
     let mut held = told.members.values();
     let first = held.next();
     match held.all(|other| Some(other) == first) {
@@ -178,7 +181,7 @@ fn p09_members_agree(told: &Told) -> Verdict {
 
 /// Checks that no job starts before it is due, and that each lease lasts until its holder closes it or it expires. Most
 /// leases are longer than the history.
-fn p10_nothing_fires_early(told: &Told) -> Verdict {
+fn p10_nothing_fires_early(told: &Observations) -> CheckResult {
     for (id, calls) in &told.jobs {
         let grants = calls.iter().filter_map(|timed| Some((lease(timed.call.ask)?, timed.begun, timed.ended)));
         let mut grants: Vec<_> = grants.collect();
@@ -193,8 +196,9 @@ fn p10_nothing_fires_early(told: &Told) -> Verdict {
             if told.lent.get(lease).is_some_and(|lent| begun + lent <= *at) {
                 continue;
             }
-            let ends = |timed: &&Timed<JobCall>| matches!(timed.call.ask, Ask::End(of, _) if of == *lease);
-            let may_have = |timed: &Timed<JobCall>| timed.begun < *at && timed.call.outcome != Some(Outcome::Refused);
+            let ends = |timed: &&TimedCall<JobCall>| matches!(timed.call.ask, Operation::End(of, _) if of == *lease);
+            let may_have =
+                |timed: &TimedCall<JobCall>| timed.begun < *at && timed.call.outcome != Some(CallOutcome::Refused);
             if !calls.iter().filter(ends).any(may_have) {
                 return Err(format!("nobody had ended lease {lease} of job {id} when lease {next} was granted"));
             }
@@ -203,27 +207,29 @@ fn p10_nothing_fires_early(told: &Told) -> Verdict {
     Ok(())
 }
 
-fn lease(ask: Ask) -> Option<LeaseId> {
+fn lease(ask: Operation) -> Option<LeaseId> {
     match ask {
-        Ask::Grant(lease) => Some(lease),
+        Operation::Grant(lease) => Some(lease),
         _ => None,
     }
 }
 
-fn p11_all_is_answered_in_time(told: &Told) -> Verdict {
-    match told.waits.iter().find(|wait| wait.took > wait.allowed + LATE) {
-        Some(Wait { allowed, took }) => Err(format!("a node had {allowed:?} to answer or refuse, and took {took:?}")),
+fn p11_responses_meet_deadlines(told: &Observations) -> CheckResult {
+    match told.waits.iter().find(|wait| wait.took > wait.allowed + DEADLINE_TOLERANCE) {
+        Some(ResponseTime { allowed, took }) => {
+            Err(format!("a node had {allowed:?} to answer or refuse, and took {took:?}"))
+        }
         None => Ok(()),
     }
 }
 
 /// Checks that the jobs of crashed workers are waiting for a retry or an operator once their leases have expired.
-fn p12_no_job_is_forgotten(told: &Told) -> Verdict {
+fn p12_no_job_is_forgotten(told: &Observations) -> CheckResult {
     let last_read = |id: &JobId| {
-        let reads = told.jobs.get(id)?.iter().filter(|timed| timed.call.ask == Ask::Read);
+        let reads = told.jobs.get(id)?.iter().filter(|timed| timed.call.ask == Operation::Read);
         reads.max_by_key(|timed| timed.begun)?.call.outcome
     };
-    let held = [Status::Reserved, Status::Running, Status::Canceling].map(|status| Some(Outcome::Is(Some(status))));
+    let held = [Status::Reserved, Status::Running, Status::Canceling].map(|status| Some(CallOutcome::Is(Some(status))));
     match told.mortal.iter().find(|id| held.contains(&last_read(id))) {
         Some(id) => Err(format!("the worker of job {id} is dead, and nobody gets it: {:?}", told.jobs[id])),
         None => Ok(()),

@@ -10,29 +10,29 @@ use std::{
 };
 
 use raftq_types::{
-    applied::Answer,
+    applied::CommandResponse,
     feature_level::FeatureLevel,
     ids::{JobId, LeaseId},
     job::Status,
 };
 
-use super::linearizability::Timed;
+use super::linearizability::TimedCall;
 
 /// The history shared by all clients.
 #[derive(Debug)]
 pub struct History {
     begun: Instant,
     newest: AtomicU64,
-    told: Mutex<Told>,
+    told: Mutex<Observations>,
 }
 
 /// The start and completion times of a call. The completion time is [`super::OPEN`] if the outcome is unknown.
-pub type Span = (u64, u64);
+pub type CallSpan = (u64, u64);
 
 #[derive(Debug, Default)]
-pub struct Told {
-    pub jobs: BTreeMap<JobId, Vec<Timed<JobCall>>>,
-    pub door: Vec<Timed<DoorCall>>,
+pub struct Observations {
+    pub jobs: BTreeMap<JobId, Vec<TimedCall<JobCall>>>,
+    pub door: Vec<TimedCall<DrainOperation>>,
     /// The earliest allowed start of each delayed or scheduled job. Clients do not modify these jobs.
     pub due: BTreeMap<JobId, u64>,
     /// Jobs claimed only by workers that crash immediately. Clients do not modify these jobs.
@@ -42,8 +42,8 @@ pub struct Told {
     /// A job and a lease of each cluster that was restored from this one.
     pub restored: Vec<(JobId, LeaseId)>,
     /// Both responses to each write that was retried with the same idempotency key.
-    pub repeats: Vec<[Answer; 2]>,
-    pub waits: Vec<Wait>,
+    pub repeats: Vec<[CommandResponse; 2]>,
+    pub waits: Vec<ResponseTime>,
     /// A hash of each member's state, taken when all members had applied the same entries.
     pub members: BTreeMap<u64, u64>,
     /// Violations detected while recording.
@@ -52,7 +52,7 @@ pub struct Told {
 
 /// How long a node took to return a result or an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Wait {
+pub struct ResponseTime {
     pub allowed: Duration,
     pub took: Duration,
 }
@@ -60,17 +60,17 @@ pub struct Wait {
 /// A call and its outcome, if known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct JobCall {
-    pub ask: Ask,
-    pub outcome: Option<Outcome>,
+    pub ask: Operation,
+    pub outcome: Option<CallOutcome>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Ask {
+pub enum Operation {
     Submit,
     /// A claim got this job, and started it.
     Grant(LeaseId),
     Touch(LeaseId),
-    End(LeaseId, How),
+    End(LeaseId, FinishKind),
     /// Cancels the job unless it is running.
     Cancel,
     Kick,
@@ -85,14 +85,14 @@ pub enum Ask {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum How {
+pub enum FinishKind {
     Success,
     Release,
     Bury,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum CallOutcome {
     Done,
     /// There was nothing to do.
     Same,
@@ -102,14 +102,14 @@ pub enum Outcome {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum DoorCall {
+pub enum DrainOperation {
     Submit { accepted: bool },
     Drain(bool),
 }
 
-impl Outcome {
+impl CallOutcome {
     /// Returns the outcome of a read that found a job, or `None` if this version does not know the status.
-    pub fn of_status(name: &str) -> Option<Self> {
+    pub fn from_status(name: &str) -> Option<Self> {
         Status::ALL.into_iter().find(|status| status.name() == name).map(|status| Self::Is(Some(status)))
     }
 }
@@ -129,43 +129,49 @@ impl History {
         newest.map_or(passed, |newest| passed.max(newest + 1))
     }
 
-    pub fn told(&self) -> MutexGuard<'_, Told> {
+    pub fn observations(&self) -> MutexGuard<'_, Observations> {
         self.told.lock().expect("no holder of this lock panics")
     }
 }
 
-impl Told {
-    pub fn job(&mut self, id: JobId, (begun, ended): Span, ask: Ask, outcome: Option<Outcome>) {
-        self.jobs.entry(id).or_default().push(Timed { begun, ended, call: JobCall { ask, outcome } });
+impl Observations {
+    pub fn record_job_call(
+        &mut self,
+        id: JobId,
+        (begun, ended): CallSpan,
+        ask: Operation,
+        outcome: Option<CallOutcome>,
+    ) {
+        self.jobs.entry(id).or_default().push(TimedCall { begun, ended, call: JobCall { ask, outcome } });
     }
 
     /// Returns whether clients can modify this job during its lifetime.
-    pub fn is_changed(&self, id: JobId) -> bool {
+    pub fn is_mutable(&self, id: JobId) -> bool {
         !self.due.contains_key(&id) && !self.mortal.contains(&id)
     }
 
-    pub fn door(&mut self, (begun, ended): Span, call: DoorCall) {
-        self.door.push(Timed { begun, ended, call });
+    pub fn record_drain_call(&mut self, (begun, ended): CallSpan, call: DrainOperation) {
+        self.door.push(TimedCall { begun, ended, call });
     }
 }
 
 /// A job with one op, as docs/jobs.md describes it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-pub struct Job {
-    phase: Phase,
+pub struct JobModel {
+    phase: JobPhase,
     /// The most recently closed lease and its outcome. The holder may retry that request.
-    last: Option<(LeaseId, How)>,
+    last: Option<(LeaseId, FinishKind)>,
     /// The mark of the last edit.
     mark: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
-enum Phase {
+enum JobPhase {
     #[default]
     Absent,
     Waiting,
     Held(LeaseId),
-    Buried(Cause),
+    Buried(BuryCause),
     Success,
     Canceled,
     Deleted,
@@ -173,76 +179,85 @@ enum Phase {
 
 /// Why a job is buried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Cause {
+enum BuryCause {
     Failed,
     PutAside,
     /// Either cause is possible, because the feature level at the time of the bury is uncertain.
     Either,
 }
 
-impl Job {
+impl JobModel {
     /// Returns the job's state after the call, or `None` if the call could not have had the recorded outcome.
-    pub fn after(&self, call: &JobCall) -> Option<Self> {
+    pub fn step(&self, call: &JobCall) -> Option<Self> {
         // Since feature level 9, burying a failed job puts it on hold. At earlier levels, the call has no effect.
-        if let (Ask::Bury(level), Phase::Buried(cause @ (Cause::Failed | Cause::Either))) = (call.ask, self.phase) {
+        if let (Operation::Bury(level), JobPhase::Buried(cause @ (BuryCause::Failed | BuryCause::Either))) =
+            (call.ask, self.phase)
+        {
             let is_new = level >= FeatureLevel(9);
             let cause = match call.outcome {
-                Some(Outcome::Same) if !is_new => cause,
-                Some(Outcome::Same) if cause == Cause::Either => Cause::PutAside,
-                Some(Outcome::Done) => Cause::PutAside,
-                None if is_new => Cause::PutAside,
-                None => Cause::Either,
+                Some(CallOutcome::Same) if !is_new => cause,
+                Some(CallOutcome::Same) if cause == BuryCause::Either => BuryCause::PutAside,
+                Some(CallOutcome::Done) => BuryCause::PutAside,
+                None if is_new => BuryCause::PutAside,
+                None => BuryCause::Either,
                 Some(_) => return None,
             };
-            return Some(Self { phase: Phase::Buried(cause), ..*self });
+            return Some(Self { phase: JobPhase::Buried(cause), ..*self });
         }
-        let (next, outcome) = self.answer(call.ask)?;
+        let (next, outcome) = self.apply(call.ask)?;
         call.outcome.is_none_or(|known| known == outcome).then_some(next)
     }
 
-    fn answer(&self, ask: Ask) -> Option<(Self, Outcome)> {
-        use Phase::{Absent, Buried, Canceled, Deleted, Held, Success, Waiting};
-        let to = |phase| Some((Self { phase, ..*self }, Outcome::Done));
+    fn apply(&self, ask: Operation) -> Option<(Self, CallOutcome)> {
+        use JobPhase::{Absent, Buried, Canceled, Deleted, Held, Success, Waiting};
+        let to = |phase| Some((Self { phase, ..*self }, CallOutcome::Done));
         let same = |outcome| Some((*self, outcome));
         match (ask, self.phase) {
-            (Ask::Read, phase) => same(Outcome::Is(phase.status())),
-            (Ask::Submit, Absent) => to(Waiting),
-            (Ask::Grant(lease), Waiting) => to(Held(lease)),
-            (Ask::FindMark(mark), Waiting | Held(_) | Buried(_)) if mark == self.mark => same(Outcome::Done),
-            (Ask::Submit | Ask::Grant(_) | Ask::FindMark(_), _) => None,
-            (Ask::Touch(lease), Held(held)) if lease == held => same(Outcome::Done),
-            (Ask::End(lease, how), Held(held)) if lease == held => {
-                Some((Self { phase: how.phase(), last: Some((lease, how)), ..*self }, Outcome::Done))
+            (Operation::Read, phase) => same(CallOutcome::Is(phase.status())),
+            (Operation::Submit, Absent) => to(Waiting),
+            (Operation::Grant(lease), Waiting) => to(Held(lease)),
+            (Operation::FindMark(mark), Waiting | Held(_) | Buried(_)) if mark == self.mark => same(CallOutcome::Done),
+            (Operation::Submit | Operation::Grant(_) | Operation::FindMark(_), _) => None,
+            (Operation::Touch(lease), Held(held)) if lease == held => same(CallOutcome::Done),
+            (Operation::End(lease, how), Held(held)) if lease == held => {
+                Some((Self { phase: how.phase(), last: Some((lease, how)), ..*self }, CallOutcome::Done))
             }
-            (Ask::End(lease, how), _) if self.last == Some((lease, how)) => same(Outcome::Done),
-            (Ask::Cancel, Waiting | Buried(_)) => to(Canceled),
-            (Ask::Kick, Buried(_) | Canceled) => to(Waiting),
-            (Ask::Kick, Waiting | Held(_) | Success) => same(Outcome::Same),
-            (Ask::Bury(level), Waiting) if level >= FeatureLevel(7) => to(Buried(Cause::PutAside)),
-            (Ask::Bury(_), Waiting) => to(Buried(Cause::Either)),
-            (Ask::Bury(_), Buried(_)) => same(Outcome::Same),
-            (Ask::Edit(mark), Waiting | Buried(_)) => Some((Self { mark, ..*self }, Outcome::Done)),
-            (Ask::Delete, Waiting | Buried(_) | Success | Canceled) => {
-                Some((Self { phase: Deleted, ..Self::default() }, Outcome::Done))
+            (Operation::End(lease, how), _) if self.last == Some((lease, how)) => same(CallOutcome::Done),
+            (Operation::Cancel, Waiting | Buried(_)) => to(Canceled),
+            (Operation::Kick, Buried(_) | Canceled) => to(Waiting),
+            (Operation::Kick, Waiting | Held(_) | Success) => same(CallOutcome::Same),
+            (Operation::Bury(level), Waiting) if level >= FeatureLevel(7) => to(Buried(BuryCause::PutAside)),
+            (Operation::Bury(_), Waiting) => to(Buried(BuryCause::Either)),
+            (Operation::Bury(_), Buried(_)) => same(CallOutcome::Same),
+            (Operation::Edit(mark), Waiting | Buried(_)) => Some((Self { mark, ..*self }, CallOutcome::Done)),
+            (Operation::Delete, Waiting | Buried(_) | Success | Canceled) => {
+                Some((Self { phase: Deleted, ..Self::default() }, CallOutcome::Done))
             }
-            (Ask::Touch(_) | Ask::End(..) | Ask::Cancel | Ask::Kick | Ask::Bury(_) | Ask::Delete | Ask::Edit(_), _) => {
-                same(Outcome::Refused)
-            }
+            (
+                Operation::Touch(_)
+                | Operation::End(..)
+                | Operation::Cancel
+                | Operation::Kick
+                | Operation::Bury(_)
+                | Operation::Delete
+                | Operation::Edit(_),
+                _,
+            ) => same(CallOutcome::Refused),
         }
     }
 }
 
-impl How {
-    fn phase(self) -> Phase {
+impl FinishKind {
+    fn phase(self) -> JobPhase {
         match self {
-            Self::Success => Phase::Success,
-            Self::Release => Phase::Waiting,
-            Self::Bury => Phase::Buried(Cause::Failed),
+            Self::Success => JobPhase::Success,
+            Self::Release => JobPhase::Waiting,
+            Self::Bury => JobPhase::Buried(BuryCause::Failed),
         }
     }
 }
 
-impl Phase {
+impl JobPhase {
     fn status(self) -> Option<Status> {
         match self {
             Self::Absent | Self::Deleted => None,
@@ -258,21 +273,30 @@ impl Phase {
 #[cfg(test)]
 mod tests {
     use super::{
-        Outcome::{Done, Same},
+        CallOutcome::{Done, Same},
         *,
     };
 
     /// Returns whether two buries of a job buried for `cause` can have these outcomes.
-    fn can_answer(cause: Cause, level: u32, outcomes: [Outcome; 2]) -> bool {
-        let bury = |outcome| JobCall { ask: Ask::Bury(FeatureLevel(level)), outcome: Some(outcome) };
-        let job = Job { phase: Phase::Buried(cause), ..Job::default() };
-        outcomes.into_iter().try_fold(job, |job, outcome| job.after(&bury(outcome))).is_some()
+    fn are_bury_outcomes_possible(cause: BuryCause, level: u32, outcomes: [CallOutcome; 2]) -> bool {
+        let bury = |outcome| JobCall { ask: Operation::Bury(FeatureLevel(level)), outcome: Some(outcome) };
+        let job = JobModel { phase: JobPhase::Buried(cause), ..JobModel::default() };
+        outcomes.into_iter().try_fold(job, |job, outcome| job.step(&bury(outcome))).is_some()
     }
 
     #[test]
     fn bury_changes_a_failed_job_once_and_one_that_is_put_aside_never() {
-        assert!(can_answer(Cause::Failed, 9, [Done, Same]) && can_answer(Cause::Failed, 8, [Same, Same]));
-        assert!(!can_answer(Cause::Failed, 9, [Same, Same]) && !can_answer(Cause::Failed, 9, [Done, Done]));
-        assert!(can_answer(Cause::PutAside, 9, [Same, Same]) && !can_answer(Cause::PutAside, 9, [Done, Same]));
+        assert!(
+            are_bury_outcomes_possible(BuryCause::Failed, 9, [Done, Same])
+                && are_bury_outcomes_possible(BuryCause::Failed, 8, [Same, Same])
+        );
+        assert!(
+            !are_bury_outcomes_possible(BuryCause::Failed, 9, [Same, Same])
+                && !are_bury_outcomes_possible(BuryCause::Failed, 9, [Done, Done])
+        );
+        assert!(
+            are_bury_outcomes_possible(BuryCause::PutAside, 9, [Same, Same])
+                && !are_bury_outcomes_possible(BuryCause::PutAside, 9, [Done, Same])
+        );
     }
 }

@@ -7,10 +7,10 @@ use std::{collections::HashSet, hash::Hash};
 
 /// The completion time of a call with an unknown outcome. The call may have taken effect at any time after it started,
 /// or never.
-pub const OPEN: u64 = u64::MAX;
+pub const NEVER_COMPLETED: u64 = u64::MAX;
 
 #[derive(Clone, Debug)]
-pub struct Timed<C> {
+pub struct TimedCall<C> {
     pub begun: u64,
     pub ended: u64,
     pub call: C,
@@ -18,7 +18,7 @@ pub struct Timed<C> {
 
 /// Returns whether the calls are linearizable. `step` returns the state after a call, or `None` if the recorded outcome
 /// is impossible in the given state. All timestamps must be distinct.
-pub fn is_linearizable<S, C>(first: S, calls: &[Timed<C>], step: impl Fn(&S, &C) -> Option<S>) -> bool
+pub fn is_linearizable<S, C>(first: S, calls: &[TimedCall<C>], step: impl Fn(&S, &C) -> Option<S>) -> bool
 where
     S: Clone + Eq + Hash,
 {
@@ -26,8 +26,8 @@ where
     let mut untried = vec![(vec![0_u64; calls.len().div_ceil(64)], first)];
     while let Some((taken, state)) = untried.pop() {
         let left = || (0..calls.len()).filter(|at| taken[at / 64] >> (at % 64) & 1 == 0);
-        let bound = left().map(|at| calls[at].ended).min().unwrap_or(OPEN);
-        if bound == OPEN {
+        let bound = left().map(|at| calls[at].ended).min().unwrap_or(NEVER_COMPLETED);
+        if bound == NEVER_COMPLETED {
             return true;
         }
         for at in left().filter(|at| calls[*at].begun < bound) {
@@ -63,10 +63,11 @@ mod tests {
             (vec![(1, 2, Write(1)), (3, 4, Read(0))], false),
             (vec![(1, 4, Write(1)), (2, 3, Read(0))], true),
             (vec![(1, 6, Write(1)), (2, 3, Read(1)), (4, 5, Read(0))], false),
-            (vec![(1, OPEN, Write(1)), (2, 3, Read(0)), (4, 5, Read(1)), (6, 7, Read(1))], true),
-            (vec![(1, OPEN, Write(1)), (2, 3, Read(1)), (4, 5, Read(0))], false),
+            (vec![(1, NEVER_COMPLETED, Write(1)), (2, 3, Read(0)), (4, 5, Read(1)), (6, 7, Read(1))], true),
+            (vec![(1, NEVER_COMPLETED, Write(1)), (2, 3, Read(1)), (4, 5, Read(0))], false),
         ] {
-            let calls: Vec<_> = calls.into_iter().map(|(begun, ended, call)| Timed { begun, ended, call }).collect();
+            let calls: Vec<_> =
+                calls.into_iter().map(|(begun, ended, call)| TimedCall { begun, ended, call }).collect();
             assert_eq!(is_linearizable(0, &calls, step), expect, "{calls:?}");
         }
     }

@@ -14,8 +14,8 @@ mod linearizability;
 #[cfg(test)]
 mod tests;
 
-pub use guarantees::judge;
-pub use history::{Ask, DoorCall, History, How, Outcome, Span, Told, Wait};
-pub use linearizability::OPEN;
+pub use guarantees::check_guarantees;
+pub use history::{CallOutcome, CallSpan, DrainOperation, FinishKind, History, Observations, Operation, ResponseTime};
+pub use linearizability::NEVER_COMPLETED;
 
 pub use raftq_types::ids::JobId;

@@ -3,64 +3,64 @@
 use std::time::Duration;
 
 use raftq_types::{
-    applied::Answer,
+    applied::CommandResponse,
     feature_level::FeatureLevel,
     ids::{JobId, LeaseId},
     job::Status,
 };
 
 use super::{
-    Ask::{self, Bury, Cancel, Delete, Edit, End, FindMark, Grant, Kick, Read, Submit},
-    DoorCall, How, OPEN,
-    Outcome::{self, Done, Is, Refused, Same},
-    Told, Wait, judge,
+    CallOutcome::{self, Done, Is, Refused, Same},
+    DrainOperation, FinishKind, NEVER_COMPLETED, Observations,
+    Operation::{self, Bury, Cancel, Delete, Edit, End, FindMark, Grant, Kick, Read, Submit},
+    ResponseTime, check_guarantees,
 };
 
-const GRANT: Ask = Grant(LeaseId(5));
-const FINISH: Ask = End(LeaseId(5), How::Success);
+const GRANT: Operation = Grant(LeaseId(5));
+const FINISH: Operation = End(LeaseId(5), FinishKind::Success);
 
 /// Builds a history of sequential calls on job 1.
-fn one_job(calls: &[(Ask, Outcome)]) -> Told {
-    let mut told = Told::default();
+fn one_job(calls: &[(Operation, CallOutcome)]) -> Observations {
+    let mut told = Observations::default();
     for (at, (ask, outcome)) in (1..).zip(calls) {
-        told.job(JobId(1), (10 * at, 10 * at + 5), *ask, Some(*outcome));
+        told.record_job_call(JobId(1), (10 * at, 10 * at + 5), *ask, Some(*outcome));
     }
     told
 }
 
 /// Builds a history of calls on job 1, and then lets `tell` add further observations.
-fn also(calls: &[(Ask, Outcome)], tell: impl FnOnce(&mut Told)) -> Told {
+fn also(calls: &[(Operation, CallOutcome)], tell: impl FnOnce(&mut Observations)) -> Observations {
     let mut told = one_job(calls);
     tell(&mut told);
     told
 }
 
-fn wait(allowed_s: u64, took_s: u64) -> Wait {
-    Wait { allowed: Duration::from_secs(allowed_s), took: Duration::from_secs(took_s) }
+fn wait(allowed_s: u64, took_s: u64) -> ResponseTime {
+    ResponseTime { allowed: Duration::from_secs(allowed_s), took: Duration::from_secs(took_s) }
 }
 
 #[test]
 fn history_that_breaks_a_promise_is_found_out() {
-    const SUBMITTED: &[(Ask, Outcome)] = &[(Submit, Done)];
+    const SUBMITTED: &[(Operation, CallOutcome)] = &[(Submit, Done)];
     let broken = [
         ("P1", one_job(&[(Submit, Done), (Read, Is(None))])),
-        ("P2", also(SUBMITTED, |told| told.job(JobId(0), (20, 25), Submit, Some(Done)))),
+        ("P2", also(SUBMITTED, |told| told.record_job_call(JobId(0), (20, 25), Submit, Some(Done)))),
         ("P2", also(SUBMITTED, |told| told.restored.push((JobId(1), LeaseId(9))))),
-        ("P3", one_job(&[(Submit, Done), (GRANT, Done), (End(LeaseId(5), How::Release), Done), (GRANT, Done)])),
+        ("P3", one_job(&[(Submit, Done), (GRANT, Done), (End(LeaseId(5), FinishKind::Release), Done), (GRANT, Done)])),
         ("P3", also(&[(Submit, Done), (GRANT, Done)], |told| told.restored.push((JobId(9), LeaseId(5))))),
         ("P4", one_job(&[(Submit, Done), (Cancel, Done), (GRANT, Done)])),
         (
             "P5",
             also(SUBMITTED, |told| {
-                told.door((20, 25), DoorCall::Drain(true));
-                told.door((30, 35), DoorCall::Submit { accepted: true });
+                told.record_drain_call((20, 25), DrainOperation::Drain(true));
+                told.record_drain_call((30, 35), DrainOperation::Submit { accepted: true });
             }),
         ),
         ("P6", one_job(&[(Submit, Done), (GRANT, Done), (Read, Is(Some(Status::Queued)))])),
         ("P6", one_job(&[(Submit, Done), (GRANT, Done), (FINISH, Done), (Bury(FeatureLevel::NEWEST), Done)])),
         ("P6", one_job(&[(Submit, Done), (Edit(1), Done), (Edit(2), Done), (FindMark(1), Done)])),
         ("P6", one_job(&[(Submit, Done), (GRANT, Done), (Edit(1), Done)])),
-        ("P7", also(SUBMITTED, |told| told.repeats.push([Answer::Done, Answer::Jobs(Vec::new())]))),
+        ("P7", also(SUBMITTED, |told| told.repeats.push([CommandResponse::Done, CommandResponse::Jobs(Vec::new())]))),
         ("P7", one_job(&[(Read, Is(Some(Status::Queued)))])),
         ("P8", one_job(&[(Submit, Done), (GRANT, Done), (FINISH, Done), (Read, Is(None))])),
         ("P9", also(SUBMITTED, |told| told.members.extend([(1, 77), (2, 78)]))),
@@ -81,7 +81,7 @@ fn history_that_breaks_a_promise_is_found_out() {
         ),
     ];
     for (promise, told) in broken {
-        let found = judge(&told).expect_err(promise);
+        let found = check_guarantees(&told).expect_err(promise);
         assert!(found.starts_with(&format!("{promise}: ")), "{promise} was broken, and the judge says {found}");
     }
 }
@@ -92,7 +92,7 @@ fn history_of_an_ordinary_life_breaks_nothing() {
         (Submit, Done),
         (GRANT, Done),
         (Cancel, Refused),
-        (End(LeaseId(5), How::Bury), Done),
+        (End(LeaseId(5), FinishKind::Bury), Done),
         (Edit(1), Done),
         (Kick, Done),
         (Kick, Same),
@@ -100,35 +100,37 @@ fn history_of_an_ordinary_life_breaks_nothing() {
         (Edit(2), Refused),
         (FindMark(1), Done),
         (FINISH, Refused),
-        (End(LeaseId(6), How::Success), Done),
+        (End(LeaseId(6), FinishKind::Success), Done),
         (Read, Is(Some(Status::Success))),
         (Delete, Done),
         (Read, Is(None)),
     ]);
     // It is unknown when, or whether, the cancellation of job 2 took effect.
-    told.job(JobId(2), (200, 210), Submit, Some(Done));
-    told.job(JobId(2), (220, OPEN), Cancel, None);
-    told.job(JobId(2), (230, 235), Read, Some(Is(Some(Status::Queued))));
-    told.job(JobId(2), (240, 245), Read, Some(Is(Some(Status::Canceled))));
+    told.record_job_call(JobId(2), (200, 210), Submit, Some(Done));
+    told.record_job_call(JobId(2), (220, NEVER_COMPLETED), Cancel, None);
+    told.record_job_call(JobId(2), (230, 235), Read, Some(Is(Some(Status::Queued))));
+    told.record_job_call(JobId(2), (240, 245), Read, Some(Is(Some(Status::Canceled))));
     told.due.insert(JobId(3), 1_000);
-    told.job(JobId(3), (300, 310), Submit, Some(Done));
-    told.job(JobId(3), (990, 1_001), Grant(LeaseId(7)), Some(Done));
+    told.record_job_call(JobId(3), (300, 310), Submit, Some(Done));
+    told.record_job_call(JobId(3), (990, 1_001), Grant(LeaseId(7)), Some(Done));
     // Both workers that claimed job 5 crashed.
-    told.job(JobId(5), (1_100, 1_105), Submit, Some(Done));
-    told.job(JobId(5), (1_110, 1_115), Grant(LeaseId(9)), Some(Done));
-    told.job(JobId(5), (1_130, 1_135), Grant(LeaseId(10)), Some(Done));
-    told.job(JobId(5), (1_140, 1_145), Read, Some(Is(Some(Status::Running))));
-    told.job(JobId(5), (1_150, 1_155), Read, Some(Is(Some(Status::Queued))));
+    told.record_job_call(JobId(5), (1_100, 1_105), Submit, Some(Done));
+    told.record_job_call(JobId(5), (1_110, 1_115), Grant(LeaseId(9)), Some(Done));
+    told.record_job_call(JobId(5), (1_130, 1_135), Grant(LeaseId(10)), Some(Done));
+    told.record_job_call(JobId(5), (1_140, 1_145), Read, Some(Is(Some(Status::Running))));
+    told.record_job_call(JobId(5), (1_150, 1_155), Read, Some(Is(Some(Status::Queued))));
     told.mortal.insert(JobId(5));
     told.lent.extend([(LeaseId(9), 20), (LeaseId(10), 20)]);
     told.restored.push((JobId(4), LeaseId(8)));
-    told.repeats.push([Answer::Done, Answer::Done]);
+    told.repeats.push([CommandResponse::Done, CommandResponse::Done]);
     told.members.extend([(1, 77), (2, 77)]);
     told.waits.push(wait(1, 2));
     for (at, call) in
-        [DoorCall::Drain(true), DoorCall::Submit { accepted: false }, DoorCall::Drain(false)].iter().enumerate()
+        [DrainOperation::Drain(true), DrainOperation::Submit { accepted: false }, DrainOperation::Drain(false)]
+            .iter()
+            .enumerate()
     {
-        told.door((10 * at as u64 + 1, 10 * at as u64 + 2), *call);
+        told.record_drain_call((10 * at as u64 + 1, 10 * at as u64 + 2), *call);
     }
-    assert_eq!(judge(&told), Ok(()));
+    assert_eq!(check_guarantees(&told), Ok(()));
 }

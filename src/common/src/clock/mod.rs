@@ -2,7 +2,7 @@
 //! that it proposes.
 //!
 //! - *Wall* time is shown to users. The wall clock can jump or be wrong, in which case the node uses the time that most
-//!   members report ([`Clock::agree`]).
+//!   members report ([`Clock::set_agreed_offset`]).
 //! - *Monotonic* time never jumps and includes time spent suspended (`CLOCK_BOOTTIME`), so a node never overestimates
 //!   how long a lease remains valid.
 //!
@@ -17,36 +17,36 @@ use std::sync::{
 };
 
 /// The skew above which a clock is considered wrong. Clocks synchronized by NTP differ by only milliseconds.
-pub const OFF_MS: u64 = 10_000;
+pub const SKEW_MS_MAX: u64 = 10_000;
 /// The sentinel for an unknown clock offset.
-const UNKNOWN: i64 = i64::MIN;
+const UNKNOWN_OFFSET: i64 = i64::MIN;
 
 /// A source of wall time and monotonic time. All clones report the same times.
 #[derive(Clone, Debug)]
 pub struct Clock {
-    source: Arc<Source>,
+    source: Arc<ClockSource>,
     /// The agreed wall time minus the monotonic time.
     agreed_ms: Arc<AtomicI64>,
 }
 
 #[derive(Debug)]
-enum Source {
+enum ClockSource {
     System {
-        jump: Option<Jump>,
+        jump: Option<ClockJump>,
     },
     Manual {
         monotonic_ms: AtomicU64,
         wall_ms: AtomicI64,
     },
     #[cfg(feature = "testing")]
-    Wrong {
+    Skewed {
         offset_ms: AtomicI64,
     },
 }
 
 /// A wall clock that jumps once, for tests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Jump {
+struct ClockJump {
     offset_ms: i64,
     from_monotonic_ms: u64,
 }
@@ -55,66 +55,69 @@ impl Clock {
     /// Returns a clock backed by the system clocks.
     pub fn system() -> Self {
         let typed = std::env::var("RAFTQ_TEST_WALL_OFFSET_MS").ok();
-        let jump = typed.as_deref().and_then(|text| Jump::parse(text, boot_time_ms()));
-        Self::of(Source::System { jump })
+        let jump = typed.as_deref().and_then(|text| ClockJump::parse(text, boot_time_ms()));
+        Self::from_source(ClockSource::System { jump })
     }
 
-    fn of(source: Source) -> Self {
-        Self { source: Arc::new(source), agreed_ms: Arc::new(AtomicI64::new(UNKNOWN)) }
+    fn from_source(source: ClockSource) -> Self {
+        Self { source: Arc::new(source), agreed_ms: Arc::new(AtomicI64::new(UNKNOWN_OFFSET)) }
     }
 
     /// Returns a system clock whose wall time is skewed by `offset_ms`.
     #[cfg(feature = "testing")]
-    pub fn off_by(offset_ms: i64) -> Self {
-        let clock = Self::of(Source::Wrong { offset_ms: AtomicI64::new(0) });
-        clock.set_off_by(offset_ms);
+    pub fn with_skew(offset_ms: i64) -> Self {
+        let clock = Self::from_source(ClockSource::Skewed { offset_ms: AtomicI64::new(0) });
+        clock.set_skew(offset_ms);
         clock
     }
 
     #[cfg(feature = "testing")]
-    pub fn set_off_by(&self, by_ms: i64) {
-        let Source::Wrong { offset_ms } = &*self.source else { panic!("this clock can't be set") };
+    pub fn set_skew(&self, by_ms: i64) {
+        let ClockSource::Skewed { offset_ms } = &*self.source else { panic!("this clock can't be set") };
         offset_ms.store(by_ms, Ordering::SeqCst);
     }
 
     /// A clock that only [`Self::advance_ms`] moves.
     pub fn manual(wall_ms: u64) -> Self {
-        Self::of(Source::Manual { monotonic_ms: AtomicU64::new(0), wall_ms: AtomicI64::new(signed(wall_ms)) })
+        Self::from_source(ClockSource::Manual {
+            monotonic_ms: AtomicU64::new(0),
+            wall_ms: AtomicI64::new(signed(wall_ms)),
+        })
     }
 
     /// Sets the agreed wall time, expressed as an offset from the monotonic time.
-    pub fn agree(&self, ahead_ms: i64) {
+    pub fn set_agreed_offset(&self, ahead_ms: i64) {
         self.agreed_ms.store(ahead_ms, Ordering::Relaxed);
     }
 
     /// Returns milliseconds since the Unix epoch. Uses the agreed time, if known, when the local clock differs from it
-    /// by more than `OFF_MS`.
+    /// by more than `SKEW_MS_MAX`.
     pub fn wall_ms(&self) -> u64 {
-        let own = self.own_wall_ms();
+        let own = self.local_wall_ms();
         match self.agreed_ms.load(Ordering::Relaxed) {
-            UNKNOWN => own,
+            UNKNOWN_OFFSET => own,
             ahead_ms => {
                 let agreed = self.monotonic_ms().saturating_add_signed(ahead_ms);
-                if own.abs_diff(agreed) > OFF_MS { agreed } else { own }
+                if own.abs_diff(agreed) > SKEW_MS_MAX { agreed } else { own }
             }
         }
     }
 
     /// Returns the local wall time minus the monotonic time.
-    pub fn own_ahead_ms(&self) -> i64 {
-        signed(self.own_wall_ms()).saturating_sub(signed(self.monotonic_ms()))
+    pub fn local_offset_ms(&self) -> i64 {
+        signed(self.local_wall_ms()).saturating_sub(signed(self.monotonic_ms()))
     }
 
     /// Returns the local wall time without correcting for skew.
-    pub fn own_wall_ms(&self) -> u64 {
+    pub fn local_wall_ms(&self) -> u64 {
         match &*self.source {
-            Source::System { jump } => {
+            ClockSource::System { jump } => {
                 let offset = jump.filter(|jump| boot_time_ms() >= jump.from_monotonic_ms).map_or(0, |j| j.offset_ms);
                 read(libc::CLOCK_REALTIME).saturating_add_signed(offset)
             }
-            Source::Manual { wall_ms, .. } => u64::try_from(wall_ms.load(Ordering::SeqCst)).unwrap_or(0),
+            ClockSource::Manual { wall_ms, .. } => u64::try_from(wall_ms.load(Ordering::SeqCst)).unwrap_or(0),
             #[cfg(feature = "testing")]
-            Source::Wrong { offset_ms } => {
+            ClockSource::Skewed { offset_ms } => {
                 read(libc::CLOCK_REALTIME).saturating_add_signed(offset_ms.load(Ordering::SeqCst))
             }
         }
@@ -123,10 +126,10 @@ impl Clock {
     /// Returns milliseconds since an arbitrary fixed point, including time spent suspended.
     pub fn monotonic_ms(&self) -> u64 {
         match &*self.source {
-            Source::System { .. } => boot_time_ms(),
-            Source::Manual { monotonic_ms, .. } => monotonic_ms.load(Ordering::SeqCst),
+            ClockSource::System { .. } => boot_time_ms(),
+            ClockSource::Manual { monotonic_ms, .. } => monotonic_ms.load(Ordering::SeqCst),
             #[cfg(feature = "testing")]
-            Source::Wrong { .. } => boot_time_ms(),
+            ClockSource::Skewed { .. } => boot_time_ms(),
         }
     }
 
@@ -135,7 +138,7 @@ impl Clock {
     /// # Panics
     /// If this is the system's clock.
     pub fn advance_ms(&self, by: u64) {
-        let Source::Manual { monotonic_ms, wall_ms } = &*self.source else {
+        let ClockSource::Manual { monotonic_ms, wall_ms } = &*self.source else {
             panic!("only a manual clock can be moved");
         };
         monotonic_ms.fetch_add(by, Ordering::SeqCst);
@@ -143,7 +146,7 @@ impl Clock {
     }
 }
 
-impl Jump {
+impl ClockJump {
     fn parse(text: &str, now_ms: u64) -> Option<Self> {
         let (offset, after) = text.split_once('@').unwrap_or((text, "0"));
         let from_monotonic_ms = now_ms.saturating_add(after.parse().ok()?);
@@ -192,8 +195,8 @@ mod tests {
         for (agreed_ms, shown) in
             [(1_000_000, 1_005_000), (1_010_000, 1_005_000), (1_010_001, 1_015_001), (900_000, 905_000)]
         {
-            clock.agree(agreed_ms);
-            assert_eq!((clock.wall_ms(), clock.own_wall_ms()), (shown, 1_005_000), "{agreed_ms}");
+            clock.set_agreed_offset(agreed_ms);
+            assert_eq!((clock.wall_ms(), clock.local_wall_ms()), (shown, 1_005_000), "{agreed_ms}");
         }
         clock.advance_ms(5);
         assert_eq!(clock.clone().wall_ms(), 905_005);
@@ -201,8 +204,8 @@ mod tests {
 
     #[test]
     fn jump_parses_offset_and_delay() {
-        assert_eq!(Jump::parse("-5", 10), Some(Jump { offset_ms: -5, from_monotonic_ms: 10 }));
-        assert_eq!(Jump::parse("7@100", 10), Some(Jump { offset_ms: 7, from_monotonic_ms: 110 }));
-        assert_eq!(Jump::parse("soon", 10), None);
+        assert_eq!(ClockJump::parse("-5", 10), Some(ClockJump { offset_ms: -5, from_monotonic_ms: 10 }));
+        assert_eq!(ClockJump::parse("7@100", 10), Some(ClockJump { offset_ms: 7, from_monotonic_ms: 110 }));
+        assert_eq!(ClockJump::parse("soon", 10), None);
     }
 }

@@ -19,51 +19,52 @@ use tokio::{
 };
 
 /// How long to wait for a lookup if earlier addresses are cached.
-const PATIENCE: Duration = Duration::from_millis(100);
+const CACHED_LOOKUP_TIMEOUT: Duration = Duration::from_millis(100);
 
-static NAMES: LazyLock<Arc<Names>> = LazyLock::new(|| Names::new(|name| Ok(name.to_socket_addrs()?.collect())));
+static RESOLVER: LazyLock<Arc<Resolver>> =
+    LazyLock::new(|| Resolver::new(|name| Ok(name.to_socket_addrs()?.collect())));
 
 /// Resolves `host:port`. A numeric address needs no lookup.
 ///
 /// # Errors
 /// Returns an error if no address is cached and the lookup fails or does not complete by `end`.
-pub async fn addresses(name: &str, end: Instant) -> io::Result<Vec<SocketAddr>> {
+pub async fn resolve(name: &str, end: Instant) -> io::Result<Vec<SocketAddr>> {
     match name.parse() {
         Ok(address) => Ok(vec![address]),
-        Err(_) => NAMES.find(name, end).await,
+        Err(_) => RESOLVER.resolve(name, end).await,
     }
 }
 
-type Ask = dyn Fn(&str) -> io::Result<Vec<SocketAddr>> + Send + Sync;
+type LookupFn = dyn Fn(&str) -> io::Result<Vec<SocketAddr>> + Send + Sync;
 
-struct Names {
-    ask: Box<Ask>,
-    known: Mutex<BTreeMap<String, Known>>,
+struct Resolver {
+    ask: Box<LookupFn>,
+    known: Mutex<BTreeMap<String, CacheEntry>>,
 }
 
 #[derive(Default)]
-struct Known {
+struct CacheEntry {
     last: Option<Vec<SocketAddr>>,
-    asking: Option<Asking>,
+    asking: Option<PendingLookup>,
 }
 
 /// A lookup in progress.
 #[derive(Clone)]
-struct Asking {
+struct PendingLookup {
     since: Instant,
-    answer: watch::Receiver<Option<Answer>>,
+    answer: watch::Receiver<Option<LookupResult>>,
 }
 
-type Answer = Result<Vec<SocketAddr>, Arc<io::Error>>;
+type LookupResult = Result<Vec<SocketAddr>, Arc<io::Error>>;
 
-impl Names {
+impl Resolver {
     fn new(ask: impl Fn(&str) -> io::Result<Vec<SocketAddr>> + Send + Sync + 'static) -> Arc<Self> {
         Arc::new(Self { ask: Box::new(ask), known: Mutex::default() })
     }
 
-    async fn find(self: &Arc<Self>, name: &str, end: Instant) -> io::Result<Vec<SocketAddr>> {
-        let (last, mut asking) = self.ask(name)?;
-        let until = if last.is_some() { end.min(asking.since + PATIENCE) } else { end };
+    async fn resolve(self: &Arc<Self>, name: &str, end: Instant) -> io::Result<Vec<SocketAddr>> {
+        let (last, mut asking) = self.start_lookup(name)?;
+        let until = if last.is_some() { end.min(asking.since + CACHED_LOOKUP_TIMEOUT) } else { end };
         let answer = match timeout_at(until, asking.answer.wait_for(Option::is_some)).await {
             Ok(Ok(answer)) => answer.clone().expect("the caller waited until there is an answer"),
             Ok(Err(_)) | Err(_) => Err(Arc::new(io::Error::new(io::ErrorKind::TimedOut, "no name server answers"))),
@@ -76,7 +77,7 @@ impl Names {
     }
 
     /// Returns the last known addresses and the current lookup. Starts a lookup if none is in progress.
-    fn ask(self: &Arc<Self>, name: &str) -> io::Result<(Option<Vec<SocketAddr>>, Asking)> {
+    fn start_lookup(self: &Arc<Self>, name: &str) -> io::Result<(Option<Vec<SocketAddr>>, PendingLookup)> {
         let mut known = self.lock();
         let known = known.entry(name.to_owned()).or_default();
         // A lookup that has panicked never completes, so it must be replaced.
@@ -87,16 +88,16 @@ impl Names {
         let (this, asked) = (Arc::clone(self), name.to_owned());
         let look_up = move || {
             let answer = (this.ask)(&asked).map_err(Arc::new);
-            this.answered(&asked, &answer);
+            this.finish_lookup(&asked, &answer);
             sender.send_replace(Some(answer));
         };
         thread::Builder::new().name("look-up".into()).spawn(look_up)?;
-        let asking = Asking { since: Instant::now(), answer };
+        let asking = PendingLookup { since: Instant::now(), answer };
         known.asking = Some(asking.clone());
         Ok((known.last.clone(), asking))
     }
 
-    fn answered(&self, name: &str, answer: &Answer) {
+    fn finish_lookup(&self, name: &str, answer: &LookupResult) {
         if let Some(known) = self.lock().get_mut(name) {
             known.asking = None;
             if let Ok(found) = answer {
@@ -105,7 +106,7 @@ impl Names {
         }
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Known>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, CacheEntry>> {
         self.known.lock().expect("nothing panics under this lock")
     }
 }
@@ -124,11 +125,11 @@ mod tests {
     }
 
     /// A resolver that returns scripted results. Each lookup blocks until the test sends its result.
-    fn scripted() -> (Arc<Names>, mpsc::Sender<io::Result<Vec<SocketAddr>>>, Arc<AtomicUsize>) {
+    fn scripted() -> (Arc<Resolver>, mpsc::Sender<io::Result<Vec<SocketAddr>>>, Arc<AtomicUsize>) {
         let (say, answers) = mpsc::channel::<io::Result<Vec<SocketAddr>>>();
         let (answers, asked) = (Mutex::new(answers), Arc::new(AtomicUsize::new(0)));
         let count = Arc::clone(&asked);
-        let names = Names::new(move |_| {
+        let names = Resolver::new(move |_| {
             count.fetch_add(1, Ordering::SeqCst);
             answers.lock().expect("one at a time").recv().expect("the test says something")
         });
@@ -143,9 +144,9 @@ mod tests {
     async fn silent_name_server_is_asked_once_and_the_last_address_stays() {
         let (names, say, asked) = scripted();
         say.send(Ok(vec![address(1)])).expect("asked");
-        assert_eq!(names.find("node:1", soon()).await.expect("found"), [address(1)]);
+        assert_eq!(names.resolve("node:1", soon()).await.expect("found"), [address(1)]);
         for _ in 0..50 {
-            assert_eq!(names.find("node:1", soon()).await.expect("as before"), [address(1)]);
+            assert_eq!(names.resolve("node:1", soon()).await.expect("as before"), [address(1)]);
         }
         assert_eq!(asked.load(Ordering::SeqCst), 2, "one look-up at a time");
         say.send(Ok(vec![address(2)])).expect("it answers at last");
@@ -153,16 +154,16 @@ mod tests {
         while names.lock()["node:1"].last != Some(vec![address(2)]) {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
-        assert_eq!(names.find("node:1", soon()).await.expect("the newest"), [address(2)]);
+        assert_eq!(names.resolve("node:1", soon()).await.expect("the newest"), [address(2)]);
     }
 
     #[tokio::test]
     async fn unknown_name_is_told_as_the_system_tells_it() {
         let (names, say, _) = scripted();
         say.send(Err(io::Error::other("Name or service not known"))).expect("asked");
-        let error = names.find("nowhere:1", soon()).await.expect_err("unknown");
+        let error = names.resolve("nowhere:1", soon()).await.expect_err("unknown");
         assert_eq!(error.to_string(), "Name or service not known");
-        let error = names.find("nowhere:1", Instant::now()).await.expect_err("silent");
+        let error = names.resolve("nowhere:1", Instant::now()).await.expect_err("silent");
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
         say.send(Ok(Vec::new())).expect("the thread ends");
     }

@@ -26,49 +26,49 @@ use tokio::{
 };
 
 /// The delay after a failed accept, which would otherwise fail again immediately, and between checks for free capacity.
-const PAUSE: Duration = Duration::from_millis(50);
+const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(50);
 /// How often a persistent failure is logged.
-const TELL_EVERY: Duration = Duration::from_secs(60);
+const ERROR_LOG_INTERVAL: Duration = Duration::from_secs(60);
 
 pub struct Listener {
     /// One socket for each address of the host name.
     sockets: Vec<TcpListener>,
-    places: Arc<Places>,
+    places: Arc<ConnectionLimit>,
     told: Mutex<Option<Instant>>,
 }
 
 /// The open connections of a port, and their limit.
 #[derive(Debug)]
-pub struct Places {
+pub struct ConnectionLimit {
     max: usize,
-    open: Mutex<Open>,
+    open: Mutex<OpenConnections>,
     left: Notify,
 }
 
 #[derive(Debug, Default)]
-struct Open {
+struct OpenConnections {
     next: u64,
     /// The oldest first.
-    connections: BTreeMap<u64, Connection>,
+    connections: BTreeMap<u64, TrackedConnection>,
 }
 
 #[derive(Debug)]
-struct Connection {
+struct TrackedConnection {
     rests: Arc<AtomicBool>,
     task: Option<AbortHandle>,
 }
 
 /// A connection's share of the limit, which is released on drop.
 #[derive(Debug)]
-pub struct Place {
-    places: Arc<Places>,
+pub struct ConnectionPermit {
+    places: Arc<ConnectionLimit>,
     number: u64,
     rests: Arc<AtomicBool>,
 }
 
 impl Listener {
     pub fn new(sockets: Vec<TcpListener>, places: usize) -> Self {
-        Self { sockets, places: Places::new(places), told: Mutex::default() }
+        Self { sockets, places: ConnectionLimit::new(places), told: Mutex::default() }
     }
 
     /// Registers the sockets with the current runtime, so that accepting does not depend on the runtime that created
@@ -79,14 +79,14 @@ impl Listener {
     }
 
     /// Accepts the next client. This method is cancel safe.
-    pub async fn accept(&self) -> (TcpStream, SocketAddr, Place) {
+    pub async fn accept(&self) -> (TcpStream, SocketAddr, ConnectionPermit) {
         loop {
-            self.places.room().await;
+            self.places.wait_for_capacity().await;
             match self.accept_any().await {
-                Ok((stream, address)) => return (stream, address, self.places.enter()),
-                Err(error) => self.failed(&error),
+                Ok((stream, address)) => return (stream, address, self.places.acquire()),
+                Err(error) => self.handle_accept_error(&error),
             }
-            sleep(PAUSE).await;
+            sleep(ACCEPT_RETRY_DELAY).await;
         }
     }
 
@@ -101,9 +101,9 @@ impl Listener {
         .await
     }
 
-    fn failed(&self, error: &io::Error) {
+    fn handle_accept_error(&self, error: &io::Error) {
         let mut told = self.told.lock().expect("nothing panics under this lock");
-        if told.is_none_or(|told| told.elapsed() >= TELL_EVERY) {
+        if told.is_none_or(|told| told.elapsed() >= ERROR_LOG_INTERVAL) {
             *told = Some(Instant::now());
             let port = self.sockets.first().and_then(|socket| socket.local_addr().ok());
             tracing::warn!(%error, ?port, "connections can't be accepted; if there are too many open files, raise their limit (ulimit -n)");
@@ -118,14 +118,14 @@ impl From<TcpListener> for Listener {
     }
 }
 
-impl Places {
+impl ConnectionLimit {
     fn new(max: usize) -> Arc<Self> {
         Arc::new(Self { max, open: Mutex::default(), left: Notify::new() })
     }
 
     /// Waits until another client can be accepted. The limit can be exceeded by one client, which then evicts an idle
     /// connection.
-    async fn room(&self) {
+    async fn wait_for_capacity(&self) {
         loop {
             let left = self.left.notified();
             {
@@ -133,33 +133,33 @@ impl Places {
                 if open.connections.len() <= self.max {
                     return;
                 }
-                open.end_one_at_rest();
+                open.evict_oldest_idle();
             }
             // Check again after the timeout, because a connection might have become idle.
-            drop(timeout(PAUSE, left).await);
+            drop(timeout(ACCEPT_RETRY_DELAY, left).await);
         }
     }
 
-    fn enter(self: &Arc<Self>) -> Place {
+    fn acquire(self: &Arc<Self>) -> ConnectionPermit {
         let rests = Arc::new(AtomicBool::new(true));
         let mut open = self.lock();
         if open.connections.len() >= self.max {
-            open.end_one_at_rest();
+            open.evict_oldest_idle();
         }
         let number = open.next;
         open.next += 1;
-        open.connections.insert(number, Connection { rests: Arc::clone(&rests), task: None });
-        Place { places: Arc::clone(self), number, rests }
+        open.connections.insert(number, TrackedConnection { rests: Arc::clone(&rests), task: None });
+        ConnectionPermit { places: Arc::clone(self), number, rests }
     }
 
-    fn lock(&self) -> MutexGuard<'_, Open> {
+    fn lock(&self) -> MutexGuard<'_, OpenConnections> {
         self.open.lock().expect("nothing panics under this lock")
     }
 }
 
-impl Open {
+impl OpenConnections {
     /// Closes the oldest idle connection. Its capacity is released once its task has been dropped.
-    fn end_one_at_rest(&self) {
+    fn evict_oldest_idle(&self) {
         let mut at_rest = self.connections.values().filter(|connection| connection.rests.load(Ordering::Relaxed));
         if let Some(task) = at_rest.find_map(|connection| connection.task.as_ref()) {
             task.abort();
@@ -167,21 +167,21 @@ impl Open {
     }
 }
 
-impl Place {
+impl ConnectionPermit {
     /// Registers the task that serves the connection, so that eviction can abort the task.
-    pub fn is_served_by(&self, task: AbortHandle) {
+    pub fn set_task(&self, task: AbortHandle) {
         if let Some(connection) = self.places.lock().connections.get_mut(&self.number) {
             connection.task = Some(task);
         }
     }
 
     /// Marks the connection as idle or active.
-    pub fn rests(&self, rests: bool) {
+    pub fn set_idle(&self, rests: bool) {
         self.rests.store(rests, Ordering::Relaxed);
     }
 }
 
-impl Drop for Place {
+impl Drop for ConnectionPermit {
     fn drop(&mut self) {
         self.places.lock().connections.remove(&self.number);
         self.places.left.notify_one();
@@ -203,7 +203,7 @@ mod tests {
     }
 
     /// Accepts a client and holds the connection until it is evicted.
-    async fn accept(listener: &Listener) -> Arc<Place> {
+    async fn accept(listener: &Listener) -> Arc<ConnectionPermit> {
         let (stream, _, place) = timeout(SOON, listener.accept()).await.expect("let in");
         let place = Arc::new(place);
         let serving = Arc::clone(&place);
@@ -211,7 +211,7 @@ mod tests {
             let _held = (stream, serving);
             std::future::pending::<()>().await;
         });
-        place.is_served_by(task.abort_handle());
+        place.set_task(task.abort_handle());
         place
     }
 
@@ -222,7 +222,7 @@ mod tests {
         for _ in 0..2 {
             clients.push(TcpStream::connect(address).await.expect("connected"));
             // Drop the handle, so that only the task holds the place and eviction frees it.
-            accept(&listener).await.rests(clients.len() == 2);
+            accept(&listener).await.set_idle(clients.len() == 2);
         }
         for expected in [1, 2] {
             clients.push(TcpStream::connect(address).await.expect("connected"));
@@ -242,11 +242,11 @@ mod tests {
             clients.push(TcpStream::connect(address).await.expect("connected"));
         }
         let busy = accept(&listener).await;
-        busy.rests(false);
+        busy.set_idle(false);
         let one_more = accept(&listener).await;
-        one_more.rests(false);
-        assert!(timeout(PAUSE * 2, listener.accept()).await.is_err(), "there is no place");
-        busy.rests(true);
+        one_more.set_idle(false);
+        assert!(timeout(ACCEPT_RETRY_DELAY * 2, listener.accept()).await.is_err(), "there is no place");
+        busy.set_idle(true);
         drop(busy);
         accept(&listener).await;
     }

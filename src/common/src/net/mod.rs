@@ -25,8 +25,8 @@ use tokio::{
 
 pub use self::{
     authority::{Authority, socket_path},
-    connection::Opened,
-    listener::{Listener, Place},
+    connection::NodeConnection,
+    listener::{ConnectionPermit, Listener},
     unix::connect_to_socket,
 };
 
@@ -41,7 +41,7 @@ pub const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
 /// the host does not respond.
 pub async fn connect(address: &str) -> io::Result<TcpStream> {
     let end = Instant::now() + CONNECT_TIMEOUT;
-    let found = dns::addresses(address, end).await?;
+    let found = dns::resolve(address, end).await?;
     let mut outcome = Err(io::Error::new(io::ErrorKind::NotFound, "the name has no address"));
     for (tried, one) in found.iter().enumerate() {
         let left = end.saturating_duration_since(Instant::now());
@@ -57,13 +57,13 @@ pub async fn connect(address: &str) -> io::Result<TcpStream> {
 /// Connects to a resolved address.
 pub async fn connect_to(address: SocketAddr, within: Duration) -> io::Result<TcpStream> {
     match timeout(within, TcpStream::connect(address)).await {
-        Ok(connected) => connected.and_then(refuse_own),
+        Ok(connected) => connected.and_then(reject_self_connection),
         Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, format!("no answer within {within:.1?}"))),
     }
 }
 
 /// TCP can connect a socket to itself, if the socket's own address is the one that it connects to.
-fn refuse_own(stream: TcpStream) -> io::Result<TcpStream> {
+fn reject_self_connection(stream: TcpStream) -> io::Result<TcpStream> {
     if stream.local_addr()? != stream.peer_addr()? {
         return Ok(stream);
     }
@@ -75,7 +75,7 @@ fn refuse_own(stream: TcpStream) -> io::Result<TcpStream> {
 /// Returns the round-trip time to the host. The kernel measures it while connecting, so a busy machine does not distort
 /// the result.
 #[cfg(target_os = "linux")]
-pub fn round_trip(stream: &TcpStream) -> io::Result<Duration> {
+pub fn round_trip_time(stream: &TcpStream) -> io::Result<Duration> {
     use std::os::fd::AsRawFd;
     // SAFETY: all bytes zero is a valid value of this struct of numbers.
     let mut info: libc::tcp_info = unsafe { std::mem::zeroed() };
@@ -90,7 +90,7 @@ pub fn round_trip(stream: &TcpStream) -> io::Result<Duration> {
 
 /// Only Linux reports the round-trip time.
 #[cfg(not(target_os = "linux"))]
-pub fn round_trip(_: &TcpStream) -> io::Result<Duration> {
+pub fn round_trip_time(_: &TcpStream) -> io::Result<Duration> {
     Err(io::ErrorKind::Unsupported.into())
 }
 
@@ -107,7 +107,7 @@ mod tests {
         let socket = TcpSocket::new_v4().expect("a socket");
         socket.bind(free).expect("the port is free");
         let own = socket.connect(free).await.expect("it reaches itself");
-        let error = refuse_own(own).expect_err("nobody listens");
+        let error = reject_self_connection(own).expect_err("nobody listens");
         assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused);
         std::net::TcpListener::bind(free).expect("the node can start");
     }
@@ -118,7 +118,7 @@ mod tests {
         let port = listener.local_addr().expect("bound").port();
         for host in ["127.0.0.1", "localhost"] {
             let stream = connect(&format!("{host}:{port}")).await.expect(host);
-            let trip = round_trip(&stream).expect("the kernel knows");
+            let trip = round_trip_time(&stream).expect("the kernel knows");
             assert!(trip > Duration::ZERO && trip < Duration::from_secs(1), "{trip:?}");
         }
         drop(listener);

@@ -4,9 +4,9 @@
 use std::io::{self, Write};
 
 /// Aborts the process if the owning thread or task panics. The message describes the failure and its consequences.
-pub struct Vital(pub &'static str);
+pub struct AbortOnPanic(pub &'static str);
 
-impl Drop for Vital {
+impl Drop for AbortOnPanic {
     fn drop(&mut self) {
         if std::thread::panicking() {
             _ = writeln!(io::stderr(), "raftq: {}", self.0);
@@ -16,7 +16,7 @@ impl Drop for Vital {
 }
 
 /// Runs a critical task, and aborts the process if the task panics.
-pub async fn vital<T>(failure: &'static str, task: impl Future<Output = T>) -> T {
-    let _guard = Vital(failure);
+pub async fn abort_on_panic<T>(failure: &'static str, task: impl Future<Output = T>) -> T {
+    let _guard = AbortOnPanic(failure);
     task.await
 }

@@ -11,17 +11,17 @@ pub fn disk_space(path: &std::path::Path) -> std::io::Result<DiskSpace> {
 }
 
 /// The usable space at `path`. A disk can run out of inodes while it has free bytes, so the result is limited to
-/// [`FILE_BYTES`] per free inode.
+/// [`BYTES_PER_INODE`] per free inode.
 ///
 /// # Errors
 /// As [`disk_space`].
-pub fn disk_room(path: &std::path::Path) -> std::io::Result<DiskSpace> {
+pub fn usable_disk_space(path: &std::path::Path) -> std::io::Result<DiskSpace> {
     let (bytes, stat) = (disk_space(path)?, nix::sys::statvfs::statvfs(path)?);
-    Ok(bytes.or_files(stat.files_available(), stat.files()))
+    Ok(bytes.limit_by_inodes(stat.files_available(), stat.files()))
 }
 
 /// With this value, a disk is low on space at about 1,000 free inodes, and full at 256.
-const FILE_BYTES: u64 = 512 << 10;
+const BYTES_PER_INODE: u64 = 512 << 10;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiskSpace {
@@ -33,12 +33,12 @@ pub struct DiskSpace {
 
 impl DiskSpace {
     /// File systems without an inode limit report a total of zero.
-    fn or_files(self, left: u64, total: u64) -> Self {
-        let free = left.saturating_mul(FILE_BYTES);
+    fn limit_by_inodes(self, left: u64, total: u64) -> Self {
+        let free = left.saturating_mul(BYTES_PER_INODE);
         if total == 0 || free >= self.free {
             return self;
         }
-        Self { free, total: total.saturating_mul(FILE_BYTES).min(self.total), files_left: Some(left) }
+        Self { free, total: total.saturating_mul(BYTES_PER_INODE).min(self.total), files_left: Some(left) }
     }
 }
 
@@ -52,7 +52,7 @@ mod tests {
         for (left, total, free_mb, files_left) in
             [(60, 64, 30, Some(60)), (0, 64, 0, Some(0)), (1_000_000, 2_000_000, 3 << 10, None), (0, 0, 3 << 10, None)]
         {
-            let room = disk.or_files(left, total);
+            let room = disk.limit_by_inodes(left, total);
             assert_eq!((room.free >> 20, room.files_left), (free_mb, files_left), "{left} of {total} files");
             assert!(room.free <= room.total);
         }

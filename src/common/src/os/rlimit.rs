@@ -23,7 +23,7 @@ pub fn limit() -> u64 {
 
 /// How a node divides its file descriptors among connection types.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Shares {
+pub struct DescriptorBudget {
     /// Client connections.
     pub clients: usize,
     /// Connections that forward client requests to the leader.
@@ -37,10 +37,10 @@ const CLIENTS_MAX: u64 = 16_384;
 /// Descriptors reserved for files, peers and the pool. A node exits if it cannot open a log file.
 const RESERVED: u64 = 1_024;
 /// A node should warn if its client connection limit is lower than this.
-pub const CLIENTS_FEW: usize = 4_096;
+pub const CLIENTS_WARN_BELOW: usize = 4_096;
 
-impl Shares {
-    pub fn of(limit: u64) -> Self {
+impl DescriptorBudget {
+    pub fn from_limit(limit: u64) -> Self {
         let reserved = RESERVED.min(limit / 2);
         let (quarter, clients) = (reserved / 4, (limit - reserved).min(CLIENTS_MAX));
         let forwards = (limit - reserved - clients + quarter).min(CLIENTS_MAX);
@@ -71,7 +71,7 @@ mod tests {
             (u64::MAX, 16_384, 16_384, 256),
             (0, 1, 1, 1),
         ] {
-            assert_eq!(Shares::of(limit), Shares { clients, forwards, members }, "{limit}");
+            assert_eq!(DescriptorBudget::from_limit(limit), DescriptorBudget { clients, forwards, members }, "{limit}");
         }
     }
 }

@@ -8,12 +8,12 @@ use tokio::signal::unix::{Signal, SignalKind, signal};
 ///
 /// `worker::stop_signal` does not use this type, because it also handles SIGUSR2 and continues if it cannot install any
 /// handler.
-pub struct Ending {
+pub struct TerminationSignals {
     terminate: Signal,
     interrupt: Signal,
 }
 
-impl Ending {
+impl TerminationSignals {
     pub fn listen() -> io::Result<Self> {
         Ok(Self { terminate: signal(SignalKind::terminate())?, interrupt: signal(SignalKind::interrupt())? })
     }

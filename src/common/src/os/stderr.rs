@@ -19,28 +19,28 @@ use nix::{
 };
 
 /// How long a write waits for a busy reader. After a line is dropped, later writes do not wait until one succeeds.
-const PATIENCE_MS: u8 = 20;
+const WRITE_TIMEOUT_MS: u8 = 20;
 /// A write of this size does not block once `poll` reports the pipe as writable.
 const CHUNK_BYTES: usize = libc::PIPE_BUF;
 
-static LINES: Mutex<Lines> = Mutex::new(Lines { is_stuck: false, is_torn: false, untold: 0 });
+static LINES: Mutex<LineWriter> = Mutex::new(LineWriter { is_stuck: false, is_torn: false, untold: 0 });
 static DROPPED: AtomicU64 = AtomicU64::new(0);
 
 /// Returns the number of lines that this process has dropped.
-pub fn dropped() -> u64 {
+pub fn dropped_line_count() -> u64 {
     DROPPED.load(Ordering::Relaxed)
 }
 
 /// Writes complete lines, or drops them. On success, returns the number of lines dropped since the previous successful
 /// write, so that the caller can log the count.
 #[must_use]
-pub fn put(line: &[u8]) -> u64 {
+pub fn write_or_drop(line: &[u8]) -> u64 {
     let mut lines = LINES.lock().expect("no holder of this lock panics");
-    lines.put(&mut io::stderr(), line)
+    lines.write_or_drop(&mut io::stderr(), line)
 }
 
 #[derive(Default)]
-struct Lines {
+struct LineWriter {
     /// The last line could not be written.
     is_stuck: bool,
     /// Only the beginning of a line was written.
@@ -49,8 +49,8 @@ struct Lines {
     untold: u64,
 }
 
-impl Lines {
-    fn put(&mut self, out: &mut (impl Write + AsFd), line: &[u8]) -> u64 {
+impl LineWriter {
+    fn write_or_drop(&mut self, out: &mut (impl Write + AsFd), line: &[u8]) -> u64 {
         let written = match self.is_torn {
             true => self.write(out, &[b"\n", line].concat()),
             false => self.write(out, line),
@@ -65,10 +65,10 @@ impl Lines {
     }
 
     fn write(&mut self, out: &mut (impl Write + AsFd), line: &[u8]) -> io::Result<()> {
-        let patience_ms = if self.is_stuck { 0 } else { PATIENCE_MS };
+        let patience_ms = if self.is_stuck { 0 } else { WRITE_TIMEOUT_MS };
         let mut left = line;
         while !left.is_empty() {
-            wait_for_room(out, patience_ms)?;
+            wait_until_writable(out, patience_ms)?;
             match out.write(&left[..left.len().min(CHUNK_BYTES)]) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(written) => left = &left[written..],
@@ -81,7 +81,7 @@ impl Lines {
     }
 }
 
-fn wait_for_room(out: &impl AsFd, patience_ms: u8) -> io::Result<()> {
+fn wait_until_writable(out: &impl AsFd, patience_ms: u8) -> io::Result<()> {
     loop {
         let mut asked = [PollFd::new(out.as_fd(), PollFlags::POLLOUT)];
         match poll(&mut asked, PollTimeout::from(patience_ms)) {
@@ -105,9 +105,9 @@ mod tests {
     #[test]
     fn lines_arrive_whole_whatever_their_length() {
         let (mut reader, mut writer) = io::pipe().expect("a pipe");
-        let mut lines = Lines::default();
+        let mut lines = LineWriter::default();
         let long = [vec![b'x'; 3 * CHUNK_BYTES], b"\n".to_vec()].concat();
-        assert_eq!((lines.put(&mut writer, b"short\n"), lines.put(&mut writer, &long)), (0, 0));
+        assert_eq!((lines.write_or_drop(&mut writer, b"short\n"), lines.write_or_drop(&mut writer, &long)), (0, 0));
         drop(writer);
         let mut read = Vec::new();
         reader.read_to_end(&mut read).expect("read");
@@ -117,8 +117,8 @@ mod tests {
     #[test]
     fn lines_for_a_reader_that_is_stopped_are_dropped_and_told_once() {
         let (mut reader, mut writer) = io::pipe().expect("a pipe");
-        let (mut lines, line) = (Lines::default(), [vec![b'x'; 999], b"\n".to_vec()].concat());
-        let mut put = |writer: &mut PipeWriter| (lines.put(writer, &line), lines.untold);
+        let (mut lines, line) = (LineWriter::default(), [vec![b'x'; 999], b"\n".to_vec()].concat());
+        let mut put = |writer: &mut PipeWriter| (lines.write_or_drop(writer, &line), lines.untold);
         while put(&mut writer).1 < 3 {}
         let mut read = vec![0; 64 << 10];
         let taken = reader.read(&mut read).expect("what was written");
@@ -132,18 +132,18 @@ mod tests {
         let (reader, mut closed) = io::pipe().expect("a pipe");
         drop(reader);
         let mut full = File::options().write(true).open("/dev/full").expect("Linux has it");
-        let before = dropped();
-        let mut lines = Lines::default();
-        lines.put(&mut closed, b"nobody reads this\n");
-        lines.put(&mut full, b"nor this\n");
+        let before = dropped_line_count();
+        let mut lines = LineWriter::default();
+        lines.write_or_drop(&mut closed, b"nobody reads this\n");
+        lines.write_or_drop(&mut full, b"nor this\n");
         assert_eq!(lines.untold, 2);
-        assert!(dropped() >= before + 2);
+        assert!(dropped_line_count() >= before + 2);
     }
 
     /// Simulates a disk that fills up partway through a line.
-    struct Short(File);
+    struct ShortWriter(File);
 
-    impl Write for Short {
+    impl Write for ShortWriter {
         fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
             match self.0.metadata()?.len() {
                 0 => self.0.write(&bytes[..4]),
@@ -157,7 +157,7 @@ mod tests {
         }
     }
 
-    impl AsFd for Short {
+    impl AsFd for ShortWriter {
         fn as_fd(&self) -> std::os::fd::BorrowedFd<'_> {
             self.0.as_fd()
         }
@@ -166,11 +166,11 @@ mod tests {
     #[test]
     fn line_behind_a_torn_one_begins_anew() {
         let file = tempfile::NamedTempFile::new().expect("a file");
-        let mut out = Short(file.reopen().expect("opens"));
-        let mut lines = Lines::default();
-        assert_eq!(lines.put(&mut out, b"first line\n"), 0);
+        let mut out = ShortWriter(file.reopen().expect("opens"));
+        let mut lines = LineWriter::default();
+        assert_eq!(lines.write_or_drop(&mut out, b"first line\n"), 0);
         out.0.write_all(b"-").expect("space again");
-        assert_eq!(lines.put(&mut out, b"second\n"), 1);
+        assert_eq!(lines.write_or_drop(&mut out, b"second\n"), 1);
         assert_eq!(std::fs::read_to_string(file.path()).expect("reads"), "firs-\nsecond\n");
     }
 }

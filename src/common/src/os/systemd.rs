@@ -20,13 +20,13 @@ use std::{
 
 use tokio::time::interval;
 
-/// How often to request an [`EXTENSION`]. Startup cannot time out while these requests continue.
-const EXTEND_EVERY: Duration = Duration::from_secs(5);
-const EXTENSION: Duration = Duration::from_secs(30);
+/// How often to request an [`TIMEOUT_EXTENSION`]. Startup cannot time out while these requests continue.
+const EXTEND_INTERVAL: Duration = Duration::from_secs(5);
+const TIMEOUT_EXTENSION: Duration = Duration::from_secs(30);
 
 /// Sends newline-separated assignments such as `READY=1`. Send failures are only logged, because the process must keep
 /// running without its service manager.
-pub fn tell(assignments: &str) {
+pub fn notify(assignments: &str) {
     let Some(name) = env::var_os("NOTIFY_SOCKET") else { return };
     let address = match name.as_bytes() {
         [b'@', name @ ..] => SocketAddr::from_abstract_name(name),
@@ -43,18 +43,18 @@ pub fn tell(assignments: &str) {
 }
 
 /// Shows a sentence in `systemctl status`.
-pub fn status(sentence: &str) {
+pub fn set_status(sentence: &str) {
     // A second line would be another assignment.
-    tell(&format!("STATUS={}", sentence.replace('\n', " ")));
+    notify(&format!("STATUS={}", sentence.replace('\n', " ")));
 }
 
 /// Runs a startup step that may take longer than the unit's `TimeoutStartSec`.
-pub async fn take_time<T>(part: impl Future<Output = T>) -> T {
-    let (mut part, mut ticks) = (pin!(part), interval(EXTEND_EVERY));
+pub async fn with_extended_timeout<T>(part: impl Future<Output = T>) -> T {
+    let (mut part, mut ticks) = (pin!(part), interval(EXTEND_INTERVAL));
     loop {
         tokio::select! {
             done = &mut part => return done,
-            _ = ticks.tick() => tell(&format!("EXTEND_TIMEOUT_USEC={}", EXTENSION.as_micros())),
+            _ = ticks.tick() => notify(&format!("EXTEND_TIMEOUT_USEC={}", TIMEOUT_EXTENSION.as_micros())),
         }
     }
 }

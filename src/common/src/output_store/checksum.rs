@@ -15,13 +15,13 @@ use std::{
 
 use bytes::Bytes;
 
-use super::layout::{Seal, Segment};
+use super::layout::{Segment, SegmentSeal};
 
 const CHUNK_BYTES: u64 = 64 << 10;
 const CACHED_SEGMENTS_MAX: usize = 4096;
 
 #[derive(Debug, Default)]
-pub struct Verifier {
+pub struct SegmentVerifier {
     cache: Mutex<HashMap<PathBuf, Verification>>,
 }
 
@@ -33,7 +33,7 @@ struct Verification {
     chunks: Option<Arc<[u32]>>,
 }
 
-impl Verifier {
+impl SegmentVerifier {
     /// Whether the segment is known to be corrupt. Does not read the file.
     pub fn is_corrupt(&self, segment: &Segment) -> bool {
         let Some(seal) = segment.name.seal else { return false };
@@ -51,21 +51,21 @@ impl Verifier {
         let Some(chunks) = self.chunks(segment, seal)? else { return Ok(None) };
         let first = start / CHUNK_BYTES;
         let (from, to) = (first * CHUNK_BYTES, (start + length).next_multiple_of(CHUNK_BYTES).min(seal.bytes));
-        let bytes = read_at(&segment.path, from, to - from).inspect_err(|_| self.forget(segment))?;
+        let bytes = read_at(&segment.path, from, to - from).inspect_err(|_| self.invalidate(segment))?;
         let mut pairs = bytes.chunks(CHUNK_BYTES as usize).zip(&chunks[first as usize..]);
         if !pairs.all(|(chunk, crc)| crc32c::crc32c(chunk) == *crc) {
-            self.remember(segment, None);
+            self.cache_result(segment, None);
             return Ok(None);
         }
         let skipped = (start - from) as usize;
         Ok(Some(bytes.slice(skipped..skipped + length as usize)))
     }
 
-    pub fn forget(&self, segment: &Segment) {
+    pub fn invalidate(&self, segment: &Segment) {
         self.cache().remove(&segment.path);
     }
 
-    fn chunks(&self, segment: &Segment, seal: Seal) -> io::Result<Option<Arc<[u32]>>> {
+    fn chunks(&self, segment: &Segment, seal: SegmentSeal) -> io::Result<Option<Arc<[u32]>>> {
         if let Some(cached) = self.cached(segment) {
             return Ok(cached.chunks);
         }
@@ -74,7 +74,7 @@ impl Verifier {
             let (crc, of_chunks) = checksums(&segment.path, seal.bytes)?;
             chunks = (crc == seal.crc).then(|| Arc::from(of_chunks));
         }
-        self.remember(segment, chunks.clone());
+        self.cache_result(segment, chunks.clone());
         Ok(chunks)
     }
 
@@ -82,7 +82,7 @@ impl Verifier {
         self.cache().get(&segment.path).filter(|cached| cached.changed == segment.changed).cloned()
     }
 
-    fn remember(&self, segment: &Segment, chunks: Option<Arc<[u32]>>) {
+    fn cache_result(&self, segment: &Segment, chunks: Option<Arc<[u32]>>) {
         if chunks.is_none() {
             tracing::warn!(file = %segment.path.display(), "output file is corrupt and is treated as missing");
         }

@@ -1,7 +1,7 @@
 //! Frees space by deleting the oldest output.
 //!
-//! Free space comes from [`disk_room`], which counts blocks and inodes. The queue uses the same measure, and has the
-//! lowest threshold. On a large disk:
+//! Free space comes from [`usable_disk_space`], which counts blocks and inodes. The queue uses the same measure, and
+//! has the lowest threshold. On a large disk:
 //!
 //! | free space | effect |
 //! |---|---|
@@ -11,11 +11,11 @@
 
 use std::{io, sync::atomic::Ordering, time::Duration};
 
-use crate::os::disk::{DiskSpace, disk_room, disk_space};
+use crate::os::disk::{DiskSpace, disk_space, usable_disk_space};
 
 use super::{
-    Capacity, Outputs, Run,
-    index::{AgeKey, Usage},
+    AttemptId, OutputStore, ReplicaCapacity,
+    index::{AgeKey, DiskUsage},
     layout::BLOCK_BYTES,
     store::lock,
 };
@@ -30,34 +30,34 @@ const FAILURES_MAX: usize = 16;
 
 /// Output that was deleted because of its age or to free space.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Evicted {
+pub struct EvictionStats {
     pub runs: usize,
     pub bytes: u64,
 }
 
 /// The position of one eviction. It moves past runs that cannot be deleted.
 #[derive(Default)]
-struct Cursor {
+struct EvictionCursor {
     after: Option<AgeKey>,
     errors: Vec<io::Error>,
 }
 
-impl Outputs {
+impl OutputStore {
     /// Evicts output that is too old, exceeds the size limit, or uses space that the queue needs. `now_ms` is the wall
     /// clock. Continues after an error, and returns the first one.
     pub fn enforce_limits(&self, now_ms: u64) -> io::Result<()> {
         let limit = self.size_limit();
         let grace = if self.limits.all_bytes.is_some() { Duration::ZERO } else { DEFAULT_LIMIT_GRACE };
-        let short_disk = self.disk().filter(|disk| disk.free < floor(*disk));
-        let mut deficit = short_disk.map_or(0, |disk| reserve(disk) - disk.free);
-        let mut cursor = Cursor::default();
+        let short_disk = self.measure_disk().filter(|disk| disk.free < floor_bytes(*disk));
+        let mut deficit = short_disk.map_or(0, |disk| reserve_bytes(disk) - disk.free);
+        let mut cursor = EvictionCursor::default();
         loop {
             // Locked per run, so that writes continue during a long eviction.
             let writers = self.write_lock();
             let Some((run, usage)) = self.next_victim(&cursor) else { break };
             let age = Duration::from_millis(now_ms.saturating_sub(usage.written_ms));
-            let is_short = deficit > 0 && self.disk().is_some_and(|disk| disk.free < reserve(disk));
-            let is_over_limit = self.bytes() > limit && age >= grace;
+            let is_short = deficit > 0 && self.measure_disk().is_some_and(|disk| disk.free < reserve_bytes(disk));
+            let is_over_limit = self.disk_bytes() > limit && age >= grace;
             if !is_short && !is_over_limit && age <= self.limits.age {
                 break;
             }
@@ -69,29 +69,29 @@ impl Outputs {
     }
 
     /// Returns what was evicted since the last call.
-    pub fn take_evicted(&self) -> Evicted {
+    pub fn take_evicted(&self) -> EvictionStats {
         std::mem::take(&mut *lock(&self.evicted))
     }
 
     /// Evicts output until a write of `bytes` fits, or fails with [`io::ErrorKind::StorageFull`]. The caller holds the
     /// write lock.
-    pub(super) fn make_room(&self, bytes: u64) -> io::Result<()> {
+    pub(super) fn evict_for_write(&self, bytes: u64) -> io::Result<()> {
         // The write may create a directory and start a block.
         let needed = bytes + 2 * BLOCK_BYTES;
-        let mut cursor = Cursor::default();
-        while let Some(limit) = self.limits.all_bytes.filter(|limit| self.bytes() + needed > *limit) {
+        let mut cursor = EvictionCursor::default();
+        while let Some(limit) = self.limits.all_bytes.filter(|limit| self.disk_bytes() + needed > *limit) {
             let Some((run, usage)) = self.next_victim(&cursor) else {
                 let error = format!("running commands use all {} MB that output.node_mb allows", limit >> 20);
                 return Err(io::Error::new(io::ErrorKind::StorageFull, error));
             };
             self.evict(run, usage, &mut cursor);
         }
-        while let Some(disk) = self.disk() {
+        while let Some(disk) = self.measure_disk() {
             if let Some(credit) = admit(disk, needed, self.credit.load(Ordering::Relaxed)) {
                 self.credit.store(credit, Ordering::Relaxed);
                 break;
             }
-            let Some((run, usage)) = self.next_victim(&cursor) else { return Err(no_space(disk)) };
+            let Some((run, usage)) = self.next_victim(&cursor) else { return Err(no_space_error(disk)) };
             let freed = self.evict(run, usage, &mut cursor);
             self.credit.fetch_add(freed, Ordering::Relaxed);
         }
@@ -99,13 +99,13 @@ impl Outputs {
     }
 
     /// Whether a second copy of `run` fits if only output that is older than the copy is evicted.
-    pub fn has_room_for(&self, run: Run, copy: Usage, now_ms: u64) -> bool {
+    pub fn has_space_for(&self, run: AttemptId, copy: DiskUsage, now_ms: u64) -> bool {
         let bytes = copy.disk_bytes.max(copy.length);
         // Each piece requests slightly more than its length from `make_room`.
         let needed = bytes.saturating_add(bytes / 16 + 2 * BLOCK_BYTES);
         let already_stored = self.index().usage_of(run.job).get(&run.lease).map_or(0, |usage| usage.disk_bytes);
         let mut room = self.capacity(now_ms).free_bytes.saturating_add(already_stored);
-        let mut cursor = Cursor::default();
+        let mut cursor = EvictionCursor::default();
         while room < needed {
             let older = self.next_victim(&cursor).filter(|(_, usage)| usage.written_ms < copy.written_ms);
             let Some((victim, usage)) = older else { return false };
@@ -118,27 +118,28 @@ impl Outputs {
     }
 
     /// What this store can accept as second copies.
-    pub(super) fn capacity(&self, now_ms: u64) -> Capacity {
+    pub(super) fn capacity(&self, now_ms: u64) -> ReplicaCapacity {
         if self.limits.stream_bytes == 0 {
-            return Capacity::default();
+            return ReplicaCapacity::default();
         }
         // The margins keep a copy from being evicted and sent again whenever usage fluctuates.
-        let below_limit = (self.size_limit() / 10 * 9).saturating_sub(self.bytes());
-        let on_disk = self.disk().map_or(u64::MAX, |disk| disk.free.saturating_sub(reserve(disk) / 8 * 9));
+        let below_limit = (self.size_limit() / 10 * 9).saturating_sub(self.disk_bytes());
+        let on_disk =
+            self.measure_disk().map_or(u64::MAX, |disk| disk.free.saturating_sub(reserve_bytes(disk) / 8 * 9));
         let oldest_ms = self.index().oldest(None).map(|(_, usage)| usage.written_ms);
-        Capacity {
+        ReplicaCapacity {
             free_bytes: below_limit.min(on_disk),
             oldest_ms,
             expired_ms: now_ms.saturating_sub(u64::try_from(self.limits.age.as_millis()).unwrap_or(u64::MAX)),
         }
     }
 
-    fn next_victim(&self, cursor: &Cursor) -> Option<(Run, Usage)> {
+    fn next_victim(&self, cursor: &EvictionCursor) -> Option<(AttemptId, DiskUsage)> {
         if cursor.errors.len() >= FAILURES_MAX { None } else { self.index().oldest(cursor.after) }
     }
 
     /// Returns the freed bytes.
-    fn evict(&self, run: Run, usage: Usage, cursor: &mut Cursor) -> u64 {
+    fn evict(&self, run: AttemptId, usage: DiskUsage, cursor: &mut EvictionCursor) -> u64 {
         cursor.after = Some((usage.written_ms, run));
         if let Err(error) = self.delete_files(run) {
             cursor.errors.push(error);
@@ -157,8 +158,8 @@ impl Outputs {
     }
 
     /// Measures the closest existing directory. Returns `None` if the file system reports no size.
-    fn disk(&self) -> Option<DiskSpace> {
-        self.root().ancestors().find_map(|path| disk_room(path).ok()).filter(|disk| disk.total > 0)
+    fn measure_disk(&self) -> Option<DiskSpace> {
+        self.root().ancestors().find_map(|path| usable_disk_space(path).ok()).filter(|disk| disk.total > 0)
     }
 }
 
@@ -167,24 +168,24 @@ impl Outputs {
 /// Between the floor and the reserve, a write may use as much space as earlier writes have evicted. Requiring the full
 /// reserve would evict everything on file systems such as Btrfs and ZFS, which report freed space only seconds later.
 fn admit(disk: DiskSpace, needed: u64, credit: u64) -> Option<u64> {
-    if disk.free >= reserve(disk) + needed {
+    if disk.free >= reserve_bytes(disk) + needed {
         return Some(0);
     }
-    credit.checked_sub(needed).filter(|_| disk.free >= floor(disk) + needed)
+    credit.checked_sub(needed).filter(|_| disk.free >= floor_bytes(disk) + needed)
 }
 
-fn reserve(disk: DiskSpace) -> u64 {
+fn reserve_bytes(disk: DiskSpace) -> u64 {
     (disk.total / 4).clamp(RESERVE_BYTES_MIN, RESERVE_BYTES_MAX).min(disk.total / 3 * 2)
 }
 
-fn floor(disk: DiskSpace) -> u64 {
-    reserve(disk) / 4 * 3
+fn floor_bytes(disk: DiskSpace) -> u64 {
+    reserve_bytes(disk) / 4 * 3
 }
 
-fn no_space(disk: DiskSpace) -> io::Error {
+fn no_space_error(disk: DiskSpace) -> io::Error {
     let cause = match disk.files_left {
         Some(inodes) => format!("the disk has only {inodes} free inodes"),
-        None => format!("the disk has less than {} MB free", reserve(disk) >> 20),
+        None => format!("the disk has less than {} MB free", reserve_bytes(disk) >> 20),
     };
     io::Error::new(io::ErrorKind::StorageFull, cause)
 }
@@ -200,7 +201,7 @@ mod tests {
     #[test]
     fn floor_on_any_disk_is_above_the_threshold_of_the_queue() {
         for (total_mb, queue_mb) in [(100, 48), (200, 48), (400, 50), (1024, 128), (4096, 512), (100_000, 512)] {
-            assert!(floor(disk(total_mb, 0)) > queue_mb << 20, "{total_mb} MB");
+            assert!(floor_bytes(disk(total_mb, 0)) > queue_mb << 20, "{total_mb} MB");
         }
     }
 

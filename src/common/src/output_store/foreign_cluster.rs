@@ -7,14 +7,14 @@ use std::{
     path::PathBuf,
 };
 
-use super::{Outputs, layout};
+use super::{OutputStore, layout};
 
-impl Outputs {
+impl OutputStore {
     /// Moves all output into a subdirectory, and returns its path. This is for a node that belongs to no cluster yet,
     /// because the next cluster reuses the same job IDs. The files are not deleted, because they may belong to a
     /// cluster that is about to be restored.
-    pub fn put_away(&self) -> io::Result<Option<PathBuf>> {
-        let groups = layout::groups(self.root())?;
+    pub fn move_aside(&self) -> io::Result<Option<PathBuf>> {
+        let groups = layout::list_group_dirs(self.root())?;
         if groups.is_empty() {
             return Ok(None);
         }
@@ -35,26 +35,26 @@ mod tests {
     use tempfile::TempDir;
 
     use super::*;
-    use crate::output_store::{Limits, Run, Stream};
+    use crate::output_store::{AttemptId, OutputLimits, Stream};
 
     #[test]
     fn what_another_cluster_left_is_put_away_and_can_come_back() {
         let directory = TempDir::new().expect("a directory");
-        let outputs = Outputs::new(directory.path().join("output"), Limits::default());
-        assert_eq!(outputs.put_away().expect("nothing to do"), None);
-        let run = Run { job: JobId(1), lease: LeaseId(1) };
+        let outputs = OutputStore::new(directory.path().join("output"), OutputLimits::default());
+        assert_eq!(outputs.move_aside().expect("nothing to do"), None);
+        let run = AttemptId { job: JobId(1), lease: LeaseId(1) };
         let text = || outputs.read(run, Stream::Stdout, 0, 100).expect("readable").map(|piece| piece.bytes);
         for (number, written) in ["the first", "second"].into_iter().enumerate() {
             outputs.put(run, Stream::Stdout, 0, written.as_bytes()).expect("kept");
             assert_eq!(text().as_deref(), Some(written.as_bytes()));
-            outputs.end(run);
+            outputs.close_attempt(run);
             let place = outputs.root().join(format!("earlier-{}", number + 1));
-            assert_eq!(outputs.put_away().expect("moved"), Some(place));
-            assert_eq!((text(), outputs.runs()), (None, Vec::new()));
+            assert_eq!(outputs.move_aside().expect("moved"), Some(place));
+            assert_eq!((text(), outputs.attempts()), (None, Vec::new()));
         }
         fs::rename(outputs.root().join("earlier-1/0"), outputs.root().join("0")).expect("moved back");
         assert_eq!(text().as_deref(), Some(&b"the first"[..]));
         outputs.scan(0).expect("readable");
-        assert_eq!(outputs.unreplicated(), 1, "nobody has a copy now");
+        assert_eq!(outputs.unreplicated_count(), 1, "nobody has a copy now");
     }
 }

@@ -9,14 +9,14 @@ use std::{
 use raftq_types::ids::{JobId, LeaseId};
 use serde::{Deserialize, Serialize};
 
-use super::Run;
+use super::AttemptId;
 
 /// How long a comparison with the other members stays valid for a run that is being uploaded.
 const COMPARISON_LIFETIME: Duration = Duration::from_secs(2);
 
 /// The size and age of a segment, or of all segments of a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash, Serialize, Deserialize)]
-pub struct Usage {
+pub struct DiskUsage {
     /// The allocated blocks, in bytes.
     pub disk_bytes: u64,
     pub length: u64,
@@ -26,21 +26,21 @@ pub struct Usage {
 
 /// A closed run whose second copy needs to be verified or created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct DueRun {
-    pub run: Run,
-    pub usage: Usage,
+pub struct DueAttempt {
+    pub run: AttemptId,
+    pub usage: DiskUsage,
     /// The member that had a copy at the last check.
     pub holder: Option<u64>,
 }
 
 /// Orders runs from oldest to newest.
-pub type AgeKey = (u64, Run);
+pub type AgeKey = (u64, AttemptId);
 
 #[derive(Debug, Default)]
-pub struct Index {
-    entries: BTreeMap<Run, Entry>,
+pub struct OutputIndex {
+    entries: BTreeMap<AttemptId, IndexEntry>,
     /// Runs that can still grow. They are neither evicted nor replicated.
-    open: BTreeMap<Run, Activity>,
+    open: BTreeMap<AttemptId, OpenAttempt>,
     by_age: BTreeSet<AgeKey>,
     due: BTreeSet<AgeKey>,
     /// Jobs with new output since [`Self::take_changed`].
@@ -51,15 +51,15 @@ pub struct Index {
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Entry {
-    usage: Usage,
+struct IndexEntry {
+    usage: DiskUsage,
     holder: Option<u64>,
     /// A hash of the file metadata at the time when all checksums last matched.
     fingerprint: Option<u64>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Activity {
+struct OpenAttempt {
     written_at: Instant,
     /// The command runs on this machine.
     is_local: bool,
@@ -67,24 +67,24 @@ struct Activity {
     compared_at: Option<Instant>,
 }
 
-impl Entry {
+impl IndexEntry {
     fn is_unreplicated(&self) -> bool {
         self.holder.is_none() && self.usage.length > 0
     }
 }
 
 /// Stored files.
-impl Index {
+impl OutputIndex {
     pub fn disk_bytes(&self) -> u64 {
         self.disk_bytes
     }
 
-    pub fn run_count(&self) -> usize {
+    pub fn attempt_count(&self) -> usize {
         self.entries.len()
     }
 
     /// Each run with files, and whether it is open.
-    pub fn runs(&self) -> Vec<(Run, bool)> {
+    pub fn attempts(&self) -> Vec<(AttemptId, bool)> {
         self.entries.keys().map(|run| (*run, self.is_open(*run))).collect()
     }
 
@@ -92,23 +92,24 @@ impl Index {
         self.entries.keys().map(|run| run.job).collect()
     }
 
-    pub fn usage_of(&self, job: JobId) -> BTreeMap<LeaseId, Usage> {
-        let runs = self.entries.range(Run { job, lease: LeaseId(0) }..=Run { job, lease: LeaseId(u64::MAX) });
+    pub fn usage_of(&self, job: JobId) -> BTreeMap<LeaseId, DiskUsage> {
+        let runs =
+            self.entries.range(AttemptId { job, lease: LeaseId(0) }..=AttemptId { job, lease: LeaseId(u64::MAX) });
         runs.map(|(run, entry)| (run.lease, entry.usage)).collect()
     }
 
     /// Replaces the entries of a job with the result of a listing.
-    pub fn set_usage(&mut self, job: JobId, attempts: &BTreeMap<LeaseId, Usage>) {
+    pub fn set_usage(&mut self, job: JobId, attempts: &BTreeMap<LeaseId, DiskUsage>) {
         for lease in self.usage_of(job).into_keys().filter(|lease| !attempts.contains_key(lease)) {
-            self.remove(Run { job, lease });
+            self.remove(AttemptId { job, lease });
         }
         for (&lease, &usage) in attempts {
-            let run = Run { job, lease };
+            let run = AttemptId { job, lease };
             let (entry, is_due) = self.remove(run).unwrap_or_default();
             if entry.usage.length == usage.length {
-                self.insert(run, Entry { usage, ..entry }, is_due);
+                self.insert(run, IndexEntry { usage, ..entry }, is_due);
             } else {
-                self.insert(run, Entry { usage, ..Entry::default() }, true);
+                self.insert(run, IndexEntry { usage, ..IndexEntry::default() }, true);
                 self.changed.insert(job);
             }
         }
@@ -118,7 +119,7 @@ impl Index {
     }
 
     /// Accounts for a write that changed the size of a stream from `before` to `after`.
-    pub fn resize(&mut self, run: Run, before: u64, after: u64) {
+    pub fn resize(&mut self, run: AttemptId, before: u64, after: u64) {
         if before != after {
             let (mut entry, is_due) = self.remove(run).unwrap_or_default();
             entry.usage.disk_bytes = (entry.usage.disk_bytes + after).saturating_sub(before);
@@ -127,7 +128,7 @@ impl Index {
     }
 
     /// The oldest closed run that is newer than `after`.
-    pub fn oldest(&self, after: Option<AgeKey>) -> Option<(Run, Usage)> {
+    pub fn oldest(&self, after: Option<AgeKey>) -> Option<(AttemptId, DiskUsage)> {
         let start = after.map_or(Bound::Unbounded, Bound::Excluded);
         let (_, run) = self.by_age.range((start, Bound::Unbounded)).find(|(_, run)| !self.is_open(*run))?;
         Some((*run, self.entries.get(run)?.usage))
@@ -142,7 +143,7 @@ impl Index {
     }
 
     /// Returns the entry, and whether it was due for a check.
-    fn remove(&mut self, run: Run) -> Option<(Entry, bool)> {
+    fn remove(&mut self, run: AttemptId) -> Option<(IndexEntry, bool)> {
         let entry = self.entries.remove(&run)?;
         let key = (entry.usage.written_ms, run);
         self.by_age.remove(&key);
@@ -151,7 +152,7 @@ impl Index {
         Some((entry, self.due.remove(&key)))
     }
 
-    fn insert(&mut self, run: Run, entry: Entry, is_due: bool) {
+    fn insert(&mut self, run: AttemptId, entry: IndexEntry, is_due: bool) {
         let key = (entry.usage.written_ms, run);
         self.by_age.insert(key);
         if is_due {
@@ -164,23 +165,23 @@ impl Index {
 }
 
 /// Open runs.
-impl Index {
-    pub fn is_open(&self, run: Run) -> bool {
+impl OutputIndex {
+    pub fn is_open(&self, run: AttemptId) -> bool {
         self.open.contains_key(&run)
     }
 
-    pub fn open(&mut self, run: Run) {
-        self.open.entry(run).or_insert(Activity { written_at: Instant::now(), is_local: false, compared_at: None });
+    pub fn open(&mut self, run: AttemptId) {
+        self.open.entry(run).or_insert(OpenAttempt { written_at: Instant::now(), is_local: false, compared_at: None });
     }
 
     /// Records that a piece was accepted. Rejected pieces must not count, or their retries would keep the run open.
-    pub fn touch(&mut self, run: Run) {
+    pub fn touch(&mut self, run: AttemptId) {
         if let Some(activity) = self.open.get_mut(&run) {
             activity.written_at = Instant::now();
         }
     }
 
-    pub fn close(&mut self, run: Run) {
+    pub fn close(&mut self, run: AttemptId) {
         self.open.remove(&run);
         if self.entries.contains_key(&run) {
             self.changed.insert(run.job);
@@ -188,55 +189,55 @@ impl Index {
     }
 
     /// Each open run, and the time since its last write.
-    pub fn open_runs(&self) -> Vec<(Run, Duration)> {
+    pub fn open_attempts(&self) -> Vec<(AttemptId, Duration)> {
         self.open.iter().map(|(run, activity)| (*run, activity.written_at.elapsed())).collect()
     }
 
-    pub fn mark_local(&mut self, run: Run) {
+    pub fn mark_local(&mut self, run: AttemptId) {
         if let Some(activity) = self.open.get_mut(&run) {
             activity.is_local = true;
         }
     }
 
-    pub fn mark_compared(&mut self, run: Run) {
+    pub fn mark_compared(&mut self, run: AttemptId) {
         if let Some(activity) = self.open.get_mut(&run) {
             activity.compared_at = Some(Instant::now());
         }
     }
 
-    pub fn is_local(&self, run: Run) -> bool {
+    pub fn is_local(&self, run: AttemptId) -> bool {
         self.open.get(&run).is_some_and(|activity| activity.is_local)
     }
 
-    pub fn was_just_compared(&self, run: Run) -> bool {
+    pub fn was_just_compared(&self, run: AttemptId) -> bool {
         let compared_at = self.open.get(&run).and_then(|activity| activity.compared_at);
         compared_at.is_some_and(|at| at.elapsed() < COMPARISON_LIFETIME)
     }
 }
 
 /// Second copies.
-impl Index {
+impl OutputIndex {
     /// The number of closed runs without a verified second copy.
-    pub fn unreplicated(&self) -> usize {
+    pub fn unreplicated_count(&self) -> usize {
         let open = self.open.keys().filter_map(|run| self.entries.get(run));
         self.unreplicated - open.filter(|entry| entry.is_unreplicated()).count()
     }
 
     /// The closed runs that need a check, newest first.
-    pub fn due(&self) -> impl Iterator<Item = DueRun> {
+    pub fn due(&self) -> impl Iterator<Item = DueAttempt> {
         let closed = self.due.iter().rev().map(|(_, run)| *run).filter(move |run| !self.is_open(*run));
         closed.filter_map(move |run| {
             let entry = self.entries.get(&run)?;
-            Some(DueRun { run, usage: entry.usage, holder: entry.holder })
+            Some(DueAttempt { run, usage: entry.usage, holder: entry.holder })
         })
     }
 
     /// Records the result of a check. Returns false, and leaves the run due, if its length has changed since the check.
-    pub fn record_holder(&mut self, checked: &DueRun, holder: Option<u64>) -> bool {
+    pub fn record_holder(&mut self, checked: &DueAttempt, holder: Option<u64>) -> bool {
         let Some((entry, is_due)) = self.remove(checked.run) else { return true };
         let is_current = entry.usage.length == checked.usage.length;
         if is_current {
-            self.insert(checked.run, Entry { holder, ..entry }, false);
+            self.insert(checked.run, IndexEntry { holder, ..entry }, false);
         } else {
             self.insert(checked.run, entry, is_due);
         }
@@ -260,17 +261,17 @@ impl Index {
     }
 
     /// Schedules a check, which repairs the run.
-    pub fn mark_corrupt(&mut self, run: Run) {
+    pub fn mark_corrupt(&mut self, run: AttemptId) {
         if let Some((entry, _)) = self.remove(run) {
-            self.insert(run, Entry { fingerprint: None, ..entry }, true);
+            self.insert(run, IndexEntry { fingerprint: None, ..entry }, true);
         }
     }
 
-    pub fn fingerprint(&self, run: Run) -> Option<u64> {
+    pub fn fingerprint(&self, run: AttemptId) -> Option<u64> {
         self.entries.get(&run)?.fingerprint
     }
 
-    pub fn set_fingerprint(&mut self, run: Run, fingerprint: u64) {
+    pub fn set_fingerprint(&mut self, run: AttemptId, fingerprint: u64) {
         if let Some(entry) = self.entries.get_mut(&run) {
             entry.fingerprint = Some(fingerprint);
         }

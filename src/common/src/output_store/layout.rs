@@ -11,7 +11,7 @@ use std::{
 use nix::sys::{stat::futimens, time::TimeSpec};
 use raftq_types::ids::{JobId, LeaseId};
 
-use super::{Stream, index::Usage};
+use super::{Stream, index::DiskUsage};
 
 /// The block size for estimates. Scans use the blocks that the file system reports.
 pub const BLOCK_BYTES: u64 = 4096;
@@ -23,7 +23,7 @@ const STAT_BLOCK_BYTES: u64 = 512;
 /// The length and checksum of a closed segment. They are part of the file name, so they cost no inode and survive any
 /// tool that copies files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Seal {
+pub struct SegmentSeal {
     pub bytes: u64,
     pub crc: u32,
 }
@@ -33,7 +33,7 @@ pub struct SegmentName {
     pub lease: LeaseId,
     pub stream: Stream,
     pub offset: u64,
-    pub seal: Option<Seal>,
+    pub seal: Option<SegmentSeal>,
 }
 
 /// A segment file at the time of a listing.
@@ -41,14 +41,14 @@ pub struct SegmentName {
 pub struct Segment {
     pub name: SegmentName,
     pub path: PathBuf,
-    pub usage: Usage,
+    pub usage: DiskUsage,
     /// The inode change time in seconds and nanoseconds, which reveals that something modified the file.
     pub changed: (i64, i64),
 }
 
 /// The files in one job's directory.
 #[derive(Debug, Default)]
-pub struct Listing {
+pub struct JobDirListing {
     /// Sorted by offset.
     pub segments: Vec<Segment>,
     /// `LEASE.copy.MEMBER` files, in which older versions recorded second copies.
@@ -59,7 +59,7 @@ impl SegmentName {
     pub fn path_in(&self, directory: &Path) -> PathBuf {
         let name = format!("{}.{}.{}", self.lease, self.stream.name(), self.offset);
         match self.seal {
-            Some(Seal { bytes, crc }) => directory.join(format!("{name}.{bytes}-{crc:08x}")),
+            Some(SegmentSeal { bytes, crc }) => directory.join(format!("{name}.{bytes}-{crc:08x}")),
             None => directory.join(name),
         }
     }
@@ -73,7 +73,7 @@ impl SegmentName {
         let seal = match parts.next() {
             Some(seal) => {
                 let (bytes, crc) = seal.split_once('-')?;
-                Some(Seal { bytes: bytes.parse().ok()?, crc: u32::from_str_radix(crc, 16).ok()? })
+                Some(SegmentSeal { bytes: bytes.parse().ok()?, crc: u32::from_str_radix(crc, 16).ok()? })
             }
             None => None,
         };
@@ -87,7 +87,7 @@ impl Segment {
     }
 
     fn new(name: SegmentName, path: PathBuf, metadata: &fs::Metadata) -> Self {
-        let usage = Usage {
+        let usage = DiskUsage {
             disk_bytes: metadata.blocks() * STAT_BLOCK_BYTES,
             length: metadata.len(),
             written_ms: milliseconds(metadata.mtime(), metadata.mtime_nsec()),
@@ -96,10 +96,10 @@ impl Segment {
     }
 }
 
-impl Listing {
+impl JobDirListing {
     /// The usage of each attempt. The blocks of the directory count toward the first one.
-    pub fn usage(&self, directory: &Path) -> BTreeMap<LeaseId, Usage> {
-        let mut attempts = BTreeMap::<LeaseId, Usage>::new();
+    pub fn usage(&self, directory: &Path) -> BTreeMap<LeaseId, DiskUsage> {
+        let mut attempts = BTreeMap::<LeaseId, DiskUsage>::new();
         for segment in &self.segments {
             let usage = attempts.entry(segment.name.lease).or_default();
             usage.disk_bytes += segment.usage.disk_bytes;
@@ -118,9 +118,9 @@ pub fn job_directory(root: &Path, job: JobId) -> PathBuf {
 }
 
 /// Lists the segments that `is_wanted` selects. Unknown files are ignored, and a missing directory is empty.
-pub fn list(directory: &Path, is_wanted: impl Fn(&SegmentName) -> bool) -> io::Result<Listing> {
+pub fn list(directory: &Path, is_wanted: impl Fn(&SegmentName) -> bool) -> io::Result<JobDirListing> {
     'listing: loop {
-        let mut listing = Listing::default();
+        let mut listing = JobDirListing::default();
         for entry in entries(directory)? {
             let file_name = entry.file_name();
             let Some(file_name) = file_name.to_str() else { continue };
@@ -144,13 +144,13 @@ pub fn list(directory: &Path, is_wanted: impl Fn(&SegmentName) -> bool) -> io::R
 }
 
 /// The directories that contain job directories.
-pub fn groups(root: &Path) -> io::Result<Vec<fs::DirEntry>> {
+pub fn list_group_dirs(root: &Path) -> io::Result<Vec<fs::DirEntry>> {
     let mut groups = entries(root)?;
     groups.retain(|group| number(group).is_some());
     Ok(groups)
 }
 
-pub fn jobs(group: &Path) -> io::Result<Vec<JobId>> {
+pub fn list_jobs(group: &Path) -> io::Result<Vec<JobId>> {
     Ok(entries(group)?.iter().filter_map(number).map(JobId).collect())
 }
 
@@ -168,7 +168,7 @@ pub fn changed_ms(path: &Path) -> Option<u64> {
 }
 
 /// Sets the modification time, which decides the order of eviction.
-pub fn set_written(path: &Path, written_ms: u64) -> io::Result<()> {
+pub fn set_modified_time(path: &Path, written_ms: u64) -> io::Result<()> {
     let at = TimeSpec::from(Duration::from_millis(written_ms));
     Ok(futimens(fs::File::open(path)?, &TimeSpec::UTIME_OMIT, &at)?)
 }

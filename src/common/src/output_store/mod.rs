@@ -38,17 +38,17 @@ use bytes::Bytes;
 use raftq_types::ids::{JobId, LeaseId};
 use serde::{Deserialize, Serialize};
 
-pub use eviction::Evicted;
-pub use index::{DueRun, Usage};
+pub use eviction::EvictionStats;
+pub use index::{DiskUsage, DueAttempt};
 pub use repair::CorruptSegment;
-pub use replicas::{Capacity, Holding, Inventory, StreamHolding};
-pub use store::{Limits, NotKept, Outputs};
-pub use threads::Lane;
-pub use upload::{Origin, Parcel};
+pub use replicas::{AttemptInventory, Inventory, ReplicaCapacity, StreamInventory};
+pub use store::{OutputLimits, OutputStore, StoreError};
+pub use threads::IoClass;
+pub use upload::{ChunkOrigin, UploadChunk};
 
 /// One attempt at an op. Leases are never reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-pub struct Run {
+pub struct AttemptId {
     pub job: JobId,
     pub lease: LeaseId,
 }
@@ -72,7 +72,7 @@ impl Stream {
 
 /// The stored part of a stream, starting at some offset.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Piece {
+pub struct OutputChunk {
     /// The offset of `bytes`: the requested offset, or a later offset if there is a gap.
     pub begins: u64,
     /// The data, up to the requested length.

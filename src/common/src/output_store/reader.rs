@@ -5,7 +5,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use super::{Outputs, Piece, Run, Stream, layout::Segment};
+use super::{AttemptId, OutputChunk, OutputStore, Stream, layout::Segment};
 
 /// How long a lookup verifies the segments that its caller is about to read. A response can then announce the right
 /// length. The budget keeps lookups fast on a slow disk, and reads verify their bytes in any case.
@@ -13,38 +13,38 @@ const LOOKAHEAD_TIME: Duration = Duration::from_millis(200);
 /// Verifying a larger segment could exceed [`LOOKAHEAD_TIME`] by too much.
 const LOOKAHEAD_SEGMENT_BYTES_MAX: u64 = 16 << 20;
 
-impl Outputs {
+impl OutputStore {
     /// Reads at most `most` bytes of a stream, starting at `from` or at the next stored byte. Returns `None` if nothing
     /// of the stream is here. With `most` of 0, this is a lookup of the stored range.
-    pub fn read(&self, run: Run, stream: Stream, from: u64, most: usize) -> io::Result<Option<Piece>> {
+    pub fn read(&self, run: AttemptId, stream: Stream, from: u64, most: usize) -> io::Result<Option<OutputChunk>> {
         // Checked first, so that a run that is reported as closed has all its bytes in the listing.
         let is_open = self.index().is_open(run);
         loop {
             match self.read_listed(run, stream, from, most as u64) {
                 // A writer renamed or dropped a segment after the listing.
                 Err(error) if error.kind() == io::ErrorKind::NotFound => {}
-                piece => return Ok(piece?.map(|piece| Piece { is_open, ..piece })),
+                piece => return Ok(piece?.map(|piece| OutputChunk { is_open, ..piece })),
             }
         }
     }
 
     /// Records that the command of an open run executes on this machine.
-    pub fn mark_local(&self, run: Run) {
+    pub fn mark_local(&self, run: AttemptId) {
         self.index().mark_local(run);
     }
 
     /// Whether the run is open and its command executes on this machine. No other member can have more of it.
-    pub fn is_local(&self, run: Run) -> bool {
+    pub fn is_local(&self, run: AttemptId) -> bool {
         self.index().is_local(run)
     }
 
     /// Records that no other member has more of an open run.
-    pub fn mark_compared(&self, run: Run) {
+    pub fn mark_compared(&self, run: AttemptId) {
         self.index().mark_compared(run);
     }
 
     /// Whether [`Self::mark_compared`] was called recently. It expires, because a worker can switch to another node.
-    pub fn was_just_compared(&self, run: Run) -> bool {
+    pub fn was_recently_compared(&self, run: AttemptId) -> bool {
         self.index().was_just_compared(run)
     }
 
@@ -52,7 +52,7 @@ impl Outputs {
         segment.usage.length > 0 && !self.verifier.is_corrupt(segment)
     }
 
-    fn read_listed(&self, run: Run, stream: Stream, from: u64, most: u64) -> io::Result<Option<Piece>> {
+    fn read_listed(&self, run: AttemptId, stream: Stream, from: u64, most: u64) -> io::Result<Option<OutputChunk>> {
         let mut segments = self.segments(run)?;
         segments.retain(|segment| segment.name.stream == stream);
         if most == 0 {
@@ -69,7 +69,7 @@ impl Outputs {
             let segment = &segments[next];
             let (start, length) = (piece.begins - segment.name.offset, most.min(segment.end() - piece.begins));
             if let Some(bytes) = self.verifier.read(segment, start, length)? {
-                return Ok(Some(Piece { bytes, ..piece }));
+                return Ok(Some(OutputChunk { bytes, ..piece }));
             }
             self.index().mark_corrupt(run);
             segments.remove(next);
@@ -101,10 +101,10 @@ pub(super) fn ranges(segments: &[Segment]) -> Vec<(u64, u64)> {
 }
 
 /// Describes the stored range at or after `from`, without its bytes.
-fn locate(segments: &[Segment], from: u64) -> Option<Piece> {
+fn locate(segments: &[Segment], from: u64) -> Option<OutputChunk> {
     let ranges = ranges(segments);
     let &(_, end) = ranges.last()?;
     let next = ranges.into_iter().find(|(_, to)| *to > from);
     let (begins, whole_to) = next.map_or((end, end), |(start, to)| (start.max(from), to));
-    Some(Piece { begins, whole_to, end, ..Piece::default() })
+    Some(OutputChunk { begins, whole_to, end, ..OutputChunk::default() })
 }

@@ -5,16 +5,16 @@
 use std::{fs::OpenOptions, io, ops::Range, os::unix::fs::FileExt};
 
 use super::{
-    Outputs, Run, Stream,
+    AttemptId, OutputStore, Stream,
     checksum::checksums,
-    layout::{self, Seal, Segment},
+    layout::{self, Segment, SegmentSeal},
 };
 
 #[derive(Clone, Debug)]
 pub struct CorruptSegment {
-    run: Run,
+    run: AttemptId,
     segment: Segment,
-    seal: Seal,
+    seal: SegmentSeal,
 }
 
 impl CorruptSegment {
@@ -28,9 +28,9 @@ impl CorruptSegment {
     }
 }
 
-impl Outputs {
+impl OutputStore {
     /// The segments of a run that are known to be corrupt.
-    pub fn corrupt_segments(&self, run: Run) -> io::Result<Vec<CorruptSegment>> {
+    pub fn corrupt_segments(&self, run: AttemptId) -> io::Result<Vec<CorruptSegment>> {
         let corrupt = self.segments(run)?.into_iter().filter(|segment| self.verifier.is_corrupt(segment));
         Ok(corrupt.filter_map(|segment| segment.name.seal.map(|seal| CorruptSegment { run, segment, seal })).collect())
     }
@@ -39,7 +39,7 @@ impl Outputs {
     pub fn overwrite(&self, corrupt: &CorruptSegment, offset: u64, bytes: &[u8]) -> io::Result<()> {
         let _writers = self.write_lock();
         if offset + bytes.len() as u64 > corrupt.segment.end() {
-            self.make_room(bytes.len() as u64)?;
+            self.evict_for_write(bytes.len() as u64)?;
         }
         let file = OpenOptions::new().write(true).open(&corrupt.segment.path)?;
         file.write_all_at(bytes, offset - corrupt.segment.name.offset)
@@ -50,10 +50,10 @@ impl Outputs {
         let CorruptSegment { run, segment, seal } = corrupt;
         let writers = self.write_lock();
         OpenOptions::new().write(true).open(&segment.path)?.set_len(seal.bytes)?;
-        layout::set_written(&segment.path, segment.usage.written_ms)?;
+        layout::set_modified_time(&segment.path, segment.usage.written_ms)?;
         self.refresh(run.job)?;
         drop(writers);
-        self.verifier.forget(segment);
+        self.verifier.invalidate(segment);
         Ok(checksums(&segment.path, seal.bytes)?.0 == seal.crc)
     }
 }

@@ -13,7 +13,7 @@ use std::{
 use serde::{Deserialize, Serialize};
 
 use super::{
-    DueRun, Lane, Outputs, Run, Stream, Usage,
+    AttemptId, DiskUsage, DueAttempt, IoClass, OutputStore, Stream,
     layout::{self, Segment},
     reader::ranges,
     store::lock,
@@ -21,7 +21,7 @@ use super::{
 };
 
 /// An inventory covers as many runs as can be verified in this time, and at least one.
-const INVENTORY_TIME: Duration = Duration::from_millis(250);
+const INVENTORY_TIME_LIMIT: Duration = Duration::from_millis(250);
 /// A removal that is retried within this time continues its audit. Starting over might never finish on a large store.
 const AUDIT_LIFETIME: Duration = Duration::from_secs(300);
 /// How long other members are preferred after a copy to one member has failed.
@@ -31,20 +31,20 @@ const FAILURE_LIFETIME: Duration = Duration::from_secs(60);
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Inventory {
     /// One item for each run, in the order of the request. It can be shorter than the request.
-    pub holdings: Vec<Holding>,
-    pub capacity: Capacity,
+    pub holdings: Vec<AttemptInventory>,
+    pub capacity: ReplicaCapacity,
 }
 
 /// The intact parts of one run.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Holding {
-    pub stdout: StreamHolding,
-    pub stderr: StreamHolding,
+pub struct AttemptInventory {
+    pub stdout: StreamInventory,
+    pub stderr: StreamInventory,
     pub has_corrupt_segments: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct StreamHolding {
+pub struct StreamInventory {
     /// The start and end of each contiguous range.
     pub ranges: Vec<(u64, u64)>,
     /// The only gap is the middle that the stream limit dropped.
@@ -53,7 +53,7 @@ pub struct StreamHolding {
 
 /// Which copies a member would retain. Without this, members would resend what the others have just evicted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Capacity {
+pub struct ReplicaCapacity {
     /// What fits without an eviction.
     pub free_bytes: u64,
     /// When the output that would be evicted next was written.
@@ -62,8 +62,8 @@ pub struct Capacity {
     pub expired_ms: u64,
 }
 
-impl Holding {
-    pub fn stream(&self, stream: Stream) -> &StreamHolding {
+impl AttemptInventory {
+    pub fn stream(&self, stream: Stream) -> &StreamInventory {
         match stream {
             Stream::Stdout => &self.stdout,
             Stream::Stderr => &self.stderr,
@@ -80,7 +80,7 @@ impl Holding {
     }
 }
 
-impl StreamHolding {
+impl StreamInventory {
     fn covers(&self, original: &Self) -> bool {
         let end = |holding: &Self| holding.ranges.last().map_or(0, |(_, end)| *end);
         let contains = |(start, end): &(u64, u64)| self.ranges.iter().any(|(from, to)| from <= start && end <= to);
@@ -89,26 +89,26 @@ impl StreamHolding {
     }
 }
 
-impl Capacity {
+impl ReplicaCapacity {
     /// Whether a copy fits without an eviction.
-    pub fn fits(&self, copy: Usage) -> bool {
+    pub fn fits(&self, copy: DiskUsage) -> bool {
         copy.written_ms >= self.expired_ms && copy.disk_bytes.max(copy.length) <= self.free_bytes
     }
 
-    /// Whether the member has output that a copy may replace. [`Outputs::has_room_for`] checks the amount.
-    pub fn has_older_than(&self, copy: Usage) -> bool {
+    /// Whether the member has output that a copy may replace. [`OutputStore::has_space_for`] checks the amount.
+    pub fn has_older_than(&self, copy: DiskUsage) -> bool {
         copy.written_ms >= self.expired_ms && self.oldest_ms.is_some_and(|oldest_ms| oldest_ms < copy.written_ms)
     }
 }
 
-impl Outputs {
+impl OutputStore {
     /// Lists and verifies the files of `runs`. An unreadable run is reported as missing.
-    pub fn inventory(&self, runs: &[Run], now_ms: u64) -> Inventory {
+    pub fn inventory(&self, runs: &[AttemptId], now_ms: u64) -> Inventory {
         let started = Instant::now();
         let mut holdings = Vec::new();
         for &run in runs {
-            holdings.push(self.holding(run).unwrap_or_default());
-            if started.elapsed() > INVENTORY_TIME {
+            holdings.push(self.attempt_inventory(run).unwrap_or_default());
+            if started.elapsed() > INVENTORY_TIME_LIMIT {
                 break;
             }
         }
@@ -116,12 +116,12 @@ impl Outputs {
     }
 
     /// The number of closed runs without a verified second copy.
-    pub fn unreplicated(&self) -> usize {
-        self.index().unreplicated()
+    pub fn unreplicated_count(&self) -> usize {
+        self.index().unreplicated_count()
     }
 
     /// At most `count` runs whose second copy needs a check, newest first.
-    pub fn due_runs(&self, count: usize) -> Vec<DueRun> {
+    pub fn due_attempts(&self, count: usize) -> Vec<DueAttempt> {
         self.index().due().take(count).collect()
     }
 
@@ -131,7 +131,7 @@ impl Outputs {
     }
 
     /// Records which member has a second copy. Returns false if the run has changed since the check and is still due.
-    pub fn record_holder(&self, checked: &DueRun, holder: Option<u64>) -> bool {
+    pub fn record_holder(&self, checked: &DueAttempt, holder: Option<u64>) -> bool {
         self.index().record_holder(checked, holder)
     }
 
@@ -172,7 +172,7 @@ impl Outputs {
             *audit = Some((leaving, Instant::now()));
             return Ok(());
         }
-        let scanning = self.run_blocking(Lane::Background, move |outputs| {
+        let scanning = self.run_blocking(IoClass::Background, move |outputs| {
             let scanned = outputs.scan(now_ms);
             outputs.recheck_all();
             *audit = Some((leaving, Instant::now()));
@@ -189,15 +189,15 @@ impl Outputs {
     }
 
     /// Gives a copy the age of its original, so that it is evicted in the same order.
-    pub fn was_written(&self, run: Run, written_ms: u64) -> io::Result<()> {
+    pub fn set_written_time(&self, run: AttemptId, written_ms: u64) -> io::Result<()> {
         let _writers = self.write_lock();
         for segment in self.segments(run)? {
-            layout::set_written(&segment.path, written_ms)?;
+            layout::set_modified_time(&segment.path, written_ms)?;
         }
         self.refresh(run.job)
     }
 
-    fn holding(&self, run: Run) -> io::Result<Holding> {
+    fn attempt_inventory(&self, run: AttemptId) -> io::Result<AttemptInventory> {
         let mut segments = self.synchronize(run.job)?.segments;
         segments.retain(|segment| segment.name.lease == run.lease);
         // Unchanged files are read once per process. Reading all output at every check would saturate the disk.
@@ -217,15 +217,19 @@ impl Outputs {
         segments.retain(|segment| self.is_usable(segment));
         let (stdout, stderr): (Vec<_>, Vec<_>) =
             segments.into_iter().partition(|segment| segment.name.stream == Stream::Stdout);
-        Ok(Holding { stdout: stream_holding(&stdout), stderr: stream_holding(&stderr), has_corrupt_segments })
+        Ok(AttemptInventory {
+            stdout: stream_inventory(&stdout),
+            stderr: stream_inventory(&stderr),
+            has_corrupt_segments,
+        })
     }
 }
 
-fn stream_holding(segments: &[Segment]) -> StreamHolding {
+fn stream_inventory(segments: &[Segment]) -> StreamInventory {
     let ranges = ranges(segments);
     let is_trimmed = segments.len() >= SEGMENTS_MAX
         && matches!(ranges[..], [(0, _), (resumes, _)] if resumes == segments[SEGMENTS_MAX / 2].name.offset);
-    StreamHolding { ranges, is_trimmed }
+    StreamInventory { ranges, is_trimmed }
 }
 
 fn fingerprint(segments: &[Segment]) -> u64 {

@@ -15,24 +15,25 @@ use std::{
 use raftq_types::ids::JobId;
 
 use super::{
-    Evicted, Run, Stream,
-    checksum::Verifier,
-    index::Index,
+    AttemptId, EvictionStats, Stream,
+    checksum::SegmentVerifier,
+    index::OutputIndex,
     layout::{self, Segment},
-    threads::{Lane, Threads},
-    writer::Writer,
+    threads::{IoClass, IoLimiter},
+    writer::StreamWriter,
 };
 
 /// How long a run drops its pieces after a failed write.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// How long a failure is reported if nothing has been written since.
 const PROBLEM_AGE_MAX: Duration = Duration::from_secs(600);
-/// Limits one call of [`Outputs::tidy`], so that a mass deletion delays neither writes nor eviction.
-pub(super) const TIDY_JOBS_MAX: u64 = 64;
+/// Limits one call of [`OutputStore::clean_up_deleted_jobs`], so that a mass deletion delays neither writes nor
+/// eviction.
+pub(super) const CLEANUP_JOBS_MAX: u64 = 64;
 
 /// How much output is stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Limits {
+pub struct OutputLimits {
     /// The limit for one stream.
     pub stream_bytes: u64,
     /// The limit for all output. `None` means a tenth of the disk, which running commands may exceed.
@@ -41,7 +42,7 @@ pub struct Limits {
     pub age: Duration,
 }
 
-impl Default for Limits {
+impl Default for OutputLimits {
     fn default() -> Self {
         Self { stream_bytes: 64 << 20, all_bytes: None, age: Duration::from_secs(30 * 24 * 3600) }
     }
@@ -49,21 +50,21 @@ impl Default for Limits {
 
 /// The output on this machine. Async code calls the methods that access the disk through [`Self::run_blocking`].
 #[derive(Debug)]
-pub struct Outputs {
+pub struct OutputStore {
     root: PathBuf,
-    pub(super) limits: Limits,
+    pub(super) limits: OutputLimits,
     /// The write lock. Every change to the files holds it, so a space check stays valid until its write, and no
     /// directory is removed while a file is created in it. Readers do not take it.
-    writers: Mutex<HashMap<Run, RunWriter>>,
+    writers: Mutex<HashMap<AttemptId, AttemptWriter>>,
     /// Never held during disk access.
-    index: Mutex<Index>,
-    pub(super) verifier: Verifier,
-    threads: Threads,
+    index: Mutex<OutputIndex>,
+    pub(super) verifier: SegmentVerifier,
+    threads: IoLimiter,
     /// Deleted jobs whose files are still here.
     deleted: Mutex<BTreeSet<JobId>>,
     problem: Mutex<Option<(String, Instant)>>,
     lost_bytes: AtomicU64,
-    pub(super) evicted: Mutex<Evicted>,
+    pub(super) evicted: Mutex<EvictionStats>,
     /// Bytes that writes have evicted and not used yet.
     pub(super) credit: AtomicU64,
     pub(super) is_scanned: AtomicBool,
@@ -78,15 +79,15 @@ pub struct Outputs {
 /// Why a piece was not stored.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{error}")]
-pub struct NotKept {
+pub struct StoreError {
     pub error: String,
     /// The previous piece was stored.
     pub is_news: bool,
 }
 
 #[derive(Debug, Default)]
-pub(super) struct RunWriter {
-    streams: [Option<Writer>; 2],
+pub(super) struct AttemptWriter {
+    streams: [Option<StreamWriter>; 2],
     failure: Option<WriteFailure>,
     /// For each stream, the end of the last piece that was acknowledged but not stored.
     dropped_to: [u64; 2],
@@ -101,16 +102,16 @@ struct WriteFailure {
     retry_at: Instant,
 }
 
-impl Outputs {
+impl OutputStore {
     /// Does not access the disk. Existing files are readable immediately, and [`Self::scan`] adds them to the index.
-    pub fn new(root: impl Into<PathBuf>, limits: Limits) -> Self {
+    pub fn new(root: impl Into<PathBuf>, limits: OutputLimits) -> Self {
         Self {
             root: root.into(),
             limits,
             writers: Mutex::default(),
             index: Mutex::default(),
-            verifier: Verifier::default(),
-            threads: Threads::default(),
+            verifier: SegmentVerifier::default(),
+            threads: IoLimiter::default(),
             deleted: Mutex::default(),
             problem: Mutex::default(),
             lost_bytes: AtomicU64::new(0),
@@ -127,7 +128,7 @@ impl Outputs {
     /// Runs `work` on one of the few threads that may wait for the output disk.
     pub async fn run_blocking<T: Send + 'static>(
         self: &Arc<Self>,
-        lane: Lane,
+        lane: IoClass,
         work: impl FnOnce(&Self) -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let outputs = Arc::clone(self);
@@ -138,7 +139,7 @@ impl Outputs {
     ///
     /// # Errors
     /// The piece cannot be written, or another piece of this run has just failed.
-    pub fn put(&self, run: Run, stream: Stream, offset: u64, bytes: &[u8]) -> Result<(), NotKept> {
+    pub fn put(&self, run: AttemptId, stream: Stream, offset: u64, bytes: &[u8]) -> Result<(), StoreError> {
         let mut writers = self.write_lock();
         // Opened first, so that the write cannot evict earlier parts of its own run.
         self.index().open(run);
@@ -148,7 +149,7 @@ impl Outputs {
             return Ok(());
         }
         if let Some(failure) = state.failure.as_ref().filter(|failure| Instant::now() < failure.retry_at) {
-            return Err(NotKept { error: failure.error.clone(), is_news: false });
+            return Err(StoreError { error: failure.error.clone(), is_news: false });
         }
         let writer = &mut state.streams[stream as usize];
         let written = match self.write(writer, run, stream, offset, bytes) {
@@ -162,15 +163,15 @@ impl Outputs {
             *lock(&self.problem) = None;
             return Ok(());
         };
-        let (kind, error) = (error.kind(), self.describe(&error));
+        let (kind, error) = (error.kind(), self.add_path_to_error(&error));
         let failure = WriteFailure { error: error.clone(), kind, retry_at: Instant::now() + RETRY_AFTER };
         let is_news = state.failure.replace(failure).is_none();
         self.report_problem(error.clone());
-        Err(NotKept { error, is_news })
+        Err(StoreError { error, is_news })
     }
 
     /// Closes a run: adds the checksums to its last segments, and schedules its second copy.
-    pub fn end(&self, run: Run) {
+    pub fn close_attempt(&self, run: AttemptId) {
         let mut writers = self.write_lock();
         let streams = writers.remove(&run).unwrap_or_default().streams;
         let sealed = streams.into_iter().flatten().map(|mut writer| writer.seal()).fold(Ok(()), io::Result::and);
@@ -181,27 +182,27 @@ impl Outputs {
     }
 
     /// Each open run, and the time since its last piece was accepted.
-    pub fn open_runs(&self) -> Vec<(Run, Duration)> {
-        self.index().open_runs()
+    pub fn open_attempts(&self) -> Vec<(AttemptId, Duration)> {
+        self.index().open_attempts()
     }
 
     /// Each run with files, and whether it is open.
-    pub fn runs(&self) -> Vec<(Run, bool)> {
-        self.index().runs()
+    pub fn attempts(&self) -> Vec<(AttemptId, bool)> {
+        self.index().attempts()
     }
 
-    pub fn run_count(&self) -> usize {
-        self.index().run_count()
+    pub fn attempt_count(&self) -> usize {
+        self.index().attempt_count()
     }
 
     /// Deletes the files of a run, unless it is open.
-    pub fn remove_run(&self, run: Run) -> io::Result<()> {
+    pub fn remove_attempt(&self, run: AttemptId) -> io::Result<()> {
         let writers = self.write_lock();
         if writers.contains_key(&run) { Ok(()) } else { self.delete_files(run) }
     }
 
-    /// Schedules the files of a deleted job for [`Self::tidy`]. Does not access the disk.
-    pub fn job_is_deleted(&self, job: JobId) {
+    /// Schedules the files of a deleted job for [`Self::clean_up_deleted_jobs`]. Does not access the disk.
+    pub fn schedule_job_cleanup(&self, job: JobId) {
         let has_files = !self.index().usage_of(job).is_empty();
         if has_files {
             lock(&self.deleted).insert(job);
@@ -209,9 +210,9 @@ impl Outputs {
     }
 
     /// Deletes the files of a limited number of deleted jobs. Continues after an error, and returns the first one.
-    pub fn tidy(&self) -> io::Result<()> {
+    pub fn clean_up_deleted_jobs(&self) -> io::Result<()> {
         let mut removed = Ok(());
-        for _ in 0..TIDY_JOBS_MAX {
+        for _ in 0..CLEANUP_JOBS_MAX {
             let Some(job) = lock(&self.deleted).pop_first() else { break };
             removed = removed.and(self.remove_job(job));
             // The write lock is not fair, so give a waiting write the chance to take it.
@@ -220,18 +221,18 @@ impl Outputs {
         removed
     }
 
-    /// Whether [`Self::tidy`] has more to do.
+    /// Whether [`Self::clean_up_deleted_jobs`] has more to do.
     pub fn has_deleted_jobs(&self) -> bool {
         !lock(&self.deleted).is_empty()
     }
 
     /// Why output could not be stored recently.
-    pub fn why_not(&self) -> Option<String> {
+    pub fn recent_problem(&self) -> Option<String> {
         lock(&self.problem).as_ref().filter(|(_, at)| at.elapsed() < PROBLEM_AGE_MAX).map(|(error, _)| error.clone())
     }
 
     /// Counts bytes that are permanently lost.
-    pub fn lose(&self, bytes: u64) {
+    pub fn record_lost_bytes(&self, bytes: u64) {
         self.lost_bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
@@ -241,7 +242,7 @@ impl Outputs {
     }
 
     /// The disk space that the output uses.
-    pub fn bytes(&self) -> u64 {
+    pub fn disk_bytes(&self) -> u64 {
         self.index().disk_bytes()
     }
 
@@ -251,7 +252,7 @@ impl Outputs {
 
     /// Counts a piece that [`Self::put`] has just rejected as lost, if the store is full and already holds part of the
     /// run. Returns whether it did.
-    pub(super) fn drop_if_full(&self, run: Run, stream: Stream, piece: Range<u64>) -> bool {
+    pub(super) fn drop_if_full(&self, run: AttemptId, stream: Stream, piece: Range<u64>) -> bool {
         let mut writers = self.write_lock();
         let Some(state) = writers.get_mut(&run) else { return false };
         let is_full = state.failure.as_ref().is_some_and(|failure| failure.kind == io::ErrorKind::StorageFull);
@@ -259,14 +260,14 @@ impl Outputs {
             return false;
         }
         let dropped_to = &mut state.dropped_to[stream as usize];
-        self.lose(piece.end.saturating_sub(piece.start.max(*dropped_to)));
+        self.record_lost_bytes(piece.end.saturating_sub(piece.start.max(*dropped_to)));
         *dropped_to = piece.end.max(*dropped_to);
         self.index().touch(run);
         true
     }
 
     /// The end of the last piece that [`Self::drop_if_full`] dropped from an open stream, or 0.
-    pub(super) fn dropped_to(&self, run: Run, stream: Stream) -> u64 {
+    pub(super) fn dropped_end_offset(&self, run: AttemptId, stream: Stream) -> u64 {
         self.write_lock().get(&run).map_or(0, |state| state.dropped_to[stream as usize])
     }
 
@@ -277,7 +278,7 @@ impl Outputs {
     pub(super) fn remove_job(&self, job: JobId) -> io::Result<()> {
         let mut writers = self.write_lock();
         for (_, state) in writers.iter_mut().filter(|(run, _)| run.job == job) {
-            *state = RunWriter { is_deleted: true, ..RunWriter::default() };
+            *state = AttemptWriter { is_deleted: true, ..AttemptWriter::default() };
         }
         let directory = self.directory(job);
         let removed = layout::ignore_missing(fs::remove_dir_all(&directory));
@@ -286,7 +287,7 @@ impl Outputs {
     }
 
     /// Deletes the files of a run. The caller holds the write lock.
-    pub(super) fn delete_files(&self, run: Run) -> io::Result<()> {
+    pub(super) fn delete_files(&self, run: AttemptId) -> io::Result<()> {
         let segments = self.segments(run)?;
         let removals = segments.iter().map(|segment| layout::ignore_missing(fs::remove_file(&segment.path)));
         let removed = removals.fold(Ok(()), io::Result::and).and(self.refresh(run.job));
@@ -308,7 +309,7 @@ impl Outputs {
     }
 
     /// The segments of both streams, including corrupt ones.
-    pub(super) fn segments(&self, run: Run) -> io::Result<Vec<Segment>> {
+    pub(super) fn segments(&self, run: AttemptId) -> io::Result<Vec<Segment>> {
         Ok(layout::list(&self.directory(run.job), |name| name.lease == run.lease)?.segments)
     }
 
@@ -316,15 +317,22 @@ impl Outputs {
         layout::job_directory(&self.root, job)
     }
 
-    pub(super) fn write_lock(&self) -> MutexGuard<'_, HashMap<Run, RunWriter>> {
+    pub(super) fn write_lock(&self) -> MutexGuard<'_, HashMap<AttemptId, AttemptWriter>> {
         lock(&self.writers)
     }
 
-    pub(super) fn index(&self) -> MutexGuard<'_, Index> {
+    pub(super) fn index(&self) -> MutexGuard<'_, OutputIndex> {
         lock(&self.index)
     }
 
-    fn write(&self, slot: &mut Option<Writer>, run: Run, stream: Stream, offset: u64, bytes: &[u8]) -> io::Result<()> {
+    fn write(
+        &self,
+        slot: &mut Option<StreamWriter>,
+        run: AttemptId,
+        stream: Stream,
+        offset: u64,
+        bytes: &[u8],
+    ) -> io::Result<()> {
         let writer = match slot {
             Some(writer) => writer,
             None => slot.insert(self.new_writer(run, stream)?),
@@ -334,7 +342,7 @@ impl Outputs {
             return Ok(());
         }
         // A check per segment is not enough: many streams can each fill a segment between two checks.
-        self.make_room(new_bytes)?;
+        self.evict_for_write(new_bytes)?;
         let before = writer.disk_bytes();
         if let Err(error) = writer.write(offset, bytes) {
             *slot = None;
@@ -346,14 +354,14 @@ impl Outputs {
         Ok(())
     }
 
-    fn new_writer(&self, run: Run, stream: Stream) -> io::Result<Writer> {
+    fn new_writer(&self, run: AttemptId, stream: Stream) -> io::Result<StreamWriter> {
         let mut existing = self.segments(run)?;
         existing.retain(|segment| segment.name.stream == stream && self.is_usable(segment));
-        Ok(Writer::new(self.directory(run.job), run.lease, stream, self.limits.stream_bytes, &existing))
+        Ok(StreamWriter::new(self.directory(run.job), run.lease, stream, self.limits.stream_bytes, &existing))
     }
 
     /// Adds the path to errors from the operating system, which do not include one.
-    fn describe(&self, error: &io::Error) -> String {
+    fn add_path_to_error(&self, error: &io::Error) -> String {
         match error.raw_os_error() {
             Some(_) => format!("{}: {error}", self.root.display()),
             None => error.to_string(),

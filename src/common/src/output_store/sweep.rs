@@ -5,14 +5,14 @@ use std::{collections::BTreeSet, fs, io, path::Path, sync::atomic::Ordering};
 use raftq_types::ids::{JobId, LeaseId};
 
 use super::{
-    Outputs, Run,
-    layout::{self, Listing},
+    AttemptId, OutputStore,
+    layout::{self, JobDirListing},
 };
 
 /// A newer empty directory may belong to a copy in progress, because `rsync` creates directories before their files.
 const EMPTY_DIRECTORY_AGE_MS: u64 = 10_000;
 
-impl Outputs {
+impl OutputStore {
     /// Lists all files to update the index, and removes empty directories. `now_ms` is the wall clock. Continues after
     /// an error, and returns the first one.
     pub fn scan(&self, now_ms: u64) -> io::Result<()> {
@@ -20,9 +20,9 @@ impl Outputs {
         let cutoff_ms = if is_first { u64::MAX } else { now_ms.saturating_sub(EMPTY_DIRECTORY_AGE_MS) };
         let mut jobs = self.jobs();
         let mut scanned = Ok(());
-        let groups = layout::groups(self.root())?;
+        let groups = layout::list_group_dirs(self.root())?;
         for group in &groups {
-            match layout::jobs(&group.path()) {
+            match layout::list_jobs(&group.path()) {
                 Ok(found) if found.is_empty() => self.remove_if_stale(&group.path(), cutoff_ms),
                 Ok(found) => jobs.extend(found),
                 Err(error) => scanned = scanned.and(Err(error)),
@@ -53,10 +53,10 @@ impl Outputs {
     pub fn remove_attempts(&self, job: JobId, is_obsolete: impl Fn(LeaseId) -> bool) -> io::Result<()> {
         let attempts = self.index().usage_of(job);
         let obsolete = attempts.into_keys().filter(|lease| is_obsolete(*lease));
-        obsolete.map(|lease| self.remove_run(Run { job, lease })).fold(Ok(()), io::Result::and)
+        obsolete.map(|lease| self.remove_attempt(AttemptId { job, lease })).fold(Ok(()), io::Result::and)
     }
 
-    /// Requests a sweep, because jobs may have been deleted without a call to [`Self::job_is_deleted`].
+    /// Requests a sweep, because jobs may have been deleted without a call to [`Self::schedule_job_cleanup`].
     pub fn request_sweep(&self) {
         self.is_sweep_requested.store(true, Ordering::Relaxed);
     }
@@ -66,7 +66,7 @@ impl Outputs {
     }
 
     /// Lists a job's files, and corrects the index. Takes the write lock only if something has changed.
-    pub(super) fn synchronize(&self, job: JobId) -> io::Result<Listing> {
+    pub(super) fn synchronize(&self, job: JobId) -> io::Result<JobDirListing> {
         let directory = self.directory(job);
         let listing = layout::list(&directory, |_| true)?;
         let indexed = self.index().usage_of(job);

@@ -13,21 +13,21 @@ use tempfile::TempDir;
 
 use super::*;
 
-const RUN: Run = Run { job: JobId(12_345), lease: LeaseId(678) };
+const RUN: AttemptId = AttemptId { job: JobId(12_345), lease: LeaseId(678) };
 const SEGMENT: u64 = 100_000;
 
-fn outputs(limits: Limits) -> (TempDir, Outputs) {
+fn outputs(limits: OutputLimits) -> (TempDir, OutputStore) {
     let directory = TempDir::new().expect("a directory");
-    let outputs = Outputs::new(directory.path().join("output"), limits);
+    let outputs = OutputStore::new(directory.path().join("output"), limits);
     (directory, outputs)
 }
 
-fn numbered(number: u64) -> Run {
-    Run { job: JobId(number), lease: LeaseId(number) }
+fn numbered(number: u64) -> AttemptId {
+    AttemptId { job: JobId(number), lease: LeaseId(number) }
 }
 
 /// Everything that is stored, with the size of each gap in brackets.
-fn text(outputs: &Outputs, run: Run, stream: Stream) -> String {
+fn text(outputs: &OutputStore, run: AttemptId, stream: Stream) -> String {
     let (mut text, mut at) = (String::new(), 0);
     while let Some(piece) = outputs.read(run, stream, at, 7).expect("readable") {
         if piece.begins > at {
@@ -42,9 +42,9 @@ fn text(outputs: &Outputs, run: Run, stream: Stream) -> String {
     text
 }
 
-fn finish(outputs: &Outputs, run: Run, bytes: &[u8]) {
+fn finish(outputs: &OutputStore, run: AttemptId, bytes: &[u8]) {
     outputs.put(run, Stream::Stdout, 0, bytes).expect("stored");
-    outputs.end(run);
+    outputs.close_attempt(run);
 }
 
 /// Bytes that a compressing file system cannot shrink.
@@ -53,14 +53,14 @@ fn noise(length: u64) -> Vec<u8> {
 }
 
 /// A store with three closed segments of [`RUN`], and their content.
-fn three_segments() -> (TempDir, Outputs, Vec<u8>) {
-    let (directory, outputs) = outputs(Limits { stream_bytes: 16 * SEGMENT, ..Limits::default() });
+fn three_segments() -> (TempDir, OutputStore, Vec<u8>) {
+    let (directory, outputs) = outputs(OutputLimits { stream_bytes: 16 * SEGMENT, ..OutputLimits::default() });
     let bytes = noise(3 * SEGMENT - 5);
     finish(&outputs, RUN, &bytes);
     (directory, outputs, bytes)
 }
 
-fn segment_path(outputs: &Outputs, offset: u64) -> PathBuf {
+fn segment_path(outputs: &OutputStore, offset: u64) -> PathBuf {
     let segments = outputs.segments(RUN).expect("readable");
     segments.into_iter().find(|segment| segment.name.offset == offset).expect("it exists").path
 }
@@ -71,17 +71,17 @@ fn flip_byte(path: &Path, position: u64) {
     file.write_all_at(&[!byte], position).expect("written");
 }
 
-fn holding(outputs: &Outputs) -> Holding {
+fn holding(outputs: &OutputStore) -> AttemptInventory {
     outputs.inventory(&[RUN], 0).holdings.remove(0)
 }
 
-fn stored_jobs(outputs: &Outputs) -> Vec<u64> {
+fn stored_jobs(outputs: &OutputStore) -> Vec<u64> {
     outputs.jobs().into_iter().map(|job| job.0).collect()
 }
 
 #[test]
 fn pieces_that_come_twice_or_overlap_change_nothing() {
-    let (_directory, outputs) = outputs(Limits::default());
+    let (_directory, outputs) = outputs(OutputLimits::default());
     for (offset, bytes) in [(0, "one "), (4, "two "), (0, "one "), (2, "e two three "), (4, "two ")] {
         outputs.put(RUN, Stream::Stdout, offset, bytes.as_bytes()).expect("kept");
     }
@@ -89,7 +89,7 @@ fn pieces_that_come_twice_or_overlap_change_nothing() {
     assert_eq!(text(&outputs, RUN, Stream::Stdout), "one two three ");
     assert_eq!(text(&outputs, RUN, Stream::Stderr), "other");
     assert!(outputs.read(RUN, Stream::Stdout, 0, 1).expect("readable").expect("there").is_open);
-    outputs.end(RUN);
+    outputs.close_attempt(RUN);
     assert!(!outputs.read(RUN, Stream::Stdout, 0, 1).expect("readable").expect("there").is_open);
     // After a restart of the process.
     outputs.put(RUN, Stream::Stdout, 8, b"three four").expect("kept");
@@ -98,7 +98,7 @@ fn pieces_that_come_twice_or_overlap_change_nothing() {
 
 #[test]
 fn missing_piece_leaves_a_gap_of_its_size() {
-    let (_directory, outputs) = outputs(Limits::default());
+    let (_directory, outputs) = outputs(OutputLimits::default());
     outputs.put(RUN, Stream::Stdout, 3, b"begin").expect("kept");
     outputs.put(RUN, Stream::Stdout, 18, b"end").expect("kept");
     assert_eq!(text(&outputs, RUN, Stream::Stdout), "[3]begin[10]end");
@@ -109,7 +109,7 @@ fn missing_piece_leaves_a_gap_of_its_size() {
 #[test]
 fn long_stream_keeps_its_beginning_and_its_end() {
     const SEGMENT_BYTES: u64 = 100_000;
-    let (_directory, outputs) = outputs(Limits { stream_bytes: 16 * SEGMENT_BYTES, ..Limits::default() });
+    let (_directory, outputs) = outputs(OutputLimits { stream_bytes: 16 * SEGMENT_BYTES, ..OutputLimits::default() });
     let chunk: Vec<u8> = (0..130_000).map(|at: u32| (at % 251) as u8).collect();
     let total = 100 * SEGMENT_BYTES + 5;
     let mut at = 0;
@@ -126,22 +126,22 @@ fn long_stream_keeps_its_beginning_and_its_end() {
 
 #[test]
 fn only_the_nodes_user_can_read_it_and_it_goes_with_its_job() {
-    let (_directory, outputs) = outputs(Limits::default());
+    let (_directory, outputs) = outputs(OutputLimits::default());
     outputs.put(RUN, Stream::Stdout, 0, b"secret").expect("kept");
     let file = outputs.root().join("12/12345/678.stdout.0");
     let mode = |path: &Path| fs::metadata(path).expect("there").permissions().mode() & 0o777;
     assert_eq!((mode(&file), mode(file.parent().expect("a directory"))), (0o600, 0o700));
     for _ in 0..2 {
-        outputs.job_is_deleted(RUN.job);
-        outputs.tidy().expect("removed");
+        outputs.schedule_job_cleanup(RUN.job);
+        outputs.clean_up_deleted_jobs().expect("removed");
     }
     assert_eq!(outputs.read(RUN, Stream::Stdout, 0, 1).expect("readable"), None);
 }
 
 #[test]
 fn streams_that_grow_keep_no_file_open() {
-    let (_directory, outputs) = outputs(Limits::default());
-    let run = |number| Run { job: JobId(number), lease: LeaseId(number) };
+    let (_directory, outputs) = outputs(OutputLimits::default());
+    let run = |number| AttemptId { job: JobId(number), lease: LeaseId(number) };
     for (offset, part) in [(0, "one "), (4, "two")] {
         for number in 1..=100 {
             outputs.put(run(number), Stream::Stdout, offset, part.as_bytes()).expect("kept");
@@ -155,27 +155,27 @@ fn streams_that_grow_keep_no_file_open() {
 
 #[test]
 fn last_bytes_for_a_deleted_job_are_no_failure() {
-    let (_directory, outputs) = outputs(Limits::default());
+    let (_directory, outputs) = outputs(OutputLimits::default());
     outputs.put(RUN, Stream::Stdout, 0, b"one ").expect("kept");
-    outputs.job_is_deleted(RUN.job);
-    outputs.tidy().expect("removed");
+    outputs.schedule_job_cleanup(RUN.job);
+    outputs.clean_up_deleted_jobs().expect("removed");
     outputs.put(RUN, Stream::Stdout, 4, b"two").expect("no failure");
-    assert_eq!((outputs.read(RUN, Stream::Stdout, 0, 1).expect("readable"), outputs.why_not()), (None, None));
+    assert_eq!((outputs.read(RUN, Stream::Stdout, 0, 1).expect("readable"), outputs.recent_problem()), (None, None));
 }
 
 #[test]
 fn what_cannot_be_written_is_news_once() {
-    let (directory, outputs) = outputs(Limits::default());
+    let (directory, outputs) = outputs(OutputLimits::default());
     fs::write(directory.path().join("output"), "in the way").expect("written");
-    let is_news = |result: Result<(), NotKept>| result.expect_err("in the way").is_news;
+    let is_news = |result: Result<(), StoreError>| result.expect_err("in the way").is_news;
     assert!(is_news(outputs.put(RUN, Stream::Stdout, 0, b"one")));
     assert!(!is_news(outputs.put(RUN, Stream::Stdout, 3, b"two")));
-    let why = outputs.why_not().expect("a moment ago");
+    let why = outputs.recent_problem().expect("a moment ago");
     assert!(why.starts_with(&format!("{}: ", outputs.root().display())), "{why}");
     fs::remove_file(directory.path().join("output")).expect("out of the way");
-    let other = Run { lease: LeaseId(1), ..RUN };
+    let other = AttemptId { lease: LeaseId(1), ..RUN };
     outputs.put(other, Stream::Stdout, 0, b"one").expect("kept");
-    assert_eq!(outputs.why_not(), None);
+    assert_eq!(outputs.recent_problem(), None);
 }
 
 #[test]
@@ -216,7 +216,7 @@ fn repair_of_truncated_segment_accepts_only_the_original_bytes() {
 
 #[test]
 fn put_after_close_extends_the_checksum() {
-    let (_directory, outputs) = outputs(Limits::default());
+    let (_directory, outputs) = outputs(OutputLimits::default());
     finish(&outputs, RUN, b"12345");
     finish(&outputs, RUN, b"123456789");
     // The standard check value of CRC-32C.
@@ -226,7 +226,7 @@ fn put_after_close_extends_the_checksum() {
 /// The layout of release cc494421.
 #[test]
 fn scan_of_files_without_checksums_serves_them_and_removes_markers() {
-    let (_directory, outputs) = outputs(Limits::default());
+    let (_directory, outputs) = outputs(OutputLimits::default());
     let directory = outputs.root().join("12/12345");
     fs::create_dir_all(&directory).expect("created");
     for (name, content) in
@@ -236,15 +236,15 @@ fn scan_of_files_without_checksums_serves_them_and_removes_markers() {
     }
     assert_eq!(Stream::BOTH.map(|stream| text(&outputs, RUN, stream)), ["one two", "e"]);
     outputs.scan(0).expect("readable");
-    assert_eq!((outputs.unreplicated(), directory.join("678.copy.2").exists()), (1, false));
+    assert_eq!((outputs.unreplicated_count(), directory.join("678.copy.2").exists()), (1, false));
     outputs.put(RUN, Stream::Stdout, 7, b" three").expect("stored");
-    outputs.end(RUN);
+    outputs.close_attempt(RUN);
     assert_eq!(text(&outputs, RUN, Stream::Stdout), "one two three");
 }
 
 #[test]
 fn put_after_files_were_deleted_continues_behind_a_gap() {
-    let (_directory, outputs) = outputs(Limits::default());
+    let (_directory, outputs) = outputs(OutputLimits::default());
     outputs.put(RUN, Stream::Stdout, 0, b"one ").expect("stored");
     fs::remove_dir_all(outputs.root()).expect("removed");
     outputs.put(RUN, Stream::Stdout, 4, b"two").expect("stored");
@@ -253,15 +253,15 @@ fn put_after_files_were_deleted_continues_behind_a_gap() {
 
 #[test]
 fn put_at_the_limit_evicts_the_oldest_closed_run() {
-    let (_directory, outputs) = outputs(Limits { all_bytes: Some(5 * SEGMENT), ..Limits::default() });
+    let (_directory, outputs) = outputs(OutputLimits { all_bytes: Some(5 * SEGMENT), ..OutputLimits::default() });
     outputs.put(numbered(1), Stream::Stdout, 0, &noise(SEGMENT)).expect("stored");
     for (number, written_ms) in [(2, 3000), (3, 1000), (4, 2000)] {
         finish(&outputs, numbered(number), &noise(SEGMENT));
-        outputs.was_written(numbered(number), written_ms).expect("dated");
+        outputs.set_written_time(numbered(number), written_ms).expect("dated");
     }
     finish(&outputs, numbered(5), &noise(SEGMENT));
     assert_eq!(stored_jobs(&outputs), [1, 2, 4, 5]);
-    assert_eq!(outputs.take_evicted(), Evicted { runs: 1, bytes: SEGMENT });
+    assert_eq!(outputs.take_evicted(), EvictionStats { runs: 1, bytes: SEGMENT });
 }
 
 /// No piece starts at a segment boundary.
@@ -269,20 +269,20 @@ fn put_at_the_limit_evicts_the_oldest_closed_run() {
 fn running_stream_with_nothing_to_evict_stops_at_the_limit() {
     let limit = 5 * SEGMENT;
     let (_directory, outputs) =
-        outputs(Limits { stream_bytes: 16 * SEGMENT, all_bytes: Some(limit), ..Limits::default() });
+        outputs(OutputLimits { stream_bytes: 16 * SEGMENT, all_bytes: Some(limit), ..OutputLimits::default() });
     let piece = noise(30_001);
     let rejected = (0..50_u64).find(|count| outputs.put(RUN, Stream::Stdout, count * 30_001, &piece).is_err());
     assert!(rejected.is_some_and(|count| count > 10), "{rejected:?}");
-    assert!(outputs.bytes() <= limit, "{}", outputs.bytes());
+    assert!(outputs.disk_bytes() <= limit, "{}", outputs.disk_bytes());
 }
 
 #[test]
 fn enforce_limits_evicts_expired_runs_only() {
-    let limits = Limits::default();
+    let limits = OutputLimits::default();
     let (_directory, outputs) = outputs(limits);
     for number in 1..=2 {
         finish(&outputs, numbered(number), b"text");
-        outputs.was_written(numbered(number), number * 1000).expect("dated");
+        outputs.set_written_time(numbered(number), number * 1000).expect("dated");
     }
     outputs.enforce_limits(limits.age.as_millis() as u64 + 1500).expect("deleted");
     assert_eq!(stored_jobs(&outputs), [2]);
@@ -290,22 +290,22 @@ fn enforce_limits_evicts_expired_runs_only() {
 
 #[test]
 fn usage_counts_blocks_and_deletion_leaves_nothing() {
-    let (_directory, outputs) = outputs(Limits::default());
+    let (_directory, outputs) = outputs(OutputLimits::default());
     finish(&outputs, RUN, b"ab");
     let paths = [segment_path(&outputs, 0), outputs.root().join("12/12345")];
     let blocks: u64 = paths.iter().map(|path| fs::metadata(path).expect("it exists").blocks()).sum();
-    assert_eq!(outputs.bytes(), blocks * 512);
+    assert_eq!(outputs.disk_bytes(), blocks * 512);
     finish(&outputs, numbered(1), b"ab");
-    outputs.job_is_deleted(RUN.job);
-    outputs.tidy().expect("deleted");
-    outputs.remove_run(numbered(1)).expect("deleted");
-    assert_eq!((outputs.bytes(), outputs.unreplicated()), (0, 0));
+    outputs.schedule_job_cleanup(RUN.job);
+    outputs.clean_up_deleted_jobs().expect("deleted");
+    outputs.remove_attempt(numbered(1)).expect("deleted");
+    assert_eq!((outputs.disk_bytes(), outputs.unreplicated_count()), (0, 0));
     assert_eq!(fs::read_dir(outputs.root()).expect("readable").count(), 0);
 }
 
 #[test]
 fn scan_after_manual_changes_corrects_the_index_and_removes_empty_directories() {
-    let (_directory, outputs) = outputs(Limits::default());
+    let (_directory, outputs) = outputs(OutputLimits::default());
     finish(&outputs, numbered(1), b"text");
     fs::remove_dir_all(outputs.root().join("0/1")).expect("removed");
     for directory in ["5/5000", "6", "7/7000"] {
@@ -325,34 +325,35 @@ fn scan_after_manual_changes_corrects_the_index_and_removes_empty_directories() 
 
 #[test]
 fn copy_on_a_former_member_becomes_due_again() {
-    let (_directory, outputs) = outputs(Limits::default());
+    let (_directory, outputs) = outputs(OutputLimits::default());
     outputs.put(RUN, Stream::Stdout, 0, b"text").expect("stored");
-    assert_eq!((outputs.unreplicated(), outputs.due_runs(10).len()), (0, 0), "it is still open");
-    outputs.end(RUN);
-    assert!(outputs.record_holder(&outputs.due_runs(10)[0], Some(2)));
+    assert_eq!((outputs.unreplicated_count(), outputs.due_attempts(10).len()), (0, 0), "it is still open");
+    outputs.close_attempt(RUN);
+    assert!(outputs.record_holder(&outputs.due_attempts(10)[0], Some(2)));
     for (member, count) in [(2, 0), (3, 1)] {
         outputs.recheck_unreplicated(&BTreeSet::from([member]));
-        assert_eq!((outputs.unreplicated(), outputs.due_runs(10).len()), (count, count));
+        assert_eq!((outputs.unreplicated_count(), outputs.due_attempts(10).len()), (count, count));
     }
 }
 
 #[test]
 fn full_member_accepts_only_copies_newer_than_its_oldest_output() {
-    let full = Capacity { free_bytes: 0, oldest_ms: Some(50), expired_ms: 10 };
-    let usage = |length, written_ms| Usage { disk_bytes: length, length, written_ms };
+    let full = ReplicaCapacity { free_bytes: 0, oldest_ms: Some(50), expired_ms: 10 };
+    let usage = |length, written_ms| DiskUsage { disk_bytes: length, length, written_ms };
     assert_eq!([usage(100, 60), usage(100, 40)].map(|copy| full.has_older_than(copy)), [true, false]);
-    let roomy = Capacity { free_bytes: 100, ..full };
+    let roomy = ReplicaCapacity { free_bytes: 100, ..full };
     assert_eq!([usage(100, 40), usage(101, 40), usage(100, 5)].map(|copy| roomy.fits(copy)), [true, false, false]);
 }
 
 #[test]
 fn room_for_a_copy_counts_only_older_output() {
-    let (_directory, outputs) = outputs(Limits { all_bytes: Some(9 * SEGMENT / 2), ..Limits::default() });
+    let (_directory, outputs) = outputs(OutputLimits { all_bytes: Some(9 * SEGMENT / 2), ..OutputLimits::default() });
     for number in 1..=4 {
         finish(&outputs, numbered(number), &noise(SEGMENT));
-        outputs.was_written(numbered(number), number * 1000).expect("dated");
+        outputs.set_written_time(numbered(number), number * 1000).expect("dated");
     }
-    let has_room = |length, written_ms| outputs.has_room_for(RUN, Usage { disk_bytes: length, length, written_ms }, 0);
+    let has_room =
+        |length, written_ms| outputs.has_space_for(RUN, DiskUsage { disk_bytes: length, length, written_ms }, 0);
     assert_eq!([500, 1500].map(|written_ms| has_room(SEGMENT / 2, written_ms)), [false, true]);
     assert_eq!([1500, 2500, 5000].map(|written_ms| has_room(2 * SEGMENT + 50_000, written_ms)), [false, false, true]);
     assert!(!has_room(5 * SEGMENT, 5000), "it is larger than the store");
@@ -360,7 +361,7 @@ fn room_for_a_copy_counts_only_older_output() {
 
 #[test]
 fn hung_writes_leave_threads_for_reads_and_other_work() {
-    let (_directory, outputs) = outputs(Limits::default());
+    let (_directory, outputs) = outputs(OutputLimits::default());
     let (outputs, disk) = (Arc::new(outputs), Arc::new(RwLock::new(())));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().max_blocking_threads(4).build();
     let runtime = runtime.expect("a runtime");
@@ -368,24 +369,24 @@ fn hung_writes_leave_threads_for_reads_and_other_work() {
     let is_read = runtime.block_on(async {
         for _ in 0..40 {
             let disk = Arc::clone(&disk);
-            let writing = outputs.run_blocking(Lane::Write, move |_| Ok(disk.read().is_ok()));
+            let writing = outputs.run_blocking(IoClass::Write, move |_| Ok(disk.read().is_ok()));
             // The caller gives up, as after a timeout.
             assert!(writing.now_or_never().is_none());
         }
-        let reading = outputs.run_blocking(Lane::Read, |_| Ok(()));
+        let reading = outputs.run_blocking(IoClass::Read, |_| Ok(()));
         tokio::time::timeout(std::time::Duration::from_secs(30), reading).await.is_ok()
     });
     drop(frozen);
     assert!(is_read);
 }
 
-fn parcel(run: Run, from: u64) -> Parcel {
-    Parcel { run, stream: Stream::Stdout, from, skip: false, last: false, bytes: noise(SEGMENT).into() }
+fn parcel(run: AttemptId, from: u64) -> UploadChunk {
+    UploadChunk { run, stream: Stream::Stdout, from, skip: false, last: false, bytes: noise(SEGMENT).into() }
 }
 
 /// A store with room for two pieces from [`parcel`].
-fn small_store() -> (TempDir, Arc<Outputs>) {
-    let (directory, outputs) = outputs(Limits { all_bytes: Some(5 * SEGMENT / 2), ..Limits::default() });
+fn small_store() -> (TempDir, Arc<OutputStore>) {
+    let (directory, outputs) = outputs(OutputLimits { all_bytes: Some(5 * SEGMENT / 2), ..OutputLimits::default() });
     (directory, Arc::new(outputs))
 }
 
@@ -394,32 +395,32 @@ async fn upload_larger_than_the_store_is_acknowledged_and_counted_as_lost() {
     let (_directory, outputs) = small_store();
     // Each piece arrives twice, as after a lost response.
     for from in (0..10).map(|count| count / 2 * SEGMENT) {
-        assert_eq!(outputs.receive(parcel(RUN, from), Origin::Worker).await, Ok(from + SEGMENT));
+        assert_eq!(outputs.receive(parcel(RUN, from), ChunkOrigin::Worker).await, Ok(from + SEGMENT));
     }
-    assert_eq!((outputs.lost_bytes(), outputs.why_not().is_some()), (3 * SEGMENT, true));
+    assert_eq!((outputs.lost_bytes(), outputs.recent_problem().is_some()), (3 * SEGMENT, true));
     assert_eq!(holding(&outputs).stdout.ranges, [(0, 2 * SEGMENT)]);
 
-    let other = outputs.receive(parcel(numbered(1), 0), Origin::Worker).await;
+    let other = outputs.receive(parcel(numbered(1), 0), ChunkOrigin::Worker).await;
     assert!(other.is_err(), "another node may have room for a run that has not started here");
-    assert_eq!((outputs.lost_bytes(), outputs.open_runs().len()), (3 * SEGMENT, 1));
+    assert_eq!((outputs.lost_bytes(), outputs.open_attempts().len()), (3 * SEGMENT, 1));
 }
 
 #[tokio::test]
 async fn copy_larger_than_the_store_is_rejected_and_becomes_idle() {
     let (_directory, outputs) = small_store();
     for from in [0, SEGMENT] {
-        assert_eq!(outputs.receive(parcel(RUN, from), Origin::Member).await, Ok(from + SEGMENT));
+        assert_eq!(outputs.receive(parcel(RUN, from), ChunkOrigin::Member).await, Ok(from + SEGMENT));
     }
     let accepted_at = std::time::Instant::now();
-    assert!(outputs.receive(parcel(RUN, 2 * SEGMENT), Origin::Member).await.is_err());
+    assert!(outputs.receive(parcel(RUN, 2 * SEGMENT), ChunkOrigin::Member).await.is_err());
     let since_accepted = accepted_at.elapsed();
-    assert!(outputs.open_runs()[0].1 >= since_accepted, "the rejected piece counted as activity");
+    assert!(outputs.open_attempts()[0].1 >= since_accepted, "the rejected piece counted as activity");
     assert_eq!(outputs.lost_bytes(), 0);
 }
 
 #[test]
 fn audit_retries_during_a_slow_scan_use_one_thread() {
-    let (_directory, outputs) = outputs(Limits::default());
+    let (_directory, outputs) = outputs(OutputLimits::default());
     let outputs = Arc::new(outputs);
     // The scan needs the write lock to add this file to the index.
     fs::create_dir_all(outputs.root().join("0/1")).expect("created");
@@ -430,24 +431,24 @@ fn audit_retries_during_a_slow_scan_use_one_thread() {
         for _ in 0..10 {
             assert!(outputs.begin_audit(3, 0).now_or_never().is_none());
         }
-        let other = outputs.run_blocking(Lane::Background, |_| Ok(()));
+        let other = outputs.run_blocking(IoClass::Background, |_| Ok(()));
         tokio::time::timeout(std::time::Duration::from_secs(30), other).await.is_ok()
     });
     drop(frozen);
     assert!(is_thread_free);
     runtime.block_on(outputs.begin_audit(3, 0)).expect("readable");
-    assert_eq!(outputs.due_runs(10).len(), 1);
+    assert_eq!(outputs.due_attempts(10).len(), 1);
 }
 
 #[test]
 fn tidy_after_a_mass_deletion_works_in_batches() {
-    let (_directory, outputs) = outputs(Limits::default());
-    for number in 0..=store::TIDY_JOBS_MAX {
+    let (_directory, outputs) = outputs(OutputLimits::default());
+    for number in 0..=store::CLEANUP_JOBS_MAX {
         finish(&outputs, numbered(number), b"text");
-        outputs.job_is_deleted(JobId(number));
+        outputs.schedule_job_cleanup(JobId(number));
     }
     for remaining in [1, 0] {
-        outputs.tidy().expect("deleted");
-        assert_eq!((outputs.run_count(), outputs.has_deleted_jobs()), (remaining, remaining > 0));
+        outputs.clean_up_deleted_jobs().expect("deleted");
+        assert_eq!((outputs.attempt_count(), outputs.has_deleted_jobs()), (remaining, remaining > 0));
     }
 }

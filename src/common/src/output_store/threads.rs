@@ -7,7 +7,7 @@ use tokio::{sync::Semaphore, task::spawn_blocking};
 /// A kind of disk access. Each kind has its own threads, so that reads continue on a disk that only blocks writes, and
 /// a long scan delays neither.
 #[derive(Clone, Copy, Debug)]
-pub enum Lane {
+pub enum IoClass {
     Read,
     Write,
     /// Scans and checksum verification.
@@ -15,13 +15,13 @@ pub enum Lane {
 }
 
 #[derive(Debug)]
-pub struct Threads {
+pub struct IoLimiter {
     read: Arc<Semaphore>,
     write: Arc<Semaphore>,
     background: Arc<Semaphore>,
 }
 
-impl Default for Threads {
+impl Default for IoLimiter {
     fn default() -> Self {
         let threads = |count| Arc::new(Semaphore::new(count));
         // Writes share one lock, so more threads would only wait.
@@ -29,16 +29,16 @@ impl Default for Threads {
     }
 }
 
-impl Threads {
+impl IoLimiter {
     pub async fn run<T: Send + 'static>(
         &self,
-        lane: Lane,
+        lane: IoClass,
         work: impl FnOnce() -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let semaphore = match lane {
-            Lane::Read => &self.read,
-            Lane::Write => &self.write,
-            Lane::Background => &self.background,
+            IoClass::Read => &self.read,
+            IoClass::Write => &self.write,
+            IoClass::Background => &self.background,
         };
         let permit = Arc::clone(semaphore).acquire_owned().await.map_err(io::Error::other)?;
         let working = spawn_blocking(move || {

@@ -7,19 +7,19 @@ use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 use tokio::time::timeout;
 
-use super::{Lane, NotKept, Outputs, Piece, Run, Stream};
+use super::{AttemptId, IoClass, OutputChunk, OutputStore, StoreError, Stream};
 
 /// Small enough for a slow link to transfer in a second, so that the link is not mistaken for a broken connection.
-const PIECE_BYTES: usize = 1 << 18;
+const CHUNK_BYTES: usize = 1 << 18;
 /// The number of pieces sent from one stream before other streams get a turn.
-const PIECES_AT_ONCE: usize = 64;
+const CHUNKS_PER_TURN: usize = 64;
 /// Shorter than the timeouts of the senders, so that they learn the cause and try another node.
 const RECEIVE_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// A piece in transit.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Parcel {
-    pub run: Run,
+pub struct UploadChunk {
+    pub run: AttemptId,
     pub stream: Stream,
     /// The stream offset of the first byte.
     pub from: u64,
@@ -32,7 +32,7 @@ pub struct Parcel {
 
 /// Who sent a piece. This decides what happens if the store fills up in the middle of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Origin {
+pub enum ChunkOrigin {
     /// The piece is acknowledged and counted as lost. After a rejection, the worker would start over on the next node
     /// and evict all output there too.
     Worker,
@@ -40,26 +40,26 @@ pub enum Origin {
     Member,
 }
 
-impl Outputs {
+impl OutputStore {
     /// Stores a piece from a worker or another member. Returns the offset at which the sender should continue.
-    pub async fn receive(self: &Arc<Self>, parcel: Parcel, origin: Origin) -> Result<u64, NotKept> {
-        let taking = self.run_blocking(Lane::Write, move |outputs| Ok(outputs.take(&parcel, origin)));
+    pub async fn receive(self: &Arc<Self>, parcel: UploadChunk, origin: ChunkOrigin) -> Result<u64, StoreError> {
+        let taking = self.run_blocking(IoClass::Write, move |outputs| Ok(outputs.store_upload(&parcel, origin)));
         let error = match timeout(RECEIVE_TIMEOUT, taking).await {
             Ok(Ok(taken)) => return taken,
             Ok(Err(error)) => error.to_string(),
             Err(_) => format!("{}: the disk does not respond", self.root().display()),
         };
         self.report_problem(error.clone());
-        Err(NotKept { error, is_news: true })
+        Err(StoreError { error, is_news: true })
     }
 
-    fn take(&self, parcel: &Parcel, origin: Origin) -> Result<u64, NotKept> {
-        let Parcel { run, stream, from, skip, last, bytes } = parcel;
+    fn store_upload(&self, parcel: &UploadChunk, origin: ChunkOrigin) -> Result<u64, StoreError> {
+        let UploadChunk { run, stream, from, skip, last, bytes } = parcel;
         let read = self.read(*run, *stream, u64::MAX, 0);
-        let end = read.map_err(|error| NotKept { error: error.to_string(), is_news: true })?;
+        let end = read.map_err(|error| StoreError { error: error.to_string(), is_news: true })?;
         let (mut end, next) = (end.map_or(0, |piece| piece.end), from + bytes.len() as u64);
-        if origin == Origin::Worker {
-            end = end.max(self.dropped_to(*run, *stream));
+        if origin == ChunkOrigin::Worker {
+            end = end.max(self.dropped_end_offset(*run, *stream));
         }
         let was_open = self.index().is_open(*run);
         // A store that discards everything must not request the same bytes forever.
@@ -68,17 +68,17 @@ impl Outputs {
             && next > end
             && let Err(rejection) = self.put(*run, *stream, *from, bytes)
         {
-            let is_dropped = origin == Origin::Worker && self.drop_if_full(*run, *stream, end.max(*from)..next);
+            let is_dropped = origin == ChunkOrigin::Worker && self.drop_if_full(*run, *stream, end.max(*from)..next);
             if !is_dropped {
                 if !was_open {
                     // An open run is neither evicted nor replicated, and this sender may never return.
-                    self.end(*run);
+                    self.close_attempt(*run);
                 }
                 return Err(rejection);
             }
         }
         if *last {
-            self.end(*run);
+            self.close_attempt(*run);
         }
         Ok(if is_next { next.max(end) } else { end })
     }
@@ -88,30 +88,32 @@ impl Outputs {
     /// call.
     pub async fn send<E, F: Future<Output = Result<u64, E>>>(
         self: &Arc<Self>,
-        (run, is_open): (Run, bool),
+        (run, is_open): (AttemptId, bool),
         next: &mut [u64; 2],
-        send: impl Fn(Parcel) -> F,
+        send: impl Fn(UploadChunk) -> F,
     ) -> Result<bool, E> {
         let mut is_sent = !is_open;
         for stream in Stream::BOTH {
             let next = &mut next[stream as usize];
-            for _ in 0..PIECES_AT_ONCE {
-                let Some(Piece { begins: from, bytes, .. }) = self.piece(run, stream, *next).await else { break };
+            for _ in 0..CHUNKS_PER_TURN {
+                let Some(OutputChunk { begins: from, bytes, .. }) = self.next_chunk(run, stream, *next).await else {
+                    break;
+                };
                 let skip = from > *next;
-                *next = send(Parcel { run, stream, from, skip, last: false, bytes }).await?;
+                *next = send(UploadChunk { run, stream, from, skip, last: false, bytes }).await?;
             }
-            is_sent = is_sent && self.piece(run, stream, *next).await.is_none();
+            is_sent = is_sent && self.next_chunk(run, stream, *next).await.is_none();
         }
         if is_sent {
             let (stream, from, bytes) = (Stream::Stdout, next[0], Bytes::new());
-            send(Parcel { run, stream, from, skip: false, last: true, bytes }).await?;
+            send(UploadChunk { run, stream, from, skip: false, last: true, bytes }).await?;
         }
         Ok(is_sent)
     }
 
     /// Reads the next non-empty piece at or after `from`.
-    async fn piece(self: &Arc<Self>, run: Run, stream: Stream, from: u64) -> Option<Piece> {
-        let reading = self.run_blocking(Lane::Read, move |outputs| outputs.read(run, stream, from, PIECE_BYTES));
+    async fn next_chunk(self: &Arc<Self>, run: AttemptId, stream: Stream, from: u64) -> Option<OutputChunk> {
+        let reading = self.run_blocking(IoClass::Read, move |outputs| outputs.read(run, stream, from, CHUNK_BYTES));
         let piece = reading.await.ok()??;
         Some(piece).filter(|piece| !piece.bytes.is_empty())
     }
@@ -125,21 +127,21 @@ mod tests {
     use tempfile::TempDir;
 
     use super::*;
-    use crate::output_store::Limits;
+    use crate::output_store::OutputLimits;
 
     #[tokio::test]
     async fn receiver_has_everything_whatever_was_lost_on_the_way() {
         let directory = TempDir::new().expect("a directory");
-        let outputs = |name: &str| Arc::new(Outputs::new(directory.path().join(name), Limits::default()));
+        let outputs = |name: &str| Arc::new(OutputStore::new(directory.path().join(name), OutputLimits::default()));
         let (sender, first, second) = (outputs("sender"), outputs("first"), outputs("second"));
-        let run = Run { job: JobId(1), lease: LeaseId(2) };
+        let run = AttemptId { job: JobId(1), lease: LeaseId(2) };
         let text: Vec<u8> = (0..5_000_000u32).flat_map(u32::to_le_bytes).collect();
         sender.put(run, Stream::Stdout, 0, &text[..9_000_000]).expect("kept");
         let (mut next, count) = ([0; 2], Cell::new(0));
-        let to = |receiver: &Arc<Outputs>, parcel: Parcel| {
+        let to = |receiver: &Arc<OutputStore>, parcel: UploadChunk| {
             count.set(count.get() + 1);
             // Every third response is lost, so the sender keeps its previous offset.
-            let taken = receiver.take(&parcel, Origin::Worker).expect("kept");
+            let taken = receiver.store_upload(&parcel, ChunkOrigin::Worker).expect("kept");
             Ok::<_, Infallible>(if count.get() % 3 == 0 { parcel.from } else { taken })
         };
         let sent = sender.send((run, true), &mut next, |parcel| async { to(&first, parcel) }).await;
@@ -148,7 +150,7 @@ mod tests {
         // The first receiver is no longer available.
         while !sender.send((run, false), &mut next, |parcel| async { to(&second, parcel) }).await.expect("sent") {}
         let mut kept = Vec::new();
-        while let Some(piece) = second.piece(run, Stream::Stdout, kept.len() as u64).await {
+        while let Some(piece) = second.next_chunk(run, Stream::Stdout, kept.len() as u64).await {
             assert_eq!(piece.begins, kept.len() as u64);
             kept.extend_from_slice(&piece.bytes);
         }

@@ -12,7 +12,7 @@ use raftq_types::ids::LeaseId;
 use super::{
     Stream,
     checksum::checksums,
-    layout::{BLOCK_BYTES, Seal, Segment, SegmentName, ignore_missing},
+    layout::{BLOCK_BYTES, Segment, SegmentName, SegmentSeal, ignore_missing},
 };
 
 /// A longer stream keeps the first half of this many segments, and the newest segments as the other half.
@@ -23,7 +23,7 @@ const SEGMENT_BYTES_MIN: u64 = 64 << 10;
 ///
 /// After an error, part of a piece may be on disk. Drop the writer and create a new one from a fresh listing.
 #[derive(Debug)]
-pub struct Writer {
+pub struct StreamWriter {
     directory: PathBuf,
     lease: LeaseId,
     stream: Stream,
@@ -34,7 +34,7 @@ pub struct Writer {
     crc: Option<u32>,
 }
 
-impl Writer {
+impl StreamWriter {
     /// Continues after the `existing` segments. A stream longer than `stream_bytes` loses its middle.
     pub fn new(directory: PathBuf, lease: LeaseId, stream: Stream, stream_bytes: u64, existing: &[Segment]) -> Self {
         let mut segments: Vec<_> = existing.iter().map(|segment| (segment.name, segment.usage.length)).collect();
@@ -77,7 +77,7 @@ impl Writer {
     /// Closes the growing segment by adding its length and checksum to its name.
     pub fn seal(&mut self) -> io::Result<()> {
         let (Some(crc), Some(&(_, bytes))) = (self.crc.take(), self.segments.last()) else { return Ok(()) };
-        self.rename_last(Some(Seal { bytes, crc }))
+        self.rename_last(Some(SegmentSeal { bytes, crc }))
     }
 
     fn end(&self) -> u64 {
@@ -115,7 +115,7 @@ impl Writer {
         Ok(())
     }
 
-    fn rename_last(&mut self, seal: Option<Seal>) -> io::Result<()> {
+    fn rename_last(&mut self, seal: Option<SegmentSeal>) -> io::Result<()> {
         let Some((name, _)) = self.segments.last_mut() else { return Ok(()) };
         let renamed = SegmentName { seal, ..*name };
         fs::rename(name.path_in(&self.directory), renamed.path_in(&self.directory))?;

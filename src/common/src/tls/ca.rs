@@ -17,51 +17,51 @@ use rustls::{
 use super::{
     error::TlsError,
     files,
-    peer_names::{self, PeerNames},
+    peer_names::{self, PeerNamePattern},
 };
 
 const DAY: Duration = Duration::from_secs(86_400);
 /// Long enough that a cluster can run for its lifetime without rotating its CAs.
-const AUTHORITY_LIFE: Duration = Duration::from_secs(3650 * DAY.as_secs());
+const CA_LIFETIME: Duration = Duration::from_secs(3650 * DAY.as_secs());
 /// Browsers reject certificates that are valid for much longer.
-const NODE_LIFE: Duration = Duration::from_secs(365 * DAY.as_secs());
+const NODE_CERT_LIFETIME: Duration = Duration::from_secs(365 * DAY.as_secs());
 /// A new certificate is backdated by an hour to allow for clock skew.
-const CLOCKS_DIFFER: Duration = Duration::from_secs(3_600);
+const CLOCK_SKEW_ALLOWANCE: Duration = Duration::from_secs(3_600);
 /// The maximum length of a DNS label.
 const LABEL_BYTES_MAX: usize = 63;
 
 /// A certificate and its key in PEM format.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Pair {
+pub struct CertKeyPair {
     pub certificate: String,
     pub key: String,
 }
 
 /// The certificates of one node.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct NodePairs {
-    pub peer: Pair,
-    pub api: Pair,
+pub struct NodeCertificates {
+    pub peer: CertKeyPair,
+    pub api: CertKeyPair,
 }
 
 /// Both CAs, ready to sign.
-pub struct Authorities {
+pub struct ClusterCas {
     /// The cluster's name, which is part of its peer certificates.
     cluster: String,
-    peer: Authority,
-    api: Authority,
+    peer: CertificateAuthority,
+    api: CertificateAuthority,
 }
 
-struct Authority {
+struct CertificateAuthority {
     issuer: Issuer<'static, KeyPair>,
-    pair: Pair,
+    pair: CertKeyPair,
 }
 
-impl Authorities {
+impl ClusterCas {
     /// Creates new CAs for a cluster. `now` is in seconds since 1970. `only_for` restricts the API CA to names in that
     /// domain, because a browser otherwise trusts a CA for all sites.
-    pub fn found(cluster: &str, only_for: Option<&str>, now: u64) -> Result<Self, TlsError> {
-        check_cluster(cluster)?;
+    pub fn generate(cluster: &str, only_for: Option<&str>, now: u64) -> Result<Self, TlsError> {
+        check_cluster_name(cluster)?;
         let domain = peer_names::domain(cluster);
         let within = |names: &[&str]| {
             let permitted_subtrees = names.iter().map(|name| GeneralSubtree::DnsName((*name).to_owned())).collect();
@@ -69,43 +69,43 @@ impl Authorities {
         };
         let api_names = only_for.map(|domain| within(&[domain, "localhost"]));
         Ok(Self {
-            peer: Authority::found(&domain, Some(within(&[&domain])), now)?,
-            api: Authority::found(&format!("raftq {cluster} api"), api_names, now)?,
+            peer: CertificateAuthority::generate(&domain, Some(within(&[&domain])), now)?,
+            api: CertificateAuthority::generate(&format!("raftq {cluster} api"), api_names, now)?,
             cluster: cluster.to_owned(),
         })
     }
 
     /// Parses the PEM strings that [`Self::pairs`] returned.
-    pub fn read(peer: Pair, api: Pair) -> Result<Self, TlsError> {
-        let peer = Authority::read(peer)?;
+    pub fn from_pem(peer: CertKeyPair, api: CertKeyPair) -> Result<Self, TlsError> {
+        let peer = CertificateAuthority::from_pem(peer)?;
         let subject = first_certificate(&peer.pair.certificate).map(|certificate| certificate.subject);
         let cluster = subject.as_deref().and_then(|name| name.strip_prefix("peer.")?.strip_suffix(".raftq.internal"));
-        let cluster = cluster.ok_or_else(|| TlsError::Refused("this CA is none of `raftq certs init`".to_owned()))?;
-        Ok(Self { cluster: cluster.to_owned(), peer, api: Authority::read(api)? })
+        let cluster = cluster.ok_or_else(|| TlsError::Rejected("this CA is none of `raftq certs init`".to_owned()))?;
+        Ok(Self { cluster: cluster.to_owned(), peer, api: CertificateAuthority::from_pem(api)? })
     }
 
     /// Returns the peer CA and the API CA.
-    pub fn pairs(&self) -> (&Pair, &Pair) {
+    pub fn pairs(&self) -> (&CertKeyPair, &CertKeyPair) {
         (&self.peer.pair, &self.api.pair)
     }
 
     /// Issues both certificates of a node. `hosts` are the names and addresses that clients connect to.
-    pub fn sign_node(&self, id: u64, hosts: &[String], now: u64) -> Result<NodePairs, TlsError> {
-        Ok(NodePairs { peer: self.sign_peer(id, now)?, api: self.sign_api(hosts, now)? })
+    pub fn sign_node(&self, id: u64, hosts: &[String], now: u64) -> Result<NodeCertificates, TlsError> {
+        Ok(NodeCertificates { peer: self.sign_peer(id, now)?, api: self.sign_api(hosts, now)? })
     }
 
     /// How the peer certificates of this cluster name its nodes.
-    pub(super) fn peer_names(&self) -> PeerNames {
-        PeerNames::of_cluster(&self.cluster)
+    pub(super) fn peer_names(&self) -> PeerNamePattern {
+        PeerNamePattern::for_cluster(&self.cluster)
     }
 
-    pub(super) fn sign_peer(&self, id: u64, now: u64) -> Result<Pair, TlsError> {
+    pub(super) fn sign_peer(&self, id: u64, now: u64) -> Result<CertKeyPair, TlsError> {
         let names = vec![self.peer_names().name(id)];
         let uses = [ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth];
         self.peer.sign(names, &uses, now)
     }
 
-    pub(super) fn sign_api(&self, hosts: &[String], now: u64) -> Result<Pair, TlsError> {
+    pub(super) fn sign_api(&self, hosts: &[String], now: u64) -> Result<CertKeyPair, TlsError> {
         let mut names = hosts.iter().map(|host| host_name(host)).collect::<Result<Vec<_>, _>>()?;
         for local in ["localhost", "127.0.0.1", "::1"] {
             if !names.iter().any(|name| name == local) {
@@ -115,59 +115,63 @@ impl Authorities {
         let first = names[0].clone();
         let signed = self.api.sign(names, &[ExtendedKeyUsagePurpose::ServerAuth], now)?;
         // Verify the certificate now, so that an error does not first appear when the node loads it.
-        files::verify(&ders(&signed)?, &files::store(ders(&self.api.pair)?), &first, now).map_err(
-            |error| match error {
-                Error::InvalidCertificate(CertificateError::Other(_)) => TlsError::Refused(format!(
-                    "this CA signs only for the domain that it was made for (`--only-for`), and not for all of {}",
-                    hosts.join(", ")
-                )),
-                error => TlsError::Refused(format!("this CA can't be used: {error}")),
-            },
-        )?;
+        files::verify(
+            &parse_der_chain(&signed)?,
+            &files::build_root_store(parse_der_chain(&self.api.pair)?),
+            &first,
+            now,
+        )
+        .map_err(|error| match error {
+            Error::InvalidCertificate(CertificateError::Other(_)) => TlsError::Rejected(format!(
+                "this CA signs only for the domain that it was made for (`--only-for`), and not for all of {}",
+                hosts.join(", ")
+            )),
+            error => TlsError::Rejected(format!("this CA can't be used: {error}")),
+        })?;
         Ok(signed)
     }
 }
 
-impl Authority {
-    fn found(name: &str, constraints: Option<NameConstraints>, now: u64) -> Result<Self, TlsError> {
-        let mut params = params(name, Vec::new(), AUTHORITY_LIFE, now)?;
+impl CertificateAuthority {
+    fn generate(name: &str, constraints: Option<NameConstraints>, now: u64) -> Result<Self, TlsError> {
+        let mut params = params(name, Vec::new(), CA_LIFETIME, now)?;
         // The CA can sign node certificates but no intermediate CAs.
         params.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
         params.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
         params.name_constraints = constraints;
         let key = new_key()?;
-        let certificate = params.self_signed(&key).map_err(refused)?;
-        let pair = Pair { certificate: certificate.pem(), key: key.serialize_pem() };
+        let certificate = params.self_signed(&key).map_err(generation_error)?;
+        let pair = CertKeyPair { certificate: certificate.pem(), key: key.serialize_pem() };
         Ok(Self { issuer: Issuer::new(params, key), pair })
     }
 
-    fn read(pair: Pair) -> Result<Self, TlsError> {
-        let key = KeyPair::from_pem(&pair.key).map_err(refused)?;
-        let issuer = Issuer::from_ca_cert_pem(&pair.certificate, key).map_err(refused)?;
+    fn from_pem(pair: CertKeyPair) -> Result<Self, TlsError> {
+        let key = KeyPair::from_pem(&pair.key).map_err(generation_error)?;
+        let issuer = Issuer::from_ca_cert_pem(&pair.certificate, key).map_err(generation_error)?;
         Ok(Self { issuer, pair })
     }
 
-    fn sign(&self, names: Vec<String>, uses: &[ExtendedKeyUsagePurpose], now: u64) -> Result<Pair, TlsError> {
+    fn sign(&self, names: Vec<String>, uses: &[ExtendedKeyUsagePurpose], now: u64) -> Result<CertKeyPair, TlsError> {
         let first = names.first().cloned().unwrap_or_default();
-        let mut params = params(&first, names, NODE_LIFE, now)?;
+        let mut params = params(&first, names, NODE_CERT_LIFETIME, now)?;
         params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
         params.extended_key_usages = uses.to_vec();
         params.use_authority_key_identifier_extension = true;
         let key = new_key()?;
-        let certificate = params.signed_by(&key, &self.issuer).map_err(refused)?;
-        Ok(Pair { certificate: certificate.pem(), key: key.serialize_pem() })
+        let certificate = params.signed_by(&key, &self.issuer).map_err(generation_error)?;
+        Ok(CertKeyPair { certificate: certificate.pem(), key: key.serialize_pem() })
     }
 }
 
 /// Every browser supports P-256 keys, and a handshake costs half as much as with longer keys.
 fn new_key() -> Result<KeyPair, TlsError> {
-    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(refused)
+    KeyPair::generate_for(&PKCS_ECDSA_P256_SHA256).map_err(generation_error)
 }
 
 fn params(subject: &str, names: Vec<String>, life: Duration, now: u64) -> Result<CertificateParams, TlsError> {
-    let mut params = CertificateParams::new(names).map_err(refused)?;
+    let mut params = CertificateParams::new(names).map_err(generation_error)?;
     let now = rcgen::date_time_ymd(1970, 1, 1) + Duration::from_secs(now);
-    (params.not_before, params.not_after) = (now - CLOCKS_DIFFER, now + life);
+    (params.not_before, params.not_after) = (now - CLOCK_SKEW_ALLOWANCE, now + life);
     params.distinguished_name = rcgen::DistinguishedName::new();
     params.distinguished_name.push(DnType::CommonName, subject);
     Ok(params)
@@ -181,33 +185,33 @@ fn host_name(host: &str) -> Result<String, TlsError> {
         Ok(_) => Ok(name.to_owned()),
         Err(_) => {
             let advice = "write it without scheme, port and path, as in n1.example.org or 10.0.0.1";
-            Err(TlsError::Refused(format!("\"{host}\" is neither a host name nor an address; {advice}")))
+            Err(TlsError::Rejected(format!("\"{host}\" is neither a host name nor an address; {advice}")))
         }
     }
 }
 
 /// The cluster name becomes part of host names, so it must be a valid DNS label.
-fn check_cluster(name: &str) -> Result<(), TlsError> {
+fn check_cluster_name(name: &str) -> Result<(), TlsError> {
     let is_plain = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit() || letter == '-';
     let is_label = (1..=LABEL_BYTES_MAX).contains(&name.len()) && name.chars().all(is_plain);
     match is_label && !name.starts_with('-') && !name.ends_with('-') {
         true => Ok(()),
         false => {
             let why = "a cluster's name has small letters, digits and hyphens, 63 at most, as it stands in host names";
-            Err(TlsError::Refused(format!("\"{name}\" can't be used: {why}")))
+            Err(TlsError::Rejected(format!("\"{name}\" can't be used: {why}")))
         }
     }
 }
 
-fn first_certificate(pem: &str) -> Option<super::certificate::Certificate> {
-    super::certificate::Certificate::read(&CertificateDer::from_pem_slice(pem.as_bytes()).ok()?)
+fn first_certificate(pem: &str) -> Option<super::certificate::CertificateInfo> {
+    super::certificate::CertificateInfo::parse(&CertificateDer::from_pem_slice(pem.as_bytes()).ok()?)
 }
 
-fn ders(pair: &Pair) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+fn parse_der_chain(pair: &CertKeyPair) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let read: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(pair.certificate.as_bytes()).collect();
-    read.map_err(|error| TlsError::Refused(format!("the certificate can't be read: {error}")))
+    read.map_err(|error| TlsError::Rejected(format!("the certificate can't be read: {error}")))
 }
 
-fn refused(error: rcgen::Error) -> TlsError {
-    TlsError::Refused(format!("the certificate can't be made: {error}"))
+fn generation_error(error: rcgen::Error) -> TlsError {
+    TlsError::Rejected(format!("the certificate can't be made: {error}"))
 }

@@ -13,11 +13,11 @@ use std::{
 };
 
 use super::{
-    ca::{Authorities, NodePairs, Pair},
-    certificate::Certificate,
+    ca::{CertKeyPair, ClusterCas, NodeCertificates},
+    certificate::CertificateInfo,
     error::TlsError,
     files::PortFiles,
-    peer_names::PeerNames,
+    peer_names::PeerNamePattern,
 };
 use crate::small_file;
 
@@ -26,50 +26,50 @@ pub const RENEW_WITHIN_S: u64 = 90 * 86_400;
 
 /// The file name prefixes for the two ports of a node.
 const PORTS: [&str; 2] = ["peer", "api"];
-const SECRET: u32 = 0o600;
-const PUBLIC: u32 = 0o644;
+const PRIVATE_MODE: u32 = 0o600;
+const PUBLIC_MODE: u32 = 0o644;
 
 /// Writes new CAs. Fails instead of overwriting existing CAs or writing into a node's data directory, because no node
 /// should hold the CA keys.
-pub fn write_authorities(directory: &Path, authorities: &Authorities) -> Result<(), TlsError> {
-    if let Some(data) = data_directory_around(directory) {
+pub fn write_authorities(directory: &Path, authorities: &ClusterCas) -> Result<(), TlsError> {
+    if let Some(data) = enclosing_data_directory(directory) {
         let advice = "a node's data; keep the keys of the CAs apart from it, best on another machine";
-        return Err(TlsError::Refused(format!("{} is {advice}", data.display())));
+        return Err(TlsError::Rejected(format!("{} is {advice}", data.display())));
     }
     let first = authority_file(directory, PORTS[0]).0;
     if first.exists() {
         let advice = "make certificates with this CA (`raftq certs node`), or name another directory";
         return Err(TlsError::Exists { path: first, advice });
     }
-    make(directory)?;
+    create_directory(directory)?;
     let (peer, api) = authorities.pairs();
     for (port, pair) in PORTS.into_iter().zip([peer, api]) {
         let (certificate, key) = authority_file(directory, port);
-        write(&key, &pair.key, SECRET)?;
-        write(&certificate, &pair.certificate, PUBLIC)?;
+        write(&key, &pair.key, PRIVATE_MODE)?;
+        write(&certificate, &pair.certificate, PUBLIC_MODE)?;
     }
     Ok(())
 }
 
-pub fn read_authorities(directory: &Path) -> Result<Authorities, TlsError> {
+pub fn read_authorities(directory: &Path) -> Result<ClusterCas, TlsError> {
     let pair = |port: &str| {
         let (certificate, key) = authority_file(directory, port);
-        Ok::<_, TlsError>(Pair { certificate: read(&certificate)?, key: read(&key)? })
+        Ok::<_, TlsError>(CertKeyPair { certificate: read(&certificate)?, key: read(&key)? })
     };
-    Authorities::read(pair(PORTS[0])?, pair(PORTS[1])?)
+    ClusterCas::from_pem(pair(PORTS[0])?, pair(PORTS[1])?)
 }
 
 /// Writes the six files of a new node.
-pub fn write_node(directory: &Path, node: &NodePairs, authorities: &Authorities) -> Result<(), TlsError> {
-    let [peer, api] = PORTS.map(|port| PortFiles::within(directory, port));
+pub fn write_node(directory: &Path, node: &NodeCertificates, authorities: &ClusterCas) -> Result<(), TlsError> {
+    let [peer, api] = PORTS.map(|port| PortFiles::in_directory(directory, port));
     if peer.certificate.exists() {
         let advice = "`raftq certs renew` makes new ones from it, and with --host for a new address";
         return Err(TlsError::Exists { path: peer.certificate, advice });
     }
-    make(directory)?;
+    create_directory(directory)?;
     let (peer_ca, api_ca) = authorities.pairs();
     for (files, pair, ca) in [(peer, &node.peer, peer_ca), (api, &node.api, api_ca)] {
-        write(&files.ca.clone().expect("a directory has all files"), &ca.certificate, PUBLIC)?;
+        write(&files.ca.clone().expect("a directory has all files"), &ca.certificate, PUBLIC_MODE)?;
         write_pair(&files, pair)?;
     }
     Ok(())
@@ -77,29 +77,34 @@ pub fn write_node(directory: &Path, node: &NodePairs, authorities: &Authorities)
 
 /// Which certificates of a node are replaced.
 #[derive(Clone, Copy, Debug)]
-pub enum Renewed<'a> {
-    EndingSoon,
+pub enum RenewalScope<'a> {
+    ExpiringSoon,
     All,
     /// The API certificate, which is reissued for these hosts, and any certificate that expires soon.
     WithHosts(&'a [String]),
 }
 
 /// Replaces certificates of a node. Returns the files that were written.
-pub fn renew_node(directory: &Path, by: &Authorities, which: Renewed<'_>, now: u64) -> Result<Vec<PathBuf>, TlsError> {
+pub fn renew_node(
+    directory: &Path,
+    by: &ClusterCas,
+    which: RenewalScope<'_>,
+    now: u64,
+) -> Result<Vec<PathBuf>, TlsError> {
     let mut written = Vec::new();
     let (peer_ca, api_ca) = by.pairs();
     for (port, ca) in PORTS.into_iter().zip([peer_ca, api_ca]) {
-        let files = PortFiles::within(directory, port);
+        let files = PortFiles::in_directory(directory, port);
         let old = read_certificate(&files.certificate)?;
         let hosts = match which {
-            Renewed::WithHosts(hosts) if port == "api" => Some(hosts),
+            RenewalScope::WithHosts(hosts) if port == "api" => Some(hosts),
             _ => None,
         };
-        if hosts.is_none() && !matches!(which, Renewed::All) && old.ends > now + RENEW_WITHIN_S {
+        if hosts.is_none() && !matches!(which, RenewalScope::All) && old.ends > now + RENEW_WITHIN_S {
             continue;
         }
         // Check the name first, so that the error below does not suggest appending an unsuitable CA.
-        let id = if port == "peer" { Some(renewable(&files.certificate, &old, by)?) } else { None };
+        let id = if port == "peer" { Some(renewable_node_id(&files.certificate, &old, by)?) } else { None };
         let bundle = files.ca.clone().expect("a directory has all files");
         if !read(&bundle)?.contains(ca.certificate.trim()) {
             let why = "it does not have the certificate of this CA. Append that to the file on every node first, or they will \
@@ -118,13 +123,14 @@ pub fn renew_node(directory: &Path, by: &Authorities, which: Renewed<'_>, now: u
 
 /// Returns the node ID in a peer certificate if `by` can renew it. Peer names include the cluster name, so nodes would
 /// reject a certificate from a CA with a different name.
-fn renewable(path: &Path, old: &Certificate, by: &Authorities) -> Result<u64, TlsError> {
-    let named = old.names.iter().find_map(|name| PeerNames::guess(name));
-    let (id, names) = named.ok_or_else(|| TlsError::Nameless { path: path.to_owned(), names: old.names.join(", ") })?;
+fn renewable_node_id(path: &Path, old: &CertificateInfo, by: &ClusterCas) -> Result<u64, TlsError> {
+    let named = old.names.iter().find_map(|name| PeerNamePattern::infer(name));
+    let (id, names) =
+        named.ok_or_else(|| TlsError::MissingNodeName { path: path.to_owned(), names: old.names.join(", ") })?;
     if names == by.peer_names() {
         return Ok(id);
     }
-    Err(TlsError::Refused(format!(
+    Err(TlsError::Rejected(format!(
         "the certificate in {} is named {names}, and this CA names nodes {}; make the new CA with the --name of the old one",
         path.display(),
         by.peer_names()
@@ -132,15 +138,16 @@ fn renewable(path: &Path, old: &Certificate, by: &Authorities) -> Result<u64, Tl
 }
 
 /// The first certificate in a file.
-pub fn read_certificate(path: &Path) -> Result<Certificate, TlsError> {
+pub fn read_certificate(path: &Path) -> Result<CertificateInfo, TlsError> {
     let certificates = super::files::certificates(path)?;
-    Certificate::read(&certificates[0]).ok_or_else(|| TlsError::malformed(path, "no certificate that raftq can read"))
+    CertificateInfo::parse(&certificates[0])
+        .ok_or_else(|| TlsError::malformed(path, "no certificate that raftq can read"))
 }
 
 /// Writes the key first. A node that reads between the two writes detects the mismatch and retries later.
-fn write_pair(files: &PortFiles, pair: &Pair) -> Result<(), TlsError> {
-    write(&files.key, &pair.key, SECRET)?;
-    write(&files.certificate, &pair.certificate, PUBLIC)
+fn write_pair(files: &PortFiles, pair: &CertKeyPair) -> Result<(), TlsError> {
+    write(&files.key, &pair.key, PRIVATE_MODE)?;
+    write(&files.certificate, &pair.certificate, PUBLIC_MODE)
 }
 
 fn authority_file(directory: &Path, port: &str) -> (PathBuf, PathBuf) {
@@ -148,13 +155,13 @@ fn authority_file(directory: &Path, port: &str) -> (PathBuf, PathBuf) {
 }
 
 /// Returns the node data directory that contains this path, if any.
-fn data_directory_around(path: &Path) -> Option<PathBuf> {
+fn enclosing_data_directory(path: &Path) -> Option<PathBuf> {
     let path = std::path::absolute(path).ok()?;
     let is_data = |path: &&Path| path.join("state").join("CURRENT").exists() && path.join("log").is_dir();
     path.ancestors().find(is_data).map(Path::to_owned)
 }
 
-fn make(directory: &Path) -> Result<(), TlsError> {
+fn create_directory(directory: &Path) -> Result<(), TlsError> {
     let made = DirBuilder::new().recursive(true).mode(0o700).create(directory);
     made.map_err(|error| TlsError::unwritable(directory, error))
 }

@@ -6,7 +6,7 @@ use x509_parser::{certificate::X509Certificate, extensions::GeneralName, prelude
 
 /// The certificate fields that nodes and operators need.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Certificate {
+pub struct CertificateInfo {
     /// The common name.
     pub subject: String,
     /// The common name of its CA.
@@ -19,9 +19,9 @@ pub struct Certificate {
     pub is_authority: bool,
 }
 
-impl Certificate {
+impl CertificateInfo {
     /// Returns `None` if the bytes are not a valid certificate.
-    pub fn read(der: &[u8]) -> Option<Self> {
+    pub fn parse(der: &[u8]) -> Option<Self> {
         let (_, certificate) = X509Certificate::from_der(der).ok()?;
         let names = certificate.subject_alternative_name().ok().flatten();
         let names = names.map(|names| names.value.general_names.iter().filter_map(name).collect());

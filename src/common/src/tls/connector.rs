@@ -19,73 +19,75 @@ use tokio::{
 use tokio_util::either::Either;
 use tower_service::Service;
 
-use super::{handshake::Trust, mode::Mode, port::Port, stream::Stream};
+use super::{handshake::TrustStore, mode::PortTlsMode, port::TlsPort, stream::MaybeTlsStream};
 use crate::net::{self, connect_to_socket, socket_path};
 
-type Connecting = Pin<Box<dyn Future<Output = io::Result<TokioIo<Line>>> + Send>>;
+type ConnectFuture = Pin<Box<dyn Future<Output = io::Result<TokioIo<NodeStream>>> + Send>>;
 
 /// Connects to the host and port in a URI. The port is required. The scheme is ignored, because the connector's
 /// settings determine whether TLS is used.
 #[derive(Clone, Debug, Default)]
 pub struct Connector {
-    terms: ClientTerms,
+    terms: ConnectorMode,
 }
 
 #[derive(Clone, Debug, Default)]
-enum ClientTerms {
+enum ConnectorMode {
     #[default]
     Plain,
-    Secure(Trust),
+    Secure(TrustStore),
     /// Follows the current settings of this node's API port.
-    Node(Arc<Port>),
+    Node(Arc<TlsPort>),
 }
 
 impl Connector {
     /// `trust` determines which certificates are accepted. With `None`, connections use plaintext.
-    pub fn new(trust: Option<Trust>) -> Self {
-        Self { terms: trust.map_or(ClientTerms::Plain, ClientTerms::Secure) }
+    pub fn new(trust: Option<TrustStore>) -> Self {
+        Self { terms: trust.map_or(ConnectorMode::Plain, ConnectorMode::Secure) }
     }
 
     /// Creates a connector for the API ports of other nodes, which uses the TLS settings of this node's API port.
-    pub fn of_node(own: Arc<Port>) -> Self {
-        Self { terms: ClientTerms::Node(own) }
+    pub fn for_node(own: Arc<TlsPort>) -> Self {
+        Self { terms: ConnectorMode::Node(own) }
     }
 }
 
 impl Service<Uri> for Connector {
-    type Response = TokioIo<Line>;
+    type Response = TokioIo<NodeStream>;
     type Error = io::Error;
-    type Future = Connecting;
+    type Future = ConnectFuture;
 
     fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
     }
 
-    fn call(&mut self, uri: Uri) -> Connecting {
+    fn call(&mut self, uri: Uri) -> ConnectFuture {
         if let Some(path) = uri.host().and_then(socket_path) {
-            return Box::pin(async move { Ok(TokioIo::new(Line(Either::Right(connect_to_socket(&path).await?)))) });
+            return Box::pin(
+                async move { Ok(TokioIo::new(NodeStream(Either::Right(connect_to_socket(&path).await?)))) },
+            );
         }
         match &self.terms {
-            ClientTerms::Plain => Box::pin(plain(uri)),
-            ClientTerms::Secure(trust) => {
+            ConnectorMode::Plain => Box::pin(connect_plain(uri)),
+            ConnectorMode::Secure(trust) => {
                 let trust = trust.clone();
-                Box::pin(async move { greet(&trust, &uri, connect(&uri).await?).await })
+                Box::pin(async move { connect_tls(&trust, &uri, connect(&uri).await?).await })
             }
-            ClientTerms::Node(own) => Box::pin(like_own(Arc::clone(own), uri)),
+            ConnectorMode::Node(own) => Box::pin(connect_with_port_config(Arc::clone(own), uri)),
         }
     }
 }
 
-async fn like_own(own: Arc<Port>, uri: Uri) -> io::Result<TokioIo<Line>> {
-    let terms = own.terms();
-    let Some(config) = terms.client.clone() else { return plain(uri).await };
+async fn connect_with_port_config(own: Arc<TlsPort>, uri: Uri) -> io::Result<TokioIo<NodeStream>> {
+    let terms = own.config();
+    let Some(config) = terms.client.clone() else { return connect_plain(uri).await };
     // A failure to connect is unrelated to TLS, so it does not trigger the plaintext fallback.
     let socket = connect(&uri).await?;
-    match greet(&Trust::of(config), &uri, socket).await {
-        Err(_) if terms.mode == Mode::Optional => plain(uri).await,
+    match connect_tls(&TrustStore::from_config(config), &uri, socket).await {
+        Err(_) if terms.mode == PortTlsMode::Optional => connect_plain(uri).await,
         Err(error) => {
             let address = uri.authority().map_or("", |authority| authority.as_str());
-            own.report(&format!("no request can be forwarded to the node at {address}"), &error);
+            own.log_rejection(&format!("no request can be forwarded to the node at {address}"), &error);
             Err(error)
         }
         greeted => greeted,
@@ -99,26 +101,26 @@ async fn connect(uri: &Uri) -> io::Result<TcpStream> {
     Ok(socket)
 }
 
-async fn plain(uri: Uri) -> io::Result<TokioIo<Line>> {
-    Ok(TokioIo::new(Line(Either::Left(connect(&uri).await?.into()))))
+async fn connect_plain(uri: Uri) -> io::Result<TokioIo<NodeStream>> {
+    Ok(TokioIo::new(NodeStream(Either::Left(connect(&uri).await?.into()))))
 }
 
-async fn greet(trust: &Trust, uri: &Uri, socket: TcpStream) -> io::Result<TokioIo<Line>> {
-    let stream = trust.greet(uri.host().unwrap_or_default(), socket).await?;
-    Ok(TokioIo::new(Line(Either::Left(stream))))
+async fn connect_tls(trust: &TrustStore, uri: &Uri, socket: TcpStream) -> io::Result<TokioIo<NodeStream>> {
+    let stream = trust.connect(uri.host().unwrap_or_default(), socket).await?;
+    Ok(TokioIo::new(NodeStream(Either::Left(stream))))
 }
 
 /// A connection to a node: over the network, or to the socket in its data directory.
 #[derive(Debug)]
-pub struct Line(Either<Stream, UnixStream>);
+pub struct NodeStream(Either<MaybeTlsStream, UnixStream>);
 
-impl AsyncRead for Line {
+impl AsyncRead for NodeStream {
     fn poll_read(mut self: Pin<&mut Self>, task: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         Pin::new(&mut self.0).poll_read(task, into)
     }
 }
 
-impl AsyncWrite for Line {
+impl AsyncWrite for NodeStream {
     fn poll_write(mut self: Pin<&mut Self>, task: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.0).poll_write(task, bytes)
     }
@@ -144,7 +146,7 @@ impl AsyncWrite for Line {
     }
 }
 
-impl Connection for Line {
+impl Connection for NodeStream {
     fn connected(&self) -> Connected {
         Connected::new()
     }

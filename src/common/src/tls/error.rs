@@ -13,25 +13,25 @@ pub enum TlsError {
     #[error("{} is there already; {advice}", path.display())]
     Exists { path: PathBuf, advice: &'static str },
     #[error("{} does not belong to the certificate in {}; copy both anew", key.display(), certificate.display())]
-    OtherKey { certificate: PathBuf, key: PathBuf },
+    KeyMismatch { certificate: PathBuf, key: PathBuf },
     #[error("the certificate in {} is not signed by any CA in {}; copy both from one set", certificate.display(), ca.display())]
-    OtherAuthority { certificate: PathBuf, ca: PathBuf },
+    CaMismatch { certificate: PathBuf, ca: PathBuf },
     #[error("the certificate in {} ended on {ended}; make a new one: `raftq certs renew --ca CA_DIR DIR`", path.display())]
-    Ended { path: PathBuf, ended: String },
+    Expired { path: PathBuf, ended: String },
     #[error("the certificate in {} begins on {begins}; set this machine's clock", path.display())]
-    NotYet { path: PathBuf, begins: String },
+    NotYetValid { path: PathBuf, begins: String },
     #[error("the certificate in {} can't be used: {why}", path.display())]
     Unusable { path: PathBuf, why: String },
     #[error("the certificate in {} is of node {found}, and this is node {own}; copy the one of node {own}", path.display())]
-    OtherNode { path: PathBuf, found: u64, own: u64 },
+    NodeIdMismatch { path: PathBuf, found: u64, own: u64 },
     #[error(
         "the certificate in {} names no node: it is for {names}. Use one of `raftq certs node`, or say in [tls] how yours are named: \
          peer = {{ name = \"n{{id}}.raftq.example\" }}",
         path.display()
     )]
-    Nameless { path: PathBuf, names: String },
+    MissingNodeName { path: PathBuf, names: String },
     #[error("{0}")]
-    Refused(String),
+    Rejected(String),
 }
 
 impl TlsError {

@@ -13,7 +13,7 @@ use rustls::{
     sign::CertifiedKey,
 };
 
-use super::{certificate::Certificate, error::TlsError, provider::provider};
+use super::{certificate::CertificateInfo, error::TlsError, provider::provider};
 use crate::small_file;
 
 /// The locations of the system CA bundle on Debian and Alpine, Fedora, and SUSE.
@@ -32,7 +32,7 @@ pub struct PortFiles {
 
 impl PortFiles {
     /// The files of `raftq certs` for the port `api` or `peer`.
-    pub fn within(directory: &Path, port: &str) -> Self {
+    pub fn in_directory(directory: &Path, port: &str) -> Self {
         let file = |name: &str| directory.join(format!("{port}{name}"));
         Self { certificate: file(".pem"), key: file(".key"), ca: Some(file("-ca.pem")) }
     }
@@ -48,7 +48,7 @@ pub struct Credentials {
     pub certified: Arc<CertifiedKey>,
     pub roots: Arc<RootCertStore>,
     /// The node's own certificate.
-    pub own: Certificate,
+    pub own: CertificateInfo,
     /// The trusted CAs. Empty if the system's CAs are used.
     pub authorities: Vec<CertificateDer<'static>>,
     /// The file that contains `authorities`.
@@ -62,16 +62,17 @@ impl Credentials {
     pub fn load(files: &PortFiles, now: u64) -> Result<Self, TlsError> {
         let path = &files.certificate;
         let chain = certificates(path)?;
-        let own = Certificate::read(&chain[0])
+        let own = CertificateInfo::parse(&chain[0])
             .ok_or_else(|| TlsError::malformed(path, "no certificate that raftq can read"))?;
-        check_times(path, &own, now)?;
+        check_validity_period(path, &own, now)?;
         let key = PrivateKeyDer::from_pem_file(&files.key).map_err(|error| TlsError::unreadable(&files.key, error))?;
-        let certified = CertifiedKey::from_der(chain, key, &provider()).map_err(|error| unfit(files, &error))?;
+        let certified =
+            CertifiedKey::from_der(chain, key, &provider()).map_err(|error| key_mismatch_error(files, &error))?;
         let authorities = files.ca.as_deref().map(certificates).transpose()?;
-        let ends = |der: &CertificateDer<'_>| Certificate::read(der).map(|ca| ca.ends);
+        let ends = |der: &CertificateDer<'_>| CertificateInfo::parse(der).map(|ca| ca.ends);
         let ca_ends = authorities.iter().flatten().filter_map(ends).min();
         let roots = match &authorities {
-            Some(authorities) => store(authorities.clone()),
+            Some(authorities) => build_root_store(authorities.clone()),
             None => system_roots()?,
         };
         check_chain(files, &certified, &own, &roots, now)?;
@@ -87,15 +88,15 @@ impl Credentials {
     }
 
     /// Whether clients that connect to this host accept the certificate.
-    pub fn is_for(&self, host: &str, now: u64) -> bool {
+    pub fn is_valid_for_host(&self, host: &str, now: u64) -> bool {
         let host = host.trim_start_matches('[').trim_end_matches(']');
         verify(&self.certified.cert, &self.roots, host, now).is_ok()
     }
 }
 
 /// The CAs in a file.
-pub fn roots_in(path: &Path) -> Result<Arc<RootCertStore>, TlsError> {
-    Ok(store(certificates(path)?))
+pub fn read_roots(path: &Path) -> Result<Arc<RootCertStore>, TlsError> {
+    Ok(build_root_store(certificates(path)?))
 }
 
 /// The CAs that this system trusts.
@@ -103,8 +104,8 @@ pub fn system_roots() -> Result<Arc<RootCertStore>, TlsError> {
     let named = std::env::var_os("SSL_CERT_FILE").map(PathBuf::from);
     let found = named.into_iter().chain(SYSTEM_BUNDLES.map(PathBuf::from)).find(|path| path.exists());
     match found {
-        Some(path) => roots_in(&path),
-        None => Err(TlsError::Refused(
+        Some(path) => read_roots(&path),
+        None => Err(TlsError::Rejected(
             "this system has no list of trusted CAs; name the cluster's own with --ca or RAFTQ_CA".to_owned(),
         )),
     }
@@ -119,33 +120,33 @@ pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsErro
 }
 
 /// Formats a Unix time for display.
-pub fn date(seconds: u64) -> String {
+pub fn format_date(seconds: u64) -> String {
     httpdate::fmt_http_date(UNIX_EPOCH + Duration::from_secs(seconds))
 }
 
 /// Builds a root store. Malformed CAs are skipped, because some system bundles still contain them.
-pub fn store(authorities: Vec<CertificateDer<'static>>) -> Arc<RootCertStore> {
+pub fn build_root_store(authorities: Vec<CertificateDer<'static>>) -> Arc<RootCertStore> {
     let mut roots = RootCertStore::empty();
     let _counts = roots.add_parsable_certificates(authorities);
     Arc::new(roots)
 }
 
 /// Why certificate and key can't be used together.
-fn unfit(files: &PortFiles, error: &Error) -> TlsError {
+fn key_mismatch_error(files: &PortFiles, error: &Error) -> TlsError {
     let (certificate, key) = (files.certificate.clone(), files.key.clone());
     match error {
-        Error::InconsistentKeys(_) => TlsError::OtherKey { certificate, key },
+        Error::InconsistentKeys(_) => TlsError::KeyMismatch { certificate, key },
         Error::InvalidCertificate(_) => TlsError::Unusable { path: certificate, why: error.to_string() },
         _ => TlsError::malformed(&key, "a key that can't be used; make one of ECDSA (P-256 or P-384), Ed25519 or RSA"),
     }
 }
 
-fn check_times(path: &Path, own: &Certificate, now: u64) -> Result<(), TlsError> {
+fn check_validity_period(path: &Path, own: &CertificateInfo, now: u64) -> Result<(), TlsError> {
     if own.ends <= now {
-        return Err(TlsError::Ended { path: path.to_owned(), ended: date(own.ends) });
+        return Err(TlsError::Expired { path: path.to_owned(), ended: format_date(own.ends) });
     }
     if own.begins > now {
-        return Err(TlsError::NotYet { path: path.to_owned(), begins: date(own.begins) });
+        return Err(TlsError::NotYetValid { path: path.to_owned(), begins: format_date(own.begins) });
     }
     Ok(())
 }
@@ -153,13 +154,13 @@ fn check_times(path: &Path, own: &Certificate, now: u64) -> Result<(), TlsError>
 fn check_chain(
     files: &PortFiles,
     certified: &CertifiedKey,
-    own: &Certificate,
+    own: &CertificateInfo,
     roots: &Arc<RootCertStore>,
     now: u64,
 ) -> Result<(), TlsError> {
     let path = &files.certificate;
     let unusable = |why: String| TlsError::Unusable { path: path.clone(), why };
-    let other_authority = || TlsError::OtherAuthority {
+    let other_authority = || TlsError::CaMismatch {
         certificate: path.clone(),
         ca: files.ca.clone().unwrap_or_else(|| "this system's list".into()),
     };

@@ -19,17 +19,17 @@ use tokio_rustls::{TlsAcceptor, TlsConnector};
 
 use super::{
     error::TlsError,
-    files::{self, Credentials, date},
+    files::{self, Credentials, format_date},
     provider::provider,
-    stream::Stream,
+    stream::MaybeTlsStream,
 };
 
 /// A handshake takes two round trips and a millisecond of work. A much slower peer only ties up a connection.
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// The first byte of every TLS connection. No HTTP request and no frame between nodes begins with it.
-const GREETING: u8 = 0x16;
+const HANDSHAKE_FIRST_BYTE: u8 = 0x16;
 /// The fatal `protocol_version` alert, which tells a TLS client that this port does not use TLS.
-const NO_TLS: [u8; 7] = [0x15, 3, 3, 0, 2, 2, 70];
+const NO_TLS_ALERT: [u8; 7] = [0x15, 3, 3, 0, 2, 2, 70];
 
 /// The TLS versions for clients. A proxy in front of a node might support only TLS 1.2.
 const VERSIONS: [&SupportedProtocolVersion; 2] = [&TLS13, &TLS12];
@@ -37,45 +37,46 @@ const VERSIONS: [&SupportedProtocolVersion; 2] = [&TLS13, &TLS12];
 const TRUSTED_HERE: &str = "that is trusted here";
 
 /// Whether these bytes start a TLS handshake.
-pub fn is_greeting(bytes: &[u8]) -> bool {
-    bytes.first() == Some(&GREETING)
+pub fn is_client_hello(bytes: &[u8]) -> bool {
+    bytes.first() == Some(&HANDSHAKE_FIRST_BYTE)
 }
 
 /// Tells a TLS client that this port does not use TLS.
-pub async fn refuse(mut stream: TcpStream) {
+pub async fn send_no_tls_alert(mut stream: TcpStream) {
     // Ignore write errors, because the handshake fails either way.
-    _ = stream.write_all(&NO_TLS).await;
+    _ = stream.write_all(&NO_TLS_ALERT).await;
 }
 
 /// Performs the server side of the handshake.
-pub async fn accept(config: Arc<ServerConfig>, stream: TcpStream) -> io::Result<Stream> {
-    let accepted = timeout(TIMEOUT, TlsAcceptor::from(config).accept(stream)).await.map_err(|_| too_slow())?;
-    Ok(tokio_rustls::TlsStream::from(accepted.map_err(explained)?).into())
+pub async fn accept(config: Arc<ServerConfig>, stream: TcpStream) -> io::Result<MaybeTlsStream> {
+    let accepted = timeout(TIMEOUT, TlsAcceptor::from(config).accept(stream)).await.map_err(|_| timeout_error())?;
+    Ok(tokio_rustls::TlsStream::from(accepted.map_err(explain_error)?).into())
 }
 
 /// Performs the client side of the handshake. The server must present a certificate for `host`.
-pub async fn greet(config: Arc<ClientConfig>, host: &str, stream: TcpStream) -> io::Result<Stream> {
+pub async fn connect_tls(config: Arc<ClientConfig>, host: &str, stream: TcpStream) -> io::Result<MaybeTlsStream> {
     let host = host.trim_start_matches('[').trim_end_matches(']').to_owned();
     let name = ServerName::try_from(host).map_err(|error| io::Error::new(io::ErrorKind::InvalidInput, error))?;
-    let greeted = timeout(TIMEOUT, TlsConnector::from(config).connect(name, stream)).await.map_err(|_| too_slow())?;
-    Ok(tokio_rustls::TlsStream::from(greeted.map_err(explained)?).into())
+    let greeted =
+        timeout(TIMEOUT, TlsConnector::from(config).connect(name, stream)).await.map_err(|_| timeout_error())?;
+    Ok(tokio_rustls::TlsStream::from(greeted.map_err(explain_error)?).into())
 }
 
-fn too_slow() -> io::Error {
+fn timeout_error() -> io::Error {
     io::Error::new(io::ErrorKind::TimedOut, "no TLS connection came about in time")
 }
 
 /// Replaces an error from the TLS library with a readable message. Socket errors are returned unchanged.
-pub fn explained(error: io::Error) -> io::Error {
+pub fn explain_error(error: io::Error) -> io::Error {
     match error.get_ref().and_then(|inner| inner.downcast_ref::<Error>()) {
-        Some(inner) => io::Error::new(error.kind(), sentence(inner)),
+        Some(inner) => io::Error::new(error.kind(), describe_error(inner)),
         None => error,
     }
 }
 
-fn sentence(error: &Error) -> String {
+fn describe_error(error: &Error) -> String {
     match error {
-        Error::InvalidCertificate(error) => of_certificate(error),
+        Error::InvalidCertificate(error) => describe_certificate_error(error),
         Error::InvalidMessage(_) | Error::AlertReceived(AlertDescription::ProtocolVersion) => {
             "it does not speak TLS".to_owned()
         }
@@ -92,7 +93,7 @@ fn sentence(error: &Error) -> String {
     }
 }
 
-fn of_certificate(error: &CertificateError) -> String {
+fn describe_certificate_error(error: &CertificateError) -> String {
     match error {
         CertificateError::UnknownIssuer | CertificateError::BadSignature => {
             format!("its certificate is not signed by any CA {TRUSTED_HERE}")
@@ -102,11 +103,11 @@ fn of_certificate(error: &CertificateError) -> String {
             format!("its certificate is for {}; not for {}", names.join(", "), expected.to_str())
         }
         CertificateError::ExpiredContext { time, not_after } => {
-            let (ended, now) = (date(not_after.as_secs()), date(time.as_secs()));
+            let (ended, now) = (format_date(not_after.as_secs()), format_date(time.as_secs()));
             format!("its certificate ended on {ended}; this machine's clock says {now}")
         }
         CertificateError::NotValidYetContext { time, not_before } => {
-            let (begins, now) = (date(not_before.as_secs()), date(time.as_secs()));
+            let (begins, now) = (format_date(not_before.as_secs()), format_date(time.as_secs()));
             format!("its certificate begins on {begins}; this machine's clock says {now}")
         }
         other => format!("its certificate can't be used: {other}"),
@@ -122,8 +123,9 @@ fn plain_name(name: &str) -> String {
 }
 
 /// Builds the server configuration for the client port, which does not request client certificates.
-pub fn server(own: &Credentials) -> Result<Arc<ServerConfig>, TlsError> {
-    let builder = ServerConfig::builder_with_provider(provider()).with_protocol_versions(&VERSIONS).map_err(refused)?;
+pub fn server_config(own: &Credentials) -> Result<Arc<ServerConfig>, TlsError> {
+    let builder =
+        ServerConfig::builder_with_provider(provider()).with_protocol_versions(&VERSIONS).map_err(config_error)?;
     let resolver = Arc::new(rustls::sign::SingleCertAndKey::from(Arc::clone(&own.certified)));
     let mut config = builder.with_no_client_auth().with_cert_resolver(resolver);
     // Some load balancers use HTTP/1.0 for health checks.
@@ -132,48 +134,49 @@ pub fn server(own: &Credentials) -> Result<Arc<ServerConfig>, TlsError> {
 }
 
 /// Builds the configuration for connecting to a client port.
-pub fn client(roots: Arc<RootCertStore>) -> Result<Arc<ClientConfig>, TlsError> {
-    let builder = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&VERSIONS).map_err(refused)?;
+pub fn client_config(roots: Arc<RootCertStore>) -> Result<Arc<ClientConfig>, TlsError> {
+    let builder =
+        ClientConfig::builder_with_provider(provider()).with_protocol_versions(&VERSIONS).map_err(config_error)?;
     let mut config = builder.with_root_certificates(roots).with_no_client_auth();
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     config.resumption = Resumption::in_memory_sessions(16);
     Ok(Arc::new(config))
 }
 
-pub fn refused(error: Error) -> TlsError {
-    TlsError::Refused(format!("TLS can't be used: {error}"))
+pub fn config_error(error: Error) -> TlsError {
+    TlsError::Rejected(format!("TLS can't be used: {error}"))
 }
 
 /// The CAs that a client trusts, either from a file or from the system.
 #[derive(Clone, Debug)]
-pub struct Trust {
+pub struct TrustStore {
     config: Arc<RwLock<Arc<ClientConfig>>>,
     file: Option<PathBuf>,
 }
 
-impl Trust {
+impl TrustStore {
     pub fn new(ca: Option<&Path>) -> Result<Self, TlsError> {
         let roots = match ca {
-            Some(path) => files::roots_in(path)?,
+            Some(path) => files::read_roots(path)?,
             None => files::system_roots()?,
         };
-        Ok(Self { file: ca.map(Path::to_owned), ..Self::of(client(roots)?) })
+        Ok(Self { file: ca.map(Path::to_owned), ..Self::from_config(client_config(roots)?) })
     }
 
     /// Trusts the CAs in this file from now on, in all clones.
-    pub fn renew(&self, ca: &Path) -> Result<(), TlsError> {
-        let config = client(files::roots_in(ca)?)?;
+    pub fn reload(&self, ca: &Path) -> Result<(), TlsError> {
+        let config = client_config(files::read_roots(ca)?)?;
         *self.config.write().expect("nothing panics under this lock") = config;
         Ok(())
     }
 
-    pub fn of(config: Arc<ClientConfig>) -> Self {
+    pub fn from_config(config: Arc<ClientConfig>) -> Self {
         Self { config: Arc::new(RwLock::new(config)), file: None }
     }
 
-    pub async fn greet(&self, host: &str, stream: TcpStream) -> io::Result<Stream> {
+    pub async fn connect(&self, host: &str, stream: TcpStream) -> io::Result<MaybeTlsStream> {
         let config = Arc::clone(&self.config.read().expect("nothing panics under this lock"));
-        greet(config, host, stream).await.map_err(|error| {
+        connect_tls(config, host, stream).await.map_err(|error| {
             let told = error.to_string();
             match &self.file {
                 Some(file) if told.contains(TRUSTED_HERE) => {
@@ -196,12 +199,12 @@ mod tests {
     fn page_quotes_what_is_wrong_with_a_connection() {
         let expected = ServerName::try_from("n1").expect("a name");
         let presented = vec![r#"DnsName("n1.example.org")"#.to_owned()];
-        let other_node = TlsError::OtherNode { path: "peer.pem".into(), found: 2, own: 1 }.to_string();
+        let other_node = TlsError::NodeIdMismatch { path: "peer.pem".into(), found: 2, own: 1 }.to_string();
         let (_, other_node) = other_node.split_once("peer.pem ").expect("it names the file");
         for said in [
-            of_certificate(&CertificateError::NotValidForNameContext { expected, presented }),
-            of_certificate(&CertificateError::UnknownIssuer),
-            sentence(&Error::AlertReceived(AlertDescription::ProtocolVersion)),
+            describe_certificate_error(&CertificateError::NotValidForNameContext { expected, presented }),
+            describe_certificate_error(&CertificateError::UnknownIssuer),
+            describe_error(&Error::AlertReceived(AlertDescription::ProtocolVersion)),
             other_node.split(';').next().unwrap_or_default().to_owned(),
         ] {
             assert!(PAGE.contains(&format!("| `{said}` |")), "{said}");

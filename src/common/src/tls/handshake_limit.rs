@@ -10,24 +10,24 @@ use std::{
 use tokio_util::sync::CancellationToken;
 
 /// Each member opens a few concurrent connections at startup and keeps one idle connection to the leader.
-const STRANGERS_MAX: usize = 64;
+const PENDING_HANDSHAKES_MAX: usize = 64;
 
 #[derive(Debug, Default)]
-pub struct Strangers(Mutex<VecDeque<Arc<CancellationToken>>>);
+pub struct PendingHandshakes(Mutex<VecDeque<Arc<CancellationToken>>>);
 
-impl Strangers {
+impl PendingHandshakes {
     /// Awaits `proof`. Fails if newer connections evict this connection first.
     pub async fn admit<T>(&self, proof: impl Future<Output = io::Result<T>>) -> io::Result<T> {
-        let guest = self.enter();
+        let guest = self.register();
         let proved = guest.removed.run_until_cancelled(proof).await;
         proved.unwrap_or_else(|| Err(io::Error::new(io::ErrorKind::ConnectionAborted, "it made room for others")))
     }
 
-    fn enter(&self) -> Guest<'_> {
-        let guest = Guest { among: self, removed: Arc::default() };
+    fn register(&self) -> HandshakeGuard<'_> {
+        let guest = HandshakeGuard { among: self, removed: Arc::default() };
         let mut waiting = self.lock();
         waiting.push_back(Arc::clone(&guest.removed));
-        if waiting.len() > STRANGERS_MAX
+        if waiting.len() > PENDING_HANDSHAKES_MAX
             && let Some(oldest) = waiting.pop_front()
         {
             oldest.cancel();
@@ -40,12 +40,12 @@ impl Strangers {
     }
 }
 
-struct Guest<'a> {
-    among: &'a Strangers,
+struct HandshakeGuard<'a> {
+    among: &'a PendingHandshakes,
     removed: Arc<CancellationToken>,
 }
 
-impl Drop for Guest<'_> {
+impl Drop for HandshakeGuard<'_> {
     fn drop(&mut self) {
         self.among.lock().retain(|waiting| !Arc::ptr_eq(waiting, &self.removed));
     }
@@ -59,11 +59,12 @@ mod tests {
 
     #[tokio::test]
     async fn oldest_makes_room_for_the_newest() {
-        let strangers = Strangers::default();
+        let strangers = PendingHandshakes::default();
         let mut silent = Box::pin(strangers.admit(std::future::pending::<io::Result<()>>()));
         assert!(silent.as_mut().now_or_never().is_none());
-        let mut others =
-            Box::pin(join_all((0..STRANGERS_MAX).map(|_| strangers.admit(std::future::pending::<io::Result<()>>()))));
+        let mut others = Box::pin(join_all(
+            (0..PENDING_HANDSHAKES_MAX).map(|_| strangers.admit(std::future::pending::<io::Result<()>>())),
+        ));
         assert!(others.as_mut().now_or_never().is_none());
         assert!(silent.await.is_err(), "it was the oldest");
         drop(others);

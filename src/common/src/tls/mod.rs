@@ -11,8 +11,8 @@
 //! A cluster has two private CAs, one for the peer port and one for the API port, so the peer port never accepts a
 //! certificate that a client can obtain. A peer certificate contains the node's ID ([`names`]) instead of an address.
 //!
-//! The [`Mode`] of a port is `off`, `optional` or `require`. The first byte of a connection shows whether it uses TLS,
-//! so a cluster can migrate from `off` to `require` one node at a time.
+//! The [`PortTlsMode`] of a port is `off`, `optional` or `require`. The first byte of a connection shows whether it
+//! uses TLS, so a cluster can migrate from `off` to `require` one node at a time.
 
 #[cfg(feature = "node")]
 mod ca;
@@ -39,16 +39,16 @@ pub mod testing;
 mod tests;
 
 #[cfg(feature = "node")]
-pub use ca::{Authorities, NodePairs};
-pub use certificate::Certificate;
+pub use ca::{ClusterCas, NodeCertificates};
+pub use certificate::CertificateInfo;
 pub use connector::Connector;
 pub use error::TlsError;
-pub use files::{Credentials, PortFiles, date};
-pub use handshake::{Trust, accept, is_greeting, refuse};
-pub use mode::Mode;
-pub use node::{InUse, NEW_HOST, PortSettings, Ports, Settings};
-pub use peer_names::PeerNames;
-pub use plaintext_tracker::PlainGuard;
-pub use port::{Changes, PeerFacts, PeerStream, Port};
-pub use reload::{Reloader, replacement};
-pub use stream::{Secure, Stream};
+pub use files::{Credentials, PortFiles, format_date};
+pub use handshake::{TrustStore, accept, is_client_hello, send_no_tls_alert};
+pub use mode::PortTlsMode;
+pub use node::{ActiveCertificate, NEW_HOST_HINT, PortSettings, TlsPorts, TlsSettings};
+pub use peer_names::PeerNamePattern;
+pub use plaintext_tracker::PlaintextGuard;
+pub use port::{PeerIdentity, PeerStream, PortConfigWatch, TlsPort};
+pub use reload::{CertReloader, renewal_hint};
+pub use stream::{MaybeTlsStream, TlsTcpStream};

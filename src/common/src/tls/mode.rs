@@ -8,7 +8,7 @@ use std::str::FromStr;
 /// | optional | both | TLS, with a fallback to plaintext |
 /// | require | TLS | TLS |
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Mode {
+pub enum PortTlsMode {
     #[default]
     Off,
     /// For a rolling migration from `off` to `require`. An on-path attacker can downgrade a connection to plaintext.
@@ -16,7 +16,7 @@ pub enum Mode {
     Require,
 }
 
-impl Mode {
+impl PortTlsMode {
     pub fn name(self) -> &'static str {
         match self {
             Self::Off => "off",
@@ -26,7 +26,7 @@ impl Mode {
     }
 }
 
-impl FromStr for Mode {
+impl FromStr for PortTlsMode {
     type Err = ();
 
     fn from_str(text: &str) -> Result<Self, ()> {

@@ -18,8 +18,8 @@ use rustls::{
 };
 
 use super::{
-    certificate::Certificate, error::TlsError, files::Credentials, handshake::refused, peer_names::PeerNames,
-    provider::provider, stream::Stream,
+    certificate::CertificateInfo, error::TlsError, files::Credentials, handshake::config_error,
+    peer_names::PeerNamePattern, provider::provider, stream::MaybeTlsStream,
 };
 
 /// Checks that the certificate is valid for client authentication. A node acts as both server and client, but loading
@@ -35,12 +35,13 @@ pub fn check_client_use(own: &Credentials, now: u64) -> Result<(), String> {
 
 fn client_verifier(own: &Credentials) -> Result<Arc<dyn ClientCertVerifier>, TlsError> {
     let verifier = WebPkiClientVerifier::builder_with_provider(Arc::clone(&own.roots), provider()).build();
-    verifier.map_err(|error| TlsError::Refused(error.to_string()))
+    verifier.map_err(|error| TlsError::Rejected(error.to_string()))
 }
 
-pub fn server(own: &Credentials) -> Result<Arc<ServerConfig>, TlsError> {
+pub fn server_config(own: &Credentials) -> Result<Arc<ServerConfig>, TlsError> {
     let verifier = client_verifier(own)?;
-    let builder = ServerConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13]).map_err(refused)?;
+    let builder =
+        ServerConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13]).map_err(config_error)?;
     let resolver = Arc::new(SingleCertAndKey::from(Arc::clone(&own.certified)));
     let mut config = builder.with_client_cert_verifier(verifier).with_cert_resolver(resolver);
     // Disable session tickets. They would arrive unsolicited and look like a response on an idle connection. Disabling
@@ -50,11 +51,12 @@ pub fn server(own: &Credentials) -> Result<Arc<ServerConfig>, TlsError> {
     Ok(Arc::new(config))
 }
 
-pub fn client(own: &Credentials, names: &PeerNames) -> Result<Arc<ClientConfig>, TlsError> {
+pub fn client_config(own: &Credentials, names: &PeerNamePattern) -> Result<Arc<ClientConfig>, TlsError> {
     let chain = WebPkiServerVerifier::builder_with_provider(Arc::clone(&own.roots), provider()).build();
-    let chain = chain.map_err(|error| TlsError::Refused(error.to_string()))?;
-    let builder = ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13]).map_err(refused)?;
-    let verifier = Arc::new(AnyNode { chain, names: names.clone() });
+    let chain = chain.map_err(|error| TlsError::Rejected(error.to_string()))?;
+    let builder =
+        ClientConfig::builder_with_provider(provider()).with_protocol_versions(&[&TLS13]).map_err(config_error)?;
+    let verifier = Arc::new(ClusterNodeVerifier { chain, names: names.clone() });
     let resolver = Arc::new(SingleCertAndKey::from(Arc::clone(&own.certified)));
     let mut config = builder.dangerous().with_custom_certificate_verifier(verifier).with_client_cert_resolver(resolver);
     config.resumption = Resumption::disabled();
@@ -63,11 +65,11 @@ pub fn client(own: &Credentials, names: &PeerNames) -> Result<Arc<ClientConfig>,
 }
 
 /// Returns the node ID in the certificate that the peer presented.
-pub fn node_of(stream: &Stream, names: &PeerNames) -> io::Result<u64> {
-    let Stream::Secure(stream) = stream else { return Err(io::ErrorKind::InvalidInput.into()) };
-    let shown = stream.get_ref().1.peer_certificates().and_then(|chain| Certificate::read(chain.first()?));
+pub fn peer_node_id(stream: &MaybeTlsStream, names: &PeerNamePattern) -> io::Result<u64> {
+    let MaybeTlsStream::Tls(stream) = stream else { return Err(io::ErrorKind::InvalidInput.into()) };
+    let shown = stream.get_ref().1.peer_certificates().and_then(|chain| CertificateInfo::parse(chain.first()?));
     let shown = shown.map_or_else(Vec::new, |certificate| certificate.names);
-    names.id_of_any(&shown).ok_or_else(|| {
+    names.find_id(&shown).ok_or_else(|| {
         let told = format!("its certificate names no node as {names}: it is for {}", shown.join(", "));
         io::Error::new(io::ErrorKind::PermissionDenied, told)
     })
@@ -75,12 +77,12 @@ pub fn node_of(stream: &Stream, names: &PeerNames) -> io::Result<u64> {
 
 /// Accepts the certificate of any node of this cluster.
 #[derive(Debug)]
-struct AnyNode {
+struct ClusterNodeVerifier {
     chain: Arc<WebPkiServerVerifier>,
-    names: PeerNames,
+    names: PeerNamePattern,
 }
 
-impl ServerCertVerifier for AnyNode {
+impl ServerCertVerifier for ClusterNodeVerifier {
     fn verify_server_cert(
         &self,
         shown: &CertificateDer<'_>,
@@ -89,7 +91,7 @@ impl ServerCertVerifier for AnyNode {
         ocsp: &[u8],
         now: UnixTime,
     ) -> Result<ServerCertVerified, Error> {
-        let names = Certificate::read(shown).map_or_else(Vec::new, |certificate| certificate.names);
+        let names = CertificateInfo::parse(shown).map_or_else(Vec::new, |certificate| certificate.names);
         let own = names.into_iter().find(|name| self.names.id(name).is_some());
         let name = own.and_then(|name| ServerName::try_from(name).ok());
         let unnamed = || Error::InvalidCertificate(rustls::CertificateError::NotValidForName);

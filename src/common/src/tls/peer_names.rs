@@ -5,35 +5,35 @@
 
 use std::fmt;
 
-const ID: &str = "{id}";
+const ID_PLACEHOLDER: &str = "{id}";
 
 /// A name pattern, stored as the text before and after the ID.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PeerNames {
+pub struct PeerNamePattern {
     before: String,
     behind: String,
 }
 
-impl PeerNames {
+impl PeerNamePattern {
     /// The names in certificates of `raftq certs`, for a cluster of this name.
-    pub fn of_cluster(cluster: &str) -> Self {
+    pub fn for_cluster(cluster: &str) -> Self {
         Self { before: "n".to_owned(), behind: format!(".{}", domain(cluster)) }
     }
 
     /// Parses a pattern. Returns `None` unless `{id}` appears exactly once and is not adjacent to a digit.
     pub fn parse(pattern: &str) -> Option<Self> {
-        let (before, behind) = pattern.split_once(ID)?;
-        let is_clear = !behind.contains(ID)
+        let (before, behind) = pattern.split_once(ID_PLACEHOLDER)?;
+        let is_clear = !behind.contains(ID_PLACEHOLDER)
             && !before.ends_with(|last: char| last.is_ascii_digit())
             && !behind.starts_with(|first: char| first.is_ascii_digit());
         is_clear.then(|| Self { before: before.to_ascii_lowercase(), behind: behind.to_ascii_lowercase() })
     }
 
     /// Infers the node ID and the pattern from a name of the form `n3.DOMAIN`.
-    pub fn guess(name: &str) -> Option<(u64, Self)> {
+    pub fn infer(name: &str) -> Option<(u64, Self)> {
         let (first, _) = name.split_once('.')?;
         let id = first.strip_prefix(['n', 'N'])?;
-        let names = Self::parse(&name.replacen(id, ID, 1)).filter(|_| !id.is_empty())?;
+        let names = Self::parse(&name.replacen(id, ID_PLACEHOLDER, 1)).filter(|_| !id.is_empty())?;
         Some((names.id(name)?, names))
     }
 
@@ -49,14 +49,14 @@ impl PeerNames {
         (self.name(id) == name).then_some(id)
     }
 
-    pub fn id_of_any(&self, names: &[String]) -> Option<u64> {
+    pub fn find_id(&self, names: &[String]) -> Option<u64> {
         names.iter().find_map(|name| self.id(name))
     }
 }
 
-impl fmt::Display for PeerNames {
+impl fmt::Display for PeerNamePattern {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}{ID}{}", self.before, self.behind)
+        write!(f, "{}{ID_PLACEHOLDER}{}", self.before, self.behind)
     }
 }
 
@@ -72,9 +72,9 @@ mod tests {
 
     #[test]
     fn names_hold_the_id() {
-        let names = PeerNames::of_cluster("prod");
+        let names = PeerNamePattern::for_cluster("prod");
         assert_eq!(names.name(3), "n3.peer.prod.raftq.internal");
-        assert_eq!(PeerNames::guess("n3.peer.prod.raftq.internal"), Some((3, names.clone())));
+        assert_eq!(PeerNamePattern::infer("n3.peer.prod.raftq.internal"), Some((3, names.clone())));
         assert_eq!(names.id("N12.peer.PROD.raftq.internal"), Some(12));
         for other in
             ["n03.peer.prod.raftq.internal", "n+3.peer.prod.raftq.internal", "n3.peer.test.raftq.internal", "n3"]
@@ -82,16 +82,16 @@ mod tests {
             assert_eq!(names.id(other), None, "{other}");
         }
         for other in ["node.example", "n.example", "n3", "nx3.example"] {
-            assert_eq!(PeerNames::guess(other), None, "{other}");
+            assert_eq!(PeerNamePattern::infer(other), None, "{other}");
         }
     }
 
     #[test]
     fn pattern_has_one_clear_place_for_the_id() {
-        let names = PeerNames::parse("raftq-{id}.example").expect("clear");
+        let names = PeerNamePattern::parse("raftq-{id}.example").expect("clear");
         assert_eq!((names.id("raftq-7.example"), names.to_string()), (Some(7), "raftq-{id}.example".to_owned()));
         for pattern in ["raftq.example", "{id}.{id}.example", "rack1{id}.example", "n{id}0.example"] {
-            assert_eq!(PeerNames::parse(pattern), None, "{pattern}");
+            assert_eq!(PeerNamePattern::parse(pattern), None, "{pattern}");
         }
     }
 }

@@ -14,32 +14,32 @@ use tokio::time::Instant;
 const ADDRESSES_MAX: usize = 1_000;
 
 #[derive(Debug, Default)]
-pub struct PlainSeen(Mutex<BTreeMap<IpAddr, Seen>>);
+pub struct PlaintextTracker(Mutex<BTreeMap<IpAddr, AddressActivity>>);
 
 #[derive(Debug)]
-struct Seen {
+struct AddressActivity {
     open: usize,
     last: Instant,
 }
 
 /// Held as long as a plain connection is open.
 #[derive(Debug)]
-pub struct PlainGuard {
-    seen: Arc<PlainSeen>,
+pub struct PlaintextGuard {
+    seen: Arc<PlaintextTracker>,
     address: IpAddr,
 }
 
-impl PlainSeen {
-    pub fn enter(self: &Arc<Self>, address: IpAddr) -> PlainGuard {
+impl PlaintextTracker {
+    pub fn track(self: &Arc<Self>, address: IpAddr) -> PlaintextGuard {
         let mut seen = self.lock();
         if seen.len() >= ADDRESSES_MAX && !seen.contains_key(&address) {
-            forget_oldest(&mut seen);
+            evict_oldest(&mut seen);
         }
         if seen.len() < ADDRESSES_MAX || seen.contains_key(&address) {
-            let seen = seen.entry(address).or_insert_with(|| Seen { open: 0, last: Instant::now() });
+            let seen = seen.entry(address).or_insert_with(|| AddressActivity { open: 0, last: Instant::now() });
             (seen.open, seen.last) = (seen.open + 1, Instant::now());
         }
-        PlainGuard { seen: Arc::clone(self), address }
+        PlaintextGuard { seen: Arc::clone(self), address }
     }
 
     /// Returns the addresses with a plaintext connection that is open or was closed less than `within` ago.
@@ -49,20 +49,20 @@ impl PlainSeen {
         seen.keys().copied().collect()
     }
 
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<IpAddr, Seen>> {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<IpAddr, AddressActivity>> {
         self.0.lock().expect("nothing panics under this lock")
     }
 }
 
 /// Evicts the least recently seen address that has no open connection.
-fn forget_oldest(seen: &mut BTreeMap<IpAddr, Seen>) {
+fn evict_oldest(seen: &mut BTreeMap<IpAddr, AddressActivity>) {
     let closed = seen.iter().filter(|(_, seen)| seen.open == 0);
     if let Some(oldest) = closed.min_by_key(|(_, seen)| seen.last).map(|(address, _)| *address) {
         seen.remove(&oldest);
     }
 }
 
-impl Drop for PlainGuard {
+impl Drop for PlaintextGuard {
     fn drop(&mut self) {
         if let Some(seen) = self.seen.lock().get_mut(&self.address) {
             (seen.open, seen.last) = (seen.open.saturating_sub(1), Instant::now());
@@ -77,10 +77,10 @@ mod tests {
     #[test]
     fn address_is_listed_while_it_is_plain_and_for_a_while() {
         const HOUR: Duration = Duration::from_secs(3_600);
-        let seen = Arc::new(PlainSeen::default());
+        let seen = Arc::new(PlaintextTracker::default());
         let address = IpAddr::from([10, 0, 0, 1]);
-        let open = seen.enter(address);
-        drop(seen.enter(address));
+        let open = seen.track(address);
+        drop(seen.track(address));
         assert_eq!(seen.recent(Duration::ZERO), [address], "one is still open");
         drop(open);
         assert_eq!(seen.recent(HOUR), [address]);
@@ -91,9 +91,9 @@ mod tests {
     fn new_address_takes_the_place_of_the_one_that_left_first() {
         const HOUR: Duration = Duration::from_secs(3_600);
         let address = |number: usize| IpAddr::from(u32::try_from(number).expect("small").to_be_bytes());
-        let seen = Arc::new(PlainSeen::default());
-        let open = seen.enter(address(0));
-        (1..=ADDRESSES_MAX).for_each(|number| drop(seen.enter(address(number))));
+        let seen = Arc::new(PlaintextTracker::default());
+        let open = seen.track(address(0));
+        (1..=ADDRESSES_MAX).for_each(|number| drop(seen.track(address(number))));
         let listed = seen.recent(HOUR);
         assert_eq!(listed.len(), ADDRESSES_MAX);
         assert!(listed.contains(&address(0)) && listed.contains(&address(ADDRESSES_MAX)));

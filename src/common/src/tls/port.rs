@@ -18,46 +18,46 @@ use tokio::{
 
 use super::{
     files::Credentials,
-    handshake::{accept, explained, greet, is_greeting},
-    handshake_limit::Strangers,
-    mode::Mode,
-    peer::node_of,
-    peer_names::PeerNames,
-    plaintext_tracker::{PlainGuard, PlainSeen},
-    stream::Stream,
+    handshake::{accept, connect_tls, explain_error, is_client_hello},
+    handshake_limit::PendingHandshakes,
+    mode::PortTlsMode,
+    peer::peer_node_id,
+    peer_names::PeerNamePattern,
+    plaintext_tracker::{PlaintextGuard, PlaintextTracker},
+    stream::MaybeTlsStream,
 };
-use crate::net::{connect, round_trip};
+use crate::net::{connect, round_trip_time};
 
 /// The byte that a node sends after accepting the certificate of a connecting node. In TLS 1.3, the connecting node
 /// would otherwise learn of a rejection only on its first request.
-const WELCOME: u8 = 1;
+const ACCEPTED_BYTE: u8 = 1;
 /// The placeholder server name for peer connections. It is ignored, because the ID in the certificate identifies the
 /// node.
-const ANY_NODE: &str = "raftq.internal";
+const PLACEHOLDER_SERVER_NAME: &str = "raftq.internal";
 /// How long a plaintext connection is used before TLS is tried again.
-const PLAIN_FOR: Duration = Duration::from_secs(10);
+const TLS_RETRY_INTERVAL: Duration = Duration::from_secs(10);
 /// The maximum number of distinct errors to log. More than this indicates noise from outside the cluster.
 const REPORTED_MAX: usize = 100;
-const PLAIN_REFUSED: &str = "this node speaks only TLS with other nodes: give every node [tls], with peer_mode = \"optional\" \
+const TLS_REQUIRED_MESSAGE: &str = "this node speaks only TLS with other nodes: give every node [tls], with peer_mode = \"optional\" \
                              or \"require\"";
 
 /// The TLS configuration of a port.
 #[derive(Clone, Debug, Default)]
-pub struct Terms {
-    pub mode: Mode,
+pub struct PortConfig {
+    pub mode: PortTlsMode,
     pub server: Option<Arc<ServerConfig>>,
     pub client: Option<Arc<ClientConfig>>,
     /// The credentials from which `server` and `client` were built.
     pub credentials: Option<Credentials>,
     /// The name pattern of peer certificates. `None` for the client port.
-    pub names: Option<PeerNames>,
+    pub names: Option<PeerNamePattern>,
     /// This node's advertised host, if the certificate does not cover it.
     pub refused_at: Option<String>,
 }
 
-impl Terms {
+impl PortConfig {
     /// Whether a connection established under this configuration might be rejected under `new`.
-    fn are_overtaken_by(&self, new: &Self, is_plain: bool) -> bool {
+    fn is_invalidated_by(&self, new: &Self, is_plain: bool) -> bool {
         self.authorities() != new.authorities() || is_plain && self.mode != new.mode
     }
 
@@ -67,84 +67,85 @@ impl Terms {
 }
 
 /// Notifies about changes to a port's TLS configuration.
-pub type Changes = watch::Receiver<Arc<Terms>>;
+pub type PortConfigWatch = watch::Receiver<Arc<PortConfig>>;
 
 #[derive(Debug, Default)]
-pub struct Port {
-    terms: watch::Sender<Arc<Terms>>,
-    /// What [`Self::report`] has logged.
+pub struct TlsPort {
+    terms: watch::Sender<Arc<PortConfig>>,
+    /// What [`Self::log_rejection`] has logged.
     reported: Mutex<BTreeSet<String>>,
-    plain: Arc<PlainSeen>,
-    strangers: Strangers,
+    plain: Arc<PlaintextTracker>,
+    strangers: PendingHandshakes,
 }
 
 /// A connection between nodes.
 #[derive(Debug)]
 pub struct PeerStream {
-    pub stream: Stream,
-    pub facts: PeerFacts,
+    pub stream: MaybeTlsStream,
+    pub facts: PeerIdentity,
     /// The round-trip time to the peer, measured when this node connected.
     pub round_trip: Option<Duration>,
 }
 
 /// What is known about the other side of a connection.
 #[derive(Debug, Default)]
-pub struct PeerFacts {
+pub struct PeerIdentity {
     /// The node ID in the peer's certificate. `None` if the peer presented no certificate.
     pub node: Option<u64>,
     /// The reason for rejecting the peer's requests, if any.
     pub refusal: Option<&'static str>,
     /// The configuration under which the connection was established.
-    terms: Arc<Terms>,
+    terms: Arc<PortConfig>,
     /// When to try TLS again, if this connection fell back to plaintext.
     plain_until: Option<Instant>,
-    _seen: Option<PlainGuard>,
+    _seen: Option<PlaintextGuard>,
 }
 
-impl PeerFacts {
+impl PeerIdentity {
     /// Describes a plaintext connection established under `terms`.
-    pub(super) fn plain(terms: &Arc<Terms>) -> Self {
+    pub(super) fn plain(terms: &Arc<PortConfig>) -> Self {
         Self { terms: Arc::clone(terms), ..Self::default() }
     }
 }
 
 impl From<TcpStream> for PeerStream {
     fn from(socket: TcpStream) -> Self {
-        Self { stream: socket.into(), facts: PeerFacts::default(), round_trip: None }
+        Self { stream: socket.into(), facts: PeerIdentity::default(), round_trip: None }
     }
 }
 
-impl Port {
-    pub fn new(terms: Terms) -> Self {
+impl TlsPort {
+    pub fn new(terms: PortConfig) -> Self {
         Self { terms: watch::Sender::new(Arc::new(terms)), ..Self::default() }
     }
 
-    pub fn terms(&self) -> Arc<Terms> {
+    pub fn config(&self) -> Arc<PortConfig> {
         Arc::clone(&self.terms.borrow())
     }
 
-    pub fn mode(&self) -> Mode {
+    pub fn mode(&self) -> PortTlsMode {
         self.terms.borrow().mode
     }
 
-    pub fn changes(&self) -> Changes {
+    pub fn watch_config(&self) -> PortConfigWatch {
         self.terms.subscribe()
     }
 
     /// Applies `terms` to new connections. Open connections are replaced if the new configuration might reject them.
-    pub fn set(&self, terms: Terms) {
+    pub fn set_config(&self, terms: PortConfig) {
         self.terms.send_replace(Arc::new(terms));
     }
 
     /// Whether a connection may still be used. If not, a new one takes its place.
-    pub fn is_current(&self, facts: &PeerFacts) -> bool {
+    pub fn is_current(&self, facts: &PeerIdentity) -> bool {
         let now = self.terms.borrow();
-        let is_overtaken = !Arc::ptr_eq(&facts.terms, &now) && facts.terms.are_overtaken_by(&now, facts.node.is_none());
+        let is_overtaken =
+            !Arc::ptr_eq(&facts.terms, &now) && facts.terms.is_invalidated_by(&now, facts.node.is_none());
         !is_overtaken && facts.plain_until.is_none_or(|until| Instant::now() < until)
     }
 
     /// Logs why a certificate was rejected, once per cause. Ordinary disconnects are not logged.
-    pub fn report(&self, what: &str, error: &io::Error) {
+    pub fn log_rejection(&self, what: &str, error: &io::Error) {
         if !matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::PermissionDenied) {
             return;
         }
@@ -156,78 +157,84 @@ impl Port {
     }
 
     /// Records a plaintext connection if this port is in `optional` mode.
-    pub fn note_plain(&self, socket: &TcpStream) -> Option<PlainGuard> {
-        if self.mode() != Mode::Optional {
+    pub fn track_plaintext(&self, socket: &TcpStream) -> Option<PlaintextGuard> {
+        if self.mode() != PortTlsMode::Optional {
             return None;
         }
-        Some(self.plain.enter(socket.peer_addr().ok()?.ip().to_canonical()))
+        Some(self.plain.track(socket.peer_addr().ok()?.ip().to_canonical()))
     }
 
     /// Returns the addresses with a plaintext connection that is open or was closed less than `within` ago.
-    pub fn plain_since(&self, within: Duration) -> Vec<IpAddr> {
+    pub fn recent_plaintext_addresses(&self, within: Duration) -> Vec<IpAddr> {
         self.plain.recent(within)
     }
 
     /// Accepts a connection from another node. If TLS is enabled on this port, waits for the first byte.
     pub async fn accept_peer(&self, socket: TcpStream) -> io::Result<PeerStream> {
         match self.mode() {
-            Mode::Off => self.identify(socket).await,
-            Mode::Optional | Mode::Require => self.strangers.admit(self.identify(socket)).await,
+            PortTlsMode::Off => self.identify(socket).await,
+            PortTlsMode::Optional | PortTlsMode::Require => self.strangers.admit(self.identify(socket)).await,
         }
     }
 
     async fn identify(&self, socket: TcpStream) -> io::Result<PeerStream> {
         let mut first = [0];
         // With TLS off, the caller reads the first frame directly.
-        if self.mode() != Mode::Off && socket.peek(&mut first).await? == 0 {
+        if self.mode() != PortTlsMode::Off && socket.peek(&mut first).await? == 0 {
             return Err(io::Error::new(io::ErrorKind::UnexpectedEof, "it hung up before it said anything"));
         }
         // Read the configuration after waiting, because it might have changed while the peer was idle.
-        let terms = self.terms();
-        let facts = PeerFacts::plain(&terms);
+        let terms = self.config();
+        let facts = PeerIdentity::plain(&terms);
         let (Some(server), Some(names)) = (&terms.server, &terms.names) else {
             return Ok(PeerStream { facts, ..socket.into() });
         };
-        if !is_greeting(&first) {
-            let refusal = (terms.mode == Mode::Require).then_some(PLAIN_REFUSED);
-            let facts = PeerFacts { refusal, _seen: self.note_plain(&socket), ..facts };
+        if !is_client_hello(&first) {
+            let refusal = (terms.mode == PortTlsMode::Require).then_some(TLS_REQUIRED_MESSAGE);
+            let facts = PeerIdentity { refusal, _seen: self.track_plaintext(&socket), ..facts };
             return Ok(PeerStream { facts, ..socket.into() });
         }
         let mut stream = accept(Arc::clone(server), socket).await?;
-        let node = Some(node_of(&stream, names)?);
-        stream.write_all(&[WELCOME]).await?;
+        let node = Some(peer_node_id(&stream, names)?);
+        stream.write_all(&[ACCEPTED_BYTE]).await?;
         stream.flush().await?;
-        Ok(PeerStream { stream, facts: PeerFacts { node, ..facts }, round_trip: None })
+        Ok(PeerStream { stream, facts: PeerIdentity { node, ..facts }, round_trip: None })
     }
 
     /// Connects to another node.
     pub async fn connect_peer(&self, address: &str) -> io::Result<PeerStream> {
-        let terms = self.terms();
-        let facts = PeerFacts::plain(&terms);
+        let terms = self.config();
+        let facts = PeerIdentity::plain(&terms);
         let socket = connect(address).await?;
-        let round_trip = round_trip(&socket).ok();
+        let round_trip = round_trip_time(&socket).ok();
         let (Some(client), Some(names)) = (&terms.client, &terms.names) else {
             return Ok(PeerStream { facts, round_trip, ..socket.into() });
         };
-        match greet_peer(Arc::clone(client), names, socket).await {
-            Ok((stream, node)) => Ok(PeerStream { stream, facts: PeerFacts { node: Some(node), ..facts }, round_trip }),
-            Err(error) if terms.mode == Mode::Optional => {
+        match connect_peer_tls(Arc::clone(client), names, socket).await {
+            Ok((stream, node)) => {
+                Ok(PeerStream { stream, facts: PeerIdentity { node: Some(node), ..facts }, round_trip })
+            }
+            Err(error) if terms.mode == PortTlsMode::Optional => {
                 tracing::debug!(%address, %error, "no TLS with this node yet");
-                let plain_until = Some(Instant::now() + PLAIN_FOR);
-                Ok(PeerStream { facts: PeerFacts { plain_until, ..facts }, ..connect(address).await?.into() })
+                let plain_until = Some(Instant::now() + TLS_RETRY_INTERVAL);
+                Ok(PeerStream { facts: PeerIdentity { plain_until, ..facts }, ..connect(address).await?.into() })
             }
             Err(error) => {
-                self.report(&format!("no TLS connection to the node at {address}"), &error);
+                self.log_rejection(&format!("no TLS connection to the node at {address}"), &error);
                 Err(error)
             }
         }
     }
 }
 
-async fn greet_peer(client: Arc<ClientConfig>, names: &PeerNames, socket: TcpStream) -> io::Result<(Stream, u64)> {
+async fn connect_peer_tls(
+    client: Arc<ClientConfig>,
+    names: &PeerNamePattern,
+    socket: TcpStream,
+) -> io::Result<(MaybeTlsStream, u64)> {
     socket.set_nodelay(true)?;
-    let mut stream = greet(client, ANY_NODE, socket).await?;
-    let node = node_of(&stream, names)?;
-    stream.read_exact(&mut [0]).await.map_err(explained)?;
+    let mut stream = connect_tls(client, PLACEHOLDER_SERVER_NAME, socket).await?;
+    let node = peer_node_id(&stream, names)?;
+    stream.read_exact(&mut [0]).await.map_err(explain_error)?;
     Ok((stream, node))
 }

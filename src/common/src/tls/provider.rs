@@ -5,12 +5,12 @@ use std::sync::{Arc, LazyLock};
 
 use rustls::crypto::{CryptoProvider, ring};
 
-static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(of_ring);
+static PROVIDER: LazyLock<Arc<CryptoProvider>> = LazyLock::new(ring_provider);
 
 /// The library deprecates `ring` because it has no post-quantum key exchange. The alternative, aws-lc, takes several
 /// times longer to build and requires more tools.
 #[expect(deprecated, reason = "chosen all the same")]
-fn of_ring() -> Arc<CryptoProvider> {
+fn ring_provider() -> Arc<CryptoProvider> {
     Arc::new(ring::default_provider())
 }
 

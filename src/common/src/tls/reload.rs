@@ -8,43 +8,43 @@ use std::{os::unix::fs::MetadataExt, path::Path, sync::atomic::Ordering};
 
 use super::{
     error::TlsError,
-    mode::Mode,
-    node::{Ports, Settings, api_terms, peer_terms},
+    mode::PortTlsMode,
+    node::{TlsPorts, TlsSettings, api_port_config, peer_port_config},
 };
 
 /// The number of failed checks after which invalid files are reported as an error.
-const LOOKS_MAX: u32 = 3;
+const FAILED_CHECKS_MAX: u32 = 3;
 const DAY_S: u64 = 86_400;
 /// A warning is logged when a certificate expires within each of these numbers of days.
 const WARN_DAYS: [u64; 4] = [1, 3, 7, 30];
 
 /// The modification time, size and inode number of each file. `None` for a missing file.
-type Stamps = Vec<Option<(i64, i64, u64, u64)>>;
+type FileStamps = Vec<Option<(i64, i64, u64, u64)>>;
 
-pub struct Reloader {
-    settings: Settings,
+pub struct CertReloader {
+    settings: TlsSettings,
     id: u64,
-    ports: Ports,
+    ports: TlsPorts,
     /// The state of the files when they were last loaded or reported as invalid.
-    done: Stamps,
+    done: FileStamps,
     /// The number of failed checks since then.
     looks: u32,
     /// The threshold in days of the last warning for each certificate.
     warned: Vec<(&'static str, u64)>,
 }
 
-impl Reloader {
+impl CertReloader {
     /// Reads and checks the files of both ports. `now` is in seconds since 1970.
-    pub fn open(settings: Settings, id: u64, now: u64) -> Result<(Ports, Self), TlsError> {
+    pub fn open(settings: TlsSettings, id: u64, now: u64) -> Result<(TlsPorts, Self), TlsError> {
         // Before the files are read, so that a change right after that is noticed.
         let done = stamps(&settings);
-        let ports = Ports::open(&settings, id, now)?;
+        let ports = TlsPorts::open(&settings, id, now)?;
         Ok((ports.clone(), Self { settings, id, ports, done, looks: 0, warned: Vec::new() }))
     }
 
     /// Reloads the files if they have changed. `now` is in seconds since 1970.
-    pub fn look(&mut self, now: u64) {
-        self.warn(now);
+    pub fn reload_if_changed(&mut self, now: u64) {
+        self.warn_if_expiring(now);
         let stamps = stamps(&self.settings);
         if stamps == self.done {
             return;
@@ -52,7 +52,7 @@ impl Reloader {
         self.looks += 1;
         match self.read(now) {
             Ok(()) => self.finish(stamps),
-            Err(error) if self.looks < LOOKS_MAX => tracing::debug!(%error, "new certificates do not fit yet"),
+            Err(error) if self.looks < FAILED_CHECKS_MAX => tracing::debug!(%error, "new certificates do not fit yet"),
             Err(error) => {
                 (self.done, self.looks) = (stamps, 0);
                 self.fail(&error);
@@ -61,7 +61,7 @@ impl Reloader {
     }
 
     /// Uses these settings from now on, and reads all files again.
-    pub fn set(&mut self, settings: Settings, now: u64) {
+    pub fn apply_settings(&mut self, settings: TlsSettings, now: u64) {
         let old = std::mem::replace(&mut self.settings, settings);
         let stamps = stamps(&self.settings);
         match self.read(now) {
@@ -75,14 +75,15 @@ impl Reloader {
     }
 
     fn read(&self, now: u64) -> Result<(), TlsError> {
-        let Settings { api, peer, names, host } = &self.settings;
-        let (api, peer) = (api_terms(api, host.as_deref(), now)?, peer_terms(peer, names.as_ref(), self.id, now)?);
-        self.ports.api.set(api);
-        self.ports.peer.set(peer);
+        let TlsSettings { api, peer, names, host } = &self.settings;
+        let (api, peer) =
+            (api_port_config(api, host.as_deref(), now)?, peer_port_config(peer, names.as_ref(), self.id, now)?);
+        self.ports.api.set_config(api);
+        self.ports.peer.set_config(peer);
         Ok(())
     }
 
-    fn finish(&mut self, stamps: Stamps) {
+    fn finish(&mut self, stamps: FileStamps) {
         (self.done, self.looks) = (stamps, 0);
         self.ports.reload_failed.store(false, Ordering::Relaxed);
         let (api, peer) = (self.ports.api.mode().name(), self.ports.peer.mode().name());
@@ -94,11 +95,11 @@ impl Reloader {
         tracing::error!(%error, "new certificates are not used; the old ones stay");
     }
 
-    fn warn(&mut self, now: u64) {
+    fn warn_if_expiring(&mut self, now: u64) {
         for certificate in self.ports.certificates() {
             let (of, left) = (certificate.of, certificate.ends.saturating_sub(now) / DAY_S);
             let due = WARN_DAYS.into_iter().find(|days| left < *days);
-            let Some(due) = due.filter(|_| certificate.ends_soon(now)) else {
+            let Some(due) = due.filter(|_| certificate.expires_soon(now)) else {
                 self.warned.retain(|(known, _)| *known != of);
                 continue;
             };
@@ -107,21 +108,21 @@ impl Reloader {
             }
             self.warned.retain(|(known, _)| *known != of);
             self.warned.push((of, due));
-            tracing::warn!(certificate = of, days = left, "a certificate ends soon; {}", replacement(of));
+            tracing::warn!(certificate = of, days = left, "a certificate ends soon; {}", renewal_hint(of));
         }
     }
 }
 
-/// Returns advice on replacing an expiring certificate from [`Ports::certificates`].
-pub fn replacement(of: &str) -> &'static str {
+/// Returns advice on replacing an expiring certificate from [`TlsPorts::certificates`].
+pub fn renewal_hint(of: &str) -> &'static str {
     match of.ends_with("-ca") {
         true => "replace this CA as in docs/security.md, `When certificates expire`",
         false => "make a new one: `raftq certs renew`, or as your own CA does it",
     }
 }
 
-fn stamps(settings: &Settings) -> Stamps {
-    let used = [&settings.api, &settings.peer].into_iter().filter(|port| port.mode != Mode::Off);
+fn stamps(settings: &TlsSettings) -> FileStamps {
+    let used = [&settings.api, &settings.peer].into_iter().filter(|port| port.mode != PortTlsMode::Off);
     used.flat_map(|port| port.files.all()).map(stamp).collect()
 }
 
@@ -138,9 +139,10 @@ mod tests {
     #[test]
     fn log_warns_from_thirty_days_before_the_end_on() {
         let place = Certificates::new(&[1], now());
-        let (_ports, mut reloader) = Reloader::open(place.settings(1, Mode::Require), 1, now()).expect("valid");
+        let (_ports, mut reloader) =
+            CertReloader::open(place.settings(1, PortTlsMode::Require), 1, now()).expect("valid");
         for (days_left, warned) in [(31, None), (29, Some(30)), (6, Some(7)), (2, Some(3)), (0, Some(1))] {
-            reloader.look(now() + (365 - days_left) * DAY_S);
+            reloader.reload_if_changed(now() + (365 - days_left) * DAY_S);
             for of in ["api", "peer"] {
                 let last = reloader.warned.iter().find(|(known, _)| *known == of).map(|(_, days)| *days);
                 assert_eq!(last, warned, "{of}, {days_left} days before");

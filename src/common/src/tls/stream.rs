@@ -11,71 +11,71 @@ use tokio::{
     net::TcpStream,
 };
 
-pub type Secure = tokio_rustls::TlsStream<TcpStream>;
+pub type TlsTcpStream = tokio_rustls::TlsStream<TcpStream>;
 
 /// The TLS variant is boxed, so that it does not increase the memory use of thousands of plaintext connections.
 #[derive(Debug)]
-pub enum Stream {
+pub enum MaybeTlsStream {
     Plain(TcpStream),
-    Secure(Box<Secure>),
+    Tls(Box<TlsTcpStream>),
 }
 
-impl Stream {
-    pub fn is_secure(&self) -> bool {
-        matches!(self, Self::Secure(_))
+impl MaybeTlsStream {
+    pub fn is_tls(&self) -> bool {
+        matches!(self, Self::Tls(_))
     }
 
     /// Whether both sides negotiated HTTP/2 during the handshake.
-    pub fn speaks_http2(&self) -> bool {
-        matches!(self, Self::Secure(stream) if stream.get_ref().1.alpn_protocol() == Some(b"h2"))
+    pub fn is_http2(&self) -> bool {
+        matches!(self, Self::Tls(stream) if stream.get_ref().1.alpn_protocol() == Some(b"h2"))
     }
 
     pub fn socket(&self) -> &TcpStream {
         match self {
             Self::Plain(socket) => socket,
-            Self::Secure(stream) => stream.get_ref().0,
+            Self::Tls(stream) => stream.get_ref().0,
         }
     }
 
     /// Whether the connection has neither unread data nor a pending EOF. If this returns false, the connection must be
     /// discarded.
-    pub fn is_silent(&self) -> bool {
+    pub fn is_idle(&self) -> bool {
         let has_read_on = match self {
             Self::Plain(_) => false,
             // The close notification might have arrived together with the last bytes.
-            Self::Secure(stream) => !stream.get_ref().1.wants_read(),
+            Self::Tls(stream) => !stream.get_ref().1.wants_read(),
         };
         let nothing_yet = |error: &io::Error| error.kind() == io::ErrorKind::WouldBlock;
         !has_read_on && self.socket().try_read(&mut [0]).as_ref().is_err_and(nothing_yet)
     }
 }
 
-impl From<TcpStream> for Stream {
+impl From<TcpStream> for MaybeTlsStream {
     fn from(socket: TcpStream) -> Self {
         Self::Plain(socket)
     }
 }
 
-impl From<Secure> for Stream {
-    fn from(stream: Secure) -> Self {
-        Self::Secure(Box::new(stream))
+impl From<TlsTcpStream> for MaybeTlsStream {
+    fn from(stream: TlsTcpStream) -> Self {
+        Self::Tls(Box::new(stream))
     }
 }
 
-impl AsyncRead for Stream {
+impl AsyncRead for MaybeTlsStream {
     fn poll_read(self: Pin<&mut Self>, task: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Self::Plain(socket) => Pin::new(socket).poll_read(task, into),
-            Self::Secure(stream) => Pin::new(stream).poll_read(task, into),
+            Self::Tls(stream) => Pin::new(stream).poll_read(task, into),
         }
     }
 }
 
-impl AsyncWrite for Stream {
+impl AsyncWrite for MaybeTlsStream {
     fn poll_write(self: Pin<&mut Self>, task: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         match self.get_mut() {
             Self::Plain(socket) => Pin::new(socket).poll_write(task, bytes),
-            Self::Secure(stream) => Pin::new(stream).poll_write(task, bytes),
+            Self::Tls(stream) => Pin::new(stream).poll_write(task, bytes),
         }
     }
 
@@ -86,7 +86,7 @@ impl AsyncWrite for Stream {
     ) -> Poll<io::Result<usize>> {
         match self.get_mut() {
             Self::Plain(socket) => Pin::new(socket).poll_write_vectored(task, slices),
-            Self::Secure(stream) => Pin::new(stream).poll_write_vectored(task, slices),
+            Self::Tls(stream) => Pin::new(stream).poll_write_vectored(task, slices),
         }
     }
 
@@ -98,14 +98,14 @@ impl AsyncWrite for Stream {
         match self.get_mut() {
             // A plaintext socket has no user-space buffer to flush.
             Self::Plain(_) => Poll::Ready(Ok(())),
-            Self::Secure(stream) => Pin::new(stream).poll_flush(task),
+            Self::Tls(stream) => Pin::new(stream).poll_flush(task),
         }
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, task: &mut Context<'_>) -> Poll<io::Result<()>> {
         match self.get_mut() {
             Self::Plain(socket) => Pin::new(socket).poll_shutdown(task),
-            Self::Secure(stream) => Pin::new(stream).poll_shutdown(task),
+            Self::Tls(stream) => Pin::new(stream).poll_shutdown(task),
         }
     }
 }

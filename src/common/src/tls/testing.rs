@@ -6,7 +6,7 @@ use tempfile::TempDir;
 
 use crate::{
     clock::Clock,
-    tls::{Authorities, Mode, PortFiles, PortSettings, Ports, Settings, cert_dir},
+    tls::{ClusterCas, PortFiles, PortSettings, PortTlsMode, TlsPorts, TlsSettings, cert_dir},
 };
 
 pub fn now() -> u64 {
@@ -20,7 +20,7 @@ impl Certificates {
     /// Creates certificates for `nodes`, signed by new CAs at time `at`.
     pub fn new(nodes: &[u64], at: u64) -> Self {
         let place = Self(tempfile::tempdir().expect("a directory"));
-        let authorities = Authorities::found("prod", None, at).expect("made");
+        let authorities = ClusterCas::generate("prod", None, at).expect("made");
         cert_dir::write_authorities(&place.path("ca"), &authorities).expect("written");
         for &id in nodes {
             let pairs = authorities.sign_node(id, &["n.example".to_owned()], at).expect("signed");
@@ -33,13 +33,14 @@ impl Certificates {
         self.0.path().join(below)
     }
 
-    pub fn settings(&self, node: u64, mode: Mode) -> Settings {
+    pub fn settings(&self, node: u64, mode: PortTlsMode) -> TlsSettings {
         let directory = self.path(&format!("node{node}"));
-        let [api, peer] = ["api", "peer"].map(|port| PortSettings { files: PortFiles::within(&directory, port), mode });
-        Settings { api, peer, names: None, host: Some("n.example".to_owned()) }
+        let [api, peer] =
+            ["api", "peer"].map(|port| PortSettings { files: PortFiles::in_directory(&directory, port), mode });
+        TlsSettings { api, peer, names: None, host: Some("n.example".to_owned()) }
     }
 
-    pub fn ports(&self, node: u64, mode: Mode) -> Ports {
-        Ports::open(&self.settings(node, mode), node, now()).expect("valid")
+    pub fn ports(&self, node: u64, mode: PortTlsMode) -> TlsPorts {
+        TlsPorts::open(&self.settings(node, mode), node, now()).expect("valid")
     }
 }

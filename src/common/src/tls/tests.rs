@@ -8,7 +8,7 @@ use tokio::{
 };
 
 use super::{
-    cert_dir::Renewed::{All, EndingSoon, WithHosts},
+    cert_dir::RenewalScope::{All, ExpiringSoon, WithHosts},
     testing::{Certificates, now},
     *,
 };
@@ -16,7 +16,7 @@ use super::{
 const DAY_S: u64 = 86_400;
 
 fn load(directory: &Path, port: &str) -> Result<Credentials, TlsError> {
-    Credentials::load(&PortFiles::within(directory, port), now())
+    Credentials::load(&PortFiles::in_directory(directory, port), now())
 }
 
 #[test]
@@ -32,7 +32,7 @@ fn node_has_a_certificate_for_each_port_by_a_ca_of_its_own() {
     // The peer port does not accept an API certificate.
     fs::copy(node.join("api.pem"), node.join("peer.pem")).expect("copied");
     fs::copy(node.join("api.key"), node.join("peer.key")).expect("copied");
-    assert!(matches!(load(&node, "peer"), Err(TlsError::OtherAuthority { .. })));
+    assert!(matches!(load(&node, "peer"), Err(TlsError::CaMismatch { .. })));
 }
 
 #[test]
@@ -63,23 +63,23 @@ fn certificates_that_end_are_refused_and_renewed() {
     let begun = now() - 300 * DAY_S;
     let place = Certificates::new(&[1], begun);
     let (ca, node) = (place.path("ca"), place.path("node1"));
-    let files = PortFiles::within(&node, "peer");
+    let files = PortFiles::in_directory(&node, "peer");
     let ended = Credentials::load(&files, begun + 366 * DAY_S).expect_err("a year is over");
     assert!(ended.to_string().contains("raftq certs renew"), "{ended}");
 
     let authorities = cert_dir::read_authorities(&ca).expect("as written");
-    let renewed = cert_dir::renew_node(&node, &authorities, EndingSoon, now()).expect("renewed");
+    let renewed = cert_dir::renew_node(&node, &authorities, ExpiringSoon, now()).expect("renewed");
     assert_eq!(renewed, [node.join("peer.pem"), node.join("api.pem")]);
     assert!(Credentials::load(&files, now() + 364 * DAY_S).is_ok());
-    assert!(cert_dir::renew_node(&node, &authorities, EndingSoon, now()).expect("nothing to do").is_empty());
+    assert!(cert_dir::renew_node(&node, &authorities, ExpiringSoon, now()).expect("nothing to do").is_empty());
 
     // Other nodes would not trust another CA's certificate.
-    let other = Authorities::found("prod", None, now()).expect("made");
+    let other = ClusterCas::generate("prod", None, now()).expect("made");
     let refused = cert_dir::renew_node(&node, &other, All, now()).expect_err("unknown here");
     assert!(refused.to_string().contains("Append that to the file on every node first"), "{refused}");
 
     // Trusting that CA would not help, because the cluster name is part of each node's name.
-    let renamed = Authorities::found("test", None, now()).expect("made");
+    let renamed = ClusterCas::generate("test", None, now()).expect("made");
     let refused = cert_dir::renew_node(&node, &renamed, All, now()).expect_err("another name");
     assert!(refused.to_string().contains("with the --name of the old one"), "{refused}");
 }
@@ -87,30 +87,30 @@ fn certificates_that_end_are_refused_and_renewed() {
 #[test]
 fn node_starts_with_no_certificate_that_has_ended() {
     let place = Certificates::new(&[1], now() - 366 * DAY_S);
-    let refused = Reloader::open(place.settings(1, Mode::Require), 1, now()).err().expect("a year is over");
-    assert!(matches!(refused, TlsError::Ended { .. }), "{refused}");
+    let refused = CertReloader::open(place.settings(1, PortTlsMode::Require), 1, now()).err().expect("a year is over");
+    assert!(matches!(refused, TlsError::Expired { .. }), "{refused}");
 }
 
 #[test]
 fn node_that_has_moved_says_so_until_its_certificate_is_for_the_new_host() {
     let place = Certificates::new(&[1], now());
-    let moved = Settings { host: Some("10.0.0.33".to_owned()), ..place.settings(1, Mode::Require) };
-    let (ports, mut reloader) = Reloader::open(moved, 1, now()).expect("valid");
+    let moved = TlsSettings { host: Some("10.0.0.33".to_owned()), ..place.settings(1, PortTlsMode::Require) };
+    let (ports, mut reloader) = CertReloader::open(moved, 1, now()).expect("valid");
     assert_eq!(ports.host_without_certificate().as_deref(), Some("10.0.0.33"));
     let authorities = cert_dir::read_authorities(&place.path("ca")).expect("as written");
     let (node, hosts) = (place.path("node1"), ["10.0.0.33".to_owned()]);
     let renewed = cert_dir::renew_node(&node, &authorities, WithHosts(&hosts), now()).expect("renewed");
     assert_eq!(renewed, [node.join("api.pem")]);
-    reloader.look(now());
+    reloader.reload_if_changed(now());
     assert_eq!(ports.host_without_certificate(), None);
-    reloader.set(place.settings(1, Mode::Require), now());
+    reloader.apply_settings(place.settings(1, PortTlsMode::Require), now());
     assert_eq!(ports.host_without_certificate().as_deref(), Some("n.example"), "the old host is gone");
 }
 
 #[test]
 fn cas_are_written_once_and_never_into_a_nodes_data() {
     let place = Certificates::new(&[1], now());
-    let authorities = Authorities::found("prod", None, now()).expect("made");
+    let authorities = ClusterCas::generate("prod", None, now()).expect("made");
     let again = cert_dir::write_authorities(&place.path("ca"), &authorities).expect_err("there");
     assert!(matches!(again, TlsError::Exists { .. }));
     let data = place.path("data");
@@ -120,13 +120,13 @@ fn cas_are_written_once_and_never_into_a_nodes_data() {
     let inside = cert_dir::write_authorities(&data.join("tls/ca"), &authorities).expect_err("inside");
     assert!(inside.to_string().contains("a node's data"), "{inside}");
     for name in ["", "Prod", "a.b", "-a", "a b"] {
-        assert!(Authorities::found(name, None, now()).is_err(), "{name}");
+        assert!(ClusterCas::generate(name, None, now()).is_err(), "{name}");
     }
 }
 
 #[test]
 fn ca_of_one_domain_signs_for_that_alone() {
-    let authorities = Authorities::found("prod", Some("example.org"), now()).expect("made");
+    let authorities = ClusterCas::generate("prod", Some("example.org"), now()).expect("made");
     let sign = |hosts: [&str; 2]| authorities.sign_node(1, &hosts.map(str::to_owned), now());
     sign(["n1.example.org", "10.0.0.1"]).expect("signed");
     let refused = sign(["n1.example.org", "n1.example.com"]).expect_err("another domain").to_string();
@@ -135,7 +135,7 @@ fn ca_of_one_domain_signs_for_that_alone() {
 
 #[test]
 fn hosts_are_signed_without_port_and_scheme() {
-    let authorities = Authorities::found("prod", None, now()).expect("made");
+    let authorities = ClusterCas::generate("prod", None, now()).expect("made");
     let sign = |host: &str| authorities.sign_node(1, &[host.to_owned()], now());
     for host in ["n1.example.org", "*.example.org", "n1", "10.0.0.1", "fd00::1", "[fd00::1]"] {
         sign(host).expect(host);
@@ -147,7 +147,7 @@ fn hosts_are_signed_without_port_and_scheme() {
 }
 
 /// Connects two nodes and returns the result for each side.
-async fn between(dials: &Port, accepts: &Arc<Port>) -> (io::Result<PeerStream>, io::Result<PeerStream>) {
+async fn between(dials: &TlsPort, accepts: &Arc<TlsPort>) -> (io::Result<PeerStream>, io::Result<PeerStream>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     let address = listener.local_addr().expect("bound").to_string();
     let port = Arc::clone(accepts);
@@ -169,7 +169,7 @@ async fn between(dials: &Port, accepts: &Arc<Port>) -> (io::Result<PeerStream>, 
 #[tokio::test]
 async fn nodes_know_each_other_by_their_certificates() {
     let place = Certificates::new(&[1, 2], now());
-    let (one, two) = (place.ports(1, Mode::Require), place.ports(2, Mode::Require));
+    let (one, two) = (place.ports(1, PortTlsMode::Require), place.ports(2, PortTlsMode::Require));
     let (dialed, accepted) = between(&one.peer, &two.peer).await;
     let (mut dialed, mut accepted) = (dialed.expect("trusted"), accepted.expect("trusted"));
     assert_eq!((dialed.facts.node, accepted.facts.node), (Some(2), Some(1)));
@@ -177,16 +177,17 @@ async fn nodes_know_each_other_by_their_certificates() {
     accepted.stream.write_all(b"x").await.expect("open");
     accepted.stream.flush().await.expect("open");
     assert_eq!(dialed.stream.read_u8().await.expect("sent"), b'x');
-    assert!(dialed.stream.is_silent() && accepted.stream.is_silent(), "no ticket comes unasked");
+    assert!(dialed.stream.is_idle() && accepted.stream.is_idle(), "no ticket comes unasked");
     accepted.stream.shutdown().await.expect("open");
     dialed.stream.socket().readable().await.expect("the end arrives");
-    assert!(!dialed.stream.is_silent());
+    assert!(!dialed.stream.is_idle());
 }
 
 #[tokio::test]
 async fn nodes_of_another_ca_are_refused_and_both_sides_say_why() {
     let (ours, theirs) = (Certificates::new(&[1], now()), Certificates::new(&[2], now()));
-    let (dialed, accepted) = between(&ours.ports(1, Mode::Require).peer, &theirs.ports(2, Mode::Require).peer).await;
+    let (dialed, accepted) =
+        between(&ours.ports(1, PortTlsMode::Require).peer, &theirs.ports(2, PortTlsMode::Require).peer).await;
     let (dialed, accepted) = (dialed.expect_err("unknown").to_string(), accepted.expect_err("unknown").to_string());
     assert!(dialed.contains("not signed by any CA that is trusted here"), "{dialed}");
     assert!(accepted.contains("signed by a CA that it does not trust"), "{accepted}");
@@ -201,11 +202,16 @@ async fn certificates_of_the_api_open_no_port_between_nodes() {
         let pairs = authorities.sign_node(2, &[host.to_owned()], now()).expect("signed");
         let client = place.path(host);
         cert_dir::write_node(&client, &pairs, &authorities).expect("written");
-        let (node, names) = (load(&client, "peer").expect("valid"), PeerNames::of_cluster("prod"));
+        let (node, names) = (load(&client, "peer").expect("valid"), PeerNamePattern::for_cluster("prod"));
         let shown = Credentials { roots: node.roots, ..load(&client, "api").expect("valid") };
-        let client = Some(peer::client(&shown, &names).expect("usable"));
-        let port = Port::new(port::Terms { mode: Mode::Require, client, names: Some(names), ..Default::default() });
-        let (dialed, accepted) = between(&port, &place.ports(1, Mode::Require).peer).await;
+        let client = Some(peer::client_config(&shown, &names).expect("usable"));
+        let port = TlsPort::new(port::PortConfig {
+            mode: PortTlsMode::Require,
+            client,
+            names: Some(names),
+            ..Default::default()
+        });
+        let (dialed, accepted) = between(&port, &place.ports(1, PortTlsMode::Require).peer).await;
         dialed.expect_err("it is refused");
         let accepted = accepted.expect_err("it is refused").to_string();
         assert!(accepted.contains("its certificate"), "{accepted}");
@@ -216,58 +222,58 @@ async fn certificates_of_the_api_open_no_port_between_nodes() {
 async fn modes_meet_as_the_ladder_needs_it() {
     let place = Certificates::new(&[1, 2], now());
     for (dials, accepts, expect) in [
-        (Mode::Off, Mode::Optional, Some(false)),
-        (Mode::Optional, Mode::Optional, Some(true)),
-        (Mode::Optional, Mode::Require, Some(true)),
-        (Mode::Require, Mode::Optional, Some(true)),
-        (Mode::Off, Mode::Require, None),
+        (PortTlsMode::Off, PortTlsMode::Optional, Some(false)),
+        (PortTlsMode::Optional, PortTlsMode::Optional, Some(true)),
+        (PortTlsMode::Optional, PortTlsMode::Require, Some(true)),
+        (PortTlsMode::Require, PortTlsMode::Optional, Some(true)),
+        (PortTlsMode::Off, PortTlsMode::Require, None),
     ] {
         let (one, two) = (place.ports(1, dials), place.ports(2, accepts));
         let (dialed, accepted) = between(&one.peer, &two.peer).await;
         let accepted = accepted.expect("it is answered, if only by a refusal");
-        let is_secure = accepted.stream.is_secure();
+        let is_secure = accepted.stream.is_tls();
         let outcome = accepted.facts.refusal.is_none().then_some(is_secure);
         assert_eq!(outcome, expect, "{dials:?} to {accepts:?}");
-        assert_eq!(dialed.expect("connected").stream.is_secure(), is_secure);
+        assert_eq!(dialed.expect("connected").stream.is_tls(), is_secure);
     }
 }
 
 #[tokio::test]
 async fn connection_without_a_byte_is_no_plain_node() {
-    let port = Certificates::new(&[1], now()).ports(1, Mode::Optional).peer;
+    let port = Certificates::new(&[1], now()).ports(1, PortTlsMode::Optional).peer;
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a port");
     drop(tokio::net::TcpStream::connect(listener.local_addr().expect("bound")).await.expect("connected"));
     let (socket, _) = listener.accept().await.expect("accepted");
     port.accept_peer(socket).await.expect_err("it has ended");
-    assert!(port.plain_since(Duration::from_secs(60)).is_empty());
+    assert!(port.recent_plaintext_addresses(Duration::from_secs(60)).is_empty());
 }
 
 #[test]
 fn new_files_are_used_once_they_fit_together() {
     let (place, other) = (Certificates::new(&[1], now() - DAY_S), Certificates::new(&[1], now()));
-    let (ports, mut reloader) = Reloader::open(place.settings(1, Mode::Require), 1, now()).expect("valid");
+    let (ports, mut reloader) = CertReloader::open(place.settings(1, PortTlsMode::Require), 1, now()).expect("valid");
     let in_use = || ports.certificates();
     let (before, key) = (in_use(), place.path("node1/peer.key"));
     let own_key = fs::read(&key).expect("there");
 
     // A partial copy that later completes.
     fs::copy(other.path("node1/peer.key"), &key).expect("copied");
-    reloader.look(now());
-    assert!(!ports.has_failed(), "it may still come to its end");
+    reloader.reload_if_changed(now());
+    assert!(!ports.has_reload_failed(), "it may still come to its end");
     for file in ["peer.pem", "peer-ca.pem"] {
         fs::copy(other.path("node1").join(file), place.path("node1").join(file)).expect("copied");
     }
-    reloader.look(now());
-    assert!(!ports.has_failed() && in_use() != before);
+    reloader.reload_if_changed(now());
+    assert!(!ports.has_reload_failed() && in_use() != before);
 
     // A partial copy that never completes.
     let before = in_use();
     fs::write(&key, own_key).expect("written");
-    (0..3).for_each(|_| reloader.look(now()));
-    assert!(ports.has_failed() && in_use() == before, "the old set stays");
+    (0..3).for_each(|_| reloader.reload_if_changed(now()));
+    assert!(ports.has_reload_failed() && in_use() == before, "the old set stays");
     fs::copy(other.path("node1/peer.key"), &key).expect("copied");
-    reloader.look(now());
-    assert!(!ports.has_failed());
+    reloader.reload_if_changed(now());
+    assert!(!ports.has_reload_failed());
 }
 
 #[test]
@@ -276,7 +282,7 @@ fn unfit_files_never_replace_good_ones() {
     let authorities = cert_dir::read_authorities(&place.path("ca")).expect("as written");
     let old = authorities.sign_node(1, &["n.example".to_owned()], now() - 400 * DAY_S).expect("signed");
     cert_dir::write_node(&place.path("old"), &old, &authorities).expect("written");
-    let (ports, mut reloader) = Reloader::open(place.settings(1, Mode::Require), 1, now()).expect("valid");
+    let (ports, mut reloader) = CertReloader::open(place.settings(1, PortTlsMode::Require), 1, now()).expect("valid");
     let own = place.path("node1");
     let read = |name: &str| fs::read(place.path(name)).expect("there");
     let half = |name: &str| read(name)[..100].to_owned();
@@ -287,49 +293,49 @@ fn unfit_files_never_replace_good_ones() {
         ("a swapped pair", vec![("api.pem", read("node1/api.key")), ("api.key", read("node1/api.pem"))]),
         ("another node's pair", vec![("peer.pem", read("node2/peer.pem")), ("peer.key", read("node2/peer.key"))]),
     ] {
-        let before = ports.peer.terms();
+        let before = ports.peer.config();
         let good: Vec<_> = files.iter().map(|(name, _)| (*name, read(&format!("node1/{name}")))).collect();
         files.iter().for_each(|(name, bytes)| fs::write(own.join(name), bytes).expect("written"));
-        (0..3).for_each(|_| reloader.look(now()));
-        assert!(ports.has_failed(), "{fault}");
-        assert!(Arc::ptr_eq(&before, &ports.peer.terms()), "{fault}: the old set stays");
+        (0..3).for_each(|_| reloader.reload_if_changed(now()));
+        assert!(ports.has_reload_failed(), "{fault}");
+        assert!(Arc::ptr_eq(&before, &ports.peer.config()), "{fault}: the old set stays");
         good.iter().for_each(|(name, bytes)| fs::write(own.join(name), bytes).expect("written"));
-        reloader.look(now());
-        assert!(!ports.has_failed(), "{fault} is mended");
+        reloader.reload_if_changed(now());
+        assert!(!ports.has_reload_failed(), "{fault} is mended");
     }
 }
 
 #[test]
 fn settings_that_are_read_again_change_the_ports() {
     let place = Certificates::new(&[1], now());
-    let (ports, mut reloader) = Reloader::open(place.settings(1, Mode::Optional), 1, now()).expect("valid");
-    let plain = PeerFacts::plain(&ports.peer.terms());
+    let (ports, mut reloader) = CertReloader::open(place.settings(1, PortTlsMode::Optional), 1, now()).expect("valid");
+    let plain = PeerIdentity::plain(&ports.peer.config());
     assert!(ports.peer.is_current(&plain));
-    reloader.set(place.settings(1, Mode::Require), now());
-    assert!(ports.require_tls() && !ports.peer.is_current(&plain), "plain connections are replaced");
+    reloader.apply_settings(place.settings(1, PortTlsMode::Require), now());
+    assert!(ports.requires_tls() && !ports.peer.is_current(&plain), "plain connections are replaced");
     fs::remove_file(place.path("node1/api.pem")).expect("removed");
-    reloader.set(place.settings(1, Mode::Optional), now());
-    assert!(ports.require_tls() && ports.has_failed(), "nothing has changed");
+    reloader.apply_settings(place.settings(1, PortTlsMode::Optional), now());
+    assert!(ports.requires_tls() && ports.has_reload_failed(), "nothing has changed");
 }
 
 #[test]
 fn refused_settings_stay_a_failure() {
     let (place, other) = (Certificates::new(&[1], now()), Certificates::new(&[2], now()));
-    let (ports, mut reloader) = Reloader::open(place.settings(1, Mode::Require), 1, now()).expect("valid");
-    reloader.set(other.settings(2, Mode::Require), now());
-    assert!(ports.has_failed(), "they are of another node");
-    reloader.look(now());
-    assert!(ports.has_failed(), "no file of the old settings has changed");
+    let (ports, mut reloader) = CertReloader::open(place.settings(1, PortTlsMode::Require), 1, now()).expect("valid");
+    reloader.apply_settings(other.settings(2, PortTlsMode::Require), now());
+    assert!(ports.has_reload_failed(), "they are of another node");
+    reloader.reload_if_changed(now());
+    assert!(ports.has_reload_failed(), "no file of the old settings has changed");
 }
 
 #[tokio::test]
 async fn connections_of_a_ca_that_is_dropped_hear_of_it() {
     let (place, other) = (Certificates::new(&[1], now()), Certificates::new(&[1], now()));
-    let (ports, mut reloader) = Reloader::open(place.settings(1, Mode::Require), 1, now()).expect("valid");
-    let (dialed, accepted) = between(&place.ports(1, Mode::Require).peer, &ports.peer).await;
+    let (ports, mut reloader) = CertReloader::open(place.settings(1, PortTlsMode::Require), 1, now()).expect("valid");
+    let (dialed, accepted) = between(&place.ports(1, PortTlsMode::Require).peer, &ports.peer).await;
     let (_open, accepted) = (dialed.expect("trusted"), accepted.expect("trusted"));
-    let mut changes = ports.peer.changes();
-    reloader.set(other.settings(1, Mode::Require), now());
+    let mut changes = ports.peer.watch_config();
+    reloader.apply_settings(other.settings(1, PortTlsMode::Require), now());
     // No notification follows the last change, so the change must be visible when it is announced.
     while ports.peer.is_current(&accepted.facts) {
         changes.changed().await.expect("the port lives");
@@ -349,8 +355,9 @@ fn peer_certificate_must_also_be_good_for_asking() {
 #[test]
 fn certificates_that_live_for_a_day_end_soon_only_in_the_last_third() {
     let hour = 3_600;
-    let ends_soon =
-        |life: u64, left: u64| InUse { of: "api", ends: 1_000 * hour, life }.ends_soon((1_000 - left) * hour);
+    let ends_soon = |life: u64, left: u64| {
+        ActiveCertificate { of: "api", ends: 1_000 * hour, life }.expires_soon((1_000 - left) * hour)
+    };
     assert_eq!([(24, 9), (24, 7)].map(|(life, left)| ends_soon(life * hour, left)), [false, true]);
     assert_eq!([31, 29].map(|days| ends_soon(365 * 24 * hour, days * 24)), [false, true]);
 }

@@ -3,83 +3,91 @@
 mod idempotency;
 
 use raftq_types::{
-    applied::{Answer, Applied},
+    applied::{ApplyResult, CommandResponse},
     command::{
-        Command, Entry, Request,
-        panic_record::{self, Pieces},
+        Command, CommandRequest, QueueEntry,
+        panic_record::{self, ApplyUnits},
     },
     ids::Index,
 };
 
 use crate::{
-    commands::{self, submit::Succeeded},
-    rows::Rows,
+    commands::{self, submit::OnConflict},
+    rows::RowReader,
     state::State,
-    step::{Step, authorize, wake},
+    step::{ApplyContext, authorize, wake},
 };
 
 impl State {
     /// Applies one log entry. The result depends only on the state, the rows and the entry.
     ///
     /// `rows` must include the last [`State::take_changes`] that was stored.
-    pub fn apply(&mut self, rows: &dyn Rows, index: Index, entry: &Entry) -> Applied {
-        self.apply_pieces(rows, index, entry, Pieces::default())
+    pub fn apply(&mut self, rows: &dyn RowReader, index: Index, entry: &QueueEntry) -> ApplyResult {
+        self.apply_pieces(rows, index, entry, ApplyUnits::default())
     }
 
     /// Like `apply`, but can skip units of the entry that caused a panic ([`faults`]).
-    pub fn apply_pieces(&mut self, rows: &dyn Rows, index: Index, entry: &Entry, pieces: Pieces) -> Applied {
+    pub fn apply_pieces(
+        &mut self,
+        rows: &dyn RowReader,
+        index: Index,
+        entry: &QueueEntry,
+        pieces: ApplyUnits,
+    ) -> ApplyResult {
         self.pieces = pieces;
-        let mut step = Step::begin(self, rows, index, entry);
-        let answers = entry.requests.iter().map(|request| answer(&mut step, request)).collect();
-        let effects = step.end();
+        let mut step = ApplyContext::begin(self, rows, index, entry);
+        let answers = entry.requests.iter().map(|request| apply_request(&mut step, request)).collect();
+        let effects = step.into_effects();
         // The unit tracking is only needed after a panic.
-        self.pieces = Pieces::default();
-        Applied { answers, effects }
+        self.pieces = ApplyUnits::default();
+        ApplyResult { answers, effects }
     }
 }
 
-fn answer(step: &mut Step, request: &Request) -> Answer {
+fn apply_request(step: &mut ApplyContext, request: &CommandRequest) -> CommandResponse {
     step.principal = request.principal.clone();
     step.state.pieces.next_request();
-    if let Some(answer) = step.piece(|step| answer_once(step, request)) {
+    if let Some(answer) = step.run_unit(|step| apply_idempotently(step, request)) {
         return answer;
     }
-    let refused = Answer::Refused(panic_record::refusal());
+    let refused = CommandResponse::Refused(panic_record::panic_rejection());
     if let Some(key) = &request.key {
-        step.piece(|step| idempotency::keep(step, key, &refused));
+        step.run_unit(|step| idempotency::store_response(step, key, &refused));
     }
     refused
 }
 
 /// Applies one request, unless its idempotency key already has a stored response.
-fn answer_once(step: &mut Step, request: &Request) -> Answer {
+fn apply_idempotently(step: &mut ApplyContext, request: &CommandRequest) -> CommandResponse {
     let Some(key) = &request.key else { return dispatch(step, &request.command) };
     match idempotency::look_up(step, key) {
-        idempotency::Seen::First => {
+        idempotency::KeyLookup::New => {
             let answer = dispatch(step, &request.command);
-            idempotency::keep(step, key, &answer);
+            idempotency::store_response(step, key, &answer);
             answer
         }
-        idempotency::Seen::Answered(answer) => {
-            idempotency::note_use(step, key);
+        idempotency::KeyLookup::Replay(answer) => {
+            idempotency::record_use(step, key);
             answer
         }
-        idempotency::Seen::Refused(refusal) => Answer::Refused(refusal),
+        idempotency::KeyLookup::Rejected(refusal) => CommandResponse::Refused(refusal),
     }
 }
 
-fn dispatch(step: &mut Step, command: &Command) -> Answer {
+fn dispatch(step: &mut ApplyContext, command: &Command) -> CommandResponse {
     let answer = match command {
         Command::Tick { hold_wall } => commands::lease::expire::tick(step, *hold_wall),
-        Command::Submit { jobs, atomic } => commands::submit::submit(step, jobs, *atomic, Succeeded::RunAgain),
-        Command::SubmitOnce { jobs, atomic } => commands::submit::submit(step, jobs, *atomic, Succeeded::AreDone),
-        Command::SubmitAgain { jobs, atomic, earlier } => commands::submit::submit_again(step, jobs, *atomic, *earlier),
+        Command::Submit { jobs, atomic } => commands::submit::submit(step, jobs, *atomic, OnConflict::RerunSucceeded),
+        Command::SubmitOnce { jobs, atomic } => {
+            commands::submit::submit(step, jobs, *atomic, OnConflict::SkipSucceeded)
+        }
+        Command::SubmitAgain { jobs, atomic, earlier } => commands::submit::resubmit(step, jobs, *atomic, *earlier),
         Command::Claim(claim) => commands::placement::claim::claim(step, claim),
-        Command::Leases { items, claim } => commands::lease::batch::leases(step, items, claim.as_ref()),
+        Command::Leases { items, claim } => commands::lease::batch::apply_lease_calls(step, items, claim.as_ref()),
         Command::Cancel { ids, how, reason } => commands::cancel::cancel(step, ids, *how, reason.as_deref()),
         Command::Kick { ids } => commands::kick::kick(step, ids),
         Command::Bury { ids, reason } => commands::bury::bury(step, ids, reason.as_deref()),
-        Command::Priority { ids, priority } => commands::priority::priority(step, ids, *priority),
+        Command::Priority { ids, priority } => commands::priority::set_priority(step, ids, *priority),
         Command::Archive { ids } => commands::archive::archive(step, ids),
         Command::Autoarchive(wanted) => commands::autoarchive::autoarchive(step, wanted),
         Command::Delete { ids } => commands::delete::delete(step, ids),
@@ -88,32 +96,34 @@ fn dispatch(step: &mut Step, command: &Command) -> Answer {
         Command::Drain { drained, reason } => commands::admin::drain::drain(step, *drained, reason.as_deref()),
         Command::Pause { queue, paused } => commands::admin::pause::pause(step, queue.as_ref(), *paused),
         Command::PauseFor { queue, for_ms } => commands::admin::pause::pause_for(step, queue.as_ref(), *for_ms),
-        Command::Pool(change) => commands::admin::pool::pool(step, change),
-        Command::Limit { name, max } => commands::admin::limit::limit(step, name, *max),
-        Command::Policy(change) => commands::admin::settings::settings(step, change),
-        Command::Worker(change) => commands::worker::worker(step, change),
-        Command::Environment { digest, value } => commands::submit::environment::environment(step, *digest, value),
-        Command::Schedule(change) => commands::schedule::schedule(step, change),
-        Command::Forget { resource_group } => commands::placement::learn::forget(step, resource_group),
-        Command::ForgetQueue { queue } => commands::totals::forget(step, queue),
+        Command::Pool(change) => commands::admin::pool::update_pool(step, change),
+        Command::Limit { name, max } => commands::admin::limit::set_limit(step, name, *max),
+        Command::Policy(change) => commands::admin::settings::update_settings(step, change),
+        Command::Worker(change) => commands::worker::change_worker(step, change),
+        Command::Environment { digest, value } => {
+            commands::submit::environment::store_environment(step, *digest, value)
+        }
+        Command::Schedule(change) => commands::schedule::change_schedule(step, change),
+        Command::Forget { resource_group } => commands::placement::learn::remove_resource_group(step, resource_group),
+        Command::ForgetQueue { queue } => commands::totals::remove_queue_totals(step, queue),
         Command::PolicyAndFailureCommand(change, command) => {
             commands::notices::set_command(step, change, command.as_ref())
         }
-        Command::Tell(told) => commands::notices::tell(step, told),
-        Command::Token(change) => commands::admin::access::change(step, change),
-        Command::AuthMode(mode) => commands::admin::access::set_mode(step, *mode),
-        Command::As(token, command) => authorize::carry_out(step, token, command, dispatch),
+        Command::Tell(told) => commands::notices::submit_notifications(step, told),
+        Command::Token(change) => commands::admin::access::change_token(step, change),
+        Command::AuthMode(mode) => commands::admin::access::set_auth_mode(step, *mode),
+        Command::As(token, command) => authorize::run_authorized(step, token, command, dispatch),
         Command::Chunk { command, ids, versions, next } => {
-            let changed = commands::bulk::changed(step, ids, versions);
+            let changed = commands::bulk::changed_jobs(step, ids, versions);
             let answer = match changed.is_empty() {
                 true => dispatch(step, command),
                 false => dispatch(step, &command.without(&changed)),
             };
-            commands::bulk::answer(ids, &changed, answer, *next)
+            commands::bulk::merge_results(ids, &changed, answer, *next)
         }
         Command::IfVersion { id, version, command } => match commands::edit::check_version(step, *id, *version) {
             Ok(()) => dispatch(step, command),
-            Err(refusal) => Answer::Refused(refusal),
+            Err(refusal) => CommandResponse::Refused(refusal),
         },
     };
     wake::dependents(step);

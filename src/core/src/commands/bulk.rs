@@ -4,16 +4,16 @@
 use std::collections::BTreeSet;
 
 use raftq_types::{
-    applied::Answer,
+    applied::CommandResponse,
     ids::{Index, JobId},
     refusal::Refusal,
 };
 
-use crate::step::Step;
+use crate::step::ApplyContext;
 
 /// Returns the jobs whose versions have changed since they were selected.
-pub fn changed(step: &Step, ids: &[JobId], versions: &[Index]) -> BTreeSet<JobId> {
-    let has_changed = |(id, chosen): &(&JobId, &Index)| match step.find(**id) {
+pub fn changed_jobs(step: &ApplyContext, ids: &[JobId], versions: &[Index]) -> BTreeSet<JobId> {
+    let has_changed = |(id, chosen): &(&JobId, &Index)| match step.find_authorized(**id) {
         Ok(found) => found.job().version != **chosen,
         // The command itself reports that the token cannot change this job.
         Err(Refusal::Denied(_)) => false,
@@ -23,12 +23,17 @@ pub fn changed(step: &Step, ids: &[JobId], versions: &[Index]) -> BTreeSet<JobId
 }
 
 /// Merges the command's results with errors for the jobs in `changed`, which the command skipped.
-pub fn answer(ids: &[JobId], changed: &BTreeSet<JobId>, answer: Answer, next: Option<JobId>) -> Answer {
-    let Answer::Jobs(results) = answer else { return answer };
+pub fn merge_results(
+    ids: &[JobId],
+    changed: &BTreeSet<JobId>,
+    answer: CommandResponse,
+    next: Option<JobId>,
+) -> CommandResponse {
+    let CommandResponse::Jobs(results) = answer else { return answer };
     let mut results = results.into_iter();
     let result = |id: &JobId| match changed.contains(id) {
         true => Some(Err(Refusal::Changed { id: *id })),
         false => results.next(),
     };
-    Answer::Chunk { ids: ids.to_vec(), results: ids.iter().map_while(result).collect(), next }
+    CommandResponse::Chunk { ids: ids.to_vec(), results: ids.iter().map_while(result).collect(), next }
 }

@@ -2,8 +2,8 @@
 //! as a failure. An operator can bury a job that is not leased.
 
 use raftq_types::{
-    applied::{Answer, JobBrief},
-    command::Report,
+    applied::{CommandResponse, JobBrief},
+    command::FinishReport,
     feature_level::FeatureLevel,
     ids::JobId,
     job::{Hold, LeaseEnd, OpStatus, Status},
@@ -13,20 +13,20 @@ use raftq_types::{
 use crate::{
     commands::lease::release::is_canceling,
     step::{
-        Step,
+        ApplyContext,
         attempt::{self, append_reason},
-        authorized_job::Named,
+        authorized_job::AuthorizedJob,
     },
 };
 
-pub fn bury(step: &mut Step, ids: &[JobId], reason: Option<&str>) -> Answer {
-    super::each(step, ids, reason, |step, id| bury_one(step, id, reason))
+pub fn bury(step: &mut ApplyContext, ids: &[JobId], reason: Option<&str>) -> CommandResponse {
+    super::apply_to_each(step, ids, reason, |step, id| bury_one(step, id, reason))
 }
 
-fn bury_one(step: &mut Step, id: JobId, reason: Option<&str>) -> Result<JobBrief, Refusal> {
-    let found = step.find(id)?;
-    let named = found.named();
-    let job = found.waiting()?;
+fn bury_one(step: &mut ApplyContext, id: JobId, reason: Option<&str>) -> Result<JobBrief, Refusal> {
+    let found = step.find_authorized(id)?;
+    let named = found.authorized();
+    let job = found.require_waiting()?;
     // Without a new hold, an unschedulable job would be requeued when a larger worker appears, and a failed job would
     // be kicked along with all other failed jobs.
     let would_run = job.hold == Hold::Unserved || (job.hold == Hold::Buried && step.state.level >= FeatureLevel(9));
@@ -43,12 +43,12 @@ fn bury_one(step: &mut Step, id: JobId, reason: Option<&str>) -> Result<JobBrief
 }
 
 /// Buries a job on behalf of its lease holder.
-pub fn bury_held(step: &mut Step, named: Named, reason: Option<&str>) {
+pub fn bury_leased(step: &mut ApplyContext, named: AuthorizedJob, reason: Option<&str>) {
     let who = step.principal.clone();
     step.change(named, |job, writer| {
         reason.inspect(|text| append_reason(job, writer, &who, text));
         if !matches!(job.current_op().status, OpStatus::Reserved(_)) {
-            attempt::record(job, writer, Some("buried"), &Report::default());
+            attempt::record(job, writer, Some("buried"), &FinishReport::default());
         }
         let canceling = is_canceling(job);
         let lease = job.end_lease(LeaseEnd::Buried, writer.clocks.wall);

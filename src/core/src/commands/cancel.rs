@@ -2,7 +2,7 @@
 //! (docs/jobs.md, Life and statuses).
 
 use raftq_types::{
-    applied::{Answer, Effect, JobBrief},
+    applied::{CommandResponse, Effect, JobBrief},
     command::CancelHow,
     feature_level::FeatureLevel,
     ids::JobId,
@@ -10,16 +10,21 @@ use raftq_types::{
     refusal::Refusal,
 };
 
-use crate::step::{Step, attempt::append_reason, authorized_job::Named};
+use crate::step::{ApplyContext, attempt::append_reason, authorized_job::AuthorizedJob};
 
-pub fn cancel(step: &mut Step, ids: &[JobId], how: CancelHow, reason: Option<&str>) -> Answer {
-    super::each(step, ids, reason, |step, id| cancel_one(step, id, how, reason))
+pub fn cancel(step: &mut ApplyContext, ids: &[JobId], how: CancelHow, reason: Option<&str>) -> CommandResponse {
+    super::apply_to_each(step, ids, reason, |step, id| cancel_one(step, id, how, reason))
 }
 
-pub fn cancel_one(step: &mut Step, id: JobId, how: CancelHow, reason: Option<&str>) -> Result<JobBrief, Refusal> {
-    let found = step.find(id)?;
-    let named = found.named();
-    let status = found.live()?.status();
+pub fn cancel_one(
+    step: &mut ApplyContext,
+    id: JobId,
+    how: CancelHow,
+    reason: Option<&str>,
+) -> Result<JobBrief, Refusal> {
+    let found = step.find_authorized(id)?;
+    let named = found.authorized();
+    let status = found.require_live()?.status();
     let changed = match status {
         Status::Queued | Status::Delayed | Status::Blocked | Status::Buried => {
             cancel_waiting(step, named, reason);
@@ -36,9 +41,9 @@ pub fn cancel_one(step: &mut Step, id: JobId, how: CancelHow, reason: Option<&st
     Ok(step.brief(id, changed))
 }
 
-fn cancel_waiting(step: &mut Step, named: Named, reason: Option<&str>) {
+fn cancel_waiting(step: &mut ApplyContext, named: AuthorizedJob, reason: Option<&str>) {
     let who = step.principal.clone();
-    let had_failed = step.live(named.id()).is_some_and(|job| job.hold == Hold::Buried);
+    let had_failed = step.live_job(named.id()).is_some_and(|job| job.hold == Hold::Buried);
     let queue = step.change(named, |job, writer| {
         reason.inspect(|text| append_reason(job, writer, &who, text));
         job.cancel_rest(writer.clocks.wall);
@@ -47,11 +52,11 @@ fn cancel_waiting(step: &mut Step, named: Named, reason: Option<&str>) {
     // Discarding a failed job does not remove the failure from the totals.
     if had_failed && step.state.level >= FeatureLevel(8) {
         step.state.counters.ends.had_failed();
-        step.state.totals.had_failed(&queue);
+        step.state.totals.reclassify_as_failed(&queue);
     }
 }
 
-fn cancel_reserved(step: &mut Step, named: Named, reason: Option<&str>) {
+fn cancel_reserved(step: &mut ApplyContext, named: AuthorizedJob, reason: Option<&str>) {
     let who = step.principal.clone();
     let lease = step.change(named, |job, writer| {
         reason.inspect(|text| append_reason(job, writer, &who, text));
@@ -62,7 +67,12 @@ fn cancel_reserved(step: &mut Step, named: Named, reason: Option<&str>) {
     step.emit(Effect::LeaseEnded { job: named.id(), lease, expired: false });
 }
 
-fn cancel_running(step: &mut Step, named: Named, how: CancelHow, reason: Option<&str>) -> Result<bool, Refusal> {
+fn cancel_running(
+    step: &mut ApplyContext,
+    named: AuthorizedJob,
+    how: CancelHow,
+    reason: Option<&str>,
+) -> Result<bool, Refusal> {
     match how {
         CancelHow::Waiting => Err(Refusal::NotCancelable { status: Status::Running }),
         CancelHow::Kill => {
@@ -73,7 +83,7 @@ fn cancel_running(step: &mut Step, named: Named, how: CancelHow, reason: Option<
     }
 }
 
-fn ask_to_stop(step: &mut Step, named: Named, signal: CancelSignal, reason: Option<&str>) {
+fn ask_to_stop(step: &mut ApplyContext, named: AuthorizedJob, signal: CancelSignal, reason: Option<&str>) {
     let who = step.principal.clone();
     let lease = step.change(named, |job, writer| {
         reason.inspect(|text| append_reason(job, writer, &who, text));
@@ -83,8 +93,8 @@ fn ask_to_stop(step: &mut Step, named: Named, signal: CancelSignal, reason: Opti
     step.emit(Effect::Stop { job: named.id(), lease, signal });
 }
 
-fn cancel_after(step: &mut Step, named: Named, reason: Option<&str>) -> bool {
-    let asked = step.live(named.id()).and_then(|job| job.lease()).is_some_and(|lease| lease.cancel_after);
+fn cancel_after(step: &mut ApplyContext, named: AuthorizedJob, reason: Option<&str>) -> bool {
+    let asked = step.live_job(named.id()).and_then(|job| job.lease()).is_some_and(|lease| lease.cancel_after);
     if asked {
         return false;
     }
@@ -97,8 +107,8 @@ fn cancel_after(step: &mut Step, named: Named, reason: Option<&str>) -> bool {
 }
 
 /// Handles a job that is already canceling. A second `kill` escalates to KILL, and any other request has no effect.
-fn escalate(step: &mut Step, named: Named, how: CancelHow) -> bool {
-    let asked = &step.live(named.id()).expect("its status was read above").current_op().status;
+fn escalate(step: &mut ApplyContext, named: AuthorizedJob, how: CancelHow) -> bool {
+    let asked = &step.live_job(named.id()).expect("its status was read above").current_op().status;
     let harder = how == CancelHow::Kill && matches!(asked, OpStatus::Canceling(_, CancelSignal::Term));
     if harder {
         ask_to_stop(step, named, CancelSignal::Kill, None);

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use raftq_types::{
-    applied::{Answer, Effect, JobBrief},
+    applied::{CommandResponse, Effect, JobBrief},
     ids::JobId,
     job::{Hold, Job, Status},
     refusal::Refusal,
@@ -13,17 +13,17 @@ use crate::{
     commands::submit::deferred_children,
     rows::RowKey,
     step::{
-        Step,
-        authorized_job::{Found, Named},
+        ApplyContext,
+        authorized_job::{AuthorizedJob, FoundJob},
         brief,
     },
 };
 
-pub fn delete(step: &mut Step, ids: &[JobId]) -> Answer {
-    let mut verdicts = judge(step, ids);
-    super::each(step, ids, None, |step, id| match verdicts.remove(&id) {
+pub fn delete(step: &mut ApplyContext, ids: &[JobId]) -> CommandResponse {
+    let mut verdicts = check_deletions(step, ids);
+    super::apply_to_each(step, ids, None, |step, id| match verdicts.remove(&id) {
         Some(Ok(found)) => {
-            remove_read(step, found.named, found.ended);
+            remove_loaded(step, found.named, found.ended);
             Ok(found.brief)
         }
         Some(Err(refusal)) => {
@@ -35,19 +35,19 @@ pub fn delete(step: &mut Step, ids: &[JobId]) -> Answer {
     })
 }
 
-type Verdicts = BTreeMap<JobId, Result<Deletable, Refusal>>;
+type DeletionChecks = BTreeMap<JobId, Result<DeletableJob, Refusal>>;
 
 /// A job that passed the checks for deletion.
-struct Deletable {
-    named: Named,
+struct DeletableJob {
+    named: AuthorizedJob,
     brief: JobBrief,
     /// The job, if it is finished and was therefore already read from its row.
     ended: Option<Box<Job>>,
 }
 
 /// Decides which jobs can be deleted. A dependency of an unfinished job can only be deleted together with that job.
-fn judge(step: &Step, ids: &[JobId]) -> Verdicts {
-    let mut verdicts: Verdicts = ids.iter().map(|id| (*id, judge_one(step, *id))).collect();
+fn check_deletions(step: &ApplyContext, ids: &[JobId]) -> DeletionChecks {
+    let mut verdicts: DeletionChecks = ids.iter().map(|id| (*id, check_deletable(step, *id))).collect();
     let mut stays: Vec<JobId> = verdicts.keys().copied().collect();
     while let Some(id) = stays.pop() {
         if verdicts.get(&id).is_none_or(Result::is_err) {
@@ -55,47 +55,47 @@ fn judge(step: &Step, ids: &[JobId]) -> Verdicts {
         }
         let needed = |by: &JobId| !matches!(verdicts.get(by), Some(Ok(_)));
         if let Some(by) = step.state.dependencies.dependents_of(id).find(needed) {
-            verdicts.insert(id, Err(Refusal::InUse { by: step.shown(by) }));
+            verdicts.insert(id, Err(Refusal::InUse { by: step.visible_id(by) }));
             // This job stays, so the jobs that it depends on stay as well.
-            stays.extend(step.state.dependencies.of(id).iter().map(|dep| dep.on));
+            stays.extend(step.state.dependencies.for_job(id).iter().map(|dep| dep.on));
         }
     }
     verdicts
 }
 
-fn judge_one(step: &Step, id: JobId) -> Result<Deletable, Refusal> {
-    let found = step.find(id)?;
+fn check_deletable(step: &ApplyContext, id: JobId) -> Result<DeletableJob, Refusal> {
+    let found = step.find_authorized(id)?;
     let job = found.job();
     if job.status() == Status::Canceling {
         return Err(Refusal::Canceling);
     }
-    found.check_unheld()?;
+    found.check_not_leased()?;
     deferred_children::check_deletion(step, job)?;
-    let (named, brief) = (found.named(), brief(job, true));
+    let (named, brief) = (found.authorized(), brief(job, true));
     let ended = match found {
-        Found::Live(_) => None,
-        Found::Ended(job) => Some(job),
+        FoundJob::Live(_) => None,
+        FoundJob::Ended(job) => Some(job),
     };
-    Ok(Deletable { named, brief, ended })
+    Ok(DeletableJob { named, brief, ended })
 }
 
 /// Deletes a job and every row that refers to the job.
-pub fn remove(step: &mut Step, named: Named) {
-    remove_read(step, named, None);
+pub fn remove(step: &mut ApplyContext, named: AuthorizedJob) {
+    remove_loaded(step, named, None);
 }
 
 /// Deletes a job, using `ended` to avoid a second read if the caller has already loaded the finished job.
-fn remove_read(step: &mut Step, named: Named, ended: Option<Box<Job>>) {
+fn remove_loaded(step: &mut ApplyContext, named: AuthorizedJob, ended: Option<Box<Job>>) {
     let id = named.id();
     let job = if let Some(job) = step.state.live.remove(&id) {
         remove_live(step, &job);
         job
     } else {
-        let job = ended.or_else(|| step.ended(id)).expect("a job to be deleted exists");
+        let job = ended.or_else(|| step.finished_job(id)).expect("a job to be deleted exists");
         remove_ended(step, &job);
         job
     };
-    deferred_children::note_removal(step, &job);
+    deferred_children::record_deletion(step, &job);
     if let Some((spec, _)) = step.spec(id) {
         for group in &spec.groups {
             step.state.changes.delete(RowKey::Group(group.clone(), id));
@@ -108,19 +108,19 @@ fn remove_read(step: &mut Step, named: Named, ended: Option<Box<Job>>) {
     step.emit(Effect::Removed { job: id, queue: job.shape.queue.clone() });
 }
 
-fn remove_live(step: &mut Step, job: &Job) {
+fn remove_live(step: &mut ApplyContext, job: &Job) {
     step.state.indexes.remove(job);
-    step.state.dependencies.forget(job.id);
+    step.state.dependencies.remove(job.id);
     step.state.dependencies.groups.leave(job.id);
     step.state.shared.release(job);
-    step.state.live_rows.forget(&mut step.state.changes, job.id);
+    step.state.live_rows.remove(&mut step.state.changes, job.id);
     // The capacity that was reserved for this job is now available to other jobs.
     if matches!(job.hold, Hold::Next(_)) {
         step.wake_all();
     }
 }
 
-fn remove_ended(step: &mut Step, job: &Job) {
+fn remove_ended(step: &mut ApplyContext, job: &Job) {
     let id = job.id;
     let end = job.ended_at.time().expect("an ended job has the time of its end");
     let state = &mut *step.state;
@@ -134,7 +134,7 @@ fn remove_ended(step: &mut Step, job: &Job) {
         state.ended_index.remove_archived(&mut state.changes, step.rows, end, id);
         state.counters.archived = state.counters.archived.saturating_sub(1);
     } else {
-        state.ended_index.remove_ended(&mut state.changes, step.rows, end, id);
+        state.ended_index.remove_finished(&mut state.changes, step.rows, end, id);
     }
     state.counters.ended = state.counters.ended.saturating_sub(1);
 }

@@ -4,11 +4,11 @@
 use std::sync::Arc;
 
 use raftq_types::{
-    applied::{Answer, JobBrief},
-    command::Edit,
+    applied::{CommandResponse, JobBrief},
+    command::JobEdit,
     feature_level::FeatureLevel,
     ids::{Index, JobId},
-    job::{Hold, Job, OpSpec, OpStatus, Shape, Spec, Status},
+    job::{Hold, Job, JobShape, OpSpec, OpStatus, Spec, Status},
     refusal::Refusal,
     template::SubmittedAt,
 };
@@ -16,24 +16,24 @@ use raftq_types::{
 use crate::{
     commands::submit::{cardinality, environment},
     rows::{Row, RowKey},
-    step::{Step, attempt, authorized_job::Named, unschedulable},
+    step::{ApplyContext, attempt, authorized_job::AuthorizedJob, unschedulable},
 };
 
 /// Edits a job. If the job has changed since its spec was read, the entire request is rejected. The API then rebuilds
 /// the spec and proposes the edit again.
-pub fn edit(step: &mut Step, id: JobId, edit: &Edit, says_needs: bool) -> Answer {
+pub fn edit(step: &mut ApplyContext, id: JobId, edit: &JobEdit, says_needs: bool) -> CommandResponse {
     if let Ok(Some(spec)) = &edit.spec {
-        cardinality::make_room(step, &[Ok(Arc::clone(spec))]);
+        cardinality::evict_unused_groups(step, &[Ok(Arc::clone(spec))]);
     }
     match edit_one(step, id, edit, says_needs) {
-        Err(changed @ Refusal::Changed { .. }) => Answer::Refused(changed),
-        result => Answer::Jobs(vec![result]),
+        Err(changed @ Refusal::Changed { .. }) => CommandResponse::Refused(changed),
+        result => CommandResponse::Jobs(vec![result]),
     }
 }
 
 /// Checks that the job is still at the version that the client read.
-pub fn check_version(step: &Step, id: JobId, version: Index) -> Result<(), Refusal> {
-    let now = step.find(id)?.job().version;
+pub fn check_version(step: &ApplyContext, id: JobId, version: Index) -> Result<(), Refusal> {
+    let now = step.find_authorized(id)?.job().version;
     if now == version {
         return Ok(());
     }
@@ -41,9 +41,9 @@ pub fn check_version(step: &Step, id: JobId, version: Index) -> Result<(), Refus
     Err(Refusal::Conflict { message: message.into() })
 }
 
-pub fn edit_one(step: &mut Step, id: JobId, edit: &Edit, says_needs: bool) -> Result<JobBrief, Refusal> {
-    let found = step.find(id)?;
-    let named = found.named();
+pub fn edit_one(step: &mut ApplyContext, id: JobId, edit: &JobEdit, says_needs: bool) -> Result<JobBrief, Refusal> {
+    let found = step.find_authorized(id)?;
+    let named = found.authorized();
     if edit.read_at.is_some_and(|version| version != found.job().version) {
         return Err(Refusal::Changed { id });
     }
@@ -51,11 +51,11 @@ pub fn edit_one(step: &mut Step, id: JobId, edit: &Edit, says_needs: bool) -> Re
     if found.job().status() == Status::Canceling {
         return Err(Refusal::Canceling);
     }
-    let job = found.waiting()?;
+    let job = found.require_waiting()?;
     let Some(spec) = spec else { return Ok(step.brief(id, false)) };
     let (old, submitted_at) = step.spec(id).expect("a live job has a spec");
-    step.check_new(&spec.queue, spec.unique.as_deref())?;
-    if !does_the_same(&old, spec) {
+    step.authorize_new_job(&spec.queue, spec.unique.as_deref())?;
+    if !runs_same_work(&old, spec) {
         step.check_author(old.submitted_by.as_deref())?;
     }
     check(step, job, &old, spec)?;
@@ -64,16 +64,16 @@ pub fn edit_one(step: &mut Step, id: JobId, edit: &Edit, says_needs: bool) -> Re
 }
 
 /// Returns whether both specs run the same work: the same kinds, payloads, environment and failure command.
-fn does_the_same(old: &Spec, new: &Spec) -> bool {
+fn runs_same_work(old: &Spec, new: &Spec) -> bool {
     let same = |(old, new): (&OpSpec, &OpSpec)| (&old.kind, &old.payload) == (&new.kind, &new.payload);
     let same_on_failure = old.policy.on_failure.command() == new.policy.on_failure.command();
     old.ops.iter().zip(&new.ops).all(same) && old.environment == new.environment && same_on_failure
 }
 
-fn check(step: &Step, job: &Job, old: &Spec, new: &Spec) -> Result<(), Refusal> {
+fn check(step: &ApplyContext, job: &Job, old: &Spec, new: &Spec) -> Result<(), Refusal> {
     new.check()?;
     environment::check(step, new)?;
-    if !attempt::has_room_for_spec(job, new.bytes()) {
+    if !attempt::spec_fits_size_limit(job, new.bytes()) {
         return Err(attempt::too_large());
     }
     if new.ops.len() != old.ops.len() {
@@ -87,21 +87,24 @@ fn check(step: &Step, job: &Job, old: &Spec, new: &Spec) -> Result<(), Refusal> 
             return Err(Refusal::invalid(format!("ops[{at}].depends"), "cannot be edited; submit a new job"));
         }
     }
-    let taken =
-        new.unique.as_ref().filter(|_| new.unique != old.unique).and_then(|unique| step.state.indexes.unique(unique));
+    let taken = new
+        .unique
+        .as_ref()
+        .filter(|_| new.unique != old.unique)
+        .and_then(|unique| step.state.indexes.job_with_unique_key(unique));
     match taken.filter(|holder| *holder != job.id) {
-        Some(holder) if !step.may_name(holder) => Err(Refusal::unique_key_taken()),
+        Some(holder) if !step.can_disclose(holder) => Err(Refusal::unique_key_taken()),
         Some(holder) => {
             let message = format!("unique: job {holder} has this key");
             Err(Refusal::Conflict { message: message.into() })
         }
-        None => cardinality::check_room_for(step, new),
+        None => cardinality::check_cardinality(step, new),
     }
 }
 
 fn replace(
-    step: &mut Step,
-    named: Named,
+    step: &mut ApplyContext,
+    named: AuthorizedJob,
     (old, submitted_at): (&Spec, SubmittedAt),
     new: &Arc<Spec>,
     says_needs: bool,
@@ -121,8 +124,8 @@ fn replace(
     let changes = &mut step.state.changes;
     spec.environment.inspect(|digest| step.state.environments.add_use(changes, *digest));
     old.environment.inspect(|digest| step.state.environments.remove_use(changes, *digest));
-    cardinality::create(step, &spec);
-    let (before, draft) = (submitted_at.of(id, old), submitted_at.of(id, &spec));
+    cardinality::create_groups(step, &spec);
+    let (before, draft) = (submitted_at.build_job(id, old), submitted_at.build_job(id, &spec));
     step.state.changes.put(RowKey::Spec(id), Row::Born(spec, submitted_at));
     let asks_anew =
         (&old.needs, old.policy.needs_override, &old.ops) != (&new.needs, new.policy.needs_override, &new.ops);
@@ -141,9 +144,9 @@ fn replace(
         }
         let floors = (job.shape.ram_floor_mb, job.shape.time_floor_s);
         let (ram_floor_mb, time_floor_s) = if forgets_failures { (0, 0) } else { floors };
-        job.shape = Arc::new(Shape { ram_floor_mb, time_floor_s, ..Arc::unwrap_or_clone(draft.shape) });
+        job.shape = Arc::new(JobShape { ram_floor_mb, time_floor_s, ..Arc::unwrap_or_clone(draft.shape) });
         job.policy = draft.policy;
-        attempt::count_spec(job, writer, draft.spec_bytes as usize);
+        attempt::set_spec_bytes(job, writer, draft.spec_bytes as usize);
         let unique = draft.extras.and_then(|more| more.unique);
         if unique != job.extras().unique {
             job.extras_mut().unique = unique;
@@ -155,7 +158,7 @@ fn replace(
             job.ops[at].runs.iter_mut().for_each(|runs| runs.start_failures = 0);
         }
     });
-    if step.live(id).is_some_and(|job| job.hold == Hold::Unserved) {
-        unschedulable::look_again(step);
+    if step.live_job(id).is_some_and(|job| job.hold == Hold::Unserved) {
+        unschedulable::request_recheck(step);
     }
 }

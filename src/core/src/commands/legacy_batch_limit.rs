@@ -9,47 +9,49 @@ use std::sync::Arc;
 
 use raftq_types::{
     access::{AuthMode, denial::Denial},
-    command::{Command, LeaseItem, Member},
+    command::{BatchItem, Command, LeaseItem},
     feature_level::FeatureLevel,
     refusal::Refusal,
 };
 
 use crate::{
     commands::submit::children,
-    rows::{Row, RowKey, Rows},
+    rows::{Row, RowKey, RowReader},
     state::State,
 };
 
 /// Requests with at most this many jobs are too small to need rewriting.
-const FEW: usize = 100;
+const SMALL_BATCH_MAX: usize = 100;
 
 /// Returns whether the command contains enough jobs to need rewriting.
-pub fn brings_many_jobs(command: &mut Command) -> bool {
+pub fn is_large_batch(command: &mut Command) -> bool {
     match command {
-        Command::Submit { jobs, .. } | Command::SubmitOnce { jobs, .. } => jobs.len() > FEW,
-        Command::Leases { items, .. } => items.iter_mut().map(|item| item.action.jobs_mut().len()).sum::<usize>() > FEW,
-        Command::As(_, command) => brings_many_jobs(command),
+        Command::Submit { jobs, .. } | Command::SubmitOnce { jobs, .. } => jobs.len() > SMALL_BATCH_MAX,
+        Command::Leases { items, .. } => {
+            items.iter_mut().map(|item| item.action.jobs_mut().len()).sum::<usize>() > SMALL_BATCH_MAX
+        }
+        Command::As(_, command) => is_large_batch(command),
         _ => false,
     }
 }
 
-pub fn shorten(command: &mut Command, state: &State, rows: &dyn Rows) {
+pub fn rewrite_large_batch(command: &mut Command, state: &State, rows: &dyn RowReader) {
     match command {
-        Command::Leases { items, .. } => items.iter_mut().for_each(|item| hand_down(item, state, rows)),
+        Command::Leases { items, .. } => items.iter_mut().for_each(|item| inherit_truncated_reasons(item, state, rows)),
         Command::As(token, command) => match &mut **command {
-            Command::Submit { jobs, .. } | Command::SubmitOnce { jobs, .. } => refuse_unreached(jobs, token, state),
-            command => shorten(command, state, rows),
+            Command::Submit { jobs, .. } | Command::SubmitOnce { jobs, .. } => reject_out_of_scope(jobs, token, state),
+            command => rewrite_large_batch(command, state, rows),
         },
         _ => {}
     }
 }
 
 /// Gives child jobs the truncated reasons that they inherit at later levels. Otherwise they would inherit all reasons.
-fn hand_down(item: &mut LeaseItem, state: &State, rows: &dyn Rows) {
+fn inherit_truncated_reasons(item: &mut LeaseItem, state: &State, rows: &dyn RowReader) {
     let Some(parent) = state.job(item.job) else { return };
     let Some((spec, _)) = rows.get(&RowKey::Spec(parent.id)).and_then(Row::into_spec) else { return };
-    let mut reasons = children::reasons(&spec, parent, |key| rows.get(key));
-    children::fit(&mut reasons);
+    let mut reasons = children::recent_reasons(&spec, parent, |key| rows.get(key));
+    children::truncate_reasons(&mut reasons);
     for job in item.action.jobs_mut().iter_mut().flatten().filter(|job| job.reasons.is_empty()) {
         Arc::make_mut(job).reasons.clone_from(&reasons);
     }
@@ -57,11 +59,11 @@ fn hand_down(item: &mut LeaseItem, state: &State, rows: &dyn Rows) {
 
 /// Rejects jobs for queues outside the token's scope with a short error. Otherwise each error would list all of the
 /// token's queues.
-fn refuse_unreached(jobs: &mut [Member], token: &str, state: &State) {
+fn reject_out_of_scope(jobs: &mut [BatchItem], token: &str, state: &State) {
     let access = state.access();
     let Some(token) = access.tokens.get(token).filter(|_| access.mode == AuthMode::Require) else { return };
     let whole = Denial::Queue { queue: "".into(), reach: token.queues.join(", ").into() };
-    let Denial::Queue { reach, .. } = whole.brief(FeatureLevel::NEWEST) else { return };
+    let Denial::Queue { reach, .. } = whole.abbreviate(FeatureLevel::NEWEST) else { return };
     for job in jobs {
         let queue = job.as_ref().ok().map(|spec| Arc::clone(&spec.queue)).filter(|queue| !token.reaches(queue));
         if let Some(queue) = queue {
@@ -74,19 +76,19 @@ fn refuse_unreached(jobs: &mut [Member], token: &str, state: &State) {
 mod tests {
     use raftq_types::{
         access::{Role, Roles},
-        applied::Answer,
-        command::{Claim, LeaseAction, NewToken, TokenChange, Wanted},
+        applied::CommandResponse,
+        command::{Claim, ClaimTarget, LeaseAction, NewToken, TokenChange},
         ids::{JobId, LeaseId, WallMs},
         job::{Json, OpSpec, Payload, Reason, Spec},
     };
 
     use super::*;
-    use crate::testing::Bench;
+    use crate::testing::TestReplica;
 
-    const JOBS: usize = FEW + 1;
+    const JOBS: usize = SMALL_BATCH_MAX + 1;
 
-    fn bench() -> Bench {
-        let mut bench = Bench::default();
+    fn bench() -> TestReplica {
+        let mut bench = TestReplica::default();
         bench.state.set_level(FeatureLevel(5));
         bench
     }
@@ -99,9 +101,9 @@ mod tests {
         Command::Submit { jobs: vec![Ok(Arc::new(spec.clone())); jobs], atomic: false }
     }
 
-    fn apply_shortened(bench: &mut Bench, mut command: Command) -> Answer {
-        assert!(brings_many_jobs(&mut command));
-        shorten(&mut command, &bench.state, &bench.rows);
+    fn apply_shortened(bench: &mut TestReplica, mut command: Command) -> CommandResponse {
+        assert!(is_large_batch(&mut command));
+        rewrite_large_batch(&mut command, &bench.state, &bench.rows);
         bench.apply("ann", None, command).answers.remove(0)
     }
 
@@ -110,7 +112,7 @@ mod tests {
         let mut bench = bench();
         let reason = |_| Reason { source: "ann".into(), text: "r".repeat(4_000).into(), at: WallMs(0) };
         bench.apply("ann", None, submission(&Spec { reasons: (0..50).map(reason).collect(), ..spec() }, 1));
-        let claim = Claim { start: true, ..Claim::of("w", Wanted::Ids(vec![JobId(1)])) };
+        let claim = Claim { start: true, ..Claim::of("w", ClaimTarget::Ids(vec![JobId(1)])) };
         bench.apply("w", None, Command::Claim(claim));
 
         let own = Spec { reasons: vec![Reason { source: "x".into(), text: "own".into(), at: WallMs(0) }], ..spec() };
@@ -119,7 +121,7 @@ mod tests {
         let action = LeaseAction::Success { result: None, jobs, atomic_children: false, report: Box::default() };
         let items = vec![LeaseItem { job: JobId(1), lease: LeaseId(1), action }];
         let answer = apply_shortened(&mut bench, Command::Leases { items, claim: None });
-        assert!(matches!(&answer, Answer::Leases { results, .. } if results[0].is_ok()), "{answer:?}");
+        assert!(matches!(&answer, CommandResponse::Leases { results, .. } if results[0].is_ok()), "{answer:?}");
         let reasons = |id: u64| {
             let (spec, _) = bench.rows.get(&RowKey::Spec(JobId(id))).and_then(Row::into_spec).expect("submitted");
             spec.reasons.iter().map(|reason| reason.text.len()).collect::<Vec<_>>()
@@ -133,7 +135,7 @@ mod tests {
         let token = NewToken {
             name: "ci".into(),
             user: "ann".into(),
-            roles: Roles::of([Role::Submit]),
+            roles: Roles::from_roles([Role::Submit]),
             queues: (0..100).map(|at| format!("{at:0>200}").into()).collect(),
             speaks_for_others: false,
             run_as: None,
@@ -147,11 +149,13 @@ mod tests {
         );
         bench.apply("root", None, Command::AuthMode(AuthMode::Require));
         let submit = || Command::As("abcdefgh".into(), Box::new(submission(&spec(), JOBS)));
-        let Answer::Submitted(results) = apply_shortened(&mut bench, submit()) else { panic!("a submission") };
+        let CommandResponse::Submitted(results) = apply_shortened(&mut bench, submit()) else { panic!("a submission") };
         for refusal in results.iter().map(|result| result.as_ref().expect_err("out of reach")) {
             assert!(refusal.code() == "forbidden" && refusal.to_string().len() < 1_000, "{refusal}");
         }
-        let Answer::Submitted(whole) = bench.apply("ann", None, submit()).answers.remove(0) else { panic!("the same") };
+        let CommandResponse::Submitted(whole) = bench.apply("ann", None, submit()).answers.remove(0) else {
+            panic!("the same")
+        };
         assert!(whole[0].as_ref().is_err_and(|refusal| refusal.to_string().len() > 20_000), "older members say more");
     }
 }

@@ -24,29 +24,31 @@ pub mod totals;
 pub mod worker;
 
 use raftq_types::{
-    applied::{Answer, JobBrief},
+    applied::{CommandResponse, JobBrief},
     command::panic_record,
     ids::JobId,
     limits,
     refusal::Refusal,
 };
 
-use crate::step::Step;
+use crate::step::ApplyContext;
 
 /// Applies a command to each job. The response contains one result per ID, in request order.
-fn each(
-    step: &mut Step,
+fn apply_to_each(
+    step: &mut ApplyContext,
     ids: &[JobId],
     reason: Option<&str>,
-    mut verb: impl FnMut(&mut Step, JobId) -> Result<JobBrief, Refusal>,
-) -> Answer {
+    mut verb: impl FnMut(&mut ApplyContext, JobId) -> Result<JobBrief, Refusal>,
+) -> CommandResponse {
     let checked = limits::check_count("ids", ids.len(), limits::JOBS_PER_REQUEST_MAX)
         .and_then(|()| limits::check_text("reason", reason, limits::TEXT_BYTES_MAX));
     match checked {
         Ok(()) => {
-            let one = |id: &JobId| step.piece(|step| verb(step, *id)).unwrap_or_else(|| Err(panic_record::refusal()));
-            Answer::Jobs(ids.iter().map(one).collect())
+            let one = |id: &JobId| {
+                step.run_unit(|step| verb(step, *id)).unwrap_or_else(|| Err(panic_record::panic_rejection()))
+            };
+            CommandResponse::Jobs(ids.iter().map(one).collect())
         }
-        Err(refusal) => Answer::Refused(refusal),
+        Err(refusal) => CommandResponse::Refused(refusal),
     }
 }

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use raftq_types::{
-    applied::Answer,
-    command::{PolicyChange, Told},
+    applied::CommandResponse,
+    command::{Notification, PolicyChange},
     feature_level::FeatureLevel,
     job::Spec,
     limits,
@@ -17,14 +17,14 @@ use crate::{
         submit::{self, environment},
     },
     rows::{Row, RowKey},
-    step::Step,
+    step::ApplyContext,
 };
 
 /// Changes the policy and the failure command. `None` removes the command.
-pub fn set_command(step: &mut Step, change: &PolicyChange, command: Option<&Arc<str>>) -> Answer {
+pub fn set_command(step: &mut ApplyContext, change: &PolicyChange, command: Option<&Arc<str>>) -> CommandResponse {
     let checked = limits::check_text("on_failure_run", command.map(|text| &**text), limits::TEXT_BYTES_MAX);
-    let answer = checked.map_or_else(Answer::Refused, |()| settings::settings(step, change));
-    if !matches!(answer, Answer::Done) {
+    let answer = checked.map_or_else(CommandResponse::Refused, |()| settings::update_settings(step, change));
+    if !matches!(answer, CommandResponse::Done) {
         return answer;
     }
     let command = command.filter(|command| !command.trim().is_empty());
@@ -38,20 +38,20 @@ pub fn set_command(step: &mut Step, change: &PolicyChange, command: Option<&Arc<
 
 /// Submits the jobs that report failures. A notice is retained if the queue cannot accept its job yet. The leader can
 /// send a notice twice, so unknown notices are ignored.
-pub fn tell(step: &mut Step, told: &[Told]) -> Answer {
-    for Told { notice, job } in told {
-        let is_told = |step: &mut Step| job.as_ref().is_none_or(|job| is_submitted(step, job));
+pub fn submit_notifications(step: &mut ApplyContext, told: &[Notification]) -> CommandResponse {
+    for Notification { notice, job } in told {
+        let is_told = |step: &mut ApplyContext| job.as_ref().is_none_or(|job| try_submit(step, job));
         // Drop a notice that causes a panic, because the leader would otherwise resend it forever.
-        if step.state.notices.contains_key(notice) && step.piece(is_told).unwrap_or(true) {
+        if step.state.notices.contains_key(notice) && step.run_unit(is_told).unwrap_or(true) {
             step.state.notices.remove(notice);
             step.state.changes.delete(RowKey::Notice(*notice));
         }
     }
-    Answer::Done
+    CommandResponse::Done
 }
 
 /// Submits a notification job. Returns `false` if the submission should be retried later.
-fn is_submitted(step: &mut Step, job: &Arc<Spec>) -> bool {
+fn try_submit(step: &mut ApplyContext, job: &Arc<Spec>) -> bool {
     if step.state.drain.drained {
         return false;
     }
@@ -61,7 +61,7 @@ fn is_submitted(step: &mut Step, job: &Arc<Spec>) -> bool {
     }
     // A job's failure command is authorized as the job's submitter. The cluster-wide command has no submitter.
     let submitter = job.submitted_by.clone().filter(|_| step.state.level >= FeatureLevel(7));
-    let submit = |step: &mut Step| submit::submit_batch(step, &[Ok(job)], false).remove(0);
-    let result = step.with_rights_of(submitter.as_deref(), submit);
+    let submit = |step: &mut ApplyContext| submit::submit_batch(step, &[Ok(job)], false).remove(0);
+    let result = step.with_permissions_of(submitter.as_deref(), submit);
     !matches!(result, Err(Refusal::QueueFull { .. } | Refusal::Busy { .. }))
 }

@@ -2,7 +2,7 @@
 //! applies to retries.
 
 use raftq_types::{
-    applied::{Answer, JobBrief},
+    applied::{CommandResponse, JobBrief},
     feature_level::FeatureLevel,
     ids::{JobId, Priority},
     job::{Job, Op, OpStatus},
@@ -10,33 +10,33 @@ use raftq_types::{
     spec::validate::check_priority,
 };
 
-use crate::step::{Step, authorized_job::Found, brief};
+use crate::step::{ApplyContext, authorized_job::FoundJob, brief};
 
-pub fn priority(step: &mut Step, ids: &[JobId], priority: Priority) -> Answer {
+pub fn set_priority(step: &mut ApplyContext, ids: &[JobId], priority: Priority) -> CommandResponse {
     if let Err(refusal) = check_priority("priority", Some(priority)) {
-        return Answer::Refused(refusal);
+        return CommandResponse::Refused(refusal);
     }
-    super::each(step, ids, None, |step, id| set_one(step, id, priority))
+    super::apply_to_each(step, ids, None, |step, id| set_one(step, id, priority))
 }
 
-pub fn set_one(step: &mut Step, id: JobId, priority: Priority) -> Result<JobBrief, Refusal> {
+pub fn set_one(step: &mut ApplyContext, id: JobId, priority: Priority) -> Result<JobBrief, Refusal> {
     let level = step.state.level;
-    let found = step.find(id)?;
-    let named = found.named();
+    let found = step.find_authorized(id)?;
+    let named = found.authorized();
     match found {
-        Found::Live(job) if job.ops.iter().any(|op| moves(op, priority, level)) => {}
-        Found::Live(job) => return Ok(brief(job, false)),
-        Found::Ended(job) => return Ok(brief(&job, false)),
+        FoundJob::Live(job) if job.ops.iter().any(|op| would_change(op, priority, level)) => {}
+        FoundJob::Live(job) => return Ok(brief(job, false)),
+        FoundJob::Ended(job) => return Ok(brief(&job, false)),
     }
     step.change(named, |job: &mut Job, _| {
-        for op in job.ops.iter_mut().filter(|op| moves(op, priority, level)) {
+        for op in job.ops.iter_mut().filter(|op| would_change(op, priority, level)) {
             op.priority = priority;
         }
     });
     Ok(step.brief(id, true))
 }
 
-fn moves(op: &Op, priority: Priority, level: FeatureLevel) -> bool {
+fn would_change(op: &Op, priority: Priority, level: FeatureLevel) -> bool {
     let is_open = match op.status {
         OpStatus::Queued | OpStatus::Reserved(_) => true,
         OpStatus::Running(_) => level >= FeatureLevel(7),

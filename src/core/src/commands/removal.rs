@@ -5,7 +5,7 @@
 //! needs no expiration.
 
 use raftq_types::{
-    command::{Extra, LeaseAction, LeaseItem},
+    command::{LeaseAction, LeaseActionModifier, LeaseItem},
     ids::LeaseId,
     limits,
 };
@@ -13,13 +13,13 @@ use raftq_types::{
 use crate::{
     commands::delete,
     rows::{Row, RowKey},
-    step::{Step, authorized_job::Named},
+    step::{ApplyContext, authorized_job::AuthorizedJob},
 };
 
 /// Deletes the job unless it has another op to run. Dependents are woken as for any finished job.
-pub fn remove_if_ended(step: &mut Step, named: Named, lease: LeaseId) {
+pub fn remove_if_ended(step: &mut ApplyContext, named: AuthorizedJob, lease: LeaseId) {
     let id = named.id();
-    if step.live(id).is_some() {
+    if step.live_job(id).is_some() {
         return;
     }
     delete::remove(step, named);
@@ -27,8 +27,8 @@ pub fn remove_if_ended(step: &mut Step, named: Named, lease: LeaseId) {
 }
 
 /// Returns whether this call is a retry of a call that already finished and deleted the job.
-pub fn is_repeat(step: &Step, item: &LeaseItem) -> bool {
-    matches!(item.action, LeaseAction::With(_, Extra::Remove))
+pub fn is_retry(step: &ApplyContext, item: &LeaseItem) -> bool {
+    matches!(item.action, LeaseAction::With(_, LeaseActionModifier::Remove))
         && step.read(&slot(item.lease)) == Some(Row::Removal(item.job, item.lease))
 }
 

@@ -1,33 +1,33 @@
 //! Schedules, which submit jobs periodically. The leader decides when a slot is due (see
-//! [`raftq_types::schedule`]), and this module decides the slot's outcome when the entry is applied.
+//! [`raftq_types::change_schedule`]), and this module decides the slot's outcome when the entry is applied.
 
 use std::sync::Arc;
 
 use raftq_types::{
-    applied::{Answer, Effect, ScheduleNews, Submitted},
+    applied::{CommandResponse, Effect, ScheduleEvent, Submitted},
     command::{
-        Advance, Definition, ScheduleChange, Slot,
-        panic_record::{self, Chore},
+        Definition, DueSlot, ScheduleAdvance, ScheduleChange,
+        panic_record::{self, BackgroundTask},
     },
     feature_level::FeatureLevel,
     ids::JobId,
-    job::{Hold, Reason, Spec, Status, When},
+    job::{Hold, Reason, Spec, StartTime, Status},
     limits,
     refusal::Refusal,
-    schedule::{Next, Outcome, Overlap, Schedule, Taken, Timing},
+    schedule::{NextSlot, Overlap, Schedule, SlotOutcome, Taken, Timing},
 };
 
 use crate::{
     commands::submit::{self, environment},
     rows::{Row, RowKey},
     state::schedules::schedule_row,
-    step::{Step, notices},
+    step::{ApplyContext, notices},
 };
 
 /// The source of the reason that a schedule's jobs carry.
 const REASON_SOURCE: &str = "schedule";
 
-pub fn schedule(step: &mut Step, change: &ScheduleChange) -> Answer {
+pub fn change_schedule(step: &mut ApplyContext, change: &ScheduleChange) -> CommandResponse {
     let named = match change {
         ScheduleChange::Put { name, .. } => step
             .check_schedule(name)
@@ -38,38 +38,39 @@ pub fn schedule(step: &mut Step, change: &ScheduleChange) -> Answer {
         ScheduleChange::Advance(_) => Ok(()),
     };
     if let Err(refusal) = named {
-        return Answer::Refused(refusal);
+        return CommandResponse::Refused(refusal);
     }
     let changed = match change {
         ScheduleChange::Put { name, definition, if_absent } => put(step, name, definition, *if_absent),
         ScheduleChange::Remove { name } => remove(step, name),
         ScheduleChange::Pause { name, paused } => pause(step, name, *paused),
         ScheduleChange::Advance(to) => {
-            let advanced = step.chore(Chore::Schedule(to.name.clone()), |step| advance(step, to));
-            advanced.unwrap_or_else(|| Err(panic_record::refusal()))
+            let advanced =
+                step.run_background_task(BackgroundTask::Schedule(to.name.clone()), |step| advance(step, to));
+            advanced.unwrap_or_else(|| Err(panic_record::panic_rejection()))
         }
         ScheduleChange::Run { name } => return run(step, name),
     };
-    changed.map_or_else(Answer::Refused, |()| Answer::Done)
+    changed.map_or_else(CommandResponse::Refused, |()| CommandResponse::Done)
 }
 
 /// Creates or replaces a schedule. A replaced schedule retains its history, and its next slot is recalculated.
-fn put(step: &mut Step, name: &Arc<str>, definition: &Definition, if_absent: bool) -> Result<(), Refusal> {
-    let old = step.state.schedules.known().get(name).cloned();
+fn put(step: &mut ApplyContext, name: &Arc<str>, definition: &Definition, if_absent: bool) -> Result<(), Refusal> {
+    let old = step.state.schedules.all().get(name).cloned();
     check(step, name, definition)?;
     if if_absent && old.is_some() {
         let message = format!("there is a schedule {name} already; replace it, or take another name");
         return Err(Refusal::Conflict { message: message.into() });
     }
-    if old.is_none() && step.state.schedules.known().len() >= limits::SCHEDULES_MAX {
+    if old.is_none() && step.state.schedules.all().len() >= limits::SCHEDULES_MAX {
         let message = format!("there are {} schedules already; remove some", limits::SCHEDULES_MAX);
         return Err(Refusal::Busy { message: message.into() });
     }
-    keep_spec(step, name, &definition.spec);
-    let old = old.unwrap_or_else(|| fresh(step, definition));
+    store_spec(step, name, &definition.spec);
+    let old = old.unwrap_or_else(|| new_schedule(step, definition));
     // Since feature level 8, the caller becomes the owner if its scope is narrower than the owner's. Otherwise the new
     // command could submit jobs to queues outside the token's scope.
-    let takes_over = step.state.level >= FeatureLevel(8) && !step.reaches_as_far_as(Some(&old.created_by));
+    let takes_over = step.state.level >= FeatureLevel(8) && !step.covers_scope_of(Some(&old.created_by));
     let schedule = Schedule {
         created_by: if takes_over { (&*step.principal).into() } else { old.created_by },
         timing: definition.timing.clone(),
@@ -79,22 +80,22 @@ fn put(step: &mut Step, name: &Arc<str>, definition: &Definition, if_absent: boo
         defined_at: step.wall(),
         ..old
     };
-    keep(step, name, Schedule { version: step.index, next: Next::Unplanned, ..schedule });
-    tell(step, name, ScheduleNews::Defined);
+    store(step, name, Schedule { version: step.index, next: NextSlot::Unplanned, ..schedule });
+    emit_event(step, name, ScheduleEvent::Defined);
     Ok(())
 }
 
-fn tell(step: &mut Step, name: &Arc<str>, news: ScheduleNews) {
+fn emit_event(step: &mut ApplyContext, name: &Arc<str>, news: ScheduleEvent) {
     let queue = spec_of(step, name).queue.clone();
     step.emit(Effect::Schedule { name: name.clone(), queue, news });
 }
 
-fn spec_of(step: &Step, name: &str) -> Arc<Spec> {
+fn spec_of(step: &ApplyContext, name: &str) -> Arc<Spec> {
     let Some(Row::Spec(spec)) = step.read(&RowKey::ScheduleSpec(name.into())) else { panic!("a schedule has a spec") };
     spec
 }
 
-fn fresh(step: &Step, definition: &Definition) -> Schedule {
+fn new_schedule(step: &ApplyContext, definition: &Definition) -> Schedule {
     Schedule {
         timing: definition.timing.clone(),
         missed: definition.missed,
@@ -104,7 +105,7 @@ fn fresh(step: &Step, definition: &Definition) -> Schedule {
         created_at: step.wall(),
         defined_at: step.wall(),
         version: step.index,
-        next: Next::Unplanned,
+        next: NextSlot::Unplanned,
         last: None,
         last_job: None,
         submitted: 0,
@@ -113,7 +114,7 @@ fn fresh(step: &Step, definition: &Definition) -> Schedule {
     }
 }
 
-fn check(step: &Step, name: &str, definition: &Definition) -> Result<(), Refusal> {
+fn check(step: &ApplyContext, name: &str, definition: &Definition) -> Result<(), Refusal> {
     limits::check_name("name", name)?;
     match &definition.timing {
         Timing::Cron { expression, time_zone } => {
@@ -127,9 +128,9 @@ fn check(step: &Step, name: &str, definition: &Definition) -> Result<(), Refusal
     check_spec(step, &definition.spec).map_err(|refusal| refusal.within("spec"))
 }
 
-fn check_spec(step: &Step, spec: &Spec) -> Result<(), Refusal> {
+fn check_spec(step: &ApplyContext, spec: &Spec) -> Result<(), Refusal> {
     spec.check()?;
-    if let When::RunAt(_) = spec.when {
+    if let StartTime::RunAt(_) = spec.when {
         return Err(Refusal::invalid("run_at_ms", "the schedule says when its jobs run; leave this out"));
     }
     if spec.ops.iter().any(|op| !op.depends.is_empty()) {
@@ -143,15 +144,15 @@ fn check_spec(step: &Step, spec: &Spec) -> Result<(), Refusal> {
 
 /// Stores the schedule's spec. Acquires the new environment before releasing the old environment, because they may be
 /// the same.
-fn keep_spec(step: &mut Step, name: &Arc<str>, spec: &Arc<Spec>) {
+fn store_spec(step: &mut ApplyContext, name: &Arc<str>, spec: &Arc<Spec>) {
     if let Some(digest) = spec.environment {
         step.state.environments.add_use(&mut step.state.changes, digest);
     }
-    forget_spec(step, name);
+    delete_spec(step, name);
     step.state.changes.put(RowKey::ScheduleSpec(name.clone()), Row::Spec(spec.clone()));
 }
 
-fn forget_spec(step: &mut Step, name: &Arc<str>) {
+fn delete_spec(step: &mut ApplyContext, name: &Arc<str>) {
     let key = RowKey::ScheduleSpec(name.clone());
     if let Some(Row::Spec(spec)) = step.read(&key) {
         if let Some(digest) = spec.environment {
@@ -161,33 +162,33 @@ fn forget_spec(step: &mut Step, name: &Arc<str>) {
     }
 }
 
-fn keep(step: &mut Step, name: &Arc<str>, schedule: Schedule) {
+fn store(step: &mut ApplyContext, name: &Arc<str>, schedule: Schedule) {
     step.state.changes.put(RowKey::Schedule(name.clone()), schedule_row(&schedule));
     step.state.schedules.put(name.clone(), schedule);
 }
 
 /// Removes a schedule. Jobs that the schedule submitted are not affected.
-fn remove(step: &mut Step, name: &Arc<str>) -> Result<(), Refusal> {
+fn remove(step: &mut ApplyContext, name: &Arc<str>) -> Result<(), Refusal> {
     step.state.schedules.remove(name).ok_or_else(|| unknown(name))?;
-    tell(step, name, ScheduleNews::Removed);
-    forget_spec(step, name);
+    emit_event(step, name, ScheduleEvent::Removed);
+    delete_spec(step, name);
     step.state.changes.delete(RowKey::Schedule(name.clone()));
     Ok(())
 }
 
 /// Pauses or resumes a schedule. Slots that pass during the pause are skipped, because the next slot is calculated from
 /// the time of the resume.
-fn pause(step: &mut Step, name: &Arc<str>, paused: bool) -> Result<(), Refusal> {
-    let schedule = known(step, name)?;
+fn pause(step: &mut ApplyContext, name: &Arc<str>, paused: bool) -> Result<(), Refusal> {
+    let schedule = find_schedule(step, name)?;
     if schedule.paused != paused {
-        keep(step, name, Schedule { paused, version: step.index, next: Next::Unplanned, ..schedule });
-        tell(step, name, if paused { ScheduleNews::Paused } else { ScheduleNews::Resumed });
+        store(step, name, Schedule { paused, version: step.index, next: NextSlot::Unplanned, ..schedule });
+        emit_event(step, name, if paused { ScheduleEvent::Paused } else { ScheduleEvent::Resumed });
     }
     Ok(())
 }
 
-fn known(step: &Step, name: &str) -> Result<Schedule, Refusal> {
-    step.state.schedules.known().get(name).cloned().ok_or_else(|| unknown(name))
+fn find_schedule(step: &ApplyContext, name: &str) -> Result<Schedule, Refusal> {
+    step.state.schedules.all().get(name).cloned().ok_or_else(|| unknown(name))
 }
 
 fn unknown(name: &str) -> Refusal {
@@ -196,46 +197,53 @@ fn unknown(name: &str) -> Refusal {
 
 /// Applies the leader's transition from one slot to the next. Does nothing if the schedule is no longer at the starting
 /// slot.
-fn advance(step: &mut Step, to: &Advance) -> Result<(), Refusal> {
-    let schedule = known(step, &to.name)?;
+fn advance(step: &mut ApplyContext, to: &ScheduleAdvance) -> Result<(), Refusal> {
+    let schedule = find_schedule(step, &to.name)?;
     if schedule.paused || (schedule.version, schedule.next) != (to.version, to.from) {
         return Ok(());
     }
     let mut moved = Schedule { next: to.to, ..schedule };
     if let Some(slot) = &to.slot {
         check_slot(step, &moved, slot)?;
-        let outcome = take(step, &to.name, &moved, slot);
+        let outcome = fire_slot(step, &to.name, &moved, slot);
         match &outcome {
-            Outcome::Missed => notices::note_slot(step, &to.name, slot.at, &format!("slot {} was missed", slot.text)),
-            Outcome::Refused(refusal) => {
-                notices::note_slot(step, &to.name, slot.at, &format!("slot {} got no job: {refusal}", slot.text));
+            SlotOutcome::Missed => {
+                notices::record_skipped_slot(step, &to.name, slot.at, &format!("slot {} was missed", slot.text))
             }
-            Outcome::Submitted(_) | Outcome::Existed(_) | Outcome::Overlapped(_) => {}
+            SlotOutcome::Refused(refusal) => {
+                notices::record_skipped_slot(
+                    step,
+                    &to.name,
+                    slot.at,
+                    &format!("slot {} got no job: {refusal}", slot.text),
+                );
+            }
+            SlotOutcome::Submitted(_) | SlotOutcome::Existed(_) | SlotOutcome::Overlapped(_) => {}
         }
         record_outcome(&mut moved, &outcome);
         let taken = Taken { slot: slot.at, at: step.wall(), outcome };
-        tell(step, &to.name, ScheduleNews::Taken(Box::new(taken.clone())));
+        emit_event(step, &to.name, ScheduleEvent::Taken(Box::new(taken.clone())));
         if step.state.level >= FeatureLevel(2) {
             moved.remember(to.from, slot.at);
         }
         moved.last = Some(taken);
     }
-    keep(step, &to.name, moved);
+    store(step, &to.name, moved);
     Ok(())
 }
 
 /// Rejects a slot that is not due or was already processed, regardless of the leader's clock or calendar. A valid slot
 /// can precede the last processed slot if a clock ran ahead and was then corrected.
-fn check_slot(step: &Step, moved: &Schedule, slot: &Slot) -> Result<(), Refusal> {
+fn check_slot(step: &ApplyContext, moved: &Schedule, slot: &DueSlot) -> Result<(), Refusal> {
     let is_new = if step.state.level >= FeatureLevel(2) {
         moved.span_with(slot.at).is_none()
     } else {
         moved.last.as_ref().is_none_or(|last| last.slot < slot.at)
     };
     let before_next = match moved.next {
-        Next::Slot(next) => slot.at < next,
-        Next::Never => true,
-        Next::Unplanned => false,
+        NextSlot::Slot(next) => slot.at < next,
+        NextSlot::Never => true,
+        NextSlot::Unplanned => false,
     };
     match slot.at <= step.wall() && is_new && before_next {
         true => Ok(()),
@@ -243,44 +251,44 @@ fn check_slot(step: &Step, moved: &Schedule, slot: &Slot) -> Result<(), Refusal>
     }
 }
 
-fn take(step: &mut Step, name: &str, schedule: &Schedule, slot: &Slot) -> Outcome {
+fn fire_slot(step: &mut ApplyContext, name: &str, schedule: &Schedule, slot: &DueSlot) -> SlotOutcome {
     if slot.missed {
-        return Outcome::Missed;
+        return SlotOutcome::Missed;
     }
-    if let (Overlap::Skip, Some(job)) = (schedule.overlap, schedule.last_job.filter(|job| is_under_way(step, *job))) {
-        return Outcome::Overlapped(job);
+    if let (Overlap::Skip, Some(job)) = (schedule.overlap, schedule.last_job.filter(|job| is_in_progress(step, *job))) {
+        return SlotOutcome::Overlapped(job);
     }
     match submit(step, name, schedule, &format!("schedule {name}, slot {}", slot.text)) {
-        Ok(Submitted { id, existed: false }) => Outcome::Submitted(id),
-        Ok(Submitted { id, existed: true }) => Outcome::Existed(id),
-        Err(refusal) => Outcome::Refused(refusal),
+        Ok(Submitted { id, existed: false }) => SlotOutcome::Submitted(id),
+        Ok(Submitted { id, existed: true }) => SlotOutcome::Existed(id),
+        Err(refusal) => SlotOutcome::Refused(refusal),
     }
 }
 
 /// Returns whether a job is still in progress. A failed job is not, because one failure must not stop a schedule. A job
 /// that waits for a larger worker is.
-fn is_under_way(step: &Step, job: JobId) -> bool {
-    step.live(job).is_some_and(|job| job.status() != Status::Buried || job.hold == Hold::Unserved)
+fn is_in_progress(step: &ApplyContext, job: JobId) -> bool {
+    step.live_job(job).is_some_and(|job| job.status() != Status::Buried || job.hold == Hold::Unserved)
 }
 
 /// Submits a job immediately, even if the schedule is paused or its last job is still running.
-fn run(step: &mut Step, name: &Arc<str>) -> Answer {
-    let schedule = match known(step, name) {
+fn run(step: &mut ApplyContext, name: &Arc<str>) -> CommandResponse {
+    let schedule = match find_schedule(step, name) {
         Ok(schedule) => schedule,
-        Err(refusal) => return Answer::Refused(refusal),
+        Err(refusal) => return CommandResponse::Refused(refusal),
     };
     let why = format!("schedule {name}, asked for by {}", step.principal);
     match submit(step, name, &schedule, &why) {
         Ok(submitted) => {
             let last_job = Some(submitted.id);
-            keep(step, name, Schedule { last_job, ..schedule });
-            Answer::Submitted(vec![Ok(submitted)])
+            store(step, name, Schedule { last_job, ..schedule });
+            CommandResponse::Submitted(vec![Ok(submitted)])
         }
-        Err(refusal) => Answer::Refused(refusal),
+        Err(refusal) => CommandResponse::Refused(refusal),
     }
 }
 
-fn submit(step: &mut Step, name: &str, schedule: &Schedule, why: &str) -> Result<Submitted, Refusal> {
+fn submit(step: &mut ApplyContext, name: &str, schedule: &Schedule, why: &str) -> Result<Submitted, Refusal> {
     if let Some(refusal) = step.state.drain.refusal() {
         return Err(refusal);
     }
@@ -294,12 +302,14 @@ fn submit(step: &mut Step, name: &str, schedule: &Schedule, why: &str) -> Result
     submit::submit_scheduled(step, spec)
 }
 
-fn record_outcome(schedule: &mut Schedule, outcome: &Outcome) {
+fn record_outcome(schedule: &mut Schedule, outcome: &SlotOutcome) {
     match outcome {
-        Outcome::Submitted(job) => {
+        SlotOutcome::Submitted(job) => {
             schedule.submitted += 1;
             schedule.last_job = Some(*job);
         }
-        Outcome::Existed(_) | Outcome::Overlapped(_) | Outcome::Missed | Outcome::Refused(_) => schedule.skipped += 1,
+        SlotOutcome::Existed(_) | SlotOutcome::Overlapped(_) | SlotOutcome::Missed | SlotOutcome::Refused(_) => {
+            schedule.skipped += 1
+        }
     }
 }

@@ -3,13 +3,13 @@
 
 use std::sync::Arc;
 
-use raftq_types::{applied::Answer, refusal::Refusal};
+use raftq_types::{applied::CommandResponse, refusal::Refusal};
 
-use crate::step::Step;
+use crate::step::ApplyContext;
 
-pub fn forget(step: &mut Step, queue: &Arc<str>) -> Answer {
+pub fn remove_queue_totals(step: &mut ApplyContext, queue: &Arc<str>) -> CommandResponse {
     if step.state.totals.forget(queue) {
-        return Answer::Done;
+        return CommandResponse::Done;
     }
-    Answer::Refused(Refusal::NoQueue { name: (&**queue).into() })
+    CommandResponse::Refused(Refusal::NoQueue { name: (&**queue).into() })
 }

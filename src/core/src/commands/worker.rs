@@ -6,7 +6,7 @@
 use std::sync::Arc;
 
 use raftq_types::{
-    applied::{Answer, Effect},
+    applied::{CommandResponse, Effect},
     command::{Free, NO_QUEUE, WorkerChange},
     feature_level::FeatureLevel,
     ids::ClusterMs,
@@ -16,12 +16,12 @@ use raftq_types::{
 };
 
 use crate::{
-    rows::{RowKey, Worker, WorkerMore},
-    state::workers::{self, Offer},
-    step::{Step, unschedulable},
+    rows::{RowKey, WorkerDetails, WorkerRecord},
+    state::workers::{self, WorkerOffer},
+    step::{ApplyContext, unschedulable},
 };
 
-pub fn worker(step: &mut Step, change: &WorkerChange) -> Answer {
+pub fn change_worker(step: &mut ApplyContext, change: &WorkerChange) -> CommandResponse {
     let put = match change {
         WorkerChange::Put { id, info, ttl_ms, resources } => put_remote(step, id, info, *ttl_ms, (*resources, &[])),
         WorkerChange::Serving { id, info, ttl_ms, resources, queues } => {
@@ -36,42 +36,48 @@ pub fn worker(step: &mut Step, change: &WorkerChange) -> Answer {
             false => Err(Refusal::NoWorker { name: (&**id).into() }),
         }),
     };
-    put.map_or_else(Answer::Refused, |()| Answer::Done)
+    put.map_or_else(CommandResponse::Refused, |()| CommandResponse::Done)
 }
 
 /// A worker's resources, and the queues whose commands the worker runs.
-type Offered<'a> = (Option<Free>, &'a [Arc<str>]);
+type WorkerCapabilities<'a> = (Option<Free>, &'a [Arc<str>]);
 
-fn put_remote(step: &mut Step, id: &Arc<str>, info: &Json, ttl_ms: u64, offered: Offered) -> Result<(), Refusal> {
+fn put_remote(
+    step: &mut ApplyContext,
+    id: &Arc<str>,
+    info: &Json,
+    ttl_ms: u64,
+    offered: WorkerCapabilities,
+) -> Result<(), Refusal> {
     limits::check_range("ttl_ms", ttl_ms, 1, limits::WORKER_TTL_MS_MAX)?;
     limits::check_count("metadata.queues", offered.1.len(), limits::CLAIM_MAX as usize)?;
-    check_is_no_pool(step, id)?;
+    check_not_pool(step, id)?;
     check_owner(step, id)?;
     let expires = step.now().after(ttl_ms);
     put(step, id, info, expires, offered)
 }
 
 fn put(
-    step: &mut Step,
+    step: &mut ApplyContext,
     id: &Arc<str>,
     info: &Json,
     expires: ClusterMs,
-    (resources, queues): Offered,
+    (resources, queues): WorkerCapabilities,
 ) -> Result<(), Refusal> {
     check(step, id, &info.0)?;
-    let trouble = step.state.workers.known().get(id).and_then(|known| known.more.trouble.clone());
-    let more = WorkerMore { queues: in_reach(step, queues), trouble };
-    let worker = Worker { info: info.clone(), expires, seen_at: step.wall(), resources, more };
-    let before = step.state.workers.known().get(id).map(Offer::of);
-    let has_changed = before.as_ref() != Some(&Offer::of(&worker));
+    let trouble = step.state.workers.all().get(id).and_then(|known| known.more.trouble.clone());
+    let more = WorkerDetails { queues: queues_in_scope(step, queues), trouble };
+    let worker = WorkerRecord { info: info.clone(), expires, seen_at: step.wall(), resources, more };
+    let before = step.state.workers.all().get(id).map(WorkerOffer::from_worker);
+    let has_changed = before.as_ref() != Some(&WorkerOffer::from_worker(&worker));
     let owner = step.token_user().filter(|_| step.state.level >= FeatureLevel(5));
     let owner: Option<Box<str>> = owner.map(|user| (&**user).into());
-    step.state.changes.put(RowKey::Worker(id.clone()), workers::row(&worker, owner.clone()));
+    step.state.changes.put(RowKey::Worker(id.clone()), workers::worker_row(&worker, owner.clone()));
     step.state.workers.put(id.clone(), worker, owner);
     // This may be the first worker that reports its resources.
     if has_changed {
-        before.into_iter().for_each(|before| unschedulable::note_gone(step, before));
-        unschedulable::look_again(step);
+        before.into_iter().for_each(|before| unschedulable::record_departed_offer(step, before));
+        unschedulable::request_recheck(step);
         step.wake_for_workers();
     }
     Ok(())
@@ -79,8 +85,8 @@ fn put(
 
 /// Returns the queues that are in the token's scope. Jobs in other queues must not wait for a worker that can never
 /// claim them.
-fn in_reach(step: &Step, queues: &[Arc<str>]) -> Vec<Arc<str>> {
-    let mut reached: Vec<Arc<str>> = queues.iter().filter(|queue| step.reaches(queue)).cloned().collect();
+fn queues_in_scope(step: &ApplyContext, queues: &[Arc<str>]) -> Vec<Arc<str>> {
+    let mut reached: Vec<Arc<str>> = queues.iter().filter(|queue| step.has_queue_access(queue)).cloned().collect();
     // An empty list would mean that the worker serves all queues. Since feature level 8, a placeholder prevents this.
     if reached.is_empty() && !queues.is_empty() && step.state.level >= FeatureLevel(8) {
         reached.push(NO_QUEUE.into());
@@ -90,8 +96,8 @@ fn in_reach(step: &Step, queues: &[Arc<str>]) -> Vec<Arc<str>> {
 
 /// Rejects a worker that uses a pool's name. The registration would overwrite the pool's resources, which the pool
 /// reports only once per leader term.
-fn check_is_no_pool(step: &Step, id: &Arc<str>) -> Result<(), Refusal> {
-    match step.state.workers.known().get(id) {
+fn check_not_pool(step: &ApplyContext, id: &Arc<str>) -> Result<(), Refusal> {
+    match step.state.workers.all().get(id) {
         Some(worker) if worker.is_pool() => Err(Refusal::Conflict {
             message: format!("{id} is the pool of a member; give the worker another name").into(),
         }),
@@ -100,17 +106,17 @@ fn check_is_no_pool(step: &Step, id: &Arc<str>) -> Result<(), Refusal> {
 }
 
 /// Rejects changes to a registration that another user's token created.
-fn check_owner(step: &Step, id: &Arc<str>) -> Result<(), Refusal> {
+fn check_owner(step: &ApplyContext, id: &Arc<str>) -> Result<(), Refusal> {
     let Some(owner) = step.state.workers.owner(id) else { return Ok(()) };
     step.check_owner(owner, || Refusal::Conflict {
         message: format!("{id} is the worker of another user; give yours another name").into(),
     })
 }
 
-fn check(step: &Step, id: &Arc<str>, info: &str) -> Result<(), Refusal> {
+fn check(step: &ApplyContext, id: &Arc<str>, info: &str) -> Result<(), Refusal> {
     limits::check_name("id", id)?;
     limits::check_text("info", Some(info), limits::META_BYTES_MAX)?;
-    let known = step.state.workers.known();
+    let known = step.state.workers.all();
     if known.len() >= limits::WORKERS_MAX && !known.contains_key(id) {
         let message = format!("there are {} workers already; remove some", limits::WORKERS_MAX);
         return Err(Refusal::Busy { message: message.into() });
@@ -119,21 +125,21 @@ fn check(step: &Step, id: &Arc<str>, info: &str) -> Result<(), Refusal> {
 }
 
 /// Removes a worker's registration. Returns whether the worker was registered.
-fn remove(step: &mut Step, id: &Arc<str>) -> bool {
-    let Some(offer) = step.state.workers.known().get(id).map(Offer::of) else { return false };
+fn remove(step: &mut ApplyContext, id: &Arc<str>) -> bool {
+    let Some(offer) = step.state.workers.all().get(id).map(WorkerOffer::from_worker) else { return false };
     step.state.workers.remove(id);
     step.state.changes.delete(RowKey::Worker(id.clone()));
     step.emit(Effect::SettingsChanged);
-    unschedulable::note_gone(step, offer);
-    unschedulable::look_again(step);
+    unschedulable::record_departed_offer(step, offer);
+    unschedulable::request_recheck(step);
     true
 }
 
 /// Removes at most `chunk` workers whose registrations have expired.
-pub fn expire(step: &mut Step, chunk: usize) {
+pub fn expire(step: &mut ApplyContext, chunk: usize) {
     let mut has_removed = false;
     for _ in 0..chunk {
-        let Some(id) = step.state.workers.expired(step.now()).cloned() else { break };
+        let Some(id) = step.state.workers.next_expired(step.now()).cloned() else { break };
         has_removed |= remove(step, &id);
     }
     if has_removed {

@@ -7,11 +7,11 @@ use crate::{query::deferred_children, state::State};
 impl State {
     /// Returns when the state needs the next tick. A deadline in the past means immediately.
     pub fn next_deadline(&self) -> NextDeadline {
-        if !self.faults.held().is_empty() {
+        if !self.faults.suspended().is_empty() {
             // Suspended tasks remain due, so use a fixed interval instead of ticking continuously.
             return NextDeadline { cluster: Some(self.counters.position.clocks.cluster.after(1_000)), wall: None };
         }
-        if self.dependencies.has_work() || self.looks.due || deferred_children::is_due(self) {
+        if self.dependencies.has_pending_wakeups() || self.looks.due || deferred_children::is_due(self) {
             return NextDeadline { cluster: Some(ClusterMs(0)), wall: None };
         }
         let due = self.indexes.first_due().map(|(at, _)| at);
@@ -20,7 +20,7 @@ impl State {
             self.single_keys.next_deadline(),
             self.workers.next_deadline(),
             self.looks.next_deadline().filter(|_| self.settings.bury_impossible),
-            self.paused.next_end(),
+            self.paused.next_deadline(),
         ];
         let cluster = others.into_iter().chain([due]).flatten().min();
         let run_at = self.indexes.first_run_at().map(|(at, _)| at);

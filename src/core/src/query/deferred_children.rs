@@ -5,7 +5,7 @@ use raftq_types::{feature_level::FeatureLevel, ids::JobId};
 use crate::state::State;
 
 /// Returns how much of the live job limit is reserved for deferred jobs.
-pub fn reserved(state: &State) -> u64 {
+pub fn reserved_capacity(state: &State) -> u64 {
     if state.level >= FeatureLevel(3) { state.kept_jobs.total() } else { 0 }
 }
 
@@ -14,7 +14,7 @@ const PART_MIN: u64 = 256;
 
 /// Returns the oldest parent with deferred jobs, if enough of them fit. Before feature level 7, all of them must fit,
 /// and a list that exceeds the live job limit is tried when no other job is live.
-pub fn next(state: &State) -> Option<(JobId, u32)> {
+pub fn next_parent(state: &State) -> Option<(JobId, u32)> {
     let (parent, count) = state.kept_jobs.first().filter(|_| !state.drain.drained)?;
     let max = state.settings.live_jobs_max;
     if state.level >= FeatureLevel(7) {
@@ -29,5 +29,5 @@ pub fn next(state: &State) -> Option<(JobId, u32)> {
 
 /// Returns whether a tick would submit deferred jobs.
 pub fn is_due(state: &State) -> bool {
-    next(state).is_some()
+    next_parent(state).is_some()
 }

@@ -11,7 +11,7 @@ use std::{
 use raftq_types::{
     demand::Demand,
     ids::{JobId, Priority},
-    job::{Needs, Shape},
+    job::{JobShape, Needs},
 };
 
 use crate::state::{State, indexes::ShapeKey};
@@ -22,11 +22,11 @@ const DISK_STEP_MB: u64 = 1024;
 const TIME_STEP_S: u64 = 1800;
 
 /// The first job of a shape, the shape, and how many jobs it has.
-type Ready<'a> = ((Priority, JobId), &'a ShapeKey, u64);
+type ReadyShape<'a> = ((Priority, JobId), &'a ShapeKey, u64);
 
 /// The remaining slots of each limit group. Each runnable job uses a slot in all of its groups.
 #[derive(Default)]
-struct Room<'a>(BTreeMap<&'a Arc<str>, u64>);
+struct LimitSlots<'a>(BTreeMap<&'a Arc<str>, u64>);
 
 impl State {
     /// Returns the jobs of these queues and kinds that could run now if there were workers, highest priority first.
@@ -35,7 +35,7 @@ impl State {
     pub fn demand(&self, queues: Option<&[Arc<str>]>, kinds: Option<&[Arc<str>]>) -> Vec<Demand> {
         let mut ready = self.ready_shapes(queues, kinds);
         ready.sort_unstable_by_key(|(head, ..)| *head);
-        let mut room = Room::default();
+        let mut room = LimitSlots::default();
         let mut demands: Vec<Demand> = Vec::new();
         let mut places = BTreeMap::new();
         for (_, (_, shape, _), waiting) in ready {
@@ -51,7 +51,7 @@ impl State {
                 demands.len() - 1
             });
             demands[place].jobs += jobs;
-            let work_s = jobs.saturating_mul(length_s(shape, &exact));
+            let work_s = jobs.saturating_mul(estimated_duration_s(shape, &exact));
             demands[place].work_s = demands[place].work_s.saturating_add(work_s);
         }
         demands
@@ -64,7 +64,7 @@ impl State {
         self.indexes.holders(prefix).filter(move |worker| last.replace(*worker) != Some(*worker))
     }
 
-    fn ready_shapes(&self, queues: Option<&[Arc<str>]>, kinds: Option<&[Arc<str>]>) -> Vec<Ready<'_>> {
+    fn ready_shapes(&self, queues: Option<&[Arc<str>]>, kinds: Option<&[Arc<str>]>) -> Vec<ReadyShape<'_>> {
         let names: BTreeSet<&Arc<str>> = match queues {
             Some(queues) => queues.iter().collect(),
             None => self.indexes.queues().map(|(name, _)| name).collect(),
@@ -76,10 +76,10 @@ impl State {
     }
 }
 
-impl<'a> Room<'a> {
+impl<'a> LimitSlots<'a> {
     /// Allocates slots in all of the shape's limit groups for up to `waiting` jobs. Returns how many jobs fit.
-    fn take(&mut self, state: &'a State, shape: &'a Shape, waiting: u64) -> u64 {
-        let limited = || shape.limits.iter().filter_map(|name| Some((name, state.places(name)?)));
+    fn take(&mut self, state: &'a State, shape: &'a JobShape, waiting: u64) -> u64 {
+        let limited = || shape.limits.iter().filter_map(|name| Some((name, state.free_limit_slots(name)?)));
         let mut jobs = waiting;
         for (name, places) in limited() {
             let left = self.0.entry(name).or_insert(places.into());
@@ -94,7 +94,7 @@ impl<'a> Room<'a> {
 
 /// Estimates a job's run time. Learned times have a granularity of half an hour, so the job's declared time takes
 /// precedence for short jobs.
-fn length_s(shape: &Shape, needs: &Needs) -> u64 {
+fn estimated_duration_s(shape: &JobShape, needs: &Needs) -> u64 {
     match (shape.needs.time_s, needs.time_s) {
         (_, 0) => TIME_STEP_S,
         (own_s @ 1..TIME_STEP_S, ..=TIME_STEP_S) => own_s,

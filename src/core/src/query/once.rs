@@ -9,17 +9,17 @@ use raftq_types::{
     job::{Spec, Status},
 };
 
-use crate::rows::{Changes, RowKey, Rows};
+use crate::rows::{RowChanges, RowKey, RowReader};
 
 /// Returns the job with the spec's unique key that succeeded, or that may have succeeded and must not run twice.
-pub fn done(changes: &Changes, rows: &dyn Rows, level: FeatureLevel, spec: &Spec) -> Option<JobId> {
+pub fn find_completed(changes: &RowChanges, rows: &dyn RowReader, level: FeatureLevel, spec: &Spec) -> Option<JobId> {
     let unique = spec.unique.as_ref()?;
     let minds_losses = !spec.policy.rerun_on_loss && level >= FeatureLevel(9);
-    succeeded(changes, rows, unique).or_else(|| minds_losses.then(|| in_doubt(changes, rows, unique))?)
+    find_succeeded(changes, rows, unique).or_else(|| minds_losses.then(|| find_in_doubt(changes, rows, unique))?)
 }
 
 /// Returns the first existing job that succeeded with this unique key.
-pub fn succeeded(changes: &Changes, rows: &dyn Rows, unique: &Arc<str>) -> Option<JobId> {
+pub fn find_succeeded(changes: &RowChanges, rows: &dyn RowReader, unique: &Arc<str>) -> Option<JobId> {
     let mut first = None;
     changes.scan(rows, &RowKey::Succeeded(unique.clone(), JobId(0)), &mut |key, _| {
         if let RowKey::Succeeded(of, id) = key {
@@ -31,7 +31,7 @@ pub fn succeeded(changes: &Changes, rows: &dyn Rows, unique: &Arc<str>) -> Optio
 }
 
 /// Returns the last finished job with this key, if that job failed with a lost attempt and must not run twice.
-fn in_doubt(changes: &Changes, rows: &dyn Rows, unique: &Arc<str>) -> Option<JobId> {
+fn find_in_doubt(changes: &RowChanges, rows: &dyn RowReader, unique: &Arc<str>) -> Option<JobId> {
     let mut last = None;
     changes.scan(rows, &RowKey::Unique(unique.clone(), JobId(0)), &mut |key, _| match key {
         RowKey::Unique(of, id) if of == unique => {
@@ -42,6 +42,6 @@ fn in_doubt(changes: &Changes, rows: &dyn Rows, unique: &Arc<str>) -> Option<Job
     });
     let id = last?;
     let row = changes.read(rows, &RowKey::Ended(id)).or_else(|| changes.read(rows, &RowKey::Archived(id)))?;
-    let job = row.into_ended()?.job;
+    let job = row.into_finished()?.job;
     (job.status() == Status::Error && job.is_in_doubt()).then_some(id)
 }

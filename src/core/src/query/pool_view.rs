@@ -14,7 +14,7 @@ impl State {
 
     /// Jobs held by the pool of the current leader. Their leases have no deadline.
     pub fn pool_leases(&self) -> impl Iterator<Item = (&Job, &Lease)> {
-        self.indexes.pool().iter().map(|id| {
+        self.indexes.pool_jobs().iter().map(|id| {
             let job = self.live.get(id).expect("an indexed job is live");
             (job.as_ref(), job.lease().expect("a job in the pool's index has a lease"))
         })
@@ -26,12 +26,12 @@ impl State {
         if held <= slots {
             return held;
         }
-        self.pool_leases().filter(|(_, lease)| !lease.waits_for_slot()).count().max(slots)
+        self.pool_leases().filter(|(_, lease)| !lease.is_prefetched()).count().max(slots)
     }
 
     /// Returns the leases that this pool received in any leader term of its process. These leases have a deadline once
     /// another process has been the leader.
-    pub fn granted_to_process<'a>(
+    pub fn leases_of_process<'a>(
         &'a self,
         worker: &'a str,
         process: LeaderTerm,

@@ -6,7 +6,7 @@ use raftq_types::{
     command::Free,
     ids::JobId,
     job::{Job, Needs, Status},
-    needs::Has,
+    needs::ResourceSelector,
 };
 
 use crate::{query::offers, state::State};
@@ -14,7 +14,7 @@ use crate::{query::offers, state::State};
 /// The number of jobs ahead of a job. Counting stops at [`AHEAD_MAX`], because an exact position is not useful in a
 /// very long queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Ahead {
+pub struct QueuePosition {
     pub count: usize,
     /// Whether counting stopped early, so that more jobs may be ahead.
     pub is_cut: bool,
@@ -25,7 +25,7 @@ const AHEAD_MAX: usize = 1_000;
 /// The maximum number of shapes to examine. A queue in which every job has different needs has one shape per job.
 const SHAPES_MAX: usize = 1_000;
 
-impl fmt::Display for Ahead {
+impl fmt::Display for QueuePosition {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (self.is_cut, self.count) {
             (true, count) => write!(f, "more than {count} jobs of its queue go first"),
@@ -38,14 +38,14 @@ impl fmt::Display for Ahead {
 /// A need that no known worker can meet.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shortfall {
-    need: Need,
+    need: ResourceKind,
     asked: u64,
     /// The amount that the largest worker has.
     most: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Need {
+enum ResourceKind {
     CoresMilli,
     RamMb,
     DiskMb,
@@ -56,12 +56,16 @@ impl fmt::Display for Shortfall {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { need, asked, most } = self;
         match need {
-            Need::CoresMilli => {
+            ResourceKind::CoresMilli => {
                 write!(f, "it needs {} cores; the largest worker has {}", cores(*asked), cores(*most))
             }
-            Need::RamMb => write!(f, "it needs {} of memory; the largest worker has {}", size(*asked), size(*most)),
-            Need::DiskMb => write!(f, "it needs {} of disk; the largest worker has {}", size(*asked), size(*most)),
-            Need::TimeS => write!(f, "it needs {asked} s of time; the worker that stays longest has {most} s"),
+            ResourceKind::RamMb => {
+                write!(f, "it needs {} of memory; the largest worker has {}", size(*asked), size(*most))
+            }
+            ResourceKind::DiskMb => {
+                write!(f, "it needs {} of disk; the largest worker has {}", size(*asked), size(*most))
+            }
+            ResourceKind::TimeS => write!(f, "it needs {asked} s of time; the worker that stays longest has {most} s"),
         }
     }
 }
@@ -84,29 +88,29 @@ fn size(mb: u64) -> String {
 impl State {
     /// Counts the ready jobs that are ahead of this job in its queue. Jobs that a limit blocks or that no worker can
     /// run are not counted.
-    pub fn ahead(&self, job: &Job) -> Ahead {
+    pub fn queue_position(&self, job: &Job) -> QueuePosition {
         let mut count = 0;
         for (looked, ((kind, shape, _), jobs)) in self.indexes.ready(&job.shape.queue).enumerate() {
             if looked == SHAPES_MAX {
-                return Ahead { count, is_cut: true };
+                return QueuePosition { count, is_cut: true };
             }
-            let is_at_a_limit = shape.limits.iter().any(|name| self.places(name) == Some(0));
-            if is_at_a_limit || offers::is_impossible(self, kind, shape) {
+            let is_at_a_limit = shape.limits.iter().any(|name| self.free_limit_slots(name) == Some(0));
+            if is_at_a_limit || offers::is_unschedulable(self, kind, shape) {
                 continue;
             }
             let before = jobs.iter().take_while(|other| *other < (job.priority(), job.id));
             count += before.take(AHEAD_MAX + 1 - count).count();
             if count > AHEAD_MAX {
-                return Ahead { count: AHEAD_MAX, is_cut: true };
+                return QueuePosition { count: AHEAD_MAX, is_cut: true };
             }
         }
-        Ahead { count, is_cut: false }
+        QueuePosition { count, is_cut: false }
     }
 
     /// Returns the pool's size if the pool would run this job but has no free slot.
-    pub fn full_pool(&self, job: &Job) -> Option<u32> {
+    pub fn full_pool_size(&self, job: &Job) -> Option<u32> {
         let is_full = self.pool_running() >= self.pool.size as usize;
-        let takes_it = self.pool.active && offers::is_for_pool(self, &job.current_op().kind, &job.shape);
+        let takes_it = self.pool.active && offers::pool_accepts(self, &job.current_op().kind, &job.shape);
         (is_full && takes_it).then_some(self.pool.size)
     }
 
@@ -115,7 +119,7 @@ impl State {
     pub fn shortfalls(&self, id: JobId) -> Vec<Shortfall> {
         let waits = |job: &&Job| matches!(job.status(), Status::Queued | Status::Buried);
         let Some(job) = self.job(id).filter(waits) else { return Vec::new() };
-        let by_pool = self.pool.active && offers::is_for_pool(self, &job.current_op().kind, &job.shape);
+        let by_pool = self.pool.active && offers::pool_accepts(self, &job.current_op().kind, &job.shape);
         let free: Option<Vec<&Free>> = offers::for_shape(self, &job.current_op().kind, &job.shape, by_pool)
             .map(|offer| offer.resources.as_ref())
             .collect();
@@ -131,13 +135,13 @@ impl State {
     }
 }
 
-type Asked = fn(&Needs) -> u64;
+type NeedAccessor = fn(&Needs) -> u64;
 
-const NEEDS: [(Need, Asked, Has); 4] = [
-    (Need::CoresMilli, |needs| needs.cores_milli.into(), |free| free.cores_milli),
-    (Need::RamMb, |needs| needs.ram_mb, |free| free.ram_mb),
-    (Need::DiskMb, |needs| needs.disk_mb, |free| free.disk_mb),
-    (Need::TimeS, |needs| needs.time_s, |free| free.time_s),
+const NEEDS: [(ResourceKind, NeedAccessor, ResourceSelector); 4] = [
+    (ResourceKind::CoresMilli, |needs| needs.cores_milli.into(), |free| free.cores_milli),
+    (ResourceKind::RamMb, |needs| needs.ram_mb, |free| free.ram_mb),
+    (ResourceKind::DiskMb, |needs| needs.disk_mb, |free| free.disk_mb),
+    (ResourceKind::TimeS, |needs| needs.time_s, |free| free.time_s),
 ];
 
 #[cfg(test)]
@@ -151,11 +155,11 @@ mod tests {
             (40, false, "40 jobs of its queue go first"),
             (1000, true, "more than 1000 jobs of its queue go first"),
         ] {
-            assert_eq!(Ahead { count, is_cut }.to_string(), text);
+            assert_eq!(QueuePosition { count, is_cut }.to_string(), text);
         }
-        let cores = Shortfall { need: Need::CoresMilli, asked: 64_000, most: 1_500 };
+        let cores = Shortfall { need: ResourceKind::CoresMilli, asked: 64_000, most: 1_500 };
         assert_eq!(cores.to_string(), "it needs 64 cores; the largest worker has 1.5");
-        let memory = Shortfall { need: Need::RamMb, asked: 900 * 1024, most: 24_102 };
+        let memory = Shortfall { need: ResourceKind::RamMb, asked: 900 * 1024, most: 24_102 };
         assert_eq!(memory.to_string(), "it needs 900 GB of memory; the largest worker has 24 GB");
         assert_eq!([500, 1024, 1536].map(size), ["500 MB", "1 GB", "1.5 GB"]);
     }

@@ -1,8 +1,8 @@
 //! Compares a resubmitted list with the existing jobs that have its unique keys (docs/jobs.md, Unique keys).
 //!
-//! Most existing jobs only receive the new settings ([`renewed`]). Some jobs have dependencies that no longer match the
-//! list, for example after a line was corrected ([`outdated`]). These jobs would wait forever or run too early, so new
-//! jobs replace them.
+//! Most existing jobs only receive the new settings ([`updated_spec`]). Some jobs have dependencies that no longer
+//! match the list, for example after a line was corrected ([`outdated_jobs`]). These jobs would wait forever or run too
+//! early, so new jobs replace them.
 //!
 //! Editing a job's dependencies in place was rejected. That could create a cycle through any number of other jobs, and
 //! a job that depends on a group needs a higher ID than the group's new members.
@@ -13,7 +13,7 @@ use std::{
 };
 
 use raftq_types::{
-    command::Member,
+    command::BatchItem,
     ids::JobId,
     job::{FinalStatuses, Hold, Job, JobRef, OpStatus, Spec, Status},
 };
@@ -24,25 +24,25 @@ use crate::{
 };
 
 /// The prefix of a replaced job's cancellation reason.
-const REPLACED: &str = "its list was given again, and job ";
+const REPLACED_PREFIX: &str = "its list was given again, and job ";
 
 /// Returns the cancellation reason for a job that `new` replaces. Used since feature level 10.
-pub fn replaced_by(new: JobId) -> String {
-    format!("{REPLACED}{new} takes its place")
+pub fn replacement_reason(new: JobId) -> String {
+    format!("{REPLACED_PREFIX}{new} takes its place")
 }
 
 /// Returns the cancellation reason if the job was replaced. The new job has taken over the work, so a kick would run
 /// the work twice.
-pub fn replacement(job: &Job, read: impl Fn(&RowKey) -> Option<Row>) -> Option<Box<str>> {
+pub fn stored_replacement_reason(job: &Job, read: impl Fn(&RowKey) -> Option<Row>) -> Option<Box<str>> {
     let slot = job.reason_slots().last().filter(|_| job.status() == Status::Canceled)?;
     let Row::Reason(reason) = read(&RowKey::Reason(job.id, slot))? else { return None };
-    reason.text.starts_with(REPLACED).then_some(reason.text)
+    reason.text.starts_with(REPLACED_PREFIX).then_some(reason.text)
 }
 
 /// The outcome that a line would have if no job were replaced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Line {
-    Refused,
+pub enum LineOutcome {
+    Rejected,
     New,
     /// This job has the line's key, and is either live or has completed its work.
     Job(JobId),
@@ -50,13 +50,13 @@ pub enum Line {
 
 /// Returns whether a resubmission can change the job. A job that is leased, is on hold or has an unknown outcome is
 /// left unchanged.
-fn is_open(job: &Job) -> bool {
+fn is_updatable(job: &Job) -> bool {
     job.lease().is_none() && job.hold != Hold::Aside && !job.is_in_doubt()
 }
 
 /// Merges the new spec with the parts of the old spec that cannot change. Returns `None` if the job is left unchanged.
-pub fn renewed(job: &Job, old: &Spec, new: &Spec) -> Option<Spec> {
-    if !is_open(job) || new.ops.len() != old.ops.len() {
+pub fn updated_spec(job: &Job, old: &Spec, new: &Spec) -> Option<Spec> {
+    if !is_updatable(job) || new.ops.len() != old.ops.len() {
         return None;
     }
     let mut spec = new.clone();
@@ -75,30 +75,30 @@ pub fn renewed(job: &Job, old: &Spec, new: &Spec) -> Option<Spec> {
 /// Returns the jobs to replace, among the jobs that the request `may_change`. A job that depends on a rejected line is
 /// never returned, because no new job would replace it. Dependencies with IDs up to `earlier` belong to earlier
 /// requests of the same list.
-pub fn outdated(
+pub fn outdated_jobs(
     state: &State,
-    jobs: &[Member],
-    lines: &[Line],
+    jobs: &[BatchItem],
+    lines: &[LineOutcome],
     earlier: JobId,
     may_change: impl Fn(JobId) -> bool,
 ) -> BTreeSet<JobId> {
-    let live = |at: usize| if let Line::Job(id) = lines[at] { state.job(id) } else { None };
+    let live = |at: usize| if let LineOutcome::Job(id) = lines[at] { state.job(id) } else { None };
     // A list that contains only new jobs cannot make any job outdated.
     if (0..lines.len()).all(|at| live(at).is_none()) {
         return BTreeSet::new();
     }
-    let list = List::of(jobs, lines);
+    let list = ResubmittedList::of(jobs, lines);
     // Only a job at its first op is replaceable, because a new job would rerun the ops that have succeeded.
-    let replaceable = |at: usize| live(at).filter(|job| is_open(job) && job.current() == 0 && may_change(job.id));
-    let places = |line: Line| (0..lines.len()).filter(move |at| lines[*at] == line);
-    let mut found: Vec<usize> = places(Line::New).collect();
+    let replaceable = |at: usize| live(at).filter(|job| is_updatable(job) && job.current() == 0 && may_change(job.id));
+    let places = |line: LineOutcome| (0..lines.len()).filter(move |at| lines[*at] == line);
+    let mut found: Vec<usize> = places(LineOutcome::New).collect();
     // For each group, the highest ID among the live jobs of the preceding lines.
     let mut newest: BTreeMap<&str, JobId> = BTreeMap::new();
     for (at, spec) in list.specs() {
         let Some(job) = live(at) else { continue };
         let awaited: BTreeSet<JobId> = state.dependencies(job.id).iter().map(|dep| dep.on).collect();
-        let follows_ids = follows_ids(state, job, &awaited);
-        let misses = |on: &JobRef| match (on, list.place(at, on)) {
+        let follows_ids = tracks_external_ids(state, job, &awaited);
+        let misses = |on: &JobRef| match (on, list.resolve_position(at, on)) {
             (JobRef::Group(group), _) => {
                 newest.get(&**group).is_some_and(|member| *member > job.id)
                     || state.dependencies.groups.next_member(group, job.id).is_some_and(|member| member <= earlier)
@@ -106,36 +106,42 @@ pub fn outdated(
             // A script can refer to the job itself, as the last job that the script submitted.
             (JobRef::Id(id), _) => (follows_ids || *id <= earlier) && *id != job.id && !awaited.contains(id),
             (_, place) => {
-                matches!(place.map(|place| lines[place]), Some(Line::Job(id)) if id != job.id && !awaited.contains(&id))
+                matches!(place.map(|place| lines[place]), Some(LineOutcome::Job(id)) if id != job.id && !awaited.contains(&id))
             }
         };
-        let job_of = |on: &JobRef| match lines[list.place(at, on)?] {
-            Line::Job(id) => Some(id),
-            Line::New | Line::Refused => None,
+        let job_of = |on: &JobRef| match lines[list.resolve_position(at, on)?] {
+            LineOutcome::Job(id) => Some(id),
+            LineOutcome::New | LineOutcome::Rejected => None,
         };
-        found.extend((spec.awaited().any(misses) || waits_in_vain(state, job, spec, job_of)).then_some(at));
+        found.extend(
+            (spec.awaited().any(misses) || has_stale_failed_dependency(state, job, spec, job_of)).then_some(at),
+        );
         for group in &spec.groups {
             let member = newest.entry(group).or_default();
             *member = job.id.max(*member);
         }
     }
     let mut links = list.links();
-    let staying = list.with_all_behind(places(Line::Refused).collect(), &links, false, |_| true);
+    let staying = list.with_transitive_dependents(places(LineOutcome::Rejected).collect(), &links, false, |_| true);
     // Regardless of its new line, a job would be canceled together with a replaced job that it still waits for.
     let lines_of: BTreeMap<JobId, usize> = list.specs().filter_map(|(at, _)| Some((live(at)?.id, at))).collect();
     for (id, at) in &lines_of {
-        let open = state.dependencies(*id).iter().filter(|dep| dep.is_open());
+        let open = state.dependencies(*id).iter().filter(|dep| dep.is_pending());
         links.extend(open.filter_map(|dep| Some((*lines_of.get(&dep.on)?, *at))));
     }
-    let goes = |at: usize| !staying.contains(&at) && (lines[at] == Line::New || replaceable(at).is_some());
-    list.with_all_behind(found, &links, true, goes).into_iter().filter_map(live).map(|job| job.id).collect()
+    let goes = |at: usize| !staying.contains(&at) && (lines[at] == LineOutcome::New || replaceable(at).is_some());
+    list.with_transitive_dependents(found, &links, true, goes).into_iter().filter_map(live).map(|job| job.id).collect()
 }
 
 /// Returns whether a new dependency on an ID outside the list causes the job to be replaced. A script can pass
 /// different IDs on each run, so the job is replaced only if it would otherwise wait forever, or if it has failed and
 /// has no dependents.
-fn follows_ids(state: &State, job: &Job, awaited: &BTreeSet<JobId>) -> bool {
-    if has_failed(state, job.id) { !state.is_awaited(job.id) } else { awaited.iter().any(|id| has_failed(state, *id)) }
+fn tracks_external_ids(state: &State, job: &Job, awaited: &BTreeSet<JobId>) -> bool {
+    if has_failed(state, job.id) {
+        !state.has_dependents(job.id)
+    } else {
+        awaited.iter().any(|id| has_failed(state, *id))
+    }
 }
 
 fn has_failed(state: &State, id: JobId) -> bool {
@@ -144,7 +150,12 @@ fn has_failed(state: &State, id: JobId) -> bool {
 
 /// Returns whether the job waits for a failed job that its line no longer depends on. A group is represented by its
 /// oldest live member.
-fn waits_in_vain(state: &State, job: &Job, line: &Spec, job_of: impl Fn(&JobRef) -> Option<JobId>) -> bool {
+fn has_stale_failed_dependency(
+    state: &State,
+    job: &Job,
+    line: &Spec,
+    job_of: impl Fn(&JobRef) -> Option<JobId>,
+) -> bool {
     let groups = &state.dependencies.groups;
     let statuses = |accept: FinalStatuses| [accept.success, accept.error, accept.canceled];
     let said = line.ops.iter().flat_map(|op| &op.depends).map(|said| match &said.on {
@@ -153,30 +164,31 @@ fn waits_in_vain(state: &State, job: &Job, line: &Spec, job_of: impl Fn(&JobRef)
         on => (job_of(on), None, statuses(said.accept)),
     });
     let said: BTreeSet<_> = said.collect();
-    state.dependencies(job.id).iter().filter(|dep| dep.is_open()).any(|dep| {
-        let group = dep.group().and_then(|position| groups.awaited(job.id, position));
+    state.dependencies(job.id).iter().filter(|dep| dep.is_pending()).any(|dep| {
+        let group = dep.group_position().and_then(|position| groups.awaited_group(job.id, position));
         let awaited = group.and_then(|group| groups.next_member(group, JobId(0))).unwrap_or(dep.on);
         has_failed(state, awaited) && !said.contains(&(group.is_none().then_some(dep.on), group, statuses(dep.accept)))
     })
 }
 
 /// Pairs of positions: a dependency and its dependent.
-type Links = BTreeSet<(usize, usize)>;
+type DependencyEdges = BTreeSet<(usize, usize)>;
 
 /// The specs of a request, indexed by position.
-struct List<'a> {
-    jobs: &'a [Member],
+struct ResubmittedList<'a> {
+    jobs: &'a [BatchItem],
     names: BTreeMap<&'a str, usize>,
     /// For each line, the position of the first accepted line with the same key. Later lines with that key are ignored.
     firsts: Vec<usize>,
 }
 
-impl<'a> List<'a> {
-    fn of(jobs: &'a [Member], lines: &[Line]) -> Self {
-        let named = |(at, job): (usize, &'a Member)| Some((job.as_ref().ok()?.batch_name.as_deref()?, at));
+impl<'a> ResubmittedList<'a> {
+    fn of(jobs: &'a [BatchItem], lines: &[LineOutcome]) -> Self {
+        let named = |(at, job): (usize, &'a BatchItem)| Some((job.as_ref().ok()?.batch_name.as_deref()?, at));
         let mut keys: BTreeMap<&Arc<str>, usize> = BTreeMap::new();
-        let first = |(at, job): (usize, &'a Member)| {
-            let key = job.as_ref().ok().and_then(|spec| spec.unique.as_ref()).filter(|_| lines[at] != Line::Refused);
+        let first = |(at, job): (usize, &'a BatchItem)| {
+            let key =
+                job.as_ref().ok().and_then(|spec| spec.unique.as_ref()).filter(|_| lines[at] != LineOutcome::Rejected);
             key.map_or(at, |key| *keys.entry(key).or_insert(at))
         };
         let firsts = jobs.iter().enumerate().map(first).collect();
@@ -194,7 +206,7 @@ impl<'a> List<'a> {
     }
 
     /// Resolves a dependency of the job at `at` to a position, if the target is in this list.
-    fn place(&self, at: usize, on: &JobRef) -> Option<usize> {
+    fn resolve_position(&self, at: usize, on: &JobRef) -> Option<usize> {
         let place = match on {
             JobRef::Back(distance) => at.checked_sub(*distance as usize),
             JobRef::Named(name) => self.names.get(&**name).copied(),
@@ -203,16 +215,16 @@ impl<'a> List<'a> {
         place.map(|place| self.firsts[place])
     }
 
-    fn links(&self) -> Links {
-        self.depends().filter_map(|(at, on)| Some((self.place(at, on)?, at))).collect()
+    fn links(&self) -> DependencyEdges {
+        self.depends().filter_map(|(at, on)| Some((self.resolve_position(at, on)?, at))).collect()
     }
 
     /// Returns the positions in `next` and their transitive dependents, visiting only positions that `counts` accepts.
     /// Follows `links`, and also group dependencies if `by_group` is set.
-    fn with_all_behind(
+    fn with_transitive_dependents(
         &self,
         mut next: Vec<usize>,
-        links: &Links,
+        links: &DependencyEdges,
         by_group: bool,
         counts: impl Fn(usize) -> bool,
     ) -> BTreeSet<usize> {

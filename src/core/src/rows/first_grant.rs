@@ -5,21 +5,21 @@
 //! and deleting a row. The index of finished jobs shares rows in the same way, and a job's only attempt is stored in
 //! the finished job's row. Together, these save a follower almost half of its work per job in batches of 100.
 
-use raftq_types::{grants::Grants, id_bitmap, job::Job};
+use raftq_types::{grants::SpanGrants, id_bitmap, job::Job};
 
-use crate::rows::{Row, RowKey, Rows, load, submitted_only};
+use crate::rows::{Row, RowKey, RowReader, load, submitted_only};
 
-pub fn grants(row: Row) -> Grants {
+pub fn grants_from_row(row: Row) -> SpanGrants {
     let Row::Grants(grants) = row else { panic!("a row of granted jobs holds grants") };
     *grants
 }
 
 /// Reconstructs all of these jobs from the stored rows and returns their IDs.
-pub fn load(rows: &dyn Rows, mut each: impl FnMut(Job)) -> id_bitmap::Spans {
-    let mut granted = id_bitmap::Spans::default();
+pub fn load(rows: &dyn RowReader, mut each: impl FnMut(Job)) -> id_bitmap::PersistentIdSet {
+    let mut granted = id_bitmap::PersistentIdSet::default();
     load!(rows, RowKey::Granted(0), RowKey::Granted(span), Row::Grants(grants) => {
         granted.load(span, grants.bits());
-        submitted_only::as_they_came(rows, span, grants.bits(), |mut job| {
+        submitted_only::rebuild_jobs(rows, span, grants.bits(), |mut job| {
             grants.apply(&mut job);
             each(job);
         });

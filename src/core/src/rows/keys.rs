@@ -11,7 +11,7 @@ use raftq_types::{
 
 /// Passes the table to a macro. Each line lists the key's parts, the kind's family and number, which must never change,
 /// and the number of rows per job. `One` and `Several` rows have keys that start with the job ID and are deleted with
-/// the job. All other rows are `Apart`.
+/// the job. All other rows are `Independent`.
 ///
 /// Append new kinds at the end, because changed rows are written in this order.
 #[doc(hidden)]
@@ -23,18 +23,18 @@ macro_rules! row_keys {
             Live(job: JobId) = LIVE 0 One;
             /// The live jobs of this span that were only submitted ([`crate::rows::submitted_only`]). Read at
             /// startup.
-            Fresh(span: u64) = LIVE 1 Apart;
+            Fresh(span: u64) = LIVE 1 Independent;
             /// The grants of the live jobs of this span that were only claimed ([`crate::rows::first_grant`]).
             /// Read at startup.
-            Granted(span: u64) = LIVE 2 Apart;
+            Granted(span: u64) = LIVE 2 Independent;
             /// A finished job that is not archived.
             Ended(job: JobId) = ENDED 0 One;
             Archived(job: JobId) = ARCHIVED 0 One;
             /// Indexes `Ended` by finish time, for archiving by age. Holds the jobs of a span that finished at this
             /// time.
-            EndedAt(end: WallMs, span: u64) = INDEX 1 Apart;
+            EndedAt(end: WallMs, span: u64) = INDEX 1 Independent;
             /// Indexes `Archived` by finish time, for deleting by age.
-            ArchivedAt(end: WallMs, span: u64) = INDEX 2 Apart;
+            ArchivedAt(end: WallMs, span: u64) = INDEX 2 Independent;
             Spec(job: JobId) = JOBS 1 One;
             Result(job: JobId, op: u32) = JOBS 2 Several;
             /// A ring of the newest attempts.
@@ -45,61 +45,61 @@ macro_rules! row_keys {
             Checkpoint(job: JobId) = JOBS 6 One;
             Progress(job: JobId) = JOBS 7 One;
             /// Indexes jobs by group, for list queries.
-            Group(group: Arc<str>, job: JobId) = INDEX 3 Apart;
+            Group(group: Arc<str>, job: JobId) = INDEX 3 Independent;
             /// Indexes finished jobs by unique key. The newest job with the key takes precedence.
-            Unique(unique: Arc<str>, job: JobId) = INDEX 4 Apart;
-            KeyName(principal: Arc<str>, name: Arc<str>) = KEYS 1 Apart;
+            Unique(unique: Arc<str>, job: JobId) = INDEX 4 Independent;
+            KeyName(principal: Arc<str>, name: Arc<str>) = KEYS 1 Independent;
             /// A ring of the newest responses.
-            KeySlot(principal: Arc<str>, name: Arc<str>, slot: u32) = KEYS 2 Apart;
-            Counters = SETTINGS 1 Apart;
-            Drain = SETTINGS 2 Apart;
-            Pool = SETTINGS 3 Apart;
-            Policy = SETTINGS 4 Apart;
+            KeySlot(principal: Arc<str>, name: Arc<str>, slot: u32) = KEYS 2 Independent;
+            Counters = SETTINGS 1 Independent;
+            Drain = SETTINGS 2 Independent;
+            Pool = SETTINGS 3 Independent;
+            Policy = SETTINGS 4 Independent;
             /// A paused queue. The empty name means all queues.
-            Paused(queue: Arc<str>) = SETTINGS 5 Apart;
-            Limit(name: Arc<str>) = SETTINGS 6 Apart;
-            Learned(group: Arc<str>) = SETTINGS 7 Apart;
-            Worker(name: Arc<str>) = SETTINGS 8 Apart;
+            Paused(queue: Arc<str>) = SETTINGS 5 Independent;
+            Limit(name: Arc<str>) = SETTINGS 6 Independent;
+            Learned(group: Arc<str>) = SETTINGS 7 Independent;
+            Worker(name: Arc<str>) = SETTINGS 8 Independent;
             /// Dependencies of a blocked job.
             Dependencies(job: JobId) = JOBS 8 One;
-            Environment(digest: u128) = SETTINGS 9 Apart;
+            Environment(digest: u128) = SETTINGS 9 Independent;
             /// The number of unarchived jobs that finished in this minute of wall time.
-            EndedMinute(minute: u64) = SETTINGS 10 Apart;
+            EndedMinute(minute: u64) = SETTINGS 10 Independent;
             /// A finished job whose outcome has not reached all dependents yet.
-            Waking(job: JobId) = INDEX 5 Apart;
+            Waking(job: JobId) = INDEX 5 Independent;
             /// The number of schedules and jobs, live or finished, that reference this environment.
-            EnvironmentUses(digest: u128) = SETTINGS 11 Apart;
-            Schedule(name: Arc<str>) = SETTINGS 12 Apart;
+            EnvironmentUses(digest: u128) = SETTINGS 11 Independent;
+            Schedule(name: Arc<str>) = SETTINGS 12 Independent;
             /// The spec for the jobs of a schedule.
-            ScheduleSpec(name: Arc<str>) = SETTINGS 13 Apart;
+            ScheduleSpec(name: Arc<str>) = SETTINGS 13 Independent;
             /// Set when workers or resource requests change, so that the next tick scans for unschedulable jobs.
-            LookAgain = SETTINGS 14 Apart;
+            LookAgain = SETTINGS 14 Independent;
             /// The finished-job counts of a queue.
-            QueueEnds(queue: Arc<str>) = SETTINGS 15 Apart;
+            QueueEnds(queue: Arc<str>) = SETTINGS 15 Independent;
             /// The child jobs of this op that were deferred because the queue was not accepting jobs.
-            KeptJobs(parent: JobId, op: u32) = SETTINGS 16 Apart;
+            KeptJobs(parent: JobId, op: u32) = SETTINGS 16 Independent;
             /// The cluster's failure hook.
-            FailureCommand = SETTINGS 17 Apart;
+            FailureCommand = SETTINGS 17 Independent;
             /// A failure whose hook has not been submitted yet.
-            Notice(id: NoticeId) = SETTINGS 18 Apart;
-            AuthMode = SETTINGS 19 Apart;
-            Token(id: TokenId) = SETTINGS 20 Apart;
+            Notice(id: NoticeId) = SETTINGS 18 Independent;
+            AuthMode = SETTINGS 19 Independent;
+            Token(id: TokenId) = SETTINGS 20 Independent;
             /// The user whose token holds this job's lease.
-            HeldBy(job: JobId) = INDEX 9 Apart;
+            HeldBy(job: JobId) = INDEX 9 Independent;
             /// A ring of the newest finishes that deleted their jobs, by lease.
-            Removal(slot: u64) = INDEX 6 Apart;
+            Removal(slot: u64) = INDEX 6 Independent;
             /// How often a job was released, buried and kicked. Absent if all counts are zero.
             Counts(job: JobId) = JOBS 9 One;
             /// Indexes successful jobs by unique key.
-            Succeeded(unique: Arc<str>, job: JobId) = INDEX 7 Apart;
+            Succeeded(unique: Arc<str>, job: JobId) = INDEX 7 Independent;
             /// The live jobs of a group that belong to this span.
-            Members(group: Arc<str>, span: u64) = INDEX 8 Apart;
-            Faults = SETTINGS 21 Apart;
+            Members(group: Arc<str>, span: u64) = INDEX 8 Independent;
+            Faults = SETTINGS 21 Independent;
             /// The user whose token held this lease, if the attempt was recorded. Requires feature level 8.
             WasHeldBy(job: JobId, lease: u64) = JOBS 10 Several;
             /// A single-use idempotency name, ordered by time of use ([`crate::state::single_use_keys`]). Requires
             /// feature level 9.
-            SingleKey(step: u32, fingerprint: u32) = INDEX 10 Apart;
+            SingleKey(step: u32, fingerprint: u32) = INDEX 10 Independent;
         }
     };
 }
@@ -123,7 +123,7 @@ macro_rules! declare {
             }
 
             /// Calls `each` with the first and last key of every row kind that is deleted with this job.
-            pub(super) fn ranges_of(job: JobId, mut each: impl FnMut(Self, Self)) {
+            pub(super) fn for_each_job_range(job: JobId, mut each: impl FnMut(Self, Self)) {
                 $(range!($own $name job each $($($type),+)?);)*
             }
         }
@@ -131,7 +131,7 @@ macro_rules! declare {
 }
 
 macro_rules! job {
-    (Apart $($part:ident)*) => {
+    (Independent $($part:ident)*) => {
         None
     };
     ($own:ident $job:ident $($part:ident)*) => {
@@ -140,7 +140,7 @@ macro_rules! job {
 }
 
 macro_rules! range {
-    (Apart $name:ident $job:ident $each:ident $($type:ty),*) => {};
+    (Independent $name:ident $job:ident $each:ident $($type:ty),*) => {};
     ($own:ident $name:ident $job:ident $each:ident $id:ty $(, $type:ty)*) => {
         $each(Self::$name($job $(, <$type>::MIN)*), Self::$name($job $(, <$type>::MAX)*))
     };

@@ -1,8 +1,9 @@
 //! The state on disk: typed rows under typed keys.
 //!
-//! Apply writes rows to [`Changes`], which the Raft state machine encodes and stores in one batch. Apply reads data
-//! that is not in memory (finished jobs, specs, stored responses) through [`Rows`]. Rows are a function of the log, so
-//! these reads are deterministic. At startup, [`super::State::load`] rebuilds the in-memory state from the rows.
+//! Apply writes rows to [`RowChanges`], which the Raft state machine encodes and stores in one batch. Apply reads data
+//! that is not in memory (finished jobs, specs, stored responses) through [`RowReader`]. Rows are a function of the
+//! log, so these reads are deterministic. At startup, [`super::State::load`] rebuilds the in-memory state from the
+//! rows.
 //!
 //! Most jobs are submitted, claimed once and finished. A live job gets a dedicated row only after any other change.
 //! Until then, 64 consecutive IDs share a row ([`submitted_only`], [`first_grant`]).
@@ -20,13 +21,13 @@ use std::{
 
 use raftq_types::{
     access::{AuthMode, Token},
-    applied::{Answer, Position},
-    command::{Free, panic_record::Faults},
-    grants::Grants,
+    applied::{CommandResponse, EntryPosition},
+    command::{Free, panic_record::PanicRecord},
+    grants::SpanGrants,
     ids::{ClusterMs, Index, JobId, LeaseId, WallMs},
-    job::{Attempt, Dep, Job, JobCounts, Json, LogLine, Needs, OpResult, Reason, Spec, Status},
-    needs::Learned,
-    notice::Notice,
+    job::{Attempt, Dependency, Job, JobCounts, Json, LogLine, Needs, OpResult, Reason, Spec, Status},
+    needs::LearnedUsage,
+    notice::FailureNotice,
     schedule::{Schedule, TakenSpan},
     settings::{ClusterPolicy, Drain, Pool},
     template::SubmittedAt,
@@ -62,8 +63,8 @@ pub enum Row {
     Log(LogLine),
     Reason(Reason),
     Json(Json),
-    KeyName(KeyName),
-    KeySlot(Box<KeySlot>),
+    KeyName(KeyNameRecord),
+    KeySlot(Box<StoredResponse>),
     Counters(Box<Counters>),
     Drain(Box<Drain>),
     Pool(Pool),
@@ -71,17 +72,17 @@ pub enum Row {
     Limit(u32),
     Count(u64),
     Status(Status),
-    Worker(Box<Worker>),
-    Dependencies(Box<[Dep]>),
-    Learned(Box<Learned>),
+    Worker(Box<WorkerRecord>),
+    Dependencies(Box<[Dependency]>),
+    Learned(Box<LearnedUsage>),
     Schedule(Box<Schedule>),
     Ends(Ends),
     /// Like [`Row::KeyName`], but responses for slightly higher numbers might be stored.
-    KeyAhead(KeyName),
+    KeyAhead(KeyNameRecord),
     /// A job's spec and submission time. [`Row::Spec`] holds the spec of a schedule, or of a job that the oldest
     /// versions stored.
     Born(Arc<Spec>, SubmittedAt),
-    Grants(Box<Grants>),
+    Grants(Box<SpanGrants>),
     /// A finished job and its only attempt.
     Done(Box<Job>, Box<Attempt>),
     /// Like [`Row::Schedule`], with the processed slots. Requires feature level 2.
@@ -91,7 +92,7 @@ pub enum Row {
     /// Requires feature level 3.
     FailureCommand(Box<str>),
     /// Requires feature level 3.
-    Notice(Notice),
+    Notice(FailureNotice),
     /// Requires feature level 4, as do `Token` and `User`.
     AuthMode(AuthMode),
     Token(Box<Token>),
@@ -103,29 +104,29 @@ pub enum Row {
     /// Requires feature level 4.
     Counts(JobCounts),
     /// Like [`Row::Worker`], with the user whose token registered the worker. Requires feature level 5.
-    WorkerOf(Box<Worker>, Box<str>),
+    WorkerOf(Box<WorkerRecord>, Box<str>),
     /// Requires feature level 6.
-    Faults(Box<Faults>),
+    Faults(Box<PanicRecord>),
     /// A worker, the user whose token registered the worker, if any, and further details. Requires feature level 7.
-    WorkerAndMore(Box<Worker>, Option<Box<str>>, WorkerMore),
+    WorkerAndMore(Box<WorkerRecord>, Option<Box<str>>, WorkerDetails),
     /// A resource group's learned usage and the largest requests of its jobs. Requires feature level 7.
-    LearnedOf(Box<Learned>, Needs),
+    LearnedOf(Box<LearnedUsage>, Needs),
     /// See [`crate::state::feasibility_scan::Looks`]. Requires feature level 7. Lower levels store a mark.
-    Looks(bool, Vec<Gone>),
+    Looks(bool, Vec<DepartedWorker>),
     /// Like [`Row::Limit`], for a group that jobs create implicitly. Requires feature level 8.
     LimitOfJobs(u32),
     /// Requires feature level 9.
-    SingleKey(Box<SingleKey>),
+    SingleKey(Box<SingleUseKey>),
 }
 
 /// A finished job, with its attempt if there was exactly one. Most jobs need only one row for both.
-pub struct Ended {
+pub struct FinishedJob {
     pub job: Box<Job>,
     pub attempt: Option<Box<Attempt>>,
 }
 
-impl From<Ended> for Row {
-    fn from(ended: Ended) -> Self {
+impl From<FinishedJob> for Row {
+    fn from(ended: FinishedJob) -> Self {
         match ended.attempt {
             Some(attempt) => Self::Done(ended.job, attempt),
             None => Self::Job(ended.job),
@@ -135,10 +136,10 @@ impl From<Ended> for Row {
 
 impl Row {
     /// Returns the contents of a finished job's row.
-    pub fn into_ended(self) -> Option<Ended> {
+    pub fn into_finished(self) -> Option<FinishedJob> {
         match self {
-            Self::Job(job) => Some(Ended { job, attempt: None }),
-            Self::Done(job, attempt) => Some(Ended { job, attempt: Some(attempt) }),
+            Self::Job(job) => Some(FinishedJob { job, attempt: None }),
+            Self::Done(job, attempt) => Some(FinishedJob { job, attempt: Some(attempt) }),
             _ => None,
         }
     }
@@ -155,7 +156,7 @@ impl Row {
 }
 
 /// Returns whether the first leader has applied the initial settings. The last row that they write is never deleted.
-pub fn has_initial_settings(rows: &dyn Rows) -> bool {
+pub fn has_initial_settings(rows: &dyn RowReader) -> bool {
     rows.get(&RowKey::Policy).is_some()
 }
 
@@ -163,11 +164,11 @@ pub fn has_initial_settings(rows: &dyn Rows) -> bool {
 pub const EXPOSES_THE_NODE: &str = "exposes_the_node";
 
 /// The number of consecutive start failures at which a worker is considered unhealthy.
-pub const SUSPECT_FROM: u32 = 3;
+pub const UNHEALTHY_STREAK_MIN: u32 = 3;
 
 /// A worker in the registry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Worker {
+pub struct WorkerRecord {
     /// The worker's self-reported kind, host, version, slots and metadata.
     pub info: Json,
     pub expires: ClusterMs,
@@ -175,20 +176,21 @@ pub struct Worker {
     pub resources: Option<Free>,
     /// Stored in a separate row variant ([`Row::WorkerAndMore`]).
     #[serde(skip)]
-    pub more: WorkerMore,
+    pub more: WorkerDetails,
 }
 
 /// Worker details that require feature level 7.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct WorkerMore {
+pub struct WorkerDetails {
     /// The queues from which the worker runs commands, if reported.
     pub queues: Vec<Arc<str>>,
-    pub trouble: Option<Box<Trouble>>,
+    pub trouble: Option<Box<StartFailureStreak>>,
 }
 
-/// A streak of jobs that a worker failed to start and passed to other workers ([`crate::commands::placement::start_failure`]).
+/// A streak of jobs that a worker failed to start and passed to other workers
+/// ([`crate::commands::placement::start_failure`]).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Trouble {
+pub struct StartFailureStreak {
     pub jobs: u32,
     /// The last job in the streak. `reason` and `error` describe its failure.
     pub job: JobId,
@@ -199,50 +201,50 @@ pub struct Trouble {
     pub rests_until: ClusterMs,
 }
 
-impl Worker {
+impl WorkerRecord {
     /// Returns whether this is the machine of a member's pool. A pool does not send heartbeats and never expires.
     pub fn is_pool(&self) -> bool {
         self.expires == ClusterMs::NEVER
     }
 
     /// Returns the failure streak if it is long enough to report.
-    pub fn suspicion(&self) -> Option<&Trouble> {
-        self.more.trouble.as_deref().filter(|trouble| trouble.jobs >= SUSPECT_FROM)
+    pub fn reportable_streak(&self) -> Option<&StartFailureStreak> {
+        self.more.trouble.as_deref().filter(|trouble| trouble.jobs >= UNHEALTHY_STREAK_MIN)
     }
 
-    pub fn rests_until(&self) -> Option<ClusterMs> {
+    pub fn cooldown_until(&self) -> Option<ClusterMs> {
         self.more.trouble.as_ref().map(|trouble| trouble.rests_until).filter(|until| *until > ClusterMs(0))
     }
 }
 
 /// The state of an idempotency name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeyName {
+pub struct KeyNameRecord {
     pub highest: u64,
     pub used: ClusterMs,
 }
 
 /// The stored response for an idempotency key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct KeySlot {
+pub struct StoredResponse {
     pub number: u64,
     pub digest: u128,
     pub index: Index,
-    pub answer: Answer,
+    pub answer: CommandResponse,
 }
 
 /// An idempotency name that was used only with number 0, and its response ([`crate::state::single_use_keys`]).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SingleKey {
+pub struct SingleUseKey {
     pub principal: Arc<str>,
     pub name: Arc<str>,
     pub digest: u128,
-    pub answer: Answer,
+    pub answer: CommandResponse,
 }
 
-impl From<SingleKey> for KeySlot {
+impl From<SingleUseKey> for StoredResponse {
     /// Sets the index to 0, because the index is never read.
-    fn from(SingleKey { digest, answer, .. }: SingleKey) -> Self {
+    fn from(SingleUseKey { digest, answer, .. }: SingleUseKey) -> Self {
         Self { number: 0, digest, index: Index(0), answer }
     }
 }
@@ -252,7 +254,7 @@ impl From<SingleKey> for KeySlot {
 pub struct Counters {
     pub last_job: JobId,
     pub last_lease: LeaseId,
-    pub position: Position,
+    pub position: EntryPosition,
     pub ends: Ends,
     pub archived: u64,
     /// The number of finished jobs that still exist, including archived jobs.
@@ -261,7 +263,7 @@ pub struct Counters {
 
 impl Counters {
     /// Counts a job that finished with this status.
-    pub fn count_end(&mut self, status: Status) {
+    pub fn count_finished(&mut self, status: Status) {
         self.ends.count(status);
         self.ended += 1;
     }
@@ -269,7 +271,7 @@ impl Counters {
 
 /// Everything that one batch of entries has changed. `None` deletes a row.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Changes {
+pub struct RowChanges {
     pub rows: BTreeMap<RowKey, Option<Row>>,
     /// Jobs that were deleted with all their rows (specs, results, attempts, logs, ...). Apply these before `rows`.
     pub dropped_jobs: BTreeSet<JobId>,
@@ -278,7 +280,7 @@ pub struct Changes {
 }
 
 /// The rows on disk, as of the last stored batch.
-pub trait Rows {
+pub trait RowReader {
     fn get(&self, key: &RowKey) -> Option<Row>;
 
     /// Visits rows in key order, starting at `from`, until `each` returns false. Only rows of the same kind as `from`
@@ -288,4 +290,4 @@ pub trait Rows {
 }
 
 /// A departed worker's resources and queues, and the time until which they are still considered.
-pub type Gone = (Option<Free>, Vec<Arc<str>>, ClusterMs);
+pub type DepartedWorker = (Option<Free>, Vec<Arc<str>>, ClusterMs);

@@ -4,9 +4,9 @@ use std::{mem::discriminant, sync::Arc};
 
 use raftq_types::ids::{JobId, WallMs};
 
-use crate::rows::{Changes, Row, RowKey, Rows};
+use crate::rows::{Row, RowChanges, RowKey, RowReader};
 
-impl Changes {
+impl RowChanges {
     pub fn put(&mut self, key: RowKey, row: Row) {
         self.rows.insert(key, Some(row));
     }
@@ -16,7 +16,7 @@ impl Changes {
     }
 
     /// Reads a row, preferring a pending change to the stored value.
-    pub fn read(&self, rows: &dyn Rows, key: &RowKey) -> Option<Row> {
+    pub fn read(&self, rows: &dyn RowReader, key: &RowKey) -> Option<Row> {
         match self.rows.get(key) {
             Some(changed) => changed.clone(),
             None if self.is_dropped(key) => None,
@@ -35,7 +35,7 @@ impl Changes {
 
     /// Visits the rows of the same kind as `from` in key order, starting at `from`, until `each` returns false. Pending
     /// changes override stored rows.
-    pub fn scan(&self, rows: &dyn Rows, from: &RowKey, each: &mut dyn FnMut(&RowKey, &Row) -> bool) {
+    pub fn scan(&self, rows: &dyn RowReader, from: &RowKey, each: &mut dyn FnMut(&RowKey, &Row) -> bool) {
         let kind = discriminant(from);
         let mut changed = self.rows.range(from.clone()..).take_while(|(key, _)| discriminant(*key) == kind).peekable();
         let mut more = true;
@@ -60,7 +60,7 @@ impl Changes {
 
     /// Deletes every row whose key starts with the job's ID. The caller deletes the job's other rows.
     pub fn drop_job(&mut self, id: JobId) {
-        RowKey::ranges_of(id, |first, last| {
+        RowKey::for_each_job_range(id, |first, last| {
             let gone: Vec<RowKey> = self.rows.range(first..=last).map(|(key, _)| key.clone()).collect();
             for key in gone {
                 self.rows.remove(&key);
@@ -70,7 +70,7 @@ impl Changes {
     }
 
     /// Deletes an idempotency name and all of its responses.
-    pub fn drop_name(&mut self, principal: &Arc<str>, name: &Arc<str>) {
+    pub fn drop_key_name(&mut self, principal: &Arc<str>, name: &Arc<str>) {
         let first = RowKey::KeySlot(principal.clone(), name.clone(), 0);
         let last = RowKey::KeySlot(principal.clone(), name.clone(), u32::MAX);
         let gone: Vec<RowKey> = self.rows.range(first..=last).map(|(key, _)| key.clone()).collect();
@@ -82,7 +82,7 @@ impl Changes {
     }
 
     /// Returns the first finish time in a finish-time index, starting at `from`.
-    pub fn first_ended(&self, rows: &dyn Rows, from: &RowKey) -> Option<WallMs> {
+    pub fn first_finish_time(&self, rows: &dyn RowReader, from: &RowKey) -> Option<WallMs> {
         let mut first = None;
         self.scan(rows, from, &mut |key, _| {
             if let RowKey::EndedAt(at, _) | RowKey::ArchivedAt(at, _) = key {
@@ -97,13 +97,13 @@ impl Changes {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::Memory;
+    use crate::testing::MemoryRows;
 
     fn ended(at: u64) -> RowKey {
         RowKey::EndedAt(WallMs(at), 1)
     }
 
-    fn scanned(changes: &Changes, rows: &Memory, from: u64, max: usize) -> Vec<u64> {
+    fn scanned(changes: &RowChanges, rows: &MemoryRows, from: u64, max: usize) -> Vec<u64> {
         let mut seen = Vec::new();
         changes.scan(rows, &ended(from), &mut |key, _| {
             let RowKey::EndedAt(at, _) = key else { panic!("another kind: {key:?}") };
@@ -115,12 +115,12 @@ mod tests {
 
     #[test]
     fn scan_merges_what_is_stored_with_what_changed() {
-        let mut rows = Memory::default();
+        let mut rows = MemoryRows::default();
         for at in [2, 4, 6] {
             rows.rows.insert(ended(at), Row::Mark);
         }
         rows.rows.insert(RowKey::ArchivedAt(WallMs(9), 1), Row::Mark);
-        let mut changes = Changes::default();
+        let mut changes = RowChanges::default();
         for at in [1, 3, 4, 7, 8] {
             changes.put(ended(at), Row::Mark);
         }

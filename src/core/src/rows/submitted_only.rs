@@ -8,17 +8,17 @@
 //! [`SubmittedAt`]: raftq_types::template::SubmittedAt
 
 use raftq_types::{
-    id_bitmap::{self, Spans},
+    id_bitmap::{self, PersistentIdSet},
     ids::JobId,
     job::Job,
 };
 
-use crate::rows::{Changes, Row, RowKey, Rows, load};
+use crate::rows::{Row, RowChanges, RowKey, RowReader, load};
 
 /// A job with a larger spec gets a dedicated row, so that startup reads about 100 bytes instead of the entire spec.
 pub const SPEC_BYTES_MAX: u32 = 1024;
 /// The number of requested jobs in a span at which one scan replaces individual spec lookups.
-const MANY: u32 = 48;
+const SCAN_THRESHOLD: u32 = 48;
 
 /// Returns the bitmap in a span's row.
 pub fn bits(row: &Row) -> u64 {
@@ -26,14 +26,14 @@ pub fn bits(row: &Row) -> u64 {
     *bits
 }
 
-pub fn load(rows: &dyn Rows) -> Spans {
-    let mut fresh = Spans::default();
+pub fn load(rows: &dyn RowReader) -> PersistentIdSet {
+    let mut fresh = PersistentIdSet::default();
     load!(rows, RowKey::Fresh(0), RowKey::Fresh(span), row => fresh.load(span, bits(&row)));
     fresh
 }
 
 /// Writes the spans that have changed since the last call.
-pub fn store(fresh: &mut Spans, changes: &mut Changes) {
+pub fn store(fresh: &mut PersistentIdSet, changes: &mut RowChanges) {
     for (span, bits) in fresh.take_changed() {
         match bits {
             0 => changes.delete(RowKey::Fresh(span)),
@@ -43,46 +43,46 @@ pub fn store(fresh: &mut Spans, changes: &mut Changes) {
 }
 
 /// Reconstructs the selected jobs of a span as they were submitted.
-pub fn as_they_came(rows: &dyn Rows, span: u64, bits: u64, mut each: impl FnMut(Job)) {
-    let found = if bits.count_ones() < MANY {
-        look_up(rows, span, bits, &mut each)
+pub fn rebuild_jobs(rows: &dyn RowReader, span: u64, bits: u64, mut each: impl FnMut(Job)) {
+    let found = if bits.count_ones() < SCAN_THRESHOLD {
+        rebuild_by_lookup(rows, span, bits, &mut each)
     } else {
-        read_along(rows, span, bits, &mut each)
+        rebuild_by_scan(rows, span, bits, &mut each)
     };
     assert_eq!(found, bits, "a job of span {span} has no spec");
 }
 
 /// Returns whether the stored rows mark this job as submitted-only.
-pub fn names(rows: &dyn Rows, id: JobId) -> bool {
-    let (span, bit) = id_bitmap::place(id);
+pub fn is_submitted_only(rows: &dyn RowReader, id: JobId) -> bool {
+    let (span, bit) = id_bitmap::span_and_bit(id);
     rows.get(&RowKey::Fresh(span)).is_some_and(|row| bits(&row) & bit != 0)
 }
 
 /// Reconstructs a job as it was submitted.
-pub fn as_it_came(rows: &dyn Rows, id: JobId) -> Option<Job> {
+pub fn rebuild_job(rows: &dyn RowReader, id: JobId) -> Option<Job> {
     let (spec, submitted_at) = rows.get(&RowKey::Spec(id)).and_then(Row::into_spec)?;
-    Some(submitted_at.of(id, &spec))
+    Some(submitted_at.build_job(id, &spec))
 }
 
-fn look_up(rows: &dyn Rows, span: u64, bits: u64, each: &mut dyn FnMut(Job)) -> u64 {
+fn rebuild_by_lookup(rows: &dyn RowReader, span: u64, bits: u64, each: &mut dyn FnMut(Job)) -> u64 {
     let mut found = 0;
-    for job in id_bitmap::ids(span, bits).filter_map(|id| as_it_came(rows, id)) {
-        found |= id_bitmap::place(job.id).1;
+    for job in id_bitmap::ids(span, bits).filter_map(|id| rebuild_job(rows, id)) {
+        found |= id_bitmap::span_and_bit(job.id).1;
         each(job);
     }
     found
 }
 
-fn read_along(rows: &dyn Rows, span: u64, bits: u64, each: &mut dyn FnMut(Job)) -> u64 {
+fn rebuild_by_scan(rows: &dyn RowReader, span: u64, bits: u64, each: &mut dyn FnMut(Job)) -> u64 {
     let Some(first) = id_bitmap::ids(span, bits).next() else { return 0 };
     let mut found = 0;
     rows.scan(&RowKey::Spec(first), &mut |key, row| {
         let RowKey::Spec(id) = key else { panic!("a scan stays within its kind") };
-        let (of, bit) = id_bitmap::place(id);
+        let (of, bit) = id_bitmap::span_and_bit(id);
         if of == span && bits & bit != 0 {
             let (spec, submitted_at) = row.into_spec().expect("the row of a spec holds a spec");
             found |= bit;
-            each(submitted_at.of(id, &spec));
+            each(submitted_at.build_job(id, &spec));
         }
         of == span && found != bits
     });

@@ -7,10 +7,10 @@ use raftq_types::{
     ids::JobId,
 };
 
-use crate::rows::{Row, RowKey, Rows, load};
+use crate::rows::{Row, RowKey, RowReader, load};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Access {
+pub struct AccessState {
     /// One of [`AuthMode::ALL`].
     pub mode: AuthMode,
     /// Whether commands can run as the node's own user while tokens are required. `None` if the mode does not specify
@@ -21,8 +21,8 @@ pub struct Access {
     pub holders: BTreeMap<JobId, Box<str>>,
 }
 
-impl Access {
-    pub fn load(rows: &dyn Rows) -> Self {
+impl AccessState {
+    pub fn load(rows: &dyn RowReader) -> Self {
         let (mode, same_user) = match rows.get(&RowKey::AuthMode) {
             Some(Row::AuthMode(mode)) => mode.parts(),
             _ => AuthMode::default().parts(),
@@ -39,22 +39,22 @@ impl Access {
     }
 
     /// Returns whether pools must not run commands that could read their node's files.
-    pub fn keeps_commands_apart(&self) -> bool {
+    pub fn requires_command_isolation(&self) -> bool {
         self.mode == AuthMode::Require && self.same_user == Some(false)
     }
 }
 
-impl Access {
+impl AccessState {
     /// Returns whether the user's tokens permit submissions to this queue. The leader checks this for failure hooks.
-    pub fn lets_submit(&self, user: Option<&str>, queue: &str) -> bool {
-        let his = user.filter(|_| self.mode == AuthMode::Require).and_then(|user| self.submitter(user));
+    pub fn can_submit(&self, user: Option<&str>, queue: &str) -> bool {
+        let his = user.filter(|_| self.mode == AuthMode::Require).and_then(|user| self.combined_token(user));
         his.is_none_or(|(_, token)| token.reaches(queue))
     }
 
     /// Returns a synthetic token with the combined permissions of the user's tokens. Returns `None` if the user has no
     /// token and there is no gateway token, which means that the user's jobs predate required tokens or came from the
     /// admin socket.
-    pub fn submitter(&self, user: &str) -> Option<(TokenId, Token)> {
+    pub fn combined_token(&self, user: &str) -> Option<(TokenId, Token)> {
         let (own, others): (Vec<_>, Vec<_>) = self.tokens.iter().partition(|(_, token)| *token.user == *user);
         let his = if own.is_empty() {
             others.into_iter().filter(|(_, token)| token.speaks_for_others).collect()
@@ -64,7 +64,7 @@ impl Access {
         let (id, first) = *his.first()?;
         let (id, first, his) = (TokenId::clone(id), Token::clone(first), his.into_iter().map(|(_, token)| token));
         // Work continues after its token expires, but not after its token is revoked.
-        let submits = |token: &&Arc<Token>| token.revoked_at.is_none() && token.roles.allow(Role::Submit);
+        let submits = |token: &&Arc<Token>| token.revoked_at.is_none() && token.roles.allows(Role::Submit);
         let submitting: Vec<_> = his.filter(submits).collect();
         let mut queues: Vec<Arc<str>> = submitting.iter().flat_map(|token| token.queues.iter().cloned()).collect();
         if submitting.iter().any(|token| token.queues.is_empty()) {

@@ -1,4 +1,5 @@
-//! Counts and dependencies of deferred child jobs ([`crate::commands::submit::deferred_children`]). The jobs themselves are rows.
+//! Counts and dependencies of deferred child jobs ([`crate::commands::submit::deferred_children`]). The jobs themselves
+//! are rows.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -10,19 +11,19 @@ use raftq_types::{
     job::{FinalStatuses, JobRef, Spec},
 };
 
-use crate::rows::{Row, RowKey, Rows, load};
+use crate::rows::{Row, RowKey, RowReader, load};
 
 /// The number of deferred jobs, per parent op and in total.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct KeptJobs {
+pub struct DeferredChildren {
     by_parent: BTreeMap<(JobId, u32), u64>,
     total: u64,
     /// The dependencies of deferred jobs: the awaited job, the accepted statuses, and the parent job and op.
     awaited: BTreeSet<(JobId, FinalStatuses, JobId, u32)>,
 }
 
-impl KeptJobs {
-    pub fn load(rows: &dyn Rows) -> Self {
+impl DeferredChildren {
+    pub fn load(rows: &dyn RowReader) -> Self {
         let mut kept = Self::default();
         load!(
             rows,
@@ -43,7 +44,12 @@ impl KeptJobs {
         awaited(jobs).for_each(|(on, accept)| _ = self.awaited.remove(&(on, accept, parent, op)));
     }
 
-    pub fn wait_instead(&mut self, (old, new): (JobId, JobId), accept: FinalStatuses, (parent, op): (JobId, u32)) {
+    pub fn replace_dependency(
+        &mut self,
+        (old, new): (JobId, JobId),
+        accept: FinalStatuses,
+        (parent, op): (JobId, u32),
+    ) {
         self.awaited.remove(&(old, accept, parent, op));
         self.awaited.insert((new, accept, parent, op));
     }

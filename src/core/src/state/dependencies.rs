@@ -15,31 +15,31 @@ use std::{
 
 use raftq_types::{
     ids::JobId,
-    job::{Dep, Job, Spec, Status, dependency::named_groups},
+    job::{Dependency, Job, Spec, Status, dependency::group_dependencies},
     template::SubmittedAt,
 };
 
 use crate::{
-    rows::{Changes, Row, RowKey, Rows, load},
-    state::groups::Groups,
+    rows::{Row, RowChanges, RowKey, RowReader, load},
+    state::groups::GroupIndex,
 };
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Dependencies {
+pub struct DependencyIndex {
     /// Dependencies of live jobs that have any.
-    deps: BTreeMap<JobId, Box<[Dep]>>,
+    deps: BTreeMap<JobId, Box<[Dependency]>>,
     /// Pairs of a job and a dependent that has not received the job's outcome yet.
     dependents: BTreeSet<(JobId, JobId)>,
     /// The subset of `dependents` that waits for the job to fail.
     for_failure: BTreeSet<(JobId, JobId)>,
     /// The work list: finished or buried jobs that still have dependents to wake.
     waking: BTreeMap<JobId, Status>,
-    pub groups: Groups,
+    pub groups: GroupIndex,
 }
 
-impl Dependencies {
-    pub fn load(rows: &dyn Rows, live: &BTreeMap<JobId, Box<Job>>) -> Self {
-        let mut waits = Dependencies::default();
+impl DependencyIndex {
+    pub fn load(rows: &dyn RowReader, live: &BTreeMap<JobId, Box<Job>>) -> Self {
+        let mut waits = DependencyIndex::default();
         for (id, _) in live.iter().filter(|(_, job)| job.extras().waits) {
             let Some(Row::Dependencies(deps)) = rows.get(&RowKey::Dependencies(*id)) else {
                 panic!("job {id} lost its dependencies")
@@ -51,7 +51,7 @@ impl Dependencies {
             RowKey::Waking(JobId(0)),
             RowKey::Waking(id), Row::Status(status) => waits.waking.insert(id, status),
         );
-        waits.groups = Groups::load(rows);
+        waits.groups = GroupIndex::load(rows);
         let jobs: Vec<JobId> = waits.deps.keys().copied().collect();
         jobs.into_iter().for_each(|id| waits.await_groups(id, || rows.get(&RowKey::Spec(id)).and_then(Row::into_spec)));
         waits
@@ -59,28 +59,29 @@ impl Dependencies {
 
     /// Registers a job as a waiter for its pending group dependencies. Only the spec contains the group names.
     pub fn await_groups(&mut self, id: JobId, spec: impl FnOnce() -> Option<(Arc<Spec>, SubmittedAt)>) {
-        let open: BTreeSet<u32> = self.of(id).iter().filter(|dep| dep.is_open()).filter_map(Dep::group).collect();
+        let open: BTreeSet<u32> =
+            self.for_job(id).iter().filter(|dep| dep.is_pending()).filter_map(Dependency::group_position).collect();
         if open.is_empty() {
             return;
         }
         let (spec, _) = spec().expect("a live job has a spec");
-        for (position, group) in named_groups(&spec).filter(|(position, _)| open.contains(position)) {
-            self.groups.wait(id, position, group);
+        for (position, group) in group_dependencies(&spec).filter(|(position, _)| open.contains(position)) {
+            self.groups.add_waiter(id, position, group);
         }
     }
 
     /// Adds the dependencies of a job that is now live.
-    pub fn add(&mut self, id: JobId, deps: Box<[Dep]>) {
-        let open = deps.iter().filter(|dep| dep.outcome.is_none() && dep.group().is_none());
+    pub fn add(&mut self, id: JobId, deps: Box<[Dependency]>) {
+        let open = deps.iter().filter(|dep| dep.outcome.is_none() && dep.group_position().is_none());
         self.for_failure.extend(open.clone().filter(|dep| dep.accept.wants_failure()).map(|dep| (dep.on, id)));
         self.dependents.extend(open.map(|dep| (dep.on, id)));
         self.deps.insert(id, deps);
     }
 
     /// Removes the dependencies of a job that is no longer live.
-    pub fn forget(&mut self, id: JobId) -> Option<Box<[Dep]>> {
+    pub fn remove(&mut self, id: JobId) -> Option<Box<[Dependency]>> {
         let deps = self.deps.remove(&id)?;
-        self.groups.forget(id);
+        self.groups.remove_waiter(id);
         for dep in &deps {
             self.dependents.remove(&(dep.on, id));
             self.for_failure.remove(&(dep.on, id));
@@ -89,15 +90,15 @@ impl Dependencies {
     }
 
     /// Records that a job failed and was buried, and schedules wakeups for the dependents that wait for its failure.
-    pub fn failed(&mut self, changes: &mut Changes, id: JobId) {
-        if pairs(&self.for_failure, id).next().is_some() {
+    pub fn on_buried(&mut self, changes: &mut RowChanges, id: JobId) {
+        if dependents_in(&self.for_failure, id).next().is_some() {
             self.waking.insert(id, Status::Buried);
             changes.put(RowKey::Waking(id), Row::Status(Status::Buried));
         }
     }
 
     /// Records that a buried job was requeued. Dependents that were not woken yet continue to wait.
-    pub fn runs_again(&mut self, changes: &mut Changes, id: JobId) {
+    pub fn on_requeued(&mut self, changes: &mut RowChanges, id: JobId) {
         if self.waking.get(&id) == Some(&Status::Buried) {
             self.waking.remove(&id);
             changes.delete(RowKey::Waking(id));
@@ -105,7 +106,7 @@ impl Dependencies {
     }
 
     /// Records that a job finished, and schedules wakeups for its dependents.
-    pub fn ended(&mut self, changes: &mut Changes, id: JobId, status: Status) {
+    pub fn on_finished(&mut self, changes: &mut RowChanges, id: JobId, status: Status) {
         if self.dependents_of(id).next().is_some() {
             self.waking.insert(id, status);
             changes.put(RowKey::Waking(id), Row::Status(status));
@@ -114,10 +115,10 @@ impl Dependencies {
 
     /// Returns the dependents that have not received this job's outcome yet.
     pub fn dependents_of(&self, id: JobId) -> impl Iterator<Item = JobId> {
-        pairs(&self.dependents, id)
+        dependents_in(&self.dependents, id)
     }
 
-    pub fn of(&self, id: JobId) -> &[Dep] {
+    pub fn for_job(&self, id: JobId) -> &[Dependency] {
         self.deps.get(&id).map_or(&[], |deps| deps)
     }
 
@@ -126,23 +127,25 @@ impl Dependencies {
     }
 
     /// Returns whether both indexes hold the same dependencies.
-    pub fn same_index(&self, other: &Self) -> bool {
+    pub fn has_same_index(&self, other: &Self) -> bool {
         (&self.deps, &self.dependents) == (&other.deps, &other.dependents)
     }
 
     /// Returns whether the next tick has dependents to wake.
-    pub fn has_work(&self) -> bool {
+    pub fn has_pending_wakeups(&self) -> bool {
         !self.waking.is_empty() || self.groups.has_ready()
     }
 
     /// Delivers the outcome of the first job on the work list to one dependent, and returns that dependent.
-    pub fn latch_next(&mut self, changes: &mut Changes) -> Option<JobId> {
+    pub fn resolve_next(&mut self, changes: &mut RowChanges) -> Option<JobId> {
         loop {
             let Some((id, status)) = self.waking.first_key_value().map(|(id, status)| (*id, *status)) else {
-                return self.latch_group(changes);
+                return self.resolve_next_group(changes);
             };
             let is_buried = status == Status::Buried;
-            let Some(dependent) = pairs(if is_buried { &self.for_failure } else { &self.dependents }, id).next() else {
+            let Some(dependent) =
+                dependents_in(if is_buried { &self.for_failure } else { &self.dependents }, id).next()
+            else {
                 self.waking.remove(&id);
                 changes.delete(RowKey::Waking(id));
                 continue;
@@ -151,11 +154,11 @@ impl Dependencies {
             let deps = self.deps.get_mut(&dependent).expect("a dependent has dependencies");
             // Preserve known outcomes. After a kick, one op can have the outcome of a job that another op still waits
             // for.
-            let open = deps.iter_mut().filter(|dep| dep.on == id && dep.is_open());
+            let open = deps.iter_mut().filter(|dep| dep.on == id && dep.is_pending());
             for dep in open.filter(|dep| !is_buried || dep.accept.wants_failure()) {
                 dep.outcome = Some(if is_buried { Status::Error } else { status });
             }
-            if !deps.iter().any(|dep| dep.on == id && dep.is_open()) {
+            if !deps.iter().any(|dep| dep.on == id && dep.is_pending()) {
                 self.dependents.remove(&(id, dependent));
             }
             changes.put(RowKey::Dependencies(dependent), Row::Dependencies(deps.clone()));
@@ -164,12 +167,12 @@ impl Dependencies {
     }
 }
 
-impl Dependencies {
+impl DependencyIndex {
     /// Satisfies the group dependencies of the next job whose group has finished, and returns that job.
-    fn latch_group(&mut self, changes: &mut Changes) -> Option<JobId> {
-        let (id, met) = self.groups.next_ready()?;
+    fn resolve_next_group(&mut self, changes: &mut RowChanges) -> Option<JobId> {
+        let (id, met) = self.groups.pop_ready()?;
         let deps = self.deps.get_mut(&id).expect("a job that waits for a group has dependencies");
-        for dep in deps.iter_mut().filter(|dep| dep.group().is_some_and(|position| met.contains(&position))) {
+        for dep in deps.iter_mut().filter(|dep| dep.group_position().is_some_and(|position| met.contains(&position))) {
             dep.outcome = Some(Status::Success);
         }
         changes.put(RowKey::Dependencies(id), Row::Dependencies(deps.clone()));
@@ -177,6 +180,6 @@ impl Dependencies {
     }
 }
 
-fn pairs(of: &BTreeSet<(JobId, JobId)>, id: JobId) -> impl Iterator<Item = JobId> {
+fn dependents_in(of: &BTreeSet<(JobId, JobId)>, id: JobId) -> impl Iterator<Item = JobId> {
     of.range((id, JobId(0))..=(id, JobId(u64::MAX))).map(|(_, dependent)| *dependent)
 }

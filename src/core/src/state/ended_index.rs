@@ -12,12 +12,12 @@ use raftq_types::{
     settings::ClusterPolicy,
 };
 
-use crate::rows::{Changes, Row, RowKey, Rows, load};
+use crate::rows::{Row, RowChanges, RowKey, RowReader, load};
 
 const MINUTE_MS: u64 = 60_000;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct EndedIndex {
+pub struct FinishedIndex {
     /// The number of finished, unarchived jobs per minute of finish time.
     minutes: BTreeMap<u64, u64>,
     /// The oldest finish times of the unarchived and the archived jobs.
@@ -28,9 +28,9 @@ pub struct EndedIndex {
     stale: bool,
 }
 
-impl EndedIndex {
-    pub fn load(rows: &dyn Rows) -> Self {
-        let mut ended_index = EndedIndex::default();
+impl FinishedIndex {
+    pub fn load(rows: &dyn RowReader) -> Self {
+        let mut ended_index = FinishedIndex::default();
         load!(
             rows,
             RowKey::EndedMinute(0),
@@ -38,11 +38,11 @@ impl EndedIndex {
         );
         (ended_index.oldest_ended, ended_index.oldest_archived) = (Some(WallMs(0)), Some(WallMs(0)));
         ended_index.stale = true;
-        ended_index.refresh(&Changes::default(), rows);
+        ended_index.refresh(&RowChanges::default(), rows);
         ended_index
     }
 
-    pub fn add_ended(&mut self, changes: &mut Changes, rows: &dyn Rows, end: WallMs, id: JobId) {
+    pub fn add_finished(&mut self, changes: &mut RowChanges, rows: &dyn RowReader, end: WallMs, id: JobId) {
         add(changes, rows, RowKey::EndedAt, end, id);
         self.oldest_ended = Some(self.oldest_ended.map_or(end, |oldest| oldest.min(end)));
         let minute = end.0 / MINUTE_MS;
@@ -51,7 +51,7 @@ impl EndedIndex {
         changes.put(RowKey::EndedMinute(minute), Row::Count(*jobs));
     }
 
-    pub fn remove_ended(&mut self, changes: &mut Changes, rows: &dyn Rows, end: WallMs, id: JobId) {
+    pub fn remove_finished(&mut self, changes: &mut RowChanges, rows: &dyn RowReader, end: WallMs, id: JobId) {
         remove(changes, rows, RowKey::EndedAt, end, id);
         self.stale |= self.oldest_ended == Some(end);
         let minute = end.0 / MINUTE_MS;
@@ -65,12 +65,12 @@ impl EndedIndex {
         changes.delete(RowKey::EndedMinute(minute));
     }
 
-    pub fn add_archived(&mut self, changes: &mut Changes, rows: &dyn Rows, end: WallMs, id: JobId) {
+    pub fn add_archived(&mut self, changes: &mut RowChanges, rows: &dyn RowReader, end: WallMs, id: JobId) {
         add(changes, rows, RowKey::ArchivedAt, end, id);
         self.oldest_archived = Some(self.oldest_archived.map_or(end, |oldest| oldest.min(end)));
     }
 
-    pub fn remove_archived(&mut self, changes: &mut Changes, rows: &dyn Rows, end: WallMs, id: JobId) {
+    pub fn remove_archived(&mut self, changes: &mut RowChanges, rows: &dyn RowReader, end: WallMs, id: JobId) {
         remove(changes, rows, RowKey::ArchivedAt, end, id);
         self.stale |= self.oldest_archived == Some(end);
     }
@@ -78,24 +78,25 @@ impl EndedIndex {
     /// Recomputes the oldest finish times. This runs once per command, because a scan after each removal would step
     /// over all previously deleted rows. The scan starts at the previous oldest time, because no job is older and the
     /// rows that earlier commands deleted precede that time.
-    pub fn refresh(&mut self, changes: &Changes, rows: &dyn Rows) {
+    pub fn refresh(&mut self, changes: &RowChanges, rows: &dyn RowReader) {
         if !std::mem::take(&mut self.stale) {
             return;
         }
-        let first = |oldest: Option<WallMs>, from: fn(WallMs) -> RowKey| changes.first_ended(rows, &from(oldest?));
+        let first =
+            |oldest: Option<WallMs>, from: fn(WallMs) -> RowKey| changes.first_finish_time(rows, &from(oldest?));
         self.oldest_ended = first(self.oldest_ended, |at| RowKey::EndedAt(at, 0));
         self.oldest_archived = first(self.oldest_archived, |at| RowKey::ArchivedAt(at, 0));
     }
 
     /// Returns the number of unarchived jobs that finished before `cutoff`.
-    pub fn ended_before(&self, changes: &Changes, rows: &dyn Rows, cutoff: WallMs) -> u64 {
+    pub fn count_finished_before(&self, changes: &RowChanges, rows: &dyn RowReader, cutoff: WallMs) -> u64 {
         let split = cutoff.0 / MINUTE_MS;
         let mut jobs: u64 = self.minutes.range(..split).map(|(_, jobs)| jobs).sum();
         if !self.minutes.contains_key(&split) {
             return jobs;
         }
         changes.scan(rows, &RowKey::EndedAt(WallMs(split * MINUTE_MS), 0), &mut |key, row| {
-            let (end, _, bits) = named(key, row);
+            let (end, _, bits) = decode_index_row(key, row);
             if end < cutoff {
                 jobs += u64::from(bits.count_ones());
             }
@@ -105,12 +106,12 @@ impl EndedIndex {
     }
 
     /// Returns the number of finished, unarchived jobs.
-    pub fn ended(&self) -> u64 {
+    pub fn finished_count(&self) -> u64 {
         self.minutes.values().sum()
     }
 
     /// Returns a lower bound for the finish times of unarchived jobs.
-    pub fn oldest_ended(&self) -> WallMs {
+    pub fn oldest_finished(&self) -> WallMs {
         self.oldest_ended.unwrap_or_default()
     }
 
@@ -128,17 +129,17 @@ impl EndedIndex {
 }
 
 /// Builds the key of an index row from a finish time and a span.
-type Index = fn(WallMs, u64) -> RowKey;
+type IndexKeyFn = fn(WallMs, u64) -> RowKey;
 
-fn add(changes: &mut Changes, rows: &dyn Rows, index: Index, end: WallMs, id: JobId) {
-    let (span, bit) = id_bitmap::place(id);
+fn add(changes: &mut RowChanges, rows: &dyn RowReader, index: IndexKeyFn, end: WallMs, id: JobId) {
+    let (span, bit) = id_bitmap::span_and_bit(id);
     let key = index(end, span);
     let bits = bits(changes, rows, &key) | bit;
     changes.put(key, Row::Count(bits));
 }
 
-fn remove(changes: &mut Changes, rows: &dyn Rows, index: Index, end: WallMs, id: JobId) {
-    let (span, bit) = id_bitmap::place(id);
+fn remove(changes: &mut RowChanges, rows: &dyn RowReader, index: IndexKeyFn, end: WallMs, id: JobId) {
+    let (span, bit) = id_bitmap::span_and_bit(id);
     let key = index(end, span);
     match bits(changes, rows, &key) {
         bits if bits & bit == 0 => changes.delete(index(end, id.0)),
@@ -147,7 +148,7 @@ fn remove(changes: &mut Changes, rows: &dyn Rows, index: Index, end: WallMs, id:
     }
 }
 
-fn bits(changes: &Changes, rows: &dyn Rows, key: &RowKey) -> u64 {
+fn bits(changes: &RowChanges, rows: &dyn RowReader, key: &RowKey) -> u64 {
     match changes.read(rows, key) {
         Some(Row::Count(bits)) => bits,
         _ => 0,
@@ -156,13 +157,13 @@ fn bits(changes: &Changes, rows: &dyn Rows, key: &RowKey) -> u64 {
 
 /// Decodes a row of a finish-time index into the time, the span and the bitmap of jobs. Legacy rows are a [`Row::Mark`]
 /// for a single job, keyed by the job's ID.
-pub fn named(key: &RowKey, row: &Row) -> (WallMs, u64, u64) {
+pub fn decode_index_row(key: &RowKey, row: &Row) -> (WallMs, u64, u64) {
     let (RowKey::EndedAt(end, number) | RowKey::ArchivedAt(end, number)) = key else {
         panic!("a scan stays within its kind")
     };
     let (span, bits) = match row {
         Row::Count(bits) => (*number, *bits),
-        _ => id_bitmap::place(JobId(*number)),
+        _ => id_bitmap::span_and_bit(JobId(*number)),
     };
     (*end, span, bits)
 }
@@ -177,16 +178,16 @@ mod tests {
     use std::cell::Cell;
 
     use super::*;
-    use crate::testing::Memory;
+    use crate::testing::MemoryRows;
 
     /// Counts the rows that are read.
     #[derive(Default)]
-    struct Counted {
-        rows: Memory,
+    struct CountingRows {
+        rows: MemoryRows,
         read: Cell<u64>,
     }
 
-    impl Rows for Counted {
+    impl RowReader for CountingRows {
         fn get(&self, key: &RowKey) -> Option<Row> {
             self.rows.get(key)
         }
@@ -202,9 +203,10 @@ mod tests {
     const JOBS: u64 = 1000;
 
     /// Stores jobs 1 to [`JOBS`], which finished one millisecond apart.
-    fn ended() -> (EndedIndex, Counted) {
-        let (mut ended_index, mut rows, mut changes) = (EndedIndex::default(), Counted::default(), Changes::default());
-        (1..=JOBS).for_each(|at| ended_index.add_ended(&mut changes, &rows, WallMs(at), JobId(at)));
+    fn ended() -> (FinishedIndex, CountingRows) {
+        let (mut ended_index, mut rows, mut changes) =
+            (FinishedIndex::default(), CountingRows::default(), RowChanges::default());
+        (1..=JOBS).for_each(|at| ended_index.add_finished(&mut changes, &rows, WallMs(at), JobId(at)));
         rows.rows.store(changes);
         (ended_index, rows)
     }
@@ -214,9 +216,10 @@ mod tests {
         const CHUNK: u64 = 10;
         let (mut ended_index, rows) = ended();
         // One batch may hold all the chunks, as when a log is replayed.
-        let mut changes = Changes::default();
+        let mut changes = RowChanges::default();
         for first in (1..=JOBS).step_by(CHUNK as usize) {
-            (first..first + CHUNK).for_each(|at| ended_index.remove_ended(&mut changes, &rows, WallMs(at), JobId(at)));
+            (first..first + CHUNK)
+                .for_each(|at| ended_index.remove_finished(&mut changes, &rows, WallMs(at), JobId(at)));
             ended_index.refresh(&changes, &rows);
             assert_eq!(ended_index.oldest_ended, (first + CHUNK <= JOBS).then_some(WallMs(first + CHUNK)));
         }
@@ -227,26 +230,26 @@ mod tests {
     #[test]
     fn history_that_is_loaded_is_the_one_that_was_stored() {
         let (mut ended_index, mut rows) = ended();
-        let mut changes = Changes::default();
-        ended_index.remove_ended(&mut changes, &rows, WallMs(1), JobId(1));
+        let mut changes = RowChanges::default();
+        ended_index.remove_finished(&mut changes, &rows, WallMs(1), JobId(1));
         ended_index.add_archived(&mut changes, &rows, WallMs(1), JobId(1));
         ended_index.refresh(&changes, &rows);
         rows.rows.store(changes);
-        assert_eq!(EndedIndex::load(&rows), ended_index);
+        assert_eq!(FinishedIndex::load(&rows), ended_index);
         assert_eq!((ended_index.oldest_ended, ended_index.oldest_archived), (Some(WallMs(2)), Some(WallMs(1))));
-        assert_eq!(EndedIndex::load(&Memory::default()), EndedIndex::default());
+        assert_eq!(FinishedIndex::load(&MemoryRows::default()), FinishedIndex::default());
     }
 
     #[test]
     fn jobs_before_a_cutoff_are_read_only_in_the_minute_that_it_splits() {
         let (mut ended_index, mut rows) = ended();
-        let mut changes = Changes::default();
+        let mut changes = RowChanges::default();
         let late = 2 * MINUTE_MS;
         for (at, id) in [(late, 2001), (late + 5, 2002), (late + 9, 2003)] {
-            ended_index.add_ended(&mut changes, &rows, WallMs(at), JobId(id));
+            ended_index.add_finished(&mut changes, &rows, WallMs(at), JobId(id));
         }
         rows.rows.store(changes);
-        let before = |cutoff| ended_index.ended_before(&Changes::default(), &rows, WallMs(cutoff));
+        let before = |cutoff| ended_index.count_finished_before(&RowChanges::default(), &rows, WallMs(cutoff));
         assert_eq!((before(0), before(MINUTE_MS), before(late), before(late + 1)), (0, JOBS, JOBS, JOBS + 1));
         rows.read.set(0);
         assert_eq!((before(late + 9), before(late + 10)), (JOBS + 2, JOBS + 3));
@@ -256,25 +259,26 @@ mod tests {
     /// Older versions wrote one index row per job.
     #[test]
     fn ends_with_a_row_each_are_read_and_removed() {
-        let (mut ended_index, mut rows, mut changes) = (EndedIndex::default(), Counted::default(), Changes::default());
-        ended_index.add_ended(&mut changes, &rows, WallMs(5), JobId(700));
-        changes.delete(RowKey::EndedAt(WallMs(5), id_bitmap::place(JobId(700)).0));
+        let (mut ended_index, mut rows, mut changes) =
+            (FinishedIndex::default(), CountingRows::default(), RowChanges::default());
+        ended_index.add_finished(&mut changes, &rows, WallMs(5), JobId(700));
+        changes.delete(RowKey::EndedAt(WallMs(5), id_bitmap::span_and_bit(JobId(700)).0));
         changes.put(RowKey::EndedAt(WallMs(5), 700), Row::Mark);
         rows.rows.store(changes);
-        let mut changes = Changes::default();
-        ended_index.add_ended(&mut changes, &rows, WallMs(6), JobId(701));
+        let mut changes = RowChanges::default();
+        ended_index.add_finished(&mut changes, &rows, WallMs(6), JobId(701));
         let named: Vec<_> = {
             let mut named = Vec::new();
             changes.scan(&rows, &RowKey::EndedAt(WallMs(0), 0), &mut |key, row| {
-                let (end, span, bits) = super::named(key, row);
+                let (end, span, bits) = super::decode_index_row(key, row);
                 named.extend(id_bitmap::ids(span, bits).map(|id| (end.0, id.0)));
                 true
             });
             named
         };
         assert_eq!(named, [(5, 700), (6, 701)]);
-        assert_eq!(ended_index.ended_before(&changes, &rows, WallMs(6)), 1);
-        ended_index.remove_ended(&mut changes, &rows, WallMs(5), JobId(700));
+        assert_eq!(ended_index.count_finished_before(&changes, &rows, WallMs(6)), 1);
+        ended_index.remove_finished(&mut changes, &rows, WallMs(5), JobId(700));
         ended_index.refresh(&changes, &rows);
         assert_eq!(ended_index.oldest_ended, Some(WallMs(6)));
     }

@@ -2,20 +2,20 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::rows::{Changes, Row, RowKey, Rows, load};
+use crate::rows::{Row, RowChanges, RowKey, RowReader, load};
 
 /// Reference counts of environments, from schedules and from live and finished jobs. Archived jobs retain their
 /// environments because they can be rerun.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Environments {
+pub struct EnvironmentTable {
     uses: BTreeMap<u128, u64>,
     /// Unreferenced environments, which are evicted when a new environment needs the space.
     unused: BTreeSet<u128>,
 }
 
-impl Environments {
-    pub fn load(rows: &dyn Rows) -> Self {
-        let mut environments = Environments::default();
+impl EnvironmentTable {
+    pub fn load(rows: &dyn RowReader) -> Self {
+        let mut environments = EnvironmentTable::default();
         load!(
             rows,
             RowKey::EnvironmentUses(0),
@@ -33,17 +33,17 @@ impl Environments {
         }
     }
 
-    pub fn knows(&self, digest: u128) -> bool {
+    pub fn contains(&self, digest: u128) -> bool {
         self.uses.contains_key(&digest)
     }
 
     /// Adds a reference from a job or schedule.
-    pub fn add_use(&mut self, changes: &mut Changes, digest: u128) {
+    pub fn add_use(&mut self, changes: &mut RowChanges, digest: u128) {
         self.set_uses(changes, digest, self.uses(digest) + 1);
     }
 
     /// Removes a reference from a job or schedule.
-    pub fn remove_use(&mut self, changes: &mut Changes, digest: u128) {
+    pub fn remove_use(&mut self, changes: &mut RowChanges, digest: u128) {
         self.set_uses(changes, digest, self.uses(digest) - 1);
     }
 
@@ -51,7 +51,7 @@ impl Environments {
         self.uses.get(&digest).copied().expect("the named environment is known")
     }
 
-    fn set_uses(&mut self, changes: &mut Changes, digest: u128, uses: u64) {
+    fn set_uses(&mut self, changes: &mut RowChanges, digest: u128, uses: u64) {
         self.set(digest, uses);
         changes.put(RowKey::EnvironmentUses(digest), Row::Count(uses));
     }
@@ -61,12 +61,12 @@ impl Environments {
     }
 
     /// Adds an environment without references.
-    pub fn add(&mut self, changes: &mut Changes, digest: u128) {
+    pub fn add(&mut self, changes: &mut RowChanges, digest: u128) {
         self.set_uses(changes, digest, 0);
     }
 
     /// Evicts one unreferenced environment. Returns false if all environments are in use.
-    pub fn delete_unused(&mut self, changes: &mut Changes) -> bool {
+    pub fn evict_unused(&mut self, changes: &mut RowChanges) -> bool {
         let Some(digest) = self.unused.pop_first() else { return false };
         self.uses.remove(&digest);
         changes.delete(RowKey::EnvironmentUses(digest));

@@ -17,12 +17,12 @@ use std::{
 
 use raftq_types::{id_bitmap, ids::JobId};
 
-use crate::rows::{Changes, Row, RowKey, Rows, load};
+use crate::rows::{Row, RowChanges, RowKey, RowReader, load};
 
-type Names = BTreeSet<Arc<str>>;
+type GroupNames = BTreeSet<Arc<str>>;
 
 #[derive(Clone, Debug, Default)]
-pub struct Groups {
+pub struct GroupIndex {
     /// The live members by group and ID span. Empty bitmaps are removed.
     members: BTreeMap<(Arc<str>, u64), u64>,
     /// Spans that have changed since their row was written.
@@ -35,22 +35,22 @@ pub struct Groups {
     /// `waiters`, indexed by job and by the position in the job's dependency list.
     waits: BTreeMap<(JobId, u32), Arc<str>>,
     /// Groups whose first waiter is no longer blocked by any member.
-    ready: Names,
+    ready: GroupNames,
 }
 
 /// Ignores `changed`, which only tracks pending writes.
-impl PartialEq for Groups {
+impl PartialEq for GroupIndex {
     fn eq(&self, other: &Self) -> bool {
         (&self.members, &self.of_span) == (&other.members, &other.of_span)
             && (&self.waiters, &self.waits, &self.ready) == (&other.waiters, &other.waits, &other.ready)
     }
 }
 
-impl Eq for Groups {}
+impl Eq for GroupIndex {}
 
-impl Groups {
-    /// Reads the members. [`Self::wait`] adds the waiters.
-    pub fn load(rows: &dyn Rows) -> Self {
+impl GroupIndex {
+    /// Reads the members. [`Self::add_waiter`] adds the waiters.
+    pub fn load(rows: &dyn RowReader) -> Self {
         let mut groups = Self::default();
         load!(rows, RowKey::Members("".into(), 0), RowKey::Members(group, span), Row::Count(bits) => {
             groups.of_span.entry(span).or_default().insert(group.clone(), bits);
@@ -59,7 +59,7 @@ impl Groups {
         groups
     }
 
-    pub fn store(&mut self, changes: &mut Changes) {
+    pub fn store(&mut self, changes: &mut RowChanges) {
         for place in std::mem::take(&mut self.changed) {
             let bits = self.members.get(&place).copied();
             let key = RowKey::Members(place.0, place.1);
@@ -72,25 +72,25 @@ impl Groups {
 
     /// Adds a live job to these groups.
     pub fn join<'n>(&mut self, id: JobId, groups: impl IntoIterator<Item = &'n Arc<str>>) {
-        let (span, bit) = id_bitmap::place(id);
+        let (span, bit) = id_bitmap::span_and_bit(id);
         for group in groups {
             let place = (group.clone(), span);
             *self.members.entry(place.clone()).or_default() |= bit;
             self.changed.insert(place);
             *self.of_span.entry(span).or_default().entry(group.clone()).or_default() |= bit;
-            self.look_again(group);
+            self.update_ready(group);
         }
     }
 
     /// Removes a job from all its groups, because the job finished, was deleted or is changing groups.
     pub fn leave(&mut self, id: JobId) {
-        let (span, bit) = id_bitmap::place(id);
+        let (span, bit) = id_bitmap::span_and_bit(id);
         let Some(groups) = self.of_span.get(&span) else { return };
         let own = groups.iter().filter(|(_, bits)| **bits & bit != 0);
         let own: Vec<_> = own.map(|(group, _)| (group.clone(), span)).collect();
         for place in own {
             self.clear(&place, bit);
-            self.look_again(&place.0);
+            self.update_ready(&place.0);
             self.changed.insert(place);
         }
     }
@@ -111,27 +111,27 @@ impl Groups {
     }
 
     /// Returns whether a job with this ID would wait for the group.
-    pub fn holds(&self, group: &Arc<str>, id: JobId) -> bool {
+    pub fn blocks(&self, group: &Arc<str>, id: JobId) -> bool {
         let first = self.members.range((group.clone(), 0)..).next().filter(|((of, _), _)| of == group);
         first.and_then(|((_, span), bits)| id_bitmap::ids(*span, *bits).next()).is_some_and(|member| member < id)
     }
 
     /// Returns the first live member with an ID above `id`.
     pub fn next_member(&self, group: &Arc<str>, id: JobId) -> Option<JobId> {
-        let spans = self.members.range((group.clone(), id_bitmap::place(id).0)..=(group.clone(), u64::MAX));
+        let spans = self.members.range((group.clone(), id_bitmap::span_and_bit(id).0)..=(group.clone(), u64::MAX));
         spans.flat_map(|((_, span), bits)| id_bitmap::ids(*span, *bits)).find(|member| *member > id)
     }
 
     /// Returns whether this live job is in the group.
-    pub fn has(&self, group: &Arc<str>, id: JobId) -> bool {
-        let (span, bit) = id_bitmap::place(id);
+    pub fn contains(&self, group: &Arc<str>, id: JobId) -> bool {
+        let (span, bit) = id_bitmap::span_and_bit(id);
         self.members.get(&(group.clone(), span)).is_some_and(|bits| bits & bit != 0)
     }
 
     /// Makes a job wait until no live member of the group has a lower ID.
-    pub fn wait(&mut self, id: JobId, position: u32, group: Arc<str>) {
+    pub fn add_waiter(&mut self, id: JobId, position: u32, group: Arc<str>) {
         self.waiters.insert((group.clone(), id));
-        self.look_again(&group);
+        self.update_ready(&group);
         self.waits.insert((id, position), group);
     }
 
@@ -141,13 +141,13 @@ impl Groups {
     }
 
     /// Returns the group of a pending dependency.
-    pub fn awaited(&self, id: JobId, position: u32) -> Option<&Arc<str>> {
+    pub fn awaited_group(&self, id: JobId, position: u32) -> Option<&Arc<str>> {
         self.waits.get(&(id, position))
     }
 
     /// Removes a job from the waiters of all groups.
-    pub fn forget(&mut self, id: JobId) {
-        let groups: Names = self.awaited_by(id).cloned().collect();
+    pub fn remove_waiter(&mut self, id: JobId) {
+        let groups: GroupNames = self.awaited_by(id).cloned().collect();
         groups.iter().for_each(|group| self.stop_waiting(id, group));
     }
 
@@ -156,12 +156,12 @@ impl Groups {
         let places: Vec<(JobId, u32)> = of_job.map(|(place, _)| *place).collect();
         places.iter().for_each(|place| drop(self.waits.remove(place)));
         self.waiters.remove(&(group.clone(), id));
-        self.look_again(group);
+        self.update_ready(group);
     }
 
     /// Removes the next waiter whose group has finished. Returns the job and the positions of the satisfied
     /// dependencies.
-    pub fn next_ready(&mut self) -> Option<(JobId, Vec<u32>)> {
+    pub fn pop_ready(&mut self) -> Option<(JobId, Vec<u32>)> {
         let group = self.ready.first()?.clone();
         let id = self.first_waiter(&group).expect("a group is ready for somebody");
         let of_job = self.waits.range((id, 0)..=(id, u32::MAX));
@@ -179,11 +179,11 @@ impl Groups {
         (first.0 == *group).then_some(first.1)
     }
 
-    fn look_again(&mut self, group: &Arc<str>) {
+    fn update_ready(&mut self, group: &Arc<str>) {
         if self.waiters.is_empty() && self.ready.is_empty() {
             return;
         }
-        match self.first_waiter(group).is_some_and(|id| !self.holds(group, id)) {
+        match self.first_waiter(group).is_some_and(|id| !self.blocks(group, id)) {
             true => self.ready.insert(group.clone()),
             false => self.ready.remove(group),
         };

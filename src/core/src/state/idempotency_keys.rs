@@ -5,7 +5,7 @@
 //! responses for the last 1024 numbers. A number above the highest is new and does not require a read.
 //!
 //! The highest number also has a row, but a busy name does not rewrite the row on every request. At startup,
-//! [`Keys::load`] therefore scans for the few responses above the stored number.
+//! [`IdempotencyKeys::load`] therefore scans for the few responses above the stored number.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -14,7 +14,7 @@ use std::{
 
 use raftq_types::{ids::ClusterMs, limits};
 
-use crate::rows::{KeyName, Row, RowKey, Rows, load};
+use crate::rows::{KeyNameRecord, Row, RowKey, RowReader, load};
 
 /// The time of the last use is rounded up to a multiple of this, so that a busy name does not move in the index with
 /// every request.
@@ -26,13 +26,13 @@ type Principal = Arc<str>;
 type Name = Arc<str>;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Keys {
-    names: BTreeMap<Principal, BTreeMap<Name, Known>>,
+pub struct IdempotencyKeys {
+    names: BTreeMap<Principal, BTreeMap<Name, KeyNameState>>,
     by_use: BTreeSet<(ClusterMs, Principal, Name)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Known {
+pub struct KeyNameState {
     pub highest: u64,
     used: ClusterMs,
     /// The number in the name's row. `lags` is set if the row indicates that the highest number can be larger.
@@ -40,48 +40,48 @@ pub struct Known {
     lags: bool,
 }
 
-impl Keys {
-    pub fn load(rows: &dyn Rows) -> Self {
-        let mut keys = Keys::default();
+impl IdempotencyKeys {
+    pub fn load(rows: &dyn RowReader) -> Self {
+        let mut keys = IdempotencyKeys::default();
         load!(
             rows,
             RowKey::KeyName("".into(), "".into()),
-            RowKey::KeyName(principal, name), Row::KeyName(KeyName { highest, used }) => {
-                keys.insert(&principal, &name, Known { highest, used, stored: highest, lags: false });
+            RowKey::KeyName(principal, name), Row::KeyName(KeyNameRecord { highest, used }) => {
+                keys.insert(&principal, &name, KeyNameState { highest, used, stored: highest, lags: false });
             },
-            RowKey::KeyName(principal, name), Row::KeyAhead(KeyName { highest: stored, used }) => {
-                let highest = kept_beyond(rows, &principal, &name, stored).unwrap_or(stored);
-                keys.insert(&principal, &name, Known { highest, used, stored, lags: true });
+            RowKey::KeyName(principal, name), Row::KeyAhead(KeyNameRecord { highest: stored, used }) => {
+                let highest = highest_stored_above(rows, &principal, &name, stored).unwrap_or(stored);
+                keys.insert(&principal, &name, KeyNameState { highest, used, stored, lags: true });
             },
         );
         keys
     }
 
-    pub fn known(&self, principal: &str, name: &str) -> Option<Known> {
+    pub fn get(&self, principal: &str, name: &str) -> Option<KeyNameState> {
         self.names.get(principal)?.get(name).copied()
     }
 
-    fn insert(&mut self, principal: &Principal, name: &Name, known: Known) {
+    fn insert(&mut self, principal: &Principal, name: &Name, known: KeyNameState) {
         self.by_use.insert((known.used, principal.clone(), name.clone()));
         self.names.entry(principal.clone()).or_default().insert(name.clone(), known);
     }
 
     /// Records a use of a name. Returns the new row if the row must be written.
-    pub fn note(&mut self, principal: &Principal, name: &Name, number: u64, now: ClusterMs) -> Option<Row> {
-        let used = rounded_use(now);
+    pub fn record_use(&mut self, principal: &Principal, name: &Name, number: u64, now: ClusterMs) -> Option<Row> {
+        let used = round_use_time(now);
         let Some(known) = self.names.get_mut(principal).and_then(|names| names.get_mut(name)) else {
-            let known = Known { highest: number, used, stored: number, lags: false };
+            let known = KeyNameState { highest: number, used, stored: number, lags: false };
             self.insert(principal, name, known);
-            return Some(known.row());
+            return Some(known.to_row());
         };
         let before = *known;
-        let (after, is_stale) = before.seen(number, used);
+        let (after, is_stale) = before.after_use(number, used);
         *known = after;
         if before.used != used {
             self.by_use.remove(&(before.used, principal.clone(), name.clone()));
             self.by_use.insert((used, principal.clone(), name.clone()));
         }
-        is_stale.then(|| after.row())
+        is_stale.then(|| after.to_row())
     }
 
     pub fn remove(&mut self, used: ClusterMs, principal: &Principal, name: &Name) {
@@ -98,19 +98,19 @@ impl Keys {
         self.by_use.first().map(|(used, ..)| used.after(limits::KEY_UNUSED_MS))
     }
 
-    pub fn names(&self) -> usize {
+    pub fn name_count(&self) -> usize {
         self.by_use.len()
     }
 
     /// Returns the next expired name.
-    pub fn expired(&self, now: ClusterMs) -> Option<(ClusterMs, Principal, Name)> {
+    pub fn next_expired(&self, now: ClusterMs) -> Option<(ClusterMs, Principal, Name)> {
         self.by_use.first().filter(|(used, ..)| used.after(limits::KEY_UNUSED_MS) <= now).cloned()
     }
 }
 
-impl Known {
+impl KeyNameState {
     /// Returns the state after one more use, and whether the row must be written.
-    fn seen(self, number: u64, used: ClusterMs) -> (Self, bool) {
+    fn after_use(self, number: u64, used: ClusterMs) -> (Self, bool) {
         let highest = self.highest.max(number);
         let rises = highest > self.highest;
         // The row must be written before its number falls behind, unless the row is already marked as lagging.
@@ -120,24 +120,24 @@ impl Known {
         (Self { highest, used, stored, lags }, is_stale)
     }
 
-    fn row(self) -> Row {
-        let row = KeyName { highest: self.stored, used: self.used };
+    fn to_row(self) -> Row {
+        let row = KeyNameRecord { highest: self.stored, used: self.used };
         if self.lags { Row::KeyAhead(row) } else { Row::KeyName(row) }
     }
 }
 
-pub fn rounded_use(now: ClusterMs) -> ClusterMs {
+pub fn round_use_time(now: ClusterMs) -> ClusterMs {
     ClusterMs(now.0.checked_next_multiple_of(USE_STEP_MS).unwrap_or(u64::MAX))
 }
 
 /// Returns the highest number above `stored` that has a stored response. Most of these numbers were never used, and
 /// looking up missing rows is expensive, so this function scans the adjacent slots instead.
-fn kept_beyond(rows: &dyn Rows, principal: &Principal, name: &Name, stored: u64) -> Option<u64> {
+fn highest_stored_above(rows: &dyn RowReader, principal: &Principal, name: &Name, stored: u64) -> Option<u64> {
     let beyond = stored.saturating_add(1)..stored.saturating_add(LAG_MAX);
     let mut highest = None;
     let mut look_from = |number: u64| {
         let slots = number % limits::KEY_ANSWERS..number % limits::KEY_ANSWERS + LAG_MAX;
-        rows.scan(&slot_of(principal, name, number), &mut |key, row| match (key, row) {
+        rows.scan(&response_row_key(principal, name, number), &mut |key, row| match (key, row) {
             (RowKey::KeySlot(whose, of, slot), Row::KeySlot(kept))
                 if (&whose, &of) == (principal, name) && slots.contains(&u64::from(slot)) =>
             {
@@ -157,33 +157,33 @@ fn kept_beyond(rows: &dyn Rows, principal: &Principal, name: &Name, stored: u64)
 }
 
 /// Returns the key of the row that stores the response for this number.
-pub fn slot_of(principal: &Principal, name: &Name, number: u64) -> RowKey {
+pub fn response_row_key(principal: &Principal, name: &Name, number: u64) -> RowKey {
     RowKey::KeySlot(principal.clone(), name.clone(), (number % limits::KEY_ANSWERS) as u32)
 }
 
 #[cfg(test)]
 mod tests {
     use raftq_types::{
-        command::{Command, Key},
+        command::{Command, IdempotencyKey},
         feature_level::FeatureLevel,
     };
 
     use super::*;
-    use crate::{state::State, testing::Bench};
+    use crate::{state::State, testing::TestReplica};
 
-    fn key(number: u64) -> Key {
-        Key { name: "n".into(), number, digest: u128::from(number) }
+    fn key(number: u64) -> IdempotencyKey {
+        IdempotencyKey { name: "n".into(), number, digest: u128::from(number) }
     }
 
     /// Uses the number and returns the name's row. The harness compares the state with the state loaded from its rows.
-    fn used(bench: &mut Bench, number: u64) -> Option<Row> {
+    fn used(bench: &mut TestReplica, number: u64) -> Option<Row> {
         bench.apply("p", Some(key(number)), Command::Submit { jobs: Vec::new(), atomic: false });
         bench.rows.get(&RowKey::KeyName("p".into(), "n".into()))
     }
 
     #[test]
     fn row_of_a_busy_name_lags_by_less_than_its_steps() {
-        let mut bench = Bench::default();
+        let mut bench = TestReplica::default();
         // At higher levels, a name that only used number 0 does not have this row.
         bench.state.set_level(FeatureLevel(8));
         let mut written = Vec::new();
@@ -193,24 +193,24 @@ mod tests {
                 written.push(row);
             }
         }
-        let ahead = |highest| Some(Row::KeyAhead(KeyName { highest, used: ClusterMs(0) }));
-        let first = Some(Row::KeyName(KeyName { highest: 0, used: ClusterMs(0) }));
+        let ahead = |highest| Some(Row::KeyAhead(KeyNameRecord { highest, used: ClusterMs(0) }));
+        let first = Some(Row::KeyName(KeyNameRecord { highest: 0, used: ClusterMs(0) }));
         assert_eq!(written, [first, ahead(1), ahead(17), ahead(40), ahead(56)]);
     }
 
     #[test]
     fn row_of_a_name_used_once_never_lags() {
-        let mut bench = Bench::default();
+        let mut bench = TestReplica::default();
         used(&mut bench, 7);
         bench.advance(USE_STEP_MS);
         let row = used(&mut bench, 7);
-        assert_eq!(row, Some(Row::KeyName(KeyName { highest: 7, used: ClusterMs(USE_STEP_MS) })));
+        assert_eq!(row, Some(Row::KeyName(KeyNameRecord { highest: 7, used: ClusterMs(USE_STEP_MS) })));
     }
 
     #[test]
     fn name_that_is_dropped_leaves_no_answer() {
         for numbers in [&[0][..], &[0, 0], &[0, 1], &[7, 3]] {
-            let mut bench = Bench::default();
+            let mut bench = TestReplica::default();
             numbers.iter().for_each(|number| drop(used(&mut bench, *number)));
             bench.advance(limits::KEY_UNUSED_MS + USE_STEP_MS);
             bench.apply("p", None, Command::Tick { hold_wall: false });
@@ -225,12 +225,12 @@ mod tests {
 
     #[test]
     fn numbers_skipped_before_a_restart_are_told_from_new_ones() {
-        let mut bench = Bench::default();
+        let mut bench = TestReplica::default();
         for number in [3, 4, 9] {
             used(&mut bench, number);
         }
         let loaded = State::load(&bench.rows);
-        assert_eq!(loaded.keys.known("p", "n").map(|known| known.highest), Some(9));
+        assert_eq!(loaded.keys.get("p", "n").map(|known| known.highest), Some(9));
     }
 
     /// The slots form a ring, so they also hold responses for much older numbers.
@@ -240,7 +240,7 @@ mod tests {
             [0, 1, limits::KEY_ANSWERS - 9, limits::KEY_ANSWERS - 2, limits::KEY_ANSWERS - 1, 3 * limits::KEY_ANSWERS]
         {
             for ahead in [0, 1, 5, LAG_MAX - 1] {
-                let mut bench = Bench::default();
+                let mut bench = TestReplica::default();
                 // Fill the slots that the later numbers use with responses from the previous round.
                 (0..limits::KEY_ANSWERS.min(start)).for_each(|number| drop(used(&mut bench, number)));
                 used(&mut bench, start + LAG_MAX);
@@ -248,11 +248,11 @@ mod tests {
                 used(&mut bench, start + 2 * LAG_MAX + ahead);
                 bench.apply(
                     "p",
-                    Some(Key { name: "o".into(), ..key(start + 3 * LAG_MAX) }),
+                    Some(IdempotencyKey { name: "o".into(), ..key(start + 3 * LAG_MAX) }),
                     Command::Submit { jobs: Vec::new(), atomic: false },
                 );
                 let loaded = State::load(&bench.rows);
-                let highest = loaded.keys.known("p", "n").map(|known| known.highest);
+                let highest = loaded.keys.get("p", "n").map(|known| known.highest);
                 assert_eq!(highest, Some(start + 2 * LAG_MAX + ahead), "from {start}");
             }
         }

@@ -12,20 +12,20 @@ use std::{
 };
 
 use raftq_types::{
-    id_bitmap::{ByUrgency, Ids},
+    id_bitmap::{JobIdSet, PriorityJobSet},
     ids::{ClusterMs, JobId, Priority, WallMs},
-    job::{Hold, Holder, Job, Next, Shape, Status, Unable},
+    job::{CapacityReservation, ExcludedWorkers, Hold, Job, JobShape, LeaseOwner, Status},
 };
 
 /// A job's kind, shape and excluded workers. A worker that can claim one ready job with this key can claim all of them.
-pub type ShapeKey = (Arc<str>, Arc<Shape>, Unable);
+pub type ShapeKey = (Arc<str>, Arc<JobShape>, ExcludedWorkers);
 
 fn shape_key(job: &Job) -> ShapeKey {
     (job.current_op().kind.clone(), job.shape.clone(), job.unable().clone())
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Indexes {
+pub struct JobIndexes {
     queues: BTreeMap<Arc<str>, QueueIndex>,
     /// Lease deadlines and delays.
     due: BTreeSet<(ClusterMs, JobId)>,
@@ -33,29 +33,29 @@ pub struct Indexes {
     /// Leases without a deadline, which belong to the current pool.
     pool: BTreeSet<JobId>,
     /// Leased jobs by holder. A few holders have many jobs, so each holder is compared once instead of once per job.
-    held: BTreeMap<Arc<Holder>, BTreeSet<JobId>>,
-    limits: Limits,
+    held: BTreeMap<Arc<LeaseOwner>, BTreeSet<JobId>>,
+    limits: LimitUsageMap,
     /// Jobs by unique key. The newest job owns the key, and older jobs failed before it was submitted.
     unique: BTreeSet<(Arc<str>, JobId)>,
     /// Workers that reserve capacity for a job.
     rooms: BTreeSet<(Box<str>, JobId)>,
     /// Buried jobs that are requeued once a worker has the resources that they request.
-    unserved: BTreeMap<ShapeKey, ByUrgency>,
+    unserved: BTreeMap<ShapeKey, PriorityJobSet>,
 }
 
 /// One queue's live jobs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct QueueIndex {
-    by_status: BTreeMap<Status, Ids>,
-    ready: BTreeMap<ShapeKey, ByUrgency>,
+    by_status: BTreeMap<Status, JobIdSet>,
+    ready: BTreeMap<ShapeKey, PriorityJobSet>,
     /// The number of buried jobs that have not failed.
     aside: usize,
 }
 
 /// The usage of a limit group. Each active lease occupies one slot.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct LimitUse {
-    held: ByUrgency,
+struct LimitUsage {
+    held: PriorityJobSet,
     /// Ready jobs for which a slot is reserved.
     kept_for: BTreeSet<JobId>,
     /// Queues with ready jobs in this group, and the number of their shapes. Claims on these queues are woken when the
@@ -63,7 +63,7 @@ struct LimitUse {
     waiting: BTreeMap<Arc<str>, u32>,
 }
 
-impl LimitUse {
+impl LimitUsage {
     fn running(&self) -> u32 {
         u32::try_from(self.held.len()).unwrap_or(u32::MAX)
     }
@@ -73,12 +73,12 @@ impl LimitUse {
     }
 }
 
-impl Indexes {
+impl JobIndexes {
     pub fn insert(&mut self, job: &Job) {
         let status = job.status();
         let queue_index = entry(&mut self.queues, &job.shape.queue);
         queue_index.by_status.entry(status).or_default().insert(job.id);
-        queue_index.aside += usize::from(is_aside(job));
+        queue_index.aside += usize::from(is_on_hold(job));
         match status {
             Status::Queued => queue_index.insert_ready(job, &mut self.limits),
             Status::Reserved | Status::Running | Status::Canceling => self.insert_held(job),
@@ -129,14 +129,14 @@ impl Indexes {
             self.unique.remove(&(unique.clone(), job.id));
         }
         if let Hold::Next(next) = &job.hold {
-            self.remove_next(job, next);
+            self.remove_reservation(job, next);
         }
         if job.hold == Hold::Unserved {
-            self.remove_unserved(job);
+            self.remove_unschedulable(job);
         }
     }
 
-    fn remove_next(&mut self, job: &Job, next: &Next) {
+    fn remove_reservation(&mut self, job: &Job, next: &CapacityReservation) {
         if let Some(worker) = &next.worker {
             self.rooms.remove(&(worker.clone(), job.id));
         }
@@ -149,7 +149,7 @@ impl Indexes {
         }
     }
 
-    fn remove_unserved(&mut self, job: &Job) {
+    fn remove_unschedulable(&mut self, job: &Job) {
         let key = shape_key(job);
         let jobs = self.unserved.get_mut(&key).expect("a job without a worker is in the set of its shape");
         jobs.remove(job.priority(), job.id);
@@ -189,39 +189,43 @@ impl Indexes {
     }
 
     /// The queue's ready shapes.
-    pub fn ready(&self, queue: &str) -> impl Iterator<Item = (&ShapeKey, &ByUrgency)> {
+    pub fn ready(&self, queue: &str) -> impl Iterator<Item = (&ShapeKey, &PriorityJobSet)> {
         self.queues.get(queue).into_iter().flat_map(|queue_index| &queue_index.ready)
     }
 
     /// Returns the highest-priority ready job with this key that satisfies `is_free`.
-    pub fn head(&self, key: &ShapeKey, is_free: impl Fn(JobId) -> bool) -> Option<(Priority, JobId)> {
+    pub fn first_ready(&self, key: &ShapeKey, is_free: impl Fn(JobId) -> bool) -> Option<(Priority, JobId)> {
         let ready = self.queues.get(&key.1.queue)?.ready.get(key)?;
         ready.first().filter(|(_, id)| is_free(*id)).or_else(|| ready.iter().find(|(_, id)| is_free(*id)))
     }
 
     /// Returns the unschedulable jobs by kind and shape.
-    pub fn unserved(&self) -> impl Iterator<Item = (&ShapeKey, &ByUrgency)> {
+    pub fn unschedulable(&self) -> impl Iterator<Item = (&ShapeKey, &PriorityJobSet)> {
         self.unserved.iter()
     }
 
     pub fn running(&self, limit: &str) -> u32 {
-        self.limits.get(limit).map_or(0, LimitUse::running)
+        self.limits.get(limit).map_or(0, LimitUsage::running)
     }
 
     /// Returns the jobs that occupy a slot in this limit group and follow the given position in claim order.
-    pub fn holders_of(&self, limit: &str, (priority, id): (Priority, JobId)) -> impl Iterator<Item = JobId> {
+    pub fn lower_priority_holders(
+        &self,
+        limit: &str,
+        (priority, id): (Priority, JobId),
+    ) -> impl Iterator<Item = JobId> {
         let held = self.limits.get(limit).map(|used| &used.held);
         let behind = JobId(id.0.saturating_add(1));
-        held.into_iter().flat_map(move |held| held.since(priority, behind)).map(|(_, id)| id)
+        held.into_iter().flat_map(move |held| held.iter_from(priority, behind)).map(|(_, id)| id)
     }
 
     /// Returns the ready jobs for which a slot in this limit group is reserved.
-    pub fn kept_for(&self, limit: &str) -> impl Iterator<Item = JobId> {
+    pub fn reserved_for(&self, limit: &str) -> impl Iterator<Item = JobId> {
         self.limits.get(limit).into_iter().flat_map(|used| &used.kept_for).copied()
     }
 
     /// Returns the job for which this worker reserves capacity.
-    pub fn next_at(&self, worker: &str) -> Option<JobId> {
+    pub fn reservation_on(&self, worker: &str) -> Option<JobId> {
         let (of, id) = self.rooms.range((worker.into(), JobId(0))..).next()?;
         (**of == *worker).then_some(*id)
     }
@@ -236,7 +240,7 @@ impl Indexes {
         self.limits.get(limit).into_iter().flat_map(|used| used.waiting.keys())
     }
 
-    pub fn unique(&self, key: &str) -> Option<JobId> {
+    pub fn job_with_unique_key(&self, key: &str) -> Option<JobId> {
         let key: Arc<str> = key.into();
         self.unique.range((key.clone(), JobId(0))..=(key, JobId(u64::MAX))).next_back().map(|(_, id)| *id)
     }
@@ -260,20 +264,20 @@ impl Indexes {
     }
 
     /// Jobs under leases without a deadline.
-    pub fn pool(&self) -> &BTreeSet<JobId> {
+    pub fn pool_jobs(&self) -> &BTreeSet<JobId> {
         &self.pool
     }
 
     /// Returns the jobs that a worker holds, across all hosts and process IDs.
     pub fn held_by(&self, worker: &str) -> impl Iterator<Item = JobId> {
-        let first = Holder { worker: worker.into(), host: "".into(), pid: 0, leader_term: None };
+        let first = LeaseOwner { worker: worker.into(), host: "".into(), pid: 0, leader_term: None };
         let held = self.held.range(Arc::new(first)..).take_while(move |(holder, _)| *holder.worker == *worker);
         held.flat_map(|(_, ids)| ids).copied()
     }
 
     /// Returns the sorted names of the workers that hold jobs and start with `prefix`.
     pub fn holders(&self, prefix: &str) -> impl Iterator<Item = &str> {
-        let first = Holder { worker: prefix.into(), host: "".into(), pid: 0, leader_term: None };
+        let first = LeaseOwner { worker: prefix.into(), host: "".into(), pid: 0, leader_term: None };
         let holders = self.held.range(Arc::new(first)..).map(|(holder, _)| &*holder.worker);
         holders.take_while(move |worker| worker.starts_with(prefix))
     }
@@ -287,9 +291,9 @@ impl Indexes {
     }
 }
 
-type Limits = BTreeMap<Arc<str>, LimitUse>;
+type LimitUsageMap = BTreeMap<Arc<str>, LimitUsage>;
 
-fn is_aside(job: &Job) -> bool {
+fn is_on_hold(job: &Job) -> bool {
     matches!(job.hold, Hold::Aside | Hold::Unserved)
 }
 
@@ -300,15 +304,15 @@ impl QueueIndex {
         if ids.is_empty() {
             self.by_status.remove(&status);
         }
-        self.aside -= usize::from(is_aside(job));
+        self.aside -= usize::from(is_on_hold(job));
     }
 
     /// Returns the number of buried jobs that have not failed, because they are on hold or unschedulable.
-    pub fn aside(&self) -> usize {
+    pub fn on_hold_count(&self) -> usize {
         self.aside
     }
 
-    fn insert_ready(&mut self, job: &Job, limits: &mut Limits) {
+    fn insert_ready(&mut self, job: &Job, limits: &mut LimitUsageMap) {
         let key = shape_key(job);
         if let Some(ready) = self.ready.get_mut(&key) {
             ready.insert(job.priority(), job.id);
@@ -321,7 +325,7 @@ impl QueueIndex {
         }
     }
 
-    fn remove_ready(&mut self, job: &Job, limits: &mut Limits) {
+    fn remove_ready(&mut self, job: &Job, limits: &mut LimitUsageMap) {
         let key = shape_key(job);
         let ready = self.ready.get_mut(&key).expect("a queued job is in the set of its shape");
         ready.remove(job.priority(), job.id);
@@ -343,20 +347,20 @@ impl QueueIndex {
     }
 
     pub fn count(&self, status: Status) -> usize {
-        self.by_status.get(&status).map_or(0, Ids::len)
+        self.by_status.get(&status).map_or(0, JobIdSet::len)
     }
 
     /// Returns the jobs with this status in ascending ID order, starting at `from`.
     pub fn ids(&self, status: Status, from: JobId) -> impl Iterator<Item = JobId> {
-        self.by_status.get(&status).into_iter().flat_map(move |ids| ids.since(from))
+        self.by_status.get(&status).into_iter().flat_map(move |ids| ids.iter_from(from))
     }
 
     /// Returns the jobs with this status below `end`, in descending ID order.
     pub fn ids_before(&self, status: Status, end: JobId) -> impl Iterator<Item = JobId> {
-        self.by_status.get(&status).into_iter().flat_map(move |ids| ids.before(end))
+        self.by_status.get(&status).into_iter().flat_map(move |ids| ids.iter_before(end))
     }
 
-    pub fn ready(&self) -> &BTreeMap<ShapeKey, ByUrgency> {
+    pub fn ready(&self) -> &BTreeMap<ShapeKey, PriorityJobSet> {
         &self.ready
     }
 }

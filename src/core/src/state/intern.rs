@@ -7,11 +7,11 @@ use std::{collections::BTreeMap, sync::Arc};
 
 #[derive(Debug, PartialEq)]
 pub struct Interner<T: ?Sized + Ord> {
-    known: BTreeMap<Arc<T>, Known<T>>,
+    known: BTreeMap<Arc<T>, InternedValue<T>>,
 }
 
 #[derive(Debug, PartialEq)]
-struct Known<T: ?Sized> {
+struct InternedValue<T: ?Sized> {
     /// A second reference to the key, because a map does not return its key together with a mutable value.
     value: Arc<T>,
     uses: u64,
@@ -19,8 +19,8 @@ struct Known<T: ?Sized> {
 
 impl<T: ?Sized + Ord> Clone for Interner<T> {
     fn clone(&self) -> Self {
-        let known = self.known.values().map(|Known { value, uses }| {
-            let known = Known { value: Arc::clone(value), uses: *uses };
+        let known = self.known.values().map(|InternedValue { value, uses }| {
+            let known = InternedValue { value: Arc::clone(value), uses: *uses };
             (Arc::clone(value), known)
         });
         Self { known: known.collect() }
@@ -35,9 +35,9 @@ impl<T: ?Sized + Ord> Default for Interner<T> {
 
 impl<T: ?Sized + Ord> Interner<T> {
     /// Replaces `value` with the shared copy and increments its reference count.
-    pub fn share(&mut self, value: &mut Arc<T>) {
+    pub fn intern(&mut self, value: &mut Arc<T>) {
         let Some(known) = self.known.get_mut(&**value) else {
-            self.known.insert(Arc::clone(value), Known { value: Arc::clone(value), uses: 1 });
+            self.known.insert(Arc::clone(value), InternedValue { value: Arc::clone(value), uses: 1 });
             return;
         };
         known.uses += 1;

@@ -11,7 +11,7 @@ use raftq_types::{
     job::{Hold, Job, OpStatus, Status},
 };
 
-use crate::state::{Shared, State, dependencies::Dependencies, indexes::Indexes};
+use crate::state::{InternedValues, State, dependencies::DependencyIndex, indexes::JobIndexes};
 
 /// Checks all invariants.
 ///
@@ -19,7 +19,7 @@ use crate::state::{Shared, State, dependencies::Dependencies, indexes::Indexes};
 ///
 /// Panics if the state is inconsistent. The state is replicated, so this indicates a bug and never bad input.
 pub fn check(state: &State) {
-    let mut order = Indexes::default();
+    let mut order = JobIndexes::default();
     for (id, job) in &state.live {
         assert_eq!(*id, job.id, "a live job stands under its id");
         check_job(state, job);
@@ -58,25 +58,25 @@ fn check_job(state: &State, job: &Job) {
 }
 
 fn check_shared(state: &State) {
-    let mut fresh = Shared::default();
+    let mut fresh = InternedValues::default();
     for job in state.live.values() {
-        fresh.adopt(&mut Job::clone(job));
+        fresh.intern_job(&mut Job::clone(job));
     }
     let same = fresh.shapes == state.shared.shapes && fresh.policies == state.shared.policies;
     assert!(same && fresh.words == state.shared.words, "shared values are counted as they are used");
 }
 
-impl Dependencies {
+impl DependencyIndex {
     fn check(&self, live: &BTreeMap<JobId, Box<Job>>) {
         let mut fresh = Self::default();
-        for id in live.keys().filter(|id| !self.of(**id).is_empty()) {
-            fresh.add(*id, self.of(*id).into());
+        for id in live.keys().filter(|id| !self.for_job(**id).is_empty()) {
+            fresh.add(*id, self.for_job(*id).into());
             let job = &live[id];
             assert!(job.extras().waits, "job {id} has dependencies and does not say so");
-            let open = self.of(*id).iter().any(|dep| dep.op as usize == job.current() && dep.is_open());
+            let open = self.for_job(*id).iter().any(|dep| dep.op as usize == job.current() && dep.is_pending());
             assert!(!open || job.status() != Status::Queued, "job {id} is ready while it waits");
         }
-        assert!(self.same_index(&fresh), "dependents are those of the live jobs");
+        assert!(self.has_same_index(&fresh), "dependents are those of the live jobs");
     }
 }
 

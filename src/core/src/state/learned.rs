@@ -2,11 +2,11 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use raftq_types::needs::Learned;
+use raftq_types::needs::LearnedUsage;
 
-use crate::rows::{Row, RowKey, Rows, load};
+use crate::rows::{Row, RowKey, RowReader, load};
 
-pub fn load(rows: &dyn Rows) -> BTreeMap<Arc<str>, Learned> {
+pub fn load(rows: &dyn RowReader) -> BTreeMap<Arc<str>, LearnedUsage> {
     let mut all = BTreeMap::new();
     load!(
         rows,
@@ -20,7 +20,7 @@ pub fn load(rows: &dyn Rows) -> BTreeMap<Arc<str>, Learned> {
     all
 }
 
-pub fn learned_row(learned: &Learned) -> Row {
+pub fn learned_row(learned: &LearnedUsage) -> Row {
     let mut learned = Box::new(learned.clone());
     match learned.asked.take() {
         Some(asked) => Row::LearnedOf(learned, asked),

@@ -14,20 +14,20 @@ use std::{
 };
 
 use raftq_types::{
-    grants::Grants,
-    id_bitmap::{self, Spans},
+    grants::SpanGrants,
+    id_bitmap::{self, PersistentIdSet},
     ids::JobId,
     job::Job,
 };
 
-use crate::rows::{Changes, Row, RowKey, submitted_only};
+use crate::rows::{Row, RowChanges, RowKey, submitted_only};
 
 #[derive(Clone, Debug, Default)]
 pub struct LiveRows {
     /// Jobs that were only submitted.
-    pub submitted: Spans,
+    pub submitted: PersistentIdSet,
     /// Jobs whose only change was one claim.
-    pub granted: Spans,
+    pub granted: PersistentIdSet,
     /// Jobs that have changed since their own row was written.
     changed: BTreeSet<JobId>,
 }
@@ -41,20 +41,20 @@ impl PartialEq for LiveRows {
 
 impl LiveRows {
     /// Records that a live job changed, which gives the job a dedicated row.
-    pub fn change(&mut self, id: JobId) {
+    pub fn mark_changed(&mut self, id: JobId) {
         self.submitted.remove(id);
         self.granted.remove(id);
         self.changed.insert(id);
     }
 
     /// Records the first claim of a job that had not changed since submission.
-    pub fn grant(&mut self, id: JobId) {
+    pub fn mark_granted(&mut self, id: JobId) {
         self.changed.remove(&id);
         self.granted.add(id);
     }
 
     /// Drops the row of a job that is no longer live.
-    pub fn forget(&mut self, changes: &mut Changes, id: JobId) {
+    pub fn remove(&mut self, changes: &mut RowChanges, id: JobId) {
         self.changed.remove(&id);
         if !self.submitted.remove(id) && !self.granted.remove(id) {
             changes.delete(RowKey::Live(id));
@@ -62,7 +62,7 @@ impl LiveRows {
     }
 
     /// Writes what has changed since the last call.
-    pub fn store(&mut self, changes: &mut Changes, live: &BTreeMap<JobId, Box<Job>>) {
+    pub fn store(&mut self, changes: &mut RowChanges, live: &BTreeMap<JobId, Box<Job>>) {
         for job in mem::take(&mut self.changed).iter().filter_map(|id| live.get(id)) {
             changes.put(RowKey::Live(job.id), Row::Job(job.clone()));
         }
@@ -72,7 +72,7 @@ impl LiveRows {
                 changes.delete(RowKey::Granted(span));
                 continue;
             }
-            let grants = Grants::of(id_bitmap::ids(span, bits).map(|id| &*live[&id]));
+            let grants = SpanGrants::from_jobs(id_bitmap::ids(span, bits).map(|id| &*live[&id]));
             changes.put(RowKey::Granted(span), Row::Grants(Box::new(grants)));
         }
     }

@@ -29,25 +29,25 @@ use std::{
 };
 
 use raftq_types::{
-    applied::Position,
-    command::panic_record::{Faults, Pieces},
+    applied::EntryPosition,
+    command::panic_record::{ApplyUnits, PanicRecord},
     feature_level::FeatureLevel,
     ids::JobId,
-    job::{Job, Needs, RunPolicy, Shape, Spec},
-    needs::{self, Learned},
-    notice::{NoticeId, Notices},
+    job::{Job, JobShape, Needs, RunPolicy, Spec},
+    needs::{self, LearnedUsage},
+    notice::{NoticeId, PendingNotices},
     settings::{ClusterPolicy, Drain, Pool},
     template::JobTemplate,
 };
 
-use self::workers::Offer;
+use self::workers::WorkerOffer;
 use crate::{
-    rows::{Changes, Counters, Row, RowKey, Rows, live, load},
+    rows::{Counters, Row, RowChanges, RowKey, RowReader, live, load},
     state::{
-        access::Access, deferred_children::KeptJobs, dependencies::Dependencies, ended_index::EndedIndex,
-        environments::Environments, feasibility_scan::Looks, idempotency_keys::Keys, indexes::Indexes,
-        intern::Interner, live_rows::LiveRows, pauses::Pauses, schedules::Schedules, single_use_keys::SingleKeys,
-        totals::Totals, workers::Workers,
+        access::AccessState, deferred_children::DeferredChildren, dependencies::DependencyIndex,
+        ended_index::FinishedIndex, environments::EnvironmentTable, feasibility_scan::FeasibilityScan,
+        idempotency_keys::IdempotencyKeys, indexes::JobIndexes, intern::Interner, live_rows::LiveRows, pauses::Pauses,
+        schedules::Schedules, single_use_keys::SingleUseKeys, totals::TotalsByQueue, workers::WorkerRegistry,
     },
 };
 
@@ -58,11 +58,11 @@ pub struct State {
     pub(crate) level: FeatureLevel,
     pub(crate) counters: Counters,
     pub(crate) live: BTreeMap<JobId, Box<Job>>,
-    pub(crate) indexes: Indexes,
-    pub(crate) shared: Shared,
-    pub(crate) keys: Keys,
-    pub(crate) single_keys: SingleKeys,
-    pub(crate) ended_index: EndedIndex,
+    pub(crate) indexes: JobIndexes,
+    pub(crate) shared: InternedValues,
+    pub(crate) keys: IdempotencyKeys,
+    pub(crate) single_keys: SingleUseKeys,
+    pub(crate) ended_index: FinishedIndex,
     pub(crate) drain: Drain,
     pub(crate) pool: Pool,
     pub(crate) settings: ClusterPolicy,
@@ -71,30 +71,30 @@ pub struct State {
     pub(crate) limits: BTreeMap<Arc<str>, u32>,
     /// The subset of `limits` that jobs created implicitly ([`crate::commands::admin::limit`]).
     pub(crate) brought_limits: BTreeSet<Arc<str>>,
-    pub(crate) workers: Workers,
+    pub(crate) workers: WorkerRegistry,
     /// The state of the scan for unschedulable jobs.
-    pub(crate) looks: Looks,
-    pub(crate) environments: Environments,
+    pub(crate) looks: FeasibilityScan,
+    pub(crate) environments: EnvironmentTable,
     pub(crate) schedules: Schedules,
-    pub(crate) totals: Totals,
-    pub(crate) dependencies: Dependencies,
-    pub(crate) kept_jobs: KeptJobs,
+    pub(crate) totals: TotalsByQueue,
+    pub(crate) dependencies: DependencyIndex,
+    pub(crate) kept_jobs: DeferredChildren,
     /// The cluster's failure hook.
     pub(crate) failure_command: Option<Arc<str>>,
-    pub(crate) notices: Notices,
-    pub(crate) access: Access,
-    pub(crate) faults: Faults,
-    pub(crate) pieces: Pieces,
+    pub(crate) notices: PendingNotices,
+    pub(crate) access: AccessState,
+    pub(crate) faults: PanicRecord,
+    pub(crate) pieces: ApplyUnits,
     /// The learned usage of each resource group.
-    pub(crate) learned: BTreeMap<Arc<str>, Learned>,
+    pub(crate) learned: BTreeMap<Arc<str>, LearnedUsage>,
     pub(crate) live_rows: LiveRows,
-    pub(crate) changes: Changes,
+    pub(crate) changes: RowChanges,
 }
 
 /// One copy of each value that many live jobs have in common.
 #[derive(Clone, Debug, Default)]
-pub struct Shared {
-    pub shapes: Interner<Shape>,
+pub struct InternedValues {
+    pub shapes: Interner<JobShape>,
     pub policies: Interner<RunPolicy>,
     pub words: Interner<str>,
 }
@@ -111,7 +111,7 @@ impl State {
     }
 
     /// The rows that have changed since the last call, to be stored in one batch.
-    pub fn take_changes(&mut self) -> Changes {
+    pub fn take_changes(&mut self) -> RowChanges {
         self.live_rows.store(&mut self.changes, &self.live);
         self.totals.store(&mut self.changes);
         self.dependencies.groups.store(&mut self.changes);
@@ -120,51 +120,51 @@ impl State {
     }
 
     /// Returns the effective resource requests for this shape, including its resource group's learned usage.
-    pub fn needs(&self, shape: &Shape) -> Needs {
+    pub fn needs(&self, shape: &JobShape) -> Needs {
         let learned = shape.resource_group.as_ref().and_then(|group| self.learned.get(group));
-        let serves = |offer: &&Offer| match offer.is_pool {
+        let serves = |offer: &&WorkerOffer| match offer.is_pool {
             true => self.pool.queues.contains(&shape.queue),
             false => offer.queues.is_empty() || offer.queues.contains(&shape.queue),
         };
-        let has_less = |has: needs::Has, amount: u64| {
-            move |offer: &Offer| offer.resources.as_ref().and_then(has).is_some_and(|has| has < amount)
+        let has_less = |has: needs::ResourceSelector, amount: u64| {
+            move |offer: &WorkerOffer| offer.resources.as_ref().and_then(has).is_some_and(|has| has < amount)
         };
-        let all_have_less = |has: needs::Has, amount: u64| {
+        let all_have_less = |has: needs::ResourceSelector, amount: u64| {
             let mut serving = self.workers.offers().filter(serves).peekable();
             self.level >= FeatureLevel(8) && serving.peek().is_some() && serving.all(has_less(has, amount))
         };
         // A worker that has just departed might be restarting.
-        let is_out_of_reach = |has: needs::Has, amount: u64| {
-            let mut gone = self.looks.gone().filter(serves);
+        let is_out_of_reach = |has: needs::ResourceSelector, amount: u64| {
+            let mut gone = self.looks.departed().filter(serves);
             self.level >= FeatureLevel(10) && all_have_less(has, amount) && gone.all(has_less(has, amount))
         };
         needs::effective(shape, learned, all_have_less, is_out_of_reach)
     }
 
     /// Index, clocks and leader term of the last entry.
-    pub fn position(&self) -> Position {
+    pub fn position(&self) -> EntryPosition {
         self.counters.position
     }
 
     /// Builds the state from its rows.
-    pub fn load(rows: &dyn Rows) -> Self {
+    pub fn load(rows: &dyn RowReader) -> Self {
         let mut state = State::default();
         if let Some(Row::Counters(counters)) = rows.get(&RowKey::Counters) {
             state.counters = *counters;
         }
         state.load_settings(rows);
-        (state.live_rows.submitted, state.live_rows.granted) = live::load(rows, |job| state.adopt(job));
-        state.keys = Keys::load(rows);
-        state.single_keys = SingleKeys::load(rows);
-        state.ended_index = EndedIndex::load(rows);
-        state.workers = Workers::load(rows);
-        state.looks = Looks::load(rows);
-        state.environments = Environments::load(rows);
+        (state.live_rows.submitted, state.live_rows.granted) = live::load(rows, |job| state.insert_loaded_job(job));
+        state.keys = IdempotencyKeys::load(rows);
+        state.single_keys = SingleUseKeys::load(rows);
+        state.ended_index = FinishedIndex::load(rows);
+        state.workers = WorkerRegistry::load(rows);
+        state.looks = FeasibilityScan::load(rows);
+        state.environments = EnvironmentTable::load(rows);
         state.schedules = Schedules::load(rows);
-        state.totals = Totals::load(rows);
-        state.dependencies = Dependencies::load(rows, &state.live);
-        state.kept_jobs = KeptJobs::load(rows);
-        state.access = Access::load(rows);
+        state.totals = TotalsByQueue::load(rows);
+        state.dependencies = DependencyIndex::load(rows, &state.live);
+        state.kept_jobs = DeferredChildren::load(rows);
+        state.access = AccessState::load(rows);
         state
     }
 
@@ -187,7 +187,7 @@ impl State {
         )
     }
 
-    fn load_settings(&mut self, rows: &dyn Rows) {
+    fn load_settings(&mut self, rows: &dyn RowReader) {
         if let Some(Row::Drain(drain)) = rows.get(&RowKey::Drain) {
             self.drain = *drain;
         }
@@ -222,25 +222,25 @@ impl State {
     }
 
     /// Adds a live job that was read from its row.
-    fn adopt(&mut self, mut job: Box<Job>) {
-        self.shared.adopt(&mut job);
+    fn insert_loaded_job(&mut self, mut job: Box<Job>) {
+        self.shared.intern_job(&mut job);
         self.indexes.insert(&job);
         self.live.insert(job.id, job);
     }
 }
 
-impl Shared {
-    pub fn adopt(&mut self, job: &mut Job) {
-        self.shapes.share(&mut job.shape);
-        self.policies.share(&mut job.policy);
+impl InternedValues {
+    pub fn intern_job(&mut self, job: &mut Job) {
+        self.shapes.intern(&mut job.shape);
+        self.policies.intern(&mut job.policy);
         for op in &mut job.ops {
-            self.words.share(&mut op.kind);
+            self.words.intern(&mut op.kind);
         }
     }
 
     /// The template for jobs of this spec, with the copies that live jobs share.
     pub fn template(&self, spec: &Spec) -> JobTemplate {
-        let mut template = JobTemplate::of(spec);
+        let mut template = JobTemplate::from_spec(spec);
         if let Some(shape) = self.shapes.find(&template.shape) {
             template.shape = Arc::clone(shape);
         }

@@ -7,10 +7,10 @@ use std::{
 
 use raftq_types::ids::ClusterMs;
 
-use crate::rows::{Row, RowKey, Rows, load};
+use crate::rows::{Row, RowKey, RowReader, load};
 
 /// The name under which a pause of all queues is stored. No queue has this name.
-pub const ALL: &str = "";
+pub const ALL_QUEUES_KEY: &str = "";
 
 /// The paused queues. The empty name means all queues.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -21,11 +21,11 @@ pub struct Pauses {
 }
 
 impl Pauses {
-    pub fn load(rows: &dyn Rows) -> Self {
+    pub fn load(rows: &dyn RowReader) -> Self {
         let mut pauses = Self::default();
         load!(
             rows,
-            RowKey::Paused(ALL.into()),
+            RowKey::Paused(ALL_QUEUES_KEY.into()),
             RowKey::Paused(queue), Row::PausedUntil(end) => pauses.insert(queue, Some(end)),
             RowKey::Paused(queue), _ => pauses.insert(queue, None),
         );
@@ -55,21 +55,21 @@ impl Pauses {
     }
 
     /// Returns when this queue's pause expires.
-    pub fn end(&self, queue: &str) -> Option<ClusterMs> {
+    pub fn expires_at(&self, queue: &str) -> Option<ClusterMs> {
         self.ends.get(queue).copied().flatten()
     }
 
     /// Returns the paused queues, each with its expiry time, if any.
-    pub fn known(&self) -> &BTreeMap<Arc<str>, Option<ClusterMs>> {
+    pub fn all(&self) -> &BTreeMap<Arc<str>, Option<ClusterMs>> {
         &self.ends
     }
 
     /// Returns the first queue whose pause has expired.
-    pub fn over(&self, now: ClusterMs) -> Option<&Arc<str>> {
+    pub fn next_expired(&self, now: ClusterMs) -> Option<&Arc<str>> {
         self.by_end.first().filter(|(end, _)| *end <= now).map(|(_, name)| name)
     }
 
-    pub fn next_end(&self) -> Option<ClusterMs> {
+    pub fn next_deadline(&self) -> Option<ClusterMs> {
         self.by_end.first().map(|(end, _)| *end)
     }
 }

@@ -7,10 +7,10 @@ use std::{
 
 use raftq_types::{
     ids::WallMs,
-    schedule::{Next, Schedule},
+    schedule::{NextSlot, Schedule},
 };
 
-use crate::rows::{Row, RowKey, Rows, load};
+use crate::rows::{Row, RowKey, RowReader, load};
 
 /// All schedules, with indexes of the schedules that the leader must advance.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -21,7 +21,7 @@ pub struct Schedules {
 }
 
 impl Schedules {
-    pub fn load(rows: &dyn Rows) -> Self {
+    pub fn load(rows: &dyn RowReader) -> Self {
         let mut schedules = Schedules::default();
         load!(
             rows,
@@ -32,13 +32,13 @@ impl Schedules {
         schedules
     }
 
-    pub fn known(&self) -> &BTreeMap<Arc<str>, Schedule> {
+    pub fn all(&self) -> &BTreeMap<Arc<str>, Schedule> {
         &self.known
     }
 
     /// Returns up to `limit` schedules that the leader must advance: unplanned schedules first, then due schedules. The
     /// cost is proportional to the result.
-    pub fn to_advance(&self, now: WallMs, limit: usize) -> Vec<(Arc<str>, Schedule)> {
+    pub fn due_for_advance(&self, now: WallMs, limit: usize) -> Vec<(Arc<str>, Schedule)> {
         let due = self.by_slot.iter().take_while(|(slot, _)| *slot <= now).map(|(_, name)| name);
         self.unplanned.iter().chain(due).take(limit).map(|name| (name.clone(), self.known[name].clone())).collect()
     }
@@ -46,9 +46,9 @@ impl Schedules {
     pub fn put(&mut self, name: Arc<str>, schedule: Schedule) {
         self.remove(&name);
         match (schedule.paused, schedule.next) {
-            (false, Next::Unplanned) => drop(self.unplanned.insert(name.clone())),
-            (false, Next::Slot(slot)) => drop(self.by_slot.insert((slot, name.clone()))),
-            (true, _) | (false, Next::Never) => {}
+            (false, NextSlot::Unplanned) => drop(self.unplanned.insert(name.clone())),
+            (false, NextSlot::Slot(slot)) => drop(self.by_slot.insert((slot, name.clone()))),
+            (true, _) | (false, NextSlot::Never) => {}
         }
         self.known.insert(name, schedule);
     }
@@ -56,7 +56,7 @@ impl Schedules {
     pub fn remove(&mut self, name: &Arc<str>) -> Option<Schedule> {
         let schedule = self.known.remove(name)?;
         self.unplanned.remove(name);
-        if let Next::Slot(slot) = schedule.next {
+        if let NextSlot::Slot(slot) = schedule.next {
             self.by_slot.remove(&(slot, name.clone()));
         }
         Some(schedule)

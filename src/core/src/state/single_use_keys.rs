@@ -1,9 +1,9 @@
 //! Single-use idempotency names, which were used for one request with number 0. Requires feature level 9.
 //!
-//! Web applications generate a random name for each request. As a regular name ([`super::idempotency_keys`]), each would take two
-//! rows and several hundred bytes of memory, and 1,000 requests per second would reach the name limit. A single-use
-//! name has one row, which is adjacent to the rows from the same few seconds. Memory holds only a fingerprint and the
-//! time of use.
+//! Web applications generate a random name for each request. As a regular name ([`super::idempotency_keys`]), each
+//! would take two rows and several hundred bytes of memory, and 1,000 requests per second would reach the name limit. A
+//! single-use name has one row, which is adjacent to the rows from the same few seconds. Memory holds only a
+//! fingerprint and the time of use.
 //!
 //! Fingerprints are unique, so a lookup reads at most one row. A name becomes a regular name if its fingerprint is
 //! taken or when it is used with a second number. Clients notice the difference only at the limit for regular names.
@@ -16,42 +16,42 @@ use raftq_types::{ids::ClusterMs, limits};
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
 use crate::{
-    rows::{Row, RowKey, Rows, load},
-    state::idempotency_keys::{USE_STEP_MS, rounded_use},
+    rows::{Row, RowKey, RowReader, load},
+    state::idempotency_keys::{USE_STEP_MS, round_use_time},
 };
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct SingleKeys {
+pub struct SingleUseKeys {
     /// The time bucket of the last use, by fingerprint.
     steps: BTreeMap<u32, u32>,
-    by_use: BTreeSet<Place>,
+    by_use: BTreeSet<KeyLocation>,
 }
 
 /// The storage location of a single-use name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Place {
+pub struct KeyLocation {
     /// The time of the last use, in units of [`USE_STEP_MS`].
     step: u32,
     fingerprint: u32,
 }
 
-impl Place {
+impl KeyLocation {
     /// Returns the location for a name that is used at `now`. Returns `None` only after more than a thousand years.
-    pub fn of(principal: &str, name: &str, now: ClusterMs) -> Option<Self> {
-        let step = u32::try_from(rounded_use(now).0 / USE_STEP_MS).ok()?;
+    pub fn new(principal: &str, name: &str, now: ClusterMs) -> Option<Self> {
+        let step = u32::try_from(round_use_time(now).0 / USE_STEP_MS).ok()?;
         Some(Self { step, fingerprint: fingerprint(principal, name) })
     }
 
-    pub fn row(self) -> RowKey {
+    pub fn row_key(self) -> RowKey {
         RowKey::SingleKey(self.step, self.fingerprint)
     }
 
-    pub fn used(self) -> ClusterMs {
+    pub fn last_used(self) -> ClusterMs {
         ClusterMs(u64::from(self.step) * USE_STEP_MS)
     }
 
-    fn dropped_at(self) -> ClusterMs {
-        self.used().after(limits::KEY_UNUSED_MS)
+    fn expires_at(self) -> ClusterMs {
+        self.last_used().after(limits::KEY_UNUSED_MS)
     }
 }
 
@@ -60,80 +60,80 @@ pub fn fingerprint(principal: &str, name: &str) -> u32 {
     xxh3_64_with_seed(name.as_bytes(), xxh3_64(principal.as_bytes())) as u32
 }
 
-impl SingleKeys {
-    pub fn load(rows: &dyn Rows) -> Self {
+impl SingleUseKeys {
+    pub fn load(rows: &dyn RowReader) -> Self {
         let mut places = Vec::new();
         load!(
             rows,
             RowKey::SingleKey(0, 0),
-            RowKey::SingleKey(step, fingerprint), Row::SingleKey(_) => places.push(Place { step, fingerprint }),
+            RowKey::SingleKey(step, fingerprint), Row::SingleKey(_) => places.push(KeyLocation { step, fingerprint }),
         );
         let steps = places.iter().map(|place| (place.fingerprint, place.step)).collect();
         Self { steps, by_use: places.into_iter().collect() }
     }
 
     /// Returns the location of this name, or of another name with the same fingerprint.
-    pub fn find(&self, principal: &str, name: &str) -> Option<Place> {
+    pub fn find(&self, principal: &str, name: &str) -> Option<KeyLocation> {
         let fingerprint = fingerprint(principal, name);
-        self.steps.get(&fingerprint).map(|&step| Place { step, fingerprint })
+        self.steps.get(&fingerprint).map(|&step| KeyLocation { step, fingerprint })
     }
 
-    pub fn has_room(&self) -> bool {
-        self.names() < limits::KEY_SINGLES_MAX
+    pub fn has_capacity(&self) -> bool {
+        self.name_count() < limits::KEY_SINGLES_MAX
     }
 
-    pub fn insert(&mut self, place: Place) {
+    pub fn insert(&mut self, place: KeyLocation) {
         self.steps.insert(place.fingerprint, place.step);
         self.by_use.insert(place);
     }
 
-    pub fn remove(&mut self, place: Place) {
+    pub fn remove(&mut self, place: KeyLocation) {
         self.steps.remove(&place.fingerprint);
         self.by_use.remove(&place);
     }
 
-    pub fn names(&self) -> usize {
+    pub fn name_count(&self) -> usize {
         self.steps.len()
     }
 
     /// Returns when the least recently used name expires.
     pub fn next_deadline(&self) -> Option<ClusterMs> {
-        self.by_use.first().map(|place| place.dropped_at())
+        self.by_use.first().map(|place| place.expires_at())
     }
 
     /// Returns the next expired name.
-    pub fn expired(&self, now: ClusterMs) -> Option<Place> {
-        self.by_use.first().copied().filter(|place| place.dropped_at() <= now)
+    pub fn next_expired(&self, now: ClusterMs) -> Option<KeyLocation> {
+        self.by_use.first().copied().filter(|place| place.expires_at() <= now)
     }
 }
 
 #[cfg(test)]
 mod tests {
     use raftq_types::{
-        applied::Answer,
-        command::{Command, Key, Request},
+        applied::CommandResponse,
+        command::{Command, CommandRequest, IdempotencyKey},
         feature_level::FeatureLevel,
         job::{OpSpec, Payload, Spec},
     };
 
     use super::*;
-    use crate::testing::Bench;
+    use crate::testing::TestReplica;
 
     /// Submits a job with this key. The response contains the job's ID.
-    fn ask(bench: &mut Bench, name: &str, number: u64) -> Answer {
-        let key = Key { name: name.into(), number, digest: 0 };
+    fn ask(bench: &mut TestReplica, name: &str, number: u64) -> CommandResponse {
+        let key = IdempotencyKey { name: name.into(), number, digest: 0 };
         let spec = Spec::of_ops(vec![OpSpec::new("x", Payload::Text("".into()))]);
         bench.apply("p", Some(key), Command::Submit { jobs: vec![Ok(spec.into())], atomic: false }).answers.remove(0)
     }
 
-    fn tick_after(bench: &mut Bench, ms: u64) {
+    fn tick_after(bench: &mut TestReplica, ms: u64) {
         bench.advance(ms);
         bench.apply("p", None, Command::Tick { hold_wall: false });
     }
 
     /// Returns the number of single-use names and the total number of names.
-    fn names(bench: &Bench) -> (usize, usize) {
-        (bench.state.single_keys.names(), bench.state.key_names())
+    fn names(bench: &TestReplica) -> (usize, usize) {
+        (bench.state.single_keys.name_count(), bench.state.idempotency_name_count())
     }
 
     #[test]
@@ -143,7 +143,7 @@ mod tests {
 
     #[test]
     fn repeat_gets_the_first_answer_and_keeps_the_name() {
-        let mut bench = Bench::default();
+        let mut bench = TestReplica::default();
         let first = ask(&mut bench, "a", 0);
         for _ in 0..3 {
             tick_after(&mut bench, limits::KEY_UNUSED_MS - 1);
@@ -156,7 +156,7 @@ mod tests {
 
     #[test]
     fn second_number_makes_an_ordinary_name_that_knows_the_first() {
-        let mut bench = Bench::default();
+        let mut bench = TestReplica::default();
         let first = ask(&mut bench, "a", 0);
         tick_after(&mut bench, limits::KEY_UNUSED_MS - 1);
         assert_ne!(ask(&mut bench, "a", 1), first);
@@ -171,7 +171,7 @@ mod tests {
         let (one, other) = twins
             .find_map(|name| seen.insert(fingerprint("p", &name), name.clone()).map(|twin| (twin, name)))
             .expect("there are fewer fingerprints than names");
-        let mut bench = Bench::default();
+        let mut bench = TestReplica::default();
         let answers = [&one, &other].map(|name| ask(&mut bench, name, 0));
         assert_ne!(answers[0], answers[1]);
         ask(&mut bench, &other, 1);
@@ -181,7 +181,7 @@ mod tests {
 
     #[test]
     fn name_from_before_the_level_is_still_found() {
-        let mut bench = Bench::default();
+        let mut bench = TestReplica::default();
         bench.state.set_level(FeatureLevel(8));
         let first = ask(&mut bench, "a", 0);
         bench.state.set_level(FeatureLevel(9));
@@ -190,10 +190,10 @@ mod tests {
 
     #[test]
     fn one_tick_drops_a_chunk_and_the_next_one_is_due() {
-        let mut bench = Bench::default();
+        let mut bench = TestReplica::default();
         let asked = |number: usize| {
-            let key = Some(Key { name: number.to_string().into(), number: 0, digest: 0 });
-            Request { principal: "p".into(), key, command: Command::Drain { drained: false, reason: None } }
+            let key = Some(IdempotencyKey { name: number.to_string().into(), number: 0, digest: 0 });
+            CommandRequest { principal: "p".into(), key, command: Command::Drain { drained: false, reason: None } }
         };
         bench.apply_all((0..=limits::KEY_SINGLES_CHUNK).map(asked).collect());
         tick_after(&mut bench, limits::KEY_UNUSED_MS);

@@ -11,22 +11,22 @@ use std::{
 
 use raftq_types::{job::Status, limits, totals::Ends};
 
-use crate::rows::{Changes, Row, RowKey, Rows, load};
+use crate::rows::{Row, RowChanges, RowKey, RowReader, load};
 
 /// The name for all queues beyond the limit and for forgotten ones, so that the totals add up and stay bounded. No
 /// queue has this name.
 const OTHERS: &str = "";
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Totals {
+pub struct TotalsByQueue {
     of: BTreeMap<Arc<str>, Ends>,
     /// Queues whose counts have changed since their row was written.
     touched: BTreeSet<Arc<str>>,
 }
 
-impl Totals {
-    pub fn load(rows: &dyn Rows) -> Self {
-        let mut totals = Totals::default();
+impl TotalsByQueue {
+    pub fn load(rows: &dyn RowReader) -> Self {
+        let mut totals = TotalsByQueue::default();
         load!(
             rows,
             RowKey::QueueEnds("".into()),
@@ -53,7 +53,7 @@ impl Totals {
     }
 
     /// Reclassifies the queue's last counted cancellation as an error, because that job had already failed.
-    pub fn had_failed(&mut self, queue: &Arc<str>) {
+    pub fn reclassify_as_failed(&mut self, queue: &Arc<str>) {
         let name = if self.of.contains_key(queue) { &**queue } else { OTHERS };
         self.of.get_mut(name).expect("its end was counted").had_failed();
     }
@@ -67,7 +67,7 @@ impl Totals {
         true
     }
 
-    pub fn store(&mut self, changes: &mut Changes) {
+    pub fn store(&mut self, changes: &mut RowChanges) {
         for queue in std::mem::take(&mut self.touched) {
             match self.of.get(&queue) {
                 Some(ends) => changes.put(RowKey::QueueEnds(queue), Row::Ends(*ends)),
@@ -90,17 +90,17 @@ impl Totals {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::testing::Memory;
+    use crate::testing::MemoryRows;
 
-    fn changes_of(totals: &mut Totals) -> Changes {
-        let mut changes = Changes::default();
+    fn changes_of(totals: &mut TotalsByQueue) -> RowChanges {
+        let mut changes = RowChanges::default();
         totals.store(&mut changes);
         changes
     }
 
     #[test]
     fn queues_beyond_the_limit_are_counted_together() {
-        let mut totals = Totals::default();
+        let mut totals = TotalsByQueue::default();
         for number in 0..limits::QUEUES_MAX + 2 {
             totals.count(&number.to_string().into(), Status::Success);
         }
@@ -112,11 +112,11 @@ mod tests {
 
     #[test]
     fn canceled_job_that_had_failed_counts_as_failed() {
-        let mut totals = Totals::default();
+        let mut totals = TotalsByQueue::default();
         let names: Vec<Arc<str>> = (0..=limits::QUEUES_MAX).map(|number| number.to_string().into()).collect();
         names.iter().for_each(|name| totals.count(name, Status::Canceled));
         for name in [&names[0], &names[limits::QUEUES_MAX]] {
-            totals.had_failed(name);
+            totals.reclassify_as_failed(name);
         }
         let failed = Ends { error: 1, ..Ends::default() };
         assert_eq!((totals.of["0"], totals.others(), totals.of["1"].canceled), (failed, Some(failed), 1));
@@ -124,11 +124,11 @@ mod tests {
 
     #[test]
     fn forgotten_queue_makes_room_and_stays_in_the_sum() {
-        let mut totals = Totals::default();
+        let mut totals = TotalsByQueue::default();
         for number in 0..=limits::QUEUES_MAX {
             totals.count(&number.to_string().into(), Status::Success);
         }
-        let mut rows = Memory::default();
+        let mut rows = MemoryRows::default();
         rows.store(changes_of(&mut totals));
         assert!(totals.forget(&"7".into()) && !totals.forget(&"7".into()));
         totals.count(&"new".into(), Status::Error);
@@ -137,6 +137,6 @@ mod tests {
         assert_eq!(totals.others(), Some(Ends { success: 2, error: 1, canceled: 0 }), "full again");
 
         rows.store(changes_of(&mut totals));
-        assert_eq!(Totals::load(&rows).of, totals.of);
+        assert_eq!(TotalsByQueue::load(&rows).of, totals.of);
     }
 }

@@ -1,7 +1,7 @@
 //! Records attempts, enforces a job's size limit, and handles failed attempts (docs/jobs.md, Failures and retries).
 
 use raftq_types::{
-    command::Report,
+    command::FinishReport,
     feature_level::FeatureLevel,
     ids::{ClusterMs, JobId, WallMs},
     job::{Attempt, Hold, Job, LogLine, OnFailure, PRECEDING_OP, Reason},
@@ -11,7 +11,7 @@ use raftq_types::{
 
 use crate::{
     rows::{Row, RowKey},
-    step::writer::Writer,
+    step::writer::JobRowWriter,
 };
 
 /// Replaces an output that would exceed the job's size limit. The placeholder does not count toward that limit.
@@ -20,7 +20,7 @@ const OMITTED: &str = "... omitted: the job has kept all that it may ...";
 /// Records the current op's attempt. Must be called while the op still has its lease.
 ///
 /// If the op never ran, the attempt has number 0 and is stored only for its failure reason.
-pub fn record(job: &mut Job, writer: &mut Writer, reason: Option<&str>, report: &Report) {
+pub fn record(job: &mut Job, writer: &mut JobRowWriter, reason: Option<&str>, report: &FinishReport) {
     let op = job.current();
     let lease = job.ops[op].status.lease().expect("an attempt is recorded before its lease ends").clone();
     let runs = job.ops[op].runs();
@@ -48,7 +48,7 @@ pub fn record(job: &mut Job, writer: &mut Writer, reason: Option<&str>, report: 
 }
 
 /// Records why an op that was never leased failed. The record is stored as an attempt.
-pub fn record_unrun(job: &mut Job, writer: &mut Writer, op: usize, reason: &str, error: Option<&str>) {
+pub fn record_without_lease(job: &mut Job, writer: &mut JobRowWriter, op: usize, reason: &str, error: Option<&str>) {
     let attempt = Attempt {
         ended_at: Some(writer.clocks.wall),
         fail_reason: Some(reason.into()),
@@ -58,23 +58,23 @@ pub fn record_unrun(job: &mut Job, writer: &mut Writer, op: usize, reason: &str,
     put(job, writer, op, attempt);
 }
 
-fn put(job: &mut Job, writer: &mut Writer, op: usize, mut attempt: Attempt) {
+fn put(job: &mut Job, writer: &mut JobRowWriter, op: usize, mut attempt: Attempt) {
     let recorded = job.ops[op].runs().recorded;
     let key = RowKey::Attempt(job.id, op as u32, recorded % limits::ATTEMPTS_KEPT);
     if recorded >= limits::ATTEMPTS_KEPT {
-        free(job, writer, &key);
+        evict_attempt(job, writer, &key);
     }
-    fit(job, &mut attempt);
+    fit_outputs(job, &mut attempt);
     drop_lines(job, writer);
     job.ops[op].runs_mut().recorded = recorded.wrapping_add(1);
-    writer.keep_attempt(key, Box::new(attempt));
+    writer.buffer_attempt(key, Box::new(attempt));
 }
 
 /// Adds an attempt's outputs to the job's size. Outputs that do not fit are replaced with [`OMITTED`].
-fn fit(job: &mut Job, attempt: &mut Attempt) {
+fn fit_outputs(job: &mut Job, attempt: &mut Attempt) {
     let bytes = output_bytes(attempt);
-    if has_room(job, bytes) {
-        return count_output(job, bytes);
+    if fits_size_limit(job, bytes) {
+        return add_output_bytes(job, bytes);
     }
     for output in [&mut attempt.stdout, &mut attempt.stderr] {
         *output = output.as_ref().map(|_| OMITTED.into());
@@ -83,7 +83,7 @@ fn fit(job: &mut Job, attempt: &mut Attempt) {
 
 /// Subtracts the attempt that is about to be overwritten from the job's size, and deletes the record of its lease
 /// holder.
-fn free(job: &mut Job, writer: &mut Writer, key: &RowKey) {
+fn evict_attempt(job: &mut Job, writer: &mut JobRowWriter, key: &RowKey) {
     if let Some(Row::Attempt(old)) = writer.read(key) {
         if writer.level >= FeatureLevel(8) {
             writer.changes.delete(RowKey::WasHeldBy(job.id, old.lease.0));
@@ -100,7 +100,7 @@ fn output_bytes(attempt: &Attempt) -> u64 {
 
 /// Returns whether this many bytes of results and outputs fit the job's size limit. Log lines are ignored, because they
 /// are dropped as needed.
-pub fn has_room(job: &Job, bytes: u64) -> bool {
+pub fn fits_size_limit(job: &Job, bytes: u64) -> bool {
     u64::from(job.spec_bytes) + u64::from(job.extras().output_bytes) + bytes <= limits::JOB_TOTAL_BYTES_MAX
 }
 
@@ -110,27 +110,27 @@ pub fn too_large() -> Refusal {
 }
 
 /// Returns whether a replacement spec of this size fits the job's size limit.
-pub fn has_room_for_spec(job: &Job, bytes: usize) -> bool {
+pub fn spec_fits_size_limit(job: &Job, bytes: usize) -> bool {
     bytes as u64 + u64::from(job.extras().output_bytes) <= limits::JOB_TOTAL_BYTES_MAX
 }
 
 /// Sets the size of the job's spec, and drops log lines if the job becomes too large. The caller must have checked that
 /// the spec fits.
-pub fn count_spec(job: &mut Job, writer: &mut Writer, bytes: usize) {
+pub fn set_spec_bytes(job: &mut Job, writer: &mut JobRowWriter, bytes: usize) {
     job.spec_bytes = u32::try_from(bytes).expect("the size of a spec was checked");
     drop_lines(job, writer);
 }
 
 /// Adds results and outputs to the job's size. The caller must have checked that they fit. Recording the attempt drops
 /// log lines if the job becomes too large.
-pub fn count_output(job: &mut Job, bytes: u64) {
+pub fn add_output_bytes(job: &mut Job, bytes: u64) {
     if bytes > 0 {
         job.extras_mut().output_bytes += u32::try_from(bytes).expect("the job had room for it");
     }
 }
 
 /// Appends lines of this op to the job's log.
-pub fn append_log(job: &mut Job, writer: &mut Writer, op: usize, lines: &[(Box<str>, Box<str>)]) {
+pub fn append_log(job: &mut Job, writer: &mut JobRowWriter, op: usize, lines: &[(Box<str>, Box<str>)]) {
     for (kind, text) in lines {
         let line = LogLine { op: op as u32, at: writer.clocks.wall, kind: kind.clone(), text: text.clone() };
         let (id, more) = (job.id, job.extras_mut());
@@ -148,7 +148,7 @@ fn line_bytes(line: &LogLine) -> u32 {
 }
 
 /// Drops the oldest log lines until the job is within its size limit.
-fn drop_lines(job: &mut Job, writer: &mut Writer) {
+fn drop_lines(job: &mut Job, writer: &mut JobRowWriter) {
     let others = u64::from(job.spec_bytes) + u64::from(job.extras().output_bytes);
     while others + u64::from(job.extras().log_bytes) > limits::JOB_TOTAL_BYTES_MAX {
         let (id, more) = (job.id, job.extras_mut());
@@ -164,7 +164,7 @@ fn drop_lines(job: &mut Job, writer: &mut Writer) {
 }
 
 /// Appends a reason. Only the latest [`limits::REASONS_KEPT`] reasons are retained.
-pub fn append_reason(job: &mut Job, writer: &mut Writer, source: &str, text: &str) {
+pub fn append_reason(job: &mut Job, writer: &mut JobRowWriter, source: &str, text: &str) {
     let (id, more) = (job.id, job.extras_mut());
     let reason = Reason { source: source.into(), text: text.into(), at: writer.clocks.wall };
     writer.changes.put(RowKey::Reason(id, more.reasons % limits::REASONS_KEPT), Row::Reason(reason));
@@ -172,18 +172,18 @@ pub fn append_reason(job: &mut Job, writer: &mut Writer, source: &str, text: &st
 }
 
 /// Buries or fails a job whose op will not be retried, according to the job's policy.
-pub fn give_up(job: &mut Job, writer: &mut Writer) {
+pub fn give_up(job: &mut Job, writer: &mut JobRowWriter) {
     writer.give_up();
-    match job.policy.on_failure.then() {
+    match job.policy.on_failure.action() {
         OnFailure::Bury => job.hold = Hold::Buried,
         OnFailure::Error => fail(job, writer),
     }
 }
 
 /// Fails the current op and all later ops.
-pub fn fail(job: &mut Job, writer: &mut Writer) {
+pub fn fail(job: &mut Job, writer: &mut JobRowWriter) {
     for op in job.current() + 1..job.ops.len() {
-        record_unrun(job, writer, op, PRECEDING_OP, None);
+        record_without_lease(job, writer, op, PRECEDING_OP, None);
     }
     job.fail_rest(writer.clocks.wall);
 }
@@ -193,7 +193,7 @@ const LONG_RUN_MS: u64 = 86_400_000;
 
 /// Counts a lost attempt of the current op, whose lease has already been removed. Requeues the job or applies its
 /// failure policy (docs/jobs.md, Lost workers).
-pub fn lose(job: &mut Job, writer: &mut Writer) {
+pub fn record_loss(job: &mut Job, writer: &mut JobRowWriter) {
     let limit = job.policy.lost_limit;
     let runs = job.current_op_mut().runs_mut();
     let ran_ms = runs.exec_at.time().map_or(0, |since| writer.clocks.wall.0.saturating_sub(since.0));
@@ -215,7 +215,7 @@ pub fn delay(job: &mut Job, now: ClusterMs, delay_ms: u64) {
 /// Returns the delay after `failures` consecutive failures, counting from 1. The delay starts at `backoff_base_ms` and
 /// doubles up to `backoff_cap_ms`, plus jitter of up to one base. The jitter is derived from the job and the attempt,
 /// so every replica computes the same delay.
-pub fn back_off(job: &Job, failures: u32) -> u64 {
+pub fn backoff_ms(job: &Job, failures: u32) -> u64 {
     let (base, cap) = (job.policy.backoff_base_ms, job.policy.backoff_cap_ms);
     let doubled = base.saturating_mul(1u64.checked_shl(failures.saturating_sub(1)).unwrap_or(u64::MAX));
     let attempt = job.current_op().runs().recorded;
@@ -232,7 +232,7 @@ fn mix(id: JobId, attempt: u32) -> u64 {
 }
 
 /// Returns the attempt's duration as the holder measured it, or else the wall-clock time since the start.
-pub fn ran_ms(job: &Job, report: &Report, wall: WallMs) -> u64 {
+pub fn duration_ms(job: &Job, report: &FinishReport, wall: WallMs) -> u64 {
     let since = |at: WallMs| wall.0.saturating_sub(at.0);
     report.wall_ms.unwrap_or_else(|| job.current_op().runs().exec_at.time().map_or(0, since))
 }

@@ -1,7 +1,8 @@
 //! Authorizes requests that carry a token.
 //!
-//! [`carry_out`] checks the role and the queues that the request specifies. Jobs that are specified by ID are checked
-//! when the command looks them up with [`Step::find`]. A job outside the token's scope is reported as not found.
+//! [`run_authorized`] checks the role and the queues that the request specifies. Jobs that are specified by ID are
+//! checked when the command looks them up with [`ApplyContext::find_authorized`]. A job outside the token's scope is
+//! reported as not found.
 //!
 //! In observe mode, the same checks run but only record what they would have denied.
 
@@ -9,11 +10,11 @@ use std::sync::Arc;
 
 use raftq_types::{
     access::{
-        AuthMode, Role, TokenId, Validity,
+        AuthMode, Role, TokenId, TokenValidity,
         denial::{ALL_QUEUES, Denial},
-        permissions::{Act, check_act, check_reach, check_role},
+        permissions::{AccessAction, check_action, check_queue_scope, check_role},
     },
-    applied::Answer,
+    applied::CommandResponse,
     command::Command,
     feature_level::FeatureLevel,
     ids::{JobId, LeaseId},
@@ -22,82 +23,82 @@ use raftq_types::{
 };
 
 use crate::{
-    rows::{Row, RowKey, Worker},
+    rows::{Row, RowKey, WorkerRecord},
     state::State,
-    step::{Step, observe, permissions::Rights},
+    step::{ApplyContext, observe, permissions::RequestPermissions},
 };
 
 /// Runs a command with the permissions of the request's token.
-pub fn carry_out(
-    step: &mut Step,
+pub fn run_authorized(
+    step: &mut ApplyContext,
     id: &TokenId,
     command: &Command,
-    act: impl FnOnce(&mut Step, &Command) -> Answer,
-) -> Answer {
+    act: impl FnOnce(&mut ApplyContext, &Command) -> CommandResponse,
+) -> CommandResponse {
     let is_observed = match step.state.access.mode {
         AuthMode::Off => return act(step, command),
         AuthMode::Observe => true,
         AuthMode::Require | AuthMode::RequireApart | AuthMode::RequireSameUser => false,
     };
-    match rights_of(step, id, command) {
+    match token_permissions(step, id, command) {
         Ok(rights) => {
-            step.rights = Some(if is_observed { rights.observed() } else { rights });
+            step.rights = Some(if is_observed { rights.observe_only() } else { rights });
             let answer = act(step, command);
-            if let Some(reason) = step.rights.take().and_then(|rights| rights.noted()) {
-                observe::tell(step, id, command, reason);
+            if let Some(reason) = step.rights.take().and_then(|rights| rights.observed_denial()) {
+                observe::report_denial(step, id, command, reason);
             }
             answer
         }
         Err(denial) if is_observed => {
-            observe::tell(step, id, command, denial.reason());
+            observe::report_denial(step, id, command, denial.reason());
             act(step, command)
         }
-        Err(denial) => Answer::Refused(Refusal::Denied(denial)),
+        Err(denial) => CommandResponse::Refused(Refusal::Denied(denial)),
     }
 }
 
-fn rights_of(step: &Step, id: &str, command: &Command) -> Result<Rights, Denial> {
+fn token_permissions(step: &ApplyContext, id: &str, command: &Command) -> Result<RequestPermissions, Denial> {
     let token = step.state.access.tokens.get(id).ok_or(Denial::Unknown)?;
     match token.state_at(step.wall()) {
-        Validity::Valid => {}
+        TokenValidity::Valid => {}
         // An expired token can still finish work that it started. Otherwise an overlooked expiration date could waste
         // hours of computation.
-        Validity::Expired if matches!(command, Command::Leases { claim: None, .. }) => {}
-        Validity::Expired => return Err(Denial::Expired { at: token.expires_at.unwrap_or_default() }),
-        Validity::Revoked => return Err(Denial::Revoked { at: token.revoked_at.unwrap_or_default() }),
+        TokenValidity::Expired if matches!(command, Command::Leases { claim: None, .. }) => {}
+        TokenValidity::Expired => return Err(Denial::Expired { at: token.expires_at.unwrap_or_default() }),
+        TokenValidity::Revoked => return Err(Denial::Revoked { at: token.revoked_at.unwrap_or_default() }),
     }
-    let (act, queues) = Act::of(command);
-    if judges_all_queues(step, command) {
-        check_act(token, act)?;
+    let (act, queues) = AccessAction::for_command(command);
+    if enforces_cluster_scope(step, command) {
+        check_action(token, act)?;
     } else {
         check_role(token, act)?;
     }
-    queues.iter().try_for_each(|queue| check_reach(token, queue))?;
-    let only_own = !token.roles.allow(act.needs().for_all_users);
-    Ok(Rights { token: Arc::clone(token), only_own, observed: None })
+    queues.iter().try_for_each(|queue| check_queue_scope(token, queue))?;
+    let only_own = !token.roles.allows(act.requirement().for_all_users);
+    Ok(RequestPermissions { token: Arc::clone(token), only_own, observed: None })
 }
 
 /// Returns whether cluster-wide commands require access to all queues. Before feature level 6, only archiving by age
 /// does. Observe mode always reports according to the newer rule.
-fn judges_all_queues(step: &Step, command: &Command) -> bool {
+fn enforces_cluster_scope(step: &ApplyContext, command: &Command) -> bool {
     step.state.level >= FeatureLevel(6)
         || step.state.access.mode == AuthMode::Observe
         || matches!(command, Command::Autoarchive(_))
 }
 
-impl Rights {
+impl RequestPermissions {
     /// Checks access to a job that the request specifies.
-    pub fn check_job(&self, step: &Step, job: &Job) -> Result<(), Refusal> {
-        self.judged(self.reach_job(step, job, self.only_own))
+    pub fn check_job(&self, step: &ApplyContext, job: &Job) -> Result<(), Refusal> {
+        self.enforce(self.check_job_scope(step, job, self.only_own))
     }
 
-    fn reach_job(&self, step: &Step, job: &Job, only_own: bool) -> Result<(), Refusal> {
+    fn check_job_scope(&self, step: &ApplyContext, job: &Job, only_own: bool) -> Result<(), Refusal> {
         let id = job.id;
         if !self.token.reaches(&job.shape.queue) {
             return Err(Refusal::NotFound { id });
         }
         match only_own && !self.is_own(step, id) {
-            true if step.state.level >= FeatureLevel(6) && !self.token.roles.allow(Role::Read) => {
+            true if step.state.level >= FeatureLevel(6) && !self.token.roles.allows(Role::Read) => {
                 Err(Refusal::NotFound { id })
             }
             true => Err(Refusal::Denied(Denial::OtherSubmitter { id })),
@@ -105,31 +106,31 @@ impl Rights {
         }
     }
 
-    fn is_own(&self, step: &Step, id: JobId) -> bool {
+    fn is_own(&self, step: &ApplyContext, id: JobId) -> bool {
         // A gateway submits jobs as the user that it acts for.
         let speaks = self.token.speaks_for_others && step.state.level >= FeatureLevel(5);
         let user = if speaks { &step.principal } else { &self.token.user };
         step.spec(id).is_some_and(|(spec, _)| spec.submitted_by.as_deref() == Some(&**user))
     }
 
-    /// See [`Step::check_new`].
-    fn check_new(&self, step: &Step, queue: &str, unique: Option<&str>) -> Result<(), Refusal> {
-        let denied = |denial: Denial| Refusal::Denied(denial.brief(step.state.level));
-        self.judged(check_reach(&self.token, queue).map_err(denied))?;
-        let holder = unique.and_then(|unique| step.state.indexes.unique(unique));
-        self.check_key_holder(holder.and_then(|id| step.live(id)))
+    /// See [`ApplyContext::authorize_new_job`].
+    fn check_new(&self, step: &ApplyContext, queue: &str, unique: Option<&str>) -> Result<(), Refusal> {
+        let denied = |denial: Denial| Refusal::Denied(denial.abbreviate(step.state.level));
+        self.enforce(check_queue_scope(&self.token, queue).map_err(denied))?;
+        let holder = unique.and_then(|unique| step.state.indexes.job_with_unique_key(unique));
+        self.check_key_holder(holder.and_then(|id| step.live_job(id)))
     }
 
     fn check_key_holder(&self, holder: Option<&Job>) -> Result<(), Refusal> {
-        self.judged(match holder.is_none_or(|job| self.token.reaches(&job.shape.queue)) {
+        self.enforce(match holder.is_none_or(|job| self.token.reaches(&job.shape.queue)) {
             true => Ok(()),
             false => Err(Refusal::unique_key_taken()),
         })
     }
 
-    /// See [`Step::check_schedule`].
-    fn check_schedule(&self, step: &Step, name: &Arc<str>) -> Result<(), Refusal> {
-        self.judged(match step.read(&RowKey::ScheduleSpec(name.clone())) {
+    /// See [`ApplyContext::check_schedule`].
+    fn check_schedule(&self, step: &ApplyContext, name: &Arc<str>) -> Result<(), Refusal> {
+        self.enforce(match step.read(&RowKey::ScheduleSpec(name.clone())) {
             Some(Row::Spec(spec)) if !self.token.reaches(&spec.queue) => {
                 Err(Refusal::NoSchedule { name: (&**name).into() })
             }
@@ -139,14 +140,14 @@ impl Rights {
 
     /// Returns whether to record which user owns a lease or a worker. Since feature level 6, observe mode also records
     /// owners, because it could not report ownership denials otherwise.
-    fn are_kept(&self, step: &Step) -> bool {
+    fn records_owners(&self, step: &ApplyContext) -> bool {
         self.observed.is_none() || step.state.level >= FeatureLevel(6)
     }
 }
 
-impl Step<'_> {
+impl ApplyContext<'_> {
     /// Checks that the token has access to a new job's queue, and to any live job with the same unique key.
-    pub fn check_new(&self, queue: &str, unique: Option<&str>) -> Result<(), Refusal> {
+    pub fn authorize_new_job(&self, queue: &str, unique: Option<&str>) -> Result<(), Refusal> {
         self.rights.as_ref().map_or(Ok(()), |rights| rights.check_new(self, queue, unique))
     }
 
@@ -163,72 +164,72 @@ impl Step<'_> {
 
     /// Returns whether the job exists and is visible to the request's token. Depending on a job requires visibility,
     /// because a dependent reveals the job's outcome.
-    pub fn sees(&self, id: JobId) -> bool {
-        let Ok(found) = self.find(id) else { return false };
+    pub fn is_visible(&self, id: JobId) -> bool {
+        let Ok(found) = self.find_authorized(id) else { return false };
         let Some(rights) = self.rights.as_ref().filter(|_| self.state.level >= FeatureLevel(6)) else { return true };
-        let only_own = !rights.token.roles.allow(Role::Read);
-        rights.judged(rights.reach_job(self, found.job(), only_own)).is_ok()
+        let only_own = !rights.token.roles.allows(Role::Read);
+        rights.enforce(rights.check_job_scope(self, found.job(), only_own)).is_ok()
     }
 
     /// Returns the ID to show in a response about another job. Since feature level 6, the ID is 0 if the job is not
     /// visible to the request's token.
-    pub fn shown(&self, id: JobId) -> JobId {
-        let judges = |rights: &&Rights| rights.observed.is_none() && self.state.level >= FeatureLevel(6);
+    pub fn visible_id(&self, id: JobId) -> JobId {
+        let judges = |rights: &&RequestPermissions| rights.observed.is_none() && self.state.level >= FeatureLevel(6);
         let Some(rights) = self.rights.as_ref().filter(judges) else { return id };
-        let only_own = !rights.token.roles.allow(Role::Read);
-        let sees = |job: &Job| rights.reach_job(self, job, only_own).is_ok();
-        let is_seen = self.live(id).is_some_and(sees) || self.ended(id).as_deref().is_some_and(sees);
+        let only_own = !rights.token.roles.allows(Role::Read);
+        let sees = |job: &Job| rights.check_job_scope(self, job, only_own).is_ok();
+        let is_seen = self.live_job(id).is_some_and(sees) || self.finished_job(id).as_deref().is_some_and(sees);
         if is_seen { id } else { JobId(0) }
     }
 
     /// Returns whether an error can disclose the ID of a conflicting job. Before feature level 7, errors always do.
-    pub fn may_name(&self, id: JobId) -> bool {
-        self.state.level < FeatureLevel(7) || self.shown(id) == id
+    pub fn can_disclose(&self, id: JobId) -> bool {
+        self.state.level < FeatureLevel(7) || self.visible_id(id) == id
     }
 
     /// Returns whether a queue is in the token's scope. Use this to filter rather than to reject.
-    pub fn reaches(&self, queue: &str) -> bool {
+    pub fn has_queue_access(&self, queue: &str) -> bool {
         self.rights.as_ref().is_none_or(|rights| rights.observed.is_some() || rights.token.reaches(queue))
     }
 
     /// Returns whether the request can change a job that it affects only indirectly.
-    pub fn may_change(&self, id: JobId) -> bool {
+    pub fn can_change(&self, id: JobId) -> bool {
         let Some(rights) = self.rights.as_ref().filter(|rights| rights.observed.is_none()) else { return true };
-        rights.token.roles.allow(Role::Operate) || rights.is_own(self, id)
+        rights.token.roles.allows(Role::Operate) || rights.is_own(self, id)
     }
 
     /// Checks permission for an indirect change that is about to be made. Observe mode records the denial.
     pub fn check_change(&self, id: JobId) -> Result<(), Refusal> {
         let Some(rights) = &self.rights else { return Ok(()) };
-        let may = rights.token.roles.allow(Role::Operate) || rights.is_own(self, id);
-        rights.judged(if may { Ok(()) } else { Err(Refusal::Denied(Denial::OtherSubmitter { id })) })
+        let may = rights.token.roles.allows(Role::Operate) || rights.is_own(self, id);
+        rights.enforce(if may { Ok(()) } else { Err(Refusal::Denied(Denial::OtherSubmitter { id })) })
     }
 
     /// Checks whether the request can change what a job of `user` runs. That job can submit children to all of the
     /// user's queues, so the token must have access to those queues. Applies since feature level 8.
     pub fn check_author(&self, user: Option<&str>) -> Result<(), Refusal> {
         let Some(rights) = self.rights.as_ref().filter(|_| self.state.level >= FeatureLevel(8)) else { return Ok(()) };
-        rights.judged(match self.reaches_as_far_as(user) {
+        rights.enforce(match self.covers_scope_of(user) {
             true => Ok(()),
-            false => check_reach(&rights.token, ALL_QUEUES).map_err(Refusal::Denied),
+            false => check_queue_scope(&rights.token, ALL_QUEUES).map_err(Refusal::Denied),
         })
     }
 
     /// Returns whether the request comes from `user`, or its token covers every queue that the user's jobs can submit
     /// to.
-    pub fn reaches_as_far_as(&self, user: Option<&str>) -> bool {
-        let Some(Rights { token, .. }) = &self.rights else { return true };
+    pub fn covers_scope_of(&self, user: Option<&str>) -> bool {
+        let Some(RequestPermissions { token, .. }) = &self.rights else { return true };
         if token.queues.is_empty() || user == Some(&*self.principal) {
             return true;
         }
-        let Some((_, his)) = user.and_then(|user| self.state.access.submitter(user)) else { return false };
+        let Some((_, his)) = user.and_then(|user| self.state.access.combined_token(user)) else { return false };
         !his.queues.is_empty() && his.queues.iter().all(|queue| queue.is_empty() || token.reaches(queue))
     }
 
     /// Checks that the specified lease is not held by another user or by the pool.
     pub fn check_holder(&self, job: &Job, lease: LeaseId) -> Result<(), Refusal> {
         let Some(rights) = &self.rights else { return Ok(()) };
-        rights.judged(match job.lease().is_some_and(|held| held.id == lease) && self.is_held_by_other(job) {
+        rights.enforce(match job.lease().is_some_and(|held| held.id == lease) && self.is_held_by_other(job) {
             true => Err(Refusal::Denied(Denial::OtherHolder)),
             false => Ok(()),
         })
@@ -241,7 +242,7 @@ impl Step<'_> {
     }
 
     /// Hides the current lease holder from another user in a stale lease error. Applies since feature level 5.
-    pub fn without_holder(&self, job: &Job, refusal: Refusal) -> Refusal {
+    pub fn redact_holder(&self, job: &Job, refusal: Refusal) -> Refusal {
         let tells = matches!(refusal, Refusal::StaleLease { .. }) && self.state.level >= FeatureLevel(5);
         let is_judged = self.rights.as_ref().is_some_and(|rights| rights.observed.is_none());
         if tells && is_judged && self.is_held_by_other(job) { Refusal::Denied(Denial::OtherHolder) } else { refusal }
@@ -249,27 +250,27 @@ impl Step<'_> {
 
     /// Returns the user of the request's token, who owns whatever the request registers.
     pub fn token_user(&self) -> Option<&Arc<str>> {
-        self.rights.as_ref().filter(|rights| rights.are_kept(self)).map(|rights| &rights.token.user)
+        self.rights.as_ref().filter(|rights| rights.records_owners(self)).map(|rights| &rights.token.user)
     }
 
     /// Returns whether the worker name is registered as a pool or by another user. A claim can use any name, so
     /// failures under that name must not be attributed to the registered worker. Applies since feature level 8.
-    pub fn is_worker_of_other(&self, worker: &str) -> bool {
+    pub fn is_foreign_worker(&self, worker: &str) -> bool {
         let Some(user) = self.token_user().filter(|_| self.state.level >= FeatureLevel(8)) else { return false };
         let workers = &self.state.workers;
-        let is_pool = workers.known().get(worker).is_some_and(Worker::is_pool);
+        let is_pool = workers.all().get(worker).is_some_and(WorkerRecord::is_pool);
         is_pool || workers.owner(worker).is_some_and(|owner| *owner != **user)
     }
 
     /// Checks whether the request's token can change something that `owner` owns.
     pub fn check_owner(&self, owner: &str, refusal: impl FnOnce() -> Refusal) -> Result<(), Refusal> {
         let Some(rights) = &self.rights else { return Ok(()) };
-        let may = *rights.token.user == *owner || rights.token.roles.allow(Role::Admin);
-        rights.judged(if may { Ok(()) } else { Err(refusal()) })
+        let may = *rights.token.user == *owner || rights.token.roles.allows(Role::Admin);
+        rights.enforce(if may { Ok(()) } else { Err(refusal()) })
     }
 
     /// Records the user whose token claimed the job.
-    pub fn note_holder(&mut self, job: JobId) {
+    pub fn record_holder(&mut self, job: JobId) {
         let Some(user) = self.token_user() else { return };
         let user: Box<str> = (&**user).into();
         self.state.changes.put(RowKey::HeldBy(job), Row::User(user.clone()));
@@ -280,7 +281,7 @@ impl Step<'_> {
 impl State {
     /// Clears the lease holder of a job. Since feature level 8, the user is retained if an attempt `ran` under the
     /// lease, because final output can still arrive and only that user is allowed to send it.
-    pub fn forget_holder(&mut self, job: JobId, ran: Option<LeaseId>) {
+    pub fn clear_holder(&mut self, job: JobId, ran: Option<LeaseId>) {
         let Some(user) = self.access.holders.remove(&job) else { return };
         self.changes.delete(RowKey::HeldBy(job));
         if let Some(lease) = ran.filter(|_| self.level >= FeatureLevel(8)) {

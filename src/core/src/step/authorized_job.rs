@@ -5,12 +5,12 @@ use raftq_types::{ids::JobId, job::Job, refusal::Refusal};
 /// The ID of a job that the request is authorized to change. [`crate::step::Step::change`] and similar methods
 /// require this type, so a command that forgets to look up the client's job does not compile.
 #[derive(Clone, Copy, Debug)]
-pub struct Named(JobId);
+pub struct AuthorizedJob(JobId);
 
-impl Named {
+impl AuthorizedJob {
     /// Authorizes a change that the queue makes without a client request, for example on a timeout or when a dependency
     /// finishes.
-    pub fn by_queue(id: JobId) -> Self {
+    pub fn system(id: JobId) -> Self {
         Self(id)
     }
 
@@ -20,35 +20,35 @@ impl Named {
 }
 
 /// A live or finished job.
-pub enum Found<'a> {
+pub enum FoundJob<'a> {
     Live(&'a Job),
     Ended(Box<Job>),
 }
 
-impl<'a> Found<'a> {
+impl<'a> FoundJob<'a> {
     pub fn job(&self) -> &Job {
         match self {
-            Found::Live(job) => job,
-            Found::Ended(job) => job,
+            FoundJob::Live(job) => job,
+            FoundJob::Ended(job) => job,
         }
     }
 
-    /// Returns the proof of authorization. The job must come from [`crate::step::Step::find`], which checks the
-    /// request's permissions.
-    pub fn named(&self) -> Named {
-        Named(self.job().id)
+    /// Returns the proof of authorization. The job must come from [`crate::step::Step::find_authorized`], which checks
+    /// the request's permissions.
+    pub fn authorized(&self) -> AuthorizedJob {
+        AuthorizedJob(self.job().id)
     }
 
     /// Returns the job, or an error if the job is finished.
-    pub fn live(self) -> Result<&'a Job, Refusal> {
+    pub fn require_live(self) -> Result<&'a Job, Refusal> {
         match self {
-            Found::Live(job) => Ok(job),
-            Found::Ended(job) => Err(Refusal::Finished { status: job.status() }),
+            FoundJob::Live(job) => Ok(job),
+            FoundJob::Ended(job) => Err(Refusal::Finished { status: job.status() }),
         }
     }
 
     /// Returns an error if the job is leased.
-    pub fn check_unheld(&self) -> Result<(), Refusal> {
+    pub fn check_not_leased(&self) -> Result<(), Refusal> {
         match self.job().lease() {
             Some(lease) => Err(Refusal::Claimed { owner: lease.holder.worker.clone() }),
             None => Ok(()),
@@ -56,8 +56,8 @@ impl<'a> Found<'a> {
     }
 
     /// Returns the job, or an error if the job is finished or leased.
-    pub fn waiting(self) -> Result<&'a Job, Refusal> {
-        self.check_unheld()?;
-        self.live()
+    pub fn require_waiting(self) -> Result<&'a Job, Refusal> {
+        self.check_not_leased()?;
+        self.require_live()
     }
 }

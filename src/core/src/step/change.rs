@@ -18,43 +18,43 @@ use raftq_types::{
     applied::Effect,
     feature_level::FeatureLevel,
     ids::JobId,
-    job::{Dep, Hold, Job, Status},
+    job::{Dependency, Hold, Job, Status},
 };
 
 use crate::{
-    rows::{Ended, Row, RowKey, submitted_only},
+    rows::{FinishedJob, Row, RowKey, submitted_only},
     state::State,
     step::{
-        Step,
-        authorized_job::Named,
+        ApplyContext,
+        authorized_job::AuthorizedJob,
         counts, notices,
-        resolve_dependencies::settle,
-        writer::{Recorded, Writer},
+        resolve_dependencies::apply_dependency_outcomes,
+        writer::{JobRowWriter, PendingAttempt},
     },
 };
 
-impl Step<'_> {
+impl ApplyContext<'_> {
     /// Changes a live job. If the change finishes the job, the job is removed from memory.
-    pub fn change<T>(&mut self, named: Named, edit: impl FnOnce(&mut Job, &mut Writer) -> T) -> T {
+    pub fn change<T>(&mut self, named: AuthorizedJob, edit: impl FnOnce(&mut Job, &mut JobRowWriter) -> T) -> T {
         let id = named.id();
-        let mut writer = Writer::new(&mut self.state.changes, self.rows, self.clocks, self.state.level);
+        let mut writer = JobRowWriter::new(&mut self.state.changes, self.rows, self.clocks, self.state.level);
         let job = self.state.live.get_mut(&id).expect("a verb changes a job that it found");
         self.state.indexes.remove(job);
         let (was, held, shape) = (job.status(), job.lease().is_some(), job.shape.clone());
         let had_room = matches!(job.hold, Hold::Next(_));
         let answer = edit(job, &mut writer);
-        self.state.pieces.changes(job);
-        settle(job, self.state.dependencies.of(id), &mut writer, self.state.level);
+        self.state.pieces.record_job_change(job);
+        apply_dependency_outcomes(job, self.state.dependencies.for_job(id), &mut writer, self.state.level);
         let (attempt, ran, given_up) = (writer.attempt, writer.ran, writer.given_up);
         (job.version, job.changed_at) = (self.index, self.clocks.wall);
         if !Arc::ptr_eq(&job.shape, &shape) {
             self.state.shared.shapes.release(&shape);
-            self.state.shared.shapes.share(&mut job.shape);
+            self.state.shared.shapes.intern(&mut job.shape);
         }
         if held && job.lease().is_none() {
             let waiting = job.shape.limits.iter().flat_map(|limit| self.state.indexes.waiting_for(limit));
             self.ready.extend(waiting.cloned());
-            self.state.forget_holder(id, ran);
+            self.state.clear_holder(id, ran);
         }
         let job = self.state.live.get_mut(&id).expect("the job was found above");
         let leaves_room = had_room && !matches!(job.hold, Hold::Next(_));
@@ -64,9 +64,9 @@ impl Step<'_> {
             self.retire(job, was, attempt);
         } else {
             self.state.indexes.insert(job);
-            note_ready(&mut self.ready, job, status);
+            mark_ready(&mut self.ready, job, status);
             self.state.changes.put_attempt(attempt);
-            self.state.live_rows.change(id);
+            self.state.live_rows.mark_changed(id);
             let queue = job.shape.queue.clone();
             self.announce(id, queue, was, status);
         }
@@ -79,48 +79,52 @@ impl Step<'_> {
 
     /// Like [`Self::change`], but for a claim. A job that was unchanged since its submission does not need a separate
     /// row.
-    pub fn grant<T>(&mut self, named: Named, edit: impl FnOnce(&mut Job, &mut Writer) -> T) -> T {
+    pub fn grant<T>(&mut self, named: AuthorizedJob, edit: impl FnOnce(&mut Job, &mut JobRowWriter) -> T) -> T {
         let was_fresh = self.state.live_rows.submitted.contains(named.id());
         let answer = self.change(named, edit);
         if was_fresh {
-            self.state.live_rows.grant(named.id());
+            self.state.live_rows.mark_granted(named.id());
         }
         answer
     }
 
     /// Changes a live job without updating its version or emitting an effect.
-    pub fn renew<T>(&mut self, named: Named, edit: impl FnOnce(&mut Job, &mut Writer) -> T) -> T {
+    pub fn change_silently<T>(
+        &mut self,
+        named: AuthorizedJob,
+        edit: impl FnOnce(&mut Job, &mut JobRowWriter) -> T,
+    ) -> T {
         let id = named.id();
         let State { level, live, indexes, changes, .. } = &mut *self.state;
         let job = live.get_mut(&id).expect("a verb changes a job that it found");
         indexes.remove(job);
-        let mut writer = Writer::new(changes, self.rows, self.clocks, *level);
+        let mut writer = JobRowWriter::new(changes, self.rows, self.clocks, *level);
         let answer = edit(job, &mut writer);
         let attempt = writer.attempt;
         changes.put_attempt(attempt);
         indexes.insert(job);
-        self.state.live_rows.change(id);
+        self.state.live_rows.mark_changed(id);
         answer
     }
 
     /// Changes fields of a live job that it shares with other jobs.
-    pub fn reshape(&mut self, named: Named, edit: impl FnOnce(&mut Job, &mut Writer)) {
+    pub fn reshape(&mut self, named: AuthorizedJob, edit: impl FnOnce(&mut Job, &mut JobRowWriter)) {
         let id = named.id();
         let mut job = self.state.live.remove(&id).expect("a verb changes a job that it found");
         self.state.indexes.remove(&job);
         self.state.shared.release(&job);
         let was = job.status();
-        let mut writer = Writer::new(&mut self.state.changes, self.rows, self.clocks, self.state.level);
+        let mut writer = JobRowWriter::new(&mut self.state.changes, self.rows, self.clocks, self.state.level);
         edit(&mut job, &mut writer);
         let attempt = writer.attempt;
         self.state.changes.put_attempt(attempt);
         (job.version, job.changed_at) = (self.index, self.clocks.wall);
-        self.state.live_rows.change(job.id);
-        self.enter(job, was);
+        self.state.live_rows.mark_changed(job.id);
+        self.insert_live(job, was);
     }
 
     /// Adds a new job. The job finishes immediately if a dependency has already failed.
-    pub fn admit(&mut self, job: Box<Job>, deps: Box<[Dep]>) {
+    pub fn admit(&mut self, job: Box<Job>, deps: Box<[Dependency]>) {
         self.effects.push(Effect::Posted { job: job.id, queue: job.shape.queue.clone() });
         // A job whose `run_at` has passed waits for a tick. That hold cannot be derived from the spec, so the job needs
         // a row.
@@ -128,26 +132,26 @@ impl Step<'_> {
         if deps.is_empty() && job.spec_bytes <= submitted_only::SPEC_BYTES_MAX && !awaits_tick {
             self.state.live_rows.submitted.add(job.id);
         } else {
-            self.state.live_rows.change(job.id);
+            self.state.live_rows.mark_changed(job.id);
         }
         if !deps.is_empty() {
             self.state.changes.put(RowKey::Dependencies(job.id), Row::Dependencies(deps.clone()));
             self.state.dependencies.add(job.id, deps);
             self.await_groups(job.id);
         }
-        self.enter(job, Status::Queued);
+        self.insert_live(job, Status::Queued);
     }
 
     /// Replaces a live job's dependencies and their recorded outcomes.
-    pub fn wait_anew(&mut self, id: JobId, deps: Box<[Dep]>) {
-        self.state.dependencies.forget(id);
+    pub fn replace_dependencies(&mut self, id: JobId, deps: Box<[Dependency]>) {
+        self.state.dependencies.remove(id);
         self.state.changes.put(RowKey::Dependencies(id), Row::Dependencies(deps.clone()));
         self.state.dependencies.add(id, deps);
         self.await_groups(id);
     }
 
     /// Makes a finished job live again.
-    pub fn revive(&mut self, mut job: Box<Job>, deps: Box<[Dep]>, edit: impl FnOnce(&mut Job)) {
+    pub fn revive(&mut self, mut job: Box<Job>, deps: Box<[Dependency]>, edit: impl FnOnce(&mut Job)) {
         let (state, was) = (&mut *self.state, job.status());
         let end = job.ended_at.time().expect("an ended job has the time of its end");
         let key = if job.archived {
@@ -156,7 +160,7 @@ impl Step<'_> {
             job.archived = false;
             RowKey::Archived(job.id)
         } else {
-            state.ended_index.remove_ended(&mut state.changes, self.rows, end, job.id);
+            state.ended_index.remove_finished(&mut state.changes, self.rows, end, job.id);
             RowKey::Ended(job.id)
         };
         if let Some(Row::Done(_, attempt)) = state.changes.read(self.rows, &key) {
@@ -178,11 +182,11 @@ impl Step<'_> {
         }
         edit(&mut job);
         (job.version, job.changed_at) = (self.index, self.clocks.wall);
-        self.state.live_rows.change(job.id);
+        self.state.live_rows.mark_changed(job.id);
         self.await_groups(job.id);
         let (spec, _) = self.spec(job.id).expect("a job that is kicked has a spec");
         self.join_groups(job.id, &spec.groups);
-        self.enter(job, was);
+        self.insert_live(job, was);
     }
 
     /// Adds a live job to groups that other jobs can depend on.
@@ -198,11 +202,11 @@ impl Step<'_> {
     }
 
     /// Inserts a new, revived or reshaped job into the live jobs.
-    fn enter(&mut self, mut job: Box<Job>, was: Status) {
+    fn insert_live(&mut self, mut job: Box<Job>, was: Status) {
         let (id, state) = (job.id, &mut *self.state);
-        state.shared.adopt(&mut job);
-        let mut writer = Writer::new(&mut state.changes, self.rows, self.clocks, state.level);
-        settle(&mut job, state.dependencies.of(id), &mut writer, state.level);
+        state.shared.intern_job(&mut job);
+        let mut writer = JobRowWriter::new(&mut state.changes, self.rows, self.clocks, state.level);
+        apply_dependency_outcomes(&mut job, state.dependencies.for_job(id), &mut writer, state.level);
         let attempt = writer.attempt;
         let status = job.status();
         if status.is_final() {
@@ -210,7 +214,7 @@ impl Step<'_> {
         }
         state.changes.put_attempt(attempt);
         state.indexes.insert(&job);
-        note_ready(&mut self.ready, &job, status);
+        mark_ready(&mut self.ready, &job, status);
         let queue = job.shape.queue.clone();
         state.live.insert(id, job);
         self.announce(id, queue, was, status);
@@ -220,21 +224,21 @@ impl Step<'_> {
     fn announce(&mut self, id: JobId, queue: Arc<str>, was: Status, status: Status) {
         self.effects.push(Effect::Changed { job: id, queue, was, status });
         if was == Status::Buried && was != status {
-            self.state.dependencies.runs_again(&mut self.state.changes, id);
+            self.state.dependencies.on_requeued(&mut self.state.changes, id);
         }
         match status {
-            Status::Queued => self.bury_impossible(id),
+            Status::Queued => self.bury_if_unschedulable(id),
             Status::Buried if was != status => {
-                counts::count(self, id, |counts| counts.buries += 1);
+                counts::update(self, id, |counts| counts.buries += 1);
                 let job = &self.state.live[&id];
                 let has_failed = job.hold == Hold::Buried && self.state.level >= FeatureLevel(7);
                 // A job that a user put on hold has not failed.
                 if job.hold != Hold::Aside {
                     let policy = job.policy.clone();
-                    notices::note_job(self, id, &policy, status);
+                    notices::record_job_failure(self, id, &policy, status);
                 }
                 if has_failed {
-                    self.state.dependencies.failed(&mut self.state.changes, id);
+                    self.state.dependencies.on_buried(&mut self.state.changes, id);
                 }
             }
             _ => {}
@@ -242,17 +246,17 @@ impl Step<'_> {
     }
 
     /// Moves a finished job from memory to its row, and schedules its dependents to be woken.
-    fn retire(&mut self, job: Box<Job>, was: Status, attempt: Option<Recorded>) {
+    fn retire(&mut self, job: Box<Job>, was: Status, attempt: Option<PendingAttempt>) {
         let (state, status) = (&mut *self.state, job.status());
         state.shared.release(&job);
-        state.live_rows.forget(&mut state.changes, job.id);
-        state.counters.count_end(status);
+        state.live_rows.remove(&mut state.changes, job.id);
+        state.counters.count_finished(status);
         state.totals.count(&job.shape.queue, status);
         let end = job.ended_at.time().expect("an ended job has the time of its end");
-        state.ended_index.add_ended(&mut state.changes, self.rows, end, job.id);
-        state.dependencies.forget(job.id);
+        state.ended_index.add_finished(&mut state.changes, self.rows, end, job.id);
+        state.dependencies.remove(job.id);
         state.dependencies.groups.leave(job.id);
-        state.dependencies.ended(&mut state.changes, job.id, status);
+        state.dependencies.on_finished(&mut state.changes, job.id, status);
         if let Some(unique) = &job.extras().unique {
             state.changes.put(RowKey::Unique(unique.clone(), job.id), Row::Mark);
             if status == Status::Success && state.level >= FeatureLevel(4) {
@@ -263,14 +267,14 @@ impl Step<'_> {
         let (only, others) = if job.has_one_attempt() { (attempt, None) } else { (None, attempt) };
         state.changes.put_attempt(others);
         let (id, policy) = (job.id, job.policy.clone());
-        let ended = Ended { job, attempt: only.map(|(_, attempt)| attempt) };
+        let ended = FinishedJob { job, attempt: only.map(|(_, attempt)| attempt) };
         state.changes.put(RowKey::Ended(id), ended.into());
-        notices::note_job(self, id, &policy, status);
+        notices::record_job_failure(self, id, &policy, status);
     }
 }
 
 /// Marks the job's queue as ready if the job can be claimed.
-fn note_ready(ready: &mut BTreeSet<Arc<str>>, job: &Job, status: Status) {
+fn mark_ready(ready: &mut BTreeSet<Arc<str>>, job: &Job, status: Status) {
     if status == Status::Queued && !ready.contains(&job.shape.queue) {
         ready.insert(job.shape.queue.clone());
     }

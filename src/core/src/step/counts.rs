@@ -7,10 +7,10 @@ use raftq_types::{feature_level::FeatureLevel, ids::JobId, job::JobCounts};
 
 use crate::{
     rows::{Row, RowKey},
-    step::Step,
+    step::ApplyContext,
 };
 
-pub fn count(step: &mut Step, id: JobId, add: impl FnOnce(&mut JobCounts)) {
+pub fn update(step: &mut ApplyContext, id: JobId, add: impl FnOnce(&mut JobCounts)) {
     if step.state.level < FeatureLevel(4) {
         return;
     }

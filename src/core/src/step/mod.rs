@@ -1,7 +1,7 @@
 //! The context for applying one log entry ([`Step`]), and the primitives through which commands change the state.
 //!
-//! Commands use [`Step::change`], [`Step::admit`], [`Step::revive`] and a few other methods. These methods maintain the
-//! indexes, rows, counters and effects, so that a command contains only its rule.
+//! Commands use [`ApplyContext::change`], [`ApplyContext::admit`], [`ApplyContext::revive`] and a few other methods.
+//! These methods maintain the indexes, rows, counters and effects, so that a command contains only its rule.
 
 pub mod attempt;
 pub mod authorize;
@@ -22,31 +22,31 @@ pub mod writer;
 use std::{collections::BTreeSet, sync::Arc};
 
 use raftq_types::{
-    applied::{Effect, JobBrief, Position},
-    command::{Clocks, Entry},
+    applied::{Effect, EntryPosition, JobBrief},
+    command::{EntryClocks, QueueEntry},
     ids::{ClusterMs, Index, JobId, LeaseId, WallMs},
-    job::{Job, LeaderTerm, Shape, Spec},
+    job::{Job, JobShape, LeaderTerm, Spec},
     limits,
     refusal::Refusal,
     template::{JobTemplate, SubmittedAt},
 };
 
 use crate::{
-    rows::{Ended, Row, RowKey, Rows},
+    rows::{FinishedJob, Row, RowKey, RowReader},
     state::{State, indexes::ShapeKey},
-    step::{authorized_job::Found, permissions::Rights},
+    step::{authorized_job::FoundJob, permissions::RequestPermissions},
 };
 
-pub struct Step<'a> {
+pub struct ApplyContext<'a> {
     pub state: &'a mut State,
-    pub rows: &'a dyn Rows,
+    pub rows: &'a dyn RowReader,
     pub index: Index,
-    pub clocks: Clocks,
+    pub clocks: EntryClocks,
     pub leader_term: LeaderTerm,
     /// The principal of the current request.
     pub principal: Arc<str>,
     /// The permissions of the current request's token. `None` means unrestricted.
-    pub rights: Option<Rights>,
+    pub rights: Option<RequestPermissions>,
     /// How many more dependents this entry can wake.
     pub wakes_left: usize,
     /// How many more times this entry can search for groups to evict ([`crate::commands::submit::cardinality`]).
@@ -58,14 +58,14 @@ pub struct Step<'a> {
     ready: BTreeSet<Arc<str>>,
 }
 
-impl<'a> Step<'a> {
-    pub fn begin(state: &'a mut State, rows: &'a dyn Rows, index: Index, entry: &Entry) -> Self {
+impl<'a> ApplyContext<'a> {
+    pub fn begin(state: &'a mut State, rows: &'a dyn RowReader, index: Index, entry: &QueueEntry) -> Self {
         let before = state.counters.position;
         assert!(index > before.index, "entry {index} comes after {}", before.index);
         // A new leader's cluster clock starts at the last timestamp in the log, so this `max` is only a safeguard.
         let cluster = entry.clocks.cluster.max(before.clocks.cluster);
-        let clocks = Clocks { cluster, wall: entry.clocks.wall };
-        state.counters.position = Position { index, clocks, leader_term: entry.leader_term };
+        let clocks = EntryClocks { cluster, wall: entry.clocks.wall };
+        state.counters.position = EntryPosition { index, clocks, leader_term: entry.leader_term };
         let mut step = Self {
             state,
             rows,
@@ -83,12 +83,12 @@ impl<'a> Step<'a> {
         if (before.leader_term.node, before.leader_term.incarnation)
             != (entry.leader_term.node, entry.leader_term.incarnation)
         {
-            step.end_grace_of_old_pool();
+            step.set_old_pool_deadlines();
         }
         step
     }
 
-    pub fn end(mut self) -> Vec<Effect> {
+    pub fn into_effects(mut self) -> Vec<Effect> {
         self.effects.extend(self.ready.into_iter().map(|queue| Effect::Ready { queue }));
         self.effects
     }
@@ -114,19 +114,19 @@ impl<'a> Step<'a> {
         self.state.changes.read(self.rows, key)
     }
 
-    pub fn live(&self, id: JobId) -> Option<&Job> {
+    pub fn live_job(&self, id: JobId) -> Option<&Job> {
         self.state.live.get(&id).map(|job| &**job)
     }
 
     /// Reads a finished job, which may be archived.
-    pub fn ended(&self, id: JobId) -> Option<Box<Job>> {
-        self.ended_whole(id).map(|ended| ended.job)
+    pub fn finished_job(&self, id: JobId) -> Option<Box<Job>> {
+        self.finished_row(id).map(|ended| ended.job)
     }
 
     /// Reads a finished job together with any attempt that is inlined in its row. Use this when rewriting the row.
-    pub fn ended_whole(&self, id: JobId) -> Option<Ended> {
+    pub fn finished_row(&self, id: JobId) -> Option<FinishedJob> {
         let row = self.read(&RowKey::Ended(id)).or_else(|| self.read(&RowKey::Archived(id)))?;
-        Some(row.into_ended().expect("the row of an ended job holds a job"))
+        Some(row.into_finished().expect("the row of an ended job holds a job"))
     }
 
     /// Reads a job's spec and submission time.
@@ -135,20 +135,20 @@ impl<'a> Step<'a> {
     }
 
     /// Looks up a job that the request specifies, and checks that the token has access to the job.
-    pub fn find(&self, id: JobId) -> Result<Found<'_>, Refusal> {
-        let found = self.look_up(id).ok_or(Refusal::NotFound { id })?;
+    pub fn find_authorized(&self, id: JobId) -> Result<FoundJob<'_>, Refusal> {
+        let found = self.find_unchecked(id).ok_or(Refusal::NotFound { id })?;
         self.rights.as_ref().map_or(Ok(()), |rights| rights.check_job(self, found.job()))?;
         Ok(found)
     }
 
     /// Looks up a job without checking the token's scope.
-    pub fn look_up(&self, id: JobId) -> Option<Found<'_>> {
-        self.live(id).map(Found::Live).or_else(|| self.ended(id).map(Found::Ended))
+    pub fn find_unchecked(&self, id: JobId) -> Option<FoundJob<'_>> {
+        self.live_job(id).map(FoundJob::Live).or_else(|| self.finished_job(id).map(FoundJob::Ended))
     }
 
     /// Builds a command's result for a job that is known to exist.
     pub fn brief(&self, id: JobId, changed: bool) -> JobBrief {
-        let found = self.look_up(id).expect("no verb that answers about a job removes it");
+        let found = self.find_unchecked(id).expect("no verb that answers about a job removes it");
         brief(found.job(), changed)
     }
 
@@ -184,7 +184,7 @@ impl<'a> Step<'a> {
         self.wake_shapes(|shape| shape.resource_group.is_some() || shape.ram_floor_mb > 0 || shape.time_floor_s > 0);
     }
 
-    fn wake_shapes(&mut self, is_meant: impl Fn(&Shape) -> bool) {
+    fn wake_shapes(&mut self, is_meant: impl Fn(&JobShape) -> bool) {
         let is_meant = |(_, shape, _): &ShapeKey| is_meant(shape);
         let ready = self.state.indexes.queues().filter(|(_, queue_index)| queue_index.ready().keys().any(is_meant));
         self.ready.extend(ready.map(|(queue, _)| queue.clone()));

@@ -6,35 +6,35 @@ use raftq_types::{
     feature_level::FeatureLevel,
     ids::{JobId, WallMs},
     job::{FailureRule, RunPolicy, Status},
-    notice::{Notice, NoticeId},
+    notice::{FailureNotice, NoticeId},
 };
 
 use crate::{
     rows::{Row, RowKey},
-    step::Step,
+    step::ApplyContext,
 };
 
 /// Stores a notice if the job's new status is a failure. A kicked job can fail again immediately.
-pub fn note_job(step: &mut Step, id: JobId, policy: &RunPolicy, status: Status) {
-    if matches!(status, Status::Buried | Status::Error) && is_wanted(step, &policy.on_failure) {
-        keep(step, Notice::Job(id));
+pub fn record_job_failure(step: &mut ApplyContext, id: JobId, policy: &RunPolicy, status: Status) {
+    if matches!(status, Status::Buried | Status::Error) && has_failure_command(step, &policy.on_failure) {
+        store(step, FailureNotice::Job(id));
     }
 }
 
 /// Stores a notice that a schedule did not submit a job for a slot.
-pub fn note_slot(step: &mut Step, schedule: &Arc<str>, at: WallMs, why: &str) {
+pub fn record_skipped_slot(step: &mut ApplyContext, schedule: &Arc<str>, at: WallMs, why: &str) {
     let Some(Row::Spec(spec)) = step.read(&RowKey::ScheduleSpec(schedule.clone())) else { return };
-    if is_wanted(step, &spec.policy.on_failure) {
-        keep(step, Notice::Slot { schedule: schedule.clone(), at, why: why.into() });
+    if has_failure_command(step, &spec.policy.on_failure) {
+        store(step, FailureNotice::Slot { schedule: schedule.clone(), at, why: why.into() });
     }
 }
 
-fn is_wanted(step: &Step, rule: &FailureRule) -> bool {
+fn has_failure_command(step: &ApplyContext, rule: &FailureRule) -> bool {
     let is_told = || rule.command().map_or(step.state.failure_command.is_some(), |command| !command.trim().is_empty());
     step.state.level >= FeatureLevel(3) && is_told()
 }
 
-fn keep(step: &mut Step, notice: Notice) {
+fn store(step: &mut ApplyContext, notice: FailureNotice) {
     let last = step.state.notices.last_key_value().map(|(id, _)| *id).filter(|id| id.index == step.index);
     let id = NoticeId { index: step.index, number: last.map_or(0, |id| id.number + 1) };
     step.state.changes.put(RowKey::Notice(id), Row::Notice(notice.clone()));

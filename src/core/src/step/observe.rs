@@ -2,17 +2,21 @@
 
 use raftq_types::{
     access::{TokenId, permissions},
-    applied::{Effect, Observed},
+    applied::{Effect, ObservedDenial},
     command::Command,
 };
 
-use crate::step::Step;
+use crate::step::ApplyContext;
 
-pub fn tell(step: &mut Step, token: &TokenId, command: &Command, reason: &'static str) {
-    step.emit(Effect::Observed(Box::new(Observed { token: token.clone(), verb: permissions::verb(command), reason })));
+pub fn report_denial(step: &mut ApplyContext, token: &TokenId, command: &Command, reason: &'static str) {
+    step.emit(Effect::Observed(Box::new(ObservedDenial {
+        token: token.clone(),
+        verb: permissions::command_name(command),
+        reason,
+    })));
 }
 
 /// Reports a denial for child jobs. The denial applies to the submitter's token, not to the worker's token.
-pub fn tell_of_jobs(step: &mut Step, token: TokenId, reason: &'static str) {
-    step.emit(Effect::Observed(Box::new(Observed { token, verb: "submit", reason })));
+pub fn report_child_denial(step: &mut ApplyContext, token: TokenId, reason: &'static str) {
+    step.emit(Effect::Observed(Box::new(ObservedDenial { token, verb: "submit", reason })));
 }

@@ -2,17 +2,17 @@
 
 use raftq_types::{ids::JobId, job::Job};
 
-use crate::step::{Step, authorized_job::Named};
+use crate::step::{ApplyContext, authorized_job::AuthorizedJob};
 
-impl Step<'_> {
+impl ApplyContext<'_> {
     /// Sets a deadline on the leases of the previous leader's pool. Runs on the first entry from a new leader
     /// (docs/jobs.md, Lost workers).
-    pub(super) fn end_grace_of_old_pool(&mut self) {
+    pub(super) fn set_old_pool_deadlines(&mut self) {
         let deadline = self.now().after(self.state.pool.timeout_ms);
         let ours = (self.leader_term.node, self.leader_term.incarnation);
-        let held: Vec<JobId> = self.state.indexes.pool().iter().copied().collect();
+        let held: Vec<JobId> = self.state.indexes.pool_jobs().iter().copied().collect();
         for id in held {
-            let lease = self.live(id).and_then(|job| job.lease()).expect("a job in the pool's index has a lease");
+            let lease = self.live_job(id).and_then(|job| job.lease()).expect("a job in the pool's index has a lease");
             let leader_term = lease.holder.leader_term.expect("only the pool's leases have no deadline");
             if (leader_term.node, leader_term.incarnation) == ours {
                 continue;
@@ -21,7 +21,7 @@ impl Step<'_> {
                 let lease = job.current_op_mut().status.lease_mut().expect("a job in the pool's index has a lease");
                 lease.deadline = Some(deadline);
             };
-            self.piece(|step| step.renew(Named::by_queue(id), |job, _| renew(job)));
+            self.run_unit(|step| step.change_silently(AuthorizedJob::system(id), |job, _| renew(job)));
         }
     }
 }

@@ -4,38 +4,38 @@
 //! units: a request, one of its jobs or lease calls, or a part of a tick. To skip a unit, the node reloads its state
 //! from the rows and applies the entry again without that unit (`src/raft/src/state/panic_recovery.rs`).
 //!
-//! A client receives an error for a skipped unit. Work that the queue initiates is a [`Chore`]. The next tick or claim
-//! would repeat that work, so the task is suspended for a while and all other work continues.
+//! A client receives an error for a skipped unit. Work that the queue initiates is a [`BackgroundTask`]. The next tick
+//! or claim would repeat that work, so the task is suspended for a while and all other work continues.
 
 use std::collections::BTreeSet;
 
 use raftq_types::{
     access::permissions,
     command::{
-        Command, Entry,
-        panic_record::{Chore, Faults, Pieces},
+        Command, QueueEntry,
+        panic_record::{ApplyUnits, BackgroundTask, PanicRecord},
     },
 };
 
 use crate::{
-    rows::{Changes, Row, RowKey},
+    rows::{Row, RowChanges, RowKey},
     state::State,
-    step::Step,
+    step::ApplyContext,
 };
 
 /// How long a background task is suspended after a panic. Each retry can cost every member a minute to reload its
 /// state.
-const HELD_MS: u64 = 3_600_000;
+const SUSPENSION_MS: u64 = 3_600_000;
 /// The maximum number of units that are skipped individually in one request. Beyond this limit the entire request is
 /// skipped, because the node reloads its state for each skipped unit.
-const LEFT_OUT_MAX: usize = 8;
+const SKIPPED_UNITS_MAX: usize = 8;
 
-fn store_faults(faults: &Faults, changes: &mut Changes) {
+fn store_faults(faults: &PanicRecord, changes: &mut RowChanges) {
     changes.put(RowKey::Faults, Row::Faults(Box::new(faults.clone())));
 }
 
 impl State {
-    pub fn faults(&self) -> &Faults {
+    pub fn faults(&self) -> &PanicRecord {
         &self.faults
     }
 
@@ -50,34 +50,34 @@ impl State {
     }
 
     /// Describes the part of the entry that was being applied when a panic occurred.
-    pub fn under_way(&self, entry: &Entry) -> String {
-        let Pieces { requests, job, .. } = &self.pieces;
+    pub fn describe_current_unit(&self, entry: &QueueEntry) -> String {
+        let ApplyUnits { requests, job, .. } = &self.pieces;
         let Some(request) = requests.checked_sub(1).and_then(|at| entry.requests.get(at)) else {
             return "the beginning of the entry".to_owned();
         };
         let verb = match &request.command {
             Command::Tick { .. } => "tick",
-            command => permissions::verb(command),
+            command => permissions::command_name(command),
         };
         let job = job.map(|id| format!(", at job {id}")).unwrap_or_default();
         format!("request {requests} of {}, by {:?} ({verb}{job})", entry.requests.len(), request.principal)
     }
 
     /// Adds the unit that caused the panic to the skipped units. Returns `false` if no new unit can be blamed.
-    pub fn blame(&self, left_out: &mut BTreeSet<u32>) -> bool {
+    pub fn skip_panicked_unit(&self, left_out: &mut BTreeSet<u32>) -> bool {
         let under_way = &self.pieces.under_way;
         let (Some(outermost), Some(innermost)) = (under_way.first(), under_way.last()) else { return false };
         let within = left_out.range(outermost..).count();
-        let blamed = if within < LEFT_OUT_MAX { *innermost } else { *outermost };
+        let blamed = if within < SKIPPED_UNITS_MAX { *innermost } else { *outermost };
         // Skipping this unit renumbers the units after it.
         left_out.retain(|piece| *piece < blamed);
         left_out.insert(blamed)
     }
 }
 
-impl Step<'_> {
+impl ApplyContext<'_> {
     /// Runs one unit of the entry. Returns `None` if the unit is skipped.
-    pub fn piece<T>(&mut self, run: impl FnOnce(&mut Self) -> T) -> Option<T> {
+    pub fn run_unit<T>(&mut self, run: impl FnOnce(&mut Self) -> T) -> Option<T> {
         let pieces = &mut self.state.pieces;
         let number = pieces.begun;
         pieces.begun += 1;
@@ -93,13 +93,13 @@ impl Step<'_> {
     }
 
     /// Runs a background task as a unit. A skipped task is suspended for a while.
-    pub fn chore<T>(&mut self, chore: Chore, run: impl FnOnce(&mut Self) -> T) -> Option<T> {
-        if self.state.faults.holds(&chore) {
+    pub fn run_background_task<T>(&mut self, chore: BackgroundTask, run: impl FnOnce(&mut Self) -> T) -> Option<T> {
+        if self.state.faults.is_suspended(&chore) {
             return None;
         }
-        let done = self.piece(run);
+        let done = self.run_unit(run);
         if done.is_none() {
-            let until = self.now().after(HELD_MS);
+            let until = self.now().after(SUSPENSION_MS);
             self.state.faults.held.push((chore, until));
             store_faults(&self.state.faults, &mut self.state.changes);
         }
@@ -109,7 +109,7 @@ impl Step<'_> {
 
 /// Resumes background tasks whose suspension has expired. Does nothing while the members run different versions,
 /// because the members that still panic would stop.
-pub fn release(step: &mut Step) {
+pub fn resume_expired_tasks(step: &mut ApplyContext) {
     let now = step.now();
     let faults = &mut step.state.faults;
     if faults.version.is_none() {
@@ -128,31 +128,32 @@ mod tests {
     use std::panic::{AssertUnwindSafe, catch_unwind};
 
     use raftq_types::{
-        applied::{Answer, Applied},
+        applied::{ApplyResult, CommandResponse},
         command::{
-            CancelHow, Claim, Key, LeaseAction, LeaseItem, Request, Wanted,
-            panic_record::{PANICS, refusal},
+            CancelHow, Claim, ClaimTarget, CommandRequest, IdempotencyKey, LeaseAction, LeaseItem,
+            panic_record::{PANIC_TEST_QUEUE, panic_rejection},
         },
         ids::JobId,
-        job::{Job, Json, OpSpec, Payload, Spec, Status, When},
+        job::{Job, Json, OpSpec, Payload, Spec, StartTime, Status},
     };
 
     use super::*;
-    use crate::testing::Bench;
+    use crate::testing::TestReplica;
 
-    /// Applies an entry like a node that panics on the jobs in [`PANICS`]. Also returns the number of restarts.
-    fn apply(bench: &mut Bench, requests: Vec<Request>) -> (Applied, usize) {
+    /// Applies an entry like a node that panics on the jobs in [`PANIC_TEST_QUEUE`]. Also returns the number of
+    /// restarts.
+    fn apply(bench: &mut TestReplica, requests: Vec<CommandRequest>) -> (ApplyResult, usize) {
         bench.index.0 += 1;
-        let entry = Entry { clocks: bench.clocks, leader_term: bench.leader_term, requests };
+        let entry = QueueEntry { clocks: bench.clocks, leader_term: bench.leader_term, requests };
         let (mut left_out, mut times) = (BTreeSet::new(), 0);
         loop {
-            let pieces = Pieces::without(left_out.clone(), true);
+            let pieces = ApplyUnits::skipping(left_out.clone(), true);
             let apply = AssertUnwindSafe(|| bench.state.apply_pieces(&bench.rows, bench.index, &entry, pieces));
             if let Ok(applied) = catch_unwind(apply) {
                 bench.store();
                 return (applied, times);
             }
-            assert!(bench.state.blame(&mut left_out), "no piece is to blame");
+            assert!(bench.state.skip_panicked_unit(&mut left_out), "no piece is to blame");
             let level = bench.state.level();
             bench.state = State::load(&bench.rows);
             bench.state.set_level(level);
@@ -160,18 +161,19 @@ mod tests {
         }
     }
 
-    fn ask(bench: &mut Bench, command: Command) -> Answer {
+    fn ask(bench: &mut TestReplica, command: Command) -> CommandResponse {
         apply(bench, vec![request(command)]).0.answers.remove(0)
     }
 
-    fn request(command: Command) -> Request {
-        Request { principal: "ann".into(), key: None, command }
+    fn request(command: Command) -> CommandRequest {
+        CommandRequest { principal: "ann".into(), key: None, command }
     }
 
-    fn submit(bench: &mut Bench, queue: &str, when: When) -> JobId {
+    fn submit(bench: &mut TestReplica, queue: &str, when: StartTime) -> JobId {
         let mut spec = Spec::of_ops(vec![OpSpec::new("x", Payload::Args(Json("{}".into())))]);
         (spec.queue, spec.when) = (queue.into(), when);
-        let Answer::Submitted(results) = ask(bench, Command::Submit { jobs: vec![Ok(spec.into())], atomic: false })
+        let CommandResponse::Submitted(results) =
+            ask(bench, Command::Submit { jobs: vec![Ok(spec.into())], atomic: false })
         else {
             panic!("a submission")
         };
@@ -182,42 +184,47 @@ mod tests {
         Command::Cancel { ids, how: CancelHow::Waiting, reason: None }
     }
 
-    fn status(bench: &Bench, id: JobId) -> Option<Status> {
+    fn status(bench: &TestReplica, id: JobId) -> Option<Status> {
         bench.state.job(id).map(Job::status)
     }
 
     #[test]
     fn job_that_the_core_fails_on_is_refused_and_the_rest_of_the_entry_is_done() {
-        let mut bench = Bench::default();
-        let [one, bad, two] = ["a", PANICS, "a"].map(|queue| submit(&mut bench, queue, When::Now));
+        let mut bench = TestReplica::default();
+        let [one, bad, two] = ["a", PANIC_TEST_QUEUE, "a"].map(|queue| submit(&mut bench, queue, StartTime::Now));
         let requests = [cancel(vec![one, bad]), cancel(vec![two])].map(request).into();
         let (applied, times) = apply(&mut bench, requests);
         assert_eq!(times, 1);
-        let [Answer::Jobs(first), Answer::Jobs(second)] = &applied.answers[..] else { panic!("{:?}", applied.answers) };
+        let [CommandResponse::Jobs(first), CommandResponse::Jobs(second)] = &applied.answers[..] else {
+            panic!("{:?}", applied.answers)
+        };
         assert!(first[0].is_ok() && second[0].is_ok(), "{first:?}, {second:?}");
-        assert_eq!(first[1], Err(refusal()));
+        assert_eq!(first[1], Err(panic_rejection()));
         assert_eq!([one, bad, two].map(|id| status(&bench, id)), [None, Some(Status::Queued), None]);
         assert_eq!(bench.state.faults().last, bench.index);
     }
 
     #[test]
     fn kick_that_the_core_fails_on_leaves_the_others_alone() {
-        let mut bench = Bench::default();
-        let ids = [PANICS, "a"].map(|queue| submit(&mut bench, queue, When::Delay(5)));
+        let mut bench = TestReplica::default();
+        let ids = [PANIC_TEST_QUEUE, "a"].map(|queue| submit(&mut bench, queue, StartTime::Delay(5)));
         let (applied, times) = apply(&mut bench, vec![request(Command::Kick { ids: ids.into() })]);
-        let Answer::Jobs(kicked) = &applied.answers[0] else { panic!("{:?}", applied.answers) };
-        assert_eq!((&kicked[0], kicked[1].is_ok(), times), (&Err(refusal()), true, 1));
+        let CommandResponse::Jobs(kicked) = &applied.answers[0] else { panic!("{:?}", applied.answers) };
+        assert_eq!((&kicked[0], kicked[1].is_ok(), times), (&Err(panic_rejection()), true, 1));
         assert_eq!(ids.map(|id| status(&bench, id)), [Some(Status::Delayed), Some(Status::Queued)]);
     }
 
     #[test]
     fn refusal_is_kept_under_the_key_and_not_tried_again() {
-        let mut bench = Bench::default();
-        let bad = submit(&mut bench, PANICS, When::Now);
+        let mut bench = TestReplica::default();
+        let bad = submit(&mut bench, PANIC_TEST_QUEUE, StartTime::Now);
         let edit =
             Command::Chunk { command: Box::new(cancel(vec![bad])), ids: vec![bad], versions: vec![], next: None };
         for number in [0, 1] {
-            let asked = Request { key: Some(Key { name: "n".into(), number, digest: 7 }), ..request(edit.clone()) };
+            let asked = CommandRequest {
+                key: Some(IdempotencyKey { name: "n".into(), number, digest: 7 }),
+                ..request(edit.clone())
+            };
             let (first, times) = apply(&mut bench, vec![asked.clone()]);
             let (again, none) = apply(&mut bench, vec![asked]);
             assert_eq!((first.answers, times, none), (again.answers, 1, 0));
@@ -226,20 +233,24 @@ mod tests {
 
     #[test]
     fn request_with_many_such_jobs_is_left_out_as_a_whole() {
-        let mut bench = Bench::default();
-        let ids: Vec<JobId> = (0..30).map(|_| submit(&mut bench, PANICS, When::Now)).collect();
-        let good = submit(&mut bench, "a", When::Now);
+        let mut bench = TestReplica::default();
+        let ids: Vec<JobId> = (0..30).map(|_| submit(&mut bench, PANIC_TEST_QUEUE, StartTime::Now)).collect();
+        let good = submit(&mut bench, "a", StartTime::Now);
         let (applied, times) = apply(&mut bench, [cancel(ids), cancel(vec![good])].map(request).into());
-        assert_eq!(applied.answers[0], Answer::Refused(refusal()));
-        assert!(matches!(&applied.answers[1], Answer::Jobs(results) if results[0].is_ok()), "{:?}", applied.answers);
-        assert_eq!(times, LEFT_OUT_MAX + 1);
+        assert_eq!(applied.answers[0], CommandResponse::Refused(panic_rejection()));
+        assert!(
+            matches!(&applied.answers[1], CommandResponse::Jobs(results) if results[0].is_ok()),
+            "{:?}",
+            applied.answers
+        );
+        assert_eq!(times, SKIPPED_UNITS_MAX + 1);
     }
 
     /// Without the suspension, every tick would force every member to reload its state.
     #[test]
     fn tick_holds_the_job_that_it_fails_on_and_goes_on_with_the_others() {
-        let mut bench = Bench::default();
-        let [bad, good] = [PANICS, "a"].map(|queue| submit(&mut bench, queue, When::Delay(5)));
+        let mut bench = TestReplica::default();
+        let [bad, good] = [PANIC_TEST_QUEUE, "a"].map(|queue| submit(&mut bench, queue, StartTime::Delay(5)));
         bench.advance(5);
         let tick = || vec![request(Command::Tick { hold_wall: false })];
         assert_eq!(apply(&mut bench, tick()).1, 1);
@@ -248,7 +259,7 @@ mod tests {
         assert_eq!(apply(&mut bench, tick()).1, 0, "it is held");
         let next = bench.state.next_deadline();
         assert_eq!(next.cluster, Some(bench.clocks.cluster.after(1_000)), "the leader does not hurry");
-        bench.advance(HELD_MS);
+        bench.advance(SUSPENSION_MS);
         assert_eq!(apply(&mut bench, tick()).1, 0, "the members' versions may differ");
         bench.state.set_version(Some("1".into()));
         bench.store();
@@ -257,36 +268,41 @@ mod tests {
 
     #[test]
     fn claim_passes_over_the_job_that_it_fails_on() {
-        let mut bench = Bench::default();
-        let bad = submit(&mut bench, PANICS, When::Now);
-        let good = submit(&mut bench, "a", When::Now);
+        let mut bench = TestReplica::default();
+        let bad = submit(&mut bench, PANIC_TEST_QUEUE, StartTime::Now);
+        let good = submit(&mut bench, "a", StartTime::Now);
         let claim = |ids| Command::Claim(Claim { max: 5, ..Claim::of("w", ids) });
-        let queues = || Wanted::Queues(vec![PANICS.into(), "a".into()]);
+        let queues = || ClaimTarget::Queues(vec![PANIC_TEST_QUEUE.into(), "a".into()]);
         let (applied, times) = apply(&mut bench, vec![request(claim(queues()))]);
-        let Answer::Claimed(claimed) = &applied.answers[0] else { panic!("{:?}", applied.answers) };
+        let CommandResponse::Claimed(claimed) = &applied.answers[0] else { panic!("{:?}", applied.answers) };
         let claimed: Vec<JobId> = claimed.iter().flatten().map(|claimed| claimed.job).collect();
         assert_eq!((claimed, times), (vec![good], 1));
         assert_eq!(apply(&mut bench, vec![request(claim(queues()))]).1, 0, "it is held");
-        assert_eq!(ask(&mut bench, claim(Wanted::Ids(vec![bad]))), Answer::Claimed(vec![Err(refusal())]));
+        assert_eq!(
+            ask(&mut bench, claim(ClaimTarget::Ids(vec![bad]))),
+            CommandResponse::Claimed(vec![Err(panic_rejection())])
+        );
     }
 
     #[test]
     fn lease_call_that_the_core_fails_on_leaves_the_others_alone() {
-        let mut bench = Bench::default();
-        let ids = [PANICS, "a"].map(|queue| submit(&mut bench, queue, When::Now));
+        let mut bench = TestReplica::default();
+        let ids = [PANIC_TEST_QUEUE, "a"].map(|queue| submit(&mut bench, queue, StartTime::Now));
         // Claim without the injected panic, as the pool of another version would have done.
-        let claim = Command::Claim(Claim { max: 5, ..Claim::of("w", Wanted::Ids(ids.into())) });
-        let Answer::Claimed(claimed) = bench.apply("ann", None, claim).answers.remove(0) else { panic!("a claim") };
+        let claim = Command::Claim(Claim { max: 5, ..Claim::of("w", ClaimTarget::Ids(ids.into())) });
+        let CommandResponse::Claimed(claimed) = bench.apply("ann", None, claim).answers.remove(0) else {
+            panic!("a claim")
+        };
         let items = claimed.into_iter().flatten().map(|claimed| LeaseItem {
             job: claimed.job,
             lease: claimed.lease,
             action: LeaseAction::Release { delay_ms: 0, reason: None },
         });
         let items = items.collect();
-        let Answer::Leases { results, .. } = ask(&mut bench, Command::Leases { items, claim: None }) else {
+        let CommandResponse::Leases { results, .. } = ask(&mut bench, Command::Leases { items, claim: None }) else {
             panic!("lease calls")
         };
-        assert_eq!(results[0], Err(refusal()));
+        assert_eq!(results[0], Err(panic_rejection()));
         assert!(results[1].is_ok(), "{results:?}");
         assert_eq!(ids.map(|id| status(&bench, id)), [Some(Status::Reserved), Some(Status::Queued)]);
     }

@@ -6,7 +6,7 @@ use raftq_types::{access::Token, refusal::Refusal};
 
 /// The permissions of the current request's token.
 #[derive(Clone, Debug)]
-pub struct Rights {
+pub struct RequestPermissions {
     pub(super) token: Arc<Token>,
     /// Whether access is restricted to jobs that the token's user submitted.
     pub(super) only_own: bool,
@@ -14,25 +14,25 @@ pub struct Rights {
     pub(super) observed: Option<Cell<Option<&'static str>>>,
 }
 
-impl Rights {
+impl RequestPermissions {
     /// Returns the permissions for submitting jobs as the token's user.
-    pub(super) fn of_submitter(token: Token) -> Self {
+    pub(super) fn for_submitter(token: Token) -> Self {
         Self { token: Arc::new(token), only_own: false, observed: None }
     }
 
     /// Switches to observe mode, which records denials instead of enforcing them.
-    pub(super) fn observed(self) -> Self {
+    pub(super) fn observe_only(self) -> Self {
         Self { observed: Some(Cell::default()), ..self }
     }
 
     /// Returns the reason why the request would have been denied.
-    pub(super) fn noted(&self) -> Option<&'static str> {
+    pub(super) fn observed_denial(&self) -> Option<&'static str> {
         self.observed.as_ref().and_then(Cell::get)
     }
 
     /// Enforces the result of a permission check, or only records a denial in observe mode. Every token check must pass
     /// through this method.
-    pub(super) fn judged(&self, judged: Result<(), Refusal>) -> Result<(), Refusal> {
+    pub(super) fn enforce(&self, judged: Result<(), Refusal>) -> Result<(), Refusal> {
         let (Some(noted), Err(refusal)) = (&self.observed, &judged) else { return judged };
         let reason = match refusal {
             Refusal::Denied(denial) => denial.reason(),

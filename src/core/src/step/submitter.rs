@@ -4,23 +4,23 @@
 
 use raftq_types::{access::AuthMode, feature_level::FeatureLevel};
 
-use crate::step::{Step, observe, permissions::Rights};
+use crate::step::{ApplyContext, observe, permissions::RequestPermissions};
 
-impl Step<'_> {
+impl ApplyContext<'_> {
     /// Runs `act` with the permissions of `user` instead of the request's permissions.
-    pub fn with_rights_of<T>(&mut self, user: Option<&str>, act: impl FnOnce(&mut Self) -> T) -> T {
+    pub fn with_permissions_of<T>(&mut self, user: Option<&str>, act: impl FnOnce(&mut Self) -> T) -> T {
         let mode = self.state.access.mode;
         if self.state.level < FeatureLevel(5) || mode == AuthMode::Off {
             return act(self);
         }
-        let (token, rights) = user.and_then(|user| self.state.access.submitter(user)).unzip();
-        let rights = rights.map(Rights::of_submitter);
-        let rights = if mode == AuthMode::Observe { rights.map(Rights::observed) } else { rights };
+        let (token, rights) = user.and_then(|user| self.state.access.combined_token(user)).unzip();
+        let rights = rights.map(RequestPermissions::for_submitter);
+        let rights = if mode == AuthMode::Observe { rights.map(RequestPermissions::observe_only) } else { rights };
         let own = std::mem::replace(&mut self.rights, rights);
         let answer = act(self);
-        let noted = std::mem::replace(&mut self.rights, own).and_then(|rights| rights.noted());
+        let noted = std::mem::replace(&mut self.rights, own).and_then(|rights| rights.observed_denial());
         if let Some((token, reason)) = token.zip(noted) {
-            observe::tell_of_jobs(self, token, reason);
+            observe::report_child_denial(self, token, reason);
         }
         answer
     }

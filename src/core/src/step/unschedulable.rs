@@ -1,55 +1,55 @@
-//! The parts of the `bury_impossible` policy that react to a change. [`crate::commands::placement::unschedulable`] contains the
-//! rest.
+//! The parts of the `bury_impossible` policy that react to a change. [`crate::commands::placement::unschedulable`]
+//! contains the rest.
 
 use raftq_types::{fail_reason::RESOURCES_IMPOSSIBLE, feature_level::FeatureLevel, ids::JobId, job::Hold};
 
 use crate::{
     query::offers,
-    state::workers::Offer,
-    step::{Step, attempt, authorized_job::Named},
+    state::workers::WorkerOffer,
+    step::{ApplyContext, attempt, authorized_job::AuthorizedJob},
 };
 
 /// How long a departed worker's offer is still considered. This is long enough for a machine to restart.
-const GONE_MS: u64 = 300_000;
+const DEPARTED_GRACE_MS: u64 = 300_000;
 
-impl Step<'_> {
+impl ApplyContext<'_> {
     /// Buries a job that has just become ready if no worker can run the job.
-    pub(super) fn bury_impossible(&mut self, id: JobId) {
+    pub(super) fn bury_if_unschedulable(&mut self, id: JobId) {
         if !self.state.settings.bury_impossible {
             return;
         }
-        let job = self.live(id).expect("a job that became ready is live");
-        if offers::is_impossible(self.state, &job.current_op().kind, &job.shape) {
-            bury_unserved(self, id);
+        let job = self.live_job(id).expect("a job that became ready is live");
+        if offers::is_unschedulable(self.state, &job.current_op().kind, &job.shape) {
+            bury_unschedulable(self, id);
         }
     }
 }
 
 /// Buries a job as unschedulable.
-pub fn bury_unserved(step: &mut Step, id: JobId) {
+pub fn bury_unschedulable(step: &mut ApplyContext, id: JobId) {
     let hold = if step.state.level >= FeatureLevel(7) { Hold::Unserved } else { Hold::Buried };
-    step.change(Named::by_queue(id), |job, writer| {
+    step.change(AuthorizedJob::system(id), |job, writer| {
         let current = job.current();
-        attempt::record_unrun(job, writer, current, RESOURCES_IMPOSSIBLE, None);
+        attempt::record_without_lease(job, writer, current, RESOURCES_IMPOSSIBLE, None);
         writer.give_up();
         job.hold = hold;
     });
 }
 
 /// Makes the next tick recheck all ready jobs and all jobs that were buried as unschedulable.
-pub fn look_again(step: &mut Step) {
-    let matters = step.state.settings.bury_impossible || step.state.indexes.unserved().next().is_some();
+pub fn request_recheck(step: &mut ApplyContext) {
+    let matters = step.state.settings.bury_impossible || step.state.indexes.unschedulable().next().is_some();
     if matters && !step.state.looks.due {
         step.state.looks.set_due(&mut step.state.changes, true);
     }
 }
 
 /// Remembers the previous offer of a worker that has left or now offers fewer resources.
-pub fn note_gone(step: &mut Step, offer: Offer) {
+pub fn record_departed_offer(step: &mut ApplyContext, offer: WorkerOffer) {
     // A pool leaves only together with its member, so it needs no grace period.
     if step.state.level < FeatureLevel(7) || offer.is_pool || step.state.workers.offers().any(|known| *known == offer) {
         return;
     }
-    let until = step.now().after(GONE_MS);
-    step.state.looks.note_gone(&mut step.state.changes, offer, until);
+    let until = step.now().after(DEPARTED_GRACE_MS);
+    step.state.looks.record_departed(&mut step.state.changes, offer, until);
 }

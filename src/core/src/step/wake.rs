@@ -2,26 +2,26 @@
 
 use raftq_types::job::{
     Status,
-    dependency::{Verdict, verdict},
+    dependency::{DependencyState, evaluate},
 };
 
-use crate::step::{Step, authorized_job::Named, resolve_dependencies::is_settled};
+use crate::step::{ApplyContext, authorized_job::AuthorizedJob, resolve_dependencies::is_subject_to_dependencies};
 
 /// Wakes the dependents of finished jobs, up to the entry's remaining budget.
-pub fn dependents(step: &mut Step) {
+pub fn dependents(step: &mut ApplyContext) {
     while step.wakes_left > 0 {
         let state = &mut *step.state;
-        let Some(dependent) = state.dependencies.latch_next(&mut state.changes) else { return };
+        let Some(dependent) = state.dependencies.resolve_next(&mut state.changes) else { return };
         step.wakes_left -= 1;
-        let job = step.live(dependent).expect("a dependent is live");
-        let is_due = match verdict(step.state.dependencies.of(dependent), job.current()) {
-            Verdict::Open => false,
-            Verdict::Met => job.status() == Status::Blocked,
-            Verdict::Failed(_) => is_settled(job, step.state.level),
+        let job = step.live_job(dependent).expect("a dependent is live");
+        let is_due = match evaluate(step.state.dependencies.for_job(dependent), job.current()) {
+            DependencyState::Pending => false,
+            DependencyState::Satisfied => job.status() == Status::Blocked,
+            DependencyState::Failed(_) => is_subject_to_dependencies(job, step.state.level),
         };
         if is_due {
             // If this unit is skipped after a panic, the job is left unchanged.
-            step.piece(|step| step.change(Named::by_queue(dependent), |_, _| ()));
+            step.run_unit(|step| step.change(AuthorizedJob::system(dependent), |_, _| ()));
         }
     }
 }

@@ -7,40 +7,45 @@
 //!   anything else                                in a separate row (`Attempt`)
 //! ```
 
-use raftq_types::{command::Clocks, fail_reason, feature_level::FeatureLevel, ids::LeaseId, job::Attempt};
+use raftq_types::{command::EntryClocks, fail_reason, feature_level::FeatureLevel, ids::LeaseId, job::Attempt};
 
-use crate::rows::{Changes, Row, RowKey, Rows};
+use crate::rows::{Row, RowChanges, RowKey, RowReader};
 
 /// An attempt and the key under which it is stored as a separate row.
-pub type Recorded = (RowKey, Box<Attempt>);
+pub type PendingAttempt = (RowKey, Box<Attempt>);
 
 /// Gives a job change access to rows other than the job's row.
-pub struct Writer<'a> {
-    pub changes: &'a mut Changes,
-    pub rows: &'a dyn Rows,
-    pub clocks: Clocks,
+pub struct JobRowWriter<'a> {
+    pub changes: &'a mut RowChanges,
+    pub rows: &'a dyn RowReader,
+    pub clocks: EntryClocks,
     pub level: FeatureLevel,
     /// The latest attempt. If the job finishes with this as its only attempt, both are stored in one row.
-    pub(super) attempt: Option<Recorded>,
+    pub(super) attempt: Option<PendingAttempt>,
     /// The lease that this change terminates, if an attempt was recorded for that lease.
     pub(super) ran: Option<LeaseId>,
     /// The reason why the job will not be retried.
     pub(super) given_up: Option<&'static str>,
 }
 
-impl<'a> Writer<'a> {
-    pub(super) fn new(changes: &'a mut Changes, rows: &'a dyn Rows, clocks: Clocks, level: FeatureLevel) -> Self {
+impl<'a> JobRowWriter<'a> {
+    pub(super) fn new(
+        changes: &'a mut RowChanges,
+        rows: &'a dyn RowReader,
+        clocks: EntryClocks,
+        level: FeatureLevel,
+    ) -> Self {
         Self { changes, rows, clocks, level, attempt: None, ran: None, given_up: None }
     }
 
-    pub fn keep_attempt(&mut self, key: RowKey, attempt: Box<Attempt>) {
+    pub fn buffer_attempt(&mut self, key: RowKey, attempt: Box<Attempt>) {
         self.changes.put_attempt(self.attempt.replace((key, attempt)));
     }
 
     /// Records that the job will not be retried because of its latest attempt.
     pub fn give_up(&mut self) {
         let newest = self.attempt.as_ref().and_then(|(_, attempt)| attempt.fail_reason.as_deref());
-        self.given_up = newest.map(fail_reason::of_given_up);
+        self.given_up = newest.map(fail_reason::terminal_category);
     }
 
     pub fn read(&self, key: &RowKey) -> Option<Row> {
@@ -48,8 +53,8 @@ impl<'a> Writer<'a> {
     }
 }
 
-impl Changes {
-    pub fn put_attempt(&mut self, recorded: Option<Recorded>) {
+impl RowChanges {
+    pub fn put_attempt(&mut self, recorded: Option<PendingAttempt>) {
         if let Some((key, attempt)) = recorded {
             self.put(key, Row::Attempt(attempt));
         }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use raftq_types::{
-    applied::Answer,
+    applied::CommandResponse,
     command::{CancelHow, Command, Free, PolicyChange, WorkerChange},
     ids::{ClusterMs, JobId},
     job::{Json, Status},
@@ -11,24 +11,24 @@ use raftq_types::{
 };
 
 use crate::{
-    rows::{Row, RowKey, Rows},
-    testing::{Bench, script_args},
+    rows::{Row, RowKey, RowReader},
+    testing::{TestReplica, script_args},
 };
 
-fn submit(bench: &mut Bench, specs: &[&str]) -> Answer {
+fn submit(bench: &mut TestReplica, specs: &[&str]) -> CommandResponse {
     let words = |spec: &str| spec.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
     let member = |spec: &&str| Ok(Arc::new(script_args::spec(&words(spec)).expect("a spec of the test")));
     let command = Command::Submit { jobs: specs.iter().map(member).collect(), atomic: false };
     bench.apply("tester", None, command).answers.remove(0)
 }
 
-fn tick(bench: &mut Bench) {
+fn tick(bench: &mut TestReplica) {
     bench.apply("leader", None, Command::Tick { hold_wall: false });
 }
 
 #[test]
 fn cancel_of_a_job_with_many_dependents_goes_on_with_ticks() {
-    let mut bench = Bench::default();
+    let mut bench = TestReplica::default();
     submit(&mut bench, &["queue=first"]);
     let dependents = limits::WAKES_CHUNK + 500;
     submit(&mut bench, &vec!["depends=0:1"; dependents / 2]);
@@ -37,7 +37,9 @@ fn cancel_of_a_job_with_many_dependents_goes_on_with_ticks() {
     assert_eq!(bench.state.live_count(), 500, "one entry wakes a bounded number");
     assert_eq!(bench.state.next_deadline().cluster, Some(ClusterMs(0)), "the rest is due at once");
     let kicked = bench.apply("tester", None, Command::Kick { ids: vec![JobId(1)] }).answers.remove(0);
-    assert!(matches!(kicked, Answer::Jobs(results) if results[0].as_ref().is_err_and(|why| why.code() == "busy")));
+    assert!(
+        matches!(kicked, CommandResponse::Jobs(results) if results[0].as_ref().is_err_and(|why| why.code() == "busy"))
+    );
     bench.apply("tester", None, Command::Delete { ids: vec![JobId(1)] });
     tick(&mut bench);
     assert_eq!(bench.state.live_count(), 0);
@@ -47,7 +49,7 @@ fn cancel_of_a_job_with_many_dependents_goes_on_with_ticks() {
 
 #[test]
 fn cancel_of_a_long_chain_needs_no_stack() {
-    let mut bench = Bench::default();
+    let mut bench = TestReplica::default();
     let mut chain = vec!["depends=0:-1"; limits::JOBS_PER_REQUEST_MAX];
     chain[0] = "queue=first";
     submit(&mut bench, &chain);
@@ -57,19 +59,19 @@ fn cancel_of_a_long_chain_needs_no_stack() {
 
 #[test]
 fn tick_expires_a_chunk_and_the_next_one_goes_on() {
-    let mut bench = Bench::default();
+    let mut bench = TestReplica::default();
     submit(&mut bench, &vec!["delay=10"; limits::TICK_CHUNK + 7]);
     bench.advance(10);
     tick(&mut bench);
-    assert_eq!(bench.state.counts()[Status::Delayed as usize], 7);
+    assert_eq!(bench.state.status_counts()[Status::Delayed as usize], 7);
     assert_eq!(bench.state.next_deadline().cluster, Some(ClusterMs(10)));
     tick(&mut bench);
-    assert_eq!(bench.state.counts()[Status::Delayed as usize], 0);
+    assert_eq!(bench.state.status_counts()[Status::Delayed as usize], 0);
 }
 
 #[test]
 fn jobs_that_became_impossible_are_buried_in_chunks() {
-    let mut bench = Bench::default();
+    let mut bench = TestReplica::default();
     let resources = |cores| Some(Free { cores_milli: Some(cores), ..Free::default() });
     let worker = |cores| WorkerChange::Put {
         id: "w".into(),
@@ -84,7 +86,7 @@ fn jobs_that_became_impossible_are_buried_in_chunks() {
     tick(&mut bench);
     submit(&mut bench, &vec!["queue=far cores=4000"; limits::TICK_CHUNK + 7]);
     bench.apply("tester", None, Command::Worker(worker(3_999)));
-    let buried = |bench: &Bench| bench.state.counts()[Status::Buried as usize];
+    let buried = |bench: &TestReplica| bench.state.status_counts()[Status::Buried as usize];
     tick(&mut bench);
     assert_eq!(buried(&bench), 0, "a worker that offers less may offer more again");
     bench.advance(300_000);
@@ -97,13 +99,13 @@ fn jobs_that_became_impossible_are_buried_in_chunks() {
     bench.apply("tester", None, Command::Worker(worker(4_000)));
     [limits::TICK_CHUNK, limits::TICK_CHUNK + 7].into_iter().for_each(|back| {
         tick(&mut bench);
-        assert_eq!(bench.state.counts()[Status::Queued as usize], back, "they come back by themselves");
+        assert_eq!(bench.state.status_counts()[Status::Queued as usize], back, "they come back by themselves");
     });
 }
 
 #[test]
 fn log_too_large_drops_its_oldest_lines_and_counts_them() {
-    let mut bench = Bench::default();
+    let mut bench = TestReplica::default();
     submit(&mut bench, &["lease=60000"]);
     let claim = script_args::claim(&["start=true".to_owned()]).expect("a claim of the test");
     bench.apply("tester", None, Command::Claim(claim));
@@ -120,18 +122,18 @@ fn log_too_large_drops_its_oldest_lines_and_counts_them() {
     assert!(matches!(bench.rows.get(&RowKey::Log(JobId(1), last)), Some(Row::Log(_))));
 }
 
-fn touch(bench: &mut Bench, log: Vec<(Box<str>, Box<str>)>) {
+fn touch(bench: &mut TestReplica, log: Vec<(Box<str>, Box<str>)>) {
     use raftq_types::command::{LeaseAction, LeaseItem};
     let lease = bench.state.job(JobId(1)).and_then(|job| job.lease()).expect("the job is held").id;
     let action = LeaseAction::Touch { log, log_seq: None, progress: None, checkpoint: None };
     let items = vec![LeaseItem { job: JobId(1), lease, action }];
     let answer = bench.apply("tester", None, Command::Leases { items, claim: None }).answers.remove(0);
-    assert!(matches!(answer, Answer::Leases { results, .. } if results[0].is_ok()));
+    assert!(matches!(answer, CommandResponse::Leases { results, .. } if results[0].is_ok()));
 }
 
 #[test]
 fn attempts_beyond_the_last_ten_are_forgotten() {
-    let mut bench = Bench::default();
+    let mut bench = TestReplica::default();
     submit(&mut bench, &["lost_limit=100"]);
     for _ in 0..13 {
         let claim =

@@ -3,10 +3,10 @@
 use std::sync::Arc;
 
 use raftq_types::{
-    applied::Answer,
+    applied::CommandResponse,
     command::{
-        CancelHow, Clocks, Command, Definition, Entry, Key, LeaseAction, LeaseItem, Report, Request, ScheduleChange,
-        WorkerChange,
+        CancelHow, Command, CommandRequest, Definition, EntryClocks, FinishReport, IdempotencyKey, LeaseAction,
+        LeaseItem, QueueEntry, ScheduleChange, WorkerChange,
     },
     feature_level::FeatureLevel,
     ids::{ClusterMs, Index, JobId, LeaseId},
@@ -17,47 +17,47 @@ use raftq_types::{
 };
 
 use crate::{
-    rows::{KeyName, Row, RowKey, Rows},
+    rows::{KeyNameRecord, Row, RowKey, RowReader},
     state::State,
-    testing::{Bench, Memory, script_args},
+    testing::{MemoryRows, TestReplica, script_args},
 };
 
 /// A replica that does not reload its state after every entry, because reaching a limit takes many entries.
 #[derive(Default)]
-struct Filled {
+struct BulkReplica {
     state: State,
-    rows: Memory,
+    rows: MemoryRows,
     index: u64,
     cluster_ms: u64,
 }
 
-impl Filled {
-    fn apply(&mut self, requests: Vec<Request>) -> Vec<Answer> {
+impl BulkReplica {
+    fn apply(&mut self, requests: Vec<CommandRequest>) -> Vec<CommandResponse> {
         self.index += 1;
-        let bench = Bench::default();
-        let clocks = Clocks { cluster: ClusterMs(self.cluster_ms), ..bench.clocks };
-        let entry = Entry { clocks, leader_term: bench.leader_term, requests };
+        let bench = TestReplica::default();
+        let clocks = EntryClocks { cluster: ClusterMs(self.cluster_ms), ..bench.clocks };
+        let entry = QueueEntry { clocks, leader_term: bench.leader_term, requests };
         let answers = self.state.apply(&self.rows, Index(self.index), &entry).answers;
         self.rows.store(self.state.take_changes());
         answers
     }
 
-    fn run(&mut self, command: Command) -> Answer {
+    fn run(&mut self, command: Command) -> CommandResponse {
         self.apply(vec![request(None, command)]).remove(0)
     }
 
     /// Submits the jobs that `spec` builds, and returns the errors.
     fn submit(&mut self, numbers: std::ops::Range<usize>, spec: impl Fn(usize) -> Spec) -> Vec<Refusal> {
         let jobs = numbers.map(|number| Ok(Arc::new(spec(number)))).collect();
-        let Answer::Submitted(results) = self.run(Command::Submit { jobs, atomic: false }) else {
+        let CommandResponse::Submitted(results) = self.run(Command::Submit { jobs, atomic: false }) else {
             panic!("a submission is answered for each job")
         };
         results.into_iter().filter_map(Result::err).collect()
     }
 }
 
-fn request(key: Option<Key>, command: Command) -> Request {
-    Request { principal: "tester".into(), key, command }
+fn request(key: Option<IdempotencyKey>, command: Command) -> CommandRequest {
+    CommandRequest { principal: "tester".into(), key, command }
 }
 
 fn spec(text: &str) -> Spec {
@@ -67,7 +67,7 @@ fn spec(text: &str) -> Spec {
 
 #[test]
 fn queues_at_their_limit_refuse_one_more() {
-    let mut filled = Filled::default();
+    let mut filled = BulkReplica::default();
     let named = |number: usize| Spec { queue: format!("q{number}").into(), ..spec("") };
     assert_eq!(filled.submit(0..limits::QUEUES_MAX, named), []);
     let refused = filled.submit(limits::QUEUES_MAX..limits::QUEUES_MAX + 1, named);
@@ -79,7 +79,7 @@ fn queues_at_their_limit_refuse_one_more() {
 
 #[test]
 fn shapes_at_their_limit_refuse_one_more() {
-    let mut filled = Filled::default();
+    let mut filled = BulkReplica::default();
     let shaped = |number: usize| spec(&format!("disk={number}"));
     assert_eq!(filled.submit(0..limits::SHAPES_MAX, shaped), []);
     assert_eq!(filled.submit(limits::SHAPES_MAX..limits::SHAPES_MAX + 1, shaped)[0].code(), "busy");
@@ -90,7 +90,7 @@ fn shapes_at_their_limit_refuse_one_more() {
 /// A new name is counted once, even if many jobs in the batch use it.
 #[test]
 fn batch_that_brings_the_same_many_times_takes_room_once() {
-    let mut filled = Filled::default();
+    let mut filled = BulkReplica::default();
     filled.submit(0..1, |_| spec("queue=other disk=1 limits=other:1 resource_group=other"));
     let template = |_| spec("queue=new disk=2 limits=new:1 resource_group=new");
     assert_eq!(filled.submit(0..limits::JOBS_PER_REQUEST_MAX, template), []);
@@ -98,7 +98,7 @@ fn batch_that_brings_the_same_many_times_takes_room_once() {
 
 #[test]
 fn resource_groups_at_their_limit_refuse_one_more() {
-    let mut filled = Filled::default();
+    let mut filled = BulkReplica::default();
     let taught = |number: usize| spec(&format!("queue=q resource_group=g{number}"));
     let half = limits::RESOURCE_GROUPS_MAX / 2;
     assert_eq!(filled.submit(0..half, taught), []);
@@ -116,7 +116,7 @@ fn resource_groups_at_their_limit_refuse_one_more() {
 
 #[test]
 fn resource_groups_that_learned_least_make_room_for_others() {
-    let mut filled = Filled::default();
+    let mut filled = BulkReplica::default();
     filled.state.set_level(FeatureLevel::NEWEST);
     let taught = |number: usize| spec(&format!("resource_group=g{number}"));
     let more = limits::RESOURCE_GROUPS_MAX..limits::RESOURCE_GROUPS_MAX + 1;
@@ -124,7 +124,7 @@ fn resource_groups_that_learned_least_make_room_for_others() {
     assert_eq!(filled.submit(more.clone(), taught)[0].code(), "busy", "live jobs are in all of them");
     let claim = script_args::claim(&["start=true".to_owned()]).expect("a claim of the test");
     filled.run(Command::Claim(claim));
-    let report = Box::new(Report { peak_ram_mb: Some(10), ..Report::default() });
+    let report = Box::new(FinishReport { peak_ram_mb: Some(10), ..FinishReport::default() });
     let action = LeaseAction::Success { result: None, jobs: Vec::new(), atomic_children: false, report };
     let item = LeaseItem { job: JobId(1), lease: LeaseId(1), action };
     filled.run(Command::Leases { items: vec![item], claim: None });
@@ -138,7 +138,7 @@ fn resource_groups_that_learned_least_make_room_for_others() {
 /// The group was known when its job was submitted.
 #[test]
 fn resource_group_that_was_forgotten_learns_no_more_when_there_is_no_room() {
-    let mut filled = Filled::default();
+    let mut filled = BulkReplica::default();
     let taught = |number: usize| spec(&format!("resource_group=g{number}"));
     filled.submit(0..limits::RESOURCE_GROUPS_MAX, taught);
     let claim = script_args::claim(&["start=true".to_owned()]).expect("a claim of the test");
@@ -146,35 +146,39 @@ fn resource_group_that_was_forgotten_learns_no_more_when_there_is_no_room() {
     filled.run(Command::Forget { resource_group: "g0".into() });
     filled.run(Command::Delete { ids: vec![JobId(2)] });
     assert_eq!(filled.submit(limits::RESOURCE_GROUPS_MAX..limits::RESOURCE_GROUPS_MAX + 1, taught), []);
-    let report = Box::new(Report { peak_ram_mb: Some(10), ..Report::default() });
+    let report = Box::new(FinishReport { peak_ram_mb: Some(10), ..FinishReport::default() });
     let action = LeaseAction::Success { result: None, jobs: Vec::new(), atomic_children: false, report };
     let item = LeaseItem { job: JobId(1), lease: LeaseId(1), action };
     let answer = filled.run(Command::Leases { items: vec![item], claim: None });
-    assert!(matches!(answer, Answer::Leases { results, .. } if results[0].is_ok()));
+    assert!(matches!(answer, CommandResponse::Leases { results, .. } if results[0].is_ok()));
     assert_eq!(filled.state.learned().len(), limits::RESOURCE_GROUPS_MAX);
 }
 
 #[test]
 fn paused_queues_at_their_limit_refuse_one_more() {
-    let mut filled = Filled::default();
+    let mut filled = BulkReplica::default();
     let pause = |number: usize, paused| Command::Pause { queue: Some(format!("q{number}").into()), paused };
     filled.apply((0..limits::QUEUES_MAX).map(|number| request(None, pause(number, true))).collect());
     let more = || pause(limits::QUEUES_MAX, true);
-    assert!(matches!(filled.run(more()), Answer::Refused(why) if why.code() == "invalid"));
-    assert_eq!(filled.run(pause(7, true)), Answer::Done, "it is paused already");
-    assert_eq!(filled.run(Command::Pause { queue: None, paused: true }), Answer::Done, "all of them is one word");
-    assert_eq!(filled.run(pause(7, false)), Answer::Done);
-    assert_eq!(filled.run(Command::Pause { queue: None, paused: false }), Answer::Done);
-    assert_eq!(filled.run(more()), Answer::Done, "one that is resumed makes room");
+    assert!(matches!(filled.run(more()), CommandResponse::Refused(why) if why.code() == "invalid"));
+    assert_eq!(filled.run(pause(7, true)), CommandResponse::Done, "it is paused already");
+    assert_eq!(
+        filled.run(Command::Pause { queue: None, paused: true }),
+        CommandResponse::Done,
+        "all of them is one word"
+    );
+    assert_eq!(filled.run(pause(7, false)), CommandResponse::Done);
+    assert_eq!(filled.run(Command::Pause { queue: None, paused: false }), CommandResponse::Done);
+    assert_eq!(filled.run(more()), CommandResponse::Done, "one that is resumed makes room");
 }
 
 #[test]
 fn limit_groups_at_their_limit_refuse_one_more() {
-    let mut filled = Filled::default();
+    let mut filled = BulkReplica::default();
     let ceiling = |number: usize| Command::Limit { name: number.to_string().into(), max: Some(1) };
     filled.apply((0..limits::LIMIT_GROUPS_MAX).map(|number| request(None, ceiling(number))).collect());
     let refused = filled.run(Command::Limit { name: "more".into(), max: Some(1) });
-    assert!(matches!(refused, Answer::Refused(why) if why.code() == "invalid"));
+    assert!(matches!(refused, CommandResponse::Refused(why) if why.code() == "invalid"));
     assert_eq!(filled.submit(0..1, |_| spec("limits=more:1"))[0].code(), "busy");
     assert_eq!(filled.submit(0..1, |_| spec("limits=more,7:5")), [], "a group without a ceiling costs nothing");
     filled.run(Command::Limit { name: "7".into(), max: None });
@@ -182,13 +186,13 @@ fn limit_groups_at_their_limit_refuse_one_more() {
     assert_eq!(refused.len(), 2, "one batch has no more room than several: {refused:?}");
 }
 
-fn limit_groups(filled: &Filled) -> Vec<&str> {
+fn limit_groups(filled: &BulkReplica) -> Vec<&str> {
     filled.state.limits().into_keys().map(|name| &**name).collect()
 }
 
 #[test]
 fn limit_groups_that_jobs_bring_along_make_room_for_others() {
-    let mut filled = Filled::default();
+    let mut filled = BulkReplica::default();
     filled.state.set_level(FeatureLevel::NEWEST);
     let customer = |number: usize| spec(&format!("limits=c{number}:2"));
     filled.run(Command::Limit { name: "set".into(), max: Some(3) });
@@ -200,7 +204,9 @@ fn limit_groups_that_jobs_bring_along_make_room_for_others() {
     filled.run(Command::Cancel { ids, how: CancelHow::Waiting, reason: None });
     assert_eq!(filled.submit(0..1, customer), []);
     assert_eq!(limit_groups(&filled), ["c0", "night", "set"]);
-    let Answer::Jobs(kicked) = filled.run(Command::Kick { ids: vec![JobId(3)] }) else { panic!("it names the job") };
+    let CommandResponse::Jobs(kicked) = filled.run(Command::Kick { ids: vec![JobId(3)] }) else {
+        panic!("it names the job")
+    };
     assert!(kicked[0].is_ok(), "{kicked:?}");
     assert_eq!(limit_groups(&filled), ["c0", "c2", "night", "set"], "the job has its limit again");
 }
@@ -208,32 +214,36 @@ fn limit_groups_that_jobs_bring_along_make_room_for_others() {
 /// Otherwise thousands of clients that each create a group would stall the state machine.
 #[test]
 fn entry_searches_a_few_times_for_groups_that_make_room() {
-    let mut filled = Filled::default();
+    let mut filled = BulkReplica::default();
     filled.state.set_level(FeatureLevel::NEWEST);
     let customer = |number: usize| spec(&format!("limits=c{number}:2"));
     assert_eq!(filled.submit(0..limits::LIMIT_GROUPS_MAX, customer), []);
     let next = limits::LIMIT_GROUPS_MAX;
     let submission =
         |number| request(None, Command::Submit { jobs: vec![Ok(Arc::new(customer(number)))], atomic: false });
-    let mut requests: Vec<Request> = (next..next + limits::GROUP_SEARCHES_CHUNK).map(submission).collect();
+    let mut requests: Vec<CommandRequest> = (next..next + limits::GROUP_SEARCHES_CHUNK).map(submission).collect();
     requests.extend([request(None, Command::Delete { ids: vec![JobId(1)] }), submission(next)]);
     let last = filled.apply(requests).pop();
-    assert!(matches!(&last, Some(Answer::Submitted(results)) if results[0].is_err()), "{last:?}");
+    assert!(matches!(&last, Some(CommandResponse::Submitted(results)) if results[0].is_err()), "{last:?}");
     assert_eq!(filled.submit(next..next + 1, customer), [], "the next entry has found the group of the deleted job");
 }
 
 #[test]
 fn workers_at_their_limit_refuse_one_more() {
-    let mut filled = Filled::default();
+    let mut filled = BulkReplica::default();
     let put = |id: String| WorkerChange::Put { id: id.into(), info: Json("{}".into()), ttl_ms: 1, resources: None };
     let hello = |number: usize| request(None, Command::Worker(put(number.to_string())));
     let answers = filled.apply((0..limits::WORKERS_MAX).map(hello).collect());
-    assert!(answers.iter().all(|answer| *answer == Answer::Done));
+    assert!(answers.iter().all(|answer| *answer == CommandResponse::Done));
     let refused = filled.run(Command::Worker(put("more".to_owned())));
-    assert!(matches!(refused, Answer::Refused(why) if why.code() == "busy"));
-    assert_eq!(filled.run(Command::Worker(put("7".to_owned()))), Answer::Done);
+    assert!(matches!(refused, CommandResponse::Refused(why) if why.code() == "busy"));
+    assert_eq!(filled.run(Command::Worker(put("7".to_owned()))), CommandResponse::Done);
     filled.run(Command::Worker(WorkerChange::Remove { id: "7".into() }));
-    assert_eq!(filled.run(Command::Worker(put("more".to_owned()))), Answer::Done, "one that is removed makes room");
+    assert_eq!(
+        filled.run(Command::Worker(put("more".to_owned()))),
+        CommandResponse::Done,
+        "one that is removed makes room"
+    );
     while filled.state.next_deadline().cluster.is_some() {
         filled.cluster_ms = 1;
         filled.run(Command::Tick { hold_wall: false });
@@ -243,7 +253,7 @@ fn workers_at_their_limit_refuse_one_more() {
 
 #[test]
 fn schedules_at_their_limit_refuse_one_more() {
-    let mut filled = Filled::default();
+    let mut filled = BulkReplica::default();
     let put = |name: String| {
         let (missed, overlap, timing) = (Missed::Once, Overlap::Allow, Timing::Every { ms: 1_000 });
         let definition = Definition { timing, missed, overlap, paused: None, spec: Arc::new(spec("")) };
@@ -251,17 +261,17 @@ fn schedules_at_their_limit_refuse_one_more() {
         Command::Schedule(ScheduleChange::Put { name: name.into(), definition, if_absent: false })
     };
     let answers = filled.apply((0..limits::SCHEDULES_MAX).map(|n| request(None, put(n.to_string()))).collect());
-    assert!(answers.iter().all(|answer| *answer == Answer::Done));
-    assert!(matches!(filled.run(put("more".to_owned())), Answer::Refused(why) if why.code() == "busy"));
-    assert_eq!(filled.run(put("7".to_owned())), Answer::Done, "one that is there may be defined anew");
+    assert!(answers.iter().all(|answer| *answer == CommandResponse::Done));
+    assert!(matches!(filled.run(put("more".to_owned())), CommandResponse::Refused(why) if why.code() == "busy"));
+    assert_eq!(filled.run(put("7".to_owned())), CommandResponse::Done, "one that is there may be defined anew");
     filled.run(Command::Schedule(ScheduleChange::Remove { name: "7".into() }));
-    assert_eq!(filled.run(put("more".to_owned())), Answer::Done, "one that is removed makes room");
+    assert_eq!(filled.run(put("more".to_owned())), CommandResponse::Done, "one that is removed makes room");
 }
 
 /// A row store that contains the maximum number of idempotency names.
-struct Names;
+struct FullKeyStore;
 
-impl Rows for Names {
+impl RowReader for FullKeyStore {
     fn get(&self, _: &RowKey) -> Option<Row> {
         None
     }
@@ -273,7 +283,7 @@ impl Rows for Names {
         let principal: Arc<str> = "tester".into();
         for number in 0..limits::KEY_NAMES_MAX {
             let key = RowKey::KeyName(principal.clone(), format!("{number:06x}").into());
-            if !each(key, Row::KeyName(KeyName::default())) {
+            if !each(key, Row::KeyName(KeyNameRecord::default())) {
                 return;
             }
         }
@@ -282,34 +292,34 @@ impl Rows for Names {
 
 #[test]
 fn key_names_at_their_limit_refuse_one_more_and_never_evict() {
-    let mut filled = Filled { state: State::load(&Names), ..Filled::default() };
-    let key = |number: usize| Key { name: format!("{number:06x}").into(), number: 1, digest: 0 };
+    let mut filled = BulkReplica { state: State::load(&FullKeyStore), ..BulkReplica::default() };
+    let key = |number: usize| IdempotencyKey { name: format!("{number:06x}").into(), number: 1, digest: 0 };
     let asked = |number| request(Some(key(number)), Command::Drain { drained: false, reason: None });
     let refused = filled.apply(vec![asked(limits::KEY_NAMES_MAX)]).remove(0);
-    assert!(matches!(refused, Answer::Refused(why) if why.code() == "busy"));
-    assert!(matches!(filled.apply(vec![asked(0)]).remove(0), Answer::Drain(_)), "a known name has room");
-    assert_eq!(filled.state.key_names(), limits::KEY_NAMES_MAX);
+    assert!(matches!(refused, CommandResponse::Refused(why) if why.code() == "busy"));
+    assert!(matches!(filled.apply(vec![asked(0)]).remove(0), CommandResponse::Drain(_)), "a known name has room");
+    assert_eq!(filled.state.idempotency_name_count(), limits::KEY_NAMES_MAX);
     filled.state.set_level(FeatureLevel::NEWEST);
     let single = |number| {
-        let key = Key { number, ..key(limits::KEY_NAMES_MAX) };
+        let key = IdempotencyKey { number, ..key(limits::KEY_NAMES_MAX) };
         vec![request(Some(key), Command::Drain { drained: false, reason: None })]
     };
-    assert!(matches!(filled.apply(single(0)).remove(0), Answer::Drain(_)), "a name for one request has room");
-    assert!(matches!(filled.apply(single(1)).remove(0), Answer::Refused(why) if why.code() == "busy"));
-    assert!(matches!(filled.apply(single(0)).remove(0), Answer::Drain(_)), "and so has its repeat");
+    assert!(matches!(filled.apply(single(0)).remove(0), CommandResponse::Drain(_)), "a name for one request has room");
+    assert!(matches!(filled.apply(single(1)).remove(0), CommandResponse::Refused(why) if why.code() == "busy"));
+    assert!(matches!(filled.apply(single(0)).remove(0), CommandResponse::Drain(_)), "and so has its repeat");
 }
 
 #[test]
 fn environments_at_their_limit_refuse_one_more_until_one_is_unused() {
-    let mut filled = Filled::default();
+    let mut filled = BulkReplica::default();
     let environment = |number: usize| Command::Environment { digest: number as u128, value: Json("{}".into()) };
     for number in 0..limits::ENVIRONMENTS_MAX {
-        assert_eq!(filled.run(environment(number)), Answer::Done);
+        assert_eq!(filled.run(environment(number)), CommandResponse::Done);
     }
     let named = |number: usize| Spec { environment: Some(number as u128), ..spec("") };
     assert_eq!(filled.submit(0..limits::ENVIRONMENTS_MAX, named), []);
-    assert!(matches!(filled.run(environment(5_000)), Answer::Refused(why) if why.code() == "busy"));
+    assert!(matches!(filled.run(environment(5_000)), CommandResponse::Refused(why) if why.code() == "busy"));
     filled.run(Command::Delete { ids: vec![JobId(1)] });
-    assert_eq!(filled.run(environment(5_000)), Answer::Done);
+    assert_eq!(filled.run(environment(5_000)), CommandResponse::Done);
     assert_eq!(filled.submit(0..1, named)[0].code(), "invalid", "the unused one has made room");
 }

@@ -2,15 +2,15 @@
 
 use std::{collections::BTreeMap, mem::discriminant};
 
-use crate::rows::{Changes, Row, RowKey, Rows};
+use crate::rows::{Row, RowChanges, RowKey, RowReader};
 
 #[derive(Clone, Debug, Default)]
-pub struct Memory {
+pub struct MemoryRows {
     pub rows: BTreeMap<RowKey, Row>,
 }
 
-impl Memory {
-    pub fn store(&mut self, changes: Changes) {
+impl MemoryRows {
+    pub fn store(&mut self, changes: RowChanges) {
         if !changes.dropped_jobs.is_empty() {
             self.rows.retain(|key, _| key.job().is_none_or(|id| !changes.dropped_jobs.contains(&id)));
         }
@@ -31,7 +31,7 @@ impl Memory {
     }
 }
 
-impl Rows for Memory {
+impl RowReader for MemoryRows {
     fn get(&self, key: &RowKey) -> Option<Row> {
         self.rows.get(key).cloned()
     }

@@ -7,17 +7,17 @@ use std::{
 };
 
 use raftq_types::{
-    command::{Command, Entry, PolicyChange, Request},
+    command::{Command, CommandRequest, PolicyChange, QueueEntry},
     ids::Index,
 };
 
 use crate::{
     state::State,
-    testing::{Bench, Memory, script_args},
+    testing::{MemoryRows, TestReplica, script_args},
 };
 
 /// Counts the bytes that this thread holds, rounded as glibc rounds them.
-struct Counting;
+struct CountingAllocator;
 
 thread_local! {
     static HELD: Cell<i64> = const { Cell::new(0) };
@@ -33,7 +33,7 @@ fn count(bytes: i64) {
 }
 
 // SAFETY: Every call is forwarded unchanged to the system allocator. This type only updates a counter.
-unsafe impl GlobalAlloc for Counting {
+unsafe impl GlobalAlloc for CountingAllocator {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         count(weight(layout));
         // SAFETY: The caller upholds the same contract that the system allocator requires.
@@ -48,7 +48,7 @@ unsafe impl GlobalAlloc for Counting {
 }
 
 #[global_allocator]
-static COUNTING: Counting = Counting;
+static COUNTING: CountingAllocator = CountingAllocator;
 
 const JOBS: usize = 20_000;
 const BATCH: usize = 1_000;
@@ -56,13 +56,13 @@ const BYTES_PER_JOB_MAX: i64 = 300;
 
 fn fill(state: &mut State, spec: &str) {
     let spec = script_args::spec(&[spec.to_owned()]).expect("a spec of the test");
-    let bench = Bench::default();
-    let rows = Memory::default();
+    let bench = TestReplica::default();
+    let rows = MemoryRows::default();
     for index in 1..=JOBS / BATCH {
         let jobs = (0..BATCH).map(|_| Ok(Arc::new(spec.clone()))).collect();
         let command = Command::Submit { jobs, atomic: false };
-        let request = Request { principal: "tester".into(), key: None, command };
-        let entry = Entry { clocks: bench.clocks, leader_term: bench.leader_term, requests: vec![request] };
+        let request = CommandRequest { principal: "tester".into(), key: None, command };
+        let entry = QueueEntry { clocks: bench.clocks, leader_term: bench.leader_term, requests: vec![request] };
         state.apply(&rows, Index(state.position().index.0 + index as u64), &entry);
         state.take_changes();
     }
@@ -88,8 +88,8 @@ fn queued_job_weighs_at_most_300_bytes() {
 
 #[test]
 fn ended_jobs_weigh_nothing() {
-    let mut bench = Bench::default();
-    let round = |bench: &mut Bench| {
+    let mut bench = TestReplica::default();
+    let round = |bench: &mut TestReplica| {
         let spec = script_args::spec(&["unique=u".to_owned()]).expect("a spec of the test");
         bench.apply("t", None, Command::Submit { jobs: vec![Ok(Arc::new(spec))], atomic: false });
         let last = bench.state.counters().last_job;

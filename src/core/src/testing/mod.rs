@@ -30,59 +30,59 @@ mod tokens;
 mod trace;
 
 use raftq_types::{
-    applied::Applied,
-    command::{Clocks, Command, Entry, Key, Request},
+    applied::ApplyResult,
+    command::{Command, CommandRequest, EntryClocks, IdempotencyKey, QueueEntry},
     feature_level::FeatureLevel,
     ids::{ClusterMs, Index, WallMs},
     job::LeaderTerm,
 };
 
 use crate::{
-    commands::admin::restore::Restoration,
+    commands::admin::restore::RestorePoint,
     state::{State, invariants},
 };
-pub use memory::Memory;
+pub use memory::MemoryRows;
 
 /// One replica.
-pub struct Bench {
+pub struct TestReplica {
     pub state: State,
-    pub rows: Memory,
+    pub rows: MemoryRows,
     pub index: Index,
-    pub clocks: Clocks,
+    pub clocks: EntryClocks,
     pub leader_term: LeaderTerm,
 }
 
-impl Default for Bench {
+impl Default for TestReplica {
     fn default() -> Self {
-        let clocks = Clocks { cluster: ClusterMs(0), wall: WallMs(1_000_000) };
+        let clocks = EntryClocks { cluster: ClusterMs(0), wall: WallMs(1_000_000) };
         let leader_term = LeaderTerm { term: 1, node: 1, incarnation: 1 };
-        Self::at(FeatureLevel::NEWEST, clocks, leader_term)
+        Self::at_level(FeatureLevel::NEWEST, clocks, leader_term)
     }
 }
 
-impl Bench {
+impl TestReplica {
     /// A replica at this feature level.
-    pub fn at(level: FeatureLevel, clocks: Clocks, leader_term: LeaderTerm) -> Self {
+    pub fn at_level(level: FeatureLevel, clocks: EntryClocks, leader_term: LeaderTerm) -> Self {
         let mut state = State::default();
         state.set_level(level);
-        Self { state, rows: Memory::default(), index: Index(0), clocks, leader_term }
+        Self { state, rows: MemoryRows::default(), index: Index(0), clocks, leader_term }
     }
 
     /// Applies an entry with one request.
-    pub fn apply(&mut self, principal: &str, key: Option<Key>, command: Command) -> Applied {
-        self.apply_all(vec![Request { principal: principal.into(), key, command }])
+    pub fn apply(&mut self, principal: &str, key: Option<IdempotencyKey>, command: Command) -> ApplyResult {
+        self.apply_all(vec![CommandRequest { principal: principal.into(), key, command }])
     }
 
-    pub fn apply_all(&mut self, requests: Vec<Request>) -> Applied {
+    pub fn apply_all(&mut self, requests: Vec<CommandRequest>) -> ApplyResult {
         self.index.0 += 1;
-        let entry = Entry { clocks: self.clocks, leader_term: self.leader_term, requests };
+        let entry = QueueEntry { clocks: self.clocks, leader_term: self.leader_term, requests };
         let applied = self.state.apply(&self.rows, self.index, &entry);
         self.store();
         applied
     }
 
     /// Restores the state as a node does when it starts from a backup.
-    pub fn restore(&mut self, restoration: &Restoration) -> u64 {
+    pub fn restore(&mut self, restoration: &RestorePoint) -> u64 {
         self.index = restoration.index;
         let ended = self.state.restore(&self.rows, restoration);
         self.store();

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 
 use raftq_types::{
-    applied::Answer,
-    command::{Claim, Command, Wanted},
+    applied::CommandResponse,
+    command::{Claim, ClaimTarget, Command},
     ids::JobId,
     job::{LeaderTerm, Status},
 };
 
-use crate::testing::{Bench, script_args};
+use crate::testing::{TestReplica, script_args};
 
-fn submit(bench: &mut Bench, specs: &[&str]) {
+fn submit(bench: &mut TestReplica, specs: &[&str]) {
     let spec = |text: &&str| {
         let words: Vec<String> = text.split_whitespace().map(str::to_owned).collect();
         Ok(Arc::new(script_args::spec(&words).expect("a spec of the test")))
@@ -20,13 +20,15 @@ fn submit(bench: &mut Bench, specs: &[&str]) {
 }
 
 /// Claims jobs for the pool. Returns each job's ID and whether the job was prefetched.
-fn claim(bench: &mut Bench, slots: u32, max: u32) -> Vec<(u64, bool)> {
-    let wanted = Wanted::Ahead { queues: vec!["default".into()], slots };
+fn claim(bench: &mut TestReplica, slots: u32, max: u32) -> Vec<(u64, bool)> {
+    let wanted = ClaimTarget::Ahead { queues: vec!["default".into()], slots };
     let claim = Claim { pid: 7, pool: true, start: true, max, ..Claim::of("pool-1", wanted) };
-    let Answer::Claimed(claimed) = bench.apply("pool", None, Command::Claim(claim)).answers.remove(0) else { panic!() };
+    let CommandResponse::Claimed(claimed) = bench.apply("pool", None, Command::Claim(claim)).answers.remove(0) else {
+        panic!()
+    };
     let waits = |job: JobId| {
         let lease = bench.state.job(job).and_then(|job| job.lease()).expect("it is granted");
-        (job.0, lease.waits_for_slot())
+        (job.0, lease.is_prefetched())
     };
     claimed.into_iter().map(|claimed| waits(claimed.expect("granted").job)).collect()
 }
@@ -34,7 +36,7 @@ fn claim(bench: &mut Bench, slots: u32, max: u32) -> Vec<(u64, bool)> {
 #[test]
 fn claim_ahead_takes_what_keeps_nothing_from_others() {
     for held_back in ["ram=5", "limits=g", "rerun_on_loss=false"] {
-        let mut bench = Bench::default();
+        let mut bench = TestReplica::default();
         submit(&mut bench, &["", "", held_back, "", ""]);
         assert_eq!(claim(&mut bench, 1, 8), [(1, false), (2, true)], "{held_back}");
         assert_eq!(claim(&mut bench, 0, 8), [], "{held_back}: it is next, and waits for a slot in the queue");
@@ -45,7 +47,7 @@ fn claim_ahead_takes_what_keeps_nothing_from_others() {
 /// The cluster cannot prove that the prefetched jobs did not run, but that is no reason to fail them.
 #[test]
 fn jobs_that_waited_in_a_lost_pool_are_queued_and_nothing_is_counted() {
-    let mut bench = Bench::default();
+    let mut bench = TestReplica::default();
     submit(&mut bench, &["", ""]);
     assert_eq!(claim(&mut bench, 1, 2), [(1, false), (2, true)]);
     bench.leader_term = LeaderTerm { term: 2, node: 2, incarnation: 1 };

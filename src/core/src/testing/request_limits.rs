@@ -3,8 +3,8 @@
 use std::sync::Arc;
 
 use raftq_types::{
-    applied::Answer,
-    command::{Claim, Command, LeaseAction, LeaseItem, PolicyChange, PoolChange, Report, Wanted},
+    applied::CommandResponse,
+    command::{Claim, ClaimTarget, Command, FinishReport, LeaseAction, LeaseItem, PolicyChange, PoolChange},
     feature_level::FeatureLevel,
     ids::{JobId, NUMBER_LIMIT},
     job::{Json, LEASE_MS_MAX, LEASE_MS_MIN, Payload, Spec},
@@ -13,8 +13,8 @@ use raftq_types::{
 };
 
 use crate::{
-    rows::{Row, RowKey, Rows},
-    testing::{Bench, script_args},
+    rows::{Row, RowKey, RowReader},
+    testing::{TestReplica, script_args},
 };
 
 fn spec(text: &str) -> Spec {
@@ -115,14 +115,14 @@ fn spec_of_more_than_a_mebibyte_is_too_large() {
 
 #[test]
 fn batch_of_more_than_ten_thousand_is_refused() {
-    let mut bench = Bench::default();
+    let mut bench = TestReplica::default();
     let one = Arc::new(spec(""));
     let jobs = vec![Ok(one); limits::JOBS_PER_REQUEST_MAX + 1];
     let answer = bench.apply("t", None, Command::Submit { jobs, atomic: false }).answers.remove(0);
-    assert!(matches!(answer, Answer::Refused(Refusal::Invalid { field, .. }) if &*field == "jobs"));
+    assert!(matches!(answer, CommandResponse::Refused(Refusal::Invalid { field, .. }) if &*field == "jobs"));
     let ids = vec![JobId(1); limits::JOBS_PER_REQUEST_MAX + 1];
     let answer = bench.apply("t", None, Command::Kick { ids }).answers.remove(0);
-    assert!(matches!(answer, Answer::Refused(Refusal::Invalid { field, .. }) if &*field == "ids"));
+    assert!(matches!(answer, CommandResponse::Refused(Refusal::Invalid { field, .. }) if &*field == "ids"));
 }
 
 #[test]
@@ -142,7 +142,7 @@ fn claim_beyond_a_limit_is_refused_by_name() {
         names(claim(&text).check(), wanted);
     }
     names(Claim { host: text(limits::NAME_BYTES_MAX + 1), ..claim("") }.check(), "worker.host");
-    assert_eq!(Claim { wanted: Wanted::Ids(Vec::new()), ..claim("") }.check(), Ok(()));
+    assert_eq!(Claim { wanted: ClaimTarget::Ids(Vec::new()), ..claim("") }.check(), Ok(()));
 }
 
 #[test]
@@ -164,19 +164,19 @@ fn call_under_a_lease_beyond_a_limit_is_refused_by_name() {
         names(touch(0, 0, 0, most + 1).check_checkpoint(FeatureLevel(level)), "checkpoint");
     }
 
-    let success = |report: Report| LeaseAction::Success {
+    let success = |report: FinishReport| LeaseAction::Success {
         result: None,
         jobs: Vec::new(),
         atomic_children: false,
         report: Box::new(report),
     };
     let output = || Some(text(limits::OUTPUT_BYTES_MAX + 1));
-    names(success(Report { stdout: output(), ..Report::default() }).check(), "stdout");
-    names(success(Report { stderr: output(), ..Report::default() }).check(), "stderr");
+    names(success(FinishReport { stdout: output(), ..FinishReport::default() }).check(), "stdout");
+    names(success(FinishReport { stderr: output(), ..FinishReport::default() }).check(), "stderr");
     let error = Some(text(limits::TEXT_BYTES_MAX + 1));
-    names(success(Report { error, ..Report::default() }).check(), "error");
-    names(success(Report { wall_ms: Some(NUMBER_LIMIT), ..Report::default() }).check(), "wall_ms");
-    names(success(Report { peak_ram_mb: Some(NUMBER_LIMIT), ..Report::default() }).check(), "peak_ram_mb");
+    names(success(FinishReport { error, ..FinishReport::default() }).check(), "error");
+    names(success(FinishReport { wall_ms: Some(NUMBER_LIMIT), ..FinishReport::default() }).check(), "wall_ms");
+    names(success(FinishReport { peak_ram_mb: Some(NUMBER_LIMIT), ..FinishReport::default() }).check(), "peak_ram_mb");
     let jobs = vec![Err(Refusal::Aborted); limits::JOBS_PER_REQUEST_MAX + 1];
     let children = LeaseAction::Success { result: None, jobs, atomic_children: false, report: Box::default() };
     names(children.check(), "jobs");
@@ -197,9 +197,9 @@ fn call_under_a_lease_beyond_a_limit_is_refused_by_name() {
 
 #[test]
 fn settings_beyond_a_limit_are_refused_by_name() {
-    let mut bench = Bench::default();
+    let mut bench = TestReplica::default();
     let mut refused = |command: Command| match bench.apply("t", None, command).answers.remove(0) {
-        Answer::Refused(refusal) => Err(refusal),
+        CommandResponse::Refused(refusal) => Err(refusal),
         _ => Ok(()),
     };
     let settings = PolicyChange::default;
@@ -219,11 +219,11 @@ fn settings_beyond_a_limit_are_refused_by_name() {
     names(refused(Command::Limit { name: text(limits::NAME_BYTES_MAX + 1).into(), max: Some(1) }), "name");
 }
 
-fn finish(bench: &mut Bench, action: LeaseAction) -> Result<(), Refusal> {
+fn finish(bench: &mut TestReplica, action: LeaseAction) -> Result<(), Refusal> {
     let lease = bench.state.job(JobId(1)).and_then(|job| job.lease()).expect("the job is held").id;
     let items = vec![LeaseItem { job: JobId(1), lease, action }];
     match bench.apply("t", None, Command::Leases { items, claim: None }).answers.remove(0) {
-        Answer::Leases { mut results, .. } => results.remove(0).map(drop),
+        CommandResponse::Leases { mut results, .. } => results.remove(0).map(drop),
         other => panic!("{other:?}"),
     }
 }
@@ -232,7 +232,7 @@ fn finish(bench: &mut Bench, action: LeaseAction) -> Result<(), Refusal> {
 /// log lines are dropped.
 #[test]
 fn job_of_two_mebibytes_takes_no_more() {
-    let mut bench = Bench::default();
+    let mut bench = TestReplica::default();
     let mut large = spec("ops=a,b,c");
     large.ops[0].payload = Payload::Text(text(limits::JOB_BYTES_MAX - 1_000));
     bench.apply("t", None, Command::Submit { jobs: vec![Ok(Arc::new(large))], atomic: false });
@@ -240,7 +240,7 @@ fn job_of_two_mebibytes_takes_no_more() {
         result: Some(Json(format!("\"{}\"", text(result)).into())),
         jobs: Vec::new(),
         atomic_children: false,
-        report: Box::new(Report { stdout: Some(text(output)), ..Report::default() }),
+        report: Box::new(FinishReport { stdout: Some(text(output)), ..FinishReport::default() }),
     };
     bench.apply("t", None, Command::Claim(claim("start=true")));
     let line = (text(1), text(limits::LOG_LINE_BYTES_MAX));
@@ -261,7 +261,7 @@ fn job_of_two_mebibytes_takes_no_more() {
 
 #[test]
 fn reasons_beyond_a_hundred_push_out_the_oldest() {
-    let mut bench = Bench::default();
+    let mut bench = TestReplica::default();
     bench.apply("t", None, Command::Submit { jobs: vec![Ok(Arc::new(spec("")))], atomic: false });
     for number in 0..limits::REASONS_KEPT + 5 {
         let reason = Some(number.to_string().into());
@@ -280,7 +280,7 @@ fn reasons_beyond_a_hundred_push_out_the_oldest() {
 }
 
 /// The reasons that a child of the first job inherits.
-fn inherited_reasons(bench: &mut Bench) -> Vec<u32> {
+fn inherited_reasons(bench: &mut TestReplica) -> Vec<u32> {
     bench.apply("t", None, Command::Claim(claim("start=true")));
     let (jobs, report) = (vec![Ok(Arc::new(spec("")))], Box::default());
     let action = LeaseAction::Success { result: None, jobs, atomic_children: true, report };
@@ -294,9 +294,9 @@ fn inherited_reasons(bench: &mut Bench) -> Vec<u32> {
 fn environment_beyond_its_limit_is_refused_by_name() {
     let kept = |bytes: usize| {
         let environment = Command::Environment { digest: bytes as u128, value: Json(text(bytes)) };
-        Bench::default().apply("t", None, environment).answers.remove(0)
+        TestReplica::default().apply("t", None, environment).answers.remove(0)
     };
-    assert_eq!(kept(limits::ENVIRONMENT_BYTES_MAX), Answer::Done);
+    assert_eq!(kept(limits::ENVIRONMENT_BYTES_MAX), CommandResponse::Done);
     let refused = kept(limits::ENVIRONMENT_BYTES_MAX + 1);
-    assert!(matches!(refused, Answer::Refused(Refusal::Invalid { field, .. }) if &*field == "environment"));
+    assert!(matches!(refused, CommandResponse::Refused(Refusal::Invalid { field, .. }) if &*field == "environment"));
 }

@@ -3,33 +3,35 @@
 use std::sync::Arc;
 
 use raftq_types::{
-    applied::{Answer, Claimed},
+    applied::{ClaimGrant, CommandResponse},
     command::{Command, LeaseAction, LeaseItem},
     ids::JobId,
 };
 
-use crate::testing::{Bench, script_args};
+use crate::testing::{TestReplica, script_args};
 
 const STEP_S: u64 = 5;
 const RUN_S: u64 = 40;
 
 /// Simulates a worker with 24 GB of memory and a continuous stream of jobs.
-struct Day {
-    bench: Bench,
+struct WorkerSimulation {
+    bench: TestReplica,
     now_s: u64,
-    held: Vec<(u64, Claimed)>,
+    held: Vec<(u64, ClaimGrant)>,
 }
 
-impl Day {
+impl WorkerSimulation {
     fn new() -> Self {
-        Self { bench: Bench::default(), now_s: 0, held: Vec::new() }
+        Self { bench: TestReplica::default(), now_s: 0, held: Vec::new() }
     }
 
     fn submit(&mut self, spec: &str) -> JobId {
         let words: Vec<String> = spec.split_whitespace().map(str::to_owned).collect();
         let spec = Arc::new(script_args::spec(&words).expect("a spec of the test"));
         let command = Command::Submit { jobs: vec![Ok(spec)], atomic: false };
-        let Answer::Submitted(all) = self.bench.apply("tester", None, command).answers.remove(0) else { panic!() };
+        let CommandResponse::Submitted(all) = self.bench.apply("tester", None, command).answers.remove(0) else {
+            panic!()
+        };
         all[0].as_ref().expect("there is room").id
     }
 
@@ -44,7 +46,7 @@ impl Day {
         let items = over.iter().map(|(_, held)| LeaseItem { job: held.job, lease: held.lease, action: success() });
         let items = items.collect();
         self.bench.apply("leader", None, Command::Tick { hold_wall: false });
-        let needs = |held: &Claimed| {
+        let needs = |held: &ClaimGrant| {
             let job = self.bench.state.job(held.job).expect("it is held");
             self.bench.state.needs(&job.shape).ram_mb
         };
@@ -52,8 +54,8 @@ impl Day {
         let claim = ["max=9", "start=true", "lease=80000000", &format!("ram={}", 24_000 - used)].map(str::to_owned);
         let claim = Some(script_args::claim(&claim).expect("a claim of the test"));
         let answer = self.bench.apply("w", None, Command::Leases { items, claim }).answers.remove(0);
-        let Answer::Leases { claimed, .. } = answer else { panic!("{answer:?}") };
-        let claimed: Vec<Claimed> = claimed.into_iter().flatten().collect();
+        let CommandResponse::Leases { claimed, .. } = answer else { panic!("{answer:?}") };
+        let claimed: Vec<ClaimGrant> = claimed.into_iter().flatten().collect();
         self.held.extend(claimed.iter().map(|claimed| (now_s + run_s(claimed.job), claimed.clone())));
         claimed.iter().map(|claimed| claimed.job).collect()
     }
@@ -61,8 +63,8 @@ impl Day {
 
 /// Submits `others` in each step, and returns how many seconds the job with `spec` waits before it starts.
 fn starts_after(others: &[&str], spec: &str) -> u64 {
-    let mut day = Day::new();
-    let more = |day: &mut Day| {
+    let mut day = WorkerSimulation::new();
+    let more = |day: &mut WorkerSimulation| {
         others.iter().for_each(|other| {
             day.submit(other);
         });
@@ -93,8 +95,8 @@ fn job_in_several_limit_groups_starts_though_others_of_each_keep_coming() {
 #[test]
 fn job_that_needs_much_starts_though_the_others_run_for_longer_than_an_hour() {
     const LONG_S: u64 = 5_400;
-    let mut day = Day::new();
-    let more = |day: &mut Day| {
+    let mut day = WorkerSimulation::new();
+    let more = |day: &mut WorkerSimulation| {
         if day.now_s.is_multiple_of(LONG_S / 4) {
             day.submit("ram=6000");
         }
@@ -111,7 +113,7 @@ fn job_that_needs_much_starts_though_the_others_run_for_longer_than_an_hour() {
 
 #[test]
 fn worker_goes_on_if_what_keeps_a_job_out_never_ends() {
-    let mut day = Day::new();
+    let mut day = WorkerSimulation::new();
     day.submit("ram=1000");
     day.work(|_| RUN_S);
     let large = day.submit("ram=24000");
@@ -129,11 +131,11 @@ fn worker_goes_on_if_what_keeps_a_job_out_never_ends() {
 
 #[test]
 fn more_urgent_jobs_are_taken_while_room_is_kept() {
-    let mut day = Day::new();
+    let mut day = WorkerSimulation::new();
     day.submit("ram=6000");
     day.work(|_| RUN_S);
     day.submit("ram=24000");
-    let keeps_room = |day: &mut Day| {
+    let keeps_room = |day: &mut WorkerSimulation| {
         day.submit("ram=6000");
         day.work(|_| RUN_S).is_empty() && day.held.len() == 3
     };

@@ -3,15 +3,15 @@
 use std::sync::Arc;
 
 use raftq_types::{
-    applied::{Answer, Claimed},
-    command::{Claim, Command, LeaseAction, LeaseItem, Wanted},
+    applied::{ClaimGrant, CommandResponse},
+    command::{Claim, ClaimTarget, Command, LeaseAction, LeaseItem},
     ids::{JobId, Priority},
     job::{Depends, FailureRule, FinalStatuses, JobRef, Json, OpSpec, Payload, Spec, Status},
 };
 
 use crate::{
-    rows::{Row, RowKey, Rows, live, submitted_only::SPEC_BYTES_MAX},
-    testing::Bench,
+    rows::{Row, RowKey, RowReader, live, submitted_only::SPEC_BYTES_MAX},
+    testing::TestReplica,
 };
 
 fn spec(edit: impl FnOnce(&mut Spec)) -> Arc<Spec> {
@@ -20,17 +20,17 @@ fn spec(edit: impl FnOnce(&mut Spec)) -> Arc<Spec> {
     Arc::new(spec)
 }
 
-fn submit(bench: &mut Bench, specs: impl IntoIterator<Item = Arc<Spec>>) {
+fn submit(bench: &mut TestReplica, specs: impl IntoIterator<Item = Arc<Spec>>) {
     let jobs = specs.into_iter().map(Ok).collect();
     bench.apply("", None, Command::Submit { jobs, atomic: false });
 }
 
-fn has_row(bench: &Bench, id: u64) -> bool {
+fn has_row(bench: &TestReplica, id: u64) -> bool {
     bench.rows.get(&RowKey::Live(JobId(id))).is_some()
 }
 
 /// The bits of the jobs that were only submitted, by span.
-fn fresh_rows(bench: &Bench) -> Vec<(u64, u64)> {
+fn fresh_rows(bench: &TestReplica) -> Vec<(u64, u64)> {
     let mut spans = Vec::new();
     bench.rows.scan(&RowKey::Fresh(0), &mut |key, row| {
         let (RowKey::Fresh(span), Row::Count(bits)) = (key, row) else { panic!("bits") };
@@ -42,7 +42,7 @@ fn fresh_rows(bench: &Bench) -> Vec<(u64, u64)> {
 
 #[test]
 fn submitted_jobs_are_one_row_each_until_something_happens_to_them() {
-    let mut bench = Bench::default();
+    let mut bench = TestReplica::default();
     submit(&mut bench, [spec(|_| ())]);
     let rows_before = bench.rows.rows.len();
     submit(&mut bench, (0..128).map(|_| spec(|_| ())));
@@ -51,22 +51,22 @@ fn submitted_jobs_are_one_row_each_until_something_happens_to_them() {
     bench.apply("", None, Command::Priority { ids: vec![JobId(128)], priority: Priority(3) });
     assert_eq!((has_row(&bench, 128), has_row(&bench, 129)), (true, false));
     assert_eq!(fresh_rows(&bench)[2], (2, 0b10));
-    let live = |id| live::job(&bench.rows, JobId(id)).map(|job| job.ops[0].priority);
+    let live = |id| live::read_job(&bench.rows, JobId(id)).map(|job| job.ops[0].priority);
     assert_eq!((live(128), live(129), live(130)), (Some(Priority(3)), Some(Priority(0)), None));
 }
 
 #[test]
 fn removed_jobs_leave_no_bits() {
-    let mut bench = Bench::default();
+    let mut bench = TestReplica::default();
     submit(&mut bench, (0..3).map(|_| spec(|_| ())));
     bench.apply("", None, Command::Delete { ids: vec![JobId(1), JobId(2), JobId(3)] });
     assert_eq!(fresh_rows(&bench), []);
-    assert_eq!(live::job(&bench.rows, JobId(2)), None);
+    assert_eq!(live::read_job(&bench.rows, JobId(2)), None);
 }
 
 #[test]
 fn jobs_that_their_spec_does_not_tell_whole_have_a_row_at_once() {
-    let mut bench = Bench::default();
+    let mut bench = TestReplica::default();
     let on = Depends { on: JobRef::Back(1), accept: FinalStatuses::default() };
     let large = "x".repeat(SPEC_BYTES_MAX as usize);
     submit(
@@ -88,7 +88,7 @@ fn jobs_that_their_spec_does_not_tell_whole_have_a_row_at_once() {
 #[test]
 fn state_is_loaded_whatever_has_become_of_their_neighbours() {
     for kept in [1, 2, 20, 47, 48, 63] {
-        let mut bench = Bench::default();
+        let mut bench = TestReplica::default();
         submit(&mut bench, (0..200).map(|_| spec(|_| ())));
         let gone = (64..128).filter(|id| id % 64 >= kept).map(JobId).collect();
         // After each entry, the harness reloads the state from its rows and compares the two states.
@@ -97,15 +97,17 @@ fn state_is_loaded_whatever_has_become_of_their_neighbours() {
     }
 }
 
-fn claim(bench: &mut Bench, ids: impl IntoIterator<Item = u64>, start: bool) -> Vec<Claimed> {
-    let wanted = Wanted::Ids(ids.into_iter().map(JobId).collect());
+fn claim(bench: &mut TestReplica, ids: impl IntoIterator<Item = u64>, start: bool) -> Vec<ClaimGrant> {
+    let wanted = ClaimTarget::Ids(ids.into_iter().map(JobId).collect());
     let applied = bench.apply("", None, Command::Claim(Claim { start, ..Claim::of("w", wanted) }));
-    let Answer::Claimed(claimed) = applied.answers.into_iter().next().expect("one answer") else { panic!("claimed") };
+    let CommandResponse::Claimed(claimed) = applied.answers.into_iter().next().expect("one answer") else {
+        panic!("claimed")
+    };
     claimed.into_iter().map(|one| one.expect("granted")).collect()
 }
 
-fn call(bench: &mut Bench, claimed: &[Claimed], action: &LeaseAction) {
-    let item = |one: &Claimed| LeaseItem { job: one.job, lease: one.lease, action: action.clone() };
+fn call(bench: &mut TestReplica, claimed: &[ClaimGrant], action: &LeaseAction) {
+    let item = |one: &ClaimGrant| LeaseItem { job: one.job, lease: one.lease, action: action.clone() };
     bench.apply("", None, Command::Leases { items: claimed.iter().map(item).collect(), claim: None });
 }
 
@@ -113,12 +115,12 @@ fn success() -> LeaseAction {
     LeaseAction::Success { result: None, jobs: Vec::new(), atomic_children: false, report: Box::default() }
 }
 
-fn kinds(bench: &Bench, of: fn(&RowKey) -> bool) -> usize {
+fn kinds(bench: &TestReplica, of: fn(&RowKey) -> bool) -> usize {
     bench.rows.rows.keys().filter(|key| of(key)).count()
 }
 
 /// How many jobs are stored as grants, by span.
-fn granted_rows(bench: &Bench) -> Vec<(u64, u32)> {
+fn granted_rows(bench: &TestReplica) -> Vec<(u64, u32)> {
     let mut spans = Vec::new();
     bench.rows.scan(&RowKey::Granted(0), &mut |key, row| {
         let (RowKey::Granted(span), Row::Grants(grants)) = (key, row) else { panic!("grants") };
@@ -130,14 +132,14 @@ fn granted_rows(bench: &Bench) -> Vec<(u64, u32)> {
 
 #[test]
 fn claimed_jobs_share_rows_until_something_else_happens_to_them() {
-    let mut bench = Bench::default();
+    let mut bench = TestReplica::default();
     submit(&mut bench, (0..200).map(|_| spec(|_| ())));
     let started = claim(&mut bench, 1..=100, true);
     bench.advance(5);
     let reserved = claim(&mut bench, 101..=130, false);
     assert_eq!(granted_rows(&bench), [(0, 63), (1, 64), (2, 3)]);
     assert_eq!(kinds(&bench, |key| matches!(key, RowKey::Live(_))), 0);
-    let status = |bench: &Bench, id| live::job(&bench.rows, JobId(id)).map(|job| job.status());
+    let status = |bench: &TestReplica, id| live::read_job(&bench.rows, JobId(id)).map(|job| job.status());
     let statuses = [1, 100, 101, 131].map(|id| status(&bench, id));
     assert_eq!(statuses, [Status::Running, Status::Running, Status::Reserved, Status::Queued].map(Some));
     // A touch or a start after a claim requires a separate row for the job. Finishing the job removes the grant.
@@ -152,7 +154,7 @@ fn claimed_jobs_share_rows_until_something_else_happens_to_them() {
 
 #[test]
 fn jobs_that_were_not_fresh_have_a_row_when_they_are_claimed() {
-    let mut bench = Bench::default();
+    let mut bench = TestReplica::default();
     submit(&mut bench, (0..2).map(|_| spec(|_| ())));
     bench.apply("", None, Command::Priority { ids: vec![JobId(1)], priority: Priority(-1) });
     let claimed = claim(&mut bench, [1, 2], true);
@@ -165,12 +167,12 @@ fn jobs_that_were_not_fresh_have_a_row_when_they_are_claimed() {
 
 #[test]
 fn only_attempt_stands_with_the_job_that_it_ended() {
-    let mut bench = Bench::default();
+    let mut bench = TestReplica::default();
     submit(&mut bench, (0..64).map(|_| spec(|_| ())));
     let claimed = claim(&mut bench, 1..=64, true);
     call(&mut bench, &claimed, &success());
-    let own = |bench: &Bench| kinds(bench, |key| matches!(key, RowKey::Attempt(..)));
-    let ends = |bench: &Bench| kinds(bench, |key| matches!(key, RowKey::EndedAt(..)));
+    let own = |bench: &TestReplica| kinds(bench, |key| matches!(key, RowKey::Attempt(..)));
+    let ends = |bench: &TestReplica| kinds(bench, |key| matches!(key, RowKey::EndedAt(..)));
     assert_eq!((own(&bench), ends(&bench)), (0, 2), "64 jobs ended at once, in two spans");
     bench.apply("", None, Command::Archive { ids: vec![JobId(7)] });
     let Some(Row::Done(job, attempt)) = bench.rows.get(&RowKey::Archived(JobId(7))) else { panic!("archived") };
@@ -179,7 +181,7 @@ fn only_attempt_stands_with_the_job_that_it_ended() {
 
 #[test]
 fn attempt_gets_a_row_when_its_job_lives_again() {
-    let mut bench = Bench::default();
+    let mut bench = TestReplica::default();
     submit(&mut bench, [spec(|spec| spec.policy.on_failure = FailureRule::Error)]);
     let failure = || LeaseAction::Failure {
         fail_reason: "error".into(),
@@ -191,7 +193,7 @@ fn attempt_gets_a_row_when_its_job_lives_again() {
     call(&mut bench, &first, &failure());
     assert!(matches!(bench.rows.get(&RowKey::Ended(JobId(1))), Some(Row::Done(..))));
     bench.apply("", None, Command::Kick { ids: vec![JobId(1)] });
-    let kept = |bench: &Bench, slot| match bench.rows.get(&RowKey::Attempt(JobId(1), 0, slot)) {
+    let kept = |bench: &TestReplica, slot| match bench.rows.get(&RowKey::Attempt(JobId(1), 0, slot)) {
         Some(Row::Attempt(attempt)) => Some(attempt.lease),
         _ => None,
     };

@@ -5,26 +5,26 @@ use std::{fmt::Write, sync::Arc};
 
 use goldenscript::ArgumentConsumer;
 use raftq_types::{
-    command::{Advance, Definition, ScheduleChange, Slot},
+    command::{Definition, DueSlot, ScheduleAdvance, ScheduleChange},
     ids::{Index, WallMs},
-    schedule::{Missed, Next, Outcome, Overlap, Schedule, Timing},
+    schedule::{Missed, NextSlot, Overlap, Schedule, SlotOutcome, Timing},
 };
 
 use crate::{
     state::schedules::Schedules,
-    testing::script_args::{self, Parsed},
+    testing::script_args::{self, ParseResult},
 };
 
-type Words<'a> = ArgumentConsumer<'a>;
+type ScriptArgs<'a> = ArgumentConsumer<'a>;
 
 /// Parses a schedule command. Returns `None` for any other command.
-pub fn change(name: &str, args: &mut Words, known: &Schedules) -> Parsed<Option<ScheduleChange>> {
+pub fn parse_change(name: &str, args: &mut ScriptArgs, known: &Schedules) -> ParseResult<Option<ScheduleChange>> {
     let verb = match name {
         "schedule" => put,
-        "unschedule" => |name, _: &mut Words| Ok(ScheduleChange::Remove { name }),
-        "schedule-pause" => |name, _: &mut Words| Ok(ScheduleChange::Pause { name, paused: true }),
-        "schedule-resume" => |name, _: &mut Words| Ok(ScheduleChange::Pause { name, paused: false }),
-        "schedule-run" => |name, _: &mut Words| Ok(ScheduleChange::Run { name }),
+        "unschedule" => |name, _: &mut ScriptArgs| Ok(ScheduleChange::Remove { name }),
+        "schedule-pause" => |name, _: &mut ScriptArgs| Ok(ScheduleChange::Pause { name, paused: true }),
+        "schedule-resume" => |name, _: &mut ScriptArgs| Ok(ScheduleChange::Pause { name, paused: false }),
+        "schedule-run" => |name, _: &mut ScriptArgs| Ok(ScheduleChange::Run { name }),
         "plan" | "fire" => return advance(args, known).map(|advance| Some(ScheduleChange::Advance(advance))),
         _ => return Ok(None),
     };
@@ -32,12 +32,12 @@ pub fn change(name: &str, args: &mut Words, known: &Schedules) -> Parsed<Option<
     verb(name, args).map(Some)
 }
 
-fn subject(args: &mut Words) -> Parsed<Arc<str>> {
+fn subject(args: &mut ScriptArgs) -> ParseResult<Arc<str>> {
     Ok(args.next_pos().ok_or("which schedule?")?.value.as_str().into())
 }
 
-fn put(name: Arc<str>, args: &mut Words) -> Parsed<ScheduleChange> {
-    let word = |args: &mut Words, key| args.lookup(key).map(|arg| arg.value.clone());
+fn put(name: Arc<str>, args: &mut ScriptArgs) -> ParseResult<ScheduleChange> {
+    let word = |args: &mut ScriptArgs, key| args.lookup(key).map(|arg| arg.value.clone());
     let timing = match word(args, "cron") {
         Some(expression) => {
             let time_zone = word(args, "zone").unwrap_or_else(|| "UTC".to_owned());
@@ -56,13 +56,13 @@ fn put(name: Arc<str>, args: &mut Words) -> Parsed<ScheduleChange> {
 
 /// Parses `plan NAME to=2000` or `fire NAME slot=2000 to=3000`. The transition starts at the schedule's current
 /// position, unless `from` or `version` overrides it.
-fn advance(args: &mut Words, known: &Schedules) -> Parsed<Advance> {
+fn advance(args: &mut ScriptArgs, known: &Schedules) -> ParseResult<ScheduleAdvance> {
     let name = subject(args)?;
-    let (version, from) = known.known().get(&name).map_or((Index(0), Next::Unplanned), |it| (it.version, it.next));
-    let next = |ms: Option<u64>| ms.map_or(Next::Never, |ms| Next::Slot(WallMs(ms)));
+    let (version, from) = known.all().get(&name).map_or((Index(0), NextSlot::Unplanned), |it| (it.version, it.next));
+    let next = |ms: Option<u64>| ms.map_or(NextSlot::Never, |ms| NextSlot::Slot(WallMs(ms)));
     let missed = args.lookup_parse("missed")?.unwrap_or(false);
-    let slot = args.lookup_parse("slot")?.map(|at| Slot { at: WallMs(at), text: at.to_string().into(), missed });
-    Ok(Advance {
+    let slot = args.lookup_parse("slot")?.map(|at| DueSlot { at: WallMs(at), text: at.to_string().into(), missed });
+    Ok(ScheduleAdvance {
         name,
         version: args.lookup_parse("version")?.map_or(version, Index),
         from: args.lookup_parse("from")?.map_or(from, |ms| next(Some(ms))),
@@ -71,8 +71,8 @@ fn advance(args: &mut Words, known: &Schedules) -> Parsed<Advance> {
     })
 }
 
-pub fn show(schedules: &Schedules) -> String {
-    schedules.known().iter().map(|(name, schedule)| one(name, schedule)).collect()
+pub fn format_schedules(schedules: &Schedules) -> String {
+    schedules.all().iter().map(|(name, schedule)| one(name, schedule)).collect()
 }
 
 fn one(name: &str, schedule: &Schedule) -> String {
@@ -91,12 +91,12 @@ fn one(name: &str, schedule: &Schedule) -> String {
     text + "\n"
 }
 
-fn outcome(outcome: &Outcome) -> String {
+fn outcome(outcome: &SlotOutcome) -> String {
     match outcome {
-        Outcome::Submitted(job) => format!("submitted {job}"),
-        Outcome::Existed(job) => format!("existed {job}"),
-        Outcome::Overlapped(job) => format!("overlapped {job}"),
-        Outcome::Missed => "missed".to_owned(),
-        Outcome::Refused(refusal) => format!("{}: {refusal}", refusal.code()),
+        SlotOutcome::Submitted(job) => format!("submitted {job}"),
+        SlotOutcome::Existed(job) => format!("existed {job}"),
+        SlotOutcome::Overlapped(job) => format!("overlapped {job}"),
+        SlotOutcome::Missed => "missed".to_owned(),
+        SlotOutcome::Refused(refusal) => format!("{}: {refusal}", refusal.code()),
     }
 }

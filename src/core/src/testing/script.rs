@@ -7,8 +7,8 @@ use std::{error::Error, sync::Arc};
 use goldenscript::{Argument, ArgumentConsumer};
 use raftq_types::{
     command::{
-        Autoarchive, CancelHow, Command, Edit, Extra, Free, Key, LeaseAction, LeaseItem, Member, PolicyChange,
-        PoolChange, Report, Told, WorkerChange,
+        Autoarchive, BatchItem, CancelHow, Command, FinishReport, Free, IdempotencyKey, JobEdit, LeaseAction,
+        LeaseActionModifier, LeaseItem, Notification, PolicyChange, PoolChange, WorkerChange,
     },
     demand::Demand,
     ids::{Index, JobId, LeaseId, Priority, WallMs},
@@ -17,12 +17,12 @@ use raftq_types::{
 };
 
 use crate::{
-    commands::admin::restore::Restoration,
-    query::jobs::Listing,
-    rows::{Row, RowKey, Rows},
+    commands::admin::restore::RestorePoint,
+    query::jobs::LiveJobFilter,
+    rows::{Row, RowKey, RowReader},
     testing::{
-        Bench, schedules,
-        script_args::{self, Parsed},
+        TestReplica, schedules,
+        script_args::{self, ParseResult},
         trace,
     },
 };
@@ -81,15 +81,15 @@ mod scripts {
 
 #[derive(Default)]
 struct Script {
-    bench: Bench,
+    bench: TestReplica,
 }
 
-type Words<'a> = ArgumentConsumer<'a>;
+type ScriptArgs<'a> = ArgumentConsumer<'a>;
 
 impl goldenscript::Runner for Script {
     fn run(&mut self, command: &goldenscript::Command) -> Result<String, Box<dyn Error>> {
         let mut args = command.consume_args();
-        if let Some(text) = self.look(&command.name, &mut args)? {
+        if let Some(text) = self.run_query(&command.name, &mut args)? {
             args.reject_rest()?;
             return Ok(text);
         }
@@ -97,13 +97,13 @@ impl goldenscript::Runner for Script {
         let key = key(&mut args)?;
         let command = self.command(&command.name, &mut args)?;
         args.reject_rest()?;
-        Ok(trace::applied(&self.bench.apply(&by, key, command)))
+        Ok(trace::format_applied(&self.bench.apply(&by, key, command)))
     }
 }
 
 impl Script {
     /// Runs a command that only reads the state or advances the clocks. These commands do not create an entry.
-    fn look(&mut self, name: &str, args: &mut Words) -> Parsed<Option<String>> {
+    fn run_query(&mut self, name: &str, args: &mut ScriptArgs) -> ParseResult<Option<String>> {
         Ok(Some(match name {
             "advance" => {
                 self.bench.advance(number(args)?);
@@ -120,14 +120,16 @@ impl Script {
             }
             "restore" => self.restore(args)?,
             "job" => self.jobs(&script_args::ids(&text(args)?)?),
-            "jobs" => self.jobs(&self.bench.state.ids(Listing::default(), JobId(0), 100)),
+            "jobs" => self.jobs(&self.bench.state.ids(LiveJobFilter::default(), JobId(0), 100)),
             "list" => self.list(args)?,
             "rows" => self.rows(JobId(number(args)?)),
-            "why" => self.bench.state.held_by(JobId(number(args)?)).iter().map(|held| format!("{held}\n")).collect(),
+            "why" => {
+                self.bench.state.wait_reasons(JobId(number(args)?)).iter().map(|held| format!("{held}\n")).collect()
+            }
             "counts" => self.counts(),
             "demand" => self.demand(args)?,
             "notices" => self.notices(),
-            "schedules" => schedules::show(self.bench.state.schedules()),
+            "schedules" => schedules::format_schedules(self.bench.state.schedules()),
             "next" => {
                 let next = self.bench.state.next_deadline();
                 format!("cluster {:?} wall {:?}\n", next.cluster.map(|at| at.0), next.wall.map(|at| at.0))
@@ -136,8 +138,8 @@ impl Script {
         }))
     }
 
-    fn restore(&mut self, args: &mut Words) -> Parsed<String> {
-        let restoration = Restoration {
+    fn restore(&mut self, args: &mut ScriptArgs) -> ParseResult<String> {
+        let restoration = RestorePoint {
             index: Index(number(args)?),
             wall: self.bench.clocks.wall,
             last_job: JobId(args.lookup_parse("last_job")?.unwrap_or(0)),
@@ -153,27 +155,27 @@ impl Script {
 
     fn job(&self, id: JobId) -> String {
         if let Some(job) = self.bench.state.job(id) {
-            return trace::job(&self.bench.state, job);
+            return trace::format_job(&self.bench.state, job);
         }
         let ended = [RowKey::Ended(id), RowKey::Archived(id)].into_iter().find_map(|key| self.bench.rows.get(&key));
-        match ended.and_then(Row::into_ended).map(|ended| ended.job) {
-            Some(job) if job.archived => format!("archived {}", trace::job(&self.bench.state, &job)),
-            Some(job) => trace::job(&self.bench.state, &job),
+        match ended.and_then(Row::into_finished).map(|ended| ended.job) {
+            Some(job) if job.archived => format!("archived {}", trace::format_job(&self.bench.state, &job)),
+            Some(job) => trace::format_job(&self.bench.state, &job),
             None => format!("no job {id}\n"),
         }
     }
 
-    fn list(&self, args: &mut Words) -> Parsed<String> {
+    fn list(&self, args: &mut ScriptArgs) -> ParseResult<String> {
         let queue = args.lookup("queue").map(|queue| queue.value.clone());
         let status = args.lookup("status").map(|status| status.value.clone());
         let status = status.and_then(|name| Status::ALL.into_iter().find(|it| it.name() == name));
         let after = JobId(args.lookup_parse("after")?.unwrap_or(0));
         let limit = args.lookup_parse("limit")?.unwrap_or(100);
-        let ids = self.bench.state.ids(Listing { queue: queue.as_deref(), status }, after, limit);
+        let ids = self.bench.state.ids(LiveJobFilter { queue: queue.as_deref(), status }, after, limit);
         Ok(format!("{:?}\n", ids.iter().map(|id| id.0).collect::<Vec<_>>()))
     }
 
-    fn demand(&self, args: &mut Words) -> Parsed<String> {
+    fn demand(&self, args: &mut ScriptArgs) -> ParseResult<String> {
         let names = |arg: Option<&Argument>| arg.map(|arg| arg.value.split(',').map(Arc::from).collect::<Vec<_>>());
         let (queues, kinds) = (names(args.lookup("queues")), names(args.lookup("kinds")));
         let holders: Vec<_> = self.bench.state.busy_workers(&text(args).unwrap_or_default()).collect();
@@ -187,7 +189,7 @@ impl Script {
 
     fn rows(&self, id: JobId) -> String {
         let rows = self.bench.rows.rows.iter().filter(|(key, _)| key.job() == Some(id));
-        rows.filter_map(|(key, row)| trace::row(key, row)).map(|line| line + "\n").collect()
+        rows.filter_map(|(key, row)| trace::format_row(key, row)).map(|line| line + "\n").collect()
     }
 
     fn notices(&self) -> String {
@@ -196,7 +198,7 @@ impl Script {
     }
 
     /// Builds the notification job for the specified notice, or for the oldest notice by default.
-    fn told(&self, args: &mut Words) -> Parsed<Told> {
+    fn notification(&self, args: &mut ScriptArgs) -> ParseResult<Notification> {
         let named = args.lookup("notice").map(|id| id.value.clone());
         let notice = match named.as_deref().and_then(|id| id.split_once('/')) {
             Some((index, number)) => NoticeId { index: Index(index.parse()?), number: number.parse()? },
@@ -204,7 +206,7 @@ impl Script {
         };
         let is_there = args.lookup_parse("job")?.unwrap_or(true);
         let job = is_there.then(|| script_args::spec(&rest(args))).transpose()?.map(Arc::new);
-        Ok(Told { notice, job })
+        Ok(Notification { notice, job })
     }
 
     fn counts(&self) -> String {
@@ -218,7 +220,7 @@ impl Script {
             counters.ends.success,
             counters.ends.error,
             counters.ends.canceled,
-            state.key_names()
+            state.idempotency_name_count()
         );
         for (queue, counts) in state.queues() {
             text += &format!("{queue} {counts:?}\n");
@@ -229,8 +231,8 @@ impl Script {
         text
     }
 
-    fn command(&self, name: &str, args: &mut Words) -> Parsed<Command> {
-        if let Some(change) = schedules::change(name, args, self.bench.state.schedules())? {
+    fn command(&self, name: &str, args: &mut ScriptArgs) -> ParseResult<Command> {
+        if let Some(change) = schedules::parse_change(name, args, self.bench.state.schedules())? {
             return Ok(Command::Schedule(change));
         }
         let reason = if name == "batch" || name == "submit" { None } else { args.lookup("reason") };
@@ -275,7 +277,7 @@ impl Script {
                 let version = args.lookup_parse("if_version")?.map(Index);
                 let read_at = args.lookup_parse("read_at")?.map(Index);
                 let spec = Ok(Some(Arc::new(script_args::spec(&rest(args))?)));
-                let edit = Command::Edit { id, edit: Box::new(Edit { spec, read_at }) };
+                let edit = Command::Edit { id, edit: Box::new(JobEdit { spec, read_at }) };
                 match version {
                     Some(version) => Command::IfVersion { id, version, command: Box::new(edit) },
                     None => edit,
@@ -300,7 +302,7 @@ impl Script {
                 let command = args.next_pos().map(|command| command.value.as_str().into());
                 Command::PolicyAndFailureCommand(PolicyChange::default(), command)
             }
-            "tell" => Command::Tell(vec![self.told(args)?]),
+            "tell" => Command::Tell(vec![self.notification(args)?]),
             "worker" => Command::Worker(worker(args)?),
             "forget_queue" => Command::ForgetQueue { queue: text(args)?.as_str().into() },
             "forget" => Command::Forget { resource_group: text(args)?.as_str().into() },
@@ -311,17 +313,17 @@ impl Script {
         })
     }
 
-    fn item(&self, name: &str, args: &mut Words, reason: Option<Box<str>>) -> Parsed<LeaseItem> {
+    fn item(&self, name: &str, args: &mut ScriptArgs, reason: Option<Box<str>>) -> ParseResult<LeaseItem> {
         let job = JobId(number(args)?);
         let held = self.bench.state.job(job).and_then(|job| job.lease()).map_or(LeaseId(0), |lease| lease.id);
         let lease = args.lookup_parse("lease")?.map_or(held, LeaseId);
         let json = |arg: Option<&Argument>| arg.map(|arg| Json(arg.value.as_str().into()));
-        let report = Box::new(Report {
+        let report = Box::new(FinishReport {
             wall_ms: args.lookup_parse("wall_ms")?,
             peak_ram_mb: args.lookup_parse("peak")?,
             stdout: args.lookup("stdout").map(|text| text.value.as_str().into()),
             error: args.lookup("error").map(|text| text.value.as_str().into()),
-            ..Report::default()
+            ..FinishReport::default()
         });
         let log_seq = args.lookup_parse("seq")?;
         let log = args.lookup("log").map_or(Vec::new(), |lines| log(&lines.value));
@@ -338,49 +340,49 @@ impl Script {
                 result: json(args.lookup("result")),
                 atomic_children: args.lookup_parse("atomic")?.unwrap_or(false),
                 jobs: members(args.rest_pos())?,
-                report: Box::new(Report { log, log_seq, ..*report }),
+                report: Box::new(FinishReport { log, log_seq, ..*report }),
             },
             "success-keeping" => LeaseAction::SuccessKeepingJobs {
                 result: json(args.lookup("result")),
                 jobs: members(args.rest_pos())?,
-                report: Box::new(Report { log, log_seq, ..*report }),
+                report: Box::new(FinishReport { log, log_seq, ..*report }),
             },
             "failure" => LeaseAction::Failure {
                 fail_reason: reason.unwrap_or_else(|| "exit_nonzero".into()),
                 retryable: args.lookup_parse("retryable")?,
                 delay_ms: args.lookup_parse("delay")?,
-                report: Box::new(Report { log, log_seq, ..*report }),
+                report: Box::new(FinishReport { log, log_seq, ..*report }),
             },
             "release" => LeaseAction::Release { delay_ms: args.lookup_parse("delay")?.unwrap_or(0), reason },
             _ => LeaseAction::Bury { reason },
         };
-        let remove = args.lookup_parse("remove")?.unwrap_or(false).then_some(Extra::Remove);
-        let extra = args.lookup_parse("to")?.map(Priority).map(Extra::Priority).or(remove);
+        let remove = args.lookup_parse("remove")?.unwrap_or(false).then_some(LeaseActionModifier::Remove);
+        let extra = args.lookup_parse("to")?.map(Priority).map(LeaseActionModifier::Priority).or(remove);
         let action = extra.map_or(action.clone(), |extra| LeaseAction::With(Box::new(action), extra));
         Ok(LeaseItem { job, lease, action })
     }
 }
 
-fn key(args: &mut Words) -> Parsed<Option<Key>> {
+fn key(args: &mut ScriptArgs) -> ParseResult<Option<IdempotencyKey>> {
     let Some(key) = args.lookup("key") else { return Ok(None) };
     let (name, number) = key.value.split_once('/').unwrap_or((&key.value, "0"));
     let digest = args.lookup_parse("digest")?.unwrap_or(0);
-    Ok(Some(Key { name: name.into(), number: number.parse()?, digest }))
+    Ok(Some(IdempotencyKey { name: name.into(), number: number.parse()?, digest }))
 }
 
-fn text(args: &mut Words) -> Parsed<String> {
+fn text(args: &mut ScriptArgs) -> ParseResult<String> {
     Ok(args.next_pos().ok_or("something is missing")?.value.clone())
 }
 
-fn number(args: &mut Words) -> Parsed<u64> {
+fn number(args: &mut ScriptArgs) -> ParseResult<u64> {
     Ok(text(args)?.parse()?)
 }
 
-fn ids(args: &mut Words) -> Parsed<Vec<JobId>> {
+fn ids(args: &mut ScriptArgs) -> ParseResult<Vec<JobId>> {
     script_args::ids(&text(args)?)
 }
 
-fn rest(args: &mut Words) -> Vec<String> {
+fn rest(args: &mut ScriptArgs) -> Vec<String> {
     let word = |arg: &Argument| match &arg.key {
         Some(key) => vec![format!("{key}={}", arg.value)],
         None => split(&arg.value),
@@ -392,7 +394,7 @@ fn split(text: &str) -> Vec<String> {
     text.split_whitespace().map(str::to_owned).collect()
 }
 
-fn members(args: Vec<&Argument>) -> Parsed<Vec<Member>> {
+fn members(args: Vec<&Argument>) -> ParseResult<Vec<BatchItem>> {
     args.into_iter().map(|arg| Ok(Ok(Arc::new(script_args::spec(&split(&arg.value))?)))).collect()
 }
 
@@ -402,7 +404,7 @@ fn log(text: &str) -> Vec<(Box<str>, Box<str>)> {
     text.split(',').filter_map(line).collect()
 }
 
-fn how(args: &mut Words) -> Parsed<CancelHow> {
+fn how(args: &mut ScriptArgs) -> ParseResult<CancelHow> {
     Ok(match args.lookup("how").map(|how| how.value.as_str()) {
         Some("kill") => CancelHow::Kill,
         Some("after_op") => CancelHow::AfterOp,
@@ -411,8 +413,8 @@ fn how(args: &mut Words) -> Parsed<CancelHow> {
     })
 }
 
-fn settings(args: &mut Words) -> Parsed<PolicyChange> {
-    let never = |arg: Option<&Argument>| -> Parsed<Option<Option<u64>>> {
+fn settings(args: &mut ScriptArgs) -> ParseResult<PolicyChange> {
+    let never = |arg: Option<&Argument>| -> ParseResult<Option<Option<u64>>> {
         arg.map(|arg| if arg.value == "never" { Ok(None) } else { Ok(Some(arg.parse()?)) }).transpose()
     };
     Ok(PolicyChange {
@@ -424,14 +426,14 @@ fn settings(args: &mut Words) -> Parsed<PolicyChange> {
     })
 }
 
-fn worker(args: &mut Words) -> Parsed<WorkerChange> {
+fn worker(args: &mut ScriptArgs) -> ParseResult<WorkerChange> {
     let id: Arc<str> = text(args)?.as_str().into();
     let (ttl_ms, is_pool) = (args.lookup_parse("ttl")?, args.lookup_parse("pool")?.unwrap_or(false));
     let queues = args.lookup("queues").map(|names| names.value.split(',').map(Arc::from).collect());
     let resources: Vec<&Argument> = args.rest_key();
     let mut free = Free::default();
     for one in &resources {
-        script_args::free(&mut free, one.name(), &one.value)?;
+        script_args::set_resource(&mut free, one.name(), &one.value)?;
     }
     let (info, resources) = (Json("{}".into()), (!resources.is_empty()).then_some(free));
     Ok(match ttl_ms {

@@ -4,20 +4,20 @@
 use std::{error::Error, sync::Arc};
 
 use raftq_types::{
-    command::{Claim, Free, Wanted},
+    command::{Claim, ClaimTarget, Free},
     ids::{JobId, Priority, WallMs},
     job::{
         Depends, FailureRule, FinalStatuses, JobRef, Json, Needs, OpSpec, Payload, QUEUE_DEFAULT, Reason, RunPolicy,
-        Spec, When,
+        Spec, StartTime,
     },
 };
 
-pub type Parsed<T> = Result<T, Box<dyn Error>>;
+pub type ParseResult<T> = Result<T, Box<dyn Error>>;
 
 /// Parses a job spec.
-pub fn spec(words: &[String]) -> Parsed<Spec> {
+pub fn spec(words: &[String]) -> ParseResult<Spec> {
     let ops = words.iter().find_map(|word| word.strip_prefix("ops=")).unwrap_or("exec");
-    let ops: Vec<OpSpec> = ops.split(',').filter(|op| !op.is_empty()).map(op).collect::<Parsed<_>>()?;
+    let ops: Vec<OpSpec> = ops.split(',').filter(|op| !op.is_empty()).map(op).collect::<ParseResult<_>>()?;
     let mut spec = Spec::of_ops(ops);
     for word in words.iter().filter(|word| !word.starts_with("ops=")) {
         let (key, value) = word.split_once('=').ok_or_else(|| format!("no value: {word}"))?;
@@ -27,7 +27,7 @@ pub fn spec(words: &[String]) -> Parsed<Spec> {
 }
 
 /// `KIND` or `KIND@PRIORITY`.
-fn op(word: &str) -> Parsed<OpSpec> {
+fn op(word: &str) -> ParseResult<OpSpec> {
     let (kind, priority) = match word.split_once('@') {
         Some((kind, priority)) => (kind, Some(Priority(priority.parse()?))),
         None => (word, None),
@@ -35,16 +35,16 @@ fn op(word: &str) -> Parsed<OpSpec> {
     Ok(OpSpec { priority, ..OpSpec::new(kind, Payload::Args(Json("{}".into()))) })
 }
 
-fn set(spec: &mut Spec, key: &str, value: &str) -> Parsed<()> {
+fn set(spec: &mut Spec, key: &str, value: &str) -> ParseResult<()> {
     match key {
         "queue" => spec.queue = value.into(),
         "name" => spec.name = Some(value.into()),
         "groups" => spec.groups = value.split(',').map(Arc::from).collect(),
         "priority" => spec.priority = Some(Priority(value.parse()?)),
         "unique" => spec.unique = Some(value.into()),
-        "limits" => spec.limits = value.split(',').map(limit).collect::<Parsed<_>>()?,
-        "delay" => spec.when = When::Delay(value.parse()?),
-        "run_at" => spec.when = When::RunAt(WallMs(value.parse()?)),
+        "limits" => spec.limits = value.split(',').map(limit).collect::<ParseResult<_>>()?,
+        "delay" => spec.when = StartTime::Delay(value.parse()?),
+        "run_at" => spec.when = StartTime::RunAt(WallMs(value.parse()?)),
         "environment" => spec.environment = Some(value.parse()?),
         "comment" => spec.comment = Some(value.into()),
         "reason" => spec.reasons.push(Reason { source: "submit".into(), text: value.into(), at: WallMs(0) }),
@@ -56,10 +56,10 @@ fn set(spec: &mut Spec, key: &str, value: &str) -> Parsed<()> {
     Ok(())
 }
 
-fn set_policy(policy: &mut RunPolicy, key: &str, value: &str) -> Parsed<()> {
+fn set_policy(policy: &mut RunPolicy, key: &str, value: &str) -> ParseResult<()> {
     match key {
         "on_failure" => policy.on_failure = if value == "error" { FailureRule::Error } else { FailureRule::Bury },
-        "on_failure_run" => policy.on_failure = FailureRule::new(policy.on_failure.then(), Some(value.into())),
+        "on_failure_run" => policy.on_failure = FailureRule::new(policy.on_failure.action(), Some(value.into())),
         "rerun_on_loss" => policy.rerun_on_loss = value.parse()?,
         "retries" => policy.retries = value.parse()?,
         "lost_limit" => policy.lost_limit = value.parse()?,
@@ -74,7 +74,7 @@ fn set_policy(policy: &mut RunPolicy, key: &str, value: &str) -> Parsed<()> {
     Ok(())
 }
 
-fn need(needs: &mut Needs, key: &str, value: &str) -> Parsed<()> {
+fn need(needs: &mut Needs, key: &str, value: &str) -> ParseResult<()> {
     match key {
         "cores" => needs.cores_milli = value.parse()?,
         "ram" => needs.ram_mb = value.parse()?,
@@ -85,7 +85,7 @@ fn need(needs: &mut Needs, key: &str, value: &str) -> Parsed<()> {
 }
 
 /// `NAME` or `NAME:MAX`.
-fn limit(word: &str) -> Parsed<(Arc<str>, Option<u32>)> {
+fn limit(word: &str) -> ParseResult<(Arc<str>, Option<u32>)> {
     Ok(match word.split_once(':') {
         Some((name, max)) => (name.into(), Some(max.parse()?)),
         None => (word.into(), None),
@@ -93,7 +93,7 @@ fn limit(word: &str) -> Parsed<(Arc<str>, Option<u32>)> {
 }
 
 /// `OP:JOB` or `OP:JOB:STATUS+STATUS`, where JOB is an id, `-K`, `@NAME` or `group:NAME`.
-fn depend(spec: &mut Spec, text: &str) -> Parsed<()> {
+fn depend(spec: &mut Spec, text: &str) -> ParseResult<()> {
     let is_group = text.contains(":group:");
     let mut parts = text.split(':').filter(|part| *part != "group");
     let op: usize = parts.next().unwrap_or_default().parse()?;
@@ -112,30 +112,30 @@ fn depend(spec: &mut Spec, text: &str) -> Parsed<()> {
 }
 
 /// Parses a claim, for example `worker=w queues=a,b max=2 start=true`.
-pub fn claim(words: &[String]) -> Parsed<Claim> {
-    let wanted = Wanted::Queues(vec![QUEUE_DEFAULT.into()]);
+pub fn claim(words: &[String]) -> ParseResult<Claim> {
+    let wanted = ClaimTarget::Queues(vec![QUEUE_DEFAULT.into()]);
     let mut claim = Claim { host: "h".into(), pid: 1, ..Claim::of("w", wanted) };
     for word in words {
         let (key, value) = word.split_once('=').ok_or_else(|| format!("no value: {word}"))?;
         let names = || value.split(',').map(Arc::from).collect();
         match key {
             "worker" => claim.worker = value.into(),
-            "queues" => claim.wanted = Wanted::Queues(names()),
-            "ids" => claim.wanted = Wanted::Ids(ids(value)?),
-            "any_state" => claim.wanted = Wanted::AnyState(ids(value)?),
+            "queues" => claim.wanted = ClaimTarget::Queues(names()),
+            "ids" => claim.wanted = ClaimTarget::Ids(ids(value)?),
+            "any_state" => claim.wanted = ClaimTarget::AnyState(ids(value)?),
             "kinds" => claim.kinds = Some(names()),
             "resource_groups" => claim.resource_groups = Some(names()),
             "max" => claim.max = value.parse()?,
             "lease" => claim.lease_ms = Some(value.parse()?),
             "start" => claim.start = value.parse()?,
             "pool" => claim.pool = value.parse()?,
-            _ => free(claim.free.get_or_insert_default(), key, value)?,
+            _ => set_resource(claim.free.get_or_insert_default(), key, value)?,
         }
     }
     Ok(claim)
 }
 
-pub fn free(free: &mut Free, key: &str, value: &str) -> Parsed<()> {
+pub fn set_resource(free: &mut Free, key: &str, value: &str) -> ParseResult<()> {
     let amount = Some(value.parse()?);
     match key {
         "cores" => free.cores_milli = amount,
@@ -147,6 +147,6 @@ pub fn free(free: &mut Free, key: &str, value: &str) -> Parsed<()> {
     Ok(())
 }
 
-pub fn ids(text: &str) -> Parsed<Vec<JobId>> {
+pub fn ids(text: &str) -> ParseResult<Vec<JobId>> {
     text.split(',').map(|id| Ok(JobId(id.parse()?))).collect()
 }

@@ -3,9 +3,9 @@
 use std::fmt::Write;
 
 use raftq_types::{
-    applied::{Answer, Applied, Claimed, Effect, JobBrief, LeaseState, ScheduleNews, Submitted},
-    ids::Stamp,
-    job::{Attempt, Dep, Hold, Job, Op},
+    applied::{ApplyResult, ClaimGrant, CommandResponse, Effect, JobBrief, LeaseState, ScheduleEvent, Submitted},
+    ids::OptionalWallMs,
+    job::{Attempt, Dependency, Hold, Job, Op},
     refusal::Refusal,
 };
 
@@ -14,7 +14,7 @@ use crate::{
     state::State,
 };
 
-pub fn applied(applied: &Applied) -> String {
+pub fn format_applied(applied: &ApplyResult) -> String {
     let mut text = String::new();
     for one in &applied.answers {
         answer(&mut text, one);
@@ -26,28 +26,28 @@ pub fn applied(applied: &Applied) -> String {
     text
 }
 
-fn answer(text: &mut String, answer: &Answer) {
+fn answer(text: &mut String, answer: &CommandResponse) {
     match answer {
-        Answer::Done => text.push_str("done\n"),
-        Answer::Refused(refusal) => line(text, Err(refusal)),
-        Answer::Submitted(results) => each(text, results, submitted),
-        Answer::Claimed(results) if results.is_empty() => text.push_str("nothing\n"),
-        Answer::Claimed(results) => each(text, results, claimed),
-        Answer::Leases { results, claimed: taken } => {
+        CommandResponse::Done => text.push_str("done\n"),
+        CommandResponse::Refused(refusal) => line(text, Err(refusal)),
+        CommandResponse::Submitted(results) => each(text, results, submitted),
+        CommandResponse::Claimed(results) if results.is_empty() => text.push_str("nothing\n"),
+        CommandResponse::Claimed(results) => each(text, results, claimed),
+        CommandResponse::Leases { results, claimed: taken } => {
             each(text, results, lease);
             each(text, taken, claimed);
         }
-        Answer::Jobs(results) => each(text, results, brief),
-        Answer::Archived { archived, left, next } => {
+        CommandResponse::Jobs(results) => each(text, results, brief),
+        CommandResponse::Archived { archived, left, next } => {
             line(text, Ok(format!("archived {archived}, left {left}, next {:?}", next.map(|(at, id)| (at.0, id.0)))));
         }
-        Answer::Drain(drain) => line(text, Ok(format!("{drain:?}"))),
-        Answer::Chunk { ids, results, next } => {
+        CommandResponse::Drain(drain) => line(text, Ok(format!("{drain:?}"))),
+        CommandResponse::Chunk { ids, results, next } => {
             each(text, results, brief);
             let ids: Vec<u64> = ids.iter().map(|id| id.0).collect();
             line(text, Ok(format!("piece {ids:?}, next {:?}", next.map(|id| id.0))));
         }
-        Answer::Pool(pool) => line(text, Ok(format!("{pool:?}"))),
+        CommandResponse::Pool(pool) => line(text, Ok(format!("{pool:?}"))),
     }
 }
 
@@ -68,8 +68,8 @@ fn submitted(submitted: &Submitted) -> String {
     format!("job {}{}", submitted.id, if submitted.existed { " existed" } else { "" })
 }
 
-fn claimed(claimed: &Claimed) -> String {
-    let Claimed { job, op, lease, lease_ms, attempts } = claimed;
+fn claimed(claimed: &ClaimGrant) -> String {
+    let ClaimGrant { job, op, lease, lease_ms, attempts } = claimed;
     format!("job {job} op {op} lease {lease} for {lease_ms} ms, attempts {attempts}")
 }
 
@@ -94,7 +94,7 @@ fn effect_line(effect: &Effect) -> String {
         Effect::LeaseEnded { job, lease, .. } => format!("lease {lease} of {job} ended"),
         Effect::Removed { job, .. } => format!("removed {job}"),
         Effect::GivenUp { job, reason } => format!("gave up {job}: {reason}"),
-        Effect::Schedule { name, news: ScheduleNews::Taken(taken), .. } => {
+        Effect::Schedule { name, news: ScheduleEvent::Taken(taken), .. } => {
             format!("schedule {name} slot {} {:?}", taken.slot, taken.outcome).to_lowercase()
         }
         Effect::Schedule { name, news, .. } => format!("schedule {name} {news:?}").to_lowercase(),
@@ -105,7 +105,7 @@ fn effect_line(effect: &Effect) -> String {
 }
 
 /// Formats a job as one line, followed by one line per op if the job has several ops.
-pub fn job(state: &State, job: &Job) -> String {
+pub fn format_job(state: &State, job: &Job) -> String {
     let mut text = format!("job {} {} priority {}", job.id, job.status().name(), job.priority());
     match &job.hold {
         Hold::Delayed(until) => drop(write!(text, " until {until}")),
@@ -121,7 +121,7 @@ pub fn job(state: &State, job: &Job) -> String {
         let _ =
             write!(text, " blocked by {}", blocked_by.iter().map(ToString::to_string).collect::<Vec<_>>().join(" "));
     }
-    let seen = |stamp: Stamp| stamp.time().map_or("-".to_owned(), |at| at.to_string());
+    let seen = |stamp: OptionalWallMs| stamp.time().map_or("-".to_owned(), |at| at.to_string());
     let _ = write!(text, " started {} ended {}", seen(job.started_at), seen(job.ended_at));
     let _ = write!(text, " version {}", job.version);
     for (at, one) in job.ops.iter().enumerate() {
@@ -151,7 +151,7 @@ fn attempt(op: u32, attempt: &Attempt) -> String {
 }
 
 /// Formats a row, if it is of a kind that scripts inspect.
-pub fn row(key: &RowKey, row: &Row) -> Option<String> {
+pub fn format_row(key: &RowKey, row: &Row) -> Option<String> {
     Some(match (key, row) {
         (RowKey::Attempt(_, op, _), Row::Attempt(of)) => attempt(*op, of),
         (RowKey::Ended(_) | RowKey::Archived(_), Row::Done(_, of)) => attempt(0, of),
@@ -166,7 +166,7 @@ pub fn row(key: &RowKey, row: &Row) -> Option<String> {
         (RowKey::Checkpoint(_), Row::Json(json)) => format!("checkpoint {}", json.0),
         (RowKey::Progress(_), Row::Json(json)) => format!("progress {}", json.0),
         (RowKey::Dependencies(_), Row::Dependencies(deps)) => {
-            let one = |dep: &Dep| format!("op {} on {} {:?}", dep.op, dep.on, dep.outcome);
+            let one = |dep: &Dependency| format!("op {} on {} {:?}", dep.op, dep.on, dep.outcome);
             format!("waits {}", deps.iter().map(one).collect::<Vec<_>>().join(", "))
         }
         (RowKey::Spec(_), Row::Born(spec, _)) => format!(

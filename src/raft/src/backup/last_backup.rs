@@ -33,7 +33,7 @@ impl LastBackup {
         Self { path, at: AtomicU64::new(at) }
     }
 
-    pub fn at(&self) -> Option<u64> {
+    pub fn confirmed_at_ms(&self) -> Option<u64> {
         Some(self.at.load(Ordering::Relaxed)).filter(|at| *at > 0)
     }
 
@@ -48,7 +48,7 @@ impl LastBackup {
     }
 
     /// Clears the record, which refers to a cluster that this data directory previously belonged to.
-    pub fn forget(&self) {
+    pub fn clear(&self) {
         self.at.store(0, Ordering::Relaxed);
         if let Err(error) = fs::remove_file(&self.path)
             && error.kind() != io::ErrorKind::NotFound
@@ -66,13 +66,13 @@ mod tests {
     fn confirmed_time_outlives_the_process() {
         let data = tempfile::tempdir().expect("a directory");
         let last = LastBackup::open(data.path());
-        assert_eq!(last.at(), None);
+        assert_eq!(last.confirmed_at_ms(), None);
         last.confirm(4711);
         last.confirm(4712);
-        assert_eq!((last.at(), LastBackup::open(data.path()).at()), (Some(4712), Some(4712)));
-        last.forget();
-        assert_eq!((last.at(), LastBackup::open(data.path()).at()), (None, None));
+        assert_eq!((last.confirmed_at_ms(), LastBackup::open(data.path()).confirmed_at_ms()), (Some(4712), Some(4712)));
+        last.clear();
+        assert_eq!((last.confirmed_at_ms(), LastBackup::open(data.path()).confirmed_at_ms()), (None, None));
         fs::write(data.path().join(FILE), "").expect("written");
-        assert_eq!(LastBackup::open(data.path()).at(), None, "a file that a crash left empty");
+        assert_eq!(LastBackup::open(data.path()).confirmed_at_ms(), None, "a file that a crash left empty");
     }
 }

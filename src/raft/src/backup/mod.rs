@@ -1,7 +1,7 @@
 //! Creates and verifies backups. A backup is a snapshot file stored outside its node, in the format of
 //! [`crate::snapshot::file`].
 //!
-//! [`examine`] reads a backup to its end without a store. It checks the frames, the checksums, every row, and the
+//! [`verify_backup`] reads a backup to its end without a store. It checks the frames, the checksums, every row, and the
 //! invariants of the state that the rows make. It keeps only what a node holds in memory, so it needs as much memory as
 //! a node.
 
@@ -24,13 +24,13 @@ use futures::{StreamExt, stream::BoxStream};
 use openraft::{LogIdOptionExt, metrics::WaitError};
 use raftq_core::{
     State,
-    rows::{Row, RowKey, Rows},
+    rows::{Row, RowKey, RowReader},
     state::invariants,
 };
 use raftq_types::{
     codec::{self, Format},
     feature_level::FeatureLevel,
-    id_bitmap::{self, Spans},
+    id_bitmap::{self, PersistentIdSet},
     ids::{JobId, LeaseId, WallMs},
 };
 use tokio::time::Instant;
@@ -39,14 +39,14 @@ use crate::{
     leadership::read_index::ReadError,
     membership::error::MembershipError,
     node_core::NodeCore,
-    snapshot::file::{self, Header, SnapshotError, Trailer},
-    state::{replica::Applied, rows},
-    storage::{ClusterId, Family},
+    snapshot::file::{self, SnapshotError, SnapshotHeader, SnapshotTrailer},
+    state::{replica::AppliedPosition, rows},
+    storage::{ClusterId, ColumnFamilySpec},
 };
 
 /// How long to wait for a snapshot before another one is requested. A request does nothing while a snapshot is being
 /// built.
-const SNAPSHOT_ATTEMPT: Duration = Duration::from_millis(500);
+const SNAPSHOT_RETRY_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The content of a backup.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -92,53 +92,53 @@ pub enum BackupError {
 ///
 /// # Errors
 /// The file is not a backup, is incomplete or corrupt, or its rows contradict each other.
-pub fn examine(path: &Path, progress: &mut dyn FnMut(u64)) -> Result<BackupSummary, SnapshotError> {
-    examine_stream(File::open(path)?, progress)
+pub fn verify_backup(path: &Path, progress: &mut dyn FnMut(u64)) -> Result<BackupSummary, SnapshotError> {
+    verify_backup_stream(File::open(path)?, progress)
 }
 
-/// As [`examine`], for a backup that comes from a stream and can be read only once.
+/// As [`verify_backup`], for a backup that comes from a stream and can be read only once.
 ///
 /// # Errors
-/// As [`examine`].
-pub fn examine_stream(input: impl Read, progress: &mut dyn FnMut(u64)) -> Result<BackupSummary, SnapshotError> {
-    let mut input = file::Input::new(input);
+/// As [`verify_backup`].
+pub fn verify_backup_stream(input: impl Read, progress: &mut dyn FnMut(u64)) -> Result<BackupSummary, SnapshotError> {
+    let mut input = file::SnapshotDecoder::new(input);
     let header = input.header()?;
     let level = header.applied.feature_level;
     if level > FeatureLevel::NEWEST {
         let what = format!("feature level {level}, this one knows up to {}", FeatureLevel::NEWEST);
-        return Err(SnapshotError::Newer(what));
+        return Err(SnapshotError::NewerFormat(what));
     }
-    let (mut held, mut counts) = (Held::default(), Counts::default());
+    let (mut held, mut counts) = (StateRows::default(), RowCounts::default());
     let trailer = input.rows(&mut |family, key, value| {
         progress((key.len() + value.len()) as u64);
-        take_row(&mut held, &mut counts, family, key, value)
+        collect_row(&mut held, &mut counts, family, key, value)
     })?;
-    if Applied::decode(&held.applied).ok().as_ref() != Some(&header.applied) {
-        return Err(SnapshotError::Damaged("its rows are not at the index that it says".to_owned()));
+    if AppliedPosition::decode(&held.applied).ok().as_ref() != Some(&header.applied) {
+        return Err(SnapshotError::Corrupt("its rows are not at the index that it says".to_owned()));
     }
-    let state = whole_state(&held)?;
+    let state = load_and_check_state(&held)?;
     if state.counters().ended != counts.ended + counts.archived {
-        return Err(SnapshotError::Damaged("it has not as many ended jobs as it says".to_owned()));
+        return Err(SnapshotError::Corrupt("it has not as many ended jobs as it says".to_owned()));
     }
     Ok(summary(&state, &counts, &header, trailer, input.bytes()))
 }
 
 /// The rows from which a state is loaded, as at the start of a node.
 #[derive(Default)]
-struct Held {
+struct StateRows {
     rows: BTreeMap<RowKey, Row>,
     /// The encoded applied position, which is stored with the rows.
     applied: Vec<u8>,
 }
 
 #[derive(Default)]
-struct Counts {
+struct RowCounts {
     live: u64,
     /// Live jobs without a row of their own, which are made from their specs. The rows that list them come before the
     /// specs.
-    from_specs: Spans,
+    from_specs: PersistentIdSet,
     /// Live jobs that wait for dependencies.
-    waiting: Spans,
+    waiting: PersistentIdSet,
     ended: u64,
     archived: u64,
     /// Whether the first row of each kind was seen. Rows come in order, and only the first one is needed.
@@ -146,7 +146,7 @@ struct Counts {
     archived_at: bool,
 }
 
-impl Rows for Held {
+impl RowReader for StateRows {
     fn get(&self, key: &RowKey) -> Option<Row> {
         self.rows.get(key).cloned()
     }
@@ -161,10 +161,10 @@ impl Rows for Held {
     }
 }
 
-fn take_row(
-    held: &mut Held,
-    counts: &mut Counts,
-    family: Family,
+fn collect_row(
+    held: &mut StateRows,
+    counts: &mut RowCounts,
+    family: ColumnFamilySpec,
     key: &[u8],
     value: &[u8],
 ) -> Result<(), SnapshotError> {
@@ -172,23 +172,23 @@ fn take_row(
         held.applied = value.to_vec();
         return Ok(());
     }
-    let unreadable = |why: String| SnapshotError::Damaged(format!("a row cannot be read: {why}"));
-    let key = rows::identify(family, key).ok_or_else(|| unreadable("its key is of no known kind".to_owned()))?;
+    let unreadable = |why: String| SnapshotError::Corrupt(format!("a row cannot be read: {why}"));
+    let key = rows::decode_key(family, key).ok_or_else(|| unreadable("its key is of no known kind".to_owned()))?;
     let row = codec::decode(Format::ROW, value).map_err(|error| unreadable(error.to_string()))?;
-    if counts.wants(&key, &row) {
+    if counts.count_row(&key, &row) {
         held.rows.insert(key, row);
     }
     Ok(())
 }
 
-impl Counts {
-    fn made_from_specs(&mut self, span: u64, bits: u64) {
+impl RowCounts {
+    fn count_spec_span(&mut self, span: u64, bits: u64) {
         id_bitmap::ids(span, bits).for_each(|id| self.from_specs.add(id));
         self.live += u64::from(bits.count_ones());
     }
 
     /// Counts the row, and returns whether the state is loaded from it.
-    fn wants(&mut self, key: &RowKey, row: &Row) -> bool {
+    fn count_row(&mut self, key: &RowKey, row: &Row) -> bool {
         match key {
             RowKey::Live(id) => {
                 self.live += 1;
@@ -198,12 +198,12 @@ impl Counts {
             }
             RowKey::Fresh(span) => {
                 if let Row::Count(bits) = row {
-                    self.made_from_specs(*span, *bits);
+                    self.count_spec_span(*span, *bits);
                 }
             }
             RowKey::Granted(span) => {
                 if let Row::Grants(grants) = row {
-                    self.made_from_specs(*span, grants.bits());
+                    self.count_spec_span(*span, grants.bits());
                 }
             }
             RowKey::Spec(id) => {
@@ -224,7 +224,7 @@ impl Counts {
 
 /// Loads the state from these rows and checks it. The core panics if rows contradict each other; for a user's file that
 /// becomes an error.
-fn whole_state(held: &Held) -> Result<State, SnapshotError> {
+fn load_and_check_state(held: &StateRows) -> Result<State, SnapshotError> {
     let loading = AssertUnwindSafe(|| {
         let state = State::load(held);
         invariants::check(&state);
@@ -232,11 +232,17 @@ fn whole_state(held: &Held) -> Result<State, SnapshotError> {
     });
     catch_unwind(loading).map_err(|panic| {
         let why = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref().copied());
-        SnapshotError::Damaged(format!("its rows contradict each other: {}", why.unwrap_or("see the output above")))
+        SnapshotError::Corrupt(format!("its rows contradict each other: {}", why.unwrap_or("see the output above")))
     })
 }
 
-fn summary(state: &State, counts: &Counts, header: &Header, trailer: Trailer, bytes: u64) -> BackupSummary {
+fn summary(
+    state: &State,
+    counts: &RowCounts,
+    header: &SnapshotHeader,
+    trailer: SnapshotTrailer,
+    bytes: u64,
+) -> BackupSummary {
     let applied = &header.applied;
     BackupSummary {
         cluster: header.cluster,
@@ -258,12 +264,12 @@ fn summary(state: &State, counts: &Counts, header: &Header, trailer: Trailer, by
 
 impl NodeCore {
     /// Builds snapshots until one includes `index`. A snapshot that was already being built may end before it.
-    pub async fn snapshot_reaching(&self, index: u64, deadline: Instant) -> Result<(), MembershipError> {
+    pub async fn snapshot_through(&self, index: u64, deadline: Instant) -> Result<(), MembershipError> {
         loop {
             let left = deadline.saturating_duration_since(Instant::now());
-            let wait = self.raft.wait(Some(left.min(SNAPSHOT_ATTEMPT)));
+            let wait = self.raft.wait(Some(left.min(SNAPSHOT_RETRY_INTERVAL)));
             let reached = wait.metrics(|metrics| metrics.snapshot.index() >= Some(index), "a snapshot");
-            self.snapshot().await;
+            self.request_snapshot().await;
             match reached.await {
                 Ok(_) => return Ok(()),
                 Err(WaitError::Timeout(..)) if Instant::now() < deadline => {}
@@ -279,7 +285,7 @@ impl NodeCore {
     pub(crate) async fn backup(&self) -> Result<Backup, BackupError> {
         let (meta, state) = self.snapshots.pin_for_backup().ok_or(BackupError::Busy)?;
         let index = meta.last_log_id.ok_or_else(|| io::Error::other("this node has applied no entries"))?.index;
-        let bytes = state.measure().await?;
+        let bytes = state.encoded_size().await?;
         Ok(Backup { index, bytes, chunks: state.chunks().boxed() })
     }
 }

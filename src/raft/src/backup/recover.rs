@@ -19,16 +19,18 @@ use std::{
 
 use futures::future::join_all;
 use openraft::{LogIdOptionExt, storage::RaftLogReader};
-use raftq_core::Restoration;
+use raftq_core::RestorePoint;
 use raftq_types::ids::{JobId, WallMs};
 
 use crate::{
-    backup::restore::{HighWaterMarks, RestoreError, RestoreOptions, blocking, failed, restoration},
-    fatal::Stop,
-    membership::{joint_config::Named, quorum::is_majority},
+    backup::restore::{
+        HighWaterMarks, RestoreError, RestoreOptions, choose_initial_counters, restore_failed, run_blocking,
+    },
+    fatal::FatalErrorSlot,
+    membership::{joint_config::NodeList, quorum::is_majority},
     node_core::NodeCore,
     rpc::{
-        message::{StatusQuestion, StatusReply, Topic},
+        message::{RpcKind, StatusReply, StatusRequest},
         pool::CallError,
     },
     state::{apply::Applier, replica::Replica},
@@ -49,10 +51,10 @@ pub struct RecoverOptions {
 
 /// The result of a recovery.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Recovered {
+pub struct RecoveryOutcome {
     pub cluster: ClusterId,
     /// The first index and the counters of the new cluster.
-    pub restoration: Restoration,
+    pub restoration: RestorePoint,
     pub leases_ended: u64,
     /// When the last entry that this node had was proposed. Later writes are lost.
     pub last_write_at: WallMs,
@@ -73,7 +75,7 @@ pub enum RecoverError {
     HasLeader,
     #[error(
         "cannot recover: a majority of the voters is running ({}) and can elect a leader; see `raftq cluster status`",
-        Named(running)
+        NodeList(running)
     )]
     HasMajority { running: BTreeSet<u64> },
     #[error("cannot recover on this node: node {id} has newer data; run the command with --server {api}")]
@@ -82,7 +84,7 @@ pub enum RecoverError {
         "there is no response from {}. Recovery makes node {survivor} the only member of a new cluster, and loses any \
          acknowledged writes that did not reach it. If the other nodes can be restarted, or are only unreachable from \
          here, fix that instead",
-        Named(silent)
+        NodeList(silent)
     )]
     Unconfirmed { survivor: u64, silent: BTreeSet<u64> },
     #[error(transparent)]
@@ -91,23 +93,23 @@ pub enum RecoverError {
 
 impl NodeCore {
     /// Replaces a cluster that has lost its majority with a new one, whose only member is this node.
-    pub(crate) async fn recover(self: &Arc<Self>, options: RecoverOptions) -> Result<Recovered, RecoverError> {
+    pub(crate) async fn recover(self: &Arc<Self>, options: RecoverOptions) -> Result<RecoveryOutcome, RecoverError> {
         let _changing = self.lock_membership().await?;
-        let silent = self.must_lack_majority().await?;
+        let silent = self.ensure_quorum_lost().await?;
         if !options.accept_data_loss {
             return Err(RecoverError::Unconfirmed { survivor: self.options.id, silent });
         }
         let store = self.copy_state().await?;
         let marks = self.apply_remaining_log(&store).await?;
         let options = RestoreOptions { after_job: options.after_job, paused: true, tokens: true };
-        let restoration = restoration(marks, options, WallMs(self.options.clock.wall_ms()))?;
-        let founding = self.replacement_founding(restoration, options);
+        let restoration = choose_initial_counters(marks, options, WallMs(self.options.clock.wall_ms()))?;
+        let founding = self.replacement_plan(restoration, options);
         let snapshot = {
             let (snapshots, founding) = (Arc::clone(&self.snapshots), founding.clone());
-            blocking(move || snapshots.write_founding_snapshot(store, &founding)).await?
+            run_blocking(move || snapshots.write_bootstrap_snapshot(store, &founding)).await?
         };
         // Copying a large state takes minutes, during which the other members may have returned.
-        self.must_lack_majority().await?;
+        self.ensure_quorum_lost().await?;
         if self.replica.summary().index > marks.index {
             return Err(RestoreError::Interrupted.into());
         }
@@ -119,13 +121,13 @@ impl NodeCore {
             "recovered as the only member of a new cluster; acknowledged writes can be missing"
         );
         let led = self.elect_first_leader(restoration.index.0).await;
-        Ok(Recovered { cluster, restoration, leases_ended, last_write_at: marks.wall, former_members, led })
+        Ok(RecoveryOutcome { cluster, restoration, leases_ended, last_write_at: marks.wall, former_members, led })
     }
 
     /// Checks that the running members cannot elect a leader, and that none is known to have newer data than this
     /// node. Returns the members that do not respond.
-    async fn must_lack_majority(&self) -> Result<BTreeSet<u64>, RecoverError> {
-        if !self.is_formed() {
+    async fn ensure_quorum_lost(&self) -> Result<BTreeSet<u64>, RecoverError> {
+        if !self.is_bootstrapped() {
             return Err(RecoverError::NotMember);
         }
         let others = self.other_members();
@@ -143,16 +145,17 @@ impl NodeCore {
         Ok(others.into_keys().filter(|id| !running.contains(id)).collect())
     }
 
-    /// Whether a member's log is more up to date than this node's, by Raft's rule for elections. `None` if the member does
-    /// not respond. The applied index would not do: after a restart without a leader, it is as old as the last flush.
+    /// Whether a member's log is more up to date than this node's, by Raft's rule for elections. `None` if the member
+    /// does not respond. The applied index would not do: after a restart without a leader, it is as old as the last
+    /// flush.
     async fn has_newer_log(&self, id: u64, member: &Member) -> Option<bool> {
         let own = self.log.last_id();
-        match self.ask::<_, Option<LogId>>((id, member), Topic::LastLogId, &(), RESPONSE_TIMEOUT).await {
+        match self.call_member::<_, Option<LogId>>((id, member), RpcKind::LastLogId, &(), RESPONSE_TIMEOUT).await {
             Ok(theirs) => Some(theirs > own),
             // An older version reports only what it has applied.
-            Err(CallError::Refused { .. }) => {
+            Err(CallError::Rejected { .. }) => {
                 let status: StatusReply =
-                    self.ask((id, member), Topic::Status, &StatusQuestion, RESPONSE_TIMEOUT).await.ok()?;
+                    self.call_member((id, member), RpcKind::Status, &StatusRequest, RESPONSE_TIMEOUT).await.ok()?;
                 Some(Some(status.applied) > own.index())
             }
             Err(_) => None,
@@ -167,11 +170,11 @@ impl NodeCore {
 
     /// Copies the applied state into a temporary store.
     async fn copy_state(&self) -> Result<Arc<Store>, RestoreError> {
-        let (_, state) = self.snapshots.frozen();
-        self.has_space(state.measure().await.map_err(failed)?)?;
-        let file = state.into_file().await.map_err(failed)?;
+        let (_, state) = self.snapshots.pin_state();
+        self.check_restore_space(state.encoded_size().await.map_err(restore_failed)?)?;
+        let file = state.into_file().await.map_err(restore_failed)?;
         let snapshots = Arc::clone(&self.snapshots);
-        blocking(move || snapshots.load_scratch_store(file.path())).await
+        run_blocking(move || snapshots.load_scratch_store(file.path())).await
     }
 
     /// Applies the log entries that `store` does not include yet. After a restart without a leader, those are all
@@ -179,13 +182,15 @@ impl NodeCore {
     async fn apply_remaining_log(&self, store: &Arc<Store>) -> Result<HighWaterMarks, RestoreError> {
         let (store, knows) = (Arc::clone(store), self.replica.knows);
         // A failure of the copy must fail the recovery without stopping the node.
-        let replica = Arc::new(blocking(move || Replica::load(store, knows, Stop::new()).map_err(failed)).await?);
+        let replica = Arc::new(
+            run_blocking(move || Replica::load(store, knows, FatalErrorSlot::new()).map_err(restore_failed)).await?,
+        );
         let program = self.options.raft.program.clone();
-        let (applier, thread) =
-            Applier::start(Arc::clone(&replica), self.options.id, program, Stop::new()).map_err(failed)?;
+        let (applier, thread) = Applier::start(Arc::clone(&replica), self.options.id, program, FatalErrorSlot::new())
+            .map_err(restore_failed)?;
         let next_index = replica.current().applied.log_id.next_index();
-        let replayed = self.replay(&applier, next_index).await;
-        blocking(move || {
+        let replayed = self.replay_log(&applier, next_index).await;
+        run_blocking(move || {
             thread.join();
             replayed?;
             let current = replica.current();
@@ -200,15 +205,15 @@ impl NodeCore {
         .await
     }
 
-    async fn replay(&self, applier: &Applier, mut next_index: u64) -> Result<(), RestoreError> {
+    async fn replay_log(&self, applier: &Applier, mut next_index: u64) -> Result<(), RestoreError> {
         let mut log = self.log.clone();
         let end = self.metrics().last_log_index.map_or(0, |last| last + 1);
         while next_index < end {
-            let entries = log.limited_get_log_entries(next_index, end).await.map_err(failed)?;
+            let entries = log.limited_get_log_entries(next_index, end).await.map_err(restore_failed)?;
             // Only a new leader truncates the log.
             let last = entries.last().ok_or(RestoreError::Interrupted)?;
             next_index = last.log_id.index + 1;
-            applier.apply(entries.into_iter().map(|entry| (entry, None)).collect()).await.map_err(failed)?;
+            applier.apply(entries.into_iter().map(|entry| (entry, None)).collect()).await.map_err(restore_failed)?;
         }
         Ok(())
     }

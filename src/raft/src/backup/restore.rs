@@ -16,8 +16,8 @@
 //! briefly serve requests and reissue an old ID. The log index jumps too, so event stream positions and versions from
 //! the old log can be recognized: they are lower than the first index of the new log.
 //!
-//! If two nodes restore or bootstrap concurrently, at most one succeeds, as in [`crate::membership::change`]. Each invites all
-//! initial members first, and a restoring node rejects invitations.
+//! If two nodes restore or bootstrap concurrently, at most one succeeds, as in [`crate::membership::change`]. Each
+//! invites all initial members first, and a restoring node rejects invitations.
 //!
 //! A node can also install a founding snapshot over its current cluster, and becomes the only member of the new
 //! cluster. A restore does this to an unused cluster, and [`super::recover`] does it after the loss of a majority. The
@@ -33,7 +33,7 @@ use std::{
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt};
-use raftq_core::{Restoration, state::invariants};
+use raftq_core::{RestorePoint, state::invariants};
 use raftq_types::ids::{Index, JobId, LeaseId, NUMBER_LIMIT, WallMs};
 use tokio::{
     sync::MutexGuard,
@@ -41,35 +41,35 @@ use tokio::{
 };
 
 use crate::{
-    backup::{BackupSummary, examine},
-    fatal::StopReason,
+    backup::{BackupSummary, verify_backup},
+    fatal::FatalError,
     membership::error::MembershipError,
     node_core::NodeCore,
     rpc::message::{Envelope, Invitation},
     snapshot::{
-        Contents, Incoming, Snapshot, Snapshots,
-        file::{self, Header, SnapshotError},
+        Snapshot, SnapshotManager, SnapshotSource, TempSnapshotFile,
+        file::{self, SnapshotError, SnapshotHeader},
     },
     state::{
         apply::next_hash,
-        replica::{Applied, Current},
+        replica::{AppliedPosition, CurrentState},
         rows::{put_changes, with_rows},
     },
     storage::{Batch, ClusterId, Store},
-    types::{Answers, LeaderId, LogId, Member, Membership, StoredMembership, Vote},
+    types::{EntryResponses, LeaderId, LogId, Member, Membership, StoredMembership, Vote},
 };
 use raftq_common::os::disk::disk_space;
 
 /// Ids jump by at least this much.
-const JUMP: u64 = 1_000_000_000;
+const ID_JUMP_MIN: u64 = 1_000_000_000;
 /// IDs also jump by this much per millisecond since the backup was taken, because no cluster issues a million IDs per
 /// second. A second restore of the same backup therefore starts above every ID that the first restored cluster issued.
-const JUMP_PER_MS: u64 = 1_000;
+const ID_JUMP_PER_MS: u64 = 1_000;
 /// The range of an additional random jump, which separates restores whose clocks show the same time. It equals the jump
 /// for 250 ms, and a restore is never repeated that quickly.
-const SPREAD: u64 = 250 * JUMP_PER_MS;
+const ID_JUMP_JITTER: u64 = 250 * ID_JUMP_PER_MS;
 /// A jump must stay below half of the limit of 2^53, so that the other half remains available.
-const JUMP_LIMIT: u64 = NUMBER_LIMIT / 2;
+const ID_JUMP_MAX: u64 = NUMBER_LIMIT / 2;
 /// Files of about the backup's size: the backup, the scratch store, the founding snapshot and the new store. The first
 /// two are removed before the last one is complete.
 const SPACE_FACTOR: u64 = 3;
@@ -82,8 +82,8 @@ const LEADER_TIMEOUT: Duration = Duration::from_secs(10);
 const BUSY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Raft accepts snapshots only from a leader. The founding snapshot has none, so it uses up a term under an id that no
 /// node has. On a pristine node, that is the first term.
-const FOUNDING_TERM: u64 = 1;
-const NOBODY: u64 = 0;
+const BOOTSTRAP_TERM: u64 = 1;
+const NO_LEADER_ID: u64 = 0;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RestoreOptions {
@@ -98,7 +98,7 @@ pub struct RestoreOptions {
 
 /// The result of a restore.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Restored {
+pub struct RestoreOutcome {
     pub cluster: ClusterId,
     pub backup: BackupSummary,
     /// The first index of the new log.
@@ -124,7 +124,7 @@ pub enum RestoreError {
     #[error(
         "the backup's numbers and age leave none to go on with; give the last job id of the old cluster as after_job"
     )]
-    NumbersSpent,
+    IdsExhausted,
     #[error(
         "cannot restore: this node's cluster has had jobs or has schedules; restart it with an empty data directory"
     )]
@@ -151,9 +151,9 @@ pub(crate) struct HighWaterMarks {
 
 /// The starting point and the members of the new log.
 #[derive(Clone)]
-pub(crate) struct Founding {
+pub(crate) struct BootstrapPlan {
     pub cluster: ClusterId,
-    pub restoration: Restoration,
+    pub restoration: RestorePoint,
     members: BTreeMap<u64, Member>,
     /// The term of the first log ID. It is higher than any term in the log that the snapshot replaces.
     term: u64,
@@ -161,15 +161,15 @@ pub(crate) struct Founding {
 }
 
 /// The first state of a new cluster, ready to be installed.
-pub(crate) struct FoundingSnapshot {
-    header: Header,
-    file: Incoming,
+pub(crate) struct BootstrapSnapshot {
+    header: SnapshotHeader,
+    file: TempSnapshotFile,
     pub leases_ended: u64,
 }
 
-impl Founding {
+impl BootstrapPlan {
     fn log_id(&self) -> LogId {
-        LogId { leader_id: LeaderId { term: self.term, node_id: NOBODY }, index: self.restoration.index.0 }
+        LogId { leader_id: LeaderId { term: self.term, node_id: NO_LEADER_ID }, index: self.restoration.index.0 }
     }
 
     fn membership(&self) -> Result<StoredMembership, RestoreError> {
@@ -185,63 +185,67 @@ impl NodeCore {
     pub(crate) async fn receive_backup(
         &self,
         chunks: impl Stream<Item = io::Result<Bytes>>,
-    ) -> Result<Incoming, RestoreError> {
-        let incoming = self.snapshots.incoming();
+    ) -> Result<TempSnapshotFile, RestoreError> {
+        let incoming = self.snapshots.new_temp_file();
         self.write_chunks(&incoming, chunks).await.map_err(RestoreError::Receiving)?;
         Ok(incoming)
     }
 
-    async fn write_chunks(&self, incoming: &Incoming, chunks: impl Stream<Item = io::Result<Bytes>>) -> io::Result<()> {
+    async fn write_chunks(
+        &self,
+        incoming: &TempSnapshotFile,
+        chunks: impl Stream<Item = io::Result<Bytes>>,
+    ) -> io::Result<()> {
         let mut chunks = std::pin::pin!(chunks);
-        let mut file = self.snapshots.receiving(incoming)?;
+        let mut file = self.snapshots.open_for_receive(incoming)?;
         while let Some(chunk) = timeout(CHUNK_TIMEOUT, chunks.next()).await? {
-            file = file.put(chunk?).await?;
+            file = file.write_chunk(chunk?).await?;
         }
         Ok(())
     }
 
-    /// Forms a new cluster with the state of `backup`. Either all founders are pristine, or this node is the only member
-    /// of an unused cluster.
+    /// Forms a new cluster with the state of `backup`. Either all founders are pristine, or this node is the only
+    /// member of an unused cluster.
     pub(crate) async fn restore(
         self: &Arc<Self>,
-        backup: Incoming,
+        backup: TempSnapshotFile,
         options: RestoreOptions,
-    ) -> Result<Restored, RestoreError> {
+    ) -> Result<RestoreOutcome, RestoreError> {
         let _changing = self.lock_membership().await?;
         let path = backup.path().to_path_buf();
-        let summary = blocking(move || Ok(examine(&path, &mut |_| {})?)).await?;
-        self.has_space(summary.bytes)?;
+        let summary = run_blocking(move || Ok(verify_backup(&path, &mut |_| {})?)).await?;
+        self.check_restore_space(summary.bytes)?;
         let BackupSummary { index, taken: wall, last_job, last_lease, .. } = summary;
         let marks = HighWaterMarks { index, wall, last_job, last_lease };
-        let restoration = restoration(marks, options, WallMs(self.options.clock.wall_ms()))?;
-        let (cluster, leases_ended) = match self.is_formed() {
+        let restoration = choose_initial_counters(marks, options, WallMs(self.options.clock.wall_ms()))?;
+        let (cluster, leases_ended) = match self.is_bootstrapped() {
             true => self.restore_over_unused(backup, restoration, options).await?,
             false => self.restore_on_pristine(backup, restoration, options).await?,
         };
         tracing::info!(%cluster, from = %summary.cluster, index = restoration.index.0, "cluster restored from a backup");
         let led = self.elect_first_leader(restoration.index.0).await;
-        let Restoration { index, last_job, last_lease, paused, .. } = restoration;
-        Ok(Restored { cluster, backup: summary, index: index.0, last_job, last_lease, leases_ended, paused, led })
+        let RestorePoint { index, last_job, last_lease, paused, .. } = restoration;
+        Ok(RestoreOutcome { cluster, backup: summary, index: index.0, last_job, last_lease, leases_ended, paused, led })
     }
 
     /// Returns the new cluster's ID and the number of expired leases.
     async fn restore_on_pristine(
         self: &Arc<Self>,
-        backup: Incoming,
-        restoration: Restoration,
+        backup: TempSnapshotFile,
+        restoration: RestorePoint,
         options: RestoreOptions,
     ) -> Result<(ClusterId, u64), RestoreError> {
         let (members, begun) = if self.options.founders.is_empty() {
-            self.must_be_closed()?;
-            self.must_not_be_expected().await?;
+            self.ensure_secure()?;
+            self.ensure_no_member_expected().await?;
             (self.sole_membership(), None)
         } else {
-            self.unformed_founders().await?
+            self.pristine_initial_members().await?
         };
-        let refusing = self.refuse_invitations()?;
+        let refusing = self.reject_invitations()?;
         let cluster = begun.unwrap_or_else(|| ClusterId(rand::random()));
-        let founding = Founding { cluster, restoration, members, term: 0, keeps_tokens: options.tokens };
-        let snapshot = self.founding_from_backup(backup, &founding).await?;
+        let founding = BootstrapPlan { cluster, restoration, members, term: 0, keeps_tokens: options.tokens };
+        let snapshot = self.bootstrap_snapshot_from_backup(backup, &founding).await?;
         let leases_ended = snapshot.leases_ended;
         for (&id, member) in founding.members.iter().filter(|(id, _)| **id != self.options.id) {
             // The envelope carries the new cluster ID, because an interrupted restore may have invited this member
@@ -249,8 +253,8 @@ impl NodeCore {
             let envelope = Envelope { cluster: Some(cluster), ..self.envelope(id, Some(member.disk)) };
             self.invite_as(&envelope, member, Invitation { cluster }).await?;
         }
-        self.install_founding(&founding, snapshot).await?;
-        refusing.keep_refusing();
+        self.install_bootstrap_snapshot(&founding, snapshot).await?;
+        refusing.keep_rejecting();
         self.record_cluster(cluster).await?;
         Ok((cluster, leases_ended))
     }
@@ -259,23 +263,23 @@ impl NodeCore {
     /// [`Self::restore_on_pristine`].
     async fn restore_over_unused(
         self: &Arc<Self>,
-        backup: Incoming,
-        restoration: Restoration,
+        backup: TempSnapshotFile,
+        restoration: RestorePoint,
         options: RestoreOptions,
     ) -> Result<(ClusterId, u64), RestoreError> {
-        self.must_be_unused().await?;
-        let founding = self.replacement_founding(restoration, options);
-        let snapshot = self.founding_from_backup(backup, &founding).await?;
+        self.ensure_unused().await?;
+        let founding = self.replacement_plan(restoration, options);
+        let snapshot = self.bootstrap_snapshot_from_backup(backup, &founding).await?;
         let leases_ended = snapshot.leases_ended;
         // Hold back proposals, so that no job is acknowledged between the last check and the installation.
         let _proposals = timeout(BUSY_TIMEOUT, self.in_flight.acquire()).await.map_err(|_| MembershipError::Busy)?;
-        self.must_be_unused().await?;
+        self.ensure_unused().await?;
         self.replace_own_cluster(&founding, snapshot).await?;
         Ok((founding.cluster, leases_ended))
     }
 
     /// Checks that this node is the only member of a cluster that has no schedules and has never had a job.
-    async fn must_be_unused(&self) -> Result<(), RestoreError> {
+    async fn ensure_unused(&self) -> Result<(), RestoreError> {
         if self.membership().membership().nodes().any(|(&id, _)| id != self.options.id) {
             return Err(MembershipError::NotPristine { id: self.options.id, peer: self.options.peer.clone() }.into());
         }
@@ -285,10 +289,10 @@ impl NodeCore {
         let wait = self.raft.wait(Some(LEADER_TIMEOUT));
         wait.metrics(|metrics| metrics.state.is_leader(), "leadership").await.map_err(|_| MembershipError::Busy)?;
         let last_index = self.metrics().last_log_index.unwrap_or(0);
-        self.applied(last_index, deadline).await.map_err(|_| MembershipError::Busy)?;
+        self.wait_until_applied(last_index, deadline).await.map_err(|_| MembershipError::Busy)?;
         let reading = self.replica.read();
         let state = reading.state();
-        let is_unused = state.counters().last_job == JobId(0) && state.schedules().known().is_empty();
+        let is_unused = state.counters().last_job == JobId(0) && state.schedules().all().is_empty();
         if is_unused { Ok(()) } else { Err(RestoreError::InUse) }
     }
 
@@ -297,8 +301,8 @@ impl NodeCore {
     }
 
     /// Describes a new cluster that replaces this node's current one, and has this node as its only member.
-    pub(crate) fn replacement_founding(&self, restoration: Restoration, options: RestoreOptions) -> Founding {
-        Founding {
+    pub(crate) fn replacement_plan(&self, restoration: RestorePoint, options: RestoreOptions) -> BootstrapPlan {
+        BootstrapPlan {
             cluster: ClusterId(rand::random()),
             restoration,
             members: self.sole_membership(),
@@ -312,25 +316,25 @@ impl NodeCore {
         BTreeMap::from([(self.options.id, Member { api, peer, disk: self.identity().disk })])
     }
 
-    async fn founding_from_backup(
+    async fn bootstrap_snapshot_from_backup(
         &self,
-        backup: Incoming,
-        founding: &Founding,
-    ) -> Result<FoundingSnapshot, RestoreError> {
+        backup: TempSnapshotFile,
+        founding: &BootstrapPlan,
+    ) -> Result<BootstrapSnapshot, RestoreError> {
         let (snapshots, founding) = (Arc::clone(&self.snapshots), founding.clone());
-        blocking(move || {
+        run_blocking(move || {
             let store = snapshots.load_scratch_store(backup.path())?;
             drop(backup);
-            snapshots.write_founding_snapshot(store, &founding)
+            snapshots.write_bootstrap_snapshot(store, &founding)
         })
         .await
     }
 
-    /// Leaves the current cluster by installing a snapshot of [`Self::replacement_founding`].
+    /// Leaves the current cluster by installing a snapshot of [`Self::replacement_plan`].
     pub(crate) async fn replace_own_cluster(
         self: &Arc<Self>,
-        founding: &Founding,
-        snapshot: FoundingSnapshot,
+        founding: &BootstrapPlan,
+        snapshot: BootstrapSnapshot,
     ) -> Result<(), RestoreError> {
         if self.metrics().current_term >= founding.term {
             return Err(RestoreError::Interrupted);
@@ -338,15 +342,15 @@ impl NodeCore {
         // Every peer message names its cluster, so the new ID cuts off the old members before the installation begins.
         // It reaches the disk only with the new state store.
         let old_cluster = self.swap_cluster_in_memory(Some(founding.cluster));
-        if let Err(error) = self.install_founding(founding, snapshot).await {
+        if let Err(error) = self.install_bootstrap_snapshot(founding, snapshot).await {
             self.swap_cluster_in_memory(old_cluster);
             return Err(error);
         }
         let this = Arc::clone(self);
-        blocking(move || {
-            this.last_backup.forget();
-            let written = this.data.identify_as(&this.journal, &this.replica.store(), &this.identity());
-            written.inspect_err(|error| this.stop.because(StopReason::of(error))).map_err(failed)
+        run_blocking(move || {
+            this.last_backup.clear();
+            let written = this.data.write_identity(&this.journal, &this.replica.store(), &this.identity());
+            written.inspect_err(|error| this.stop.set(FatalError::from_storage_error(error))).map_err(restore_failed)
         })
         .await
     }
@@ -355,7 +359,7 @@ impl NodeCore {
         std::mem::replace(&mut self.identity.lock().expect("no holder of this lock panics").cluster, cluster)
     }
 
-    pub(crate) fn has_space(&self, backup_bytes: u64) -> Result<(), RestoreError> {
+    pub(crate) fn check_restore_space(&self, backup_bytes: u64) -> Result<(), RestoreError> {
         let wanted = backup_bytes.saturating_mul(SPACE_FACTOR);
         match disk_space(self.data.path()) {
             Ok(space) if space.free < wanted => Err(RestoreError::NoSpace { wanted, free: space.free }),
@@ -365,23 +369,27 @@ impl NodeCore {
     }
 
     /// Makes this node reject invitations from now on, unless the restore fails.
-    fn refuse_invitations(&self) -> Result<RefusedInvitations<'_>, RestoreError> {
+    fn reject_invitations(&self) -> Result<RejectInvitationsGuard<'_>, RestoreError> {
         let identity = self.identity.lock().expect("no holder of this lock panics");
         if identity.cluster.is_some() {
-            return Err(MembershipError::FormingBegun.into());
+            return Err(MembershipError::BootstrapInProgress.into());
         }
         self.restoring.store(true, Ordering::SeqCst);
-        Ok(RefusedInvitations { core: self, is_final: false })
+        Ok(RejectInvitationsGuard { core: self, is_final: false })
     }
 
     /// Installs the founding snapshot. This is the point of no return.
-    async fn install_founding(&self, founding: &Founding, snapshot: FoundingSnapshot) -> Result<(), RestoreError> {
-        let contents = Contents::File(snapshot.file.open().map_err(failed)?);
+    async fn install_bootstrap_snapshot(
+        &self,
+        founding: &BootstrapPlan,
+        snapshot: BootstrapSnapshot,
+    ) -> Result<(), RestoreError> {
+        let contents = SnapshotSource::File(snapshot.file.open().map_err(restore_failed)?);
         let snapshot = Snapshot { meta: snapshot.header.meta(), snapshot: contents };
-        let vote = Vote::new_committed(founding.term + FOUNDING_TERM, NOBODY);
+        let vote = Vote::new_committed(founding.term + BOOTSTRAP_TERM, NO_LEADER_ID);
         if let Err(error) = self.raft.install_full_snapshot(vote, snapshot).await {
-            self.stop.because(StopReason::Raft(error.to_string()));
-            return Err(failed(error));
+            self.stop.set(FatalError::Raft(error.to_string()));
+            return Err(restore_failed(error));
         }
         // Raft ignores the snapshot if it has seen a higher term in the meantime.
         let is_installed = self.replica.summary().index >= founding.restoration.index.0;
@@ -391,7 +399,7 @@ impl NodeCore {
     /// Records the new cluster's id in the log store and in this process. The new state store already has it.
     async fn record_cluster(self: &Arc<Self>, cluster: ClusterId) -> Result<(), RestoreError> {
         let this = Arc::clone(self);
-        blocking(move || this.join(cluster).map_err(failed)).await
+        run_blocking(move || this.join_cluster(cluster).map_err(restore_failed)).await
     }
 
     pub(crate) async fn elect_first_leader(&self, index: u64) -> bool {
@@ -399,120 +407,121 @@ impl NodeCore {
             tracing::warn!(%error, "no election yet");
         }
         // The first leader starts its term by appending an entry.
-        self.applied(index + 1, Instant::now() + LEADER_TIMEOUT).await.is_ok()
+        self.wait_until_applied(index + 1, Instant::now() + LEADER_TIMEOUT).await.is_ok()
     }
 
     /// Whether a restore on this node was interrupted after it had installed the founding snapshot.
     pub(crate) fn restore_was_interrupted(&self) -> bool {
-        self.metrics().vote == Vote::new_committed(FOUNDING_TERM, NOBODY)
+        self.metrics().vote == Vote::new_committed(BOOTSTRAP_TERM, NO_LEADER_ID)
     }
 }
 
 /// Dropping this guard lets the node accept invitations again, unless the restore has succeeded.
-struct RefusedInvitations<'a> {
+struct RejectInvitationsGuard<'a> {
     core: &'a NodeCore,
     is_final: bool,
 }
 
-impl RefusedInvitations<'_> {
-    fn keep_refusing(mut self) {
+impl RejectInvitationsGuard<'_> {
+    fn keep_rejecting(mut self) {
         self.is_final = true;
     }
 }
 
-impl Drop for RefusedInvitations<'_> {
+impl Drop for RejectInvitationsGuard<'_> {
     fn drop(&mut self) {
         self.core.restoring.store(self.is_final, Ordering::SeqCst);
     }
 }
 
-impl Snapshots {
+impl SnapshotManager {
     /// Loads a snapshot file into a temporary store, whose directory is removed when the store is dropped.
     pub(crate) fn load_scratch_store(&self, file: &Path) -> Result<Arc<Store>, RestoreError> {
-        let store = self.scratch_store().map_err(failed)?;
+        let store = self.scratch_store().map_err(restore_failed)?;
         store.supersede();
-        self.fill(&store, file)?;
+        self.load_rows(&store, file)?;
         Ok(Arc::new(store))
     }
 
     /// Turns the state in a temporary store into the first state of a new cluster.
-    pub(crate) fn write_founding_snapshot(
+    pub(crate) fn write_bootstrap_snapshot(
         &self,
         store: Arc<Store>,
-        founding: &Founding,
-    ) -> Result<FoundingSnapshot, RestoreError> {
-        let mut current = Current::load(Arc::clone(&store), self.replica.knows).map_err(failed)?;
+        founding: &BootstrapPlan,
+    ) -> Result<BootstrapSnapshot, RestoreError> {
+        let mut current = CurrentState::load(Arc::clone(&store), self.replica.knows).map_err(restore_failed)?;
         let restored = with_rows(&store, |rows| current.state.restore(rows, &founding.restoration));
-        let leases_ended = restored.map_err(failed)?;
+        let leases_ended = restored.map_err(restore_failed)?;
         if !founding.keeps_tokens {
             current.state.drop_tokens();
         }
         invariants::check(&current.state);
         let mut batch = Batch::new();
-        put_changes(&current.state.take_changes(), &store, &mut batch).map_err(failed)?;
-        let applied = Applied {
+        put_changes(&current.state.take_changes(), &store, &mut batch).map_err(restore_failed)?;
+        let applied = AppliedPosition {
             log_id: Some(founding.log_id()),
             membership: founding.membership()?,
             hash: next_hash(
                 current.applied.hash,
                 founding.restoration.index.0,
                 &founding.cluster.0.to_le_bytes(),
-                &Answers::default(),
+                &EntryResponses::default(),
             ),
             clocks: current.state.position().clocks,
             feature_level: current.applied.feature_level,
-            ..Applied::default()
+            ..AppliedPosition::default()
         };
-        applied.put(&mut batch);
-        store.write(batch).map_err(failed)?;
-        let incoming = self.incoming();
+        applied.write_to(&mut batch);
+        store.write(batch).map_err(restore_failed)?;
+        let incoming = self.new_temp_file();
         // The write is not throttled, because this node is not serving requests yet.
         let mut file = std::fs::File::create(incoming.path()).map_err(SnapshotError::Io)?;
         let header = file::write(&mut file, founding.cluster, &store.pin())?;
         file.sync_all().map_err(SnapshotError::Io)?;
-        Ok(FoundingSnapshot { header, file: incoming, leases_ended })
+        Ok(BootstrapSnapshot { header, file: incoming, leases_ended })
     }
 }
 
 /// Chooses the initial counters of the new cluster. They exceed every number that the old cluster, or a cluster
 /// previously restored from the same backup, can have issued.
-pub(crate) fn restoration(
+pub(crate) fn choose_initial_counters(
     marks: HighWaterMarks,
     options: RestoreOptions,
     now: WallMs,
-) -> Result<Restoration, RestoreError> {
+) -> Result<RestorePoint, RestoreError> {
     let age_ms = now.0.saturating_sub(marks.wall.0);
-    let beyond = |last| beyond(last, age_ms, rand::random_range(0..SPREAD)).ok_or(RestoreError::NumbersSpent);
+    let beyond =
+        |last| jump_past(last, age_ms, rand::random_range(0..ID_JUMP_JITTER)).ok_or(RestoreError::IdsExhausted);
     let last_job = match options.after_job {
         None => JobId(beyond(marks.last_job.0)?),
         Some(given) if given < marks.last_job => {
             return Err(RestoreError::AfterJob { given, last: marks.last_job });
         }
-        Some(given) if given.0 >= JUMP_LIMIT => return Err(RestoreError::NumbersSpent),
+        Some(given) if given.0 >= ID_JUMP_MAX => return Err(RestoreError::IdsExhausted),
         Some(given) => given,
     };
     let index = Index(beyond(marks.index)?);
     let last_lease = LeaseId(beyond(marks.last_lease.0)?);
-    Ok(Restoration { index, wall: now.max(marks.wall), last_job, last_lease, paused: options.paused })
+    Ok(RestorePoint { index, wall: now.max(marks.wall), last_job, last_lease, paused: options.paused })
 }
 
-fn beyond(last: u64, age_ms: u64, spread: u64) -> Option<u64> {
+fn jump_past(last: u64, age_ms: u64, spread: u64) -> Option<u64> {
     #[cfg(test)]
-    if crate::reverted_fixes::Repair::NumbersOfRestores.is_undone() {
-        return Some((last + age_ms * JUMP_PER_MS + JUMP).next_multiple_of(JUMP));
+    if crate::reverted_fixes::BugFix::NumbersOfRestores.is_disabled() {
+        return Some((last + age_ms * ID_JUMP_PER_MS + ID_JUMP_MIN).next_multiple_of(ID_JUMP_MIN));
     }
-    let given_since = age_ms.checked_mul(JUMP_PER_MS)?;
-    last.checked_add(given_since)?.checked_add(JUMP + spread).filter(|beyond| *beyond < JUMP_LIMIT)
+    let given_since = age_ms.checked_mul(ID_JUMP_PER_MS)?;
+    last.checked_add(given_since)?.checked_add(ID_JUMP_MIN + spread).filter(|beyond| *beyond < ID_JUMP_MAX)
 }
 
 /// Runs file work off the runtime's threads.
-pub(crate) async fn blocking<T: Send + 'static>(
+pub(crate) async fn run_blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, RestoreError> + Send + 'static,
 ) -> Result<T, RestoreError> {
-    tokio::task::spawn_blocking(work).await.map_err(failed)?
+    tokio::task::spawn_blocking(work).await.map_err(restore_failed)?
 }
 
-pub(crate) fn failed(error: impl std::fmt::Display) -> RestoreError {
+pub(crate) fn restore_failed(error: impl std::fmt::Display) -> RestoreError {
     RestoreError::Failed(error.to_string())
 }
 
@@ -528,11 +537,11 @@ mod tests {
             (41, 1_000, Some(1_001_000_041)),
             (5_000_000_000, DAY_MS, Some(92_400_000_000)),
             (0, 365 * DAY_MS, Some(31_537_000_000_000)),
-            (JUMP_LIMIT - 1, 0, None),
+            (ID_JUMP_MAX - 1, 0, None),
             (0, u64::MAX, None),
         ] {
-            assert_eq!(beyond(last, age_ms, 0), expect, "{last} after {age_ms} ms");
-            assert_eq!(beyond(last, age_ms, 7), expect.map(|beyond| beyond + 7));
+            assert_eq!(jump_past(last, age_ms, 0), expect, "{last} after {age_ms} ms");
+            assert_eq!(jump_past(last, age_ms, 7), expect.map(|beyond| beyond + 7));
         }
     }
 
@@ -542,8 +551,8 @@ mod tests {
         let marks = HighWaterMarks { index: 70, wall: WallMs(TAKEN), last_job: JobId(50), last_lease: LeaseId(60) };
         let options = RestoreOptions { after_job: None, paused: false, tokens: true };
         let numbers = |now| {
-            let Restoration { index, last_job, last_lease, .. } =
-                restoration(marks, options, WallMs(now)).expect("few");
+            let RestorePoint { index, last_job, last_lease, .. } =
+                choose_initial_counters(marks, options, WallMs(now)).expect("few");
             [index.0, last_job.0, last_lease.0]
         };
         let (first, second, later) = (numbers(TAKEN + 9), numbers(TAKEN + 9), numbers(TAKEN + 9 + 250));

@@ -1,31 +1,33 @@
-//! Decides how long the leader's pool can keep running commands, so that they are dead before a successor restarts them.
+//! Decides how long the leader's pool can keep running commands, so that they are dead before a successor restarts
+//! them.
 //!
-//! A successor is elected only after the last request that a majority acknowledged, and then waits for the replicated pool
-//! timeout before it restarts any job. Commands can therefore run for the pool timeout after that request was sent, minus
-//! the time needed to kill them. A sole voter has no successor, so its commands have no deadline.
+//! A successor is elected only after the last request that a majority acknowledged, and then waits for the replicated
+//! pool timeout before it restarts any job. Commands can therefore run for the pool timeout after that request was
+//! sent, minus the time needed to kill them. A sole voter has no successor, so its commands have no deadline.
 //!
-//! Both rules depend on facts that a log entry can change, and that entry can commit without this node learning of it. So
-//! the pool holds a [`PermitGuard`] while it relies on either rule, and the leader proposes such an entry only after all
-//! guards are released. During the change, the permit shrinks to the leader lease, which fits every valid pool timeout.
+//! Both rules depend on facts that a log entry can change, and that entry can commit without this node learning of it.
+//! So the pool holds a [`PermitGuard`] while it relies on either rule, and the leader proposes such an entry only after
+//! all guards are released. During the change, the permit shrinks to the leader lease, which fits every valid pool
+//! timeout.
 
 use std::{sync::Arc, time::Duration};
 
 use openraft::{ChangeMembers, Instant as _};
-use raftq_types::command::Request;
+use raftq_types::command::CommandRequest;
 use tokio::time::{Instant, MissedTickBehavior, timeout_at};
 
 use crate::{
     leadership::permit::{CommandPermit, PermitExtension, PermitGuard},
-    membership::error::{MembershipError, Outcome},
+    membership::error::{MembershipError, MembershipResult},
     node_core::NodeCore,
     options::KILL_BUDGET_MS,
-    proposal::handle::{Committed, Proposals, ProposeError},
+    proposal::handle::{CommittedResponse, ProposalSender, ProposeError},
     types::Member,
 };
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(100);
 /// Longer than any leader term that cannot commit.
-const UNTIL_DECIDED: Duration = Duration::from_secs(365 * 86_400);
+const DECISION_TIMEOUT: Duration = Duration::from_secs(365 * 86_400);
 
 impl NodeCore {
     pub fn command_permit(&self) -> Option<CommandPermit> {
@@ -43,35 +45,35 @@ impl NodeCore {
     }
 
     /// Whether this node is the leader but its lease has expired, so that another node might be the leader by now.
-    pub(crate) fn is_cut_off(&self) -> bool {
+    pub(crate) fn has_lost_quorum(&self) -> bool {
         let lease_end_ms = self.leadership_confirmed_ms().map(|confirmed_ms| confirmed_ms + self.leader_lease_ms());
-        self.leading().is_some() && lease_end_ms.is_none_or(|end_ms| end_ms <= self.options.clock.monotonic_ms())
+        self.own_leadership().is_some() && lease_end_ms.is_none_or(|end_ms| end_ms <= self.options.clock.monotonic_ms())
     }
 
     /// When this leader sent the last request that a majority acknowledged.
     fn leadership_confirmed_ms(&self) -> Option<u64> {
-        self.leading()?;
+        self.own_leadership()?;
         if self.is_sole_voter() {
             return Some(self.options.clock.monotonic_ms());
         }
         let sent = Instant::now().checked_sub(self.metrics().last_quorum_acked?.elapsed())?;
-        self.lease.boot_ms(sent)
+        self.lease.to_boot_ms(sent)
     }
 
     fn is_sole_voter(&self) -> bool {
         self.membership().membership().voter_ids().eq([self.options.id])
     }
 
-    /// Samples the clocks for the lease, and sends extra heartbeats while a voter has shorter election timeouts than this
-    /// node, as during a rolling change of the timeouts. Runs on the consensus thread.
+    /// Samples the clocks for the lease, and sends extra heartbeats while a voter has shorter election timeouts than
+    /// this node, as during a rolling change of the timeouts. Runs on the consensus thread.
     pub(crate) async fn maintain_lease(self: Arc<Self>) {
         let mut ticks = tokio::time::interval(SAMPLE_INTERVAL);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             ticks.tick().await;
             self.lease.sample(&self.options.clock);
-            if self.leading().is_some()
-                && self.hears_shorter_timers()
+            if self.own_leadership().is_some()
+                && self.has_member_with_shorter_timers()
                 && let Err(error) = self.raft.trigger().heartbeat().await
             {
                 tracing::debug!(%error, "cannot send a heartbeat");
@@ -80,7 +82,11 @@ impl NodeCore {
     }
 
     /// Waits until the pool no longer relies on being the sole voter, if `change` can add voters.
-    pub(crate) async fn share_vote(&self, change: &ChangeMembers<u64, Member>, deadline: Instant) -> Outcome<()> {
+    pub(crate) async fn wait_before_adding_voters(
+        &self,
+        change: &ChangeMembers<u64, Member>,
+        deadline: Instant,
+    ) -> MembershipResult<()> {
         let adds_voters = matches!(change, ChangeMembers::AddVoterIds(_) | ChangeMembers::ReplaceAllVoters(_));
         if !adds_voters {
             return Ok(());
@@ -96,20 +102,20 @@ impl NodeCore {
     /// Proposes a change of the pool timeout once the pool no longer relies on the current value.
     pub(crate) fn propose_pool_timeout(
         &self,
-        proposals: Proposals,
-        request: Request,
+        proposals: ProposalSender,
+        request: CommandRequest,
         deadline: Instant,
-    ) -> impl Future<Output = Result<Committed, ProposeError>> + use<> {
+    ) -> impl Future<Output = Result<CommittedResponse, ProposeError>> + use<> {
         let terms = Arc::clone(&self.permit_terms);
         async move {
             let terms = timeout_at(deadline, terms.write_owned()).await.map_err(|_| ProposeError::Deadline)?;
-            // The entry can commit after the caller has given up, so the task keeps the lock until the entry is applied or the
-            // term ends.
+            // The entry can commit after the caller has given up, so the task keeps the lock until the entry is applied
+            // or the term ends.
             let proposing = tokio::spawn(async move {
                 let _terms = terms;
-                proposals.propose(request, Instant::now() + UNTIL_DECIDED).await
+                proposals.propose(request, Instant::now() + DECISION_TIMEOUT).await
             });
-            timeout_at(deadline, proposing).await.ok().and_then(Result::ok).unwrap_or(Err(ProposeError::Unknown))
+            timeout_at(deadline, proposing).await.ok().and_then(Result::ok).unwrap_or(Err(ProposeError::OutcomeUnknown))
         }
     }
 }

@@ -28,89 +28,89 @@ use tokio::{
     time::{Instant, sleep, sleep_until, timeout},
 };
 
-use crate::{node_core::NodeCore, status::Leader, types::Vote};
+use crate::{node_core::NodeCore, status::KnownLeader, types::Vote};
 
 /// A live machine on the same network accepts or rejects a connection within this time. A timeout is not evidence.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(100);
-const RETRY: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// The pause before the next attempt to connect to a leader that seems to be dying. It doubles each time, up to
-/// [`RETRY`].
-const FIRST_PAUSE: Duration = Duration::from_millis(1);
+/// [`RETRY_DELAY`].
+const INITIAL_BACKOFF: Duration = Duration::from_millis(1);
 /// Voters start their elections this far apart, so that the first candidate usually wins.
-const STAGGER: Duration = Duration::from_millis(10);
+const ELECTION_STAGGER: Duration = Duration::from_millis(10);
 /// A voter whose state lags its log by more than this many entries skips its turn. As the leader, it would have to
 /// apply those entries before it could serve any request.
-const BEHIND_MAX: u64 = 256;
+const APPLY_LAG_MAX: u64 = 256;
 /// A voter that granted a pre-vote waits this long before it starts an election. Two concurrent candidates would depose
 /// each other.
-const PROMISE_MS: u64 = 100;
+const PRE_VOTE_HOLDOFF_MS: u64 = 100;
 
 /// Watches the current leader until the task is dropped.
-pub async fn watch(core: Arc<NodeCore>) {
+pub async fn watch_leader(core: Arc<NodeCore>) {
     let mut used = None;
     loop {
         let vote = core.metrics().vote;
         match core.leader().filter(|leader| leader.id != core.options.id) {
             Some(leader) if used != Some(vote) => {
-                if process_died(&core, &leader, vote).await {
+                if wait_for_process_exit(&core, &leader, vote).await {
                     used = Some(vote);
-                    ask_for_votes(&core, &leader, vote).await;
+                    campaign(&core, &leader, vote).await;
                 }
             }
-            _ => sleep(RETRY).await,
+            _ => sleep(RETRY_DELAY).await,
         }
     }
 }
 
 /// Returns true once the leader's process, which was alive at the start of the call, has exited. Returns false if the
 /// leader changes first or the initial connection fails.
-async fn process_died(core: &NodeCore, leader: &Leader, vote: Vote) -> bool {
+async fn wait_for_process_exit(core: &NodeCore, leader: &KnownLeader, vote: Vote) -> bool {
     let Ok(line) = connect(&leader.member.peer).await else {
         // This node has never seen the process alive, so a failed connection is not evidence of a crash.
-        sleep(RETRY).await;
+        sleep(RETRY_DELAY).await;
         return false;
     };
     core.line_to.send_replace(Some(leader.id));
-    let died = is_refused_after(line, || core.metrics().vote == vote).await;
+    let died = reconnect_until_refused(line, || core.metrics().vote == vote).await;
     core.line_to.send_replace(None);
     died
 }
 
 /// Keeps a connection open and reconnects whenever it closes. Returns true on `ECONNREFUSED`, and false once the other
 /// node is no longer the leader.
-async fn is_refused_after(mut line: TcpStream, leads: impl Fn() -> bool) -> bool {
+async fn reconnect_until_refused(mut line: TcpStream, leads: impl Fn() -> bool) -> bool {
     let Ok(address) = line.peer_addr() else { return false };
-    let mut pause = FIRST_PAUSE;
+    let mut pause = INITIAL_BACKOFF;
     loop {
         let begun = Instant::now();
-        if !has_ended(&mut line, &leads).await {
+        if !wait_for_close(&mut line, &leads).await {
             return false;
         }
-        if begun.elapsed() > RETRY {
-            pause = FIRST_PAUSE;
+        if begun.elapsed() > RETRY_DELAY {
+            pause = INITIAL_BACKOFF;
         }
         line = loop {
             match connect_to(address, CONNECT_TIMEOUT).await {
                 Ok(line) => break line,
                 Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => return true,
                 Err(_) if !leads() => return false,
-                Err(_) => pause_longer(&mut pause).await,
+                Err(_) => back_off(&mut pause).await,
             }
         };
-        pause_longer(&mut pause).await;
+        back_off(&mut pause).await;
     }
 }
 
-async fn pause_longer(pause: &mut Duration) {
+async fn back_off(pause: &mut Duration) {
     sleep(*pause).await;
-    *pause = RETRY.min(*pause * 2);
+    *pause = RETRY_DELAY.min(*pause * 2);
 }
 
 /// Waits until the connection closes. Returns false if the leader changes first.
-async fn has_ended(line: &mut TcpStream, leads: impl Fn() -> bool) -> bool {
+async fn wait_for_close(line: &mut TcpStream, leads: impl Fn() -> bool) -> bool {
     let mut byte = [0];
     loop {
-        match timeout(RETRY, line.read(&mut byte)).await {
+        match timeout(RETRY_DELAY, line.read(&mut byte)).await {
             Err(_) if leads() => {}
             Err(_) => return false,
             Ok(Ok(read)) if read > 0 => {}
@@ -119,7 +119,7 @@ async fn has_ended(line: &mut TcpStream, leads: impl Fn() -> bool) -> bool {
     }
 }
 
-async fn ask_for_votes(core: &NodeCore, leader: &Leader, vote: Vote) {
+async fn campaign(core: &NodeCore, leader: &KnownLeader, vote: Vote) {
     let (own, voters) = (core.options.id, core.voters());
     if !voters.contains(&own) {
         return;
@@ -148,17 +148,17 @@ async fn ask_for_votes(core: &NodeCore, leader: &Leader, vote: Vote) {
 
 fn has_granted_pre_vote(core: &NodeCore) -> bool {
     let promised_ms = core.promised_ms.load(Ordering::Relaxed);
-    promised_ms > 0 && core.options.clock.monotonic_ms().saturating_sub(promised_ms) < PROMISE_MS
+    promised_ms > 0 && core.options.clock.monotonic_ms().saturating_sub(promised_ms) < PRE_VOTE_HOLDOFF_MS
 }
 
 fn is_behind(core: &NodeCore) -> bool {
     let newest = core.metrics().last_log_index.unwrap_or(0);
-    newest.saturating_sub(*core.replica.index().borrow()) > BEHIND_MAX
+    newest.saturating_sub(*core.replica.watch_index().borrow()) > APPLY_LAG_MAX
 }
 
 /// Drops the lease that this node granted to the old leader. A leadership transfer that targets another node has
 /// exactly this effect on this node.
-async fn drop_lease(core: &NodeCore, leader: &Leader, vote: Vote) {
+async fn drop_lease(core: &NodeCore, leader: &KnownLeader, vote: Vote) {
     let lift = TransferLeaderRequest::new(vote, leader.id, None);
     if let Err(error) = core.raft.handle_transfer_leader(lift).await {
         tracing::debug!(%error, "lease not lifted");
@@ -171,7 +171,7 @@ async fn drop_lease(core: &NodeCore, leader: &Leader, vote: Vote) {
 fn election_delays(own: u64, dead: u64, voters: &BTreeSet<u64>) -> impl Iterator<Item = Duration> + use<> {
     let left: Vec<u64> = voters.iter().copied().filter(|id| *id != dead).collect();
     let place = left.iter().filter(|id| **id < own).count();
-    (1..).map(move |round| STAGGER * u32::try_from(place + 1 + (round - 1) * left.len()).unwrap_or(u32::MAX))
+    (1..).map(move |round| ELECTION_STAGGER * u32::try_from(place + 1 + (round - 1) * left.len()).unwrap_or(u32::MAX))
 }
 
 #[cfg(test)]
@@ -203,7 +203,7 @@ mod tests {
             tokio::task::yield_now().await;
             drop(listener);
         };
-        let (died, ()) = soon(async { tokio::join!(is_refused_after(line, || true), dying) }).await;
+        let (died, ()) = soon(async { tokio::join!(reconnect_until_refused(line, || true), dying) }).await;
         assert!(died);
     }
 
@@ -217,7 +217,8 @@ mod tests {
             stays.send_replace(false);
             next
         };
-        let (died, _next) = soon(async { tokio::join!(is_refused_after(line, || *changes.borrow()), living) }).await;
+        let (died, _next) =
+            soon(async { tokio::join!(reconnect_until_refused(line, || *changes.borrow()), living) }).await;
         assert!(!died, "another leads, and the process listens still");
     }
 

@@ -6,9 +6,9 @@ use crate::types::{LogId, Vote};
 
 /// The newest entry that this process has acknowledged as durable, and the vote of the leader that sent it.
 #[derive(Debug, Default)]
-pub struct Acknowledged(Mutex<Option<(Vote, Option<LogId>)>>);
+pub struct LastAck(Mutex<Option<(Vote, Option<LogId>)>>);
 
-impl Acknowledged {
+impl LastAck {
     pub fn record(&self, vote: Vote, last: Option<LogId>) {
         let mut known = self.lock();
         if known.is_none_or(|(known_vote, known_last)| vote > known_vote || vote == known_vote && last > known_last) {
@@ -37,7 +37,7 @@ mod tests {
     #[test]
     fn acknowledgment_covers_only_earlier_entries_of_the_same_leader() {
         let (old, new) = (Vote::new_committed(3, 1), Vote::new_committed(5, 2));
-        let acknowledged = Acknowledged::default();
+        let acknowledged = LastAck::default();
         assert!(!acknowledged.covers(old, None), "even the vote might not be durable");
         acknowledged.record(old, entry(3, 9));
         acknowledged.record(old, entry(3, 7));

@@ -23,7 +23,7 @@ impl LeaderLeaseClock {
     pub fn sample(&self, clock: &Clock) {
         // In this order, a delay between the two readings can only shorten a lease.
         let (boot_ms, now) = (clock.monotonic_ms(), Instant::now());
-        if self.boot_ms(now).is_some_and(|expected_ms| boot_ms <= expected_ms + ROUNDING_MS) {
+        if self.to_boot_ms(now).is_some_and(|expected_ms| boot_ms <= expected_ms + ROUNDING_MS) {
             return;
         }
         let mut samples = self.0.lock().expect("no holder of this lock panics");
@@ -34,7 +34,7 @@ impl LeaderLeaseClock {
     }
 
     /// Converts a past instant to milliseconds of [`Clock::monotonic_ms`]. `None` if there is no sample from before it.
-    pub fn boot_ms(&self, instant: Instant) -> Option<u64> {
+    pub fn to_boot_ms(&self, instant: Instant) -> Option<u64> {
         let samples = self.0.lock().expect("no holder of this lock panics");
         let (at, boot_ms) = samples.iter().rev().find(|(at, _)| *at <= instant)?;
         Some(boot_ms.saturating_add((instant - *at).as_millis() as u64))
@@ -53,7 +53,7 @@ mod tests {
         // The machine sleeps: boot time moves, the monotonic clock does not.
         clock.advance_ms(60_000);
         lease.sample(&clock);
-        let end = lease.boot_ms(asked).expect("sampled before it was asked");
+        let end = lease.to_boot_ms(asked).expect("sampled before it was asked");
         assert!(end < 60_000, "{end}");
     }
 
@@ -64,13 +64,13 @@ mod tests {
         lease.sample(&clock);
         let asked = Instant::now();
         (0..SAMPLES_MAX * 10).for_each(|_| lease.sample(&clock));
-        assert!(lease.boot_ms(asked).is_some());
+        assert!(lease.to_boot_ms(asked).is_some());
     }
 
     #[test]
     fn end_without_an_earlier_sample_is_unknown() {
         let (lease, asked) = (LeaderLeaseClock::default(), Instant::now());
         lease.sample(&Clock::manual(0));
-        assert_eq!(lease.boot_ms(asked), None);
+        assert_eq!(lease.to_boot_ms(asked), None);
     }
 }

@@ -3,7 +3,8 @@
 use raftq_types::command::Command;
 use tokio::sync::OwnedRwLockReadGuard;
 
-/// How long the leader's pool can run commands. Times are in milliseconds of [`raftq_common::clock::Clock::monotonic_ms`].
+/// How long the leader's pool can run commands. Times are in milliseconds of
+/// [`raftq_common::clock::Clock::monotonic_ms`].
 #[derive(Debug)]
 pub struct CommandPermit {
     /// The end of the leader lease. This deadline is always safe.
@@ -22,11 +23,11 @@ pub struct PermitExtension {
 /// Prevents the changes that would invalidate a [`PermitExtension`].
 #[derive(Debug)]
 pub struct PermitGuard {
-    pub(crate) _terms: OwnedRwLockReadGuard<PermitTerms>,
+    pub(crate) _terms: OwnedRwLockReadGuard<PermitConditions>,
 }
 
 #[derive(Debug, Default)]
-pub struct PermitTerms {
+pub struct PermitConditions {
     /// Only a membership at this log index or later proves that this node is the sole voter.
     pub sole_voter_from: u64,
 }

@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::rpc::{message::Topic, pool::CallError};
+use crate::rpc::{message::RpcKind, pool::CallError};
 
 /// An unresponsive member gets one short attempt per interval, because the next status poll can be seconds away.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
@@ -29,21 +29,23 @@ struct Outage {
 
 impl Reachability {
     /// Records the outcome of a request to a member.
-    pub fn record(&self, id: u64, topic: Topic, error: Option<&CallError>) {
+    pub fn record(&self, id: u64, topic: RpcKind, error: Option<&CallError>) {
         match error {
-            Some(CallError::Timeout { .. }) if matches!(topic, Topic::Status | Topic::Output) => self.timed_out(id),
+            Some(CallError::Timeout { .. }) if matches!(topic, RpcKind::Status | RpcKind::Output) => {
+                self.record_timeout(id)
+            }
             // Other requests can take long on a healthy member.
             Some(CallError::Timeout { .. }) => {}
             Some(CallError::Unreachable { .. }) => self.outages().entry(id).or_insert_with(outage).is_silent = false,
-            _ => self.responded(id),
+            _ => self.record_response(id),
         }
     }
 
-    pub fn responded(&self, id: u64) {
+    pub fn record_response(&self, id: u64) {
         self.outages().remove(&id);
     }
 
-    pub fn timed_out(&self, id: u64) {
+    pub fn record_timeout(&self, id: u64) {
         self.outages().entry(id).or_insert_with(outage).is_silent = true;
     }
 
@@ -81,9 +83,9 @@ mod tests {
     #[test]
     fn timeout_for_silent_member_allows_one_probe_until_it_responds() {
         let members = Reachability::default();
-        members.record(2, Topic::Status, Some(&CallError::Timeout { address: String::new(), within: NORMAL }));
+        members.record(2, RpcKind::Status, Some(&CallError::Timeout { address: String::new(), within: NORMAL }));
         assert_eq!([2, 2, 3].map(|id| members.timeout(id, NORMAL)), [Some(PROBE_TIMEOUT), None, Some(NORMAL)]);
-        members.record(2, Topic::Status, None);
+        members.record(2, RpcKind::Status, None);
         assert_eq!((members.timeout(2, NORMAL), members.downtime(2)), (Some(NORMAL), None));
     }
 
@@ -91,7 +93,7 @@ mod tests {
     fn timeout_after_rejected_connection_is_normal() {
         let members = Reachability::default();
         let error = CallError::Unreachable { address: String::new(), reason: String::new() };
-        members.record(2, Topic::Status, Some(&error));
+        members.record(2, RpcKind::Status, Some(&error));
         assert_eq!((members.timeout(2, NORMAL), members.downtime(2).is_some()), (Some(NORMAL), true));
     }
 }

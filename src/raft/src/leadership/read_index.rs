@@ -17,16 +17,16 @@ use tokio::{
 
 use crate::{
     node_core::NodeCore,
-    rpc::message::{PeerRefusal, ReadIndex, Topic},
-    status::Leader,
+    rpc::message::{PeerRejection, ReadIndexRequest, RpcKind},
+    status::KnownLeader,
 };
 
 const WAITING_MAX: usize = 16_384;
-const SHARED_MAX: usize = 4_096;
+const BATCH_READS_MAX: usize = 4_096;
 /// The delay before a failed request is retried. It is short because elections finish quickly.
-const RETRY: Duration = Duration::from_millis(50);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// The leader responds within one round of heartbeats, or not at all.
-const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Consistency {
@@ -43,7 +43,7 @@ pub enum ReadError {
     NoLeader,
     /// The deadline passed while this node was waiting for a response. A leader may exist.
     #[error("no leader answered before the deadline")]
-    Unanswered,
+    NoResponse,
     /// The leader confirmed the index, but this node did not apply it before the deadline.
     #[error("index {wanted} was not applied here before the deadline; this node is at {applied}")]
     Behind { wanted: u64, applied: u64 },
@@ -53,26 +53,26 @@ pub enum ReadError {
     Stopped,
 }
 
-type Question = oneshot::Sender<Result<u64, ReadError>>;
+type ReadIndexResponder = oneshot::Sender<Result<u64, ReadError>>;
 
 #[derive(Clone)]
-pub struct ReadIndexes(mpsc::Sender<Question>);
+pub struct ReadIndexClient(mpsc::Sender<ReadIndexResponder>);
 
 /// The task that requests the read index on behalf of all reads.
-pub struct Asker {
+pub struct ReadIndexTask {
     core: Arc<NodeCore>,
-    questions: mpsc::Receiver<Question>,
+    questions: mpsc::Receiver<ReadIndexResponder>,
 }
 
-pub fn channel(core: Arc<NodeCore>) -> (ReadIndexes, Asker) {
+pub fn channel(core: Arc<NodeCore>) -> (ReadIndexClient, ReadIndexTask) {
     let (sender, questions) = mpsc::channel(WAITING_MAX);
-    (ReadIndexes(sender), Asker { core, questions })
+    (ReadIndexClient(sender), ReadIndexTask { core, questions })
 }
 
-impl ReadIndexes {
+impl ReadIndexClient {
     /// The index that a read beginning now must wait for.
     pub async fn get(&self, deadline: Instant) -> Result<u64, ReadError> {
-        let mut late = ReadError::Unanswered;
+        let mut late = ReadError::NoResponse;
         loop {
             let (question, answer) = oneshot::channel();
             self.0.try_send(question).map_err(|error| match error {
@@ -81,9 +81,9 @@ impl ReadIndexes {
             })?;
             match timeout_at(deadline, answer).await {
                 Ok(Ok(Ok(index))) => return Ok(index),
-                Ok(Ok(Err(_)) | Err(_)) if Instant::now() + RETRY < deadline => {
+                Ok(Ok(Err(_)) | Err(_)) if Instant::now() + RETRY_DELAY < deadline => {
                     late = ReadError::NoLeader;
-                    tokio::time::sleep(RETRY).await;
+                    tokio::time::sleep(RETRY_DELAY).await;
                 }
                 Ok(Ok(Err(error))) => return Err(error),
                 Ok(Err(_)) => return Err(ReadError::NoLeader),
@@ -93,28 +93,28 @@ impl ReadIndexes {
     }
 }
 
-impl Asker {
-    /// Runs until every [`ReadIndexes`] is dropped.
+impl ReadIndexTask {
+    /// Runs until every [`ReadIndexClient`] is dropped.
     pub async fn run(mut self) {
-        let mut sharing = Vec::with_capacity(SHARED_MAX);
-        while self.questions.recv_many(&mut sharing, SHARED_MAX).await > 0 {
+        let mut sharing = Vec::with_capacity(BATCH_READS_MAX);
+        while self.questions.recv_many(&mut sharing, BATCH_READS_MAX).await > 0 {
             sharing.retain(|question| !question.is_closed());
             if sharing.is_empty() {
                 continue;
             }
-            let answer = self.ask().await;
+            let answer = self.fetch_read_index().await;
             for question in sharing.drain(..) {
                 drop(question.send(answer.clone()));
             }
         }
     }
 
-    async fn ask(&self) -> Result<u64, ReadError> {
+    async fn fetch_read_index(&self) -> Result<u64, ReadError> {
         let leader = self.core.leader().ok_or(ReadError::NoLeader)?;
         let answer = if leader.id == self.core.options.id {
-            self.core.own_read_index().await.map_err(|error| error.to_string())
+            self.core.local_read_index().await.map_err(|error| error.to_string())
         } else {
-            self.ask_leader(&leader).await
+            self.fetch_from_leader(&leader).await
         };
         answer.map_err(|error| {
             tracing::debug!(leader = leader.id, %error, "read index not confirmed");
@@ -122,33 +122,34 @@ impl Asker {
         })
     }
 
-    async fn ask_leader(&self, leader: &Leader) -> Result<u64, String> {
-        let asking = self.core.ask((leader.id, &leader.member), Topic::ReadIndex, &ReadIndex, ASK_TIMEOUT);
+    async fn fetch_from_leader(&self, leader: &KnownLeader) -> Result<u64, String> {
+        let asking =
+            self.core.call_member((leader.id, &leader.member), RpcKind::ReadIndex, &ReadIndexRequest, REQUEST_TIMEOUT);
         asking.await.map_err(|error| error.to_string())
     }
 }
 
 impl NodeCore {
     /// Confirms that this node is the leader, and returns the index that a linearizable read must wait for.
-    pub(crate) async fn own_read_index(&self) -> Result<u64, PeerRefusal> {
+    pub(crate) async fn local_read_index(&self) -> Result<u64, PeerRejection> {
         match self.raft.get_read_log_id(ReadPolicy::ReadIndex).await {
             Ok((read, _)) => Ok(read.index()),
             Err(RaftError::APIError(error)) => {
                 tracing::debug!(%error, "cannot confirm leadership");
-                Err(PeerRefusal::NotLeader { leader: self.leader().map(|leader| leader.id) })
+                Err(PeerRejection::NotLeader { leader: self.leader().map(|leader| leader.id) })
             }
-            Err(error) => Err(PeerRefusal::Failed(error.to_string())),
+            Err(error) => Err(PeerRejection::Failed(error.to_string())),
         }
     }
 
     /// Waits until `index` is applied here.
-    pub(crate) async fn applied(&self, index: u64, deadline: Instant) -> Result<(), ReadError> {
-        let mut applied = self.replica.index();
+    pub(crate) async fn wait_until_applied(&self, index: u64, deadline: Instant) -> Result<(), ReadError> {
+        let mut applied = self.replica.watch_index();
         let waiting = applied.wait_for(|&applied| applied >= index);
         match timeout_at(deadline, waiting).await {
             Ok(Ok(_)) => Ok(()),
             Ok(Err(_)) => Err(ReadError::Stopped),
-            Err(_) => Err(ReadError::Behind { wanted: index, applied: *self.replica.index().borrow() }),
+            Err(_) => Err(ReadError::Behind { wanted: index, applied: *self.replica.watch_index().borrow() }),
         }
     }
 }

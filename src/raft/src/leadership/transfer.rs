@@ -9,49 +9,49 @@ use std::{cmp::Reverse, sync::Arc, time::Duration};
 use tokio::time::{Instant, timeout};
 
 use crate::{
-    membership::error::{MembershipError, Outcome},
+    membership::error::{MembershipError, MembershipResult},
     node_core::NodeCore,
     rpc::{
-        message::Topic,
+        message::RpcKind,
         raft_message::{TransferRequest, TransferResponse},
     },
     types::{LogId, Vote},
 };
 
 /// How long a new leader waits for a voter to respond before it reports that there is no successor.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
-const RETRY: Duration = Duration::from_millis(50);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
+const RETRY_DELAY: Duration = Duration::from_millis(50);
 /// A voter that lags by more entries than this must catch up first, while writes continue.
 const LAG_MAX: u64 = 256;
 
 impl NodeCore {
     /// Transfers leadership to voter `to`, or to the voter with the least lag. Returns the ID of the resulting leader.
-    pub async fn hand_over(&self, to: Option<u64>, deadline: Instant) -> Outcome<u64> {
-        self.must_lead()?;
+    pub async fn transfer_leadership(&self, to: Option<u64>, deadline: Instant) -> MembershipResult<u64> {
+        self.ensure_leader()?;
         #[cfg(test)]
-        if let Some(to) = to.filter(|_| crate::reverted_fixes::Repair::TransfersToVoters.is_undone()) {
+        if let Some(to) = to.filter(|_| crate::reverted_fixes::BugFix::TransfersToVoters.is_disabled()) {
             drop(self.raft.trigger().transfer_leader(to).await);
         }
         // Stop retrying once this node has stepped down, however long it takes to learn of the next leader.
-        while self.leading().is_some() && Instant::now() < deadline {
-            let next = self.next_leader(to, deadline).await?;
+        while self.own_leadership().is_some() && Instant::now() < deadline {
+            let next = self.wait_for_successor(to, deadline).await?;
             if next == self.options.id {
                 return Ok(next);
             }
-            if let Some(leader) = self.let_lead(next, self.metrics().vote).await? {
+            if let Some(leader) = self.trigger_election_on(next, self.metrics().vote).await? {
                 return Ok(leader);
             }
         }
         let left = deadline.saturating_duration_since(Instant::now());
-        self.another_leader(left).await.ok_or(MembershipError::Deadline("no other node led"))
+        self.wait_for_other_leader(left).await.ok_or(MembershipError::Deadline("no other node led"))
     }
 
     /// Selects a reachable voter as the successor, and waits until it has nearly all entries.
-    async fn next_leader(&self, to: Option<u64>, deadline: Instant) -> Outcome<u64> {
+    async fn wait_for_successor(&self, to: Option<u64>, deadline: Instant) -> MembershipResult<u64> {
         let voters = self.voters();
         match to {
             Some(id) => {
-                self.must_know(id)?;
+                self.require_member(id)?;
                 if !voters.contains(&id) {
                     return Err(MembershipError::Learner { id });
                 }
@@ -64,11 +64,11 @@ impl NodeCore {
         }
         // A newly elected leader may not have heard from any voter yet.
         let answering = || self.best_successor(to).is_some();
-        let wait = self.raft.wait(Some(ANSWER_TIMEOUT.min(deadline.saturating_duration_since(Instant::now()))));
+        let wait = self.raft.wait(Some(RESPONSE_TIMEOUT.min(deadline.saturating_duration_since(Instant::now()))));
         drop(wait.metrics(|_| answering(), "a voter that answers").await);
         let next = self.best_successor(to).ok_or(MembershipError::NoSuccessor { wanted: to })?;
-        if self.matched(next).unwrap_or(0) + LAG_MAX < self.metrics().last_log_index.unwrap_or(0) {
-            self.caught_up(next, deadline).await?;
+        if self.match_index(next).unwrap_or(0) + LAG_MAX < self.metrics().last_log_index.unwrap_or(0) {
+            self.wait_for_catch_up(next, deadline).await?;
         }
         Ok(next)
     }
@@ -76,40 +76,41 @@ impl NodeCore {
     /// The reachable voter with the least lag. If `wanted` is set, it is the only candidate. Otherwise, voters that are
     /// shutting down are excluded.
     pub(crate) fn best_successor(&self, wanted: Option<u64>) -> Option<u64> {
-        let there = self.heard_lately()?;
+        let there = self.recently_responsive()?;
         let may_lead = |id: &u64| match wanted {
             Some(wanted) => *id == wanted,
             None => *id != self.options.id && !self.stop_requests.wants_to_stop(*id),
         };
         let voters = self.voters().into_iter().filter(|id| there.contains(id) && may_lead(id));
-        voters.min_by_key(|&id| Reverse(self.matched(id)))
+        voters.min_by_key(|&id| Reverse(self.match_index(id)))
     }
 
     /// Tells voter `next` to start an election if its leader has `vote`, and waits briefly. Returns the new leader, if
     /// another node took over.
-    pub(crate) async fn let_lead(&self, next: u64, vote: Vote) -> Outcome<Option<u64>> {
+    pub(crate) async fn trigger_election_on(&self, next: u64, vote: Vote) -> MembershipResult<Option<u64>> {
         let lease = Duration::from_millis(self.options.raft.timers.election_max_ms);
         // A timeout is harmless, because a stuck entry in flight also blocks further proposals.
         let _paused = timeout(lease, Arc::clone(&self.in_flight).acquire_owned()).await;
-        let Some(leader_id) = self.leading() else { return Ok(None) };
-        let member = self.must_know(next)?;
+        let Some(leader_id) = self.own_leadership() else { return Ok(None) };
+        let member = self.require_member(next)?;
         // A leader starts its term by appending an entry, so the last entry always belongs to this leader.
         let last = self.metrics().last_log_index.map(|index| LogId { leader_id, index });
         let request = TransferRequest { from_leader: vote, to: next, last_log_id: last };
-        let asked: Result<TransferResponse, _> = self.ask((next, &member), Topic::Transfer, &request, lease).await;
+        let asked: Result<TransferResponse, _> =
+            self.call_member((next, &member), RpcKind::Transfer, &request, lease).await;
         let refused = match asked {
             Ok(taken) => taken.err().map(|error| error.to_string()),
             Err(error) => Some(error.to_string()),
         };
         if let Some(error) = refused {
             tracing::info!(to = next, %error, "leadership not taken over");
-            tokio::time::sleep(RETRY).await;
+            tokio::time::sleep(RETRY_DELAY).await;
             return Ok(None);
         }
-        Ok(self.another_leader(lease * 2).await)
+        Ok(self.wait_for_other_leader(lease * 2).await)
     }
 
-    async fn another_leader(&self, within: Duration) -> Option<u64> {
+    async fn wait_for_other_leader(&self, within: Duration) -> Option<u64> {
         let other = |leader: Option<u64>| leader.filter(|id| *id != self.options.id);
         let led = self.raft.wait(Some(within));
         let led = led.metrics(|metrics| other(metrics.current_leader).is_some(), "another leader").await;

@@ -9,8 +9,8 @@
 //! - After a comparison, [`Clock::wall_ms`] returns the agreed time, even if this node's own clock is wrong. Entry
 //!   timestamps and token expiration use that time.
 //! - A leader suspends actions triggered by wall time if its own clock is wrong or the agreed time is unknown
-//!   ([`WallClock::is_off`]).
-//! - Timestamps in the log are protected from going backward ([`WallClock::next_stamp`]). A job whose finish time is
+//!   ([`ClockConsensus::is_skewed`]).
+//! - Timestamps in the log are protected from going backward ([`ClockConsensus::next_timestamp`]). A job whose finish time is
 //!   far in the past would be deleted as soon as the clocks are corrected.
 
 use std::{
@@ -18,7 +18,7 @@ use std::{
     time::Duration,
 };
 
-use raftq_common::clock::{Clock, OFF_MS};
+use raftq_common::clock::{Clock, SKEW_MS_MAX};
 
 /// A machine without a clock battery boots with a time in the past until NTP sets its clock. For this long after
 /// startup, a node therefore trusts the log if all clocks are behind it.
@@ -26,7 +26,7 @@ const SETTLING_TIME: Duration = Duration::from_secs(300);
 
 /// The members' clocks, as offsets in milliseconds from this node's monotonic clock.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct WallClock {
+pub struct ClockConsensus {
     /// Each member's most recent reading.
     members: BTreeMap<u64, i64>,
     /// The members that responded in the latest comparison.
@@ -41,18 +41,19 @@ pub struct WallClock {
     was_set: bool,
 }
 
-impl WallClock {
+impl ClockConsensus {
     /// Merges the members' responses into the known readings. `logged` is the newest timestamp in the log.
     pub fn compare(&self, answers: BTreeMap<u64, i64>, voters: BTreeSet<u64>, own: i64, logged: i64) -> Self {
         let (mut members, answered) = (self.members.clone(), answers.keys().copied().collect());
         members.extend(answers);
         let clocks: Vec<i64> = voters.iter().filter_map(|id| members.get(id).copied()).collect();
-        let majority = majority(&clocks, voters.len());
+        let majority = majority_median(&clocks, voters.len());
         #[cfg(test)]
-        let majority = crate::reverted_fixes::middle_clock(&members, &answered).or(majority);
+        let majority = crate::reverted_fixes::median_clock(&members, &answered).or(majority);
         let agreed = majority.or(self.agreed);
-        let time = agreed.unwrap_or_else(|| likeliest(&clocks, own, logged));
-        let was_set = self.was_set || majority.zip(self.agreed).is_some_and(|(now, before)| is_far(now, before));
+        let time = agreed.unwrap_or_else(|| most_plausible_clock(&clocks, own, logged));
+        let was_set =
+            self.was_set || majority.zip(self.agreed).is_some_and(|(now, before)| exceeds_skew_limit(now, before));
         Self { members, answered, voters, majority, agreed, time, was_set }
     }
 
@@ -63,40 +64,40 @@ impl WallClock {
     }
 
     /// Whether this node's own clock is wrong, or may be.
-    pub fn is_off(&self, clock: &Clock) -> bool {
-        self.majority.is_none_or(|majority| is_far(majority, clock.own_ahead_ms()))
+    pub fn is_skewed(&self, clock: &Clock) -> bool {
+        self.majority.is_none_or(|majority| exceeds_skew_limit(majority, clock.local_offset_ms()))
     }
 
     /// The agreed time, as an offset from this node's monotonic clock.
-    pub fn time(&self) -> i64 {
+    pub fn agreed_offset(&self) -> i64 {
         self.time
     }
 
     /// How far each responding member's clock is ahead of the agreed time, in milliseconds.
-    pub fn ahead_ms(&self) -> BTreeMap<u64, i64> {
+    pub fn member_skews_ms(&self) -> BTreeMap<u64, i64> {
         let answered = self.members.iter().filter(|(id, _)| self.answered.contains(id));
         answered.map(|(&id, clock)| (id, clock.saturating_sub(self.time))).collect()
     }
 
     /// Returns the timestamp for an entry created at `now`. The previous entry was stamped `last`, `since_ms` ago.
     /// `uptime` is this node's uptime.
-    pub fn next_stamp(&self, now: u64, (last, since_ms): (u64, u64), uptime: Duration) -> u64 {
+    pub fn next_timestamp(&self, now: u64, (last, since_ms): (u64, u64), uptime: Duration) -> u64 {
         match last.saturating_sub(now) {
             // This is the largest possible difference between two clocks that are both considered correct.
-            back if back <= 2 * OFF_MS => now.max(last),
+            back if back <= 2 * SKEW_MS_MAX => now.max(last),
             _ if self.was_set || uptime >= SETTLING_TIME => now,
             _ => last + since_ms,
         }
     }
 }
 
-fn is_far(one: i64, other: i64) -> bool {
-    one.abs_diff(other) > OFF_MS
+fn exceeds_skew_limit(one: i64, other: i64) -> bool {
+    one.abs_diff(other) > SKEW_MS_MAX
 }
 
 /// The median of the clocks that agree with a majority of the voters.
-fn majority(clocks: &[i64], voters: usize) -> Option<i64> {
-    let agreeing = |clock: i64| clocks.iter().filter(|other| !is_far(**other, clock)).count();
+fn majority_median(clocks: &[i64], voters: usize) -> Option<i64> {
+    let agreeing = |clock: i64| clocks.iter().filter(|other| !exceeds_skew_limit(**other, clock)).count();
     let mut right: Vec<i64> = clocks.iter().copied().filter(|clock| agreeing(*clock) * 2 > voters).collect();
     right.sort_unstable();
     right.get(right.len() / 2).copied()
@@ -104,8 +105,8 @@ fn majority(clocks: &[i64], voters: usize) -> Option<i64> {
 
 /// Picks a clock if no majority has ever agreed. A clock that is behind the log is wrong. Of the remaining clocks, the
 /// closest to the log is the most likely to be correct.
-fn likeliest(clocks: &[i64], own: i64, logged: i64) -> i64 {
-    let possible = clocks.iter().copied().filter(|clock| *clock >= logged || !is_far(*clock, logged));
+fn most_plausible_clock(clocks: &[i64], own: i64, logged: i64) -> i64 {
+    let possible = clocks.iter().copied().filter(|clock| *clock >= logged || !exceeds_skew_limit(*clock, logged));
     possible.min().unwrap_or(own)
 }
 
@@ -116,20 +117,20 @@ mod tests {
     const HOUR: i64 = 3_600_000;
 
     /// Compares the clocks of voters 1, 2, and so on. `None` represents a voter that never responded.
-    fn compared(known: &WallClock, clocks: &[Option<i64>], logged: i64) -> WallClock {
+    fn compared(known: &ClockConsensus, clocks: &[Option<i64>], logged: i64) -> ClockConsensus {
         let answers = (1..).zip(clocks).filter_map(|(id, clock)| Some((id, (*clock)?))).collect();
         known.compare(answers, (1..=clocks.len() as u64).collect(), clocks[0].expect("the own one"), logged)
     }
 
-    fn is_off(known: &WallClock, own: i64) -> bool {
-        known.is_off(&Clock::manual(u64::try_from(own + 10 * HOUR).expect("after 1970")))
+    fn is_off(known: &ClockConsensus, own: i64) -> bool {
+        known.is_skewed(&Clock::manual(u64::try_from(own + 10 * HOUR).expect("after 1970")))
     }
 
     /// Clocks are relative to the correct time, which is 10 hours after the Unix epoch.
     #[track_caller]
     fn check(clocks: &[Option<i64>], logged: i64, off: bool, time: i64) {
         let clocks: Vec<_> = clocks.iter().map(|clock| clock.map(|clock| clock + 10 * HOUR)).collect();
-        let known = compared(&WallClock::default(), &clocks, logged + 10 * HOUR);
+        let known = compared(&ClockConsensus::default(), &clocks, logged + 10 * HOUR);
         assert_eq!((is_off(&known, clocks[0].expect("the own one") - 10 * HOUR), known.time), (off, time + 10 * HOUR));
     }
 
@@ -154,11 +155,11 @@ mod tests {
 
     #[test]
     fn member_that_went_down_counts_with_what_it_showed() {
-        let all = compared(&WallClock::default(), &[Some(HOUR), Some(0), Some(0)], 0);
+        let all = compared(&ClockConsensus::default(), &[Some(HOUR), Some(0), Some(0)], 0);
         let left = all.compare([(1, HOUR), (2, 0)].into(), (1..=3).collect(), HOUR, 0);
-        assert!(left.is_off(&Clock::manual(HOUR.unsigned_abs())) && left.time == 0 && left.is_known());
-        assert_eq!(left.ahead_ms(), [(1, HOUR), (2, 0)].into());
-        let both = compared(&WallClock::default(), &[Some(0), Some(0)], 0);
+        assert!(left.is_skewed(&Clock::manual(HOUR.unsigned_abs())) && left.time == 0 && left.is_known());
+        assert_eq!(left.member_skews_ms(), [(1, HOUR), (2, 0)].into());
+        let both = compared(&ClockConsensus::default(), &[Some(0), Some(0)], 0);
         let jumped = both.compare([(1, 0), (2, HOUR)].into(), (1..=2).collect(), 0, 0);
         assert!(jumped.majority.is_none() && jumped.time == 0, "{jumped:?}");
     }
@@ -166,16 +167,16 @@ mod tests {
     #[test]
     fn clock_that_jumps_is_off_at_once_and_nothing_is_known_at_first() {
         let clock = Clock::manual(HOUR.unsigned_abs());
-        assert!(WallClock::default().is_off(&clock) && !WallClock::default().is_known());
-        let known = compared(&WallClock::default(), &[Some(HOUR)], 0);
+        assert!(ClockConsensus::default().is_skewed(&clock) && !ClockConsensus::default().is_known());
+        let known = compared(&ClockConsensus::default(), &[Some(HOUR)], 0);
         clock.advance_ms(86_400_000);
-        assert!(!known.is_off(&clock));
-        assert!(known.is_off(&Clock::manual(HOUR.unsigned_abs() + 20_000)), "it has jumped");
+        assert!(!known.is_skewed(&clock));
+        assert!(known.is_skewed(&Clock::manual(HOUR.unsigned_abs() + 20_000)), "it has jumped");
     }
 
     #[test]
     fn stamps_go_back_only_behind_clocks_that_were_set_or_have_settled() {
-        let known = compared(&WallClock::default(), &[Some(0)], 0);
+        let known = compared(&ClockConsensus::default(), &[Some(0)], 0);
         let set = compared(&known, &[Some(-HOUR)], 0);
         let (last, settled) = (900_000, SETTLING_TIME);
         for (now, uptime, expect) in [
@@ -184,8 +185,8 @@ mod tests {
             (100_000, Duration::ZERO, 900_007),
             (100_000, settled, 100_000),
         ] {
-            assert_eq!(known.next_stamp(now, (last, 7), uptime), expect, "{now} after {uptime:?}");
+            assert_eq!(known.next_timestamp(now, (last, 7), uptime), expect, "{now} after {uptime:?}");
         }
-        assert_eq!(set.next_stamp(100_000, (last, 7), Duration::ZERO), 100_000);
+        assert_eq!(set.next_timestamp(100_000, (last, 7), Duration::ZERO), 100_000);
     }
 }

@@ -3,22 +3,22 @@
 use std::collections::VecDeque;
 
 use crate::{
-    storage::Note,
+    storage::MetadataKey,
     types::{LogEntry, LogId, Vote, entry_bytes, entry_disk_bytes},
 };
 
-pub(crate) const VOTE: Note = Note(1);
-pub(crate) const PURGED: Note = Note(2);
+pub(crate) const VOTE: MetadataKey = MetadataKey(1);
+pub(crate) const PURGED: MetadataKey = MetadataKey(2);
 
 /// The cache limit in encoded bytes. Entries that are not durable yet stay cached even beyond the limit. The cache
 /// serves followers that keep up, which are at most about one second behind.
 const CACHE_BYTES_MAX: usize = 16 << 20;
 /// The log size is recorded at intervals of this many bytes, so that finding a purge point does not require reading
 /// entries.
-const MARK_BYTES: u64 = 1 << 20;
+const SIZE_MARK_INTERVAL_BYTES: u64 = 1 << 20;
 
 #[derive(Default)]
-pub struct Tail {
+pub struct LogCache {
     pub vote: Option<Vote>,
     pub purged: Option<LogId>,
     pub last: Option<LogId>,
@@ -29,12 +29,12 @@ pub struct Tail {
     bytes: usize,
     /// Entries below this index are on disk.
     durable_below: u64,
-    /// Pairs of an index and the bytes that were appended before it, about one for each [`MARK_BYTES`].
+    /// Pairs of an index and the bytes that were appended before it, about one for each [`SIZE_MARK_INTERVAL_BYTES`].
     marks: VecDeque<(u64, u64)>,
     appended_bytes: u64,
 }
 
-impl Tail {
+impl LogCache {
     /// Creates an empty log whose entries up to `purged` have been purged.
     pub fn new(vote: Option<Vote>, purged: Option<LogId>) -> Self {
         Self { vote, purged, last: purged, ..Self::default() }
@@ -83,11 +83,11 @@ impl Tail {
     /// Adds an entry that was read from disk.
     pub fn load(&mut self, entry: LogEntry) {
         self.push(entry);
-        self.durable(self.next_index());
+        self.mark_durable(self.next_index());
     }
 
     /// Records that entries below `index` are durable, which allows evicting them from the cache.
-    pub fn durable(&mut self, index: u64) {
+    pub fn mark_durable(&mut self, index: u64) {
         // Exclude entries that were truncated during the write, because other entries will replace them.
         self.durable_below = index.min(self.next_index());
         while self.bytes > CACHE_BYTES_MAX
@@ -130,7 +130,7 @@ impl Tail {
     }
 
     /// The approximate size of the entries on disk, in bytes.
-    pub fn held_bytes(&self) -> u64 {
+    pub fn disk_bytes(&self) -> u64 {
         self.marks.front().map_or(0, |&(_, before)| self.appended_bytes - before)
     }
 
@@ -149,7 +149,7 @@ impl Tail {
         }
         let bytes = entry_bytes(&entry);
         let marked = self.marks.back().map(|&(_, bytes)| bytes);
-        if marked.is_none_or(|marked| self.appended_bytes >= marked + MARK_BYTES) {
+        if marked.is_none_or(|marked| self.appended_bytes >= marked + SIZE_MARK_INTERVAL_BYTES) {
             self.marks.push_back((entry.log_id.index, self.appended_bytes));
         }
         self.appended_bytes += entry_disk_bytes(&entry);

@@ -7,8 +7,8 @@
 //! ```
 //!
 //! One thread writes entries, votes, truncations and purges in call order. Operations accumulate during a sync, and the
-//! next sync covers all of them, which provides group commit without a timer. The [`Tail`] caches the newest entries,
-//! so replication and apply normally do not read from disk.
+//! next sync covers all of them, which provides group commit without a timer. The [`LogCache`] caches the newest
+//! entries, so replication and apply normally do not read from disk.
 
 use std::{
     fmt::Debug,
@@ -23,34 +23,34 @@ use raftq_types::codec::{self, Format};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use crate::{
-    fatal::Stop,
+    fatal::FatalErrorSlot,
     log::{
-        cache::{PURGED, Tail, VOTE},
-        writer::{self, DiskPace, Done, Order},
+        cache::{LogCache, PURGED, VOTE},
+        writer::{self, SyncLatency, WriteAck, WriterCommand},
     },
-    storage::{Journal, Note, StorageError},
+    storage::{Journal, MetadataKey, StorageError},
     types::{LogEntry, LogId, TypeConfig, Vote, entry_bytes},
 };
 
 /// One append request to a follower carries at most this many bytes, or a single larger entry.
 const READ_BYTES_MAX: usize = 4 << 20;
 /// The capacity of the writer's queue. openraft waits when the queue is full.
-const ORDERS_MAX: usize = 4096;
+const COMMAND_QUEUE_CAPACITY: usize = 4096;
 
 /// A handle to the log. Clones refer to the same log.
 #[derive(Clone)]
 pub struct LogStore {
     journal: Arc<Journal>,
-    tail: Arc<Mutex<Tail>>,
-    orders: mpsc::Sender<Order>,
-    pace: Arc<DiskPace>,
+    tail: Arc<Mutex<LogCache>>,
+    orders: mpsc::Sender<WriterCommand>,
+    pace: Arc<SyncLatency>,
     newest: watch::Sender<u64>,
 }
 
 /// Owns the writer thread.
 pub struct LogWriter {
     thread: std::thread::JoinHandle<()>,
-    orders: mpsc::Sender<Order>,
+    orders: mpsc::Sender<WriterCommand>,
 }
 
 impl LogStore {
@@ -58,7 +58,11 @@ impl LogStore {
     ///
     /// # Errors
     /// Fails if an entry is missing or unreadable, or if `applied` is from a later term than the stored vote.
-    pub fn open(journal: Arc<Journal>, applied: Option<LogId>, stop: Stop) -> Result<(Self, LogWriter), StorageError> {
+    pub fn open(
+        journal: Arc<Journal>,
+        applied: Option<LogId>,
+        stop: FatalErrorSlot,
+    ) -> Result<(Self, LogWriter), StorageError> {
         let tail = load(&journal)?;
         // A vote is written before any entry of its term.
         let term = tail.vote.map_or(0, |vote| vote.leader_id.term);
@@ -68,10 +72,10 @@ impl LogStore {
         }
         let tail = Arc::new(Mutex::new(tail));
         // This node will report these entries to its peers, so they must be durable.
-        journal.settle()?;
-        let pace = Arc::new(DiskPace::default());
-        let (orders, waiting) = mpsc::channel(ORDERS_MAX);
-        let writer = writer::Writer::new(Arc::clone(&journal), Arc::clone(&tail), Arc::clone(&pace), stop);
+        journal.sync_recovered()?;
+        let pace = Arc::new(SyncLatency::default());
+        let (orders, waiting) = mpsc::channel(COMMAND_QUEUE_CAPACITY);
+        let writer = writer::WriterTask::new(Arc::clone(&journal), Arc::clone(&tail), Arc::clone(&pace), stop);
         let thread = std::thread::Builder::new()
             .name("raft-log".to_owned())
             .spawn(move || writer.run(waiting))
@@ -81,53 +85,53 @@ impl LogStore {
     }
 
     /// The disk's sync latency statistics.
-    pub fn pace(&self) -> &Arc<DiskPace> {
+    pub fn sync_latency(&self) -> &Arc<SyncLatency> {
         &self.pace
     }
 
     /// Subscribes to the index of the last entry appended since startup, whether or not it is durable.
-    pub fn newest(&self) -> watch::Receiver<u64> {
+    pub fn watch_last_index(&self) -> watch::Receiver<u64> {
         self.newest.subscribe()
     }
 
     pub fn last_id(&self) -> Option<LogId> {
-        self.tail().last
+        self.cache().last
     }
 
     /// Whether the entry at `index` is on this node's disk.
     pub fn is_durable(&self, index: u64) -> bool {
-        index < self.tail().durable_below()
+        index < self.cache().durable_below()
     }
 
     /// The approximate size of the log's entries, in bytes.
     pub fn bytes(&self) -> u64 {
-        self.tail().held_bytes()
+        self.cache().disk_bytes()
     }
 
     /// The last index that can be purged while retaining about `keep_bytes` of entries. `None` if there is nothing to
     /// purge.
     pub fn purge_point(&self, keep_bytes: u64) -> Option<u64> {
-        self.tail().purge_point(keep_bytes)
+        self.cache().purge_point(keep_bytes)
     }
 
-    fn tail(&self) -> MutexGuard<'_, Tail> {
+    fn cache(&self) -> MutexGuard<'_, LogCache> {
         self.tail.lock().expect("no holder of this lock panics")
     }
 
-    async fn order(&self, order: Order) -> Result<(), io::Error> {
+    async fn send_command(&self, order: WriterCommand) -> Result<(), io::Error> {
         self.orders.send(order).await.map_err(|_| io::Error::other("the log writer has ended"))
     }
 
-    async fn order_and_wait(&self, order: impl FnOnce(Done) -> Order) -> Result<(), io::Error> {
+    async fn send_command_and_wait(&self, order: impl FnOnce(WriteAck) -> WriterCommand) -> Result<(), io::Error> {
         let (done, waiting) = oneshot::channel();
-        self.order(order(done)).await?;
+        self.send_command(order(done)).await?;
         waiting.await.map_err(|_| io::Error::other("the log writer has ended"))?
     }
 
     /// Fails if entry `start` has been purged. The reader would otherwise mistake the first remaining entry for
     /// `start`.
-    fn must_hold(&self, start: u64) -> Result<(), io::Error> {
-        let first = self.tail().first_index();
+    fn ensure_not_purged(&self, start: u64) -> Result<(), io::Error> {
+        let first = self.cache().first_index();
         match start < first {
             true => Err(io::Error::other(format!("entry {start} was purged from the log, which begins at {first}"))),
             false => Ok(()),
@@ -138,12 +142,12 @@ impl LogStore {
     /// limit.
     async fn read(&self, start: u64, end: u64, bytes_max: usize) -> Result<Vec<LogEntry>, io::Error> {
         let (start, end, cached_from, cached) = {
-            let tail = self.tail();
+            let tail = self.cache();
             let (start, end) = tail.clamp(start, end);
             (start, end, tail.cached_from(), tail.cached(start, end))
         };
         if start >= cached_from || start >= end {
-            return Ok(limit(cached, bytes_max));
+            return Ok(truncate_to_bytes(cached, bytes_max));
         }
         let journal = Arc::clone(&self.journal);
         let reading = tokio::task::spawn_blocking(move || read_range(&journal, start, end.min(cached_from), bytes_max));
@@ -151,15 +155,15 @@ impl LogStore {
         if entries.last().is_some_and(|last| last.log_id.index + 1 == cached_from) {
             entries.extend(cached);
         }
-        Ok(limit(entries, bytes_max))
+        Ok(truncate_to_bytes(entries, bytes_max))
     }
 }
 
 impl LogWriter {
     /// Stops the thread after it has written the queued operations.
     pub fn join(self) {
-        // This blocks while the channel is full. The thread keeps draining the channel until it receives `End`.
-        drop(self.orders.blocking_send(Order::End));
+        // This blocks while the channel is full. The thread keeps draining the channel until it receives `Shutdown`.
+        drop(self.orders.blocking_send(WriterCommand::Shutdown));
         drop(self.orders);
         if self.thread.join().is_err() {
             tracing::error!("the log writer panicked");
@@ -188,7 +192,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
                 if at >= end {
                     return Ok::<_, io::Error>(None);
                 }
-                reader.must_hold(at)?;
+                reader.ensure_not_purged(at)?;
                 let entries = reader.read(at, end, READ_BYTES_MAX).await?;
                 let Some(last) = entries.last() else { return Ok(None) };
                 let next = last.log_id.index + 1;
@@ -199,11 +203,11 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     async fn read_vote(&mut self) -> Result<Option<Vote>, io::Error> {
-        Ok(self.tail().vote)
+        Ok(self.cache().vote)
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<LogEntry>, io::Error> {
-        self.must_hold(start)?;
+        self.ensure_not_purged(start)?;
         self.read(start, end, READ_BYTES_MAX).await
     }
 }
@@ -212,7 +216,7 @@ impl RaftLogStorage<TypeConfig> for LogStore {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> Result<LogState<TypeConfig>, io::Error> {
-        let tail = self.tail();
+        let tail = self.cache();
         Ok(LogState { last_purged_log_id: tail.purged, last_log_id: tail.last })
     }
 
@@ -222,8 +226,8 @@ impl RaftLogStorage<TypeConfig> for LogStore {
 
     async fn save_vote(&mut self, vote: &Vote) -> Result<(), io::Error> {
         let vote = *vote;
-        self.tail().vote = Some(vote);
-        self.order_and_wait(|done| Order::Vote { vote, done }).await
+        self.cache().vote = Some(vote);
+        self.send_command_and_wait(|done| WriterCommand::Vote { vote, done }).await
     }
 
     async fn append<I>(&mut self, entries: I, callback: IOFlushed<TypeConfig>) -> Result<(), io::Error>
@@ -232,27 +236,27 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I::IntoIter: Send,
     {
         let entries: Vec<_> = entries.into_iter().collect();
-        self.tail().append(&entries);
+        self.cache().append(&entries);
         if let Some(last) = entries.last() {
             self.newest.send_replace(last.log_id.index);
         }
-        self.order(Order::Append { entries, done: callback }).await
+        self.send_command(WriterCommand::Append { entries, done: callback }).await
     }
 
     async fn truncate_after(&mut self, last_log_id: Option<LogId>) -> Result<(), io::Error> {
         let from = last_log_id.map_or(0, |id| id.index + 1);
-        self.tail().truncate_after(last_log_id);
-        self.order_and_wait(|done| Order::Truncate { from, done }).await
+        self.cache().truncate_after(last_log_id);
+        self.send_command_and_wait(|done| WriterCommand::Truncate { from, done }).await
     }
 
     async fn purge(&mut self, log_id: LogId) -> Result<(), io::Error> {
-        self.tail().purge(log_id);
-        self.order(Order::Purge { upto: log_id }).await
+        self.cache().purge(log_id);
+        self.send_command(WriterCommand::Purge { upto: log_id }).await
     }
 }
 
-fn load(journal: &Journal) -> Result<Tail, StorageError> {
-    let mut tail = Tail::new(noted(journal, VOTE)?, noted(journal, PURGED)?);
+fn load(journal: &Journal) -> Result<LogCache, StorageError> {
+    let mut tail = LogCache::new(read_metadata(journal, VOTE)?, read_metadata(journal, PURGED)?);
     let mut wrong = None;
     journal.read(tail.first_index(), u64::MAX, &mut |index, bytes| {
         match decode_entry(bytes) {
@@ -271,8 +275,11 @@ fn load(journal: &Journal) -> Result<Tail, StorageError> {
     }
 }
 
-fn noted<T: serde::de::DeserializeOwned>(journal: &Journal, note: Note) -> Result<Option<T>, StorageError> {
-    let decoded = journal.note(note).map(|bytes| codec::decode(Format::META, &bytes)).transpose();
+fn read_metadata<T: serde::de::DeserializeOwned>(
+    journal: &Journal,
+    note: MetadataKey,
+) -> Result<Option<T>, StorageError> {
+    let decoded = journal.metadata(note).map(|bytes| codec::decode(Format::META, &bytes)).transpose();
     decoded.map_err(|error| StorageError::undecodable(journal.path(), &error))
 }
 
@@ -306,7 +313,7 @@ fn read_range(journal: &Journal, start: u64, end: u64, bytes_max: usize) -> Resu
     }
 }
 
-fn limit(mut entries: Vec<LogEntry>, bytes_max: usize) -> Vec<LogEntry> {
+fn truncate_to_bytes(mut entries: Vec<LogEntry>, bytes_max: usize) -> Vec<LogEntry> {
     let mut bytes = 0;
     let fitting = entries.iter().take_while(|entry| {
         bytes += entry_bytes(entry);

@@ -13,8 +13,8 @@ use raftq_types::codec::{self, Format};
 use tokio::sync::{mpsc, oneshot};
 
 use crate::{
-    fatal::{Stop, StopReason},
-    log::cache::{PURGED, Tail, VOTE},
+    fatal::{FatalError, FatalErrorSlot},
+    log::cache::{LogCache, PURGED, VOTE},
     stall_meter::StallMeter,
     storage::{Frame, Journal, StorageError},
     types::{LogEntry, LogId, TypeConfig, Vote},
@@ -27,20 +27,20 @@ const SLOW_WRITE_MICROS: u64 = 500_000;
 /// A frame is written once it reaches this size. Reading a single entry requires reading its entire frame.
 const FRAME_BYTES: usize = 4 << 20;
 
-pub type Done = oneshot::Sender<Result<(), io::Error>>;
+pub type WriteAck = oneshot::Sender<Result<(), io::Error>>;
 
 /// An operation for the writer. Operations are executed in call order.
-pub enum Order {
+pub enum WriterCommand {
     Append { entries: Vec<LogEntry>, done: IOFlushed<TypeConfig> },
-    Vote { vote: Vote, done: Done },
-    Truncate { from: u64, done: Done },
+    Vote { vote: Vote, done: WriteAck },
+    Truncate { from: u64, done: WriteAck },
     Purge { upto: LogId },
-    End,
+    Shutdown,
 }
 
 /// Latency statistics for the log's disk.
 #[derive(Debug, Default)]
-pub struct DiskPace {
+pub struct SyncLatency {
     pub writes: StallMeter,
     pub syncs: AtomicU64,
     pub sync_micros: AtomicU64,
@@ -48,39 +48,44 @@ pub struct DiskPace {
     pub last_sync_micros: AtomicU64,
 }
 
-pub struct Writer {
+pub struct WriterTask {
     journal: Arc<Journal>,
-    tail: Arc<Mutex<Tail>>,
-    pace: Arc<DiskPace>,
-    stop: Stop,
+    tail: Arc<Mutex<LogCache>>,
+    pace: Arc<SyncLatency>,
+    stop: FatalErrorSlot,
 }
 
-impl Writer {
-    pub fn new(journal: Arc<Journal>, tail: Arc<Mutex<Tail>>, pace: Arc<DiskPace>, stop: Stop) -> Self {
+impl WriterTask {
+    pub fn new(
+        journal: Arc<Journal>,
+        tail: Arc<Mutex<LogCache>>,
+        pace: Arc<SyncLatency>,
+        stop: FatalErrorSlot,
+    ) -> Self {
         Self { journal, tail, pace, stop }
     }
 
-    pub fn run(self, mut orders: mpsc::Receiver<Order>) {
+    pub fn run(self, mut orders: mpsc::Receiver<WriterCommand>) {
         let mut group = Vec::with_capacity(GROUP_MAX);
         while orders.blocking_recv_many(&mut group, GROUP_MAX) > 0 {
-            let end = group.iter().position(|order| matches!(order, Order::End));
+            let end = group.iter().position(|order| matches!(order, WriterCommand::Shutdown));
             group.truncate(end.unwrap_or(group.len()));
             let result = self.write(&group);
-            self.answer(group.drain(..), &result);
+            self.acknowledge(group.drain(..), &result);
             if end.is_some() {
                 return self.close();
             }
         }
     }
 
-    fn write(&self, group: &[Order]) -> Result<(), String> {
+    fn write(&self, group: &[WriterCommand]) -> Result<(), String> {
         if group.is_empty() {
             return Ok(());
         }
-        let _writing = Writing::begin(&self.pace);
+        let _writing = WriteTimer::begin(&self.pace);
         self.write_frames(group).map_err(|error| {
             let reason = error.to_string();
-            self.stop.because(StopReason::Disk(reason.clone()));
+            self.stop.set(FatalError::Disk(reason.clone()));
             reason
         })
     }
@@ -91,10 +96,10 @@ impl Writer {
         }
     }
 
-    fn write_frames(&self, group: &[Order]) -> Result<(), StorageError> {
+    fn write_frames(&self, group: &[WriterCommand]) -> Result<(), StorageError> {
         let mut frame = Frame::default();
         for order in group {
-            put(&mut frame, order);
+            encode_command(&mut frame, order);
             if frame.len() >= FRAME_BYTES {
                 self.journal.write(std::mem::take(&mut frame))?;
             }
@@ -102,52 +107,52 @@ impl Writer {
         self.journal.write(frame)
     }
 
-    fn answer(&self, group: impl Iterator<Item = Order>, result: &Result<(), String>) {
+    fn acknowledge(&self, group: impl Iterator<Item = WriterCommand>, result: &Result<(), String>) {
         let outcome = || result.clone().map_err(io::Error::other);
         for order in group {
             match order {
-                Order::Append { entries, done } => {
+                WriterCommand::Append { entries, done } => {
                     if let (Ok(()), Some(last)) = (result, entries.last()) {
-                        self.tail.lock().expect("no holder of this lock panics").durable(last.log_id.index + 1);
+                        self.tail.lock().expect("no holder of this lock panics").mark_durable(last.log_id.index + 1);
                     }
                     done.io_completed(outcome());
                 }
                 // The operation is executed even if its caller is no longer waiting.
-                Order::Vote { done, .. } | Order::Truncate { done, .. } => drop(done.send(outcome())),
-                Order::Purge { .. } | Order::End => {}
+                WriterCommand::Vote { done, .. } | WriterCommand::Truncate { done, .. } => drop(done.send(outcome())),
+                WriterCommand::Purge { .. } | WriterCommand::Shutdown => {}
             }
         }
     }
 }
 
-fn put(frame: &mut Frame, order: &Order) {
+fn encode_command(frame: &mut Frame, order: &WriterCommand) {
     match order {
-        Order::Append { entries, .. } => {
+        WriterCommand::Append { entries, .. } => {
             for entry in entries {
                 frame.record(entry.log_id.index, |bytes| codec::encode_into(Format::LOG, entry, bytes));
             }
         }
-        Order::Vote { vote, .. } => frame.note(VOTE, &codec::encode(Format::META, vote)),
-        Order::Truncate { from, .. } => frame.cut(*from),
-        Order::Purge { upto } => {
+        WriterCommand::Vote { vote, .. } => frame.set_metadata(VOTE, &codec::encode(Format::META, vote)),
+        WriterCommand::Truncate { from, .. } => frame.truncate(*from),
+        WriterCommand::Purge { upto } => {
             frame.release(upto.index + 1);
-            frame.note(PURGED, &codec::encode(Format::META, upto));
+            frame.set_metadata(PURGED, &codec::encode(Format::META, upto));
         }
-        Order::End => {}
+        WriterCommand::Shutdown => {}
     }
 }
 
 /// A write in progress. Its duration is recorded on drop.
-struct Writing<'a>(&'a DiskPace);
+struct WriteTimer<'a>(&'a SyncLatency);
 
-impl<'a> Writing<'a> {
-    fn begin(pace: &'a DiskPace) -> Self {
+impl<'a> WriteTimer<'a> {
+    fn begin(pace: &'a SyncLatency) -> Self {
         pace.writes.begin();
         Self(pace)
     }
 }
 
-impl Drop for Writing<'_> {
+impl Drop for WriteTimer<'_> {
     fn drop(&mut self) {
         let took = self.0.writes.end();
         self.0.last_sync_micros.store(took, Ordering::Relaxed);

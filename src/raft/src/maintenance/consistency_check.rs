@@ -7,11 +7,11 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use futures::future::join_all;
 
 use crate::{
-    fatal::StopReason,
+    fatal::FatalError,
     node_core::NodeCore,
-    rpc::message::{PeerRefusal, RowsQuestion, RowsReply, Topic},
-    state::range_hash::{self, Place},
-    status::SliceStatus,
+    rpc::message::{PeerRejection, RowHashReply, RowHashRequest, RpcKind},
+    state::range_hash::{self, RangeStart},
+    status::RangeHashStatus,
 };
 
 const VERSION: &str = env!("CARGO_PKG_VERSION");
@@ -19,29 +19,29 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 
 impl NodeCore {
     /// Hashes a slice for the leader.
-    pub(crate) async fn hash_rows(&self, question: RowsQuestion) -> Result<RowsReply, PeerRefusal> {
-        let RowsQuestion { mark, from, version, agreed } = question;
-        let marked = self.replica.marked().filter(|(index, _)| *index == mark && version == VERSION);
-        let Some((_, pinned)) = marked else { return Err(PeerRefusal::Failed("it has no such rows".to_owned())) };
+    pub(crate) async fn hash_rows(&self, question: RowHashRequest) -> Result<RowHashReply, PeerRejection> {
+        let RowHashRequest { mark, from, version, agreed } = question;
+        let marked = self.replica.rows_at_mark().filter(|(index, _)| *index == mark && version == VERSION);
+        let Some((_, pinned)) = marked else { return Err(PeerRejection::Failed("it has no such rows".to_owned())) };
         let slice = from.number();
-        let hashing = tokio::task::spawn_blocking(move || range_hash::hash(&pinned, &from)).await;
-        let hashed = hashing.map_err(|error| PeerRefusal::Failed(error.to_string()))?;
+        let hashing = tokio::task::spawn_blocking(move || range_hash::hash_range(&pinned, &from)).await;
+        let hashed = hashing.map_err(|error| PeerRejection::Failed(error.to_string()))?;
         let (hash, next) = hashed.map_err(|error| {
-            self.stop.because(StopReason::of(&error));
-            PeerRefusal::Failed(error.to_string())
+            self.stop.set(FatalError::from_storage_error(&error));
+            PeerRejection::Failed(error.to_string())
         })?;
-        self.rows.send_replace(Some(SliceStatus { index: mark, slice, hash }));
+        self.rows.send_replace(Some(RangeHashStatus { index: mark, slice, hash }));
         if agreed.is_some_and(|agreed| agreed != hash) {
-            self.stop.because(StopReason::Diverged { index: mark });
+            self.stop.set(FatalError::Diverged { index: mark });
         }
-        Ok(RowsReply { hash, next })
+        Ok(RowHashReply { hash, next })
     }
 
     /// Compares one slice. Returns the start of the next slice, or `None` if no comparison was possible.
-    pub(crate) async fn compare_rows(self: &Arc<Self>, from: Place) -> Option<Place> {
-        let (mark, _) = self.replica.marked()?;
-        let question = RowsQuestion { mark, from, version: VERSION.to_owned(), agreed: None };
-        let answers = self.rows_of_all(&question).await;
+    pub(crate) async fn compare_rows(self: &Arc<Self>, from: RangeStart) -> Option<RangeStart> {
+        let (mark, _) = self.replica.rows_at_mark()?;
+        let question = RowHashRequest { mark, from, version: VERSION.to_owned(), agreed: None };
+        let answers = self.collect_row_hashes(&question).await;
         let own = answers.get(&self.options.id).filter(|_| answers.len() > 1)?.clone();
         let hashes: Vec<u128> = answers.values().map(|reply| reply.hash).collect();
         let agreeing = |hash: u128| hashes.iter().filter(|other| **other == hash).count();
@@ -50,20 +50,20 @@ impl NodeCore {
             Some(most) if agreeing(most.hash) == hashes.len() => {}
             Some(most) => {
                 tracing::error!(mark, hashes = ?answers, "the rows of a member differ from most others'");
-                self.rows_of_all(&RowsQuestion { agreed: Some(most.hash), ..question }).await;
+                self.collect_row_hashes(&RowHashRequest { agreed: Some(most.hash), ..question }).await;
             }
             None => tracing::error!(mark, hashes = ?answers, "the members' rows differ and no majority agrees"),
         }
         Some(most.cloned().unwrap_or(own).next)
     }
 
-    async fn rows_of_all(&self, question: &RowsQuestion) -> BTreeMap<u64, RowsReply> {
+    async fn collect_row_hashes(&self, question: &RowHashRequest) -> BTreeMap<u64, RowHashReply> {
         let membership = self.membership();
         let asking = membership.membership().nodes().map(|(&id, member)| async move {
             let reply = match id == self.options.id {
                 true => self.hash_rows(question.clone()).await.ok(),
                 // Members that lag or run another version are skipped.
-                false => self.ask((id, member), Topic::Rows, question, TIMEOUT).await.ok(),
+                false => self.call_member((id, member), RpcKind::Rows, question, TIMEOUT).await.ok(),
             };
             Some((id, reply?))
         });

@@ -7,19 +7,19 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::sleep;
 use tokio_util::task::TaskTracker;
 
-use crate::{fatal::StopReason, node_core::NodeCore};
+use crate::{fatal::FatalError, node_core::NodeCore};
 
 const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Checks the data directory until the node stops. The blocking work runs in `tasks`, so that a shutdown waits until
 /// the check has released the stores.
-pub async fn watch(core: Arc<NodeCore>, tasks: TaskTracker) {
+pub async fn watch_data_dir(core: Arc<NodeCore>, tasks: TaskTracker) {
     while !core.stop.is_set() {
         sleep(CHECK_INTERVAL).await;
         let node = Arc::clone(&core);
         let checked = tasks.spawn_blocking(move || node.data.verify_files(&node.journal, &node.replica.store()));
         if let Ok(Err(error)) = checked.await {
-            core.stop.because(StopReason::of(&error));
+            core.stop.set(FatalError::from_storage_error(&error));
         }
     }
 }

@@ -17,15 +17,15 @@ use openraft::{Instant as _, LogIdOptionExt};
 use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::{
-    fatal::StopReason,
-    leadership::wall_clock::WallClock,
+    fatal::FatalError,
+    leadership::wall_clock::ClockConsensus,
     maintenance::stall_check::StallCheck,
     node_core::NodeCore,
     proposal::admission::{DiskState, FreeSpace},
-    rpc::message::{StatusQuestion, StatusReply, Topic},
-    state::range_hash::Place,
-    types::{Body, Payload},
-    upgrade::feature_upgrade::OwnHold,
+    rpc::message::{RpcKind, StatusReply, StatusRequest},
+    state::range_hash::RangeStart,
+    types::{EntryBody, Payload},
+    upgrade::feature_upgrade::LocalPinEffect,
 };
 use raftq_common::os::disk::DiskSpace;
 
@@ -46,10 +46,10 @@ const LOW_SPACE_INTERVAL: Duration = Duration::from_secs(5);
 /// While a follower catches up, the log may grow to this many times `log_keep_bytes`.
 const CATCH_UP_FACTOR: u64 = 8;
 /// A follower that has not responded for this long is no longer considered to be catching up.
-const SILENCE_MAX: Duration = Duration::from_secs(10);
+const FOLLOWER_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The state of the maintenance task.
-pub struct Maintenance {
+pub struct MaintenanceTask {
     core: Arc<NodeCore>,
     last_snapshot: Instant,
     last_purge: Option<u64>,
@@ -60,14 +60,14 @@ pub struct Maintenance {
     marked_at: u64,
     compared_mark: u64,
     last_rows: Instant,
-    next_rows: Place,
+    next_rows: RangeStart,
     was_member: bool,
     stall: StallCheck,
     /// The last logged state of this node's feature level pin.
-    told_hold: Option<OwnHold>,
+    told_hold: Option<LocalPinEffect>,
 }
 
-impl Maintenance {
+impl MaintenanceTask {
     pub fn new(core: Arc<NodeCore>) -> Self {
         let now = Instant::now();
         Self {
@@ -81,7 +81,7 @@ impl Maintenance {
             marked_at: 0,
             compared_mark: 0,
             last_rows: now,
-            next_rows: Place::default(),
+            next_rows: RangeStart::default(),
             was_member: false,
             stall: StallCheck::default(),
             told_hold: None,
@@ -95,14 +95,14 @@ impl Maintenance {
         while !self.core.stop.is_set() {
             ticks.tick().await;
             self.core.publish_leadership();
-            self.core.tell_own_hold(&mut self.told_hold);
+            self.core.log_local_pin(&mut self.told_hold);
             self.check_raft().await;
             self.stall.check(&self.core).await;
             self.check_snapshot().await;
             self.check_log().await;
-            match self.core.leading() {
-                Some(_) => self.lead().await,
-                None => self.follow().await,
+            match self.core.own_leadership() {
+                Some(_) => self.run_leader_checks().await,
+                None => self.run_follower_checks().await,
             }
         }
     }
@@ -111,14 +111,14 @@ impl Maintenance {
     async fn check_raft(&mut self) {
         let metrics = self.core.metrics();
         if let Err(error) = &metrics.running_state {
-            self.core.stop.raft_has_ended(StopReason::Raft(error.to_string()));
+            self.core.stop.record_raft_exit(FatalError::Raft(error.to_string()));
         }
         let member = metrics.committed_membership_config.membership().get_node(&self.core.options.id).is_some();
         if self.was_member && !member {
             let core = Arc::clone(&self.core);
             // The node stops even if this task fails, because there is no other remedy.
             drop(tokio::task::spawn_blocking(move || core.retire()).await);
-            self.core.stop.because(StopReason::Removed);
+            self.core.stop.set(FatalError::Removed);
         }
         self.was_member |= member;
     }
@@ -133,12 +133,12 @@ impl Maintenance {
         let is_low_on_space = || {
             let disk = core.free_space();
             self.last_snapshot.elapsed() >= LOW_SPACE_INTERVAL
-                && disk.space() != DiskState::Plenty
+                && disk.state() != DiskState::Sufficient
                 && bytes < disk.free / 4
         };
         // A later version must not replay an entry of which a part was skipped. A snapshot allows purging that entry.
         let left_out_at = core.replica.left_out_at.load(Ordering::Relaxed);
-        let covers_left_out = core.snapshots.flushed().is_some_and(|flushed| flushed.index >= left_out_at);
+        let covers_left_out = core.snapshots.last_flushed().is_some_and(|flushed| flushed.index >= left_out_at);
         if bytes >= options.snapshot_bytes
             || left_out_at > 0 && !covers_left_out
             || many_deleted
@@ -146,7 +146,7 @@ impl Maintenance {
         {
             self.last_snapshot = Instant::now();
             core.replica.deleted_since_snapshot.store(0, Ordering::Relaxed);
-            core.snapshot().await;
+            core.request_snapshot().await;
         }
     }
 
@@ -165,17 +165,17 @@ impl Maintenance {
 
     /// Compares the members' clocks. A follower needs the correct time to expire tokens, and in case it becomes the
     /// leader.
-    async fn follow(&mut self) {
+    async fn run_follower_checks(&mut self) {
         let interval = if self.core.wall_clock.borrow().is_known() { CLOCKS_INTERVAL } else { STATUS_INTERVAL };
-        if self.core.is_formed() && self.last_clocks.is_none_or(|last| last.elapsed() >= interval) {
+        if self.core.is_bootstrapped() && self.last_clocks.is_none_or(|last| last.elapsed() >= interval) {
             self.last_clocks = Some(Instant::now());
             let replies = self.core.member_statuses(STATUS_TIMEOUT).await;
             self.core.compare_wall_clocks(&replies);
         }
     }
 
-    async fn lead(&mut self) {
-        let term = self.core.leading().map(|leader| leader.term);
+    async fn run_leader_checks(&mut self) {
+        let term = self.core.own_leadership().map(|leader| leader.term);
         if self.last_status.elapsed() >= STATUS_INTERVAL || self.status_term != term {
             (self.last_status, self.status_term) = (Instant::now(), term);
             let replies = self.core.member_statuses(STATUS_TIMEOUT).await;
@@ -186,17 +186,17 @@ impl Maintenance {
             self.compare_rows().await;
             self.core.finish_interrupted_change().await;
             if let Some(level) = self.core.level_to_raise(&replies) {
-                self.write(Body::FeatureLevel(level)).await;
+                self.append_entry(EntryBody::FeatureLevel(level)).await;
             }
-            self.core.ask_levels(&replies).await;
-            if let Some(version) = self.core.version_to_note(&replies).await {
-                self.write(Body::Version(version)).await;
+            self.core.query_levels(&replies).await;
+            if let Some(version) = self.core.version_to_record(&replies).await {
+                self.append_entry(EntryBody::Version(version)).await;
             }
         }
-        let applied = *self.core.replica.index().borrow();
+        let applied = *self.core.replica.watch_index().borrow();
         if self.last_mark.elapsed() >= self.core.options.raft.hash_interval && applied > self.marked_at {
             self.last_mark = Instant::now();
-            self.write(Body::HashMark).await;
+            self.append_entry(EntryBody::HashMark).await;
             // The mark and verdict entries must not trigger another mark.
             self.marked_at = applied + 2;
         }
@@ -210,7 +210,7 @@ impl Maintenance {
         let hashes: Option<Vec<_>> = replies.iter().map(|(&id, reply)| Some((id, at_mark(reply)?))).collect();
         let Some(hashes) = hashes.filter(|hashes| hashes.len() > 1) else { return };
         self.compared_mark = mark;
-        self.write(Body::HashVerdict { mark, hashes }).await;
+        self.append_entry(EntryBody::HashVerdict { mark, hashes }).await;
     }
 
     /// Compares the next slice of the members' rows, at the same interval as the state hashes.
@@ -224,9 +224,9 @@ impl Maintenance {
         }
     }
 
-    async fn write(&self, body: Body) {
-        let Some(leader) = self.core.leading() else { return };
-        let callback = crate::types::Callback::new(|_| {});
+    async fn append_entry(&self, body: EntryBody) {
+        let Some(leader) = self.core.own_leadership() else { return };
+        let callback = crate::types::ProposalCallback::new(|_| {});
         if let Err(error) = self.core.raft.write(Payload::new(body)).responder(callback).with_leader(leader).await {
             tracing::debug!(%error, "entry of the upkeep not written");
         }
@@ -236,7 +236,7 @@ impl Maintenance {
 /// The lowest last index among reachable followers. Each item is the time since a follower's last response and that
 /// follower's last index. Followers that need entries before `first` are ignored, because they need a snapshot anyway.
 fn lowest_reachable(followers: impl Iterator<Item = (Duration, u64)>, first: u64) -> Option<u64> {
-    followers.filter(|&(silent, at)| silent < SILENCE_MAX && at + 1 >= first).map(|(_, at)| at).min()
+    followers.filter(|&(silent, at)| silent < FOLLOWER_TIMEOUT && at + 1 >= first).map(|(_, at)| at).min()
 }
 
 impl NodeCore {
@@ -245,16 +245,16 @@ impl NodeCore {
         let membership = self.membership();
         let others = membership.membership().nodes().filter(|(id, _)| **id != self.options.id);
         let requests = others.map(|(&id, member)| async move {
-            let reply = self.ask((id, member), Topic::Status, &StatusQuestion, timeout).await;
+            let reply = self.call_member((id, member), RpcKind::Status, &StatusRequest, timeout).await;
             reply.ok().map(|reply: StatusReply| (id, reply))
         });
         let mut replies: BTreeMap<_, _> = join_all(requests).await.into_iter().flatten().collect();
-        replies.insert(self.options.id, self.own_status());
+        replies.insert(self.options.id, self.local_status());
         replies
     }
 
     /// Requests a snapshot. Returns once it is requested, not once it is built.
-    pub async fn snapshot(&self) {
+    pub async fn request_snapshot(&self) {
         if let Err(error) = self.raft.trigger().snapshot().await {
             tracing::warn!(%error, "snapshot not built");
         }
@@ -263,12 +263,12 @@ impl NodeCore {
     /// The index up to which the log may be purged.
     pub(crate) fn purge_limit(&self) -> Option<u64> {
         let metrics = self.metrics();
-        let covered = metrics.snapshot.index()?.min(self.snapshots.flushed()?.index);
+        let covered = metrics.snapshot.index()?.min(self.snapshots.last_flushed()?.index);
         let keep_bytes = self.options.raft.log_keep_bytes;
         let left_out_at =
             Some(self.replica.left_out_at.load(Ordering::Relaxed)).filter(|&at| at >= metrics.purged.next_index());
         let wanted = self.log.purge_point(keep_bytes).max(left_out_at)?.min(covered);
-        match self.needed_after(metrics.purged.next_index()) {
+        match self.lowest_needed_index(metrics.purged.next_index()) {
             Some(needed) if needed < wanted => {
                 Some(self.log.purge_point(keep_bytes * CATCH_UP_FACTOR)?.max(needed).min(wanted))
             }
@@ -277,7 +277,7 @@ impl NodeCore {
     }
 
     /// The lowest index after which lagging followers and snapshot receivers still need entries.
-    fn needed_after(&self, first: u64) -> Option<u64> {
+    fn lowest_needed_index(&self, first: u64) -> Option<u64> {
         let metrics = self.metrics();
         let heard = metrics.heartbeat.iter().flatten().filter_map(|(id, at)| Some((id, at.as_ref()?.elapsed())));
         let reached = |id| Some(metrics.replication.as_ref()?.get(id)?.as_ref()?.index);
@@ -288,7 +288,7 @@ impl NodeCore {
     /// Determines the disk state of a majority of the voters: of three, the second-best disk counts.
     fn check_disk_space(&self, replies: &BTreeMap<u64, StatusReply>) {
         let room = |reply: &StatusReply| {
-            FreeSpace::of(
+            FreeSpace::from_disk(
                 DiskSpace { free: reply.disk_free, total: reply.disk_total, files_left: None },
                 &self.options.raft,
             )
@@ -296,7 +296,7 @@ impl NodeCore {
         let disks: BTreeMap<u64, FreeSpace> = replies.iter().map(|(&id, reply)| (id, room(reply))).collect();
         let voters = self.voters();
         let mut spaces: Vec<DiskState> =
-            voters.iter().map(|id| disks.get(id).map_or(DiskState::Full, |disk| disk.space())).collect();
+            voters.iter().map(|id| disks.get(id).map_or(DiskState::Full, |disk| disk.state())).collect();
         spaces.sort_unstable();
         self.disks.send_replace(disks);
         let Some(&space) = spaces.get(voters.len() / 2) else { return };
@@ -321,9 +321,9 @@ impl NodeCore {
         let answers = replies.iter().map(|(&id, reply)| (id, ahead_ms(reply.wall_ms))).collect();
         let logged = ahead_ms(self.replica.summary().clocks.wall.0);
         let before = self.wall_clock.borrow().clone();
-        let now = before.compare(answers, self.voters(), clock.own_ahead_ms(), logged);
-        clock.agree(now.time());
-        let is_wrong = |known: &WallClock| known.is_known() && known.is_off(clock);
+        let now = before.compare(answers, self.voters(), clock.local_offset_ms(), logged);
+        clock.set_agreed_offset(now.agreed_offset());
+        let is_wrong = |known: &ClockConsensus| known.is_known() && known.is_skewed(clock);
         let (was_off, is_off) = (is_wrong(&before), is_wrong(&now));
         self.wall_clock.send_replace(now);
         match (was_off, is_off) {
@@ -360,7 +360,7 @@ mod tests {
         let now = Duration::ZERO;
         assert_eq!(lowest(&[], 0), None);
         assert_eq!(lowest(&[(now, 70), (now, 50)], 0), Some(50));
-        assert_eq!(lowest(&[(now, 70), (SILENCE_MAX, 50)], 0), Some(70), "it is gone for the time being");
+        assert_eq!(lowest(&[(now, 70), (FOLLOWER_TIMEOUT, 50)], 0), Some(70), "it is gone for the time being");
         assert_eq!(lowest(&[(now, 70), (now, 50)], 51), Some(50), "its next entry is the first there is");
         assert_eq!(lowest(&[(now, 70), (now, 50)], 52), Some(70), "it needs a snapshot in any case");
     }

@@ -8,24 +8,24 @@ use std::{collections::BTreeMap, time::Duration};
 use openraft::LogIdOptionExt;
 use tokio::time::{Instant, timeout};
 
-use crate::{fatal::StopReason, node_core::NodeCore, rpc::message::StatusReply};
+use crate::{fatal::FatalError, node_core::NodeCore, rpc::message::StatusReply};
 
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
-/// The state machine can lag this many times longer than the log. A log write is always small, but one bulk request or one
-/// query on a cold disk can take seconds on a healthy node.
+/// The state machine can lag this many times longer than the log. A log write is always small, but one bulk request or
+/// one query on a cold disk can take seconds on a healthy node.
 const APPLY_FACTOR: u64 = 6;
 /// How long a leader can be stuck if no other voter is ahead of it.
 const COMMON_STALL_MS: u64 = 120_000;
 
 #[derive(Default)]
 pub struct StallCheck {
-    log: Lag,
-    apply: Lag,
+    log: LagTimer,
+    apply: LagTimer,
 }
 
 /// Since when other voters have been ahead of this leader.
 #[derive(Default)]
-struct Lag(Option<Instant>);
+struct LagTimer(Option<Instant>);
 
 impl StallCheck {
     /// Records whether another voter has applied more entries than this leader.
@@ -36,7 +36,7 @@ impl StallCheck {
 
     /// Transfers leadership if this leader is stuck, and stops the node if the transfer fails.
     pub async fn check(&mut self, core: &NodeCore) {
-        if core.leading().is_none() {
+        if core.own_leadership().is_none() {
             *self = Self::default();
             return;
         }
@@ -44,19 +44,20 @@ impl StallCheck {
         self.log.record(core.metrics().cluster_committed.index().is_some_and(|index| !core.log.is_durable(index)));
         let Some(stalled_ms) = self.stuck_for_ms(core) else { return };
         tracing::error!(stalled_ms, "this leader is making no progress; transferring leadership");
-        let transfer = timeout(TRANSFER_TIMEOUT, core.hand_over(None, Instant::now() + TRANSFER_TIMEOUT)).await;
+        let transfer =
+            timeout(TRANSFER_TIMEOUT, core.transfer_leadership(None, Instant::now() + TRANSFER_TIMEOUT)).await;
         if !matches!(transfer, Ok(Ok(_)))
-            && core.leading().is_some()
+            && core.own_leadership().is_some()
             && let Some(stalled_ms) = self.stuck_for_ms(core)
         {
-            core.stop.because(StopReason::Stalled { stalled_ms });
+            core.stop.set(FatalError::Stalled { stalled_ms });
         }
     }
 
     /// How long the current log write or chunk of entries has taken, if that is too long.
     fn stuck_for_ms(&self, core: &NodeCore) -> Option<u64> {
         let limit_ms = core.options.raft.stall_ms;
-        let (log_ms, apply_ms) = (core.log.pace().writes.stalled_ms(), core.applier.pace().stalled_ms());
+        let (log_ms, apply_ms) = (core.log.sync_latency().writes.stalled_ms(), core.applier.stall_meter().stalled_ms());
         let is_stuck = log_ms.min(self.log.elapsed_ms()) >= limit_ms
             || apply_ms.min(self.apply.elapsed_ms()) >= limit_ms * APPLY_FACTOR
             || log_ms.max(apply_ms) >= COMMON_STALL_MS;
@@ -64,7 +65,7 @@ impl StallCheck {
     }
 }
 
-impl Lag {
+impl LagTimer {
     fn record(&mut self, is_behind: bool) {
         self.0 = is_behind.then(|| self.0.unwrap_or_else(Instant::now));
     }

@@ -6,25 +6,25 @@ use openraft::{Instant, LogIdOptionExt, ServerState};
 
 use crate::{
     node_core::NodeCore,
-    status::{LeaderInfo, Leadership, MemberStatus, Role, Status, SyncStatus},
+    status::{LeaderInfo, Leadership, MemberStatus, RaftRole, RaftStatus, SyncStatus},
 };
 
 /// The default explanation when no leader is known.
 const NO_LEADER: &str = "no leader is known: more than half of the members must be up and reach each other";
 
 /// The explanation from a leader that has lost its majority.
-const CUT_OFF: &str = "too few members answer this node: more than half of them must be up and reach each other";
+const QUORUM_LOST: &str = "too few members answer this node: more than half of them must be up and reach each other";
 
 impl NodeCore {
     /// Why this node does not serve requests, if it knows.
     pub fn problem(&self) -> Option<String> {
         let known = self.problem.borrow().clone();
-        known.or_else(|| self.is_cut_off().then(|| CUT_OFF.to_owned()))
+        known.or_else(|| self.has_lost_quorum().then(|| QUORUM_LOST.to_owned()))
     }
 
     /// Explains why there is no leader, as far as this node can tell. Returns `None` if there is a leader.
-    pub fn trouble(&self) -> Option<String> {
-        let is_led = self.leader().is_some() && !self.is_cut_off();
+    pub fn no_leader_reason(&self) -> Option<String> {
+        let is_led = self.leader().is_some() && !self.has_lost_quorum();
         (!is_led).then(|| self.problem().unwrap_or_else(|| NO_LEADER.to_owned()))
     }
 
@@ -35,11 +35,11 @@ impl NodeCore {
         Leadership { role, term: metrics.current_term, leader }
     }
 
-    pub fn status(&self) -> Status {
+    pub fn status(&self) -> RaftStatus {
         let metrics = self.metrics();
         let Leadership { role, term, leader } = self.leadership();
         // A leader that cannot reach a majority may already have a successor, so it is not reported.
-        let leader = leader.filter(|_| !self.is_cut_off());
+        let leader = leader.filter(|_| !self.has_lost_quorum());
         let summary = self.replica.summary();
         let hash = (summary.index, summary.hash);
         let problem = self.problem().filter(|_| leader.is_none());
@@ -47,18 +47,18 @@ impl NodeCore {
         // in between.
         let (clocks_ahead_ms, is_wall_clock_off) = {
             let wall_clock = self.wall_clock.borrow();
-            (wall_clock.ahead_ms(), wall_clock.is_off(&self.options.clock))
+            (wall_clock.member_skews_ms(), wall_clock.is_skewed(&self.options.clock))
         };
         let rows = *self.rows.borrow();
-        Status {
+        RaftStatus {
             id: self.options.id,
             cluster: self.identity().cluster,
             role,
             term,
             leader,
             problem,
-            remarks: self.remarks(),
-            open_address: self.open_address().map(str::to_owned),
+            remarks: self.config_warnings(),
+            open_address: self.insecure_address().map(str::to_owned),
             reachable_address: self.options.exposure.address.clone(),
             applied: hash.0,
             committed: metrics.cluster_committed.index().unwrap_or(0).max(hash.0),
@@ -72,9 +72,9 @@ impl NodeCore {
             rows,
             feature_level: summary.feature_level,
             knows: self.replica.knows,
-            level_hold: self.level_hold(),
+            level_hold: self.level_pin(),
             disk: self.free_space(),
-            space: self.leading().map(|_| *self.space.borrow()),
+            space: self.own_leadership().map(|_| *self.space.borrow()),
             sync: self.sync_status(),
             proposed_entries: self.proposed.entries.load(Ordering::Relaxed),
             proposed_requests: self.proposed.requests.load(Ordering::Relaxed),
@@ -84,15 +84,15 @@ impl NodeCore {
         }
     }
 
-    fn role(&self, stopped: bool, state: ServerState) -> Role {
+    fn role(&self, stopped: bool, state: ServerState) -> RaftRole {
         match state {
-            _ if stopped => Role::Stopped,
-            _ if !self.is_formed() => Role::Pristine,
-            ServerState::Leader => Role::Leader,
-            ServerState::Follower => Role::Follower,
-            ServerState::Candidate => Role::Candidate,
-            ServerState::Learner => Role::Learner,
-            ServerState::Shutdown => Role::Stopped,
+            _ if stopped => RaftRole::Stopped,
+            _ if !self.is_bootstrapped() => RaftRole::Pristine,
+            ServerState::Leader => RaftRole::Leader,
+            ServerState::Follower => RaftRole::Follower,
+            ServerState::Candidate => RaftRole::Candidate,
+            ServerState::Learner => RaftRole::Learner,
+            ServerState::Shutdown => RaftRole::Stopped,
         }
     }
 
@@ -101,9 +101,9 @@ impl NodeCore {
         let membership = metrics.membership_config.membership();
         let voters: std::collections::BTreeSet<u64> = membership.voter_ids().collect();
         let last = metrics.last_log_index.unwrap_or(0);
-        let heard = self.heard_lately();
+        let heard = self.recently_responsive();
         let disks = self.disks.borrow().clone();
-        let clocks = self.leading().map(|_| self.wall_clock.borrow().ahead_ms());
+        let clocks = self.own_leadership().map(|_| self.wall_clock.borrow().member_skews_ms());
         let of = |(&id, member): (&u64, &crate::types::Member)| {
             let own = id == self.options.id;
             // A new leader does not know yet which entries the other members have.
@@ -127,7 +127,7 @@ impl NodeCore {
 
     fn sync_status(&self) -> SyncStatus {
         use Ordering::Relaxed;
-        let pace = self.log.pace();
+        let pace = self.log.sync_latency();
         SyncStatus {
             count: pace.syncs.load(Relaxed),
             total_micros: pace.sync_micros.load(Relaxed),

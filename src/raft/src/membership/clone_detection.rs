@@ -27,52 +27,52 @@ use openraft::LogIdOptionExt;
 use tokio::time::{Instant, sleep, timeout};
 
 use crate::{
-    fatal::StopReason,
+    fatal::FatalError,
     membership::insecure_guard::is_loopback,
     node_core::NodeCore,
     options::Timers,
     proposal::admission::DiskState,
     rpc::{
-        message::{Found, Introduce, Introduced, Introduction, Look, Topic},
-        pool::{CallError, Purpose},
+        message::{HelloReply, HelloRequest, ProbeResult, ProbeTarget, ProcessIdentity, RpcKind},
+        pool::{CallError, ConnectionKind},
     },
     types::Member,
 };
-use raftq_common::os::disk::disk_room;
+use raftq_common::os::disk::usable_disk_space;
 
 /// How often a node introduces itself: without a leader, as leader, and as follower.
-const SEEKING: Duration = Duration::from_millis(100);
-const LEADING: Duration = Duration::from_secs(1);
-const FOLLOWING: Duration = Duration::from_secs(5);
+const LEADERLESS_INTERVAL: Duration = Duration::from_millis(100);
+const LEADER_INTERVAL: Duration = Duration::from_secs(1);
+const FOLLOWER_INTERVAL: Duration = Duration::from_secs(5);
 /// Longer than the connection timeout, because the peer also probes an address before it responds.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
-const LOOK_TIMEOUT: Duration = Duration::from_millis(1_500);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(3);
+const PROBE_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// How long a clone that is the leader waits for the leadership transfer.
-const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(2);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Members still regard a node's previous process as their leader for a while after that process has exited.
-const LEADS_ELSEWHERE_AFTER: Duration = Duration::from_secs(10);
+const CLONED_LEADER_GRACE: Duration = Duration::from_secs(10);
 
 impl NodeCore {
     /// Repeats the introductions until the node stops or the task is dropped.
-    pub async fn know_members(self: Arc<Self>) {
+    pub async fn run_hello_loop(self: Arc<Self>) {
         if self.options.raft.is_alone {
             return;
         }
         let mut leadership = self.leadership.subscribe();
         while !self.stop.is_set() {
-            if self.is_formed() {
-                self.meet_members().await;
+            if self.is_bootstrapped() {
+                self.run_hello_round().await;
             }
             let pause = match self.leader() {
-                None => SEEKING,
-                Some(leader) if leader.id == self.options.id => LEADING,
-                Some(_) => FOLLOWING,
+                None => LEADERLESS_INTERVAL,
+                Some(leader) if leader.id == self.options.id => LEADER_INTERVAL,
+                Some(_) => FOLLOWER_INTERVAL,
             };
             // A timeout means that leadership has not changed.
             drop(timeout(pause, leadership.changed()).await);
             // Leadership changes arrive in bursts.
-            sleep(SEEKING).await;
+            sleep(LEADERLESS_INTERVAL).await;
         }
     }
 
@@ -82,19 +82,19 @@ impl NodeCore {
     }
 
     /// Whether some members expect more frequent heartbeats than this node is configured to send.
-    pub(crate) fn hears_shorter_timers(&self) -> bool {
+    pub(crate) fn has_member_with_shorter_timers(&self) -> bool {
         self.leader_lease_ms() < self.options.raft.timers.election_max_ms
     }
 
     /// Warnings for the operator about the nodes' configuration. Only a leader regularly queries all members.
-    pub(crate) fn remarks(&self) -> Vec<String> {
+    pub(crate) fn config_warnings(&self) -> Vec<String> {
         self.introductions.lock().remarks.clone()
     }
 
     /// Explains why this node has no leader, if the members follow another process that has this node's disk.
-    pub(crate) fn leads_elsewhere(&self) -> Option<String> {
+    pub(crate) fn cloned_leader_problem(&self) -> Option<String> {
         let elsewhere = self.introductions.lock().leads_elsewhere.clone();
-        let (_, from) = elsewhere.filter(|(since, _)| since.elapsed() >= LEADS_ELSEWHERE_AFTER)?;
+        let (_, from) = elsewhere.filter(|(since, _)| since.elapsed() >= CLONED_LEADER_GRACE)?;
         let id = self.options.id;
         Some(format!(
             "the other members follow a copy of this node, which runs at {from}: stop it there, and delete its data, or both act as \
@@ -103,40 +103,41 @@ impl NodeCore {
     }
 
     /// Handles an introduction from another node.
-    pub(crate) async fn introduced(&self, Introduce { sender, look }: Introduce) -> Introduced {
+    pub(crate) async fn handle_hello(&self, HelloRequest { sender, look }: HelloRequest) -> HelloReply {
         let found = match look {
-            Look::Nowhere => None,
-            Look::At(address) => Some(self.found_at(address, None).await),
-            Look::ForSender => {
-                self.note(&sender).await;
+            ProbeTarget::Nowhere => None,
+            ProbeTarget::At(address) => Some(self.probe_address(address, None).await),
+            ProbeTarget::ForSender => {
+                self.record_peer_identity(&sender).await;
                 let (member, membership) = (self.other_member(&sender), self.membership().log_id().index());
-                futures::future::OptionFuture::from(member.map(|member| self.found_at(member.peer, membership))).await
+                futures::future::OptionFuture::from(member.map(|member| self.probe_address(member.peer, membership)))
+                    .await
             }
         };
         let leader_at = self.leader_at.lock().expect("no holder of this lock panics").map(|at| at.to_string());
         let leader = self.leader().map(|leader| leader.id).filter(|id| *id != self.options.id).zip(leader_at);
-        Introduced { receiver: self.introduction(), found, leader }
+        HelloReply { receiver: self.process_identity(), found, leader }
     }
 
-    async fn found_at(&self, address: String, membership: Option<u64>) -> Found {
-        let who = match timeout(LOOK_TIMEOUT, self.introduce(&address, Look::Nowhere)).await {
+    async fn probe_address(&self, address: String, membership: Option<u64>) -> ProbeResult {
+        let who = match timeout(PROBE_TIMEOUT, self.send_hello(&address, ProbeTarget::Nowhere)).await {
             Ok(Ok(answer)) => Ok(answer.receiver),
             Ok(Err(error)) => Err(error.to_string()),
             Err(_) => Err(format!("{address} did not answer")),
         };
-        Found { address, membership, who }
+        ProbeResult { address, membership, who }
     }
 
     /// Introduces this node to `peer`, which reports the process that it finds at the address that `look` selects.
-    pub(crate) async fn introduce(&self, peer: &str, look: Look) -> Result<Introduced, CallError> {
-        let question = Introduce { sender: self.introduction(), look };
-        let line = self.peers.line(peer, Purpose::Service);
-        line.call(Topic::Introduce, self.envelope(0, None), &question, ANSWER_TIMEOUT).await
+    pub(crate) async fn send_hello(&self, peer: &str, look: ProbeTarget) -> Result<HelloReply, CallError> {
+        let question = HelloRequest { sender: self.process_identity(), look };
+        let line = self.peers.link(peer, ConnectionKind::Service);
+        line.call(RpcKind::Introduce, self.envelope(0, None), &question, RESPONSE_TIMEOUT).await
     }
 
-    fn introduction(&self) -> Introduction {
+    fn process_identity(&self) -> ProcessIdentity {
         let identity = self.identity();
-        Introduction {
+        ProcessIdentity {
             node: identity.node,
             disk: identity.disk,
             cluster: identity.cluster,
@@ -144,12 +145,12 @@ impl NodeCore {
             api: self.options.api.clone(),
             peer: self.options.peer.clone(),
             timers: self.options.raft.timers,
-            files_left: disk_room(self.data.path()).ok().and_then(|disk| disk.files_left),
+            files_left: usable_disk_space(self.data.path()).ok().and_then(|disk| disk.files_left),
         }
     }
 
     /// The membership record of `who`, if `who` is another member of this cluster.
-    fn other_member(&self, who: &Introduction) -> Option<Member> {
+    fn other_member(&self, who: &ProcessIdentity) -> Option<Member> {
         let membership = self.membership();
         let member = membership.membership().get_node(&who.node)?;
         let is_it = who.node != self.options.id && member.disk == who.disk && who.cluster == self.identity().cluster;
@@ -157,37 +158,43 @@ impl NodeCore {
     }
 
     /// Records a member's process, and switches to its new address if it has moved.
-    async fn note(&self, who: &Introduction) {
+    async fn record_peer_identity(&self, who: &ProcessIdentity) {
         let Some(member) = self.other_member(who) else { return };
         self.introductions.lock().members.insert(who.node, who.clone());
-        let is_followed = self.peers.moved_to(member.disk).as_ref() == Some(&who.peer);
+        let is_followed = self.peers.address_override(member.disk).as_ref() == Some(&who.peer);
         if member.peer != who.peer && !is_followed && self.has_moved(&member, who).await {
             tracing::info!(node = who.node, from = %member.peer, to = %who.peer, "a member has moved");
-            self.peers.follow(member.disk, &who.peer);
+            self.peers.override_address(member.disk, &who.peer);
         }
     }
 
     /// Whether the process responds at its new address, and no other process with the same disk responds at the old
     /// address.
-    async fn has_moved(&self, member: &Member, who: &Introduction) -> bool {
-        let (old, new) = tokio::join!(self.found_at(member.peer.clone(), None), self.found_at(who.peer.clone(), None));
+    async fn has_moved(&self, member: &Member, who: &ProcessIdentity) -> bool {
+        let (old, new) =
+            tokio::join!(self.probe_address(member.peer.clone(), None), self.probe_address(who.peer.clone(), None));
         let stays = old.who.is_ok_and(|old| old.disk == who.disk && old.process != who.process);
         !stays && new.who.is_ok_and(|new| new.process == who.process)
     }
 
-    async fn meet_members(self: &Arc<Self>) {
-        let leads = self.leading().is_some();
-        let met = match self.look_at_own_addresses().await {
-            Ok(()) if leads || self.leader().is_none() => self.ask_members().await,
+    async fn run_hello_round(self: &Arc<Self>) {
+        let leads = self.own_leadership().is_some();
+        let met = match self.probe_own_addresses().await {
+            Ok(()) if leads || self.leader().is_none() => self.send_hello_to_members().await,
             looked => looked.map(|()| Vec::new()),
         };
         let mut remarks = match met {
             Ok(remarks) => remarks,
-            Err(copy) => return self.yield_to(copy).await,
+            Err(copy) => return self.stop_for_clone(copy).await,
         };
         if leads {
-            self.correct_addresses().await;
-            remarks.extend(self.differing_timers().into_iter().chain(self.loopbacks()).chain(self.short_of_files()));
+            self.update_moved_addresses().await;
+            remarks.extend(
+                self.timer_mismatch_warning()
+                    .into_iter()
+                    .chain(self.loopback_warnings())
+                    .chain(self.low_inode_warnings()),
+            );
         }
         let known = std::mem::replace(&mut self.introductions.lock().remarks, remarks.clone());
         for remark in remarks.iter().filter(|remark| leads && !known.contains(remark)) {
@@ -196,29 +203,29 @@ impl NodeCore {
     }
 
     /// Introduces this node to all members and returns warnings. The error is the address of a clone of this node.
-    async fn ask_members(&self) -> Result<Vec<String>, String> {
+    async fn send_hello_to_members(&self) -> Result<Vec<String>, String> {
         let membership = self.membership();
         let others = membership.membership().nodes().filter(|(id, _)| **id != self.options.id);
         let asking = others.map(|(&id, member)| async move {
-            let peer = self.peers.moved_to(member.disk).unwrap_or_else(|| member.peer.clone());
-            let answer = self.introduce(&peer, Look::ForSender).await.ok()?;
+            let peer = self.peers.address_override(member.disk).unwrap_or_else(|| member.peer.clone());
+            let answer = self.send_hello(&peer, ProbeTarget::ForSender).await.ok()?;
             // Do not wait for slower members: the old majority could elect a leader during that time.
             self.stop_if_superseded(&answer.receiver);
             Some((id, answer))
         });
-        let answers: Vec<(u64, Introduced)> = join_all(asking).await.into_iter().flatten().collect();
+        let answers: Vec<(u64, HelloReply)> = join_all(asking).await.into_iter().flatten().collect();
         let mut leaders = answers.iter().filter_map(|(_, answer)| answer.leader.as_ref());
-        self.note_leader_elsewhere(leaders.find(|(id, _)| *id == self.options.id).map(|(_, at)| at.clone()));
+        self.record_cloned_leader(leaders.find(|(id, _)| *id == self.options.id).map(|(_, at)| at.clone()));
         let mut remarks = Vec::new();
         for (id, answer) in answers {
-            self.note(&answer.receiver).await;
-            remarks.extend(self.judge(id, answer.found)?);
+            self.record_peer_identity(&answer.receiver).await;
+            remarks.extend(self.evaluate_probe(id, answer.found)?);
         }
         Ok(remarks)
     }
 
     /// Stops this node if one of its peers has left for a new cluster. Only a recovery gives a disk another cluster ID.
-    fn stop_if_superseded(&self, who: &Introduction) {
+    fn stop_if_superseded(&self, who: &ProcessIdentity) {
         let (membership, own_cluster) = (self.membership(), self.identity().cluster);
         let is_peer = membership.membership().get_node(&who.node).is_some_and(|member| member.disk == who.disk);
         if let Some(cluster) = who.cluster
@@ -228,26 +235,26 @@ impl NodeCore {
             && self.changing.try_lock().is_ok()
         {
             let path = self.options.data_dir.clone();
-            self.stop.because(StopReason::Superseded { survivor: who.node, cluster, path });
+            self.stop.set(FatalError::Superseded { survivor: who.node, cluster, path });
         }
     }
 
-    fn note_leader_elsewhere(&self, at: Option<String>) {
-        let at = at.filter(|_| self.leading().is_none());
+    fn record_cloned_leader(&self, at: Option<String>) {
+        let at = at.filter(|_| self.own_leadership().is_none());
         let known = &mut self.introductions.lock().leads_elsewhere;
         *known = at.map(|at| (known.as_ref().map_or_else(Instant::now, |(since, _)| *since), at));
     }
 
     /// Probes this node's recorded and configured peer addresses. The error is the address of a clone of this node.
-    async fn look_at_own_addresses(&self) -> Result<(), String> {
+    async fn probe_own_addresses(&self) -> Result<(), String> {
         let listed = self.membership().membership().get_node(&self.options.id).map(|member| member.peer.clone());
         let addresses: BTreeSet<String> = listed.into_iter().chain([self.options.peer.clone()]).collect();
         for address in addresses {
-            let is_double = match timeout(LOOK_TIMEOUT, self.introduce(&address, Look::Nowhere)).await {
-                Ok(Ok(answer)) => self.is_double(&answer.receiver),
+            let is_double = match timeout(PROBE_TIMEOUT, self.send_hello(&address, ProbeTarget::Nowhere)).await {
+                Ok(Ok(answer)) => self.is_clone(&answer.receiver),
                 // This process supports the request, so a rejection comes from another process with an older version.
-                Ok(Err(CallError::Refused { .. })) => {
-                    let there = self.probe(&address, LOOK_TIMEOUT).await;
+                Ok(Err(CallError::Rejected { .. })) => {
+                    let there = self.probe(&address, PROBE_TIMEOUT).await;
                     there.is_ok_and(|there| there.disk == self.identity().disk)
                 }
                 // A node cannot always reach its own external address.
@@ -262,14 +269,14 @@ impl NodeCore {
 
     /// Evaluates what member `id` found at this node's address, and returns a warning if needed. The error is the
     /// address of a clone of this node.
-    fn judge(&self, id: u64, found: Option<Found>) -> Result<Option<String>, String> {
+    fn evaluate_probe(&self, id: u64, found: Option<ProbeResult>) -> Result<Option<String>, String> {
         let Some(found) = found else { return Ok(None) };
         // A lagging member may still have the address from before a move.
         let is_current = found.membership >= self.membership().log_id().index();
         let own = self.options.id;
         match &found.who {
             _ if !is_current => Ok(None),
-            Ok(who) if self.is_double(who) => Err(found.address),
+            Ok(who) if self.is_clone(who) => Err(found.address),
             Ok(who) if who.disk == self.identity().disk => Ok(None),
             Ok(who) => Ok(Some(format!(
                 "node {id} looks for node {own} at {}, and reaches node {} there",
@@ -280,22 +287,22 @@ impl NodeCore {
     }
 
     /// Whether this is another process that has the disk of this node.
-    fn is_double(&self, who: &Introduction) -> bool {
+    fn is_clone(&self, who: &ProcessIdentity) -> bool {
         let own = self.identity();
         who.disk == own.disk && who.cluster == own.cluster && who.process != self.incarnation
     }
 
     /// Stops this node because the members reach another process with its disk. A leader transfers leadership first, so
     /// that the entries that a majority has acknowledged are not lost.
-    async fn yield_to(&self, at: String) {
+    async fn stop_for_clone(&self, at: String) {
         self.raft.runtime_config().elect(false);
-        if self.leading().is_some() {
-            let handed = self.hand_over(None, Instant::now() + HAND_OVER_TIMEOUT).await;
+        if self.own_leadership().is_some() {
+            let handed = self.transfer_leadership(None, Instant::now() + TRANSFER_TIMEOUT).await;
             if let Err(error) = handed {
                 tracing::warn!(%error, "leadership not handed over");
             }
         }
-        self.stop.because(StopReason::Copy {
+        self.stop.set(FatalError::Cloned {
             node: self.options.id,
             at,
             path: self.options.data_dir.clone(),
@@ -305,37 +312,37 @@ impl NodeCore {
     }
 
     /// Records the new addresses of members that have moved, including this leader.
-    async fn correct_addresses(self: &Arc<Self>) {
+    async fn update_moved_addresses(self: &Arc<Self>) {
         let membership = self.membership();
         let known = self.introductions.lock().members.clone();
         for (&id, member) in membership.membership().nodes() {
-            let own = self.introduction();
+            let own = self.process_identity();
             let who = if id == self.options.id { Some(&own) } else { known.get(&id) };
             let Some(who) = who.filter(|who| who.disk == member.disk) else { continue };
             let is_recorded = (&who.api, &who.peer) == (&member.api, &member.peer);
-            if is_recorded || !self.has_moved(member, who).await || !self.is_reached_by_all(id, &who.peer).await {
+            if is_recorded || !self.has_moved(member, who).await || !self.is_reachable_by_all(id, &who.peer).await {
                 continue;
             }
-            if let Err(error) = self.add(Some(id), &who.peer).await {
+            if let Err(error) = self.add_member(Some(id), &who.peer).await {
                 tracing::info!(node = id, %error, "the new address of a member is not recorded yet");
             }
         }
     }
 
     /// Whether every responding member can reach member `id` at its new address.
-    async fn is_reached_by_all(&self, id: u64, peer: &str) -> bool {
+    async fn is_reachable_by_all(&self, id: u64, peer: &str) -> bool {
         let membership = self.membership();
         let others = membership.membership().nodes().filter(|(other, _)| **other != id && **other != self.options.id);
         let asking = others.map(|(_, member)| async move {
-            let found = self.introduce(&member.peer, Look::At(peer.to_owned())).await.ok()?.found?;
+            let found = self.send_hello(&member.peer, ProbeTarget::At(peer.to_owned())).await.ok()?.found?;
             Some(found.who.is_ok_and(|who| who.node == id))
         });
         join_all(asking).await.into_iter().flatten().all(|is_reached| is_reached)
     }
 
-    fn differing_timers(&self) -> Option<String> {
+    fn timer_mismatch_warning(&self) -> Option<String> {
         let own = self.options.raft.timers;
-        let (other, theirs) = self.introductions.lock().other_timers(own, &self.voters())?;
+        let (other, theirs) = self.introductions.lock().find_timer_mismatch(own, &self.voters())?;
         let text = |Timers { heartbeat_ms, election_min_ms, election_max_ms }| {
             format!("heartbeat_ms {heartbeat_ms}, election_min_ms {election_min_ms}, election_max_ms {election_max_ms}")
         };
@@ -349,7 +356,7 @@ impl NodeCore {
     }
 
     /// Warnings about loopback addresses in a cluster that spans several machines.
-    fn loopbacks(&self) -> Vec<String> {
+    fn loopback_warnings(&self) -> Vec<String> {
         let membership = self.membership();
         let members = || membership.membership().nodes();
         if members().all(|(_, member)| is_loopback(&member.peer)) {
@@ -366,11 +373,11 @@ impl NodeCore {
     }
 
     /// Warnings about members that are running out of inodes, regardless of how many bytes are free.
-    fn short_of_files(&self) -> Vec<String> {
+    fn low_inode_warnings(&self) -> Vec<String> {
         let members = self.introductions.lock().members.clone();
         let disks = self.disks.borrow().clone();
-        let is_low = |id: u64| disks.get(&id).is_some_and(|disk| disk.space() != DiskState::Plenty);
-        let all = members.into_values().chain([self.introduction()]).filter(|who| is_low(who.node));
+        let is_low = |id: u64| disks.get(&id).is_some_and(|disk| disk.state() != DiskState::Sufficient);
+        let all = members.into_values().chain([self.process_identity()]).filter(|who| is_low(who.node));
         let short = all.filter_map(|who| Some((who.node, who.files_left?)));
         short
             .map(|(node, left)| {

@@ -26,12 +26,12 @@ use futures::future::join_all;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::{
-    fatal::StopReason,
-    membership::error::{MembershipError, Outcome},
+    fatal::FatalError,
+    membership::error::{MembershipError, MembershipResult},
     node_core::NodeCore,
-    rpc::message::{Envelope, Topic},
+    rpc::message::{Envelope, RpcKind},
     status::ExpectedMember,
-    storage::{ClusterId, Identity},
+    storage::{ClusterId, DiskIdentity},
 };
 
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -43,26 +43,26 @@ const ELECTIONS_MAX: u32 = 3;
 const LISTEN_TIME: Duration = Duration::from_secs(2);
 /// Setting this variable makes a debug build skip listening, because no member knows the addresses that a test
 /// generates.
-const UNKNOWN_TO_ALL: &str = "RAFTQ_TEST_UNKNOWN_TO_ALL";
+const SKIP_LISTEN_VARIABLE: &str = "RAFTQ_TEST_UNKNOWN_TO_ALL";
 /// Members that have sent no request for this long have either stopped or removed the member that they expected.
-const EXPECTED_MAX: Duration = Duration::from_secs(10);
+const EXPECTATION_LIFETIME: Duration = Duration::from_secs(10);
 
 /// Maps each peer address to the cluster of the node at that address.
-type Answers = BTreeMap<String, ClusterId>;
+type PeerClusters = BTreeMap<String, ClusterId>;
 
 impl NodeCore {
     /// Records the intended recipient of a request, if this node belongs to no cluster and has a different disk.
-    pub(crate) fn note_caller(&self, own: &Identity, envelope: &Envelope, topic: Topic) {
+    pub(crate) fn record_intended_recipient(&self, own: &DiskIdentity, envelope: &Envelope, topic: RpcKind) {
         // An invitation can refer to a disk that has since been wiped, and its cluster may not exist yet.
-        if topic == Topic::Invite {
+        if topic == RpcKind::Invite {
             return;
         }
         if let (Some(cluster), Some(disk)) = (envelope.cluster, envelope.disk) {
-            self.note_expected_member(own, ExpectedMember { cluster, node: envelope.to, disk, at: Instant::now() });
+            self.record_expected_member(own, ExpectedMember { cluster, node: envelope.to, disk, at: Instant::now() });
         }
     }
 
-    pub(crate) fn note_expected_member(&self, own: &Identity, member: ExpectedMember) {
+    pub(crate) fn record_expected_member(&self, own: &DiskIdentity, member: ExpectedMember) {
         if own.cluster.is_none() && member.disk != own.disk {
             self.expected_member.send_replace(Some(member));
         }
@@ -71,14 +71,14 @@ impl NodeCore {
     /// Stops this node if members expect its ID with a different disk, which means that its disk was wiped.
     pub(crate) fn stop_if_wiped(&self) {
         let is_missed = self.expected_member.borrow().as_ref().is_some_and(|member| member.node == self.options.id);
-        if let Some(error) = self.other_member_expected().filter(|_| is_missed) {
-            self.stop.because(StopReason::Wiped(error.to_string()));
+        if let Some(error) = self.expected_member_error().filter(|_| is_missed) {
+            self.stop.set(FatalError::Wiped(error.to_string()));
         }
     }
 
     /// Returns the error that prevents forming a cluster, if an existing cluster expects a member at this address.
-    pub(crate) fn other_member_expected(&self) -> Option<MembershipError> {
-        let member = self.expected_member.borrow().clone().filter(|member| member.at.elapsed() < EXPECTED_MAX);
+    pub(crate) fn expected_member_error(&self) -> Option<MembershipError> {
+        let member = self.expected_member.borrow().clone().filter(|member| member.at.elapsed() < EXPECTATION_LIFETIME);
         let ExpectedMember { cluster, node, disk, .. } = member?;
         let (id, peer, api) = (self.options.id, &self.options.peer, &self.options.api);
         let (then, new) = match id == node {
@@ -97,15 +97,15 @@ impl NodeCore {
 
     /// Waits until a sole initial member has listened long enough. Fails if an existing cluster expects a member at
     /// this address.
-    pub(crate) async fn must_not_be_expected(&self) -> Outcome<()> {
-        let is_unknown = cfg!(debug_assertions) && std::env::var_os(UNKNOWN_TO_ALL).is_some();
+    pub(crate) async fn ensure_no_member_expected(&self) -> MembershipResult<()> {
+        let is_unknown = cfg!(debug_assertions) && std::env::var_os(SKIP_LISTEN_VARIABLE).is_some();
         if self.options.founders.len() == 1 && !self.options.raft.is_alone && !is_unknown {
             let listen = LISTEN_TIME.max(Duration::from_millis(self.options.raft.timers.election_max_ms * 2));
             let mut calls = self.expected_member.subscribe();
             // A timeout means that no request arrived.
             drop(timeout_at(self.opened + listen, calls.wait_for(Option::is_some)).await);
         }
-        self.other_member_expected().map_or(Ok(()), Err)
+        self.expected_member_error().map_or(Ok(()), Err)
     }
 
     /// Repeats the check until the node stops or the task is dropped.
@@ -113,13 +113,13 @@ impl NodeCore {
         let (mut had_leader, mut elections_without_leader) = (false, 0);
         while !self.stop.is_set() {
             sleep(Duration::from_millis(self.options.raft.timers.election_max_ms)).await;
-            if self.leader().is_some() && !self.is_cut_off() {
+            if self.leader().is_some() && !self.has_lost_quorum() {
                 (had_leader, elections_without_leader) = (true, 0);
                 self.publish_problem(None);
                 continue;
             }
             elections_without_leader += 1;
-            if elections_without_leader >= ELECTIONS_MAX && self.is_formed() {
+            if elections_without_leader >= ELECTIONS_MAX && self.is_bootstrapped() {
                 self.check_identity(had_leader).await;
             }
         }
@@ -141,12 +141,12 @@ impl NodeCore {
 
     async fn check_identity(&self, had_leader: bool) {
         let Some(own) = self.identity().cluster else { return };
-        let (founders, members) = (self.founder_peers(), self.member_peers());
-        let answers = self.clusters_at(founders.union(&members)).await;
-        let foreign: Answers = answers.into_iter().filter(|(_, cluster)| *cluster != own).collect();
-        let other = majority_of(&founders, &foreign).or_else(|| majority_of(&members, &foreign));
+        let (founders, members) = (self.initial_member_peers(), self.member_peers());
+        let answers = self.probe_clusters(founders.union(&members)).await;
+        let foreign: PeerClusters = answers.into_iter().filter(|(_, cluster)| *cluster != own).collect();
+        let other = majority_cluster(&founders, &foreign).or_else(|| majority_cluster(&members, &foreign));
         match other.filter(|_| !had_leader) {
-            Some(other) => self.stop.because(StopReason::OtherCluster {
+            Some(other) => self.stop.set(FatalError::ClusterMismatch {
                 path: self.options.data_dir.clone(),
                 own,
                 other,
@@ -160,15 +160,15 @@ impl NodeCore {
                         addresses(&foreign, other)
                     )
                 });
-                self.publish_problem(match stranger.or_else(|| self.leads_elsewhere()) {
+                self.publish_problem(match stranger.or_else(|| self.cloned_leader_problem()) {
                     Some(found) => Some(found),
-                    None => self.asked_voter_change().await.map(|change| change.to_string()),
+                    None => self.probe_voter_change().await.map(|change| change.to_string()),
                 });
             }
         }
     }
 
-    async fn clusters_at(&self, peers: impl Iterator<Item = &String>) -> Answers {
+    async fn probe_clusters(&self, peers: impl Iterator<Item = &String>) -> PeerClusters {
         let asking = peers.map(|peer| async move {
             let reply = self.probe(peer, PROBE_TIMEOUT).await.ok()?;
             reply.cluster.filter(|_| reply.formed).map(|cluster| (peer.clone(), cluster))
@@ -176,7 +176,7 @@ impl NodeCore {
         join_all(asking).await.into_iter().flatten().collect()
     }
 
-    fn founder_peers(&self) -> BTreeSet<String> {
+    fn initial_member_peers(&self) -> BTreeSet<String> {
         self.options.founders.iter().map(|founder| founder.peer.clone()).collect()
     }
 
@@ -186,7 +186,7 @@ impl NodeCore {
 }
 
 /// The one cluster to which more than half of `peers` belong, if there is one.
-fn majority_of(peers: &BTreeSet<String>, answers: &Answers) -> Option<ClusterId> {
+fn majority_cluster(peers: &BTreeSet<String>, answers: &PeerClusters) -> Option<ClusterId> {
     let mut counts = BTreeMap::<ClusterId, usize>::new();
     for cluster in peers.iter().filter_map(|peer| answers.get(peer)) {
         *counts.entry(*cluster).or_default() += 1;
@@ -194,7 +194,7 @@ fn majority_of(peers: &BTreeSet<String>, answers: &Answers) -> Option<ClusterId>
     counts.into_iter().find(|(_, count)| *count > peers.len() / 2).map(|(cluster, _)| cluster)
 }
 
-fn addresses(answers: &Answers, of: ClusterId) -> String {
+fn addresses(answers: &PeerClusters, of: ClusterId) -> String {
     let there = answers.iter().filter(|(_, cluster)| **cluster == of).map(|(peer, _)| peer.as_str());
     there.collect::<Vec<_>>().join(", ")
 }
@@ -209,7 +209,7 @@ mod tests {
     fn check(peers: &[&str], answers: &[(&str, ClusterId)], expect: Option<ClusterId>) {
         let peers = peers.iter().map(ToString::to_string).collect();
         let answers = answers.iter().map(|(peer, cluster)| (peer.to_string(), *cluster)).collect();
-        assert_eq!(majority_of(&peers, &answers), expect);
+        assert_eq!(majority_cluster(&peers, &answers), expect);
     }
 
     #[test]

@@ -16,7 +16,7 @@ use std::{
 };
 
 use crate::{
-    membership::error::{MembershipError, Outcome},
+    membership::error::{MembershipError, MembershipResult},
     node_core::NodeCore,
     types::Member,
 };
@@ -29,21 +29,21 @@ pub enum ExposureError {
         "cannot start: other machines can reach {address} without TLS, so anyone on the network could run commands on this \
          cluster. Set up TLS (docs/security.md), use an address such as 127.0.0.1, or accept the risk with --insecure"
     )]
-    Open { address: String },
+    Insecure { address: String },
     #[error("cannot update {}: {source}; check the disk and its permissions", path.display())]
     Marker { path: PathBuf, source: io::Error },
 }
 
 impl NodeCore {
     /// This node's externally reachable address, if it has one and does not require TLS.
-    pub fn open_address(&self) -> Option<&str> {
-        self.options.exposure.address.as_deref().filter(|_| !self.options.tls.require_tls())
+    pub fn insecure_address(&self) -> Option<&str> {
+        self.options.exposure.address.as_deref().filter(|_| !self.options.tls.requires_tls())
     }
 
     /// Rejects forming an open cluster without the operator's consent.
-    pub(crate) fn must_be_closed(&self) -> Outcome<()> {
-        match self.open_address().filter(|_| !self.options.exposure.is_allowed) {
-            Some(address) => Err(MembershipError::Open { address: address.to_owned() }),
+    pub(crate) fn ensure_secure(&self) -> MembershipResult<()> {
+        match self.insecure_address().filter(|_| !self.options.exposure.is_allowed) {
+            Some(address) => Err(MembershipError::InsecureCluster { address: address.to_owned() }),
             None => Ok(()),
         }
     }
@@ -51,39 +51,39 @@ impl NodeCore {
     /// Rejects a start that would open a protected cluster, and updates the marker. This blocks on the disk.
     pub(crate) fn check_exposure(&self) -> Result<(), ExposureError> {
         let is_new = self.identity().cluster.is_none();
-        let updated = match self.open_address() {
+        let updated = match self.insecure_address() {
             None if is_new => self.write_marker(),
-            Some(address) if self.marker().exists() => {
+            Some(address) if self.marker_path().exists() => {
                 // A new node is checked when it forms a cluster or joins one.
                 if !is_new && !self.options.exposure.is_allowed {
-                    return Err(ExposureError::Open { address: address.to_owned() });
+                    return Err(ExposureError::Insecure { address: address.to_owned() });
                 }
-                fs::remove_file(self.marker()).and_then(|()| self.sync_data_dir())
+                fs::remove_file(self.marker_path()).and_then(|()| self.sync_data_dir())
             }
             None | Some(_) => Ok(()),
         };
-        updated.map_err(|source| ExposureError::Marker { path: self.marker(), source })
+        updated.map_err(|source| ExposureError::Marker { path: self.marker_path(), source })
     }
 
     /// Rejects a new member that would open a protected cluster.
-    pub(crate) fn must_stay_closed_with(&self, member: &Member) -> Outcome<()> {
-        if self.options.exposure.is_allowed || self.options.tls.require_tls() {
+    pub(crate) fn ensure_secure_with_member(&self, member: &Member) -> MembershipResult<()> {
+        if self.options.exposure.is_allowed || self.options.tls.requires_tls() {
             return Ok(());
         }
         match [&member.api, &member.peer].into_iter().find(|address| !is_loopback(address)) {
-            Some(address) if self.marker().exists() => {
-                Err(MembershipError::OpenMember { address: address.clone(), leader: self.options.id })
+            Some(address) if self.marker_path().exists() => {
+                Err(MembershipError::InsecureMember { address: address.clone(), leader: self.options.id })
             }
             None | Some(_) => Ok(()),
         }
     }
 
-    fn marker(&self) -> PathBuf {
+    fn marker_path(&self) -> PathBuf {
         self.data.path().join(MARKER)
     }
 
     fn write_marker(&self) -> io::Result<()> {
-        File::create(self.marker())?.sync_all()?;
+        File::create(self.marker_path())?.sync_all()?;
         self.sync_data_dir()
     }
 

@@ -4,21 +4,21 @@ use std::{collections::BTreeSet, fmt};
 
 /// A voter change in progress. Until it completes, each entry needs a majority of both voter sets.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct VoterChange {
+pub struct JointConfig {
     pub from: BTreeSet<u64>,
     pub to: BTreeSet<u64>,
     /// The unreachable voters of each set that has no reachable majority. Only the leader knows them.
     pub waits_for: BTreeSet<u64>,
 }
 
-impl fmt::Display for VoterChange {
+impl fmt::Display for JointConfig {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (from, to) = (Named(&self.from), Named(&self.to));
+        let (from, to) = (NodeList(&self.from), NodeList(&self.to));
         write!(f, "a change of the voters from {from} to {to} is not finished: it needs a majority of both")?;
         if self.waits_for.is_empty() {
             return Ok(());
         }
-        let missing = Named(&self.waits_for);
+        let missing = NodeList(&self.waits_for);
         let verb = if self.waits_for.len() == 1 { "does" } else { "do" };
         write!(
             f,
@@ -29,9 +29,9 @@ impl fmt::Display for VoterChange {
 }
 
 /// Formats a list of nodes for a sentence.
-pub struct Named<'a>(pub &'a BTreeSet<u64>);
+pub struct NodeList<'a>(pub &'a BTreeSet<u64>);
 
-impl fmt::Display for Named<'_> {
+impl fmt::Display for NodeList<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut ids = self.0.iter();
         let Some(last) = ids.next_back() else { return f.write_str("no node") };
@@ -45,7 +45,7 @@ impl fmt::Display for Named<'_> {
 
 /// Explains which voters are missing for a majority, and what the operator can do.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Shortage {
+pub struct QuorumShortfall {
     /// The voter that was to be removed.
     pub without: Option<u64>,
     pub answering: BTreeSet<u64>,
@@ -54,10 +54,10 @@ pub struct Shortage {
     pub instead: Option<u64>,
 }
 
-impl fmt::Display for Shortage {
+impl fmt::Display for QuorumShortfall {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let count = in_words(self.answering.len() + self.silent.len());
-        let (answering, silent) = (Named(&self.answering), Named(&self.silent));
+        let count = spell_number(self.answering.len() + self.silent.len());
+        let (answering, silent) = (NodeList(&self.answering), NodeList(&self.silent));
         let verb = if self.answering.len() > 1 { "answer" } else { "answers" };
         match self.without {
             Some(id) if self.answering.is_empty() => write!(f, "without node {id} no voter answers")?,
@@ -72,7 +72,7 @@ impl fmt::Display for Shortage {
     }
 }
 
-fn in_words(count: usize) -> String {
+fn spell_number(count: usize) -> String {
     const WORDS: [&str; 10] = ["no", "one", "two", "three", "four", "five", "six", "seven", "eight", "nine"];
     WORDS.get(count).map_or_else(|| count.to_string(), ToString::to_string)
 }

@@ -8,28 +8,28 @@ use std::{
 
 use tokio::time::Instant;
 
-use crate::{options::Timers, rpc::message::Introduction};
+use crate::{options::Timers, rpc::message::ProcessIdentity};
 
 #[derive(Debug, Default)]
-pub struct Introductions(Mutex<Known>);
+pub struct PeerIdentities(Mutex<PeerIdentityState>);
 
 #[derive(Debug, Default)]
-pub struct Known {
+pub struct PeerIdentityState {
     /// The most recently seen process of each other member.
-    pub members: BTreeMap<u64, Introduction>,
+    pub members: BTreeMap<u64, ProcessIdentity>,
     /// Warnings for the operator about the nodes' configuration, one sentence each.
     pub remarks: Vec<String>,
     /// When members started following another process that has this node's disk ID, and that process's address.
     pub leads_elsewhere: Option<(Instant, String)>,
 }
 
-impl Introductions {
-    pub fn lock(&self) -> MutexGuard<'_, Known> {
+impl PeerIdentities {
+    pub fn lock(&self) -> MutexGuard<'_, PeerIdentityState> {
         self.0.lock().expect("no holder of this lock panics")
     }
 }
 
-impl Known {
+impl PeerIdentityState {
     /// How long a leader with timeouts `own` can assume that it is still the leader after a majority has responded.
     /// After that, the voter with the shortest timeouts may have elected a new leader.
     pub fn leader_lease_ms(&self, own: Timers, voters: &BTreeSet<u64>) -> u64 {
@@ -37,7 +37,7 @@ impl Known {
     }
 
     /// Finds a voter whose timeouts differ from `own`.
-    pub fn other_timers(&self, own: Timers, voters: &BTreeSet<u64>) -> Option<(u64, Timers)> {
+    pub fn find_timer_mismatch(&self, own: Timers, voters: &BTreeSet<u64>) -> Option<(u64, Timers)> {
         self.timers(voters).find(|(_, timers)| *timers != own)
     }
 
@@ -52,16 +52,16 @@ mod tests {
     use super::*;
     use crate::storage::DiskId;
 
-    fn member(node: u64, timers: Timers) -> (u64, Introduction) {
+    fn member(node: u64, timers: Timers) -> (u64, ProcessIdentity) {
         let (disk, api, peer) = (DiskId(node.into()), String::new(), String::new());
-        (node, Introduction { node, disk, cluster: None, process: node, api, peer, timers, files_left: None })
+        (node, ProcessIdentity { node, disk, cluster: None, process: node, api, peer, timers, files_left: None })
     }
 
     #[test]
     fn leader_lease_is_that_of_the_voter_with_the_shortest_timers() {
-        let known = Known {
+        let known = PeerIdentityState {
             members: BTreeMap::from([member(2, Timers::WAN), member(3, Timers::TEST), member(4, Timers::LAN)]),
-            ..Known::default()
+            ..PeerIdentityState::default()
         };
         for (own, voters, lease_ms, other) in [
             (Timers::WAN, &[1][..], 2_000, None),
@@ -72,7 +72,7 @@ mod tests {
         ] {
             let voters = voters.iter().copied().collect();
             assert_eq!(known.leader_lease_ms(own, &voters), lease_ms, "{own:?} {voters:?}");
-            assert_eq!(known.other_timers(own, &voters).map(|(id, _)| id), other, "{own:?} {voters:?}");
+            assert_eq!(known.find_timer_mismatch(own, &voters).map(|(id, _)| id), other, "{own:?} {voters:?}");
         }
     }
 }

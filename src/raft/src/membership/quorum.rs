@@ -18,16 +18,16 @@ use tokio::time::timeout;
 
 use crate::{
     membership::{
-        error::{MembershipError, Outcome},
-        joint_config::{Shortage, VoterChange},
+        error::{MembershipError, MembershipResult},
+        joint_config::{JointConfig, QuorumShortfall},
     },
     node_core::NodeCore,
-    rpc::message::{StatusQuestion, StatusReply, Topic},
+    rpc::message::{RpcKind, StatusReply, StatusRequest},
     types::Member,
 };
 
 /// A healthy voter responds within this time. A slower voter cannot currently help to form a majority.
-const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long to wait for the second half of a change, which is one entry.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -38,68 +38,69 @@ pub fn is_majority(voters: &BTreeSet<u64>, answering: &BTreeSet<u64>) -> bool {
 
 impl NodeCore {
     /// The voter change in progress, if any.
-    pub fn voter_change(&self) -> Option<VoterChange> {
+    pub fn voter_change(&self) -> Option<JointConfig> {
         let membership = self.membership();
         let [from, .., to] = membership.membership().get_joint_config().as_slice() else { return None };
         let lacking = |answering: &BTreeSet<u64>| {
             let lists = [from, to].into_iter().filter(|voters| !is_majority(voters, answering));
             lists.flat_map(|voters| voters.difference(answering).copied()).collect()
         };
-        let waits_for = self.heard_lately().map(|answering| lacking(&answering)).unwrap_or_default();
-        Some(VoterChange { from: from.clone(), to: to.clone(), waits_for })
+        let waits_for = self.recently_responsive().map(|answering| lacking(&answering)).unwrap_or_default();
+        Some(JointConfig { from: from.clone(), to: to.clone(), waits_for })
     }
 
     /// Like [`NodeCore::voter_change`], but works without a leader. Only a leader tracks which voters are reachable, so
     /// this node queries them directly.
-    pub(crate) async fn asked_voter_change(&self) -> Option<VoterChange> {
+    pub(crate) async fn probe_voter_change(&self) -> Option<JointConfig> {
         let change = self.voter_change()?;
         let mut waits_for = BTreeSet::new();
         for voters in [&change.from, &change.to] {
-            if let Err(MembershipError::NoMajority(shortage)) = self.must_have_majority(voters.clone(), None).await {
+            if let Err(MembershipError::NoMajority(shortage)) = self.ensure_quorum(voters.clone(), None).await {
                 waits_for.extend(shortage.silent);
             }
         }
-        Some(VoterChange { waits_for, ..change })
+        Some(JointConfig { waits_for, ..change })
     }
 
     /// Rejects a voter set unless a majority of it responds.
-    pub(crate) async fn must_have_majority(&self, voters: BTreeSet<u64>, without: Option<u64>) -> Outcome<()> {
-        let asking = voters.iter().map(|&id| async move { self.answers(id).await.then_some(id) });
+    pub(crate) async fn ensure_quorum(&self, voters: BTreeSet<u64>, without: Option<u64>) -> MembershipResult<()> {
+        let asking = voters.iter().map(|&id| async move { self.is_responsive(id).await.then_some(id) });
         let answering: BTreeSet<u64> = join_all(asking).await.into_iter().flatten().collect();
         if is_majority(&voters, &answering) {
             return Ok(());
         }
         let silent: BTreeSet<u64> = voters.difference(&answering).copied().collect();
         let instead = match silent.first() {
-            Some(id) if silent.len() == 1 && self.can_do_without(&answering, without).await => Some(*id),
+            Some(id) if silent.len() == 1 && self.has_quorum_with_removed_voter(&answering, without).await => Some(*id),
             _ => None,
         };
-        Err(MembershipError::NoMajority(Shortage { without, answering, silent, instead }))
+        Err(MembershipError::NoMajority(QuorumShortfall { without, answering, silent, instead }))
     }
 
     /// Whether the nodes in `answering`, together with the voter that was to be removed, are a majority of the current
     /// voters.
-    async fn can_do_without(&self, answering: &BTreeSet<u64>, staying: Option<u64>) -> bool {
+    async fn has_quorum_with_removed_voter(&self, answering: &BTreeSet<u64>, staying: Option<u64>) -> bool {
         let mut answering = answering.clone();
         if let Some(id) = staying
-            && self.answers(id).await
+            && self.is_responsive(id).await
         {
             answering.insert(id);
         }
         is_majority(&self.voters(), &answering)
     }
 
-    pub(crate) async fn answers(&self, id: u64) -> bool {
+    pub(crate) async fn is_responsive(&self, id: u64) -> bool {
         if id == self.options.id {
             return true;
         }
         let Some(member) = self.membership().membership().get_node(&id).cloned() else { return false };
-        let reply: Result<StatusReply, _> = self.ask((id, &member), Topic::Status, &StatusQuestion, ASK_TIMEOUT).await;
+        let reply: Result<StatusReply, _> =
+            self.call_member((id, &member), RpcKind::Status, &StatusRequest, REQUEST_TIMEOUT).await;
         reply.is_ok()
     }
 
     /// Finishes an interrupted change before another one begins.
-    pub(crate) async fn finish_previous_change(&self) -> Outcome<()> {
+    pub(crate) async fn finish_previous_change(&self) -> MembershipResult<()> {
         if self.voter_change().is_some() {
             self.finish_voter_change().await;
         }
@@ -136,7 +137,7 @@ impl NodeCore {
             Err(_) => return,
         }
         for (id, member) in removed_voters {
-            self.tell_removed(id, &member).await;
+            self.notify_removed(id, &member).await;
         }
     }
 
@@ -183,7 +184,7 @@ mod tests {
                 "of the three voters that there would be only node 1 answers; start nodes 2 and 3 first",
             ),
         ] {
-            let shortage = Shortage { without, answering: set(answering), silent: set(silent), instead };
+            let shortage = QuorumShortfall { without, answering: set(answering), silent: set(silent), instead };
             assert_eq!(shortage.to_string(), expect);
         }
     }
@@ -197,7 +198,7 @@ mod tests {
 
     #[test]
     fn unfinished_change_names_whom_it_waits_for() {
-        let change = VoterChange { from: set(&[1, 2, 3]), to: set(&[1, 3]), waits_for: set(&[3]) };
+        let change = JointConfig { from: set(&[1, 2, 3]), to: set(&[1, 3]), waits_for: set(&[3]) };
         let said = change.to_string();
         assert!(said.contains("from nodes 1, 2 and 3 to nodes 1 and 3 is not finished"), "{said}");
         assert!(said.contains("node 3 does not answer. Start node 3 again"), "{said}");

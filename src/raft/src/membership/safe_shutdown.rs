@@ -22,18 +22,18 @@ use crate::{
     membership::quorum::is_majority,
     node_core::NodeCore,
     rpc::{
-        message::{Leave, Topic},
+        message::{RpcKind, StopRequest},
         pool::CallError,
     },
 };
 
-const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl NodeCore {
     /// Requests the leader's permission to stop.
-    pub async fn may_stop(&self) -> bool {
+    pub async fn request_stop_permission(&self) -> bool {
         let Some(leader) = self.leader().filter(|leader| leader.id != self.options.id) else { return true };
-        let asked = self.ask((leader.id, &leader.member), Topic::Leave, &Leave, ASK_TIMEOUT).await;
+        let asked = self.call_member((leader.id, &leader.member), RpcKind::Leave, &StopRequest, REQUEST_TIMEOUT).await;
         // A leader that is gone needs no followers. After a timeout the leader may still be running, so this node must
         // retry.
         asked.unwrap_or_else(|error| !matches!(error, CallError::Timeout { .. }))
@@ -41,11 +41,11 @@ impl NodeCore {
 
     /// Decides whether member `id` can stop now.
     pub(crate) fn permits_stop(&self, id: u64) -> bool {
-        let Some(heard) = self.heard_ago().filter(|_| self.leading().is_some()) else { return true };
+        let Some(heard) = self.time_since_contact().filter(|_| self.own_leadership().is_some()) else { return true };
         let requests = &self.stop_requests;
         requests.asked_at.lock().expect("no holder of this lock panics").insert(id, Instant::now());
         let stays = |(&other, &silent): (&u64, &Duration)| {
-            (other != id && silent <= self.silence_max() && !requests.has_stopped(other, silent)).then_some(other)
+            (other != id && silent <= self.contact_timeout() && !requests.has_stopped(other, silent)).then_some(other)
         };
         let staying: BTreeSet<u64> = heard.iter().filter_map(stays).collect();
         let membership = self.membership();
@@ -66,19 +66,19 @@ impl NodeCore {
 
     /// The time since each member last responded to this leader, with zero for the leader itself. `None` on other
     /// nodes.
-    pub(crate) fn heard_ago(&self) -> Option<BTreeMap<u64, Duration>> {
+    pub(crate) fn time_since_contact(&self) -> Option<BTreeMap<u64, Duration>> {
         let metrics = self.metrics();
         let others = metrics.heartbeat.as_ref()?.iter().filter_map(|(&id, at)| Some((id, at.as_ref()?.elapsed())));
         Some(others.chain([(self.options.id, Duration::ZERO)]).collect())
     }
 
     /// The members that have responded to this leader recently.
-    pub(crate) fn heard_lately(&self) -> Option<BTreeSet<u64>> {
-        let heard = self.heard_ago()?;
-        Some(heard.into_iter().filter(|(_, silent)| *silent <= self.silence_max()).map(|(id, _)| id).collect())
+    pub(crate) fn recently_responsive(&self) -> Option<BTreeSet<u64>> {
+        let heard = self.time_since_contact()?;
+        Some(heard.into_iter().filter(|(_, silent)| *silent <= self.contact_timeout()).map(|(id, _)| id).collect())
     }
 
-    fn silence_max(&self) -> Duration {
+    fn contact_timeout(&self) -> Duration {
         Duration::from_millis(self.options.raft.timers.election_max_ms * 2)
     }
 }

@@ -34,7 +34,7 @@ impl Default for StopRequests {
 
 impl StopRequests {
     /// Waits until a member has been denied permission.
-    pub async fn refused(&self) {
+    pub async fn wait_for_denial(&self) {
         // `refused_at` lives as long as `self`, so the wait cannot fail.
         drop(self.refused_at.subscribe().wait_for(|at| at.is_some_and(|at| at.elapsed() < REQUEST_LIFETIME)).await);
     }

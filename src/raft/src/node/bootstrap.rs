@@ -9,12 +9,12 @@ use tokio::time::Instant;
 use super::Node;
 use crate::{
     backup::{
-        recover::{RecoverError, RecoverOptions, Recovered},
-        restore::{RestoreError, RestoreOptions, Restored},
+        recover::{RecoverError, RecoverOptions, RecoveryOutcome},
+        restore::{RestoreError, RestoreOptions, RestoreOutcome},
     },
     leadership::read_index::{Consistency, ReadError},
     membership::insecure_guard::ExposureError,
-    snapshot::Incoming,
+    snapshot::TempSnapshotFile,
 };
 
 /// How long a known leader has to prove that it still has a majority.
@@ -33,7 +33,7 @@ impl Node {
     pub async fn receive_backup(
         &self,
         chunks: impl Stream<Item = io::Result<Bytes>>,
-    ) -> Result<Incoming, RestoreError> {
+    ) -> Result<TempSnapshotFile, RestoreError> {
         self.core.receive_backup(chunks).await
     }
 
@@ -41,7 +41,11 @@ impl Node {
     ///
     /// # Errors
     /// The backup is corrupt, or a founder is missing or in use. Nothing was changed.
-    pub async fn restore(&self, backup: Incoming, options: RestoreOptions) -> Result<Restored, RestoreError> {
+    pub async fn restore(
+        &self,
+        backup: TempSnapshotFile,
+        options: RestoreOptions,
+    ) -> Result<RestoreOutcome, RestoreError> {
         let core = self.core.clone();
         self.run_to_completion(async move { core.restore(backup, options).await }).await?
     }
@@ -50,7 +54,7 @@ impl Node {
     ///
     /// # Errors
     /// The old cluster can still make progress, or another node has newer data. Nothing was changed.
-    pub async fn recover(&self, options: RecoverOptions) -> Result<Recovered, RecoverError> {
+    pub async fn recover(&self, options: RecoverOptions) -> Result<RecoveryOutcome, RecoverError> {
         if self.has_confirmed_leader().await {
             return Err(RecoverError::HasLeader);
         }

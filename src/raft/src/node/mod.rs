@@ -13,7 +13,7 @@ use std::{
 
 use openraft::async_runtime::WatchReceiver;
 use raftq_common::{clock::Clock, net::Listener, os::runtime_thread::RuntimeThread};
-use raftq_types::{command::Request, feature_level::FeatureLevel};
+use raftq_types::{command::CommandRequest, feature_level::FeatureLevel};
 use tokio::{
     runtime::Handle,
     sync::{Semaphore, broadcast, watch},
@@ -23,45 +23,45 @@ use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
     backup::{Backup, BackupError, last_backup::LastBackup},
-    fatal::{Stop, StopReason},
+    fatal::{FatalError, FatalErrorSlot},
     leadership::{
         fast_failover,
-        last_ack::Acknowledged,
+        last_ack::LastAck,
         leader_lease::LeaderLeaseClock,
         permit::CommandPermit,
-        read_index::{self, Consistency, ReadError, ReadIndexes},
+        read_index::{self, Consistency, ReadError, ReadIndexClient},
     },
     log::store::{LogStore, LogWriter},
-    maintenance::{Maintenance, data_dir_check},
-    membership::{error::MembershipError, peer_identities::Introductions, stop_requests::StopRequests},
+    maintenance::{MaintenanceTask, data_dir_check},
+    membership::{error::MembershipError, peer_identities::PeerIdentities, stop_requests::StopRequests},
     node_core::{NodeCore, Raft},
-    options::{IfOpen, NodeOptions},
+    options::{InsecurePolicy, NodeOptions},
     outputs::locate::ClusterOutputs,
     proposal::{
         admission::DiskState,
-        batcher::{IN_FLIGHT, Proposer},
-        handle::{self, Committed, ProposeError},
+        batcher::{IN_FLIGHT_MAX, Proposer},
+        handle::{self, CommittedResponse, ProposeError},
     },
-    rpc::pool::Peers,
-    snapshot::{Snapshots, state_machine::StateMachine},
+    rpc::pool::PeerPool,
+    snapshot::{SnapshotManager, state_machine::StateMachine},
     state::{
         apply::{Applier, ApplyThread},
-        panic_recovery::Program,
-        replica::{Applied, AppliedBatch, Reading, Replica},
+        panic_recovery::RecoveryPolicy,
+        replica::{AppliedBatch, AppliedPosition, ReadGuard, Replica},
         rows,
-        view::View,
+        view::StateView,
     },
-    status::{Leadership, Role, Status},
+    status::{Leadership, RaftRole, RaftStatus},
     storage::{ClusterId, DataDir, StorageError, StoreUsage},
     transport::{
-        network::{Metrics, Network},
+        network::{Metrics, RaftClientFactory},
         server,
     },
     types::Member,
 };
 
 /// How long a leader waits for the leadership transfer during a graceful shutdown.
-const HAND_OVER_TIMEOUT: Duration = Duration::from_secs(3);
+const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
@@ -81,14 +81,14 @@ pub enum OpenError {
 #[derive(Clone)]
 pub struct Node {
     core: Arc<NodeCore>,
-    read_indexes: ReadIndexes,
+    read_indexes: ReadIndexClient,
     tasks: TaskTracker,
     cancel: CancellationToken,
-    threads: Arc<Mutex<Option<Threads>>>,
+    threads: Arc<Mutex<Option<NodeThreads>>>,
 }
 
 /// The threads that a node owns, in the order in which they stop.
-struct Threads {
+struct NodeThreads {
     consensus: RuntimeThread,
     log: LogWriter,
     apply: ApplyThread,
@@ -103,18 +103,19 @@ impl Node {
         let data = DataDir::new(&options.data_dir);
         let (opening, id, knows) = (data.clone(), options.id, options.raft.feature_level);
         let program = options.raft.program.clone();
-        let stop = Stop::new();
+        let stop = FatalErrorSlot::new();
         let stopping = stop.clone();
-        let opened = tokio::task::spawn_blocking(move || Opened::open(&opening, id, knows, program, stopping)).await;
+        let opened =
+            tokio::task::spawn_blocking(move || OpenedStorage::open(&opening, id, knows, program, stopping)).await;
         let opened = opened.map_err(|e| OpenError::Raft(e.to_string()))??;
-        let threads = Threads {
+        let threads = NodeThreads {
             consensus: RuntimeThread::start("raft-consensus")?,
             log: opened.writer,
             apply: opened.apply_thread,
         };
         let consensus = threads.consensus.handle().clone();
         let identity = Arc::new(Mutex::new(opened.stores.identity));
-        let snapshots = Arc::new(Snapshots::new(
+        let snapshots = Arc::new(SnapshotManager::new(
             data.clone(),
             Arc::clone(&identity),
             Arc::clone(&opened.replica),
@@ -123,10 +124,10 @@ impl Node {
         ));
         snapshots.remove_unfinished();
         let machine = StateMachine::new(Arc::clone(&opened.replica), opened.applier.clone(), Arc::clone(&snapshots));
-        let peers = Peers::new(options.raft.round_trip_max(), Arc::clone(&options.tls.peer));
-        let config = Arc::new(options.raft.openraft().validate()?);
+        let peers = PeerPool::new(options.raft.round_trip_max(), Arc::clone(&options.tls.peer));
+        let config = Arc::new(options.raft.openraft_config().validate()?);
         let metrics = Metrics::default();
-        let network = Network {
+        let network = RaftClientFactory {
             peers: peers.clone(),
             node: options.id,
             cluster: {
@@ -134,7 +135,7 @@ impl Node {
                 Arc::new(move || identity.lock().expect("no holder of this lock panics").cluster)
             },
             append_timeout: options.raft.append_timeout(),
-            newest: opened.log.newest(),
+            newest: opened.log.watch_last_index(),
             stop: stop.clone(),
             timers: options.raft.timers,
             metrics: Arc::clone(&metrics),
@@ -145,7 +146,7 @@ impl Node {
         // openraft's metrics reflect the state on disk only after it has responded to a first call.
         raft.is_initialized().await.map_err(|e| OpenError::Raft(e.to_string()))?;
         drop(metrics.set(raft.metrics()));
-        let leadership = Leadership { role: Role::Pristine, term: 0, leader: None };
+        let leadership = Leadership { role: RaftRole::Pristine, term: 0, leader: None };
         let last_backup = LastBackup::open(&options.data_dir);
         let core = Arc::new(NodeCore {
             last_backup,
@@ -164,7 +165,7 @@ impl Node {
             changing: tokio::sync::Mutex::new(()),
             restoring: AtomicBool::new(false),
             leadership: watch::Sender::new(leadership),
-            space: watch::Sender::new(DiskState::Plenty),
+            space: watch::Sender::new(DiskState::Sufficient),
             disks: watch::Sender::default(),
             levels: watch::Sender::default(),
             wall_clock: watch::Sender::default(),
@@ -172,18 +173,18 @@ impl Node {
             lease: LeaderLeaseClock::default(),
             permit_terms: Arc::default(),
             rows: watch::Sender::default(),
-            acknowledged: Acknowledged::default(),
+            acknowledged: LastAck::default(),
             line_to: watch::Sender::new(None),
             heard_leader_ms: AtomicU64::new(0),
             leader_at: Mutex::default(),
             promised_ms: AtomicU64::new(0),
             proposals: OnceLock::new(),
-            proposed: handle::Proposed::default(),
-            in_flight: Arc::new(Semaphore::new(IN_FLIGHT)),
+            proposed: handle::ProposalStats::default(),
+            in_flight: Arc::new(Semaphore::new(IN_FLIGHT_MAX)),
             stop_requests: StopRequests::default(),
             expected_member: watch::Sender::new(None),
             opened: Instant::now(),
-            introductions: Introductions::default(),
+            introductions: PeerIdentities::default(),
             reachability: super::leadership::reachability::Reachability::default(),
             incarnation: rand::random(),
         });
@@ -191,7 +192,7 @@ impl Node {
         Ok(Self::start(core, threads))
     }
 
-    fn start(core: Arc<NodeCore>, threads: Threads) -> Self {
+    fn start(core: Arc<NodeCore>, threads: NodeThreads) -> Self {
         let (proposals, waiting) = handle::channel();
         let proposer = Proposer::new(Arc::clone(&core), waiting);
         let (read_indexes, asker) = read_index::channel(Arc::clone(&core));
@@ -200,17 +201,17 @@ impl Node {
         let node = Self { core, read_indexes, tasks, cancel, threads: Arc::new(Mutex::new(Some(threads))) };
         node.spawn("the task that proposes requests", proposer.run());
         node.spawn("the task that serves reads", asker.run());
-        node.spawn("the node's upkeep", Maintenance::new(Arc::clone(&node.core)).run());
+        node.spawn("the node's upkeep", MaintenanceTask::new(Arc::clone(&node.core)).run());
         node.spawn_critical("the task that watches Raft", watch_raft(Arc::clone(&node.core)));
         node.spawn_critical("the leader lease task", Arc::clone(&node.core).maintain_lease());
         node.spawn(
             "the check of the data directory",
-            data_dir_check::watch(Arc::clone(&node.core), node.tasks.clone()),
+            data_dir_check::watch_data_dir(Arc::clone(&node.core), node.tasks.clone()),
         );
         if node.core.options.raft.crash_hint {
             node.spawn_critical(
                 "the task that watches the leader's process",
-                fast_failover::watch(Arc::clone(&node.core)),
+                fast_failover::watch_leader(Arc::clone(&node.core)),
             );
         }
         node
@@ -218,7 +219,7 @@ impl Node {
 
     /// Spawns a component that runs until it finishes or the node stops.
     fn spawn(&self, part: &'static str, task: impl Future<Output = ()> + Send + 'static) {
-        let (cancel, watched) = (self.cancel.clone(), self.watch_over(part, task));
+        let (cancel, watched) = (self.cancel.clone(), self.supervise(part, task));
         self.tasks.spawn(async move { cancel.run_until_cancelled(watched).await });
     }
 
@@ -229,8 +230,8 @@ impl Node {
     }
 
     /// Wraps a task that the node cannot work without. If the task panics, the node stops.
-    pub fn watch_over<T: Future<Output = ()>>(&self, part: &'static str, task: T) -> impl Future<Output = ()> + use<T> {
-        self.core.stop.clone().watch_over(part, task)
+    pub fn supervise<T: Future<Output = ()>>(&self, part: &'static str, task: T) -> impl Future<Output = ()> + use<T> {
+        self.core.stop.clone().supervise(part, task)
     }
 
     /// The node's data directory.
@@ -242,17 +243,17 @@ impl Node {
     /// the caller's runtime.
     pub fn serve_peers(&self, listener: impl Into<Listener>) {
         let serving = server::serve(listener.into(), Arc::clone(&self.core), Handle::current(), self.cancel.clone());
-        self.tasks.spawn_on(self.watch_over("the listener for other nodes", serving), &self.core.consensus);
+        self.tasks.spawn_on(self.supervise("the listener for other nodes", serving), &self.core.consensus);
     }
 
     /// Starts the tasks that find and verify this node's cluster. A node without a cluster determines whether its disk
     /// was wiped. With `form_if_new`, it also bootstraps a cluster of the initial members if it is responsible for
     /// doing so. A node with a cluster checks that its peers belong to the same cluster and that no copy of this node
     /// is running.
-    pub fn seek_cluster(&self, form_if_new: bool) {
+    pub fn start_cluster_discovery(&self, form_if_new: bool) {
         self.spawn("the search for the cluster", Arc::clone(&self.core).wait_for_cluster(form_if_new));
         self.spawn("the check of the cluster's identity", Arc::clone(&self.core).watch_identity());
-        self.spawn("the record of the members", Arc::clone(&self.core).know_members());
+        self.spawn("the record of the members", Arc::clone(&self.core).run_hello_loop());
     }
 
     /// Proposes a request and waits until it is committed on a majority and applied here, or until `deadline`.
@@ -261,27 +262,31 @@ impl Node {
     /// Each error indicates whether the request was proposed.
     pub fn propose(
         &self,
-        request: Request,
+        request: CommandRequest,
         deadline: Instant,
-    ) -> impl Future<Output = Result<Committed, ProposeError>> + use<> {
+    ) -> impl Future<Output = Result<CommittedResponse, ProposeError>> + use<> {
         self.core.propose(request, deadline)
     }
 
     /// Proposes locally if this node is the leader, and otherwise forwards the request to the leader.
     ///
     /// # Errors
-    /// Returns [`ProposeError::Unknown`] if the request was forwarded and the leader did not respond.
-    pub async fn propose_anywhere(&self, request: Request, deadline: Instant) -> Result<Committed, ProposeError> {
-        self.core.propose_anywhere(request, deadline).await
+    /// Returns [`ProposeError::OutcomeUnknown`] if the request was forwarded and the leader did not respond.
+    pub async fn propose_or_forward(
+        &self,
+        request: CommandRequest,
+        deadline: Instant,
+    ) -> Result<CommittedResponse, ProposeError> {
+        self.core.propose_or_forward(request, deadline).await
     }
 
     /// Whether another member's machine has one of these files or directories.
-    pub async fn is_on_another_machine(&self, paths: Vec<String>) -> bool {
-        self.core.is_on_another_machine(paths).await
+    pub async fn exists_on_peer(&self, paths: Vec<String>) -> bool {
+        self.core.exists_on_peer(paths).await
     }
 
     /// Runs `look` on the state that this node has applied.
-    pub fn look<T>(&self, look: impl FnOnce(&Reading<'_>) -> T) -> T {
+    pub fn with_state<T>(&self, look: impl FnOnce(&ReadGuard<'_>) -> T) -> T {
         look(&self.core.replica.read())
     }
 
@@ -290,14 +295,19 @@ impl Node {
     ///
     /// # Errors
     /// Fails if no leader confirmed the index, or this node did not catch up, before `deadline`.
-    pub async fn view(&self, consistency: Consistency, min_index: u64, deadline: Instant) -> Result<View, ReadError> {
+    pub async fn view(
+        &self,
+        consistency: Consistency,
+        min_index: u64,
+        deadline: Instant,
+    ) -> Result<StateView, ReadError> {
         let read = match consistency {
             Consistency::Linearizable => self.read_indexes.get(deadline).await?,
             Consistency::Local => 0,
         };
         let at_least = read.max(min_index);
-        self.core.applied(at_least, deadline).await?;
-        Ok(View::open(Arc::clone(&self.core.replica), at_least).await)
+        self.core.wait_until_applied(at_least, deadline).await?;
+        Ok(StateView::open(Arc::clone(&self.core.replica), at_least).await)
     }
 
     #[cfg(test)]
@@ -314,7 +324,7 @@ impl Node {
         self.core.identity().cluster
     }
 
-    pub fn status(&self) -> Status {
+    pub fn status(&self) -> RaftStatus {
         self.core.status()
     }
 
@@ -344,8 +354,8 @@ impl Node {
     }
 
     /// This node's diagnosis of why there is no leader. `None` if there is a leader.
-    pub fn trouble(&self) -> Option<String> {
-        self.core.trouble()
+    pub fn no_leader_reason(&self) -> Option<String> {
+        self.core.no_leader_reason()
     }
 
     /// Subscribes to changes of the role, term and leader.
@@ -355,7 +365,7 @@ impl Node {
 
     /// The leader term that this node stamps on its entries, or `None` if it is not the leader.
     pub fn leader_term(&self) -> Option<raftq_types::job::LeaderTerm> {
-        let leader = self.core.leading()?;
+        let leader = self.core.own_leadership()?;
         let incarnation = self.core.incarnation;
         Some(raftq_types::job::LeaderTerm { term: leader.term, node: leader.node_id, incarnation })
     }
@@ -377,14 +387,14 @@ impl Node {
     }
 
     /// Whether this node is the leader but has lost contact with the majority. Another leader may have been elected.
-    pub fn is_cut_off(&self) -> bool {
-        self.core.is_cut_off()
+    pub fn has_lost_quorum(&self) -> bool {
+        self.core.has_lost_quorum()
     }
 
     /// Whether actions triggered by wall time must wait. They wait if this node is not the leader, if its clock differs
     /// from most voters' clocks by more than 10 s, or if no majority of the voters agrees on the time.
-    pub fn is_wall_clock_off(&self) -> bool {
-        self.core.leading().is_none() || self.core.wall_clock.borrow().is_off(&self.core.options.clock)
+    pub fn is_wall_clock_untrusted(&self) -> bool {
+        self.core.own_leadership().is_none() || self.core.wall_clock.borrow().is_skewed(&self.core.options.clock)
     }
 
     /// See [`crate::Timers::pool_timeout_min_ms`].
@@ -398,13 +408,13 @@ impl Node {
     }
 
     /// Subscribes to changes of the last applied index.
-    pub fn applied(&self) -> watch::Receiver<u64> {
-        self.core.replica.index()
+    pub fn watch_applied(&self) -> watch::Receiver<u64> {
+        self.core.replica.watch_index()
     }
 
     /// Subscribes to the effects of each future batch of entries. Effects are sent after the callers' responses.
-    pub fn applied_batches(&self) -> broadcast::Receiver<Arc<AppliedBatch>> {
-        self.core.replica.batches()
+    pub fn subscribe_batches(&self) -> broadcast::Receiver<Arc<AppliedBatch>> {
+        self.core.replica.subscribe_batches()
     }
 
     /// The index at which the state was loaded, and all batches since then. Only the first caller gets past batches.
@@ -413,7 +423,7 @@ impl Node {
     }
 
     /// Subscribes to the reason why this node must stop. Once a reason is set, the process should exit and report it.
-    pub fn stopped(&self) -> watch::Receiver<Option<StopReason>> {
+    pub fn watch_fatal_error(&self) -> watch::Receiver<Option<FatalError>> {
         self.core.stop.watch()
     }
 
@@ -428,53 +438,53 @@ impl Node {
     }
 
     /// Bootstraps a cluster of the initial members.
-    pub async fn init(&self, if_open: IfOpen) -> Result<ClusterId, MembershipError> {
-        self.core.form(if_open).await
+    pub async fn bootstrap(&self, if_open: InsecurePolicy) -> Result<ClusterId, MembershipError> {
+        self.core.bootstrap(if_open).await
     }
 
     /// Adds the pristine node at `peer` as a learner. Returns its id, which is `id` if that is given.
-    pub async fn add(&self, id: Option<u64>, peer: &str) -> Result<u64, MembershipError> {
-        self.core.add(id, peer).await
+    pub async fn add_member(&self, id: Option<u64>, peer: &str) -> Result<u64, MembershipError> {
+        self.core.add_member(id, peer).await
     }
 
-    pub async fn promote(&self, id: u64, deadline: Instant) -> Result<(), MembershipError> {
-        self.core.promote(id, deadline).await
+    pub async fn promote_learner(&self, id: u64, deadline: Instant) -> Result<(), MembershipError> {
+        self.core.promote_learner(id, deadline).await
     }
 
     /// Removes a member after other members have copied the output that only it stores. If some output was not copied,
     /// returns a message that explains why and how to preserve it.
-    pub async fn remove(&self, id: u64, deadline: Instant) -> Result<Option<String>, MembershipError> {
-        self.core.remove(id, deadline).await
+    pub async fn remove_member(&self, id: u64, deadline: Instant) -> Result<Option<String>, MembershipError> {
+        self.core.remove_member(id, deadline).await
     }
 
     /// Replaces member `old` with the pristine node at `peer`. Returns the new node's ID (`id`, if given) and the same
-    /// message as [`Self::remove`].
-    pub async fn replace(
+    /// message as [`Self::remove_member`].
+    pub async fn replace_member(
         &self,
         old: u64,
         id: Option<u64>,
         peer: &str,
         deadline: Instant,
     ) -> Result<(u64, Option<String>), MembershipError> {
-        self.core.replace(old, id, peer, deadline).await
+        self.core.replace_member(old, id, peer, deadline).await
     }
 
     /// Transfers leadership to voter `to`, or to the voter with the least lag. Returns the ID of the new leader.
-    pub async fn transfer(&self, to: Option<u64>, deadline: Instant) -> Result<u64, MembershipError> {
-        self.core.hand_over(to, deadline).await
+    pub async fn transfer_leadership(&self, to: Option<u64>, deadline: Instant) -> Result<u64, MembershipError> {
+        self.core.transfer_leadership(to, deadline).await
     }
 
     /// Checks that the remaining voters could continue without `id`.
     ///
     /// # Errors
     /// Fails if they could not, or if this node is not the leader.
-    pub async fn can_remove(&self, id: u64) -> Result<(), MembershipError> {
-        self.core.can_remove(id).await
+    pub async fn check_removable(&self, id: u64) -> Result<(), MembershipError> {
+        self.core.check_removable(id).await
     }
 
     /// Whether this node can stop without the leader losing its majority, and therefore its running jobs.
-    pub async fn may_stop(&self) -> bool {
-        self.core.may_stop().await
+    pub async fn request_stop_permission(&self) -> bool {
+        self.core.request_stop_permission().await
     }
 
     /// Whether another voter, which is not itself trying to stop, could become the leader.
@@ -483,20 +493,20 @@ impl Node {
     }
 
     /// Waits for a stop request from a member that this leader needs for its majority.
-    pub async fn needed_member_asks_to_stop(&self) {
-        self.core.stop_requests.refused().await;
+    pub async fn wait_for_denied_stop_request(&self) {
+        self.core.stop_requests.wait_for_denial().await;
     }
 
     /// Permits members that are needed for the majority to stop, until no stop request has arrived for a while. Call
     /// this only when this node is not running jobs that could be lost.
-    pub async fn let_members_stop(&self) {
+    pub async fn permit_member_stops(&self) {
         self.core.stop_requests.permit_waiting().await;
     }
 
     /// Builds a snapshot that covers the current index, and waits for it.
     pub async fn snapshot_now(&self, deadline: Instant) -> Result<u64, MembershipError> {
-        let applied = *self.core.replica.index().borrow();
-        self.core.snapshot_reaching(applied, deadline).await?;
+        let applied = *self.core.replica.watch_index().borrow();
+        self.core.snapshot_through(applied, deadline).await?;
         Ok(applied)
     }
 
@@ -519,14 +529,14 @@ impl Node {
 
     /// When a client last confirmed a complete backup to this node, in milliseconds since the Unix epoch.
     pub fn last_backup(&self) -> Option<u64> {
-        self.core.last_backup.at()
+        self.core.last_backup.confirmed_at_ms()
     }
 
     /// Shuts down gracefully: transfers leadership, then stops Raft, the threads and the databases, in that order.
     pub async fn shutdown(self) {
-        if self.core.leading().is_some() && self.core.voters().len() > 1 {
-            let deadline = Instant::now() + HAND_OVER_TIMEOUT;
-            if let Err(error) = self.core.hand_over(None, deadline).await {
+        if self.core.own_leadership().is_some() && self.core.voters().len() > 1 {
+            let deadline = Instant::now() + TRANSFER_TIMEOUT;
+            if let Err(error) = self.core.transfer_leadership(None, deadline).await {
                 tracing::warn!(%error, "leadership not handed over");
             }
         }
@@ -535,18 +545,18 @@ impl Node {
 
     /// Stops without transferring leadership.
     pub async fn halt(self) {
-        self.core.stop.end_raft();
+        self.core.stop.mark_raft_shutdown();
         if let Err(error) = self.core.raft.shutdown().await {
             tracing::warn!(%error, "raft did not end in order");
         }
         // Raft must stop first, because it would treat an aborted snapshot as a storage failure.
-        self.core.snapshots.end().await;
+        self.core.snapshots.shutdown().await;
         self.cancel.cancel();
         self.tasks.close();
         self.tasks.wait().await;
         self.core.peers.close();
         let threads = self.threads.lock().expect("no holder of this lock panics").take();
-        let Some(Threads { consensus, log, apply }) = threads else { return };
+        let Some(NodeThreads { consensus, log, apply }) = threads else { return };
         let joined = tokio::task::spawn_blocking(move || {
             consensus.join();
             log.join();
@@ -564,7 +574,7 @@ impl Node {
 }
 
 /// The stores and the apply thread, which are opened before Raft starts.
-struct Opened {
+struct OpenedStorage {
     stores: crate::storage::Stores,
     log: LogStore,
     writer: LogWriter,
@@ -573,9 +583,15 @@ struct Opened {
     apply_thread: ApplyThread,
 }
 
-impl Opened {
-    fn open(data: &DataDir, node: u64, knows: FeatureLevel, program: Program, stop: Stop) -> Result<Self, OpenError> {
-        let stores = data.open(node, rows::FAMILIES, Applied::reach)?;
+impl OpenedStorage {
+    fn open(
+        data: &DataDir,
+        node: u64,
+        knows: FeatureLevel,
+        program: RecoveryPolicy,
+        stop: FatalErrorSlot,
+    ) -> Result<Self, OpenError> {
+        let stores = data.open(node, rows::FAMILIES, AppliedPosition::stored_index)?;
         if stores.identity.removed {
             return Err(OpenError::Removed { id: node });
         }
@@ -594,8 +610,8 @@ async fn watch_raft(core: Arc<NodeCore>) {
     while metrics.changed().await.is_ok() {
         core.publish_leadership();
     }
-    core.stop.raft_has_ended(match core.metrics().running_state {
-        Err(error) => StopReason::Raft(error.to_string()),
-        Ok(()) => StopReason::RaftPanicked,
+    core.stop.record_raft_exit(match core.metrics().running_state {
+        Err(error) => FatalError::Raft(error.to_string()),
+        Ok(()) => FatalError::RaftPanicked,
     });
 }

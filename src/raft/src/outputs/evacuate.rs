@@ -14,18 +14,18 @@ use futures::{StreamExt, stream::FuturesUnordered};
 use tokio::time::{Instant, sleep, timeout_at};
 
 use crate::{
-    membership::error::{MembershipError, Outcome},
+    membership::error::{MembershipError, MembershipResult},
     node_core::NodeCore,
     rpc::{
-        message::{Departure, SingleOutputs, Topic},
+        message::{RemovalNotice, RpcKind, UnreplicatedOutputs},
         pool::CallError,
     },
 };
 
 /// The retry delay when no member accepts a copy. A member may still be starting.
-const COPY_AGAIN: Duration = Duration::from_millis(500);
+const COPY_RETRY_DELAY: Duration = Duration::from_millis(500);
 /// How long the leader waits for a response after the member's time for copying has expired.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl NodeCore {
     /// Tells the members to copy the output that would be lost with member `leaving`, within half of the remaining
@@ -33,21 +33,23 @@ impl NodeCore {
     ///
     /// # Errors
     /// The time was too short. A retry resumes where this call stopped.
-    pub(crate) async fn save_outputs(&self, leaving: u64, deadline: Instant) -> Outcome<Option<String>> {
-        if !self.answers(leaving).await {
-            return Ok(Some(left_behind(leaving, "does not answer")));
+    pub(crate) async fn evacuate_outputs(&self, leaving: u64, deadline: Instant) -> MembershipResult<Option<String>> {
+        if !self.is_responsive(leaving).await {
+            return Ok(Some(unreplicated_output_warning(leaving, "does not answer")));
         }
         let within = deadline.saturating_duration_since(Instant::now()) / 2;
-        let departure = Departure { leaving, within_ms: within.as_millis() as u64 };
+        let departure = RemovalNotice { leaving, within_ms: within.as_millis() as u64 };
         let membership = self.membership();
         let asking = membership.membership().nodes().map(|(&id, member)| async move {
             // Skip a frozen member, which would only delay the removal.
-            if !self.answers(id).await {
+            if !self.is_responsive(id).await {
                 return (id, None);
             }
             let copied = match id == self.options.id {
-                true => Ok(self.copy_before(departure).await),
-                false => self.ask((id, member), Topic::Departure, &departure, within + ANSWER_TIMEOUT).await,
+                true => Ok(self.evacuate_local_outputs(departure).await),
+                false => {
+                    self.call_member((id, member), RpcKind::Departure, &departure, within + RESPONSE_TIMEOUT).await
+                }
             };
             (id, Some(copied))
         });
@@ -59,28 +61,32 @@ impl NodeCore {
             }
         };
         let why = match copied {
-            Some(Ok(SingleOutputs { bytes: 0, .. })) => return Ok(None),
-            Some(Ok(SingleOutputs { bytes, is_refused: false })) => {
-                return Err(MembershipError::SingleOutputs { id: leaving, mb: bytes.div_ceil(1 << 20) });
+            Some(Ok(UnreplicatedOutputs { bytes: 0, .. })) => return Ok(None),
+            Some(Ok(UnreplicatedOutputs { bytes, is_refused: false })) => {
+                return Err(MembershipError::UnreplicatedOutputs { id: leaving, mb: bytes.div_ceil(1 << 20) });
             }
             Some(Ok(_)) => "finds no other node with room for it",
             Some(Err(CallError::Timeout { .. })) => {
                 return Err(MembershipError::Deadline("the node did not copy its output"));
             }
-            Some(Err(CallError::Refused { .. })) => "runs a version that can't copy it",
+            Some(Err(CallError::Rejected { .. })) => "runs a version that can't copy it",
             Some(Err(_)) | None => "does not answer",
         };
-        Ok(Some(left_behind(leaving, why)))
+        Ok(Some(unreplicated_output_warning(leaving, why)))
     }
 
-    /// Verifies that every output here also has a copy on a member other than `leaving`, and creates the missing copies.
-    pub(crate) async fn copy_before(&self, Departure { leaving, within_ms }: Departure) -> SingleOutputs {
+    /// Verifies that every output here also has a copy on a member other than `leaving`, and creates the missing
+    /// copies.
+    pub(crate) async fn evacuate_local_outputs(
+        &self,
+        RemovalNotice { leaving, within_ms }: RemovalNotice,
+    ) -> UnreplicatedOutputs {
         let (outputs, deadline) = (&self.options.outputs, Instant::now() + Duration::from_millis(within_ms));
         if self.copy_targets(Some(leaving)).is_empty() {
-            return SingleOutputs::default();
+            return UnreplicatedOutputs::default();
         }
         // Zero bytes would tell the leader that everything was copied.
-        let unfinished = || SingleOutputs { bytes: outputs.due_bytes().max(1), is_refused: false };
+        let unfinished = || UnreplicatedOutputs { bytes: outputs.due_bytes().max(1), is_refused: false };
         let Ok(_replicating) = timeout_at(deadline, outputs.replication_lock().lock()).await else {
             return unfinished();
         };
@@ -91,22 +97,22 @@ impl NodeCore {
         if let Err(error) = scanned {
             tracing::warn!(%error, "cannot list all output; unreadable files are not copied");
         }
-        let Some(bytes) = self.copy_until(leaving, deadline).await else { return unfinished() };
+        let Some(bytes) = self.copy_until_deadline(leaving, deadline).await else { return unfinished() };
         outputs.end_audit();
         if leaving == self.options.id {
             // These streams are cut short in any case, so the removal does not depend on them.
-            _ = timeout_at(deadline, self.copy_open_runs()).await;
+            _ = timeout_at(deadline, self.copy_open_attempts()).await;
         }
-        SingleOutputs { bytes, is_refused: bytes > 0 }
+        UnreplicatedOutputs { bytes, is_refused: bytes > 0 }
     }
 
     /// Returns how many bytes no member accepts, or `None` if the time ran out while copying.
-    async fn copy_until(&self, leaving: u64, deadline: Instant) -> Option<u64> {
+    async fn copy_until_deadline(&self, leaving: u64, deadline: Instant) -> Option<u64> {
         let (outputs, mut rejected) = (&self.options.outputs, 0);
         loop {
             outputs.recheck_unreplicated(&self.copy_targets(Some(leaving)));
             match timeout_at(deadline, self.copy_due_runs(leaving)).await {
-                Ok(bytes) if bytes == 0 || Instant::now() + COPY_AGAIN >= deadline => return Some(bytes),
+                Ok(bytes) if bytes == 0 || Instant::now() + COPY_RETRY_DELAY >= deadline => return Some(bytes),
                 Ok(bytes) => rejected = bytes,
                 // A retry that is cut off keeps the previous result, unless it has made progress.
                 Err(_) => {
@@ -114,7 +120,7 @@ impl NodeCore {
                     return (rejected > 0 && outputs.due_bytes() == rejected).then_some(rejected);
                 }
             }
-            sleep(COPY_AGAIN).await;
+            sleep(COPY_RETRY_DELAY).await;
         }
     }
 
@@ -131,7 +137,7 @@ impl NodeCore {
     }
 }
 
-fn left_behind(id: u64, why: &str) -> String {
+fn unreplicated_output_warning(id: u64, why: &str) -> String {
     format!(
         "output of commands that only node {id} has stays there, because it {why}; to keep that, copy `output` from its data directory into that \
          of another node"

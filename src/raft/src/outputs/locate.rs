@@ -4,12 +4,12 @@
 use std::{cmp::Reverse, collections::BTreeSet, sync::Arc, time::Duration};
 
 use futures::{StreamExt, stream::FuturesUnordered};
-use raftq_common::output_store::{Inventory, Lane, Outputs, Piece, Run, Stream};
+use raftq_common::output_store::{AttemptId, Inventory, IoClass, OutputChunk, OutputStore, Stream};
 use tokio::time::timeout;
 
 use crate::{
     node_core::NodeCore,
-    rpc::message::{InventoryRequest, OutputQuestion, PeerRefusal, Topic},
+    rpc::message::{InventoryRequest, OutputRequest, PeerRejection, RpcKind},
 };
 
 /// Long enough for one piece on a slow link or a busy disk.
@@ -17,15 +17,15 @@ const READ_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long to wait for another member to report what it has.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(1);
 /// The largest piece. It is held in memory, here and on the member that stores it.
-pub const PIECE_BYTES_MAX: usize = 1 << 20;
+pub const CHUNK_BYTES_MAX: usize = 1 << 20;
 
 /// Where a stream is stored, according to the members that responded.
 #[derive(Clone, Debug, Default)]
-pub struct OutputPlace {
+pub struct OutputLocation {
     /// The member with the best copy.
     pub node: Option<u64>,
     /// The range that this member has, without its bytes.
-    pub kept: Option<Piece>,
+    pub kept: Option<OutputChunk>,
     /// Members that did not respond and may have more.
     pub unasked: BTreeSet<u64>,
 }
@@ -42,19 +42,19 @@ impl ClusterOutputs {
     }
 
     /// The store of this node.
-    pub fn files(&self) -> &Arc<Outputs> {
+    pub fn local_store(&self) -> &Arc<OutputStore> {
         &self.0.options.outputs
     }
 
     /// Finds the member that has the most of a stream from offset `from`. If the length `total` is known, the search
     /// stops at the first member that has all remaining bytes.
-    pub async fn find(&self, run: Run, stream: Stream, from: u64, total: Option<u64>) -> OutputPlace {
+    pub async fn find(&self, run: AttemptId, stream: Stream, from: u64, total: Option<u64>) -> OutputLocation {
         self.0.find_output(run, stream, from, total).await
     }
 
     /// Reads a piece from member `node`. Returns `None` if that member has nothing or does not respond.
-    pub async fn read(&self, node: u64, run: Run, stream: Stream, from: u64, most: u32) -> Option<Piece> {
-        self.0.output_of(node, OutputQuestion { run, stream, from, most }, READ_TIMEOUT).await.ok()?
+    pub async fn read(&self, node: u64, run: AttemptId, stream: Stream, from: u64, most: u32) -> Option<OutputChunk> {
+        self.0.fetch_output(node, OutputRequest { run, stream, from, most }, READ_TIMEOUT).await.ok()?
     }
 
     /// The members that can store second copies.
@@ -64,14 +64,14 @@ impl ClusterOutputs {
 
     /// Verifies or creates the second copies of one batch of due runs. Returns whether more runs are due.
     pub async fn replicate(&self) -> bool {
-        let _replicating = self.files().replication_lock().lock().await;
+        let _replicating = self.local_store().replication_lock().lock().await;
         self.0.replicate_batch(None).await.has_more
     }
 }
 
-impl OutputPlace {
+impl OutputLocation {
     /// Keeps the better of the current copy and the one that member `id` reported.
-    fn consider(&mut self, id: u64, response: Result<Option<Piece>, NoResponse>, from: u64) {
+    fn consider(&mut self, id: u64, response: Result<Option<OutputChunk>, NoResponse>, from: u64) {
         match response {
             Ok(Some(piece)) if self.kept.as_ref().is_none_or(|kept| rank(&piece, from) > rank(kept, from)) => {
                 (self.node, self.kept) = (Some(id), Some(piece));
@@ -92,25 +92,29 @@ impl OutputPlace {
 }
 
 impl NodeCore {
-    pub(crate) async fn own_output(&self, question: OutputQuestion) -> Result<Option<Piece>, PeerRefusal> {
-        let OutputQuestion { run, stream, from, most } = question;
-        let most = (most as usize).min(PIECE_BYTES_MAX);
-        let reading = self.options.outputs.run_blocking(Lane::Read, move |store| store.read(run, stream, from, most));
-        reading.await.map_err(|error| PeerRefusal::Failed(error.to_string()))
+    pub(crate) async fn read_local_output(
+        &self,
+        question: OutputRequest,
+    ) -> Result<Option<OutputChunk>, PeerRejection> {
+        let OutputRequest { run, stream, from, most } = question;
+        let most = (most as usize).min(CHUNK_BYTES_MAX);
+        let reading =
+            self.options.outputs.run_blocking(IoClass::Read, move |store| store.read(run, stream, from, most));
+        reading.await.map_err(|error| PeerRejection::Failed(error.to_string()))
     }
 
-    async fn find_output(&self, run: Run, stream: Stream, from: u64, total: Option<u64>) -> OutputPlace {
-        let (outputs, question) = (&self.options.outputs, OutputQuestion { run, stream, from, most: 0 });
-        let mut place = OutputPlace::default();
-        let (own_id, own) = self.look_up(self.options.id, question).await;
+    async fn find_output(&self, run: AttemptId, stream: Stream, from: u64, total: Option<u64>) -> OutputLocation {
+        let (outputs, question) = (&self.options.outputs, OutputRequest { run, stream, from, most: 0 });
+        let mut place = OutputLocation::default();
+        let (own_id, own) = self.look_up_output(self.options.id, question).await;
         place.consider(own_id, own, from);
-        let is_upload_current = total.is_none() && place.kept.is_some() && outputs.was_just_compared(run);
+        let is_upload_current = total.is_none() && place.kept.is_some() && outputs.was_recently_compared(run);
         if place.is_sufficient(from, total) || outputs.is_local(run) || is_upload_current {
             return place;
         }
         let mut lookups = FuturesUnordered::new();
         for id in self.copy_targets(None) {
-            lookups.push(self.look_up(id, question));
+            lookups.push(self.look_up_output(id, question));
         }
         while let Some((id, response)) = lookups.next().await {
             place.consider(id, response, from);
@@ -125,7 +129,7 @@ impl NodeCore {
         if let Some(holder) = place.node
             && reaches_end
             && !place.unasked.is_empty()
-            && self.is_trimmed(holder, run, stream).await
+            && self.has_only_trim_gap(holder, run, stream).await
         {
             // The stream limit dropped the missing part, so the unreachable members do not have it either.
             place.unasked.clear();
@@ -135,31 +139,31 @@ impl NodeCore {
 
     /// Queries a member for its range, unless it is known to be unreachable. This node is treated as unreachable while
     /// its disk hangs.
-    async fn look_up(&self, id: u64, question: OutputQuestion) -> (u64, Result<Option<Piece>, NoResponse>) {
+    async fn look_up_output(&self, id: u64, question: OutputRequest) -> (u64, Result<Option<OutputChunk>, NoResponse>) {
         let normal = if id == self.options.id { READ_TIMEOUT } else { LOOKUP_TIMEOUT };
         match self.reachability.timeout(id, normal) {
-            Some(within) => (id, self.output_of(id, question, within).await),
+            Some(within) => (id, self.fetch_output(id, question, within).await),
             None => (id, Err(NoResponse)),
         }
     }
 
-    async fn output_of(
+    async fn fetch_output(
         &self,
         id: u64,
-        question: OutputQuestion,
+        question: OutputRequest,
         within: Duration,
-    ) -> Result<Option<Piece>, NoResponse> {
+    ) -> Result<Option<OutputChunk>, NoResponse> {
         let response = if id == self.options.id {
-            let Ok(response) = timeout(within, self.own_output(question)).await else {
-                self.reachability.timed_out(id);
+            let Ok(response) = timeout(within, self.read_local_output(question)).await else {
+                self.reachability.record_timeout(id);
                 return Err(NoResponse);
             };
-            self.reachability.responded(id);
+            self.reachability.record_response(id);
             response.map_err(|error| error.to_string())
         } else {
             let membership = self.membership();
             let member = membership.membership().get_node(&id).ok_or(NoResponse)?;
-            self.ask((id, member), Topic::Output, &question, within).await.map_err(|error| error.to_string())
+            self.call_member((id, member), RpcKind::Output, &question, within).await.map_err(|error| error.to_string())
         };
         response.map_err(|error| {
             tracing::debug!(member = id, %error, "cannot read output from a member");
@@ -168,20 +172,20 @@ impl NodeCore {
     }
 
     /// Whether the only gap in a member's copy is the middle that the stream limit dropped.
-    async fn is_trimmed(&self, id: u64, run: Run, stream: Stream) -> bool {
+    async fn has_only_trim_gap(&self, id: u64, run: AttemptId, stream: Stream) -> bool {
         let request = InventoryRequest { runs: vec![run] };
         let inventory: Option<Inventory> = if id == self.options.id {
-            timeout(LOOKUP_TIMEOUT, self.own_inventory(request.runs)).await.ok().and_then(Result::ok)
+            timeout(LOOKUP_TIMEOUT, self.local_inventory(request.runs)).await.ok().and_then(Result::ok)
         } else {
             let membership = self.membership();
             let Some(member) = membership.membership().get_node(&id) else { return false };
-            self.ask((id, member), Topic::OutputInventory, &request, LOOKUP_TIMEOUT).await.ok()
+            self.call_member((id, member), RpcKind::OutputInventory, &request, LOOKUP_TIMEOUT).await.ok()
         };
         inventory.is_some_and(|inventory| inventory.holdings.iter().any(|holding| holding.stream(stream).is_trimmed))
     }
 }
 
 /// The better copy has the earliest bytes at or after `from`. Among equals, the longer one is better.
-fn rank(piece: &Piece, from: u64) -> (Option<Reverse<u64>>, u64, u64) {
+fn rank(piece: &OutputChunk, from: u64) -> (Option<Reverse<u64>>, u64, u64) {
     ((piece.whole_to > from).then_some(Reverse(piece.begins)), piece.whole_to, piece.end)
 }

@@ -8,7 +8,8 @@ use std::{collections::BTreeSet, time::Duration};
 
 use futures::future::join_all;
 use raftq_common::output_store::{
-    Capacity, CorruptSegment, DueRun, Holding, Inventory, Lane, Origin, Parcel, Piece, Run, Stream, StreamHolding,
+    AttemptId, AttemptInventory, ChunkOrigin, CorruptSegment, DueAttempt, Inventory, IoClass, OutputChunk,
+    ReplicaCapacity, Stream, StreamInventory, UploadChunk,
 };
 use tokio::time::{Instant, sleep};
 
@@ -16,14 +17,15 @@ use crate::{
     node_core::NodeCore,
     rpc::{
         message::{
-            InventoryRequest, OutputDate, OutputQuestion, PeerRefusal, RoomRequest, StatusQuestion, StatusReply, Topic,
+            CopySpaceRequest, InventoryRequest, OutputRequest, OutputTimestamp, PeerRejection, RpcKind, StatusReply,
+            StatusRequest,
         },
         pool::CallError,
     },
     types::Member,
 };
 
-const BATCH_RUNS: usize = 512;
+const BATCH_ATTEMPTS_MAX: usize = 512;
 /// The time limit for a batch, because its inventories become stale and newer output may be waiting.
 const BATCH_TIME: Duration = Duration::from_secs(1);
 const STATUS_TIMEOUT: Duration = Duration::from_secs(1);
@@ -33,13 +35,13 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
 const FAILED_TARGET_TIMEOUT: Duration = Duration::from_secs(1);
 /// The pause after each MiB, which limits copying to 20 MiB per second.
 const PAUSE_PER_MIB: Duration = Duration::from_millis(50);
-const REPAIR_PIECE_BYTES: u64 = 1 << 18;
+const REPAIR_CHUNK_BYTES: u64 = 1 << 18;
 /// How long a copy on an unreachable member still counts. A quick restart then causes no copying.
 const DOWNTIME_MAX: Duration = Duration::from_secs(30);
 /// A member that rejects this many copies gets no more in the same batch.
 const REJECTIONS_MAX: u32 = 3;
 /// Older versions do not report their capacity.
-const UNKNOWN_CAPACITY: Capacity = Capacity { free_bytes: u64::MAX, oldest_ms: None, expired_ms: 0 };
+const UNKNOWN_CAPACITY: ReplicaCapacity = ReplicaCapacity { free_bytes: u64::MAX, oldest_ms: None, expired_ms: 0 };
 
 /// The result of one batch.
 #[derive(Clone, Copy, Debug, Default)]
@@ -50,7 +52,7 @@ pub(crate) struct BatchOutcome {
 }
 
 /// A member that responded with its inventory for the current batch.
-struct Target {
+struct CopyTarget {
     id: u64,
     member: Member,
     inventory: Inventory,
@@ -71,26 +73,27 @@ impl NodeCore {
     /// caller holds the replication lock.
     pub(crate) async fn replicate_batch(&self, leaving: Option<u64>) -> BatchOutcome {
         let (outputs, members) = (&self.options.outputs, self.copy_targets(leaving));
-        let batch = if members.is_empty() { Vec::new() } else { outputs.due_runs(BATCH_RUNS) };
+        let batch = if members.is_empty() { Vec::new() } else { outputs.due_attempts(BATCH_ATTEMPTS_MAX) };
         if batch.is_empty() {
             return BatchOutcome::default();
         }
-        let mut runs: Vec<Run> = batch.iter().map(|due| due.run).collect();
-        let Ok(own) = self.own_inventory(runs.clone()).await else {
+        let mut runs: Vec<AttemptId> = batch.iter().map(|due| due.run).collect();
+        let Ok(own) = self.local_inventory(runs.clone()).await else {
             return BatchOutcome { has_more: false, rejected_bytes: outputs.due_bytes() };
         };
         runs.truncate(own.holdings.len());
         let mut targets = self.query_targets(&members, &runs).await;
         let count = targets.iter().map(|target| target.inventory.holdings.len()).fold(runs.len(), usize::min);
 
-        let mut outcome = BatchOutcome { has_more: count < batch.len() || count == BATCH_RUNS, rejected_bytes: 0 };
+        let mut outcome =
+            BatchOutcome { has_more: count < batch.len() || count == BATCH_ATTEMPTS_MAX, rejected_bytes: 0 };
         let deadline = Instant::now() + BATCH_TIME;
         for (position, (due, own)) in batch.into_iter().zip(own.holdings).take(count).enumerate() {
             if Instant::now() > deadline {
                 outcome.has_more = true;
                 break;
             }
-            if own.has_corrupt_segments && self.repair(due.run, &targets).await {
+            if own.has_corrupt_segments && self.repair_output(due.run, &targets).await {
                 // The run stays due, and the next batch compares its repaired files.
                 outcome.has_more = true;
                 continue;
@@ -120,8 +123,8 @@ impl NodeCore {
     }
 
     /// Copies what exists so far of the open runs, without verifying the result.
-    pub(crate) async fn copy_open_runs(&self) {
-        let mut runs = self.options.outputs.runs();
+    pub(crate) async fn copy_open_attempts(&self) {
+        let mut runs = self.options.outputs.attempts();
         runs.retain(|(_, is_open)| *is_open);
         let Some(&(first, _)) = runs.first() else { return };
         let members = self.copy_targets(None);
@@ -135,34 +138,36 @@ impl NodeCore {
         }
     }
 
-    pub(crate) async fn own_inventory(&self, runs: Vec<Run>) -> Result<Inventory, PeerRefusal> {
+    pub(crate) async fn local_inventory(&self, runs: Vec<AttemptId>) -> Result<Inventory, PeerRejection> {
         let now_ms = self.options.clock.wall_ms();
         let listing =
-            self.options.outputs.run_blocking(Lane::Background, move |outputs| Ok(outputs.inventory(&runs, now_ms)));
-        listing.await.map_err(|error| PeerRefusal::Failed(error.to_string()))
+            self.options.outputs.run_blocking(IoClass::Background, move |outputs| Ok(outputs.inventory(&runs, now_ms)));
+        listing.await.map_err(|error| PeerRejection::Failed(error.to_string()))
     }
 
-    pub(crate) async fn has_room_for_copy(&self, request: RoomRequest) -> Result<bool, PeerRefusal> {
-        let (RoomRequest { run, usage }, now_ms) = (request, self.options.clock.wall_ms());
-        let checking =
-            self.options.outputs.run_blocking(Lane::Read, move |outputs| Ok(outputs.has_room_for(run, usage, now_ms)));
-        checking.await.map_err(|error| PeerRefusal::Failed(error.to_string()))
+    pub(crate) async fn has_space_for_copy(&self, request: CopySpaceRequest) -> Result<bool, PeerRejection> {
+        let (CopySpaceRequest { run, usage }, now_ms) = (request, self.options.clock.wall_ms());
+        let checking = self
+            .options
+            .outputs
+            .run_blocking(IoClass::Read, move |outputs| Ok(outputs.has_space_for(run, usage, now_ms)));
+        checking.await.map_err(|error| PeerRejection::Failed(error.to_string()))
     }
 
     /// Stores a piece of a second copy.
-    pub(crate) async fn keep_output(&self, parcel: Parcel) -> Result<u64, PeerRefusal> {
+    pub(crate) async fn store_output_chunk(&self, parcel: UploadChunk) -> Result<u64, PeerRejection> {
         self.options
             .outputs
-            .receive(parcel, Origin::Member)
+            .receive(parcel, ChunkOrigin::Member)
             .await
-            .map_err(|error| PeerRefusal::Failed(error.to_string()))
+            .map_err(|error| PeerRejection::Failed(error.to_string()))
     }
 
-    pub(crate) async fn date_output(&self, date: OutputDate) -> Result<(), PeerRefusal> {
-        let OutputDate { run, written_ms } = date;
+    pub(crate) async fn set_output_timestamp(&self, date: OutputTimestamp) -> Result<(), PeerRejection> {
+        let OutputTimestamp { run, written_ms } = date;
         let dating =
-            self.options.outputs.run_blocking(Lane::Write, move |outputs| outputs.was_written(run, written_ms));
-        dating.await.map_err(|error| PeerRefusal::Failed(error.to_string()))
+            self.options.outputs.run_blocking(IoClass::Write, move |outputs| outputs.set_written_time(run, written_ms));
+        dating.await.map_err(|error| PeerRejection::Failed(error.to_string()))
     }
 
     fn is_briefly_down(&self, id: u64) -> bool {
@@ -170,47 +175,62 @@ impl NodeCore {
     }
 
     /// Returns the members that respond. The order starts after this node's ID, which spreads copies over the cluster.
-    async fn query_targets(&self, members: &BTreeSet<u64>, runs: &[Run]) -> Vec<Target> {
+    async fn query_targets(&self, members: &BTreeSet<u64>, runs: &[AttemptId]) -> Vec<CopyTarget> {
         let mut queries = Vec::new();
         for &id in members {
             let is_avoided = members.len() > 1 && self.options.outputs.has_target_failed(id);
             let within = if is_avoided { FAILED_TARGET_TIMEOUT } else { REQUEST_TIMEOUT };
             queries.push(self.query_target(id, runs, within));
         }
-        let mut targets: Vec<Target> = join_all(queries).await.into_iter().flatten().collect();
+        let mut targets: Vec<CopyTarget> = join_all(queries).await.into_iter().flatten().collect();
         targets.sort_by_key(|target| (target.id < self.options.id, target.id));
         targets
     }
 
-    async fn query_target(&self, id: u64, runs: &[Run], within: Duration) -> Option<Target> {
+    async fn query_target(&self, id: u64, runs: &[AttemptId], within: Duration) -> Option<CopyTarget> {
         let member = self.membership().membership().get_node(&id)?.clone();
         // A status request detects a frozen member sooner than the inventory, which may take seconds.
         let status_timeout = self.reachability.timeout(id, STATUS_TIMEOUT)?;
-        self.ask::<_, StatusReply>((id, &member), Topic::Status, &StatusQuestion, status_timeout).await.ok()?;
-        let Ok(inventory) = self.inventory_of((id, &member), runs, within).await else {
+        self.call_member::<_, StatusReply>((id, &member), RpcKind::Status, &StatusRequest, status_timeout)
+            .await
+            .ok()?;
+        let Ok(inventory) = self.fetch_inventory((id, &member), runs, within).await else {
             self.options.outputs.record_failed_target(id);
             return None;
         };
-        (!inventory.holdings.is_empty()).then_some(Target { id, member, inventory, rejections: 0, has_evicted: false })
+        (!inventory.holdings.is_empty()).then_some(CopyTarget {
+            id,
+            member,
+            inventory,
+            rejections: 0,
+            has_evicted: false,
+        })
     }
 
-    async fn inventory_of(&self, peer: (u64, &Member), runs: &[Run], within: Duration) -> Result<Inventory, CallError> {
+    async fn fetch_inventory(
+        &self,
+        peer: (u64, &Member),
+        runs: &[AttemptId],
+        within: Duration,
+    ) -> Result<Inventory, CallError> {
         let request = InventoryRequest { runs: runs.to_vec() };
-        match self.ask::<_, Inventory>(peer, Topic::OutputInventory, &request, within).await {
+        match self.call_member::<_, Inventory>(peer, RpcKind::OutputInventory, &request, within).await {
             // An older version rejects the topic.
-            Err(CallError::Refused { refusal: PeerRefusal::Failed(_), .. }) => self.probe_inventory(peer, runs).await,
+            Err(CallError::Rejected { refusal: PeerRejection::Failed(_), .. }) => {
+                self.probe_inventory(peer, runs).await
+            }
             inventory => inventory,
         }
     }
 
     /// Builds an inventory from one lookup per range, which older versions support.
-    async fn probe_inventory(&self, peer: (u64, &Member), runs: &[Run]) -> Result<Inventory, CallError> {
+    async fn probe_inventory(&self, peer: (u64, &Member), runs: &[AttemptId]) -> Result<Inventory, CallError> {
         let deadline = Instant::now() + BATCH_TIME;
         let mut holdings = Vec::new();
         for &run in runs {
             let stdout = self.probe_stream(peer, run, Stream::Stdout).await?;
             let stderr = self.probe_stream(peer, run, Stream::Stderr).await?;
-            holdings.push(Holding { stdout, stderr, has_corrupt_segments: false });
+            holdings.push(AttemptInventory { stdout, stderr, has_corrupt_segments: false });
             if Instant::now() > deadline {
                 break;
             }
@@ -218,11 +238,17 @@ impl NodeCore {
         Ok(Inventory { holdings, capacity: UNKNOWN_CAPACITY })
     }
 
-    async fn probe_stream(&self, peer: (u64, &Member), run: Run, stream: Stream) -> Result<StreamHolding, CallError> {
-        let (mut holding, mut from) = (StreamHolding::default(), 0);
+    async fn probe_stream(
+        &self,
+        peer: (u64, &Member),
+        run: AttemptId,
+        stream: Stream,
+    ) -> Result<StreamInventory, CallError> {
+        let (mut holding, mut from) = (StreamInventory::default(), 0);
         loop {
-            let question = OutputQuestion { run, stream, from, most: 0 };
-            let piece: Option<Piece> = self.ask(peer, Topic::Output, &question, REQUEST_TIMEOUT).await?;
+            let question = OutputRequest { run, stream, from, most: 0 };
+            let piece: Option<OutputChunk> =
+                self.call_member(peer, RpcKind::Output, &question, REQUEST_TIMEOUT).await?;
             let Some(piece) = piece.filter(|piece| piece.whole_to > from) else { return Ok(holding) };
             holding.ranges.push((piece.begins, piece.whole_to));
             if piece.whole_to >= piece.end {
@@ -233,7 +259,13 @@ impl NodeCore {
     }
 
     /// Copies a run to the first target that accepts it, and returns that member. `position` is its index in the batch.
-    async fn place_copy(&self, due: &DueRun, own: &Holding, position: usize, targets: &mut [Target]) -> Option<u64> {
+    async fn place_copy(
+        &self,
+        due: &DueAttempt,
+        own: &AttemptInventory,
+        position: usize,
+        targets: &mut [CopyTarget],
+    ) -> Option<u64> {
         let outputs = &self.options.outputs;
         // A member that has failed is the last resort, because its disk may be hung. Otherwise, prefer a member with a
         // partial copy, which is cheaper to complete.
@@ -254,7 +286,7 @@ impl NodeCore {
                 Err(error) => {
                     tracing::debug!(member = target.id, job = due.run.job.0, %error, "cannot copy output");
                     outputs.record_failed_target(target.id);
-                    let is_rejection = matches!(error, CallError::Refused { .. });
+                    let is_rejection = matches!(error, CallError::Rejected { .. });
                     target.rejections = if is_rejection { target.rejections + 1 } else { REJECTIONS_MAX };
                 }
             }
@@ -262,32 +294,37 @@ impl NodeCore {
         None
     }
 
-    async fn copy_and_verify(&self, due: &DueRun, own: &Holding, target: &mut Target) -> Result<bool, CallError> {
+    async fn copy_and_verify(
+        &self,
+        due: &DueAttempt,
+        own: &AttemptInventory,
+        target: &mut CopyTarget,
+    ) -> Result<bool, CallError> {
         let (peer, capacity) = ((target.id, &target.member), target.inventory.capacity);
         if !capacity.fits(due.usage) {
-            let request = RoomRequest { run: due.run, usage: due.usage };
+            let request = CopySpaceRequest { run: due.run, usage: due.usage };
             let has_room = capacity.has_older_than(due.usage)
-                && self.ask::<_, bool>(peer, Topic::OutputRoom, &request, REQUEST_TIMEOUT).await?;
+                && self.call_member::<_, bool>(peer, RpcKind::OutputRoom, &request, REQUEST_TIMEOUT).await?;
             if !has_room {
                 return Ok(false);
             }
             target.has_evicted = true;
         }
         self.send_copy(due.run, peer).await?;
-        let date = OutputDate { run: due.run, written_ms: due.usage.written_ms };
-        if let Err(error) = self.ask::<_, ()>(peer, Topic::DateOutput, &date, REQUEST_TIMEOUT).await {
+        let date = OutputTimestamp { run: due.run, written_ms: due.usage.written_ms };
+        if let Err(error) = self.call_member::<_, ()>(peer, RpcKind::DateOutput, &date, REQUEST_TIMEOUT).await {
             tracing::debug!(member = peer.0, %error, "cannot set the age of an output copy");
         }
-        let inventory = self.inventory_of(peer, &[due.run], REQUEST_TIMEOUT).await?;
+        let inventory = self.fetch_inventory(peer, &[due.run], REQUEST_TIMEOUT).await?;
         target.inventory.capacity = inventory.capacity;
         Ok(inventory.holdings.first().is_some_and(|copy| copy.covers(own)))
     }
 
-    async fn send_copy(&self, run: Run, peer: (u64, &Member)) -> Result<(), CallError> {
+    async fn send_copy(&self, run: AttemptId, peer: (u64, &Member)) -> Result<(), CallError> {
         let mut next = [0; 2];
-        let send = |parcel: Parcel| async move {
-            let stored = self.ask::<_, u64>(peer, Topic::KeepOutput, &parcel, REQUEST_TIMEOUT).await;
-            sleep(pause_after(parcel.bytes.len())).await;
+        let send = |parcel: UploadChunk| async move {
+            let stored = self.call_member::<_, u64>(peer, RpcKind::KeepOutput, &parcel, REQUEST_TIMEOUT).await;
+            sleep(throttle_delay(parcel.bytes.len())).await;
             stored
         };
         while !self.options.outputs.send((run, false), &mut next, send).await? {}
@@ -295,8 +332,9 @@ impl NodeCore {
     }
 
     /// Repairs the corrupt segments of a run from other copies. Returns whether any segment was repaired.
-    async fn repair(&self, run: Run, targets: &[Target]) -> bool {
-        let listing = self.options.outputs.run_blocking(Lane::Background, move |outputs| outputs.corrupt_segments(run));
+    async fn repair_output(&self, run: AttemptId, targets: &[CopyTarget]) -> bool {
+        let listing =
+            self.options.outputs.run_blocking(IoClass::Background, move |outputs| outputs.corrupt_segments(run));
         let mut is_repaired = false;
         for corrupt in listing.await.unwrap_or_default() {
             for target in targets {
@@ -311,29 +349,31 @@ impl NodeCore {
     }
 
     /// Returns whether the segment is intact now, or `None` if its bytes could not be fetched or written.
-    async fn repair_segment(&self, run: Run, corrupt: &CorruptSegment, peer: (u64, &Member)) -> Option<bool> {
+    async fn repair_segment(&self, run: AttemptId, corrupt: &CorruptSegment, peer: (u64, &Member)) -> Option<bool> {
         let (outputs, range) = (&self.options.outputs, corrupt.range());
         let mut from = range.start;
         while from < range.end {
-            let most = REPAIR_PIECE_BYTES.min(range.end - from) as u32;
-            let question = OutputQuestion { run, stream: corrupt.stream(), from, most };
-            let piece: Option<Piece> = self.ask(peer, Topic::Output, &question, REQUEST_TIMEOUT).await.ok()?;
+            let most = REPAIR_CHUNK_BYTES.min(range.end - from) as u32;
+            let question = OutputRequest { run, stream: corrupt.stream(), from, most };
+            let piece: Option<OutputChunk> =
+                self.call_member(peer, RpcKind::Output, &question, REQUEST_TIMEOUT).await.ok()?;
             let piece = piece.filter(|piece| piece.begins == from && piece.whole_to >= range.end)?;
             let (segment, length) = (corrupt.clone(), piece.bytes.len());
             if length == 0 {
                 return None;
             }
-            let writing = outputs.run_blocking(Lane::Write, move |store| store.overwrite(&segment, from, &piece.bytes));
+            let writing =
+                outputs.run_blocking(IoClass::Write, move |store| store.overwrite(&segment, from, &piece.bytes));
             writing.await.ok()?;
-            sleep(pause_after(length)).await;
+            sleep(throttle_delay(length)).await;
             from += length as u64;
         }
         let segment = corrupt.clone();
-        outputs.run_blocking(Lane::Background, move |store| store.finish_repair(&segment)).await.ok()
+        outputs.run_blocking(IoClass::Background, move |store| store.finish_repair(&segment)).await.ok()
     }
 }
 
-fn pause_after(bytes: usize) -> Duration {
+fn throttle_delay(bytes: usize) -> Duration {
     PAUSE_PER_MIB * bytes as u32 / (1 << 20)
 }
 
@@ -343,7 +383,7 @@ mod tests {
 
     #[test]
     fn pause_for_many_small_copies_depends_on_their_size() {
-        let pause = |copies: u32, bytes| (0..copies).map(|_| pause_after(bytes)).sum::<Duration>();
+        let pause = |copies: u32, bytes| (0..copies).map(|_| throttle_delay(bytes)).sum::<Duration>();
         assert!(pause(1000, 2000) < Duration::from_millis(100));
         assert_eq!(pause(20, 1 << 20), Duration::from_secs(1));
         assert_eq!(pause(80, 1 << 18), Duration::from_secs(1));

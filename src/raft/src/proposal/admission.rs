@@ -17,7 +17,7 @@ const LOG_FILE_BYTES: u64 = 16 << 20;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum DiskState {
     #[default]
-    Plenty,
+    Sufficient,
     /// New jobs are rejected.
     Low,
     /// Only commands that free space, or hold back work, are accepted.
@@ -35,7 +35,7 @@ pub struct FreeSpace {
 }
 
 impl FreeSpace {
-    pub fn of(disk: DiskSpace, options: &RaftOptions) -> Self {
+    pub fn from_disk(disk: DiskSpace, options: &RaftOptions) -> Self {
         let share = |watermark: u64, files: u64| match disk.total {
             // The size is unknown.
             0 => 0,
@@ -44,11 +44,11 @@ impl FreeSpace {
         Self { free: disk.free, low: share(options.space_low_bytes, 3), full: share(options.space_full_bytes, 2) }
     }
 
-    pub fn space(self) -> DiskState {
+    pub fn state(self) -> DiskState {
         match self.free {
             free if free < self.full => DiskState::Full,
             free if free < self.low => DiskState::Low,
-            _ => DiskState::Plenty,
+            _ => DiskState::Sufficient,
         }
     }
 }
@@ -59,15 +59,15 @@ pub fn accepts(space: DiskState, command: &Command) -> bool {
         (_, Command::Chunk { command, .. } | Command::IfVersion { command, .. } | Command::As(_, command)) => {
             accepts(space, command)
         }
-        (DiskState::Plenty, _) => true,
-        (DiskState::Low, _) => !brings_jobs(command),
+        (DiskState::Sufficient, _) => true,
+        (DiskState::Low, _) => !adds_job_data(command),
         (DiskState::Full, _) => frees_space_or_holds_work(command),
     }
 }
 
 /// Whether a command creates jobs or makes jobs larger. A schedule whose command is rejected stays unchanged, and its
 /// runs are treated as missed.
-fn brings_jobs(command: &Command) -> bool {
+fn adds_job_data(command: &Command) -> bool {
     match command {
         Command::Submit { .. }
         | Command::SubmitOnce { .. }
@@ -105,18 +105,22 @@ mod tests {
     #[test]
     fn small_disk_has_smaller_watermarks() {
         for (total_mb, free_mb, space) in [
-            (100_000, 512, DiskState::Plenty),
+            (100_000, 512, DiskState::Sufficient),
             (100_000, 511, DiskState::Low),
             (100_000, 127, DiskState::Full),
-            (200, 150, DiskState::Plenty),
+            (200, 150, DiskState::Sufficient),
             (2048, 255, DiskState::Low),
             (2048, 63, DiskState::Full),
             (200, 47, DiskState::Low),
             (200, 31, DiskState::Full),
-            (0, 0, DiskState::Plenty),
+            (0, 0, DiskState::Sufficient),
         ] {
             let disk = DiskSpace { free: free_mb << 20, total: total_mb << 20, files_left: None };
-            assert_eq!(FreeSpace::of(disk, &RaftOptions::default()).space(), space, "{free_mb} of {total_mb} MB");
+            assert_eq!(
+                FreeSpace::from_disk(disk, &RaftOptions::default()).state(),
+                space,
+                "{free_mb} of {total_mb} MB"
+            );
         }
     }
 
@@ -137,7 +141,7 @@ mod tests {
             (pause(true), true, true),
             (pause(false), false, false),
         ] {
-            assert!(accepts(DiskState::Plenty, &command));
+            assert!(accepts(DiskState::Sufficient, &command));
             assert_eq!(
                 (accepts(DiskState::Low, &command), accepts(DiskState::Full, &command)),
                 (low, full),

@@ -8,7 +8,7 @@ use std::{
 
 use openraft::{errors::ClientWriteError, raft::ClientWriteResult};
 use raftq_types::{
-    command::{Clocks, Entry},
+    command::{EntryClocks, QueueEntry},
     ids::{ClusterMs, WallMs},
     job::LeaderTerm,
 };
@@ -18,24 +18,24 @@ use tokio::{
 };
 
 use crate::{
-    leadership::wall_clock::WallClock,
+    leadership::wall_clock::ClockConsensus,
     node_core::NodeCore,
     proposal::{
-        handle::{Committed, Proposal, ProposeError, Reply},
-        linger::Patience,
+        handle::{CommittedResponse, Proposal, ProposalResponder, ProposeError},
+        linger::LingerBackoff,
     },
-    status::Leader,
-    types::{Callback, LeaderId, Payload, TypeConfig},
+    status::KnownLeader,
+    types::{LeaderId, Payload, ProposalCallback, TypeConfig},
 };
 
 /// The maximum number of entries in flight. With a single entry, requests that arrive during its commit form the next
 /// entry, and larger entries cost less per request. A second entry would hide the round trip to the followers, but that
 /// is short on a local network. With two entries, throughput fell from 47,000 to 38,000 submissions per second with 64
 /// submissions in flight, and from 24,000 to 22,000 with 16. The maximum latency also rose.
-pub const IN_FLIGHT: usize = 1;
+pub const IN_FLIGHT_MAX: usize = 1;
 const REQUESTS_MAX: usize = 2048;
 /// How long the proposer lets other tasks poll the sockets before it closes an entry, while it waits for the previous
-/// entry's clients to return ([`Patience`]). Committing an entry takes about as long.
+/// entry's clients to return ([`LingerBackoff`]). Committing an entry takes about as long.
 const POLLING_MAX: Duration = Duration::from_millis(1);
 /// The maximum number of consecutive polls that yield no request. A poll is a nonblocking system call that takes about
 /// a microsecond. A client needs 50 to 100 microseconds to receive its response and send its next request.
@@ -46,14 +46,15 @@ const BYTES_MAX: usize = 1 << 20;
 /// heard from a majority, so the comparison normally completes quickly.
 const COMPARISON_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// The task that proposes entries. It exits when every [`Proposals`](crate::proposal::handle::Proposals) is dropped.
+/// The task that proposes entries. It exits when every [`ProposalSender`](crate::proposal::handle::ProposalSender) is
+/// dropped.
 pub struct Proposer {
     core: Arc<NodeCore>,
     waiting: mpsc::Receiver<Proposal>,
     gathered: VecDeque<Proposal>,
     /// The number of requests in the previous entry. All have received their responses before the next entry can start.
     answered: usize,
-    patience: Patience,
+    patience: LingerBackoff,
     term_clock: Option<TermClock>,
 }
 
@@ -70,32 +71,39 @@ struct TermClock {
 
 impl Proposer {
     pub fn new(core: Arc<NodeCore>, waiting: mpsc::Receiver<Proposal>) -> Self {
-        Self { core, waiting, gathered: VecDeque::new(), answered: 0, patience: Patience::default(), term_clock: None }
+        Self {
+            core,
+            waiting,
+            gathered: VecDeque::new(),
+            answered: 0,
+            patience: LingerBackoff::default(),
+            term_clock: None,
+        }
     }
 
-    /// Runs until every [`Proposals`](crate::proposal::handle::Proposals) is dropped.
+    /// Runs until every [`ProposalSender`](crate::proposal::handle::ProposalSender) is dropped.
     pub async fn run(mut self) {
-        while self.gather().await {
+        while self.collect_batch().await {
             // Requests that arrive while an entry is in flight come from clients that are not part of that entry.
             let is_busy = self.core.in_flight.available_permits() == 0;
             let Ok(permit) = Arc::clone(&self.core.in_flight).acquire_owned().await else { return };
-            self.gather_waiting();
+            self.collect_queued();
             let others = if is_busy { self.gathered.len() } else { 0 };
-            self.gather_returning(others + self.answered).await;
+            self.linger(others + self.answered).await;
             let Some(term_clock) = self.term_clock().await else {
-                self.refuse_all();
+                self.reject_all();
                 continue;
             };
-            let group = self.take_group();
+            let group = self.take_batch();
             self.answered = group.len();
             if !group.is_empty() {
-                let clocks = self.stamp(term_clock);
+                let clocks = self.next_clocks(term_clock);
                 self.propose(group, (term_clock.leader, clocks), permit).await;
             }
         }
     }
 
-    async fn gather(&mut self) -> bool {
+    async fn collect_batch(&mut self) -> bool {
         if !self.gathered.is_empty() {
             return true;
         }
@@ -105,17 +113,17 @@ impl Proposer {
     }
 
     /// Briefly waits for the previous entry's clients, until there is one request per client.
-    async fn gather_returning(&mut self, clients: usize) {
+    async fn linger(&mut self, clients: usize) {
         let clients = clients.min(REQUESTS_MAX);
         let missing = clients.saturating_sub(self.gathered.len());
-        if missing == 0 || !self.patience.waits() {
+        if missing == 0 || !self.patience.should_linger() {
             return;
         }
         let (began, mut empty_polls) = (Instant::now(), 0);
         while self.gathered.len() < clients && empty_polls < EMPTY_POLLS_MAX && began.elapsed() < POLLING_MAX {
             let before = self.gathered.len();
             tokio::task::yield_now().await;
-            self.gather_waiting();
+            self.collect_queued();
             if self.gathered.len() > before {
                 // Clients on separate connections return one at a time.
                 empty_polls = 0;
@@ -126,10 +134,10 @@ impl Proposer {
                 std::thread::yield_now();
             }
         }
-        self.patience.note(missing, missing - clients.saturating_sub(self.gathered.len()));
+        self.patience.record_outcome(missing, missing - clients.saturating_sub(self.gathered.len()));
     }
 
-    fn gather_waiting(&mut self) {
+    fn collect_queued(&mut self) {
         while self.gathered.len() < REQUESTS_MAX
             && let Ok(proposal) = self.waiting.try_recv()
         {
@@ -137,7 +145,7 @@ impl Proposer {
         }
     }
 
-    fn refuse_all(&mut self) {
+    fn reject_all(&mut self) {
         self.answered = 0;
         let leader = self.core.leader().filter(|leader| leader.id != self.core.options.id);
         for proposal in self.gathered.drain(..) {
@@ -147,12 +155,12 @@ impl Proposer {
     }
 
     /// Takes the requests for the next entry. Abandoned requests are dropped, and no request is taken twice.
-    fn take_group(&mut self) -> Vec<Proposal> {
+    fn take_batch(&mut self) -> Vec<Proposal> {
         let (mut group, mut bytes) = (Vec::new(), 0);
         while bytes < BYTES_MAX
             && let Some(proposal) = self.gathered.pop_front()
         {
-            if proposal.reply.is_closed() || !proposal.claim() {
+            if proposal.reply.is_closed() || !proposal.try_mark_proposed() {
                 continue;
             }
             bytes += proposal.encoded.len();
@@ -161,7 +169,12 @@ impl Proposer {
         group
     }
 
-    async fn propose(&self, group: Vec<Proposal>, (leader, clocks): (LeaderId, Clocks), permit: OwnedSemaphorePermit) {
+    async fn propose(
+        &self,
+        group: Vec<Proposal>,
+        (leader, clocks): (LeaderId, EntryClocks),
+        permit: OwnedSemaphorePermit,
+    ) {
         self.core.proposed.entries.fetch_add(1, Ordering::Relaxed);
         self.core.proposed.requests.fetch_add(group.len() as u64, Ordering::Relaxed);
         let (mut requests, mut encoded, mut replies) = (Vec::new(), Vec::new(), Vec::new());
@@ -170,11 +183,11 @@ impl Proposer {
             encoded.push(proposal.encoded);
             replies.push(proposal.reply);
         }
-        let entry = Entry { clocks, leader_term: self.leader_term(leader), requests };
-        let payload = Payload::of_requests(entry, &encoded);
+        let entry = QueueEntry { clocks, leader_term: self.leader_term(leader), requests };
+        let payload = Payload::from_requests(entry, &encoded);
         let core = Arc::clone(&self.core);
-        let callback = Callback::new(move |result| {
-            answer(replies, result, &core);
+        let callback = ProposalCallback::new(move |result| {
+            send_responses(replies, result, &core);
             drop(permit);
         });
         if let Err(error) = self.core.raft.write(payload).responder(callback).with_leader(leader).await {
@@ -184,19 +197,19 @@ impl Proposer {
     }
 
     /// The clocks of the next entry.
-    fn stamp(&mut self, term_clock: TermClock) -> Clocks {
+    fn next_clocks(&mut self, term_clock: TermClock) -> EntryClocks {
         let TermClock { cluster_ms, monotonic_ms, wall_ms, wall_at_ms, .. } = term_clock;
         let clock = &self.core.options.clock;
         let (now_ms, since) = (clock.monotonic_ms(), |at_ms: u64| clock.monotonic_ms().saturating_sub(at_ms));
         let (last, uptime) = ((wall_ms, since(wall_at_ms)), self.core.opened.elapsed());
-        let wall_ms = self.core.wall_clock.borrow().next_stamp(clock.wall_ms(), last, uptime);
+        let wall_ms = self.core.wall_clock.borrow().next_timestamp(clock.wall_ms(), last, uptime);
         #[cfg(test)]
-        let wall_ms = match crate::reverted_fixes::Repair::StampsOfWrongClocks.is_undone() {
-            true => clock.own_wall_ms(),
+        let wall_ms = match crate::reverted_fixes::BugFix::StampsOfWrongClocks.is_disabled() {
+            true => clock.local_wall_ms(),
             false => wall_ms,
         };
         self.term_clock = Some(TermClock { wall_ms, wall_at_ms: now_ms, ..term_clock });
-        Clocks { cluster: ClusterMs(cluster_ms + since(monotonic_ms)), wall: WallMs(wall_ms) }
+        EntryClocks { cluster: ClusterMs(cluster_ms + since(monotonic_ms)), wall: WallMs(wall_ms) }
     }
 
     fn leader_term(&self, leader: LeaderId) -> LeaderTerm {
@@ -205,14 +218,14 @@ impl Proposer {
 
     /// Returns the clock for this node's leader term, after applying the last clock reading in the inherited log.
     async fn term_clock(&mut self) -> Option<TermClock> {
-        let leader = self.core.leading()?;
+        let leader = self.core.own_leadership()?;
         if let Some(term_clock) = self.term_clock.filter(|term_clock| term_clock.leader == leader) {
             return Some(term_clock);
         }
         let monotonic_ms = self.core.options.clock.monotonic_ms();
-        let Clocks { cluster, wall } = self.last_stamp(leader).await?;
+        let EntryClocks { cluster, wall } = self.last_logged_clocks(leader).await?;
         self.core.choose_initial_level(leader).await?;
-        self.know_the_time().await;
+        self.wait_for_clock_comparison().await;
         let (cluster_ms, wall_ms) = (cluster.0, wall.0);
         self.term_clock = Some(TermClock { leader, cluster_ms, monotonic_ms, wall_ms, wall_at_ms: monotonic_ms });
         self.term_clock
@@ -220,22 +233,22 @@ impl Proposer {
 
     /// Waits until this node has compared its clock with the members' clocks. Only a node that just started has to
     /// wait.
-    async fn know_the_time(&self) {
+    async fn wait_for_clock_comparison(&self) {
         let mut wall_clock = self.core.wall_clock.subscribe();
-        drop(timeout(COMPARISON_TIMEOUT, wall_clock.wait_for(WallClock::is_known)).await);
+        drop(timeout(COMPARISON_TIMEOUT, wall_clock.wait_for(ClockConsensus::is_known)).await);
     }
 
     /// Waits for the last clock reading in the log. A new leader starts with an empty entry. Once that entry is
     /// applied, all earlier entries have been applied too.
-    async fn last_stamp(&self, leader: LeaderId) -> Option<Clocks> {
-        let mut index = self.core.replica.index();
+    async fn last_logged_clocks(&self, leader: LeaderId) -> Option<EntryClocks> {
+        let mut index = self.core.replica.watch_index();
         let mut metrics = self.core.raft.server_metrics();
         loop {
             let applied = self.core.replica.summary();
             if applied.log_id.is_some_and(|id| id.leader_id >= leader) {
                 return Some(applied.clocks);
             }
-            if self.core.leading() != Some(leader) {
+            if self.core.own_leadership() != Some(leader) {
                 return None;
             }
             tokio::select! {
@@ -246,16 +259,16 @@ impl Proposer {
     }
 }
 
-fn answer(replies: Vec<Reply>, result: ClientWriteResult<TypeConfig>, core: &NodeCore) {
+fn send_responses(replies: Vec<ProposalResponder>, result: ClientWriteResult<TypeConfig>, core: &NodeCore) {
     match result {
         Ok(response) => {
             let index = response.log_id.index;
             for (reply, answer) in replies.into_iter().zip(response.data.0) {
-                drop(reply.send(Ok(Committed { index, answer })));
+                drop(reply.send(Ok(CommittedResponse { index, answer })));
             }
         }
         Err(ClientWriteError::ForwardToLeader(forward)) => {
-            let leader = forward.leader_id.zip(forward.leader_node).map(|(id, member)| Leader { id, member });
+            let leader = forward.leader_id.zip(forward.leader_node).map(|(id, member)| KnownLeader { id, member });
             let leader = leader.filter(|leader| leader.id != core.options.id);
             for reply in replies {
                 drop(reply.send(Err(ProposeError::NotLeader { leader: leader.clone() })));
@@ -264,7 +277,7 @@ fn answer(replies: Vec<Reply>, result: ClientWriteResult<TypeConfig>, core: &Nod
         Err(error) => {
             tracing::info!(%error, requests = replies.len(), "fate of proposals unknown");
             for reply in replies {
-                drop(reply.send(Err(ProposeError::Unknown)));
+                drop(reply.send(Err(ProposeError::OutcomeUnknown)));
             }
         }
     }

@@ -21,14 +21,14 @@ use futures::{
     FutureExt,
     future::{Either, ready},
 };
-use raftq_types::{applied::Answer, codec, command::Request};
+use raftq_types::{applied::CommandResponse, codec, command::CommandRequest};
 use serde::{Deserialize, Serialize};
 use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore, mpsc, oneshot},
     time::{Instant, timeout_at},
 };
 
-use crate::status::Leader;
+use crate::status::KnownLeader;
 
 /// Limits on the number and memory of waiting requests. Further requests are rejected as busy.
 const WAITING_MAX: usize = 16_384;
@@ -37,13 +37,13 @@ const WAITING_KIB_MAX: usize = 256 << 10;
 /// jobs. Every member has to read the entry, and released versions reject entries larger than 64 MiB.
 pub const REQUEST_BYTES_MAX: usize = 48 << 20;
 /// A larger request is encoded on a blocking thread, so that other requests don't wait for it.
-const ENCODED_AT_ONCE_BYTES_MAX: usize = 1 << 20;
+const INLINE_ENCODE_BYTES_MAX: usize = 1 << 20;
 
 /// The response to a request that has been committed and applied.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Committed {
+pub struct CommittedResponse {
     pub index: u64,
-    pub answer: Answer,
+    pub answer: CommandResponse,
 }
 
 /// The reason why a request did not produce a response.
@@ -51,7 +51,7 @@ pub struct Committed {
 pub enum ProposeError {
     /// The request was never proposed. `leader` is the node to retry on, if known.
     #[error("this node does not lead")]
-    NotLeader { leader: Option<Leader> },
+    NotLeader { leader: Option<KnownLeader> },
     /// The request was never proposed: its deadline passed while it waited.
     #[error("the request was not proposed before its deadline")]
     Deadline,
@@ -67,12 +67,12 @@ pub enum ProposeError {
     /// The request may have been committed, or may be committed later. The caller learns the outcome by retrying with
     /// the same idempotency key.
     #[error("the outcome is unknown; repeat the request under the same idempotency key")]
-    Unknown,
+    OutcomeUnknown,
 }
 
 /// Counts this node's proposals since startup. The ratio of requests to entries shows how effective batching is.
 #[derive(Debug, Default)]
-pub struct Proposed {
+pub struct ProposalStats {
     pub entries: AtomicU64,
     pub requests: AtomicU64,
 }
@@ -82,18 +82,18 @@ const PROPOSED: u8 = 1;
 const ABANDONED: u8 = 2;
 
 pub struct Proposal {
-    pub request: Request,
+    pub request: CommandRequest,
     /// The encoded request. The caller encodes it, because there are many callers but only one proposer.
     pub encoded: Vec<u8>,
     fate: Arc<AtomicU8>,
-    pub reply: Reply,
+    pub reply: ProposalResponder,
 }
 
-pub type Reply = oneshot::Sender<Result<Committed, ProposeError>>;
+pub type ProposalResponder = oneshot::Sender<Result<CommittedResponse, ProposeError>>;
 
 /// The caller's handle to a pending request.
-pub struct Asked {
-    answer: oneshot::Receiver<Result<Committed, ProposeError>>,
+pub struct PendingProposal {
+    answer: oneshot::Receiver<Result<CommittedResponse, ProposeError>>,
     fate: Arc<AtomicU8>,
     /// Held until the outcome is known, so that requests in flight count towards the limit as well.
     memory: OwnedSemaphorePermit,
@@ -101,41 +101,45 @@ pub struct Asked {
 
 /// The callers' handle on the queue of requests.
 #[derive(Clone)]
-pub struct Proposals {
+pub struct ProposalSender {
     waiting: mpsc::Sender<Proposal>,
     memory: Arc<Semaphore>,
 }
 
 /// Creates the callers' handle and the proposer's receiver.
-pub fn channel() -> (Proposals, mpsc::Receiver<Proposal>) {
+pub fn channel() -> (ProposalSender, mpsc::Receiver<Proposal>) {
     let (sender, waiting) = mpsc::channel(WAITING_MAX);
-    (Proposals { waiting: sender, memory: Arc::new(Semaphore::new(WAITING_KIB_MAX)) }, waiting)
+    (ProposalSender { waiting: sender, memory: Arc::new(Semaphore::new(WAITING_KIB_MAX)) }, waiting)
 }
 
-impl Proposals {
+impl ProposalSender {
     /// Queues a request, and waits until it is applied or until `deadline`. A request that is not large is queued
     /// before this returns. The returned future is small, however large the request was.
     pub fn propose(
         &self,
-        request: Request,
+        request: CommandRequest,
         deadline: Instant,
-    ) -> impl Future<Output = Result<Committed, ProposeError>> + use<> {
-        let asked = match codec::encode_part_within(&request, ENCODED_AT_ONCE_BYTES_MAX) {
-            Some(encoded) => self.ask(request, encoded),
+    ) -> impl Future<Output = Result<CommittedResponse, ProposeError>> + use<> {
+        let asked = match codec::encode_part_within(&request, INLINE_ENCODE_BYTES_MAX) {
+            Some(encoded) => self.enqueue(request, encoded),
             None => return Either::Right(self.clone().propose_large(request, deadline).boxed()),
         };
         Either::Left(match asked {
-            Ok(asked) => Either::Left(asked.answered_by(deadline)),
+            Ok(asked) => Either::Left(asked.wait_until(deadline)),
             Err(error) => Either::Right(ready(Err(error))),
         })
     }
 
-    async fn propose_large(self, request: Request, deadline: Instant) -> Result<Committed, ProposeError> {
+    async fn propose_large(
+        self,
+        request: CommandRequest,
+        deadline: Instant,
+    ) -> Result<CommittedResponse, ProposeError> {
         let (request, encoded) = encode(request).await?;
-        self.ask(request, encoded)?.answered_by(deadline).await
+        self.enqueue(request, encoded)?.wait_until(deadline).await
     }
 
-    fn ask(&self, request: Request, encoded: Vec<u8>) -> Result<Asked, ProposeError> {
+    fn enqueue(&self, request: CommandRequest, encoded: Vec<u8>) -> Result<PendingProposal, ProposeError> {
         let kib = u32::try_from(encoded.len() / 1024).unwrap_or(u32::MAX) + 1;
         let memory = Arc::clone(&self.memory).try_acquire_many_owned(kib).map_err(|_| ProposeError::Busy)?;
         let fate = Arc::new(AtomicU8::new(WAITING));
@@ -145,7 +149,7 @@ impl Proposals {
             mpsc::error::TrySendError::Full(_) => ProposeError::Busy,
             mpsc::error::TrySendError::Closed(_) => ProposeError::NotLeader { leader: None },
         })?;
-        Ok(Asked { answer, fate, memory })
+        Ok(PendingProposal { answer, fate, memory })
     }
 }
 
@@ -153,10 +157,10 @@ impl Proposals {
 ///
 /// # Errors
 /// [`ProposeError::TooLarge`]
-pub async fn encode(request: Request) -> Result<(Request, Vec<u8>), ProposeError> {
+pub async fn encode(request: CommandRequest) -> Result<(CommandRequest, Vec<u8>), ProposeError> {
     let most = REQUEST_BYTES_MAX;
     #[cfg(test)]
-    let most = if crate::reverted_fixes::Repair::LimitOfRequests.is_undone() { usize::MAX } else { most };
+    let most = if crate::reverted_fixes::BugFix::LimitOfRequests.is_disabled() { usize::MAX } else { most };
     let encoding = tokio::task::spawn_blocking(move || {
         let encoded = codec::encode_part_within(&request, most);
         encoded.map(|encoded| (request, encoded)).ok_or(ProposeError::TooLarge)
@@ -165,29 +169,29 @@ pub async fn encode(request: Request) -> Result<(Request, Vec<u8>), ProposeError
     encoding.await.unwrap_or(Err(ProposeError::NotLeader { leader: None }))
 }
 
-impl Asked {
+impl PendingProposal {
     /// Waits until the request is applied, or until `deadline`.
-    pub fn answered_by(self, deadline: Instant) -> impl Future<Output = Result<Committed, ProposeError>> {
+    pub fn wait_until(self, deadline: Instant) -> impl Future<Output = Result<CommittedResponse, ProposeError>> {
         let Self { answer, fate, memory } = self;
         timeout_at(deadline, answer).map(move |answered| {
             drop(memory);
-            answered.ok().and_then(Result::ok).unwrap_or_else(|| Err(fate_of(&fate)))
+            answered.ok().and_then(Result::ok).unwrap_or_else(|| Err(missing_response_error(&fate)))
         })
     }
 }
 
 /// Returns the error for a request without a response. A request that has not been proposed yet is abandoned, so it
 /// never will be.
-fn fate_of(fate: &AtomicU8) -> ProposeError {
+fn missing_response_error(fate: &AtomicU8) -> ProposeError {
     match fate.compare_exchange(WAITING, ABANDONED, Ordering::AcqRel, Ordering::Acquire) {
         Ok(_) | Err(ABANDONED) => ProposeError::Deadline,
-        Err(_) => ProposeError::Unknown,
+        Err(_) => ProposeError::OutcomeUnknown,
     }
 }
 
 impl Proposal {
     /// Marks the request as proposed. Returns false if the caller's deadline has already passed.
-    pub fn claim(&self) -> bool {
+    pub fn try_mark_proposed(&self) -> bool {
         self.fate.compare_exchange(WAITING, PROPOSED, Ordering::AcqRel, Ordering::Acquire).is_ok()
     }
 }

@@ -6,28 +6,28 @@
 //! that do other work first do not return in time, so the proposer backs off after unsuccessful waits.
 
 /// The maximum number of entries between an unsuccessful wait and the next attempt.
-const PAUSE_MAX: u32 = 63;
+const BACKOFF_ENTRIES_MAX: u32 = 63;
 
 #[derive(Debug, Default)]
-pub struct Patience {
+pub struct LingerBackoff {
     /// The number of entries until the next attempt.
     left: u32,
     /// The value of `left` immediately after the last wait.
     pause: u32,
 }
 
-impl Patience {
+impl LingerBackoff {
     /// Whether to wait before the next entry.
-    pub fn waits(&mut self) -> bool {
+    pub fn should_linger(&mut self) -> bool {
         let waits = self.left == 0;
         self.left = self.left.saturating_sub(1);
         waits
     }
 
     /// Records how many of the missing clients returned in time.
-    pub fn note(&mut self, missing: usize, came: usize) {
+    pub fn record_outcome(&mut self, missing: usize, came: usize) {
         let was_in_vain = came * 2 < missing;
-        self.pause = if was_in_vain { (self.pause * 2 + 1).min(PAUSE_MAX) } else { 0 };
+        self.pause = if was_in_vain { (self.pause * 2 + 1).min(BACKOFF_ENTRIES_MAX) } else { 0 };
         self.left = self.pause;
     }
 }
@@ -38,11 +38,11 @@ mod tests {
 
     /// Returns whether the proposer waits before each of `entries` entries, if `came` of ten clients return each time.
     fn waits(entries: usize, came: usize) -> Vec<bool> {
-        let mut patience = Patience::default();
+        let mut patience = LingerBackoff::default();
         let mut wait = || {
-            let waits = patience.waits();
+            let waits = patience.should_linger();
             if waits {
-                patience.note(10, came);
+                patience.record_outcome(10, came);
             }
             waits
         };

@@ -15,31 +15,33 @@ use nix::sys::socket::{
     setsockopt,
     sockopt::{KeepAlive, TcpKeepCount, TcpKeepIdle, TcpKeepInterval, TcpUserTimeout},
 };
-use raftq_common::tls::{PeerFacts, PeerStream, Stream};
+use raftq_common::tls::{MaybeTlsStream, PeerIdentity, PeerStream};
 use tokio::{io::AsyncWriteExt, time::timeout};
 use tokio_util::codec::{Framed, LengthDelimitedCodec};
 
 /// The maximum frame size. A longer body is split into several frames (see [`frames`]).
 const FRAME_BYTES_MAX: usize = 64 << 20;
 /// The maximum size of a request head. A node reads at most this much before it has checked that it is the receiver.
-const HEAD_BYTES_MAX: usize = 4 << 10;
+const HEADER_BYTES_MAX: usize = 4 << 10;
 /// The number of bytes to buffer before writing. Most messages are sent with a single system call.
-const GATHER_BYTES: usize = 1 << 20;
+const WRITE_BUFFER_BYTES: usize = 1 << 20;
 /// Larger buffers are released after each request, because a connection is idle most of the time.
-const BUFFER_BYTES_KEPT: usize = 1 << 20;
-/// TCP keepalive. After this many idle seconds, the kernel probes the peer [`ASKED_TIMES`] times, every
-/// [`ASKED_EVERY_S`] seconds. This limits how long a vanished machine can block a snapshot or occupy a connection.
-const SILENCE_S: u32 = 5;
-const ASKED_EVERY_S: u32 = 2;
-const ASKED_TIMES: u32 = 3;
+const IDLE_BUFFER_BYTES_MAX: usize = 1 << 20;
+/// TCP keepalive. After this many idle seconds, the kernel probes the peer [`KEEPALIVE_PROBES`] times, every
+/// [`KEEPALIVE_INTERVAL_S`] seconds. This limits how long a vanished machine can block a snapshot or occupy a
+/// connection.
+const KEEPALIVE_IDLE_S: u32 = 5;
+const KEEPALIVE_INTERVAL_S: u32 = 2;
+const KEEPALIVE_PROBES: u32 = 3;
 /// How long sent bytes can stay unacknowledged. When this option is set, the kernel also applies it to keepalive
-/// probes, in place of [`ASKED_TIMES`].
-const UNHEARD: Duration = Duration::from_secs((SILENCE_S + ASKED_EVERY_S * ASKED_TIMES) as u64);
+/// probes, in place of [`KEEPALIVE_PROBES`].
+const UNACKED_TIMEOUT: Duration =
+    Duration::from_secs((KEEPALIVE_IDLE_S + KEEPALIVE_INTERVAL_S * KEEPALIVE_PROBES) as u64);
 /// The receiver of a snapshot stops reading while its disk is busy. With the shorter timeout, the transfer would fail
 /// and restart.
-const UNHEARD_IN_SNAPSHOT: Duration = Duration::from_secs(60);
+const SNAPSHOT_UNACKED_TIMEOUT: Duration = Duration::from_secs(60);
 /// The response to an HTTP client. Interpreted as a length, the first bytes of an HTTP request exceed the frame limit.
-const NOT_HTTP: &[u8] = b"HTTP/1.1 400 Bad Request\r\nconnection: close\r\ncontent-type: text/plain\r\n\r\n\
+const HTTP_REJECTION: &[u8] = b"HTTP/1.1 400 Bad Request\r\nconnection: close\r\ncontent-type: text/plain\r\n\r\n\
     this is the door for raftq nodes; clients use the api address\n";
 
 /// Splits a request body into frames that a peer accepts.
@@ -49,46 +51,46 @@ pub fn frames(mut body: Bytes) -> impl Iterator<Item = Bytes> {
 
 /// A peer connection. A canceled call can leave a message partially sent or read, so the connection must then be
 /// dropped.
-pub struct Wire {
-    frames: Framed<Stream, LengthDelimitedCodec>,
+pub struct FramedConnection {
+    frames: Framed<MaybeTlsStream, LengthDelimitedCodec>,
     /// The identity of the remote side.
-    pub peer: PeerFacts,
+    pub peer: PeerIdentity,
     /// The largest frame since the buffers were last released.
     largest: usize,
 }
 
-impl Wire {
+impl FramedConnection {
     /// # Errors
     /// Fails if the socket options cannot be set because the socket is already closed.
     pub fn new(stream: impl Into<PeerStream>) -> io::Result<Self> {
-        Self::within(stream.into(), UNHEARD)
+        Self::with_unacked_timeout(stream.into(), UNACKED_TIMEOUT)
     }
 
     /// Creates a connection with the longer timeout for snapshots.
-    pub fn patient(stream: impl Into<PeerStream>) -> io::Result<Self> {
-        Self::within(stream.into(), UNHEARD_IN_SNAPSHOT)
+    pub fn for_snapshots(stream: impl Into<PeerStream>) -> io::Result<Self> {
+        Self::with_unacked_timeout(stream.into(), SNAPSHOT_UNACKED_TIMEOUT)
     }
 
-    fn within(PeerStream { stream, facts, .. }: PeerStream, unheard: Duration) -> io::Result<Self> {
+    fn with_unacked_timeout(PeerStream { stream, facts, .. }: PeerStream, unheard: Duration) -> io::Result<Self> {
         let socket = stream.socket();
         socket.set_nodelay(true)?;
         setsockopt(socket, KeepAlive, &true)?;
-        setsockopt(socket, TcpKeepIdle, &SILENCE_S)?;
-        setsockopt(socket, TcpKeepInterval, &ASKED_EVERY_S)?;
-        setsockopt(socket, TcpKeepCount, &ASKED_TIMES)?;
+        setsockopt(socket, TcpKeepIdle, &KEEPALIVE_IDLE_S)?;
+        setsockopt(socket, TcpKeepInterval, &KEEPALIVE_INTERVAL_S)?;
+        setsockopt(socket, TcpKeepCount, &KEEPALIVE_PROBES)?;
         setsockopt(socket, TcpUserTimeout, &u32::try_from(unheard.as_millis()).expect("a limit of seconds fits"))?;
         let codec = LengthDelimitedCodec::builder().max_frame_length(FRAME_BYTES_MAX).new_codec();
         let mut frames = Framed::new(stream, codec);
-        frames.set_backpressure_boundary(GATHER_BYTES);
+        frames.set_backpressure_boundary(WRITE_BUFFER_BYTES);
         Ok(Self { frames, peer: facts, largest: 0 })
     }
 
-    /// Queues a frame, which [`Self::end`] flushes at the latest. The frame must not be empty, because an empty frame
-    /// terminates the request.
+    /// Queues a frame, which [`Self::finish_request`] flushes at the latest. The frame must not be empty, because an
+    /// empty frame terminates the request.
     pub async fn feed(&mut self, frame: Bytes) -> io::Result<()> {
         debug_assert!(!frame.is_empty(), "an empty frame means the end");
         self.largest = self.largest.max(frame.len());
-        if (GATHER_BYTES + 1..=FRAME_BYTES_MAX).contains(&frame.len()) {
+        if (WRITE_BUFFER_BYTES + 1..=FRAME_BYTES_MAX).contains(&frame.len()) {
             // Write directly, because buffering would keep a second copy of the frame in memory.
             SinkExt::<Bytes>::flush(&mut self.frames).await?;
             let length = u32::try_from(frame.len()).expect("a frame is far below 4 GiB").to_be_bytes();
@@ -98,12 +100,12 @@ impl Wire {
     }
 
     /// Terminates and flushes a request.
-    pub async fn end(&mut self) -> io::Result<()> {
+    pub async fn finish_request(&mut self) -> io::Result<()> {
         self.frames.send(Bytes::new()).await
     }
 
     /// Sends the response to a request.
-    pub async fn answer(&mut self, frame: Bytes) -> io::Result<()> {
+    pub async fn send_response(&mut self, frame: Bytes) -> io::Result<()> {
         self.largest = self.largest.max(frame.len());
         self.frames.send(frame).await
     }
@@ -112,10 +114,10 @@ impl Wire {
     ///
     /// # Errors
     /// Returns [`io::ErrorKind::InvalidData`] if the other side uses another protocol.
-    pub async fn head(&mut self) -> io::Result<Option<Bytes>> {
-        self.give_back();
-        self.frames.codec_mut().set_max_frame_length(HEAD_BYTES_MAX);
-        let head = self.next().await;
+    pub async fn read_header(&mut self) -> io::Result<Option<Bytes>> {
+        self.shrink_buffers();
+        self.frames.codec_mut().set_max_frame_length(HEADER_BYTES_MAX);
+        let head = self.next_frame().await;
         self.frames.codec_mut().set_max_frame_length(FRAME_BYTES_MAX);
         head
     }
@@ -124,7 +126,7 @@ impl Wire {
     ///
     /// # Errors
     /// Returns [`io::ErrorKind::InvalidData`] if the other side uses another protocol.
-    pub async fn next(&mut self) -> io::Result<Option<Bytes>> {
+    pub async fn next_frame(&mut self) -> io::Result<Option<Bytes>> {
         let frame = self.frames.next().await.transpose()?;
         self.largest = self.largest.max(frame.as_ref().map_or(0, BytesMut::len));
         Ok(frame.map(Into::into))
@@ -135,10 +137,10 @@ impl Wire {
     ///
     /// # Errors
     /// Returns the errors of [`Self::next`], or [`io::ErrorKind::TimedOut`].
-    pub async fn next_while_moving(&mut self, time_limit: Duration) -> io::Result<Option<Bytes>> {
+    pub async fn next_frame_with_idle_timeout(&mut self, time_limit: Duration) -> io::Result<Option<Bytes>> {
         loop {
             let arrived = self.frames.read_buffer().len();
-            match timeout(time_limit, self.next()).await {
+            match timeout(time_limit, self.next_frame()).await {
                 Ok(frame) => return frame,
                 Err(_) if self.frames.read_buffer().len() > arrived => {}
                 Err(elapsed) => return Err(elapsed.into()),
@@ -148,9 +150,9 @@ impl Wire {
 
     /// Releases the buffers after a large request. Must be called between requests. Received frames share the buffer
     /// until they are dropped.
-    pub fn give_back(&mut self) {
+    pub fn shrink_buffers(&mut self) {
         let is_quiet = self.frames.read_buffer().is_empty() && self.frames.write_buffer().is_empty();
-        if self.largest > BUFFER_BYTES_KEPT && is_quiet {
+        if self.largest > IDLE_BUFFER_BYTES_MAX && is_quiet {
             *self.frames.read_buffer_mut() = BytesMut::new();
             *self.frames.write_buffer_mut() = BytesMut::new();
             self.largest = 0;
@@ -158,19 +160,19 @@ impl Wire {
     }
 
     /// Tells an HTTP client that this port is for nodes.
-    pub async fn refuse_http(&mut self) -> io::Result<()> {
-        self.frames.get_mut().write_all(NOT_HTTP).await
+    pub async fn reject_http(&mut self) -> io::Result<()> {
+        self.frames.get_mut().write_all(HTTP_REJECTION).await
     }
 
     /// Waits until the other side closes the connection or sends data before it has received its response. Cancel-safe.
-    pub async fn hung_up(&self) {
+    pub async fn wait_for_hangup(&self) {
         // Both data and EOF mean that the sender no longer wants the response.
         _ = self.frames.get_ref().socket().peek(&mut [0]).await;
     }
 
     /// Whether the other side has closed the connection, or has sent something without a request.
-    pub fn is_over(&self) -> bool {
-        !self.frames.get_ref().is_silent() || !self.frames.read_buffer().is_empty()
+    pub fn is_closed(&self) -> bool {
+        !self.frames.get_ref().is_idle() || !self.frames.read_buffer().is_empty()
     }
 
     /// Closes the connection between requests. The other side detects this before it sends its next request.
@@ -189,55 +191,57 @@ mod tests {
     use super::*;
 
     /// Returns both sides of a new connection.
-    async fn pair() -> (Wire, TcpStream) {
+    async fn pair() -> (FramedConnection, TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("listening");
         let other = TcpStream::connect(listener.local_addr().expect("an address")).await.expect("connected");
         let (stream, _) = listener.accept().await.expect("accepted");
-        (Wire::new(stream).expect("open"), other)
+        (FramedConnection::new(stream).expect("open"), other)
     }
 
     #[tokio::test]
     async fn frames_arrive_whole_and_apart() {
         let (mut near, far) = pair().await;
-        let mut far = Wire::new(far).expect("open");
-        let long = Bytes::from(vec![7; 3 * GATHER_BYTES]);
+        let mut far = FramedConnection::new(far).expect("open");
+        let long = Bytes::from(vec![7; 3 * WRITE_BUFFER_BYTES]);
         let asking = async {
             near.feed(Bytes::from_static(b"head")).await?;
             near.feed(long.clone()).await?;
-            near.end().await
+            near.finish_request().await
         };
-        let reading = async { [far.next().await, far.next().await, far.next().await].map(|f| f.unwrap().unwrap()) };
+        let reading = async {
+            [far.next_frame().await, far.next_frame().await, far.next_frame().await].map(|f| f.unwrap().unwrap())
+        };
         let (asked, read) = tokio::join!(asking, reading);
         asked.expect("written");
         assert_eq!(read, [Bytes::from_static(b"head"), long, Bytes::new()]);
         for wire in [&mut near, &mut far] {
-            wire.give_back();
+            wire.shrink_buffers();
             let kept = [wire.frames.read_buffer().capacity(), wire.frames.write_buffer().capacity()];
             assert_eq!(kept, [0, 0], "an idle connection holds no large buffer");
         }
-        near.end().await.expect("written");
-        assert_eq!(far.next().await.expect("read"), Some(Bytes::new()), "and works all the same");
+        near.finish_request().await.expect("written");
+        assert_eq!(far.next_frame().await.expect("read"), Some(Bytes::new()), "and works all the same");
     }
 
     #[tokio::test]
     async fn head_of_a_question_is_small() {
         let (mut near, mut far) = pair().await;
-        far.write_all(&u32::try_from(HEAD_BYTES_MAX + 1).expect("small").to_be_bytes()).await.expect("written");
-        let error = near.head().await.expect_err("too long for a head");
+        far.write_all(&u32::try_from(HEADER_BYTES_MAX + 1).expect("small").to_be_bytes()).await.expect("written");
+        let error = near.read_header().await.expect_err("too long for a head");
         assert_eq!(error.kind(), io::ErrorKind::InvalidData);
     }
 
     #[tokio::test]
     async fn body_behind_a_head_may_be_large() {
         let (mut near, far) = pair().await;
-        let mut far = Wire::new(far).expect("open");
-        let body = Bytes::from(vec![7; 2 * HEAD_BYTES_MAX]);
+        let mut far = FramedConnection::new(far).expect("open");
+        let body = Bytes::from(vec![7; 2 * HEADER_BYTES_MAX]);
         let asking = async {
             near.feed(Bytes::from_static(b"head")).await?;
             near.feed(body.clone()).await?;
-            near.end().await
+            near.finish_request().await
         };
-        let reading = async { (far.head().await.expect("a head"), far.next().await.expect("a body")) };
+        let reading = async { (far.read_header().await.expect("a head"), far.next_frame().await.expect("a body")) };
         let (asked, read) = tokio::join!(asking, reading);
         asked.expect("written");
         assert_eq!(read, (Some(Bytes::from_static(b"head")), Some(body)));
@@ -265,30 +269,30 @@ mod tests {
                 far.write_all(&[byte]).await.expect("written");
             }
         };
-        let (frame, ()) = tokio::join!(near.next_while_moving(PATIENCE), slow);
+        let (frame, ()) = tokio::join!(near.next_frame_with_idle_timeout(PATIENCE), slow);
         assert_eq!(frame.expect("in time").expect("whole").len(), 10);
         far.write_all(&10_u32.to_be_bytes()).await.expect("written");
-        let error = near.next_while_moving(PATIENCE).await.expect_err("nothing follows");
+        let error = near.next_frame_with_idle_timeout(PATIENCE).await.expect_err("nothing follows");
         assert_eq!(error.kind(), io::ErrorKind::TimedOut);
     }
 
     #[tokio::test]
     async fn is_over_once_the_other_side_has_hung_up() {
         let (mut near, far) = pair().await;
-        assert!(!near.is_over());
+        assert!(!near.is_closed());
         drop(far);
-        assert_eq!(near.next().await.expect("hung up between frames"), None);
-        assert!(near.is_over());
-        near.hung_up().await;
+        assert_eq!(near.next_frame().await.expect("hung up between frames"), None);
+        assert!(near.is_closed());
+        near.wait_for_hangup().await;
     }
 
     #[tokio::test]
     async fn browser_is_told_which_port_this_is() {
         let (mut near, mut far) = pair().await;
         far.write_all(b"GET / HTTP/1.1\r\n\r\n").await.expect("written");
-        let error = near.next().await.expect_err("no frame is that long");
+        let error = near.next_frame().await.expect_err("no frame is that long");
         assert_eq!(error.kind(), io::ErrorKind::InvalidData);
-        near.refuse_http().await.expect("written");
+        near.reject_http().await.expect("written");
         drop(near);
         let mut told = String::new();
         // Unread bytes of the request may reset the connection after the response.

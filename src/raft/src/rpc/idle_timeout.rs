@@ -12,7 +12,7 @@ use tokio::{
 
 /// Timeouts for the receiver of a transfer.
 #[derive(Clone, Copy, Debug)]
-pub struct Limits {
+pub struct TransferTimeouts {
     /// The time allowed to accept the next chunk.
     pub chunk: Duration,
     /// The time allowed to respond after the last chunk. This includes verifying the data, loading it into a store and
@@ -22,7 +22,7 @@ pub struct Limits {
     pub answer_per_mib: Duration,
 }
 
-impl Limits {
+impl TransferTimeouts {
     /// Allows for a disk that writes at least 10 MB per second.
     pub const SNAPSHOT: Self = Self {
         chunk: Duration::from_secs(60),
@@ -30,28 +30,28 @@ impl Limits {
         answer_per_mib: Duration::from_millis(100),
     };
 
-    fn answer_to(self, bytes: usize) -> Duration {
+    fn response_timeout(self, bytes: usize) -> Duration {
         self.answer + self.answer_per_mib * u32::try_from(bytes >> 20).unwrap_or(u32::MAX)
     }
 }
 
 /// Returns the same chunks, and a future that completes when the next chunk or the final response is overdue.
-pub fn watched(
+pub fn with_idle_timeout(
     chunks: impl Stream<Item = io::Result<Bytes>>,
-    limits: Limits,
+    limits: TransferTimeouts,
 ) -> (impl Stream<Item = io::Result<Bytes>>, impl Future<Output = ()>) {
     let (due, until) = watch::channel(Instant::now() + limits.chunk);
     let mut bytes = 0;
     let chunks = chunks.map(Some).chain(stream::iter([None])).filter_map(move |chunk| {
         bytes += chunk.as_ref().and_then(|chunk| chunk.as_ref().ok()).map_or(0, Bytes::len);
-        let left = if chunk.is_some() { limits.chunk } else { limits.answer_to(bytes) };
+        let left = if chunk.is_some() { limits.chunk } else { limits.response_timeout(bytes) };
         due.send_replace(Instant::now() + left);
         ready(chunk)
     });
-    (chunks, overdue(until))
+    (chunks, wait_until_overdue(until))
 }
 
-async fn overdue(until: watch::Receiver<Instant>) {
+async fn wait_until_overdue(until: watch::Receiver<Instant>) {
     loop {
         let due = *until.borrow();
         sleep_until(due).await;
@@ -68,11 +68,11 @@ mod tests {
     use super::*;
 
     const SOME: Duration = Duration::from_millis(200);
-    const LIMITS: Limits = Limits { chunk: SOME, answer: SOME, answer_per_mib: SOME };
+    const LIMITS: TransferTimeouts = TransferTimeouts { chunk: SOME, answer: SOME, answer_per_mib: SOME };
 
     /// Consumes the chunks and responds after `answered_after`. Returns false if the transfer times out.
     async fn arrives(chunks: impl Stream<Item = io::Result<Bytes>>, answered_after: Duration) -> bool {
-        let (chunks, overdue) = watched(chunks, LIMITS);
+        let (chunks, overdue) = with_idle_timeout(chunks, LIMITS);
         let sent = async {
             chunks.for_each(|_| ready(())).await;
             sleep(answered_after).await;

@@ -1,30 +1,30 @@
 //! Messages between nodes: the envelope of every request, and the requests and responses that openraft does not define.
 
-use raftq_common::output_store::{Run, Stream, Usage};
-use raftq_types::{command::Request, feature_level::FeatureLevel};
+use raftq_common::output_store::{AttemptId, DiskUsage, Stream};
+use raftq_types::{command::CommandRequest, feature_level::FeatureLevel};
 use serde::{Deserialize, Serialize};
 
 use crate::{
     options::Timers,
-    state::range_hash::Place,
+    state::range_hash::RangeStart,
     storage::{ClusterId, DiskId},
     types::{SnapshotMeta, Vote},
 };
 
 /// Incremented whenever a message changes its meaning. Nodes with different protocol versions reject each other's
 /// requests.
-pub const PROTOCOL: u16 = 2;
+pub const PROTOCOL_VERSION: u16 = 2;
 
 /// Precedes the body of every request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Head {
+pub struct RpcHeader {
     pub envelope: Envelope,
-    pub topic: Topic,
+    pub topic: RpcKind,
 }
 
 /// The kind of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Topic {
+pub enum RpcKind {
     Append,
     Vote,
     PreVote,
@@ -50,8 +50,8 @@ pub enum Topic {
     HasFile,
     /// Releases up to ded1daf do not support this topic and reject it as undecodable.
     Output,
-    /// Has the same compatibility as [`Self::Output`]. The request is a [`raftq_common::output_store::Parcel`], and the response is
-    /// the offset of the first byte that the receiver is missing.
+    /// Has the same compatibility as [`Self::Output`]. The request is a [`raftq_common::output_store::UploadChunk`],
+    /// and the response is the offset of the first byte that the receiver is missing.
     KeepOutput,
     /// Releases up to bf98193 do not support this topic and reject it as undecodable.
     Departure,
@@ -79,7 +79,7 @@ pub struct Envelope {
 
 /// The reason why a node rejected a request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum PeerRefusal {
+pub enum PeerRejection {
     #[error("it speaks peer protocol {known}")]
     Protocol { known: u16 },
     #[error("it is node {id}")]
@@ -99,9 +99,9 @@ pub enum PeerRefusal {
     Failed(String),
 }
 
-impl PeerRefusal {
+impl PeerRejection {
     /// Whether the response came from a node other than the intended receiver.
-    pub fn is_of_a_stranger(&self) -> bool {
+    pub fn is_from_wrong_node(&self) -> bool {
         matches!(self, Self::OtherNode { .. } | Self::OtherDisk | Self::OtherCluster | Self::Pristine)
     }
 }
@@ -115,11 +115,11 @@ pub struct SnapshotPrologue {
 
 /// Requests the index that a linearizable read must wait for. Sent to the leader.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct ReadIndex;
+pub struct ReadIndexRequest;
 
 /// Requests a node's identity, regardless of its cluster.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct Probe;
+pub struct ProbeRequest;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ProbeReply {
@@ -143,24 +143,24 @@ pub struct Invitation {
 
 /// Tells a node that it is not in the membership of log entry `membership`.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct Removed {
+pub struct RemovedNotification {
     pub membership: u64,
 }
 
 /// Forwards a request to the leader. A former leader needs this to report the results of its pool.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct Propose {
-    pub request: Request,
+pub struct ForwardedProposal {
+    pub request: CommandRequest,
     pub within_ms: u64,
 }
 
 /// Requests the leader's permission to stop. The leader grants it if it does not need this member.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct Leave;
+pub struct StopRequest;
 
 /// Requests the highest feature level that a member supports and allows.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct LevelQuestion;
+pub struct LevelRequest;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LevelReply {
@@ -172,9 +172,9 @@ pub struct LevelReply {
 
 /// Requests the hash of a slice of a member's rows at hash mark `mark`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct RowsQuestion {
+pub struct RowHashRequest {
     pub mark: u64,
-    pub from: Place,
+    pub from: RangeStart,
     /// Only members that run this version are compared, because other versions may encode rows differently.
     pub version: String,
     /// The majority's hash. A member with a different hash stops.
@@ -182,31 +182,31 @@ pub struct RowsQuestion {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct RowsReply {
+pub struct RowHashReply {
     pub hash: u128,
     /// Where the next slice begins.
-    pub next: Place,
+    pub next: RangeStart,
 }
 
 /// Identifies the sender and requests the receiver's identity. Like a [`Probe`], it addresses any node at the address.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Introduce {
-    pub sender: Introduction,
+pub struct HelloRequest {
+    pub sender: ProcessIdentity,
     /// An additional address that the receiver should probe.
-    pub look: Look,
+    pub look: ProbeTarget,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Introduced {
-    pub receiver: Introduction,
-    pub found: Option<Found>,
+pub struct HelloReply {
+    pub receiver: ProcessIdentity,
+    pub found: Option<ProbeResult>,
     /// The leader that the receiver follows, and the machine that its requests come from.
     pub leader: Option<(u64, String)>,
 }
 
 /// Describes a node's process.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Introduction {
+pub struct ProcessIdentity {
     pub node: u64,
     pub disk: DiskId,
     pub cluster: Option<ClusterId>,
@@ -221,7 +221,7 @@ pub struct Introduction {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Look {
+pub enum ProbeTarget {
     Nowhere,
     /// At this address.
     At(String),
@@ -231,27 +231,28 @@ pub enum Look {
 
 /// The result of the receiver's additional probe.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Found {
+pub struct ProbeResult {
     pub address: String,
     /// The log index of the membership that contains the address.
     pub membership: Option<u64>,
-    pub who: Result<Introduction, String>,
+    pub who: Result<ProcessIdentity, String>,
 }
 
 /// Requests the version that a member runs.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct VersionQuestion;
+pub struct VersionRequest;
 
 /// Checks whether a member's machine has any of these files or directories. The leader's pool found none of them.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub struct HasFile {
+pub struct FileExistsRequest {
     pub paths: Vec<String>,
 }
 
-/// Requests a range of a command's output from a member. The response is an optional [`raftq_common::output_store::Piece`].
+/// Requests a range of a command's output from a member. The response is an optional
+/// [`raftq_common::output_store::Piece`].
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct OutputQuestion {
-    pub run: Run,
+pub struct OutputRequest {
+    pub run: AttemptId,
     pub stream: Stream,
     /// The offset of the first requested byte.
     pub from: u64,
@@ -259,30 +260,31 @@ pub struct OutputQuestion {
     pub most: u32,
 }
 
-/// Queries which parts of these outputs a member stores intact. The response is a [`raftq_common::output_store::Inventory`].
+/// Queries which parts of these outputs a member stores intact. The response is a
+/// [`raftq_common::output_store::Inventory`].
 #[derive(Clone, Debug, Serialize, Deserialize)]
 pub struct InventoryRequest {
-    pub runs: Vec<Run>,
+    pub runs: Vec<AttemptId>,
 }
 
 /// Queries whether a full member can fit a copy by evicting only older output. The response is a `bool`.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct RoomRequest {
-    pub run: Run,
-    pub usage: Usage,
+pub struct CopySpaceRequest {
+    pub run: AttemptId,
+    pub usage: DiskUsage,
 }
 
 /// Announces that a member, possibly the receiver, is about to be removed. The receiver copies the output that would
 /// otherwise remain on only one member.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct Departure {
+pub struct RemovalNotice {
     pub leaving: u64,
     pub within_ms: u64,
 }
 
 /// The output that a member could not copy in time.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct SingleOutputs {
+pub struct UnreplicatedOutputs {
     pub bytes: u64,
     /// Whether all other members rejected the copy.
     pub is_refused: bool,
@@ -290,14 +292,14 @@ pub struct SingleOutputs {
 
 /// Sends the time of an output's last write to a member that has just received a copy.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct OutputDate {
-    pub run: Run,
+pub struct OutputTimestamp {
+    pub run: AttemptId,
     pub written_ms: u64,
 }
 
 /// Requests a member's status.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
-pub struct StatusQuestion;
+pub struct StatusRequest;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StatusReply {

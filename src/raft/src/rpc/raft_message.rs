@@ -183,7 +183,7 @@ mod tests {
     use serde::de::DeserializeOwned;
 
     use super::*;
-    use crate::types::{Body, LeaderId, Payload};
+    use crate::types::{EntryBody, LeaderId, Payload};
 
     fn log_id(index: u64) -> LogId {
         LogId { leader_id: LeaderId { term: 7, node_id: 2 }, index }
@@ -208,7 +208,7 @@ mod tests {
         let vote = Vote::new_committed(7, 2);
         let entries = vec![
             LogEntry { log_id: log_id(5), payload: EntryPayload::Blank },
-            LogEntry { log_id: log_id(6), payload: EntryPayload::Normal(Payload::new(Body::HashMark)) },
+            LogEntry { log_id: log_id(6), payload: EntryPayload::Normal(Payload::new(EntryBody::HashMark)) },
         ];
         let request = AppendRequest { vote, prev_log_id: Some(log_id(4)), entries, leader_commit: Some(log_id(3)) };
         assert_released::<raft::AppendEntriesRequest<TypeConfig>, _>(

@@ -23,10 +23,10 @@ use xxhash_rust::xxh3::Xxh3;
 
 use crate::{
     state::{
-        replica::{Applied, AppliedV1},
+        replica::{AppliedPosition, AppliedPositionV1},
         rows::{self, FAMILIES},
     },
-    storage::{ClusterId, Family, Pinned},
+    storage::{ClusterId, ColumnFamilySpec, StoreSnapshot},
     types::SnapshotMeta,
 };
 
@@ -36,26 +36,26 @@ const FRAME_BYTES: usize = 1 << 20;
 const BUFFER_BYTES: usize = 1 << 20;
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Header {
+pub struct SnapshotHeader {
     pub cluster: ClusterId,
-    pub applied: Applied,
+    pub applied: AppliedPosition,
 }
 
 /// The layout before there were feature levels.
 #[derive(Deserialize)]
-struct HeaderV1 {
+struct SnapshotHeaderV1 {
     cluster: ClusterId,
-    applied: AppliedV1,
+    applied: AppliedPositionV1,
 }
 
-impl From<HeaderV1> for Header {
-    fn from(old: HeaderV1) -> Self {
+impl From<SnapshotHeaderV1> for SnapshotHeader {
+    fn from(old: SnapshotHeaderV1) -> Self {
         Self { cluster: old.cluster, applied: old.applied.into() }
     }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Trailer {
+pub struct SnapshotTrailer {
     pub rows: u64,
     pub hash: u128,
 }
@@ -63,24 +63,24 @@ pub struct Trailer {
 #[derive(Debug, thiserror::Error)]
 pub enum SnapshotError {
     #[error("the snapshot is damaged: {0}")]
-    Damaged(String),
+    Corrupt(String),
     #[error("the snapshot was written by a newer version of raftq ({0}); use that version")]
-    Newer(String),
+    NewerFormat(String),
     #[error("the snapshot is of cluster {found}, this is {wanted}")]
-    OtherCluster { found: ClusterId, wanted: ClusterId },
+    ClusterMismatch { found: ClusterId, wanted: ClusterId },
     #[error(transparent)]
     Io(#[from] io::Error),
 }
 
-impl Header {
+impl SnapshotHeader {
     pub fn meta(&self) -> SnapshotMeta {
         self.applied.meta()
     }
 }
 
 /// Writes the pinned view to `out`. The caller syncs the file.
-pub fn write(out: impl Write, cluster: ClusterId, pinned: &Pinned) -> Result<Header, SnapshotError> {
-    let header = Header { cluster, applied: applied(pinned)? };
+pub fn write(out: impl Write, cluster: ClusterId, pinned: &StoreSnapshot) -> Result<SnapshotHeader, SnapshotError> {
+    let header = SnapshotHeader { cluster, applied: applied(pinned)? };
     let mut out = BufWriter::with_capacity(BUFFER_BYTES, out);
     out.write_all(MAGIC)?;
     write_frame(&mut out, &codec::encode(Format::SNAPSHOT, &header))?;
@@ -92,33 +92,33 @@ pub fn write(out: impl Write, cluster: ClusterId, pinned: &Pinned) -> Result<Hea
 }
 
 /// Reads only the header. The file must have been verified when it was made or received.
-pub fn read_header(path: &Path) -> Result<Header, SnapshotError> {
+pub fn read_header(path: &Path) -> Result<SnapshotHeader, SnapshotError> {
     header(&mut BufReader::new(File::open(path)?))
 }
 
 /// Reads the entire file and passes each row to `each`. The rows are fully verified only when this returns
 /// successfully.
-pub fn read(path: &Path, each: EachRow<'_>) -> Result<(Header, Trailer), SnapshotError> {
-    let mut input = Input::new(File::open(path)?);
+pub fn read(path: &Path, each: RowVisitor<'_>) -> Result<(SnapshotHeader, SnapshotTrailer), SnapshotError> {
+    let mut input = SnapshotDecoder::new(File::open(path)?);
     let header = input.header()?;
     Ok((header, input.rows(each)?))
 }
 
 /// Reads a snapshot in a single sequential pass.
-pub struct Input<R>(BufReader<Counted<R>>);
+pub struct SnapshotDecoder<R>(BufReader<CountingReader<R>>);
 
-impl<R: Read> Input<R> {
+impl<R: Read> SnapshotDecoder<R> {
     pub fn new(input: R) -> Self {
-        Self(BufReader::with_capacity(BUFFER_BYTES, Counted { input, bytes: 0 }))
+        Self(BufReader::with_capacity(BUFFER_BYTES, CountingReader { input, bytes: 0 }))
     }
 
     /// Reads the header. Must be called first.
-    pub fn header(&mut self) -> Result<Header, SnapshotError> {
+    pub fn header(&mut self) -> Result<SnapshotHeader, SnapshotError> {
         header(&mut self.0)
     }
 
     /// Reads all rows that follow the header. The rows are fully verified only when this returns successfully.
-    pub fn rows(&mut self, each: EachRow<'_>) -> Result<Trailer, SnapshotError> {
+    pub fn rows(&mut self, each: RowVisitor<'_>) -> Result<SnapshotTrailer, SnapshotError> {
         rows(&mut self.0, each)
     }
 
@@ -128,12 +128,12 @@ impl<R: Read> Input<R> {
     }
 }
 
-struct Counted<R> {
+struct CountingReader<R> {
     input: R,
     bytes: u64,
 }
 
-impl<R: Read> Read for Counted<R> {
+impl<R: Read> Read for CountingReader<R> {
     fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
         let read = self.input.read(buffer)?;
         self.bytes += read as u64;
@@ -141,7 +141,7 @@ impl<R: Read> Read for Counted<R> {
     }
 }
 
-fn rows(input: &mut impl Read, each: EachRow<'_>) -> Result<Trailer, SnapshotError> {
+fn rows(input: &mut impl Read, each: RowVisitor<'_>) -> Result<SnapshotTrailer, SnapshotError> {
     let (mut hasher, mut rows) = (Xxh3::new(), 0);
     loop {
         let frame = read_frame(input)?;
@@ -150,35 +150,35 @@ fn rows(input: &mut impl Read, each: EachRow<'_>) -> Result<Trailer, SnapshotErr
         }
         rows += read_rows(&frame, &mut hasher, each)?;
     }
-    let trailer: Trailer = codec::decode(Format::TRAILER, &read_frame(input)?).map_err(undecodable)?;
-    let found = Trailer { rows, hash: hasher.digest128() };
+    let trailer: SnapshotTrailer = codec::decode(Format::TRAILER, &read_frame(input)?).map_err(decode_error)?;
+    let found = SnapshotTrailer { rows, hash: hasher.digest128() };
     if found != trailer {
-        return Err(damaged(format!("it has {} rows, its trailer says {}", found.rows, trailer.rows)));
+        return Err(corrupt_error(format!("it has {} rows, its trailer says {}", found.rows, trailer.rows)));
     }
     if input.read(&mut [0])? != 0 {
-        return Err(damaged("bytes follow its end"));
+        return Err(corrupt_error("bytes follow its end"));
     }
     Ok(trailer)
 }
 
-fn applied(pinned: &Pinned) -> Result<Applied, SnapshotError> {
+fn applied(pinned: &StoreSnapshot) -> Result<AppliedPosition, SnapshotError> {
     let bytes = pinned.get(rows::META, crate::state::replica::APPLIED_KEY).map_err(io::Error::from)?;
-    let applied = bytes.map(|bytes| Applied::decode(&bytes)).transpose();
+    let applied = bytes.map(|bytes| AppliedPosition::decode(&bytes)).transpose();
     Ok(applied.map_err(io::Error::other)?.unwrap_or_default())
 }
 
 /// Whether a row belongs in a snapshot. Only the disk's own identity is excluded.
-fn travels(family: Family, key: &[u8]) -> bool {
+fn is_replicated_row(family: ColumnFamilySpec, key: &[u8]) -> bool {
     family != rows::META || key == crate::state::replica::APPLIED_KEY
 }
 
-fn write_rows(out: &mut impl Write, pinned: &Pinned) -> Result<Trailer, SnapshotError> {
+fn write_rows(out: &mut impl Write, pinned: &StoreSnapshot) -> Result<SnapshotTrailer, SnapshotError> {
     let (mut frame, mut hasher, mut rows) = (Vec::with_capacity(FRAME_BYTES * 2), Xxh3::new(), 0);
     for (number, &family) in FAMILIES.iter().enumerate() {
         let number = u8::try_from(number).expect("there are fewer than 256 families");
         let mut failed = None;
         let walked = pinned.scan_all(family, &mut |key, value| {
-            if travels(family, key) {
+            if is_replicated_row(family, key) {
                 put_row(&mut frame, number, key, value);
                 rows += 1;
             }
@@ -198,7 +198,7 @@ fn write_rows(out: &mut impl Write, pinned: &Pinned) -> Result<Trailer, Snapshot
         hasher.update(&frame);
         write_frame(out, &frame)?;
     }
-    Ok(Trailer { rows, hash: hasher.digest128() })
+    Ok(SnapshotTrailer { rows, hash: hasher.digest128() })
 }
 
 fn put_row(frame: &mut Vec<u8>, family: u8, key: &[u8], value: &[u8]) {
@@ -210,12 +210,12 @@ fn put_row(frame: &mut Vec<u8>, family: u8, key: &[u8], value: &[u8]) {
     frame.extend_from_slice(value);
 }
 
-fn read_rows(mut frame: &[u8], hasher: &mut Xxh3, each: EachRow<'_>) -> Result<u64, SnapshotError> {
+fn read_rows(mut frame: &[u8], hasher: &mut Xxh3, each: RowVisitor<'_>) -> Result<u64, SnapshotError> {
     hasher.update(frame);
     let mut rows = 0;
     while !frame.is_empty() {
-        let ((family, key, value), rest) = take_row(frame).ok_or_else(|| damaged("a row is cut short"))?;
-        let family = FAMILIES.get(usize::from(family)).ok_or_else(|| damaged("a row is of an unknown family"))?;
+        let ((family, key, value), rest) = take_row(frame).ok_or_else(|| corrupt_error("a row is cut short"))?;
+        let family = FAMILIES.get(usize::from(family)).ok_or_else(|| corrupt_error("a row is of an unknown family"))?;
         each(*family, key, value)?;
         rows += 1;
         frame = rest;
@@ -223,7 +223,7 @@ fn read_rows(mut frame: &[u8], hasher: &mut Xxh3, each: EachRow<'_>) -> Result<u
     Ok(rows)
 }
 
-type EachRow<'a> = &'a mut dyn FnMut(Family, &[u8], &[u8]) -> Result<(), SnapshotError>;
+type RowVisitor<'a> = &'a mut dyn FnMut(ColumnFamilySpec, &[u8], &[u8]) -> Result<(), SnapshotError>;
 type Row<'a> = (u8, &'a [u8], &'a [u8]);
 
 fn take_row(frame: &[u8]) -> Option<(Row<'_>, &[u8])> {
@@ -235,13 +235,14 @@ fn take_row(frame: &[u8]) -> Option<(Row<'_>, &[u8])> {
     Some(((family, key, value), rest))
 }
 
-fn header(input: &mut impl Read) -> Result<Header, SnapshotError> {
+fn header(input: &mut impl Read) -> Result<SnapshotHeader, SnapshotError> {
     let mut magic = [0; MAGIC.len()];
-    input.read_exact(&mut magic).map_err(|_| damaged("it is shorter than its first line"))?;
+    input.read_exact(&mut magic).map_err(|_| corrupt_error("it is shorter than its first line"))?;
     if &magic != MAGIC {
-        return Err(damaged("it does not begin as one"));
+        return Err(corrupt_error("it does not begin as one"));
     }
-    codec::decode_or_older::<Header, HeaderV1>(Format::SNAPSHOT, &read_frame(input)?).map_err(undecodable)
+    codec::decode_or_older::<SnapshotHeader, SnapshotHeaderV1>(Format::SNAPSHOT, &read_frame(input)?)
+        .map_err(decode_error)
 }
 
 fn write_frame(out: &mut impl Write, content: &[u8]) -> io::Result<()> {
@@ -258,27 +259,27 @@ fn read_frame(input: &mut impl Read) -> Result<Vec<u8>, SnapshotError> {
     let mut content = Vec::with_capacity(length.min(2 * FRAME_BYTES));
     input.take(length as u64).read_to_end(&mut content)?;
     if content.len() < length {
-        return Err(damaged("it is cut short"));
+        return Err(corrupt_error("it is cut short"));
     }
     if crc32c::crc32c(&content) != sum {
-        return Err(damaged("a checksum does not match"));
+        return Err(corrupt_error("a checksum does not match"));
     }
     Ok(content)
 }
 
 fn read_u32(input: &mut impl Read) -> Result<u32, SnapshotError> {
     let mut bytes = [0; 4];
-    input.read_exact(&mut bytes).map_err(|_| damaged("it is cut short"))?;
+    input.read_exact(&mut bytes).map_err(|_| corrupt_error("it is cut short"))?;
     Ok(u32::from_le_bytes(bytes))
 }
 
-fn undecodable(error: CodecError) -> SnapshotError {
+fn decode_error(error: CodecError) -> SnapshotError {
     match error {
-        CodecError::Newer { .. } => SnapshotError::Newer(error.to_string()),
-        CodecError::Empty { .. } | CodecError::Malformed { .. } => damaged(error.to_string()),
+        CodecError::Newer { .. } => SnapshotError::NewerFormat(error.to_string()),
+        CodecError::Empty { .. } | CodecError::Malformed { .. } => corrupt_error(error.to_string()),
     }
 }
 
-fn damaged(why: impl Into<String>) -> SnapshotError {
-    SnapshotError::Damaged(why.into())
+fn corrupt_error(why: impl Into<String>) -> SnapshotError {
+    SnapshotError::Corrupt(why.into())
 }

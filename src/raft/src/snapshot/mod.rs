@@ -33,26 +33,26 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use crate::{
-    fatal::{StopReason, node_stops},
+    fatal::{FatalError, shutdown_error},
     snapshot::{
-        file::{Header, SnapshotError},
-        retention::{SnapshotReader, SnapshotReaders},
+        file::{SnapshotError, SnapshotHeader},
+        retention::{LogRetention, LogRetentionGuard},
         sender::{CHUNK_BYTES, STALL_TIMEOUT},
-        throttled_file::PacedFile,
+        throttled_file::ThrottledFile,
     },
     state::{
         apply::Applier,
-        replica::{Current, Replica},
+        replica::{CurrentState, Replica},
         rows::FAMILIES,
     },
-    storage::{DataDir, Identity, Pinned, StateName, StorageError, Store},
+    storage::{DataDir, DiskIdentity, StorageError, Store, StoreGeneration, StoreSnapshot},
     types::{LogId, SnapshotMeta, TypeConfig},
 };
 
 /// A file is truncated in steps of this size before removal. On a disk that discards each freed block, removing
 /// gigabytes in one step would delay every fsync.
-const REMOVED_BYTES: u64 = 64 << 20;
-const BETWEEN_REMOVALS: Duration = Duration::from_millis(20);
+const TRUNCATE_STEP_BYTES: u64 = 64 << 20;
+const TRUNCATE_STEP_DELAY: Duration = Duration::from_millis(20);
 /// The maximum number of concurrent backups per node. Each backup occupies a blocking thread.
 const BACKUPS_MAX: usize = 8;
 
@@ -61,38 +61,38 @@ const BACKUPS_MAX: usize = 8;
 pub struct SnapshotFile {
     file: Arc<File>,
     pub bytes: u64,
-    incoming: Arc<Incoming>,
+    incoming: Arc<TempSnapshotFile>,
 }
 
 /// Where the content of a snapshot comes from.
-pub enum Contents {
+pub enum SnapshotSource {
     /// The state of this node.
-    Frozen(Frozen),
+    Pinned(PinnedSnapshot),
     /// The state of another node, complete and verified.
     File(SnapshotFile),
 }
 
 /// The state of this node as it was at one index.
 #[derive(Clone)]
-pub struct Frozen {
-    snapshots: Arc<Snapshots>,
-    pinned: Arc<Pinned>,
+pub struct PinnedSnapshot {
+    snapshots: Arc<SnapshotManager>,
+    pinned: Arc<StoreSnapshot>,
     /// Counts a backup toward [`BACKUPS_MAX`] for as long as its rows are pinned.
     _backup_slot: Option<Arc<OwnedSemaphorePermit>>,
 }
 
-pub type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, Contents>;
+pub type Snapshot = openraft::type_config::alias::SnapshotOf<TypeConfig, SnapshotSource>;
 
 /// The node's snapshots, and the state store that they are installed into.
-pub struct Snapshots {
+pub struct SnapshotManager {
     data: DataDir,
-    identity: Arc<Mutex<Identity>>,
+    identity: Arc<Mutex<DiskIdentity>>,
     pub(crate) replica: Arc<Replica>,
     applier: Applier,
-    state_name: Mutex<StateName>,
+    state_name: Mutex<StoreGeneration>,
     /// The last entry whose effects are known to be durable. The log can be purged up to this entry.
     flushed: Mutex<Option<LogId>>,
-    pub(crate) taken: SnapshotReaders,
+    pub(crate) taken: LogRetention,
     incoming: AtomicU64,
     backup_slots: Arc<Semaphore>,
     /// The builds and installations that are running, and the signal that stops them with the node.
@@ -102,10 +102,10 @@ pub struct Snapshots {
 
 /// A temporary file for one snapshot. The file is removed on drop, unless it was renamed.
 #[derive(Debug)]
-pub struct Incoming(PathBuf);
+pub struct TempSnapshotFile(PathBuf);
 
-pub struct Builder {
-    snapshot: Option<(SnapshotMeta, Frozen)>,
+pub struct SnapshotBuildTask {
+    snapshot: Option<(SnapshotMeta, PinnedSnapshot)>,
     bytes_before: u64,
 }
 
@@ -138,34 +138,34 @@ impl SnapshotFile {
     }
 }
 
-impl Contents {
+impl SnapshotSource {
     /// Retains the log entries after this snapshot until the returned guard is dropped. The receiver needs these
     /// entries once it has installed the snapshot.
-    pub fn keep_log(&self, meta: &SnapshotMeta) -> Option<SnapshotReader> {
+    pub fn retain_log(&self, meta: &SnapshotMeta) -> Option<LogRetentionGuard> {
         match self {
-            Contents::File(_) => None,
-            Contents::Frozen(frozen) => Some(frozen.snapshots.taken.add(meta.last_log_id?.index)),
+            SnapshotSource::File(_) => None,
+            SnapshotSource::Pinned(frozen) => Some(frozen.snapshots.taken.add(meta.last_log_id?.index)),
         }
     }
 
     /// The snapshot as a stream of chunks, to send it.
     pub fn chunks(self) -> BoxStream<'static, io::Result<Bytes>> {
         match self {
-            Contents::File(file) => file.chunks().boxed(),
-            Contents::Frozen(frozen) => frozen.chunks().boxed(),
+            SnapshotSource::File(file) => file.chunks().boxed(),
+            SnapshotSource::Pinned(frozen) => frozen.chunks().boxed(),
         }
     }
 
     /// The snapshot as a file, to install it.
     pub async fn into_file(self) -> io::Result<SnapshotFile> {
         match self {
-            Contents::File(file) => Ok(file),
-            Contents::Frozen(frozen) => frozen.into_file().await,
+            SnapshotSource::File(file) => Ok(file),
+            SnapshotSource::Pinned(frozen) => frozen.into_file().await,
         }
     }
 }
 
-impl Frozen {
+impl PinnedSnapshot {
     /// Encodes the snapshot while the stream is read.
     pub fn chunks(self) -> impl Stream<Item = io::Result<Bytes>> {
         let (tasks, stopping) = (self.snapshots.work.clone(), self.snapshots.stopping.clone());
@@ -173,17 +173,17 @@ impl Frozen {
     }
 
     /// Returns the exact size of the snapshot. This reads every row, so it also detects corruption.
-    pub async fn measure(&self) -> io::Result<u64> {
+    pub async fn encoded_size(&self) -> io::Result<u64> {
         self.clone().chunks().try_fold(0_u64, |bytes, chunk| ok(bytes + chunk.len() as u64)).await
     }
 
     /// Writes the snapshot to a file. Dropping the future stops the write.
     pub async fn into_file(self) -> io::Result<SnapshotFile> {
-        let incoming = self.snapshots.incoming();
-        let mut file = self.snapshots.receiving(&incoming)?;
+        let incoming = self.snapshots.new_temp_file();
+        let mut file = self.snapshots.open_for_receive(&incoming)?;
         let mut chunks = std::pin::pin!(self.chunks());
         while let Some(chunk) = chunks.next().await {
-            file = file.put(chunk?).await?;
+            file = file.write_chunk(chunk?).await?;
         }
         incoming.open()
     }
@@ -194,19 +194,19 @@ impl Frozen {
         if let SnapshotError::Io(error) = &error
             && let Some(error) = error.get_ref().and_then(|source| source.downcast_ref::<StorageError>())
         {
-            self.snapshots.replica.stop().because(StopReason::of(error));
+            self.snapshots.replica.fatal_error_slot().set(FatalError::from_storage_error(error));
         }
         Err(io::Error::other(error))
     }
 }
 
-impl Snapshots {
+impl SnapshotManager {
     pub fn new(
         data: DataDir,
-        identity: Arc<Mutex<Identity>>,
+        identity: Arc<Mutex<DiskIdentity>>,
         replica: Arc<Replica>,
         applier: Applier,
-        state_name: StateName,
+        state_name: StoreGeneration,
     ) -> Self {
         let flushed = replica.current().applied.log_id;
         Self {
@@ -217,7 +217,7 @@ impl Snapshots {
             state_name: Mutex::new(state_name),
             // The state that was loaded at startup is already durable.
             flushed: Mutex::new(flushed),
-            taken: SnapshotReaders::default(),
+            taken: LogRetention::default(),
             incoming: AtomicU64::new(0),
             backup_slots: Arc::new(Semaphore::new(BACKUPS_MAX)),
             work: TaskTracker::new(),
@@ -226,42 +226,42 @@ impl Snapshots {
     }
 
     /// Stops builds and installations, and returns once none of them uses a store any longer.
-    pub async fn end(&self) {
+    pub async fn shutdown(&self) {
         self.stopping.cancel();
         self.work.close();
         self.work.wait().await;
     }
 
     /// Pins the current state. openraft calls this between two chunks of apply.
-    pub fn builder(self: &Arc<Self>) -> Builder {
+    pub fn builder(self: &Arc<Self>) -> SnapshotBuildTask {
         let bytes_before = self.replica.bytes_since_snapshot.load(Ordering::Relaxed);
-        Builder { snapshot: Some(self.frozen()), bytes_before }
+        SnapshotBuildTask { snapshot: Some(self.pin_state()), bytes_before }
     }
 
     /// The current state, to be sent or written to a file. `None` if nothing was applied yet.
     pub fn current(self: &Arc<Self>) -> Option<Snapshot> {
-        let (meta, frozen) = self.frozen();
+        let (meta, frozen) = self.pin_state();
         meta.last_log_id?;
-        Some(Snapshot { meta, snapshot: Contents::Frozen(frozen) })
+        Some(Snapshot { meta, snapshot: SnapshotSource::Pinned(frozen) })
     }
 
     /// Pins the current state for a backup. Returns `None` if too many backups are in progress.
-    pub fn pin_for_backup(self: &Arc<Self>) -> Option<(SnapshotMeta, Frozen)> {
+    pub fn pin_for_backup(self: &Arc<Self>) -> Option<(SnapshotMeta, PinnedSnapshot)> {
         let slot = Arc::clone(&self.backup_slots).try_acquire_owned().ok()?;
-        let (meta, frozen) = self.frozen();
-        Some((meta, Frozen { _backup_slot: Some(Arc::new(slot)), ..frozen }))
+        let (meta, frozen) = self.pin_state();
+        Some((meta, PinnedSnapshot { _backup_slot: Some(Arc::new(slot)), ..frozen }))
     }
 
     /// Pins the current state, even if it is empty.
-    pub fn frozen(self: &Arc<Self>) -> (SnapshotMeta, Frozen) {
+    pub fn pin_state(self: &Arc<Self>) -> (SnapshotMeta, PinnedSnapshot) {
         let current = self.replica.current();
         let pinned = Arc::new(current.store.pin());
-        (current.applied.meta(), Frozen { snapshots: Arc::clone(self), pinned, _backup_slot: None })
+        (current.applied.meta(), PinnedSnapshot { snapshots: Arc::clone(self), pinned, _backup_slot: None })
     }
 
     /// The last entry whose effects are known to be durable. The log is never purged beyond it, which is why the state
     /// store is safe without a write-ahead log.
-    pub fn flushed(&self) -> Option<LogId> {
+    pub fn last_flushed(&self) -> Option<LogId> {
         *self.lock_flushed()
     }
 
@@ -270,22 +270,22 @@ impl Snapshots {
     }
 
     /// A new file for a snapshot that is received or written.
-    pub fn incoming(&self) -> Incoming {
+    pub fn new_temp_file(&self) -> TempSnapshotFile {
         let number = self.incoming.fetch_add(1, Ordering::Relaxed);
-        Incoming(self.data.snapshots().join(format!("incoming-{}-{number}", std::process::id())))
+        TempSnapshotFile(self.data.snapshots().join(format!("incoming-{}-{number}", std::process::id())))
     }
 
     /// Opens the file of a snapshot that is received.
-    pub fn receiving(&self, incoming: &Incoming) -> io::Result<PacedFile> {
-        Ok(PacedFile::new(File::create(incoming.path())?, self.stopping.clone()))
+    pub fn open_for_receive(&self, incoming: &TempSnapshotFile) -> io::Result<ThrottledFile> {
+        Ok(ThrottledFile::new(File::create(incoming.path())?, self.stopping.clone()))
     }
 
     /// Verifies an entire received file, including its cluster ID.
-    pub fn verify(&self, path: &Path) -> Result<Header, SnapshotError> {
+    pub fn verify(&self, path: &Path) -> Result<SnapshotHeader, SnapshotError> {
         let (header, _) = file::read(path, &mut |_, _, _| Ok(()))?;
         let wanted = self.cluster();
         if header.cluster != wanted {
-            return Err(SnapshotError::OtherCluster { found: header.cluster, wanted });
+            return Err(SnapshotError::ClusterMismatch { found: header.cluster, wanted });
         }
         Ok(header)
     }
@@ -298,17 +298,17 @@ impl Snapshots {
         let current =
             self.work.spawn_blocking(move || this.load(&meta, file.path())).await.map_err(io::Error::other)??;
         self.applier.replace(current).await?;
-        self.flushed_to(reach);
+        self.set_flushed(reach);
         Ok(())
     }
 
-    fn flushed_to(&self, reach: Option<LogId>) {
+    fn set_flushed(&self, reach: Option<LogId>) {
         let mut flushed = self.lock_flushed();
         // A newer state may have been installed during the flush.
         *flushed = (*flushed).max(reach);
     }
 
-    fn load(&self, meta: &SnapshotMeta, path: &Path) -> io::Result<Current> {
+    fn load(&self, meta: &SnapshotMeta, path: &Path) -> io::Result<CurrentState> {
         let mut state_name = self.state_name.lock().expect("no holder of this lock panics");
         let next = state_name.next();
         let mut identity = self.identity.lock().expect("no holder of this lock panics").clone();
@@ -316,23 +316,23 @@ impl Snapshots {
         // store is in use.
         identity.cluster = identity.cluster.or(Some(file::read_header(path).map_err(io::Error::other)?.cluster));
         let store = self.data.create_state(next, &identity, FAMILIES)?;
-        let header = self.fill(&store, path).map_err(io::Error::other)?;
+        let header = self.load_rows(&store, path).map_err(io::Error::other)?;
         if header.meta() != *meta {
             return Err(io::Error::other("the snapshot's rows are not at the index it was sent for"));
         }
         store.flush()?;
-        let current = Current::load(Arc::new(store), self.replica.knows)?;
-        self.data.point_at(next)?;
+        let current = CurrentState::load(Arc::new(store), self.replica.knows)?;
+        self.data.activate_state(next)?;
         *state_name = next;
         Ok(current)
     }
 
     /// Loads the rows of a file into an empty store.
-    pub(crate) fn fill(&self, store: &Store, path: &Path) -> Result<Header, SnapshotError> {
+    pub(crate) fn load_rows(&self, store: &Store, path: &Path) -> Result<SnapshotHeader, SnapshotError> {
         let mut loader = store.loader();
         let (header, _) = file::read(path, &mut |family, key, value| {
             if self.stopping.is_cancelled() {
-                return Err(node_stops().into());
+                return Err(shutdown_error().into());
             }
             loader.put(family, key, value).map_err(io_error)
         })?;
@@ -343,7 +343,7 @@ impl Snapshots {
     /// Creates an empty state store that never becomes the current store. The next startup removes a leftover store.
     pub(crate) fn scratch_store(&self) -> Result<Store, StorageError> {
         let identity = self.identity.lock().expect("no holder of this lock panics").clone();
-        self.data.create_state(StateName::SCRATCH, &identity, FAMILIES)
+        self.data.create_state(StoreGeneration::SCRATCH, &identity, FAMILIES)
     }
 
     fn cluster(&self) -> crate::storage::ClusterId {
@@ -361,7 +361,7 @@ impl Snapshots {
     }
 }
 
-impl Incoming {
+impl TempSnapshotFile {
     pub fn path(&self) -> &Path {
         &self.0
     }
@@ -374,7 +374,7 @@ impl Incoming {
     }
 }
 
-impl Drop for Incoming {
+impl Drop for TempSnapshotFile {
     fn drop(&mut self) {
         let path = std::mem::take(&mut self.0);
         // The snapshot has been installed, sent or abandoned. If the removal fails, the next startup removes the file.
@@ -389,16 +389,16 @@ impl Drop for Incoming {
 fn remove_in_chunks(path: &Path) -> io::Result<()> {
     let file = File::options().write(true).open(path)?;
     let mut bytes = file.metadata()?.len();
-    while bytes > REMOVED_BYTES {
-        bytes -= REMOVED_BYTES;
+    while bytes > TRUNCATE_STEP_BYTES {
+        bytes -= TRUNCATE_STEP_BYTES;
         file.set_len(bytes)?;
-        std::thread::sleep(BETWEEN_REMOVALS);
+        std::thread::sleep(TRUNCATE_STEP_DELAY);
     }
     fs::remove_file(path)
 }
 
-impl RaftSnapshotBuilder<TypeConfig> for Builder {
-    type SnapshotData = Contents;
+impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuildTask {
+    type SnapshotData = SnapshotSource;
 
     /// Flushes the state store, so that everything that was pinned is in its files.
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
@@ -408,10 +408,10 @@ impl RaftSnapshotBuilder<TypeConfig> for Builder {
         let frozen = flushing.await.map_err(io::Error::other)?.inspect_err(|error| {
             tracing::error!(%error, "state not flushed");
         })?;
-        snapshots.flushed_to(meta.last_log_id);
-        snapshots.replica.snapshot_covers(self.bytes_before);
+        snapshots.set_flushed(meta.last_log_id);
+        snapshots.replica.record_snapshot_bytes(self.bytes_before);
         tracing::debug!(%meta, "state flushed");
-        Ok(Snapshot { meta, snapshot: Contents::Frozen(frozen) })
+        Ok(Snapshot { meta, snapshot: SnapshotSource::Pinned(frozen) })
     }
 }
 

@@ -16,10 +16,10 @@ const LINGER: Duration = Duration::from_secs(2);
 
 /// All transfers in progress.
 #[derive(Clone, Debug, Default)]
-pub struct SnapshotReaders(Arc<Mutex<Indices>>);
+pub struct LogRetention(Arc<Mutex<RetainedIndexes>>);
 
 #[derive(Debug, Default)]
-struct Indices {
+struct RetainedIndexes {
     /// Maps each transfer number to the snapshot's index and, once the transfer has finished, an expiration time.
     taken: BTreeMap<u64, (u64, Option<Instant>)>,
     last: u64,
@@ -27,18 +27,18 @@ struct Indices {
 
 /// A guard for a transfer in progress. Dropping it marks the transfer as finished.
 #[derive(Debug)]
-pub struct SnapshotReader {
+pub struct LogRetentionGuard {
     number: u64,
-    all: SnapshotReaders,
+    all: LogRetention,
 }
 
-impl SnapshotReaders {
-    pub fn add(&self, index: u64) -> SnapshotReader {
+impl LogRetention {
+    pub fn add(&self, index: u64) -> LogRetentionGuard {
         let mut indices = self.0.lock().expect("no holder of this lock panics");
         indices.last += 1;
         let number = indices.last;
         indices.taken.insert(number, (index, None));
-        SnapshotReader { number, all: self.clone() }
+        LogRetentionGuard { number, all: self.clone() }
     }
 
     /// The lowest snapshot index whose subsequent entries must be retained.
@@ -49,7 +49,7 @@ impl SnapshotReaders {
     }
 }
 
-impl Drop for SnapshotReader {
+impl Drop for LogRetentionGuard {
     fn drop(&mut self) {
         let mut indices = self.all.0.lock().expect("no holder of this lock panics");
         let (_, until) = indices.taken.get_mut(&self.number).expect("an entry stays until its reader has dropped");
@@ -63,7 +63,7 @@ mod tests {
 
     #[test]
     fn lowest_counts_what_is_under_way_or_has_just_ended() {
-        let (all, now) = (SnapshotReaders::default(), Instant::now());
+        let (all, now) = (LogRetention::default(), Instant::now());
         assert_eq!(all.lowest(now), None);
         let (one, other) = (all.add(7), all.add(9));
         assert_eq!(all.lowest(now), Some(7));

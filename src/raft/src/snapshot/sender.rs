@@ -1,8 +1,8 @@
 //! Streams a snapshot while encoding it from pinned rows, so that it needs no space on this node's disk.
 //!
 //! Encoding a snapshot keeps a core busy for seconds and competes with requests, so the writer sleeps between chunks.
-//! The writer is at most [`AHEAD`] chunks ahead of the connection. It exits when the receiver disconnects or stalls, or
-//! when the node stops.
+//! The writer is at most [`BUFFERED_CHUNKS`] chunks ahead of the connection. It exits when the receiver disconnects or
+//! stalls, or when the node stops.
 
 use std::{
     io::{self, Write},
@@ -14,21 +14,21 @@ use futures::{Stream, StreamExt, future::ready, stream};
 use tokio::{runtime::Handle, sync::mpsc, time::timeout};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use crate::fatal::node_stops;
+use crate::fatal::shutdown_error;
 
 /// The size of a chunk.
 pub const CHUNK_BYTES: usize = 1 << 20;
 /// How long a receiver may take to accept one chunk. Until then, it occupies a thread and keeps deleted rows on disk.
 pub const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 /// Chunks that may wait for the receiver.
-const AHEAD: usize = 4;
+const BUFFERED_CHUNKS: usize = 4;
 /// The writer sleeps this many times as long as it worked, so it uses at most a third of a core.
-const RESTS: u32 = 2;
+const SLEEP_RATIO: u32 = 2;
 /// The longest sleep. If a chunk took longer than that, the writer was itself waiting.
-const REST_MAX: Duration = Duration::from_millis(100);
+const SLEEP_MAX: Duration = Duration::from_millis(100);
 
 /// Gathers written bytes into chunks.
-pub struct Outgoing {
+pub struct ChunkWriter {
     chunks: mpsc::Sender<Bytes>,
     chunk: Vec<u8>,
     since: Instant,
@@ -43,12 +43,13 @@ pub fn chunks(
     tasks: TaskTracker,
     stopping: CancellationToken,
     stall_timeout: Duration,
-    write: impl FnOnce(&mut Outgoing) -> io::Result<()> + Send + 'static,
+    write: impl FnOnce(&mut ChunkWriter) -> io::Result<()> + Send + 'static,
 ) -> impl Stream<Item = io::Result<Bytes>> {
     let begun = async move {
-        let (chunks, mut taken) = mpsc::channel(AHEAD);
+        let (chunks, mut taken) = mpsc::channel(BUFFERED_CHUNKS);
         let runtime = Handle::current();
-        let mut out = Outgoing { chunks, chunk: Vec::new(), since: Instant::now(), stopping, stall_timeout, runtime };
+        let mut out =
+            ChunkWriter { chunks, chunk: Vec::new(), since: Instant::now(), stopping, stall_timeout, runtime };
         let writing = tasks.spawn_blocking(move || write(&mut out).and_then(|()| out.send()));
         let end = async move { writing.await.map_err(io::Error::other).flatten().err().map(Err) };
         stream::poll_fn(move |context| taken.poll_recv(context)).map(Ok).chain(stream::once(end).filter_map(ready))
@@ -56,7 +57,7 @@ pub fn chunks(
     stream::once(begun).flatten()
 }
 
-impl Outgoing {
+impl ChunkWriter {
     fn send(&mut self) -> io::Result<()> {
         // An empty chunk would mean the end of the request.
         if self.chunk.is_empty() {
@@ -67,7 +68,7 @@ impl Outgoing {
         self.runtime.block_on(async {
             tokio::select! {
                 biased;
-                () = self.stopping.cancelled() => Err(node_stops()),
+                () = self.stopping.cancelled() => Err(shutdown_error()),
                 sent = timeout(self.stall_timeout, self.chunks.send(chunk)) => match sent {
                     Ok(Ok(())) => Ok(()),
                     Ok(Err(_)) => Err(io::Error::new(io::ErrorKind::BrokenPipe, "the receiver disconnected")),
@@ -78,13 +79,13 @@ impl Outgoing {
                 },
             }
         })?;
-        std::thread::sleep((worked * RESTS).min(REST_MAX));
+        std::thread::sleep((worked * SLEEP_RATIO).min(SLEEP_MAX));
         self.since = Instant::now();
         Ok(())
     }
 }
 
-impl Write for Outgoing {
+impl Write for ChunkWriter {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         let count = bytes.len().min(CHUNK_BYTES - self.chunk.len());
         self.chunk.extend_from_slice(&bytes[..count]);
@@ -107,7 +108,7 @@ mod tests {
 
     const BYTES: usize = 5 * CHUNK_BYTES / 2;
 
-    fn written(out: &mut Outgoing) -> io::Result<()> {
+    fn written(out: &mut ChunkWriter) -> io::Result<()> {
         (0..BYTES / 100).try_for_each(|number| out.write_all(&[number as u8; 100]))
     }
 
@@ -162,7 +163,7 @@ mod tests {
     async fn chunks_that_nobody_takes_do_not_hold_up_a_node_that_stops() {
         let (tasks, stopping) = (TaskTracker::new(), CancellationToken::new());
         let mut sent = Box::pin(chunks(tasks.clone(), stopping.clone(), STALL_TIMEOUT, |out| {
-            (0..2 * AHEAD * CHUNK_BYTES / 1000).try_for_each(|_| out.write_all(&[0; 1000]))
+            (0..2 * BUFFERED_CHUNKS * CHUNK_BYTES / 1000).try_for_each(|_| out.write_all(&[0; 1000]))
         }));
         sent.next().await.expect("a piece").expect("written");
         stopping.cancel();

@@ -9,9 +9,9 @@ use futures::{FutureExt, Stream, StreamExt};
 use openraft::storage::{EntryResponder, RaftStateMachine};
 
 use crate::{
-    snapshot::{Builder, Contents, Snapshot, Snapshots},
+    snapshot::{Snapshot, SnapshotBuildTask, SnapshotManager, SnapshotSource},
     state::{
-        apply::{Applier, Item},
+        apply::{Applier, ApplyItem},
         replica::Replica,
     },
     types::{LogId, SnapshotMeta, StoredMembership, TypeConfig, entry_bytes},
@@ -24,18 +24,18 @@ const CHUNK_BYTES_MAX: usize = 4 << 20;
 pub struct StateMachine {
     replica: Arc<Replica>,
     applier: Applier,
-    snapshots: Arc<Snapshots>,
+    snapshots: Arc<SnapshotManager>,
 }
 
 impl StateMachine {
-    pub fn new(replica: Arc<Replica>, applier: Applier, snapshots: Arc<Snapshots>) -> Self {
+    pub fn new(replica: Arc<Replica>, applier: Applier, snapshots: Arc<SnapshotManager>) -> Self {
         Self { replica, applier, snapshots }
     }
 }
 
 impl RaftStateMachine<TypeConfig> for StateMachine {
-    type SnapshotData = Contents;
-    type SnapshotBuilder = Builder;
+    type SnapshotData = SnapshotSource;
+    type SnapshotBuilder = SnapshotBuildTask;
 
     async fn applied_state(&mut self) -> Result<(Option<LogId>, StoredMembership), io::Error> {
         let current = self.replica.current();
@@ -47,17 +47,17 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + Send,
     {
         while let Some(first) = entries.next().await {
-            let chunk = gather(first?, &mut entries)?;
+            let chunk = collect_ready_entries(first?, &mut entries)?;
             self.applier.apply(chunk).await?;
         }
         Ok(())
     }
 
-    async fn get_snapshot_builder(&mut self) -> Builder {
+    async fn get_snapshot_builder(&mut self) -> SnapshotBuildTask {
         self.snapshots.builder()
     }
 
-    async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: Contents) -> Result<(), io::Error> {
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, snapshot: SnapshotSource) -> Result<(), io::Error> {
         self.snapshots.install(meta, snapshot.into_file().await?).await
     }
 
@@ -67,7 +67,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
 }
 
 /// Returns `first` and all entries that are available without waiting.
-fn gather<Strm>(first: Item, entries: &mut Strm) -> Result<Vec<Item>, io::Error>
+fn collect_ready_entries<Strm>(first: ApplyItem, entries: &mut Strm) -> Result<Vec<ApplyItem>, io::Error>
 where
     Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin,
 {

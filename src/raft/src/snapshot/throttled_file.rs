@@ -13,38 +13,38 @@ use std::{
 use bytes::Bytes;
 use tokio_util::sync::CancellationToken;
 
-use crate::fatal::node_stops;
+use crate::fatal::shutdown_error;
 
 /// The number of dirty bytes that triggers writeback.
-const STRETCH_BYTES: u64 = 1 << 20;
+const WRITEBACK_BYTES: u64 = 1 << 20;
 
-pub struct PacedFile {
+pub struct ThrottledFile {
     file: File,
     written: u64,
     stretch: u64,
     stopping: CancellationToken,
 }
 
-impl PacedFile {
+impl ThrottledFile {
     pub fn new(file: File, stopping: CancellationToken) -> Self {
         Self { file, written: 0, stretch: 0, stopping }
     }
 
     /// Writes a chunk on a blocking thread.
-    pub async fn put(mut self, chunk: Bytes) -> io::Result<Self> {
+    pub async fn write_chunk(mut self, chunk: Bytes) -> io::Result<Self> {
         let writing = move || self.write(&chunk).map(|()| self);
         tokio::task::spawn_blocking(writing).await.map_err(io::Error::other)?
     }
 
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {
         if self.stopping.is_cancelled() {
-            return Err(node_stops());
+            return Err(shutdown_error());
         }
         self.file.write_all(bytes)?;
         self.written += bytes.len() as u64;
         self.stretch += bytes.len() as u64;
-        if self.stretch >= STRETCH_BYTES {
-            self.put_down();
+        if self.stretch >= WRITEBACK_BYTES {
+            self.wait_for_writeback();
             self.stretch = 0;
         }
         Ok(())
@@ -52,7 +52,7 @@ impl PacedFile {
 
     /// Waits until the kernel has written the current section to disk. This does not make the file durable. Durability
     /// is unnecessary, because the file is read immediately and is discarded after a crash.
-    fn put_down(&self) {
+    fn wait_for_writeback(&self) {
         let flags = libc::SYNC_FILE_RANGE_WAIT_BEFORE | libc::SYNC_FILE_RANGE_WRITE | libc::SYNC_FILE_RANGE_WAIT_AFTER;
         let (from, bytes) = ((self.written - self.stretch).cast_signed(), self.stretch.cast_signed());
         // SAFETY: the descriptor stays open as long as `self.file` does, and the call does not access memory. A failure
@@ -69,10 +69,10 @@ mod tests {
     async fn steady_file_holds_what_was_written() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("file");
-        let mut file = PacedFile::new(File::create(&path).expect("made"), CancellationToken::new());
+        let mut file = ThrottledFile::new(File::create(&path).expect("made"), CancellationToken::new());
         let chunk: Vec<u8> = (0..=255).cycle().take(300_000).collect();
         for _ in 0..11 {
-            file = file.put(chunk.clone().into()).await.expect("written");
+            file = file.write_chunk(chunk.clone().into()).await.expect("written");
         }
         assert_eq!(std::fs::read(&path).expect("read"), chunk.repeat(11));
     }
@@ -80,10 +80,10 @@ mod tests {
     #[tokio::test]
     async fn steady_file_of_a_node_that_stops_takes_no_more() {
         let stopping = CancellationToken::new();
-        let file = PacedFile::new(tempfile::tempfile().expect("a file"), stopping.clone());
-        let file = file.put(Bytes::from_static(b"begun")).await.expect("written");
+        let file = ThrottledFile::new(tempfile::tempfile().expect("a file"), stopping.clone());
+        let file = file.write_chunk(Bytes::from_static(b"begun")).await.expect("written");
         stopping.cancel();
-        let error = file.put(Bytes::from_static(b"more")).await.err().expect("the node stops");
+        let error = file.write_chunk(Bytes::from_static(b"more")).await.err().expect("the node stops");
         assert_eq!(error.to_string(), "the node stops");
     }
 }

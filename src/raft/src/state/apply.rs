@@ -14,11 +14,11 @@ use std::{
 };
 
 use openraft::{EntryPayload, storage::ApplyResponder};
-use raftq_common::os::abort_on_panic::Vital;
-use raftq_core::rows::{Changes, RowKey};
+use raftq_common::os::abort_on_panic::AbortOnPanic;
+use raftq_core::rows::{RowChanges, RowKey};
 use raftq_types::{
     codec::{self, Format},
-    command::{Entry, panic_record::Pieces},
+    command::{QueueEntry, panic_record::ApplyUnits},
     feature_level::FeatureLevel,
     ids::{Index, JobId},
 };
@@ -26,109 +26,117 @@ use tokio::sync::{mpsc, oneshot};
 use xxhash_rust::xxh3::Xxh3;
 
 use crate::{
-    fatal::{Stop, StopReason},
+    fatal::{FatalError, FatalErrorSlot},
     stall_meter::StallMeter,
     state::{
-        panic_recovery::{Apply, LeftOut, Program},
-        replica::{Applied, AppliedBatch, AppliedEntry, Current, Replica, Summary},
+        panic_recovery::{RecoveryPolicy, RetryableApply, SkippedUnits},
+        replica::{AppliedBatch, AppliedEntry, AppliedPosition, CurrentState, Replica, StateSummary},
         rows::{put_changes, with_rows},
     },
     storage::{Batch, StorageError},
-    types::{Answers, Body, LogEntry, TypeConfig, entry_disk_bytes},
+    types::{EntryBody, EntryResponses, LogEntry, TypeConfig, entry_disk_bytes},
 };
 
 /// The capacity of the task queue. openraft submits one chunk at a time.
 const TASKS_MAX: usize = 4;
 
-pub type Item = (LogEntry, Option<ApplyResponder<TypeConfig>>);
+pub type ApplyItem = (LogEntry, Option<ApplyResponder<TypeConfig>>);
 
 /// A task for the apply thread. Nothing else changes the state while a task runs.
-enum Task {
+enum ApplyTask {
     /// Applies a chunk of entries.
     Apply {
-        items: Vec<Item>,
+        items: Vec<ApplyItem>,
         done: oneshot::Sender<Result<(), io::Error>>,
     },
     /// Replaces the whole state.
     Replace {
-        current: Box<Current>,
+        current: Box<CurrentState>,
         done: oneshot::Sender<()>,
     },
-    End,
+    Shutdown,
 }
 
 /// Sends entries to the apply thread. Clones share the thread.
 #[derive(Clone)]
 pub struct Applier {
-    tasks: mpsc::Sender<Task>,
-    work: Arc<Work>,
+    tasks: mpsc::Sender<ApplyTask>,
+    work: Arc<ApplyWorker>,
 }
 
 /// Owns the thread.
 pub struct ApplyThread {
     thread: JoinHandle<()>,
-    tasks: mpsc::Sender<Task>,
+    tasks: mpsc::Sender<ApplyTask>,
 }
 
-struct Work {
+struct ApplyWorker {
     replica: Arc<Replica>,
     node: u64,
-    program: Program,
-    stop: Stop,
+    program: RecoveryPolicy,
+    stop: FatalErrorSlot,
     pace: StallMeter,
 }
 
 /// Entries that are to be applied.
-struct Entries<'a> {
-    work: &'a Work,
-    items: &'a [Item],
+struct EntryBatch<'a> {
+    work: &'a ApplyWorker,
+    items: &'a [ApplyItem],
 }
 
 /// The results of applying entries.
 #[derive(Default)]
-struct Done {
+struct ApplyResults {
     count: usize,
     /// The responses for entries that have waiting callers.
-    answers: Vec<Answers>,
+    answers: Vec<EntryResponses>,
     entries: Vec<AppliedEntry>,
     bytes: u64,
 }
 
 impl Applier {
-    pub fn start(replica: Arc<Replica>, node: u64, program: Program, stop: Stop) -> io::Result<(Self, ApplyThread)> {
+    pub fn start(
+        replica: Arc<Replica>,
+        node: u64,
+        program: RecoveryPolicy,
+        stop: FatalErrorSlot,
+    ) -> io::Result<(Self, ApplyThread)> {
         let (tasks, waiting) = mpsc::channel(TASKS_MAX);
-        let work = Arc::new(Work { replica, node, program, stop, pace: StallMeter::default() });
+        let work = Arc::new(ApplyWorker { replica, node, program, stop, pace: StallMeter::default() });
         let (here, there) = (Arc::clone(&work), work);
         let thread = std::thread::Builder::new().name("raft-apply".to_owned()).spawn(move || there.run(waiting))?;
         Ok((Self { tasks: tasks.clone(), work: here }, ApplyThread { thread, tasks }))
     }
 
-    pub async fn apply(&self, items: Vec<Item>) -> Result<(), io::Error> {
+    pub async fn apply(&self, items: Vec<ApplyItem>) -> Result<(), io::Error> {
         let (done, waiting) = oneshot::channel();
-        self.tasks.send(Task::Apply { items, done }).await.map_err(|_| ended())?;
-        waiting.await.map_err(|_| ended())?
+        self.tasks.send(ApplyTask::Apply { items, done }).await.map_err(|_| thread_stopped_error())?;
+        waiting.await.map_err(|_| thread_stopped_error())?
     }
 
-    pub async fn replace(&self, current: Current) -> Result<(), io::Error> {
+    pub async fn replace(&self, current: CurrentState) -> Result<(), io::Error> {
         let (done, waiting) = oneshot::channel();
-        self.tasks.send(Task::Replace { current: Box::new(current), done }).await.map_err(|_| ended())?;
-        waiting.await.map_err(|_| ended())
+        self.tasks
+            .send(ApplyTask::Replace { current: Box::new(current), done })
+            .await
+            .map_err(|_| thread_stopped_error())?;
+        waiting.await.map_err(|_| thread_stopped_error())
     }
 
     /// Measures whether apply is stalled. A leader that takes seconds to apply a chunk should transfer leadership.
-    pub fn pace(&self) -> &StallMeter {
+    pub fn stall_meter(&self) -> &StallMeter {
         &self.work.pace
     }
 }
 
-fn ended() -> io::Error {
+fn thread_stopped_error() -> io::Error {
     io::Error::other("the apply thread has ended")
 }
 
 impl ApplyThread {
     pub fn join(self) {
-        // This blocks while the channel is full. The thread keeps draining the channel until it receives `End`.
-        drop(self.tasks.blocking_send(Task::End));
+        // This blocks while the channel is full. The thread keeps draining the channel until it receives `Shutdown`.
+        drop(self.tasks.blocking_send(ApplyTask::Shutdown));
         drop(self.tasks);
         if self.thread.join().is_err() {
             tracing::error!("the apply thread panicked");
@@ -138,50 +146,51 @@ impl ApplyThread {
 
 /// Exits the process immediately, because the state contains a partially applied entry that no reader may see. The exit
 /// codes match the codes of an orderly stop.
-fn end_process(reason: &StopReason) -> ! {
+fn exit_process(reason: &FatalError) -> ! {
     _ = writeln!(io::stderr(), "raftq: {reason}");
-    let code = if matches!(reason, StopReason::Damaged(_)) { 2 } else { 1 };
+    let code = if matches!(reason, FatalError::Corrupt(_)) { 2 } else { 1 };
     // SAFETY: `_exit` has no preconditions. Destructors must not run, because other threads are still running.
     unsafe { libc::_exit(code) }
 }
 
 const FAILED: &str = "applying the log failed; the process ends, its data is kept";
 
-impl Work {
-    fn run(&self, mut tasks: mpsc::Receiver<Task>) {
-        let _guard = Vital(FAILED);
+impl ApplyWorker {
+    fn run(&self, mut tasks: mpsc::Receiver<ApplyTask>) {
+        let _guard = AbortOnPanic(FAILED);
         while let Some(task) = tasks.blocking_recv() {
             self.pace.begin();
             // The state changes even if the caller no longer waits for the result.
             match task {
-                Task::Apply { items, done } => drop(done.send(self.apply(items).map_err(io::Error::from))),
-                Task::Replace { current, done } => {
+                ApplyTask::Apply { items, done } => drop(done.send(self.apply(items).map_err(io::Error::from))),
+                ApplyTask::Replace { current, done } => {
                     self.replace(*current);
                     _ = done.send(());
                 }
-                Task::End => tasks.close(),
+                ApplyTask::Shutdown => tasks.close(),
             }
             self.pace.end();
         }
     }
 
-    fn replace(&self, current: Current) {
+    fn replace(&self, current: CurrentState) {
         let summary = current.summary();
         self.replica.replace(current).store.supersede();
         self.replica.bytes_since_snapshot.store(0, Ordering::Relaxed);
         let index = summary.index;
-        self.replica.moved_to(summary);
-        self.replica.announce(AppliedBatch { index, entries: Vec::new(), skipped: true });
+        self.replica.set_summary(summary);
+        self.replica.publish_batch(AppliedBatch { index, entries: Vec::new(), skipped: true });
     }
 
-    fn apply(&self, items: Vec<Item>) -> Result<(), StorageError> {
-        let mut done = Done::default();
+    fn apply(&self, items: Vec<ApplyItem>) -> Result<(), StorageError> {
+        let mut done = ApplyResults::default();
         let summary = {
             let mut current = self.replica.current_mut();
-            // Abort before unwinding releases the lock, so that no reader sees a partly applied entry or a poisoned lock.
-            let _guard = Vital(FAILED);
+            // Abort before unwinding releases the lock, so that no reader sees a partly applied entry or a poisoned
+            // lock.
+            let _guard = AbortOnPanic(FAILED);
             while done.count < items.len() {
-                let entries = Entries { work: self, items: &items[done.count..] };
+                let entries = EntryBatch { work: self, items: &items[done.count..] };
                 done.append(self.apply_to_mark(&mut current, &entries)?);
             }
             current.summary()
@@ -191,103 +200,107 @@ impl Work {
     }
 
     /// Responds to the callers and notifies the listeners.
-    fn publish(&self, items: Vec<Item>, done: Done, summary: Summary) {
+    fn publish(&self, items: Vec<ApplyItem>, done: ApplyResults, summary: StateSummary) {
         self.replica.bytes_since_snapshot.fetch_add(done.bytes, Ordering::Relaxed);
-        self.replica.moved_to(summary);
+        self.replica.set_summary(summary);
         let responders = items.into_iter().filter_map(|(_, responder)| responder);
         responders.zip(done.answers).for_each(|(responder, answers)| responder.send(answers));
-        self.replica.announce(AppliedBatch { index: summary.index, entries: done.entries, skipped: false });
+        self.replica.publish_batch(AppliedBatch { index: summary.index, entries: done.entries, skipped: false });
     }
 
     /// Applies and stores the entries up to the next hash mark.
-    fn apply_to_mark(&self, current: &mut Current, entries: &Entries<'_>) -> Result<Done, StorageError> {
+    fn apply_to_mark(
+        &self,
+        current: &mut CurrentState,
+        entries: &EntryBatch<'_>,
+    ) -> Result<ApplyResults, StorageError> {
         let level = current.applied.feature_level;
         let applied = self.program.apply(current, self.replica.knows, entries);
         // If the state cannot be reloaded, readers would wait for it forever and prevent a graceful shutdown.
-        let (done, left_out) = applied.unwrap_or_else(|error| end_process(&StopReason::of(&error)));
+        let (done, left_out) = applied.unwrap_or_else(|error| exit_process(&FatalError::from_storage_error(&error)));
         let done = done?;
-        let batch = self.batch(current, &done)?;
-        self.stopping(current.store.write(batch))?;
+        let batch = self.build_write_batch(current, &done)?;
+        self.stop_on_error(current.store.write(batch))?;
         if current.applied.feature_level > level {
             // Make the new level durable. After a crash, a leader accepts requests before it has replayed its log, and
             // would reject requests that members at the old level cannot read.
-            self.stopping(current.store.flush())?;
+            self.stop_on_error(current.store.flush())?;
         }
         if let Some(last) = left_out.last() {
-            self.stopping(current.store.flush())?;
+            self.stop_on_error(current.store.flush())?;
             self.replica.left_out_at.store(last, Ordering::Relaxed);
         }
-        self.keep_marked(current);
+        self.pin_at_mark(current);
         Ok(done)
     }
 
     /// Pins the rows at a hash mark, so that the members can compare them.
-    fn keep_marked(&self, current: &Current) {
-        if current.applied.is_marked() {
-            self.replica.mark(Some((current.applied.index(), Arc::new(current.store.pin()))));
+    fn pin_at_mark(&self, current: &CurrentState) {
+        if current.applied.is_hash_mark() {
+            self.replica.set_rows_at_mark(Some((current.applied.index(), Arc::new(current.store.pin()))));
         }
     }
 
     /// Builds the batch of rows that the entries have changed.
-    fn batch(&self, current: &mut Current, done: &Done) -> Result<Batch, StorageError> {
+    fn build_write_batch(&self, current: &mut CurrentState, done: &ApplyResults) -> Result<Batch, StorageError> {
         let changes = current.state.take_changes();
         // Only a leader has callers that are waiting for responses.
-        current.recent.note(&changes, !done.answers.is_empty());
-        self.replica.deleted_since_snapshot.fetch_add(ended_rows_deleted(&changes), Ordering::Relaxed);
+        current.recent.update(&changes, !done.answers.is_empty());
+        self.replica.deleted_since_snapshot.fetch_add(count_deleted_finished_rows(&changes), Ordering::Relaxed);
         let mut batch = Batch::new();
-        self.stopping(put_changes(&changes, &current.store, &mut batch))?;
-        current.applied.put(&mut batch);
+        self.stop_on_error(put_changes(&changes, &current.store, &mut batch))?;
+        current.applied.write_to(&mut batch);
         Ok(batch)
     }
 
     /// Stops the node if the disk has failed.
-    fn stopping<T>(&self, result: Result<T, StorageError>) -> Result<T, StorageError> {
-        result.inspect_err(|error| self.stop.because(StopReason::of(error)))
+    fn stop_on_error<T>(&self, result: Result<T, StorageError>) -> Result<T, StorageError> {
+        result.inspect_err(|error| self.stop.set(FatalError::from_storage_error(error)))
     }
 
     fn apply_entry(
         &self,
-        current: &mut Current,
+        current: &mut CurrentState,
         entry: &LogEntry,
-        left_out: &LeftOut,
-        done: &mut Done,
-    ) -> Result<Answers, StorageError> {
+        left_out: &SkippedUnits,
+        done: &mut ApplyResults,
+    ) -> Result<EntryResponses, StorageError> {
         let index = entry.log_id.index;
         current.applied.log_id = Some(entry.log_id);
         match &entry.payload {
-            EntryPayload::Blank => Ok(Answers::default()),
+            EntryPayload::Blank => Ok(EntryResponses::default()),
             EntryPayload::Membership(membership) => {
                 current.applied.change_members(entry.log_id, membership.clone());
-                Ok(Answers::default())
+                Ok(EntryResponses::default())
             }
             EntryPayload::Normal(payload) => {
                 let body =
                     payload.take_body().map_err(|error| StorageError::undecodable(current.store.path(), &error))?;
                 let answers = match body {
-                    Body::Queue(work) => {
+                    EntryBody::Queue(work) => {
                         self.program.delay_for_tests(&work);
-                        apply_work(current, index, &work, self.program.pieces(left_out, index), done)
+                        apply_queue_entry(current, index, &work, self.program.units_for_entry(left_out, index), done)
                     }
-                    Body::HashMark => {
+                    EntryBody::HashMark => {
                         current.applied.mark = Some((index, current.applied.hash));
-                        Answers::default()
+                        EntryResponses::default()
                     }
-                    Body::HashVerdict { mark, hashes } => {
+                    EntryBody::HashVerdict { mark, hashes } => {
                         self.check_hash(&current.applied, mark, &hashes);
-                        Answers::default()
+                        EntryResponses::default()
                     }
-                    Body::FeatureLevel(level) => {
+                    EntryBody::FeatureLevel(level) => {
                         self.raise_feature_level(current, level)?;
-                        Answers::default()
+                        EntryResponses::default()
                     }
-                    Body::Version(version) => {
+                    EntryBody::Version(version) => {
                         match &version {
                             Some(version) => tracing::info!(version, "all members run the same version"),
                             None => tracing::info!("the members run different versions"),
                         }
-                        self.replica.note_version(version.clone());
+                        self.replica.set_common_version(version.clone());
                         current.state.set_version(version);
-                        Answers::default()
+                        EntryResponses::default()
                     }
                 };
                 current.applied.hash = next_hash(current.applied.hash, index, payload.bytes(), &answers);
@@ -297,10 +310,10 @@ impl Work {
     }
 
     /// Activates a feature level. A node that does not support the level cannot interpret later entries, so it stops.
-    fn raise_feature_level(&self, current: &mut Current, level: FeatureLevel) -> Result<(), StorageError> {
+    fn raise_feature_level(&self, current: &mut CurrentState, level: FeatureLevel) -> Result<(), StorageError> {
         let knows = self.replica.knows;
         if level > knows {
-            self.stop.because(StopReason::NewerLevel { level, knows });
+            self.stop.set(FatalError::NewerLevel { level, knows });
             let what = format!("feature level {level}, this one knows up to {knows}");
             return Err(StorageError::NewerFormat { path: current.store.path().to_path_buf(), what });
         }
@@ -311,13 +324,13 @@ impl Work {
     }
 
     /// Stops this node if most members agree on a state hash that is not its own (docs/guarantees.md, P9).
-    fn check_hash(&self, applied: &Applied, mark: u64, hashes: &[(u64, u128)]) {
+    fn check_hash(&self, applied: &AppliedPosition, mark: u64, hashes: &[(u64, u128)]) {
         let Some((_, own)) = applied.mark.filter(|&(index, _)| index == mark) else { return };
         let agreeing = |hash: u128| hashes.iter().filter(|&&(_, other)| other == hash).count();
         let most = hashes.iter().map(|&(_, hash)| (agreeing(hash), hash)).max();
         match most {
             Some((count, hash)) if count * 2 > hashes.len() && hash != own => {
-                self.stop.because(StopReason::Diverged { index: mark });
+                self.stop.set(FatalError::Diverged { index: mark });
             }
             Some((count, _)) if count * 2 <= hashes.len() => {
                 tracing::error!(index = mark, node = self.node, "the members' states differ and no majority agrees");
@@ -327,7 +340,7 @@ impl Work {
     }
 }
 
-impl Done {
+impl ApplyResults {
     fn append(&mut self, next: Self) {
         self.count += next.count;
         self.bytes += next.bytes;
@@ -336,12 +349,12 @@ impl Done {
     }
 }
 
-impl Apply for Entries<'_> {
-    type Done = Result<Done, StorageError>;
+impl RetryableApply for EntryBatch<'_> {
+    type Done = Result<ApplyResults, StorageError>;
 
-    fn apply(&self, current: &mut Current, left_out: &LeftOut) -> Self::Done {
+    fn apply(&self, current: &mut CurrentState, left_out: &SkippedUnits) -> Self::Done {
         self.work.pace.begin();
-        let mut done = Done::default();
+        let mut done = ApplyResults::default();
         for (entry, responder) in self.items {
             let answers = self.work.apply_entry(current, entry, left_out, &mut done)?;
             done.bytes += entry_disk_bytes(entry);
@@ -349,41 +362,47 @@ impl Apply for Entries<'_> {
             if responder.is_some() {
                 done.answers.push(answers);
             }
-            if current.applied.is_marked() {
+            if current.applied.is_hash_mark() {
                 break;
             }
         }
         Ok(done)
     }
 
-    fn panicked(&self, entry: u64) -> Option<Entry> {
+    fn on_panic(&self, entry: u64) -> Option<QueueEntry> {
         // Reloading the state is slow on every member, so it must not be measured as a stall.
         self.work.pace.end();
         let (entry, _) = self.items.iter().find(|(item, _)| item.log_id.index == entry)?;
         let EntryPayload::Normal(payload) = &entry.payload else { return None };
         match payload.take_body() {
-            Ok(Body::Queue(requests)) => Some(requests),
+            Ok(EntryBody::Queue(requests)) => Some(requests),
             _ => None,
         }
     }
 }
 
-fn apply_work(current: &mut Current, index: u64, work: &Entry, pieces: Pieces, done: &mut Done) -> Answers {
+fn apply_queue_entry(
+    current: &mut CurrentState,
+    index: u64,
+    work: &QueueEntry,
+    pieces: ApplyUnits,
+    done: &mut ApplyResults,
+) -> EntryResponses {
     let applied = with_rows(&current.store, |rows| current.state.apply_pieces(rows, Index(index), work, pieces));
-    let applied = applied.unwrap_or_else(|error| end_process(&StopReason::of(&error)));
+    let applied = applied.unwrap_or_else(|error| exit_process(&FatalError::from_storage_error(&error)));
     assert_eq!(applied.answers.len(), work.requests.len(), "apply answers every request once");
     current.applied.clocks = work.clocks;
     done.entries.push(AppliedEntry { index, clocks: work.clocks, effects: applied.effects });
-    Answers(applied.answers)
+    EntryResponses(applied.answers)
 }
 
-fn ended_rows_deleted(changes: &Changes) -> u64 {
+fn count_deleted_finished_rows(changes: &RowChanges) -> u64 {
     let ended = changes.rows.range(RowKey::Ended(JobId(0))..=RowKey::Ended(JobId(u64::MAX)));
     ended.filter(|(_, row)| row.is_none()).count() as u64
 }
 
 /// Computes the state hash after an entry, from the previous hash, the entry and its responses.
-pub(crate) fn next_hash(hash: u128, index: u64, payload: &[u8], answers: &Answers) -> u128 {
+pub(crate) fn next_hash(hash: u128, index: u64, payload: &[u8], answers: &EntryResponses) -> u128 {
     let mut hasher = Xxh3::new();
     hasher.update(&hash.to_le_bytes());
     hasher.update(&index.to_le_bytes());
@@ -400,7 +419,7 @@ mod tests {
 
     #[test]
     fn ended_rows_deleted_are_those_and_no_others() {
-        let mut changes = Changes::default();
+        let mut changes = RowChanges::default();
         for key in [
             RowKey::Ended(JobId(1)),
             RowKey::Ended(JobId(u64::MAX)),
@@ -410,6 +429,6 @@ mod tests {
             changes.rows.insert(key, None);
         }
         changes.rows.insert(RowKey::Ended(JobId(4)), Some(Row::Mark));
-        assert_eq!(ended_rows_deleted(&changes), 2);
+        assert_eq!(count_deleted_finished_rows(&changes), 2);
     }
 }

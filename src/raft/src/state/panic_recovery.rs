@@ -20,17 +20,17 @@ use std::{
 };
 
 use raftq_types::{
-    command::{Entry, panic_record::Pieces},
+    command::{QueueEntry, panic_record::ApplyUnits},
     feature_level::FeatureLevel,
 };
 
-use crate::{state::replica::Current, storage::StorageError};
+use crate::{state::replica::CurrentState, storage::StorageError};
 
 /// The program that applies the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Program {
+pub struct RecoveryPolicy {
     /// Tests override the version with `RAFTQ_TEST_VERSION`. With the suffix `+panics`, debug builds panic on some jobs
-    /// ([`raftq_types::command::panic_record::PANICS`]).
+    /// ([`raftq_types::command::panic_record::PANIC_TEST_QUEUE`]).
     pub version: Box<str>,
     /// An entry in which this node skips the pieces that panic, regardless of the other members' versions.
     pub leave_out_of: Option<u64>,
@@ -38,41 +38,41 @@ pub struct Program {
 
 /// The skipped pieces, by entry index.
 #[derive(Debug, Default)]
-pub struct LeftOut(BTreeMap<u64, BTreeSet<u32>>);
+pub struct SkippedUnits(BTreeMap<u64, BTreeSet<u32>>);
 
 /// A chunk of entries that can be applied repeatedly.
-pub trait Apply {
+pub trait RetryableApply {
     type Done;
 
-    fn apply(&self, current: &mut Current, left_out: &LeftOut) -> Self::Done;
+    fn apply(&self, current: &mut CurrentState, left_out: &SkippedUnits) -> Self::Done;
 
     /// Called after the core has panicked on this entry. Returns the entry's requests.
-    fn panicked(&self, entry: u64) -> Option<Entry>;
+    fn on_panic(&self, entry: u64) -> Option<QueueEntry>;
 }
 
-impl Default for Program {
+impl Default for RecoveryPolicy {
     fn default() -> Self {
         let version = std::env::var("RAFTQ_TEST_VERSION");
         Self { version: version.map_or_else(|_| env!("CARGO_PKG_VERSION").into(), Box::from), leave_out_of: None }
     }
 }
 
-impl LeftOut {
+impl SkippedUnits {
     /// The last entry with a skipped piece.
     pub fn last(&self) -> Option<u64> {
         self.0.last_key_value().map(|(entry, _)| *entry)
     }
 }
 
-impl Program {
+impl RecoveryPolicy {
     /// Returns which pieces to skip when applying an entry.
-    pub fn pieces(&self, left_out: &LeftOut, entry: u64) -> Pieces {
-        Pieces::without(left_out.0.get(&entry).cloned().unwrap_or_default(), self.version.ends_with("+panics"))
+    pub fn units_for_entry(&self, left_out: &SkippedUnits, entry: u64) -> ApplyUnits {
+        ApplyUnits::skipping(left_out.0.get(&entry).cloned().unwrap_or_default(), self.version.ends_with("+panics"))
     }
 
     /// In a debug build whose version has the suffix `+slow`, delays an entry by three seconds if it contains a request
     /// from the user `slow`.
-    pub fn delay_for_tests(&self, entry: &Entry) {
+    pub fn delay_for_tests(&self, entry: &QueueEntry) {
         let is_slow_build = cfg!(debug_assertions) && self.version.ends_with("+slow");
         if is_slow_build && entry.requests.iter().any(|request| &*request.principal == "slow") {
             std::thread::sleep(Duration::from_secs(3));
@@ -83,13 +83,13 @@ impl Program {
     ///
     /// # Errors
     /// Fails if the state cannot be reloaded.
-    pub fn apply<A: Apply>(
+    pub fn apply<A: RetryableApply>(
         &self,
-        current: &mut Current,
+        current: &mut CurrentState,
         knows: FeatureLevel,
         chunk: &A,
-    ) -> Result<(A::Done, LeftOut), StorageError> {
-        let (mut left_out, mut is_loaded_again) = (LeftOut::default(), false);
+    ) -> Result<(A::Done, SkippedUnits), StorageError> {
+        let (mut left_out, mut is_loaded_again) = (SkippedUnits::default(), false);
         loop {
             let panic = match catch_unwind(AssertUnwindSafe(|| chunk.apply(current, &left_out))) {
                 Ok(done) => return Ok((done, left_out)),
@@ -100,15 +100,15 @@ impl Program {
                 let is_known =
                     self.leave_out_of == Some(entry) || current.state.faults().version.as_ref() == Some(&self.version);
                 if !is_known {
-                    tracing::error!(entry, what, "{VERSIONS_DIFFER}");
+                    tracing::error!(entry, what, "{VERSION_MISMATCH_MESSAGE}");
                     resume_unwind(panic);
                 }
-                if !current.state.blame(left_out.0.entry(entry).or_default()) {
+                if !current.state.skip_panicked_unit(left_out.0.entry(entry).or_default()) {
                     resume_unwind(panic);
                 }
-                tracing::error!(entry, what, "{LEFT_OUT}");
+                tracing::error!(entry, what, "{SKIPPED_MESSAGE}");
             } else {
-                tracing::error!(entry, what, "{TRIES_AGAIN}");
+                tracing::error!(entry, what, "{RETRY_MESSAGE}");
             }
             current.reload(knows)?;
             is_loaded_again = true;
@@ -117,13 +117,13 @@ impl Program {
 }
 
 /// The entry on which the core has panicked, and what it was doing.
-fn failed_on(current: &Current, chunk: &impl Apply) -> (u64, String) {
+fn failed_on(current: &CurrentState, chunk: &impl RetryableApply) -> (u64, String) {
     let entry = current.applied.index();
-    (entry, chunk.panicked(entry).map(|requests| current.state.under_way(&requests)).unwrap_or_default())
+    (entry, chunk.on_panic(entry).map(|requests| current.state.describe_current_unit(&requests)).unwrap_or_default())
 }
 
-const TRIES_AGAIN: &str = "this node has failed on an entry of the log, by a fault in raftq or in its memory; it loads its state and tries again";
-const LEFT_OUT: &str = "raftq fails on this; all members leave it out, and go on. Please report the message above \
+const RETRY_MESSAGE: &str = "this node has failed on an entry of the log, by a fault in raftq or in its memory; it loads its state and tries again";
+const SKIPPED_MESSAGE: &str = "raftq fails on this; all members leave it out, and go on. Please report the message above \
                         (docs/operations.md, `A request that raftq fails on`)";
-const VERSIONS_DIFFER: &str = "raftq fails on this, and does not leave it out, because the members ran different versions when it was written; \
+const VERSION_MISMATCH_MESSAGE: &str = "raftq fails on this, and does not leave it out, because the members ran different versions when it was written; \
      docs/operations.md, `A request that raftq fails on`, says what to do";

@@ -11,23 +11,23 @@ use xxhash_rust::xxh3::{Xxh3, xxh3_64};
 
 use crate::{
     state::rows::{ARCHIVED, ENDED, INDEX, JOBS, KEYS, LIVE, SETTINGS},
-    storage::{Family, Pinned, StorageError},
+    storage::{ColumnFamilySpec, StorageError, StoreSnapshot},
 };
 
 /// The order in which slices traverse the families. `meta` is excluded because it differs between members.
-const ORDER: [Family; 7] = [LIVE, SETTINGS, INDEX, ENDED, JOBS, KEYS, ARCHIVED];
+const FAMILY_ORDER: [ColumnFamilySpec; 7] = [LIVE, SETTINGS, INDEX, ENDED, JOBS, KEYS, ARCHIVED];
 /// A slice stops at whichever limit it reaches first, so that hashing takes only milliseconds.
 const ROWS_MAX: usize = 4096;
 const BYTES_MAX: usize = 4 << 20;
 
 /// Where a slice begins.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Place {
+pub struct RangeStart {
     family: u32,
     key: Vec<u8>,
 }
 
-impl Place {
+impl RangeStart {
     /// Identifies the slice when hashes are compared.
     pub fn number(&self) -> u64 {
         xxh3_64(&[&self.family.to_le_bytes(), &*self.key].concat())
@@ -36,18 +36,18 @@ impl Place {
 
 /// Returns the hash of the slice that starts at `from`, and the start of the next slice. The last slice wraps around to
 /// the first.
-pub fn hash(pinned: &Pinned, from: &Place) -> Result<(u128, Place), StorageError> {
+pub fn hash_range(pinned: &StoreSnapshot, from: &RangeStart) -> Result<(u128, RangeStart), StorageError> {
     let (mut hasher, mut rows, mut bytes) = (Xxh3::new(), 0, 0);
     let mut start = from.key.as_slice();
-    for (number, family) in ORDER.iter().enumerate().skip(from.family as usize) {
+    for (number, family) in FAMILY_ORDER.iter().enumerate().skip(from.family as usize) {
         let mut next = None;
         pinned.scan_from(*family, start, &mut |key, value| {
             if rows == ROWS_MAX || bytes >= BYTES_MAX {
-                next = Some(Place { family: number as u32, key: key.to_vec() });
+                next = Some(RangeStart { family: number as u32, key: key.to_vec() });
                 return false;
             }
             (rows, bytes) = (rows + 1, bytes + key.len() + value.len());
-            add(&mut hasher, number, key, value);
+            hash_row(&mut hasher, number, key, value);
             true
         })?;
         if let Some(next) = next {
@@ -55,10 +55,10 @@ pub fn hash(pinned: &Pinned, from: &Place) -> Result<(u128, Place), StorageError
         }
         start = &[];
     }
-    Ok((hasher.digest128(), Place::default()))
+    Ok((hasher.digest128(), RangeStart::default()))
 }
 
-fn add(hasher: &mut Xxh3, family: usize, key: &[u8], value: &[u8]) {
+fn hash_row(hasher: &mut Xxh3, family: usize, key: &[u8], value: &[u8]) {
     let row = codec::decode::<Row>(Format::ROW, value).map(|row| codec::encode(Format::ROW, &row));
     // An undecodable row is hashed as stored, so its hash differs from the other members' hashes.
     let row = row.unwrap_or_else(|_| value.to_vec());

@@ -22,12 +22,12 @@ use std::{
 
 use raftq_core::{
     State,
-    rows::{Row, RowKey, Rows},
+    rows::{Row, RowKey, RowReader},
 };
 use raftq_types::{
     applied::Effect,
     codec::{self, CodecError, Format},
-    command::Clocks,
+    command::EntryClocks,
     feature_level::FeatureLevel,
     ids::JobId,
     job::Spec,
@@ -36,13 +36,13 @@ use serde::{Deserialize, Serialize};
 use tokio::sync::{broadcast, watch};
 
 use crate::{
-    fatal::Stop,
+    fatal::FatalErrorSlot,
     state::{
         lock::StateLock,
         rows::{META, PinnedRows, with_rows},
-        spec_cache::RecentSpecs,
+        spec_cache::SpecCache,
     },
-    storage::{Batch, Pinned, StorageError, Store},
+    storage::{Batch, StorageError, Store, StoreSnapshot},
     types::{LogId, Membership, SnapshotMeta, StoredMembership},
 };
 
@@ -52,13 +52,13 @@ const BATCHES_MAX: usize = 1024;
 
 /// The position of a replica. It is stored in the same batch as the rows that it describes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Applied {
+pub struct AppliedPosition {
     pub log_id: Option<LogId>,
     pub membership: StoredMembership,
     /// The rolling state hash over all entries and their responses.
     pub hash: u128,
     /// The clocks of the last entry that had any.
-    pub clocks: Clocks,
+    pub clocks: EntryClocks,
     /// The index of the last hash mark, and the hash at that index.
     pub mark: Option<(u64, u128)>,
     /// The IDs of removed members. They are never reused.
@@ -68,23 +68,23 @@ pub struct Applied {
 
 /// The layout before there were feature levels.
 #[derive(Serialize, Deserialize)]
-pub(crate) struct AppliedV1 {
+pub(crate) struct AppliedPositionV1 {
     log_id: Option<LogId>,
     membership: StoredMembership,
     hash: u128,
-    clocks: Clocks,
+    clocks: EntryClocks,
     mark: Option<(u64, u128)>,
     spent: BTreeSet<u64>,
 }
 
-impl From<AppliedV1> for Applied {
-    fn from(old: AppliedV1) -> Self {
-        let AppliedV1 { log_id, membership, hash, clocks, mark, spent } = old;
+impl From<AppliedPositionV1> for AppliedPosition {
+    fn from(old: AppliedPositionV1) -> Self {
+        let AppliedPositionV1 { log_id, membership, hash, clocks, mark, spent } = old;
         Self { log_id, membership, hash, clocks, mark, spent, feature_level: FeatureLevel::FIRST }
     }
 }
 
-impl Applied {
+impl AppliedPosition {
     /// Applies a new membership, and records the IDs of removed members as spent.
     pub fn change_members(&mut self, log_id: LogId, membership: Membership) {
         let gone = self.membership.membership().nodes().map(|(&id, _)| id);
@@ -97,7 +97,7 @@ impl Applied {
     }
 
     /// Whether the last entry was a hash mark.
-    pub fn is_marked(&self) -> bool {
+    pub fn is_hash_mark(&self) -> bool {
         self.mark.is_some_and(|(mark, _)| mark == self.index())
     }
 
@@ -113,15 +113,15 @@ impl Applied {
     }
 
     /// The last entry that the rows of a store include.
-    pub fn reach(store: &Store) -> Result<Option<u64>, StorageError> {
+    pub fn stored_index(store: &Store) -> Result<Option<u64>, StorageError> {
         Ok(Self::load(store)?.log_id.map(|id| id.index))
     }
 
     pub fn decode(bytes: &[u8]) -> Result<Self, CodecError> {
-        codec::decode_or_older::<Self, AppliedV1>(Format::POSITION, bytes)
+        codec::decode_or_older::<Self, AppliedPositionV1>(Format::POSITION, bytes)
     }
 
-    pub fn put(&self, batch: &mut Batch) {
+    pub fn write_to(&self, batch: &mut Batch) {
         batch.put(META, APPLIED_KEY, codec::encode(Format::POSITION, self));
     }
 }
@@ -139,47 +139,47 @@ pub struct AppliedBatch {
 #[derive(Debug)]
 pub struct AppliedEntry {
     pub index: u64,
-    pub clocks: Clocks,
+    pub clocks: EntryClocks,
     pub effects: Vec<Effect>,
 }
 
 /// The state at the applied index, and the store with its rows. An installed snapshot replaces both.
-pub struct Current {
+pub struct CurrentState {
     pub state: State,
     pub store: Arc<Store>,
-    pub applied: Applied,
-    pub recent: RecentSpecs,
+    pub applied: AppliedPosition,
+    pub recent: SpecCache,
 }
 
 /// The facts about the state that can be read without the state lock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Summary {
+pub struct StateSummary {
     pub index: u64,
     pub log_id: Option<LogId>,
     pub hash: u128,
     pub mark: Option<(u64, u128)>,
     pub feature_level: FeatureLevel,
     /// The clocks of the last entry that contained requests.
-    pub clocks: Clocks,
+    pub clocks: EntryClocks,
     /// How long a new leader waits before it restarts the jobs of the previous leader's pool.
     pub pool_timeout_ms: u64,
 }
 
 /// A log index, and a subscription to all batches after it.
-pub type BatchesAfter = (u64, broadcast::Receiver<Arc<AppliedBatch>>);
+pub type BatchSubscription = (u64, broadcast::Receiver<Arc<AppliedBatch>>);
 
 pub struct Replica {
     /// The newest feature level that this node supports.
     pub knows: FeatureLevel,
-    current: StateLock<Current>,
+    current: StateLock<CurrentState>,
     /// The store of `current`, for readers that must not wait for apply.
     store: Mutex<Arc<Store>>,
-    marked: Mutex<Option<(u64, Arc<Pinned>)>>,
-    summary: watch::Sender<Summary>,
+    marked: Mutex<Option<(u64, Arc<StoreSnapshot>)>>,
+    summary: watch::Sender<StateSummary>,
     index: watch::Sender<u64>,
     batches: broadcast::Sender<Arc<AppliedBatch>>,
-    startup_batches: Mutex<Option<BatchesAfter>>,
-    stop: Stop,
+    startup_batches: Mutex<Option<BatchSubscription>>,
+    stop: FatalErrorSlot,
     /// Bytes of entries that were applied since the last snapshot.
     pub bytes_since_snapshot: AtomicU64,
     /// The number of finished jobs' rows that archiving or deletion has removed since the last snapshot started.
@@ -190,18 +190,18 @@ pub struct Replica {
     common_version: Mutex<Option<Box<str>>>,
 }
 
-/// The state and rows at one index. No entry can be applied while a `Reading` exists, so drop it promptly. The rows can
-/// be retained.
-pub struct Reading<'a> {
-    current: RwLockReadGuard<'a, Current>,
-    stop: &'a Stop,
+/// The state and rows at one index. No entry can be applied while a `ReadGuard` exists, so drop it promptly. The rows
+/// can be retained.
+pub struct ReadGuard<'a> {
+    current: RwLockReadGuard<'a, CurrentState>,
+    stop: &'a FatalErrorSlot,
     /// Pinned on first use, because most readers need only the state.
     rows: OnceCell<Arc<PinnedRows>>,
 }
 
 impl Replica {
-    pub fn load(store: Arc<Store>, knows: FeatureLevel, stop: Stop) -> Result<Self, StorageError> {
-        let current = Current::load(Arc::clone(&store), knows)?;
+    pub fn load(store: Arc<Store>, knows: FeatureLevel, stop: FatalErrorSlot) -> Result<Self, StorageError> {
+        let current = CurrentState::load(Arc::clone(&store), knows)?;
         let index = watch::Sender::new(current.applied.index());
         let summary = watch::Sender::new(current.summary());
         let batches = broadcast::Sender::new(BATCHES_MAX);
@@ -227,52 +227,52 @@ impl Replica {
     }
 
     /// The current state, under the read lock.
-    pub fn read(&self) -> Reading<'_> {
-        Reading { current: self.current(), stop: &self.stop, rows: OnceCell::new() }
+    pub fn read(&self) -> ReadGuard<'_> {
+        ReadGuard { current: self.current(), stop: &self.stop, rows: OnceCell::new() }
     }
 
     /// Subscribes to changes of the last applied index.
-    pub fn index(&self) -> watch::Receiver<u64> {
+    pub fn watch_index(&self) -> watch::Receiver<u64> {
         self.index.subscribe()
     }
 
-    pub fn batches(&self) -> broadcast::Receiver<Arc<AppliedBatch>> {
+    pub fn subscribe_batches(&self) -> broadcast::Receiver<Arc<AppliedBatch>> {
         self.batches.subscribe()
     }
 
     /// The first call returns the batches since the state was loaded. Later calls return the batches from now on.
-    pub fn take_startup_batches(&self) -> BatchesAfter {
+    pub fn take_startup_batches(&self) -> BatchSubscription {
         let startup = self.startup_batches.lock().expect("no holder of this lock panics").take();
         startup.unwrap_or_else(|| {
-            let batches = self.batches();
+            let batches = self.subscribe_batches();
             (*self.index.borrow(), batches)
         })
     }
 
-    pub fn current(&self) -> RwLockReadGuard<'_, Current> {
+    pub fn current(&self) -> RwLockReadGuard<'_, CurrentState> {
         self.current.read()
     }
 
-    pub(crate) fn current_mut(&self) -> RwLockWriteGuard<'_, Current> {
+    pub(crate) fn current_mut(&self) -> RwLockWriteGuard<'_, CurrentState> {
         self.current.write()
     }
 
-    pub fn lock(&self) -> &StateLock<Current> {
+    pub fn lock(&self) -> &StateLock<CurrentState> {
         &self.current
     }
 
     /// The index of the last hash mark and the rows at that index. Never waits for apply.
-    pub fn marked(&self) -> Option<(u64, Arc<Pinned>)> {
+    pub fn rows_at_mark(&self) -> Option<(u64, Arc<StoreSnapshot>)> {
         self.marked.lock().expect("no holder of this lock panics").clone()
     }
 
-    pub(crate) fn mark(&self, marked: Option<(u64, Arc<Pinned>)>) {
+    pub(crate) fn set_rows_at_mark(&self, marked: Option<(u64, Arc<StoreSnapshot>)>) {
         *self.marked.lock().expect("no holder of this lock panics") = marked;
     }
 
     /// The position after the last chunk. Unlike [`Replica::read`] this never waits, so it works even if apply is
     /// stuck.
-    pub fn summary(&self) -> Summary {
+    pub fn summary(&self) -> StateSummary {
         *self.summary.borrow()
     }
 
@@ -282,7 +282,7 @@ impl Replica {
     }
 
     /// Lets readers of pinned rows stop the node when a read fails.
-    pub(crate) fn stop(&self) -> &Stop {
+    pub(crate) fn fatal_error_slot(&self) -> &FatalErrorSlot {
         &self.stop
     }
 
@@ -291,53 +291,53 @@ impl Replica {
         self.common_version.lock().expect("no holder of this lock panics").clone()
     }
 
-    pub(crate) fn note_version(&self, version: Option<Box<str>>) {
+    pub(crate) fn set_common_version(&self, version: Option<Box<str>>) {
         *self.common_version.lock().expect("no holder of this lock panics") = version;
     }
 
     /// Replaces the state and returns the old one.
-    pub(crate) fn replace(&self, current: Current) -> Current {
+    pub(crate) fn replace(&self, current: CurrentState) -> CurrentState {
         *self.store.lock().expect("no holder of this lock panics") = Arc::clone(&current.store);
-        self.mark(None);
+        self.set_rows_at_mark(None);
         self.left_out_at.store(current.state.faults().last.0, Ordering::Relaxed);
-        self.note_version(current.state.faults().version.clone());
+        self.set_common_version(current.state.faults().version.clone());
         std::mem::replace(&mut *self.current_mut(), current)
     }
 
-    pub(crate) fn moved_to(&self, summary: Summary) {
+    pub(crate) fn set_summary(&self, summary: StateSummary) {
         self.summary.send_replace(summary);
         self.index.send_replace(summary.index);
     }
 
     /// Records that a snapshot now covers this many bytes of entries.
-    pub(crate) fn snapshot_covers(&self, bytes: u64) {
+    pub(crate) fn record_snapshot_bytes(&self, bytes: u64) {
         let less = |since: u64| Some(since.saturating_sub(bytes));
         // The closure always returns a value, so the update cannot fail.
         _ = self.bytes_since_snapshot.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less);
     }
 
-    pub(crate) fn announce(&self, batch: AppliedBatch) {
+    pub(crate) fn publish_batch(&self, batch: AppliedBatch) {
         // An error means that there are no listeners.
         drop(self.batches.send(Arc::new(batch)));
     }
 }
 
-impl Current {
+impl CurrentState {
     pub fn load(store: Arc<Store>, knows: FeatureLevel) -> Result<Self, StorageError> {
-        let applied = Applied::load(&store)?;
+        let applied = AppliedPosition::load(&store)?;
         if applied.feature_level > knows {
             let what = format!("feature level {}, this one knows up to {knows}", applied.feature_level);
             return Err(StorageError::NewerFormat { path: store.path().to_path_buf(), what });
         }
         let mut state = with_rows(&store, |rows| State::load(rows))?;
         state.set_level(applied.feature_level);
-        Ok(Self { state, store, applied, recent: RecentSpecs::default() })
+        Ok(Self { state, store, applied, recent: SpecCache::default() })
     }
 
-    pub fn summary(&self) -> Summary {
-        let Applied { log_id, hash, mark, feature_level, clocks, .. } = self.applied;
+    pub fn summary(&self) -> StateSummary {
+        let AppliedPosition { log_id, hash, mark, feature_level, clocks, .. } = self.applied;
         let pool_timeout_ms = self.state.pool().timeout_ms;
-        Summary { index: self.applied.index(), log_id, hash, mark, feature_level, clocks, pool_timeout_ms }
+        StateSummary { index: self.applied.index(), log_id, hash, mark, feature_level, clocks, pool_timeout_ms }
     }
 
     /// Reloads the state from its rows.
@@ -349,7 +349,7 @@ impl Current {
     }
 }
 
-impl Reading<'_> {
+impl ReadGuard<'_> {
     pub fn index(&self) -> u64 {
         self.current.applied.index()
     }
@@ -368,14 +368,14 @@ impl Reading<'_> {
         self.current.recent.get(id).cloned()
     }
 
-    /// The rows at the same index. They can outlive this `Reading`.
+    /// The rows at the same index. They can outlive this `ReadGuard`.
     pub fn rows(&self) -> &Arc<PinnedRows> {
         self.rows.get_or_init(|| Arc::new(PinnedRows::new(self.current.store.pin(), self.stop.clone())))
     }
 }
 
 /// Reads from the rows at this index, which are pinned on first use.
-impl Rows for Reading<'_> {
+impl RowReader for ReadGuard<'_> {
     fn get(&self, key: &RowKey) -> Option<Row> {
         self.rows().get(key)
     }

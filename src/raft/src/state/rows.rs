@@ -19,7 +19,7 @@ use std::{
 
 use raftq_core::{
     row_keys,
-    rows::{Changes, Row, RowKey, Rows},
+    rows::{Row, RowChanges, RowKey, RowReader},
 };
 use raftq_types::{
     access::TokenId,
@@ -29,23 +29,23 @@ use raftq_types::{
 };
 
 use crate::{
-    fatal::{Stop, StopReason},
+    fatal::{FatalError, FatalErrorSlot},
     storage::{
-        Batch, Family, Pinned, StorageError, Store,
-        key::{KeyBytes, KeyParts},
+        Batch, ColumnFamilySpec, StorageError, Store, StoreSnapshot,
+        key::{KeyDecoder, KeyEncoder},
     },
 };
 
-pub const LIVE: Family = Family::of_runs("live", KIND_BYTES);
-pub const ENDED: Family = Family::new("ended");
-pub const ARCHIVED: Family = Family::new("archived");
-pub const JOBS: Family = Family::of_runs("jobs", KIND_BYTES);
-pub const INDEX: Family = Family::of_runs("index", KIND_BYTES);
+pub const LIVE: ColumnFamilySpec = ColumnFamilySpec::with_key_runs("live", KIND_BYTES);
+pub const ENDED: ColumnFamilySpec = ColumnFamilySpec::new("ended");
+pub const ARCHIVED: ColumnFamilySpec = ColumnFamilySpec::new("archived");
+pub const JOBS: ColumnFamilySpec = ColumnFamilySpec::with_key_runs("jobs", KIND_BYTES);
+pub const INDEX: ColumnFamilySpec = ColumnFamilySpec::with_key_runs("index", KIND_BYTES);
 /// This family needs no filters: a stored response is read only if it is known to exist, and other keys are scanned.
-pub const KEYS: Family = Family::of_runs("keys", KEY_RUN_BYTES).unfiltered();
-pub const SETTINGS: Family = Family::new("settings");
-pub const META: Family = Family::new("meta");
-pub const FAMILIES: &[Family] = &[LIVE, ENDED, ARCHIVED, JOBS, INDEX, KEYS, SETTINGS, META];
+pub const KEYS: ColumnFamilySpec = ColumnFamilySpec::with_key_runs("keys", KEY_RUN_BYTES).without_filters();
+pub const SETTINGS: ColumnFamilySpec = ColumnFamilySpec::new("settings");
+pub const META: ColumnFamilySpec = ColumnFamilySpec::new("meta");
+pub const FAMILIES: &[ColumnFamilySpec] = &[LIVE, ENDED, ARCHIVED, JOBS, INDEX, KEYS, SETTINGS, META];
 
 /// Keys of one kind grow in the order of job ids, or of time, so the kind identifies the run.
 const KIND_BYTES: usize = 1;
@@ -54,17 +54,17 @@ const KIND_BYTES: usize = 1;
 const KEY_RUN_BYTES: usize = 24;
 
 /// Jobs whose IDs are at most this far apart are deleted with a single scan.
-const NEIGHBOURS: u64 = 64;
+const SCAN_ID_GAP_MAX: u64 = 64;
 /// When at least this many jobs are deleted, a scan finds their rows and only existing rows are deleted.
-const SEARCHED_MIN: usize = 4;
+const SCAN_JOBS_MIN: usize = 4;
 
 /// The store's current rows. See [`with_rows`].
 pub struct StoredRows(Arc<Store>);
 
 /// A point-in-time view of the rows, for readers.
 pub struct PinnedRows {
-    pinned: Pinned,
-    stop: Stop,
+    pinned: StoreSnapshot,
+    stop: FatalErrorSlot,
 }
 
 /// Runs `work` on the store's current rows.
@@ -84,39 +84,39 @@ fn read<T>(result: Result<T, StorageError>) -> T {
 }
 
 impl PinnedRows {
-    pub fn new(pinned: Pinned, stop: Stop) -> Self {
+    pub fn new(pinned: StoreSnapshot, stop: FatalErrorSlot) -> Self {
         Self { pinned, stop }
     }
 
-    pub fn pinned(&self) -> &Pinned {
+    pub fn pinned(&self) -> &StoreSnapshot {
         &self.pinned
     }
 
-    /// Like [`Rows::scan`], but stops before `to`, which must be a key of the same kind.
+    /// Like [`RowReader::scan`], but stops before `to`, which must be a key of the same kind.
     pub fn scan_to(&self, from: &RowKey, to: &RowKey, each: &mut dyn FnMut(RowKey, Row) -> bool) {
-        let (_, end) = locate(to);
-        readable(scan(from, each, &mut |family, _, from, each| {
-            self.noted(self.pinned.scan_to(family, from, &end, each))
+        let (_, end) = encode_key(to);
+        expect_readable(scan(from, each, &mut |family, _, from, each| {
+            self.stop_on_error(self.pinned.scan_to(family, from, &end, each))
         }));
     }
 
     /// Like [`PinnedRows::scan_to`], but in descending order.
-    pub fn scan_down(&self, from: &RowKey, to: &RowKey, each: &mut dyn FnMut(RowKey, Row) -> bool) {
-        let (_, end) = locate(to);
-        readable(scan(from, each, &mut |family, _, from, each| {
-            self.noted(self.pinned.scan_down(family, from, &end, each))
+    pub fn scan_reverse(&self, from: &RowKey, to: &RowKey, each: &mut dyn FnMut(RowKey, Row) -> bool) {
+        let (_, end) = encode_key(to);
+        expect_readable(scan(from, each, &mut |family, _, from, each| {
+            self.stop_on_error(self.pinned.scan_reverse(family, from, &end, each))
         }));
     }
 
     /// Stops the node if a read failed, because a reader's panic would terminate only its own task.
-    fn noted<T>(&self, result: Result<T, StorageError>) -> Result<T, StorageError> {
-        result.inspect_err(|error| self.stop.because(StopReason::of(error)))
+    fn stop_on_error<T>(&self, result: Result<T, StorageError>) -> Result<T, StorageError> {
+        result.inspect_err(|error| self.stop.set(FatalError::from_storage_error(error)))
     }
 }
 
-impl Rows for StoredRows {
+impl RowReader for StoredRows {
     fn get(&self, key: &RowKey) -> Option<Row> {
-        let (family, bytes) = locate(key);
+        let (family, bytes) = encode_key(key);
         read(self.0.get(family, &bytes)).map(|bytes| row(&bytes))
     }
 
@@ -125,16 +125,16 @@ impl Rows for StoredRows {
     }
 }
 
-impl Rows for PinnedRows {
+impl RowReader for PinnedRows {
     fn get(&self, key: &RowKey) -> Option<Row> {
-        let (family, bytes) = locate(key);
-        readable(self.noted(self.pinned.get(family, &bytes))).map(|bytes| row(&bytes))
+        let (family, bytes) = encode_key(key);
+        expect_readable(self.stop_on_error(self.pinned.get(family, &bytes))).map(|bytes| row(&bytes))
     }
 
     fn scan(&self, from: &RowKey, each: &mut dyn FnMut(RowKey, Row) -> bool) {
         let pinned = &self.pinned;
-        readable(scan(from, each, &mut |family, prefix, from, each| {
-            self.noted(pinned.scan(family, prefix, from, each))
+        expect_readable(scan(from, each, &mut |family, prefix, from, each| {
+            self.stop_on_error(pinned.scan(family, prefix, from, each))
         }));
     }
 }
@@ -143,19 +143,19 @@ impl Rows for PinnedRows {
 ///
 /// # Errors
 /// The rows of a deleted job cannot be listed.
-pub fn put_changes(changes: &Changes, store: &Store, batch: &mut Batch) -> Result<(), StorageError> {
+pub fn put_changes(changes: &RowChanges, store: &Store, batch: &mut Batch) -> Result<(), StorageError> {
     let dropped: Vec<JobId> = changes.dropped_jobs.iter().copied().collect();
-    for neighbours in dropped.chunk_by(|one, next| next.0 - one.0 <= NEIGHBOURS) {
-        drop_jobs(neighbours, store, batch)?;
+    for neighbours in dropped.chunk_by(|one, next| next.0 - one.0 <= SCAN_ID_GAP_MAX) {
+        delete_job_rows(neighbours, store, batch)?;
     }
     for (principal, name) in &changes.dropped_names {
-        let (family, mut slots) = locate(&RowKey::KeySlot(Arc::clone(principal), Arc::clone(name), 0));
+        let (family, mut slots) = encode_key(&RowKey::KeySlot(Arc::clone(principal), Arc::clone(name), 0));
         slots.truncate(slots.len() - size_of::<u32>());
-        drop_within(family, &[slots], store, batch)?;
-        batch.delete(KEYS, locate(&RowKey::KeyName(Arc::clone(principal), Arc::clone(name))).1);
+        delete_prefixes(family, &[slots], store, batch)?;
+        batch.delete(KEYS, encode_key(&RowKey::KeyName(Arc::clone(principal), Arc::clone(name))).1);
     }
     for (key, row) in &changes.rows {
-        let (family, key) = locate(key);
+        let (family, key) = encode_key(key);
         match row {
             Some(row) => batch.put_with(family, key, |bytes| codec::encode_into(Format::ROW, row, bytes)),
             None => batch.delete(family, key),
@@ -165,44 +165,51 @@ pub fn put_changes(changes: &Changes, store: &Store, batch: &mut Batch) -> Resul
 }
 
 /// Deletes the rows of jobs. Deleting a missing row still takes space in the memtable and in files. For fewer than
-/// [`SEARCHED_MIN`] jobs, however, scanning for the existing rows costs more than it saves.
-fn drop_jobs(jobs: &[JobId], store: &Store, batch: &mut Batch) -> Result<(), StorageError> {
+/// [`SCAN_JOBS_MIN`] jobs, however, scanning for the existing rows costs more than it saves.
+fn delete_job_rows(jobs: &[JobId], store: &Store, batch: &mut Batch) -> Result<(), StorageError> {
     let keys =
-        |kind| -> Vec<Vec<u8>> { jobs.iter().map(|job| KeyBytes::new().byte(kind).u64(job.0).finish()).collect() };
+        |kind| -> Vec<Vec<u8>> { jobs.iter().map(|job| KeyEncoder::new().byte(kind).u64(job.0).finish()).collect() };
     for &(family, kind, own) in KINDS {
         match own {
-            Own::Apart => {}
-            Own::One if jobs.len() < SEARCHED_MIN => keys(kind).iter().for_each(|key| batch.delete(family, key)),
-            Own::One | Own::Several => drop_within(family, &keys(kind), store, batch)?,
+            RowOwnership::Independent => {}
+            RowOwnership::One if jobs.len() < SCAN_JOBS_MIN => {
+                keys(kind).iter().for_each(|key| batch.delete(family, key))
+            }
+            RowOwnership::One | RowOwnership::Several => delete_prefixes(family, &keys(kind), store, batch)?,
         }
     }
     Ok(())
 }
 
-fn drop_within(family: Family, prefixes: &[Vec<u8>], store: &Store, batch: &mut Batch) -> Result<(), StorageError> {
-    store.keys_within(family, prefixes, &mut |key| batch.delete(family, key))
+fn delete_prefixes(
+    family: ColumnFamilySpec,
+    prefixes: &[Vec<u8>],
+    store: &Store,
+    batch: &mut Batch,
+) -> Result<(), StorageError> {
+    store.scan_prefix_keys(family, prefixes, &mut |key| batch.delete(family, key))
 }
 
 /// How many rows of a kind are deleted with their job.
 #[derive(Clone, Copy)]
-enum Own {
+enum RowOwnership {
     One,
     Several,
-    Apart,
+    Independent,
 }
 
-/// Generates key encoding and decoding from the table in `src/core/src/rows/keys.rs`. A kind's number is the first byte of
-/// its keys.
+/// Generates key encoding and decoding from the table in `src/core/src/rows/keys.rs`. A kind's number is the first byte
+/// of its keys.
 macro_rules! places {
     ($($(#[$doc:meta])* $name:ident $(($($part:ident: $type:ty),+))? = $family:ident $kind:literal $own:ident;)*) => {
         /// Family, number and owner of each kind.
-        const KINDS: &[(Family, u8, Own)] = &[$(($family, $kind, Own::$own)),*];
+        const KINDS: &[(ColumnFamilySpec, u8, RowOwnership)] = &[$(($family, $kind, RowOwnership::$own)),*];
 
         /// The family and key of a row.
-        pub fn locate(key: &RowKey) -> (Family, Vec<u8>) {
+        pub fn encode_key(key: &RowKey) -> (ColumnFamilySpec, Vec<u8>) {
             match key {
                 $(RowKey::$name $(($($part),+))? => {
-                    let bytes = KeyBytes::new().byte($kind);
+                    let bytes = KeyEncoder::new().byte($kind);
                     $($(let bytes = $part.put(bytes);)+)?
                     ($family, bytes.finish())
                 })*
@@ -210,8 +217,8 @@ macro_rules! places {
         }
 
         /// Decodes a key. Returns `None` if the bytes are not a valid key in this layout.
-        pub fn identify(family: Family, key: &[u8]) -> Option<RowKey> {
-            let mut parts = KeyParts(key);
+        pub fn decode_key(family: ColumnFamilySpec, key: &[u8]) -> Option<RowKey> {
+            let mut parts = KeyDecoder(key);
             match (parts.byte()?, family) {
                 $(($kind, $family) => Some(RowKey::$name $(($(<$type>::take(&mut parts)?),+))?),)*
                 _ => None,
@@ -220,11 +227,11 @@ macro_rules! places {
 
         /// The length of the prefix that all keys of a scan share with the start key: the kind, plus the job ID if a
         /// job can have several rows of that kind.
-        fn scope_bytes(from: &RowKey) -> usize {
+        fn scan_prefix_len(from: &RowKey) -> usize {
             match from {
-                $(RowKey::$name { .. } => match Own::$own {
-                    Own::Several => 1 + size_of::<u64>(),
-                    Own::One | Own::Apart => 1,
+                $(RowKey::$name { .. } => match RowOwnership::$own {
+                    RowOwnership::Several => 1 + size_of::<u64>(),
+                    RowOwnership::One | RowOwnership::Independent => 1,
                 },)*
             }
         }
@@ -240,21 +247,21 @@ macro_rules! places {
 row_keys!(places);
 
 /// A part of a key.
-trait Part: Sized {
-    fn put(&self, key: KeyBytes) -> KeyBytes;
-    fn take(key: &mut KeyParts<'_>) -> Option<Self>;
+trait KeyPart: Sized {
+    fn put(&self, key: KeyEncoder) -> KeyEncoder;
+    fn take(key: &mut KeyDecoder<'_>) -> Option<Self>;
     #[cfg(test)]
     fn sample() -> Self;
 }
 
 macro_rules! part {
     ($type:ty, $self:ident, $key:ident, $put:expr, $take:expr, $sample:expr) => {
-        impl Part for $type {
-            fn put(&$self, $key: KeyBytes) -> KeyBytes {
+        impl KeyPart for $type {
+            fn put(&$self, $key: KeyEncoder) -> KeyEncoder {
                 $put
             }
 
-            fn take($key: &mut KeyParts<'_>) -> Option<Self> {
+            fn take($key: &mut KeyDecoder<'_>) -> Option<Self> {
                 $take
             }
 
@@ -281,20 +288,20 @@ part!(
     NoticeId { index: Index(5), number: 1 }
 );
 
-type Each<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> bool;
+type RawRowVisitor<'a> = &'a mut dyn FnMut(&[u8], &[u8]) -> bool;
 /// Takes a family, the prefix that all keys must have, and the first key.
-type Walk<'a> = &'a mut dyn FnMut(Family, &[u8], &[u8], Each<'_>) -> Result<(), StorageError>;
+type ScanFn<'a> = &'a mut dyn FnMut(ColumnFamilySpec, &[u8], &[u8], RawRowVisitor<'_>) -> Result<(), StorageError>;
 
-fn scan(from: &RowKey, each: &mut dyn FnMut(RowKey, Row) -> bool, walk: Walk<'_>) -> Result<(), StorageError> {
-    let (family, start) = locate(from);
-    walk(family, &start[..scope_bytes(from)], &start, &mut |key, value| {
-        let key = identify(family, key).expect("every key in the store was made by `locate`");
+fn scan(from: &RowKey, each: &mut dyn FnMut(RowKey, Row) -> bool, walk: ScanFn<'_>) -> Result<(), StorageError> {
+    let (family, start) = encode_key(from);
+    walk(family, &start[..scan_prefix_len(from)], &start, &mut |key, value| {
+        let key = decode_key(family, key).expect("every key in the store was made by `encode_key`");
         each(key, row(value))
     })
 }
 
 /// Panics if rows are unreadable, because the reader cannot continue. The node stops and leaves its data intact.
-fn readable<T>(result: Result<T, StorageError>) -> T {
+fn expect_readable<T>(result: Result<T, StorageError>) -> T {
     result.unwrap_or_else(|error| panic!("the state store cannot be read: {error}"))
 }
 
@@ -314,14 +321,14 @@ mod tests {
     #[test]
     fn identify_gives_back_every_kind_of_key() {
         for key in every_kind() {
-            let (family, bytes) = locate(&key);
-            assert_eq!(identify(family, &bytes), Some(key));
+            let (family, bytes) = encode_key(&key);
+            assert_eq!(decode_key(family, &bytes), Some(key));
         }
     }
 
     #[test]
     fn locate_is_one_place_for_one_key() {
-        let places: std::collections::BTreeSet<_> = every_kind().iter().map(locate).collect();
+        let places: std::collections::BTreeSet<_> = every_kind().iter().map(encode_key).collect();
         assert_eq!(places.len(), every_kind().len());
     }
 
@@ -349,13 +356,13 @@ mod tests {
                 // Some jobs have only the row that every job has.
                 let keys = of_one_job(JobId(job));
                 for key in keys.iter().filter(|key| job % 5 > 0 || matches!(key, RowKey::Spec(_))) {
-                    let (family, bytes) = locate(key);
+                    let (family, bytes) = encode_key(key);
                     batch.put(family, &bytes, b"row");
                     kept.extend((!gone.contains(&job)).then_some((family, bytes)));
                 }
             }
             store.write(batch).expect("writes");
-            let mut changes = Changes::default();
+            let mut changes = RowChanges::default();
             gone.iter().for_each(|&job| changes.drop_job(JobId(job)));
             let mut batch = Batch::new();
             put_changes(&changes, &store, &mut batch).expect("reads");
@@ -372,7 +379,7 @@ mod tests {
     #[test]
     fn locate_sorts_as_the_keys_do() {
         let logs: Vec<_> =
-            [(1, 300), (2, 1), (256, 0)].map(|(job, serial)| locate(&RowKey::Log(JobId(job), serial)).1).into();
+            [(1, 300), (2, 1), (256, 0)].map(|(job, serial)| encode_key(&RowKey::Log(JobId(job), serial)).1).into();
         assert!(logs.is_sorted());
     }
 }

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use raftq_core::rows::{Changes, Row, RowKey};
+use raftq_core::rows::{Row, RowChanges, RowKey};
 use raftq_types::{ids::JobId, job::Spec};
 
 const SLOTS: usize = 8192;
@@ -12,12 +12,12 @@ const SPEC_BYTES_MAX: usize = 2048;
 
 /// A direct-mapped cache indexed by job ID. A later job evicts an earlier job in the same slot.
 #[derive(Default)]
-pub struct RecentSpecs(Vec<Option<(JobId, Arc<Spec>)>>);
+pub struct SpecCache(Vec<Option<(JobId, Arc<Spec>)>>);
 
-impl RecentSpecs {
+impl SpecCache {
     /// Caches the specs that a chunk of entries wrote. A follower clears the cache, because it would miss edits and
     /// return stale specs after becoming the leader again.
-    pub fn note(&mut self, changes: &Changes, leads: bool) {
+    pub fn update(&mut self, changes: &RowChanges, leads: bool) {
         if !leads {
             self.0 = Vec::new();
             return;
@@ -52,53 +52,53 @@ mod tests {
 
     use super::*;
 
-    fn born(id: u64, comment: &str) -> Changes {
+    fn born(id: u64, comment: &str) -> RowChanges {
         let op = OpSpec::new("x", Payload::Args(Json("1".into())));
         let spec = Spec { comment: Some(comment.into()), ..Spec::of_ops(vec![op]) };
-        let mut changes = Changes::default();
+        let mut changes = RowChanges::default();
         changes.put(RowKey::Spec(JobId(id)), Row::Born(Arc::new(spec), SubmittedAt::default()));
         changes
     }
 
-    fn comment(recent: &RecentSpecs, id: u64) -> Option<&str> {
+    fn comment(recent: &SpecCache, id: u64) -> Option<&str> {
         recent.get(JobId(id)).and_then(|spec| spec.comment.as_deref())
     }
 
     #[test]
     fn specs_are_those_that_were_written_last() {
-        let mut recent = RecentSpecs::default();
+        let mut recent = SpecCache::default();
         assert_eq!(comment(&recent, 1), None);
-        recent.note(&born(1, "first"), true);
-        recent.note(&born(2, "second"), true);
-        recent.note(&born(1, "edited"), true);
+        recent.update(&born(1, "first"), true);
+        recent.update(&born(2, "second"), true);
+        recent.update(&born(1, "edited"), true);
         assert_eq!(
             (comment(&recent, 1), comment(&recent, 2), comment(&recent, 3)),
             (Some("edited"), Some("second"), None)
         );
         // This job has the same slot as job 2.
-        recent.note(&born(2 + SLOTS as u64, "later"), true);
+        recent.update(&born(2 + SLOTS as u64, "later"), true);
         assert_eq!((comment(&recent, 2), comment(&recent, 2 + SLOTS as u64)), (None, Some("later")));
     }
 
     #[test]
     fn specs_that_became_large_or_went_are_not_remembered_as_they_were() {
-        let mut recent = RecentSpecs::default();
-        recent.note(&born(1, "small"), true);
-        recent.note(&born(1, &"x".repeat(SPEC_BYTES_MAX)), true);
+        let mut recent = SpecCache::default();
+        recent.update(&born(1, "small"), true);
+        recent.update(&born(1, &"x".repeat(SPEC_BYTES_MAX)), true);
         assert_eq!(comment(&recent, 1), None);
-        recent.note(&born(2, "there"), true);
-        let mut gone = Changes::default();
+        recent.update(&born(2, "there"), true);
+        let mut gone = RowChanges::default();
         gone.delete(RowKey::Spec(JobId(2)));
-        recent.note(&gone, true);
+        recent.update(&gone, true);
         assert_eq!(comment(&recent, 2), None);
     }
 
     #[test]
     fn who_does_not_lead_remembers_nothing() {
-        let mut recent = RecentSpecs::default();
-        recent.note(&born(1, "old"), true);
-        recent.note(&born(1, "edited meanwhile"), false);
-        recent.note(&Changes::default(), true);
+        let mut recent = SpecCache::default();
+        recent.update(&born(1, "old"), true);
+        recent.update(&born(1, "edited meanwhile"), false);
+        recent.update(&RowChanges::default(), true);
         assert_eq!(comment(&recent, 1), None);
     }
 }

@@ -13,29 +13,29 @@ use rocksdb::{IngestExternalFileOptions, SstFileWriter};
 
 use super::{
     error::StorageError,
-    store::{Family, Store},
+    store::{ColumnFamilySpec, Store},
 };
 
 /// The approximate number of row bytes per file.
 const FILE_BYTES: usize = 32 << 20;
 
-pub struct Loader<'a> {
+pub struct BulkLoader<'a> {
     store: &'a Store,
-    file: Option<Loading<'a>>,
+    file: Option<PendingSstFile<'a>>,
     files: u64,
     /// Whether the file system supports hard links. `None` until the first attempt.
     has_links: Option<bool>,
 }
 
 /// A file that is being written.
-struct Loading<'a> {
-    family: Family,
+struct PendingSstFile<'a> {
+    family: ColumnFamilySpec,
     path: PathBuf,
     writer: SstFileWriter<'a>,
     bytes: usize,
 }
 
-impl<'a> Loader<'a> {
+impl<'a> BulkLoader<'a> {
     pub(super) fn new(store: &'a Store) -> Self {
         Self { store, file: None, files: 0, has_links: None }
     }
@@ -44,9 +44,9 @@ impl<'a> Loader<'a> {
     ///
     /// # Errors
     /// The disk failed, or the rows are not in order.
-    pub fn put(&mut self, family: Family, key: &[u8], value: &[u8]) -> Result<(), StorageError> {
+    pub fn put(&mut self, family: ColumnFamilySpec, key: &[u8], value: &[u8]) -> Result<(), StorageError> {
         if self.file.as_ref().is_some_and(|file| file.family != family || file.bytes >= FILE_BYTES) {
-            self.hand_over()?;
+            self.ingest_file()?;
         }
         let mut file = match self.file.take() {
             Some(file) => file,
@@ -60,24 +60,24 @@ impl<'a> Loader<'a> {
 
     /// Completes the load. Every row is then in the store, and on disk.
     pub fn finish(mut self) -> Result<(), StorageError> {
-        self.hand_over()
+        self.ingest_file()
     }
 
-    fn begin(&mut self, family: Family) -> Result<Loading<'a>, StorageError> {
+    fn begin(&mut self, family: ColumnFamilySpec) -> Result<PendingSstFile<'a>, StorageError> {
         self.files += 1;
         let path = self.store.path().join(format!("loading-{}", self.files));
         let writer = SstFileWriter::create(self.store.options());
         writer.open(&path).map_err(|e| self.store.error(&e))?;
-        Ok(Loading { family, path, writer, bytes: 0 })
+        Ok(PendingSstFile { family, path, writer, bytes: 0 })
     }
 
-    fn hand_over(&mut self) -> Result<(), StorageError> {
+    fn ingest_file(&mut self) -> Result<(), StorageError> {
         let Some(mut file) = self.file.take() else { return Ok(()) };
         #[cfg(test)]
         super::fault::count_write();
         file.writer.finish().map_err(|e| self.store.error(&e))?;
         let mut options = IngestExternalFileOptions::default();
-        let has_links = *self.has_links.get_or_insert_with(|| has_links(&file.path));
+        let has_links = *self.has_links.get_or_insert_with(|| supports_hard_links(&file.path));
         options.set_move_files(has_links);
         let family = self.store.handle(file.family);
         let taken = self.store.db().ingest_external_file_cf_opts(family, &options, vec![&file.path]);
@@ -89,7 +89,7 @@ impl<'a> Loader<'a> {
     }
 }
 
-fn has_links(file: &Path) -> bool {
+fn supports_hard_links(file: &Path) -> bool {
     let link = file.with_extension("link");
     fs::hard_link(file, &link).and_then(|()| fs::remove_file(&link)).is_ok()
 }
@@ -99,8 +99,8 @@ mod tests {
     use super::*;
     use crate::storage::Batch;
 
-    const ONE: Family = Family::new("one");
-    const OTHER: Family = Family::new("other");
+    const ONE: ColumnFamilySpec = ColumnFamilySpec::new("one");
+    const OTHER: ColumnFamilySpec = ColumnFamilySpec::new("other");
     const ROWS: u32 = 50_000;
     const VALUE: [u8; 1000] = [7; 1000];
 

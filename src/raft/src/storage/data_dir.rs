@@ -10,10 +10,10 @@ use std::{
 use super::{
     error::StorageError,
     file_id::verify_exists,
-    identity::{Identity, META},
+    identity::{DiskIdentity, META},
     journal::Journal,
-    permissions::{make_own_private, make_private},
-    store::{Family, Store, manifest},
+    permissions::{make_entry_private, make_private},
+    store::{ColumnFamilySpec, Store, manifest},
 };
 
 const CREATING: &str = "CREATING";
@@ -25,17 +25,17 @@ pub struct DataDir(PathBuf);
 
 /// The number of a state store. Each installed snapshot creates a store with the next number.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct StateName(pub u64);
+pub struct StoreGeneration(pub u64);
 
 /// Reads the number of the last log record that a state store includes.
-pub type Reach = fn(&Store) -> Result<Option<u64>, StorageError>;
+pub type AppliedIndexReader = fn(&Store) -> Result<Option<u64>, StorageError>;
 
 /// Both stores, opened, and checked to belong together.
 pub struct Stores {
     pub log: Arc<Journal>,
     pub state: Arc<Store>,
-    pub state_name: StateName,
-    pub identity: Identity,
+    pub state_name: StoreGeneration,
+    pub identity: DiskIdentity,
 }
 
 impl DataDir {
@@ -51,8 +51,8 @@ impl DataDir {
         self.0.join("log")
     }
 
-    pub fn state(&self, name: StateName) -> PathBuf {
-        self.states().join(format!("{:08}", name.0))
+    pub fn state(&self, name: StoreGeneration) -> PathBuf {
+        self.states_dir().join(format!("{:08}", name.0))
     }
 
     pub fn snapshots(&self) -> PathBuf {
@@ -63,23 +63,28 @@ impl DataDir {
     ///
     /// # Errors
     /// A store is missing or cannot be read, or the stores do not belong together or to this node. Nothing was changed.
-    pub fn open(&self, node: u64, families: &'static [Family], reach: Reach) -> Result<Stores, StorageError> {
-        self.make(&self.0)?;
+    pub fn open(
+        &self,
+        node: u64,
+        families: &'static [ColumnFamilySpec],
+        reach: AppliedIndexReader,
+    ) -> Result<Stores, StorageError> {
+        self.create_dir(&self.0)?;
         self.make_private();
         self.prepare_creation()?;
         let current = self.current_state()?;
         // The caller keeps other nodes out of the directory, so this log has no other writer.
         let log = Journal::open(&self.log())?;
-        let identity = self.identify(&log, current, node, reach)?;
-        self.make(&self.states())?;
-        let state_name = current.unwrap_or(StateName(1));
+        let identity = self.resolve_identity(&log, current, node, reach)?;
+        self.create_dir(&self.states_dir())?;
+        let state_name = current.unwrap_or(StoreGeneration(1));
         let state = Store::open(&self.state(state_name), families)?;
-        if Identity::of_state(&state)?.as_ref() != Some(&identity)
-            || Identity::of_log(&log)?.as_ref() != Some(&identity)
+        if DiskIdentity::read_from_state(&state)?.as_ref() != Some(&identity)
+            || DiskIdentity::read_from_log(&log)?.as_ref() != Some(&identity)
         {
-            self.identify_as(&log, &state, &identity)?;
+            self.write_identity(&log, &state, &identity)?;
         }
-        self.make(&self.snapshots())?;
+        self.create_dir(&self.snapshots())?;
         self.finish_creation(state_name)?;
         self.remove_superseded(state_name);
         Ok(Stores { log: Arc::new(log), state: Arc::new(state), state_name, identity })
@@ -91,13 +96,13 @@ impl DataDir {
     /// A part of the data directory was deleted, moved or replaced.
     pub fn verify_files(&self, log: &Journal, state: &Store) -> Result<(), StorageError> {
         verify_exists(&self.0)?;
-        verify_exists(&self.states().join(CURRENT))?;
+        verify_exists(&self.states_dir().join(CURRENT))?;
         log.verify_files()?;
         state.verify_files()
     }
 
     /// Writes a changed identity into both stores. The log store comes first, because votes depend on it.
-    pub fn identify_as(&self, log: &Journal, state: &Store, identity: &Identity) -> Result<(), StorageError> {
+    pub fn write_identity(&self, log: &Journal, state: &Store, identity: &DiskIdentity) -> Result<(), StorageError> {
         identity.write_to_log(log)?;
         identity.write_to_state(state)
     }
@@ -105,9 +110,9 @@ impl DataDir {
     /// Creates an empty state store next to the active store, for loading a snapshot.
     pub fn create_state(
         &self,
-        name: StateName,
-        identity: &Identity,
-        families: &'static [Family],
+        name: StoreGeneration,
+        identity: &DiskIdentity,
+        families: &'static [ColumnFamilySpec],
     ) -> Result<Store, StorageError> {
         let path = self.state(name);
         if path.exists() {
@@ -121,20 +126,20 @@ impl DataDir {
 
     /// Atomically and durably makes `name` the active state store. After a crash, either the old or the new store is
     /// active.
-    pub fn point_at(&self, name: StateName) -> Result<(), StorageError> {
+    pub fn activate_state(&self, name: StoreGeneration) -> Result<(), StorageError> {
         #[cfg(test)]
         super::fault::count_write();
-        let pointer = self.states().join(CURRENT);
+        let pointer = self.states_dir().join(CURRENT);
         let io = |error: std::io::Error| StorageError::from_io(&pointer, &error);
-        let incoming = self.states().join("CURRENT.new");
+        let incoming = self.states_dir().join("CURRENT.new");
         let mut file = File::create(&incoming).map_err(io)?;
         writeln!(file, "{:08}", name.0).map_err(io)?;
         file.sync_all().map_err(io)?;
         fs::rename(&incoming, &pointer).map_err(io)?;
-        sync_dir(&self.states()).map_err(io)
+        sync_dir(&self.states_dir()).map_err(io)
     }
 
-    fn states(&self) -> PathBuf {
+    fn states_dir(&self) -> PathBuf {
         self.0.join("state")
     }
 
@@ -142,59 +147,60 @@ impl DataDir {
     /// start is not mistaken for the loss of a store.
     fn prepare_creation(&self) -> Result<(), StorageError> {
         let marker = self.0.join(CREATING);
-        let (log, state) = (self.log().exists(), self.states().join(CURRENT).exists());
+        let (log, state) = (self.log().exists(), self.states_dir().join(CURRENT).exists());
         if log && state || marker.exists() {
             return Ok(());
         }
-        if log || self.states().exists() {
+        if log || self.states_dir().exists() {
             let missing = if log { "the state store (state/)" } else { "the log store (log/)" };
-            return Err(StorageError::HalfMissing { path: self.0.clone(), missing });
+            return Err(StorageError::StoreMissing { path: self.0.clone(), missing });
         }
         File::create(&marker).and_then(|file| file.sync_all()).map_err(|e| StorageError::from_io(&marker, &e))?;
         sync_dir(&self.0).map_err(|e| StorageError::from_io(&self.0, &e))
     }
 
-    fn finish_creation(&self, state: StateName) -> Result<(), StorageError> {
+    fn finish_creation(&self, state: StoreGeneration) -> Result<(), StorageError> {
         let marker = self.0.join(CREATING);
         if !marker.exists() {
             return Ok(());
         }
-        self.point_at(state)?;
+        self.activate_state(state)?;
         fs::remove_file(&marker).map_err(|e| StorageError::from_io(&marker, &e))?;
         sync_dir(&self.0).map_err(|e| StorageError::from_io(&self.0, &e))
     }
 
     /// Determines the identity of the stores and checks that they belong together. The state store is opened read-only,
     /// because a normal open makes RocksDB delete every file that the MANIFEST does not list.
-    fn identify(
+    fn resolve_identity(
         &self,
         log: &Journal,
-        state: Option<StateName>,
+        state: Option<StoreGeneration>,
         node: u64,
-        reach: Reach,
-    ) -> Result<Identity, StorageError> {
-        let of_log = Identity::of_log(log)?;
-        let Some(name) = state else { return self.belongs_to(of_log, None, node) };
-        let state = Store::look(&self.state(name), &[META])?;
-        let of_state = Identity::of_state(&state)?.ok_or_else(|| ends_early(&state, "it does not say whose it is"))?;
-        let identity = self.belongs_to(of_log, Some(of_state), node)?;
-        check_reach(log, &state, reach)?;
+        reach: AppliedIndexReader,
+    ) -> Result<DiskIdentity, StorageError> {
+        let of_log = DiskIdentity::read_from_log(log)?;
+        let Some(name) = state else { return self.check_identities(of_log, None, node) };
+        let state = Store::open_read_only(&self.state(name), &[META])?;
+        let of_state = DiskIdentity::read_from_state(&state)?
+            .ok_or_else(|| truncated_manifest_error(&state, "it does not say whose it is"))?;
+        let identity = self.check_identities(of_log, Some(of_state), node)?;
+        check_state_reaches_log(log, &state, reach)?;
         Ok(identity)
     }
 
-    fn belongs_to(
+    fn check_identities(
         &self,
-        of_log: Option<Identity>,
-        of_state: Option<Identity>,
+        of_log: Option<DiskIdentity>,
+        of_state: Option<DiskIdentity>,
         node: u64,
-    ) -> Result<Identity, StorageError> {
+    ) -> Result<DiskIdentity, StorageError> {
         let path = self.0.clone();
         let mut identity = match (of_log, of_state) {
             // A restore or a recovery installed a snapshot with a new cluster ID, and the node stopped before it wrote
             // that ID to the log store.
             (Some(log), Some(state)) if log.disk == state.disk && log.cluster.is_none() => state,
             (Some(log), Some(state)) if log.disk == state.disk && state.cluster.is_some() => {
-                Identity { cluster: state.cluster, ..log }
+                DiskIdentity { cluster: state.cluster, ..log }
             }
             (Some(log), Some(state)) if log.disk == state.disk => log,
             // The previous start was interrupted while it assigned a new disk ID.
@@ -205,33 +211,33 @@ impl DataDir {
             }
             (log_identity, state_identity) => {
                 if !self.0.join(CREATING).exists() {
-                    return Err(StorageError::HalfMissing { path, missing: "the log store's identity" });
+                    return Err(StorageError::StoreMissing { path, missing: "the log store's identity" });
                 }
-                log_identity.or(state_identity).unwrap_or_else(|| Identity::fresh(node))
+                log_identity.or(state_identity).unwrap_or_else(|| DiskIdentity::fresh(node))
             }
         };
         // A directory that never belonged to a cluster has no Raft commitments, so its IDs can be replaced. This lets a
         // wiped node restart under a new node ID, and keeps nodes cloned from one machine image from sharing a disk ID.
         if identity.is_unused() {
-            identity = Identity::fresh(node);
+            identity = DiskIdentity::fresh(node);
         }
         identity.check_node(&self.0, node)?;
         Ok(identity)
     }
 
-    fn current_state(&self) -> Result<Option<StateName>, StorageError> {
-        let pointer = self.states().join(CURRENT);
+    fn current_state(&self) -> Result<Option<StoreGeneration>, StorageError> {
+        let pointer = self.states_dir().join(CURRENT);
         let text = match fs::read_to_string(&pointer) {
             Ok(text) => text,
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => return Ok(None),
             Err(error) => return Err(StorageError::from_io(&pointer, &error)),
         };
-        let name = text.trim().parse().map(StateName).map_err(|_| StorageError::Corrupt {
+        let name = text.trim().parse().map(StoreGeneration).map_err(|_| StorageError::Corrupt {
             path: pointer,
             reason: format!("it names the state store {:?}", text.trim()),
         })?;
         if !self.state(name).exists() {
-            return Err(StorageError::HalfMissing {
+            return Err(StorageError::StoreMissing {
                 path: self.0.clone(),
                 missing: "the state store that state/CURRENT names",
             });
@@ -240,10 +246,10 @@ impl DataDir {
     }
 
     /// Removes state stores that a later snapshot replaced or that were never completed.
-    fn remove_superseded(&self, current: StateName) {
-        let Ok(entries) = fs::read_dir(self.states()) else { return };
+    fn remove_superseded(&self, current: StoreGeneration) {
+        let Ok(entries) = fs::read_dir(self.states_dir()) else { return };
         for entry in entries.flatten() {
-            let name = entry.file_name().to_string_lossy().parse().map(StateName);
+            let name = entry.file_name().to_string_lossy().parse().map(StoreGeneration);
             if name.is_ok_and(|name| name != current)
                 && let Err(error) = fs::remove_dir_all(entry.path())
             {
@@ -255,20 +261,20 @@ impl DataDir {
     /// Removes permissions for other users that an older version or a copy left behind. A failure is not fatal, because
     /// some file systems do not allow the change.
     fn make_private(&self) {
-        let stores = [self.log(), self.states(), self.snapshots()];
-        let made = make_own_private(&self.0)
+        let stores = [self.log(), self.states_dir(), self.snapshots()];
+        let made = make_entry_private(&self.0)
             .and_then(|()| stores.iter().filter(|path| path.exists()).try_for_each(|path| make_private(path)));
         if let Err(error) = made {
             tracing::warn!(path = %self.0.display(), %error, "others on this machine may be able to read the data");
         }
     }
 
-    fn make(&self, path: &Path) -> Result<(), StorageError> {
+    fn create_dir(&self, path: &Path) -> Result<(), StorageError> {
         fs::create_dir_all(path).map_err(|e| StorageError::from_io(path, &e))
     }
 }
 
-impl StateName {
+impl StoreGeneration {
     /// A temporary store. No installed snapshot has this number.
     pub const SCRATCH: Self = Self(0);
 
@@ -278,16 +284,16 @@ impl StateName {
 }
 
 /// Rejects a state that is older than the start of the log, because the entries in between are gone.
-fn check_reach(log: &Journal, state: &Store, reach: Reach) -> Result<(), StorageError> {
+fn check_state_reaches_log(log: &Journal, state: &Store, reach: AppliedIndexReader) -> Result<(), StorageError> {
     let (next, first) = (reach(state)?.map_or(0, |last| last + 1), log.first());
     if next >= first {
         return Ok(());
     }
-    Err(ends_early(state, &format!("the state needs entry {next} next, and the log begins at {first}")))
+    Err(truncated_manifest_error(state, &format!("the state needs entry {next} next, and the log begins at {first}")))
 }
 
 /// RocksDB accepts a truncated MANIFEST as complete, and then sees only the older files.
-fn ends_early(state: &Store, shown_by: &str) -> StorageError {
+fn truncated_manifest_error(state: &Store, shown_by: &str) -> StorageError {
     StorageError::corrupt(&manifest(state.path()), &format!("its end is missing, or it is an old copy: {shown_by}"))
 }
 

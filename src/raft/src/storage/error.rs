@@ -30,7 +30,7 @@ pub enum StorageError {
          it was moved; if it is lost, empty the directory and rejoin under a new id: raftq cluster replace \
          (docs/operations.md, `Replace a node`)"
     )]
-    HalfMissing { path: PathBuf, missing: &'static str },
+    StoreMissing { path: PathBuf, missing: &'static str },
     #[error(
         "the two stores in {path} are not from one disk ({reason}). Restore the ones that belong together, or empty the \
          directory and rejoin under a new id: raftq cluster replace \
@@ -38,7 +38,7 @@ pub enum StorageError {
     )]
     Mismatched { path: PathBuf, reason: String },
     #[error("{path} belongs to node {found}, this is node {wanted}; give it the right data directory or id")]
-    OtherNode { path: PathBuf, found: u64, wanted: u64 },
+    NodeIdMismatch { path: PathBuf, found: u64, wanted: u64 },
     #[error(
         "{path} was written by an older version of raftq, which kept its log otherwise; nothing was changed. Run that version, take a \
          backup with `raftq cluster backup`, and restore it into an empty data directory with this one"
@@ -115,9 +115,9 @@ mod tests {
     use std::fs;
 
     use super::*;
-    use crate::storage::{Family, Store};
+    use crate::storage::{ColumnFamilySpec, Store};
 
-    const ROWS: Family = Family::new("rows");
+    const ROWS: ColumnFamilySpec = ColumnFamilySpec::new("rows");
 
     fn refused(path: &Path) -> StorageError {
         Store::open(path, &[ROWS]).err().expect("it cannot be opened")

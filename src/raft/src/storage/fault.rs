@@ -14,29 +14,29 @@ use std::{
 
 use rocksdb::Options;
 
-use super::options::with;
+use super::options::with_raw_option;
 
 /// The number of writes until the abort, plus 1. 0 means no abort.
-static LEFT: AtomicU64 = AtomicU64::new(0);
+static WRITES_UNTIL_ABORT: AtomicU64 = AtomicU64::new(0);
 
 /// Aborts the process just before the `number`th write from now on, counted from 1. A flush counts as a write, and so
 /// does a switch to another state store.
 pub fn abort_at_write(number: u64) {
-    LEFT.store(number + 1, Ordering::SeqCst);
+    WRITES_UNTIL_ABORT.store(number + 1, Ordering::SeqCst);
 }
 
 pub(super) fn count_write() {
-    let left = LEFT.load(Ordering::SeqCst);
+    let left = WRITES_UNTIL_ABORT.load(Ordering::SeqCst);
     if left == 2 {
         std::process::abort();
     }
     if left > 2 {
-        LEFT.fetch_sub(1, Ordering::SeqCst);
+        WRITES_UNTIL_ABORT.fetch_sub(1, Ordering::SeqCst);
     }
 }
 
 /// The disks with a fault, by the directories of their journals.
-static DISKS: Mutex<BTreeMap<PathBuf, DiskFault>> = Mutex::new(BTreeMap::new());
+static FAULTY_DISKS: Mutex<BTreeMap<PathBuf, DiskFault>> = Mutex::new(BTreeMap::new());
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DiskFault {
@@ -50,7 +50,7 @@ pub const BROKEN: &str = "a test has broken this disk";
 
 /// Sets or clears the fault for the journal in this directory, starting with its next write.
 pub fn set_disk_fault(journal: &Path, fault: Option<DiskFault>) {
-    let mut disks = DISKS.lock().expect("no holder of this lock panics");
+    let mut disks = FAULTY_DISKS.lock().expect("no holder of this lock panics");
     match fault {
         Some(fault) => _ = disks.insert(journal.to_path_buf(), fault),
         None => _ = disks.remove(journal),
@@ -58,8 +58,8 @@ pub fn set_disk_fault(journal: &Path, fault: Option<DiskFault>) {
 }
 
 /// Applies the disk's fault, if any, to a write to `file`.
-pub(super) fn meet(file: &Path) -> io::Result<()> {
-    let fault = DISKS.lock().expect("no holder of this lock panics").get(file.parent().unwrap_or(file)).copied();
+pub(super) fn inject_fault(file: &Path) -> io::Result<()> {
+    let fault = FAULTY_DISKS.lock().expect("no holder of this lock panics").get(file.parent().unwrap_or(file)).copied();
     if let Some(DiskFault::Slow(by)) = fault {
         std::thread::sleep(by);
     }
@@ -70,18 +70,18 @@ pub(super) fn meet(file: &Path) -> io::Result<()> {
 }
 
 /// The data directories whose state stores lose unflushed data when they are closed.
-static FORGETFUL: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
+static LOSSY_DATA_DIRS: Mutex<BTreeSet<PathBuf>> = Mutex::new(BTreeSet::new());
 
 /// Makes state stores that are subsequently opened in this data directory lose unflushed data, as in a crash or power
 /// failure. By default, RocksDB flushes a store when it is closed.
-pub fn forget_unflushed(data_dir: &Path) {
-    FORGETFUL.lock().expect("no holder of this lock panics").insert(data_dir.to_path_buf());
+pub fn lose_unflushed_on_close(data_dir: &Path) {
+    LOSSY_DATA_DIRS.lock().expect("no holder of this lock panics").insert(data_dir.to_path_buf());
 }
 
-pub(super) fn options_of(store: &Path, options: Options) -> Options {
-    let forgetful = FORGETFUL.lock().expect("no holder of this lock panics");
+pub(super) fn apply_fault_options(store: &Path, options: Options) -> Options {
+    let forgetful = LOSSY_DATA_DIRS.lock().expect("no holder of this lock panics");
     match forgetful.iter().any(|data_dir| store.starts_with(data_dir)) {
-        true => with(&options, "avoid_flush_during_shutdown=true"),
+        true => with_raw_option(&options, "avoid_flush_during_shutdown=true"),
         false => options,
     }
 }

@@ -19,14 +19,14 @@ pub(super) struct FileId {
 }
 
 impl FileId {
-    pub(super) fn at(path: &Path) -> io::Result<Self> {
-        fs::metadata(path).map(|metadata| Self::of(&metadata))
+    pub(super) fn from_path(path: &Path) -> io::Result<Self> {
+        fs::metadata(path).map(|metadata| Self::from_metadata(&metadata))
     }
 
     /// Checks that `path` still refers to this file, and that the file has at least `min_bytes`.
     pub(super) fn verify(self, path: &Path, min_bytes: u64) -> Result<(), StorageError> {
         let change = match fs::metadata(path) {
-            Ok(metadata) if Self::of(&metadata) != self => "replaced",
+            Ok(metadata) if Self::from_metadata(&metadata) != self => "replaced",
             Ok(metadata) if metadata.len() < min_bytes => "truncated",
             Err(error) if is_missing(&error) => "deleted or moved",
             // Other errors do not prove that data is lost. If they persist, the next write stops the node.
@@ -35,7 +35,7 @@ impl FileId {
         Err(StorageError::Lost { path: path.to_path_buf(), change })
     }
 
-    fn of(metadata: &Metadata) -> Self {
+    fn from_metadata(metadata: &Metadata) -> Self {
         Self { device: metadata.dev(), inode: metadata.ino() }
     }
 }
@@ -63,7 +63,7 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("file");
         fs::write(&path, "data").expect("written");
-        let id = FileId::at(&path).expect("exists");
+        let id = FileId::from_path(&path).expect("exists");
         let change = |min_bytes| match id.verify(&path, min_bytes) {
             Err(StorageError::Lost { change, .. }) => Some(change),
             Err(error) => panic!("{error}"),

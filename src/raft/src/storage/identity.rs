@@ -7,16 +7,16 @@ use serde::{Deserialize, Serialize};
 
 use super::{
     error::StorageError,
-    journal::{Frame, Journal, Note},
-    store::{Batch, Family, Store},
+    journal::{Frame, Journal, MetadataKey},
+    store::{Batch, ColumnFamilySpec, Store},
 };
 
 /// The layout of keys and records in both stores.
 pub const FORMAT_VERSION: u32 = 1;
 /// The family that holds the identity in the state store. The log store keeps the identity in a note.
-pub(super) const META: Family = Family::new("meta");
+pub(super) const META: ColumnFamilySpec = ColumnFamilySpec::new("meta");
 const KEY: &[u8] = b"identity";
-const NOTE: Note = Note(0);
+const METADATA_KEY: MetadataKey = MetadataKey(0);
 
 /// A random ID that is regenerated at every start until the disk belongs to a cluster. Raft's votes and acknowledgments
 /// are tied to a disk. An empty disk has none of them, so it must not vote under an old node ID.
@@ -30,7 +30,7 @@ pub struct DiskId(pub u128);
 pub struct ClusterId(pub u128);
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Identity {
+pub struct DiskIdentity {
     pub format: u32,
     pub node: u64,
     pub disk: DiskId,
@@ -40,7 +40,7 @@ pub struct Identity {
     pub removed: bool,
 }
 
-impl Identity {
+impl DiskIdentity {
     pub(super) fn fresh(node: u64) -> Self {
         Self { format: FORMAT_VERSION, node, disk: DiskId(rand::random()), cluster: None, removed: false }
     }
@@ -50,11 +50,11 @@ impl Identity {
         self.cluster.is_none() && !self.removed
     }
 
-    pub(super) fn of_log(log: &Journal) -> Result<Option<Self>, StorageError> {
-        log.note(NOTE).map(|bytes| Self::decode(log.path(), &bytes)).transpose()
+    pub(super) fn read_from_log(log: &Journal) -> Result<Option<Self>, StorageError> {
+        log.metadata(METADATA_KEY).map(|bytes| Self::decode(log.path(), &bytes)).transpose()
     }
 
-    pub(super) fn of_state(state: &Store) -> Result<Option<Self>, StorageError> {
+    pub(super) fn read_from_state(state: &Store) -> Result<Option<Self>, StorageError> {
         state.get(META, KEY)?.map(|bytes| Self::decode(state.path(), &bytes)).transpose()
     }
 
@@ -70,7 +70,7 @@ impl Identity {
 
     pub(super) fn write_to_log(&self, log: &Journal) -> Result<(), StorageError> {
         let mut frame = Frame::default();
-        frame.note(NOTE, &codec::encode(Format::META, self));
+        frame.set_metadata(METADATA_KEY, &codec::encode(Format::META, self));
         log.write(frame)
     }
 
@@ -85,7 +85,7 @@ impl Identity {
         if self.node == wanted {
             return Ok(());
         }
-        Err(StorageError::OtherNode { path: path.to_path_buf(), found: self.node, wanted })
+        Err(StorageError::NodeIdMismatch { path: path.to_path_buf(), found: self.node, wanted })
     }
 }
 

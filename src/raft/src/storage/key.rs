@@ -8,9 +8,9 @@ const KEY_BYTES: usize = 64;
 
 /// Builds a key part by part.
 #[derive(Clone, Debug, Default)]
-pub struct KeyBytes(Vec<u8>);
+pub struct KeyEncoder(Vec<u8>);
 
-impl KeyBytes {
+impl KeyEncoder {
     pub fn new() -> Self {
         Self(Vec::with_capacity(KEY_BYTES))
     }
@@ -54,9 +54,9 @@ impl KeyBytes {
 
 /// Decodes a key part by part. `None` if the key is too short or malformed.
 #[derive(Clone, Copy, Debug)]
-pub struct KeyParts<'a>(pub &'a [u8]);
+pub struct KeyDecoder<'a>(pub &'a [u8]);
 
-impl KeyParts<'_> {
+impl KeyDecoder<'_> {
     pub fn byte(&mut self) -> Option<u8> {
         self.take::<1>().map(|[byte]| byte)
     }
@@ -95,7 +95,7 @@ impl KeyParts<'_> {
 }
 
 /// The first key after all keys with this prefix. `None` if there is none.
-pub fn after_prefix(prefix: &[u8]) -> Option<Vec<u8>> {
+pub fn prefix_upper_bound(prefix: &[u8]) -> Option<Vec<u8>> {
     let last = prefix.iter().rposition(|&byte| byte != 0xff)?;
     let mut end = prefix[..=last].to_vec();
     end[last] += 1;
@@ -109,18 +109,18 @@ mod tests {
     #[test]
     fn text_sorts_as_text_and_reads_back() {
         let texts = ["", "\0", "\0a", "a", "a\0", "a\0b", "ab", "g1", "g10", "g2", "ÿ"];
-        let keys: Vec<_> = texts.iter().map(|text| KeyBytes::new().text(text).u64(7).finish()).collect();
+        let keys: Vec<_> = texts.iter().map(|text| KeyEncoder::new().text(text).u64(7).finish()).collect();
         assert!(keys.is_sorted());
         for (key, text) in keys.iter().zip(texts) {
-            let mut parts = KeyParts(key);
+            let mut parts = KeyDecoder(key);
             assert_eq!((parts.text().as_deref(), parts.u64()), (Some(text), Some(7)));
         }
     }
 
     #[test]
     fn after_prefix_bounds_a_scan() {
-        assert_eq!(after_prefix(b"ab"), Some(b"ac".to_vec()));
-        assert_eq!(after_prefix(&[1, 0xff]), Some(vec![2]));
-        assert_eq!(after_prefix(&[0xff, 0xff]), None);
+        assert_eq!(prefix_upper_bound(b"ab"), Some(b"ac".to_vec()));
+        assert_eq!(prefix_upper_bound(&[1, 0xff]), Some(vec![2]));
+        assert_eq!(prefix_upper_bound(&[0xff, 0xff]), None);
     }
 }

@@ -19,7 +19,7 @@
 //! ```
 //!
 //! Nothing is ever deleted because it could not be opened. Unreadable data stops the node, and an operator decides.
-//! Both stores carry the node's [`Identity`], so an empty or swapped disk is noticed.
+//! Both stores carry the node's [`DiskIdentity`], so an empty or swapped disk is noticed.
 
 mod bulk_load;
 mod data_dir;
@@ -35,12 +35,12 @@ mod permissions;
 mod snapshot;
 mod store;
 
-pub use bulk_load::Loader;
-pub use data_dir::{DataDir, Reach, StateName, Stores};
+pub use bulk_load::BulkLoader;
+pub use data_dir::{AppliedIndexReader, DataDir, StoreGeneration, Stores};
 pub use error::StorageError;
 #[cfg(test)]
-pub use fault::{BROKEN, DiskFault, abort_at_write, forget_unflushed, set_disk_fault};
-pub use identity::{ClusterId, DiskId, Identity};
-pub use journal::{Frame, Journal, Note};
-pub use snapshot::Pinned;
-pub use store::{Batch, Family, Store, StoreUsage};
+pub use fault::{BROKEN, DiskFault, abort_at_write, lose_unflushed_on_close, set_disk_fault};
+pub use identity::{ClusterId, DiskId, DiskIdentity};
+pub use journal::{Frame, Journal, MetadataKey};
+pub use snapshot::StoreSnapshot;
+pub use store::{Batch, ColumnFamilySpec, Store, StoreUsage};

@@ -3,7 +3,7 @@
 use nix::sys::resource::{Resource, getrlimit};
 use rocksdb::{BlockBasedIndexType, BlockBasedOptions, Cache, DBCompressionType, LogLevel, Options};
 
-use super::store::Family;
+use super::store::ColumnFamilySpec;
 
 const MIB: usize = 1 << 20;
 /// Memory for blocks read from disk.
@@ -15,7 +15,7 @@ const MEMTABLE_BYTES: usize = 32 * MIB;
 const DELETIONS_WINDOW: usize = 8192;
 const DELETIONS_MAX: usize = 4096;
 /// How long data that only a released snapshot needed can remain, unless its file is rewritten for another reason.
-const REMAINS_S: u64 = 24 * 3600;
+const STALE_DATA_LIFETIME_S: u64 = 24 * 3600;
 /// Files are synced in chunks of this size while they are written. Direct I/O was rejected because it increased tail
 /// latency.
 const CHUNK_BYTES: u64 = 1 << 20;
@@ -24,31 +24,33 @@ const INFO_LOG_FILES: usize = 4;
 const INFO_LOG_BYTES: usize = 4 * MIB;
 
 /// If the open file limit is below this value, the store uses an eighth of the limit, but at least [`FILES_MIN`].
-const FILES_FEW: u64 = 8_192;
+const LOW_FILE_LIMIT: u64 = 8_192;
 const FILES_MIN: i32 = 32;
 
 /// The options of one family.
-pub(super) fn of_family(options: &Options, family: Family) -> Options {
+pub(super) fn family_options(options: &Options, family: ColumnFamilySpec) -> Options {
     let mut options = options.clone();
     if let Some(run_bytes) = family.run_bytes {
-        options =
-            with(&options, &format!("memtable_insert_with_hint_prefix_extractor=rocksdb.CappedPrefix.{run_bytes}"));
+        options = with_raw_option(
+            &options,
+            &format!("memtable_insert_with_hint_prefix_extractor=rocksdb.CappedPrefix.{run_bytes}"),
+        );
     }
     if !family.filtered {
-        options = with(&options, "block_based_table_factory={filter_policy=nullptr}");
+        options = with_raw_option(&options, "block_based_table_factory={filter_policy=nullptr}");
     }
     options
 }
 
 /// Sets an option for which the Rust library has no method.
-pub(super) fn with(options: &Options, setting: &str) -> Options {
+pub(super) fn with_raw_option(options: &Options, setting: &str) -> Options {
     options.clone().get_options_from_string(setting).expect("RocksDB knows its own option")
 }
 
 /// The number of files that the store can keep open: unlimited, unless the process has a low open file limit.
-fn files_max() -> i32 {
-    let limit = getrlimit(Resource::RLIMIT_NOFILE).map_or(FILES_FEW, |(soft, _)| soft);
-    if limit >= FILES_FEW { -1 } else { i32::try_from(limit / 8).unwrap_or(i32::MAX).max(FILES_MIN) }
+fn max_open_files() -> i32 {
+    let limit = getrlimit(Resource::RLIMIT_NOFILE).map_or(LOW_FILE_LIMIT, |(soft, _)| soft);
+    if limit >= LOW_FILE_LIMIT { -1 } else { i32::try_from(limit / 8).unwrap_or(i32::MAX).max(FILES_MIN) }
 }
 
 /// Flushes are atomic across all families, so the store holds only complete batches after a crash.
@@ -64,7 +66,7 @@ pub(super) fn options() -> Options {
     options.set_keep_log_file_num(INFO_LOG_FILES);
     options.set_max_log_file_size(INFO_LOG_BYTES);
     options.set_log_level(LogLevel::Warn);
-    options.set_max_open_files(files_max());
+    options.set_max_open_files(max_open_files());
     let mut table = BlockBasedOptions::default();
     table.set_block_cache(&Cache::new_lru_cache(CACHE_BYTES));
     table.set_bloom_filter(10.0, false);
@@ -79,7 +81,7 @@ pub(super) fn options() -> Options {
     // Without incremental syncs, a flush would finish by writing tens of megabytes, which would delay the log's next
     // sync.
     options.set_bytes_per_sync(CHUNK_BYTES);
-    let mut options = with(&options, "strict_bytes_per_sync=true");
+    let mut options = with_raw_option(&options, "strict_bytes_per_sync=true");
     // Retention deletes from the front of the indexes by time. Files that are mostly deletions are compacted soon, so
     // that scans need not read past them.
     options.add_compact_on_deletion_collector_factory(DELETIONS_WINDOW, DELETIONS_MAX, 0.0);
@@ -89,5 +91,5 @@ pub(super) fn options() -> Options {
     // Every read pins a snapshot. When a snapshot is released, RocksDB rewrites each older file in the bottommost level
     // to drop the data that the snapshot retained. The leader reads for every entry, so without a delay these
     // compactions would run constantly.
-    with(&options, &format!("bottommost_file_compaction_delay={REMAINS_S}"))
+    with_raw_option(&options, &format!("bottommost_file_compaction_delay={STALE_DATA_LIFETIME_S}"))
 }

@@ -7,12 +7,12 @@ use std::{
     path::Path,
 };
 
-const OTHERS: u32 = 0o077;
+const GROUP_AND_OTHER_BITS: u32 = 0o077;
 
 /// Recursively removes group and other permissions from `path`. Files that a running node creates never have these
 /// permissions, because the server sets the `umask`.
 pub fn make_private(path: &Path) -> io::Result<()> {
-    make_own_private(path)?;
+    make_entry_private(path)?;
     if path.is_dir() {
         for entry in fs::read_dir(path)? {
             make_private(&entry?.path())?;
@@ -22,9 +22,13 @@ pub fn make_private(path: &Path) -> io::Result<()> {
 }
 
 /// Like [`make_private`], but not recursive.
-pub fn make_own_private(path: &Path) -> io::Result<()> {
+pub fn make_entry_private(path: &Path) -> io::Result<()> {
     let mode = fs::metadata(path)?.permissions().mode();
-    if mode & OTHERS == 0 { Ok(()) } else { fs::set_permissions(path, Permissions::from_mode(mode & !OTHERS)) }
+    if mode & GROUP_AND_OTHER_BITS == 0 {
+        Ok(())
+    } else {
+        fs::set_permissions(path, Permissions::from_mode(mode & !GROUP_AND_OTHER_BITS))
+    }
 }
 
 #[cfg(test)]

@@ -6,22 +6,22 @@ use rocksdb::{DB, DBRawIteratorWithThreadMode, ReadOptions, Snapshot};
 
 use super::{
     error::StorageError,
-    key::after_prefix,
-    store::{Family, Store},
+    key::prefix_upper_bound,
+    store::{ColumnFamilySpec, Store},
 };
 
 /// The readahead size for scans of an entire family.
 const READ_AHEAD_BYTES: usize = 1 << 20;
 
 /// A point-in-time view of a store.
-pub struct Pinned {
+pub struct StoreSnapshot {
     // Declared before `store`: fields drop in this order, and the snapshot must go before the database that it points
     // into.
     snapshot: Snapshot<'static>,
     store: Arc<Store>,
 }
 
-impl Pinned {
+impl StoreSnapshot {
     pub(super) fn new(store: Arc<Store>) -> Self {
         let snapshot = store.db().snapshot();
         // SAFETY: the snapshot borrows the `DB` inside the `Arc`, whose address never changes and which this value
@@ -34,20 +34,24 @@ impl Pinned {
         &self.store
     }
 
-    pub fn get(&self, family: Family, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
+    pub fn get(&self, family: ColumnFamilySpec, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
         self.snapshot.get_cf(self.store.handle(family), key).map_err(|e| self.store.error(&e))
     }
 
     /// Passes all entries of `family` to `each`, in order, until `each` returns false. The scan does not fill the
     /// cache, so it does not evict blocks that are in use.
-    pub fn scan_all(&self, family: Family, each: &mut dyn FnMut(&[u8], &[u8]) -> bool) -> Result<(), StorageError> {
-        self.walk(family, without_caching(), &[], each)
+    pub fn scan_all(
+        &self,
+        family: ColumnFamilySpec,
+        each: &mut dyn FnMut(&[u8], &[u8]) -> bool,
+    ) -> Result<(), StorageError> {
+        self.walk(family, uncached_read_options(), &[], each)
     }
 
-    /// Like [`Pinned::scan_all`], but starts at `from`.
+    /// Like [`StoreSnapshot::scan_all`], but starts at `from`.
     pub fn scan_from(
         &self,
-        family: Family,
+        family: ColumnFamilySpec,
         from: &[u8],
         each: &mut dyn FnMut(&[u8], &[u8]) -> bool,
     ) -> Result<(), StorageError> {
@@ -60,7 +64,7 @@ impl Pinned {
     /// after `to` are not read.
     pub fn scan_to(
         &self,
-        family: Family,
+        family: ColumnFamilySpec,
         from: &[u8],
         to: &[u8],
         each: &mut dyn FnMut(&[u8], &[u8]) -> bool,
@@ -70,10 +74,10 @@ impl Pinned {
         self.walk(family, options, from, each)
     }
 
-    /// Like [`Pinned::scan_to`], but in descending order.
-    pub fn scan_down(
+    /// Like [`StoreSnapshot::scan_to`], but in descending order.
+    pub fn scan_reverse(
         &self,
-        family: Family,
+        family: ColumnFamilySpec,
         from: &[u8],
         to: &[u8],
         each: &mut dyn FnMut(&[u8], &[u8]) -> bool,
@@ -96,17 +100,17 @@ impl Pinned {
     /// `each` returns false.
     pub fn scan(
         &self,
-        family: Family,
+        family: ColumnFamilySpec,
         prefix: &[u8],
         from: &[u8],
         each: &mut dyn FnMut(&[u8], &[u8]) -> bool,
     ) -> Result<(), StorageError> {
-        self.walk(family, within(prefix), from, each)
+        self.walk(family, prefix_read_options(prefix), from, each)
     }
 
     fn walk(
         &self,
-        family: Family,
+        family: ColumnFamilySpec,
         options: ReadOptions,
         from: &[u8],
         each: &mut dyn FnMut(&[u8], &[u8]) -> bool,
@@ -117,7 +121,7 @@ impl Pinned {
 }
 
 /// Options to read a whole family once.
-pub(super) fn without_caching() -> ReadOptions {
+pub(super) fn uncached_read_options() -> ReadOptions {
     let mut options = ReadOptions::default();
     options.fill_cache(false);
     options.set_readahead_size(READ_AHEAD_BYTES);
@@ -126,17 +130,17 @@ pub(super) fn without_caching() -> ReadOptions {
 
 /// Options for an iterator that stops at the end of `prefix`. Without the bound, the iterator would step over all
 /// uncompacted tombstones after the prefix before the caller could stop it.
-pub(super) fn within(prefix: &[u8]) -> ReadOptions {
+pub(super) fn prefix_read_options(prefix: &[u8]) -> ReadOptions {
     let mut options = ReadOptions::default();
-    if let Some(end) = after_prefix(prefix) {
+    if let Some(end) = prefix_upper_bound(prefix) {
         options.set_iterate_upper_bound(end);
     }
     options
 }
 
 /// Options for an iterator from the first of two prefixes to the end of the last.
-pub(super) fn between(first: &[u8], last: &[u8]) -> ReadOptions {
-    let mut options = within(last);
+pub(super) fn range_read_options(first: &[u8], last: &[u8]) -> ReadOptions {
+    let mut options = prefix_read_options(last);
     options.set_iterate_lower_bound(first);
     options
 }
@@ -183,7 +187,7 @@ mod tests {
     use super::*;
     use crate::storage::Batch;
 
-    const ROWS: Family = Family::new("rows");
+    const ROWS: ColumnFamilySpec = ColumnFamilySpec::new("rows");
     const DELETED: u32 = 20_000;
 
     /// Retention leaves uncompacted tombstones after a prefix. A scan of the prefix must not step over them to find its

@@ -12,19 +12,19 @@ use std::{
 use rocksdb::{ColumnFamily, DB, FlushOptions, Options, WriteBatch, WriteOptions};
 
 use super::{
-    bulk_load::Loader,
+    bulk_load::BulkLoader,
     error::StorageError,
     file_id::{FileId, verify_exists},
-    options::{of_family, options},
-    snapshot::{self, Pinned},
+    options::{family_options, options},
+    snapshot::{self, StoreSnapshot},
 };
 
 /// The open file limit for a store that is opened read-only.
-const LOOK_FILES_MAX: i32 = 16;
+const READ_ONLY_FILES_MAX: i32 = 16;
 
 /// A named, ordered key space of a store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Family {
+pub struct ColumnFamilySpec {
     pub name: &'static str,
     /// The length of the key prefix that identifies a run, if the keys form several append-only runs. `None` if they
     /// form a single sequence.
@@ -38,9 +38,9 @@ pub struct Store {
     options: Options,
     path: PathBuf,
     directory: FileId,
-    families: &'static [Family],
+    families: &'static [ColumnFamilySpec],
     // Declared after `db`: fields drop in this order, and the files may be removed only once the database is closed.
-    superseded: Superseded,
+    superseded: RemoveOnDrop,
 }
 
 /// Memory and pending work of a store.
@@ -58,7 +58,7 @@ pub struct StoreUsage {
 }
 
 /// Set once another store has replaced this store. The directory is then removed when the store is dropped.
-struct Superseded {
+struct RemoveOnDrop {
     path: PathBuf,
     set: AtomicBool,
 }
@@ -66,13 +66,13 @@ struct Superseded {
 /// Changes that are written atomically.
 #[derive(Default)]
 pub struct Batch {
-    changes: Vec<Change>,
+    changes: Vec<BatchChange>,
     /// The keys and values of all changes in one buffer, because a batch has thousands of them, mostly of a few bytes.
     bytes: Vec<u8>,
 }
 
-struct Change {
-    family: Family,
+struct BatchChange {
+    family: ColumnFamilySpec,
     kind: ChangeKind,
     /// The position of the key in `bytes`.
     key: Range<usize>,
@@ -85,20 +85,20 @@ enum ChangeKind {
     Delete,
 }
 
-impl Family {
+impl ColumnFamilySpec {
     pub const fn new(name: &'static str) -> Self {
         Self { name, run_bytes: None, filtered: true }
     }
 
     /// Creates a family whose keys form several append-only runs, each identified by the first `run_bytes` of the key.
     /// An insert then starts its search at the previous insert of its run instead of at the top of the memtable.
-    pub const fn of_runs(name: &'static str, run_bytes: usize) -> Self {
+    pub const fn with_key_runs(name: &'static str, run_bytes: usize) -> Self {
         Self { name, run_bytes: Some(run_bytes), filtered: true }
     }
 
     /// Disables filters, for keys that always exist when they are looked up. Every flush would build filters that never
     /// save a read.
-    pub const fn unfiltered(self) -> Self {
+    pub const fn without_filters(self) -> Self {
         Self { filtered: false, ..self }
     }
 }
@@ -108,26 +108,26 @@ impl Store {
     ///
     /// # Errors
     /// The store is in use, corrupt or unreadable. Nothing is repaired or deleted.
-    pub fn open(path: &Path, families: &'static [Family]) -> Result<Self, StorageError> {
+    pub fn open(path: &Path, families: &'static [ColumnFamilySpec]) -> Result<Self, StorageError> {
         let options = options();
         #[cfg(test)]
-        let options = super::fault::options_of(path, options);
+        let options = super::fault::apply_fault_options(path, options);
         let descriptors = families
             .iter()
-            .map(|family| rocksdb::ColumnFamilyDescriptor::new(family.name, of_family(&options, *family)))
+            .map(|family| rocksdb::ColumnFamilyDescriptor::new(family.name, family_options(&options, *family)))
             .chain([rocksdb::ColumnFamilyDescriptor::new("default", options.clone())]);
         let db = DB::open_cf_descriptors(&options, path, descriptors)
             .map_err(|error| StorageError::from_rocksdb(path, &error))?;
-        let superseded = Superseded { path: path.to_path_buf(), set: AtomicBool::new(false) };
-        let directory = FileId::at(path).map_err(|error| StorageError::from_io(path, &error))?;
+        let superseded = RemoveOnDrop { path: path.to_path_buf(), set: AtomicBool::new(false) };
+        let directory = FileId::from_path(path).map_err(|error| StorageError::from_io(path, &error))?;
         Ok(Self { db, options, path: path.to_path_buf(), directory, families, superseded })
     }
 
     /// Opens some families of an existing store read-only, without changing any file or locking out other processes.
-    pub(super) fn look(path: &Path, families: &'static [Family]) -> Result<Self, StorageError> {
+    pub(super) fn open_read_only(path: &Path, families: &'static [ColumnFamilySpec]) -> Result<Self, StorageError> {
         let mut options = options();
         // Otherwise RocksDB would open all files, here and once more when the store is opened for use.
-        options.set_max_open_files(LOOK_FILES_MAX);
+        options.set_max_open_files(READ_ONLY_FILES_MAX);
         let names = families.iter().map(|family| family.name).chain(["default"]);
         let descriptors = names.map(|name| rocksdb::ColumnFamilyDescriptor::new(name, options.clone()));
         let db = DB::open_cf_descriptors_read_only(&options, path, descriptors, false).map_err(|e| match e.kind() {
@@ -137,8 +137,8 @@ impl Store {
             }
             _ => StorageError::from_rocksdb(path, &e),
         })?;
-        let superseded = Superseded { path: path.to_path_buf(), set: AtomicBool::new(false) };
-        let directory = FileId::at(path).map_err(|error| StorageError::from_io(path, &error))?;
+        let superseded = RemoveOnDrop { path: path.to_path_buf(), set: AtomicBool::new(false) };
+        let directory = FileId::from_path(path).map_err(|error| StorageError::from_io(path, &error))?;
         Ok(Self { db, options, path: path.to_path_buf(), directory, families, superseded })
     }
 
@@ -174,7 +174,7 @@ impl Store {
         Ok(files.iter().map(|file| self.path.join(file.name.trim_start_matches('/'))).collect())
     }
 
-    pub fn get(&self, family: Family, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
+    pub fn get(&self, family: ColumnFamilySpec, key: &[u8]) -> Result<Option<Vec<u8>>, StorageError> {
         self.db.get_cf(self.handle(family), key).map_err(|e| self.error(&e))
     }
 
@@ -183,7 +183,7 @@ impl Store {
     /// # Errors
     /// The disk failed. Its contents are then unknown, so the caller must stop.
     pub fn write(&self, batch: Batch) -> Result<(), StorageError> {
-        let mut write = WriteBatch::with_capacity_bytes(batch.written_bytes());
+        let mut write = WriteBatch::with_capacity_bytes(batch.encoded_bytes_max());
         // Adjacent changes usually belong to the same family, so its handle is looked up once per group.
         for run in batch.changes.chunk_by(|one, next| one.family == next.family) {
             self.append(&mut write, run, &batch.bytes);
@@ -196,10 +196,10 @@ impl Store {
     }
 
     /// Adds changes of one family.
-    fn append(&self, write: &mut WriteBatch, changes: &[Change], bytes: &[u8]) {
+    fn append(&self, write: &mut WriteBatch, changes: &[BatchChange], bytes: &[u8]) {
         let Some(first) = changes.first() else { return };
         let handle = self.handle(first.family);
-        for Change { kind, key, value, .. } in changes {
+        for BatchChange { kind, key, value, .. } in changes {
             let (key, value) = (&bytes[key.clone()], &bytes[value.clone()]);
             match kind {
                 ChangeKind::Put => write.put_cf(handle, key, value),
@@ -212,25 +212,29 @@ impl Store {
     /// `each` returns false.
     pub fn scan(
         &self,
-        family: Family,
+        family: ColumnFamilySpec,
         prefix: &[u8],
         from: &[u8],
         each: &mut dyn FnMut(&[u8], &[u8]) -> bool,
     ) -> Result<(), StorageError> {
-        snapshot::walk(self.db.raw_iterator_cf_opt(self.handle(family), snapshot::within(prefix)), from, each)
-            .map_err(|e| self.error(&e))
+        snapshot::walk(
+            self.db.raw_iterator_cf_opt(self.handle(family), snapshot::prefix_read_options(prefix)),
+            from,
+            each,
+        )
+        .map_err(|e| self.error(&e))
     }
 
     /// Passes the keys of `family` that start with any of `prefixes` to `each`. The prefixes must be sorted and should
     /// be close together, because tombstones between the first and the last may be read too.
-    pub fn keys_within(
+    pub fn scan_prefix_keys(
         &self,
-        family: Family,
+        family: ColumnFamilySpec,
         prefixes: &[Vec<u8>],
         each: &mut dyn FnMut(&[u8]),
     ) -> Result<(), StorageError> {
         let (Some(first), Some(last)) = (prefixes.first(), prefixes.last()) else { return Ok(()) };
-        let entries = self.db.raw_iterator_cf_opt(self.handle(family), snapshot::between(first, last));
+        let entries = self.db.raw_iterator_cf_opt(self.handle(family), snapshot::range_read_options(first, last));
         snapshot::walk_prefixes(entries, prefixes, each).map_err(|e| self.error(&e))
     }
 
@@ -238,22 +242,22 @@ impl Store {
     /// it does not evict blocks that are in use.
     pub fn scan_all(
         &self,
-        family: Family,
+        family: ColumnFamilySpec,
         from: &[u8],
         each: &mut dyn FnMut(&[u8], &[u8]) -> bool,
     ) -> Result<(), StorageError> {
-        snapshot::walk(self.db.raw_iterator_cf_opt(self.handle(family), snapshot::without_caching()), from, each)
+        snapshot::walk(self.db.raw_iterator_cf_opt(self.handle(family), snapshot::uncached_read_options()), from, each)
             .map_err(|e| self.error(&e))
     }
 
     /// A view that later writes do not change.
-    pub fn pin(self: &Arc<Self>) -> Pinned {
-        Pinned::new(Arc::clone(self))
+    pub fn pin(self: &Arc<Self>) -> StoreSnapshot {
+        StoreSnapshot::new(Arc::clone(self))
     }
 
     /// Returns a bulk loader for an empty store.
-    pub fn loader(&self) -> Loader<'_> {
-        Loader::new(self)
+    pub fn loader(&self) -> BulkLoader<'_> {
+        BulkLoader::new(self)
     }
 
     /// Makes all previous writes durable, atomically across all families.
@@ -268,7 +272,7 @@ impl Store {
 
     /// The memory usage and the compaction backlog of the store.
     pub fn usage(&self) -> StoreUsage {
-        let of = |family: &Family, property: &str| {
+        let of = |family: &ColumnFamilySpec, property: &str| {
             self.db.property_int_value_cf(self.handle(*family), property).ok().flatten().unwrap_or(0)
         };
         let sum = |property: &str| self.families.iter().map(|family| of(family, property)).sum();
@@ -284,7 +288,7 @@ impl Store {
 
     /// Makes writes wait as if compactions were behind, until it is called with false.
     #[cfg(test)]
-    pub fn hold_writes(&self, held: bool) {
+    pub fn stall_writes(&self, held: bool) {
         let level_0_files = if held { "0" } else { "36" };
         let options = [("level0_stop_writes_trigger", level_0_files)];
         self.db.set_options_cf(self.handle(self.families[0]), &options).expect("RocksDB knows its own option");
@@ -304,7 +308,7 @@ impl Store {
         &self.db
     }
 
-    pub(super) fn handle(&self, family: Family) -> &ColumnFamily {
+    pub(super) fn handle(&self, family: ColumnFamilySpec) -> &ColumnFamily {
         self.db.cf_handle(family.name).expect("the store was opened with all of its families")
     }
 
@@ -325,7 +329,7 @@ impl Drop for Store {
     }
 }
 
-impl Drop for Superseded {
+impl Drop for RemoveOnDrop {
     fn drop(&mut self) {
         if self.set.load(Ordering::Relaxed)
             && let Err(error) = std::fs::remove_dir_all(&self.path)
@@ -340,25 +344,25 @@ impl Batch {
         Self::default()
     }
 
-    pub fn put(&mut self, family: Family, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) {
+    pub fn put(&mut self, family: ColumnFamilySpec, key: impl AsRef<[u8]>, value: impl AsRef<[u8]>) {
         self.put_with(family, key, |bytes| bytes.extend_from_slice(value.as_ref()));
     }
 
     /// As [`Batch::put`], with a value that `write` appends to the given buffer.
-    pub fn put_with(&mut self, family: Family, key: impl AsRef<[u8]>, write: impl FnOnce(&mut Vec<u8>)) {
-        let key = self.hold(key.as_ref());
+    pub fn put_with(&mut self, family: ColumnFamilySpec, key: impl AsRef<[u8]>, write: impl FnOnce(&mut Vec<u8>)) {
+        let key = self.append_bytes(key.as_ref());
         let start = self.bytes.len();
         write(&mut self.bytes);
         let value = start..self.bytes.len();
-        self.changes.push(Change { family, kind: ChangeKind::Put, key, value });
+        self.changes.push(BatchChange { family, kind: ChangeKind::Put, key, value });
     }
 
-    pub fn delete(&mut self, family: Family, key: impl AsRef<[u8]>) {
-        let key = self.hold(key.as_ref());
-        self.changes.push(Change { family, kind: ChangeKind::Delete, key, value: 0..0 });
+    pub fn delete(&mut self, family: ColumnFamilySpec, key: impl AsRef<[u8]>) {
+        let key = self.append_bytes(key.as_ref());
+        self.changes.push(BatchChange { family, kind: ChangeKind::Delete, key, value: 0..0 });
     }
 
-    fn hold(&mut self, bytes: &[u8]) -> Range<usize> {
+    fn append_bytes(&mut self, bytes: &[u8]) -> Range<usize> {
         let start = self.bytes.len();
         self.bytes.extend_from_slice(bytes);
         start..self.bytes.len()
@@ -370,7 +374,7 @@ impl Batch {
 
     /// An upper bound on the size of the RocksDB batch: a header, plus the kind, family and two lengths for each
     /// change.
-    fn written_bytes(&self) -> usize {
+    fn encoded_bytes_max(&self) -> usize {
         const HEAD: usize = 12;
         const CHANGE: usize = 16;
         HEAD + self.bytes.len() + self.changes.len() * CHANGE

@@ -9,20 +9,20 @@ const HELD: Duration = Duration::from_secs(2);
 
 /// Blocks applying on the leader and then on a follower, while clients submit jobs.
 async fn deposes_no_leader(hinder: fn(&Node)) {
-    let cluster = Cluster::formed(3, RaftOptions::test()).await;
+    let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
     let term = leader.status().term;
     for node in [leader.clone(), cluster.follower().await] {
         let hindered = tokio::task::spawn_blocking(move || hinder(&node));
         while !hindered.is_finished() {
-            for committed in join_all((0..8).map(|_| leader.propose(submit(300), soon()))).await {
-                submitted(&committed.expect("commits"));
+            for committed in join_all((0..8).map(|_| leader.propose(submit(300), test_deadline()))).await {
+                submitted_id(&committed.expect("commits"));
             }
         }
         hindered.await.expect("ends");
     }
     assert_eq!(leader.status().term, term);
-    cluster.agree().await;
+    cluster.wait_for_convergence().await;
     drop(leader);
     cluster.shutdown().await;
 }
@@ -41,9 +41,9 @@ async fn reader_that_looks_for_long_deposes_no_leader() {
 async fn store_that_makes_writes_wait_deposes_no_leader() {
     deposes_no_leader(|node| {
         let store = node.core().replica.store();
-        store.hold_writes(true);
+        store.stall_writes(true);
         std::thread::sleep(HELD);
-        store.hold_writes(false);
+        store.stall_writes(false);
     })
     .await;
 }

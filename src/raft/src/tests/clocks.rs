@@ -6,20 +6,20 @@ const HOUR_MS: i64 = 3_600_000;
 const DAY_MS: i64 = 24 * HOUR_MS;
 
 /// A cluster whose leader's wall clock is off by `off_ms`.
-async fn led_by_a_wrong_clock(size: u64, off_ms: i64) -> (Cluster, Node) {
-    let mut cluster = Cluster::formed(size, RaftOptions::test()).await;
+async fn led_by_a_wrong_clock(size: u64, off_ms: i64) -> (TestCluster, Node) {
+    let mut cluster = TestCluster::bootstrapped(size, RaftOptions::for_tests()).await;
     let wrong = cluster.follower().await.id();
     cluster.halt(wrong).await;
     cluster.wall_offset_ms = off_ms;
     cluster.restart(wrong).await;
     cluster.wall_offset_ms = 0;
-    let leader = cluster.led_by(wrong).await;
+    let leader = cluster.transfer_leadership_to(wrong).await;
     (cluster, leader)
 }
 
 /// The error in the wall timestamp of a new entry.
 async fn off_ms(leader: &Node) -> i64 {
-    leader.propose(tick(), soon()).await.expect("commits");
+    leader.propose(tick(), test_deadline()).await.expect("commits");
     let right = Clock::system().wall_ms() as i64;
     leader.inner_clocks().wall.0 as i64 - right
 }
@@ -29,8 +29,11 @@ async fn check_wrong_leader(size: u64, wrong_ms: i64) {
     let (mut cluster, leader) = led_by_a_wrong_clock(size, wrong_ms).await;
     loop {
         let up = cluster.running().count();
-        until("the clocks are compared", async || leader.status().clocks_ahead_ms.len() == up).await;
-        assert!(leader.is_wall_clock_off(), "{up} of {size} are up, and a clock that is {wrong_ms} ms off is trusted");
+        wait_until("the clocks are compared", async || leader.status().clocks_ahead_ms.len() == up).await;
+        assert!(
+            leader.is_wall_clock_untrusted(),
+            "{up} of {size} are up, and a clock that is {wrong_ms} ms off is trusted"
+        );
         let off_ms = off_ms(&leader).await;
         assert!(off_ms.abs() < 5_000, "{up} of {size} are up, and entries are stamped {off_ms} ms off");
         if up as u64 == size / 2 + 1 {
@@ -61,18 +64,18 @@ async fn leader_whose_clock_is_right_goes_by_it_beside_a_wrong_one_and_a_dead_me
     let (mut cluster, wrong) = led_by_a_wrong_clock(3, HOUR_MS).await;
     let (wrong, others) =
         (wrong.id(), cluster.running().map(Node::id).filter(|id| *id != wrong.id()).collect::<Vec<_>>());
-    let leader = cluster.led_by(others[0]).await;
-    until("it trusts its clock", async || !leader.is_wall_clock_off()).await;
+    let leader = cluster.transfer_leadership_to(others[0]).await;
+    wait_until("it trusts its clock", async || !leader.is_wall_clock_untrusted()).await;
     cluster.halt(others[1]).await;
-    until("the clocks are compared", async || leader.status().clocks_ahead_ms.len() == 2).await;
-    assert!(!leader.is_wall_clock_off() && leader.status().clocks_ahead_ms[&wrong] > HOUR_MS - 5_000);
+    wait_until("the clocks are compared", async || leader.status().clocks_ahead_ms.len() == 2).await;
+    assert!(!leader.is_wall_clock_untrusted() && leader.status().clocks_ahead_ms[&wrong] > HOUR_MS - 5_000);
     cluster.shutdown().await;
 }
 
 /// A machine without a clock battery starts in the past. Jobs that finish with that time would soon be deleted as old.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stamps_go_on_from_the_log_when_all_clocks_start_in_the_past() {
-    let mut cluster = Cluster::formed(1, RaftOptions::test()).await;
+    let mut cluster = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
     assert!(off_ms(&cluster.leader().await).await.abs() < 5_000);
     cluster.halt(1).await;
     cluster.wall_offset_ms = -3 * DAY_MS;
@@ -85,12 +88,12 @@ async fn stamps_go_on_from_the_log_when_all_clocks_start_in_the_past() {
 /// Taking a read lock twice deadlocks if a writer arrives in between.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn status_is_told_while_the_clocks_are_compared() {
-    let cluster = Cluster::formed(1, RaftOptions::test()).await;
+    let cluster = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
     let (telling, comparing) = (cluster.leader().await, cluster.leader().await);
     // Use dedicated threads, because the runtime could not shut down if one of its threads hung.
     let told = std::thread::spawn(move || (0..20_000).for_each(|_| drop(telling.status())));
     let compared =
         std::thread::spawn(move || (0..200_000).for_each(|_| comparing.core().wall_clock.send_modify(|_| {})));
-    until("both are done", async || told.is_finished() && compared.is_finished()).await;
+    wait_until("both are done", async || told.is_finished() && compared.is_finished()).await;
     cluster.shutdown().await;
 }

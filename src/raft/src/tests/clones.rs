@@ -19,12 +19,12 @@ fn copy(from: &Path, to: &Path) {
     }
 }
 
-impl Cluster {
+impl TestCluster {
     /// Starts a node with custom options on the given listener.
     async fn start_at(&mut self, listener: TcpListener, options: NodeOptions) -> Node {
         let node = Node::open(options).await.expect("opens");
         node.serve_peers(listener);
-        node.seek_cluster(false);
+        node.start_cluster_discovery(false);
         self.nodes.push(Some(node.clone()));
         node
     }
@@ -44,7 +44,7 @@ async fn listener() -> (TcpListener, String) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn copy_of_a_node_gives_way_to_the_one_that_members_reach() {
-    let mut cluster = Cluster::formed(3, RaftOptions::test()).await;
+    let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     for id in 1..=3 {
         cluster.halt(id).await;
     }
@@ -55,42 +55,45 @@ async fn copy_of_a_node_gives_way_to_the_one_that_members_reach() {
     let copy = cluster.start_at(listener().await.0, options).await;
     cluster.start_again(1).await;
     let leader = cluster.leader().await;
-    let job = submitted(&leader.propose(submit(10), soon()).await.expect("commits"));
+    let job = submitted_id(&leader.propose(submit(10), test_deadline()).await.expect("commits"));
     drop(leader);
 
     let own = cluster.start_again(3).await;
-    until("the copy stops", async || copy.stopped().borrow().is_some()).await;
-    let reason = copy.stopped().borrow().clone().expect("just seen");
-    assert!(matches!(&reason, StopReason::Copy { node: 3, at, .. } if *at == own.peer_address()), "{reason}");
-    let at = cluster.nodes.iter().position(|node| node.as_ref().is_some_and(|node| node.stopped().borrow().is_some()));
+    wait_until("the copy stops", async || copy.watch_fatal_error().borrow().is_some()).await;
+    let reason = copy.watch_fatal_error().borrow().clone().expect("just seen");
+    assert!(matches!(&reason, FatalError::Cloned { node: 3, at, .. } if *at == own.peer_address()), "{reason}");
+    let at = cluster
+        .nodes
+        .iter()
+        .position(|node| node.as_ref().is_some_and(|node| node.watch_fatal_error().borrow().is_some()));
     cluster.nodes.remove(at.expect("it is there"));
     copy.halt().await;
 
     let leader = cluster.leader().await;
-    let view = leader.view(Consistency::Linearizable, 0, soon()).await.expect("reads");
-    assert!(view.look(|reading| live_jobs(reading.rows())).contains(&job), "what the copy acknowledged is there");
-    assert_eq!(*own.stopped().borrow(), None);
+    let view = leader.view(Consistency::Linearizable, 0, test_deadline()).await.expect("reads");
+    assert!(view.with_state(|reading| live_jobs(reading.rows())).contains(&job), "what the copy acknowledged is there");
+    assert_eq!(*own.watch_fatal_error().borrow(), None);
     drop((view, leader, own));
     cluster.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn moved_node_is_followed_and_its_address_recorded() {
-    let mut cluster = Cluster::formed(3, RaftOptions::test()).await;
-    cluster.running().for_each(|node| node.seek_cluster(false));
+    let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
+    cluster.running().for_each(|node| node.start_cluster_discovery(false));
     // Move the leader itself, so that it is unreachable at its old address.
     let moved = cluster.leader().await.id();
     cluster.halt(moved).await;
     let (listener, peer) = listener().await;
     let options = NodeOptions { peer: peer.clone(), api: "new".to_owned(), ..cluster.options(moved) };
     cluster.start_at(listener, options).await;
-    until("all know the new address", async || {
+    wait_until("all know the new address", async || {
         cluster
             .running()
             .all(|node| node.member(moved).is_some_and(|member| member.peer == peer && member.api == "new"))
     })
     .await;
-    cluster.agree().await;
+    cluster.wait_for_convergence().await;
     cluster.shutdown().await;
 }
 
@@ -101,7 +104,8 @@ fn nodes_from_one_image_have_disks_of_their_own() {
     let directory = TempDir::new().expect("temporary directory");
     let place = |name: &str| directory.path().join(name);
     let open = |path: &Path, node| {
-        let stores = DataDir::new(path).open(node, rows::FAMILIES, replica::Applied::reach).expect("opens");
+        let stores =
+            DataDir::new(path).open(node, rows::FAMILIES, replica::AppliedPosition::stored_index).expect("opens");
         stores.identity.disk
     };
     let image = place("image");
@@ -117,7 +121,7 @@ fn nodes_from_one_image_have_disks_of_their_own() {
 /// This happens with the packaged configuration file, which specifies 127.0.0.1.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_that_does_not_reach_the_leader_is_not_added() {
-    let mut cluster = Cluster::formed(1, RaftOptions::test()).await;
+    let mut cluster = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
     cluster.halt(1).await;
     let (gone, nowhere) = listener().await;
     drop(gone);
@@ -126,8 +130,8 @@ async fn node_that_does_not_reach_the_leader_is_not_added() {
     cluster.nodes.push(Some(leader));
     let leader = cluster.leader().await;
     let new = cluster.join(2).await;
-    let refused = leader.add(None, &new.peer_address()).await.expect_err("it would be alone");
-    assert!(matches!(&refused, MembershipError::LeaderUnreached { own, .. } if *own == nowhere), "{refused}");
+    let refused = leader.add_member(None, &new.peer_address()).await.expect_err("it would be alone");
+    assert!(matches!(&refused, MembershipError::LeaderUnreachable { own, .. } if *own == nowhere), "{refused}");
     assert_eq!(new.cluster(), None, "nothing was changed");
     drop((leader, new));
     cluster.shutdown().await;

@@ -4,13 +4,13 @@ use super::*;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn propose_three_nodes_commits_and_every_node_reads_it() {
-    let cluster = Cluster::formed(3, RaftOptions::test()).await;
+    let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
     for _ in 0..20 {
-        let job = submitted(&leader.propose(submit(10), soon()).await.expect("commits"));
+        let job = submitted_id(&leader.propose(submit(10), test_deadline()).await.expect("commits"));
         for node in cluster.running() {
-            let view = node.view(Consistency::Linearizable, 0, soon()).await.expect("reads");
-            assert!(view.look(|reading| live_jobs(reading.rows())).contains(&job));
+            let view = node.view(Consistency::Linearizable, 0, test_deadline()).await.expect("reads");
+            assert!(view.with_state(|reading| live_jobs(reading.rows())).contains(&job));
         }
     }
     cluster.shutdown().await;
@@ -18,24 +18,24 @@ async fn propose_three_nodes_commits_and_every_node_reads_it() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn propose_after_leader_ended_goes_on_elsewhere_and_the_old_one_catches_up() {
-    let mut cluster = Cluster::formed(3, RaftOptions::test()).await;
+    let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let old = cluster.leader().await.id();
     cluster.halt(old).await;
     let new = cluster.leader().await;
     assert_ne!(new.id(), old);
-    let committed = new.propose(tick(), soon()).await.expect("commits");
+    let committed = new.propose(tick(), test_deadline()).await.expect("commits");
     cluster.restart(old).await;
-    let view = cluster.node(old).view(Consistency::Local, committed.index, soon()).await.expect("catches up");
-    assert!(view.look(|reading| reading.index()) >= committed.index);
-    cluster.agree().await;
+    let view = cluster.node(old).view(Consistency::Local, committed.index, test_deadline()).await.expect("catches up");
+    assert!(view.with_state(|reading| reading.index()) >= committed.index);
+    cluster.wait_for_convergence().await;
     cluster.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn propose_on_follower_names_the_leader() {
-    let cluster = Cluster::formed(3, RaftOptions::test()).await;
+    let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
-    let error = follower.propose(tick(), soon()).await.expect_err("does not lead");
+    let error = follower.propose(tick(), test_deadline()).await.expect_err("does not lead");
     let ProposeError::NotLeader { leader: Some(named) } = error else { panic!("{error}") };
     assert_eq!((named.id, named.member.api), (leader.id(), format!("api{}", leader.id())));
     cluster.shutdown().await;
@@ -43,15 +43,15 @@ async fn propose_on_follower_names_the_leader() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_that_went_with_the_majority_is_named_no_longer() {
-    let mut cluster = Cluster::formed(3, RaftOptions::test()).await;
+    let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let (leader, alone) = (cluster.leader().await.id(), cluster.follower().await);
     // The leader is stopped last, because the other two nodes would elect a successor.
     let other = (1..=3).find(|id| ![leader, alone.id()].contains(id)).expect("there are three");
     for id in [other, leader] {
         cluster.halt(id).await;
     }
-    until("nobody is named", async || {
-        let refused = alone.propose(tick(), soon()).await.expect_err("does not lead");
+    wait_until("nobody is named", async || {
+        let refused = alone.propose(tick(), test_deadline()).await.expect_err("does not lead");
         assert!(matches!(&refused, ProposeError::NotLeader { leader: named } if named.as_ref().is_none_or(|l| l.id == leader)));
         matches!(refused, ProposeError::NotLeader { leader: None }) && alone.leadership().borrow().leader.is_none()
     })
@@ -61,43 +61,43 @@ async fn leader_that_went_with_the_majority_is_named_no_longer() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn minority_refuses_writes_and_linearizable_reads_within_the_deadline() {
-    let mut cluster = Cluster::formed(3, RaftOptions::test()).await;
+    let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
-    let applied = leader.propose(submit(1), soon()).await.expect("commits").index;
+    let applied = leader.propose(submit(1), test_deadline()).await.expect("commits").index;
     for id in (1..=3).filter(|&id| id != leader.id()) {
         cluster.halt(id).await;
     }
     let (begun, deadline) = (Instant::now(), Instant::now() + Duration::from_secs(2));
     let written = leader.propose(submit(1), deadline).await.expect_err("no majority");
-    assert!(matches!(written, ProposeError::Unknown | ProposeError::Deadline | ProposeError::NotLeader { .. }));
+    assert!(matches!(written, ProposeError::OutcomeUnknown | ProposeError::Deadline | ProposeError::NotLeader { .. }));
     let read = leader.view(Consistency::Linearizable, 0, begun + Duration::from_secs(4)).await.err();
     assert_eq!(read, Some(ReadError::NoLeader));
     assert!(begun.elapsed() < Duration::from_secs(6));
-    let local = leader.view(Consistency::Local, 0, soon()).await.expect("reads what it has");
-    assert!(local.look(|reading| reading.index()) >= applied);
+    let local = leader.view(Consistency::Local, 0, test_deadline()).await.expect("reads what it has");
+    assert!(local.with_state(|reading| reading.index()) >= applied);
     cluster.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn read_without_time_does_not_deny_the_leader() {
-    let cluster = Cluster::formed(3, RaftOptions::test()).await;
+    let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
     for _ in 0..100 {
         let read = leader.view(Consistency::Linearizable, 0, Instant::now()).await.err();
-        assert!(matches!(read, None | Some(ReadError::Unanswered)), "{read:?}");
+        assert!(matches!(read, None | Some(ReadError::NoResponse)), "{read:?}");
     }
     cluster.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn propose_while_leaders_change_loses_nothing_acknowledged_and_doubles_nothing() {
-    let cluster = Cluster::formed(3, RaftOptions::test()).await;
+    let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let stop = tokio_util::sync::CancellationToken::new();
     let clients: Vec<_> = (0..4).map(|_| tokio::spawn(client(cluster.nodes.clone(), stop.clone()))).collect();
     for _ in 0..5 {
         let leader = cluster.leader().await;
         // Under load, the leadership transfer may need a retry.
-        drop(leader.transfer(None, Instant::now() + Duration::from_secs(2)).await);
+        drop(leader.transfer_leadership(None, Instant::now() + Duration::from_secs(2)).await);
         tokio::time::sleep(Duration::from_millis(200)).await;
     }
     stop.cancel();
@@ -110,8 +110,8 @@ async fn propose_while_leaders_change_loses_nothing_acknowledged_and_doubles_not
     }
     let distinct: BTreeSet<_> = acknowledged.iter().copied().collect();
     assert_eq!(distinct.len(), acknowledged.len(), "no id is given twice");
-    let view = cluster.leader().await.view(Consistency::Linearizable, 0, soon()).await.expect("reads");
-    let jobs = view.look(|reading| live_jobs(reading.rows()));
+    let view = cluster.leader().await.view(Consistency::Linearizable, 0, test_deadline()).await.expect("reads");
+    let jobs = view.with_state(|reading| live_jobs(reading.rows()));
     assert!(jobs.is_superset(&distinct), "every acknowledged job is there");
     assert!(
         jobs.len() <= distinct.len() + unknown,
@@ -120,7 +120,7 @@ async fn propose_while_leaders_change_loses_nothing_acknowledged_and_doubles_not
         distinct.len()
     );
     assert!(!distinct.is_empty());
-    cluster.agree().await;
+    cluster.wait_for_convergence().await;
     cluster.shutdown().await;
 }
 
@@ -128,13 +128,13 @@ async fn propose_while_leaders_change_loses_nothing_acknowledged_and_doubles_not
 async fn client(nodes: Vec<Option<Node>>, stop: tokio_util::sync::CancellationToken) -> (Vec<JobId>, usize) {
     let (mut jobs, mut unknown) = (Vec::new(), 0);
     while !stop.is_cancelled() {
-        let Some(leader) = nodes.iter().flatten().find(|node| node.status().role == Role::Leader) else {
+        let Some(leader) = nodes.iter().flatten().find(|node| node.status().role == RaftRole::Leader) else {
             tokio::time::sleep(Duration::from_millis(5)).await;
             continue;
         };
         match leader.propose(submit(20), Instant::now() + Duration::from_secs(5)).await {
-            Ok(committed) => jobs.push(submitted(&committed)),
-            Err(ProposeError::Unknown) => unknown += 1,
+            Ok(committed) => jobs.push(submitted_id(&committed)),
+            Err(ProposeError::OutcomeUnknown) => unknown += 1,
             Err(_) => tokio::time::sleep(Duration::from_millis(5)).await,
         }
     }
@@ -143,7 +143,7 @@ async fn client(nodes: Vec<Option<Node>>, stop: tokio_util::sync::CancellationTo
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn propose_for_a_caller_that_went_away_is_not_proposed() {
-    let mut cluster = Cluster::formed(3, RaftOptions::test()).await;
+    let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
     for id in (1..=3).filter(|&id| id != leader.id()) {
         cluster.halt(id).await;
@@ -160,21 +160,21 @@ async fn propose_for_a_caller_that_went_away_is_not_proposed() {
     for stuck in stuck {
         outcomes.push(stuck.await.expect("ends").expect_err("no majority"));
     }
-    let unknown = outcomes.iter().filter(|error| **error == ProposeError::Unknown).count();
+    let unknown = outcomes.iter().filter(|error| **error == ProposeError::OutcomeUnknown).count();
     for id in (1..=3).filter(|&id| id != leader.id()) {
         cluster.restart(id).await;
     }
-    let view = cluster.leader().await.view(Consistency::Linearizable, 0, soon()).await.expect("reads");
-    let jobs = view.look(|reading| live_jobs(reading.rows())).len();
+    let view = cluster.leader().await.view(Consistency::Linearizable, 0, test_deadline()).await.expect("reads");
+    let jobs = view.with_state(|reading| live_jobs(reading.rows())).len();
     assert!(jobs <= unknown, "{jobs} jobs came of {unknown} unknown ones: {outcomes:?}");
     cluster.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restart_of_all_nodes_keeps_everything_and_clocks_go_on() {
-    let mut cluster = Cluster::formed(3, RaftOptions::test()).await;
+    let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
-    let job = submitted(&leader.propose(submit(10), soon()).await.expect("commits"));
+    let job = submitted_id(&leader.propose(submit(10), test_deadline()).await.expect("commits"));
     let clocks = |node: &Node| node.inner_clocks();
     let before = clocks(&leader);
     drop(leader);
@@ -185,8 +185,8 @@ async fn restart_of_all_nodes_keeps_everything_and_clocks_go_on() {
         cluster.restart(id).await;
     }
     let leader = cluster.leader().await;
-    let view = leader.view(Consistency::Linearizable, 0, soon()).await.expect("reads");
-    assert!(view.look(|reading| live_jobs(reading.rows())).contains(&job));
+    let view = leader.view(Consistency::Linearizable, 0, test_deadline()).await.expect("reads");
+    assert!(view.with_state(|reading| live_jobs(reading.rows())).contains(&job));
     let after = clocks(&leader);
     assert!(after.cluster >= before.cluster, "the cluster clock never falls");
     cluster.shutdown().await;
@@ -194,38 +194,38 @@ async fn restart_of_all_nodes_keeps_everything_and_clocks_go_on() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn hashes_are_compared_through_the_log() {
-    let raft = RaftOptions { hash_interval: Duration::from_millis(200), ..RaftOptions::test() };
-    let cluster = Cluster::formed(3, raft).await;
+    let raft = RaftOptions { hash_interval: Duration::from_millis(200), ..RaftOptions::for_tests() };
+    let cluster = TestCluster::bootstrapped(3, raft).await;
     let leader = cluster.leader().await;
-    let before = leader.propose(submit(10), soon()).await.expect("commits").index;
+    let before = leader.propose(submit(10), test_deadline()).await.expect("commits").index;
     // One entry for a hash mark, one for the verdict.
-    until("a verdict", async || leader.status().applied >= before + 2).await;
-    assert!(cluster.running().all(|node| node.stopped().borrow().is_none()));
-    cluster.agree().await;
+    wait_until("a verdict", async || leader.status().applied >= before + 2).await;
+    assert!(cluster.running().all(|node| node.watch_fatal_error().borrow().is_none()));
+    cluster.wait_for_convergence().await;
     cluster.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_whose_state_differs_stops_and_the_others_go_on() {
-    let raft = RaftOptions { hash_interval: Duration::from_millis(200), ..RaftOptions::test() };
-    let cluster = Cluster::formed(3, raft).await;
+    let raft = RaftOptions { hash_interval: Duration::from_millis(200), ..RaftOptions::for_tests() };
+    let cluster = TestCluster::bootstrapped(3, raft).await;
     let (leader, odd) = (cluster.leader().await, cluster.follower().await);
     odd.core().replica.current_mut().applied.hash ^= 1;
-    until("the odd one stops", async || {
-        leader.propose(submit(10), soon()).await.expect("commits");
-        matches!(*odd.stopped().borrow(), Some(StopReason::Diverged { .. }))
+    wait_until("the odd one stops", async || {
+        leader.propose(submit(10), test_deadline()).await.expect("commits");
+        matches!(*odd.watch_fatal_error().borrow(), Some(FatalError::Diverged { .. }))
     })
     .await;
     let right = cluster.running().filter(|node| node.id() != odd.id());
-    assert!(right.into_iter().all(|node| node.stopped().borrow().is_none()));
+    assert!(right.into_iter().all(|node| node.watch_fatal_error().borrow().is_none()));
     assert!(cluster.directory(odd.id()).join("log").exists(), "its data is kept");
     cluster.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_whose_apply_is_stuck_hands_over() {
-    let raft = RaftOptions { stall_ms: 400, ..RaftOptions::test() };
-    let cluster = Cluster::formed(3, raft).await;
+    let raft = RaftOptions { stall_ms: 400, ..RaftOptions::for_tests() };
+    let cluster = TestCluster::bootstrapped(3, raft).await;
     let leader = cluster.leader().await;
     let (release, held) = std::sync::mpsc::channel::<()>();
     let stuck = leader.clone();
@@ -236,14 +236,14 @@ async fn leader_whose_apply_is_stuck_hands_over() {
         drop(current);
     });
     let pending = leader.clone();
-    let pending = tokio::spawn(async move { pending.propose(tick(), soon()).await });
+    let pending = tokio::spawn(async move { pending.propose(tick(), test_deadline()).await });
     let others = || cluster.running().filter(|node| node.id() != leader.id());
-    until("another leads", async || others().any(|node| node.status().role == Role::Leader)).await;
+    wait_until("another leads", async || others().any(|node| node.status().role == RaftRole::Leader)).await;
     drop(release);
     looking.join().expect("ends");
     // The request was committed, and only its response was delayed.
     pending.await.expect("ends").expect("applied in the end");
-    cluster.agree().await;
+    cluster.wait_for_convergence().await;
     cluster.shutdown().await;
 }
 
@@ -252,9 +252,10 @@ async fn leader_whose_apply_is_stuck_hands_over() {
 async fn leader_leads_on_while_an_entry_takes_all_members_long() {
     const STALL_MS: u64 = 100;
     for size in [1, 3] {
-        let cluster = Cluster::formed(size, RaftOptions { stall_ms: STALL_MS, ..RaftOptions::test() }).await;
+        let cluster =
+            TestCluster::bootstrapped(size, RaftOptions { stall_ms: STALL_MS, ..RaftOptions::for_tests() }).await;
         let leader = cluster.leader().await;
-        cluster.agree().await;
+        cluster.wait_for_convergence().await;
         // Each node gets a reader that keeps holding the read lock.
         let hold = |node: &Node| {
             let (release, held) = std::sync::mpsc::channel::<()>();
@@ -272,9 +273,10 @@ async fn leader_leads_on_while_an_entry_takes_all_members_long() {
         let term = leader.status().term;
         let held: Vec<_> = cluster.running().map(hold).collect();
         let pending = leader.clone();
-        let pending = tokio::spawn(async move { pending.propose(tick(), soon()).await });
-        until("the entry takes long", async || leader.core().applier.pace().stalled_ms() > STALL_MS * 20).await;
-        assert_eq!((leader.core().metrics().current_term, leader.stopped().borrow().clone()), (term, None));
+        let pending = tokio::spawn(async move { pending.propose(tick(), test_deadline()).await });
+        wait_until("the entry takes long", async || leader.core().applier.stall_meter().stalled_ms() > STALL_MS * 20)
+            .await;
+        assert_eq!((leader.core().metrics().current_term, leader.watch_fatal_error().borrow().clone()), (term, None));
         for (release, looking) in held {
             drop(release);
             looking.join().expect("ends");
@@ -288,7 +290,7 @@ async fn leader_leads_on_while_an_entry_takes_all_members_long() {
 /// By default, openraft queues 1,024 apply commands, and its core blocks when the queue is full.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn follower_that_is_far_behind_in_applying_votes_for_the_next_leader() {
-    let mut cluster = Cluster::formed(3, RaftOptions::test()).await;
+    let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
     let behind = cluster.running().find(|node| node.id() != leader.id()).expect("a follower").clone();
     let (release, held) = std::sync::mpsc::channel::<()>();
@@ -299,14 +301,14 @@ async fn follower_that_is_far_behind_in_applying_votes_for_the_next_leader() {
         drop(current);
     });
     for _ in 0..1_200 {
-        leader.propose(tick(), soon()).await.expect("the other follower is up");
+        leader.propose(tick(), test_deadline()).await.expect("the other follower is up");
     }
     cluster.halt(leader.id()).await;
     let next = cluster.leader().await;
     assert_ne!(next.id(), behind.id(), "it would have to apply 1 200 entries first");
     drop(release);
     looking.join().expect("ends");
-    next.propose(tick(), soon()).await.expect("commits");
+    next.propose(tick(), test_deadline()).await.expect("commits");
     cluster.shutdown().await;
 }
 
@@ -314,10 +316,10 @@ async fn follower_that_is_far_behind_in_applying_votes_for_the_next_leader() {
 async fn leader_whose_process_died_is_followed_before_any_timer_runs_out() {
     // These timeouts are too long to expire during the test.
     let timers = Timers { heartbeat_ms: 1_000, election_min_ms: 60_000, election_max_ms: 90_000 };
-    let slow = RaftOptions { timers, ..RaftOptions::test() };
-    let mut cluster = Cluster::formed(3, slow).await;
+    let slow = RaftOptions { timers, ..RaftOptions::for_tests() };
+    let mut cluster = TestCluster::bootstrapped(3, slow).await;
     let leader = cluster.leader().await.id();
-    until("every voter holds a line to the leader", async || {
+    wait_until("every voter holds a line to the leader", async || {
         let mut others = cluster.running().filter(|node| node.id() != leader);
         others.all(|node| *node.core().line_to.borrow() == Some(leader))
     })
@@ -332,28 +334,28 @@ async fn leader_whose_process_died_is_followed_before_any_timer_runs_out() {
 /// The state hash covers entries and responses, and no response depends on this row.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_with_another_row_stops_and_the_others_go_on() {
-    let raft = RaftOptions { hash_interval: Duration::from_millis(200), ..RaftOptions::test() };
-    let cluster = Cluster::formed(3, raft).await;
+    let raft = RaftOptions { hash_interval: Duration::from_millis(200), ..RaftOptions::for_tests() };
+    let cluster = TestCluster::bootstrapped(3, raft).await;
     let leader = cluster.leader().await;
-    let job = submitted(&leader.propose(submit(10), soon()).await.expect("commits"));
-    cluster.agree().await;
-    until("rows were compared", async || cluster.running().all(|node| node.status().rows.is_some())).await;
-    assert!(cluster.running().all(|node| node.stopped().borrow().is_none()));
+    let job = submitted_id(&leader.propose(submit(10), test_deadline()).await.expect("commits"));
+    cluster.wait_for_convergence().await;
+    wait_until("rows were compared", async || cluster.running().all(|node| node.status().rows.is_some())).await;
+    assert!(cluster.running().all(|node| node.watch_fatal_error().borrow().is_none()));
     let odd = cluster.follower().await;
     let store = odd.core().replica.store();
-    let (family, key) = rows::locate(&raftq_core::rows::RowKey::Spec(job));
+    let (family, key) = rows::encode_key(&raftq_core::rows::RowKey::Spec(job));
     let mut row = store.get(family, &key).expect("reads").expect("each job has a spec");
     *row.iter_mut().rfind(|byte| **byte == b'c').expect("it has a comment") = b'd';
     let mut batch = crate::storage::Batch::new();
     batch.put(family, &key, &row);
     store.write(batch).expect("writes");
-    until("the odd one stops", async || {
-        leader.propose(tick(), soon()).await.expect("commits");
-        matches!(*odd.stopped().borrow(), Some(StopReason::Diverged { .. }))
+    wait_until("the odd one stops", async || {
+        leader.propose(tick(), test_deadline()).await.expect("commits");
+        matches!(*odd.watch_fatal_error().borrow(), Some(FatalError::Diverged { .. }))
     })
     .await;
     let right = cluster.running().filter(|node| node.id() != odd.id());
-    assert!(right.into_iter().all(|node| node.stopped().borrow().is_none()));
+    assert!(right.into_iter().all(|node| node.watch_fatal_error().borrow().is_none()));
     drop((store, odd));
     cluster.shutdown().await;
 }

@@ -10,7 +10,7 @@ use super::*;
 /// Submits jobs sequentially to the current leader.
 async fn load(nodes: Vec<Node>, stop: CancellationToken) {
     while !stop.is_cancelled() {
-        let Some(leader) = nodes.iter().find(|node| node.status().role == Role::Leader) else {
+        let Some(leader) = nodes.iter().find(|node| node.status().role == RaftRole::Leader) else {
             tokio::time::sleep(Duration::from_millis(5)).await;
             continue;
         };
@@ -20,20 +20,20 @@ async fn load(nodes: Vec<Node>, stop: CancellationToken) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn linearizable_reads_under_load_see_all_that_was_acknowledged() {
-    let cluster = Cluster::formed(3, RaftOptions::test()).await;
+    let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let (stop, nodes): (_, Vec<_>) = (CancellationToken::new(), cluster.running().cloned().collect());
     let clients: Vec<_> = (0..4).map(|_| tokio::spawn(load(nodes.clone(), stop.clone()))).collect();
     for round in 0..60 {
         let leader = cluster.leader().await;
-        let Ok(committed) = leader.propose(submit(10), soon()).await else { continue };
+        let Ok(committed) = leader.propose(submit(10), test_deadline()).await else { continue };
         if round % 20 == 19 {
             // The next leader has not learned of all commits.
-            drop(leader.transfer(None, Instant::now() + Duration::from_secs(2)).await);
+            drop(leader.transfer_leadership(None, Instant::now() + Duration::from_secs(2)).await);
         }
-        let job = submitted(&committed);
+        let job = submitted_id(&committed);
         for node in cluster.running() {
-            let view = node.view(Consistency::Linearizable, 0, soon()).await.expect("reads");
-            assert!(view.look(|reading| reading.state().job(job).is_some()), "node {}", node.id());
+            let view = node.view(Consistency::Linearizable, 0, test_deadline()).await.expect("reads");
+            assert!(view.with_state(|reading| reading.state().job(job).is_some()), "node {}", node.id());
         }
     }
     stop.cancel();
@@ -41,7 +41,7 @@ async fn linearizable_reads_under_load_see_all_that_was_acknowledged() {
         client.await.expect("ends");
     }
     // All nodes must learn of the last commit, although no entry follows it.
-    cluster.agree().await;
+    cluster.wait_for_convergence().await;
     drop(nodes);
     cluster.shutdown().await;
 }
@@ -52,15 +52,15 @@ async fn linearizable_reads_under_load_see_all_that_was_acknowledged() {
 async fn clients_that_wait_for_each_answer_share_entries() {
     const CLIENTS: u64 = 8;
     const REQUESTS: u64 = 100;
-    let cluster = Cluster::formed(3, RaftOptions::test()).await;
+    let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
     let entries = || leader.core().proposed.entries.load(Ordering::Relaxed);
     let client = |leader: Node| async move {
         for _ in 0..REQUESTS {
-            leader.propose(submit(10), soon()).await.expect("commits");
+            leader.propose(submit(10), test_deadline()).await.expect("commits");
         }
     };
-    until("clients share entries", async || {
+    wait_until("clients share entries", async || {
         let before = entries();
         try_join_all((0..CLIENTS).map(|_| tokio::spawn(client(leader.clone())))).await.expect("all end");
         entries() - before < REQUESTS * 3 / 2

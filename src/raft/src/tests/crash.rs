@@ -19,13 +19,13 @@ const ABORT_AT: &str = "RAFTQ_CRASH_AT";
 const BACKUP: &str = "RAFTQ_CRASH_BACKUP";
 
 fn options(directory: PathBuf, peer: String) -> NodeOptions {
-    let founders = vec![Founder { id: 1, api: "api1".to_owned(), peer: peer.clone() }];
+    let founders = vec![InitialMember { id: 1, api: "api1".to_owned(), peer: peer.clone() }];
     // Small enough that snapshots, flushes and purges are among the writes.
-    let raft = RaftOptions { snapshot_bytes: 8 << 10, log_keep_bytes: 1, ..RaftOptions::test() };
+    let raft = RaftOptions { snapshot_bytes: 8 << 10, log_keep_bytes: 1, ..RaftOptions::for_tests() };
     let (api, exposure, clock) = ("api1".to_owned(), Exposure::default(), Clock::system());
-    let tls = Ports::default();
-    let level_max = LevelMax::default();
-    let outputs = Arc::new(Outputs::new(directory.join("output"), Limits::default()));
+    let tls = TlsPorts::default();
+    let level_max = LevelLimit::default();
+    let outputs = Arc::new(OutputStore::new(directory.join("output"), OutputLimits::default()));
     NodeOptions { id: 1, data_dir: directory, api, peer, founders, exposure, tls, raft, outputs, level_max, clock }
 }
 
@@ -34,10 +34,10 @@ async fn start(directory: PathBuf) -> Node {
     let peer = listener.local_addr().expect("bound").to_string();
     let node = Node::open(options(directory, peer)).await.expect("opens whatever was interrupted");
     node.serve_peers(listener);
-    if node.status().role == Role::Pristine {
-        node.init(IfOpen::Refuse).await.expect("forms");
+    if node.status().role == RaftRole::Pristine {
+        node.bootstrap(InsecurePolicy::Reject).await.expect("forms");
     }
-    until("it leads", async || node.propose(tick(), soon()).await.is_ok()).await;
+    wait_until("it leads", async || node.propose(tick(), test_deadline()).await.is_ok()).await;
     node
 }
 
@@ -51,7 +51,7 @@ fn crash_child() {
     runtime.block_on(async {
         let node = start(directory.into()).await;
         loop {
-            let job = submitted(&node.propose(submit(2_000), soon()).await.expect("commits"));
+            let job = submitted_id(&node.propose(submit(2_000), test_deadline()).await.expect("commits"));
             let mut out = std::io::stdout().lock();
             writeln!(out, "acknowledged {job}").and_then(|()| out.flush()).expect("the parent reads");
         }
@@ -70,7 +70,7 @@ fn restore_child() {
     runtime.block_on(async {
         let node = start_restored(directory.into(), &backup).await;
         loop {
-            let job = submitted(&node.propose(submit(2_000), soon()).await.expect("commits"));
+            let job = submitted_id(&node.propose(submit(2_000), test_deadline()).await.expect("commits"));
             let mut out = std::io::stdout().lock();
             writeln!(out, "acknowledged {job}").and_then(|()| out.flush()).expect("the parent reads");
         }
@@ -83,18 +83,18 @@ async fn start_restored(directory: PathBuf, backup: &[u8]) -> Node {
     let peer = listener.local_addr().expect("bound").to_string();
     let node = Node::open(options(directory, peer)).await.expect("opens whatever was interrupted");
     node.serve_peers(listener);
-    if node.status().role == Role::Pristine {
+    if node.status().role == RaftRole::Pristine {
         if node.core().restore_was_interrupted() {
             assert_eq!(
-                node.init(IfOpen::Refuse).await,
-                Err(MembershipError::RestoreBegun),
+                node.bootstrap(InsecurePolicy::Reject).await,
+                Err(MembershipError::RestoreInProgress),
                 "an empty cluster in place of a restored one"
             );
         }
         let incoming = sent_to(&node, backup).await;
         node.restore(incoming, AT_ONCE).await.expect("restored");
     }
-    until("it leads", async || node.propose(tick(), soon()).await.is_ok()).await;
+    wait_until("it leads", async || node.propose(tick(), test_deadline()).await.is_ok()).await;
     node
 }
 
@@ -104,7 +104,7 @@ fn crash_at_each_write_of_a_restore_leaves_all_of_it_or_nothing() {
     let old = TempDir::new().expect("temporary directory");
     let (backup, job) = runtime.block_on(async {
         let node = start(old.path().to_path_buf()).await;
-        let job = submitted(&node.propose(submit(2_000), soon()).await.expect("commits"));
+        let job = submitted_id(&node.propose(submit(2_000), test_deadline()).await.expect("commits"));
         let backup = backup_of(&node).await;
         node.halt().await;
         (backup, job)
@@ -117,11 +117,11 @@ fn crash_at_each_write_of_a_restore_leaves_all_of_it_or_nothing() {
         let acknowledged = run_child("restore_child", directory.path(), abort_at, &file);
         runtime.block_on(async {
             let node = start_restored(directory.path().to_path_buf(), &backup).await;
-            let view = node.view(Consistency::Linearizable, 0, soon()).await.expect("reads");
-            let jobs = view.look(|reading| live_jobs(reading.rows()));
+            let view = node.view(Consistency::Linearizable, 0, test_deadline()).await.expect("reads");
+            let jobs = view.with_state(|reading| live_jobs(reading.rows()));
             assert!(jobs.contains(&job), "aborted at write {abort_at}: {job} was in the backup");
             assert!(acknowledged.is_subset(&jobs), "aborted at write {abort_at}: {acknowledged:?} {jobs:?}");
-            let next = submitted(&node.propose(submit(10), soon()).await.expect("commits"));
+            let next = submitted_id(&node.propose(submit(10), test_deadline()).await.expect("commits"));
             assert!(
                 next.0 > job.0 + 1_000_000_000,
                 "aborted at write {abort_at}: id {next} may have been given before"
@@ -161,8 +161,8 @@ fn crash_at_each_write_loses_nothing_acknowledged() {
         let acknowledged = run_child("crash_child", directory.path(), abort_at, Path::new(""));
         runtime.block_on(async {
             let node = start(directory.path().to_path_buf()).await;
-            let view = node.view(Consistency::Linearizable, 0, soon()).await.expect("reads");
-            let jobs = view.look(|reading| live_jobs(reading.rows()));
+            let view = node.view(Consistency::Linearizable, 0, test_deadline()).await.expect("reads");
+            let jobs = view.with_state(|reading| live_jobs(reading.rows()));
             let missing: Vec<_> = acknowledged.difference(&jobs).collect();
             assert!(missing.is_empty(), "aborted at write {abort_at}: {missing:?} were acknowledged and are gone");
             assert!(jobs.len() <= acknowledged.len() + 1, "aborted at write {abort_at}: one was on its way");

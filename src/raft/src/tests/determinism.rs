@@ -4,34 +4,34 @@ use std::sync::Arc;
 
 use openraft::EntryPayload;
 use raftq_types::{
-    command::{Clocks, Entry},
+    command::{EntryClocks, QueueEntry},
     ids::{ClusterMs, WallMs},
     job::LeaderTerm,
 };
 
 use super::*;
 use crate::{
-    fatal::Stop,
+    fatal::FatalErrorSlot,
     state::{
         apply::Applier,
-        panic_recovery::Program,
-        replica::{Applied, Replica},
+        panic_recovery::RecoveryPolicy,
+        replica::{AppliedPosition, Replica},
         rows::FAMILIES,
     },
     storage::DataDir,
-    types::{Body, LeaderId, LogEntry, LogId, Payload as EntryBytes},
+    types::{EntryBody, LeaderId, LogEntry, LogId, Payload as EntryBytes},
 };
 
 fn log(entries: u64) -> Vec<LogEntry> {
     let leader_id = LeaderId { term: 1, node_id: 1 };
     (0..entries)
         .map(|index| {
-            let clocks = Clocks { cluster: ClusterMs(index * 700), wall: WallMs(1_000_000 + index * 700) };
+            let clocks = EntryClocks { cluster: ClusterMs(index * 700), wall: WallMs(1_000_000 + index * 700) };
             let requests = (0..index % 4).map(|part| if part == 3 { tick() } else { submit(index as usize) }).collect();
-            let entry = Entry { clocks, leader_term: LeaderTerm { term: 1, node: 1, incarnation: 1 }, requests };
+            let entry = QueueEntry { clocks, leader_term: LeaderTerm { term: 1, node: 1, incarnation: 1 }, requests };
             let payload = match index {
                 0 => EntryPayload::Blank,
-                _ => EntryPayload::Normal(EntryBytes::new(Body::Queue(entry))),
+                _ => EntryPayload::Normal(EntryBytes::new(EntryBody::Queue(entry))),
             };
             LogEntry { log_id: LogId { leader_id, index }, payload }
         })
@@ -41,9 +41,11 @@ fn log(entries: u64) -> Vec<LogEntry> {
 /// Applies the log in chunks of the given sizes, which repeat, and returns every row.
 async fn applied(log: &[LogEntry], sizes: &[usize]) -> Vec<(&'static str, Vec<u8>, Vec<u8>)> {
     let directory = TempDir::new().expect("temporary directory");
-    let stores = DataDir::new(directory.path()).open(1, FAMILIES, Applied::reach).expect("opens");
-    let replica = Arc::new(Replica::load(Arc::clone(&stores.state), FeatureLevel::NEWEST, Stop::new()).expect("loads"));
-    let (applier, thread) = Applier::start(Arc::clone(&replica), 1, Program::default(), Stop::new()).expect("starts");
+    let stores = DataDir::new(directory.path()).open(1, FAMILIES, AppliedPosition::stored_index).expect("opens");
+    let replica =
+        Arc::new(Replica::load(Arc::clone(&stores.state), FeatureLevel::NEWEST, FatalErrorSlot::new()).expect("loads"));
+    let (applier, thread) =
+        Applier::start(Arc::clone(&replica), 1, RecoveryPolicy::default(), FatalErrorSlot::new()).expect("starts");
     let (mut rest, mut sizes) = (log, sizes.iter().cycle());
     while !rest.is_empty() {
         let size = sizes.next().expect("cycles").min(&rest.len()).to_owned();

@@ -11,11 +11,11 @@ use crate::{
     types::Vote,
 };
 
-async fn one_node_with_jobs(jobs: usize) -> Cluster {
-    let mut cluster = Cluster::formed(1, RaftOptions::test()).await;
+async fn one_node_with_jobs(jobs: usize) -> TestCluster {
+    let mut cluster = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
     for _ in 0..jobs {
-        leader.propose(submit(300), soon()).await.expect("commits");
+        leader.propose(submit(300), test_deadline()).await.expect("commits");
     }
     drop(leader);
     cluster.halt(1).await;
@@ -58,21 +58,22 @@ async fn open_log_with_a_torn_tail_keeps_all_before_it() {
     let file = fs::OpenOptions::new().write(true).open(&path).expect("opens");
     file.write_all_at(b"rqlg\x01", end.next_multiple_of(Journal::BLOCK_BYTES)).expect("half a header");
     cluster.restart(1).await;
-    let view = cluster.leader().await.view(Consistency::Linearizable, 0, soon()).await.expect("reads");
-    assert_eq!(view.look(|reading| live_jobs(reading.rows())).len(), 20);
+    let view = cluster.leader().await.view(Consistency::Linearizable, 0, test_deadline()).await.expect("reads");
+    assert_eq!(view.with_state(|reading| live_jobs(reading.rows())).len(), 20);
     cluster.shutdown().await;
 }
 
 /// A flipped bit in the last record looks like a torn write, though the record was acknowledged.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn follower_that_lost_the_end_of_its_log_gets_it_again_from_the_same_leader() {
-    let mut cluster = Cluster::formed(3, RaftOptions::test()).await;
+    let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
     let follower = (1..=3).find(|id| *id != leader.id()).expect("there are three");
     for _ in 0..5 {
-        leader.propose(submit(300), soon()).await.expect("commits");
+        leader.propose(submit(300), test_deadline()).await.expect("commits");
     }
-    until("the follower has it all", async || cluster.node(follower).status().applied == leader.status().applied).await;
+    wait_until("the follower has it all", async || cluster.node(follower).status().applied == leader.status().applied)
+        .await;
     let term = leader.status().term;
     cluster.halt(follower).await;
     let journal = Journal::open(&cluster.directory(follower).join("log")).expect("opens");
@@ -83,12 +84,12 @@ async fn follower_that_lost_the_end_of_its_log_gets_it_again_from_the_same_leade
     });
     read.expect("reads");
     let mut frame = Frame::default();
-    frame.cut(newest - 2);
+    frame.truncate(newest - 2);
     journal.write(frame).expect("writes");
     drop(journal);
     cluster.restart(follower).await;
-    leader.propose(submit(300), soon()).await.expect("commits");
-    until("it has caught up", async || cluster.node(follower).status().applied == leader.status().applied).await;
+    leader.propose(submit(300), test_deadline()).await.expect("commits");
+    wait_until("it has caught up", async || cluster.node(follower).status().applied == leader.status().applied).await;
     assert_eq!(leader.status().term, term);
     drop(leader);
     cluster.shutdown().await;
@@ -98,11 +99,11 @@ async fn follower_that_lost_the_end_of_its_log_gets_it_again_from_the_same_leade
 async fn open_log_that_has_forgotten_its_vote_is_refused() {
     let cluster = one_node_with_jobs(5).await;
     let node = cluster.open(1).await.expect("opens");
-    node.snapshot_now(soon()).await.expect("the state is on disk");
+    node.snapshot_now(test_deadline()).await.expect("the state is on disk");
     node.halt().await;
     let journal = Journal::open(&cluster.directory(1).join("log")).expect("opens");
     let mut frame = Frame::default();
-    frame.note(VOTE, &codec::encode(Format::META, &Vote::new(0, 1)));
+    frame.set_metadata(VOTE, &codec::encode(Format::META, &Vote::new(0, 1)));
     journal.write(frame).expect("writes");
     drop(journal);
     let error = cluster.open(1).await.err().expect("its end is missing");
@@ -112,18 +113,18 @@ async fn open_log_that_has_forgotten_its_vote_is_refused() {
 /// The Raft library reports a panic only to callers that send it a request.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn node_stops_if_raft_panics_and_not_because_it_was_told_to_end() {
-    let cluster = Cluster::formed(1, RaftOptions::test()).await;
+    let cluster = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
     let node = cluster.leader().await;
-    let mut stopped = node.stopped();
+    let mut stopped = node.watch_fatal_error();
     let failed = node.core().raft.with_raft_state::<_, ()>(|_| panic!("a test wants it")).await;
     failed.expect_err("nobody answers");
-    let reason = tokio::time::timeout(PATIENCE, stopped.wait_for(Option::is_some)).await.expect("in time");
-    assert_eq!(*reason.expect("the node is there"), Some(StopReason::RaftPanicked));
+    let reason = tokio::time::timeout(TEST_TIMEOUT, stopped.wait_for(Option::is_some)).await.expect("in time");
+    assert_eq!(*reason.expect("the node is there"), Some(FatalError::RaftPanicked));
     drop(node);
     cluster.shutdown().await;
 
-    let cluster = Cluster::formed(1, RaftOptions::test()).await;
-    let stopped = cluster.node(1).stopped();
+    let cluster = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
+    let stopped = cluster.node(1).watch_fatal_error();
     cluster.shutdown().await;
     assert_eq!(*stopped.borrow(), None);
 }
@@ -133,7 +134,7 @@ async fn node_stops_if_raft_panics_and_not_because_it_was_told_to_end() {
 async fn one_slow_disk_of_three_delays_no_write_and_deposes_no_leader() {
     const WRITES: u32 = 10;
     let slow = Duration::from_secs(1);
-    let cluster = Cluster::formed(3, RaftOptions::test()).await;
+    let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
     let (term, follower) = (leader.status().term, cluster.follower().await);
     for node in [&leader, &follower] {
@@ -141,7 +142,7 @@ async fn one_slow_disk_of_three_delays_no_write_and_deposes_no_leader() {
         set_disk_fault(&log, Some(DiskFault::Slow(slow)));
         let begun = Instant::now();
         for _ in 0..WRITES {
-            leader.propose(submit(300), soon()).await.expect("commits");
+            leader.propose(submit(300), test_deadline()).await.expect("commits");
         }
         assert!(begun.elapsed() < slow * WRITES / 2, "writes waited for node {}: {:?}", node.id(), begun.elapsed());
         set_disk_fault(&log, None);
@@ -156,12 +157,12 @@ async fn open_data_of_another_node_is_refused() {
     let cluster = one_node_with_jobs(1).await;
     let options = NodeOptions { id: 2, data_dir: cluster.directory(1), ..cluster.options(1) };
     let error = Node::open(options).await.err().expect("not its own");
-    assert!(matches!(error, OpenError::Storage(StorageError::OtherNode { found: 1, wanted: 2, .. })), "{error}");
+    assert!(matches!(error, OpenError::Storage(StorageError::NodeIdMismatch { found: 1, wanted: 2, .. })), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn open_data_in_use_is_refused() {
-    let cluster = Cluster::formed(1, RaftOptions::test()).await;
+    let cluster = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
     let error = cluster.open(1).await.err().expect("in use");
     assert!(matches!(error, OpenError::Storage(StorageError::Locked { .. })), "{error}");
     cluster.shutdown().await;

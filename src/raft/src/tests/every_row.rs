@@ -11,14 +11,15 @@ use raftq_types::{
     access::{AuthMode, Role, Roles},
     codec::{self, Format},
     command::{
-        Advance, CancelHow, Claim, Definition, Extra, Free, Key, LeaseAction, LeaseItem, NewToken, PolicyChange,
-        PoolChange, Report, ScheduleChange, Slot, TokenChange, Wanted, WorkerChange, panic_record::PANICS,
+        CancelHow, Claim, ClaimTarget, Definition, DueSlot, FinishReport, Free, IdempotencyKey, LeaseAction,
+        LeaseActionModifier, LeaseItem, NewToken, PolicyChange, PoolChange, ScheduleAdvance, ScheduleChange,
+        TokenChange, WorkerChange, panic_record::PANIC_TEST_QUEUE,
     },
     feature_level::FeatureLevel,
     ids::{Index, LeaseId, Priority, WallMs},
-    job::{Depends, FailureRule, FinalStatuses, JobRef, KIND_EXEC, Needs, Reason, When},
+    job::{Depends, FailureRule, FinalStatuses, JobRef, KIND_EXEC, Needs, Reason, StartTime},
     refusal::Refusal,
-    schedule::{Missed, Next, Overlap, Timing},
+    schedule::{Missed, NextSlot, Overlap, Timing},
     template::SubmittedAt,
 };
 use serde_json::Value;
@@ -47,7 +48,8 @@ fn full_spec() -> Arc<Spec> {
         (spec.priority, spec.environment, spec.meta) = (Some(Priority(3)), Some(7), Some(json()));
         spec.reasons = vec![Reason { source: "s".into(), text: "t".into(), at: WallMs(1) }];
         spec.needs = Some(Needs { cores_milli: 1, ram_mb: 1, disk_mb: 1, time_s: 1 });
-        (spec.keep_output, spec.when, spec.parent) = (true, When::RunAt(WallMs(9_000_000_000_000)), Some(JobId(1)));
+        (spec.keep_output, spec.when, spec.parent) =
+            (true, StartTime::RunAt(WallMs(9_000_000_000_000)), Some(JobId(1)));
         (spec.policy.retries, spec.policy.needs_override) = (9, 1);
         (spec.policy.no_retry_after_ms, spec.policy.resource_group) = (Some(9), Some("rg".into()));
         spec.ops[0].priority = Some(Priority(2));
@@ -75,7 +77,7 @@ fn jobs() -> Command {
         }),
         full_spec(),
         spec(|_| {}),
-        spec(|spec| spec.when = When::Delay(3_600_000)),
+        spec(|spec| spec.when = StartTime::Delay(3_600_000)),
         spec(|spec| spec.unique = Some("live".into())),
         spec(|_| {}),
         spec(|_| {}),
@@ -93,30 +95,33 @@ async fn schedules(leader: &Node) {
         Command::Schedule(ScheduleChange::Put { name: name.into(), definition: Box::new(definition), if_absent: true })
     };
     ask(leader, put("resting", Some(true))).await;
-    let version = leader.propose(request(put("s", None)), soon()).await.expect("commits").index;
-    let (first, second) = (Next::Slot(WallMs(1)), Next::Slot(WallMs(2)));
-    let slot = |at, missed| Some(Slot { at: WallMs(at), text: "then".into(), missed });
-    let steps = [(Next::Unplanned, first, None), (first, second, slot(1, true)), (second, Next::Never, slot(2, false))];
+    let version = leader.propose(request(put("s", None)), test_deadline()).await.expect("commits").index;
+    let (first, second) = (NextSlot::Slot(WallMs(1)), NextSlot::Slot(WallMs(2)));
+    let slot = |at, missed| Some(DueSlot { at: WallMs(at), text: "then".into(), missed });
+    let steps =
+        [(NextSlot::Unplanned, first, None), (first, second, slot(1, true)), (second, NextSlot::Never, slot(2, false))];
     for (from, to, slot) in steps {
-        let advance = Advance { name: "s".into(), version: Index(version), from, to, slot };
+        let advance = ScheduleAdvance { name: "s".into(), version: Index(version), from, to, slot };
         ask(leader, Command::Schedule(ScheduleChange::Advance(advance))).await;
     }
 }
 
-async fn ask(leader: &Node, command: Command) -> Answer {
-    let answer = leader.propose(request(command), soon()).await.expect("commits").answer;
-    assert!(!matches!(answer, Answer::Refused(_)), "{answer:?}");
+async fn ask(leader: &Node, command: Command) -> CommandResponse {
+    let answer = leader.propose(request(command), test_deadline()).await.expect("commits").answer;
+    assert!(!matches!(answer, CommandResponse::Refused(_)), "{answer:?}");
     answer
 }
 
 async fn call(leader: &Node, job: JobId, lease: LeaseId, action: LeaseAction) {
     let answer = ask(leader, Command::Leases { items: vec![LeaseItem { job, lease, action }], claim: None }).await;
-    assert!(matches!(&answer, Answer::Leases { results, .. } if results[0].is_ok()), "{answer:?}");
+    assert!(matches!(&answer, CommandResponse::Leases { results, .. } if results[0].is_ok()), "{answer:?}");
 }
 
 async fn claim(leader: &Node, job: JobId, pool: bool) -> LeaseId {
-    let claim = Claim { pid: 1, pool, start: true, ..Claim::of("w", Wanted::Ids(vec![job])) };
-    let Answer::Claimed(claimed) = ask(leader, Command::Claim(claim)).await else { panic!("a claim is answered so") };
+    let claim = Claim { pid: 1, pool, start: true, ..Claim::of("w", ClaimTarget::Ids(vec![job])) };
+    let CommandResponse::Claimed(claimed) = ask(leader, Command::Claim(claim)).await else {
+        panic!("a claim is answered so")
+    };
     claimed[0].as_ref().expect("granted").lease
 }
 
@@ -129,9 +134,9 @@ async fn hold(leader: &Node, job: JobId, pool: bool) -> LeaseId {
     lease
 }
 
-fn report() -> Box<Report> {
+fn report() -> Box<FinishReport> {
     let text = || Some("text".into());
-    Box::new(Report {
+    Box::new(FinishReport {
         exit_code: Some(1),
         error: text(),
         stdout: text(),
@@ -179,7 +184,7 @@ async fn left_to_others(leader: &Node) -> Vec<(JobId, LeaseId)> {
     }
     let job = spec(|spec| (spec.queue, spec.ops[0].kind) = ("far".into(), KIND_EXEC.into()));
     let answer = ask(leader, Command::Submit { jobs: vec![Ok(job); 3], atomic: false }).await;
-    let Answer::Submitted(submitted) = answer else { panic!("{answer:?}") };
+    let CommandResponse::Submitted(submitted) = answer else { panic!("{answer:?}") };
     let mut held = Vec::new();
     for job in submitted.iter().map(|job| job.as_ref().expect("there is room").id) {
         held.push((job, claim(leader, job, false).await));
@@ -190,11 +195,11 @@ async fn left_to_others(leader: &Node) -> Vec<(JobId, LeaseId)> {
 /// Submits one more job, which is deleted when it finishes.
 async fn removed(leader: &Node) {
     let answer = ask(leader, Command::Submit { jobs: vec![Ok(spec(|_| {}))], atomic: false }).await;
-    let Answer::Submitted(submitted) = answer else { panic!("{answer:?}") };
+    let CommandResponse::Submitted(submitted) = answer else { panic!("{answer:?}") };
     let job = submitted[0].as_ref().expect("there is room").id;
     let lease = claim(leader, job, false).await;
     let success = LeaseAction::Success { result: None, jobs: Vec::new(), atomic_children: false, report: report() };
-    call(leader, job, lease, LeaseAction::With(Box::new(success), Extra::Remove)).await;
+    call(leader, job, lease, LeaseAction::With(Box::new(success), LeaseActionModifier::Remove)).await;
 }
 
 async fn fill(leader: &Node) {
@@ -234,22 +239,23 @@ async fn fill(leader: &Node) {
         ask(leader, command).await;
     }
     for (name, number) in [("busy", 3), ("busy", 4), ("once", 3), ("single", 0)] {
-        let key = Some(Key { name: name.into(), number, digest: 4 });
+        let key = Some(IdempotencyKey { name: name.into(), number, digest: 4 });
         let again = Command::Policy(PolicyChange::default());
-        leader.propose(Request { key, ..request(again) }, soon()).await.expect("commits");
+        leader.propose(CommandRequest { key, ..request(again) }, test_deadline()).await.expect("commits");
     }
     tokens(leader).await;
     let parent = spec(|spec| spec.unique = Some("done".into()));
     let parent = ask(leader, Command::Submit { jobs: vec![Ok(parent)], atomic: false }).await;
-    let Answer::Submitted(submitted) = parent else { panic!("{parent:?}") };
+    let CommandResponse::Submitted(submitted) = parent else { panic!("{parent:?}") };
     let parent = submitted[0].as_ref().expect("there is room").id;
     let lease = claim(leader, parent, false).await;
     call(leader, parent, lease, LeaseAction::Release { delay_ms: 0, reason: None }).await;
     let lease = claim(leader, parent, false).await;
     removed(leader).await;
     // This claim causes a panic, so the node puts the job on hold.
-    ask(leader, Command::Submit { jobs: vec![Ok(spec(|spec| spec.queue = PANICS.into()))], atomic: false }).await;
-    ask(leader, Command::Claim(Claim::of("w", Wanted::Queues(vec![PANICS.into()])))).await;
+    ask(leader, Command::Submit { jobs: vec![Ok(spec(|spec| spec.queue = PANIC_TEST_QUEUE.into()))], atomic: false })
+        .await;
+    ask(leader, Command::Claim(Claim::of("w", ClaimTarget::Queues(vec![PANIC_TEST_QUEUE.into()])))).await;
     let held = left_to_others(leader).await;
     // These are the last state changes. Later submissions are rejected and only grow the log.
     ask(leader, Command::Drain { drained: true, reason: Some("enough".into()) }).await;
@@ -267,7 +273,7 @@ async fn tokens(leader: &Node) {
     let token = NewToken {
         name: "n".into(),
         user: "u".into(),
-        roles: Roles::of([Role::Admin]),
+        roles: Roles::from_roles([Role::Admin]),
         queues: vec!["*".into()],
         speaks_for_others: true,
         run_as: Some("nobody".into()),
@@ -277,7 +283,7 @@ async fn tokens(leader: &Node) {
     let make = |id: &str| Command::Token(TokenChange::Create { id: id.into(), token: Box::new(token.clone()) });
     let job =
         ask(leader, Command::Submit { jobs: vec![Ok(spec(|spec| spec.policy.retries = 1))], atomic: false }).await;
-    let Answer::Submitted(submitted) = job else { panic!("{job:?}") };
+    let CommandResponse::Submitted(submitted) = job else { panic!("{job:?}") };
     let job = submitted[0].as_ref().expect("there is room").id;
     for command in [
         make("aaaaaaaa"),
@@ -288,8 +294,10 @@ async fn tokens(leader: &Node) {
         ask(leader, command).await;
     }
     let with_token = |command| Command::As("bbbbbbbb".into(), Box::new(command));
-    let claim = || Command::Claim(Claim { pid: 1, start: true, ..Claim::of("w", Wanted::Ids(vec![job])) });
-    let Answer::Claimed(claimed) = ask(leader, with_token(claim())).await else { panic!("a claim is answered so") };
+    let claim = || Command::Claim(Claim { pid: 1, start: true, ..Claim::of("w", ClaimTarget::Ids(vec![job])) });
+    let CommandResponse::Claimed(claimed) = ask(leader, with_token(claim())).await else {
+        panic!("a claim is answered so")
+    };
     let lease = claimed[0].as_ref().expect("granted").lease;
     let (fail_reason, retryable, delay_ms) = ("lost_contact".into(), Some(true), Some(0));
     let action = LeaseAction::Failure { fail_reason, retryable, delay_ms, report: report() };
@@ -343,7 +351,7 @@ fn look_into(path: String, value: &Value, fields: &mut BTreeMap<String, bool>) {
 fn rows(node: &Node) -> Vec<(RowKey, Row)> {
     let typed = |(family, key, bytes): (&str, Vec<u8>, Vec<u8>)| {
         let family = rows::FAMILIES.iter().find(|known| known.name == family).copied()?;
-        let key = rows::identify(family, &key)?;
+        let key = rows::decode_key(family, &key)?;
         Some((key, codec::decode(Format::ROW, &bytes).expect("a row can be read")))
     };
     node.local_rows().into_iter().filter_map(typed).collect()
@@ -355,16 +363,16 @@ fn kinds(node: &Node) -> BTreeSet<String> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn snapshot_of_every_row_and_field_is_the_live_state() {
-    let program = Program { version: "1+panics".into(), leave_out_of: None };
+    let program = RecoveryPolicy { version: "1+panics".into(), leave_out_of: None };
     // Raft stalls while a panic prints its backtrace, which must not cause a failover.
     let timers = Timers { heartbeat_ms: 1_000, election_min_ms: 60_000, election_max_ms: 90_000 };
-    let mut cluster = Cluster::formed(3, RaftOptions { timers, program, ..snapshots::small_logs() }).await;
+    let mut cluster = TestCluster::bootstrapped(3, RaftOptions { timers, program, ..snapshots::small_logs() }).await;
     let leader = cluster.leader().await;
     // Failure notices require level 3, and the level cannot rise while a member is down.
-    until("all rows may be written", async || leader.status().feature_level == FeatureLevel::NEWEST).await;
-    until("the members know their version", async || leader.core().replica.common_version().is_some()).await;
+    wait_until("all rows may be written", async || leader.status().feature_level == FeatureLevel::NEWEST).await;
+    wait_until("the members know their version", async || leader.core().replica.common_version().is_some()).await;
     let away = cluster.follower().await.id();
-    let seen = leader.propose(tick(), soon()).await.expect("commits").index;
+    let seen = leader.propose(tick(), test_deadline()).await.expect("commits").index;
     cluster.halt(away).await;
     fill(&leader).await;
     let found = kinds(&leader);
@@ -382,8 +390,8 @@ async fn snapshot_of_every_row_and_field_is_the_live_state() {
     cluster.restart(away).await;
     for _ in 0..2 {
         let (back, index) = (cluster.node(away), leader.status().applied);
-        back.view(Consistency::Local, index, soon()).await.expect("catches up");
-        cluster.agree().await;
+        back.view(Consistency::Local, index, test_deadline()).await.expect("catches up");
+        cluster.wait_for_convergence().await;
         assert_eq!(back.local_rows(), leader.local_rows());
         let (here, there) = (back.core().replica.read(), leader.core().replica.read());
         assert!(here.state().is_same(there.state()), "memory differs");

@@ -8,8 +8,8 @@ use std::{
 
 use raftq_types::{
     command::{
-        CancelHow, Clocks, Entry,
-        panic_record::{self, PANICS},
+        CancelHow, EntryClocks, QueueEntry,
+        panic_record::{self, PANIC_TEST_QUEUE},
     },
     ids::Index,
     job::{LeaderTerm, Status},
@@ -18,8 +18,8 @@ use raftq_types::{
 use super::*;
 use crate::{
     state::{
-        panic_recovery::{Apply, LeftOut},
-        replica::Current,
+        panic_recovery::{RetryableApply, SkippedUnits},
+        replica::CurrentState,
         rows::with_rows,
     },
     storage::{Batch, DataDir},
@@ -27,51 +27,51 @@ use crate::{
 };
 
 fn version(version: &str) -> RaftOptions {
-    let program = Program { version: version.into(), leave_out_of: None };
-    RaftOptions { program, ..RaftOptions::test() }
+    let program = RecoveryPolicy { version: version.into(), leave_out_of: None };
+    RaftOptions { program, ..RaftOptions::for_tests() }
 }
 
-fn submission(queue: &str) -> Request {
+fn submission(queue: &str) -> CommandRequest {
     let op = OpSpec::new("sleep", Payload::Args(Json("{\"seconds\":1}".into())));
     let spec = Spec { queue: queue.into(), ..Spec::of_ops(vec![op]) };
     request(Command::Submit { jobs: vec![Ok(Arc::new(spec))], atomic: false })
 }
 
 async fn submit_to(node: &Node, queue: &str) -> JobId {
-    submitted(&node.propose(submission(queue), soon()).await.expect("commits"))
+    submitted_id(&node.propose(submission(queue), test_deadline()).await.expect("commits"))
 }
 
-async fn cancel(node: &Node, ids: Vec<JobId>) -> Committed {
+async fn cancel(node: &Node, ids: Vec<JobId>) -> CommittedResponse {
     let cancel = Command::Cancel { ids, how: CancelHow::Waiting, reason: None };
-    node.propose(request(cancel), soon()).await.expect("commits")
+    node.propose(request(cancel), test_deadline()).await.expect("commits")
 }
 
 /// Waits until the log records that all members run this version.
-async fn until_all_run(cluster: &Cluster, version: &str) {
+async fn until_all_run(cluster: &TestCluster, version: &str) {
     let noted = |node: &Node| node.core().replica.common_version().as_deref() == Some(version);
-    until("the log names the version", async || cluster.running().all(noted)).await;
+    wait_until("the log names the version", async || cluster.running().all(noted)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_the_core_fails_on_is_refused_by_all_members_and_never_done_later() {
-    let mut cluster = Cluster::formed(3, version("1+panics")).await;
+    let mut cluster = TestCluster::bootstrapped(3, version("1+panics")).await;
     until_all_run(&cluster, "1+panics").await;
     let leader = cluster.leader().await;
-    let (bad, good) = (submit_to(&leader, PANICS).await, submit_to(&leader, "a").await);
+    let (bad, good) = (submit_to(&leader, PANIC_TEST_QUEUE).await, submit_to(&leader, "a").await);
     let away = cluster.follower().await.id();
     cluster.halt(away).await;
 
-    let Committed { index, answer } = cancel(&leader, vec![bad, good]).await;
-    let Answer::Jobs(results) = answer else { panic!("{answer:?}") };
-    assert_eq!(results[0], Err(panic_record::refusal()));
+    let CommittedResponse { index, answer } = cancel(&leader, vec![bad, good]).await;
+    let CommandResponse::Jobs(results) = answer else { panic!("{answer:?}") };
+    assert_eq!(results[0], Err(panic_record::panic_rejection()));
     assert!(results[1].is_ok(), "{results:?}");
-    let status = |node: &Node, id| node.look(|reading| reading.state().job(id).map(|job| job.status()));
+    let status = |node: &Node, id| node.with_state(|reading| reading.state().job(id).map(|job| job.status()));
     assert_eq!([bad, good].map(|id| status(&leader, id)), [Some(Status::Queued), None]);
-    cluster.agree().await;
+    cluster.wait_for_convergence().await;
     drop(leader);
 
     // The entry is purged so that no other version applies it, because later versions do not panic on it.
-    until("the entry is purged", async || {
+    wait_until("the entry is purged", async || {
         cluster.running().all(|node| node.status().purged.is_some_and(|purged| purged >= index))
     })
     .await;
@@ -79,22 +79,24 @@ async fn what_the_core_fails_on_is_refused_by_all_members_and_never_done_later()
     cluster.restart(away).await;
     let others: Vec<u64> = cluster.running().map(Node::id).filter(|id| *id != away).collect();
     for id in others {
-        cluster.agree().await;
+        cluster.wait_for_convergence().await;
         cluster.halt(id).await;
         cluster.restart(id).await;
         cluster.leader().await;
     }
-    cluster.agree().await;
+    cluster.wait_for_convergence().await;
     assert!(cluster.running().all(|node| status(node, bad) == Some(Status::Queued)), "nobody has canceled it");
     until_all_run(&cluster, "2").await;
-    let Answer::Jobs(results) = cancel(&cluster.leader().await, vec![bad]).await.answer else { panic!("of jobs") };
+    let CommandResponse::Jobs(results) = cancel(&cluster.leader().await, vec![bad]).await.answer else {
+        panic!("of jobs")
+    };
     assert!(results[0].is_ok(), "the new version can do it: {results:?}");
     cluster.shutdown().await;
 }
 
 /// One entry for a state that no node owns.
-struct One {
-    program: Program,
+struct SingleEntry {
+    program: RecoveryPolicy,
     command: Command,
     /// Panics the first time, whatever the entry is.
     is_unwell: Cell<bool>,
@@ -102,40 +104,46 @@ struct One {
 
 const INDEX: u64 = 7;
 
-impl Apply for One {
-    type Done = Vec<Answer>;
+impl RetryableApply for SingleEntry {
+    type Done = Vec<CommandResponse>;
 
-    fn apply(&self, current: &mut Current, left_out: &LeftOut) -> Vec<Answer> {
+    fn apply(&self, current: &mut CurrentState, left_out: &SkippedUnits) -> Vec<CommandResponse> {
         current.applied.log_id = Some(LogId { leader_id: LeaderId { term: 1, node_id: 1 }, index: INDEX });
         assert!(!self.is_unwell.take(), "a bit has flipped");
-        let (entry, store) = (self.panicked(INDEX).expect("there is one"), Arc::clone(&current.store));
-        let pieces = self.program.pieces(left_out, INDEX);
+        let (entry, store) = (self.on_panic(INDEX).expect("there is one"), Arc::clone(&current.store));
+        let pieces = self.program.units_for_entry(left_out, INDEX);
         let applied = with_rows(&store, |rows| current.state.apply_pieces(rows, Index(INDEX), &entry, pieces));
         applied.expect("rows can be read").answers
     }
 
-    fn panicked(&self, _: u64) -> Option<Entry> {
+    fn on_panic(&self, _: u64) -> Option<QueueEntry> {
         let requests = vec![request(self.command.clone())];
-        Some(Entry { clocks: Clocks::default(), leader_term: LeaderTerm::default(), requests })
+        Some(QueueEntry { clocks: EntryClocks::default(), leader_term: LeaderTerm::default(), requests })
     }
 }
 
 /// Applies one entry as a node of version `own` does in a cluster whose members all run `common`.
-fn apply(own: &str, leave_out_of: Option<u64>, common: Option<&str>, is_unwell: bool) -> std::thread::Result<Answer> {
+fn apply(
+    own: &str,
+    leave_out_of: Option<u64>,
+    common: Option<&str>,
+    is_unwell: bool,
+) -> std::thread::Result<CommandResponse> {
     let directory = TempDir::new().expect("temporary directory");
-    let stores = DataDir::new(directory.path()).open(1, rows::FAMILIES, replica::Applied::reach).expect("opens");
-    let mut current = Current::load(Arc::clone(&stores.state), FeatureLevel::NEWEST).expect("loads");
-    let entry = |requests| Entry { clocks: Clocks::default(), leader_term: LeaderTerm::default(), requests };
-    let submission = entry(vec![submission(PANICS)]);
+    let stores =
+        DataDir::new(directory.path()).open(1, rows::FAMILIES, replica::AppliedPosition::stored_index).expect("opens");
+    let mut current = CurrentState::load(Arc::clone(&stores.state), FeatureLevel::NEWEST).expect("loads");
+    let entry = |requests| QueueEntry { clocks: EntryClocks::default(), leader_term: LeaderTerm::default(), requests };
+    let submission = entry(vec![submission(PANIC_TEST_QUEUE)]);
     with_rows(&stores.state, |rows| current.state.apply(rows, Index(1), &submission)).expect("rows can be read");
     current.state.set_version(common.map(Box::from));
     let mut batch = Batch::new();
     rows::put_changes(&current.state.take_changes(), &stores.state, &mut batch).expect("reads");
     stores.state.write(batch).expect("writes");
 
-    let program = Program { version: own.into(), leave_out_of };
+    let program = RecoveryPolicy { version: own.into(), leave_out_of };
     let command = Command::Cancel { ids: vec![JobId(1)], how: CancelHow::Waiting, reason: None };
-    let one = One { program, command, is_unwell: Cell::new(is_unwell) };
+    let one = SingleEntry { program, command, is_unwell: Cell::new(is_unwell) };
     let apply = || one.program.apply(&mut current, FeatureLevel::NEWEST, &one).expect("loads again").0;
     let applied = catch_unwind(AssertUnwindSafe(apply));
     applied.map(|mut answers| answers.remove(0))
@@ -143,7 +151,7 @@ fn apply(own: &str, leave_out_of: Option<u64>, common: Option<&str>, is_unwell: 
 
 #[test]
 fn entry_is_refused_only_if_all_members_fail_on_it_alike() {
-    let refused = Answer::Jobs(vec![Err(panic_record::refusal())]);
+    let refused = CommandResponse::Jobs(vec![Err(panic_record::panic_rejection())]);
     let is_refused =
         |own, leave_out_of, common| apply(own, leave_out_of, common, false).is_ok_and(|answer| answer == refused);
     assert!(is_refused("1+panics", None, Some("1+panics")));
@@ -159,5 +167,5 @@ fn entry_is_refused_only_if_all_members_fail_on_it_alike() {
 #[test]
 fn entry_that_fails_only_once_is_applied() {
     let answer = apply("1", None, None, true).expect("it works the second time");
-    assert!(matches!(&answer, Answer::Jobs(results) if results[0].is_ok()), "{answer:?}");
+    assert!(matches!(&answer, CommandResponse::Jobs(results) if results[0].is_ok()), "{answer:?}");
 }

@@ -1,22 +1,26 @@
 //! Tests mixed-version clusters. A node's version is simulated by the highest feature level that it supports.
 
 use openraft::{EntryPayload, storage::RaftLogReader};
-use raftq_core::rows::{Row, RowKey, Rows};
+use raftq_core::rows::{Row, RowKey, RowReader};
 use raftq_types::{
-    command::{Claim, LeaseAction, LeaseItem, Wanted},
+    command::{Claim, ClaimTarget, LeaseAction, LeaseItem},
     ids::{LeaseId, WallMs},
     job::{Depends, FinalStatuses, JobRef, Reason},
 };
 
 use super::*;
-use crate::types::{Body, LogEntry};
+use crate::types::{EntryBody, LogEntry};
 
 /// The leader writes a mark after it queries the members, so a new mark shows that it knows their feature levels.
 fn knowing(level: u32) -> RaftOptions {
-    RaftOptions { feature_level: FeatureLevel(level), hash_interval: Duration::from_secs(2), ..RaftOptions::test() }
+    RaftOptions {
+        feature_level: FeatureLevel(level),
+        hash_interval: Duration::from_secs(2),
+        ..RaftOptions::for_tests()
+    }
 }
 
-async fn upgrade(cluster: &mut Cluster, id: u64, level: u32) {
+async fn upgrade(cluster: &mut TestCluster, id: u64, level: u32) {
     cluster.halt(id).await;
     cluster.raft = knowing(level);
     cluster.restart(id).await;
@@ -24,32 +28,32 @@ async fn upgrade(cluster: &mut Cluster, id: u64, level: u32) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn level_rises_once_every_member_knows_it_and_never_falls() {
-    let mut cluster = Cluster::formed(3, knowing(1)).await;
+    let mut cluster = TestCluster::bootstrapped(3, knowing(1)).await;
     for id in [1, 2] {
         upgrade(&mut cluster, id, 3).await;
         cluster.leader().await;
     }
     let marked = cluster.leader().await.status().mark;
-    until("the members were asked", async || cluster.leader().await.status().mark > marked).await;
+    wait_until("the members were asked", async || cluster.leader().await.status().mark > marked).await;
     assert!(
         cluster.running().all(|node| node.status().feature_level == FeatureLevel(1)),
         "one member knows only the first"
     );
     upgrade(&mut cluster, 3, 2).await;
     let at_two = async || cluster.running().all(|node| node.status().feature_level == FeatureLevel(2));
-    until("the newest level that all know is in force", at_two).await;
-    cluster.agree().await;
+    wait_until("the newest level that all know is in force", at_two).await;
+    cluster.wait_for_convergence().await;
     // A node of an old version reads the entry in the log.
     cluster.raft = knowing(1);
     let old = cluster.join(4).await;
-    cluster.leader().await.add(None, &old.peer_address()).await.expect("invited");
-    let stopped = || old.stopped().borrow().clone();
-    until("it stops", async || stopped().is_some()).await;
+    cluster.leader().await.add_member(None, &old.peer_address()).await.expect("invited");
+    let stopped = || old.watch_fatal_error().borrow().clone();
+    wait_until("it stops", async || stopped().is_some()).await;
     let reason = stopped().expect("just seen");
-    assert_eq!(reason, StopReason::NewerLevel { level: FeatureLevel(2), knows: FeatureLevel(1) });
+    assert_eq!(reason, FatalError::NewerLevel { level: FeatureLevel(2), knows: FeatureLevel(1) });
     assert!(reason.to_string().contains("feature level 2"), "{reason}");
     // A node of an old version opens the state that a newer one left.
-    cluster.node(3).snapshot_now(soon()).await.expect("flushed");
+    cluster.node(3).snapshot_now(test_deadline()).await.expect("flushed");
     cluster.halt(3).await;
     let error = cluster.open(3).await.err().expect("too old");
     assert!(error.to_string().contains("newer version") && error.to_string().contains("feature level 2"), "{error}");
@@ -59,28 +63,29 @@ async fn level_rises_once_every_member_knows_it_and_never_falls() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn snapshot_of_an_unknown_level_stops_the_node_that_gets_it() {
     let small = RaftOptions { snapshot_bytes: 64 << 10, log_keep_bytes: 1, ..knowing(2) };
-    let mut cluster = Cluster::formed(1, small).await;
+    let mut cluster = TestCluster::bootstrapped(1, small).await;
     let leader = cluster.leader().await;
-    until("the level is raised", async || leader.status().feature_level == FeatureLevel(2)).await;
+    wait_until("the level is raised", async || leader.status().feature_level == FeatureLevel(2)).await;
     let raised = leader.status().applied;
-    until("the entry is gone from the log", async || {
-        leader.propose(submit(20_000), soon()).await.expect("commits");
+    wait_until("the entry is gone from the log", async || {
+        leader.propose(submit(20_000), test_deadline()).await.expect("commits");
         leader.status().purged.is_some_and(|purged| purged > raised)
     })
     .await;
     cluster.raft = knowing(1);
     let old = cluster.join(2).await;
-    leader.add(None, &old.peer_address()).await.expect("invited");
-    until("it stops", async || matches!(*old.stopped().borrow(), Some(StopReason::NewerLevel { .. }))).await;
+    leader.add_member(None, &old.peer_address()).await.expect("invited");
+    wait_until("it stops", async || matches!(*old.watch_fatal_error().borrow(), Some(FatalError::NewerLevel { .. })))
+        .await;
     cluster.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn level_in_force_is_known_right_after_a_crash() {
-    let mut cluster = Cluster::formed(1, knowing(1)).await;
-    crate::storage::forget_unflushed(&cluster.directory(1));
+    let mut cluster = TestCluster::bootstrapped(1, knowing(1)).await;
+    crate::storage::lose_unflushed_on_close(&cluster.directory(1));
     upgrade(&mut cluster, 1, 4).await;
-    until("the level is raised", async || cluster.node(1).feature_level() == FeatureLevel(4)).await;
+    wait_until("the level is raised", async || cluster.node(1).feature_level() == FeatureLevel(4)).await;
     cluster.halt(1).await;
     let node = cluster.open(1).await.expect("opens again");
     assert_eq!(node.feature_level(), FeatureLevel(4), "it has not read its log yet");
@@ -90,64 +95,64 @@ async fn level_in_force_is_known_right_after_a_crash() {
 /// All members eventually support level 3, but node 2 pins level 2.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn one_node_holds_the_level_until_it_lets_go() {
-    let mut cluster = Cluster::formed(3, knowing(1)).await;
-    let hold = LevelMax::default();
+    let mut cluster = TestCluster::bootstrapped(3, knowing(1)).await;
+    let hold = LevelLimit::default();
     hold.set(Some(FeatureLevel(2)));
     for id in [1, 2, 3] {
-        cluster.level_max = if id == 2 { hold.clone() } else { LevelMax::default() };
+        cluster.level_max = if id == 2 { hold.clone() } else { LevelLimit::default() };
         upgrade(&mut cluster, id, 3).await;
         cluster.leader().await;
     }
     let holds =
-        |possible| Some(LevelHold { max: FeatureLevel(2), nodes: vec![2], possible: Some(FeatureLevel(possible)) });
-    let is_held = async |cluster: &Cluster, possible| cluster.leader().await.status().level_hold == holds(possible);
+        |possible| Some(LevelPin { max: FeatureLevel(2), nodes: vec![2], possible: Some(FeatureLevel(possible)) });
+    let is_held = async |cluster: &TestCluster, possible| cluster.leader().await.status().level_hold == holds(possible);
     let is_at =
-        |cluster: &Cluster, level| cluster.running().all(|node| node.status().feature_level == FeatureLevel(level));
-    until("the leader knows who holds it", async || is_held(&cluster, 3).await && is_at(&cluster, 2)).await;
+        |cluster: &TestCluster, level| cluster.running().all(|node| node.status().feature_level == FeatureLevel(level));
+    wait_until("the leader knows who holds it", async || is_held(&cluster, 3).await && is_at(&cluster, 2)).await;
 
     // A node can roll back and then upgrade again.
-    cluster.level_max = LevelMax::default();
+    cluster.level_max = LevelLimit::default();
     upgrade(&mut cluster, 1, 2).await;
-    until("one node is old again", async || is_held(&cluster, 2).await).await;
+    wait_until("one node is old again", async || is_held(&cluster, 2).await).await;
     upgrade(&mut cluster, 1, 3).await;
-    until("all are new again", async || is_held(&cluster, 3).await).await;
+    wait_until("all are new again", async || is_held(&cluster, 3).await).await;
     assert!(is_at(&cluster, 2), "the level is held");
 
     hold.set(None);
-    until("the level rises", async || is_at(&cluster, 3)).await;
+    wait_until("the level rises", async || is_at(&cluster, 3)).await;
     // Pinning too late does not stop the node, even after a restart.
     hold.set(Some(FeatureLevel(2)));
     cluster.level_max = hold;
     upgrade(&mut cluster, 2, 3).await;
-    until("it is a member as before", async || is_held(&cluster, 3).await && is_at(&cluster, 3)).await;
-    cluster.agree().await;
+    wait_until("it is a member as before", async || is_held(&cluster, 3).await && is_at(&cluster, 3)).await;
+    cluster.wait_for_convergence().await;
     cluster.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_an_old_member_cannot_read_stays_out_of_the_log_whichever_way_it_comes() {
-    let mut cluster = Cluster::formed(3, knowing(1)).await;
+    let mut cluster = TestCluster::bootstrapped(3, knowing(1)).await;
     for id in [1, 2] {
         upgrade(&mut cluster, id, FeatureLevel::NEWEST.0).await;
         cluster.leader().await;
     }
-    cluster.led_by(1).await;
+    cluster.transfer_leadership_to(1).await;
     let depends = vec![Depends { on: JobRef::Group("night".into()), accept: FinalStatuses::default() }];
     let op = OpSpec { depends, ..OpSpec::new("task", Payload::Text("x".into())) };
     let job = || request(Command::Submit { jobs: vec![Ok(Arc::new(Spec::of_ops(vec![op.clone()])))], atomic: false });
     let pause = || request(Command::PauseFor { queue: None, for_ms: 1_000 });
     for node in [cluster.node(1), cluster.node(2), cluster.node(3)] {
-        let answer = node.propose_anywhere(job(), soon()).await.expect("answered").answer;
+        let answer = node.propose_or_forward(job(), test_deadline()).await.expect("answered").answer;
         assert!(
-            matches!(&answer, Answer::Submitted(jobs) if jobs[0].is_err()),
+            matches!(&answer, CommandResponse::Submitted(jobs) if jobs[0].is_err()),
             "through node {}: {answer:?}",
             node.id()
         );
-        let answer = node.propose_anywhere(pause(), soon()).await.expect("answered").answer;
-        assert!(matches!(&answer, Answer::Refused(_)), "through node {}: {answer:?}", node.id());
+        let answer = node.propose_or_forward(pause(), test_deadline()).await.expect("answered").answer;
+        assert!(matches!(&answer, CommandResponse::Refused(_)), "through node {}: {answer:?}", node.id());
     }
-    cluster.agree().await;
-    assert!(cluster.running().all(|node| node.stopped().borrow().is_none()));
+    cluster.wait_for_convergence().await;
+    assert!(cluster.running().all(|node| node.watch_fatal_error().borrow().is_none()));
     cluster.shutdown().await;
 }
 
@@ -155,8 +160,8 @@ async fn what_an_old_member_cannot_read_stays_out_of_the_log_whichever_way_it_co
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn jobs_of_a_finish_stay_small_while_an_old_level_is_held() {
     const JOBS: usize = 200;
-    let mut cluster = Cluster::formed(1, knowing(5)).await;
-    until("the level is raised", async || cluster.node(1).status().feature_level == FeatureLevel(5)).await;
+    let mut cluster = TestCluster::bootstrapped(1, knowing(5)).await;
+    wait_until("the level is raised", async || cluster.node(1).status().feature_level == FeatureLevel(5)).await;
     cluster.level_max.set(Some(FeatureLevel(5)));
     upgrade(&mut cluster, 1, FeatureLevel::NEWEST.0).await;
     let leader = cluster.leader().await;
@@ -164,7 +169,7 @@ async fn jobs_of_a_finish_stay_small_while_an_old_level_is_held() {
     let reason = |_| Reason { source: "ann".into(), text: "r".repeat(4_000).into(), at: WallMs(0) };
     let op = || OpSpec::new("task", Payload::Text("x".into()));
     let parent = Spec { reasons: (0..100).map(reason).collect(), ..Spec::of_ops(vec![op()]) };
-    let claim = Claim { start: true, ..Claim::of("w", Wanted::Ids(vec![JobId(1)])) };
+    let claim = Claim { start: true, ..Claim::of("w", ClaimTarget::Ids(vec![JobId(1)])) };
     let jobs = vec![Ok(Arc::new(Spec::of_ops(vec![op()]))); JOBS];
     let action = LeaseAction::Success { result: None, jobs, atomic_children: false, report: Box::default() };
     let items = vec![LeaseItem { job: JobId(1), lease: LeaseId(1), action }];
@@ -173,10 +178,10 @@ async fn jobs_of_a_finish_stay_small_while_an_old_level_is_held() {
         Command::Claim(claim),
         Command::Leases { items, claim: None },
     ] {
-        leader.propose(request(command), soon()).await.expect("commits");
+        leader.propose(request(command), test_deadline()).await.expect("commits");
     }
     assert_eq!(leader.status().feature_level, FeatureLevel(5));
-    let last = leader.look(|reading| reading.get(&RowKey::Spec(JobId(1 + JOBS as u64))).and_then(Row::into_spec));
+    let last = leader.with_state(|reading| reading.get(&RowKey::Spec(JobId(1 + JOBS as u64))).and_then(Row::into_spec));
     let (spec, _) = last.expect("it was submitted");
     let bytes: usize = spec.reasons.iter().map(|reason| reason.text.len()).sum();
     assert!((1..=1_024).contains(&bytes), "{bytes} bytes for each job");
@@ -186,28 +191,28 @@ async fn jobs_of_a_finish_stay_small_while_an_old_level_is_held() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_that_has_replaced_itself_raises_no_level() {
-    let mut cluster = Cluster::formed(1, knowing(1)).await;
+    let mut cluster = TestCluster::bootstrapped(1, knowing(1)).await;
     let old = cluster.leader().await;
     cluster.raft = knowing(3);
     let new = cluster.join(2).await;
-    assert_eq!(old.replace(1, None, &new.peer_address(), soon()).await, Ok((2, None)));
-    assert_eq!(old.core().level_to_raise(&[(2, new.core().own_status())].into()), None);
-    until("its successor raises it", async || new.feature_level() == FeatureLevel(3)).await;
+    assert_eq!(old.replace_member(1, None, &new.peer_address(), test_deadline()).await, Ok((2, None)));
+    assert_eq!(old.core().level_to_raise(&[(2, new.core().local_status())].into()), None);
+    wait_until("its successor raises it", async || new.feature_level() == FeatureLevel(3)).await;
     cluster.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn first_request_of_a_new_cluster_is_applied_at_the_newest_level() {
     for size in [1, 3] {
-        let cluster = Cluster::started(size, RaftOptions::test()).await;
-        let mut batches = cluster.node(1).applied_batches();
-        cluster.node(1).init(IfOpen::Refuse).await.expect("forms");
+        let cluster = TestCluster::started(size, RaftOptions::for_tests()).await;
+        let mut batches = cluster.node(1).subscribe_batches();
+        cluster.node(1).bootstrap(InsecurePolicy::Reject).await.expect("forms");
         let submitting = async {
-            while cluster.node(1).propose_anywhere(submit(10), soon()).await.is_err() {
+            while cluster.node(1).propose_or_forward(submit(10), test_deadline()).await.is_err() {
                 tokio::task::yield_now().await;
             }
         };
-        tokio::time::timeout(PATIENCE, submitting).await.expect("commits");
+        tokio::time::timeout(TEST_TIMEOUT, submitting).await.expect("commits");
         let first = loop {
             if let Some(entry) = batches.recv().await.expect("no batch is missed").entries.first() {
                 break entry.index;
@@ -216,7 +221,9 @@ async fn first_request_of_a_new_cluster_is_applied_at_the_newest_level() {
         let mut log = cluster.node(1).core().log.clone();
         let earlier = log.try_get_log_entries(0..first).await.expect("reads");
         let raises_level = |entry: &LogEntry| match &entry.payload {
-            EntryPayload::Normal(payload) => payload.take_body().ok() == Some(Body::FeatureLevel(FeatureLevel::NEWEST)),
+            EntryPayload::Normal(payload) => {
+                payload.take_body().ok() == Some(EntryBody::FeatureLevel(FeatureLevel::NEWEST))
+            }
             _ => false,
         };
         assert!(earlier.iter().any(raises_level), "{size} nodes: the first request is entry {first}");
@@ -227,10 +234,10 @@ async fn first_request_of_a_new_cluster_is_applied_at_the_newest_level() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn new_cluster_with_a_silent_founder_accepts_writes_at_the_first_level() {
-    let mut cluster = Cluster::started(3, RaftOptions::test()).await;
+    let mut cluster = TestCluster::started(3, RaftOptions::for_tests()).await;
     // Node 3 is an unknown version for as long as it does not respond. The hold keeps the level until node 3 is gone.
     cluster.level_max.set(Some(FeatureLevel::FIRST));
-    cluster.node(1).init(IfOpen::Refuse).await.expect("forms");
+    cluster.node(1).bootstrap(InsecurePolicy::Reject).await.expect("forms");
     cluster.halt(3).await;
     cluster.level_max.set(None);
     assert_eq!(cluster.leader().await.feature_level(), FeatureLevel::FIRST);

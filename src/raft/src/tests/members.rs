@@ -5,18 +5,18 @@ use futures::FutureExt;
 use super::*;
 use crate::{
     rpc::{
-        message::{Envelope, PROTOCOL, PeerRefusal, Topic},
-        pool::{CallError, Peers, Purpose},
+        message::{Envelope, PROTOCOL_VERSION, PeerRejection, RpcKind},
+        pool::{CallError, ConnectionKind, PeerPool},
     },
     storage::{DiskId, StorageError},
 };
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn init_twice_is_refused() {
-    let cluster = Cluster::formed(3, RaftOptions::test()).await;
-    assert_eq!(cluster.node(1).init(IfOpen::Refuse).await, Err(MembershipError::AlreadyFormed));
-    until("node 2 knows the cluster", async || {
-        cluster.node(2).init(IfOpen::Refuse).await == Err(MembershipError::AlreadyFormed)
+    let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
+    assert_eq!(cluster.node(1).bootstrap(InsecurePolicy::Reject).await, Err(MembershipError::AlreadyFormed));
+    wait_until("node 2 knows the cluster", async || {
+        cluster.node(2).bootstrap(InsecurePolicy::Reject).await == Err(MembershipError::AlreadyFormed)
     })
     .await;
     cluster.shutdown().await;
@@ -24,9 +24,9 @@ async fn init_twice_is_refused() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn init_with_a_founder_missing_changes_nothing() {
-    let mut cluster = Cluster::started(3, RaftOptions::test()).await;
+    let mut cluster = TestCluster::started(3, RaftOptions::for_tests()).await;
     cluster.halt(3).await;
-    let error = cluster.node(1).init(IfOpen::Refuse).await.expect_err("one is missing");
+    let error = cluster.node(1).bootstrap(InsecurePolicy::Reject).await.expect_err("one is missing");
     assert!(matches!(error, MembershipError::Unreachable { .. }), "{error}");
     assert!(cluster.running().all(|node| node.cluster().is_none()));
     cluster.shutdown().await;
@@ -34,13 +34,20 @@ async fn init_with_a_founder_missing_changes_nothing() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn init_on_two_nodes_at_once_forms_one_cluster() {
-    let cluster = Cluster::started(3, RaftOptions::test()).await;
-    let (first, second) = tokio::join!(cluster.node(2).init(IfOpen::Refuse), cluster.node(3).init(IfOpen::Refuse));
+    let cluster = TestCluster::started(3, RaftOptions::for_tests()).await;
+    let (first, second) = tokio::join!(
+        cluster.node(2).bootstrap(InsecurePolicy::Reject),
+        cluster.node(3).bootstrap(InsecurePolicy::Reject)
+    );
     if first.is_err() && second.is_err() {
-        cluster.node(1).init(IfOpen::Refuse).await.expect("the third attempt completes what the others began");
+        cluster
+            .node(1)
+            .bootstrap(InsecurePolicy::Reject)
+            .await
+            .expect("the third attempt completes what the others began");
     }
     cluster.leader().await;
-    until("one cluster", async || {
+    wait_until("one cluster", async || {
         let clusters: BTreeSet<_> = cluster.running().map(Node::cluster).collect();
         clusters.len() == 1 && cluster.running().all(|node| node.status().members.len() == 3)
     })
@@ -50,9 +57,9 @@ async fn init_on_two_nodes_at_once_forms_one_cluster() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn seek_cluster_on_all_new_nodes_forms_one_cluster() {
-    let cluster = Cluster::started(3, RaftOptions::test()).await;
+    let cluster = TestCluster::started(3, RaftOptions::for_tests()).await;
     for node in cluster.running() {
-        node.seek_cluster(true);
+        node.start_cluster_discovery(true);
     }
     cluster.leader().await;
     let ids: BTreeSet<_> = cluster.running().map(Node::cluster).collect();
@@ -62,83 +69,84 @@ async fn seek_cluster_on_all_new_nodes_forms_one_cluster() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn add_promote_remove_change_the_voters_and_never_reuse_an_id() {
-    let mut cluster = Cluster::formed(3, RaftOptions::test()).await;
+    let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
     let old = cluster.follower().await.id();
     let new = cluster.join(4).await;
-    assert_eq!(leader.add(None, &new.peer_address()).await, Ok(4));
-    assert_eq!(leader.add(None, &new.peer_address()).await, Ok(4), "a repeated request changes nothing");
-    let wrong_id = leader.add(Some(5), &new.peer_address()).await;
-    assert!(matches!(wrong_id, Err(MembershipError::OtherNode { found: 4, wanted: 5, .. })), "{wrong_id:?}");
+    assert_eq!(leader.add_member(None, &new.peer_address()).await, Ok(4));
+    assert_eq!(leader.add_member(None, &new.peer_address()).await, Ok(4), "a repeated request changes nothing");
+    let wrong_id = leader.add_member(Some(5), &new.peer_address()).await;
+    assert!(matches!(wrong_id, Err(MembershipError::NodeIdMismatch { found: 4, wanted: 5, .. })), "{wrong_id:?}");
     for voter in [old, leader.id()] {
-        let present = leader.replace(old, None, &cluster.node(voter).peer_address(), soon()).await;
+        let present = leader.replace_member(old, None, &cluster.node(voter).peer_address(), test_deadline()).await;
         assert_eq!(present, Err(MembershipError::NotPristine { id: voter, peer: cluster.node(voter).peer_address() }));
     }
-    leader.promote(4, soon()).await.expect("promoted");
-    leader.remove(old, soon()).await.expect("removed");
+    leader.promote_learner(4, test_deadline()).await.expect("promoted");
+    leader.remove_member(old, test_deadline()).await.expect("removed");
     let voters: BTreeSet<_> = leader.status().members.iter().filter(|m| m.voter).map(|m| m.id).collect();
     assert_eq!(voters, (1..=4).filter(|&id| id != old).collect());
     let removed = cluster.node(old).clone();
-    until("the removed node stops", async || *removed.stopped().borrow() == Some(StopReason::Removed)).await;
+    wait_until("the removed node stops", async || *removed.watch_fatal_error().borrow() == Some(FatalError::Removed))
+        .await;
     drop(removed);
     cluster.halt(old).await;
     let error = cluster.open(old).await.err().expect("a removed node does not start again");
     assert!(matches!(error, OpenError::Removed { .. }), "{error}");
     std::fs::remove_dir_all(cluster.directory(old)).expect("wiped");
     let again = cluster.join(old).await;
-    assert_eq!(leader.add(None, &again.peer_address()).await, Err(MembershipError::IdSpent { id: old }));
-    leader.propose(tick(), soon()).await.expect("the remaining members still commit");
+    assert_eq!(leader.add_member(None, &again.peer_address()).await, Err(MembershipError::IdRetired { id: old }));
+    leader.propose(tick(), test_deadline()).await.expect("the remaining members still commit");
     cluster.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn promote_waits_until_nobody_relies_on_the_sole_voter() {
-    let mut cluster = Cluster::formed(1, RaftOptions::test()).await;
+    let mut cluster = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
     let new = cluster.join(2).await;
-    assert_eq!(leader.add(None, &new.peer_address()).await, Ok(2));
+    assert_eq!(leader.add_member(None, &new.peer_address()).await, Ok(2));
     let held = unlimited_permit(&leader).expect("a learner does not vote");
     let promoting = tokio::spawn({
         let leader = leader.clone();
-        async move { leader.promote(2, soon()).await }
+        async move { leader.promote_learner(2, test_deadline()).await }
     });
-    until("nobody relies on it any more", async || unlimited_permit(&leader).is_none()).await;
+    wait_until("nobody relies on it any more", async || unlimited_permit(&leader).is_none()).await;
     assert_eq!(leader.core().voters(), BTreeSet::from([1]));
     drop(held);
     assert_eq!(promoting.await.expect("it ends"), Ok(()));
     assert_eq!(leader.core().voters(), BTreeSet::from([1, 2]));
     assert!(unlimited_permit(&leader).is_none());
-    assert_eq!(leader.remove(2, soon()).await, Ok(None));
-    until("it is alone again", async || unlimited_permit(&leader).is_some()).await;
+    assert_eq!(leader.remove_member(2, test_deadline()).await, Ok(None));
+    wait_until("it is alone again", async || unlimited_permit(&leader).is_some()).await;
     cluster.shutdown().await;
 }
 
 /// The leader has not yet noticed that it lost its majority, so the change never commits.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn add_without_a_majority_ends_with_an_error() {
-    let mut cluster = Cluster::formed(3, RaftOptions::test()).await;
+    let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
     let peer = cluster.join(4).await.peer_address();
     for id in (1..=3).filter(|id| *id != leader.id()) {
         cluster.halt(id).await;
     }
-    let added = tokio::time::timeout(PATIENCE, leader.add(None, &peer)).await.expect("it ends");
+    let added = tokio::time::timeout(TEST_TIMEOUT, leader.add_member(None, &peer)).await.expect("it ends");
     assert!(matches!(added, Err(MembershipError::Deadline(_) | MembershipError::NotLeader { .. })), "{added:?}");
     cluster.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn promote_of_a_node_that_lags_is_refused() {
-    let mut cluster = Cluster::formed(3, snapshots::small_logs()).await;
+    let mut cluster = TestCluster::bootstrapped(3, snapshots::small_logs()).await;
     let leader = cluster.leader().await;
-    let seen = leader.propose(tick(), soon()).await.expect("commits").index;
+    let seen = leader.propose(tick(), test_deadline()).await.expect("commits").index;
     snapshots::write_until_cut(&leader, seen).await;
     let new = cluster.join(4).await;
     let peer = new.peer_address();
     drop(new);
-    assert_eq!(leader.add(None, &peer).await, Ok(4));
+    assert_eq!(leader.add_member(None, &peer).await, Ok(4));
     cluster.halt(4).await;
-    let lagging = leader.promote(4, Instant::now() + Duration::from_secs(2)).await;
+    let lagging = leader.promote_learner(4, Instant::now() + Duration::from_secs(2)).await;
     assert_eq!(lagging, Err(MembershipError::Behind { id: 4 }));
     cluster.shutdown().await;
 }
@@ -146,19 +154,19 @@ async fn promote_of_a_node_that_lags_is_refused() {
 /// The learner is promoted although it is always missing the newest entries.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn promote_while_jobs_are_submitted_succeeds() {
-    let mut cluster = Cluster::formed(3, snapshots::small_logs()).await;
+    let mut cluster = TestCluster::bootstrapped(3, snapshots::small_logs()).await;
     let leader = cluster.leader().await;
-    let seen = leader.propose(tick(), soon()).await.expect("commits").index;
+    let seen = leader.propose(tick(), test_deadline()).await.expect("commits").index;
     snapshots::write_until_cut(&leader, seen).await;
     let new = cluster.join(4).await;
-    assert_eq!(leader.add(None, &new.peer_address()).await, Ok(4));
+    assert_eq!(leader.add_member(None, &new.peer_address()).await, Ok(4));
     let busy = async {
         loop {
-            leader.propose(submit(20_000), soon()).await.expect("commits");
+            leader.propose(submit(20_000), test_deadline()).await.expect("commits");
         }
     };
     tokio::select! {
-        promoted = leader.promote(4, soon()) => promoted.expect("promoted"),
+        promoted = leader.promote_learner(4, test_deadline()) => promoted.expect("promoted"),
         () = busy => {}
     }
     assert!(new.status().applied > seen);
@@ -167,63 +175,67 @@ async fn promote_while_jobs_are_submitted_succeeds() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn transfer_right_after_an_election_succeeds() {
-    let cluster = Cluster::formed(3, RaftOptions::test()).await;
+    let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     for _ in 0..10 {
-        cluster.leader().await.transfer(None, soon()).await.expect("another leads");
+        cluster.leader().await.transfer_leadership(None, test_deadline()).await.expect("another leads");
     }
     cluster.shutdown().await;
-    let alone = Cluster::formed(1, RaftOptions::test()).await;
-    assert_eq!(alone.leader().await.transfer(None, soon()).await, Err(MembershipError::LastVoter { id: 1 }));
+    let alone = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
+    assert_eq!(
+        alone.leader().await.transfer_leadership(None, test_deadline()).await,
+        Err(MembershipError::LastVoter { id: 1 })
+    );
     alone.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn transfer_to_whoever_cannot_lead_is_refused_and_writes_go_on() {
-    let mut cluster = Cluster::formed(3, RaftOptions::test()).await;
+    let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
     let peer = cluster.join(4).await.peer_address();
-    assert_eq!(leader.add(None, &peer).await, Ok(4));
+    assert_eq!(leader.add_member(None, &peer).await, Ok(4));
     let down = cluster.follower().await.id();
     cluster.halt(down).await;
     for (to, refusal) in [
         (4, MembershipError::Learner { id: 4 }),
         (down, MembershipError::NoSuccessor { wanted: Some(down) }),
-        (9, MembershipError::Unknown { id: 9, members: (1..=4).collect() }),
+        (9, MembershipError::UnknownMember { id: 9, members: (1..=4).collect() }),
     ] {
         let term = leader.status().term;
-        assert_eq!(leader.transfer(Some(to), soon()).await, Err(refusal));
+        assert_eq!(leader.transfer_leadership(Some(to), test_deadline()).await, Err(refusal));
         leader.propose(tick(), Instant::now() + Duration::from_secs(2)).await.expect("it leads on");
-        leader.view(Consistency::Linearizable, 0, soon()).await.expect("it leads on");
+        leader.view(Consistency::Linearizable, 0, test_deadline()).await.expect("it leads on");
         assert_eq!(leader.status().term, term);
     }
-    assert_eq!(leader.transfer(Some(leader.id()), soon()).await, Ok(leader.id()));
+    assert_eq!(leader.transfer_leadership(Some(leader.id()), test_deadline()).await, Ok(leader.id()));
     cluster.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_whose_transfer_fails_leads_on() {
-    let cluster = Cluster::formed(3, RaftOptions::test()).await;
+    let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let (leader, follower) = (cluster.leader().await, cluster.follower().await);
     let term = leader.status().term;
     // The follower responds to heartbeats, but the transfer request carries the vote of an earlier term.
-    let asked = leader.core().let_lead(follower.id(), openraft::Vote::new_committed(term - 1, leader.id())).await;
+    let asked =
+        leader.core().trigger_election_on(follower.id(), openraft::Vote::new_committed(term - 1, leader.id())).await;
     assert_eq!(asked, Ok(None));
-    leader.propose(tick(), soon()).await.expect("it leads on");
+    leader.propose(tick(), test_deadline()).await.expect("it leads on");
     assert_eq!(leader.status().term, term);
     cluster.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn transfer_while_jobs_are_submitted_loses_none_and_takes_the_rest() {
-    let cluster = Cluster::formed(3, RaftOptions::test()).await;
+    let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let mut submitting = Vec::new();
     for _ in 0..4 {
         let leader = cluster.leader().await;
         for _ in 0..50 {
             let leader = leader.clone();
-            submitting.push(tokio::spawn(async move { leader.propose(submit(10), soon()).await }));
+            submitting.push(tokio::spawn(async move { leader.propose(submit(10), test_deadline()).await }));
         }
-        leader.transfer(None, soon()).await.expect("another leads");
+        leader.transfer_leadership(None, test_deadline()).await.expect("another leads");
     }
     for outcome in submitting {
         let outcome = outcome.await.expect("ends");
@@ -234,17 +246,22 @@ async fn transfer_while_jobs_are_submitted_loses_none_and_takes_the_rest() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn wiped_node_stops_and_is_replaced_under_a_new_id() {
-    let mut cluster = Cluster::formed(3, RaftOptions::test()).await;
+    let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
     let wiped = cluster.follower().await.id();
-    let job = submitted(&leader.propose(submit(10), soon()).await.expect("commits"));
+    let job = submitted_id(&leader.propose(submit(10), test_deadline()).await.expect("commits"));
     cluster.halt(wiped).await;
     std::fs::remove_dir_all(cluster.directory(wiped)).expect("wiped");
     cluster.restart(wiped).await;
     let empty = cluster.node(wiped).clone();
-    empty.seek_cluster(true);
-    until("the wiped node stops", async || matches!(*empty.stopped().borrow(), Some(StopReason::Wiped(_)))).await;
-    let StopReason::Wiped(message) = empty.stopped().borrow().clone().expect("just seen") else { panic!("just seen") };
+    empty.start_cluster_discovery(true);
+    wait_until("the wiped node stops", async || {
+        matches!(*empty.watch_fatal_error().borrow(), Some(FatalError::Wiped(_)))
+    })
+    .await;
+    let FatalError::Wiped(message) = empty.watch_fatal_error().borrow().clone().expect("just seen") else {
+        panic!("just seen")
+    };
     let command = format!("raftq cluster replace {wiped} NEW_ID --peer {} --api ", empty.peer_address());
     assert!(message.contains(&command), "{message}");
     drop(empty);
@@ -252,10 +269,10 @@ async fn wiped_node_stops_and_is_replaced_under_a_new_id() {
     // The first start has left a data directory under the old id, which never belonged to a cluster.
     std::fs::rename(cluster.directory(wiped), cluster.directory(4)).expect("renamed");
     let new = cluster.join(4).await;
-    let replaced = leader.replace(wiped, None, &new.peer_address(), soon()).await;
+    let replaced = leader.replace_member(wiped, None, &new.peer_address(), test_deadline()).await;
     assert!(matches!(replaced, Ok((4, Some(_)))), "{replaced:?}");
-    let view = new.view(Consistency::Linearizable, 0, soon()).await.expect("reads");
-    assert!(view.look(|reading| live_jobs(reading.rows())).contains(&job));
+    let view = new.view(Consistency::Linearizable, 0, test_deadline()).await.expect("reads");
+    assert!(view.with_state(|reading| live_jobs(reading.rows())).contains(&job));
     let members: BTreeSet<_> = leader.status().members.iter().map(|member| member.id).collect();
     assert_eq!(members, (1..=4).filter(|&id| id != wiped).collect());
     cluster.shutdown().await;
@@ -263,11 +280,11 @@ async fn wiped_node_stops_and_is_replaced_under_a_new_id() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replace_repeated_after_an_interruption_completes_it() {
-    let mut cluster = Cluster::formed(3, RaftOptions::test()).await;
+    let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
     let old = cluster.follower().await.id();
     let peer = cluster.join(4).await.peer_address();
-    assert_eq!(leader.add(None, &peer).await, Ok(4));
+    assert_eq!(leader.add_member(None, &peer).await, Ok(4));
     let voters: BTreeSet<_> = (1..=4).filter(|&id| id != old).collect();
     let raft = &leader.core().raft;
     let change = raft.change_membership(openraft::ChangeMembers::ReplaceAllVoters(voters.clone()), false);
@@ -277,64 +294,67 @@ async fn replace_repeated_after_an_interruption_completes_it() {
         metrics.committed_membership_config.membership().get_joint_config().len() == 2
     };
     // The leader finishes the change automatically, in its next maintenance round at the latest.
-    until("the first half is done", async || is_half_done() || leader.core().voters() == voters).await;
+    wait_until("the first half is done", async || is_half_done() || leader.core().voters() == voters).await;
     for _ in 0..2 {
-        assert_eq!(leader.replace(old, Some(4), &peer, soon()).await, Ok((4, None)));
+        assert_eq!(leader.replace_member(old, Some(4), &peer, test_deadline()).await, Ok((4, None)));
         assert_eq!(leader.core().voters(), voters);
         assert!(!is_half_done());
     }
     // If the new node is only a learner, the old member was not replaced before, and is unknown.
     let peer = cluster.join(5).await.peer_address();
-    assert_eq!(leader.add(None, &peer).await, Ok(5));
-    let unknown = leader.replace(old, Some(5), &peer, soon()).await;
-    assert!(matches!(unknown, Err(MembershipError::Unknown { id, .. }) if id == old), "{unknown:?}");
+    assert_eq!(leader.add_member(None, &peer).await, Ok(5));
+    let unknown = leader.replace_member(old, Some(5), &peer, test_deadline()).await;
+    assert!(matches!(unknown, Err(MembershipError::UnknownMember { id, .. }) if id == old), "{unknown:?}");
     cluster.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_that_has_replaced_itself_leaves_the_next_change_to_its_successor() {
-    let mut cluster = Cluster::formed(1, RaftOptions::test()).await;
+    let mut cluster = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
     let old = cluster.leader().await;
     let (successor, next) = (cluster.join(2).await, cluster.join(3).await.peer_address());
-    assert_eq!(old.replace(1, None, &successor.peer_address(), soon()).await, Ok((2, None)));
-    let refused = old.add(None, &next).await;
+    assert_eq!(old.replace_member(1, None, &successor.peer_address(), test_deadline()).await, Ok((2, None)));
+    let refused = old.add_member(None, &next).await;
     assert!(matches!(refused, Err(MembershipError::NotLeader { .. })), "{refused:?}");
-    until("the successor adds the node", async || successor.add(None, &next).await == Ok(3)).await;
+    wait_until("the successor adds the node", async || successor.add_member(None, &next).await == Ok(3)).await;
     cluster.shutdown().await;
 }
 
 /// Older versions could start this change, because they did not check which voters were reachable.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn change_blocked_by_a_dead_voter_is_reported_and_completes_when_it_is_back() {
-    let mut cluster = Cluster::formed(3, RaftOptions::test()).await;
+    let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
     let down = cluster.follower().await.id();
     let removed = 6 - down - leader.id();
     cluster.halt(down).await;
-    let refused = leader.remove(removed, soon()).await;
+    let refused = leader.remove_member(removed, test_deadline()).await;
     assert!(matches!(refused, Err(MembershipError::NoMajority(_))), "{refused:?}");
     let raft = &leader.core().raft;
     let change = raft.change_membership(openraft::ChangeMembers::RemoveVoters(BTreeSet::from([removed])), false);
     assert!(change.now_or_never().is_none(), "it was done without a majority");
-    leader.seek_cluster(false);
+    leader.start_cluster_discovery(false);
     for id in [leader.id(), removed] {
         let node = cluster.node(id).clone();
         let waits = async || {
-            let change = node.core().asked_voter_change().await;
+            let change = node.core().probe_voter_change().await;
             change.is_some_and(|change| change.waits_for == BTreeSet::from([down]))
         };
-        until("the node names the voter that it waits for", waits).await;
+        wait_until("the node names the voter that it waits for", waits).await;
     }
     let advice = format!("Start node {down} again");
-    until("the problem says what to do", async || leader.problem().is_some_and(|problem| problem.contains(&advice)))
-        .await;
+    wait_until("the problem says what to do", async || {
+        leader.problem().is_some_and(|problem| problem.contains(&advice))
+    })
+    .await;
     assert_eq!(leader.status().leader, None, "it can't lead without a majority");
     cluster.restart(down).await;
     let node = cluster.node(removed).clone();
-    until("the removed node stops", async || *node.stopped().borrow() == Some(StopReason::Removed)).await;
+    wait_until("the removed node stops", async || *node.watch_fatal_error().borrow() == Some(FatalError::Removed))
+        .await;
     drop(node);
     let rest = cluster.node(down).clone();
-    until("the change is complete", async || {
+    wait_until("the change is complete", async || {
         rest.status().voter_change.is_none() && rest.core().voters() == BTreeSet::from([leader.id(), down])
     })
     .await;
@@ -345,24 +365,24 @@ async fn change_blocked_by_a_dead_voter_is_reported_and_completes_when_it_is_bac
 /// Replaces voters while one voter is down, and then stops the leader. The newest node and the returning node are two
 /// of the three voters.
 async fn elects_the_newest_after(replacements: u64) {
-    let mut cluster = Cluster::formed(3, RaftOptions::test()).await;
+    let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let away = cluster.follower().await.id();
     cluster.halt(away).await;
     for new in 4..4 + replacements {
-        let leader = cluster.led_by(cluster.running().map(Node::id).max().expect("two run")).await;
+        let leader = cluster.transfer_leadership_to(cluster.running().map(Node::id).max().expect("two run")).await;
         let other = leader.core().voters().into_iter().find(|id| ![away, leader.id()].contains(id));
         let (old, peer) = (other.expect("there are three"), cluster.join(new).await.peer_address());
-        assert_eq!(leader.replace(old, None, &peer, soon()).await, Ok((new, None)));
+        assert_eq!(leader.replace_member(old, None, &peer, test_deadline()).await, Ok((new, None)));
         cluster.halt(old).await;
     }
     let leader = cluster.leader().await;
-    let job = submitted(&leader.propose(submit(10), soon()).await.expect("commits"));
+    let job = submitted_id(&leader.propose(submit(10), test_deadline()).await.expect("commits"));
     let dead = leader.id();
     drop(leader);
     cluster.halt(dead).await;
     cluster.restart(away).await;
-    let view = cluster.leader().await.view(Consistency::Linearizable, 0, soon()).await.expect("reads");
-    assert!(view.look(|reading| live_jobs(reading.rows())).contains(&job));
+    let view = cluster.leader().await.view(Consistency::Linearizable, 0, test_deadline()).await.expect("reads");
+    assert!(view.with_state(|reading| live_jobs(reading.rows())).contains(&job));
     cluster.shutdown().await;
 }
 
@@ -378,13 +398,14 @@ async fn voter_that_missed_two_replacements_elects_the_new_node() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn voter_that_missed_its_removal_hears_it_when_it_asks_for_votes() {
-    let mut cluster = Cluster::formed(3, RaftOptions::test()).await;
+    let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let removed = cluster.follower().await.id();
     cluster.halt(removed).await;
-    cluster.leader().await.remove(removed, soon()).await.expect("removed");
+    cluster.leader().await.remove_member(removed, test_deadline()).await.expect("removed");
     cluster.restart(removed).await;
     let node = cluster.node(removed).clone();
-    until("the removed node stops", async || *node.stopped().borrow() == Some(StopReason::Removed)).await;
+    wait_until("the removed node stops", async || *node.watch_fatal_error().borrow() == Some(FatalError::Removed))
+        .await;
     cluster.leader().await;
     cluster.shutdown().await;
 }
@@ -392,18 +413,21 @@ async fn voter_that_missed_its_removal_hears_it_when_it_asks_for_votes() {
 /// The first release does not support this request.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn follower_that_the_leader_needs_may_stop_only_after_its_jobs() {
-    let mut cluster = Cluster::formed(3, RaftOptions::test()).await;
+    let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
     let others: Vec<Node> = cluster.running().filter(|node| node.id() != leader.id()).cloned().collect();
-    assert!(leader.may_stop().await, "a leader may always stop");
-    assert!(others[0].may_stop().await, "the other two are a majority");
-    assert!(!others[1].may_stop().await, "the first one has permission to stop, so the leader needs this one");
+    assert!(leader.request_stop_permission().await, "a leader may always stop");
+    assert!(others[0].request_stop_permission().await, "the other two are a majority");
+    assert!(
+        !others[1].request_stop_permission().await,
+        "the first one has permission to stop, so the leader needs this one"
+    );
     let without_jobs = leader.clone();
     let permitting = tokio::spawn(async move {
-        without_jobs.needed_member_asks_to_stop().await;
-        without_jobs.let_members_stop().await;
+        without_jobs.wait_for_denied_stop_request().await;
+        without_jobs.permit_member_stops().await;
     });
-    until("the leader has no jobs to lose", async || others[1].may_stop().await).await;
+    wait_until("the leader has no jobs to lose", async || others[1].request_stop_permission().await).await;
     permitting.await.expect("it ends when no member asks any more");
     let (leading, permitted) = (leader.id(), others[0].id());
     drop(leader);
@@ -412,7 +436,7 @@ async fn follower_that_the_leader_needs_may_stop_only_after_its_jobs() {
     // Otherwise, this node could become the leader and need the last node.
     cluster.halt(permitted).await;
     cluster.halt(leading).await;
-    until("there is no leader that needs it", async || last.may_stop().await).await;
+    wait_until("there is no leader that needs it", async || last.request_stop_permission().await).await;
     drop(last);
     cluster.shutdown().await;
 }
@@ -420,48 +444,48 @@ async fn follower_that_the_leader_needs_may_stop_only_after_its_jobs() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn half_wiped_node_refuses_to_start() {
     for lost in ["log", "state"] {
-        let mut cluster = Cluster::formed(3, RaftOptions::test()).await;
+        let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
         let node = cluster.follower().await.id();
         cluster.halt(node).await;
         std::fs::remove_dir_all(cluster.directory(node).join(lost)).expect("half wiped");
         let error = cluster.open(node).await.err().expect("half of it is gone");
-        assert!(matches!(error, OpenError::Storage(StorageError::HalfMissing { .. })), "{error}");
+        assert!(matches!(error, OpenError::Storage(StorageError::StoreMissing { .. })), "{error}");
         cluster.shutdown().await;
     }
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn request_for_another_node_disk_or_cluster_is_refused() {
-    let cluster = Cluster::formed(3, RaftOptions::test()).await;
-    let pristine = Cluster::started(1, RaftOptions::test()).await;
+    let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
+    let pristine = TestCluster::started(1, RaftOptions::for_tests()).await;
     let id = cluster.node(1).cluster();
     let disk = cluster.leader().await.member(1).expect("a member").disk;
-    let of = |to: u64, cluster, disk| Envelope { protocol: PROTOCOL, cluster, from: 2, to, disk: Some(disk) };
+    let of = |to: u64, cluster, disk| Envelope { protocol: PROTOCOL_VERSION, cluster, from: 2, to, disk: Some(disk) };
     let wrong = DiskId(7);
     let at = &cluster.founders[0].peer;
-    assert_eq!(refusal(at, &of(2, id, disk)).await, PeerRefusal::OtherNode { id: 1 });
-    assert_eq!(refusal(at, &of(1, id, wrong)).await, PeerRefusal::OtherDisk);
-    assert_eq!(refusal(at, &of(1, None, disk)).await, PeerRefusal::OtherCluster);
+    assert_eq!(refusal(at, &of(2, id, disk)).await, PeerRejection::OtherNode { id: 1 });
+    assert_eq!(refusal(at, &of(1, id, wrong)).await, PeerRejection::OtherDisk);
+    assert_eq!(refusal(at, &of(1, None, disk)).await, PeerRejection::OtherCluster);
     assert_eq!(
         refusal(at, &Envelope { protocol: 9, ..of(1, id, disk) }).await,
-        PeerRefusal::Protocol { known: PROTOCOL }
+        PeerRejection::Protocol { known: PROTOCOL_VERSION }
     );
     let stranger = Envelope { from: 9, ..of(1, id, disk) };
-    assert!(matches!(refusal(at, &stranger).await, PeerRefusal::NotMember { .. }));
+    assert!(matches!(refusal(at, &stranger).await, PeerRejection::NotMember { .. }));
     let fresh = pristine.node(1).own_disk();
-    assert_eq!(refusal(&pristine.founders[0].peer, &of(1, id, fresh)).await, PeerRefusal::Pristine);
+    assert_eq!(refusal(&pristine.founders[0].peer, &of(1, id, fresh)).await, PeerRejection::Pristine);
     pristine.shutdown().await;
     cluster.shutdown().await;
 }
 
 /// Sends a vote request in this envelope and returns the rejection.
-async fn refusal(address: &str, envelope: &Envelope) -> PeerRefusal {
+async fn refusal(address: &str, envelope: &Envelope) -> PeerRejection {
     let vote = openraft::raft::VoteRequest::<super::types::TypeConfig>::new(openraft::Vote::new(99, 2), None);
-    let line = Peers::default().line(address, Purpose::Vote);
+    let line = PeerPool::default().link(address, ConnectionKind::Vote);
     let asked: Result<openraft::raft::VoteResponse<super::types::TypeConfig>, _> =
-        line.call(Topic::Vote, envelope.clone(), &vote, Duration::from_secs(5)).await;
+        line.call(RpcKind::Vote, envelope.clone(), &vote, Duration::from_secs(5)).await;
     match asked {
-        Err(CallError::Refused { refusal, .. }) => refusal,
+        Err(CallError::Rejected { refusal, .. }) => refusal,
         other => panic!("not refused: {other:?}"),
     }
 }

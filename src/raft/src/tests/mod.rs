@@ -26,13 +26,13 @@ use std::{collections::BTreeSet, path::PathBuf, sync::Arc, time::Duration};
 
 use raftq_common::{
     clock::Clock,
-    output_store::{Limits, Outputs},
-    tls::Ports,
+    output_store::{OutputLimits, OutputStore},
+    tls::TlsPorts,
 };
 use raftq_core::rows::live;
 use raftq_types::{
-    applied::Answer,
-    command::{Command, Request},
+    applied::CommandResponse,
+    command::{Command, CommandRequest},
     ids::JobId,
     job::{Json, OpSpec, Payload, Spec},
 };
@@ -44,31 +44,31 @@ use super::{
     *,
 };
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-fn soon() -> Instant {
-    Instant::now() + PATIENCE
+fn test_deadline() -> Instant {
+    Instant::now() + TEST_TIMEOUT
 }
 
-fn request(command: Command) -> Request {
-    Request { principal: Arc::from("test"), key: None, command }
+fn request(command: Command) -> CommandRequest {
+    CommandRequest { principal: Arc::from("test"), key: None, command }
 }
 
-fn tick() -> Request {
+fn tick() -> CommandRequest {
     request(Command::Tick { hold_wall: false })
 }
 
 /// Submits one job with a comment of `bytes`.
-fn submit(bytes: usize) -> Request {
+fn submit(bytes: usize) -> CommandRequest {
     let op = OpSpec::new("sleep", Payload::Args(Json("{\"seconds\":1}".into())));
     let spec = Spec { comment: Some("c".repeat(bytes).into()), ..Spec::of_ops(vec![op]) };
     request(Command::Submit { jobs: vec![Ok(Arc::new(spec))], atomic: false })
 }
 
 /// The id of the one job that was submitted.
-fn submitted(committed: &Committed) -> JobId {
+fn submitted_id(committed: &CommittedResponse) -> JobId {
     match &committed.answer {
-        Answer::Submitted(jobs) => jobs[0].as_ref().expect("accepted").id,
+        CommandResponse::Submitted(jobs) => jobs[0].as_ref().expect("accepted").id,
         other => panic!("no submission: {other:?}"),
     }
 }
@@ -80,8 +80,8 @@ fn live_jobs(rows: &PinnedRows) -> BTreeSet<JobId> {
 }
 
 /// Polls until `check` returns true.
-async fn until(what: &str, mut check: impl AsyncFnMut() -> bool) {
-    let deadline = soon();
+async fn wait_until(what: &str, mut check: impl AsyncFnMut() -> bool) {
+    let deadline = test_deadline();
     while !check().await {
         assert!(Instant::now() < deadline, "{what} did not come about");
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -89,36 +89,36 @@ async fn until(what: &str, mut check: impl AsyncFnMut() -> bool) {
 }
 
 /// Nodes, their directories and their ports.
-struct Cluster {
+struct TestCluster {
     directory: TempDir,
-    founders: Vec<Founder>,
+    founders: Vec<InitialMember>,
     nodes: Vec<Option<Node>>,
     raft: RaftOptions,
     /// The feature level pin for nodes that are started from now on.
-    level_max: LevelMax,
+    level_max: LevelLimit,
     /// The wall clock offset for nodes that are opened from now on.
     wall_offset_ms: i64,
 }
 
-impl Cluster {
+impl TestCluster {
     /// Starts `size` initial members and bootstraps their cluster.
-    async fn formed(size: u64, raft: RaftOptions) -> Self {
+    async fn bootstrapped(size: u64, raft: RaftOptions) -> Self {
         let cluster = Self::started(size, raft).await;
-        cluster.node(1).init(IfOpen::Refuse).await.expect("forms");
+        cluster.node(1).bootstrap(InsecurePolicy::Reject).await.expect("forms");
         cluster.leader().await;
         cluster
     }
 
     async fn started(size: u64, raft: RaftOptions) -> Self {
         let directory = TempDir::new().expect("temporary directory");
-        let level_max = LevelMax::default();
+        let level_max = LevelLimit::default();
         let (founders, nodes) = (Vec::new(), Vec::new());
         let mut cluster = Self { directory, founders, nodes, raft, level_max, wall_offset_ms: 0 };
         let mut listeners = Vec::new();
         for id in 1..=size {
             let listener = TcpListener::bind("127.0.0.1:0").await.expect("free port");
             let peer = listener.local_addr().expect("bound").to_string();
-            cluster.founders.push(Founder { id, api: format!("api{id}"), peer });
+            cluster.founders.push(InitialMember { id, api: format!("api{id}"), peer });
             listeners.push(listener);
         }
         for (id, listener) in (1..=size).zip(listeners) {
@@ -152,11 +152,11 @@ impl Cluster {
             peer: self.founders.get(id as usize - 1).map(|founder| founder.peer.clone()).unwrap_or_default(),
             founders: self.founders.clone(),
             exposure: Exposure::default(),
-            tls: Ports::default(),
+            tls: TlsPorts::default(),
             raft: self.raft.clone(),
-            outputs: Arc::new(Outputs::new(self.directory(id).join("output"), Limits::default())),
+            outputs: Arc::new(OutputStore::new(self.directory(id).join("output"), OutputLimits::default())),
             level_max: self.level_max.clone(),
-            clock: Clock::off_by(self.wall_offset_ms),
+            clock: Clock::with_skew(self.wall_offset_ms),
         }
     }
 
@@ -189,10 +189,10 @@ impl Cluster {
 
     /// Waits for a leader that can commit, and returns it.
     async fn leader(&self) -> Node {
-        let deadline = soon();
+        let deadline = test_deadline();
         loop {
             for node in self.running() {
-                if node.status().role == Role::Leader
+                if node.status().role == RaftRole::Leader
                     && node.propose(tick(), Instant::now() + Duration::from_secs(1)).await.is_ok()
                 {
                     return node.clone();
@@ -204,9 +204,9 @@ impl Cluster {
     }
 
     /// Transfers leadership to node `id`.
-    async fn led_by(&self, id: u64) -> Node {
-        until("the wanted node leads", async || {
-            drop(self.leader().await.transfer(Some(id), Instant::now() + Duration::from_secs(2)).await);
+    async fn transfer_leadership_to(&self, id: u64) -> Node {
+        wait_until("the wanted node leads", async || {
+            drop(self.leader().await.transfer_leadership(Some(id), Instant::now() + Duration::from_secs(2)).await);
             self.leader().await.id() == id
         })
         .await;
@@ -219,8 +219,8 @@ impl Cluster {
     }
 
     /// Waits until all running nodes have the same index and the same hash.
-    async fn agree(&self) {
-        until("agreement on the state", async || {
+    async fn wait_for_convergence(&self) {
+        wait_until("agreement on the state", async || {
             let hashes: BTreeSet<_> = self.running().map(|node| node.status().hash).collect();
             hashes.len() == 1
         })
@@ -235,7 +235,7 @@ impl Cluster {
 }
 
 /// Every row of a state store, except the disk's own identity.
-fn all_rows(pinned: &crate::storage::Pinned) -> Vec<(&'static str, Vec<u8>, Vec<u8>)> {
+fn all_rows(pinned: &crate::storage::StoreSnapshot) -> Vec<(&'static str, Vec<u8>, Vec<u8>)> {
     let mut rows = Vec::new();
     for family in rows::FAMILIES {
         let walked = pinned.scan(*family, &[], &[], &mut |key, value| {
@@ -266,7 +266,7 @@ impl Node {
         self.core().identity().disk
     }
 
-    fn inner_clocks(&self) -> raftq_types::command::Clocks {
+    fn inner_clocks(&self) -> raftq_types::command::EntryClocks {
         self.core().replica.current().applied.clocks
     }
 }

@@ -1,25 +1,26 @@
 //! Tests the removal of members that store command output.
 
 use futures::FutureExt;
-use raftq_common::output_store::{Lane, Run, Stream};
+use raftq_common::output_store::{AttemptId, IoClass, Stream};
 use raftq_types::ids::LeaseId;
 
 use super::*;
 
-fn run(number: u64) -> Run {
-    Run { job: JobId(number), lease: LeaseId(number) }
+fn run(number: u64) -> AttemptId {
+    AttemptId { job: JobId(number), lease: LeaseId(number) }
 }
 
 /// Stores the output of a finished command on `node`.
-fn written(node: &Node, run: Run, text: &[u8]) {
-    node.outputs().files().put(run, Stream::Stdout, 0, text).expect("kept");
-    node.outputs().files().end(run);
+fn written(node: &Node, run: AttemptId, text: &[u8]) {
+    node.outputs().local_store().put(run, Stream::Stdout, 0, text).expect("kept");
+    node.outputs().local_store().close_attempt(run);
 }
 
 /// Reads a run's output from the node's local store.
-fn own(node: &Node, run: Run) -> Vec<u8> {
+fn own(node: &Node, run: AttemptId) -> Vec<u8> {
     let mut text = Vec::new();
-    while let Some(piece) = node.outputs().files().read(run, Stream::Stdout, text.len() as u64, 1 << 20).expect("reads")
+    while let Some(piece) =
+        node.outputs().local_store().read(run, Stream::Stdout, text.len() as u64, 1 << 20).expect("reads")
     {
         if piece.bytes.is_empty() {
             break;
@@ -31,11 +32,11 @@ fn own(node: &Node, run: Run) -> Vec<u8> {
 }
 
 /// Copies a node's output, and returns the member that received `run`.
-async fn replicated(cluster: &Cluster, node: &Node, run: Run) -> Node {
-    until("the output has a second copy", async || {
-        node.outputs().files().recheck_all();
+async fn replicated(cluster: &TestCluster, node: &Node, run: AttemptId) -> Node {
+    wait_until("the output has a second copy", async || {
+        node.outputs().local_store().recheck_all();
         node.outputs().replicate().await;
-        node.outputs().files().unreplicated() == 0
+        node.outputs().local_store().unreplicated_count() == 0
     })
     .await;
     let holder = cluster.running().find(|other| other.id() != node.id() && !own(other, run).is_empty());
@@ -44,7 +45,7 @@ async fn replicated(cluster: &Cluster, node: &Node, run: Run) -> Node {
 
 /// Overwrites the only file of the first job with other bytes of the same length.
 fn corrupt(node: &Node) {
-    let mut files = std::fs::read_dir(node.outputs().files().root().join("0/1")).expect("readable");
+    let mut files = std::fs::read_dir(node.outputs().local_store().root().join("0/1")).expect("readable");
     let path = files.next().expect("a file").expect("readable").path();
     let bytes: Vec<u8> = std::fs::read(&path).expect("readable").into_iter().map(|byte| !byte).collect();
     std::fs::write(path, bytes).expect("written");
@@ -52,12 +53,12 @@ fn corrupt(node: &Node) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn removal_after_second_copy_was_deleted_copies_it_again() {
-    let cluster = Cluster::formed(3, RaftOptions::test()).await;
+    let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let (leader, gone) = (cluster.leader().await, cluster.follower().await);
     written(&gone, run(1), b"text");
     let holder = replicated(&cluster, &gone, run(1)).await;
-    std::fs::remove_dir_all(holder.outputs().files().root()).expect("removed");
-    assert_eq!(leader.remove(gone.id(), soon()).await, Ok(None));
+    std::fs::remove_dir_all(holder.outputs().local_store().root()).expect("removed");
+    assert_eq!(leader.remove_member(gone.id(), test_deadline()).await, Ok(None));
     assert!(cluster.running().any(|node| node.id() != gone.id() && own(node, run(1)) == b"text"));
     drop((leader, gone, holder));
     cluster.shutdown().await;
@@ -65,14 +66,14 @@ async fn removal_after_second_copy_was_deleted_copies_it_again() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn corrupt_copy_is_skipped_and_repaired() {
-    let cluster = Cluster::formed(3, RaftOptions::test()).await;
+    let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let node = cluster.leader().await;
     written(&node, run(1), b"text");
     let holder = replicated(&cluster, &node, run(1)).await;
     corrupt(&node);
     assert_eq!(own(&node, run(1)), b"");
     assert_eq!(node.outputs().find(run(1), Stream::Stdout, 0, Some(4)).await.node, Some(holder.id()));
-    until("the copy is repaired", async || {
+    wait_until("the copy is repaired", async || {
         node.outputs().replicate().await;
         own(&node, run(1)) == b"text"
     })
@@ -84,13 +85,13 @@ async fn corrupt_copy_is_skipped_and_repaired() {
 /// If the lookup queried the stopped member, it would report that member as unreachable.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn lookup_of_open_local_output_asks_no_member() {
-    let mut cluster = Cluster::formed(3, RaftOptions::test()).await;
+    let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     cluster.halt(3).await;
     let outputs = cluster.node(1).outputs();
-    outputs.files().put(run(1), Stream::Stdout, 0, b"text").expect("stored");
-    outputs.files().mark_local(run(1));
+    outputs.local_store().put(run(1), Stream::Stdout, 0, b"text").expect("stored");
+    outputs.local_store().mark_local(run(1));
     assert_eq!(outputs.find(run(1), Stream::Stdout, 4, None).await.unasked, BTreeSet::new());
-    outputs.files().end(run(1));
+    outputs.local_store().close_attempt(run(1));
     assert_eq!(outputs.find(run(1), Stream::Stdout, 4, None).await.unasked, BTreeSet::from([3]));
     drop(outputs);
     cluster.shutdown().await;
@@ -98,7 +99,7 @@ async fn lookup_of_open_local_output_asks_no_member() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn removed_member_leaves_its_outputs_to_those_that_stay() {
-    let cluster = Cluster::formed(3, RaftOptions::test()).await;
+    let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let (leader, gone) = (cluster.leader().await, cluster.follower().await);
     let other = cluster.node(6 - leader.id() - gone.id()).clone();
     let (alone, shared) = (run(1), run(2));
@@ -106,13 +107,13 @@ async fn removed_member_leaves_its_outputs_to_those_that_stay() {
     for node in [&gone, &other] {
         written(node, shared, b"on two members");
     }
-    assert_eq!(leader.remove(gone.id(), soon()).await, Ok(None));
+    assert_eq!(leader.remove_member(gone.id(), test_deadline()).await, Ok(None));
     let has_alone = [&leader, &other].map(|node| own(node, alone) == b"only there");
     assert!(has_alone.contains(&true), "it has gone");
     assert_eq!(own(&other, shared), b"on two members");
     // The member may not have copied this run before the removal, but it continues afterward.
-    until("there is a second copy", async || {
-        other.outputs().files().recheck_unreplicated(&other.outputs().other_members());
+    wait_until("there is a second copy", async || {
+        other.outputs().local_store().recheck_unreplicated(&other.outputs().other_members());
         other.outputs().replicate().await;
         own(&leader, shared) == b"on two members"
     })
@@ -124,15 +125,15 @@ async fn removed_member_leaves_its_outputs_to_those_that_stay() {
 /// There is no space for another copy of the output that the other member shares with the removed member.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn removed_member_waits_for_its_own_outputs_only() {
-    let cluster = Cluster::formed(3, RaftOptions::test()).await;
+    let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let (leader, gone) = (cluster.leader().await, cluster.follower().await);
     let other = cluster.node(6 - leader.id() - gone.id()).clone();
     for node in [&gone, &other] {
         written(node, run(1), b"on two members");
     }
-    std::fs::write(leader.outputs().files().root(), "in the way").expect("written");
-    let removing = leader.remove(gone.id(), Instant::now() + PATIENCE * 10);
-    assert_eq!(tokio::time::timeout(PATIENCE, removing).await.expect("it does not wait for the other"), Ok(None));
+    std::fs::write(leader.outputs().local_store().root(), "in the way").expect("written");
+    let removing = leader.remove_member(gone.id(), Instant::now() + TEST_TIMEOUT * 10);
+    assert_eq!(tokio::time::timeout(TEST_TIMEOUT, removing).await.expect("it does not wait for the other"), Ok(None));
     drop((leader, gone, other));
     cluster.shutdown().await;
 }
@@ -140,13 +141,13 @@ async fn removed_member_waits_for_its_own_outputs_only() {
 /// The new node is the only member that can accept the output.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn replaced_member_leaves_its_outputs_to_the_new_one() {
-    let mut cluster = Cluster::formed(2, RaftOptions::test()).await;
+    let mut cluster = TestCluster::bootstrapped(2, RaftOptions::for_tests()).await;
     let (leader, gone) = (cluster.leader().await, cluster.follower().await);
     written(&gone, run(1), b"only there");
     // Make the leader's output directory unwritable.
-    std::fs::write(leader.outputs().files().root(), "in the way").expect("written");
+    std::fs::write(leader.outputs().local_store().root(), "in the way").expect("written");
     let new = cluster.join(3).await;
-    assert_eq!(leader.replace(gone.id(), None, &new.peer_address(), soon()).await, Ok((3, None)));
+    assert_eq!(leader.replace_member(gone.id(), None, &new.peer_address(), test_deadline()).await, Ok((3, None)));
     assert_eq!(own(&new, run(1)), b"only there");
     drop((leader, gone, new));
     cluster.shutdown().await;
@@ -154,10 +155,13 @@ async fn replaced_member_leaves_its_outputs_to_the_new_one() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leader_that_is_removed_leaves_its_outputs_too() {
-    let cluster = Cluster::formed(3, RaftOptions::test()).await;
+    let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let gone = cluster.leader().await;
     written(&gone, run(1), b"only there");
-    until("it is removed", async || cluster.leader().await.remove(gone.id(), soon()).await == Ok(None)).await;
+    wait_until("it is removed", async || {
+        cluster.leader().await.remove_member(gone.id(), test_deadline()).await == Ok(None)
+    })
+    .await;
     let others = cluster.running().filter(|node| node.id() != gone.id());
     assert_eq!(others.filter(|node| own(node, run(1)) == b"only there").count(), 1);
     drop(gone);
@@ -167,14 +171,14 @@ async fn leader_that_is_removed_leaves_its_outputs_too() {
 /// The output is too large to copy before the first call's deadline.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn member_stays_until_its_outputs_are_copied() {
-    let cluster = Cluster::formed(3, RaftOptions::test()).await;
+    let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let (leader, gone) = (cluster.leader().await, cluster.follower().await);
     let text: Vec<u8> = (0..6_000_000_u32).flat_map(u32::to_le_bytes).collect();
     written(&gone, run(1), &text);
-    let early = leader.remove(gone.id(), Instant::now() + Duration::from_millis(500)).await;
-    assert_eq!(early, Err(MembershipError::SingleOutputs { id: gone.id(), mb: 23 }));
+    let early = leader.remove_member(gone.id(), Instant::now() + Duration::from_millis(500)).await;
+    assert_eq!(early, Err(MembershipError::UnreplicatedOutputs { id: gone.id(), mb: 23 }));
     assert_eq!(leader.status().members.len(), 3);
-    assert_eq!(leader.remove(gone.id(), soon()).await, Ok(None));
+    assert_eq!(leader.remove_member(gone.id(), test_deadline()).await, Ok(None));
     let others = cluster.running().filter(|node| node.id() != gone.id());
     assert_eq!(others.filter(|node| own(node, run(1)) == text).count(), 1);
     drop((leader, gone));
@@ -185,14 +189,15 @@ async fn member_stays_until_its_outputs_are_copied() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn outputs_do_not_wait_for_a_member_that_is_frozen() {
     const OUTPUTS: u64 = 30;
-    let mut cluster = Cluster::formed(3, RaftOptions::test()).await;
+    let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let frozen = cluster.join(4).await.peer_address();
-    assert_eq!(cluster.leader().await.add(None, &frozen).await, Ok(4));
+    assert_eq!(cluster.leader().await.add_member(None, &frozen).await, Ok(4));
     cluster.halt(4).await;
     let _frozen = TcpListener::bind(&frozen).await.expect("the port is free again");
     // Node 3 tries node 4 first for its copies.
     (1..=OUTPUTS).for_each(|number| written(cluster.node(3), run(number), b"only there"));
-    until("it is removed", async || cluster.leader().await.remove(3, soon()).await == Ok(None)).await;
+    wait_until("it is removed", async || cluster.leader().await.remove_member(3, test_deadline()).await == Ok(None))
+        .await;
     let stays = [cluster.node(1), cluster.node(2)];
     for number in 1..=OUTPUTS {
         assert!(stays.iter().any(|node| own(node, run(number)) == b"only there"), "{number} has gone");
@@ -202,21 +207,21 @@ async fn outputs_do_not_wait_for_a_member_that_is_frozen() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn outputs_that_nobody_can_take_keep_no_member() {
-    let mut cluster = Cluster::formed(3, RaftOptions::test()).await;
+    let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let (leader, gone) = (cluster.leader().await, cluster.follower().await);
     written(&gone, run(1), b"only there");
     for node in cluster.running().filter(|node| node.id() != gone.id()) {
-        std::fs::write(node.outputs().files().root(), "in the way").expect("written");
+        std::fs::write(node.outputs().local_store().root(), "in the way").expect("written");
     }
-    let told = leader.remove(gone.id(), Instant::now() + Duration::from_secs(3)).await.expect("removed");
+    let told = leader.remove_member(gone.id(), Instant::now() + Duration::from_secs(3)).await.expect("removed");
     assert!(told.as_ref().is_some_and(|told| told.contains("finds no other node")), "{told:?}");
 
     // A stopped member cannot report its output.
     let new = cluster.join(4).await;
-    assert_eq!(leader.add(None, &new.peer_address()).await, Ok(4));
+    assert_eq!(leader.add_member(None, &new.peer_address()).await, Ok(4));
     drop(new);
     cluster.halt(4).await;
-    let told = leader.remove(4, soon()).await.expect("removed");
+    let told = leader.remove_member(4, test_deadline()).await.expect("removed");
     assert!(
         told.as_ref().is_some_and(|told| told.contains("only node 4 has stays there, because it does not answer")),
         "{told:?}"
@@ -228,8 +233,8 @@ async fn outputs_that_nobody_can_take_keep_no_member() {
 /// Node 1 normally prefers node 2.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn copy_in_a_later_batch_avoids_a_member_that_failed() {
-    let cluster = Cluster::formed(3, RaftOptions::test()).await;
-    let (node, obstacle) = (cluster.node(1).clone(), cluster.node(2).outputs().files().root().to_owned());
+    let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
+    let (node, obstacle) = (cluster.node(1).clone(), cluster.node(2).outputs().local_store().root().to_owned());
     std::fs::write(&obstacle, "in the way").expect("written");
     written(&node, run(1), b"text");
     assert_eq!(replicated(&cluster, &node, run(1)).await.id(), 3);
@@ -242,11 +247,13 @@ async fn copy_in_a_later_batch_avoids_a_member_that_failed() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn copy_to_a_full_member_evicts_only_older_output() {
-    let mut cluster = Cluster::formed(2, RaftOptions::test()).await;
+    let mut cluster = TestCluster::bootstrapped(2, RaftOptions::for_tests()).await;
     cluster.halt(2).await;
     let options = cluster.options(2);
-    let files =
-        Arc::new(Outputs::new(options.outputs.root(), Limits { all_bytes: Some(1_000_000), ..Limits::default() }));
+    let files = Arc::new(OutputStore::new(
+        options.outputs.root(),
+        OutputLimits { all_bytes: Some(1_000_000), ..OutputLimits::default() },
+    ));
     let listener = TcpListener::bind(&options.peer).await.expect("the port is free again");
     let full = Node::open(NodeOptions { outputs: files, ..options }).await.expect("opens");
     full.serve_peers(listener);
@@ -258,12 +265,12 @@ async fn copy_to_a_full_member_evicts_only_older_output() {
     {
         let noise: Vec<u8> = (0..length).map(|_| rand::random()).collect();
         written(owner, run(number), &noise);
-        owner.outputs().files().was_written(run(number), now_ms - 10_000 + number * 1000).expect("dated");
+        owner.outputs().local_store().set_written_time(run(number), now_ms - 10_000 + number * 1000).expect("dated");
     }
-    until("the newest output has a second copy", async || {
-        node.outputs().files().recheck_all();
+    wait_until("the newest output has a second copy", async || {
+        node.outputs().local_store().recheck_all();
         while node.outputs().replicate().await {}
-        node.outputs().files().unreplicated() < 2
+        node.outputs().local_store().unreplicated_count() < 2
     })
     .await;
     assert_eq!([1, 2, 3, 4].map(|number| own(&full, run(number)).len()), [0, 0, 600_000, 200_000]);
@@ -273,20 +280,20 @@ async fn copy_to_a_full_member_evicts_only_older_output() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn removal_during_a_slow_scan_reports_unfinished_copying() {
-    let cluster = Cluster::formed(3, RaftOptions::test()).await;
+    let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let (leader, gone) = (cluster.leader().await, cluster.follower().await);
     written(&gone, run(1), b"only there");
     // Occupies every thread that could scan, until the senders are dropped.
-    let (files, mut senders) = (Arc::clone(gone.outputs().files()), Vec::new());
+    let (files, mut senders) = (Arc::clone(gone.outputs().local_store()), Vec::new());
     for _ in 0..8 {
         let (sender, receiver) = std::sync::mpsc::channel::<()>();
-        assert!(files.run_blocking(Lane::Background, move |_| Ok(receiver.recv().is_ok())).now_or_never().is_none());
+        assert!(files.run_blocking(IoClass::Background, move |_| Ok(receiver.recv().is_ok())).now_or_never().is_none());
         senders.push(sender);
     }
-    let early = leader.remove(gone.id(), Instant::now() + Duration::from_secs(2)).await;
-    assert_eq!(early, Err(MembershipError::SingleOutputs { id: gone.id(), mb: 1 }));
+    let early = leader.remove_member(gone.id(), Instant::now() + Duration::from_secs(2)).await;
+    assert_eq!(early, Err(MembershipError::UnreplicatedOutputs { id: gone.id(), mb: 1 }));
     drop(senders);
-    assert_eq!(leader.remove(gone.id(), soon()).await, Ok(None));
+    assert_eq!(leader.remove_member(gone.id(), test_deadline()).await, Ok(None));
     drop((leader, gone));
     cluster.shutdown().await;
 }

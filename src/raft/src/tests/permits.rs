@@ -5,14 +5,14 @@ use raftq_types::command::PolicyChange;
 use super::*;
 use crate::options::KILL_BUDGET_MS;
 
-fn set_pool_timeout(ms: u64) -> Request {
+fn set_pool_timeout(ms: u64) -> CommandRequest {
     request(Command::Policy(PolicyChange { pool_timeout_ms: Some(ms), ..PolicyChange::default() }))
 }
 
 /// The extended permit, and by how many milliseconds it outlasts the leader lease.
 async fn extension(leader: &Node) -> (PermitExtension, u64) {
     let mut found = None;
-    until("the permit is extended", async || {
+    wait_until("the permit is extended", async || {
         found = leader.command_permit().and_then(|permit| Some((permit.until_ms, permit.extension?)));
         found.is_some()
     })
@@ -24,18 +24,18 @@ async fn extension(leader: &Node) -> (PermitExtension, u64) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn shorter_pool_timeout_is_proposed_only_after_the_longer_permit_is_released() {
-    let cluster = Cluster::formed(3, RaftOptions::test()).await;
+    let cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
     let lease_ms = Timers::TEST.election_max_ms;
-    leader.propose(set_pool_timeout(60_000), soon()).await.expect("commits");
+    leader.propose(set_pool_timeout(60_000), test_deadline()).await.expect("commits");
     let (held, beyond_lease_ms) = extension(&leader).await;
     assert_eq!(lease_ms + beyond_lease_ms, 60_000 - KILL_BUDGET_MS);
 
-    let shortening = tokio::spawn(leader.propose(set_pool_timeout(3_000), soon()));
+    let shortening = tokio::spawn(leader.propose(set_pool_timeout(3_000), test_deadline()));
     let is_withdrawn = async || leader.command_permit().is_some_and(|permit| permit.extension.is_none());
-    until("the extension is withdrawn", is_withdrawn).await;
-    leader.propose(tick(), soon()).await.expect("other requests do not wait");
-    assert_eq!(leader.look(|reading| reading.state().pool().timeout_ms), 60_000);
+    wait_until("the extension is withdrawn", is_withdrawn).await;
+    leader.propose(tick(), test_deadline()).await.expect("other requests do not wait");
+    assert_eq!(leader.with_state(|reading| reading.state().pool().timeout_ms), 60_000);
 
     drop(held);
     shortening.await.expect("no panic").expect("commits");

@@ -4,12 +4,12 @@ use super::{
     restores::{AT_ONCE, backup_of, sent_to},
     *,
 };
-use crate::storage::{DataDir, Identity};
+use crate::storage::{DataDir, DiskIdentity};
 
 const CONFIRMED: RecoverOptions = RecoverOptions { accept_data_loss: true, after_job: None };
 
 /// Stops every node except `survivor`.
-async fn lose_all_but(cluster: &mut Cluster, survivor: u64) {
+async fn lose_all_but(cluster: &mut TestCluster, survivor: u64) {
     let lost: Vec<u64> = cluster.running().map(Node::id).filter(|id| *id != survivor).collect();
     for id in lost {
         cluster.halt(id).await;
@@ -17,16 +17,16 @@ async fn lose_all_but(cluster: &mut Cluster, survivor: u64) {
 }
 
 fn jobs_of(node: &Node) -> BTreeSet<JobId> {
-    node.look(|reading| live_jobs(reading.rows()))
+    node.with_state(|reading| live_jobs(reading.rows()))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn recover_on_cut_off_leader_keeps_unapplied_entries() {
     // A leader appends entries only while its lease lasts, so the lease must outlast the shutdown of the followers.
     let timers = Timers { heartbeat_ms: 100, election_min_ms: 4_000, election_max_ms: 8_000 };
-    let mut cluster = Cluster::formed(3, RaftOptions::with(timers)).await;
+    let mut cluster = TestCluster::bootstrapped(3, RaftOptions::with_timers(timers)).await;
     let leader = cluster.leader().await;
-    let job = submitted(&leader.propose(submit(10), soon()).await.expect("commits"));
+    let job = submitted_id(&leader.propose(submit(10), test_deadline()).await.expect("commits"));
     let old = leader.cluster();
     lose_all_but(&mut cluster, leader.id()).await;
     leader.propose(submit(10), Instant::now() + Duration::from_secs(1)).await.expect_err("there is no majority");
@@ -40,8 +40,8 @@ async fn recover_on_cut_off_leader_keeps_unapplied_entries() {
     let recovered = leader.recover(CONFIRMED).await.expect("recovers");
     assert!(recovered.led && Some(recovered.cluster) != old, "{recovered:?}");
     assert_eq!(jobs_of(&leader), BTreeSet::from([job, JobId(job.0 + 1)]));
-    assert!(leader.look(|reading| reading.state().is_paused_all()));
-    let next = submitted(&cluster.leader().await.propose(submit(10), soon()).await.expect("commits"));
+    assert!(leader.with_state(|reading| reading.state().is_paused_all()));
+    let next = submitted_id(&cluster.leader().await.propose(submit(10), test_deadline()).await.expect("commits"));
     assert!(next.0 > 1_000_000_000, "{next:?}");
 
     let repeated = leader.recover(CONFIRMED).await.expect_err("there is nothing to recover from");
@@ -52,7 +52,7 @@ async fn recover_on_cut_off_leader_keeps_unapplied_entries() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn recover_with_running_majority_is_rejected() {
-    let mut cluster = Cluster::formed(3, RaftOptions::test()).await;
+    let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let follower = cluster.follower().await.id();
     cluster.halt(follower).await;
     for node in cluster.running() {
@@ -65,13 +65,13 @@ async fn recover_with_running_majority_is_rejected() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn recover_on_survivor_with_older_log_names_the_other_survivor() {
-    let mut cluster = Cluster::formed(5, RaftOptions::test()).await;
-    crate::storage::forget_unflushed(&cluster.directory(1));
+    let mut cluster = TestCluster::bootstrapped(5, RaftOptions::for_tests()).await;
+    crate::storage::lose_unflushed_on_close(&cluster.directory(1));
     cluster.halt(1).await;
     cluster.restart(1).await;
-    let leader = cluster.led_by(1).await;
+    let leader = cluster.transfer_leadership_to(1).await;
     cluster.halt(2).await;
-    leader.propose(submit(10), soon()).await.expect("commits");
+    leader.propose(submit(10), test_deadline()).await.expect("commits");
     drop(leader);
     for id in [1, 3, 4, 5] {
         cluster.halt(id).await;
@@ -88,8 +88,10 @@ async fn recover_on_survivor_with_older_log_names_the_other_survivor() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn recover_with_crash_before_the_log_has_the_new_id_completes_on_restart() {
-    let mut cluster = Cluster::formed(3, RaftOptions::test()).await;
-    let job = submitted(&cluster.led_by(1).await.propose(submit(10), soon()).await.expect("commits"));
+    let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
+    let job = submitted_id(
+        &cluster.transfer_leadership_to(1).await.propose(submit(10), test_deadline()).await.expect("commits"),
+    );
     let old = cluster.node(1).cluster();
     lose_all_but(&mut cluster, 1).await;
     let recovered = cluster.node(1).recover(CONFIRMED).await.expect("recovers");
@@ -97,10 +99,10 @@ async fn recover_with_crash_before_the_log_has_the_new_id_completes_on_restart()
     {
         // Writes the old ID to the log store only, by pairing it with the state store of another directory.
         let (data, spare) = (DataDir::new(&cluster.directory(1)), DataDir::new(&cluster.directory(9)));
-        let stores = data.open(1, rows::FAMILIES, replica::Applied::reach).expect("opens");
-        let spare = spare.open(9, rows::FAMILIES, replica::Applied::reach).expect("opens");
-        let identity = Identity { cluster: old, ..stores.identity.clone() };
-        data.identify_as(&stores.log, &spare.state, &identity).expect("written");
+        let stores = data.open(1, rows::FAMILIES, replica::AppliedPosition::stored_index).expect("opens");
+        let spare = spare.open(9, rows::FAMILIES, replica::AppliedPosition::stored_index).expect("opens");
+        let identity = DiskIdentity { cluster: old, ..stores.identity.clone() };
+        data.write_identity(&stores.log, &spare.state, &identity).expect("written");
     }
     cluster.restart(1).await;
     let leader = cluster.leader().await;
@@ -110,14 +112,14 @@ async fn recover_with_crash_before_the_log_has_the_new_id_completes_on_restart()
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restore_over_single_node_succeeds_only_before_its_first_job() {
-    let old = Cluster::formed(1, RaftOptions::test()).await;
-    let job = submitted(&old.leader().await.propose(submit(10), soon()).await.expect("commits"));
+    let old = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
+    let job = submitted_id(&old.leader().await.propose(submit(10), test_deadline()).await.expect("commits"));
     let backup = backup_of(old.node(1)).await;
     let in_use = old.node(1).restore(sent_to(old.node(1), &backup).await, AT_ONCE).await.expect_err("it has a job");
     assert!(matches!(in_use, RestoreError::InUse), "{in_use}");
     old.shutdown().await;
 
-    let mut new = Cluster::formed(1, RaftOptions::test()).await;
+    let mut new = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
     let restored = new.node(1).restore(sent_to(new.node(1), &backup).await, AT_ONCE).await.expect("restored");
     new.halt(1).await;
     new.restart(1).await;

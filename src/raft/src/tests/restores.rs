@@ -2,7 +2,7 @@
 
 use futures::TryStreamExt;
 use raftq_types::{
-    command::{Claim, LeaseAction, LeaseItem, Wanted},
+    command::{Claim, ClaimTarget, LeaseAction, LeaseItem},
     feature_level::FeatureLevel,
     ids::LeaseId,
     job::{Depends, FinalStatuses, JobRef},
@@ -16,7 +16,7 @@ pub const AT_ONCE: RestoreOptions = RestoreOptions { after_job: None, paused: fa
 
 /// A backup of `node`, as bytes.
 pub async fn backup_of(node: &Node) -> Vec<u8> {
-    download(node.backup(Consistency::Linearizable, soon()).await.expect("taken")).await.expect("reads")
+    download(node.backup(Consistency::Linearizable, test_deadline()).await.expect("taken")).await.expect("reads")
 }
 
 /// Reads a backup to its end, and checks the size that it announced.
@@ -27,91 +27,94 @@ pub async fn download(backup: Backup) -> std::io::Result<Vec<u8>> {
 }
 
 /// Sends the backup to `node`.
-pub async fn sent_to(node: &Node, backup: &[u8]) -> Incoming {
+pub async fn sent_to(node: &Node, backup: &[u8]) -> TempSnapshotFile {
     let chunks: Vec<_> = backup.chunks(1000).map(|chunk| Ok(bytes::Bytes::copy_from_slice(chunk))).collect();
     node.receive_backup(futures::stream::iter(chunks)).await.expect("received")
 }
 
-fn claim() -> Request {
-    let wanted = Wanted::Queues(vec![Arc::from("default")]);
+fn claim() -> CommandRequest {
+    let wanted = ClaimTarget::Queues(vec![Arc::from("default")]);
     request(Command::Claim(Claim { start: true, ..Claim::of("w", wanted) }))
 }
 
-fn touch(job: JobId, lease: LeaseId) -> Request {
+fn touch(job: JobId, lease: LeaseId) -> CommandRequest {
     let action = LeaseAction::Touch { log: Vec::new(), log_seq: None, progress: None, checkpoint: None };
     request(Command::Leases { items: vec![LeaseItem { job, lease, action }], claim: None })
 }
 
 /// The job and lease of a claim that found at most one job.
-fn claimed(committed: &Committed) -> Option<(JobId, LeaseId)> {
-    let Answer::Claimed(claimed) = &committed.answer else { panic!("no claim: {:?}", committed.answer) };
+fn claimed(committed: &CommittedResponse) -> Option<(JobId, LeaseId)> {
+    let CommandResponse::Claimed(claimed) = &committed.answer else { panic!("no claim: {:?}", committed.answer) };
     let first = claimed.first()?.as_ref().expect("a grant");
     Some((first.job, first.lease))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restored_cluster_begins_with_the_backup_and_goes_on_beyond_it() {
-    let old = Cluster::formed(3, RaftOptions::test()).await;
+    let old = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let leader = old.leader().await;
-    let job = submitted(&leader.propose(submit(10), soon()).await.expect("commits"));
-    let (held, lease) = claimed(&leader.propose(claim(), soon()).await.expect("commits")).expect("there is one");
+    let job = submitted_id(&leader.propose(submit(10), test_deadline()).await.expect("commits"));
+    let (held, lease) =
+        claimed(&leader.propose(claim(), test_deadline()).await.expect("commits")).expect("there is one");
     let follower = old.follower().await;
     let backup = backup_of(&follower).await;
     let (clock, index) = (leader.inner_clocks().cluster, leader.status().applied);
     old.shutdown().await;
 
-    let mut new = Cluster::started(3, RaftOptions::test()).await;
+    let mut new = TestCluster::started(3, RaftOptions::for_tests()).await;
     let incoming = sent_to(new.node(2), &backup).await;
     let restored = new.node(2).restore(incoming, AT_ONCE).await.expect("restored");
     assert!(restored.led && restored.leases_ended == 1, "{restored:?}");
     assert_ne!(restored.cluster, restored.backup.cluster);
     assert!(restored.index >= index + 1_000_000_000);
     let leader = new.leader().await;
-    until("all belong to it", async || new.running().all(|node| node.cluster() == Some(restored.cluster))).await;
-    let refused = leader.propose(touch(held, lease), soon()).await.expect("commits").answer;
-    assert!(matches!(&refused, Answer::Leases { results, .. } if results[0].is_err()), "{refused:?}");
-    let (again, newer) = claimed(&leader.propose(claim(), soon()).await.expect("commits")).expect("it is queued again");
+    wait_until("all belong to it", async || new.running().all(|node| node.cluster() == Some(restored.cluster))).await;
+    let refused = leader.propose(touch(held, lease), test_deadline()).await.expect("commits").answer;
+    assert!(matches!(&refused, CommandResponse::Leases { results, .. } if results[0].is_err()), "{refused:?}");
+    let (again, newer) =
+        claimed(&leader.propose(claim(), test_deadline()).await.expect("commits")).expect("it is queued again");
     assert_eq!(again, job);
     assert!(newer > restored.last_lease && restored.last_lease.0 >= lease.0 + 1_000_000_000);
-    let next = submitted(&leader.propose(submit(10), soon()).await.expect("commits"));
+    let next = submitted_id(&leader.propose(submit(10), test_deadline()).await.expect("commits"));
     assert_eq!(next.0, restored.last_job.0 + 1);
     assert!(leader.inner_clocks().cluster >= clock, "the cluster clock never goes back");
-    new.agree().await;
+    new.wait_for_convergence().await;
     drop(leader);
     for id in 1..=3 {
         new.halt(id).await;
         new.restart(id).await;
     }
     new.leader().await;
-    let last = new.leader().await.propose(submit(10), soon()).await.expect("commits").index;
+    let last = new.leader().await.propose(submit(10), test_deadline()).await.expect("commits").index;
     for node in new.running() {
-        let view = node.view(Consistency::Local, last, soon()).await.expect("catches up");
-        assert!(view.look(|reading| live_jobs(reading.rows())).contains(&job));
+        let view = node.view(Consistency::Local, last, test_deadline()).await.expect("catches up");
+        assert!(view.with_state(|reading| live_jobs(reading.rows())).contains(&job));
     }
-    new.agree().await;
+    new.wait_for_convergence().await;
     new.shutdown().await;
 }
 
 /// The first restored cluster is abandoned, but its workers still hold their leases.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn second_restore_of_a_backup_gives_no_number_of_the_first_again() {
-    let old = Cluster::formed(1, RaftOptions::test()).await;
+    let old = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
     let leader = old.leader().await;
-    leader.propose(submit(10), soon()).await.expect("commits");
+    leader.propose(submit(10), test_deadline()).await.expect("commits");
     let backup = backup_of(&leader).await;
     drop(leader);
     old.shutdown().await;
     let mut given = Vec::new();
     for _ in 0..3 {
-        let new = Cluster::started(1, RaftOptions::test()).await;
+        let new = TestCluster::started(1, RaftOptions::for_tests()).await;
         let incoming = sent_to(new.node(1), &backup).await;
         let restored = new.node(1).restore(incoming, AT_ONCE).await.expect("restored");
         let leader = new.leader().await;
-        let next = submitted(&leader.propose(submit(10), soon()).await.expect("commits"));
-        let (job, lease) = claimed(&leader.propose(claim(), soon()).await.expect("commits")).expect("there is one");
+        let next = submitted_id(&leader.propose(submit(10), test_deadline()).await.expect("commits"));
+        let (job, lease) =
+            claimed(&leader.propose(claim(), test_deadline()).await.expect("commits")).expect("there is one");
         for (_, _, stale) in &given {
-            let answer = leader.propose(touch(job, *stale), soon()).await.expect("commits").answer;
-            assert!(matches!(&answer, Answer::Leases { results, .. } if results[0].is_err()), "{answer:?}");
+            let answer = leader.propose(touch(job, *stale), test_deadline()).await.expect("commits").answer;
+            assert!(matches!(&answer, CommandResponse::Leases { results, .. } if results[0].is_err()), "{answer:?}");
         }
         given.push((restored.index, next, lease));
         drop(leader);
@@ -124,28 +127,28 @@ async fn second_restore_of_a_backup_gives_no_number_of_the_first_again() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restore_paused_gives_no_work_until_it_is_resumed() {
-    let old = Cluster::formed(1, RaftOptions::test()).await;
-    old.leader().await.propose(submit(10), soon()).await.expect("commits");
+    let old = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
+    old.leader().await.propose(submit(10), test_deadline()).await.expect("commits");
     let backup = backup_of(old.node(1)).await;
-    let new = Cluster::started(1, RaftOptions::test()).await;
+    let new = TestCluster::started(1, RaftOptions::for_tests()).await;
     let incoming = sent_to(new.node(1), &backup).await;
     let options = RestoreOptions { after_job: Some(JobId(77)), ..PAUSED };
     new.node(1).restore(incoming, options).await.expect("restored");
     let leader = new.leader().await;
-    assert_eq!(claimed(&leader.propose(claim(), soon()).await.expect("commits")), None);
+    assert_eq!(claimed(&leader.propose(claim(), test_deadline()).await.expect("commits")), None);
     let resume = request(Command::Pause { queue: None, paused: false });
-    leader.propose(resume, soon()).await.expect("commits");
-    assert!(claimed(&leader.propose(claim(), soon()).await.expect("commits")).is_some());
-    assert_eq!(submitted(&leader.propose(submit(10), soon()).await.expect("commits")), JobId(78));
+    leader.propose(resume, test_deadline()).await.expect("commits");
+    assert!(claimed(&leader.propose(claim(), test_deadline()).await.expect("commits")).is_some());
+    assert_eq!(submitted_id(&leader.propose(submit(10), test_deadline()).await.expect("commits")), JobId(78));
     old.shutdown().await;
     new.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn backup_is_not_cut_off_by_the_deadline_of_the_read_it_begins_with() {
-    let cluster = Cluster::formed(1, RaftOptions::test()).await;
+    let cluster = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
-    let job = leader.propose(submit(10), soon()).await.expect("commits");
+    let job = leader.propose(submit(10), test_deadline()).await.expect("commits");
     let backup = leader.backup(Consistency::Local, Instant::now()).await.expect("taken, though that is over at once");
     assert!(backup.index >= job.index);
     cluster.shutdown().await;
@@ -153,12 +156,12 @@ async fn backup_is_not_cut_off_by_the_deadline_of_the_read_it_begins_with() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn backup_with_waiting_readers_writes_no_files_and_is_bounded() {
-    let cluster = Cluster::formed(1, RaftOptions::test()).await;
+    let cluster = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
-    leader.propose(submit(10), soon()).await.expect("commits");
+    leader.propose(submit(10), test_deadline()).await.expect("commits");
     let mut waiting = Vec::new();
     let error = loop {
-        match leader.backup(Consistency::Local, soon()).await {
+        match leader.backup(Consistency::Local, test_deadline()).await {
             Ok(backup) => waiting.push(backup),
             Err(error) => break error,
         }
@@ -168,7 +171,7 @@ async fn backup_with_waiting_readers_writes_no_files_and_is_bounded() {
     assert_eq!(std::fs::read_dir(cluster.directory(1).join("snapshot")).expect("reads").count(), 0);
     for backup in waiting {
         let bytes = download(backup).await.expect("reads");
-        assert_eq!(examine_stream(bytes.as_slice(), &mut |_| {}).expect("complete").live_jobs, 1);
+        assert_eq!(verify_backup_stream(bytes.as_slice(), &mut |_| {}).expect("complete").live_jobs, 1);
     }
     backup_of(&leader).await;
     cluster.shutdown().await;
@@ -176,7 +179,7 @@ async fn backup_with_waiting_readers_writes_no_files_and_is_bounded() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restore_is_refused_unless_every_founder_is_there_and_pristine() {
-    let mut cluster = Cluster::formed(3, RaftOptions::test()).await;
+    let mut cluster = TestCluster::bootstrapped(3, RaftOptions::for_tests()).await;
     let backup = backup_of(&cluster.leader().await).await;
     let refused = async |node: &Node, backup: &[u8]| {
         let incoming = sent_to(node, backup).await;
@@ -186,10 +189,10 @@ async fn restore_is_refused_unless_every_founder_is_there_and_pristine() {
     assert!(matches!(formed, RestoreError::Members(MembershipError::NotPristine { .. })), "{formed}");
     let low = RestoreOptions { after_job: Some(JobId(0)), ..AT_ONCE };
     let leader = cluster.leader().await;
-    leader.propose(submit(10), soon()).await.expect("commits");
+    leader.propose(submit(10), test_deadline()).await.expect("commits");
     let newer = backup_of(&leader).await;
 
-    let mut new = Cluster::started(3, RaftOptions::test()).await;
+    let mut new = TestCluster::started(3, RaftOptions::for_tests()).await;
     let incoming = sent_to(new.node(1), &newer).await;
     let below = new.node(1).restore(incoming, low).await.expect_err("refused");
     assert!(matches!(below, RestoreError::AfterJob { .. }), "{below}");
@@ -202,9 +205,9 @@ async fn restore_is_refused_unless_every_founder_is_there_and_pristine() {
     }
     assert!(new.running().all(|node| node.cluster().is_none()), "nothing was changed");
     let files = new.directory(1).join("snapshot");
-    until("what was received is gone", async || std::fs::read_dir(&files).expect("reads").count() == 0).await;
+    wait_until("what was received is gone", async || std::fs::read_dir(&files).expect("reads").count() == 0).await;
     new.restart(3).await;
-    new.node(2).init(IfOpen::Refuse).await.expect("the same nodes form a cluster");
+    new.node(2).bootstrap(InsecurePolicy::Reject).await.expect("the same nodes form a cluster");
     new.leader().await;
     cluster.halt(1).await;
     cluster.shutdown().await;
@@ -213,18 +216,19 @@ async fn restore_is_refused_unless_every_founder_is_there_and_pristine() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restore_and_init_at_once_make_one_cluster() {
-    let old = Cluster::formed(1, RaftOptions::test()).await;
+    let old = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
     let backup = backup_of(old.node(1)).await;
     old.shutdown().await;
     for _ in 0..4 {
-        let new = Cluster::started(3, RaftOptions::test()).await;
+        let new = TestCluster::started(3, RaftOptions::for_tests()).await;
         let incoming = sent_to(new.node(2), &backup).await;
-        let (restored, formed) = tokio::join!(new.node(2).restore(incoming, AT_ONCE), new.node(3).init(IfOpen::Refuse));
+        let (restored, formed) =
+            tokio::join!(new.node(2).restore(incoming, AT_ONCE), new.node(3).bootstrap(InsecurePolicy::Reject));
         assert!(restored.is_err() || formed.is_err(), "both: {restored:?} {formed:?}");
         if restored.is_ok() || formed.is_ok() {
             new.leader().await;
             let clusters = || new.running().map(Node::cluster).collect::<BTreeSet<_>>();
-            until("one cluster", async || clusters().len() == 1).await;
+            wait_until("one cluster", async || clusters().len() == 1).await;
         }
         new.shutdown().await;
     }
@@ -232,17 +236,17 @@ async fn restore_and_init_at_once_make_one_cluster() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn restore_repeated_after_its_invitations_goes_on_under_the_same_cluster() {
-    let new = Cluster::started(3, RaftOptions::test()).await;
+    let new = TestCluster::started(3, RaftOptions::for_tests()).await;
     let begun = crate::storage::ClusterId(7);
-    new.node(2).core().join(begun).expect("written");
+    new.node(2).core().join_cluster(begun).expect("written");
     let backup = std::fs::read(STORED).expect("reads");
     // The inviting node may rely on the accepted invitation.
     let invited = new.node(2).restore(sent_to(new.node(2), &backup).await, AT_ONCE).await.expect_err("refused");
-    assert!(matches!(invited, RestoreError::Members(MembershipError::FormingBegun)), "{invited}");
+    assert!(matches!(invited, RestoreError::Members(MembershipError::BootstrapInProgress)), "{invited}");
     let restored = new.node(1).restore(sent_to(new.node(1), &backup).await, AT_ONCE).await.expect("restored");
     assert_eq!(restored.cluster, begun);
     new.leader().await;
-    new.agree().await;
+    new.wait_for_convergence().await;
     new.shutdown().await;
 }
 
@@ -255,11 +259,11 @@ async fn backup_of_stored_old_bytes_still_reads_and_restores() {
     if std::env::var_os("UPDATE_GOLDENFILES").is_some() {
         std::fs::write(STORED, small_backup().await).expect("writes");
     }
-    let summary = examine(std::path::Path::new(STORED), &mut |_| {}).expect("reads");
+    let summary = verify_backup(std::path::Path::new(STORED), &mut |_| {}).expect("reads");
     let jobs = (summary.live_jobs, summary.ended_jobs, summary.archived_jobs);
     assert_eq!((jobs, summary.last_job, summary.last_lease.0), ((2, 1, 0), JobId(3), 2), "{summary:?}");
     assert_eq!((summary.members, summary.drained), (vec![1], true));
-    let new = Cluster::started(1, RaftOptions::test()).await;
+    let new = TestCluster::started(1, RaftOptions::for_tests()).await;
     let incoming = sent_to(new.node(1), &std::fs::read(STORED).expect("reads")).await;
     new.node(1).restore(incoming, AT_ONCE).await.expect("restored");
     new.leader().await;
@@ -268,19 +272,20 @@ async fn backup_of_stored_old_bytes_still_reads_and_restores() {
 
 /// A backup of a drained cluster with one finished, one running and one waiting job.
 async fn small_backup() -> Vec<u8> {
-    let cluster = Cluster::formed(1, RaftOptions::test()).await;
+    let cluster = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
     for _ in 0..3 {
-        leader.propose(submit(10), soon()).await.expect("commits");
+        leader.propose(submit(10), test_deadline()).await.expect("commits");
     }
-    let (job, lease) = claimed(&leader.propose(claim(), soon()).await.expect("commits")).expect("there is one");
+    let (job, lease) =
+        claimed(&leader.propose(claim(), test_deadline()).await.expect("commits")).expect("there is one");
     let report = Box::default();
     let action = LeaseAction::Success { result: None, jobs: Vec::new(), atomic_children: false, report };
     let finish = Command::Leases { items: vec![LeaseItem { job, lease, action }], claim: None };
-    leader.propose(request(finish), soon()).await.expect("commits");
-    leader.propose(claim(), soon()).await.expect("commits");
+    leader.propose(request(finish), test_deadline()).await.expect("commits");
+    leader.propose(claim(), test_deadline()).await.expect("commits");
     let drain = Command::Drain { drained: true, reason: Some("moving".into()) };
-    leader.propose(request(drain), soon()).await.expect("commits");
+    leader.propose(request(drain), test_deadline()).await.expect("commits");
     let backup = backup_of(&leader).await;
     drop(leader);
     cluster.shutdown().await;
@@ -289,23 +294,25 @@ async fn small_backup() -> Vec<u8> {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn backup_is_whole_while_a_job_waits_for_a_group() {
-    let old = Cluster::formed(1, RaftOptions::test()).await;
+    let old = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
     let leader = old.leader().await;
-    until("jobs may wait for groups", async || leader.status().feature_level >= FeatureLevel(4)).await;
+    wait_until("jobs may wait for groups", async || leader.status().feature_level >= FeatureLevel(4)).await;
     let op = OpSpec::new("task", Payload::Text("a day".into()));
     let member = Spec { groups: ["night".into()].into(), ..Spec::of_ops(vec![op.clone()]) };
     let depends = vec![Depends { on: JobRef::Group("night".into()), accept: FinalStatuses::default() }];
     let waiting = Spec::of_ops(vec![OpSpec { depends, ..op }]);
     for spec in [member, waiting] {
         let jobs = vec![Ok(Arc::new(spec))];
-        submitted(&leader.propose(request(Command::Submit { jobs, atomic: false }), soon()).await.expect("commits"));
+        submitted_id(
+            &leader.propose(request(Command::Submit { jobs, atomic: false }), test_deadline()).await.expect("commits"),
+        );
     }
     let backup = backup_of(&leader).await;
-    let summary = examine_stream(backup.as_slice(), &mut |_| {}).expect("whole");
+    let summary = verify_backup_stream(backup.as_slice(), &mut |_| {}).expect("whole");
     assert_eq!(summary.live_jobs, 2);
     old.shutdown().await;
 
-    let new = Cluster::started(1, RaftOptions::test()).await;
+    let new = TestCluster::started(1, RaftOptions::for_tests()).await;
     let incoming = sent_to(new.node(1), &backup).await;
     new.node(1).restore(incoming, AT_ONCE).await.expect("restored");
     new.leader().await;
@@ -321,7 +328,7 @@ async fn examine_with_any_byte_changed_is_refused() {
         let mut damaged = whole.clone();
         damaged[at] ^= 1;
         std::fs::write(&path, &damaged).expect("writes");
-        let error = examine(&path, &mut |_| {}).expect_err("a flipped bit");
+        let error = verify_backup(&path, &mut |_| {}).expect_err("a flipped bit");
         assert!(error.to_string().contains("damaged"), "at {at}: {error}");
     }
 }

@@ -8,20 +8,20 @@ use openraft::storage::RaftSnapshotBuilder;
 use super::*;
 use crate::{
     snapshot::file,
-    state::{replica::Applied, rows::FAMILIES},
-    storage::{Batch, ClusterId, DataDir, Family, Pinned},
+    state::{replica::AppliedPosition, rows::FAMILIES},
+    storage::{Batch, ClusterId, ColumnFamilySpec, DataDir, StoreSnapshot},
 };
 
 /// Limits that make snapshots and purges due after a few hundred kilobytes.
 pub(super) fn small_logs() -> RaftOptions {
-    RaftOptions { snapshot_bytes: 256 << 10, log_keep_bytes: 64 << 10, ..RaftOptions::test() }
+    RaftOptions { snapshot_bytes: 256 << 10, log_keep_bytes: 64 << 10, ..RaftOptions::for_tests() }
 }
 
 /// Writes until the entry at `seen` is purged, which happens quickly with small log limits.
 pub(super) async fn write_until_cut(leader: &Node, seen: u64) {
-    until("the log is cut", async || {
+    wait_until("the log is cut", async || {
         for _ in 0..16 {
-            leader.propose(submit(20_000), soon()).await.expect("commits");
+            leader.propose(submit(20_000), test_deadline()).await.expect("commits");
         }
         leader.status().purged.is_some_and(|purged| purged > seen)
     })
@@ -30,60 +30,60 @@ pub(super) async fn write_until_cut(leader: &Node, seen: u64) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn follower_behind_a_purged_log_catches_up_by_snapshot() {
-    let mut cluster = Cluster::formed(3, small_logs()).await;
+    let mut cluster = TestCluster::bootstrapped(3, small_logs()).await;
     let leader = cluster.leader().await;
     let away = cluster.follower().await.id();
-    let seen = leader.propose(tick(), soon()).await.expect("commits").index;
+    let seen = leader.propose(tick(), test_deadline()).await.expect("commits").index;
     cluster.halt(away).await;
     write_until_cut(&leader, seen).await;
     cluster.restart(away).await;
     let back = cluster.node(away);
     let index = leader.status().applied;
-    back.view(Consistency::Local, index, soon()).await.expect("catches up");
-    until("it came by a snapshot", async || back.status().snapshot.is_some()).await;
-    cluster.agree().await;
+    back.view(Consistency::Local, index, test_deadline()).await.expect("catches up");
+    wait_until("it came by a snapshot", async || back.status().snapshot.is_some()).await;
+    cluster.wait_for_convergence().await;
     let rows = |node: &Node| node.local_rows();
     assert_eq!(rows(back), rows(&leader));
     // The installed state is still there after a restart.
     cluster.halt(away).await;
     cluster.restart(away).await;
-    cluster.node(away).view(Consistency::Local, index, soon()).await.expect("starts from it");
+    cluster.node(away).view(Consistency::Local, index, test_deadline()).await.expect("starts from it");
     cluster.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn log_stays_bounded_whatever_was_written() {
-    let cluster = Cluster::formed(1, small_logs()).await;
+    let cluster = TestCluster::bootstrapped(1, small_logs()).await;
     let leader = cluster.leader().await;
     for _ in 0..200 {
-        leader.propose(submit(20_000), soon()).await.expect("commits");
+        leader.propose(submit(20_000), test_deadline()).await.expect("commits");
     }
     // The bound is four times the snapshot threshold, plus the retained entries and the writes during a snapshot.
-    until("the log is short", async || leader.log_bytes() <= 1536 << 10).await;
+    wait_until("the log is short", async || leader.log_bytes() <= 1536 << 10).await;
     cluster.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn snapshot_now_covers_what_is_applied() {
-    let cluster = Cluster::formed(1, RaftOptions::test()).await;
+    let cluster = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
-    let index = leader.propose(submit(10), soon()).await.expect("commits").index;
-    assert!(leader.snapshot_now(soon()).await.expect("built") >= index);
+    let index = leader.propose(submit(10), test_deadline()).await.expect("commits").index;
+    assert!(leader.snapshot_now(test_deadline()).await.expect("built") >= index);
     assert!(leader.status().snapshot.is_some_and(|snapshot| snapshot >= index));
     cluster.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn snapshot_that_is_older_than_another_takes_nothing_back() {
-    let cluster = Cluster::formed(1, RaftOptions::test()).await;
+    let cluster = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
     let snapshots = leader.core().snapshots.clone();
     let mut early = snapshots.builder();
-    leader.propose(submit(10), soon()).await.expect("commits");
+    leader.propose(submit(10), test_deadline()).await.expect("commits");
     let newer = snapshots.builder().build_snapshot().await.expect("builds");
     let older = early.build_snapshot().await.expect("builds");
     assert!(older.meta.last_log_id < newer.meta.last_log_id);
-    assert_eq!(snapshots.flushed(), newer.meta.last_log_id);
+    assert_eq!(snapshots.last_flushed(), newer.meta.last_log_id);
     cluster.shutdown().await;
 }
 
@@ -108,11 +108,11 @@ fn copy_all(from: &Path, to: &Path) {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn log_is_cut_no_further_than_the_state_is_flushed() {
-    let never = RaftOptions { snapshot_bytes: 1 << 40, log_keep_bytes: 1, ..RaftOptions::test() };
-    let mut cluster = Cluster::formed(1, never).await;
+    let never = RaftOptions { snapshot_bytes: 1 << 40, log_keep_bytes: 1, ..RaftOptions::for_tests() };
+    let mut cluster = TestCluster::bootstrapped(1, never).await;
     let leader = cluster.leader().await;
     for _ in 0..200 {
-        leader.propose(submit(20_000), soon()).await.expect("commits");
+        leader.propose(submit(20_000), test_deadline()).await.expect("commits");
     }
     let written = leader.status().applied;
     let directory = cluster.directory(1);
@@ -124,114 +124,122 @@ async fn log_is_cut_no_further_than_the_state_is_flushed() {
     copy_all(image.path(), &directory);
     cluster.restart(1).await;
     let leader = cluster.leader().await;
-    until("all of it is applied anew", async || leader.status().applied >= written).await;
+    wait_until("all of it is applied anew", async || leader.status().applied >= written).await;
     let core = leader.core();
     // Nothing has been flushed since the feature level was raised.
-    let flushed = core.snapshots.flushed().map(|log_id| log_id.index);
+    let flushed = core.snapshots.last_flushed().map(|log_id| log_id.index);
     assert!(core.log.purge_point(1).is_some_and(|point| point > 1), "otherwise all of it would go");
     assert!(flushed < Some(10) && core.purge_limit() == flushed, "{flushed:?}");
-    leader.snapshot_now(soon()).await.expect("flushed");
-    until("the log is cut", async || leader.status().purged > flushed).await;
+    leader.snapshot_now(test_deadline()).await.expect("flushed");
+    wait_until("the log is cut", async || leader.status().purged > flushed).await;
     cluster.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn log_behind_a_snapshot_that_is_taken_away_stays_for_whoever_takes_it() {
-    let cluster =
-        Cluster::formed(1, RaftOptions { snapshot_bytes: 1 << 10, log_keep_bytes: 1 << 20, ..RaftOptions::test() })
-            .await;
+    let cluster = TestCluster::bootstrapped(
+        1,
+        RaftOptions { snapshot_bytes: 1 << 10, log_keep_bytes: 1 << 20, ..RaftOptions::for_tests() },
+    )
+    .await;
     let leader = cluster.leader().await;
     let taken = leader.core().snapshots.current().expect("something was applied");
     let index = taken.meta.last_log_id.expect("there is one").index;
-    let kept = taken.snapshot.keep_log(&taken.meta);
+    let kept = taken.snapshot.retain_log(&taken.meta);
     let sent = taken.snapshot.chunks().count().await;
     assert!(sent > 0, "it has left, and is not installed yet");
-    until("the log is longer than what is kept", async || {
-        leader.propose(submit(20_000), soon()).await.expect("commits");
+    wait_until("the log is longer than what is kept", async || {
+        leader.propose(submit(20_000), test_deadline()).await.expect("commits");
         leader.log_bytes() > 3 << 20
     })
     .await;
     assert!(leader.status().purged.is_none_or(|purged| purged <= index), "the entries behind it are there");
     drop(kept);
-    until("the log is cut", async || leader.status().purged.is_some_and(|purged| purged > index)).await;
+    wait_until("the log is cut", async || leader.status().purged.is_some_and(|purged| purged > index)).await;
     cluster.shutdown().await;
 }
 
 /// Submits one job with a body of `bytes`.
-fn bulky(bytes: usize) -> Request {
+fn bulky(bytes: usize) -> CommandRequest {
     let op = OpSpec::new("print", Payload::Text("b".repeat(bytes).into()));
     request(Command::Submit { jobs: vec![Ok(Arc::new(Spec::of_ops(vec![op])))], atomic: false })
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn snapshot_under_way_when_the_node_stops_is_given_up_without_a_trace() {
-    let mut cluster = Cluster::formed(1, RaftOptions { snapshot_bytes: 1 << 40, ..RaftOptions::test() }).await;
+    let mut cluster =
+        TestCluster::bootstrapped(1, RaftOptions { snapshot_bytes: 1 << 40, ..RaftOptions::for_tests() }).await;
     let leader = cluster.leader().await;
     let mut job = JobId(0);
     for _ in 0..48 {
-        job = submitted(&leader.propose(bulky(1_000_000), soon()).await.expect("commits"));
+        job = submitted_id(&leader.propose(bulky(1_000_000), test_deadline()).await.expect("commits"));
     }
     let taken = leader.core().snapshots.current().expect("something was applied");
     drop(leader);
     let writing = tokio::spawn(taken.snapshot.into_file());
     let directory = cluster.directory(1).join("snapshot");
     let files = || std::fs::read_dir(&directory).expect("reads").flatten();
-    until("it is written", async || files().any(|file| file.metadata().is_ok_and(|file| file.len() > 0))).await;
+    wait_until("it is written", async || files().any(|file| file.metadata().is_ok_and(|file| file.len() > 0))).await;
     cluster.halt(1).await;
     let given_up = writing.await.expect("no panic").expect_err("the node stopped");
     assert_eq!(given_up.to_string(), "the node stops");
-    until("nothing is left of it", async || files().count() == 0).await;
+    wait_until("nothing is left of it", async || files().count() == 0).await;
     cluster.restart(1).await;
-    let view = cluster.leader().await.view(Consistency::Linearizable, 0, soon()).await.expect("reads");
-    assert!(view.look(|reading| live_jobs(reading.rows())).contains(&job));
+    let view = cluster.leader().await.view(Consistency::Linearizable, 0, test_deadline()).await.expect("reads");
+    assert!(view.with_state(|reading| live_jobs(reading.rows())).contains(&job));
     cluster.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn store_that_many_ended_jobs_left_is_flushed() {
-    let cluster = Cluster::formed(1, RaftOptions { snapshot_bytes: 1 << 40, ..RaftOptions::test() }).await;
+    let cluster =
+        TestCluster::bootstrapped(1, RaftOptions { snapshot_bytes: 1 << 40, ..RaftOptions::for_tests() }).await;
     let leader = cluster.leader().await;
-    let index = leader.propose(submit(10), soon()).await.expect("commits").index;
+    let index = leader.propose(submit(10), test_deadline()).await.expect("commits").index;
     let core = leader.core();
     core.replica.deleted_since_snapshot.fetch_add(crate::maintenance::DELETED_ROWS_MAX, Ordering::Relaxed);
-    until("it is flushed", async || core.snapshots.flushed().is_some_and(|flushed| flushed.index >= index)).await;
+    wait_until("it is flushed", async || core.snapshots.last_flushed().is_some_and(|flushed| flushed.index >= index))
+        .await;
     assert_eq!(core.replica.deleted_since_snapshot.load(Ordering::Relaxed), 0);
     cluster.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn store_on_a_disk_that_is_short_of_room_is_flushed() {
-    let cluster = Cluster::formed(1, RaftOptions { space_low_bytes: u64::MAX, ..RaftOptions::test() }).await;
+    let cluster =
+        TestCluster::bootstrapped(1, RaftOptions { space_low_bytes: u64::MAX, ..RaftOptions::for_tests() }).await;
     let leader = cluster.leader().await;
-    let index = leader.propose(tick(), soon()).await.expect("commits").index;
+    let index = leader.propose(tick(), test_deadline()).await.expect("commits").index;
     let core = leader.core();
-    until("it is flushed", async || core.snapshots.flushed().is_some_and(|flushed| flushed.index >= index)).await;
+    wait_until("it is flushed", async || core.snapshots.last_flushed().is_some_and(|flushed| flushed.index >= index))
+        .await;
     cluster.shutdown().await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn snapshot_that_nobody_waits_for_any_more_is_given_up() {
-    let cluster = Cluster::formed(1, RaftOptions { snapshot_bytes: 1 << 40, ..RaftOptions::test() }).await;
+    let cluster =
+        TestCluster::bootstrapped(1, RaftOptions { snapshot_bytes: 1 << 40, ..RaftOptions::for_tests() }).await;
     let leader = cluster.leader().await;
     for _ in 0..48 {
-        leader.propose(bulky(1_000_000), soon()).await.expect("commits");
+        leader.propose(bulky(1_000_000), test_deadline()).await.expect("commits");
     }
     let taken = leader.core().snapshots.current().expect("something was applied");
     let writing = tokio::spawn(taken.snapshot.into_file());
     let directory = cluster.directory(1).join("snapshot");
     let files = || std::fs::read_dir(&directory).expect("reads").flatten();
-    until("it is written", async || files().any(|file| file.metadata().is_ok_and(|file| file.len() > 0))).await;
+    wait_until("it is written", async || files().any(|file| file.metadata().is_ok_and(|file| file.len() > 0))).await;
     writing.abort();
     assert!(writing.await.is_err_and(|error| error.is_cancelled()), "it was not at its end");
-    until("nothing is left of it", async || files().count() == 0).await;
+    wait_until("nothing is left of it", async || files().count() == 0).await;
     cluster.shutdown().await;
 }
 
 /// A state store with rows in several families, and a snapshot of it.
-type Row = (Family, Vec<u8>, Vec<u8>);
+type Row = (ColumnFamilySpec, Vec<u8>, Vec<u8>);
 
 fn snapshot_of_some_rows(directory: &TempDir) -> (PathBuf, Vec<Row>) {
-    let stores = DataDir::new(directory.path()).open(1, FAMILIES, Applied::reach).expect("opens");
+    let stores = DataDir::new(directory.path()).open(1, FAMILIES, AppliedPosition::stored_index).expect("opens");
     let mut batch = Batch::new();
     let mut rows = Vec::new();
     for family in FAMILIES.iter().filter(|family| family.name != "meta") {
@@ -242,7 +250,7 @@ fn snapshot_of_some_rows(directory: &TempDir) -> (PathBuf, Vec<Row>) {
         }
     }
     stores.state.write(batch).expect("writes");
-    let pinned: Pinned = stores.state.pin();
+    let pinned: StoreSnapshot = stores.state.pin();
     let path = directory.path().join("snapshot").join("some.snapshot");
     let file = std::fs::File::create(&path).expect("makes");
     file::write(file, ClusterId(7), &pinned).expect("writes");

@@ -10,28 +10,28 @@ use tempfile::TempDir;
 
 use crate::{
     FeatureLevel,
-    fatal::Stop,
+    fatal::FatalErrorSlot,
     log::store::{LogStore, LogWriter},
-    snapshot::{Snapshots, state_machine::StateMachine},
+    snapshot::{SnapshotManager, state_machine::StateMachine},
     state::{
         apply::{Applier, ApplyThread},
-        panic_recovery::Program,
-        replica::{Applied, Replica},
+        panic_recovery::RecoveryPolicy,
+        replica::{AppliedPosition, Replica},
         rows,
     },
     storage::DataDir,
     types::TypeConfig,
 };
 
-struct Builder;
+struct TestStoreBuilder;
 
 /// Joins the threads and then removes the directory when dropped.
-struct Guard {
+struct TestStoreGuard {
     threads: Option<(LogWriter, ApplyThread)>,
     _directory: TempDir,
 }
 
-impl Drop for Guard {
+impl Drop for TestStoreGuard {
     fn drop(&mut self) {
         let (log, apply) = self.threads.take().expect("dropped once");
         // The suite drops this on its runtime, where blocking is not allowed.
@@ -44,26 +44,26 @@ impl Drop for Guard {
     }
 }
 
-impl StoreBuilder<TypeConfig, LogStore, StateMachine, Guard> for Builder {
-    async fn build(&self) -> Result<(Guard, LogStore, StateMachine), StorageError<TypeConfig>> {
+impl StoreBuilder<TypeConfig, LogStore, StateMachine, TestStoreGuard> for TestStoreBuilder {
+    async fn build(&self) -> Result<(TestStoreGuard, LogStore, StateMachine), StorageError<TypeConfig>> {
         let directory = TempDir::new().expect("temporary directory");
         let data = DataDir::new(directory.path());
-        let stores = data.open(1, rows::FAMILIES, Applied::reach).expect("stores open");
-        let stop = Stop::new();
+        let stores = data.open(1, rows::FAMILIES, AppliedPosition::stored_index).expect("stores open");
+        let stop = FatalErrorSlot::new();
         let (log, writer) = LogStore::open(stores.log, None, stop.clone()).expect("log opens");
         let replica = Arc::new(Replica::load(stores.state, FeatureLevel::NEWEST, stop.clone()).expect("state loads"));
         let (applier, apply) =
-            Applier::start(Arc::clone(&replica), 1, Program::default(), stop).expect("apply thread starts");
+            Applier::start(Arc::clone(&replica), 1, RecoveryPolicy::default(), stop).expect("apply thread starts");
         let identity = Arc::new(Mutex::new(stores.identity));
         let snapshots =
-            Arc::new(Snapshots::new(data, identity, Arc::clone(&replica), applier.clone(), stores.state_name));
+            Arc::new(SnapshotManager::new(data, identity, Arc::clone(&replica), applier.clone(), stores.state_name));
         let machine = StateMachine::new(replica, applier, snapshots);
-        Ok((Guard { threads: Some((writer, apply)), _directory: directory }, log, machine))
+        Ok((TestStoreGuard { threads: Some((writer, apply)), _directory: directory }, log, machine))
     }
 }
 
 #[test]
 fn stores_pass_openrafts_suite() {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build().expect("runtime");
-    runtime.block_on(async { Suite::test_all(Builder).await }).expect("the suite passes");
+    runtime.block_on(async { Suite::test_all(TestStoreBuilder).await }).expect("the suite passes");
 }

@@ -12,19 +12,19 @@ const HOUR_MS: i64 = 3_600_000;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn members_with_clocks_an_hour_apart_agree_when_a_token_ends() {
-    let mut cluster = Cluster::formed(1, RaftOptions::test()).await;
+    let mut cluster = TestCluster::bootstrapped(1, RaftOptions::for_tests()).await;
     let leader = cluster.leader().await;
     for offset_ms in [HOUR_MS, -HOUR_MS] {
         cluster.wall_offset_ms = offset_ms;
         let other = cluster.join(cluster.nodes.len() as u64 + 1).await;
-        leader.add(None, &other.peer_address()).await.expect("invited");
+        leader.add_member(None, &other.peer_address()).await.expect("invited");
     }
-    until("tokens are known", async || leader.status().feature_level == FeatureLevel::NEWEST).await;
-    leader.propose(tick(), soon()).await.expect("commits");
+    wait_until("tokens are known", async || leader.status().feature_level == FeatureLevel::NEWEST).await;
+    leader.propose(tick(), test_deadline()).await.expect("commits");
     let token = NewToken {
         name: "n".into(),
         user: "u".into(),
-        roles: Roles::of([Role::Submit]),
+        roles: Roles::from_roles([Role::Submit]),
         queues: Vec::new(),
         speaks_for_others: false,
         run_as: None,
@@ -33,15 +33,18 @@ async fn members_with_clocks_an_hour_apart_agree_when_a_token_ends() {
     };
     let create = TokenChange::Create { id: "aaaaaaaa".into(), token: Box::new(token) };
     for command in [Command::Token(create), Command::AuthMode(AuthMode::RequireApart)] {
-        leader.propose(request(command), soon()).await.expect("commits");
+        leader.propose(request(command), test_deadline()).await.expect("commits");
     }
     let submits = async || {
         let command = Command::As("aaaaaaaa".into(), Box::new(submit(10).command));
-        matches!(leader.propose(request(command), soon()).await.expect("commits").answer, Answer::Submitted(_))
+        matches!(
+            leader.propose(request(command), test_deadline()).await.expect("commits").answer,
+            CommandResponse::Submitted(_)
+        )
     };
     assert!(submits().await, "the token is valid");
-    until("the token's end", async || !submits().await).await;
-    cluster.agree().await;
+    wait_until("the token's end", async || !submits().await).await;
+    cluster.wait_for_convergence().await;
     let jobs = |node: &Node| live_jobs(node.core().replica.read().rows()).len();
     assert!(cluster.running().all(|node| jobs(node) == jobs(&leader)));
     cluster.shutdown().await;

@@ -3,10 +3,10 @@
 //! openraft sends a follower two requests for each entry: the first carries the entry, and an empty request follows
 //! once a majority has stored it. Each request costs both sides two system calls and a pass through openraft. Under
 //! load, the next entry follows within milliseconds and also carries the commit index. After two entries in quick
-//! succession, the next request is therefore delayed until another entry exists or [`HOLD`] has elapsed.
+//! succession, the next request is therefore delayed until another entry exists or [`COMMIT_DELAY_MAX`] has elapsed.
 //!
 //! Applying a chunk of entries costs a follower about the same regardless of its size. A request with entries therefore
-//! repeats the previous commit index if that index was sent less than [`HOLD`] ago. Raft allows this.
+//! repeats the previous commit index if that index was sent less than [`COMMIT_DELAY_MAX`] ago. Raft allows this.
 //!
 //! As a result, a follower applies entries slightly later, and a new leader applies a few more entries before it serves
 //! requests. The leader's responses are not delayed. Linearizable reads are not delayed either, because they trigger
@@ -26,12 +26,12 @@ use crate::types::{LogId, TypeConfig};
 /// The maximum delay of a commit notification. Entries that are closer together than this are in quick succession. With
 /// one submission in flight, the delay saves a sixth of the leader's work. With 64 in flight, entries can be 4 ms
 /// apart, and 10 ms gave 1.1 to 1.2 times the throughput of 3 ms.
-const HOLD: Duration = Duration::from_millis(10);
+const COMMIT_DELAY_MAX: Duration = Duration::from_millis(10);
 
 type Request = AppendEntriesRequest<TypeConfig>;
 
 /// The stream of requests to one follower.
-struct Held<S> {
+struct DelayedCommitStream<S> {
     requests: S,
     /// The index of the last entry in the leader's log.
     newest: watch::Receiver<u64>,
@@ -44,14 +44,18 @@ struct Held<S> {
 }
 
 /// Wraps `requests` to delay commit notifications. Each request is created when the stream is polled.
-pub fn held<S>(requests: S, newest: watch::Receiver<u64>) -> impl Stream<Item = Request> + Send + Unpin + 'static
+pub fn delay_commits<S>(
+    requests: S,
+    newest: watch::Receiver<u64>,
+) -> impl Stream<Item = Request> + Send + Unpin + 'static
 where
     S: Stream<Item = Request> + Send + Unpin + 'static,
 {
-    Held { requests, newest, sent: 0, sent_at: None, is_busy: false, told: None, hold: HOLD }.stream()
+    DelayedCommitStream { requests, newest, sent: 0, sent_at: None, is_busy: false, told: None, hold: COMMIT_DELAY_MAX }
+        .stream()
 }
 
-impl<S> Held<S>
+impl<S> DelayedCommitStream<S>
 where
     S: Stream<Item = Request> + Send + Unpin + 'static,
 {
@@ -59,8 +63,8 @@ where
         Box::pin(stream::unfold(self, |mut held| async move {
             held.next_entry().await;
             let mut request = held.requests.next().await?;
-            held.note(&request);
-            held.name_commit(&mut request);
+            held.record_request(&request);
+            held.withhold_recent_commit(&mut request);
             Some((request, held))
         }))
     }
@@ -73,7 +77,7 @@ where
         }
     }
 
-    fn note(&mut self, request: &Request) {
+    fn record_request(&mut self, request: &Request) {
         let now = Instant::now();
         let came_soon = self.sent_at.is_some_and(|before| now - before <= self.hold);
         self.is_busy = !request.entries.is_empty() && came_soon;
@@ -85,7 +89,7 @@ where
     /// Withholds a commit if the follower was recently notified of another. openraft assumes that the commit was sent,
     /// and creates a new request only for the next commit. Withholding is therefore safe only if another commit will
     /// follow, which is the case if the request's last entry is still uncommitted.
-    fn name_commit(&mut self, request: &mut Request) {
+    fn withhold_recent_commit(&mut self, request: &mut Request) {
         let now = Instant::now();
         let last = request.entries.last().map(|entry| entry.log_id);
         match self.told {
@@ -125,7 +129,7 @@ mod tests {
         newest: &watch::Sender<u64>,
     ) -> impl Stream<Item = Request> + Send + Unpin + use<> {
         let (requests, newest) = (stream::iter(requests), newest.subscribe());
-        Held { requests, newest, sent: 0, sent_at: None, is_busy: false, told: None, hold }.stream()
+        DelayedCommitStream { requests, newest, sent: 0, sent_at: None, is_busy: false, told: None, hold }.stream()
     }
 
     /// Returns the commit indexes that a follower receives, given each request's last entry and commit index.

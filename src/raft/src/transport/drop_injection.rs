@@ -11,41 +11,41 @@ use tokio::time::timeout;
 
 use crate::{
     node_core::NodeCore,
-    rpc::{framing::Wire, message::Head},
+    rpc::{framing::FramedConnection, message::RpcHeader},
     storage::DiskId,
 };
 
-const LOOK: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Lost {
+pub enum DropKind {
     /// A request that a node would receive.
     Request,
     /// A response that a node sends.
-    Answer,
+    Response,
 }
 
 /// Keyed by the receiver's disk ID and the sender's node ID.
-static LOST: Mutex<BTreeSet<(DiskId, u64, Lost)>> = Mutex::new(BTreeSet::new());
+static DROP_RULES: Mutex<BTreeSet<(DiskId, u64, DropKind)>> = Mutex::new(BTreeSet::new());
 
-fn lost() -> MutexGuard<'static, BTreeSet<(DiskId, u64, Lost)>> {
-    LOST.lock().expect("no holder of this lock panics")
+fn drop_rules() -> MutexGuard<'static, BTreeSet<(DiskId, u64, DropKind)>> {
+    DROP_RULES.lock().expect("no holder of this lock panics")
 }
 
 /// Sets which messages are dropped, per sender, for requests to the node with this disk.
-pub fn lose(receiver: DiskId, losses: impl IntoIterator<Item = (u64, Lost)>) {
-    let mut lost = lost();
+pub fn set_drop_rules(receiver: DiskId, losses: impl IntoIterator<Item = (u64, DropKind)>) {
+    let mut lost = drop_rules();
     lost.retain(|(disk, ..)| *disk != receiver);
     lost.extend(losses.into_iter().map(|(sender, what)| (receiver, sender, what)));
 }
 
-pub fn is_lost(head: &[u8], core: &NodeCore, what: Lost) -> bool {
-    let head: Result<Head, _> = codec::decode(Format::PEER, head);
-    head.is_ok_and(|head| lost().contains(&(core.identity().disk, head.envelope.from, what)))
+pub fn should_drop(head: &[u8], core: &NodeCore, what: DropKind) -> bool {
+    let head: Result<RpcHeader, _> = codec::decode(Format::PEER, head);
+    head.is_ok_and(|head| drop_rules().contains(&(core.identity().disk, head.envelope.from, what)))
 }
 
 /// Waits until the sender gives up or the link is restored. At that point, real TCP would deliver the buffered data or
 /// close the connection. It would never leave a sender waiting for the minutes that a snapshot response can take.
-pub async fn stay_silent(wire: &Wire, head: &[u8], core: &NodeCore, what: Lost) {
-    while is_lost(head, core, what) && timeout(LOOK, wire.hung_up()).await.is_err() {}
+pub async fn stay_silent(wire: &FramedConnection, head: &[u8], core: &NodeCore, what: DropKind) {
+    while should_drop(head, core, what) && timeout(POLL_INTERVAL, wire.wait_for_hangup()).await.is_err() {}
 }

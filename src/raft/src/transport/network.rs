@@ -27,33 +27,33 @@ use serde::{Serialize, de::DeserializeOwned};
 use tokio::{sync::watch, time::Instant};
 
 use crate::{
-    fatal::{Stop, StopReason},
+    fatal::{FatalError, FatalErrorSlot},
     options::Timers,
     rpc::{
-        idle_timeout::{self, Limits},
-        message::{Envelope, PROTOCOL, PeerRefusal, SnapshotPrologue, Topic},
-        pool::{CallError, Peers, ProcessLink, Purpose},
+        idle_timeout::{self, TransferTimeouts},
+        message::{Envelope, PROTOCOL_VERSION, PeerRejection, RpcKind, SnapshotPrologue},
+        pool::{CallError, ConnectionKind, PeerLink, PeerPool},
         raft_message as wire,
     },
-    snapshot::{Contents, Snapshot},
+    snapshot::{Snapshot, SnapshotSource},
     storage::ClusterId,
-    transport::commit_delay::held,
+    transport::commit_delay::delay_commits,
     types::{Member, TypeConfig, Vote},
 };
 
 /// The delay between attempts to reach a node that is down. It is short, so that a restarted node is found quickly.
 const BACKOFF: Duration = Duration::from_millis(200);
 
-/// Creates a [`Client`] for each node and purpose.
-pub struct Network {
-    pub peers: Peers,
+/// Creates a [`RaftClient`] for each node and purpose.
+pub struct RaftClientFactory {
+    pub peers: PeerPool,
     pub node: u64,
     pub cluster: Arc<dyn Fn() -> Option<ClusterId> + Send + Sync>,
     /// An append waits for the follower's disk, so openraft's heartbeat interval would be too short as a timeout.
     pub append_timeout: Duration,
     /// The index of the last entry in this node's log.
     pub newest: watch::Receiver<u64>,
-    pub stop: Stop,
+    pub stop: FatalErrorSlot,
     pub timers: Timers,
     pub metrics: Metrics,
 }
@@ -62,34 +62,40 @@ pub struct Network {
 pub type Metrics = Arc<OnceLock<WatchReceiverOf<TypeConfig, RaftMetrics<TypeConfig>>>>;
 
 /// The outcome of one request in a stream of appends.
-type Sent = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
+type AppendOutcome = Result<StreamAppendResult<TypeConfig>, RPCError<TypeConfig>>;
 
 /// openraft's client for one node and purpose.
-pub struct Client {
+pub struct RaftClient {
     envelope: Envelope,
     cluster: Arc<dyn Fn() -> Option<ClusterId> + Send + Sync>,
-    line: Arc<ProcessLink>,
-    votes: Arc<ProcessLink>,
+    line: Arc<PeerLink>,
+    votes: Arc<PeerLink>,
     append_timeout: Duration,
     newest: watch::Receiver<u64>,
-    stop: Stop,
+    stop: FatalErrorSlot,
     timers: Timers,
     metrics: Metrics,
     /// The last entry that the node has acknowledged, and the term of the leader who sent it.
     acknowledged: Option<(u64, u64)>,
-    purpose: Purpose,
+    purpose: ConnectionKind,
     /// A leader creates its clients when its term begins or the membership changes.
     created: Instant,
 }
 
-impl Network {
-    fn client(&self, target: u64, member: &Member, purpose: Purpose) -> Client {
+impl RaftClientFactory {
+    fn client(&self, target: u64, member: &Member, purpose: ConnectionKind) -> RaftClient {
         let cluster = (self.cluster)();
-        Client {
-            envelope: Envelope { protocol: PROTOCOL, cluster, from: self.node, to: target, disk: Some(member.disk) },
+        RaftClient {
+            envelope: Envelope {
+                protocol: PROTOCOL_VERSION,
+                cluster,
+                from: self.node,
+                to: target,
+                disk: Some(member.disk),
+            },
             cluster: Arc::clone(&self.cluster),
-            line: self.peers.line(&member.peer, purpose),
-            votes: self.peers.line(&member.peer, Purpose::Vote),
+            line: self.peers.link(&member.peer, purpose),
+            votes: self.peers.link(&member.peer, ConnectionKind::Vote),
             append_timeout: self.append_timeout,
             newest: self.newest.clone(),
             stop: self.stop.clone(),
@@ -102,27 +108,27 @@ impl Network {
     }
 }
 
-impl RaftNetworkFactory<TypeConfig> for Network {
-    type Network = Client;
+impl RaftNetworkFactory<TypeConfig> for RaftClientFactory {
+    type Network = RaftClient;
 
-    async fn new_client(&mut self, target: u64, member: &Member) -> Client {
-        self.client(target, member, Purpose::Replication)
+    async fn new_client(&mut self, target: u64, member: &Member) -> RaftClient {
+        self.client(target, member, ConnectionKind::Replication)
     }
 
-    async fn new_heartbeat_client(&mut self, target: u64, member: &Member) -> Client {
-        self.client(target, member, Purpose::Heartbeat)
+    async fn new_heartbeat_client(&mut self, target: u64, member: &Member) -> RaftClient {
+        self.client(target, member, ConnectionKind::Heartbeat)
     }
 
-    async fn new_snapshot_client(&mut self, target: u64, member: &Member) -> Client {
-        self.client(target, member, Purpose::Snapshot)
+    async fn new_snapshot_client(&mut self, target: u64, member: &Member) -> RaftClient {
+        self.client(target, member, ConnectionKind::Snapshot)
     }
 }
 
-impl Client {
-    async fn ask<Q: Serialize, A: DeserializeOwned>(
+impl RaftClient {
+    async fn call<Q: Serialize, A: DeserializeOwned>(
         &self,
-        line: &ProcessLink,
-        topic: Topic,
+        line: &PeerLink,
+        topic: RpcKind,
         question: &Q,
         within: Duration,
     ) -> Result<A, RPCError<TypeConfig>> {
@@ -134,52 +140,53 @@ impl Client {
         Envelope { cluster: (self.cluster)(), ..self.envelope.clone() }
     }
 
-    fn rpc_error(&self, error: CallError, topic: Topic) -> RPCError<TypeConfig> {
+    fn rpc_error(&self, error: CallError, topic: RpcKind) -> RPCError<TypeConfig> {
         tracing::debug!(to = self.envelope.to, ?topic, %error, "peer call failed");
         match &error {
             CallError::Timeout { within, .. } => RPCError::Timeout(self.timed_out(topic, *within)),
-            CallError::Refused { refusal, .. } => {
-                self.heed(refusal);
+            CallError::Rejected { refusal, .. } => {
+                self.stop_if_removed(refusal);
                 RPCError::Unreachable(Unreachable::new(&error))
             }
-            CallError::Unreachable { .. } | CallError::Stuck { .. } | CallError::Malformed { .. } => {
+            CallError::Unreachable { .. } | CallError::Stalled { .. } | CallError::Malformed { .. } => {
                 RPCError::Unreachable(Unreachable::new(&error))
             }
         }
     }
 
-    fn timed_out(&self, topic: Topic, timeout: Duration) -> Timeout<TypeConfig> {
-        let action = if topic == Topic::Append { RPCTypes::AppendEntries } else { RPCTypes::Vote };
+    fn timed_out(&self, topic: RpcKind, timeout: Duration) -> Timeout<TypeConfig> {
+        let action = if topic == RpcKind::Append { RPCTypes::AppendEntries } else { RPCTypes::Vote };
         Timeout { action, id: self.envelope.from, target: self.envelope.to, timeout }
     }
 
     /// The log index of this node's membership.
-    fn membership(&self) -> Option<u64> {
+    fn membership_index(&self) -> Option<u64> {
         let membership = Arc::clone(&self.metrics.get()?.borrow_watched().membership_config);
         membership.log_id().map(|id| id.index)
     }
 
     /// How much longer this leader must stay silent because a majority does not respond.
-    fn silence(&self) -> Option<Duration> {
+    fn remaining_silence(&self) -> Option<Duration> {
         let metrics = self.metrics.get()?.borrow_watched();
         if metrics.membership_config.membership().voter_ids().eq([self.envelope.from]) {
             return None;
         }
-        self.timers.silence(metrics.last_quorum_acked.map_or_else(|| self.created.elapsed(), |at| at.elapsed()))
+        self.timers
+            .remaining_silence(metrics.last_quorum_acked.map_or_else(|| self.created.elapsed(), |at| at.elapsed()))
     }
 
     /// Stops this node if a peer with a newer membership does not list it, which means that it was removed while
     /// offline.
-    fn heed(&self, refusal: &PeerRefusal) {
-        if let PeerRefusal::NotMember { membership: Some(theirs) } = refusal
-            && self.membership().is_none_or(|ours| ours < *theirs)
+    fn stop_if_removed(&self, refusal: &PeerRejection) {
+        if let PeerRejection::NotMember { membership: Some(theirs) } = refusal
+            && self.membership_index().is_none_or(|ours| ours < *theirs)
         {
-            self.stop.because(StopReason::Removed);
+            self.stop.set(FatalError::Removed);
         }
     }
 
     /// Logs an error if the peer has lost an entry that it acknowledged to the same leader.
-    fn compare(&mut self, rpc: &wire::AppendRequest, answer: &wire::AppendResponse) {
+    fn check_for_lost_entries(&mut self, rpc: &wire::AppendRequest, answer: &wire::AppendResponse) {
         let term = rpc.vote.leader_id.term;
         let before = rpc.prev_log_id.map_or(0, |id| id.index);
         let last = rpc.last_log_id().map_or(0, |id| id.index);
@@ -201,41 +208,41 @@ impl Client {
     }
 
     async fn send_snapshot(&self, vote: Vote, snapshot: Snapshot) -> Result<SnapshotResponse<TypeConfig>, CallError> {
-        let _kept = snapshot.snapshot.keep_log(&snapshot.meta);
+        let _kept = snapshot.snapshot.retain_log(&snapshot.meta);
         let prologue = SnapshotPrologue { vote, meta: snapshot.meta };
         let prologue = Bytes::from(codec::encode(Format::PEER, &prologue));
         let chunks = stream::iter([Ok(prologue)]).chain(snapshot.snapshot.chunks());
-        let (chunks, overdue) = idle_timeout::watched(chunks, Limits::SNAPSHOT);
+        let (chunks, overdue) = idle_timeout::with_idle_timeout(chunks, TransferTimeouts::SNAPSHOT);
         tokio::select! {
-            sent = self.line.send(Topic::Snapshot, self.envelope(), chunks) => sent.map(|response: wire::SnapshotResponse| response.into()),
-            () = overdue => Err(self.line.stands_still()),
+            sent = self.line.send(RpcKind::Snapshot, self.envelope(), chunks) => sent.map(|response: wire::SnapshotResponse| response.into()),
+            () = overdue => Err(self.line.stalled_error()),
         }
     }
 }
 
-impl RaftNetworkV2<TypeConfig> for Client {
-    type SnapshotData = Contents;
+impl RaftNetworkV2<TypeConfig> for RaftClient {
+    type SnapshotData = SnapshotSource;
 
     async fn append_entries(
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
-        let is_heartbeat = self.purpose == Purpose::Heartbeat;
+        let is_heartbeat = self.purpose == ConnectionKind::Heartbeat;
         let within = if is_heartbeat { option.hard_ttl() } else { self.append_timeout };
-        if is_heartbeat && self.silence().is_some() {
-            return Err(RPCError::Timeout(self.timed_out(Topic::Append, within)));
+        if is_heartbeat && self.remaining_silence().is_some() {
+            return Err(RPCError::Timeout(self.timed_out(RpcKind::Append, within)));
         }
         let rpc = wire::AppendRequest::from(rpc);
-        let answer = self.ask(&self.line, Topic::Append, &rpc, within).await;
+        let answer = self.call(&self.line, RpcKind::Append, &rpc, within).await;
         if matches!(answer, Err(RPCError::Timeout(_)))
-            && let Some(silence) = self.silence()
+            && let Some(silence) = self.remaining_silence()
         {
             // The request may have arrived, and kept this member from electing another leader.
             tokio::time::sleep(silence).await;
         }
         let answer = answer?;
-        self.compare(&rpc, &answer);
+        self.check_for_lost_entries(&rpc, &answer);
         Ok(answer.into())
     }
 
@@ -243,12 +250,12 @@ impl RaftNetworkV2<TypeConfig> for Client {
         &mut self,
         requests: S,
         option: RPCOption,
-    ) -> BoxFuture<'_, Result<BoxStream<'_, Sent>, RPCError<TypeConfig>>>
+    ) -> BoxFuture<'_, Result<BoxStream<'_, AppendOutcome>, RPCError<TypeConfig>>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + Send + Unpin + 'static,
     {
         let newest = self.newest.clone();
-        stream_append_sequential(self, held(requests, newest), option)
+        stream_append_sequential(self, delay_commits(requests, newest), option)
     }
 
     async fn vote(
@@ -257,7 +264,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let request = wire::VoteRequest::from(rpc);
-        let response: wire::VoteResponse = self.ask(&self.votes, Topic::Vote, &request, option.hard_ttl()).await?;
+        let response: wire::VoteResponse = self.call(&self.votes, RpcKind::Vote, &request, option.hard_ttl()).await?;
         Ok(response.into())
     }
 
@@ -267,7 +274,8 @@ impl RaftNetworkV2<TypeConfig> for Client {
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
         let request = wire::VoteRequest::from(rpc);
-        let response: wire::VoteResponse = self.ask(&self.votes, Topic::PreVote, &request, option.hard_ttl()).await?;
+        let response: wire::VoteResponse =
+            self.call(&self.votes, RpcKind::PreVote, &request, option.hard_ttl()).await?;
         Ok(response.into())
     }
 
@@ -298,7 +306,7 @@ impl RaftNetworkV2<TypeConfig> for Client {
     ) -> Result<TransferLeaderResponse<TypeConfig>, RPCError<TypeConfig>> {
         let request = wire::TransferRequest::from(rpc);
         let response: wire::TransferResponse =
-            self.ask(&self.votes, Topic::Transfer, &request, option.hard_ttl()).await?;
+            self.call(&self.votes, RpcKind::Transfer, &request, option.hard_ttl()).await?;
         Ok(response.map_err(Into::into))
     }
 

@@ -8,10 +8,10 @@ use tokio::sync::oneshot;
 use crate::{
     node_core::NodeCore,
     rpc::{
-        message::PeerRefusal,
+        message::PeerRejection,
         raft_message::{AppendRequest, AppendResponse, TransferRequest, TransferResponse, VoteRequest, VoteResponse},
     },
-    transport::reply::failed,
+    transport::reply::failure_rejection,
     types::Vote,
 };
 
@@ -22,47 +22,51 @@ impl NodeCore {
     /// One slow sync on a majority would then cost the leader its lease. A success response states only that the vote
     /// is current and that the log is durable up to the request's last entry. If this node has already acknowledged
     /// that entry to the same leader, the response therefore does not need to wait for the disk.
-    pub(super) async fn append(&self, request: AppendRequest, from: IpAddr) -> Result<AppendResponse, PeerRefusal> {
+    pub(super) async fn handle_append(
+        &self,
+        request: AppendRequest,
+        from: IpAddr,
+    ) -> Result<AppendResponse, PeerRejection> {
         let (vote, last) = (request.vote, request.last_log_id());
         let is_durable = self.acknowledged.covers(vote, last);
         let response = tokio::select! {
             // The append must reach openraft first, because it renews the lease that this node grants to the leader.
             biased;
-            response = self.raft.append_entries(request.into()) => response.map_err(failed)?.into(),
-            true = self.has_vote(vote), if is_durable => AppendResponse::Success,
+            response = self.raft.append_entries(request.into()) => response.map_err(failure_rejection)?.into(),
+            true = self.is_current_vote(vote), if is_durable => AppendResponse::Success,
         };
         if response == AppendResponse::Success {
             self.acknowledged.record(vote, last);
         }
         if !matches!(response, AppendResponse::HigherVote(_)) {
-            self.heard_leader(from);
+            self.record_leader_contact(from);
         }
         Ok(response)
     }
 
     /// Whether `vote` is still this node's vote after openraft has processed all earlier requests.
-    async fn has_vote(&self, vote: Vote) -> bool {
+    async fn is_current_vote(&self, vote: Vote) -> bool {
         let (sender, is_current) = oneshot::channel();
         let checking = self.raft.external_request(move |state| _ = sender.send(*state.vote_ref() == vote));
         checking.await.is_ok() && is_current.await.unwrap_or(false)
     }
 
-    pub(super) async fn vote(&self, from: u64, request: VoteRequest) -> Result<VoteResponse, PeerRefusal> {
+    pub(super) async fn handle_vote(&self, from: u64, request: VoteRequest) -> Result<VoteResponse, PeerRejection> {
         self.admit_candidate(from, &request)?;
-        Ok(self.raft.vote(request.into()).await.map_err(failed)?.into())
+        Ok(self.raft.vote(request.into()).await.map_err(failure_rejection)?.into())
     }
 
-    pub(super) async fn pre_vote(&self, from: u64, request: VoteRequest) -> Result<VoteResponse, PeerRefusal> {
+    pub(super) async fn handle_pre_vote(&self, from: u64, request: VoteRequest) -> Result<VoteResponse, PeerRejection> {
         self.admit_candidate(from, &request)?;
-        let response = self.raft.pre_vote(request.into()).await.map_err(failed)?;
+        let response = self.raft.pre_vote(request.into()).await.map_err(failure_rejection)?;
         if response.vote_granted {
             self.promised_ms.store(self.options.clock.monotonic_ms(), Ordering::Relaxed);
         }
         Ok(response.into())
     }
 
-    pub(super) async fn accept_transfer(&self, request: TransferRequest) -> Result<TransferResponse, PeerRefusal> {
-        Ok(self.raft.handle_transfer_leader(request.into()).await.map_err(failed)?.map_err(Into::into))
+    pub(super) async fn handle_transfer(&self, request: TransferRequest) -> Result<TransferResponse, PeerRejection> {
+        Ok(self.raft.handle_transfer_leader(request.into()).await.map_err(failure_rejection)?.map_err(Into::into))
     }
 
     /// Rejects a candidate that missed its own removal, and that would otherwise request votes forever.
@@ -70,17 +74,17 @@ impl NodeCore {
     /// Only the candidate's log can prove the removal. An unknown node may have been added while this node was down,
     /// and a majority can depend on this vote (Raft dissertation, 4.1). Such a node has entries after the membership
     /// known here.
-    fn admit_candidate(&self, from: u64, request: &VoteRequest) -> Result<(), PeerRefusal> {
+    fn admit_candidate(&self, from: u64, request: &VoteRequest) -> Result<(), PeerRejection> {
         let membership = self.metrics().committed_membership_config;
         let is_formed = membership.membership().nodes().next().is_some();
         let is_member = membership.membership().get_node(&from).is_some();
         let may_be_new = request.last_log_id >= *membership.log_id();
         let is_admitted = !is_formed || is_member || may_be_new;
         #[cfg(test)]
-        let is_admitted = is_admitted && !crate::reverted_fixes::is_stranger(&self.membership(), from);
+        let is_admitted = is_admitted && !crate::reverted_fixes::is_unknown_candidate(&self.membership(), from);
         if is_admitted {
             return Ok(());
         }
-        Err(PeerRefusal::NotMember { membership: membership.log_id().map(|id| id.index) })
+        Err(PeerRejection::NotMember { membership: membership.log_id().map(|id| id.index) })
     }
 }

@@ -13,8 +13,8 @@ use std::{
 
 use bytes::{Bytes, BytesMut};
 use raftq_common::{
-    net::{Listener, Place},
-    tls::{Changes, PeerFacts, Port},
+    net::{ConnectionPermit, Listener},
+    tls::{PeerIdentity, PortConfigWatch, TlsPort},
 };
 use raftq_types::codec::{self, Format};
 use tokio::{net::TcpStream, runtime::Handle, time::timeout};
@@ -24,16 +24,16 @@ use tokio_util::{
 };
 
 use crate::{
-    fatal::StopReason,
+    fatal::FatalError,
     node_core::NodeCore,
     rpc::{
-        framing::Wire,
-        message::{Envelope, Head, PROTOCOL, PeerRefusal, ReadIndex, SnapshotPrologue, Topic},
+        framing::FramedConnection,
+        message::{Envelope, PROTOCOL_VERSION, PeerRejection, ReadIndexRequest, RpcHeader, RpcKind, SnapshotPrologue},
         raft_message::SnapshotResponse,
     },
-    snapshot::{Contents, Incoming, Snapshot, throttled_file::PacedFile},
+    snapshot::{Snapshot, SnapshotSource, TempSnapshotFile, throttled_file::ThrottledFile},
     transport::{
-        reply::{encoded, failed, respond, undecodable},
+        reply::{decode_rejection, encode_response, failure_rejection, respond},
         service,
     },
 };
@@ -41,13 +41,13 @@ use crate::{
 /// A request is aborted if its sender sends nothing for this long.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(10);
 /// The maximum request size. Released versions could write entries of up to 256 MiB.
-const QUESTION_BYTES_MAX: usize = 512 << 20;
+const REQUEST_BYTES_MAX: usize = 512 << 20;
 /// How long a connection with outdated TLS settings can stay idle. Peers use their connections every few seconds.
-const UNUSED_AFTER_CHANGE: Duration = Duration::from_secs(20);
+const STALE_TLS_IDLE_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The state that all connections share.
 #[derive(Clone)]
-struct Server {
+struct PeerServer {
     core: Arc<NodeCore>,
     /// The runtime for requests that are not part of Raft.
     services: Handle,
@@ -59,9 +59,9 @@ struct Server {
 pub async fn serve(listener: Listener, core: Arc<NodeCore>, services: Handle, cancel: CancellationToken) {
     let listener = match listener.into_current_runtime() {
         Ok(listener) => listener,
-        Err(error) => return core.stop.because(StopReason::Raft(format!("cannot listen on the peer port: {error}"))),
+        Err(error) => return core.stop.set(FatalError::Raft(format!("cannot listen on the peer port: {error}"))),
     };
-    let server = Server { core, services, tasks: TaskTracker::new() };
+    let server = PeerServer { core, services, tasks: TaskTracker::new() };
     loop {
         let accepted = tokio::select! {
             () = cancel.cancelled() => break,
@@ -69,8 +69,8 @@ pub async fn serve(listener: Listener, core: Arc<NodeCore>, services: Handle, ca
         };
         let (stream, from, place) = accepted;
         let place = Arc::new(place);
-        let serving = connection(stream, (from, Arc::clone(&place)), server.clone(), cancel.clone());
-        place.is_served_by(server.tasks.spawn(serving).abort_handle());
+        let serving = serve_connection(stream, (from, Arc::clone(&place)), server.clone(), cancel.clone());
+        place.set_task(server.tasks.spawn(serving).abort_handle());
     }
     drop(listener);
     server.tasks.close();
@@ -78,14 +78,14 @@ pub async fn serve(listener: Listener, core: Arc<NodeCore>, services: Handle, ca
 }
 
 /// Serves one connection. Peers keep their connections open, so shutdown relies on `cancel` to close it.
-async fn connection(
+async fn serve_connection(
     stream: TcpStream,
-    (from, place): (SocketAddr, Arc<Place>),
-    server: Server,
+    (from, place): (SocketAddr, Arc<ConnectionPermit>),
+    server: PeerServer,
     cancel: CancellationToken,
 ) {
     let ended = tokio::select! {
-        ended = converse(stream, (from, &place), &server) => ended,
+        ended = serve_requests(stream, (from, &place), &server) => ended,
         () = cancel.cancelled() => return,
     };
     if let Err(error) = ended {
@@ -93,44 +93,49 @@ async fn connection(
     }
 }
 
-async fn converse(stream: TcpStream, (from, place): (SocketAddr, &Place), server: &Server) -> io::Result<()> {
+async fn serve_requests(
+    stream: TcpStream,
+    (from, place): (SocketAddr, &ConnectionPermit),
+    server: &PeerServer,
+) -> io::Result<()> {
     let core = &server.core;
     let port = &core.options.tls.peer;
-    let mut changes = port.changes();
+    let mut changes = port.watch_config();
     // Omit the source port, which differs for each connection.
     let refused = || format!("a node at {} was refused", from.ip().to_canonical());
-    let accepted = port.accept_peer(stream).await.inspect_err(|error| port.report(&refused(), error))?;
-    let mut wire = Wire::new(accepted)?;
+    let accepted = port.accept_peer(stream).await.inspect_err(|error| port.log_rejection(&refused(), error))?;
+    let mut wire = FramedConnection::new(accepted)?;
     loop {
         let head = match wire.peer.refusal {
             None => next_request(&mut wire, port, &mut changes).await,
             // A rejected peer can send one request, so that it receives the reason for the rejection.
-            Some(_) => timeout(CHUNK_TIMEOUT, wire.head()).await?,
+            Some(_) => timeout(CHUNK_TIMEOUT, wire.read_header()).await?,
         };
         let head = match head {
             Ok(Some(head)) => head,
             Ok(None) => return Ok(()),
-            Err(error) if error.kind() == io::ErrorKind::InvalidData => return wire.refuse_http().await,
+            Err(error) if error.kind() == io::ErrorKind::InvalidData => return wire.reject_http().await,
             Err(error) => return Err(error),
         };
         // Keep a member's connection open, even though it is idle most of the time.
-        place.rests(false);
-        let mut body = Body { wire: &mut wire, from: from.ip().to_canonical(), is_over: false, is_for_another: false };
+        place.set_idle(false);
+        let mut body =
+            RequestBody { wire: &mut wire, from: from.ip().to_canonical(), is_over: false, is_for_another: false };
         #[cfg(test)]
-        if super::drop_injection::is_lost(&head, core, super::drop_injection::Lost::Request) {
-            body.skip().await?;
-            super::drop_injection::stay_silent(body.wire, &head, core, super::drop_injection::Lost::Request).await;
+        if super::drop_injection::should_drop(&head, core, super::drop_injection::DropKind::Request) {
+            body.discard().await?;
+            super::drop_injection::stay_silent(body.wire, &head, core, super::drop_injection::DropKind::Request).await;
             return Ok(());
         }
-        let answer = answer(&head, &mut body, server).await;
-        body.skip().await?;
+        let answer = handle_request(&head, &mut body, server).await;
+        body.discard().await?;
         #[cfg(test)]
-        if super::drop_injection::is_lost(&head, core, super::drop_injection::Lost::Answer) {
-            super::drop_injection::stay_silent(body.wire, &head, core, super::drop_injection::Lost::Answer).await;
+        if super::drop_injection::should_drop(&head, core, super::drop_injection::DropKind::Response) {
+            super::drop_injection::stay_silent(body.wire, &head, core, super::drop_injection::DropKind::Response).await;
             return Ok(());
         }
         let is_for_another = body.is_for_another;
-        wire.answer(answer).await?;
+        wire.send_response(answer).await?;
         // An older sender would reuse this connection forever, even if the intended node's hostname now resolves
         // elsewhere.
         if is_for_another || wire.peer.refusal.is_some() || !port.is_current(&wire.peer) {
@@ -141,45 +146,49 @@ async fn converse(stream: TcpStream, (from, place): (SocketAddr, &Place), server
 
 /// Reads the head of the next request. Returns `None` if the peer has closed the connection, or if the connection's TLS
 /// settings are outdated and it has stayed idle since the change.
-async fn next_request(wire: &mut Wire, port: &Port, changes: &mut Changes) -> io::Result<Option<Bytes>> {
+async fn next_request(
+    wire: &mut FramedConnection,
+    port: &TlsPort,
+    changes: &mut PortConfigWatch,
+) -> io::Result<Option<Bytes>> {
     loop {
         tokio::select! {
-            head = wire.head() => return head,
+            head = wire.read_header() => return head,
             _ = changes.changed() => if !port.is_current(&wire.peer) { break },
         }
     }
-    timeout(UNUSED_AFTER_CHANGE, wire.head()).await.unwrap_or(Ok(None))
+    timeout(STALE_TLS_IDLE_TIMEOUT, wire.read_header()).await.unwrap_or(Ok(None))
 }
 
 /// The body of a request.
-struct Body<'a> {
-    wire: &'a mut Wire,
+struct RequestBody<'a> {
+    wire: &'a mut FramedConnection,
     from: IpAddr,
     is_over: bool,
     /// Whether the request is addressed to a different node.
     is_for_another: bool,
 }
 
-impl Body<'_> {
+impl RequestBody<'_> {
     /// The next chunk. `None` at the end of the request.
     async fn next(&mut self) -> io::Result<Option<Bytes>> {
         if self.is_over {
             return Ok(None);
         }
-        let chunk = self.wire.next_while_moving(CHUNK_TIMEOUT).await?.ok_or_else(cut_short)?;
+        let chunk = self.wire.next_frame_with_idle_timeout(CHUNK_TIMEOUT).await?.ok_or_else(truncated_error)?;
         self.is_over = chunk.is_empty();
         Ok((!self.is_over).then_some(chunk))
     }
 
     /// Reads and concatenates all chunks. Only very large requests have more than one chunk.
-    async fn whole(&mut self) -> io::Result<Bytes> {
-        let first = self.next().await?.ok_or_else(cut_short)?;
+    async fn read_to_end(&mut self) -> io::Result<Bytes> {
+        let first = self.next().await?.ok_or_else(truncated_error)?;
         let Some(second) = self.next().await? else { return Ok(first) };
         let mut whole = BytesMut::from(first);
         whole.extend_from_slice(&second);
         while let Some(chunk) = self.next().await? {
-            if whole.len() + chunk.len() > QUESTION_BYTES_MAX {
-                self.skip().await?;
+            if whole.len() + chunk.len() > REQUEST_BYTES_MAX {
+                self.discard().await?;
                 return Err(io::Error::new(io::ErrorKind::InvalidData, "it is too large"));
             }
             whole.extend_from_slice(&chunk);
@@ -188,138 +197,145 @@ impl Body<'_> {
     }
 
     /// Discards the rest of the request, because the sender reads the response only after it has sent everything.
-    async fn skip(&mut self) -> io::Result<()> {
+    async fn discard(&mut self) -> io::Result<()> {
         while self.next().await?.is_some() {}
         Ok(())
     }
 }
 
-async fn answer(head: &[u8], body: &mut Body<'_>, server: &Server) -> Bytes {
+async fn handle_request(head: &[u8], body: &mut RequestBody<'_>, server: &PeerServer) -> Bytes {
     let core = &server.core;
-    let Ok(Head { envelope, topic }) = codec::decode(Format::PEER, head) else {
-        return encoded::<()>(&Err(failed("the question does not decode")));
+    let Ok(RpcHeader { envelope, topic }) = codec::decode(Format::PEER, head) else {
+        return encode_response::<()>(&Err(failure_rejection("the question does not decode")));
     };
-    if let Some(refusal) = refused_by_certificate(&body.wire.peer, &envelope) {
-        return encoded::<()>(&Err(refusal));
+    if let Some(refusal) = certificate_rejection(&body.wire.peer, &envelope) {
+        return encode_response::<()>(&Err(refusal));
     }
-    if let Err(refusal) = core.admit(&envelope, topic) {
-        body.is_for_another = refusal.is_of_a_stranger();
-        return encoded::<()>(&Err(refusal));
+    if let Err(refusal) = core.check_envelope(&envelope, topic) {
+        body.is_for_another = refusal.is_from_wrong_node();
+        return encode_response::<()>(&Err(refusal));
     }
-    if topic == Topic::Snapshot {
-        return encoded(&receive_snapshot(body, core).await);
+    if topic == RpcKind::Snapshot {
+        return encode_response(&receive_snapshot(body, core).await);
     }
-    let request = match body.whole().await {
+    let request = match body.read_to_end().await {
         Ok(request) => request,
-        Err(error) => return encoded::<()>(&Err(undecodable(error))),
+        Err(error) => return encode_response::<()>(&Err(decode_rejection(error))),
     };
     // If the sender has given up, it will retry. Drop the old request, which could otherwise wait for a disk
     // indefinitely.
     tokio::select! {
-        response = dispatch(server, Head { envelope, topic }, request, body.from) => response,
-        () = body.wire.hung_up() => encoded::<()>(&Err(failed("the sender closed the connection"))),
+        response = dispatch(server, RpcHeader { envelope, topic }, request, body.from) => response,
+        () = body.wire.wait_for_hangup() => encode_response::<()>(&Err(failure_rejection("the sender closed the connection"))),
     }
 }
 
 /// Handles Raft's own requests on this thread, and all others on the runtime for services.
-async fn dispatch(server: &Server, head: Head, request: Bytes, address: IpAddr) -> Bytes {
+async fn dispatch(server: &PeerServer, head: RpcHeader, request: Bytes, address: IpAddr) -> Bytes {
     let (core, sender) = (&server.core, head.envelope.from);
     match head.topic {
-        Topic::Append => respond(&request, |append| core.append(append, address)).await,
-        Topic::Vote => respond(&request, |vote| core.vote(sender, vote)).await,
-        Topic::PreVote => respond(&request, |vote| core.pre_vote(sender, vote)).await,
-        Topic::Transfer => respond(&request, |transfer| core.accept_transfer(transfer)).await,
-        Topic::ReadIndex => respond(&request, |ReadIndex| core.own_read_index()).await,
+        RpcKind::Append => respond(&request, |append| core.handle_append(append, address)).await,
+        RpcKind::Vote => respond(&request, |vote| core.handle_vote(sender, vote)).await,
+        RpcKind::PreVote => respond(&request, |vote| core.handle_pre_vote(sender, vote)).await,
+        RpcKind::Transfer => respond(&request, |transfer| core.handle_transfer(transfer)).await,
+        RpcKind::ReadIndex => respond(&request, |ReadIndexRequest| core.local_read_index()).await,
         _ => {
             let task = server.tasks.spawn_on(service::handle(Arc::clone(core), head, request), &server.services);
-            AbortOnDropHandle::new(task).await.unwrap_or_else(|error| encoded::<()>(&Err(failed(error))))
+            AbortOnDropHandle::new(task)
+                .await
+                .unwrap_or_else(|error| encode_response::<()>(&Err(failure_rejection(error))))
         }
     }
 }
 
 /// Rejects a peer that the TLS layer did not accept, or whose certificate belongs to a node other than the claimed
 /// sender.
-fn refused_by_certificate(peer: &PeerFacts, envelope: &Envelope) -> Option<PeerRefusal> {
+fn certificate_rejection(peer: &PeerIdentity, envelope: &Envelope) -> Option<PeerRejection> {
     let from = envelope.from;
     let other = peer.node.filter(|node| *node != from);
-    let other = other.map(|node| failed(format!("the sender is node {from}, and showed a certificate of node {node}")));
-    peer.refusal.map(failed).or(other)
+    let other = other
+        .map(|node| failure_rejection(format!("the sender is node {from}, and showed a certificate of node {node}")));
+    peer.refusal.map(failure_rejection).or(other)
 }
 
 /// Writes a snapshot to a file, verifies the entire file, and only then passes it to Raft.
-async fn receive_snapshot(body: &mut Body<'_>, core: &Arc<NodeCore>) -> Result<SnapshotResponse, PeerRefusal> {
+async fn receive_snapshot(body: &mut RequestBody<'_>, core: &Arc<NodeCore>) -> Result<SnapshotResponse, PeerRejection> {
     let snapshots = Arc::clone(&core.snapshots);
     let creating = tokio::task::spawn_blocking(move || {
-        let incoming = snapshots.incoming();
-        snapshots.receiving(&incoming).map(|file| (incoming, file))
+        let incoming = snapshots.new_temp_file();
+        snapshots.open_for_receive(&incoming).map(|file| (incoming, file))
     });
-    let (incoming, file) = creating.await.map_err(failed)?.map_err(failed)?;
-    let prologue = receive_file(body, file).await.map_err(failed)?;
+    let (incoming, file) = creating.await.map_err(failure_rejection)?.map_err(failure_rejection)?;
+    let prologue = receive_file(body, file).await.map_err(failure_rejection)?;
     install(core, prologue, incoming).await
 }
 
 async fn install(
     core: &Arc<NodeCore>,
     prologue: SnapshotPrologue,
-    incoming: Incoming,
-) -> Result<SnapshotResponse, PeerRefusal> {
+    incoming: TempSnapshotFile,
+) -> Result<SnapshotResponse, PeerRejection> {
     let (snapshots, file) = (Arc::clone(&core.snapshots), incoming.path().to_path_buf());
-    let header = tokio::task::spawn_blocking(move || snapshots.verify(&file)).await.map_err(failed)?.map_err(failed)?;
+    let header = tokio::task::spawn_blocking(move || snapshots.verify(&file))
+        .await
+        .map_err(failure_rejection)?
+        .map_err(failure_rejection)?;
     if header.meta() != prologue.meta {
-        return Err(failed("the snapshot is not the one it was announced as"));
+        return Err(failure_rejection("the snapshot is not the one it was announced as"));
     }
     let (level, knows) = (header.applied.feature_level, core.replica.knows);
     if level > knows {
-        core.stop.because(StopReason::NewerLevel { level, knows });
-        return Err(failed("it does not know the feature level of the snapshot"));
+        core.stop.set(FatalError::NewerLevel { level, knows });
+        return Err(failure_rejection("it does not know the feature level of the snapshot"));
     }
-    let file = tokio::task::spawn_blocking(|| incoming.open()).await.map_err(failed)?.map_err(failed)?;
+    let file =
+        tokio::task::spawn_blocking(|| incoming.open()).await.map_err(failure_rejection)?.map_err(failure_rejection)?;
     tracing::info!(meta = %prologue.meta, bytes = file.bytes, "snapshot received");
-    let snapshot = Snapshot { meta: prologue.meta, snapshot: Contents::File(file) };
+    let snapshot = Snapshot { meta: prologue.meta, snapshot: SnapshotSource::File(file) };
     core.raft.install_full_snapshot(prologue.vote, snapshot).await.map(SnapshotResponse::from).map_err(|error| {
         if core.stop.is_set() {
-            return failed(error);
+            return failure_rejection(error);
         }
-        core.stop.because(StopReason::Raft(error.to_string()));
-        failed("the snapshot could not be installed")
+        core.stop.set(FatalError::Raft(error.to_string()));
+        failure_rejection("the snapshot could not be installed")
     })
 }
 
-async fn receive_file(body: &mut Body<'_>, mut file: PacedFile) -> io::Result<SnapshotPrologue> {
-    let prologue = body.next().await?.ok_or_else(cut_short)?;
+async fn receive_file(body: &mut RequestBody<'_>, mut file: ThrottledFile) -> io::Result<SnapshotPrologue> {
+    let prologue = body.next().await?.ok_or_else(truncated_error)?;
     let prologue: SnapshotPrologue = codec::decode(Format::PEER, &prologue).map_err(io::Error::other)?;
     while let Some(chunk) = body.next().await? {
-        file = file.put(chunk).await?;
+        file = file.write_chunk(chunk).await?;
     }
     Ok(prologue)
 }
 
-fn cut_short() -> io::Error {
+fn truncated_error() -> io::Error {
     io::Error::new(io::ErrorKind::UnexpectedEof, "the question was cut short")
 }
 
 impl NodeCore {
     /// Whether a request with this envelope is meant for this node.
-    fn admit(&self, envelope: &Envelope, topic: Topic) -> Result<(), PeerRefusal> {
-        if envelope.protocol != PROTOCOL {
-            return Err(PeerRefusal::Protocol { known: PROTOCOL });
+    fn check_envelope(&self, envelope: &Envelope, topic: RpcKind) -> Result<(), PeerRejection> {
+        if envelope.protocol != PROTOCOL_VERSION {
+            return Err(PeerRejection::Protocol { known: PROTOCOL_VERSION });
         }
-        if topic == Topic::Probe || topic == Topic::Introduce {
+        if topic == RpcKind::Probe || topic == RpcKind::Introduce {
             return Ok(());
         }
         let identity = self.identity();
-        self.note_caller(&identity, envelope, topic);
+        self.record_intended_recipient(&identity, envelope, topic);
         if envelope.to != identity.node {
-            return Err(PeerRefusal::OtherNode { id: identity.node });
+            return Err(PeerRejection::OtherNode { id: identity.node });
         }
         if envelope.disk != Some(identity.disk) {
-            return Err(PeerRefusal::OtherDisk);
+            return Err(PeerRejection::OtherDisk);
         }
         match identity.cluster {
-            None if topic == Topic::Invite => Ok(()),
-            None => Err(PeerRefusal::Pristine),
+            None if topic == RpcKind::Invite => Ok(()),
+            None => Err(PeerRejection::Pristine),
             own if envelope.cluster == own => Ok(()),
-            Some(_) => Err(PeerRefusal::OtherCluster),
+            Some(_) => Err(PeerRejection::OtherCluster),
         }
     }
 }
@@ -330,11 +346,11 @@ mod tests {
 
     #[test]
     fn node_speaks_only_for_itself() {
-        let envelope = Envelope { protocol: PROTOCOL, cluster: None, from: 3, to: 1, disk: None };
-        let mut peer = PeerFacts::default();
+        let envelope = Envelope { protocol: PROTOCOL_VERSION, cluster: None, from: 3, to: 1, disk: None };
+        let mut peer = PeerIdentity::default();
         for (shown, refused) in [(None, false), (Some(3), false), (Some(2), true)] {
             peer.node = shown;
-            assert_eq!(refused_by_certificate(&peer, &envelope).is_some(), refused, "{shown:?}");
+            assert_eq!(certificate_rejection(&peer, &envelope).is_some(), refused, "{shown:?}");
         }
     }
 }

@@ -9,51 +9,59 @@ use tokio::sync::Semaphore;
 use crate::{
     node_core::NodeCore,
     rpc::message::{
-        Departure, HasFile, Head, InventoryRequest, Leave, LevelQuestion, PeerRefusal, Probe, StatusQuestion, Topic,
-        VersionQuestion,
+        FileExistsRequest, InventoryRequest, LevelRequest, PeerRejection, ProbeRequest, RemovalNotice, RpcHeader,
+        RpcKind, StatusRequest, StopRequest, VersionRequest,
     },
-    transport::reply::{encoded, failed, respond},
+    transport::reply::{encode_response, failure_rejection, respond},
 };
 
 /// Returns the encoded response.
-pub async fn handle(core: Arc<NodeCore>, Head { envelope, topic }: Head, request: Bytes) -> Bytes {
+pub async fn handle(core: Arc<NodeCore>, RpcHeader { envelope, topic }: RpcHeader, request: Bytes) -> Bytes {
     let (core, request) = (&core, &request);
     match topic {
-        Topic::Status => respond(request, |StatusQuestion| async { Ok(core.own_status()) }).await,
-        Topic::Probe => respond(request, |Probe| async { Ok(core.probed(&envelope)) }).await,
-        Topic::Invite => respond(request, |invitation| core.invited(invitation)).await,
-        Topic::Propose => respond(request, |proposal| core.propose_for_member(proposal)).await,
-        Topic::Removed => respond(request, |removed| async move { core.told_removed(removed) }).await,
-        Topic::Leave => respond(request, |Leave| async { Ok(core.permits_stop(envelope.from)) }).await,
-        Topic::Level => respond(request, |LevelQuestion| async { Ok(core.own_level()) }).await,
-        Topic::Rows => respond(request, |slice| core.hash_rows(slice)).await,
-        Topic::Introduce => respond(request, |introduction| async { Ok(core.introduced(introduction).await) }).await,
-        Topic::Version => {
-            respond(request, |VersionQuestion| async { Ok(core.options.raft.program.version.clone()) }).await
+        RpcKind::Status => respond(request, |StatusRequest| async { Ok(core.local_status()) }).await,
+        RpcKind::Probe => respond(request, |ProbeRequest| async { Ok(core.handle_probe(&envelope)) }).await,
+        RpcKind::Invite => respond(request, |invitation| core.handle_invitation(invitation)).await,
+        RpcKind::Propose => respond(request, |proposal| core.handle_forwarded_proposal(proposal)).await,
+        RpcKind::Removed => respond(request, |removed| async move { core.handle_removed(removed) }).await,
+        RpcKind::Leave => respond(request, |StopRequest| async { Ok(core.permits_stop(envelope.from)) }).await,
+        RpcKind::Level => respond(request, |LevelRequest| async { Ok(core.local_level()) }).await,
+        RpcKind::Rows => respond(request, |slice| core.hash_rows(slice)).await,
+        RpcKind::Introduce => {
+            respond(request, |introduction| async { Ok(core.handle_hello(introduction).await) }).await
         }
-        Topic::HasFile => respond(request, has_file).await,
-        Topic::Output => respond(request, |range| core.own_output(range)).await,
-        Topic::KeepOutput => respond(request, |parcel| core.keep_output(parcel)).await,
-        Topic::Departure => {
-            respond(request, |departure: Departure| async move { Ok(core.copy_before(departure).await) }).await
+        RpcKind::Version => {
+            respond(request, |VersionRequest| async { Ok(core.options.raft.program.version.clone()) }).await
         }
-        Topic::DateOutput => respond(request, |date| core.date_output(date)).await,
-        Topic::OutputInventory => respond(request, |InventoryRequest { runs }| core.own_inventory(runs)).await,
-        Topic::OutputRoom => respond(request, |copy| core.has_room_for_copy(copy)).await,
-        Topic::LastLogId => respond(request, |()| async { Ok(core.log.last_id()) }).await,
-        Topic::Append | Topic::Vote | Topic::PreVote | Topic::Transfer | Topic::ReadIndex | Topic::Snapshot => {
-            encoded::<()>(&Err(failed("Raft requests are handled on the consensus thread")))
+        RpcKind::HasFile => respond(request, has_file).await,
+        RpcKind::Output => respond(request, |range| core.read_local_output(range)).await,
+        RpcKind::KeepOutput => respond(request, |parcel| core.store_output_chunk(parcel)).await,
+        RpcKind::Departure => {
+            respond(request, |departure: RemovalNotice| async move { Ok(core.evacuate_local_outputs(departure).await) })
+                .await
+        }
+        RpcKind::DateOutput => respond(request, |date| core.set_output_timestamp(date)).await,
+        RpcKind::OutputInventory => respond(request, |InventoryRequest { runs }| core.local_inventory(runs)).await,
+        RpcKind::OutputRoom => respond(request, |copy| core.has_space_for_copy(copy)).await,
+        RpcKind::LastLogId => respond(request, |()| async { Ok(core.log.last_id()) }).await,
+        RpcKind::Append
+        | RpcKind::Vote
+        | RpcKind::PreVote
+        | RpcKind::Transfer
+        | RpcKind::ReadIndex
+        | RpcKind::Snapshot => {
+            encode_response::<()>(&Err(failure_rejection("Raft requests are handled on the consensus thread")))
         }
     }
 }
 
 /// Checks whether any of the paths exists. A hung file system blocks only a few threads and the requesting nodes.
-async fn has_file(HasFile { paths }: HasFile) -> Result<bool, PeerRefusal> {
+async fn has_file(FileExistsRequest { paths }: FileExistsRequest) -> Result<bool, PeerRejection> {
     static THREADS: Semaphore = Semaphore::const_new(4);
-    let permit = THREADS.acquire().await.map_err(failed)?;
+    let permit = THREADS.acquire().await.map_err(failure_rejection)?;
     let checking = tokio::task::spawn_blocking(move || {
         let _permit = permit;
         paths.iter().any(|path| Path::new(path).exists())
     });
-    checking.await.map_err(failed)
+    checking.await.map_err(failure_rejection)
 }

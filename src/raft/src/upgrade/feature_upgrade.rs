@@ -15,7 +15,7 @@ use std::{
 };
 
 use futures::future::join_all;
-use raftq_types::{command::Clocks, feature_level::FeatureLevel};
+use raftq_types::{command::EntryClocks, feature_level::FeatureLevel};
 use tokio::{
     sync::oneshot,
     time::{Instant, timeout_at},
@@ -24,43 +24,43 @@ use tokio::{
 use crate::{
     node_core::NodeCore,
     rpc::{
-        message::{LevelQuestion, LevelReply, StatusReply, Topic},
+        message::{LevelReply, LevelRequest, RpcKind, StatusReply},
         pool::CallError,
     },
-    types::{Body, Callback, LeaderId, Payload},
-    upgrade::level_pin::LevelHold,
+    types::{EntryBody, LeaderId, Payload, ProposalCallback},
+    upgrade::level_pin::LevelPin,
 };
 
-const ASK_TIMEOUT: Duration = Duration::from_millis(800);
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(800);
 /// How long the first write of a new cluster waits for the members to report their versions.
 const BOOTSTRAP_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl LevelReply {
     /// The newest level that the member both knows and allows.
-    pub fn allowed(self) -> FeatureLevel {
+    pub fn allowed_level(self) -> FeatureLevel {
         self.max.map_or(self.knows, |max| max.min(self.knows))
     }
 }
 
 /// The effect of the feature level pin on this node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OwnHold {
-    Holds(FeatureLevel),
+pub enum LocalPinEffect {
+    Active(FeatureLevel),
     /// The cluster was already past the pinned level.
     TooLate(FeatureLevel),
 }
 
 impl NodeCore {
-    /// Whether the cluster is new and its initial feature level is undecided: no request has been applied, and the level can
-    /// still rise.
+    /// Whether the cluster is new and its initial feature level is undecided: no request has been applied, and the
+    /// level can still rise.
     pub(crate) fn is_choosing_initial_level(&self) -> bool {
         let applied = self.replica.summary();
-        applied.clocks == Clocks::default() && applied.feature_level < self.own_level().allowed()
+        applied.clocks == EntryClocks::default() && applied.feature_level < self.local_level().allowed_level()
     }
 
-    /// Raises the level of a new cluster, and waits until the level is applied. The leader calls this before it proposes the
-    /// first request, so that no job is created under the rules of the first release. If a member does not respond, its
-    /// version is unknown and the level stays.
+    /// Raises the level of a new cluster, and waits until the level is applied. The leader calls this before it
+    /// proposes the first request, so that no job is created under the rules of the first release. If a member does not
+    /// respond, its version is unknown and the level stays.
     ///
     /// Returns `None` if the level could not be written. The caller must then try again before it proposes anything.
     pub(crate) async fn choose_initial_level(&self, leader: LeaderId) -> Option<()> {
@@ -69,14 +69,19 @@ impl NodeCore {
         }
         let Some(level) = self.level_to_raise(&self.member_statuses(BOOTSTRAP_TIMEOUT).await) else { return Some(()) };
         let (done, result) = oneshot::channel();
-        let responder = Callback::new(move |result| drop(done.send(result)));
-        self.raft.write(Payload::new(Body::FeatureLevel(level))).responder(responder).with_leader(leader).await.ok()?;
+        let responder = ProposalCallback::new(move |result| drop(done.send(result)));
+        self.raft
+            .write(Payload::new(EntryBody::FeatureLevel(level)))
+            .responder(responder)
+            .with_leader(leader)
+            .await
+            .ok()?;
         result.await.ok()?.ok().map(drop)
     }
 
     /// Waits until the leader has chosen the level of a new cluster, or until `deadline`.
     pub(crate) async fn wait_for_initial_level(&self, deadline: Instant) {
-        let mut applied = self.replica.index();
+        let mut applied = self.replica.watch_index();
         let chosen = applied.wait_for(|_| !self.is_choosing_initial_level());
         drop(timeout_at(deadline.min(Instant::now() + BOOTSTRAP_TIMEOUT), chosen).await);
     }
@@ -94,15 +99,15 @@ impl NodeCore {
 
     /// Queries the members in `replies` for the highest level that they allow. The remaining members keep their last
     /// reported values.
-    pub(crate) async fn ask_levels(&self, replies: &BTreeMap<u64, StatusReply>) {
+    pub(crate) async fn query_levels(&self, replies: &BTreeMap<u64, StatusReply>) {
         let membership = self.membership();
         let members = membership.membership().nodes().filter(|(id, _)| **id != self.options.id);
         let asking = members.filter_map(|(&id, member)| Some((id, member, replies.get(&id)?)));
         let asking = asking.map(|(id, member, reply)| async move {
-            match self.ask((id, member), Topic::Level, &LevelQuestion, ASK_TIMEOUT).await {
+            match self.call_member((id, member), RpcKind::Level, &LevelRequest, REQUEST_TIMEOUT).await {
                 Ok(level) => Some((id, level)),
                 // The member's version supports neither this request nor pinning.
-                Err(CallError::Refused { .. }) => Some((id, LevelReply { knows: reply.knows, max: None })),
+                Err(CallError::Rejected { .. }) => Some((id, LevelReply { knows: reply.knows, max: None })),
                 Err(_) => None,
             }
         });
@@ -110,35 +115,35 @@ impl NodeCore {
         self.levels.send_modify(|levels| levels.extend(answers));
     }
 
-    pub(crate) fn level_hold(&self) -> Option<LevelHold> {
+    pub(crate) fn level_pin(&self) -> Option<LevelPin> {
         let membership = self.membership();
         let members: BTreeSet<u64> = membership.membership().nodes().map(|(&id, _)| id).collect();
-        let mut levels = self.leading().map(|_| self.levels.borrow().clone()).unwrap_or_default();
+        let mut levels = self.own_leadership().map(|_| self.levels.borrow().clone()).unwrap_or_default();
         levels.retain(|id, _| members.contains(id));
-        levels.insert(self.options.id, self.own_level());
+        levels.insert(self.options.id, self.local_level());
         let holders = levels.iter().filter_map(|(&id, level)| Some((id, level.max?)));
         let max = holders.clone().map(|(_, max)| max).min()?;
         let nodes = holders.map(|(id, _)| id).collect();
         let is_complete = members.iter().all(|id| levels.contains_key(id));
         let possible = levels.values().map(|level| level.knows).min().filter(|_| is_complete);
-        Some(LevelHold { max, nodes, possible })
+        Some(LevelPin { max, nodes, possible })
     }
 
     /// Logs the effect of this node's pin whenever it changes.
-    pub(crate) fn tell_own_hold(&self, told: &mut Option<OwnHold>) {
+    pub(crate) fn log_local_pin(&self, told: &mut Option<LocalPinEffect>) {
         let in_force = self.replica.summary().feature_level;
         let now = self.options.level_max.get().map(|max| match max < in_force {
-            true => OwnHold::TooLate(max),
-            false => OwnHold::Holds(max),
+            true => LocalPinEffect::TooLate(max),
+            false => LocalPinEffect::Active(max),
         });
         if *told == now {
             return;
         }
         match now {
-            Some(OwnHold::Holds(max)) => {
+            Some(LocalPinEffect::Active(max)) => {
                 tracing::info!(%max, "this node holds the cluster's feature level (docs/operations.md, `Hold the level`)");
             }
-            Some(OwnHold::TooLate(max)) => tracing::warn!(
+            Some(LocalPinEffect::TooLate(max)) => tracing::warn!(
                 %max, %in_force,
                 "feature_level_max came too late: a newer feature level is in force and stays; this node holds back \
                  later ones only"

@@ -11,12 +11,12 @@ use raftq_types::feature_level::FeatureLevel;
 /// The highest feature level that this node allows its cluster to use, if it sets a limit. Clones share the value,
 /// which can change at runtime.
 #[derive(Clone, Debug, Default)]
-pub struct LevelMax(Arc<AtomicU32>);
+pub struct LevelLimit(Arc<AtomicU32>);
 
 /// Represents the absence of a limit. Valid levels start at 1.
 const NONE: u32 = 0;
 
-impl LevelMax {
+impl LevelLimit {
     pub fn set(&self, max: Option<FeatureLevel>) {
         self.0.store(max.map_or(NONE, |level| level.0), Ordering::Relaxed);
     }
@@ -28,7 +28,7 @@ impl LevelMax {
 
 /// The nodes that pin the feature level, as far as this node knows.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct LevelHold {
+pub struct LevelPin {
     /// The newest level that these nodes allow.
     pub max: FeatureLevel,
     pub nodes: Vec<u64>,
@@ -37,9 +37,9 @@ pub struct LevelHold {
     pub possible: Option<FeatureLevel>,
 }
 
-impl LevelHold {
+impl LevelPin {
     /// The level that would be active without the pin, if it is higher than the active level.
-    pub fn held_back(&self, in_force: FeatureLevel) -> Option<FeatureLevel> {
+    pub fn unpinned_level(&self, in_force: FeatureLevel) -> Option<FeatureLevel> {
         self.possible.filter(|possible| *possible > in_force)
     }
 }

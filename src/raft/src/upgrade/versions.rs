@@ -9,25 +9,25 @@ use raftq_types::feature_level::FeatureLevel;
 use crate::{
     node_core::NodeCore,
     rpc::{
-        message::{StatusReply, Topic, VersionQuestion},
+        message::{RpcKind, StatusReply, VersionRequest},
         pool::CallError,
     },
 };
 
-const ASK_TIMEOUT: Duration = Duration::from_millis(800);
+const REQUEST_TIMEOUT: Duration = Duration::from_millis(800);
 
 /// What is known of a member's version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Version {
+enum VersionMatch {
     Same,
-    Other,
+    Different,
     Unknown,
 }
 
 impl NodeCore {
     /// Queries the members in `replies` and returns the value to record, or `None` if the log is up to date. The value
     /// is the version that all members run, or `None` if their versions differ.
-    pub(crate) async fn version_to_note(&self, replies: &BTreeMap<u64, StatusReply>) -> Option<Option<Box<str>>> {
+    pub(crate) async fn version_to_record(&self, replies: &BTreeMap<u64, StatusReply>) -> Option<Option<Box<str>>> {
         if self.replica.summary().feature_level < FeatureLevel(6) {
             return None;
         }
@@ -35,27 +35,27 @@ impl NodeCore {
         let others = membership.membership().nodes().filter(|(id, _)| **id != self.options.id);
         let asking = others.map(|(&id, member)| async move {
             if !replies.contains_key(&id) {
-                return Version::Unknown;
+                return VersionMatch::Unknown;
             }
-            let asked = self.ask((id, member), Topic::Version, &VersionQuestion, ASK_TIMEOUT).await;
+            let asked = self.call_member((id, member), RpcKind::Version, &VersionRequest, REQUEST_TIMEOUT).await;
             match asked.map(|version: Box<str>| version == self.options.raft.program.version) {
-                Ok(true) => Version::Same,
+                Ok(true) => VersionMatch::Same,
                 // An older version rejects the request.
-                Ok(false) | Err(CallError::Refused { .. }) => Version::Other,
-                Err(_) => Version::Unknown,
+                Ok(false) | Err(CallError::Rejected { .. }) => VersionMatch::Different,
+                Err(_) => VersionMatch::Unknown,
             }
         });
         let versions = join_all(asking).await;
         let (own, noted) = (&self.options.raft.program.version, self.replica.common_version());
-        let common = common(&versions, noted.as_ref() == Some(own)).then(|| own.clone());
+        let common = is_version_common(&versions, noted.as_ref() == Some(own)).then(|| own.clone());
         (common != noted).then_some(common)
     }
 }
 
 /// Whether all members run this node's version. An unreachable member is assumed to run it if all members did before.
-fn common(others: &[Version], all_did: bool) -> bool {
-    let is_known = !others.contains(&Version::Unknown);
-    !others.contains(&Version::Other) && (is_known || all_did)
+fn is_version_common(others: &[VersionMatch], all_did: bool) -> bool {
+    let is_known = !others.contains(&VersionMatch::Unknown);
+    !others.contains(&VersionMatch::Different) && (is_known || all_did)
 }
 
 #[cfg(test)]
@@ -64,16 +64,16 @@ mod tests {
 
     #[test]
     fn silent_member_counts_as_it_was_last_known() {
-        use Version::{Other, Same, Unknown};
+        use VersionMatch::{Different, Same, Unknown};
         for (others, all_did, expected) in [
             (&[][..], false, true),
             (&[Same, Same], false, true),
             (&[Same, Unknown], false, false),
             (&[Same, Unknown], true, true),
-            (&[Other, Unknown], true, false),
-            (&[Same, Other], true, false),
+            (&[Different, Unknown], true, false),
+            (&[Same, Different], true, false),
         ] {
-            assert_eq!(common(others, all_did), expected, "{others:?}, {all_did}");
+            assert_eq!(is_version_common(others, all_did), expected, "{others:?}, {all_did}");
         }
     }
 }

@@ -7,20 +7,20 @@
 //!   either field unless the day of the week starts with `+`, so the stored form adds that `+`.
 //! - `@midnight` is stored as `@daily`.
 //!
-//! [`ADDED`] marks what was changed, so that [`typed`] can return the expression as it was typed.
+//! [`ADDED_SEPARATOR`] marks what was changed, so that [`to_typed_form`] can return the expression as it was typed.
 
 use raftq_types::refusal::Refusal;
 
-use super::expression::Expression;
+use super::expression::CronExpression;
 
 /// A thin space, which separates fields like any other whitespace but which users do not type.
-const ADDED: char = '\u{2009}';
+const ADDED_SEPARATOR: char = '\u{2009}';
 const BOTH_DAYS: &str = "+";
 const MIDNIGHT: &str = "@midnight";
 const DAILY: &str = "@daily";
 const NICKNAMES: [&str; 7] = ["@yearly", "@annually", "@monthly", "@weekly", DAILY, MIDNIGHT, "@hourly"];
 
-struct Field {
+struct CronField {
     name: &'static str,
     may_hold: &'static str,
     low: u32,
@@ -37,8 +37,8 @@ struct Field {
 const DAY: usize = 2;
 const WEEKDAY: usize = 4;
 
-const FIELDS: [Field; 5] = [
-    Field {
+const FIELDS: [CronField; 5] = [
+    CronField {
         name: "minute",
         may_hold: "0-59",
         low: 0,
@@ -48,8 +48,17 @@ const FIELDS: [Field; 5] = [
         whole: "hour",
         unit: Some('m'),
     },
-    Field { name: "hour", may_hold: "0-23", low: 0, high: 23, names: &[], words: &[], whole: "day", unit: Some('h') },
-    Field {
+    CronField {
+        name: "hour",
+        may_hold: "0-23",
+        low: 0,
+        high: 23,
+        names: &[],
+        words: &[],
+        whole: "day",
+        unit: Some('h'),
+    },
+    CronField {
         name: "day of the month",
         may_hold: "1-31, or L for the last",
         low: 1,
@@ -59,7 +68,7 @@ const FIELDS: [Field; 5] = [
         whole: "month",
         unit: Some('d'),
     },
-    Field {
+    CronField {
         name: "month",
         may_hold: "1-12 or JAN-DEC",
         low: 1,
@@ -69,7 +78,7 @@ const FIELDS: [Field; 5] = [
         whole: "year",
         unit: None,
     },
-    Field {
+    CronField {
         name: "day of the week",
         may_hold: "0-7 or SUN-SAT; 0 and 7 are Sunday",
         low: 0,
@@ -85,25 +94,25 @@ const FIELDS: [Field; 5] = [
 ///
 /// # Errors
 /// Fails if the expression is invalid. The error identifies the field and suggests a correction.
-pub fn stored(typed: &str) -> Result<String, Refusal> {
-    let typed = typed.replace(ADDED, " ");
+pub fn to_stored_form(typed: &str) -> Result<String, Refusal> {
+    let typed = typed.replace(ADDED_SEPARATOR, " ");
     let fields: Vec<&str> = typed.split_whitespace().collect();
     match fields.as_slice() {
-        [name] if name.eq_ignore_ascii_case(MIDNIGHT) => Ok(format!("{DAILY}{ADDED}")),
+        [name] if name.eq_ignore_ascii_case(MIDNIGHT) => Ok(format!("{DAILY}{ADDED_SEPARATOR}")),
         [name] if NICKNAMES.iter().any(|known| name.eq_ignore_ascii_case(known)) => Ok(typed),
         fields if fields.len() == FIELDS.len() && !typed.contains(['@', '=']) => {
             check(fields)?;
             Ok(if is_either_day(fields) { with_both_days(&typed) } else { typed })
         }
-        fields => Err(invalid(wrong_shape(fields))),
+        fields => Err(invalid(malformed_expression_message(fields))),
     }
 }
 
 /// Converts a stored expression back to the form that the user typed.
-pub fn typed(stored: &str) -> String {
-    match stored.strip_suffix(ADDED) {
+pub fn to_typed_form(stored: &str) -> String {
+    match stored.strip_suffix(ADDED_SEPARATOR) {
         Some(_) => MIDNIGHT.to_owned(),
-        None => stored.replace(&format!("{ADDED}{BOTH_DAYS}"), ""),
+        None => stored.replace(&format!("{ADDED_SEPARATOR}{BOTH_DAYS}"), ""),
     }
 }
 
@@ -121,28 +130,31 @@ fn is_either_day(fields: &[&str]) -> bool {
 fn with_both_days(typed: &str) -> String {
     let weekday = typed.trim_end().rfind(char::is_whitespace).map_or(0, |at| at + 1);
     let (before, weekday) = typed.split_at(weekday);
-    format!("{before}{ADDED}{BOTH_DAYS}{weekday}")
+    format!("{before}{ADDED_SEPARATOR}{BOTH_DAYS}{weekday}")
 }
 
 fn check(fields: &[&str]) -> Result<(), Refusal> {
     for (at, (field, text)) in FIELDS.iter().zip(fields).enumerate() {
         let mut alone = ["*"; FIELDS.len()];
         alone[at] = text;
-        let hint = match field.stray_word(text).or_else(|| text.split(',').find_map(|part| field.wrong_part(part))) {
-            None if Expression::read(&alone.join(" ")).is_some() => continue,
+        let hint = match field
+            .invalid_word_message(text)
+            .or_else(|| text.split(',').find_map(|part| field.invalid_part_message(part)))
+        {
+            None if CronExpression::parse(&alone.join(" ")).is_some() => continue,
             hint => hint.unwrap_or_else(|| format!("{}, also as lists, a-b and */n", field.may_hold)),
         };
         return Err(invalid(format!("field {} (`{text}`) is no {}: {hint}", at + 1, field.name)));
     }
-    match Expression::read(&fields.join(" ")) {
+    match CronExpression::parse(&fields.join(" ")) {
         Some(_) => Ok(()),
         None => Err(invalid("these fields do not go together".to_owned())),
     }
 }
 
-impl Field {
+impl CronField {
     /// Describes a word that is invalid in this field, and identifies the field in which the word is valid, if any.
-    fn stray_word(&self, text: &str) -> Option<String> {
+    fn invalid_word_message(&self, text: &str) -> Option<String> {
         let is_known = |word: &&str| self.names.contains(word) || self.words.contains(word);
         let upper = text.to_ascii_uppercase();
         let words = upper.split(|letter: char| !letter.is_ascii_alphabetic()).filter(|word| !word.is_empty());
@@ -155,24 +167,24 @@ impl Field {
     }
 
     /// Describes an oversized or zero step, a descending range, or an extra comma.
-    fn wrong_part(&self, part: &str) -> Option<String> {
+    fn invalid_part_message(&self, part: &str) -> Option<String> {
         if part.is_empty() {
             return Some("a comma stands between two values".into());
         }
         let (range, step) = part.split_once('/').unwrap_or((part, "1"));
         match step.parse::<u32>() {
             Ok(0) => Some("a step is at least 1".into()),
-            Ok(step) if step > self.high - self.low + 1 => Some(self.long_step(step)),
-            Ok(_) | Err(_) => self.backwards(range),
+            Ok(step) if step > self.high - self.low + 1 => Some(self.oversized_step_message(step)),
+            Ok(_) | Err(_) => self.descending_range_message(range),
         }
     }
 
-    fn long_step(&self, step: u32) -> String {
+    fn oversized_step_message(&self, step: u32) -> String {
         let hint = self.unit.map_or(String::new(), |unit| format!("; `--every {step}{unit}` counts on"));
         format!("each {} begins anew, so a step is at most {}{hint}", self.whole, self.high - self.low + 1)
     }
 
-    fn backwards(&self, range: &str) -> Option<String> {
+    fn descending_range_message(&self, range: &str) -> Option<String> {
         let (from, to) = range.split_once('-')?;
         let begin = self.number(from)?;
         // A range of days may end with Sunday.
@@ -197,7 +209,7 @@ impl Field {
 }
 
 /// Returns the error message for input that is not a five-field expression.
-fn wrong_shape(fields: &[&str]) -> String {
+fn malformed_expression_message(fields: &[&str]) -> String {
     let other = match fields {
         [name, ..] if name.eq_ignore_ascii_case("@reboot") => {
             return "`@reboot` has no time: the queue does not start with a machine, it goes on while its nodes come and go; \
@@ -247,9 +259,9 @@ mod tests {
             ("@Weekly", "@Weekly"),
             ("@midnight", "@daily\u{2009}"),
         ] {
-            let stored = stored(text).unwrap_or_else(|refusal| panic!("{text}: {refusal}"));
-            assert_eq!((stored.as_str(), typed(&stored).as_str()), (wanted, text));
-            assert!(Expression::read(stored.trim_end()).is_some(), "{text}");
+            let stored = to_stored_form(text).unwrap_or_else(|refusal| panic!("{text}: {refusal}"));
+            assert_eq!((stored.as_str(), to_typed_form(&stored).as_str()), (wanted, text));
+            assert!(CronExpression::parse(stored.trim_end()).is_some(), "{text}");
         }
     }
 
@@ -295,7 +307,7 @@ mod tests {
             ("@every 5m", "write `--every 5m`"),
             ("CRON_TZ=Europe/Berlin 0 2 * * *", "`--time-zone`"),
         ] {
-            let refusal = stored(text).expect_err(text).to_string();
+            let refusal = to_stored_form(text).expect_err(text).to_string();
             assert!(refusal.contains(wanted), "{text}: {refusal}");
         }
     }
@@ -305,12 +317,12 @@ mod tests {
         for text in
             ["0 2 * JAN-mar Fri", "0 2 * * sun-sat", "0 2 * * sat-sun", "0 2 * * 7", "0 2 * * 0-7", "*/60 */24 * * *"]
         {
-            assert_eq!(stored(text).as_deref(), Ok(text));
+            assert_eq!(to_stored_form(text).as_deref(), Ok(text));
         }
         for text in
             ["0 2 L * *", "0 2 lw * *", "0 2 15w * *", "0 2 * * fri#2", "0 2 * * 5L", "0 2 * * friL", "0 2 ? * ?"]
         {
-            assert_eq!(stored(text).as_deref(), Ok(text));
+            assert_eq!(to_stored_form(text).as_deref(), Ok(text));
         }
     }
 }

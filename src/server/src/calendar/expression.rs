@@ -8,16 +8,16 @@ use croner::{
 };
 use jiff::civil::{Date, DateTime, Time};
 
-pub struct Expression {
+pub struct CronExpression {
     pattern: CronPattern,
     minutes: Vec<i8>,
     hours: Vec<i8>,
     is_wild: bool,
 }
 
-impl Expression {
+impl CronExpression {
     /// Reads five fields, or a nickname that croner knows.
-    pub fn read(text: &str) -> Option<Self> {
+    pub fn parse(text: &str) -> Option<Self> {
         let parser = CronParser::builder().seconds(Seconds::Disallowed).year(Year::Disallowed).build();
         let pattern = parser.parse(text).ok()?.pattern;
         let is_wild = pattern.as_str().split_whitespace().take(2).any(|field| field.starts_with('*'));
@@ -29,7 +29,7 @@ impl Expression {
     }
 
     /// Returns whether the minute or hour starts with `*`, which distinguishes wildcard schedules from fixed times.
-    pub fn is_wild(&self) -> bool {
+    pub fn has_wildcard_time(&self) -> bool {
         self.is_wild
     }
 
@@ -37,7 +37,7 @@ impl Expression {
     pub fn first_in(&self, span: &Range<DateTime>) -> Option<DateTime> {
         let (mut date, mut from) = (span.start.date(), span.start.time());
         while date.at(0, 0, 0, 0) < span.end {
-            let time = if self.has_day(date) { self.first_time(from) } else { None };
+            let time = if self.matches_day(date) { self.first_time(from) } else { None };
             if let Some(time) = time {
                 let found = date.to_datetime(time);
                 return (found < span.end).then_some(found);
@@ -47,7 +47,7 @@ impl Expression {
         None
     }
 
-    fn has_day(&self, date: Date) -> bool {
+    fn matches_day(&self, date: Date) -> bool {
         let number = |part: i8| u32::from(part.unsigned_abs());
         let weekday = Weekday::from_days_from_sunday(number(date.weekday().to_sunday_zero_offset()));
         let (month, day) = (number(date.month()), number(date.day()));

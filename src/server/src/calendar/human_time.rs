@@ -11,19 +11,19 @@ use jiff::{
 };
 use raftq_types::{ids::WallMs, refusal::Refusal};
 
-use super::{timestamp, zone};
+use super::{load_time_zone, timestamp};
 
 /// The direction in which to resolve an ambiguous time. For example, `06:10` means the previous occurrence for a
 /// finished job and the next occurrence for a waiting job.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Toward {
+pub enum Direction {
     Past,
     Future,
 }
 
 /// The reference time and time zone for parsing.
 #[derive(Clone, Debug)]
-pub struct Present {
+pub struct ReferenceTime {
     now: Zoned,
 }
 
@@ -49,17 +49,17 @@ const UNITS: [(&[&str], f64); 6] = [
     (&["w", "week", "weeks"], 604_800e3),
 ];
 
-impl Present {
+impl ReferenceTime {
     /// Creates a reference in the time zone named `place`, which defaults to UTC.
     ///
     /// # Errors
     /// There is no such time zone.
     pub fn new(now: WallMs, place: Option<&str>) -> Result<Self, Refusal> {
-        Ok(Self::at(now, place.map_or(Ok(TimeZone::UTC), zone)?))
+        Ok(Self::at(now, place.map_or(Ok(TimeZone::UTC), load_time_zone)?))
     }
 
     /// Creates a reference in the system time zone.
-    pub fn here(now: WallMs) -> Self {
+    pub fn in_system_zone(now: WallMs) -> Self {
         Self::at(now, TimeZone::system())
     }
 
@@ -68,10 +68,10 @@ impl Present {
     }
 
     /// Parses `text` into a range of milliseconds since the Unix epoch. Returns `None` if the text is not a valid time.
-    pub fn span(&self, text: &str, toward: Toward) -> Option<Range<u64>> {
+    pub fn parse_span(&self, text: &str, toward: Direction) -> Option<Range<u64>> {
         let text = text.trim();
         if let Ok(exact) = text.parse::<Timestamp>() {
-            return moment(exact);
+            return instant_span(exact);
         }
         let mut text = text.to_lowercase();
         // `2026-12-24T06:10`
@@ -80,36 +80,38 @@ impl Present {
         }
         let words: Vec<&str> = text.split_whitespace().filter(|word| *word != "at").collect();
         let (last, others) = words.split_last()?;
-        match (time_of_day(last), others) {
-            (Some((time, long_ms)), []) => self.time(time, long_ms, toward),
-            (Some((time, long_ms)), day) => self.begin(self.date(day, toward)?, time).map(|at| at..at + long_ms),
-            (None, _) => self.day(&words, toward).or_else(|| self.distant(&text, toward)),
+        match (parse_time_of_day(last), others) {
+            (Some((time, long_ms)), []) => self.resolve_time(time, long_ms, toward),
+            (Some((time, long_ms)), day) => {
+                self.to_unix_ms(self.parse_date(day, toward)?, time).map(|at| at..at + long_ms)
+            }
+            (None, _) => self.parse_day(&words, toward).or_else(|| self.parse_relative(&text, toward)),
         }
     }
 
-    fn day(&self, words: &[&str], toward: Toward) -> Option<Range<u64>> {
-        let date = self.date(words, toward)?;
-        Some(self.begin(date, Time::midnight())?..self.begin(date.tomorrow().ok()?, Time::midnight())?)
+    fn parse_day(&self, words: &[&str], toward: Direction) -> Option<Range<u64>> {
+        let date = self.parse_date(words, toward)?;
+        Some(self.to_unix_ms(date, Time::midnight())?..self.to_unix_ms(date.tomorrow().ok()?, Time::midnight())?)
     }
 
     /// Returns the previous or next occurrence of a time of day.
-    fn time(&self, time: Time, long_ms: u64, toward: Toward) -> Option<Range<u64>> {
+    fn resolve_time(&self, time: Time, long_ms: u64, toward: Direction) -> Option<Range<u64>> {
         let (now, today) = (u64::try_from(self.now.timestamp().as_millisecond()).ok()?, self.now.date());
-        let at = self.begin(today, time)?;
+        let at = self.to_unix_ms(today, time)?;
         let at = match toward {
-            Toward::Past if at > now => self.begin(today.yesterday().ok()?, time)?,
-            Toward::Future if at < now => self.begin(today.tomorrow().ok()?, time)?,
+            Direction::Past if at > now => self.to_unix_ms(today.yesterday().ok()?, time)?,
+            Direction::Future if at < now => self.to_unix_ms(today.tomorrow().ok()?, time)?,
             _ => at,
         };
         Some(at..at + long_ms)
     }
 
-    fn begin(&self, date: Date, time: Time) -> Option<u64> {
+    fn to_unix_ms(&self, date: Date, time: Time) -> Option<u64> {
         let at = DateTime::from_parts(date, time).to_zoned(self.now.time_zone().clone()).ok()?;
         u64::try_from(at.timestamp().as_millisecond()).ok()
     }
 
-    fn date(&self, words: &[&str], toward: Toward) -> Option<Date> {
+    fn parse_date(&self, words: &[&str], toward: Direction) -> Option<Date> {
         let today = self.now.date();
         match words {
             ["today"] => Some(today),
@@ -120,17 +122,17 @@ impl Present {
                 let is_named = |(full, _): &&(&str, Weekday)| *full == *name || full[..3] == **name;
                 let (_, weekday) = WEEKDAYS.iter().find(is_named)?;
                 let is_today = today.weekday() == *weekday;
-                let away = if toward == Toward::Past { -1 } else { 1 };
+                let away = if toward == Direction::Past { -1 } else { 1 };
                 if is_today { Some(today) } else { today.nth_weekday(away, *weekday).ok() }
             }
-            [one, other] => self.day_of_month(one, other, None, toward),
-            [one, other, year] => self.day_of_month(one, other, Some(year.parse().ok()?), toward),
+            [one, other] => self.parse_day_of_month(one, other, None, toward),
+            [one, other, year] => self.parse_day_of_month(one, other, Some(year.parse().ok()?), toward),
             _ => None,
         }
     }
 
     /// Parses `21 dec` or `dec 21`. Without a year, `toward` selects the previous or next occurrence.
-    fn day_of_month(&self, one: &str, other: &str, year: Option<i16>, toward: Toward) -> Option<Date> {
+    fn parse_day_of_month(&self, one: &str, other: &str, year: Option<i16>, toward: Direction) -> Option<Date> {
         let month = |word: &str| MONTHS.iter().position(|month| word.get(..3) == Some(month)).map(|at| at as i8 + 1);
         let (day, month) = match (month(one), month(other)) {
             (None, Some(month)) => (one, month),
@@ -141,37 +143,37 @@ impl Present {
         let today = self.now.date();
         let date = Date::new(year.unwrap_or(today.year()), month, day).ok()?;
         let years = match toward {
-            Toward::Past if year.is_none() && date > today => -1,
-            Toward::Future if year.is_none() && date < today => 1,
+            Direction::Past if year.is_none() && date > today => -1,
+            Direction::Future if year.is_none() && date < today => 1,
             _ => return Some(date),
         };
         Date::new(today.year() + years, month, day).ok()
     }
 
     /// `now`, `2h`, `90 min ago`, `in 2 days`.
-    fn distant(&self, text: &str, toward: Toward) -> Option<Range<u64>> {
+    fn parse_relative(&self, text: &str, toward: Direction) -> Option<Range<u64>> {
         let (text, toward) = match text.trim() {
-            "now" => return moment(self.now.timestamp()),
+            "now" => return instant_span(self.now.timestamp()),
             text => match (text.strip_suffix("ago"), text.strip_prefix("in ")) {
-                (Some(text), _) => (text, Toward::Past),
-                (_, Some(text)) => (text, Toward::Future),
+                (Some(text), _) => (text, Direction::Past),
+                (_, Some(text)) => (text, Direction::Future),
                 _ => (text, toward),
             },
         };
         let now = u64::try_from(self.now.timestamp().as_millisecond()).ok()?;
-        let away = duration_ms(text)?;
-        let at = if toward == Toward::Past { now.saturating_sub(away) } else { now.checked_add(away)? };
+        let away = parse_duration_ms(text)?;
+        let at = if toward == Direction::Past { now.saturating_sub(away) } else { now.checked_add(away)? };
         Some(at..at + 1)
     }
 }
 
-fn moment(at: Timestamp) -> Option<Range<u64>> {
+fn instant_span(at: Timestamp) -> Option<Range<u64>> {
     let at = u64::try_from(at.as_millisecond()).ok()?;
     Some(at..at + 1)
 }
 
 /// Parses `6:10` or `06:10:30`, and returns the time with its precision in milliseconds.
-fn time_of_day(word: &str) -> Option<(Time, u64)> {
+fn parse_time_of_day(word: &str) -> Option<(Time, u64)> {
     let is_part = |part: &str| (1..=2).contains(&part.len()) && part.bytes().all(|digit| digit.is_ascii_digit());
     let parts: Option<Vec<i8>> = word.split(':').map(|part| part.parse().ok().filter(|_| is_part(part))).collect();
     match parts?[..] {
@@ -182,7 +184,7 @@ fn time_of_day(word: &str) -> Option<(Time, u64)> {
 }
 
 /// Parses a duration such as `2h`, `1h30m` or `90 min`. Every number requires a unit.
-fn duration_ms(text: &str) -> Option<u64> {
+fn parse_duration_ms(text: &str) -> Option<u64> {
     let (mut rest, mut sum) = (text.trim(), 0.0);
     while !rest.is_empty() {
         let digits = rest.find(|letter: char| !letter.is_ascii_digit() && letter != '.')?;
@@ -202,16 +204,16 @@ mod tests {
     use super::*;
 
     fn show(at: u64, place: &str) -> String {
-        let zone = zone(place).expect("a zone");
+        let zone = load_time_zone(place).expect("a zone");
         timestamp(WallMs(at)).expect("a time").to_zoned(zone).strftime("%Y-%m-%d %H:%M:%S").to_string()
     }
 
     /// Parses `text` relative to a Thursday at 12:06 in Berlin.
-    fn span(text: &str, toward: Toward) -> Option<(String, String)> {
+    fn span(text: &str, toward: Direction) -> Option<(String, String)> {
         let now: Timestamp = "2026-12-24T11:06:00Z".parse().expect("a time");
         let now = WallMs(u64::try_from(now.as_millisecond()).expect("after 1970"));
-        let present = Present::new(now, Some("Europe/Berlin")).expect("a zone");
-        let Range { start, end } = present.span(text, toward)?;
+        let present = ReferenceTime::new(now, Some("Europe/Berlin")).expect("a zone");
+        let Range { start, end } = present.parse_span(text, toward)?;
         Some((show(start, "Europe/Berlin"), show(end - 1, "Europe/Berlin")))
     }
 
@@ -245,7 +247,7 @@ mod tests {
             ("in 2 days", at("2026-12-26 12:06:00")),
             ("now", at("2026-12-24 12:06:00")),
         ] {
-            assert_eq!(span(text, Toward::Past), Some(expected), "{text}");
+            assert_eq!(span(text, Direction::Past), Some(expected), "{text}");
         }
         for (text, expected) in [
             ("06:10", minute("2026-12-25 06:10")),
@@ -255,12 +257,12 @@ mod tests {
             ("monday", day("2026-12-28")),
             ("21 dec", day("2027-12-21")),
         ] {
-            assert_eq!(span(text, Toward::Future), Some(expected), "{text}");
+            assert_eq!(span(text, Direction::Future), Some(expected), "{text}");
         }
         for text in
             ["", "soon", "25:00", "06:10:99", "2", "h", "2 lightyears", "2026-13-01", "31 feb", "ü", "1798092900003"]
         {
-            assert_eq!(span(text, Toward::Past), None, "{text}");
+            assert_eq!(span(text, Direction::Past), None, "{text}");
         }
     }
 }

@@ -21,19 +21,19 @@ use jiff::{
 };
 use raftq_types::{ids::WallMs, refusal::Refusal, schedule::Timing};
 
-use self::{cron::Cron, expression::Expression};
-pub use human_time::{Present, Toward};
+use self::{cron::ZonedCron, expression::CronExpression};
+pub use human_time::{Direction, ReferenceTime};
 
 /// This zone needs no database.
 const UTC: &str = "UTC";
 
 /// The slots of one schedule.
 pub struct Calendar {
-    slots: Slots,
+    slots: Recurrence,
 }
 
-enum Slots {
-    Cron(Box<Cron>),
+enum Recurrence {
+    Cron(Box<ZonedCron>),
     Every { ms: u64, from: WallMs },
 }
 
@@ -41,49 +41,49 @@ impl Calendar {
     /// Reads a stored timing that was defined at `from`.
     ///
     /// # Errors If the timing cannot be read, or has no slot.
-    pub fn read(timing: &Timing, from: WallMs) -> Result<Self, Refusal> {
+    pub fn from_timing(timing: &Timing, from: WallMs) -> Result<Self, Refusal> {
         let slots = match timing {
-            Timing::Every { ms } => Slots::Every { ms: (*ms).max(1), from },
+            Timing::Every { ms } => Recurrence::Every { ms: (*ms).max(1), from },
             Timing::Cron { expression, time_zone } => {
-                let zone = zone(time_zone)?;
+                let zone = load_time_zone(time_zone)?;
                 let unreadable = || Refusal::invalid("cron", format!("`{expression}` is no expression"));
-                let expression = Expression::read(expression).ok_or_else(unreadable)?;
-                Slots::Cron(Box::new(Cron { expression, zone }))
+                let expression = CronExpression::parse(expression).ok_or_else(unreadable)?;
+                Recurrence::Cron(Box::new(ZonedCron { expression, zone }))
             }
         };
         let calendar = Self { slots };
-        match calendar.after(from) {
+        match calendar.next_after(from) {
             Some(_) => Ok(calendar),
             None => Err(Refusal::invalid("cron", "there is no such day")),
         }
     }
 
     /// The first slot after a moment.
-    pub fn after(&self, moment: WallMs) -> Option<WallMs> {
+    pub fn next_after(&self, moment: WallMs) -> Option<WallMs> {
         match &self.slots {
-            Slots::Every { ms, from } => {
+            Recurrence::Every { ms, from } => {
                 // The clock may have been set back to before the definition. The slots stay the same.
                 let (now, begin) = (moment.0 % ms, from.0 % ms);
                 let left = if now < begin { begin - now } else { ms - (now - begin) };
                 moment.0.checked_add(left).map(WallMs)
             }
-            Slots::Cron(cron) => {
-                let slot = cron.after(timestamp(moment)?)?;
+            Recurrence::Cron(cron) => {
+                let slot = cron.next_after(timestamp(moment)?)?;
                 u64::try_from(slot.as_millisecond()).ok().map(WallMs)
             }
         }
     }
 
     /// Returns the last slot between `first` and `moment`, inclusive.
-    pub fn newest(&self, first: WallMs, moment: WallMs) -> Option<WallMs> {
-        let is_slot_in = |after: u64| self.after(WallMs(after)).is_some_and(|slot| slot <= moment);
+    pub fn latest_between(&self, first: WallMs, moment: WallMs) -> Option<WallMs> {
+        let is_slot_in = |after: u64| self.next_after(WallMs(after)).is_some_and(|slot| slot <= moment);
         // Invariant: there is a slot after `early`, and none after `late`.
         let (mut early, mut late) = (first.0.checked_sub(1)?, moment.0);
         if !is_slot_in(early) {
             return None;
         }
         if !is_slot_in(first.0) {
-            return self.after(WallMs(early));
+            return self.next_after(WallMs(early));
         }
         while late - early > 1 {
             let middle = early + (late - early) / 2;
@@ -93,10 +93,10 @@ impl Calendar {
     }
 
     /// Formats a slot for display.
-    pub fn text(&self, slot: WallMs) -> String {
+    pub fn format_slot(&self, slot: WallMs) -> String {
         let zone = match &self.slots {
-            Slots::Every { .. } => &TimeZone::UTC,
-            Slots::Cron(cron) => &cron.zone,
+            Recurrence::Every { .. } => &TimeZone::UTC,
+            Recurrence::Cron(cron) => &cron.zone,
         };
         let shown = |slot: Timestamp| slot.to_zoned(zone.clone()).strftime("%Y-%m-%d %H:%M:%S %Z").to_string();
         timestamp(slot).map_or_else(|| slot.to_string(), shown)
@@ -107,7 +107,7 @@ fn timestamp(moment: WallMs) -> Option<Timestamp> {
     Timestamp::from_millisecond(i64::try_from(moment.0).ok()?).ok()
 }
 
-fn zone(name: &str) -> Result<TimeZone, Refusal> {
+fn load_time_zone(name: &str) -> Result<TimeZone, Refusal> {
     if name == UTC {
         return Ok(TimeZone::UTC);
     }
@@ -122,13 +122,14 @@ mod tests {
     use super::*;
 
     fn cron_in(zone: &str, expression: &str) -> Calendar {
-        let stored = definition::stored(expression).unwrap_or_else(|refusal| panic!("{expression}: {refusal}"));
+        let stored = definition::to_stored_form(expression).unwrap_or_else(|refusal| panic!("{expression}: {refusal}"));
         stored_in(zone, &stored)
     }
 
     fn stored_in(zone: &str, expression: &str) -> Calendar {
         let timing = Timing::Cron { expression: expression.into(), time_zone: zone.into() };
-        Calendar::read(&timing, at("2026-01-01T00:00Z")).unwrap_or_else(|refusal| panic!("{expression}: {refusal}"))
+        Calendar::from_timing(&timing, at("2026-01-01T00:00Z"))
+            .unwrap_or_else(|refusal| panic!("{expression}: {refusal}"))
     }
 
     fn at(text: &str) -> WallMs {
@@ -138,7 +139,7 @@ mod tests {
 
     /// The slots after `from`, in UTC.
     fn slots(calendar: &Calendar, from: &str, count: usize) -> Vec<String> {
-        let slots = std::iter::successors(calendar.after(at(from)), |slot| calendar.after(*slot));
+        let slots = std::iter::successors(calendar.next_after(at(from)), |slot| calendar.next_after(*slot));
         let utc = |slot: WallMs| timestamp(slot).map(|time| time.strftime("%d %H:%M").to_string());
         slots.take(count).filter_map(utc).collect()
     }
@@ -154,14 +155,14 @@ mod tests {
             return Err("want four columns, with tabs in between".into());
         };
         let from = at(&format!("{from}Z"));
-        let read = definition::stored(expression).and_then(|stored| {
+        let read = definition::to_stored_form(expression).and_then(|stored| {
             let timing = Timing::Cron { expression: stored.into(), time_zone: zone.into() };
-            Calendar::read(&timing, from)
+            Calendar::from_timing(&timing, from)
         });
         let found = match read {
             Err(refusal) => format!("refused: {refusal}"),
             Ok(calendar) => {
-                let slots = std::iter::successors(calendar.after(from), |slot| calendar.after(*slot));
+                let slots = std::iter::successors(calendar.next_after(from), |slot| calendar.next_after(*slot));
                 let text = |slot| timestamp(slot).expect("a slot").strftime("%Y-%m-%dT%H:%M").to_string();
                 slots.take(expect.split(' ').count()).map(text).collect::<Vec<_>>().join(" ")
             }
@@ -215,13 +216,13 @@ mod tests {
             for begin in ["2026-03-07T00:00Z", "2026-03-28T00:00Z", "2026-10-03T00:00Z", "2026-10-24T00:00Z"] {
                 let calendar = cron_in(zone, expression);
                 let (mut slot, end) =
-                    (calendar.after(at(begin)).expect("a slot"), WallMs(at(begin).0 + 3 * 86_400_000));
+                    (calendar.next_after(at(begin)).expect("a slot"), WallMs(at(begin).0 + 3 * 86_400_000));
                 let first = slot;
                 while slot < end {
-                    let next = calendar.after(slot).expect("a slot");
+                    let next = calendar.next_after(slot).expect("a slot");
                     for moment in [slot.0, slot.0 + 1, next.0 - 1] {
                         assert_eq!(
-                            calendar.newest(first, WallMs(moment)),
+                            calendar.latest_between(first, WallMs(moment)),
                             Some(slot),
                             "{expression} in {zone} at {moment}"
                         );
@@ -234,19 +235,19 @@ mod tests {
 
     #[test]
     fn period_counts_from_its_definition() {
-        let calendar = Calendar::read(&Timing::Every { ms: 1000 }, WallMs(250)).expect("a period");
-        assert_eq!(calendar.after(WallMs(250)), Some(WallMs(1250)));
-        assert_eq!(calendar.after(WallMs(1249)), Some(WallMs(1250)));
-        assert_eq!(calendar.after(WallMs(1250)), Some(WallMs(2250)));
-        assert_eq!(calendar.newest(WallMs(1250), WallMs(9_999)), Some(WallMs(9250)));
-        assert_eq!(calendar.after(WallMs(100)), Some(WallMs(250)), "the clock was set back");
+        let calendar = Calendar::from_timing(&Timing::Every { ms: 1000 }, WallMs(250)).expect("a period");
+        assert_eq!(calendar.next_after(WallMs(250)), Some(WallMs(1250)));
+        assert_eq!(calendar.next_after(WallMs(1249)), Some(WallMs(1250)));
+        assert_eq!(calendar.next_after(WallMs(1250)), Some(WallMs(2250)));
+        assert_eq!(calendar.latest_between(WallMs(1250), WallMs(9_999)), Some(WallMs(9250)));
+        assert_eq!(calendar.next_after(WallMs(100)), Some(WallMs(250)), "the clock was set back");
     }
 
     #[test]
     fn slot_that_another_version_planned_is_none_here() {
         // This is the second occurrence of 02:30 local time.
         let calendar = cron_in("Europe/Berlin", "30 2,14 * * *");
-        assert_eq!(calendar.newest(at("2026-10-25T01:30Z"), at("2026-10-25T01:31Z")), None);
+        assert_eq!(calendar.latest_between(at("2026-10-25T01:30Z"), at("2026-10-25T01:31Z")), None);
     }
 
     #[test]
@@ -265,7 +266,8 @@ mod tests {
             ("Mars/Olympus", "0 2 * * *", "time_zone: `Mars/Olympus` is no time zone"),
         ] {
             let timing = Timing::Cron { expression: expression.into(), time_zone: zone.into() };
-            let refusal = Calendar::read(&timing, WallMs(0)).err().unwrap_or_else(|| panic!("{expression} is taken"));
+            let refusal =
+                Calendar::from_timing(&timing, WallMs(0)).err().unwrap_or_else(|| panic!("{expression} is taken"));
             assert!(refusal.to_string().contains(wanted), "{expression}: {refusal}");
         }
     }

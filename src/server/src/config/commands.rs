@@ -6,7 +6,7 @@ use super::{ConfigError, macros::settings};
 
 settings! {
     /// The raw settings for which commands a node runs, and as which user.
-    pub struct Commands {
+    pub struct RawCommands {
         user: String = "RAFTQ_COMMANDS_USER",
         users: Vec<String> = "RAFTQ_COMMANDS_USERS",
         kinds: Vec<String> = "RAFTQ_COMMANDS_KINDS",
@@ -27,7 +27,7 @@ pub struct CommandSettings {
     pub same_user: bool,
 }
 
-impl Commands {
+impl RawCommands {
     pub(super) fn settings(self) -> Result<CommandSettings, ConfigError> {
         let known = [KIND_EXEC, KIND_SLEEP];
         let kinds = self.kinds.unwrap_or_else(|| known.map(str::to_owned).to_vec());
@@ -45,7 +45,7 @@ impl Commands {
 
 impl CommandSettings {
     /// Whether any user who can submit jobs can read the node's files, without the operator having accepted that risk.
-    pub fn expose_the_node(&self) -> bool {
+    pub fn exposes_node_files(&self) -> bool {
         self.user.is_none() && !self.same_user && self.kinds.iter().any(|kind| kind == KIND_EXEC)
     }
 }

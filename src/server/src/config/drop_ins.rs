@@ -12,9 +12,9 @@ use std::{
 use super::{ConfigError, Overrides};
 
 /// The file extensions of drop-ins.
-const READ: [&str; 2] = ["toml", "conf"];
+const EXTENSIONS: [&str; 2] = ["toml", "conf"];
 /// Suffixes of backup and disabled files, which are ignored without a warning.
-const ASIDE: [&str; 9] = ["~", ".bak", ".old", ".orig", ".save", ".swp", ".disabled", ".off", ".md"];
+const IGNORED_SUFFIXES: [&str; 9] = ["~", ".bak", ".old", ".orig", ".save", ".swp", ".disabled", ".off", ".md"];
 
 /// Returns the merged drop-ins for the file at `path`, and warnings about ignored files. Later drop-ins take
 /// precedence.
@@ -24,7 +24,7 @@ pub(super) fn read(path: &Path) -> Result<(Overrides, Vec<String>), ConfigError>
     let mut overrides = Overrides::default();
     let (files, others) = files(Path::new(&directory))?;
     for path in files {
-        let bytes = std::fs::read(&path).map_err(|error| unreadable(&path, &error))?;
+        let bytes = std::fs::read(&path).map_err(|error| read_error(&path, &error))?;
         let mut file = Overrides::read(&path, &bytes)?;
         if file.member.take().is_some_and(|members| !members.is_empty()) {
             return Err(ConfigError::DropInMembers { path });
@@ -34,7 +34,7 @@ pub(super) fn read(path: &Path) -> Result<(Overrides, Vec<String>), ConfigError>
     let ignored = |path: PathBuf| {
         format!("{} has no effect: only files are read whose names end with .toml or .conf", path.display())
     };
-    Ok((overrides, others.into_iter().filter(|path| !is_aside(path)).map(ignored).collect()))
+    Ok((overrides, others.into_iter().filter(|path| !is_ignored(path)).map(ignored).collect()))
 }
 
 /// The drop-ins in their order, and the other files.
@@ -43,18 +43,20 @@ fn files(directory: &Path) -> Result<(Vec<PathBuf>, Vec<PathBuf>), ConfigError> 
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok((Vec::new(), Vec::new())),
         entries => entries.and_then(Iterator::collect::<io::Result<Vec<_>>>),
     };
-    let entries = entries.map_err(|error| unreadable(directory, &error))?;
+    let entries = entries.map_err(|error| read_error(directory, &error))?;
     let mut files: Vec<PathBuf> = entries.iter().map(std::fs::DirEntry::path).collect();
     files.sort();
-    Ok(files.into_iter().partition(|path| READ.iter().any(|end| path.extension().is_some_and(|found| found == *end))))
+    Ok(files
+        .into_iter()
+        .partition(|path| EXTENSIONS.iter().any(|end| path.extension().is_some_and(|found| found == *end))))
 }
 
-fn is_aside(path: &Path) -> bool {
+fn is_ignored(path: &Path) -> bool {
     let name = path.file_name().unwrap_or_default().to_string_lossy();
-    name.starts_with(['.', '#']) || name.contains(".dpkg-") || ASIDE.iter().any(|end| name.ends_with(end))
+    name.starts_with(['.', '#']) || name.contains(".dpkg-") || IGNORED_SUFFIXES.iter().any(|end| name.ends_with(end))
 }
 
-fn unreadable(path: &Path, error: &io::Error) -> ConfigError {
+fn read_error(path: &Path, error: &io::Error) -> ConfigError {
     ConfigError::DropIn { path: path.to_owned(), error: error.kind().to_string() }
 }
 

@@ -2,17 +2,17 @@
 
 use std::{net::SocketAddr, path::PathBuf};
 
-use raftq_common::output_store::Limits;
+use raftq_common::output_store::OutputLimits;
 use raftq_raft::Timers;
 
-use super::{Address, Addresses, CommandSettings, Config, Log, LogFormat, Member, PoolSeed, Shell};
+use super::{Address, Addresses, CommandSettings, Config, InitialPoolSettings, LogConfig, LogFormat, Member, Shell};
 
 /// Short timeouts suffice, because an election does not wait for other voters.
 const TIMERS: Timers = Timers { heartbeat_ms: 50, election_min_ms: 100, election_max_ms: 150 };
 
 impl Config {
     /// Configures a node that does not run commands and is reachable only from this machine.
-    pub fn alone(data_dir: PathBuf, api: SocketAddr, peer: SocketAddr, log_level: &str) -> Self {
+    pub fn embedded(data_dir: PathBuf, api: SocketAddr, peer: SocketAddr, log_level: &str) -> Self {
         let addresses = Addresses { api: Address(api.to_string()), peer: Address(peer.to_string()) };
         Self {
             id: 1,
@@ -28,13 +28,13 @@ impl Config {
             leave_out_of: None,
             init_if_new: true,
             is_alone: true,
-            pool: PoolSeed { active: false, size: 0, queues: vec!["default".to_owned()], timeout_ms: 2_000 },
+            pool: InitialPoolSettings { active: false, size: 0, queues: vec!["default".to_owned()], timeout_ms: 2_000 },
             timing: TIMERS,
             crash_hint: true,
             commands: CommandSettings { user: None, users: Vec::new(), kinds: Vec::new(), same_user: false },
-            output: Limits::default(),
+            output: OutputLimits::default(),
             shell: Shell::Auto,
-            log: Log { level: log_level.to_owned(), format: LogFormat::Text },
+            log: LogConfig { level: log_level.to_owned(), format: LogFormat::Text },
             without_effect: Vec::new(),
             greets: false,
         }

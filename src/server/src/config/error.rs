@@ -46,7 +46,7 @@ pub enum ConfigError {
     #[error(
         "[[member]] {id} says {door} = \"{listed}\", and this node would be reached at \"{said}\"; make them equal, or set advertise_{door}"
     )]
-    OwnEntryDiffers { id: u64, door: &'static str, listed: Address, said: Address },
+    MemberAddressMismatch { id: u64, door: &'static str, listed: Address, said: Address },
     #[error("`api` and `peer` both use port {port}; they are two listeners, give each its own port")]
     SamePort { port: u16 },
     #[error("there is no raft.profile \"{name}\"; use lan, wan or test")]

@@ -12,10 +12,10 @@ const NAMES: [&str; 3] = ["~", "$HOME", "${HOME}"];
 /// Replaces `~` with the current user's home directory. `./~` refers to a directory with that literal name. A path that
 /// exists is also left unchanged, because a node might have created it earlier and stored its data there.
 pub fn expand(path: &Path) -> Result<PathBuf, ConfigError> {
-    if path.exists() { Ok(path.to_owned()) } else { within(path, std::env::home_dir()) }
+    if path.exists() { Ok(path.to_owned()) } else { expand_with_home(path, std::env::home_dir()) }
 }
 
-fn within(path: &Path, home: Option<PathBuf>) -> Result<PathBuf, ConfigError> {
+fn expand_with_home(path: &Path, home: Option<PathBuf>) -> Result<PathBuf, ConfigError> {
     let mut parts = path.components();
     let Some(first) = parts.next().and_then(|part| part.as_os_str().to_str()) else { return Ok(path.to_owned()) };
     let unknown = |why| Err(ConfigError::NoHome { path: path.to_owned(), why });
@@ -34,7 +34,8 @@ mod tests {
 
     #[test]
     fn home_is_put_in_or_refused() {
-        let expand = |path: &str, home: &str| within(Path::new(path), Some(home.into()).filter(|_| !home.is_empty()));
+        let expand =
+            |path: &str, home: &str| expand_with_home(Path::new(path), Some(home.into()).filter(|_| !home.is_empty()));
         for (path, expanded) in [
             ("~", "/home/ann"),
             ("~/raftq", "/home/ann/raftq"),

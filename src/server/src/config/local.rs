@@ -5,7 +5,7 @@
 
 use std::path::PathBuf;
 
-use super::{Config, ConfigError, Logging, Overrides, Pool, raw::Member};
+use super::{Config, ConfigError, Overrides, RawLogging, RawPool, raw::RawMember};
 
 const HOST: &str = "127.0.0.1";
 /// Node 1 uses ports 7401 and 7501, as in the cluster configuration files. The CLI looks for nodes 1 to 3 on these
@@ -26,7 +26,7 @@ impl Config {
         };
         let (api, peer) = (address(&typed.api, API_PORTS, "api")?, address(&typed.peer, PEER_PORTS, "peer")?);
         let is_first = id == 1;
-        let member = Member {
+        let member = RawMember {
             id,
             api: typed.advertise_api.clone().unwrap_or_else(|| api.clone()),
             peer: typed.advertise_peer.clone().unwrap_or_else(|| peer.clone()),
@@ -38,14 +38,14 @@ impl Config {
             data_dir: Some(data_dir),
             api: Some(api),
             peer: Some(peer),
-            pool: Pool { size: is_first.then_some(slots), ..Pool::default() },
+            pool: RawPool { size: is_first.then_some(slots), ..RawPool::default() },
             // Keep the log quiet, so that the user sees the startup message.
-            log: Logging { level: Some("warn".to_owned()), format: None },
+            log: RawLogging { level: Some("warn".to_owned()), format: None },
             init_if_new: Some(is_first),
             member: is_first.then_some(vec![member]),
             ..Overrides::default()
         };
-        Ok(Self { greets: true, ..Self::mean(typed.or(suits))? })
+        Ok(Self { greets: true, ..Self::from_overrides(typed.or(suits))? })
     }
 }
 

@@ -28,15 +28,15 @@ use std::{
     str::FromStr,
 };
 
-use raftq_common::{output_store::Limits, tls::Settings};
+use raftq_common::{output_store::OutputLimits, tls::TlsSettings};
 use raftq_raft::{FeatureLevel, Timers};
 use raftq_types::limits::{POOL_SIZE_MAX, check_queue};
 use tracing_subscriber::{EnvFilter, filter::LevelFilter};
 
-pub use commands::{CommandSettings, Commands};
+pub use commands::{CommandSettings, RawCommands};
 pub use error::ConfigError;
-pub use raw::{Logging, Output, Overrides, Pool, Raft};
-pub use tls::Tls;
+pub use raw::{Overrides, RawLogging, RawOutput, RawPool, RawRaft};
+pub use tls::RawTls;
 
 /// The settings with which a node starts. Once the cluster has replicated members and settings, those take precedence.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,7 +56,7 @@ pub struct Config {
     /// cluster.
     pub members: Vec<Member>,
     /// `None` if both ports use plaintext.
-    pub tls: Option<Settings>,
+    pub tls: Option<TlsSettings>,
     /// Whether this node is allowed to bootstrap an unsecured cluster that other machines can reach, or to expose its
     /// existing cluster in that way.
     pub insecure: bool,
@@ -69,7 +69,7 @@ pub struct Config {
     pub init_if_new: bool,
     /// Whether the node is an embedded single-node cluster that only this process uses.
     pub is_alone: bool,
-    pub pool: PoolSeed,
+    pub pool: InitialPoolSettings,
     pub timing: Timers,
     /// Whether a voter starts an election as soon as it sees that the leader's process is gone, without waiting for its
     /// election timeout.
@@ -79,8 +79,8 @@ pub struct Config {
     pub shell: Shell,
     pub commands: CommandSettings,
     /// The retention limits for command output.
-    pub output: Limits,
-    pub log: Log,
+    pub output: OutputLimits,
+    pub log: LogConfig,
     /// A warning for each file or variable that looks like a setting but has no effect.
     pub without_effect: Vec<String>,
     /// Whether the node prints its state and the next steps, for a person who started it by hand.
@@ -103,7 +103,7 @@ pub struct Member {
 
 /// The initial values of the replicated pool settings. They apply only if the cluster has no settings yet.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PoolSeed {
+pub struct InitialPoolSettings {
     pub active: bool,
     pub size: u32,
     pub queues: Vec<String>,
@@ -121,7 +121,7 @@ pub enum Shell {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Log {
+pub struct LogConfig {
     /// A filter as tracing-subscriber reads it: `info`, or `info,raftq::raft=debug`.
     pub level: String,
     pub format: LogFormat,
@@ -151,11 +151,11 @@ impl Config {
             .map_err(|error| ConfigError::Unreadable { path: path.clone(), error: error.kind().to_string() })?;
         let file = Overrides::read(path, &bytes)?;
         let (drop_ins, without_effect) = drop_ins::read(path)?;
-        Ok(Self { without_effect, ..Self::mean(overrides.or(drop_ins).or(file))? })
+        Ok(Self { without_effect, ..Self::from_overrides(overrides.or(drop_ins).or(file))? })
     }
 
-    fn mean(typed: Overrides) -> Result<Self, ConfigError> {
-        let members = founding_members(typed.member.as_deref().unwrap_or_default())?;
+    fn from_overrides(typed: Overrides) -> Result<Self, ConfigError> {
+        let members = initial_members(typed.member.as_deref().unwrap_or_default())?;
         let id = required(typed.id, "id")?;
         check_id(id)?;
         let own = own_member(id, &members)?;
@@ -165,12 +165,12 @@ impl Config {
         };
         check_distinct(&listen)?;
         let advertise = Addresses {
-            api: advertised("api", typed.advertise_api, &listen.api, id, own)?,
-            peer: advertised("peer", typed.advertise_peer, &listen.peer, id, own)?,
+            api: advertised_address("api", typed.advertise_api, &listen.api, id, own)?,
+            peer: advertised_address("peer", typed.advertise_peer, &listen.peer, id, own)?,
         };
         let raft = typed.raft;
-        let (timing, pool_timeout_ms) = timing(&raft)?;
-        let names = names(typed.names.unwrap_or_default(), &members, &advertise);
+        let (timing, pool_timeout_ms) = resolve_timing(&raft)?;
+        let names = allowed_hosts(typed.names.unwrap_or_default(), &members, &advertise);
         let tls = typed.tls.settings(advertise.api.host())?;
         let data_dir = home::expand(&required(typed.data_dir, "data_dir")?)?;
         let scratch_dir = typed.scratch_dir.map(|path| home::expand(&path)).transpose()?;
@@ -186,15 +186,15 @@ impl Config {
             leave_out_of: typed.leave_out_of,
             init_if_new: typed.init_if_new.unwrap_or(false),
             is_alone: false,
-            pool: pool_seed(typed.pool, &timing, pool_timeout_ms)?,
+            pool: initial_pool_settings(typed.pool, &timing, pool_timeout_ms)?,
             timing,
             crash_hint: raft.crash_hint.unwrap_or(true),
             scratch_dir: scratch_dir.unwrap_or_else(|| data_dir.join("scratch")),
             data_dir,
-            shell: shell(typed.shell)?,
+            shell: parse_shell(typed.shell)?,
             commands: typed.commands.settings()?,
             output: typed.output.limits(),
-            log: log(typed.log)?,
+            log: parse_log_config(typed.log)?,
             without_effect: Vec::new(),
             greets: false,
         })
@@ -202,14 +202,14 @@ impl Config {
 
     /// Returns an address of this node or an initial member that other machines can reach. Returns `None` if the entire
     /// cluster is on this machine.
-    pub fn reachable_from_outside(&self) -> Option<&Address> {
+    pub fn external_address(&self) -> Option<&Address> {
         let own = [&self.advertise.api, &self.advertise.peer, &self.listen.api, &self.listen.peer];
         let founders = self.members.iter().flat_map(|member| [&member.addresses.api, &member.addresses.peer]);
         own.into_iter().chain(founders).find(|address| !address.is_loopback())
     }
 
     /// Whether this node bootstraps the cluster if `--init-if-new` is given.
-    pub fn is_lowest_founder(&self) -> bool {
+    pub fn is_bootstrap_node(&self) -> bool {
         self.members.first().is_some_and(|lowest| lowest.id == self.id)
     }
 }
@@ -293,21 +293,21 @@ fn feature_level(typed: Option<u32>) -> Result<Option<FeatureLevel>, ConfigError
     }
 }
 
-fn address(key: &str, text: &str) -> Result<Address, ConfigError> {
+fn parse_address(key: &str, text: &str) -> Result<Address, ConfigError> {
     text.parse().map_err(|why| ConfigError::BadAddress { key: key.into(), text: text.into(), why })
 }
 
 /// Parses an address that others connect to.
-fn reachable(key: &str, text: &str) -> Result<Address, ConfigError> {
-    let address = address(key, text)?;
+fn parse_reachable_address(key: &str, text: &str) -> Result<Address, ConfigError> {
+    let address = parse_address(key, text)?;
     if address.port() == 0 || address.is_wildcard() {
         return Err(ConfigError::Unreachable { key: key.into(), address });
     }
     Ok(address)
 }
 
-fn founding_members(typed: &[raw::Member]) -> Result<Vec<Member>, ConfigError> {
-    let mut members = typed.iter().map(founding_member).collect::<Result<Vec<_>, _>>()?;
+fn initial_members(typed: &[raw::RawMember]) -> Result<Vec<Member>, ConfigError> {
+    let mut members = typed.iter().map(initial_member).collect::<Result<Vec<_>, _>>()?;
     members.sort_by_key(|member| member.id);
     let mut seen = BTreeSet::new();
     for member in &members {
@@ -323,10 +323,12 @@ fn founding_members(typed: &[raw::Member]) -> Result<Vec<Member>, ConfigError> {
     }
 }
 
-fn founding_member(typed: &raw::Member) -> Result<Member, ConfigError> {
+fn initial_member(typed: &raw::RawMember) -> Result<Member, ConfigError> {
     check_id(typed.id)?;
-    let addresses =
-        Addresses { api: reachable("member.api", &typed.api)?, peer: reachable("member.peer", &typed.peer)? };
+    let addresses = Addresses {
+        api: parse_reachable_address("member.api", &typed.api)?,
+        peer: parse_reachable_address("member.peer", &typed.peer)?,
+    };
     Ok(Member { id: typed.id, addresses })
 }
 
@@ -342,7 +344,7 @@ fn own_member(id: u64, members: &[Member]) -> Result<Option<&Member>, ConfigErro
 
 fn listen_address(key: &'static str, typed: Option<String>, own: Option<&Address>) -> Result<Address, ConfigError> {
     match (typed, own) {
-        (Some(text), _) => address(key, &text),
+        (Some(text), _) => parse_address(key, &text),
         (None, Some(own)) => Ok(own.clone()),
         (None, None) => Err(ConfigError::Missing { key }),
     }
@@ -359,7 +361,7 @@ fn check_distinct(listen: &Addresses) -> Result<(), ConfigError> {
 
 /// Returns the advertised address, which defaults to the listen address. If this node is an initial member, its entry
 /// must have the same address.
-fn advertised(
+fn advertised_address(
     door: &'static str,
     typed: Option<String>,
     listen: &Address,
@@ -367,25 +369,27 @@ fn advertised(
     own: Option<&Member>,
 ) -> Result<Address, ConfigError> {
     let said = match &typed {
-        Some(text) => reachable(&format!("advertise_{door}"), text)?,
-        None if own.is_none() => reachable(door, listen.as_str())?,
+        Some(text) => parse_reachable_address(&format!("advertise_{door}"), text)?,
+        None if own.is_none() => parse_reachable_address(door, listen.as_str())?,
         None => listen.clone(),
     };
     let listed = own.map(|own| if door == "api" { &own.addresses.api } else { &own.addresses.peer });
     match listed {
-        Some(listed) if *listed != said => Err(ConfigError::OwnEntryDiffers { id, door, listed: listed.clone(), said }),
+        Some(listed) if *listed != said => {
+            Err(ConfigError::MemberAddressMismatch { id, door, listed: listed.clone(), said })
+        }
         _ => Ok(said),
     }
 }
 
-fn names(typed: Vec<String>, members: &[Member], advertise: &Addresses) -> BTreeSet<String> {
+fn allowed_hosts(typed: Vec<String>, members: &[Member], advertise: &Addresses) -> BTreeSet<String> {
     let known = members.iter().map(|member| &member.addresses.api).chain([&advertise.api]);
     typed.into_iter().chain(known.map(|address| address.host().to_owned())).collect()
 }
 
 /// Returns the Raft timeouts and the pool timeout of the profile. Individually configured timeouts override the
 /// profile.
-fn timing(typed: &raw::Raft) -> Result<(Timers, u64), ConfigError> {
+fn resolve_timing(typed: &raw::RawRaft) -> Result<(Timers, u64), ConfigError> {
     let name = typed.profile.clone().unwrap_or_else(|| "lan".to_owned());
     let Some((_, base, pool_timeout_ms)) = PROFILES.iter().find(|(known, ..)| *known == name) else {
         return Err(ConfigError::UnknownProfile { name });
@@ -418,7 +422,11 @@ fn check_timing(timing: &Timers) -> Result<(), ConfigError> {
     Ok(())
 }
 
-fn pool_seed(typed: raw::Pool, timing: &Timers, timeout_ms: u64) -> Result<PoolSeed, ConfigError> {
+fn initial_pool_settings(
+    typed: raw::RawPool,
+    timing: &Timers,
+    timeout_ms: u64,
+) -> Result<InitialPoolSettings, ConfigError> {
     let least_ms = timing.pool_timeout_min_ms();
     let timeout_ms = typed.timeout_ms.unwrap_or_else(|| timeout_ms.max(least_ms));
     if timeout_ms < least_ms {
@@ -438,10 +446,10 @@ fn pool_seed(typed: raw::Pool, timing: &Timers, timeout_ms: u64) -> Result<PoolS
     if size > POOL_SIZE_MAX {
         return Err(ConfigError::PoolSize { size, most: POOL_SIZE_MAX });
     }
-    Ok(PoolSeed { active, size, queues, timeout_ms })
+    Ok(InitialPoolSettings { active, size, queues, timeout_ms })
 }
 
-fn shell(typed: Option<String>) -> Result<Shell, ConfigError> {
+fn parse_shell(typed: Option<String>) -> Result<Shell, ConfigError> {
     let Some(text) = typed.filter(|text| text != "auto") else { return Ok(Shell::Auto) };
     match home::expand(Path::new(&text))? {
         path if path.is_absolute() => Ok(Shell::Path(path)),
@@ -451,13 +459,13 @@ fn shell(typed: Option<String>) -> Result<Shell, ConfigError> {
 
 /// Whether this filter directive is a bare word that is not a level. A word such as `loud` would be parsed as a module
 /// name, which would disable logging for all other modules.
-fn is_no_level(part: &str) -> bool {
+fn is_invalid_level(part: &str) -> bool {
     !part.contains('=') && part.trim().parse::<LevelFilter>().is_err()
 }
 
-fn log(Logging { level, format }: Logging) -> Result<Log, ConfigError> {
+fn parse_log_config(RawLogging { level, format }: RawLogging) -> Result<LogConfig, ConfigError> {
     let level = level.unwrap_or_else(|| "info".to_owned());
-    if level.parse::<EnvFilter>().is_err() || level.split(',').any(is_no_level) {
+    if level.parse::<EnvFilter>().is_err() || level.split(',').any(is_invalid_level) {
         return Err(ConfigError::BadLogLevel { text: level });
     }
     let format = match format.as_deref() {
@@ -465,5 +473,5 @@ fn log(Logging { level, format }: Logging) -> Result<Log, ConfigError> {
         Some("json") => LogFormat::Json,
         Some(other) => return Err(ConfigError::BadLogFormat { text: other.to_owned() }),
     };
-    Ok(Log { level, format })
+    Ok(LogConfig { level, format })
 }

@@ -7,10 +7,10 @@ use std::{
     time::Duration,
 };
 
-use raftq_common::{encoding, output_store::Limits};
+use raftq_common::{encoding, output_store::OutputLimits};
 use serde::Deserialize;
 
-use super::{ConfigError, commands::Commands, macros::settings, tls::Tls};
+use super::{ConfigError, commands::RawCommands, macros::settings, tls::RawTls};
 
 settings! {
     /// The settings from one source: the file, a drop-in, the environment variables or the flags.
@@ -32,21 +32,21 @@ settings! {
         #[serde(skip)]
         init_if_new: bool = "RAFTQ_INIT_IF_NEW",
         /// The initial members. Only the main file can set them.
-        member: Vec<Member>,
+        member: Vec<RawMember>,
     }
     sections {
-        pool: Pool,
-        raft: Raft,
-        log: Logging,
-        tls: Tls,
-        commands: Commands,
-        output: Output,
+        pool: RawPool,
+        raft: RawRaft,
+        log: RawLogging,
+        tls: RawTls,
+        commands: RawCommands,
+        output: RawOutput,
     }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Member {
+pub struct RawMember {
     pub id: u64,
     pub api: String,
     pub peer: String,
@@ -54,7 +54,7 @@ pub struct Member {
 
 settings! {
     /// The initial settings of the pool.
-    pub struct Pool {
+    pub struct RawPool {
         active: bool = "RAFTQ_POOL_ACTIVE",
         size: u32 = "RAFTQ_POOL_SIZE",
         queues: Vec<String> = "RAFTQ_POOL_QUEUES",
@@ -64,7 +64,7 @@ settings! {
 
 settings! {
     /// The retention limits for command output.
-    pub struct Output {
+    pub struct RawOutput {
         stream_mb: u64 = "RAFTQ_OUTPUT_STREAM_MB",
         node_mb: u64 = "RAFTQ_OUTPUT_NODE_MB",
         days: u32 = "RAFTQ_OUTPUT_DAYS",
@@ -72,7 +72,7 @@ settings! {
 }
 
 settings! {
-    pub struct Raft {
+    pub struct RawRaft {
         profile: String = "RAFTQ_PROFILE",
         heartbeat_ms: u64 = "RAFTQ_HEARTBEAT_MS",
         election_min_ms: u64 = "RAFTQ_ELECTION_MIN_MS",
@@ -82,7 +82,7 @@ settings! {
 }
 
 settings! {
-    pub struct Logging {
+    pub struct RawLogging {
         level: String = "RAFTQ_LOG",
         format: String = "RAFTQ_LOG_FORMAT",
     }
@@ -91,13 +91,13 @@ settings! {
 impl Overrides {
     /// Reads the file in any encoding that an editor may have used, if it can be recognized with certainty.
     pub(super) fn read(path: &Path, bytes: &[u8]) -> Result<Self, ConfigError> {
-        let bytes = encoding::without_mark(bytes);
+        let bytes = encoding::decode_with_bom(bytes);
         match std::str::from_utf8(&bytes) {
             Ok(text) => Self::parse(path, text),
             Err(error) => Err(ConfigError::Malformed {
                 path: path.to_owned(),
                 line: bytes.iter().take(error.valid_up_to()).filter(|byte| **byte == b'\n').count() + 1,
-                message: encoding::fault(&bytes).unwrap_or_else(|| error.to_string()),
+                message: encoding::utf8_error_message(&bytes).unwrap_or_else(|| error.to_string()),
             }),
         }
     }
@@ -132,11 +132,11 @@ fn line_of(text: &str, offset: usize) -> usize {
     text.bytes().take(offset).filter(|byte| *byte == b'\n').count() + 1
 }
 
-impl Output {
-    pub(super) fn limits(&self) -> Limits {
-        let defaults = Limits::default();
+impl RawOutput {
+    pub(super) fn limits(&self) -> OutputLimits {
+        let defaults = OutputLimits::default();
         let bytes = |megabytes: u64| megabytes.saturating_mul(1 << 20);
-        Limits {
+        OutputLimits {
             stream_bytes: self.stream_mb.map_or(defaults.stream_bytes, bytes),
             all_bytes: self.node_mb.map(bytes),
             age: self.days.map_or(defaults.age, |days| Duration::from_secs(u64::from(days) * 24 * 3600)),

@@ -1,4 +1,4 @@
-use raftq_common::tls::{Mode, PortFiles};
+use raftq_common::tls::{PortFiles, PortTlsMode};
 
 use super::*;
 
@@ -20,7 +20,7 @@ peer = "127.0.0.1:7501"
 "#;
 
 fn parse(text: &str, overrides: Overrides) -> Result<Config, ConfigError> {
-    Overrides::parse(Path::new("node.toml"), text).and_then(|file| Config::mean(overrides.or(file)))
+    Overrides::parse(Path::new("node.toml"), text).and_then(|file| Config::from_overrides(overrides.or(file)))
 }
 
 fn load(text: &str) -> Result<Config, ConfigError> {
@@ -43,7 +43,7 @@ fn load_shipped_files_gives_three_nodes() {
         assert_eq!((config.id, config.members.len()), (id, 3));
         assert_eq!(config.data_dir, PathBuf::from(format!("data/node{id}")));
         assert_eq!((config.pool.size, config.pool.active, config.pool.timeout_ms), (2, true, 2_000));
-        assert_eq!(config.is_lowest_founder(), id == 1);
+        assert_eq!(config.is_bootstrap_node(), id == 1);
     }
 }
 
@@ -98,7 +98,7 @@ fn load_without_own_member_says_both_ways_out() {
 fn load_without_members_waits_to_be_added() {
     let text = "id = 4\ndata_dir = \"d\"\napi = \"127.0.0.1:7404\"\npeer = \"127.0.0.1:7504\"\n";
     let config = load(text).expect("valid");
-    assert!(config.members.is_empty() && !config.is_lowest_founder());
+    assert!(config.members.is_empty() && !config.is_bootstrap_node());
 }
 
 #[test]
@@ -203,7 +203,7 @@ fn load_bad_shell_and_log_are_refused() {
     let shell = Overrides { shell: Some("zsh".into()), ..Overrides::default() };
     assert!(matches!(with(shell), Err(ConfigError::BadShell { .. })));
     let level = |text: &str| {
-        with(Overrides { log: Logging { level: Some(text.into()), format: None }, ..Overrides::default() })
+        with(Overrides { log: RawLogging { level: Some(text.into()), format: None }, ..Overrides::default() })
     };
     for bad in ["very,much=so", "loud", "info,chatty"] {
         assert!(matches!(level(bad), Err(ConfigError::BadLogLevel { .. })), "{bad}");
@@ -211,7 +211,7 @@ fn load_bad_shell_and_log_are_refused() {
     for good in ["debug", "off", "WARN", "info,raftq::raft=debug"] {
         assert!(level(good).is_ok(), "{good}");
     }
-    let format = Overrides { log: Logging { level: None, format: Some("xml".into()) }, ..Overrides::default() };
+    let format = Overrides { log: RawLogging { level: None, format: Some("xml".into()) }, ..Overrides::default() };
     assert!(matches!(with(format), Err(ConfigError::BadLogFormat { .. })));
 }
 
@@ -264,10 +264,11 @@ fn override_variable_counts_for_every_key_of_the_file() {
 #[test]
 fn override_of_the_pool_lies_over_single_keys() {
     let file = format!("{FILE}\n[pool]\nsize = 2\nqueues = [\"a\"]\n");
-    let flags = Overrides { pool: Pool { size: Some(3), ..Pool::default() }, ..Overrides::default() };
+    let flags = Overrides { pool: RawPool { size: Some(3), ..RawPool::default() }, ..Overrides::default() };
     let config = parse(&file, flags).expect("valid");
     assert_eq!((config.pool.size, config.pool.active, config.pool.queues), (3, true, vec!["a".to_owned()]));
-    let flags = Overrides { pool: Pool { queues: Some(vec!["-x".into()]), ..Pool::default() }, ..Overrides::default() };
+    let flags =
+        Overrides { pool: RawPool { queues: Some(vec!["-x".into()]), ..RawPool::default() }, ..Overrides::default() };
     assert!(matches!(parse(&file, flags), Err(ConfigError::BadQueue { .. })));
 }
 
@@ -307,7 +308,7 @@ fn load_puts_the_home_directory_into_paths() {
 
 #[test]
 fn addresses_beyond_loopback_are_found() {
-    let outside = |text: &str| load(text).expect("valid").reachable_from_outside().map(ToString::to_string);
+    let outside = |text: &str| load(text).expect("valid").external_address().map(ToString::to_string);
     assert_eq!(outside(FILE), None);
     for host in ["localhost", "[::1]", "127.9.9.9", "n1.localhost"] {
         assert_eq!(outside(&FILE.replace("127.0.0.1", host)), None, "{host}");
@@ -326,14 +327,14 @@ fn tls_section_names_the_files_of_both_ports() {
     let tls =
         |section: &str| load(&format!("{FILE}\n[tls]\n{section}")).map(|config| config.tls.expect("there is one"));
     let certs = tls("dir = \"/c\"\napi_mode = \"optional\"").expect("valid");
-    assert_eq!((certs.api.mode, certs.peer.mode), (Mode::Optional, Mode::Require));
-    assert_eq!(certs.peer.files, PortFiles::within(Path::new("/c"), "peer"));
+    assert_eq!((certs.api.mode, certs.peer.mode), (PortTlsMode::Optional, PortTlsMode::Require));
+    assert_eq!(certs.peer.files, PortFiles::in_directory(Path::new("/c"), "peer"));
 
     let own = tls("dir = \"/c\"\napi = { certificate = \"/a.pem\", key = \"/a.key\" }").expect("valid");
     assert_eq!((own.api.files.ca, own.peer.files.ca), (None, Some("/c/peer-ca.pem".into())));
     let peer = "peer = { certificate = \"/p.pem\", key = \"/p.key\", ca = \"/ca.pem\" }";
     let only_peer = tls(&format!("api_mode = \"off\"\n{peer}")).expect("a port that is off needs no files");
-    assert_eq!((only_peer.api.mode, only_peer.peer.mode), (Mode::Off, Mode::Require));
+    assert_eq!((only_peer.api.mode, only_peer.peer.mode), (PortTlsMode::Off, PortTlsMode::Require));
     for (section, says) in [
         ("api_mode = \"require\"", "says no certificate for the api port"),
         ("dir = \"/c\"\npeer_mode = \"on\"", "use off, optional or require"),

@@ -2,26 +2,26 @@
 
 use std::path::PathBuf;
 
-use raftq_common::tls::{Mode, PeerNames, PortFiles, PortSettings, Settings};
+use raftq_common::tls::{PeerNamePattern, PortFiles, PortSettings, PortTlsMode, TlsSettings};
 use serde::Deserialize;
 
 use super::{ConfigError, home, macros::settings};
 
 settings! {
     /// The raw settings for the TLS mode and files of each port.
-    pub struct Tls {
+    pub struct RawTls {
         dir: PathBuf = "RAFTQ_TLS_DIR",
         api_mode: String = "RAFTQ_TLS_API_MODE",
         peer_mode: String = "RAFTQ_TLS_PEER_MODE",
-        api: Files,
-        peer: Files,
+        api: RawTlsFiles,
+        peer: RawTlsFiles,
     }
 }
 
 /// The files of one port, which override the defaults in `dir`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub struct Files {
+pub struct RawTlsFiles {
     pub certificate: Option<PathBuf>,
     pub key: Option<PathBuf>,
     pub ca: Option<PathBuf>,
@@ -29,9 +29,9 @@ pub struct Files {
     pub name: Option<String>,
 }
 
-impl Tls {
+impl RawTls {
     /// Returns `None` if TLS is not configured. `host` is the host that clients use to connect to this node.
-    pub(super) fn settings(self, host: &str) -> Result<Option<Settings>, ConfigError> {
+    pub(super) fn settings(self, host: &str) -> Result<Option<TlsSettings>, ConfigError> {
         if self == Self::default() {
             return Ok(None);
         }
@@ -41,34 +41,34 @@ impl Tls {
             return Err(ConfigError::TlsName { text: "tls.api.name".to_owned() });
         }
         let names = match pattern {
-            Some(text) => Some(PeerNames::parse(&text).ok_or(ConfigError::TlsName { text })?),
+            Some(text) => Some(PeerNamePattern::parse(&text).ok_or(ConfigError::TlsName { text })?),
             None => None,
         };
-        let port = |name: &'static str, files: Option<Files>, mode: Option<String>| {
+        let port = |name: &'static str, files: Option<RawTlsFiles>, mode: Option<String>| {
             let mode =
-                mode.map_or(Ok(Mode::Require), |text| text.parse().map_err(|()| ConfigError::TlsMode { text }))?;
+                mode.map_or(Ok(PortTlsMode::Require), |text| text.parse().map_err(|()| ConfigError::TlsMode { text }))?;
             let files = match mode {
                 // A port without TLS does not read any files.
-                Mode::Off => PortFiles::default(),
-                Mode::Optional | Mode::Require => port_files(name, dir.as_deref(), files)?,
+                PortTlsMode::Off => PortFiles::default(),
+                PortTlsMode::Optional | PortTlsMode::Require => port_files(name, dir.as_deref(), files)?,
             };
             Ok(PortSettings { files, mode })
         };
         let (api, peer) = (port("api", self.api, self.api_mode)?, port("peer", self.peer, self.peer_mode)?);
         // Without an explicit CA, anyone with a certificate from a public CA could act as a node.
-        if peer.files.ca.is_none() && peer.mode != Mode::Off {
+        if peer.files.ca.is_none() && peer.mode != PortTlsMode::Off {
             return Err(ConfigError::TlsFile { port: "peer", file: "ca" });
         }
-        Ok(Some(Settings { api, peer, names, host: Some(host.to_owned()) }))
+        Ok(Some(TlsSettings { api, peer, names, host: Some(host.to_owned()) }))
     }
 }
 
 fn port_files(
     port: &'static str,
     dir: Option<&std::path::Path>,
-    files: Option<Files>,
+    files: Option<RawTlsFiles>,
 ) -> Result<PortFiles, ConfigError> {
-    let usual = dir.map(|dir| PortFiles::within(dir, port));
+    let usual = dir.map(|dir| PortFiles::in_directory(dir, port));
     let Some(files) = files else { return usual.ok_or(ConfigError::TlsFile { port, file: "certificate" }) };
     let chosen = |file: &'static str, own: Option<PathBuf>, usual: Option<PathBuf>| match own {
         Some(path) => home::expand(&path),

@@ -2,29 +2,29 @@
 
 use std::collections::BTreeMap;
 
-use super::{History, HistoryAnswer, Point, Range, Series};
+use super::{History, HistoryPoint, HistoryRange, HistoryResponse, Series};
 
 impl History {
     /// Returns whether there is a gap that has not been requested from other nodes yet.
-    pub fn lacks(&self, range: Range) -> bool {
-        self.lock().series(range).lacks()
+    pub fn has_gaps(&self, range: HistoryRange) -> bool {
+        self.lock().series(range).has_gaps()
     }
 
     /// Fills the gaps from other nodes' responses.
-    pub fn fill(&self, range: Range, others: &[HistoryAnswer]) {
+    pub fn backfill(&self, range: HistoryRange, others: &[HistoryResponse]) {
         if others.is_empty() {
             return;
         }
         let mut seen = self.lock();
         seen.since = others.iter().filter_map(|other| other.since).chain(seen.since).min();
-        seen.series(range).fill(others.iter().flat_map(HistoryAnswer::points));
+        seen.series(range).backfill(others.iter().flat_map(HistoryResponse::points));
     }
 }
 
-impl HistoryAnswer {
-    fn points(&self) -> impl Iterator<Item = Point> {
+impl HistoryResponse {
+    fn points(&self) -> impl Iterator<Item = HistoryPoint> {
         let value = |values: &[u64], point: usize| values.get(point).copied().unwrap_or_default();
-        self.at.iter().enumerate().map(move |(point, at)| Point {
+        self.at.iter().enumerate().map(move |(point, at)| HistoryPoint {
             at: *at,
             submitted: value(&self.submitted, point),
             succeeded: value(&self.succeeded, point),
@@ -37,7 +37,7 @@ impl HistoryAnswer {
 }
 
 impl Series {
-    fn lacks(&self) -> bool {
+    fn has_gaps(&self) -> bool {
         let mut before = self.filled_until;
         self.points.iter().filter(|point| point.at > self.filled_until).any(|point| {
             let is_late = point.at > before + 3 * self.step_ms;
@@ -48,12 +48,12 @@ impl Series {
 
     /// Adds points for missing steps. Steps after the newest local point are skipped, because this node may still
     /// record them.
-    fn fill(&mut self, others: impl Iterator<Item = Point>) {
+    fn backfill(&mut self, others: impl Iterator<Item = HistoryPoint>) {
         let Some(newest) = self.points.back().map(|point| point.at) else { return };
         let step_ms = self.step_ms;
-        let with_step = |point: Point| (point.at.next_multiple_of(step_ms), point);
+        let with_step = |point: HistoryPoint| (point.at.next_multiple_of(step_ms), point);
         let older = others.map(with_step).filter(|(end, _)| *end < newest.next_multiple_of(step_ms));
-        let mut by_step: BTreeMap<u64, Point> = older.collect();
+        let mut by_step: BTreeMap<u64, HistoryPoint> = older.collect();
         by_step.extend(self.points.iter().copied().map(with_step));
         let surplus = by_step.len().saturating_sub(self.max);
         self.points = by_step.into_values().skip(surplus).collect();
@@ -70,21 +70,21 @@ mod tests {
         let data = tempfile::tempdir().expect("a directory");
         let (own, other) = (History::open(data.path(), 0), History::open(data.path(), 0));
         let add = |history: &History, steps: &[u64], submitted: u64| {
-            let point = |step: &u64| Point { at: step * STEP_MS + 5, submitted, ..Point::default() };
+            let point = |step: &u64| HistoryPoint { at: step * STEP_MS + 5, submitted, ..HistoryPoint::default() };
             steps.iter().map(point).for_each(|point| history.add(point));
         };
         add(&own, &[10, 11, 16], 1);
         add(&other, &[9, 10, 11, 12, 13, 14, 15, 16, 17], 2);
         other.begin(7);
-        assert!(own.lacks(Range::Hour));
-        own.fill(Range::Hour, &[]);
-        assert!(own.lacks(Range::Hour), "nobody has answered");
-        own.fill(Range::Hour, &[other.range(Range::Hour)]);
-        let filled = own.range(Range::Hour);
+        assert!(own.has_gaps(HistoryRange::Hour));
+        own.backfill(HistoryRange::Hour, &[]);
+        assert!(own.has_gaps(HistoryRange::Hour), "nobody has answered");
+        own.backfill(HistoryRange::Hour, &[other.range(HistoryRange::Hour)]);
+        let filled = own.range(HistoryRange::Hour);
         assert_eq!((filled.submitted, filled.since), (vec![2, 1, 1, 2, 2, 2, 2, 1], Some(7)));
         add(&own, &[17], 1);
-        assert!(!own.lacks(Range::Hour));
+        assert!(!own.has_gaps(HistoryRange::Hour));
         add(&own, &[22], 1);
-        assert!(own.lacks(Range::Hour), "there is a new gap");
+        assert!(own.has_gaps(HistoryRange::Hour), "there is a new gap");
     }
 }

@@ -15,22 +15,22 @@ use std::{
 };
 
 use raftq_common::clock::Clock;
-use raftq_core::{State, query::jobs::Listing};
+use raftq_core::{State, query::jobs::LiveJobFilter};
 use raftq_raft::{AppliedBatch, Consistency, Node};
 use raftq_types::{
-    applied::{Effect, ScheduleNews},
+    applied::{Effect, ScheduleEvent},
     ids::{JobId, WallMs},
     job::Status,
-    schedule::Outcome,
+    schedule::SlotOutcome,
 };
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::views::jobs::read::look;
+use super::views::jobs::read::query_state;
 use crate::waiters::Waiters;
 
-pub use persist::forget;
+pub use persist::delete_history;
 
 /// The hour has one point per sample. A point of the day merges 30 samples, a point of the week merges 180, and the
 /// year has one point per UTC day.
@@ -43,7 +43,7 @@ const DAY_POINTS: usize = 288;
 const WEEK_POINTS: usize = 336;
 const YEAR_POINTS: usize = 366;
 /// The timeout for reading a sample.
-const READ_MAX: Duration = Duration::from_secs(2);
+const READ_TIMEOUT: Duration = Duration::from_secs(2);
 /// How many jobs are examined to find the longest-waiting job, which is almost always among the lowest IDs in its
 /// queue.
 const EXAMINED_MAX: usize = 1_000;
@@ -54,15 +54,15 @@ const RATE_MINUTES: usize = 10;
 const MINUTE_MS: u64 = 60_000;
 const HOUR_MS: u64 = 60 * MINUTE_MS;
 /// How often the file is written while the queue is idle.
-const QUIET_MS: u64 = 10 * MINUTE_MS;
+const IDLE_PERSIST_INTERVAL_MS: u64 = 10 * MINUTE_MS;
 
 pub struct History {
     data_dir: PathBuf,
     /// Held briefly, and never across an await.
-    seen: Mutex<Seen>,
+    seen: Mutex<HistoryState>,
 }
 
-struct Seen {
+struct HistoryState {
     since: Option<u64>,
     hour: Series,
     day: Series,
@@ -73,11 +73,11 @@ struct Seen {
     /// The total number of finished jobs per queue, sampled once per minute.
     ended: VecDeque<(u64, BTreeMap<Arc<str>, u64>)>,
     /// The newest point at the time the file was last written.
-    written: Point,
+    written: HistoryPoint,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Range {
+pub enum HistoryRange {
     Hour,
     Day,
     Week,
@@ -89,14 +89,14 @@ pub enum Range {
 struct Series {
     step_ms: u64,
     max: usize,
-    points: VecDeque<Point>,
+    points: VecDeque<HistoryPoint>,
     /// Gaps before this time have been filled as far as other nodes could.
     filled_until: u64,
 }
 
 /// The activity during one step, and the state at its end.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Point {
+pub struct HistoryPoint {
     /// The end of the step, in milliseconds since 1970.
     pub at: u64,
     pub submitted: u64,
@@ -112,7 +112,7 @@ pub struct Point {
 /// The history response, which has one list per value and one element per point.
 #[derive(Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct HistoryAnswer {
+pub struct HistoryResponse {
     /// When recording began.
     pub since: Option<u64>,
     pub step_ms: u64,
@@ -128,7 +128,8 @@ pub struct HistoryAnswer {
 impl History {
     /// Loads the stored history from the data directory.
     pub fn open(data_dir: &Path, now: u64) -> Self {
-        let persist::Kept { since, hour, day, week, year, schedules } = persist::Kept::read(data_dir, now);
+        let persist::HistoryFile { since, hour, day, week, year, schedules } =
+            persist::HistoryFile::read(data_dir, now);
         let series = |step_ms, max, points| Series { step_ms, max, points, filled_until: 0 };
         let (hour, day) = (series(STEP_MS, HOUR_POINTS, hour), series(DAY_STEP_MS, DAY_POINTS, day));
         let (mut week, mut year) = (series(WEEK_STEP_MS, WEEK_POINTS, week), series(YEAR_STEP_MS, YEAR_POINTS, year));
@@ -138,15 +139,24 @@ impl History {
                 day.points.iter().for_each(|point| longer.add(*point));
             }
         }
-        let seen = Seen { since, hour, day, week, year, schedules, ended: VecDeque::new(), written: Point::default() };
+        let seen = HistoryState {
+            since,
+            hour,
+            day,
+            week,
+            year,
+            schedules,
+            ended: VecDeque::new(),
+            written: HistoryPoint::default(),
+        };
         Self { data_dir: data_dir.to_owned(), seen: Mutex::new(seen) }
     }
 
-    pub fn range(&self, range: Range) -> HistoryAnswer {
+    pub fn range(&self, range: HistoryRange) -> HistoryResponse {
         let mut seen = self.lock();
         let since = seen.since;
         let series = seen.series(range);
-        let mut answer = HistoryAnswer { since, step_ms: series.step_ms, ..HistoryAnswer::default() };
+        let mut answer = HistoryResponse { since, step_ms: series.step_ms, ..HistoryResponse::default() };
         for point in &series.points {
             answer.at.push(point.at);
             answer.submitted.push(point.submitted);
@@ -163,7 +173,7 @@ impl History {
         self.lock().since.get_or_insert(at);
     }
 
-    fn add(&self, point: Point) {
+    fn add(&self, point: HistoryPoint) {
         let mut seen = self.lock();
         seen.hour.add(point);
         seen.day.add(point);
@@ -172,12 +182,12 @@ impl History {
     }
 
     /// Records the jobs that schedules submitted.
-    pub fn note_slots(&self, batch: &AppliedBatch) {
+    pub fn record_scheduled_jobs(&self, batch: &AppliedBatch) {
         for effect in batch.entries.iter().flat_map(|entry| &entry.effects) {
-            if let Effect::Schedule { name, news: ScheduleNews::Taken(taken), .. } = effect
-                && let Outcome::Submitted(job) = taken.outcome
+            if let Effect::Schedule { name, news: ScheduleEvent::Taken(taken), .. } = effect
+                && let SlotOutcome::Submitted(job) = taken.outcome
             {
-                self.lock().note_job(name, job);
+                self.lock().record_job(name, job);
             }
         }
     }
@@ -185,13 +195,13 @@ impl History {
     /// Returns a schedule's recent jobs, oldest first. `last` may have been triggered manually between two slots.
     pub fn recent_jobs(&self, schedule: &Arc<str>, last: Option<JobId>) -> Vec<JobId> {
         let mut seen = self.lock();
-        last.into_iter().for_each(|job| seen.note_job(schedule, job));
+        last.into_iter().for_each(|job| seen.record_job(schedule, job));
         seen.schedules.get(schedule).into_iter().flatten().copied().collect()
     }
 
     /// Returns the queue's finished jobs per hour, extrapolated from the last few minutes. `ended` is the current
     /// total.
-    pub fn ended_per_hour(&self, queue: &str, ended: u64, now: u64) -> Option<u64> {
+    pub fn finished_per_hour(&self, queue: &str, ended: u64, now: u64) -> Option<u64> {
         let seen = self.lock();
         let (since, before) = seen.ended.front()?;
         let time_ms = now.checked_sub(*since).filter(|time| *time >= MINUTE_MS)?;
@@ -202,7 +212,7 @@ impl History {
         self.lock().ended.back().is_none_or(|(at, _)| now >= at + MINUTE_MS)
     }
 
-    fn note_ended(&self, now: u64, ended: BTreeMap<Arc<str>, u64>) {
+    fn record_finished(&self, now: u64, ended: BTreeMap<Arc<str>, u64>) {
         let mut seen = self.lock();
         seen.ended.push_back((now, ended));
         if seen.ended.len() > RATE_MINUTES {
@@ -211,28 +221,29 @@ impl History {
     }
 
     /// Records each schedule's last job and drops deleted schedules. `known` must be sorted by name.
-    fn keep_schedules(&self, known: &[(Arc<str>, Option<JobId>)]) {
+    fn sync_schedules(&self, known: &[(Arc<str>, Option<JobId>)]) {
         let mut seen = self.lock();
         for (name, last) in known {
-            last.iter().for_each(|job| seen.note_job(name, *job));
+            last.iter().for_each(|job| seen.record_job(name, *job));
         }
         if seen.schedules.len() > known.len() {
             seen.schedules.retain(|name, _| known.binary_search_by(|(other, _)| other.cmp(name)).is_ok());
         }
     }
 
-    /// Writes the history file. While the queue is idle, it writes only every `QUIET_MS` and at shutdown.
-    async fn keep(&self, is_end: bool) {
+    /// Writes the history file. While the queue is idle, it writes only every `IDLE_PERSIST_INTERVAL_MS` and at
+    /// shutdown.
+    async fn persist(&self, is_end: bool) {
         let kept = {
             let mut seen = self.lock();
             let Some(last) = seen.hour.points.back().copied() else { return };
-            let is_quiet = Point { at: seen.written.at, ..last } == seen.written
+            let is_quiet = HistoryPoint { at: seen.written.at, ..last } == seen.written
                 && last.submitted + last.succeeded + last.failed == 0;
-            if is_quiet && !is_end && last.at < seen.written.at + QUIET_MS {
+            if is_quiet && !is_end && last.at < seen.written.at + IDLE_PERSIST_INTERVAL_MS {
                 return;
             }
             seen.written = last;
-            persist::Kept {
+            persist::HistoryFile {
                 since: seen.since,
                 hour: seen.hour.points.clone(),
                 day: seen.day.points.clone(),
@@ -246,22 +257,22 @@ impl History {
         drop(tokio::task::spawn_blocking(move || kept.write(&data_dir)).await);
     }
 
-    fn lock(&self) -> MutexGuard<'_, Seen> {
+    fn lock(&self) -> MutexGuard<'_, HistoryState> {
         self.seen.lock().expect("nothing panics under this lock")
     }
 }
 
-impl Seen {
-    fn series(&mut self, range: Range) -> &mut Series {
+impl HistoryState {
+    fn series(&mut self, range: HistoryRange) -> &mut Series {
         match range {
-            Range::Hour => &mut self.hour,
-            Range::Day => &mut self.day,
-            Range::Week => &mut self.week,
-            Range::Year => &mut self.year,
+            HistoryRange::Hour => &mut self.hour,
+            HistoryRange::Day => &mut self.day,
+            HistoryRange::Week => &mut self.week,
+            HistoryRange::Year => &mut self.year,
         }
     }
 
-    fn note_job(&mut self, schedule: &Arc<str>, job: JobId) {
+    fn record_job(&mut self, schedule: &Arc<str>, job: JobId) {
         let jobs = self.schedules.entry(Arc::clone(schedule)).or_default();
         // Jobs can arrive out of order or twice: the state can show the last job before earlier entries are reported,
         // and a restarted node reapplies entries.
@@ -274,11 +285,11 @@ impl Seen {
 
 impl Series {
     /// Adds a point, merging it into the last point if both fall in the same step.
-    fn add(&mut self, point: Point) {
+    fn add(&mut self, point: HistoryPoint) {
         let end = point.at.next_multiple_of(self.step_ms);
         match self.points.back_mut().filter(|last| last.at.next_multiple_of(self.step_ms) == end) {
             Some(last) => {
-                *last = Point {
+                *last = HistoryPoint {
                     submitted: last.submitted + point.submitted,
                     succeeded: last.succeeded + point.succeeded,
                     failed: last.failed + point.failed,
@@ -296,7 +307,7 @@ impl Series {
 
 /// A sample of the monotonic counters.
 #[derive(Clone, Copy)]
-struct Counters {
+struct CounterSample {
     /// A restore or a recovery starts a new cluster and advances `submitted` without any submissions.
     cluster: Option<u128>,
     submitted: u64,
@@ -308,11 +319,11 @@ struct Counters {
 pub async fn run(node: Node, waiters: Arc<Waiters>, history: Arc<History>, stop: CancellationToken) {
     let mut before = None;
     loop {
-        before = note(&node, &waiters, &history, before).await;
-        history.keep(false).await;
+        before = record_sample(&node, &waiters, &history, before).await;
+        history.persist(false).await;
         let rest = STEP_MS - Clock::system().wall_ms() % STEP_MS;
         tokio::select! {
-            () = stop.cancelled() => return history.keep(true).await,
+            () = stop.cancelled() => return history.persist(true).await,
             () = tokio::time::sleep(Duration::from_millis(rest)) => {}
         }
     }
@@ -320,31 +331,41 @@ pub async fn run(node: Node, waiters: Arc<Waiters>, history: Arc<History>, stop:
 
 /// Records the changes since `before`. Returns the new counters, or `None` if this node can't confirm that it is up to
 /// date.
-async fn note(node: &Node, waiters: &Waiters, history: &History, before: Option<Counters>) -> Option<Counters> {
-    let view = node.view(Consistency::Linearizable, 0, Instant::now() + READ_MAX).await.ok()?;
+async fn record_sample(
+    node: &Node,
+    waiters: &Waiters,
+    history: &History,
+    before: Option<CounterSample>,
+) -> Option<CounterSample> {
+    let view = node.view(Consistency::Linearizable, 0, Instant::now() + READ_TIMEOUT).await.ok()?;
     let at = node.clock().wall_ms();
-    let failed = waiters.events.failures();
+    let failed = waiters.events.failed_job_count();
     let cluster = node.cluster().map(|cluster| cluster.0);
     let is_minute_over = history.is_minute_over(at);
-    let (now, point, ended, schedules) = look(&view, |state| {
+    let (now, point, ended, schedules) = query_state(&view, |state| {
         let counters = state.counters();
-        let now = Counters { cluster, submitted: counters.last_job.0, succeeded: counters.ends.success, failed };
-        let waiting = state.counts()[Status::Queued as usize] as u64;
-        let oldest_ms = oldest(state).map_or(0, |since| at.saturating_sub(since.0));
+        let now = CounterSample { cluster, submitted: counters.last_job.0, succeeded: counters.ends.success, failed };
+        let waiting = state.status_counts()[Status::Queued as usize] as u64;
+        let oldest_ms = oldest_wait_start(state).map_or(0, |since| at.saturating_sub(since.0));
         let ended = is_minute_over.then(|| {
             let ends = state.totals().queues();
             ends.map(|(queue, ends)| (Arc::clone(queue), ends.success + ends.error)).collect()
         });
-        let schedules = state.schedules().known().iter();
+        let schedules = state.schedules().all().iter();
         let schedules: Vec<_> = schedules.map(|(name, schedule)| (Arc::clone(name), schedule.last_job)).collect();
-        (now, Point { at, waiting, oldest_ms, last_job: counters.last_job.0, ..Point::default() }, ended, schedules)
+        (
+            now,
+            HistoryPoint { at, waiting, oldest_ms, last_job: counters.last_job.0, ..HistoryPoint::default() },
+            ended,
+            schedules,
+        )
     })
     .value;
-    ended.into_iter().for_each(|ended| history.note_ended(at, ended));
-    history.keep_schedules(&schedules);
+    ended.into_iter().for_each(|ended| history.record_finished(at, ended));
+    history.sync_schedules(&schedules);
     match before.filter(|before| before.cluster == cluster) {
         None => history.begin(at),
-        Some(before) => history.add(Point {
+        Some(before) => history.add(HistoryPoint {
             submitted: now.submitted.saturating_sub(before.submitted),
             succeeded: now.succeeded.saturating_sub(before.succeeded),
             failed: now.failed.saturating_sub(before.failed),
@@ -355,15 +376,15 @@ async fn note(node: &Node, waiters: &Waiters, history: &History, before: Option<
 }
 
 /// Returns when the longest-waiting job began to wait.
-fn oldest(state: &State) -> Option<WallMs> {
+fn oldest_wait_start(state: &State) -> Option<WallMs> {
     let queues: Vec<&str> = state.queues().map(|(name, _)| &**name).take(EXAMINED_MAX).collect();
     let each = EXAMINED_MAX / queues.len().max(1);
-    queues.into_iter().filter_map(|queue| oldest_in(state, queue, each)).min()
+    queues.into_iter().filter_map(|queue| oldest_wait_start_in(state, queue, each)).min()
 }
 
 /// Returns when the longest-waiting of a queue's first `looked_at` queued jobs began to wait.
-pub fn oldest_in(state: &State, queue: &str, looked_at: usize) -> Option<WallMs> {
-    let waiting = state.ids(Listing { queue: Some(queue), status: Some(Status::Queued) }, JobId(0), looked_at);
+pub fn oldest_wait_start_in(state: &State, queue: &str, looked_at: usize) -> Option<WallMs> {
+    let waiting = state.ids(LiveJobFilter { queue: Some(queue), status: Some(Status::Queued) }, JobId(0), looked_at);
     waiting.into_iter().filter_map(|id| state.job(id)).map(|job| job.changed_at).min()
 }
 
@@ -379,9 +400,15 @@ mod tests {
         let steps = 70_000;
         for step in 1..=steps {
             let at = start + step * STEP_MS;
-            history.add(Point { at, submitted: 2, waiting: step, oldest_ms: step % 30, ..Point::default() });
+            history.add(HistoryPoint {
+                at,
+                submitted: 2,
+                waiting: step,
+                oldest_ms: step % 30,
+                ..HistoryPoint::default()
+            });
         }
-        let ranges = [Range::Hour, Range::Day, Range::Week, Range::Year];
+        let ranges = [HistoryRange::Hour, HistoryRange::Day, HistoryRange::Week, HistoryRange::Year];
         let [hour, day, week, year] = ranges.map(|range| history.range(range));
         assert_eq!((hour.at.len(), day.at.len(), week.at.len()), (HOUR_POINTS, DAY_POINTS, WEEK_POINTS));
         assert_eq!((hour.submitted[0], hour.waiting.last()), (2, Some(&steps)));
@@ -396,36 +423,43 @@ mod tests {
         let data = tempfile::tempdir().expect("a directory");
         let history = History::open(data.path(), 0);
         history.begin(1_000);
-        history.add(Point { at: 10_000, submitted: 3, ..Point::default() });
-        history.add(Point { at: 90_000, submitted: 9, ..Point::default() });
+        history.add(HistoryPoint { at: 10_000, submitted: 3, ..HistoryPoint::default() });
+        history.add(HistoryPoint { at: 90_000, submitted: 9, ..HistoryPoint::default() });
         let nightly: Arc<str> = "nightly".into();
         // The newest job is reported first.
         let submitted = std::iter::once(30).chain(1..30);
         submitted.for_each(|job| drop(history.recent_jobs(&nightly, Some(JobId(job)))));
-        history.keep(true).await;
+        history.persist(true).await;
 
         let after = History::open(data.path(), 60_000);
-        let range = after.range(Range::Hour);
+        let range = after.range(HistoryRange::Hour);
         assert_eq!(
             (range.since, range.at, range.submitted),
             (Some(1_000), vec![10_000], vec![3]),
             "the clock was ahead"
         );
         assert_eq!(after.recent_jobs(&nightly, None), (11..=30).map(JobId).collect::<Vec<_>>());
-        forget(data.path());
-        assert_eq!(History::open(data.path(), 60_000).range(Range::Hour).since, None, "another cluster is formed here");
+        delete_history(data.path());
+        assert_eq!(
+            History::open(data.path(), 60_000).range(HistoryRange::Hour).since,
+            None,
+            "another cluster is formed here"
+        );
         std::fs::write(data.path().join("history.json"), "{").expect("written");
-        assert!(History::open(data.path(), 60_000).range(Range::Hour).at.is_empty(), "a damaged file is no obstacle");
+        assert!(
+            History::open(data.path(), 60_000).range(HistoryRange::Hour).at.is_empty(),
+            "a damaged file is no obstacle"
+        );
     }
 
     #[test]
     fn rate_of_a_queue_needs_a_minute() {
         let data = tempfile::tempdir().expect("a directory");
         let history = History::open(data.path(), 0);
-        assert_eq!(history.ended_per_hour("etl", 5, 1), None);
-        history.note_ended(0, [("etl".into(), 100)].into());
-        assert_eq!(history.ended_per_hour("etl", 130, 30_000), None);
-        assert_eq!(history.ended_per_hour("etl", 130, 120_000), Some(900));
-        assert_eq!(history.ended_per_hour("mail", 2, 120_000), Some(60));
+        assert_eq!(history.finished_per_hour("etl", 5, 1), None);
+        history.record_finished(0, [("etl".into(), 100)].into());
+        assert_eq!(history.finished_per_hour("etl", 130, 30_000), None);
+        assert_eq!(history.finished_per_hour("etl", 130, 120_000), Some(900));
+        assert_eq!(history.finished_per_hour("mail", 2, 120_000), Some(60));
     }
 }

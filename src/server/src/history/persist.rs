@@ -12,24 +12,24 @@ use std::{
 use raftq_types::ids::JobId;
 use serde::{Deserialize, Serialize};
 
-use super::Point;
+use super::HistoryPoint;
 
 const FILE: &str = "history.json";
 
 /// The contents of the file.
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct Kept {
+pub struct HistoryFile {
     pub since: Option<u64>,
-    pub hour: VecDeque<Point>,
-    pub day: VecDeque<Point>,
-    pub week: VecDeque<Point>,
-    pub year: VecDeque<Point>,
+    pub hour: VecDeque<HistoryPoint>,
+    pub day: VecDeque<HistoryPoint>,
+    pub week: VecDeque<HistoryPoint>,
+    pub year: VecDeque<HistoryPoint>,
     /// The last jobs of each schedule.
     pub schedules: BTreeMap<Arc<str>, BTreeSet<JobId>>,
 }
 
-impl Kept {
+impl HistoryFile {
     /// Reads the stored history. Points in the future came from a wrong clock and are dropped.
     pub fn read(data: &Path, now: u64) -> Self {
         let path = data.join(FILE);
@@ -51,7 +51,7 @@ impl Kept {
 
     pub fn write(&self, data: &Path) {
         let path = data.join(FILE);
-        let written = serde_json::to_vec(self).map_err(io::Error::from).and_then(|bytes| replace(&path, &bytes));
+        let written = serde_json::to_vec(self).map_err(io::Error::from).and_then(|bytes| replace_file(&path, &bytes));
         if let Err(error) = written {
             tracing::debug!(path = %path.display(), %error, "the history was not written");
         }
@@ -59,7 +59,7 @@ impl Kept {
 }
 
 /// Deletes the history of a previous cluster from a node that does not belong to a cluster yet.
-pub fn forget(data: &Path) {
+pub fn delete_history(data: &Path) {
     let path = data.join(FILE);
     if let Err(error) = fs::remove_file(&path)
         && error.kind() != io::ErrorKind::NotFound
@@ -68,7 +68,7 @@ pub fn forget(data: &Path) {
     }
 }
 
-fn replace(path: &Path, bytes: &[u8]) -> io::Result<()> {
+fn replace_file(path: &Path, bytes: &[u8]) -> io::Result<()> {
     let incoming = path.with_extension("new");
     fs::write(&incoming, bytes)?;
     fs::rename(&incoming, path)

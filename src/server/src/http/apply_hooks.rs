@@ -7,45 +7,45 @@ use raftq_types::{applied::Effect, job::Status};
 use tokio::time::Instant;
 
 use super::HttpState;
-use crate::waiters::News;
+use crate::waiters::ApplyHook;
 
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(60);
 
 impl HttpState {
-    pub fn hear(&self, news: News<'_>) {
+    pub fn handle_apply_hook(&self, news: ApplyHook<'_>) {
         match news {
-            News::Applied(batch) => self.applied_batch(batch),
-            News::Missed => {
-                self.refresh_door();
-                self.node.outputs().files().request_sweep();
+            ApplyHook::Applied(batch) => self.handle_applied_batch(batch),
+            ApplyHook::Missed => {
+                self.refresh_authenticator();
+                self.node.outputs().local_store().request_sweep();
             }
-            News::Deposed => self.live_output.clear(),
+            ApplyHook::Deposed => self.live_output.clear(),
         }
     }
 
-    fn applied_batch(&self, batch: &AppliedBatch) {
+    fn handle_applied_batch(&self, batch: &AppliedBatch) {
         let effects = || batch.entries.iter().flat_map(|entry| &entry.effects);
         if batch.skipped {
-            self.refresh_cluster();
+            self.refresh_cluster_id();
         }
         if batch.skipped || effects().any(|effect| *effect == Effect::AccessChanged) {
-            self.refresh_door();
+            self.refresh_authenticator();
         }
         if batch.skipped {
             // A snapshot does not record which jobs were deleted.
-            self.node.outputs().files().request_sweep();
+            self.node.outputs().local_store().request_sweep();
         }
-        self.history.note_slots(batch);
+        self.history.record_scheduled_jobs(batch);
         for effect in effects() {
             match effect {
                 Effect::Changed { job, was: was @ (Status::Running | Status::Canceling), status, .. }
                     if was != status =>
                 {
-                    self.live_output.ended(*job);
+                    self.live_output.mark_finished(*job);
                 }
-                Effect::Removed { job, .. } => self.node.outputs().files().job_is_deleted(*job),
+                Effect::Removed { job, .. } => self.node.outputs().local_store().schedule_job_cleanup(*job),
                 // The members' reports are merged, so only the leader counts the denial.
-                Effect::Observed(observed) if self.leads() => self.door.note_observed(observed),
+                Effect::Observed(observed) if self.is_leader() => self.door.record_observed_denial(observed),
                 _ => {}
             }
         }
@@ -53,9 +53,9 @@ impl HttpState {
 
     /// Reloads the tokens from the state. A change of the authentication mode is flushed to disk immediately.
     /// Otherwise, after a crash, this node would use the old mode until it had replayed the log.
-    fn refresh_door(&self) {
+    fn refresh_authenticator(&self) {
         let before = self.door.access().mode;
-        self.node.look(|reading| self.door.refresh(reading.state()));
+        self.node.with_state(|reading| self.door.refresh(reading.state()));
         if self.door.access().mode != before {
             let node = self.node.clone();
             tokio::spawn(async move {

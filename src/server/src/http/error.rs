@@ -9,7 +9,7 @@ use raftq_api::{ErrorBody, ErrorEnvelope, status_of};
 use raftq_raft::LeaderInfo;
 use raftq_types::refusal::Refusal;
 
-use super::request::response::Reply;
+use super::request::response::JsonResponse;
 
 /// With typical timeouts, an election takes less time than this.
 const RETRY_AFTER_S: &str = "1";
@@ -19,24 +19,24 @@ const RETRY_AFTER_S: &str = "1";
 const CHALLENGE: &str = r#"Bearer realm="raftq""#;
 
 #[derive(Debug)]
-pub enum Failure {
+pub enum ApiError {
     /// The queue rejected the command.
-    Refused(Refusal),
+    Rejected(Refusal),
     /// The HTTP layer rejected the request.
-    Error(ErrorBody),
+    Http(ErrorBody),
     /// Only the leader can handle the request, so the client is redirected.
     Redirect { leader: LeaderInfo, scheme: &'static str, path: String },
     /// The leader's response to a request that this node forwarded. The response can be a success.
-    Answered(Box<Response>),
+    Forwarded(Box<Response>),
 }
 
-impl Failure {
+impl ApiError {
     pub fn new(code: &'static str, message: impl Into<String>) -> Self {
-        Self::Error(ErrorBody::new(code, message))
+        Self::Http(ErrorBody::new(code, message))
     }
 
     pub fn invalid(field: &str, message: &str) -> Self {
-        Self::Refused(Refusal::invalid(field, message))
+        Self::Rejected(Refusal::invalid(field, message))
     }
 
     pub fn no_leader() -> Self {
@@ -57,7 +57,7 @@ impl Failure {
 
     /// The state machine returned a result that belongs to a different command type. This is a bug in raftq, and the
     /// command was applied.
-    pub fn odd_answer() -> Self {
+    pub fn unexpected_result() -> Self {
         tracing::error!("a command was answered with another command's answer");
         Self::internal()
     }
@@ -68,26 +68,26 @@ impl Failure {
     }
 }
 
-impl From<Refusal> for Failure {
+impl From<Refusal> for ApiError {
     fn from(refusal: Refusal) -> Self {
-        Self::Refused(refusal)
+        Self::Rejected(refusal)
     }
 }
 
-impl IntoResponse for Failure {
+impl IntoResponse for ApiError {
     fn into_response(self) -> Response {
         match self {
-            Failure::Refused(refusal) => error(refusal.into()),
-            Failure::Error(body) => error(body),
-            Failure::Redirect { leader, scheme, path } => redirect(&leader, scheme, &path),
-            Failure::Answered(response) => *response,
+            ApiError::Rejected(refusal) => error_response(refusal.into()),
+            ApiError::Http(body) => error_response(body),
+            ApiError::Redirect { leader, scheme, path } => redirect_response(&leader, scheme, &path),
+            ApiError::Forwarded(response) => *response,
         }
     }
 }
 
-fn error(body: ErrorBody) -> Response {
+fn error_response(body: ErrorBody) -> Response {
     let (status, passes) = (status_of(&body.code), matches!(&*body.code, "no_leader" | "unavailable"));
-    let mut response = Reply::json(&ErrorEnvelope { error: body }).status_number(status).into_response();
+    let mut response = JsonResponse::json(&ErrorEnvelope { error: body }).with_status_code(status).into_response();
     if status == StatusCode::UNAUTHORIZED.as_u16() {
         response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static(CHALLENGE));
     }
@@ -97,14 +97,14 @@ fn error(body: ErrorBody) -> Response {
     response
 }
 
-fn redirect(leader: &LeaderInfo, scheme: &str, path: &str) -> Response {
+fn redirect_response(leader: &LeaderInfo, scheme: &str, path: &str) -> Response {
     let Ok(location) = HeaderValue::from_str(&format!("{scheme}://{}{path}", leader.api)) else {
-        return Failure::internal().into_response();
+        return ApiError::internal().into_response();
     };
     let body = ErrorBody::new("not_leader", "another node leads; ask it")
         .with("leader", serde_json::json!({ "id": leader.id, "api": leader.api }));
     let mut response =
-        Reply::json(&ErrorEnvelope { error: body }).status(StatusCode::TEMPORARY_REDIRECT).into_response();
+        JsonResponse::json(&ErrorEnvelope { error: body }).with_status(StatusCode::TEMPORARY_REDIRECT).into_response();
     response.headers_mut().insert(header::LOCATION, location);
     response
 }

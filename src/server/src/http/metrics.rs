@@ -9,52 +9,52 @@ use std::{
     time::Duration,
 };
 
-use crate::metrics::Text;
+use crate::metrics::PrometheusWriter;
 
 /// Upper bounds of the latency histogram, in microseconds: from a read in memory to an election.
 const BOUNDS_US: [u64; 10] = [250, 500, 1_000, 2_500, 5_000, 10_000, 50_000, 250_000, 1_000_000, 10_000_000];
 
 /// Submissions are posted to this path.
-const SUBMISSIONS: &str = "/v1/jobs";
+const SUBMIT_ROUTE: &str = "/v1/jobs";
 /// List requests share the submission path but can wait for a minute, so they are counted separately under this name.
-const LISTINGS: &str = "GET /v1/jobs";
+const LIST_ROUTE_LABEL: &str = "GET /v1/jobs";
 
 /// The name under which the router's requests are counted.
-pub fn name_of_route(path: &str) -> &str {
-    if path == SUBMISSIONS { LISTINGS } else { path }
+pub fn route_label(path: &str) -> &str {
+    if path == SUBMIT_ROUTE { LIST_ROUTE_LABEL } else { path }
 }
 
 #[derive(Default)]
-pub struct Metrics {
+pub struct HttpMetrics {
     // Write-locked once for each pair of route and status. Each request takes the read lock briefly.
-    routes: RwLock<BTreeMap<String, BTreeMap<u16, Answered>>>,
+    routes: RwLock<BTreeMap<String, BTreeMap<u16, RouteCounters>>>,
     /// How many of these requests took the fast path.
     plain: AtomicU64,
 }
 
 /// Requests of one route with one status.
 #[derive(Default)]
-struct Answered {
+struct RouteCounters {
     total: AtomicU64,
     microseconds: AtomicU64,
     buckets: [AtomicU64; BOUNDS_US.len()],
 }
 
-/// A snapshot of [`Answered`].
+/// A snapshot of [`RouteCounters`].
 #[derive(Default)]
-struct Counted {
+struct RouteSnapshot {
     total: u64,
     microseconds: u64,
     buckets: [u64; BOUNDS_US.len()],
 }
 
-impl Metrics {
-    pub fn answered_plain(&self, route: &str, status: u16, took: Duration) {
+impl HttpMetrics {
+    pub fn record_fast_path(&self, route: &str, status: u16, took: Duration) {
         self.plain.fetch_add(1, Ordering::Relaxed);
-        self.answered(route, status, took);
+        self.record(route, status, took);
     }
 
-    pub fn answered(&self, route: &str, status: u16, took: Duration) {
+    pub fn record(&self, route: &str, status: u16, took: Duration) {
         if !self.add(route, status, took) {
             let mut routes = self.routes.write().expect("nothing panics under this lock");
             routes.entry(route.to_owned()).or_default().entry(status).or_default().add(took);
@@ -69,11 +69,11 @@ impl Metrics {
     }
 
     /// Writes the counters in the text format of Prometheus.
-    pub fn write(&self, text: &mut Text) {
+    pub fn write(&self, text: &mut PrometheusWriter) {
         let routes = self.routes.read().expect("nothing panics under this lock");
-        let mut told: BTreeMap<(&str, u16), Counted> = BTreeMap::new();
+        let mut told: BTreeMap<(&str, u16), RouteSnapshot> = BTreeMap::new();
         for (route, statuses) in routes.iter() {
-            let route = if route == LISTINGS { SUBMISSIONS } else { route };
+            let route = if route == LIST_ROUTE_LABEL { SUBMIT_ROUTE } else { route };
             statuses.iter().for_each(|(status, answered)| told.entry((route, *status)).or_default().add(answered));
         }
         text.family("raftq_http_requests_total", "counter", "requests answered, by route and status");
@@ -88,15 +88,15 @@ impl Metrics {
             counted.write(text, "raftq_http_request_seconds", &format!("route=\"{route}\",status=\"{status}\""));
         }
         text.family("raftq_submission_seconds", "histogram", "time to answer a submission, by status");
-        for (status, answered) in routes.get(SUBMISSIONS).into_iter().flatten() {
-            let mut counted = Counted::default();
+        for (status, answered) in routes.get(SUBMIT_ROUTE).into_iter().flatten() {
+            let mut counted = RouteSnapshot::default();
             counted.add(answered);
             counted.write(text, "raftq_submission_seconds", &format!("status=\"{status}\""));
         }
     }
 }
 
-impl Answered {
+impl RouteCounters {
     fn add(&self, took: Duration) {
         let took = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
         self.total.fetch_add(1, Ordering::Relaxed);
@@ -107,15 +107,15 @@ impl Answered {
     }
 }
 
-impl Counted {
-    fn add(&mut self, answered: &Answered) {
+impl RouteSnapshot {
+    fn add(&mut self, answered: &RouteCounters) {
         self.total += answered.total.load(Ordering::Relaxed);
         self.microseconds += answered.microseconds.load(Ordering::Relaxed);
         self.buckets.iter_mut().zip(&answered.buckets).for_each(|(sum, more)| *sum += more.load(Ordering::Relaxed));
     }
 
     /// Writes the samples of a histogram.
-    fn write(&self, text: &mut Text, name: &str, labels: &str) {
+    fn write(&self, text: &mut PrometheusWriter, name: &str, labels: &str) {
         let mut below = 0;
         for (bound, bucket) in BOUNDS_US.iter().zip(&self.buckets) {
             below += bucket;
@@ -134,10 +134,10 @@ mod tests {
 
     #[test]
     fn requests_are_counted_by_route_and_status() {
-        let metrics = Metrics::default();
-        metrics.answered("/v1/jobs", 200, Duration::from_micros(300));
-        metrics.answered("/v1/jobs", 200, Duration::from_micros(700));
-        let mut text = Text::default();
+        let metrics = HttpMetrics::default();
+        metrics.record("/v1/jobs", 200, Duration::from_micros(300));
+        metrics.record("/v1/jobs", 200, Duration::from_micros(700));
+        let mut text = PrometheusWriter::default();
         metrics.write(&mut text);
         let text = text.into_string();
         assert!(text.contains("raftq_http_requests_total{route=\"/v1/jobs\",status=\"200\"} 2\n"), "{text}");
@@ -146,10 +146,10 @@ mod tests {
 
     #[test]
     fn listings_count_for_the_route_and_not_as_submissions() {
-        let metrics = Metrics::default();
-        metrics.answered_plain("/v1/jobs", 200, Duration::from_micros(300));
-        metrics.answered(name_of_route("/v1/jobs"), 200, Duration::from_secs(60));
-        let mut text = Text::default();
+        let metrics = HttpMetrics::default();
+        metrics.record_fast_path("/v1/jobs", 200, Duration::from_micros(300));
+        metrics.record(route_label("/v1/jobs"), 200, Duration::from_secs(60));
+        let mut text = PrometheusWriter::default();
         metrics.write(&mut text);
         let text = text.into_string();
         assert!(text.contains("raftq_http_requests_total{route=\"/v1/jobs\",status=\"200\"} 2\n"), "{text}");

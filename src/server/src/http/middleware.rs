@@ -30,11 +30,11 @@ use tokio::time::Instant;
 
 use super::{
     HttpState,
-    conn::{client_connection::Visitor, disconnect::Caller, drain_body::Unread},
-    error::Failure,
+    conn::{client_connection::ClientConnection, disconnect::DisconnectWatcher, drain_body::DrainOnDrop},
+    error::ApiError,
     fast_path::{FAST_ROUTES, FastRoute},
-    metrics::name_of_route,
-    request::{Call, headers, response::AnswerIndex},
+    metrics::route_label,
+    request::{ApiRequest, headers, response::ResponseIndex},
 };
 
 /// The metrics label for requests to unknown paths. Clients control those paths, so the paths must not become labels.
@@ -52,21 +52,21 @@ pub struct Middleware {
 impl Middleware {
     /// Handles a request. This uses future combinators because an `async fn` would store the arguments twice, in each
     /// of ten thousand waiting requests.
-    pub fn answer(
+    pub fn handle(
         self,
         request: hyper::Request<Incoming>,
     ) -> impl Future<Output = Result<Response, Infallible>> + Send {
         let (began, http, version) = (Instant::now(), Arc::clone(&self.http), request.version());
         let request = request.map(|body| match version {
-            Version::HTTP_2 if !body.is_end_stream() => Body::new(Unread::new(body)),
+            Version::HTTP_2 if !body.is_end_stream() => Body::new(DrainOnDrop::new(body)),
             _ => Body::new(body),
         });
-        let visitor = request.extensions().get::<Caller>().and_then(Caller::visitor).cloned();
+        let visitor = request.extensions().get::<DisconnectWatcher>().and_then(DisconnectWatcher::connection).cloned();
         visitor.iter().for_each(|visitor| {
-            visitor.asks();
+            visitor.record_request();
             // The connection stays marked as active, because there is no signal for when the client has read a long
             // response. hyper closes idle connections.
-            visitor.rests(false);
+            visitor.set_idle(false);
         });
         let fast_route = fast_route(&request);
         let answer = match check_origin(&http, request.uri(), version, request.headers()) {
@@ -74,13 +74,13 @@ impl Middleware {
             Ok(()) => Either::Right(self.dispatch(fast_route, request)),
         };
         answer.map(move |(mut response, made_at)| {
-            stamp(&http, &mut response, made_at);
-            stamp_token_end(visitor.as_deref(), &mut response);
-            forbid_copies(&mut response);
+            set_index_header(&http, &mut response, made_at);
+            set_token_expiry_header(visitor.as_deref(), &mut response);
+            disable_caching(&mut response);
             let other_route = response.extensions_mut().remove::<MatchedPath>();
-            let other_route = other_route.as_ref().map(|path| name_of_route(path.as_str()));
+            let other_route = other_route.as_ref().map(|path| route_label(path.as_str()));
             let route = fast_route.map(|(path, _)| path).or(other_route).unwrap_or(NO_ROUTE);
-            http.metrics.answered(route, response.status().as_u16(), began.elapsed());
+            http.metrics.record(route, response.status().as_u16(), began.elapsed());
             Ok(response)
         })
     }
@@ -95,13 +95,13 @@ impl Middleware {
         let Some((path, fast_route)) = fast_route else {
             return Either::Left(self.router.call(request).map(|answered| {
                 let response = answered.into_response();
-                let made_at = response.extensions().get::<AnswerIndex>().map(|made| made.0);
+                let made_at = response.extensions().get::<ResponseIndex>().map(|made| made.0);
                 (response, made_at)
             }));
         };
-        request.extensions_mut().insert(fast_route.need());
-        let answer = Call::read(request, self.http).and_then(move |call| fast_route.answer(call));
-        Either::Right(caught(path, answer).map(|answered| match answered {
+        request.extensions_mut().insert(fast_route.permission());
+        let answer = ApiRequest::read(request, self.http).and_then(move |call| fast_route.handle(call));
+        Either::Right(panic_to_response(path, answer).map(|answered| match answered {
             Ok(reply) => reply.into_parts(),
             Err(failure) => (failure.into_response(), None),
         }))
@@ -115,10 +115,10 @@ fn fast_route(request: &Request) -> Option<(&'static str, FastRoute)> {
 }
 
 /// Records the matched route in the router's response, for use in metrics.
-pub async fn note_route(request: Request, next: Next) -> Response {
+pub async fn record_route(request: Request, next: Next) -> Response {
     let route = request.extensions().get::<MatchedPath>().cloned();
     let path = route.as_ref().map_or(NO_ROUTE, MatchedPath::as_str);
-    let mut response = caught(path, next.run(request).map(Ok)).await.into_response();
+    let mut response = panic_to_response(path, next.run(request).map(Ok)).await.into_response();
     if let Some(route) = route {
         response.extensions_mut().insert(route);
     }
@@ -126,38 +126,38 @@ pub async fn note_route(request: Request, next: Next) -> Response {
 }
 
 /// Converts a handler panic into status 500. The panic hook has already logged the location and message.
-pub fn caught<T>(
+pub fn panic_to_response<T>(
     route: &str,
-    answer: impl Future<Output = Result<T, Failure>>,
-) -> impl Future<Output = Result<T, Failure>> {
+    answer: impl Future<Output = Result<T, ApiError>>,
+) -> impl Future<Output = Result<T, ApiError>> {
     AssertUnwindSafe(answer).catch_unwind().map(move |answered| {
         answered.unwrap_or_else(|_| {
             tracing::error!(route, "a handler panicked");
-            Err(Failure::internal())
+            Err(ApiError::internal())
         })
     })
 }
 
 /// Sets `raftq-index` to the index that the response reflects, or to this node's applied index for errors.
-fn stamp(http: &HttpState, response: &mut Response, made_at: Option<u64>) {
+fn set_index_header(http: &HttpState, response: &mut Response, made_at: Option<u64>) {
     // A response forwarded from the leader already has the header.
     let Entry::Vacant(place) = response.headers_mut().entry(&INDEX) else { return };
-    let index = made_at.unwrap_or_else(|| http.applied());
-    if let Ok(value) = HeaderValue::try_from(format!("{}.{index}", http.cluster())) {
+    let index = made_at.unwrap_or_else(|| http.applied_index());
+    if let Ok(value) = HeaderValue::try_from(format!("{}.{index}", http.cluster_id())) {
         place.insert(value);
     }
 }
 
 /// Sets `raftq-token-expires` if the request's token expires soon.
-fn stamp_token_end(visitor: Option<&Visitor>, response: &mut Response) {
-    if let Some(at) = visitor.and_then(Visitor::token_ends_at) {
+fn set_token_expiry_header(visitor: Option<&ClientConnection>, response: &mut Response) {
+    if let Some(at) = visitor.and_then(ClientConnection::token_expires_at) {
         response.headers_mut().insert(&TOKEN_EXPIRES, HeaderValue::from(at));
     }
 }
 
 /// Disables caching, because browsers and proxies could otherwise store a response on disk, and jobs can contain
 /// secrets. The web UI's static files set a different policy.
-fn forbid_copies(response: &mut Response) {
+fn disable_caching(response: &mut Response) {
     if let Entry::Vacant(place) = response.headers_mut().entry(header::CACHE_CONTROL) {
         place.insert(HeaderValue::from_static("no-store"));
     }
@@ -166,7 +166,7 @@ fn forbid_copies(response: &mut Response) {
 /// Prevents web pages from making a browser submit commands. `Host` must be an IP address or a known name, because a
 /// page's own hostname could resolve to this node. `Origin`, if present, must be this node. Load balancer health checks
 /// use HTTP/1.0, which does not require `Host`. Browsers always send the header.
-fn check_origin(http: &HttpState, uri: &Uri, version: Version, headers: &HeaderMap) -> Result<(), Failure> {
+fn check_origin(http: &HttpState, uri: &Uri, version: Version, headers: &HeaderMap) -> Result<(), ApiError> {
     let mut hosts = headers.get_all(header::HOST).iter();
     // HTTP/2 has the host in the request's target.
     let asked = || uri.authority().map(axum::http::uri::Authority::as_str);
@@ -177,12 +177,12 @@ fn check_origin(http: &HttpState, uri: &Uri, version: Version, headers: &HeaderM
         (Some(_), Some(_)) => None,
     };
     // With two Host headers, a proxy in front of this node might have checked the other header (RFC 9112, 3.2).
-    let Some(host) = host else { return Err(Failure::invalid("host", "send one Host header, no more and no fewer")) };
-    let is_ours = |host: &str| is_known_host(host, &http.names) || is_certified(http, host);
+    let Some(host) = host else { return Err(ApiError::invalid("host", "send one Host header, no more and no fewer")) };
+    let is_ours = |host: &str| is_known_host(host, &http.names) || is_covered_by_certificate(http, host);
     if !asked().is_none_or(is_ours) || !is_ours(host) {
         let message = "this Host is none of ours; ask by address, as localhost, or by a name in the node's certificate or \
                        under `names` in its configuration";
-        return Err(Failure::new("forbidden", message));
+        return Err(ApiError::new("forbidden", message));
     }
     match headers.get(header::ORIGIN).map(|origin| origin.to_str().unwrap_or_default()) {
         None => Ok(()),
@@ -191,7 +191,7 @@ fn check_origin(http: &HttpState, uri: &Uri, version: Version, headers: &HeaderM
         {
             Ok(())
         }
-        Some(_) => Err(Failure::new("forbidden", "pages of other origins may not ask this API")),
+        Some(_) => Err(ApiError::new("forbidden", "pages of other origins may not ask this API")),
     }
 }
 
@@ -204,8 +204,8 @@ pub fn is_known_host(host: &str, names: &[String]) -> bool {
 }
 
 /// Returns whether the node's certificate covers the host. A third party could not obtain a certificate for that name.
-fn is_certified(http: &HttpState, host: &str) -> bool {
-    let (terms, host) = (http.tls.api.terms(), without_port(host));
+fn is_covered_by_certificate(http: &HttpState, host: &str) -> bool {
+    let (terms, host) = (http.tls.api.config(), without_port(host));
     let names = terms.credentials.as_ref().map_or(&[][..], |own| &own.own.names);
     names.iter().any(|name| match name.strip_prefix("*.") {
         Some(domain) => host.split_once('.').is_some_and(|(_, rest)| rest.eq_ignore_ascii_case(domain)),
@@ -246,13 +246,13 @@ mod tests {
 
     #[test]
     fn request_that_waits_is_small() {
-        let bytes = bytes_of_given(Middleware::answer);
+        let bytes = bytes_of_given(Middleware::handle);
         assert!(bytes <= 4 << 10, "{bytes} bytes, in each of ten thousand that wait");
     }
 
     #[tokio::test]
     async fn panic_of_a_handler_is_an_answer() {
-        let answer = caught::<Response>("/v1/jobs", async { panic!("as a handler might") }).await;
+        let answer = panic_to_response::<Response>("/v1/jobs", async { panic!("as a handler might") }).await;
         assert_eq!(answer.into_response().status().as_u16(), 500);
     }
 

@@ -39,41 +39,41 @@ use tokio_util::sync::CancellationToken;
 use self::conn::{admin_socket, listener};
 use crate::{
     history,
-    waiters::{self, News},
+    waiters::{self, ApplyHook},
 };
 
-pub use crate::history::forget as forget_history;
+pub use crate::history::delete_history as forget_history;
 pub use crate::waiters::ShutdownRecorder;
-pub use auth::bootstrap::Beginning;
+pub use auth::bootstrap::BootstrapConfig;
 pub use conn::admin_socket::SOCKET as ADMIN_SOCKET;
 pub use output::local_pool::{LiveOutput, LiveText, LocalPool};
-pub use state::{Deps, HttpState};
+pub use state::{HttpConfig, HttpState};
 
 /// Serves the API until `shutdown`, then lets in-flight requests complete.
-pub async fn run(listener: impl Into<Listener>, mut deps: Deps, shutdown: CancellationToken) {
+pub async fn run(listener: impl Into<Listener>, mut deps: HttpConfig, shutdown: CancellationToken) {
     let administrators = deps.administrators.take();
     let port = Arc::clone(&deps.tls.api);
     let http = Arc::new(HttpState::new(deps));
     // Load the tokens before the first request, which would otherwise be admitted without a token.
-    http.node.look(|reading| http.door.refresh(reading.state()));
+    http.node.with_state(|reading| http.door.refresh(reading.state()));
     // The waiters outlive the listener, because in-flight requests may still depend on them.
     let waiters_stop = CancellationToken::new();
     let node = http.node.clone();
     let hear = {
         let http = Arc::clone(&http);
-        move |news: News<'_>| http.hear(news)
+        move |news: ApplyHook<'_>| http.handle_apply_hook(news)
     };
-    let batches = http.waiters.begin(&node);
+    let batches = http.waiters.start(&node);
     let waiters = waiters::run(node.clone(), Arc::clone(&http.waiters), batches, hear, waiters_stop.clone());
-    let waiters = tokio::spawn(node.watch_over("the task that wakes waiting requests", waiters));
+    let waiters = tokio::spawn(node.supervise("the task that wakes waiting requests", waiters));
     let history =
         history::run(node.clone(), Arc::clone(&http.waiters), Arc::clone(&http.history), waiters_stop.clone());
-    let history = tokio::spawn(node.watch_over("the record of the last day", history));
-    let ending = tokio::spawn(end_waits(Arc::clone(&http), shutdown.clone()));
+    let history = tokio::spawn(node.supervise("the record of the last day", history));
+    let ending = tokio::spawn(complete_long_polls(Arc::clone(&http), shutdown.clone()));
     let middleware = middleware::Middleware { router: TowerToHyperService::new(router::router(&http)), http };
     let local = administrators.map(|socket| {
         let serving = admin_socket::serve(socket, middleware.clone(), shutdown.clone());
-        tokio::spawn(node.watch_over("the administrator's socket", serving))
+        tokio::spawn(node.supervise("the administrator's socket", serving))
     });
     listener::serve(listener.into(), port, middleware, shutdown).await;
     waiters_stop.cancel();
@@ -85,7 +85,7 @@ pub async fn run(listener: impl Into<Listener>, mut deps: Deps, shutdown: Cancel
 }
 
 /// Completes long polls at shutdown, because they would delay it. Their clients retry on another node.
-async fn end_waits(http: Arc<HttpState>, shutdown: CancellationToken) {
+async fn complete_long_polls(http: Arc<HttpState>, shutdown: CancellationToken) {
     shutdown.cancelled().await;
-    http.waiters.end();
+    http.waiters.shut_down();
 }

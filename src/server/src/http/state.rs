@@ -9,9 +9,9 @@ use std::{
 };
 
 use raftq_api::ErrorBody;
-use raftq_common::tls::Ports;
+use raftq_common::tls::TlsPorts;
 use raftq_core::rows::has_initial_settings;
-use raftq_raft::{Consistency, LeaderInfo, Leadership, Node, ReadError, Role, View};
+use raftq_raft::{Consistency, LeaderInfo, Leadership, Node, RaftRole, ReadError, StateView};
 use raftq_types::access::AuthMode;
 use tokio::{
     net::{TcpStream, UnixListener},
@@ -21,32 +21,32 @@ use tokio::{
 
 use super::{
     auth::{
-        Asked, Door, Need, Who,
-        audit::{self, Refusals},
-        bootstrap::{Beginning, Founding},
+        Authenticator, Permission, Principal, RequestSummary,
+        audit::{self, DenialRateLimiter},
+        bootstrap::{BootstrapConfig, BootstrapGate},
     },
     conn::{
-        client_connection::{Strangers, Visitor},
-        disconnect::Caller,
+        client_connection::{AnonymousLimiter, ClientConnection},
+        disconnect::DisconnectWatcher,
     },
-    error::Failure,
-    metrics::Metrics,
-    output::{live_output::LiveOutputs, local_pool::LocalPool, watchers::OutputWatchers},
+    error::ApiError,
+    metrics::HttpMetrics,
+    output::{live_output::LiveOutputCache, local_pool::LocalPool, watchers::OutputWatchers},
     peers::forward::Forwarder,
-    request::headers::{Context, IndexToken},
+    request::headers::{IndexToken, RequestOptions},
 };
 use crate::{history::History, waiters::Waiters};
 
 /// The dependencies of the HTTP layer.
-pub struct Deps {
+pub struct HttpConfig {
     pub node: Node,
     pub pool: Box<dyn LocalPool>,
     /// Names that a `Host` header may have, in addition to addresses and localhost.
     pub names: Vec<String>,
-    pub tls: Ports,
+    pub tls: TlsPorts,
     /// The admin socket, for users who can open the data directory.
     pub administrators: Option<UnixListener>,
-    pub beginning: Beginning,
+    pub beginning: BootstrapConfig,
 }
 
 /// Shared by all handlers and connections. Fields and variables of this type are called `http`.
@@ -55,16 +55,16 @@ pub struct HttpState {
     pub pool: Box<dyn LocalPool>,
     pub names: Vec<String>,
     pub waiters: Arc<Waiters>,
-    pub live_output: LiveOutputs,
+    pub live_output: LiveOutputCache,
     pub output_watchers: OutputWatchers,
-    pub metrics: Metrics,
+    pub metrics: HttpMetrics,
     pub history: Arc<History>,
     pub forwarder: Forwarder,
-    pub door: Door,
-    pub founding: Founding,
-    pub refusals: Refusals,
-    pub strangers: Arc<Strangers>,
-    pub tls: Ports,
+    pub door: Authenticator,
+    pub founding: BootstrapGate,
+    pub refusals: DenialRateLimiter,
+    pub strangers: Arc<AnonymousLimiter>,
+    pub tls: TlsPorts,
     leadership: watch::Receiver<Leadership>,
     applied: watch::Receiver<u64>,
     has_settings: AtomicBool,
@@ -76,23 +76,23 @@ pub struct HttpState {
 const NO_CLUSTER: &str = "none";
 
 impl HttpState {
-    pub fn new(deps: Deps) -> Self {
-        let (leadership, applied) = (deps.node.leadership(), deps.node.applied());
+    pub fn new(deps: HttpConfig) -> Self {
+        let (leadership, applied) = (deps.node.leadership(), deps.node.watch_applied());
         let history = History::open(deps.node.data_dir(), deps.node.clock().wall_ms());
         Self {
             forwarder: Forwarder::new(deps.node.id(), Arc::clone(&deps.tls.api)),
             tls: deps.tls,
-            door: Door::new(deps.node.clock().clone()),
-            founding: Founding::new(deps.beginning),
-            refusals: Refusals::default(),
+            door: Authenticator::new(deps.node.clock().clone()),
+            founding: BootstrapGate::new(deps.beginning),
+            refusals: DenialRateLimiter::default(),
             strangers: Arc::default(),
             node: deps.node,
             pool: deps.pool,
             names: deps.names,
             waiters: Arc::default(),
-            live_output: LiveOutputs::default(),
+            live_output: LiveOutputCache::default(),
             output_watchers: OutputWatchers::default(),
-            metrics: Metrics::default(),
+            metrics: HttpMetrics::default(),
             history: Arc::new(history),
             leadership,
             applied,
@@ -106,7 +106,7 @@ impl HttpState {
     pub fn has_settings(&self) -> bool {
         // Settings are never removed, so readiness probes need the state lock only until the settings exist.
         if !self.has_settings.load(Ordering::Relaxed)
-            && self.node.look(|reading| has_initial_settings(&**reading.rows()))
+            && self.node.with_state(|reading| has_initial_settings(&**reading.rows()))
         {
             self.has_settings.store(true, Ordering::Relaxed);
         }
@@ -118,13 +118,13 @@ impl HttpState {
         self.leadership.clone()
     }
 
-    pub fn cluster(&self) -> &str {
+    pub fn cluster_id(&self) -> &str {
         let cached = *self.cluster.read().expect("no holder of this lock panics");
-        cached.or_else(|| self.refresh_cluster()).unwrap_or(NO_CLUSTER)
+        cached.or_else(|| self.refresh_cluster_id()).unwrap_or(NO_CLUSTER)
     }
 
     /// Updates the cached cluster ID, which a restore or a recovery changes while the node runs.
-    pub fn refresh_cluster(&self) -> Option<&str> {
+    pub fn refresh_cluster_id(&self) -> Option<&str> {
         let current = self.node.cluster()?.to_string();
         let mut cached = self.cluster.write().expect("no holder of this lock panics");
         if *cached != Some(current.as_str()) {
@@ -134,12 +134,12 @@ impl HttpState {
         *cached
     }
 
-    pub fn applied(&self) -> u64 {
+    pub fn applied_index(&self) -> u64 {
         *self.applied.borrow()
     }
 
-    pub fn leads(&self) -> bool {
-        self.leadership.borrow().role == Role::Leader
+    pub fn is_leader(&self) -> bool {
+        self.leadership.borrow().role == RaftRole::Leader
     }
 
     /// Returns the leader and its client address, if the leader is another node.
@@ -149,119 +149,145 @@ impl HttpState {
     }
 
     /// Returns a view that is at least as recent as `index`.
-    pub async fn view(&self, consistency: Consistency, index: u64, deadline: Instant) -> Result<View, Failure> {
-        self.node.view(consistency, index, deadline).await.map_err(|error| self.read_failure(error))
+    pub async fn view(&self, consistency: Consistency, index: u64, deadline: Instant) -> Result<StateView, ApiError> {
+        self.node.view(consistency, index, deadline).await.map_err(|error| self.read_error(error))
     }
 
     /// Creates the visitor for a new connection. If tokens are required, unauthenticated clients have stricter limits.
-    pub fn visitor(&self, stream: &TcpStream, address: SocketAddr) -> Visitor {
+    pub fn new_connection(&self, stream: &TcpStream, address: SocketAddr) -> ClientConnection {
         let has_strangers = self.door.access().mode == AuthMode::Require;
-        let visitor = Visitor::remote(address, has_strangers.then_some(&self.strangers));
-        match self.founding.is_over() {
+        let visitor = ClientConnection::remote(address, has_strangers.then_some(&self.strangers));
+        match self.founding.is_complete() {
             true => visitor,
-            false => visitor.reaches(stream.local_addr().ok()),
+            false => visitor.with_local_address(stream.local_addr().ok()),
         }
     }
 
     /// Authenticates and authorizes a request. The token's user becomes the request's principal.
-    pub async fn admit(&self, context: &mut Context, caller: &Caller, need: Need) -> Result<Who, Failure> {
+    pub async fn admit(
+        &self,
+        context: &mut RequestOptions,
+        caller: &DisconnectWatcher,
+        need: Permission,
+    ) -> Result<Principal, ApiError> {
         if self.must_wait_for_level(context) {
             Box::pin(self.node.wait_for_initial_level(context.deadline)).await;
         }
         if caller.is_administrator() {
-            return Ok(Who::Administrator);
+            return Ok(Principal::AdminSocket);
         }
-        if !self.founding.is_over() {
-            Box::pin(self.check_forming(context, caller)).await?;
+        if !self.founding.is_complete() {
+            Box::pin(self.check_init_origin(context, caller)).await?;
         }
-        match self.admit_at_once(context, caller, need) {
+        match self.try_admit(context, caller, need) {
             Some(admitted) => admitted,
             // Boxed, because few requests wait here.
-            None => Box::pin(self.admit_late(context, caller, need)).await,
+            None => Box::pin(self.admit_after_sync(context, caller, need)).await,
         }
     }
 
     /// Returns whether the request is a write to a new cluster that has not chosen its feature level. Handlers build
     /// their commands for the active level, so they must not run yet.
-    pub fn must_wait_for_level(&self, context: &Context) -> bool {
+    pub fn must_wait_for_level(&self, context: &RequestOptions) -> bool {
         !context.method().is_safe() && self.node.is_choosing_initial_level()
     }
 
     /// Admits a request without waiting. Returns `None` if this node does not know the token, which may have just been
     /// created.
-    pub fn admit_at_once(&self, context: &mut Context, caller: &Caller, need: Need) -> Option<Result<Who, Failure>> {
-        if !self.founding.is_over()
-            && let Err(failure) = self.check_founding(context, need)
+    pub fn try_admit(
+        &self,
+        context: &mut RequestOptions,
+        caller: &DisconnectWatcher,
+        need: Permission,
+    ) -> Option<Result<Principal, ApiError>> {
+        if !self.founding.is_complete()
+            && let Err(failure) = self.check_bootstrap_gate(context, need)
         {
             return Some(Err(failure));
         }
-        let admitted = self.door.admit(&context.credentials, asked(context, need))?;
-        Some(self.signed(context, caller, admitted))
+        let admitted = self.door.admit(&context.credentials, request_summary(context, need))?;
+        Some(self.finish_admission(context, caller, admitted))
     }
 
-    async fn admit_late(&self, context: &mut Context, caller: &Caller, need: Need) -> Result<Who, Failure> {
-        let (door, asked) = (&self.door, asked(context, need));
-        let admitted = door.admit_late(&self.node, &context.credentials, asked, context.deadline).await;
-        self.signed(context, caller, admitted)
+    async fn admit_after_sync(
+        &self,
+        context: &mut RequestOptions,
+        caller: &DisconnectWatcher,
+        need: Permission,
+    ) -> Result<Principal, ApiError> {
+        let (door, asked) = (&self.door, request_summary(context, need));
+        let admitted = door.admit_after_sync(&self.node, &context.credentials, asked, context.deadline).await;
+        self.finish_admission(context, caller, admitted)
     }
 
-    fn signed(&self, context: &mut Context, caller: &Caller, admitted: Result<Who, Failure>) -> Result<Who, Failure> {
-        let signed = admitted.and_then(|who| match context.sign_as(&who) {
-            Err(_) if who.known().is_some_and(|known| !known.is_required) => {
+    fn finish_admission(
+        &self,
+        context: &mut RequestOptions,
+        caller: &DisconnectWatcher,
+        admitted: Result<Principal, ApiError>,
+    ) -> Result<Principal, ApiError> {
+        let signed = admitted.and_then(|who| match context.set_principal(&who) {
+            Err(_) if who.verified_token().is_some_and(|known| !known.is_required) => {
                 self.observe(context, &who, "user");
                 Ok(who)
             }
-            signed => signed.map(|()| who.speaking_for(&context.principal)),
+            signed => signed.map(|()| who.on_behalf_of(&context.principal)),
         });
         match &signed {
             Ok(who) => {
-                if let (Some(known), Some(visitor)) = (who.known(), caller.visitor()) {
-                    visitor.shows_token(known.ends_soon_at);
+                if let (Some(known), Some(visitor)) = (who.verified_token(), caller.connection()) {
+                    visitor.mark_authenticated(known.ends_soon_at);
                 }
             }
-            Err(failure) => audit::refused(self, context, caller.address(), failure),
+            Err(failure) => audit::log_denial(self, context, caller.address(), failure),
         }
         signed
     }
 
     /// In observe mode, records that the request would be denied.
-    pub fn observe(&self, context: &Context, who: &Who, reason: &'static str) {
-        self.door.observe(asked(context, Need::AnyToken), who, reason);
+    pub fn observe(&self, context: &RequestOptions, who: &Principal, reason: &'static str) {
+        self.door.observe(request_summary(context, Permission::AnyToken), who, reason);
     }
 
     /// Waits until the index in `raftq-min-index` is applied here.
-    pub async fn await_token(&self, context: &Context) -> Result<(), Failure> {
+    pub async fn wait_for_min_index(&self, context: &RequestOptions) -> Result<(), ApiError> {
         let Some(IndexToken { cluster, index }) = &context.min_index else { return Ok(()) };
-        if cluster != self.cluster() {
-            return Err(Failure::new("gone", "raftq-min-index is of another cluster; ask without it"));
+        if cluster != self.cluster_id() {
+            return Err(ApiError::new("gone", "raftq-min-index is of another cluster; ask without it"));
         }
-        if *index > self.applied() {
+        if *index > self.applied_index() {
             // Boxed, because few requests wait here, but every request's future would otherwise reserve the memory.
             Box::pin(self.view(Consistency::Local, *index, context.deadline)).await?;
         }
         Ok(())
     }
 
-    pub fn read_failure(&self, error: ReadError) -> Failure {
+    pub fn read_error(&self, error: ReadError) -> ApiError {
         match error {
-            ReadError::NoLeader => self.no_leader(),
-            ReadError::Unanswered | ReadError::Behind { .. } => Failure::timeout(),
-            ReadError::Busy => Failure::busy(),
-            ReadError::Stopped => Failure::new("no_leader", "this node stops; ask another"),
+            ReadError::NoLeader => self.no_leader_error(),
+            ReadError::NoResponse | ReadError::Behind { .. } => ApiError::timeout(),
+            ReadError::Busy => ApiError::busy(),
+            ReadError::Stopped => ApiError::new("no_leader", "this node stops; ask another"),
         }
     }
 
     /// The failure for a missing leader, with the reason if this node knows it.
-    pub fn no_leader(&self) -> Failure {
+    pub fn no_leader_error(&self) -> ApiError {
         match self.node.problem() {
-            Some(problem) => Failure::Error(
+            Some(problem) => ApiError::Http(
                 ErrorBody::new("no_leader", format!("no node leads: {problem}")).with("problem", problem),
             ),
-            None => Failure::no_leader(),
+            None => ApiError::no_leader(),
         }
     }
 }
 
-fn asked(context: &Context, need: Need) -> Asked<'_> {
-    Asked { need, method: context.method().as_str(), path: &context.path, user: &context.principal, token: None }
+fn request_summary(context: &RequestOptions, need: Permission) -> RequestSummary<'_> {
+    RequestSummary {
+        need,
+        method: context.method().as_str(),
+        path: &context.path,
+        user: &context.principal,
+        token: None,
+    }
 }

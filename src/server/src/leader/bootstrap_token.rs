@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use raftq_types::{
-    applied::Answer,
+    applied::CommandResponse,
     command::{Command, TokenChange},
     job::LeaderTerm,
     spec::validate::check_tokens,
@@ -15,12 +15,12 @@ use tokio::{sync::watch, time::timeout};
 
 use super::{
     initial_settings::{self, RETRY_AFTER},
-    queue_handle::{Proposed, QueueHandle},
+    queue_handle::{ProposalOutcome, QueueHandle},
     term::ActiveTerm,
 };
 
 /// Reads the token, or returns an error message.
-pub type FirstToken = Box<dyn Fn() -> Result<TokenChange, String> + Send + Sync>;
+pub type BootstrapToken = Box<dyn Fn() -> Result<TokenChange, String> + Send + Sync>;
 
 /// A new cluster learns within a second that all members support tokens. That never happens if a member runs an old
 /// version.
@@ -29,26 +29,26 @@ const LEVEL_TIMEOUT: Duration = Duration::from_secs(20);
 /// Creates the token, if one is configured, when this node becomes the leader. Returns when nothing is left to do.
 pub async fn run<Q: QueueHandle>(
     queue: &Q,
-    first: Option<FirstToken>,
+    first: Option<BootstrapToken>,
     leader_term: &watch::Receiver<Option<LeaderTerm>>,
 ) {
     let Some(first) = first else { return };
     while let Some(mut term) = ActiveTerm::next(leader_term).await {
         tokio::select! {
             () = create(queue, &first) => return,
-            () = term.ended() => {}
+            () = term.wait_for_end() => {}
         }
     }
 }
 
-async fn create<Q: QueueHandle>(queue: &Q, first: &FirstToken) {
+async fn create<Q: QueueHandle>(queue: &Q, first: &BootstrapToken) {
     if initial_settings::are_applied(queue) {
         tracing::info!("the file with the first token is ignored, because the cluster exists");
         return;
     }
     let creating = async {
         let change = first()?;
-        while queue.look(|state, _| check_tokens(state.level()).is_err()) {
+        while queue.with_state(|state, _| check_tokens(state.level()).is_err()) {
             tokio::time::sleep(RETRY_AFTER).await;
         }
         propose(queue, change).await
@@ -63,19 +63,21 @@ async fn create<Q: QueueHandle>(queue: &Q, first: &FirstToken) {
 async fn propose<Q: QueueHandle>(queue: &Q, change: TokenChange) -> Result<(), String> {
     loop {
         match queue.propose(Command::Token(change.clone())).await {
-            Proposed::Answered { answer: Answer::Refused(refusal), .. } if !is_there(queue, &change) => {
+            ProposalOutcome::Applied { answer: CommandResponse::Refused(refusal), .. }
+                if !token_exists(queue, &change) =>
+            {
                 return Err(refusal.to_string());
             }
-            Proposed::Answered { .. } => return Ok(()),
-            Proposed::Never | Proposed::Unknown => tokio::time::sleep(RETRY_AFTER).await,
+            ProposalOutcome::Applied { .. } => return Ok(()),
+            ProposalOutcome::NotApplied | ProposalOutcome::Unknown => tokio::time::sleep(RETRY_AFTER).await,
         }
     }
 }
 
 /// Whether an earlier proposal with an unknown outcome has already created the token.
-fn is_there<Q: QueueHandle>(queue: &Q, change: &TokenChange) -> bool {
+fn token_exists<Q: QueueHandle>(queue: &Q, change: &TokenChange) -> bool {
     let TokenChange::Create { id, .. } = change else { return false };
-    queue.look(|state, _| state.access().tokens.contains_key(id))
+    queue.with_state(|state, _| state.access().tokens.contains_key(id))
 }
 
 #[cfg(test)]
@@ -86,13 +88,13 @@ mod tests {
     };
 
     use super::*;
-    use crate::leader::tests::harness::Bench;
+    use crate::leader::tests::harness::LeaderHarness;
 
     fn token() -> Result<TokenChange, String> {
         let token = NewToken {
             name: "first".into(),
             user: "first".into(),
-            roles: Roles::of([Role::Admin]),
+            roles: Roles::from_roles([Role::Admin]),
             queues: Vec::new(),
             speaks_for_others: false,
             run_as: None,
@@ -105,12 +107,12 @@ mod tests {
     #[tokio::test]
     async fn only_a_cluster_without_settings_gets_it() {
         for (settings, has_token) in [(None, true), (Some(Command::Policy(PolicyChange::default())), false)] {
-            let queue = Bench::new();
-            queue.lead(true);
+            let queue = LeaderHarness::new();
+            queue.set_leader(true);
             settings.map(|command| queue.apply(command));
             let term = watch::Sender::new(Some(LeaderTerm { term: 1, node: 1, incarnation: 7 }));
             run(&queue, Some(Box::new(token)), &term.subscribe()).await;
-            assert_eq!(queue.look(|state, _| state.access().tokens.contains_key("aaaaaaaa")), has_token);
+            assert_eq!(queue.with_state(|state, _| state.access().tokens.contains_key("aaaaaaaa")), has_token);
         }
     }
 }

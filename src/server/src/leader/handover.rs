@@ -6,14 +6,14 @@ use std::time::{Duration, Instant};
 use raftq_types::{ids::JobId, job::LeaderTerm};
 use tokio::sync::watch;
 
-use super::pool::{Condition, Mode};
+use super::pool::{DrainProgress, PoolMode};
 
 /// Extra time after the wait for running jobs. It covers SIGTERM, the grace period, SIGKILL and reporting the results.
-const INTERRUPT_TIME: Duration = Duration::from_secs(5);
+const INTERRUPT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The outcome of draining the pool.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct HandedOver {
+pub struct DrainOutcome {
     /// Jobs that were interrupted because they did not finish in time. The next leader reruns them without recording a
     /// lost attempt.
     pub interrupted: Vec<JobId>,
@@ -21,17 +21,17 @@ pub struct HandedOver {
 
 /// Drains or resumes the pool. All clones control the same pool.
 #[derive(Clone)]
-pub struct Handover {
+pub struct PoolDrainHandle {
     leader_term: watch::Receiver<Option<LeaderTerm>>,
-    mode: watch::Sender<Mode>,
-    condition: watch::Receiver<Condition>,
+    mode: watch::Sender<PoolMode>,
+    condition: watch::Receiver<DrainProgress>,
 }
 
-impl Handover {
+impl PoolDrainHandle {
     pub(crate) fn new(
         leader_term: watch::Receiver<Option<LeaderTerm>>,
-        mode: watch::Sender<Mode>,
-        condition: watch::Receiver<Condition>,
+        mode: watch::Sender<PoolMode>,
+        condition: watch::Receiver<DrainProgress>,
     ) -> Self {
         Self { leader_term, mode, condition }
     }
@@ -39,27 +39,27 @@ impl Handover {
     /// Drains the pool. Returns when no job is running here and the queue has all reports, or a few seconds after
     /// `wait` at the latest. Can be called again with a different `wait` while draining. The pool stops claiming jobs
     /// until [`Self::resume`].
-    pub async fn finish_jobs(&self, wait: Duration) -> HandedOver {
-        self.mode.send_replace(Mode::FinishJobs { until: Instant::now() + wait });
+    pub async fn drain(&self, wait: Duration) -> DrainOutcome {
+        self.mode.send_replace(PoolMode::Draining { until: Instant::now() + wait });
         if self.leader_term.borrow().is_none() {
-            return HandedOver::default();
+            return DrainOutcome::default();
         }
         let (mut condition, mut leader_term) = (self.condition.clone(), self.leader_term.clone());
         tokio::select! {
             _ = condition.wait_for(|condition| condition.is_finished) => {}
             _ = leader_term.wait_for(Option::is_none) => {}
-            () = tokio::time::sleep(wait + INTERRUPT_TIME) => tracing::warn!("some jobs do not end; going on without them"),
+            () = tokio::time::sleep(wait + INTERRUPT_TIMEOUT) => tracing::warn!("some jobs do not end; going on without them"),
         }
         let interrupted = condition.borrow().interrupted.clone();
         if !interrupted.is_empty() {
             let jobs: Vec<_> = interrupted.iter().map(|job| job.0).collect();
             tracing::warn!(?jobs, "interrupted by the handover; the next leader runs them again");
         }
-        HandedOver { interrupted }
+        DrainOutcome { interrupted }
     }
 
     /// Returns once this node has not been the leader for `time_limit`, according to its local view.
-    pub async fn deposed(&self, time_limit: Duration) {
+    pub async fn wait_until_deposed(&self, time_limit: Duration) {
         let mut leader_term = self.leader_term.clone();
         loop {
             // An error means that the duties have stopped, so the leader term is over too.
@@ -74,6 +74,6 @@ impl Handover {
     /// Lets the pool claim jobs again after the transfer has failed or completed, provided that this node is the
     /// leader.
     pub fn resume(&self) {
-        self.mode.send_replace(Mode::Work);
+        self.mode.send_replace(PoolMode::Running);
     }
 }

@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use raftq_core::{
     State,
-    rows::{RowKey, Rows, has_initial_settings},
+    rows::{RowKey, RowReader, has_initial_settings},
 };
 use raftq_types::{
     access::AuthMode,
-    applied::Answer,
+    applied::CommandResponse,
     command::{Command, PolicyChange, PoolChange},
     job::LeaderTerm,
     spec::validate::check_tokens,
@@ -21,8 +21,8 @@ use raftq_types::{
 use tokio::sync::watch;
 
 use super::{
-    queue_handle::{Proposed, QueueHandle},
-    term::in_each,
+    queue_handle::{ProposalOutcome, QueueHandle},
+    term::run_in_each_term,
 };
 
 pub(crate) const RETRY_AFTER: Duration = Duration::from_millis(100);
@@ -40,7 +40,7 @@ pub struct InitialSettings {
 }
 
 pub async fn run<Q: QueueHandle>(queue: Q, seed: InitialSettings, leader_term: watch::Receiver<Option<LeaderTerm>>) {
-    in_each(&leader_term, || async {
+    run_in_each_term(&leader_term, || async {
         require_tokens(&queue, &seed).await;
         apply(&queue, &seed).await;
     })
@@ -58,24 +58,24 @@ async fn apply<Q: QueueHandle>(queue: &Q, seed: &InitialSettings) {
     let mut commands = [Command::Pool(seed.pool.clone()), Command::Policy(settings)].into_iter().peekable();
     while let Some(command) = commands.peek().filter(|_| !are_applied(queue)) {
         match queue.propose(command.clone()).await {
-            Proposed::Answered { answer: Answer::Refused(refusal), .. } => {
+            ProposalOutcome::Applied { answer: CommandResponse::Refused(refusal), .. } => {
                 tracing::error!(%refusal, "the settings of the configuration file are refused; set others with `raftq pool`");
                 drop(commands.next());
             }
-            Proposed::Answered { .. } => drop(commands.next()),
-            Proposed::Never | Proposed::Unknown => tokio::time::sleep(RETRY_AFTER).await,
+            ProposalOutcome::Applied { .. } => drop(commands.next()),
+            ProposalOutcome::NotApplied | ProposalOutcome::Unknown => tokio::time::sleep(RETRY_AFTER).await,
         }
     }
 }
 
 /// Enables token authentication. This must precede the settings: clients are served only once the settings exist
-/// (`src/server/src/http/auth/bootstrap.rs`), so no request is served without a token. A new cluster learns within a second that all
-/// members support tokens.
+/// (`src/server/src/http/auth/bootstrap.rs`), so no request is served without a token. A new cluster learns within a
+/// second that all members support tokens.
 async fn require_tokens<Q: QueueHandle>(queue: &Q, seed: &InitialSettings) {
-    let is_undecided = |_: &State, rows: &dyn Rows| rows.get(&RowKey::AuthMode).is_none();
+    let is_undecided = |_: &State, rows: &dyn RowReader| rows.get(&RowKey::AuthMode).is_none();
     let mut is_told = false;
-    while seed.requires_tokens && !are_applied(queue) && queue.look(is_undecided) {
-        match queue.look(|state, _| check_tokens(state.level()).map(|()| state.level())) {
+    while seed.requires_tokens && !are_applied(queue) && queue.with_state(is_undecided) {
+        match queue.with_state(|state, _| check_tokens(state.level()).map(|()| state.level())) {
             Ok(level) => drop(queue.propose(Command::AuthMode(AuthMode::requiring(level, false))).await),
             Err(_) if is_told => {}
             Err(_) => {
@@ -88,18 +88,18 @@ async fn require_tokens<Q: QueueHandle>(queue: &Q, seed: &InitialSettings) {
 }
 
 pub(crate) fn are_applied<Q: QueueHandle>(queue: &Q) -> bool {
-    queue.look(|_, rows| has_initial_settings(rows))
+    queue.with_state(|_, rows| has_initial_settings(rows))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::leader::tests::harness::Bench;
+    use crate::leader::tests::harness::LeaderHarness;
 
     /// Whether tokens are required once the leader has applied the settings.
     async fn founded(before: &[Command]) -> AuthMode {
-        let queue = Bench::new();
-        queue.lead(true);
+        let queue = LeaderHarness::new();
+        queue.set_leader(true);
         before.iter().for_each(|command| drop(queue.apply(command.clone())));
         let seed = InitialSettings { pool: PoolChange::default(), pool_timeout_ms: 2_000, requires_tokens: true };
         let term = watch::Sender::new(Some(LeaderTerm { term: 1, node: 1, incarnation: 7 }));
@@ -108,13 +108,13 @@ mod tests {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
         leading.abort();
-        queue.look(|state, _| state.access().mode)
+        queue.with_state(|state, _| state.access().mode)
     }
 
     #[tokio::test]
     async fn new_cluster_requires_tokens_and_one_with_settings_stays_as_it_is() {
         assert_eq!(founded(&[]).await, AuthMode::Require);
-        assert_eq!(founded(&[Bench::submission(1.0)]).await, AuthMode::Require, "a client was faster");
+        assert_eq!(founded(&[LeaderHarness::submission(1.0)]).await, AuthMode::Require, "a client was faster");
         assert_eq!(founded(&[Command::AuthMode(AuthMode::Off)]).await, AuthMode::Off);
         assert_eq!(founded(&[Command::Policy(PolicyChange::default())]).await, AuthMode::Off);
     }

@@ -42,42 +42,42 @@ use tokio::{sync::watch, task::JoinSet};
 use tokio_util::sync::CancellationToken;
 
 use self::{
-    pool::{Condition, LiveOutput, Mode, Options, Pool},
+    pool::{DrainProgress, LiveOutputTable, Pool, PoolMode, PoolOptions},
     queue_handle::QueueHandle,
 };
 
-pub use bootstrap_token::FirstToken;
-pub use handover::{HandedOver, Handover};
+pub use bootstrap_token::BootstrapToken;
+pub use handover::{DrainOutcome, PoolDrainHandle};
 pub use initial_settings::InitialSettings;
 
 /// All duties of one node. They are idle while the node is not the leader.
-pub struct Duties {
+pub struct LeaderTasks {
     stop: CancellationToken,
     tasks: JoinSet<()>,
-    handover: Handover,
-    live: LiveOutput,
+    handover: PoolDrainHandle,
+    live: LiveOutputTable,
 }
 
 /// The dependencies and settings of the duties.
-pub struct Setup {
+pub struct LeaderConfig {
     pub clock: Clock,
     pub runner: Runner,
-    pub pool: Options,
+    pub pool: PoolOptions,
     /// The pool settings of a cluster that has none yet.
     pub seed: InitialSettings,
     /// The administrator token that a new cluster starts with.
-    pub first_token: Option<FirstToken>,
+    pub first_token: Option<BootstrapToken>,
 }
 
-impl Duties {
+impl LeaderTasks {
     /// Must be called within a tokio runtime.
-    pub fn start<Q: QueueHandle>(queue: Q, setup: Setup) -> Self {
-        let Setup { clock, runner, pool: options, seed, first_token } = setup;
+    pub fn start<Q: QueueHandle>(queue: Q, setup: LeaderConfig) -> Self {
+        let LeaderConfig { clock, runner, pool: options, seed, first_token } = setup;
         let stop = CancellationToken::new();
         let (leader_term, term_now) = watch::channel(None);
-        let (mode, mode_now) = watch::channel(Mode::Work);
-        let (condition, condition_now) = watch::channel(Condition::default());
-        let live = LiveOutput::default();
+        let (mode, mode_now) = watch::channel(PoolMode::Running);
+        let (condition, condition_now) = watch::channel(DrainProgress::default());
+        let live = LiveOutputTable::default();
         let pool = Pool {
             queue: queue.clone(),
             runner: runner.clone(),
@@ -99,23 +99,23 @@ impl Duties {
             initial_settings::run(founding, seed, leader_terms).await;
         };
         let mut tasks = JoinSet::new();
-        tasks.spawn_on(queue.clone().watch_over("the task that knows who leads", leading), runner.link_runtime());
-        tasks.spawn(queue.clone().watch_over("the leader's clock", ticks));
-        tasks.spawn(queue.clone().watch_over("the leader's duty for schedules", schedules));
-        tasks.spawn(queue.clone().watch_over("the leader's duty for notices of failures", notices));
-        tasks.spawn(queue.clone().watch_over("the leader's duty for old tokens", old_tokens));
-        tasks.spawn(queue.clone().watch_over("the leader's register of pools", register));
-        tasks.spawn(queue.clone().watch_over("the task that sets up a new cluster", beginning));
-        tasks.spawn(queue.clone().watch_over("the pool", pool.run(term_now.clone())));
-        Self { stop, tasks, handover: Handover::new(term_now, mode, condition_now), live }
+        tasks.spawn_on(queue.clone().supervise("the task that knows who leads", leading), runner.link_runtime());
+        tasks.spawn(queue.clone().supervise("the leader's clock", ticks));
+        tasks.spawn(queue.clone().supervise("the leader's duty for schedules", schedules));
+        tasks.spawn(queue.clone().supervise("the leader's duty for notices of failures", notices));
+        tasks.spawn(queue.clone().supervise("the leader's duty for old tokens", old_tokens));
+        tasks.spawn(queue.clone().supervise("the leader's register of pools", register));
+        tasks.spawn(queue.clone().supervise("the task that sets up a new cluster", beginning));
+        tasks.spawn(queue.clone().supervise("the pool", pool.run(term_now.clone())));
+        Self { stop, tasks, handover: PoolDrainHandle::new(term_now, mode, condition_now), live }
     }
 
     /// Live output of the jobs that run in this node's pool.
-    pub fn live_output(&self) -> LiveOutput {
+    pub fn live_output(&self) -> LiveOutputTable {
         self.live.clone()
     }
 
-    pub fn handover(&self) -> Handover {
+    pub fn drain_handle(&self) -> PoolDrainHandle {
         self.handover.clone()
     }
 

@@ -2,49 +2,49 @@
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use raftq_core::{State, rows::Rows};
-use raftq_raft::{AppliedBatch, Committed, Node, ProposeError};
+use raftq_core::{State, rows::RowReader};
+use raftq_raft::{AppliedBatch, CommittedResponse, Node, ProposeError};
 use raftq_types::{
-    applied::Answer,
-    command::{Command, Request},
+    applied::CommandResponse,
+    command::{Command, CommandRequest},
     refusal::Refusal,
 };
 use tokio::{sync::broadcast, time::Instant};
 
-use super::queue_handle::{Leadership, Proposed, QueueHandle};
+use super::queue_handle::{Leadership, ProposalOutcome, QueueHandle};
 
 /// After this timeout the outcome is unknown, and the caller must look it up in the state.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout for a proposal to another node. If that node has crashed, a new leader is elected soon.
-const ELSEWHERE_TIMEOUT: Duration = Duration::from_secs(1);
+const REMOTE_PROPOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// The principal of all requests that the duties propose.
 const PRINCIPAL: &str = "raftq";
 
 impl QueueHandle for Node {
-    async fn propose(&self, command: Command) -> Proposed {
+    async fn propose(&self, command: Command) -> ProposalOutcome {
         let deadline = Instant::now() + PROPOSE_TIMEOUT;
-        fate(Node::propose(self, request(command), deadline).await)
+        proposal_outcome(Node::propose(self, request(command), deadline).await)
     }
 
-    async fn propose_anywhere(&self, command: Command) -> Proposed {
-        let deadline = Instant::now() + ELSEWHERE_TIMEOUT;
-        fate(Node::propose_anywhere(self, request(command), deadline).await)
+    async fn propose_to_leader(&self, command: Command) -> ProposalOutcome {
+        let deadline = Instant::now() + REMOTE_PROPOSE_TIMEOUT;
+        proposal_outcome(Node::propose_or_forward(self, request(command), deadline).await)
     }
 
-    async fn is_on_another_machine(&self, paths: Vec<String>) -> bool {
-        Node::is_on_another_machine(self, paths).await
+    async fn exists_on_peer(&self, paths: Vec<String>) -> bool {
+        Node::exists_on_peer(self, paths).await
     }
 
-    fn look<T>(&self, look: impl FnOnce(&State, &dyn Rows) -> T) -> T {
-        Node::look(self, |reading| look(reading.state(), reading))
+    fn with_state<T>(&self, look: impl FnOnce(&State, &dyn RowReader) -> T) -> T {
+        Node::with_state(self, |reading| look(reading.state(), reading))
     }
 
     fn members(&self) -> BTreeSet<u64> {
-        Node::look(self, |reading| reading.members())
+        Node::with_state(self, |reading| reading.members())
     }
 
-    fn applied(&self) -> broadcast::Receiver<Arc<AppliedBatch>> {
-        self.applied_batches()
+    fn subscribe_applied(&self) -> broadcast::Receiver<Arc<AppliedBatch>> {
+        self.subscribe_batches()
     }
 
     fn leadership(&self) -> Option<Leadership> {
@@ -54,33 +54,33 @@ impl QueueHandle for Node {
         Some(Leadership { leader_term: self.leader_term()?, permit: self.command_permit()? })
     }
 
-    fn is_wall_clock_off(&self) -> bool {
-        Node::is_wall_clock_off(self)
+    fn is_wall_clock_skewed(&self) -> bool {
+        Node::is_wall_clock_untrusted(self)
     }
 
-    fn watch_over(
+    fn supervise(
         self,
         duty: &'static str,
         task: impl Future<Output = ()> + Send + 'static,
     ) -> impl Future<Output = ()> + Send + 'static {
-        Node::watch_over(&self, duty, task)
+        Node::supervise(&self, duty, task)
     }
 }
 
-fn request(command: Command) -> Request {
-    Request { principal: PRINCIPAL.into(), key: None, command }
+fn request(command: Command) -> CommandRequest {
+    CommandRequest { principal: PRINCIPAL.into(), key: None, command }
 }
 
-fn fate(outcome: Result<Committed, ProposeError>) -> Proposed {
+fn proposal_outcome(outcome: Result<CommittedResponse, ProposeError>) -> ProposalOutcome {
     match outcome {
-        Ok(Committed { index, answer }) => Proposed::Answered { index, answer },
-        Err(ProposeError::Unknown) => Proposed::Unknown,
+        Ok(CommittedResponse { index, answer }) => ProposalOutcome::Applied { index, answer },
+        Err(ProposeError::OutcomeUnknown) => ProposalOutcome::Unknown,
         Err(error @ ProposeError::TooLarge) => {
             let refusal = Refusal::TooLarge { message: error.to_string().into() };
-            Proposed::Answered { index: 0, answer: Answer::Refused(refusal) }
+            ProposalOutcome::Applied { index: 0, answer: CommandResponse::Refused(refusal) }
         }
         Err(ProposeError::NotLeader { .. } | ProposeError::Deadline | ProposeError::Busy | ProposeError::NoSpace) => {
-            Proposed::Never
+            ProposalOutcome::NotApplied
         }
     }
 }

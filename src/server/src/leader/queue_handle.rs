@@ -3,19 +3,19 @@
 
 use std::{collections::BTreeSet, future::Future, sync::Arc};
 
-use raftq_core::{State, rows::Rows};
+use raftq_core::{State, rows::RowReader};
 use raftq_raft::{AppliedBatch, CommandPermit};
-use raftq_types::{applied::Answer, command::Command, job::LeaderTerm};
+use raftq_types::{applied::CommandResponse, command::Command, job::LeaderTerm};
 use tokio::sync::broadcast;
 
 /// The outcome of a proposal.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Proposed {
+pub enum ProposalOutcome {
     /// The command was committed and applied locally at `index`. The index is 0 if the command was rejected as too
     /// large for the log, which a retry cannot change.
-    Answered { index: u64, answer: Answer },
+    Applied { index: u64, answer: CommandResponse },
     /// The command is not in the log and never will be.
-    Never,
+    NotApplied,
     /// The command may have been applied, or may still be.
     Unknown,
 }
@@ -29,23 +29,23 @@ pub struct Leadership {
 
 pub trait QueueHandle: Clone + Send + Sync + 'static {
     /// Proposes on this node, which must be the leader. The implementation enforces a timeout.
-    fn propose(&self, command: Command) -> impl Future<Output = Proposed> + Send;
+    fn propose(&self, command: Command) -> impl Future<Output = ProposalOutcome> + Send;
 
     /// Proposes to the current leader, whichever node that is.
-    fn propose_anywhere(&self, command: Command) -> impl Future<Output = Proposed> + Send;
+    fn propose_to_leader(&self, command: Command) -> impl Future<Output = ProposalOutcome> + Send;
 
     /// Whether another member's machine has one of these files or directories.
-    fn is_on_another_machine(&self, paths: Vec<String>) -> impl Future<Output = bool> + Send;
+    fn exists_on_peer(&self, paths: Vec<String>) -> impl Future<Output = bool> + Send;
 
     /// Reads the state as far as this node has applied the log.
-    fn look<T>(&self, look: impl FnOnce(&State, &dyn Rows) -> T) -> T;
+    fn with_state<T>(&self, look: impl FnOnce(&State, &dyn RowReader) -> T) -> T;
 
     /// The members of the cluster, as far as this node has applied the log. The id of a removed node is never used
     /// again.
     fn members(&self) -> BTreeSet<u64>;
 
     /// Subscribes to the applied entries.
-    fn applied(&self) -> broadcast::Receiver<Arc<AppliedBatch>>;
+    fn subscribe_applied(&self) -> broadcast::Receiver<Arc<AppliedBatch>>;
 
     /// Returns `None` if this node is not the leader, cannot confirm its leadership, or has not yet applied the entries
     /// of earlier leaders.
@@ -53,10 +53,10 @@ pub trait QueueHandle: Clone + Send + Sync + 'static {
 
     /// True if this node's wall clock differs too much from the other members' clocks, or has not been compared with
     /// them. Then nothing that depends on wall time may happen.
-    fn is_wall_clock_off(&self) -> bool;
+    fn is_wall_clock_skewed(&self) -> bool;
 
     /// Runs a duty and stops the node if the duty panics. Otherwise, the failure would go unnoticed on the leader.
-    fn watch_over(
+    fn supervise(
         self,
         duty: &'static str,
         task: impl Future<Output = ()> + Send + 'static,

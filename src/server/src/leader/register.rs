@@ -10,7 +10,7 @@ use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use raftq_core::{State, rows::EXPOSES_THE_NODE};
 use raftq_types::{
-    applied::Answer,
+    applied::CommandResponse,
     command::{Command, Free, WorkerChange},
     job::{Json, LeaderTerm},
     refusal::Refusal,
@@ -22,9 +22,9 @@ use tokio::{
 };
 
 use super::{
-    pool::{self, Options},
-    queue_handle::{Proposed, QueueHandle},
-    term::in_each,
+    pool::{self, PoolOptions},
+    queue_handle::{ProposalOutcome, QueueHandle},
+    term::run_in_each_term,
 };
 
 const RETRY_AFTER: Duration = Duration::from_millis(100);
@@ -32,12 +32,12 @@ const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// change.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
-pub async fn run<Q: QueueHandle>(queue: Q, pool: Options, leader_term: watch::Receiver<Option<LeaderTerm>>) {
-    in_each(&leader_term, || keep_registered(&queue, &pool)).await;
+pub async fn run<Q: QueueHandle>(queue: Q, pool: PoolOptions, leader_term: watch::Receiver<Option<LeaderTerm>>) {
+    run_in_each_term(&leader_term, || keep_registered(&queue, &pool)).await;
 }
 
 /// Never returns.
-async fn keep_registered<Q: QueueHandle>(queue: &Q, pool: &Options) {
+async fn keep_registered<Q: QueueHandle>(queue: &Q, pool: &PoolOptions) {
     register(queue, pool).await;
     let mut polls = interval(POLL_INTERVAL);
     polls.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -59,29 +59,29 @@ async fn keep_registered<Q: QueueHandle>(queue: &Q, pool: &Options) {
 }
 
 /// Returns once the registry has recorded or rejected this pool's capacity.
-async fn register<Q: QueueHandle>(queue: &Q, pool: &Options) {
+async fn register<Q: QueueHandle>(queue: &Q, pool: &PoolOptions) {
     if !is_registered(queue, pool) {
-        let (id, info, resources) = (Arc::clone(&pool.worker), info(pool), resources(pool));
+        let (id, info, resources) = (Arc::clone(&pool.worker), pool_metadata(pool), resources(pool));
         propose_until_decided(queue, WorkerChange::Pool { id, info, resources }).await;
     }
 }
 
-fn is_registered<Q: QueueHandle>(queue: &Q, pool: &Options) -> bool {
-    let (info, now) = (info(pool), resources(pool));
-    queue.look(|state, _| {
+fn is_registered<Q: QueueHandle>(queue: &Q, pool: &PoolOptions) -> bool {
+    let (info, now) = (pool_metadata(pool), resources(pool));
+    queue.with_state(|state, _| {
         let known = state.workers().get(&pool.worker).filter(|known| known.is_pool() && known.info == info);
-        known.and_then(|known| known.resources).is_some_and(|known| is_about(known, now))
+        known.and_then(|known| known.resources).is_some_and(|known| is_roughly_equal(known, now))
     })
 }
 
 /// The total resources for jobs, including the resources that running jobs use.
-fn resources(pool: &Options) -> Free {
+fn resources(pool: &PoolOptions) -> Free {
     let machine = pool.machine;
-    Capacity { disk_mb: machine.disk_mb.max((pool.free_disk_mb)()), ..machine }.free(None)
+    Capacity { disk_mb: machine.disk_mb.max((pool.free_disk_mb)()), ..machine }.to_claim_resources(None)
 }
 
 /// Whether the disk space differs by at most 10% and all other resources are equal.
-fn is_about(known: Free, now: Free) -> bool {
+fn is_roughly_equal(known: Free, now: Free) -> bool {
     let disk = |free: Free| free.disk_mb.unwrap_or(u64::MAX);
     let differs = disk(known).abs_diff(disk(now)) > disk(now) / 10;
     !differs && Free { disk_mb: None, ..known } == Free { disk_mb: None, ..now }
@@ -91,7 +91,7 @@ fn is_about(known: Free, now: Free) -> bool {
 async fn remove_pools_of_removed_nodes<Q: QueueHandle>(queue: &Q) {
     // Read the pools first and the members second: a node becomes a member before its pool is registered, and never
     // again after it was removed.
-    let pools = queue.look(|state, _| pools(state));
+    let pools = queue.with_state(|state, _| registered_pools(state));
     let members: BTreeSet<Arc<str>> = queue.members().into_iter().map(pool::name).collect();
     for id in pools.difference(&members) {
         tracing::info!(pool = %id, "its node has left the cluster: removed from the registry of workers");
@@ -99,7 +99,7 @@ async fn remove_pools_of_removed_nodes<Q: QueueHandle>(queue: &Q) {
     }
 }
 
-fn pools(state: &State) -> BTreeSet<Arc<str>> {
+fn registered_pools(state: &State) -> BTreeSet<Arc<str>> {
     let pools = state.workers().iter().filter(|(_, worker)| worker.is_pool());
     pools.map(|(id, _)| Arc::clone(id)).collect()
 }
@@ -110,17 +110,17 @@ async fn propose_until_decided<Q: QueueHandle>(queue: &Q, change: WorkerChange) 
     loop {
         match queue.propose(command.clone()).await {
             // The worker has already been removed.
-            Proposed::Answered { answer: Answer::Refused(Refusal::NoWorker { .. }), .. } => return,
-            Proposed::Answered { answer: Answer::Refused(refusal), .. } => {
+            ProposalOutcome::Applied { answer: CommandResponse::Refused(Refusal::NoWorker { .. }), .. } => return,
+            ProposalOutcome::Applied { answer: CommandResponse::Refused(refusal), .. } => {
                 return tracing::warn!(%refusal, "the registry of workers does not take this node's pool");
             }
-            Proposed::Answered { .. } => return,
-            Proposed::Never | Proposed::Unknown => tokio::time::sleep(RETRY_AFTER).await,
+            ProposalOutcome::Applied { .. } => return,
+            ProposalOutcome::NotApplied | ProposalOutcome::Unknown => tokio::time::sleep(RETRY_AFTER).await,
         }
     }
 }
 
-fn info(pool: &Options) -> Json {
+fn pool_metadata(pool: &PoolOptions) -> Json {
     let mut info = serde_json::json!({ "kind": "pool", "host": &*pool.host, "version": env!("CARGO_PKG_VERSION") });
     if pool.exposes_the_node {
         // This lets every node, including followers, explain why no command runs.

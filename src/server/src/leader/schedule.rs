@@ -13,12 +13,12 @@ use futures::future::join_all;
 use raftq_common::clock::Clock;
 use raftq_core::Schedules;
 use raftq_types::{
-    applied::Answer,
-    command::{Advance, Command, ScheduleChange, Slot, panic_record::Chore},
+    applied::CommandResponse,
+    command::{Command, DueSlot, ScheduleAdvance, ScheduleChange, panic_record::BackgroundTask},
     feature_level::FeatureLevel,
     ids::WallMs,
     job::LeaderTerm,
-    schedule::{Missed, Next, Schedule},
+    schedule::{Missed, NextSlot, Schedule},
 };
 use tokio::{
     sync::watch,
@@ -26,45 +26,45 @@ use tokio::{
 };
 
 use super::{
-    queue_handle::{Proposed, QueueHandle},
-    term::in_each,
+    queue_handle::{ProposalOutcome, QueueHandle},
+    term::run_in_each_term,
 };
 use crate::calendar::Calendar;
 
 /// How often the leader checks for due slots, which bounds the submission delay on a healthy cluster. A check that
 /// finds nothing is very cheap.
-const LOOK_EVERY: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// The maximum number of steps per batch. Many schedules are due on the hour.
 const CHUNK: usize = 256;
 /// A slot is missed if its job is not submitted within this time. A failover takes less time.
 const LATE_MS_MAX: u64 = 60_000;
 /// If the wall clock moves by more than this relative to the monotonic clock, the clock was set. NTP adjusts a clock in
 /// smaller steps.
-const CLOCK_CHANGE_MS: u128 = 1_000;
+const CLOCK_JUMP_MS: u128 = 1_000;
 
 /// Advances the schedules in every leader term of this node. Returns when the duties stop.
 pub async fn run<Q: QueueHandle>(queue: Q, clock: Clock, leader_term: watch::Receiver<Option<LeaderTerm>>) {
-    in_each(&leader_term, || advance_for_ever(&queue, &clock)).await;
+    run_in_each_term(&leader_term, || run_scheduler(&queue, &clock)).await;
 }
 
-async fn advance_for_ever<Q: QueueHandle>(queue: &Q, clock: &Clock) {
-    let mut looks = interval(LOOK_EVERY);
+async fn run_scheduler<Q: QueueHandle>(queue: &Q, clock: &Clock) {
+    let mut looks = interval(POLL_INTERVAL);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut review = Review::default();
+    let mut review = ScheduleReview::default();
     loop {
         looks.tick().await;
-        if queue.is_wall_clock_off() {
+        if queue.is_wall_clock_skewed() {
             continue;
         }
-        review.note_time(clock);
+        review.detect_clock_jump(clock);
         let now = WallMs(clock.wall_ms());
-        let (level, wanting) = queue.look(|state, _| {
-            let mut wanting = state.schedules().to_advance(now, CHUNK);
+        let (level, wanting) = queue.with_state(|state, _| {
+            let mut wanting = state.schedules().due_for_advance(now, CHUNK);
             wanting.extend(review.next_chunk(state.schedules(), now));
-            wanting.retain(|(name, _)| !state.faults().holds(&Chore::Schedule(name.clone())));
+            wanting.retain(|(name, _)| !state.faults().is_suspended(&BackgroundTask::Schedule(name.clone())));
             (state.level(), wanting)
         });
-        let steps = wanting.iter().map(|(name, schedule)| step(name, schedule, now, level));
+        let steps = wanting.iter().map(|(name, schedule)| next_step(name, schedule, now, level));
         let steps = steps.filter(|step| step.slot.is_some() || step.to != step.from);
         join_all(steps.map(|step| propose(queue, step))).await;
     }
@@ -73,17 +73,17 @@ async fn advance_for_ever<Q: QueueHandle>(queue: &Q, clock: &Clock) {
 /// Recomputes upcoming slots after a leader change or a jump of the wall clock. The previous leader might have computed
 /// them with another version or a wrong clock. The result is usually the same slot.
 #[derive(Default)]
-struct Review {
+struct ScheduleReview {
     /// Wall time minus monotonic time when this review began.
     ahead_ms: Option<i128>,
     /// The last schedule that was reviewed. `None` when the review is done.
     after: Option<Arc<str>>,
 }
 
-impl Review {
-    fn note_time(&mut self, clock: &Clock) {
+impl ScheduleReview {
+    fn detect_clock_jump(&mut self, clock: &Clock) {
         let ahead_ms = i128::from(clock.wall_ms()) - i128::from(clock.monotonic_ms());
-        if self.ahead_ms.is_none_or(|known| known.abs_diff(ahead_ms) > CLOCK_CHANGE_MS) {
+        if self.ahead_ms.is_none_or(|known| known.abs_diff(ahead_ms) > CLOCK_JUMP_MS) {
             *self = Self { ahead_ms: Some(ahead_ms), after: Some("".into()) };
         }
     }
@@ -91,74 +91,79 @@ impl Review {
     /// Returns the next schedules to review, skipping schedules that are paused or due.
     fn next_chunk(&mut self, schedules: &Schedules, now: WallMs) -> Vec<(Arc<str>, Schedule)> {
         let Some(after) = self.after.take() else { return Vec::new() };
-        let rest = schedules.known().range((Bound::Excluded(after), Bound::Unbounded));
+        let rest = schedules.all().range((Bound::Excluded(after), Bound::Unbounded));
         let chunk: Vec<_> = rest.take(CHUNK).map(|(name, schedule)| (name.clone(), schedule.clone())).collect();
         self.after = chunk.last().map(|(name, _)| name.clone());
         let is_planned = |schedule: &Schedule| match schedule.next {
-            Next::Slot(slot) => slot > now,
-            Next::Never => true,
-            Next::Unplanned => false,
+            NextSlot::Slot(slot) => slot > now,
+            NextSlot::Never => true,
+            NextSlot::Unplanned => false,
         };
         chunk.into_iter().filter(|(_, schedule)| !schedule.paused && is_planned(schedule)).collect()
     }
 }
 
-async fn propose<Q: QueueHandle>(queue: &Q, step: Advance) {
+async fn propose<Q: QueueHandle>(queue: &Q, step: ScheduleAdvance) {
     let name = step.name.clone();
     match queue.propose(Command::Schedule(ScheduleChange::Advance(step))).await {
-        Proposed::Answered { answer: Answer::Refused(refusal), .. } => {
+        ProposalOutcome::Applied { answer: CommandResponse::Refused(refusal), .. } => {
             tracing::debug!(%name, %refusal, "a schedule stays where it is; it is looked at again");
         }
-        Proposed::Answered { .. } => {}
-        Proposed::Never | Proposed::Unknown => {
+        ProposalOutcome::Applied { .. } => {}
+        ProposalOutcome::NotApplied | ProposalOutcome::Unknown => {
             tracing::debug!(%name, "a schedule's step is proposed again if it is still wanted");
         }
     }
 }
 
 /// The next step of a schedule.
-fn step(name: &Arc<str>, schedule: &Schedule, now: WallMs, level: FeatureLevel) -> Advance {
-    let stay =
-        Advance { name: name.clone(), version: schedule.version, from: schedule.next, to: Next::Never, slot: None };
-    let calendar = match Calendar::read(&schedule.timing, schedule.defined_at) {
+fn next_step(name: &Arc<str>, schedule: &Schedule, now: WallMs, level: FeatureLevel) -> ScheduleAdvance {
+    let stay = ScheduleAdvance {
+        name: name.clone(),
+        version: schedule.version,
+        from: schedule.next,
+        to: NextSlot::Never,
+        slot: None,
+    };
+    let calendar = match Calendar::from_timing(&schedule.timing, schedule.defined_at) {
         Ok(calendar) => calendar,
         Err(refusal) => {
             tracing::error!(%name, %refusal, "a schedule cannot be read, and stops until it is defined anew");
             return stay;
         }
     };
-    let to = next(schedule, &calendar, now, level).map_or(Next::Never, Next::Slot);
+    let to = next_slot(schedule, &calendar, now, level).map_or(NextSlot::Never, NextSlot::Slot);
     let due = match schedule.next {
-        Next::Slot(first) => newest(schedule, &calendar, first, now),
-        Next::Unplanned | Next::Never => None,
+        NextSlot::Slot(first) => latest_due_slot(schedule, &calendar, first, now),
+        NextSlot::Unplanned | NextSlot::Never => None,
     };
-    let Some(at) = due else { return Advance { to, ..stay } };
+    let Some(at) = due else { return ScheduleAdvance { to, ..stay } };
     let late = now.0.saturating_sub(at.0) > LATE_MS_MAX;
     let missed = late && schedule.missed == Missed::Skip;
-    Advance { to, slot: Some(Slot { at, text: calendar.text(at).into(), missed }), ..stay }
+    ScheduleAdvance { to, slot: Some(DueSlot { at, text: calendar.format_slot(at).into(), missed }), ..stay }
 }
 
 /// The first slot after `now` that was not taken before. After the wall clock was set back, a slot must not be taken
 /// again.
-fn next(schedule: &Schedule, calendar: &Calendar, now: WallMs, level: FeatureLevel) -> Option<WallMs> {
+fn next_slot(schedule: &Schedule, calendar: &Calendar, now: WallMs, level: FeatureLevel) -> Option<WallMs> {
     if level < FeatureLevel(2) {
         // Before feature level 2, a schedule records only the last slot taken, and the state machine rejects earlier
         // slots.
         let taken = schedule.last.as_ref().map_or(now, |last| last.slot);
-        return calendar.after(now.max(taken));
+        return calendar.next_after(now.max(taken));
     }
-    let mut slot = calendar.after(now)?;
+    let mut slot = calendar.next_after(now)?;
     while let Some(taken) = schedule.span_with(slot) {
-        slot = calendar.after(taken.to)?;
+        slot = calendar.next_after(taken.to)?;
     }
     Some(slot)
 }
 
 /// The last slot from `first` to `now` that was not taken before.
-fn newest(schedule: &Schedule, calendar: &Calendar, first: WallMs, now: WallMs) -> Option<WallMs> {
-    let mut slot = calendar.newest(first, now)?;
+fn latest_due_slot(schedule: &Schedule, calendar: &Calendar, first: WallMs, now: WallMs) -> Option<WallMs> {
+    let mut slot = calendar.latest_between(first, now)?;
     while let Some(taken) = schedule.span_with(slot) {
-        slot = calendar.newest(first, WallMs(taken.from.0.checked_sub(1)?))?;
+        slot = calendar.latest_between(first, WallMs(taken.from.0.checked_sub(1)?))?;
     }
     Some(slot)
 }
@@ -174,7 +179,7 @@ mod tests {
 
     const HOUR: u64 = 3_600_000;
 
-    fn hourly(missed: Missed, next: Next) -> Schedule {
+    fn hourly(missed: Missed, next: NextSlot) -> Schedule {
         Schedule {
             timing: Timing::Cron { expression: "0 * * * *".into(), time_zone: "UTC".into() },
             missed,
@@ -196,26 +201,29 @@ mod tests {
     /// Checks which slot the step takes, whether that slot was missed, and which slot is next.
     #[track_caller]
     fn check(schedule: &Schedule, now: u64, slot: Option<(u64, bool)>, to: u64) {
-        let step = step(&"s".into(), schedule, WallMs(now), FeatureLevel::NEWEST);
+        let step = next_step(&"s".into(), schedule, WallMs(now), FeatureLevel::NEWEST);
         assert_eq!(step.slot.map(|slot| (slot.at.0, slot.missed)), slot);
-        assert_eq!((step.version, step.from, step.to), (Index(7), schedule.next, Next::Slot(WallMs(to))));
+        assert_eq!((step.version, step.from, step.to), (Index(7), schedule.next, NextSlot::Slot(WallMs(to))));
     }
 
     #[test]
     fn plan_begins_after_now_and_after_what_was_taken() {
-        let new = hourly(Missed::Once, Next::Unplanned);
+        let new = hourly(Missed::Once, NextSlot::Unplanned);
         check(&new, HOUR + 1, None, 2 * HOUR);
-        let outcome = raftq_types::schedule::Outcome::Missed;
+        let outcome = raftq_types::schedule::SlotOutcome::Missed;
         let last = raftq_types::schedule::Taken { slot: WallMs(5 * HOUR), at: WallMs(5 * HOUR), outcome };
         let taken = Schedule { last: Some(last), ..new };
-        assert_eq!(step(&"s".into(), &taken, WallMs(HOUR + 1), FeatureLevel::FIRST).to, Next::Slot(WallMs(6 * HOUR)));
+        assert_eq!(
+            next_step(&"s".into(), &taken, WallMs(HOUR + 1), FeatureLevel::FIRST).to,
+            NextSlot::Slot(WallMs(6 * HOUR))
+        );
         check(&taken, HOUR + 1, None, 2 * HOUR);
         check(&taken, 4 * HOUR + 1, None, 6 * HOUR);
     }
 
     #[test]
     fn slot_is_taken_in_time_or_stands_for_those_that_were_missed() {
-        let due = Next::Slot(WallMs(HOUR));
+        let due = NextSlot::Slot(WallMs(HOUR));
         check(&hourly(Missed::Skip, due), HOUR, Some((HOUR, false)), 2 * HOUR);
         check(&hourly(Missed::Skip, due), HOUR + LATE_MS_MAX + 1, Some((HOUR, true)), 2 * HOUR);
         check(&hourly(Missed::Once, due), 5 * HOUR - 1, Some((4 * HOUR, false)), 5 * HOUR);
@@ -226,31 +234,31 @@ mod tests {
     fn slots_that_a_clock_ahead_took_are_left_out() {
         let spans = vec![TakenSpan { from: WallMs(5 * HOUR), to: WallMs(7 * HOUR) }];
         let ahead = |next| Schedule { spans: spans.clone(), ..hourly(Missed::Once, next) };
-        check(&ahead(Next::Slot(WallMs(8 * HOUR))), HOUR + 1, None, 2 * HOUR);
-        check(&ahead(Next::Slot(WallMs(4 * HOUR))), 4 * HOUR, Some((4 * HOUR, false)), 8 * HOUR);
-        check(&ahead(Next::Slot(WallMs(3 * HOUR))), 7 * HOUR + 1, Some((4 * HOUR, false)), 8 * HOUR);
-        check(&ahead(Next::Slot(WallMs(5 * HOUR))), 7 * HOUR + 1, None, 8 * HOUR);
+        check(&ahead(NextSlot::Slot(WallMs(8 * HOUR))), HOUR + 1, None, 2 * HOUR);
+        check(&ahead(NextSlot::Slot(WallMs(4 * HOUR))), 4 * HOUR, Some((4 * HOUR, false)), 8 * HOUR);
+        check(&ahead(NextSlot::Slot(WallMs(3 * HOUR))), 7 * HOUR + 1, Some((4 * HOUR, false)), 8 * HOUR);
+        check(&ahead(NextSlot::Slot(WallMs(5 * HOUR))), 7 * HOUR + 1, None, 8 * HOUR);
     }
 
     #[test]
     fn review_goes_through_all_once_and_again_after_a_change_of_the_clock() {
         let clock = Clock::manual(HOUR);
-        let mut review = Review::default();
+        let mut review = ScheduleReview::default();
         let schedules = Schedules::default();
-        review.note_time(&clock);
+        review.detect_clock_jump(&clock);
         assert!(review.after.is_some());
         assert!(review.next_chunk(&schedules, WallMs(HOUR)).is_empty() && review.after.is_none());
         clock.advance_ms(5 * HOUR);
-        review.note_time(&clock);
+        review.detect_clock_jump(&clock);
         assert!(review.after.is_none(), "time passed, and nothing else");
-        review.note_time(&Clock::manual(2 * HOUR));
+        review.detect_clock_jump(&Clock::manual(2 * HOUR));
         assert!(review.after.is_some());
     }
 
     #[test]
     fn unreadable_schedule_stops() {
         let timing = Timing::Cron { expression: "0 0 30 2 *".into(), time_zone: "UTC".into() };
-        let odd = Schedule { timing, ..hourly(Missed::Once, Next::Unplanned) };
-        assert_eq!(step(&"s".into(), &odd, WallMs(0), FeatureLevel::NEWEST).to, Next::Never);
+        let odd = Schedule { timing, ..hourly(Missed::Once, NextSlot::Unplanned) };
+        assert_eq!(next_step(&"s".into(), &odd, WallMs(0), FeatureLevel::NEWEST).to, NextSlot::Never);
     }
 }

@@ -35,10 +35,10 @@ pub async fn watch_leadership<Q: QueueHandle>(
     while stop.run_until_cancelled(polls.tick()).await.is_some() {
         let (term, permit) = queue.leadership().map(|leadership| (leadership.leader_term, leadership.permit)).unzip();
         deadline.update(permit);
-        announce(&leader_term, term.filter(|_| Boottime::now() < deadline.until));
+        publish_term(&leader_term, term.filter(|_| Boottime::now() < deadline.until));
     }
     deadline.update(None);
-    announce(&leader_term, None);
+    publish_term(&leader_term, None);
 }
 
 /// The deadline that was last sent to the supervisor.
@@ -72,11 +72,11 @@ impl SupervisorDeadline {
 
     fn send(&mut self, until: Boottime) -> u64 {
         self.until = until;
-        self.runner.alive(until)
+        self.runner.set_leadership_deadline(until)
     }
 }
 
-fn announce(sender: &watch::Sender<Option<LeaderTerm>>, leader_term: Option<LeaderTerm>) {
+fn publish_term(sender: &watch::Sender<Option<LeaderTerm>>, leader_term: Option<LeaderTerm>) {
     sender.send_if_modified(|known| {
         if *known == leader_term {
             return false;
@@ -91,11 +91,14 @@ fn announce(sender: &watch::Sender<Option<LeaderTerm>>, leader_term: Option<Lead
 }
 
 /// Runs a duty in every leader term of this node and cancels it when the term is over. Returns when the duties stop.
-pub async fn in_each<F: Future<Output = ()>>(leader_term: &watch::Receiver<Option<LeaderTerm>>, duty: impl Fn() -> F) {
+pub async fn run_in_each_term<F: Future<Output = ()>>(
+    leader_term: &watch::Receiver<Option<LeaderTerm>>,
+    duty: impl Fn() -> F,
+) {
     while let Some(mut term) = ActiveTerm::next(leader_term).await {
         tokio::select! {
-            () = duty() => term.ended().await,
-            () = term.ended() => {}
+            () = duty() => term.wait_for_end().await,
+            () = term.wait_for_end() => {}
         }
     }
 }
@@ -115,14 +118,14 @@ impl ActiveTerm {
     }
 
     /// Returns once this node is the leader. Never returns if there will be no further leader term.
-    pub async fn begun(term_now: &watch::Receiver<Option<LeaderTerm>>) {
+    pub async fn wait_for_start(term_now: &watch::Receiver<Option<LeaderTerm>>) {
         if Self::next(term_now).await.is_none() {
             std::future::pending::<()>().await;
         }
     }
 
     /// Returns when this node is no longer the leader in this term.
-    pub async fn ended(&mut self) {
+    pub async fn wait_for_end(&mut self) {
         let leader_term = Some(self.leader_term);
         // An error means that the watcher has stopped, so the leader term is over too.
         drop(self.term_now.wait_for(|now| *now != leader_term).await);

@@ -12,15 +12,15 @@ use std::time::Duration;
 use raftq_common::clock::{Clock, boottime::Boottime};
 use raftq_types::{
     applied::NextDeadline,
-    command::{Clocks, Command},
+    command::{Command, EntryClocks},
     ids::{ClusterMs, WallMs},
     job::LeaderTerm,
 };
 use tokio::sync::watch;
 
 use super::{
-    queue_handle::{Proposed, QueueHandle},
-    term::in_each,
+    queue_handle::{ProposalOutcome, QueueHandle},
+    term::run_in_each_term,
 };
 
 /// The longest time between two ticks while any deadline is pending.
@@ -37,37 +37,38 @@ const STALL_PAUSE: Duration = Duration::from_millis(100);
 
 /// Proposes ticks in every leader term of this node. Returns when the duties stop.
 pub async fn run<Q: QueueHandle>(queue: Q, clock: Clock, leader_term: watch::Receiver<Option<LeaderTerm>>) {
-    in_each(&leader_term, || propose_ticks(&queue, &clock)).await;
+    run_in_each_term(&leader_term, || propose_ticks(&queue, &clock)).await;
 }
 
 async fn propose_ticks<Q: QueueHandle>(queue: &Q, clock: &Clock) {
-    let mut estimate = ClockEstimate::of(ClusterMs(0));
+    let mut estimate = ClockEstimate::new(ClusterMs(0));
     let (mut pause, mut ticked) = (POLL_INTERVAL, ClusterMs(0));
     loop {
         pause_between_checks(pause).await;
-        let (next, logged, is_held) =
-            queue.look(|state, _| (state.next_deadline(), state.position().clocks, !state.faults().held().is_empty()));
+        let (next, logged, is_held) = queue.with_state(|state, _| {
+            (state.next_deadline(), state.position().clocks, !state.faults().suspended().is_empty())
+        });
         // Time never moves backward in the log. If an earlier clock was ahead, a tick would expire deadlines too early.
         let is_ahead = logged.wall.0 > clock.wall_ms();
-        let (newest, hold_wall) = (logged.cluster, is_ahead || queue.is_wall_clock_off());
+        let (newest, hold_wall) = (logged.cluster, is_ahead || queue.is_wall_clock_skewed());
         let next = if hold_wall { NextDeadline { wall: None, ..next } } else { next };
         if newest != estimate.newest {
-            estimate = ClockEstimate::of(newest);
+            estimate = ClockEstimate::new(newest);
         }
-        let now = Clocks { cluster: estimate.now(), wall: WallMs(clock.wall_ms()) };
+        let now = EntryClocks { cluster: estimate.now(), wall: WallMs(clock.wall_ms()) };
         // While a chore is held, the state cannot report what else is due, so other entries must not postpone the tick.
-        if is_wanted(next, now, if is_held { ticked } else { newest }) {
+        if is_tick_due(next, now, if is_held { ticked } else { newest }) {
             ticked = now.cluster;
-            if queue.propose(Command::Tick { hold_wall }).await == Proposed::Unknown {
+            if queue.propose(Command::Tick { hold_wall }).await == ProposalOutcome::Unknown {
                 tracing::debug!("what became of a tick is unknown; the next one does the same");
             }
         }
-        pause = until(next, now);
+        pause = next_check_delay(next, now);
     }
 }
 
 /// The pause before the next check: until the next deadline, if that comes soon.
-fn until(next: NextDeadline, now: Clocks) -> Duration {
+fn next_check_delay(next: NextDeadline, now: EntryClocks) -> Duration {
     let cluster = next.cluster.map(|at| at.0.saturating_sub(now.cluster.0));
     let wall = next.wall.map(|at| at.0.saturating_sub(now.wall.0));
     let soonest = cluster.into_iter().chain(wall).min().map_or(POLL_INTERVAL, Duration::from_millis);
@@ -82,7 +83,7 @@ struct ClockEstimate {
 }
 
 impl ClockEstimate {
-    fn of(newest: ClusterMs) -> Self {
+    fn new(newest: ClusterMs) -> Self {
         Self { newest, at: Boottime::now() }
     }
 
@@ -103,7 +104,7 @@ async fn pause_between_checks(pause: Duration) {
 }
 
 /// True if a deadline has passed, or if any is pending and the newest entry is a second old.
-fn is_wanted(next: NextDeadline, now: Clocks, newest: ClusterMs) -> bool {
+fn is_tick_due(next: NextDeadline, now: EntryClocks, newest: ClusterMs) -> bool {
     let due = next.cluster.is_some_and(|at| at <= now.cluster) || next.wall.is_some_and(|at| at <= now.wall);
     let pending = next.cluster.is_some() || next.wall.is_some();
     due || pending && newest.after(TICK_INTERVAL_MS) <= now.cluster
@@ -116,13 +117,13 @@ mod tests {
     #[track_caller]
     fn check(cluster: Option<u64>, wall: Option<u64>, newest: u64, wanted: bool) {
         let next = NextDeadline { cluster: cluster.map(ClusterMs), wall: wall.map(WallMs) };
-        let now = Clocks { cluster: ClusterMs(10_000), wall: WallMs(50_000) };
-        assert_eq!(is_wanted(next, now, ClusterMs(newest)), wanted);
+        let now = EntryClocks { cluster: ClusterMs(10_000), wall: WallMs(50_000) };
+        assert_eq!(is_tick_due(next, now, ClusterMs(newest)), wanted);
     }
 
     #[test]
     fn next_check_comes_with_the_next_deadline() {
-        let now = Clocks { cluster: ClusterMs(10_000), wall: WallMs(50_000) };
+        let now = EntryClocks { cluster: ClusterMs(10_000), wall: WallMs(50_000) };
         for (cluster, wall, expect_ms) in [
             (None, None, 20),
             (Some(10_012), None, 12),
@@ -131,7 +132,7 @@ mod tests {
             (Some(11_000), None, 20),
         ] {
             let next = NextDeadline { cluster: cluster.map(ClusterMs), wall: wall.map(WallMs) };
-            assert_eq!(until(next, now), Duration::from_millis(expect_ms), "{next:?}");
+            assert_eq!(next_check_delay(next, now), Duration::from_millis(expect_ms), "{next:?}");
         }
     }
 

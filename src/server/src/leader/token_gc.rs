@@ -13,44 +13,44 @@ use std::{
 
 use raftq_core::{
     State,
-    query::jobs::Listing,
-    rows::{RowKey, Rows},
+    query::jobs::LiveJobFilter,
+    rows::{RowKey, RowReader},
 };
 use raftq_types::{
-    access::{Token, TokenId, Validity},
+    access::{Token, TokenId, TokenValidity},
     command::{Command, TokenChange},
     ids::{JobId, WallMs},
     limits::TOKENS_MAX,
 };
 use tokio::sync::watch;
 
-use super::{queue_handle::QueueHandle, term::in_each};
+use super::{queue_handle::QueueHandle, term::run_in_each_term};
 
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const GC_INTERVAL: Duration = Duration::from_secs(5);
 /// Above this number of tokens, invalid tokens are removed, starting with the earliest expiry or revocation.
-const KEPT: usize = TOKENS_MAX / 2;
+const GC_THRESHOLD: usize = TOKENS_MAX / 2;
 /// The number of jobs to read per batch. No entry is applied while a batch is being read.
 const CHUNK: usize = 200;
 
 /// Removes old tokens in every leader term of this node. Returns when the duties stop.
 pub async fn run<Q: QueueHandle>(queue: Q, leader_term: watch::Receiver<Option<raftq_types::job::LeaderTerm>>) {
-    in_each(&leader_term, || remove_for_ever(&queue)).await;
+    run_in_each_term(&leader_term, || run_token_gc(&queue)).await;
 }
 
-async fn remove_for_ever<Q: QueueHandle>(queue: &Q) {
+async fn run_token_gc<Q: QueueHandle>(queue: &Q) {
     loop {
-        tokio::time::sleep(LOOK_EVERY).await;
-        remove(queue).await;
+        tokio::time::sleep(GC_INTERVAL).await;
+        remove_stale_tokens(queue).await;
     }
 }
 
-async fn remove<Q: QueueHandle>(queue: &Q) {
+async fn remove_stale_tokens<Q: QueueHandle>(queue: &Q) {
     // A wrong clock could make tokens that are still needed appear expired.
-    if queue.is_wall_clock_off() || queue.look(|state, _| state.access().tokens.len()) <= KEPT {
+    if queue.is_wall_clock_skewed() || queue.with_state(|state, _| state.access().tokens.len()) <= GC_THRESHOLD {
         return;
     }
-    let busy = busy_users(queue).await;
-    let ended = queue.look(|state, _| superfluous(state, &busy));
+    let busy = active_users(queue).await;
+    let ended = queue.with_state(|state, _| removable_tokens(state, &busy));
     if !ended.is_empty() {
         tracing::info!(count = ended.len(), "tokens that have ended are removed");
     }
@@ -61,13 +61,13 @@ async fn remove<Q: QueueHandle>(queue: &Q) {
 }
 
 /// Returns the users who have live jobs or schedules.
-async fn busy_users<Q: QueueHandle>(queue: &Q) -> BTreeSet<Box<str>> {
-    let mut users: BTreeSet<Box<str>> =
-        queue.look(|state, _| state.schedules().known().values().map(|schedule| schedule.created_by.clone()).collect());
+async fn active_users<Q: QueueHandle>(queue: &Q) -> BTreeSet<Box<str>> {
+    let mut users: BTreeSet<Box<str>> = queue
+        .with_state(|state, _| state.schedules().all().values().map(|schedule| schedule.created_by.clone()).collect());
     let mut after = JobId(0);
     loop {
-        let last = queue.look(|state, rows| {
-            let ids = state.ids(Listing { queue: None, status: None }, after, CHUNK);
+        let last = queue.with_state(|state, rows| {
+            let ids = state.ids(LiveJobFilter { queue: None, status: None }, after, CHUNK);
             users.extend(ids.iter().filter_map(|id| submitter(rows, *id)));
             ids.last().copied()
         });
@@ -77,13 +77,13 @@ async fn busy_users<Q: QueueHandle>(queue: &Q) -> BTreeSet<Box<str>> {
     }
 }
 
-fn submitter(rows: &dyn Rows, id: JobId) -> Option<Box<str>> {
+fn submitter(rows: &dyn RowReader, id: JobId) -> Option<Box<str>> {
     let (spec, _) = rows.get(&RowKey::Spec(id))?.into_spec()?;
     spec.submitted_by.clone()
 }
 
 /// Returns the expired or revoked tokens to remove, oldest first.
-fn superfluous(state: &State, busy: &BTreeSet<Box<str>>) -> Vec<TokenId> {
+fn removable_tokens(state: &State, busy: &BTreeSet<Box<str>>) -> Vec<TokenId> {
     let (tokens, now) = (&state.access().tokens, state.position().clocks.wall);
     let end = |token: &Token| token.revoked_at.or(token.expires_at).unwrap_or(WallMs(u64::MAX));
     // Find the token that expires last for each user and scope. Revoked tokens have no scope.
@@ -96,12 +96,12 @@ fn superfluous(state: &State, busy: &BTreeSet<Box<str>>) -> Vec<TokenId> {
             .or_insert(end);
     }
     let last: BTreeSet<&TokenId> = last.into_values().map(|(_, id)| id).collect();
-    let ended = tokens.iter().filter(|(_, token)| token.state_at(now) != Validity::Valid);
+    let ended = tokens.iter().filter(|(_, token)| token.state_at(now) != TokenValidity::Valid);
     let is_needed = |token: &Token| token.speaks_for_others || busy.contains(&*token.user);
     let free = ended.filter(|(id, token)| !last.contains(id) || !is_needed(token));
     let mut free: Vec<_> = free.map(|(id, token)| (end(token), Arc::clone(id))).collect();
     free.sort_unstable();
-    free.into_iter().take(tokens.len().saturating_sub(KEPT)).map(|(_, id)| id).collect()
+    free.into_iter().take(tokens.len().saturating_sub(GC_THRESHOLD)).map(|(_, id)| id).collect()
 }
 
 #[cfg(test)]
@@ -113,18 +113,18 @@ mod tests {
     };
 
     use super::*;
-    use crate::leader::tests::harness::Bench;
+    use crate::leader::tests::harness::LeaderHarness;
 
     fn id(number: usize) -> TokenId {
         let digit = |place: u32| char::from(b'a' + u8::try_from(number / 20_usize.pow(place) % 20).expect("below 20"));
         (0..8).map(digit).collect::<String>().into()
     }
 
-    fn make(queue: &Bench, number: usize, user: &str, expires_at: Option<u64>) {
+    fn make(queue: &LeaderHarness, number: usize, user: &str, expires_at: Option<u64>) {
         let token = NewToken {
             name: user.into(),
             user: user.into(),
-            roles: Roles::of([Role::Submit]),
+            roles: Roles::from_roles([Role::Submit]),
             queues: Vec::new(),
             speaks_for_others: user == "gateway",
             run_as: None,
@@ -136,8 +136,8 @@ mod tests {
 
     #[tokio::test]
     async fn ended_tokens_make_room_and_those_of_busy_users_stay() {
-        let queue = Bench::new();
-        queue.lead(true);
+        let queue = LeaderHarness::new();
+        queue.set_leader(true);
         make(&queue, 0, "idle", Some(1));
         make(&queue, 1, "busy", Some(2));
         make(&queue, 2, "busy", Some(3));
@@ -145,21 +145,21 @@ mod tests {
         let op = OpSpec::new("sleep", Payload::Args(Json("{\"seconds\":1}".into())));
         let spec = Spec { submitted_by: Some("busy".into()), ..Spec::of_ops(vec![op]) };
         queue.apply(Command::Submit { jobs: vec![Ok(Arc::new(spec))], atomic: false });
-        let there = |number| queue.look(|state, _| state.access().tokens.contains_key(&id(number)));
-        (4..=KEPT).for_each(|number| make(&queue, number, "valid", None));
-        remove(&queue).await;
+        let there = |number| queue.with_state(|state, _| state.access().tokens.contains_key(&id(number)));
+        (4..=GC_THRESHOLD).for_each(|number| make(&queue, number, "valid", None));
+        remove_stale_tokens(&queue).await;
         assert!(!there(0), "there is one too many, and it ended first");
         assert!(there(1) && there(2));
-        (KEPT + 1..KEPT + 4).for_each(|number| make(&queue, number, "valid", None));
-        remove(&queue).await;
+        (GC_THRESHOLD + 1..GC_THRESHOLD + 4).for_each(|number| make(&queue, number, "valid", None));
+        remove_stale_tokens(&queue).await;
         assert!(!there(1) && there(2), "the last one says what the jobs of its user may do");
         assert!(there(3), "it says the same for people without tokens");
-        assert!(there(4) && there(KEPT + 3), "valid tokens stay");
+        assert!(there(4) && there(GC_THRESHOLD + 3), "valid tokens stay");
 
         for number in [2, 4] {
             queue.apply(Command::Token(TokenChange::Revoke { id: id(number) }));
         }
-        remove(&queue).await;
+        remove_stale_tokens(&queue).await;
         assert!(!there(4), "a token that is revoked after each build makes room too");
         assert!(there(2), "without any token nothing would limit the jobs of its user");
     }

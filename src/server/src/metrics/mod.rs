@@ -6,63 +6,68 @@ mod settings;
 
 use raftq_common::{
     os::stderr,
-    tls::{InUse, Ports},
+    tls::{ActiveCertificate, TlsPorts},
 };
-use raftq_raft::{Node, Role, Status, View};
+use raftq_raft::{Node, RaftRole, RaftStatus, StateView};
 use raftq_types::{
     access::AuthMode,
     fail_reason,
     ids::WallMs,
     job::Status as JobStatus,
-    schedule::{Next, Schedule},
+    schedule::{NextSlot, Schedule},
 };
 
-use super::views::{cluster::is_open, queues::schedules::is_in_reach, read_scope::Sight};
-use crate::waiters::{Events, Waiters};
+use super::views::{cluster::is_insecure, queues::schedules::is_in_scope, read_scope::ReadScope};
+use crate::waiters::{EventLog, Waiters};
 
-pub use prometheus::Text;
+pub use prometheus::PrometheusWriter;
 
 /// The parts of a node that metrics are collected from.
-pub struct Watched<'a> {
+pub struct MetricSources<'a> {
     pub node: &'a Node,
     pub waiters: &'a Waiters,
-    pub tls: &'a Ports,
+    pub tls: &'a TlsPorts,
     /// Whether clients need a token.
     pub auth: AuthMode,
 }
 
 /// Writes the metrics. `view` is `None` if the state can't be read right now.
-pub fn write(watched: &Watched<'_>, view: Option<&View>, sight: Option<&Sight>, text: &mut Text) {
-    let Watched { node, waiters, tls, auth } = *watched;
-    replication(node, auth, text);
+pub fn write(
+    watched: &MetricSources<'_>,
+    view: Option<&StateView>,
+    sight: Option<&ReadScope>,
+    text: &mut PrometheusWriter,
+) {
+    let MetricSources { node, waiters, tls, auth } = *watched;
+    write_replication(node, auth, text);
     if let Some(view) = view {
-        jobs(view, text);
+        write_jobs(view, text);
         let now = WallMs(node.clock().wall_ms());
-        view.query(|reading| settings::Set::of(reading.state(), now, sight)).write(text);
-        queues_and_workers(view, now, sight, text);
-        schedules(view, sight, text);
+        view.query(|reading| settings::SettingsSample::collect(reading.state(), now, sight)).write(text);
+        write_queues_and_workers(view, now, sight, text);
+        write_schedules(view, sight, text);
     }
-    losses(&waiters.events, text);
+    write_failure_counters(&waiters.events, text);
     if let Some(at) = node.last_backup() {
         let help = "when a client last told this node of a whole backup, in seconds since 1970";
         text.single("raftq_last_backup_seconds", "gauge", help, at as f64 / 1e3);
     }
-    waiting(waiters, text);
-    store(node, text);
-    certificates(tls, text);
-    settings::outputs(text, node.outputs().files());
-    settings::process(text);
+    write_waiters(waiters, text);
+    write_store(node, text);
+    write_certificates(tls, text);
+    settings::write_output_metrics(text, node.outputs().local_store());
+    settings::write_process_metrics(text);
     let dropped = "lines of the node's log that could not be written";
-    text.single("raftq_log_lines_dropped_total", "counter", dropped, stderr::dropped() as f64);
+    text.single("raftq_log_lines_dropped_total", "counter", dropped, stderr::dropped_line_count() as f64);
 }
 
-fn replication(node: &Node, auth: AuthMode, text: &mut Text) {
+fn write_replication(node: &Node, auth: AuthMode, text: &mut PrometheusWriter) {
     let status = node.status();
     // A leader that has lost its majority reports no leader, not even itself.
-    let leads = f64::from(u8::from(status.role == Role::Leader && status.leader.is_some()));
+    let leads = f64::from(u8::from(status.role == RaftRole::Leader && status.leader.is_some()));
     text.single("raftq_is_leader", "gauge", "1 on the node that leads", leads);
     text.single("raftq_has_leader", "gauge", "1 where a leader is known", f64::from(u8::from(status.leader.is_some())));
-    let open = f64::from(u8::from(is_open(&status, auth)));
+    let open = f64::from(u8::from(is_insecure(&status, auth)));
     text.single("raftq_insecure", "gauge", "1 where other machines reach the node without TLS, or need no token", open);
     text.single("raftq_term", "gauge", "election term; each change of leader raises it", status.term as f64);
     text.single("raftq_applied_index", "gauge", "last entry applied here", status.applied as f64);
@@ -90,11 +95,11 @@ fn replication(node: &Node, auth: AuthMode, text: &mut Text) {
     let low = "new jobs are refused where a majority of the nodes has less than this free";
     text.single("raftq_disk_free_bytes", "gauge", "free on the disk of data_dir", status.disk.free as f64);
     text.single("raftq_disk_low_bytes", "gauge", low, status.disk.low as f64);
-    members(&status, text);
-    clocks(&status, text);
+    write_members(&status, text);
+    write_clock_skew(&status, text);
 }
 
-fn members(status: &Status, text: &mut Text) {
+fn write_members(status: &RaftStatus, text: &mut PrometheusWriter) {
     text.family("raftq_member_lag", "gauge", "entries that a member lacks; known by the leader");
     for member in &status.members {
         if let Some(lag) = member.lag {
@@ -104,7 +109,7 @@ fn members(status: &Status, text: &mut Text) {
     text.family("raftq_member_reachable", "gauge", "1 if a member answers the leader; known by the leader");
     // A leader without a majority may already have been replaced. It reports no leader, and its reachability data is
     // skipped.
-    let leads = status.role == Role::Leader && status.leader.is_some();
+    let leads = status.role == RaftRole::Leader && status.leader.is_some();
     for member in status.members.iter().filter(|_| leads) {
         if let Some(reachable) = member.reachable {
             let labels = format!("member=\"{}\"", member.id);
@@ -113,18 +118,18 @@ fn members(status: &Status, text: &mut Text) {
     }
 }
 
-fn certificates(ports: &Ports, text: &mut Text) {
+fn write_certificates(ports: &TlsPorts, text: &mut PrometheusWriter) {
     let ends = "when a certificate that is in use ends, in seconds since 1970";
     text.family("raftq_certificate_expires_seconds", "gauge", ends);
-    for InUse { of, ends, .. } in ports.certificates() {
+    for ActiveCertificate { of, ends, .. } in ports.certificates() {
         text.sample("raftq_certificate_expires_seconds", &format!("use=\"{of}\""), ends as f64);
     }
-    let failed = f64::from(u8::from(ports.has_failed()));
+    let failed = f64::from(u8::from(ports.has_reload_failed()));
     text.single("raftq_certificate_reload_failed", "gauge", "1 while new certificates can't be used", failed);
 }
 
 /// A leader whose clock is off submits no scheduled jobs and triggers nothing else by wall time.
-fn clocks(status: &Status, text: &mut Text) {
+fn write_clock_skew(status: &RaftStatus, text: &mut PrometheusWriter) {
     text.family(
         "raftq_wall_clock_ahead_seconds",
         "gauge",
@@ -138,9 +143,10 @@ fn clocks(status: &Status, text: &mut Text) {
     }
 }
 
-fn jobs(view: &View, text: &mut Text) {
-    let (counts, totals, pool) =
-        view.look(|reading| (reading.state().counts(), *reading.state().counters(), reading.state().pool_running()));
+fn write_jobs(view: &StateView, text: &mut PrometheusWriter) {
+    let (counts, totals, pool) = view.with_state(|reading| {
+        (reading.state().status_counts(), *reading.state().counters(), reading.state().pool_running())
+    });
     text.family("raftq_jobs", "gauge", "live jobs by status");
     for (status, count) in JobStatus::ALL.into_iter().zip(counts).filter(|(status, _)| !status.is_final()) {
         text.sample("raftq_jobs", &format!("status=\"{}\"", status.name()), count as f64);
@@ -155,29 +161,31 @@ fn jobs(view: &View, text: &mut Text) {
     text.single("raftq_pool_running", "gauge", "jobs that the built-in pool holds", pool as f64);
 }
 
-fn queues_and_workers(view: &View, now: WallMs, sight: Option<&Sight>, text: &mut Text) {
+fn write_queues_and_workers(view: &StateView, now: WallMs, sight: Option<&ReadScope>, text: &mut PrometheusWriter) {
     let (mut queues, workers, troubled, losing) = view.query(|reading| {
         let state = reading.state();
         (
-            queues::queues(state, now.0),
-            queues::workers(state, now.0),
-            queues::troubled(state),
-            queues::losing_output(state),
+            queues::sample_queues(state, now.0),
+            queues::count_workers(state, now.0),
+            queues::count_unhealthy(state),
+            queues::count_losing_output(state),
         )
     });
-    queues.retain(|queue| sight.is_none_or(|sight| sight.reaches(&queue.name)));
+    queues.retain(|queue| sight.is_none_or(|sight| sight.includes_queue(&queue.name)));
     queues::write_queues(&queues, text);
     queues::write_workers(workers, text);
-    queues::write_troubled(troubled, text);
+    queues::write_unhealthy(troubled, text);
     queues::write_losing_output(losing, text);
 }
 
 /// One sample for each schedule: their number is limited, and an alert is about one schedule.
-fn schedules(view: &View, sight: Option<&Sight>, text: &mut Text) {
+fn write_schedules(view: &StateView, sight: Option<&ReadScope>, text: &mut PrometheusWriter) {
     let known = view.query(|reading| {
-        let known = reading.state().schedules().known().iter();
-        let known = known.filter(|(name, _)| sight.is_none_or(|sight| is_in_reach(&**reading.rows(), name, sight)));
-        known.map(|(name, schedule)| (Text::label("schedule", name), ScheduleSeen::of(schedule))).collect::<Vec<_>>()
+        let known = reading.state().schedules().all().iter();
+        let known = known.filter(|(name, _)| sight.is_none_or(|sight| is_in_scope(&**reading.rows(), name, sight)));
+        known
+            .map(|(name, schedule)| (PrometheusWriter::label("schedule", name), ScheduleSample::new(schedule)))
+            .collect::<Vec<_>>()
     });
     let paused = known.iter().filter(|(_, seen)| seen.paused).count();
     text.family("raftq_schedules", "gauge", "schedules by whether they are paused");
@@ -198,37 +206,37 @@ fn schedules(view: &View, sight: Option<&Sight>, text: &mut Text) {
     }
 }
 
-struct ScheduleSeen {
+struct ScheduleSample {
     paused: bool,
     submitted: u64,
     skipped: u64,
     next: Option<WallMs>,
 }
 
-impl ScheduleSeen {
-    fn of(schedule: &Schedule) -> Self {
+impl ScheduleSample {
+    fn new(schedule: &Schedule) -> Self {
         let next = match schedule.next {
-            Next::Slot(slot) => Some(slot),
-            Next::Unplanned | Next::Never => None,
+            NextSlot::Slot(slot) => Some(slot),
+            NextSlot::Unplanned | NextSlot::Never => None,
         };
         Self { paused: schedule.paused, submitted: schedule.submitted, skipped: schedule.skipped, next }
     }
 }
 
 /// Writes the losses that this node has observed since it started.
-fn losses(events: &Events, text: &mut Text) {
-    let losses = events.losses();
+fn write_failure_counters(events: &EventLog, text: &mut PrometheusWriter) {
+    let losses = events.failure_counters();
     let expired = "leases whose holder fell silent, since the start";
     text.single("raftq_leases_expired_total", "counter", expired, losses.leases_expired as f64);
     let help = "jobs that were buried or failed because their last attempt did, by its reason, since the start";
     text.family("raftq_jobs_given_up_total", "counter", help);
-    for reason in fail_reason::OF_GIVEN_UP {
+    for reason in fail_reason::TERMINAL_REASONS {
         let count = losses.given_up.get(reason).copied().unwrap_or(0);
         text.sample("raftq_jobs_given_up_total", &format!("reason=\"{reason}\""), count as f64);
     }
 }
 
-fn waiting(waiters: &Waiters, text: &mut Text) {
+fn write_waiters(waiters: &Waiters, text: &mut PrometheusWriter) {
     text.single("raftq_waiting_claims", "gauge", "claims that wait for work here", waiters.claims.count() as f64);
     text.single(
         "raftq_waiting_for_jobs",
@@ -238,7 +246,7 @@ fn waiting(waiters: &Waiters, text: &mut Text) {
     );
 }
 
-fn store(node: &Node, text: &mut Text) {
+fn write_store(node: &Node, text: &mut PrometheusWriter) {
     let usage = node.store_usage();
     text.family("raftq_store_memory_bytes", "gauge", "what the state's store keeps in memory beside its files");
     for (of, bytes) in [("rows", usage.memtable_bytes), ("cache", usage.cache_bytes), ("indexes", usage.index_bytes)] {

@@ -2,9 +2,9 @@
 
 /// Families of samples.
 #[derive(Default)]
-pub struct Text(String);
+pub struct PrometheusWriter(String);
 
-impl Text {
+impl PrometheusWriter {
     pub fn family(&mut self, name: &str, kind: &str, help: &str) {
         self.0.push_str(&format!("# HELP {name} {help}\n# TYPE {name} {kind}\n"));
     }
@@ -39,6 +39,6 @@ mod tests {
 
     #[test]
     fn label_cannot_end_before_its_end() {
-        assert_eq!(Text::label("schedule", "a\"b\\c"), r#"schedule="a\"b\\c""#);
+        assert_eq!(PrometheusWriter::label("schedule", "a\"b\\c"), r#"schedule="a\"b\\c""#);
     }
 }

@@ -4,8 +4,8 @@ use raftq_api::LOSES_OUTPUT;
 use raftq_core::State;
 use raftq_types::job::Status;
 
-use super::prometheus::Text;
-use crate::{history::oldest_in, views::queues::workers::trouble};
+use super::prometheus::PrometheusWriter;
+use crate::{history::oldest_wait_start_in, views::queues::workers::unhealthy_reason};
 
 /// Only the largest queues get separate samples, because collectors retain each series for weeks and queue names are
 /// arbitrary.
@@ -13,9 +13,9 @@ const QUEUES_MAX: usize = 100;
 /// The label for the sum of the remaining queues. A queue with this name is included in the sum.
 const OTHER: &str = "other";
 /// How many jobs per queue are examined to find the longest-waiting job, which is almost always the first.
-const JOBS_LOOKED_AT: usize = 10;
+const JOBS_SCANNED_MAX: usize = 10;
 /// How many of the remaining queues are examined to find their longest-waiting job.
-const OTHERS_LOOKED_AT: usize = 1_000;
+const OTHER_QUEUES_SCANNED_MAX: usize = 1_000;
 
 const MINUTE_MS: u64 = 60_000;
 const HOUR_MS: u64 = 60 * MINUTE_MS;
@@ -29,45 +29,47 @@ pub struct QueueSample {
 }
 
 /// The samples of the largest queues, by name, and of the rest.
-pub fn queues(state: &State, now_ms: u64) -> Vec<QueueSample> {
+pub fn sample_queues(state: &State, now_ms: u64) -> Vec<QueueSample> {
     let (mut named, mut others): (Vec<_>, Vec<_>) = state.queues().partition(|(name, _)| &***name != OTHER);
     if named.len() > QUEUES_MAX {
         named.select_nth_unstable_by_key(QUEUES_MAX, |(_, counts)| std::cmp::Reverse(counts.iter().sum::<usize>()));
         others.extend(named.drain(QUEUES_MAX..));
     }
-    let waited = |name: &str, jobs| oldest_in(state, name, jobs).map_or(0, |since| now_ms.saturating_sub(since.0));
+    let waited =
+        |name: &str, jobs| oldest_wait_start_in(state, name, jobs).map_or(0, |since| now_ms.saturating_sub(since.0));
     let mut samples: Vec<_> = named
         .into_iter()
-        .map(|(name, counts)| QueueSample { name: name.to_string(), counts, oldest_ms: waited(name, JOBS_LOOKED_AT) })
+        .map(|(name, counts)| QueueSample { name: name.to_string(), counts, oldest_ms: waited(name, JOBS_SCANNED_MAX) })
         .collect();
     samples.sort_unstable_by(|one, other| one.name.cmp(&other.name));
     if !others.is_empty() {
         let mut counts = [0; Status::ALL.len()];
         others.iter().for_each(|(_, more)| counts.iter_mut().zip(more).for_each(|(count, more)| *count += more));
-        let oldest_ms = others.iter().take(OTHERS_LOOKED_AT).map(|(name, _)| waited(name, 1)).max().unwrap_or(0);
+        let oldest_ms =
+            others.iter().take(OTHER_QUEUES_SCANNED_MAX).map(|(name, _)| waited(name, 1)).max().unwrap_or(0);
         samples.push(QueueSample { name: OTHER.to_owned(), counts, oldest_ms });
     }
     samples
 }
 
-pub fn write_queues(samples: &[QueueSample], text: &mut Text) {
+pub fn write_queues(samples: &[QueueSample], text: &mut PrometheusWriter) {
     text.family("raftq_queue_jobs", "gauge", "live jobs of a queue by status; small queues together as `other`");
     for queue in samples {
-        let label = Text::label("queue", &queue.name);
+        let label = PrometheusWriter::label("queue", &queue.name);
         for (status, count) in Status::ALL.into_iter().zip(queue.counts).filter(|(status, _)| !status.is_final()) {
             text.sample("raftq_queue_jobs", &format!("{label},status=\"{}\"", status.name()), count as f64);
         }
     }
     text.family("raftq_queue_oldest_waiting_seconds", "gauge", "how long the oldest queued job has waited");
     for queue in samples {
-        let label = Text::label("queue", &queue.name);
+        let label = PrometheusWriter::label("queue", &queue.name);
         text.sample("raftq_queue_oldest_waiting_seconds", &label, queue.oldest_ms as f64 / 1e3);
     }
 }
 
 /// Counts workers by when they were last heard from: within a minute, within an hour, or longer ago. Pools are excluded
 /// because they send no heartbeats.
-pub fn workers(state: &State, now_ms: u64) -> [usize; 3] {
+pub fn count_workers(state: &State, now_ms: u64) -> [usize; 3] {
     let mut seen = [0; 3];
     for worker in state.workers().values().filter(|worker| !worker.is_pool()) {
         let silent_ms = now_ms.saturating_sub(worker.seen_at.0);
@@ -77,26 +79,26 @@ pub fn workers(state: &State, now_ms: u64) -> [usize; 3] {
 }
 
 /// Counts unhealthy workers, including the leader's pool.
-pub fn troubled(state: &State) -> usize {
-    state.workers().iter().filter(|(id, worker)| trouble(state, id, worker).is_some()).count()
+pub fn count_unhealthy(state: &State) -> usize {
+    state.workers().iter().filter(|(id, worker)| unhealthy_reason(state, id, worker).is_some()).count()
 }
 
-pub fn write_troubled(workers: usize, text: &mut Text) {
+pub fn write_unhealthy(workers: usize, text: &mut PrometheusWriter) {
     let help = "workers that could not start several jobs in a row, and take few since";
     text.single("raftq_workers_troubled", "gauge", help, workers as f64);
 }
 
-pub fn losing_output(state: &State) -> usize {
+pub fn count_losing_output(state: &State) -> usize {
     let said = format!("\"{LOSES_OUTPUT}\":true");
     state.workers().values().filter(|worker| worker.info.0.contains(&said)).count()
 }
 
-pub fn write_losing_output(workers: usize, text: &mut Text) {
+pub fn write_losing_output(workers: usize, text: &mut PrometheusWriter) {
     let help = "workers that could not keep some output of their commands lately";
     text.single("raftq_workers_losing_output", "gauge", help, workers as f64);
 }
 
-pub fn write_workers(seen: [usize; 3], text: &mut Text) {
+pub fn write_workers(seen: [usize; 3], text: &mut PrometheusWriter) {
     text.family("raftq_workers", "gauge", "workers in the registry, by when they were last heard of");
     for (within, count) in ["1m", "1h", "older"].into_iter().zip(seen) {
         text.sample("raftq_workers", &format!("last_seen=\"{within}\""), count as f64);
@@ -108,16 +110,16 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::views::testing::Queue;
+    use crate::views::testing::TestQueue;
 
     /// Collectors retain each series for weeks, so the number of series must be bounded.
     #[test]
     fn large_queues_have_samples_of_their_own() {
-        let mut queue = Queue::default();
+        let mut queue = TestQueue::default();
         let names = (0..120).flat_map(|number| vec![format!("q{number}"); if number < 10 { 3 } else { 1 }]);
         let specs: Vec<_> = names.chain([OTHER.to_owned()]).map(|name| json!({ "kind": "x", "queue": name })).collect();
         queue.submit_all(&specs);
-        let samples = queues(queue.state(), 0);
+        let samples = sample_queues(queue.state(), 0);
         let queued = |name: &str| {
             let of = samples.iter().find(|sample| sample.name == name);
             of.map(|sample| sample.counts[Status::Queued as usize])
@@ -125,7 +127,7 @@ mod tests {
         assert_eq!((samples.len(), queued("q3"), queued(OTHER)), (101, Some(3), Some(21)), "{samples:?}");
         let all: usize = samples.iter().map(|sample| sample.counts[Status::Queued as usize]).sum();
         assert_eq!(all, specs.len());
-        let mut text = Text::default();
+        let mut text = PrometheusWriter::default();
         write_queues(&samples, &mut text);
         let text = text.into_string();
         assert!(text.contains("raftq_queue_jobs{queue=\"q3\",status=\"queued\"} 3\n"), "{text}");

@@ -3,28 +3,28 @@
 
 use std::{collections::BTreeMap, fs};
 
-use raftq_common::output_store::Outputs;
+use raftq_common::output_store::OutputStore;
 use raftq_core::State;
 use raftq_types::{
-    access::Validity,
+    access::TokenValidity,
     ids::{Index, WallMs},
 };
 
-use super::prometheus::Text;
-use crate::views::read_scope::Sight;
+use super::prometheus::PrometheusWriter;
+use crate::views::read_scope::ReadScope;
 
 const DAY_MS: u64 = 86_400_000;
 /// Tokens that expire within this time get a sample.
-const TOKEN_ENDS_MS: u64 = 30 * DAY_MS;
+const TOKEN_EXPIRY_WINDOW_MS: u64 = 30 * DAY_MS;
 /// Tokens issued for less than this are meant to expire, and get no sample.
-const TOKEN_LIFE_MS: u64 = 30 * DAY_MS;
+const TOKEN_LIFETIME_MS_MIN: u64 = 30 * DAY_MS;
 /// The maximum number of token samples. The tokens that expire first are reported.
 const TOKENS_MAX: usize = 20;
 /// Linux reports CPU time in hundredths of a second, regardless of the kernel's tick rate.
-const TICKS_A_SECOND: f64 = 100.0;
+const TICKS_PER_SECOND: f64 = 100.0;
 
 /// Values copied from the state, so that the state is not locked while the text is written.
-pub struct Set {
+pub struct SettingsSample {
     is_drained: bool,
     is_paused: bool,
     paused_queues: usize,
@@ -37,21 +37,21 @@ pub struct Set {
     tokens: Vec<(String, WallMs)>,
 }
 
-impl Set {
-    pub fn of(state: &State, now: WallMs, sight: Option<&Sight>) -> Self {
+impl SettingsSample {
+    pub fn collect(state: &State, now: WallMs, sight: Option<&ReadScope>) -> Self {
         Self {
             is_drained: state.drain().drained,
             is_paused: state.is_paused_all(),
-            paused_queues: state.paused().count(),
+            paused_queues: state.paused_queues().count(),
             live_jobs_max: state.settings().live_jobs_max,
             feature_level: state.level().0,
             left_out: state.faults().last,
-            put_off: state.faults().held().len(),
-            tokens: if sight.is_none() { ending_tokens(state, now) } else { Vec::new() },
+            put_off: state.faults().suspended().len(),
+            tokens: if sight.is_none() { expiring_tokens(state, now) } else { Vec::new() },
         }
     }
 
-    pub fn write(&self, text: &mut Text) {
+    pub fn write(&self, text: &mut PrometheusWriter) {
         let flag = |is_so: bool| f64::from(u8::from(is_so));
         text.single("raftq_drained", "gauge", "1 while new jobs are refused by `raftq drain`", flag(self.is_drained));
         text.single("raftq_all_paused", "gauge", "1 while all queues are paused", flag(self.is_paused));
@@ -67,22 +67,24 @@ impl Set {
         let ends = "when a token ends that was made for long and has no successor, in seconds since 1970";
         text.family("raftq_token_expires_seconds", "gauge", ends);
         for (id, end) in &self.tokens {
-            text.sample("raftq_token_expires_seconds", &Text::label("token", id), end.0 as f64 / 1e3);
+            text.sample("raftq_token_expires_seconds", &PrometheusWriter::label("token", id), end.0 as f64 / 1e3);
         }
     }
 }
 
 /// Returns long-lived tokens that expire soon and have not been renewed. A renewed token has a successor with the same
 /// name and user.
-fn ending_tokens(state: &State, now: WallMs) -> Vec<(String, WallMs)> {
+fn expiring_tokens(state: &State, now: WallMs) -> Vec<(String, WallMs)> {
     let mut newest = BTreeMap::new();
-    for (id, token) in state.access().tokens.iter().filter(|(_, token)| token.state_at(now) == Validity::Valid) {
+    for (id, token) in state.access().tokens.iter().filter(|(_, token)| token.state_at(now) == TokenValidity::Valid) {
         let end = token.expires_at.unwrap_or(WallMs(u64::MAX));
         let life = end.0.saturating_sub(token.created_at.0);
         let newest = newest.entry((&token.user, &token.name)).or_insert((end, life, id));
         *newest = (end, life, id).max(*newest);
     }
-    let ending = newest.into_values().filter(|(end, life, _)| end.0 < now.0 + TOKEN_ENDS_MS && *life >= TOKEN_LIFE_MS);
+    let ending = newest
+        .into_values()
+        .filter(|(end, life, _)| end.0 < now.0 + TOKEN_EXPIRY_WINDOW_MS && *life >= TOKEN_LIFETIME_MS_MIN);
     let mut ending: Vec<_> = ending.map(|(end, _, id)| (id.to_string(), end)).collect();
     ending.sort_unstable_by_key(|(_, end)| *end);
     ending.truncate(TOKENS_MAX);
@@ -90,19 +92,19 @@ fn ending_tokens(state: &State, now: WallMs) -> Vec<(String, WallMs)> {
 }
 
 /// Writes metrics about the command output stored on this node.
-pub fn outputs(text: &mut Text, outputs: &Outputs) {
+pub fn write_output_metrics(text: &mut PrometheusWriter, outputs: &OutputStore) {
     let kept = "disk space that the output of commands uses on this node";
-    text.single("raftq_output_bytes", "gauge", kept, outputs.bytes() as f64);
+    text.single("raftq_output_bytes", "gauge", kept, outputs.disk_bytes() as f64);
     let lost = "output that was dropped for lack of room";
     text.single("raftq_output_lost_bytes_total", "counter", lost, outputs.lost_bytes() as f64);
     let unreplicated = "finished attempts whose output on this node has no verified copy on another member";
-    text.single("raftq_output_unreplicated", "gauge", unreplicated, outputs.unreplicated() as f64);
+    text.single("raftq_output_unreplicated", "gauge", unreplicated, outputs.unreplicated_count() as f64);
 }
 
 /// Writes the version, and process metrics under the standard Prometheus names.
-pub fn process(text: &mut Text) {
+pub fn write_process_metrics(text: &mut PrometheusWriter) {
     text.family("raftq_version", "gauge", "1, with the version that this node runs");
-    text.sample("raftq_version", &Text::label("version", env!("CARGO_PKG_VERSION")), 1.0);
+    text.sample("raftq_version", &PrometheusWriter::label("version", env!("CARGO_PKG_VERSION")), 1.0);
     let read = |name: &str| fs::read_to_string(format!("/proc/self/{name}")).unwrap_or_default();
     if let Some(seconds) = cpu_seconds(&read("stat")) {
         text.single("process_cpu_seconds_total", "counter", "processor time that the node has taken", seconds);
@@ -116,7 +118,7 @@ pub fn process(text: &mut Text) {
 fn cpu_seconds(stat: &str) -> Option<f64> {
     let (_, fields) = stat.rsplit_once(')')?;
     let times: Vec<f64> = fields.split_whitespace().skip(11).take(2).filter_map(|field| field.parse().ok()).collect();
-    (times.len() == 2).then(|| times.iter().sum::<f64>() / TICKS_A_SECOND)
+    (times.len() == 2).then(|| times.iter().sum::<f64>() / TICKS_PER_SECOND)
 }
 
 fn resident_bytes(status: &str) -> Option<f64> {
@@ -132,16 +134,16 @@ mod tests {
     };
 
     use super::*;
-    use crate::views::testing::{Queue, sight_of_reader};
+    use crate::views::testing::{TestQueue, reader_scope};
 
     #[test]
     fn ending_tokens_are_told_to_whoever_reads_all_queues() {
-        let mut queue = Queue::default();
+        let mut queue = TestQueue::default();
         let end = WallMs(100 * DAY_MS);
         let token = NewToken {
             name: "build".into(),
             user: "ci".into(),
-            roles: Roles::of([Role::Submit]),
+            roles: Roles::from_roles([Role::Submit]),
             queues: Vec::new(),
             speaks_for_others: false,
             run_as: None,
@@ -149,9 +151,9 @@ mod tests {
             expires_at: Some(end),
         };
         queue.apply(Command::Token(TokenChange::Create { id: "tokenaaa".into(), token: Box::new(token) }));
-        for (sight, is_told) in [(None, true), (Some(sight_of_reader("build")), false)] {
-            let mut text = Text::default();
-            Set::of(queue.state(), WallMs(end.0 - DAY_MS), sight.as_ref()).write(&mut text);
+        for (sight, is_told) in [(None, true), (Some(reader_scope("build")), false)] {
+            let mut text = PrometheusWriter::default();
+            SettingsSample::collect(queue.state(), WallMs(end.0 - DAY_MS), sight.as_ref()).write(&mut text);
             assert_eq!(text.into_string().contains("token=\"tokenaaa\""), is_told);
         }
     }

@@ -6,22 +6,22 @@ use raftq_api::{TokenRequest, WallMs};
 use raftq_common::{clock::Clock, token::Secret};
 use raftq_types::command::TokenChange;
 
-use crate::leader::FirstToken;
+use crate::leader::BootstrapToken;
 
 const VARIABLE: &str = "RAFTQ_BOOTSTRAP_TOKEN_FILE";
 const NAME: &str = "bootstrap";
 /// The same as the default lifetime of other tokens.
-const LIFE_MS: u64 = 365 * 86_400_000;
+const LIFETIME_MS: u64 = 365 * 86_400_000;
 
 /// The file is read only when a cluster is bootstrapped, so it can be deleted afterward.
-pub fn first_token() -> Option<FirstToken> {
+pub fn bootstrap_token() -> Option<BootstrapToken> {
     let path = std::env::var_os(VARIABLE).filter(|path| !path.is_empty())?;
     Some(Box::new(move || read(Path::new(&path))))
 }
 
 /// Checks that the token file is valid. Otherwise, a new node would bootstrap a cluster without any token.
 pub fn check() -> Result<(), String> {
-    first_token().map_or(Ok(()), |read| read().map(drop))
+    bootstrap_token().map_or(Ok(()), |read| read().map(drop))
 }
 
 fn read(path: &Path) -> Result<TokenChange, String> {
@@ -37,7 +37,7 @@ fn read(path: &Path) -> Result<TokenChange, String> {
         speaks_for_others: false,
         run_as: None,
         sha256: secret.hexadecimal_digest().into(),
-        expires_at: Some(WallMs(Clock::system().wall_ms() + LIFE_MS)),
+        expires_at: Some(WallMs(Clock::system().wall_ms() + LIFETIME_MS)),
     };
     request.try_into().map_err(|refusal: raftq_types::refusal::Refusal| fault(&refusal))
 }

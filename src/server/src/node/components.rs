@@ -6,18 +6,18 @@ use futures::future::BoxFuture;
 use raftq_common::{
     clock::Clock,
     os::{
-        rlimit::{self, Shares},
+        rlimit::{self, DescriptorBudget},
         runtime_thread::RuntimeThread,
         systemd,
     },
-    tls::{Mode, Port, Ports},
+    tls::{PortTlsMode, TlsPort, TlsPorts},
 };
-use raftq_raft::{Exposure, Founder, Node, NodeOptions, Program, RaftOptions, StopReason};
+use raftq_raft::{Exposure, FatalError, InitialMember, Node, NodeOptions, RaftOptions, RecoveryPolicy};
 use raftq_types::{
     command::PoolChange,
     ids::{JobId, LeaseId},
 };
-use raftq_worker::{ClusterAccess, Runner, Supervisor};
+use raftq_worker::{ClusterAccess, Runner, SupervisorHandle};
 use tokio::{
     sync::watch,
     task::JoinHandle,
@@ -26,30 +26,30 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    Phase, ServerError, admin_socket,
-    bootstrap_token::{self, first_token},
+    ServerError, ShutdownPhase, admin_socket,
+    bootstrap_token::{self, bootstrap_token},
     listeners::{self, Listeners},
     output_gc,
-    reload::Changeable,
+    reload::ReloadableSettings,
     scratch_access, service_status,
     shutdown_order::{self, JOBS_TIMEOUT},
 };
 use crate::{
     config::Config,
     http,
-    leader::{Duties, Handover, InitialSettings, Setup, pool},
+    leader::{InitialSettings, LeaderConfig, LeaderTasks, PoolDrainHandle, pool},
 };
 
 /// How long to wait for another node to become leader. That takes milliseconds, or fails.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(3);
 /// The maximum time that a node takes to stop after a component has panicked.
-const FAILED_TIMEOUT: Duration = Duration::from_secs(20);
+const PANIC_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
 /// How long to wait for another leader after this node's leader term is over.
 const DEPOSED_TIMEOUT: Duration = Duration::from_millis(500);
 
-pub struct Running {
+pub struct NodeComponents {
     pub(crate) node: Node,
-    duties: Duties,
+    duties: LeaderTasks,
     runner: Runner,
     /// Runs the connection to the supervisor, so that no request can delay the renewal of the commands' deadline.
     _link_thread: Arc<RuntimeThread>,
@@ -57,15 +57,15 @@ pub struct Running {
     clients_stop: CancellationToken,
 }
 
-impl Running {
+impl NodeComponents {
     pub async fn start(
         config: &Config,
         listeners: Listeners,
-        supervisor: Supervisor,
-        changeable: Changeable,
+        supervisor: SupervisorHandle,
+        changeable: ReloadableSettings,
     ) -> Result<Self, ServerError> {
         let link_thread = Arc::new(RuntimeThread::start("pool-link").map_err(ServerError::Runtime)?);
-        let runner = Runner::on(link_thread.handle().clone(), supervisor);
+        let runner = Runner::with_runtime(link_thread.handle().clone(), supervisor);
         match Self::open(config, listeners, runner.clone(), Arc::clone(&link_thread), changeable).await {
             Ok(running) => Ok(running),
             Err(error) => {
@@ -80,91 +80,98 @@ impl Running {
         listeners: Listeners,
         runner: Runner,
         link_thread: Arc<RuntimeThread>,
-        changeable: Changeable,
+        changeable: ReloadableSettings,
     ) -> Result<Self, ServerError> {
         let clock = Clock::system();
-        let shares = Shares::of(rlimit::limit());
-        let peer = listeners::serving(listeners.peer, shares.members).map_err(ServerError::Runtime)?;
-        let api = listeners::serving(listeners.api, shares.clients).map_err(ServerError::Runtime)?;
-        let node = systemd::take_time(Node::open(node_options(config, &clock, &changeable, &runner))).await?;
+        let shares = DescriptorBudget::from_limit(rlimit::limit());
+        let peer = listeners::into_async(listeners.peer, shares.members).map_err(ServerError::Runtime)?;
+        let api = listeners::into_async(listeners.api, shares.clients).map_err(ServerError::Runtime)?;
+        let node =
+            systemd::with_extended_timeout(Node::open(node_options(config, &clock, &changeable, &runner))).await?;
         if let Err(error) = node.check_exposure() {
             node.halt().await;
             return Err(error.into());
         }
         if node.status().cluster.is_none() {
             if config.members.iter().any(|member| member.id == config.id) {
-                bootstrap_token::check().map_err(ServerError::FirstToken)?;
+                bootstrap_token::check().map_err(ServerError::BootstrapToken)?;
             }
-            output_gc::put_away(&node).await;
+            output_gc::move_aside(&node).await;
             http::forget_history(&config.data_dir);
         }
         let tls = changeable.tls;
         if config.commands.user.is_some() {
-            scratch_access::open(&config.data_dir, &config.scratch_dir);
+            scratch_access::allow_traversal(&config.data_dir, &config.scratch_dir);
         }
         node.serve_peers(peer);
-        node.seek_cluster(config.init_if_new);
-        let duties = Duties::start(node.clone(), setup(config, clock, runner.clone(), &tls));
-        let pool = Box::new(OwnPool {
-            handover: duties.handover(),
+        node.start_cluster_discovery(config.init_if_new);
+        let duties = LeaderTasks::start(node.clone(), leader_config(config, clock, runner.clone(), &tls));
+        let pool = Box::new(LocalPoolHandle {
+            handover: duties.drain_handle(),
             live: duties.live_output(),
             runner: runner.clone(),
-            exposes_the_node: config.commands.expose_the_node(),
+            exposes_the_node: config.commands.exposes_node_files(),
         });
         let names = config.names.iter().cloned().collect();
         let administrators = admin_socket::open(&config.data_dir);
         let clients_stop = CancellationToken::new();
-        let deps =
-            http::Deps { node: node.clone(), pool, names, beginning: beginning(config, &tls), tls, administrators };
+        let deps = http::HttpConfig {
+            node: node.clone(),
+            pool,
+            names,
+            beginning: bootstrap_config(config, &tls),
+            tls,
+            administrators,
+        };
         let clients = http::run(api, deps, clients_stop.clone());
-        let clients = tokio::spawn(node.watch_over("the listener for clients", clients));
+        let clients = tokio::spawn(node.supervise("the listener for clients", clients));
         if let Some(address) = node.status().open_address {
             tracing::warn!(%address, "whoever reaches this address can run commands here: nothing protects this node");
         }
         tracing::info!(node = config.id, api = %config.advertise.api, peer = %config.advertise.peer, "node serves");
         // Do not wait for a leader, because the first of three nodes would never become ready.
-        systemd::tell("READY=1");
+        systemd::notify("READY=1");
         Ok(Self { node, duties, runner, _link_thread: link_thread, clients, clients_stop })
     }
 
     /// Runs until the node receives a stop signal or must stop. Then stops all components in order.
-    pub async fn until_end(self, mut phase: watch::Receiver<Phase>) -> Result<(), ServerError> {
-        let mut stopped = self.node.stopped();
+    pub async fn run_until_shutdown(self, mut phase: watch::Receiver<ShutdownPhase>) -> Result<(), ServerError> {
+        let mut stopped = self.node.watch_fatal_error();
         let permitting =
-            shutdown_order::let_needed_members_stop(self.node.clone(), self.duties.handover(), phase.clone());
-        let permitting = tokio::spawn(self.node.watch_over("the task that lets members stop", permitting));
+            shutdown_order::let_needed_members_stop(self.node.clone(), self.duties.drain_handle(), phase.clone());
+        let permitting = tokio::spawn(self.node.supervise("the task that lets members stop", permitting));
         let tidying = output_gc::clean_up(self.node.clone());
-        let tidying = tokio::spawn(self.node.watch_over("the task that deletes old output", tidying));
+        let tidying = tokio::spawn(self.node.supervise("the task that deletes old output", tidying));
         let copying =
-            tokio::spawn(self.node.watch_over("the task that copies output", output_gc::replicate(self.node.clone())));
-        let telling = service_status::keep(self.node.clone());
-        let telling = tokio::spawn(self.node.watch_over("the task that reports to systemd", telling));
+            tokio::spawn(self.node.supervise("the task that copies output", output_gc::replicate(self.node.clone())));
+        let telling = service_status::report_status(self.node.clone());
+        let telling = tokio::spawn(self.node.supervise("the task that reports to systemd", telling));
         let reason = tokio::select! {
             reason = stopped.wait_for(Option::is_some) => reason.ok().and_then(|reason| reason.clone()),
-            _ = phase.wait_for(|phase| *phase >= Phase::Orderly) => None,
+            _ = phase.wait_for(|phase| *phase >= ShutdownPhase::Graceful) => None,
         };
         telling.abort();
-        systemd::tell("STOPPING=1\nSTATUS=stops: jobs that run here have a moment to end, and another node leads");
+        systemd::notify("STOPPING=1\nSTATUS=stops: jobs that run here have a moment to end, and another node leads");
         if reason.is_none() {
-            self.hand_over(phase.clone()).await;
+            self.drain_and_transfer(phase.clone()).await;
         }
         copying.abort();
         if reason.is_none() {
             tokio::select! {
                 () = output_gc::flush(&self.node) => {}
-                _ = phase.wait_for(|phase| *phase >= Phase::Now) => {}
+                _ = phase.wait_for(|phase| *phase >= ShutdownPhase::Immediate) => {}
             }
         }
         tidying.abort();
         permitting.abort();
         match reason {
             // The other components might be waiting for the failed component.
-            Some(StopReason::PartPanicked { .. }) => drop(timeout(FAILED_TIMEOUT, self.stop()).await),
+            Some(FatalError::TaskPanicked { .. }) => drop(timeout(PANIC_SHUTDOWN_TIMEOUT, self.stop()).await),
             _ => self.stop().await,
         }
         match reason {
             None => Ok(()),
-            Some(StopReason::Removed) => {
+            Some(FatalError::Removed) => {
                 tracing::info!("removed from the cluster; this data directory is of no more use");
                 Ok(())
             }
@@ -174,18 +181,18 @@ impl Running {
 
     /// Waits for running jobs, on this node or on a leader that needs this node for its majority. Then transfers
     /// leadership.
-    async fn hand_over(&self, mut phase: watch::Receiver<Phase>) {
-        let handover = self.duties.handover();
+    async fn drain_and_transfer(&self, mut phase: watch::Receiver<ShutdownPhase>) {
+        let handover = self.duties.drain_handle();
         let in_order = async {
-            handover.finish_jobs(JOBS_TIMEOUT).await;
+            handover.drain(JOBS_TIMEOUT).await;
             shutdown_order::wait_for_permission(&self.node).await;
             // While this node waited, it may have become leader, and its pool may have claimed the jobs that the last
             // leader interrupted.
-            handover.finish_jobs(JOBS_TIMEOUT).await;
+            handover.drain(JOBS_TIMEOUT).await;
         };
         tokio::select! {
             () = in_order => {}
-            _ = phase.wait_for(|phase| *phase >= Phase::Now) => drop(handover.finish_jobs(Duration::ZERO).await),
+            _ = phase.wait_for(|phase| *phase >= ShutdownPhase::Immediate) => drop(handover.drain(Duration::ZERO).await),
         }
         let leads_others = self.node.leader_term().is_some() && self.node.status().members.len() > 1;
         if !leads_others {
@@ -196,13 +203,13 @@ impl Running {
             return;
         }
         tokio::select! {
-            transferred = self.node.transfer(None, Instant::now() + TRANSFER_TIMEOUT) => match transferred {
+            transferred = self.node.transfer_leadership(None, Instant::now() + TRANSFER_TIMEOUT) => match transferred {
                 Ok(to) => tracing::info!(to, "leadership handed over"),
                 Err(error) => tracing::warn!(%error, "leadership not handed over"),
             },
             // The other nodes are also stopping or are unreachable, so no node can take over.
-            () = handover.deposed(DEPOSED_TIMEOUT) => tracing::info!("no longer leading"),
-            _ = phase.wait_for(|phase| *phase >= Phase::Now) => {}
+            () = handover.wait_until_deposed(DEPOSED_TIMEOUT) => tracing::info!("no longer leading"),
+            _ = phase.wait_for(|phase| *phase >= ShutdownPhase::Immediate) => {}
         }
     }
 
@@ -221,15 +228,15 @@ impl Running {
 }
 
 /// Gives the HTTP API access to this node's pool.
-struct OwnPool {
-    handover: Handover,
-    live: pool::LiveOutput,
+struct LocalPoolHandle {
+    handover: PoolDrainHandle,
+    live: pool::LiveOutputTable,
     runner: Runner,
     exposes_the_node: bool,
 }
 
-impl http::LocalPool for OwnPool {
-    fn exposes_the_node(&self) -> bool {
+impl http::LocalPool for LocalPoolHandle {
+    fn exposes_node_files(&self) -> bool {
         self.exposes_the_node
     }
 
@@ -239,14 +246,15 @@ impl http::LocalPool for OwnPool {
                 Some(tail) => tail,
                 None => self.live.tail(job, lease).await?,
             };
-            let live = |output: raftq_worker::Output| http::LiveText { text: output.text, total: Some(output.total) };
+            let live =
+                |output: raftq_worker::CapturedOutput| http::LiveText { text: output.text, total: Some(output.total) };
             let ram_mb = Some(tail.ram_mb).filter(|ram_mb| *ram_mb > 0);
             Some(http::LiveOutput { stdout: live(tail.stdout), stderr: live(tail.stderr), ram_mb })
         })
     }
 
-    fn finish_jobs(&self, wait: Duration) -> BoxFuture<'_, Vec<JobId>> {
-        Box::pin(async move { self.handover.finish_jobs(wait).await.interrupted })
+    fn drain(&self, wait: Duration) -> BoxFuture<'_, Vec<JobId>> {
+        Box::pin(async move { self.handover.drain(wait).await.interrupted })
     }
 
     fn resume(&self) {
@@ -254,8 +262,8 @@ impl http::LocalPool for OwnPool {
     }
 }
 
-fn node_options(config: &Config, clock: &Clock, changeable: &Changeable, runner: &Runner) -> NodeOptions {
-    let founders = config.members.iter().map(|member| Founder {
+fn node_options(config: &Config, clock: &Clock, changeable: &ReloadableSettings, runner: &Runner) -> NodeOptions {
+    let founders = config.members.iter().map(|member| InitialMember {
         id: member.id,
         api: member.addresses.api.to_string(),
         peer: member.addresses.peer.to_string(),
@@ -266,36 +274,33 @@ fn node_options(config: &Config, clock: &Clock, changeable: &Changeable, runner:
         api: config.advertise.api.to_string(),
         peer: config.advertise.peer.to_string(),
         founders: founders.collect(),
-        exposure: Exposure {
-            address: config.reachable_from_outside().map(ToString::to_string),
-            is_allowed: config.insecure,
-        },
+        exposure: Exposure { address: config.external_address().map(ToString::to_string), is_allowed: config.insecure },
         tls: changeable.tls.clone(),
         level_max: changeable.level_max.clone(),
         raft: RaftOptions {
             crash_hint: config.crash_hint,
             is_alone: config.is_alone,
-            program: Program { leave_out_of: config.leave_out_of, ..Program::default() },
-            ..RaftOptions::with(config.timing)
+            program: RecoveryPolicy { leave_out_of: config.leave_out_of, ..RecoveryPolicy::default() },
+            ..RaftOptions::with_timers(config.timing)
         },
         outputs: Arc::clone(runner.outputs().expect("a node's supervisor is started with them")),
         clock: clock.clone(),
     }
 }
 
-fn setup(config: &Config, clock: Clock, runner: Runner, tls: &Ports) -> Setup {
+fn leader_config(config: &Config, clock: Clock, runner: Runner, tls: &TlsPorts) -> LeaderConfig {
     let others = config.members.iter().filter(|member| member.id != config.id).map(|member| &member.addresses.api);
     let servers: Vec<String> = std::iter::once(&config.advertise.api).chain(others).map(ToString::to_string).collect();
     let api_port = Arc::clone(&tls.api);
-    let pool = pool::Options {
+    let pool = pool::PoolOptions {
         worker: pool::name(config.id),
         host: raftq_worker::host_name().into(),
-        cluster: Arc::new(move || access(&servers, &api_port)),
+        cluster: Arc::new(move || command_access(&servers, &api_port)),
         read_spec: raftq_api::decode_spec,
         write_result: raftq_api::result_value,
-        kinds: raftq_worker::kinds_of(&config.commands.kinds).into_iter().map(Arc::from).collect(),
-        exposes_the_node: config.commands.expose_the_node(),
-        machine: runner.machine(),
+        kinds: raftq_worker::claimable_kinds(&config.commands.kinds).into_iter().map(Arc::from).collect(),
+        exposes_the_node: config.commands.exposes_node_files(),
+        machine: runner.machine_capacity(),
         free_disk_mb: {
             let runner = runner.clone();
             Arc::new(move || runner.free_disk_mb())
@@ -306,26 +311,26 @@ fn setup(config: &Config, clock: Clock, runner: Runner, tls: &Ports) -> Setup {
         size: Some(config.pool.size),
         queues: Some(config.pool.queues.iter().map(|queue| Arc::from(queue.as_str())).collect()),
     };
-    let requires_tokens = beginning(config, tls).requires_tokens;
+    let requires_tokens = bootstrap_config(config, tls).requires_tokens;
     let seed = InitialSettings { pool: seed, pool_timeout_ms: config.pool.timeout_ms, requires_tokens };
-    Setup { clock, runner, pool, seed, first_token: first_token() }
+    LeaderConfig { clock, runner, pool, seed, first_token: bootstrap_token() }
 }
 
 /// The bootstrap requirements for a cluster that other machines can reach, unless the operator has set `insecure`.
-fn beginning(config: &Config, tls: &Ports) -> http::Beginning {
-    let is_formed_here = config.reachable_from_outside().is_some() && !config.insecure;
+fn bootstrap_config(config: &Config, tls: &TlsPorts) -> http::BootstrapConfig {
+    let is_formed_here = config.external_address().is_some() && !config.insecure;
     let founders = config.members.iter().map(|member| member.addresses.peer.to_string()).collect();
-    http::Beginning { is_formed_here, founders, requires_tokens: is_formed_here && tls.require_tls() }
+    http::BootstrapConfig { is_formed_here, founders, requires_tokens: is_formed_here && tls.requires_tls() }
 }
 
 /// Returns the current connection settings for commands. A client that is given a CA uses TLS. Without a CA, the
 /// addresses need an explicit scheme.
-fn access(servers: &[String], port: &Port) -> ClusterAccess {
-    let terms = port.terms();
+fn command_access(servers: &[String], port: &TlsPort) -> ClusterAccess {
+    let terms = port.config();
     let ca = terms.credentials.as_ref().and_then(|credentials| credentials.authorities_path.as_deref());
     // Commands run in other directories.
     let ca = ca.map(|path| std::path::absolute(path).unwrap_or_else(|_| path.to_owned()));
-    let scheme = if terms.mode != Mode::Off && ca.is_none() { "https://" } else { "" };
+    let scheme = if terms.mode != PortTlsMode::Off && ca.is_none() { "https://" } else { "" };
     let servers: Vec<String> = servers.iter().map(|server| format!("{scheme}{server}")).collect();
     ClusterAccess { servers: servers.join(","), ca }
 }
@@ -333,7 +338,7 @@ fn access(servers: &[String], port: &Port) -> ClusterAccess {
 #[cfg(test)]
 mod tests {
     use raftq_common::tls::{
-        Reloader,
+        CertReloader,
         testing::{Certificates, now},
     };
 
@@ -343,19 +348,19 @@ mod tests {
     fn commands_speak_tls_as_long_as_the_api_does() {
         let place = Certificates::new(&[1], now());
         let settings = |mode| place.settings(1, mode);
-        let (ports, mut reloader) = Reloader::open(settings(Mode::Off), 1, now()).expect("valid");
+        let (ports, mut reloader) = CertReloader::open(settings(PortTlsMode::Off), 1, now()).expect("valid");
         let servers = ["a:1".to_owned(), "b:2".to_owned()];
-        let access = || access(&servers, &ports.api);
+        let access = || command_access(&servers, &ports.api);
         assert_eq!(access(), ClusterAccess { servers: "a:1,b:2".to_owned(), ca: None });
 
-        reloader.set(settings(Mode::Optional), now());
+        reloader.apply_settings(settings(PortTlsMode::Optional), now());
         let ca = place.path("node1/api-ca.pem");
         assert_eq!(access(), ClusterAccess { servers: "a:1,b:2".to_owned(), ca: Some(ca.clone()) });
 
         // Without a private CA, nodes and commands trust the system's CAs.
-        let mut terms = (*ports.api.terms()).clone();
+        let mut terms = (*ports.api.config()).clone();
         terms.credentials.as_mut().expect("it speaks TLS").authorities_path = None;
-        let access = super::access(&servers, &Port::new(terms));
+        let access = super::command_access(&servers, &TlsPort::new(terms));
         assert_eq!(access, ClusterAccess { servers: "https://a:1,https://b:2".to_owned(), ca: None });
     }
 }

@@ -23,14 +23,14 @@ use super::error::ServerError;
 const FILE: &str = "LOCK";
 
 /// Held while the node runs. The kernel releases the lock no matter how the process exits.
-pub struct DataLock {
+pub struct DataDirLock {
     _directory: Flock<File>,
     _file: Flock<File>,
 }
 
-impl DataLock {
+impl DataDirLock {
     /// Creates the directory if it is missing.
-    pub fn take(data_dir: &Path) -> Result<Self, ServerError> {
+    pub fn acquire(data_dir: &Path) -> Result<Self, ServerError> {
         let unusable = |source: io::Error| ServerError::DataDirUnusable { path: data_dir.to_path_buf(), source };
         create_private(data_dir).map_err(unusable)?;
         let directory = lock(data_dir, File::open(data_dir).map_err(unusable)?)?;
@@ -68,13 +68,13 @@ mod tests {
     fn take_twice_is_refused_until_let_go() {
         let directory = tempfile::tempdir().expect("a directory");
         let path = directory.path().join("data");
-        let first = DataLock::take(&path).expect("free");
+        let first = DataDirLock::acquire(&path).expect("free");
         let mode = path.metadata().expect("made").permissions().mode();
         assert_eq!(mode & 0o777, 0o700, "nobody else can look into it");
-        let error = DataLock::take(&path).err().expect("in use");
+        let error = DataDirLock::acquire(&path).err().expect("in use");
         assert!(matches!(error, ServerError::DataDirInUse { .. }), "{error}");
         drop(first);
-        DataLock::take(&path).expect("free again");
+        DataDirLock::acquire(&path).expect("free again");
     }
 
     /// On NFS another host sees only the lock on the file, not the one on the directory.
@@ -83,14 +83,14 @@ mod tests {
         let directory = tempfile::tempdir().expect("a directory");
         let file = File::create(directory.path().join(FILE)).expect("made");
         let _theirs = Flock::lock(file, FlockArg::LockExclusive).expect("free");
-        let error = DataLock::take(directory.path()).err().expect("in use");
+        let error = DataDirLock::acquire(directory.path()).err().expect("in use");
         assert!(matches!(error, ServerError::DataDirInUse { .. }), "{error}");
     }
 
     #[test]
     fn take_of_a_file_says_what_to_do() {
         let file = tempfile::NamedTempFile::new().expect("a file");
-        let error = DataLock::take(file.path()).err().expect("no directory");
+        let error = DataDirLock::acquire(file.path()).err().expect("no directory");
         assert_eq!(error.exit_code(), 2);
         assert!(error.to_string().contains("set data_dir to a directory"), "{error}");
     }

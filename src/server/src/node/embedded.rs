@@ -5,24 +5,27 @@
 use std::{net::TcpListener, path::PathBuf, time::Duration};
 
 use futures::future::BoxFuture;
-use raftq_common::os::abort_on_panic::vital;
+use raftq_common::os::abort_on_panic::abort_on_panic;
 use raftq_raft::Node;
-use raftq_worker::Supervisor;
+use raftq_worker::SupervisorHandle;
 use tokio::{sync::watch, time::sleep};
 
-use super::{Phase, ServerError, components::Running, listeners::Listeners, logging, reload::Changeable, start};
+use super::{
+    ServerError, ShutdownPhase, components::NodeComponents, listeners::Listeners, logging, reload::ReloadableSettings,
+    start,
+};
 use crate::config::{Address, Addresses, Config};
 
-/// The companion program. It exits when the phase is no longer [`Phase::Serve`].
-pub type Beside = Box<dyn FnOnce(Inside) -> BoxFuture<'static, ()> + Send>;
+/// The companion program. It exits when the phase is no longer [`ShutdownPhase::Serving`].
+pub type Sidecar = Box<dyn FnOnce(EmbeddedNode) -> BoxFuture<'static, ()> + Send>;
 
 /// The companion program's view of the node.
-pub struct Inside {
+pub struct EmbeddedNode {
     /// The `host:port` at which the node serves clients.
     pub api: String,
     /// Becomes true when the node serves clients. The program can do other work while the node opens its data.
     pub serves: watch::Receiver<bool>,
-    pub phase: watch::Receiver<Phase>,
+    pub phase: watch::Receiver<ShutdownPhase>,
 }
 
 /// How often to check whether the node has become the leader, which takes tens of milliseconds.
@@ -33,11 +36,11 @@ const POLL: Duration = Duration::from_millis(1);
 ///
 /// # Errors
 /// Returns an error if the node could not start or had to stop.
-pub fn serve_alone(data_dir: PathBuf, log_level: &str, beside: Beside) -> Result<(), ServerError> {
+pub fn serve_embedded(data_dir: PathBuf, log_level: &str, beside: Sidecar) -> Result<(), ServerError> {
     let any: Address = "127.0.0.1:0".parse().expect("an address");
     let listeners = Listeners::open(&Addresses { api: any.clone(), peer: any })?;
     let address = |sockets: &[TcpListener]| sockets[0].local_addr().map_err(ServerError::Runtime);
-    let config = Config::alone(data_dir, address(&listeners.api)?, address(&listeners.peer)?, log_level);
+    let config = Config::embedded(data_dir, address(&listeners.api)?, address(&listeners.peer)?, log_level);
     logging::start(&config.log);
     let same = config.clone();
     start(config, listeners, Box::new(move || Ok(same.clone())), Some(beside))
@@ -47,28 +50,28 @@ pub fn serve_alone(data_dir: PathBuf, log_level: &str, beside: Beside) -> Result
 pub(crate) async fn run(
     config: &Config,
     listeners: Listeners,
-    supervisor: Supervisor,
-    changeable: Changeable,
-    beside: Beside,
-    phase: watch::Receiver<Phase>,
+    supervisor: SupervisorHandle,
+    changeable: ReloadableSettings,
+    beside: Sidecar,
+    phase: watch::Receiver<ShutdownPhase>,
 ) -> Result<(), ServerError> {
     let (serving, serves) = watch::channel(false);
-    let (stop_node, node_phase) = watch::channel(Phase::Serve);
-    let companion = beside(Inside { api: config.advertise.api.to_string(), serves, phase });
+    let (stop_node, node_phase) = watch::channel(ShutdownPhase::Serving);
+    let companion = beside(EmbeddedNode { api: config.advertise.api.to_string(), serves, phase });
     let companion = tokio::spawn(async move {
-        vital("what runs beside the node has failed; the process ends, its data is kept", companion).await;
-        stop_node.send_replace(Phase::Orderly);
+        abort_on_panic("what runs beside the node has failed; the process ends, its data is kept", companion).await;
+        stop_node.send_replace(ShutdownPhase::Graceful);
     });
-    let outcome = match Running::start(config, listeners, supervisor, changeable).await {
+    let outcome = match NodeComponents::start(config, listeners, supervisor, changeable).await {
         Ok(running) => {
             let node = running.node.clone();
             let opening = async {
-                until_it_leads(&node, &config.advertise).await;
+                wait_until_leader(&node, &config.advertise).await;
                 serving.send_replace(true);
                 std::future::pending::<()>().await;
             };
             tokio::select! {
-                outcome = running.until_end(node_phase) => outcome,
+                outcome = running.run_until_shutdown(node_phase) => outcome,
                 () = opening => Ok(()),
             }
         }
@@ -80,12 +83,12 @@ pub(crate) async fn run(
 
 /// Waits until the node can serve clients. The node's addresses change on every start, so this also updates them in the
 /// membership.
-async fn until_it_leads(node: &Node, own: &Addresses) {
+async fn wait_until_leader(node: &Node, own: &Addresses) {
     while !node.has_taken_over() {
         sleep(POLL).await;
     }
     let is_known = node.member(node.id()).is_some_and(|member| member.api == own.api.as_str());
-    if !is_known && let Err(error) = node.add(Some(node.id()), own.peer.as_str()).await {
+    if !is_known && let Err(error) = node.add_member(Some(node.id()), own.peer.as_str()).await {
         tracing::warn!(%error, "the cluster inside still has its old address");
     }
 }

@@ -4,13 +4,13 @@
 use std::{io, path::PathBuf};
 
 use raftq_common::tls::TlsError;
-use raftq_raft::{ExposureError, OpenError, StopReason, storage::StorageError};
+use raftq_raft::{ExposureError, FatalError, OpenError, storage::StorageError};
 
 use crate::config::Address;
 
 #[derive(Debug, thiserror::Error)]
 pub enum ServerError {
-    #[error("{}", bind_refused(door, address, source))]
+    #[error("{}", bind_error_message(door, address, source))]
     Bind { door: &'static str, address: Address, source: io::Error },
     #[error("cannot start the runtime: {0}; check the limits of processes and open files (ulimit -u, ulimit -n)")]
     Runtime(io::Error),
@@ -23,15 +23,15 @@ pub enum ServerError {
     #[error("[commands] {0}")]
     CommandUser(String),
     #[error("{0}; write one with `raftq token draw`, or unset the variable")]
-    FirstToken(String),
+    BootstrapToken(String),
     #[error(transparent)]
     Tls(#[from] TlsError),
     #[error(transparent)]
     Open(#[from] OpenError),
     #[error(transparent)]
-    Exposure(#[from] ExposureError),
+    InsecureExposure(#[from] ExposureError),
     #[error(transparent)]
-    Stopped(StopReason),
+    Stopped(FatalError),
 }
 
 impl ServerError {
@@ -39,22 +39,24 @@ impl ServerError {
     pub fn exit_code(&self) -> u8 {
         match self {
             // During boot, the node can start before the machine has its address or the correct time.
-            Self::Bind { source, .. } if !is_wrong(source) => 1,
-            Self::Tls(TlsError::NotYet { .. }) => 1,
+            Self::Bind { source, .. } if !is_permanent_bind_error(source) => 1,
+            Self::Tls(TlsError::NotYetValid { .. }) => 1,
             // The disk might be mounted after the node starts. Until then, the directory is missing or empty.
             Self::DataDirUnusable { path, .. } if !path.exists() => 1,
-            Self::Stopped(StopReason::Wiped(_)) => 1,
+            Self::Stopped(FatalError::Wiped(_)) => 1,
             Self::Bind { .. } | Self::DataDirInUse { .. } | Self::DataDirUnusable { .. } | Self::Tls(_) => 2,
-            Self::CommandUser(_) | Self::FirstToken(_) | Self::Exposure(ExposureError::Open { .. }) => 2,
-            Self::Exposure(ExposureError::Marker { .. }) => 1,
+            Self::CommandUser(_) | Self::BootstrapToken(_) | Self::InsecureExposure(ExposureError::Insecure { .. }) => {
+                2
+            }
+            Self::InsecureExposure(ExposureError::Marker { .. }) => 1,
             Self::Open(OpenError::Storage(error)) => storage_exit_code(error),
             Self::Open(OpenError::Removed { .. } | OpenError::Timers(_)) => 2,
             Self::Stopped(
-                StopReason::OtherCluster { .. }
-                | StopReason::Superseded { .. }
-                | StopReason::Copy { .. }
-                | StopReason::NewerLevel { .. }
-                | StopReason::Damaged(_),
+                FatalError::ClusterMismatch { .. }
+                | FatalError::Superseded { .. }
+                | FatalError::Cloned { .. }
+                | FatalError::NewerLevel { .. }
+                | FatalError::Corrupt(_),
             ) => 2,
             Self::Runtime(_) | Self::Supervisor { .. } | Self::Open(_) | Self::Stopped(_) => 1,
         }
@@ -71,7 +73,7 @@ impl ServerError {
 }
 
 /// Whether listening at the same address would fail again.
-fn is_wrong(error: &io::Error) -> bool {
+fn is_permanent_bind_error(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::AddrInUse | io::ErrorKind::PermissionDenied)
 }
 
@@ -81,15 +83,15 @@ fn storage_exit_code(error: &StorageError) -> u8 {
         | StorageError::Corrupt { .. }
         | StorageError::Lost { .. }
         | StorageError::Mismatched { .. }
-        | StorageError::OtherNode { .. }
+        | StorageError::NodeIdMismatch { .. }
         | StorageError::OlderFormat { .. }
         | StorageError::NewerFormat { .. } => 2,
         // The other half may be on a disk that is mounted later.
-        StorageError::HalfMissing { .. } | StorageError::NoSpace { .. } | StorageError::Io { .. } => 1,
+        StorageError::StoreMissing { .. } | StorageError::NoSpace { .. } | StorageError::Io { .. } => 1,
     }
 }
 
-fn bind_refused(door: &str, address: &Address, error: &io::Error) -> String {
+fn bind_error_message(door: &str, address: &Address, error: &io::Error) -> String {
     match error.kind() {
         io::ErrorKind::AddrInUse => format!(
             "the {door} address {address} is in use by another process; stop that one (is this node running already?), \

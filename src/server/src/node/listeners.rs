@@ -32,14 +32,14 @@ impl Listeners {
 }
 
 /// Registers the sockets of a port with the runtime.
-pub fn serving(sockets: Vec<TcpListener>, places: usize) -> io::Result<Listener> {
+pub fn into_async(sockets: Vec<TcpListener>, places: usize) -> io::Result<Listener> {
     let sockets = sockets.into_iter().map(tokio::net::TcpListener::from_std).collect::<io::Result<_>>()?;
     Ok(Listener::new(sockets, places))
 }
 
 fn bind(door: &'static str, address: &Address) -> Result<Vec<TcpListener>, ServerError> {
     let refused = |source| ServerError::Bind { door, address: address.clone(), source };
-    let found = addresses(address).map_err(refused)?;
+    let found = resolve_addresses(address).map_err(refused)?;
     let (mut sockets, mut failed) = (Vec::new(), None);
     for one in &found {
         match TcpListener::bind(one).and_then(|socket| prepare(&socket).map(|()| socket)) {
@@ -68,7 +68,7 @@ fn bind(door: &'static str, address: &Address) -> Result<Vec<TcpListener>, Serve
 
 /// Returns all addresses of a host. Local programs can use either loopback address for localhost, regardless of
 /// /etc/hosts.
-fn addresses(address: &Address) -> io::Result<Vec<SocketAddr>> {
+fn resolve_addresses(address: &Address) -> io::Result<Vec<SocketAddr>> {
     if let Ok(number) = address.as_str().parse() {
         return Ok(vec![number]);
     }
@@ -124,7 +124,7 @@ mod tests {
     #[test]
     fn localhost_is_both_of_its_addresses() {
         let free = TcpListener::bind("127.0.0.1:0").expect("a free port").local_addr().expect("bound").port();
-        let found = addresses(&format!("localhost:{free}").parse().expect("an address")).expect("found");
+        let found = resolve_addresses(&format!("localhost:{free}").parse().expect("an address")).expect("found");
         assert!(found.contains(&(Ipv4Addr::LOCALHOST, free).into()), "{found:?}");
         assert!(found.contains(&(Ipv6Addr::LOCALHOST, free).into()), "{found:?}");
         let listen = Addresses {

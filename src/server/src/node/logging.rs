@@ -3,25 +3,25 @@
 use std::io::{self, IsTerminal, Write};
 
 use raftq_common::os::stderr;
-use raftq_raft::{RAFT_LOG_TARGET, raft_ends};
+use raftq_raft::{RAFT_LOG_TARGET, is_raft_shutting_down};
 use tracing::{Metadata, Subscriber, subscriber::Interest};
 use tracing_subscriber::{
     EnvFilter, Layer, filter::dynamic_filter_fn, layer::SubscriberExt, registry::LookupSpan, util::SubscriberInitExt,
 };
 
-use crate::config::{Config, Log, LogFormat};
+use crate::config::{Config, LogConfig, LogFormat};
 
 /// Starts logging. If this process (a test) logs already, nothing changes.
-pub fn start(log: &Log) {
-    let filter = EnvFilter::new(quieted(&log.level));
+pub fn start(log: &LogConfig) {
+    let filter = EnvFilter::new(with_quiet_raft(&log.level));
     let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(|| LogLine);
     // If the filter mentions the Raft library, do not suppress any of its messages.
-    let ends = if log.level.contains(RAFT_LOG_TARGET) { || false } else { raft_ends };
+    let ends = if log.level.contains(RAFT_LOG_TARGET) { || false } else { is_raft_shutting_down };
     let started = match log.format {
         LogFormat::Text => {
-            builder.with_ansi(io::stderr().is_terminal()).finish().with(without_end_of_raft(ends)).try_init()
+            builder.with_ansi(io::stderr().is_terminal()).finish().with(suppress_raft_shutdown(ends)).try_init()
         }
-        LogFormat::Json => builder.json().finish().with(without_end_of_raft(ends)).try_init(),
+        LogFormat::Json => builder.json().finish().with(suppress_raft_shutdown(ends)).try_init(),
     };
     if started.is_err() {
         tracing::debug!("the process logs already");
@@ -29,12 +29,12 @@ pub fn start(log: &Log) {
 }
 
 /// Starts text logging for another program in this process. `level` must be a valid filter.
-pub fn start_at(level: &str) {
-    start(&Log { level: level.to_owned(), format: LogFormat::Text });
+pub fn start_with_level(level: &str) {
+    start(&LogConfig { level: level.to_owned(), format: LogFormat::Text });
 }
 
 /// Warns about files and variables that look like settings but have no effect.
-pub fn without_effect(config: &Config) {
+pub fn warn_ignored_settings(config: &Config) {
     config.without_effect.iter().for_each(|told| tracing::warn!("{told}"));
 }
 
@@ -43,7 +43,7 @@ struct LogLine;
 
 impl Write for LogLine {
     fn write(&mut self, line: &[u8]) -> io::Result<usize> {
-        let lines = stderr::put(line);
+        let lines = stderr::write_or_drop(line);
         if lines > 0 {
             tracing::warn!(lines, "lines before the last one are missing: the log could not be written");
         }
@@ -58,7 +58,7 @@ impl Write for LogLine {
 /// Limits the Raft library to errors, unless the filter mentions it. The library logs at info what a node logs at
 /// debug, and warns about each heartbeat that a dead member misses. The audit log is enabled at every level, unless the
 /// filter mentions it.
-fn quieted(level: &str) -> String {
+fn with_quiet_raft(level: &str) -> String {
     let others =
         [(RAFT_LOG_TARGET, "error"), ("audit", "info")].into_iter().filter(|(target, _)| !level.contains(target));
     others.map(|(target, own)| format!("{target}={own},")).collect::<String>() + level
@@ -66,7 +66,7 @@ fn quieted(level: &str) -> String {
 
 /// Suppresses the Raft library's messages during its shutdown, when it logs an error for each request that it no longer
 /// handles. The node reports a disk failure during that time separately.
-fn without_end_of_raft<S>(ends: fn() -> bool) -> impl Layer<S>
+fn suppress_raft_shutdown<S>(ends: fn() -> bool) -> impl Layer<S>
 where
     S: Subscriber + for<'a> LookupSpan<'a>,
 {
@@ -83,9 +83,9 @@ mod tests {
     use super::*;
 
     #[derive(Clone, Default)]
-    struct Lines(Arc<Mutex<Vec<u8>>>);
+    struct CapturedLines(Arc<Mutex<Vec<u8>>>);
 
-    impl Write for Lines {
+    impl Write for CapturedLines {
         fn write(&mut self, line: &[u8]) -> io::Result<usize> {
             self.0.lock().expect("nobody panics").write(line)
         }
@@ -98,11 +98,11 @@ mod tests {
     #[test]
     fn raft_library_is_not_heard_once_it_was_told_to_end() {
         for (ends, heard) in [((|| false) as fn() -> bool, true), (|| true, false)] {
-            let lines = Lines::default();
+            let lines = CapturedLines::default();
             let writer = lines.clone();
             let builder =
                 tracing_subscriber::fmt().with_env_filter("openraft=error,info").with_writer(move || writer.clone());
-            tracing::subscriber::with_default(builder.finish().with(without_end_of_raft(ends)), || {
+            tracing::subscriber::with_default(builder.finish().with(suppress_raft_shutdown(ends)), || {
                 tracing::error!(target: "openraft::raft::raft_inner", "failed to receive");
                 tracing::error!("the disk failed");
             });
@@ -117,8 +117,8 @@ mod tests {
 
     #[test]
     fn raft_library_is_quiet_until_it_is_asked_for() {
-        assert_eq!(quieted("debug"), format!("{RAFT_LOG_TARGET}=error,audit=info,debug"));
+        assert_eq!(with_quiet_raft("debug"), format!("{RAFT_LOG_TARGET}=error,audit=info,debug"));
         let asked = format!("info,{RAFT_LOG_TARGET}=debug,audit=off");
-        assert_eq!(quieted(&asked), asked);
+        assert_eq!(with_quiet_raft(&asked), asked);
     }
 }

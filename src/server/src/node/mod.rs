@@ -34,34 +34,35 @@ mod terminal;
 use std::{sync::Arc, time::Duration};
 
 use nix::sys::stat::{Mode, umask};
-use raftq_common::{os::rlimit, output_store::Outputs};
-use raftq_worker::{KeepOutputs, Supervisor};
+use raftq_common::{os::rlimit, output_store::OutputStore};
+use raftq_worker::{OutputSink, SupervisorHandle};
 
 use self::{
-    components::Running, data_lock::DataLock, listeners::Listeners, shutdown::Signals, startup_retry::WaitLimit,
+    components::NodeComponents, data_lock::DataDirLock, listeners::Listeners, shutdown::ShutdownSignals,
+    startup_retry::StartupRetry,
 };
 use crate::config::{Config, Shell};
 
-pub use embedded::{Beside, Inside, serve_alone};
+pub use embedded::{EmbeddedNode, Sidecar, serve_embedded};
 pub use error::ServerError;
-pub use logging::start_at as log_to_stderr;
+pub use logging::start_with_level as log_to_stderr;
 pub use raftq_common::os::disk::{DiskSpace, disk_space};
-pub use raftq_common::os::shutdown_signals::Ending;
+pub use raftq_common::os::shutdown_signals::TerminationSignals;
 /// Reading a backup needs no node.
-pub use raftq_raft::{BackupSummary, examine_stream as examine_backup};
-pub use reload::Reread;
-pub use shutdown::Phase;
+pub use raftq_raft::{BackupSummary, verify_backup_stream as examine_backup};
+pub use reload::ConfigLoader;
+pub use shutdown::ShutdownPhase;
 
 /// The number of cores per thread that serves requests. Consensus, the log, the state machine and the stores have
 /// dedicated threads, and tasks that pass work to each other are cheapest on one thread.
-const CORES_A_WORKER_THREAD: usize = 2;
+const CORES_PER_WORKER_THREAD: usize = 2;
 /// tokio's own setting for the number of threads that serve requests. It overrides the default above.
 const WORKER_THREADS_VARIABLE: &str = "TOKIO_WORKER_THREADS";
 /// How long to wait for ports and files of a killed process. The kernel frees its memory first, which takes a second
 /// for a few gigabytes.
-const LAST_OWNER_TIMEOUT: Duration = Duration::from_secs(2);
+const RESOURCE_RELEASE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long to wait for blocking calls at shutdown. Calls that are still blocked terminate with the process.
-const RUNTIME_TIMEOUT: Duration = Duration::from_secs(5);
+const RUNTIME_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Runs a node until it receives SIGTERM or SIGINT, is removed from its cluster, or fails.
 ///
@@ -71,34 +72,40 @@ const RUNTIME_TIMEOUT: Duration = Duration::from_secs(5);
 ///
 /// # Errors
 /// Returns an error if the node could not start or had to stop. The message suggests a fix.
-pub fn serve(config: Config, reread: Reread) -> Result<(), ServerError> {
+pub fn serve(config: Config, reread: ConfigLoader) -> Result<(), ServerError> {
     logging::start(&config.log);
-    logging::without_effect(&config);
-    raftq_worker::hide_memory();
-    let time_limit = WaitLimit::of(LAST_OWNER_TIMEOUT);
-    let listeners = time_limit.until_free(|| Listeners::open(&config.listen))?;
+    logging::warn_ignored_settings(&config);
+    raftq_worker::set_non_dumpable();
+    let time_limit = StartupRetry::new(RESOURCE_RELEASE_TIMEOUT);
+    let listeners = time_limit.retry_while_in_use(|| Listeners::open(&config.listen))?;
     start(config, listeners, reread, None)
 }
 
 /// Continues startup from the data directory. The `beside` program runs in the same process.
-fn start(config: Config, listeners: Listeners, reread: Reread, beside: Option<Beside>) -> Result<(), ServerError> {
-    let _lock = WaitLimit::of(LAST_OWNER_TIMEOUT).until_free(|| DataLock::take(&config.data_dir))?;
+fn start(
+    config: Config,
+    listeners: Listeners,
+    reread: ConfigLoader,
+    beside: Option<Sidecar>,
+) -> Result<(), ServerError> {
+    let _lock =
+        StartupRetry::new(RESOURCE_RELEASE_TIMEOUT).retry_while_in_use(|| DataDirLock::acquire(&config.data_dir))?;
     let supervisor = start_supervisor(&config)?;
     // Set the umask after starting the supervisor, so that commands create their files with the original umask.
     umask(Mode::S_IRWXG | Mode::S_IRWXO);
     // Raise the limit after starting the supervisor, so that commands keep the original limit.
     let limit = rlimit::raise_limit();
-    let clients = rlimit::Shares::of(limit).clients;
-    if clients < rlimit::CLIENTS_FEW && beside.is_none() {
+    let clients = rlimit::DescriptorBudget::from_limit(limit).clients;
+    if clients < rlimit::CLIENTS_WARN_BELOW && beside.is_none() {
         tracing::warn!(
             "this process may have {limit} files and connections open, so {clients} clients and waiting workers can be connected: raise \
              the limit (`ulimit -Hn`, or LimitNOFILE in systemd) if there are more"
         );
     }
-    do_without_huge_pages();
+    disable_huge_pages();
     let runtime = request_runtime().map_err(ServerError::Runtime)?;
     let outcome = runtime.block_on(run(config, listeners, supervisor, reread, beside));
-    runtime.shutdown_timeout(RUNTIME_TIMEOUT);
+    runtime.shutdown_timeout(RUNTIME_SHUTDOWN_TIMEOUT);
     outcome
 }
 
@@ -109,14 +116,14 @@ fn start(config: Config, listeners: Listeners, reread: Reread, beside: Option<Be
 fn request_runtime() -> std::io::Result<tokio::runtime::Runtime> {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let configured = std::env::var(WORKER_THREADS_VARIABLE).ok().and_then(|threads| threads.parse().ok());
-    let threads = configured.unwrap_or(cores / CORES_A_WORKER_THREAD).max(1);
+    let threads = configured.unwrap_or(cores / CORES_PER_WORKER_THREAD).max(1);
     tokio::runtime::Builder::new_multi_thread().worker_threads(threads).enable_all().build()
 }
 
 /// Turns huge pages off for this process. With them, the kernel clears 2 MiB when the first byte is touched, and on a
 /// virtual machine the host may first have to find that memory: two clients with requests of 15 MB held up heartbeats
 /// for a second. With pages of 4 KiB, requests are otherwise as fast.
-fn do_without_huge_pages() {
+fn disable_huge_pages() {
     if let Err(error) = nix::sys::prctl::set_thp_disable(true) {
         tracing::debug!(%error, "huge pages stay");
     }
@@ -125,19 +132,19 @@ fn do_without_huge_pages() {
 async fn run(
     config: Config,
     listeners: Listeners,
-    supervisor: Supervisor,
-    reread: Reread,
-    beside: Option<Beside>,
+    supervisor: SupervisorHandle,
+    reread: ConfigLoader,
+    beside: Option<Sidecar>,
 ) -> Result<(), ServerError> {
-    let signals = Signals::listen().map_err(ServerError::Runtime)?;
+    let signals = ShutdownSignals::listen().map_err(ServerError::Runtime)?;
     let (changeable, watching) = reload::open(&config, reread)?;
     let outcome = match beside {
         Some(beside) => embedded::run(&config, listeners, supervisor, changeable, beside, signals.phase()).await,
-        None => match Running::start(&config, listeners, supervisor, changeable).await {
+        None => match NodeComponents::start(&config, listeners, supervisor, changeable).await {
             Ok(running) => {
                 let greeting =
                     config.greets.then(|| tokio::spawn(startup_message::run(running.node.clone(), config.clone())));
-                let outcome = running.until_end(signals.phase()).await;
+                let outcome = running.run_until_shutdown(signals.phase()).await;
                 greeting.inspect(tokio::task::JoinHandle::abort);
                 outcome
             }
@@ -148,21 +155,22 @@ async fn run(
     outcome
 }
 
-fn start_supervisor(config: &Config) -> Result<Supervisor, ServerError> {
+fn start_supervisor(config: &Config) -> Result<SupervisorHandle, ServerError> {
     let shell = match &config.shell {
-        Shell::Auto => raftq_worker::Shell::installed(),
-        Shell::Path(path) => raftq_worker::Shell::at(path),
+        Shell::Auto => raftq_worker::Shell::detect(),
+        Shell::Path(path) => raftq_worker::Shell::from_path(path),
     };
     // Commands run in `/`, so the paths that they are given must be absolute.
     let scratch = std::path::absolute(&config.scratch_dir).unwrap_or_else(|_| config.scratch_dir.clone());
-    let users = raftq_worker::Users { default: config.commands.user.clone(), others: config.commands.users.clone() };
+    let users =
+        raftq_worker::RunAsPolicy { default: config.commands.user.clone(), others: config.commands.users.clone() };
     users.check().map_err(ServerError::CommandUser)?;
-    let outputs = Arc::new(Outputs::new(config.data_dir.join("output"), config.output));
-    let options = raftq_worker::Options {
+    let outputs = Arc::new(OutputStore::new(config.data_dir.join("output"), config.output));
+    let options = raftq_worker::SupervisorOptions {
         shell,
         users,
-        outputs: KeepOutputs::In(outputs),
-        ..raftq_worker::Options::new(&scratch)
+        outputs: OutputSink::Store(outputs),
+        ..raftq_worker::SupervisorOptions::new(&scratch)
     };
-    Supervisor::start(options).map_err(|source| ServerError::Supervisor { scratch, source })
+    SupervisorHandle::start(options).map_err(|source| ServerError::Supervisor { scratch, source })
 }

@@ -2,8 +2,8 @@
 
 use std::{collections::BTreeSet, io, sync::Arc, time::Duration};
 
-use raftq_common::output_store::{Lane, Outputs, Run};
-use raftq_core::rows::{Row, RowKey, Rows};
+use raftq_common::output_store::{AttemptId, IoClass, OutputStore};
+use raftq_core::rows::{Row, RowKey, RowReader};
 use raftq_raft::Node;
 use raftq_types::{
     ids::{JobId, LeaseId},
@@ -14,7 +14,7 @@ use tokio::time::{Instant, sleep, timeout};
 /// Shorter than the interval at which the leader checks free space, so that eviction usually comes first.
 const EVICT_INTERVAL: Duration = Duration::from_millis(250);
 /// The pause between two batches of deleted jobs, in which writes get the disk.
-const TIDY_PAUSE: Duration = Duration::from_millis(10);
+const CLEANUP_PAUSE: Duration = Duration::from_millis(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// The pause between two batches of copy checks, which leaves the disks time for other work.
 const BATCH_PAUSE: Duration = Duration::from_millis(100);
@@ -35,11 +35,11 @@ const FLUSH_IDLE: Duration = Duration::from_millis(250);
 
 /// Logs a persistent error once per [`WARNING_INTERVAL`].
 #[derive(Default)]
-struct Warnings {
+struct ThrottledWarning {
     logged_at: Option<Instant>,
 }
 
-impl Warnings {
+impl ThrottledWarning {
     fn report(&mut self, result: io::Result<()>) {
         if let Err(error) = result
             && self.logged_at.is_none_or(|at| at.elapsed() >= WARNING_INTERVAL)
@@ -51,8 +51,8 @@ impl Warnings {
 }
 
 /// Moves the output of a previous cluster aside, because a new cluster reuses its job IDs.
-pub async fn put_away(node: &Node) {
-    match store(node).run_blocking(Lane::Background, Outputs::put_away).await {
+pub async fn move_aside(node: &Node) {
+    match store(node).run_blocking(IoClass::Background, OutputStore::move_aside).await {
         Ok(None) => {}
         Ok(Some(place)) => tracing::warn!(
             place = %place.display(),
@@ -75,7 +75,7 @@ pub async fn replicate(node: Node) {
     let (outputs, cluster) = (store(&node), node.outputs());
     let (mut members, mut retried_at) = (BTreeSet::new(), Instant::now());
     loop {
-        let (current, unreplicated) = (cluster.other_members(), outputs.unreplicated());
+        let (current, unreplicated) = (cluster.other_members(), outputs.unreplicated_count());
         let is_retry_due = unreplicated > 0 && retried_at.elapsed() >= interval(unreplicated, RETRY_INTERVAL_MIN);
         if current != members || is_retry_due {
             outputs.recheck_unreplicated(&current);
@@ -98,34 +98,35 @@ pub async fn flush(node: &Node) {
         _ = timeout(FLUSH_STEP_TIMEOUT, copy_due_runs()).await;
     };
     _ = timeout(FLUSH_TIMEOUT, flushing).await;
-    let count = outputs.unreplicated();
+    let count = outputs.unreplicated_count();
     if count > 0 && !cluster.other_members().is_empty() {
         tracing::info!(count, "stopping with outputs that have no verified second copy; keep this data directory");
     }
 }
 
 async fn evict(node: &Node) {
-    let (outputs, mut warnings) = (store(node), Warnings::default());
+    let (outputs, mut warnings) = (store(node), ThrottledWarning::default());
     loop {
-        sleep(if outputs.has_deleted_jobs() { TIDY_PAUSE } else { EVICT_INTERVAL }).await;
-        if outputs.run_count() > 0 || outputs.has_deleted_jobs() {
+        sleep(if outputs.has_deleted_jobs() { CLEANUP_PAUSE } else { EVICT_INTERVAL }).await;
+        if outputs.attempt_count() > 0 || outputs.has_deleted_jobs() {
             let now_ms = node.clock().wall_ms();
             // Deleted jobs first, because their files may free enough space.
-            let evicting =
-                outputs.run_blocking(Lane::Write, move |files| files.tidy().and(files.enforce_limits(now_ms)));
+            let evicting = outputs.run_blocking(IoClass::Write, move |files| {
+                files.clean_up_deleted_jobs().and(files.enforce_limits(now_ms))
+            });
             warnings.report(evicting.await);
         }
     }
 }
 
 async fn sweep(node: &Node) {
-    let (outputs, mut warnings) = (store(node), Warnings::default());
+    let (outputs, mut warnings) = (store(node), ThrottledWarning::default());
     let mut swept_at: Option<Instant> = None;
     loop {
-        let is_due = swept_at.is_none_or(|at| at.elapsed() >= interval(outputs.run_count(), SWEEP_INTERVAL_MIN));
+        let is_due = swept_at.is_none_or(|at| at.elapsed() >= interval(outputs.attempt_count(), SWEEP_INTERVAL_MIN));
         if outputs.take_sweep_request() || is_due {
             let now_ms = node.clock().wall_ms();
-            warnings.report(outputs.run_blocking(Lane::Background, move |files| files.scan(now_ms)).await);
+            warnings.report(outputs.run_blocking(IoClass::Background, move |files| files.scan(now_ms)).await);
             drop(outputs.take_changed_jobs());
             warnings.report(remove_obsolete(node, outputs.jobs()).await);
             outputs.recheck_all();
@@ -142,17 +143,17 @@ async fn remove_obsolete(node: &Node, jobs: BTreeSet<JobId>) -> io::Result<()> {
     if jobs.is_empty() {
         return Ok(());
     }
-    let (outputs, rows) = (store(node), node.look(|reading| Arc::clone(reading.rows())));
-    let removing = outputs.run_blocking(Lane::Background, move |files| {
+    let (outputs, rows) = (store(node), node.with_state(|reading| Arc::clone(reading.rows())));
+    let removing = outputs.run_blocking(IoClass::Background, move |files| {
         let Some(Row::Counters(counters)) = rows.get(&RowKey::Counters) else { return Ok(()) };
         let mut removed = Ok(());
         // This node may not have applied the newest jobs yet.
         for job in jobs.into_iter().filter(|job| *job <= counters.last_job) {
             if rows.get(&RowKey::Spec(job)).is_none() {
-                files.job_is_deleted(job);
+                files.schedule_job_cleanup(job);
             } else {
                 let recorded = recorded_leases(&*rows, job);
-                removed = removed.and(files.remove_attempts(job, |lease| is_forgotten(lease, &recorded)));
+                removed = removed.and(files.remove_attempts(job, |lease| is_superseded(lease, &recorded)));
             }
         }
         removed
@@ -160,7 +161,7 @@ async fn remove_obsolete(node: &Node, jobs: BTreeSet<JobId>) -> io::Result<()> {
     removing.await
 }
 
-fn recorded_leases(rows: &dyn Rows, job: JobId) -> Vec<LeaseId> {
+fn recorded_leases(rows: &dyn RowReader, job: JobId) -> Vec<LeaseId> {
     let mut leases = Vec::new();
     rows.scan(&RowKey::Attempt(job, 0, 0), &mut |key, row| match (key, row) {
         (RowKey::Attempt(owner, ..), Row::Attempt(attempt)) if owner == job => {
@@ -173,7 +174,7 @@ fn recorded_leases(rows: &dyn Rows, job: JobId) -> Vec<LeaseId> {
 }
 
 /// Whether newer attempts have replaced the record of this one. A lease above all recorded ones may still be running.
-fn is_forgotten(lease: LeaseId, recorded: &[LeaseId]) -> bool {
+fn is_superseded(lease: LeaseId, recorded: &[LeaseId]) -> bool {
     recorded.len() >= ATTEMPTS_KEPT as usize
         && !recorded.contains(&lease)
         && recorded.iter().any(|newer| *newer > lease)
@@ -192,8 +193,8 @@ async fn close_idle_runs(node: &Node, idle: Duration) -> io::Result<()> {
     let outputs = store(node);
     for (run, silence) in finished_open_runs(node) {
         if silence >= idle {
-            let closing = outputs.run_blocking(Lane::Write, move |files| {
-                files.end(run);
+            let closing = outputs.run_blocking(IoClass::Write, move |files| {
+                files.close_attempt(run);
                 Ok(())
             });
             closing.await?;
@@ -203,10 +204,10 @@ async fn close_idle_runs(node: &Node, idle: Duration) -> io::Result<()> {
 }
 
 /// Returns the open runs whose lease is no longer active, each with the time since its last piece.
-fn finished_open_runs(node: &Node) -> Vec<(Run, Duration)> {
-    let mut runs = store(node).open_runs();
+fn finished_open_runs(node: &Node) -> Vec<(AttemptId, Duration)> {
+    let mut runs = store(node).open_attempts();
     if !runs.is_empty() {
-        node.look(|reading| {
+        node.with_state(|reading| {
             let lease = |job| reading.state().job(job).and_then(|job| job.lease()).map(|lease| lease.id);
             runs.retain(|(run, _)| lease(run.job) != Some(run.lease));
         });
@@ -218,8 +219,8 @@ fn interval(runs: usize, minimum: Duration) -> Duration {
     INTERVAL_PER_RUN.saturating_mul(u32::try_from(runs).unwrap_or(u32::MAX)).clamp(minimum, INTERVAL_MAX)
 }
 
-fn store(node: &Node) -> Arc<Outputs> {
-    Arc::clone(node.outputs().files())
+fn store(node: &Node) -> Arc<OutputStore> {
+    Arc::clone(node.outputs().local_store())
 }
 
 #[cfg(test)]
@@ -229,8 +230,8 @@ mod tests {
     #[test]
     fn attempt_older_than_all_records_is_forgotten() {
         let recorded: Vec<LeaseId> = (11..=20).map(LeaseId).collect();
-        assert_eq!([10, 11, 20, 21].map(|lease| is_forgotten(LeaseId(lease), &recorded)), [true, false, false, false]);
-        assert!(!is_forgotten(LeaseId(10), &recorded[1..]), "no record has been replaced yet");
+        assert_eq!([10, 11, 20, 21].map(|lease| is_superseded(LeaseId(lease), &recorded)), [true, false, false, false]);
+        assert!(!is_superseded(LeaseId(10), &recorded[1..]), "no record has been replaced yet");
     }
 
     #[test]

@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use raftq_common::{
     clock::Clock,
-    os::abort_on_panic::vital,
-    tls::{Ports, Reloader, Settings},
+    os::abort_on_panic::abort_on_panic,
+    tls::{CertReloader, TlsPorts, TlsSettings},
 };
-use raftq_raft::LevelMax;
+use raftq_raft::LevelLimit;
 use tokio::{
     signal::unix::{Signal, SignalKind, signal},
     task::{JoinHandle, spawn_blocking},
@@ -18,19 +18,19 @@ use tokio::{
 use super::{ServerError, logging, terminal::Terminal};
 use crate::config::{Config, ConfigError};
 
-const LOOK_EVERY: Duration = Duration::from_secs(10);
+const RELOAD_INTERVAL: Duration = Duration::from_secs(10);
 const FAILURE: &str = "the task that reads the configuration again has failed; the process ends, its data is kept";
 
 /// Reads the configuration again, from the same files, variables and flags.
-pub type Reread = Box<dyn Fn() -> Result<Config, ConfigError> + Send + Sync>;
+pub type ConfigLoader = Box<dyn Fn() -> Result<Config, ConfigError> + Send + Sync>;
 
 /// The task that reads the configuration again.
-pub type Watching = JoinHandle<()>;
+pub type ReloadTask = JoinHandle<()>;
 
 /// The settings that may change while the node runs.
-pub struct Changeable {
-    pub tls: Ports,
-    pub level_max: LevelMax,
+pub struct ReloadableSettings {
+    pub tls: TlsPorts,
+    pub level_max: LevelLimit,
 }
 
 /// Loads the certificates and keeps the settings current until the returned task is aborted. An embedded node has no
@@ -38,52 +38,52 @@ pub struct Changeable {
 ///
 /// Call this before the node opens its data. Opening can take minutes, and SIGHUP must not terminate the node during
 /// that time.
-pub fn open(config: &Config, reread: Reread) -> Result<(Changeable, Option<Watching>), ServerError> {
-    let level_max = LevelMax::default();
+pub fn open(config: &Config, reread: ConfigLoader) -> Result<(ReloadableSettings, Option<ReloadTask>), ServerError> {
+    let level_max = LevelLimit::default();
     if config.is_alone {
-        return Ok((Changeable { tls: Ports::default(), level_max }, None));
+        return Ok((ReloadableSettings { tls: TlsPorts::default(), level_max }, None));
     }
     level_max.set(config.feature_level_max);
     let terminal = Terminal::at_start();
     let hangup = signal(SignalKind::hangup()).map_err(ServerError::Runtime)?;
-    let opened = config.tls.clone().map(|settings| Reloader::open(settings, config.id, now())).transpose()?;
+    let opened = config.tls.clone().map(|settings| CertReloader::open(settings, config.id, now())).transpose()?;
     let (tls, certificates) = opened.unzip();
-    let watcher = Watcher { certificates, level_max: level_max.clone(), terminal, reread };
+    let watcher = ConfigWatcher { certificates, level_max: level_max.clone(), terminal, reread };
     Ok((
-        Changeable { tls: tls.unwrap_or_default(), level_max },
-        Some(tokio::spawn(vital(FAILURE, watcher.run(hangup)))),
+        ReloadableSettings { tls: tls.unwrap_or_default(), level_max },
+        Some(tokio::spawn(abort_on_panic(FAILURE, watcher.run(hangup)))),
     ))
 }
 
-struct Watcher {
+struct ConfigWatcher {
     /// `None` for a node that was started without a `[tls]` section.
-    certificates: Option<Reloader>,
-    level_max: LevelMax,
+    certificates: Option<CertReloader>,
+    level_max: LevelLimit,
     terminal: Terminal,
-    reread: Reread,
+    reread: ConfigLoader,
 }
 
-impl Watcher {
+impl ConfigWatcher {
     async fn run(mut self, mut hangup: Signal) {
         loop {
             let settings = tokio::select! {
-                () = sleep(LOOK_EVERY) => None,
+                () = sleep(RELOAD_INTERVAL) => None,
                 Some(()) = hangup.recv() => {
                     // For backward compatibility, a node with certificates keeps running when its terminal closes.
-                    if self.certificates.is_none() && self.terminal.is_gone() {
+                    if self.certificates.is_none() && self.terminal.is_closed() {
                         tracing::info!("the terminal is closed in which this node was started");
                         nix::sys::signal::raise(nix::sys::signal::Signal::SIGTERM).expect("a process may signal itself");
                         continue;
                     }
-                    self.read_again()
+                    self.reload()
                 }
             };
             let Some(mut certificates) = self.certificates.take() else { continue };
             // The files might be on a slow disk.
             let looked = spawn_blocking(move || {
                 match settings {
-                    Some(settings) => certificates.set(settings, now()),
-                    None => certificates.look(now()),
+                    Some(settings) => certificates.apply_settings(settings, now()),
+                    None => certificates.reload_if_changed(now()),
                 }
                 certificates
             });
@@ -92,7 +92,7 @@ impl Watcher {
     }
 
     /// Rereads the configuration and returns its TLS settings. Returns `None` if it is invalid or has no TLS settings.
-    fn read_again(&self) -> Option<Settings> {
+    fn reload(&self) -> Option<TlsSettings> {
         let config = match (self.reread)() {
             Ok(config) => config,
             Err(error) => {
@@ -103,7 +103,7 @@ impl Watcher {
             }
         };
         tracing::info!("configuration read again");
-        logging::without_effect(&config);
+        logging::warn_ignored_settings(&config);
         self.level_max.set(config.feature_level_max);
         match (&self.certificates, &config.tls) {
             (Some(_), None) => tracing::error!("the configuration has no [tls] any more; that takes a restart"),

@@ -8,21 +8,21 @@ use std::{
 };
 
 /// The execute bits, which let other users traverse a directory without listing it.
-const PASS: u32 = 0o011;
+const TRAVERSE_BITS: u32 = 0o011;
 const OTHERS: u32 = 0o077;
 
 /// Does nothing if the scratch directory is elsewhere. Call this after everything else in the data directory has been
 /// created, because each entry's permissions are restricted individually.
-pub fn open(data_dir: &Path, scratch_dir: &Path) {
+pub fn allow_traversal(data_dir: &Path, scratch_dir: &Path) {
     if scratch_dir.parent() != Some(data_dir) {
         return;
     }
-    if let Err(error) = open_way(data_dir, scratch_dir) {
+    if let Err(error) = make_path_traversable(data_dir, scratch_dir) {
         tracing::warn!(%error, "commands under other users can't reach their files: set scratch_dir");
     }
 }
 
-fn open_way(data_dir: &Path, scratch_dir: &Path) -> io::Result<()> {
+fn make_path_traversable(data_dir: &Path, scratch_dir: &Path) -> io::Result<()> {
     for entry in fs::read_dir(data_dir)? {
         let entry = entry?;
         let mode = entry.metadata()?.permissions().mode();
@@ -31,7 +31,7 @@ fn open_way(data_dir: &Path, scratch_dir: &Path) -> io::Result<()> {
         }
     }
     let mode = fs::metadata(data_dir)?.permissions().mode();
-    fs::set_permissions(data_dir, Permissions::from_mode(mode | PASS))
+    fs::set_permissions(data_dir, Permissions::from_mode(mode | TRAVERSE_BITS))
 }
 
 #[cfg(test)]
@@ -48,9 +48,9 @@ mod tests {
         fs::set_permissions(data.path(), Permissions::from_mode(0o700)).expect("set");
         let mode = |path: &Path| fs::metadata(path).expect("there").permissions().mode() & 0o777;
 
-        open(data.path(), Path::new("/elsewhere"));
+        allow_traversal(data.path(), Path::new("/elsewhere"));
         assert_eq!(mode(data.path()), 0o700);
-        open(data.path(), &path("scratch"));
+        allow_traversal(data.path(), &path("scratch"));
         assert_eq!((mode(data.path()), mode(&path("key"))), (0o711, 0o600));
     }
 }

@@ -3,20 +3,20 @@
 use std::time::Duration;
 
 use raftq_common::os::systemd;
-use raftq_raft::{Node, Role};
+use raftq_raft::{Node, RaftRole};
 use tokio::time::{Instant, timeout};
 
 /// The node may find out more about a problem while nothing else changes.
-const LOOK_EVERY: Duration = Duration::from_secs(5);
+const POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// Longer than any election, and longer than the startup of a cluster whose machines boot together.
-const LONG: Duration = Duration::from_secs(30);
+const LEADERLESS_WARNING_AFTER: Duration = Duration::from_secs(30);
 
-pub async fn keep(node: Node) {
+pub async fn report_status(node: Node) {
     let (mut leadership, mut told) = (node.leadership(), String::new());
     let (mut led_at, mut has_warned) = (Instant::now(), false);
     loop {
         let now = leadership.borrow_and_update().clone();
-        let trouble = node.trouble();
+        let trouble = node.no_leader_reason();
         let is_led = trouble.is_none();
         let sentence = trouble.unwrap_or_else(|| match &now.leader {
             Some(leader) if leader.id == node.id() => "leads".to_owned(),
@@ -24,16 +24,16 @@ pub async fn keep(node: Node) {
             None => "follows a new leader".to_owned(),
         });
         // A node without a cluster is only waiting to be added.
-        if now.role == Role::Pristine || is_led {
+        if now.role == RaftRole::Pristine || is_led {
             (led_at, has_warned) = (Instant::now(), false);
-        } else if led_at.elapsed() > LONG && !std::mem::replace(&mut has_warned, true) {
+        } else if led_at.elapsed() > LEADERLESS_WARNING_AFTER && !std::mem::replace(&mut has_warned, true) {
             tracing::warn!("{sentence}; docs/operations.md, `Two of three are down`, says what to do");
         }
         if sentence != told {
-            systemd::status(&sentence);
+            systemd::set_status(&sentence);
             told = sentence;
         }
-        if let Ok(Err(_)) = timeout(LOOK_EVERY, leadership.changed()).await {
+        if let Ok(Err(_)) = timeout(POLL_INTERVAL, leadership.changed()).await {
             return;
         }
     }

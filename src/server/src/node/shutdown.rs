@@ -2,59 +2,59 @@
 
 use std::io;
 
-use raftq_common::os::shutdown_signals::Ending;
+use raftq_common::os::shutdown_signals::TerminationSignals;
 use tokio::{signal::unix::SignalKind, sync::watch, task::JoinHandle};
 
 /// The progress of the shutdown. The phase never moves backward.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Phase {
+pub enum ShutdownPhase {
     #[default]
-    Serve,
+    Serving,
     /// Running jobs get time to finish.
-    Orderly,
+    Graceful,
     /// The node waits for nothing.
-    Now,
+    Immediate,
 }
 
-impl Phase {
+impl ShutdownPhase {
     fn next(self) -> Self {
         match self {
-            Self::Serve => Self::Orderly,
-            Self::Orderly | Self::Now => Self::Now,
+            Self::Serving => Self::Graceful,
+            Self::Graceful | Self::Immediate => Self::Immediate,
         }
     }
 }
 
 /// Counts SIGTERM and SIGINT. Each signal moves to the next phase.
-pub struct Signals {
-    phase: watch::Receiver<Phase>,
+pub struct ShutdownSignals {
+    phase: watch::Receiver<ShutdownPhase>,
     listener: JoinHandle<()>,
 }
 
-impl Signals {
+impl ShutdownSignals {
     pub fn listen() -> io::Result<Self> {
-        let (sender, phase) = watch::channel(Phase::default());
-        Ok(Self { phase, listener: tokio::spawn(count(Ending::listen()?, sender)) })
+        let (sender, phase) = watch::channel(ShutdownPhase::default());
+        Ok(Self { phase, listener: tokio::spawn(advance_on_signals(TerminationSignals::listen()?, sender)) })
     }
 
-    pub fn phase(&self) -> watch::Receiver<Phase> {
+    pub fn phase(&self) -> watch::Receiver<ShutdownPhase> {
         self.phase.clone()
     }
 }
 
-impl Drop for Signals {
+impl Drop for ShutdownSignals {
     fn drop(&mut self) {
         self.listener.abort();
     }
 }
 
-async fn count(mut ending: Ending, phase: watch::Sender<Phase>) {
+async fn advance_on_signals(mut ending: TerminationSignals, phase: watch::Sender<ShutdownPhase>) {
     loop {
         let name = if ending.next().await == SignalKind::terminate() { "SIGTERM" } else { "SIGINT" };
         phase.send_modify(|phase| *phase = phase.next());
         match *phase.borrow() {
-            Phase::Orderly => tracing::info!(signal = name, "stopping in order; once more to stop at once"),
-            Phase::Now | Phase::Serve => tracing::warn!(signal = name, "stopping at once"),
+            ShutdownPhase::Graceful => tracing::info!(signal = name, "stopping in order; once more to stop at once"),
+            ShutdownPhase::Immediate | ShutdownPhase::Serving => tracing::warn!(signal = name, "stopping at once"),
         }
     }
 }
@@ -65,8 +65,8 @@ mod tests {
 
     #[test]
     fn phase_rises_to_now_and_stays() {
-        let orderly = Phase::default().next();
-        assert_eq!(orderly, Phase::Orderly);
-        assert_eq!(orderly.next().next(), Phase::Now);
+        let orderly = ShutdownPhase::default().next();
+        assert_eq!(orderly, ShutdownPhase::Graceful);
+        assert_eq!(orderly.next().next(), ShutdownPhase::Immediate);
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! A leader needs a majority while it gives its running jobs time to finish. A follower that is required for this
 //! majority therefore keeps running until the leader has stopped or has no running jobs. All other followers stop
-//! immediately ([`Node::may_stop`]).
+//! immediately ([`Node::request_stop_permission`]).
 
 use std::time::Duration;
 
@@ -12,36 +12,36 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-use super::Phase;
-use crate::leader::Handover;
+use super::ShutdownPhase;
+use crate::leader::PoolDrainHandle;
 
 /// How long running jobs can take to finish during a graceful shutdown (docs/operations.md, Restart).
 pub(crate) const JOBS_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a follower waits for permission. A leader needs less time to drain its pool and transfer leadership.
 const PERMISSION_TIMEOUT: Duration = Duration::from_secs(18);
-const ASK_EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Returns once this node is allowed to stop. A leader can stop immediately.
 pub async fn wait_for_permission(node: &Node) {
     let until = Instant::now() + PERMISSION_TIMEOUT;
     let mut is_logged = false;
-    while !node.may_stop().await && Instant::now() < until {
+    while !node.request_stop_permission().await && Instant::now() < until {
         if !std::mem::replace(&mut is_logged, true) {
             tracing::info!("staying while jobs run on the leader: without this node it would have no majority");
         }
-        sleep(ASK_EVERY).await;
+        sleep(POLL_INTERVAL).await;
     }
 }
 
 /// Runs alongside the leader's duties. If a member that is required for the majority wants to stop, this drains the
 /// pool and then permits the stop. The pool resumes when no member has requested permission for a while.
-pub async fn let_needed_members_stop(node: Node, handover: Handover, phase: watch::Receiver<Phase>) {
+pub async fn let_needed_members_stop(node: Node, handover: PoolDrainHandle, phase: watch::Receiver<ShutdownPhase>) {
     loop {
-        node.needed_member_asks_to_stop().await;
+        node.wait_for_denied_stop_request().await;
         tracing::info!("a member stops without which this node can't lead: running jobs may end, no others begin");
-        handover.finish_jobs(JOBS_TIMEOUT).await;
-        node.let_members_stop().await;
-        if *phase.borrow() == Phase::Serve {
+        handover.drain(JOBS_TIMEOUT).await;
+        node.permit_member_stops().await;
+        if *phase.borrow() == ShutdownPhase::Serving {
             handover.resume();
         }
     }

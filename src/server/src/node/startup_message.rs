@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use raftq_common::os::stderr;
 use raftq_core::rows::has_initial_settings;
-use raftq_raft::{Node, Role};
+use raftq_raft::{Node, RaftRole};
 use tokio::time::{Instant, sleep};
 
 use crate::config::Config;
@@ -36,9 +36,9 @@ enum NodeState {
 /// Reports each lasting state until the node is ready or stops.
 pub async fn run(node: Node, config: Config) {
     let (mut state, mut since, mut reported) = (NodeState::Starting, Instant::now(), NodeState::Starting);
-    let stopped = node.stopped();
+    let stopped = node.watch_fatal_error();
     while stopped.borrow().is_none() {
-        let current = state_of(&node, &config);
+        let current = node_state(&node, &config);
         if current != state {
             (state, since) = (current, Instant::now());
         }
@@ -50,7 +50,7 @@ pub async fn run(node: Node, config: Config) {
             let data = config.data_dir.display();
             let text = format!("{text}\nData: {data}. Press Ctrl-C to stop the node; it keeps its data.\n\n");
             // If standard error is not writable, the message has no reader anyway.
-            let _dropped = stderr::put(text.as_bytes());
+            let _dropped = stderr::write_or_drop(text.as_bytes());
             reported = state.clone();
         }
         if is_ready {
@@ -60,10 +60,10 @@ pub async fn run(node: Node, config: Config) {
     }
 }
 
-fn state_of(node: &Node, config: &Config) -> NodeState {
+fn node_state(node: &Node, config: &Config) -> NodeState {
     let status = node.status();
     let members = status.members.len();
-    if status.role == Role::Pristine {
+    if status.role == RaftRole::Pristine {
         return match node.problem() {
             _ if status.cluster.is_some() => NodeState::Starting,
             _ if config.members.is_empty() => NodeState::WaitingToBeAdded,
@@ -75,7 +75,7 @@ fn state_of(node: &Node, config: &Config) -> NodeState {
         return if members > 1 { NodeState::NoLeader { members } } else { NodeState::Starting };
     };
     let (has_settings, is_paused) =
-        node.look(|reading| (has_initial_settings(&**reading.rows()), reading.state().is_paused_all()));
+        node.with_state(|reading| (has_initial_settings(&**reading.rows()), reading.state().is_paused_all()));
     let is_current = if leader.id == node.id() { node.has_taken_over() } else { status.applied >= status.committed };
     if has_settings && is_current {
         NodeState::Ready { members, leader: leader.id, is_paused }

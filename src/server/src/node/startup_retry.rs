@@ -8,21 +8,21 @@ use std::time::{Duration, Instant};
 
 use super::error::ServerError;
 
-const RETRY_EVERY: Duration = Duration::from_millis(20);
+const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 
 /// One time limit for all ports and files together.
-pub struct WaitLimit {
+pub struct StartupRetry {
     until: Instant,
 }
 
-impl WaitLimit {
-    pub fn of(length: Duration) -> Self {
+impl StartupRetry {
+    pub fn new(length: Duration) -> Self {
         Self { until: Instant::now() + length }
     }
 
     /// Calls `take` until it no longer fails because something is in use. Blocks the thread, because there is no
     /// runtime yet.
-    pub fn until_free<T>(&self, mut take: impl FnMut() -> Result<T, ServerError>) -> Result<T, ServerError> {
+    pub fn retry_while_in_use<T>(&self, mut take: impl FnMut() -> Result<T, ServerError>) -> Result<T, ServerError> {
         let mut has_warned = false;
         loop {
             let left = self.until.saturating_duration_since(Instant::now());
@@ -32,7 +32,7 @@ impl WaitLimit {
                         tracing::warn!(%error, "waiting {} ms, as a killed node lets go of it late", left.as_millis());
                         has_warned = true;
                     }
-                    std::thread::sleep(RETRY_EVERY.min(left));
+                    std::thread::sleep(RETRY_INTERVAL.min(left));
                 }
                 taken => return taken,
             }
@@ -54,12 +54,13 @@ mod tests {
     fn what_becomes_free_is_taken() {
         let mut free = [false, false, true].into_iter();
         let take = || if free.next().expect("it ends with the first success") { Ok(7) } else { Err(in_use()) };
-        assert_eq!(WaitLimit::of(Duration::from_secs(30)).until_free(take).expect("free at last"), 7);
+        assert_eq!(StartupRetry::new(Duration::from_secs(30)).retry_while_in_use(take).expect("free at last"), 7);
     }
 
     #[test]
     fn what_stays_taken_is_told_when_the_time_is_up() {
-        let error = WaitLimit::of(Duration::ZERO).until_free(|| Err::<(), _>(in_use())).expect_err("never free");
+        let error =
+            StartupRetry::new(Duration::ZERO).retry_while_in_use(|| Err::<(), _>(in_use())).expect_err("never free");
         assert!(error.is_in_use(), "{error}");
     }
 
@@ -70,7 +71,7 @@ mod tests {
             tries += 1;
             Err::<(), _>(ServerError::Runtime(std::io::ErrorKind::PermissionDenied.into()))
         };
-        WaitLimit::of(Duration::from_secs(30)).until_free(take).expect_err("it cannot");
+        StartupRetry::new(Duration::from_secs(30)).retry_while_in_use(take).expect_err("it cannot");
         assert_eq!(tries, 1);
     }
 }

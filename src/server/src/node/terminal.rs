@@ -15,15 +15,15 @@ impl Terminal {
     /// Call this before anything handles SIGHUP. `nohup` ignores it, so that a program outlives its terminal.
     pub fn at_start() -> Self {
         let is_ignored = inherited_signals::ignored().contains(&(Signal::SIGHUP as i32));
-        Self { binds: !is_ignored && is_there() }
+        Self { binds: !is_ignored && has_terminal() }
     }
 
-    pub fn is_gone(&self) -> bool {
-        self.binds && !is_there()
+    pub fn is_closed(&self) -> bool {
+        self.binds && !has_terminal()
     }
 }
 
 /// The kernel detaches the terminal from all of its processes before it sends them SIGHUP.
-fn is_there() -> bool {
+fn has_terminal() -> bool {
     File::open("/dev/tty").is_ok()
 }

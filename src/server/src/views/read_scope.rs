@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use raftq_api::{Blocker, ErrorBody, Field, JobParts};
-use raftq_core::rows::{Row, RowKey, Rows};
+use raftq_core::rows::{Row, RowKey, RowReader};
 use raftq_types::{
     access::{Role, Token},
     ids::JobId,
@@ -13,7 +13,7 @@ use super::jobs::read;
 
 /// A limited view of the jobs.
 #[derive(Clone, Debug)]
-pub struct Sight {
+pub struct ReadScope {
     token: Arc<Token>,
     user: Arc<str>,
     /// Only jobs that the token's user has submitted.
@@ -22,10 +22,10 @@ pub struct Sight {
     is_required: bool,
 }
 
-impl Sight {
+impl ReadScope {
     /// Returns the visibility of this token for a user, or `None` if it is unrestricted.
-    pub fn of(token: &Arc<Token>, user: &Arc<str>, is_required: bool) -> Option<Self> {
-        let only_own = !token.roles.allow(Role::Read);
+    pub fn for_token(token: &Arc<Token>, user: &Arc<str>, is_required: bool) -> Option<Self> {
+        let only_own = !token.roles.allows(Role::Read);
         (only_own || !token.queues.is_empty()).then(|| Self {
             token: Arc::clone(token),
             user: Arc::clone(user),
@@ -34,42 +34,42 @@ impl Sight {
         })
     }
 
-    pub fn is_required(&self) -> bool {
+    pub fn is_enforced(&self) -> bool {
         self.is_required
     }
 
-    pub fn reaches(&self, queue: &str) -> bool {
+    pub fn includes_queue(&self, queue: &str) -> bool {
         self.token.reaches(queue)
     }
 
-    pub fn shows(&self, rows: &dyn Rows, parts: &mut JobParts) -> bool {
-        self.hides(rows, parts).is_none()
+    pub fn is_visible(&self, rows: &dyn RowReader, parts: &mut JobParts) -> bool {
+        self.hidden_reason(rows, parts).is_none()
     }
 
     /// Returns why the job is hidden, using the values of [`raftq_types::access::denial::Denial::reason`].
-    pub fn hides(&self, rows: &dyn Rows, parts: &mut JobParts) -> Option<&'static str> {
-        if !self.reaches(&parts.job.shape.queue) {
+    pub fn hidden_reason(&self, rows: &dyn RowReader, parts: &mut JobParts) -> Option<&'static str> {
+        if !self.includes_queue(&parts.job.shape.queue) {
             return Some("queue");
         }
         if !self.only_own {
             return None;
         }
-        read::complete(rows, parts, &[Field::SubmittedBy]);
+        read::load_fields(rows, parts, &[Field::SubmittedBy]);
         let submitter = parts.spec.as_ref().and_then(|spec| spec.submitted_by.as_deref());
         (submitter != Some(&*self.user)).then_some("submitter")
     }
 
     /// Returns whether a job that blocks another job is visible.
-    pub fn shows_blocker(&self, rows: &dyn Rows, blocker: &Blocker) -> bool {
+    pub fn is_blocker_visible(&self, rows: &dyn RowReader, blocker: &Blocker) -> bool {
         let is_own = || match rows.get(&RowKey::Spec(blocker.id)).and_then(Row::into_spec) {
             Some((spec, _)) => spec.submitted_by.as_deref() == Some(&*self.user),
             None => false,
         };
-        blocker.queue.as_ref().is_some_and(|queue| self.reaches(queue)) && (!self.only_own || is_own())
+        blocker.queue.as_ref().is_some_and(|queue| self.includes_queue(queue)) && (!self.only_own || is_own())
     }
 
     /// Returns the error for a missing or hidden job. The two cases are indistinguishable.
-    pub fn missing(&self, id: JobId) -> ErrorBody {
+    pub fn not_found_error(&self, id: JobId) -> ErrorBody {
         let hidden = match self.only_own {
             true => "it is not yours",
             false => "this token does not reach its queue",

@@ -5,47 +5,47 @@ use std::sync::Arc;
 
 use raftq_api::{Field, JobParts, hide_values};
 use raftq_core::{
-    query::jobs::HeldBy,
-    rows::{Row, RowKey, Rows},
+    query::jobs::WaitReason,
+    rows::{Row, RowKey, RowReader},
 };
 use raftq_types::ids::JobId;
 
-use super::{jobs::read, read_scope::Sight};
+use super::{jobs::read, read_scope::ReadScope};
 
 /// The redaction rules for one reader. Values are visible to the job's submitter, to the user whose worker holds the
 /// job, to operators, and to all clients while tokens are not required.
 #[derive(Clone, Debug, Default)]
-pub struct Veil {
+pub struct Redaction {
     /// The user who is reading. `None` means that all values are visible.
     pub user: Option<Arc<str>>,
-    pub sight: Option<Sight>,
+    pub sight: Option<ReadScope>,
 }
 
-impl Veil {
+impl Redaction {
     /// Reads what these fields need, as [`read::complete`] does, and hides what this user may not see.
-    pub fn complete(&self, rows: &dyn Rows, parts: &mut JobParts, fields: &[Field]) {
-        read::complete(rows, parts, fields);
-        self.cover_blockers(rows, parts);
+    pub fn load_and_redact(&self, rows: &dyn RowReader, parts: &mut JobParts, fields: &[Field]) {
+        read::load_fields(rows, parts, fields);
+        self.redact_blockers(rows, parts);
         // No other field shows the input of a command.
         if self.user.is_none() || !fields.contains(&Field::Ops) {
             return;
         }
         let (id, is_held) = (parts.job.id, parts.job.lease().is_some());
         if let Some(spec) = &mut parts.spec
-            && self.hides(spec.submitted_by.as_deref())
-            && !(is_held && self.is_holder(rows, id))
+            && self.applies_to(spec.submitted_by.as_deref())
+            && !(is_held && self.is_lease_holder(rows, id))
         {
             hide_values(spec);
         }
     }
 
     /// Hides the job's dependencies that the token cannot access.
-    pub fn cover_blockers(&self, rows: &dyn Rows, parts: &mut JobParts) {
+    pub fn redact_blockers(&self, rows: &dyn RowReader, parts: &mut JobParts) {
         let Some(sight) = &self.sight else { return };
         let held_by = &mut parts.held_by;
         parts.blocked_by.retain(|blocker| {
-            let is_shown = sight.shows_blocker(rows, blocker);
-            let named = HeldBy::Job(blocker.id).to_string();
+            let is_shown = sight.is_blocker_visible(rows, blocker);
+            let named = WaitReason::Job(blocker.id).to_string();
             for held in held_by.iter_mut().filter(|held| !is_shown && **held == named) {
                 *held = "waits for a job out of this token's reach".to_owned();
             }
@@ -54,11 +54,11 @@ impl Veil {
     }
 
     /// Returns whether values in jobs submitted by `owner` are hidden from this user.
-    pub fn hides(&self, owner: Option<&str>) -> bool {
+    pub fn applies_to(&self, owner: Option<&str>) -> bool {
         self.user.as_deref().is_some_and(|user| owner != Some(user))
     }
 
-    fn is_holder(&self, rows: &dyn Rows, id: JobId) -> bool {
+    fn is_lease_holder(&self, rows: &dyn RowReader, id: JobId) -> bool {
         matches!(rows.get(&RowKey::HeldBy(id)), Some(Row::User(holder)) if self.user.as_deref() == Some(&*holder))
     }
 }

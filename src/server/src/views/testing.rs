@@ -5,33 +5,33 @@ use std::sync::Arc;
 use raftq_api::{
     ClaimRequest, Field, JobParts, PolicyRequest, WorkerRequest, decode, decode_leases, decode_submission,
 };
-use raftq_core::{State, rows::Rows, testing::Bench};
+use raftq_core::{State, rows::RowReader, testing::TestReplica};
 use raftq_types::{
     access::{Role, Roles, Token},
-    applied::{Answer, Claimed},
+    applied::{ClaimGrant, CommandResponse},
     command::Command,
     ids::{JobId, WallMs},
 };
 use serde_json::{Value, json};
 
-use super::{jobs::read, read_scope::Sight};
+use super::{jobs::read, read_scope::ReadScope};
 
 #[derive(Default)]
-pub struct Queue(Bench);
+pub struct TestQueue(TestReplica);
 
-impl Queue {
+impl TestQueue {
     pub fn state(&self) -> &State {
         &self.0.state
     }
 
-    pub fn rows(&self) -> &dyn Rows {
+    pub fn rows(&self) -> &dyn RowReader {
         &self.0.rows
     }
 
     /// Reads a live or finished job as a handler would.
     pub fn job(&self, id: JobId, fields: &[Field]) -> JobParts {
-        let ended = || read::ended(self.rows(), id);
-        read::live(self.state(), id, fields).or_else(ended).expect("the job exists")
+        let ended = || read::read_finished_job(self.rows(), id);
+        read::read_live_job(self.state(), id, fields).or_else(ended).expect("the job exists")
     }
 
     pub fn submit(&mut self, spec: Value) -> JobId {
@@ -41,27 +41,29 @@ impl Queue {
     pub fn submit_all(&mut self, specs: &[Value]) -> Vec<JobId> {
         let batch = json!({ "jobs": specs }).to_string();
         let submission = decode_submission(batch.as_bytes(), "test").expect("valid");
-        let Answer::Submitted(jobs) = self.apply(submission.into_command()) else { panic!("no answer to a batch") };
+        let CommandResponse::Submitted(jobs) = self.apply(submission.into_command()) else {
+            panic!("no answer to a batch")
+        };
         jobs.into_iter().map(|job| job.expect("accepted").id).collect()
     }
 
     /// Applies a claim and returns the granted leases.
-    pub fn claim(&mut self, request: &Value) -> Vec<Claimed> {
+    pub fn claim(&mut self, request: &Value) -> Vec<ClaimGrant> {
         let request: ClaimRequest = decode(request.to_string().as_bytes()).expect("valid");
-        let Answer::Claimed(grants) = self.apply(Command::Claim(request.into_queue().expect("valid"))) else {
+        let CommandResponse::Claimed(grants) = self.apply(Command::Claim(request.into_queue().expect("valid"))) else {
             panic!("no answer to a claim")
         };
         grants.into_iter().map(|grant| grant.expect("granted")).collect()
     }
 
     /// Finishes the lease with this report.
-    pub fn finish(&mut self, claimed: &Claimed, report: &Value) {
+    pub fn finish(&mut self, claimed: &ClaimGrant, report: &Value) {
         let mut item = json!({ "job": claimed.job, "lease": claimed.lease, "do": "finish" });
         item.as_object_mut().expect("an object").extend(report.as_object().expect("an object").clone());
         let calls = decode_leases(json!({ "items": [item] }).to_string().as_bytes()).expect("valid");
         let (items, refused) = calls.apart().expect("valid");
         assert!(refused.is_empty(), "{refused:?}");
-        let Answer::Leases { results, .. } = self.apply(Command::Leases { items, claim: None }) else {
+        let CommandResponse::Leases { results, .. } = self.apply(Command::Leases { items, claim: None }) else {
             panic!("no answer to a report")
         };
         assert!(results.iter().all(Result::is_ok), "{results:?}");
@@ -79,19 +81,19 @@ impl Queue {
     }
 
     /// Applies a command and asserts that it was not rejected.
-    pub fn apply(&mut self, command: Command) -> Answer {
+    pub fn apply(&mut self, command: Command) -> CommandResponse {
         let answer = self.0.apply("test", None, command).answers.remove(0);
-        assert!(!matches!(answer, Answer::Refused(_)), "{answer:?}");
+        assert!(!matches!(answer, CommandResponse::Refused(_)), "{answer:?}");
         answer
     }
 }
 
 /// Returns the visibility of a token that can read only these queues.
-pub fn sight_of_reader(queues: &str) -> Sight {
+pub fn reader_scope(queues: &str) -> ReadScope {
     let token = Token {
         name: "reader".into(),
         user: "ann".into(),
-        roles: Roles::of([Role::Read]),
+        roles: Roles::from_roles([Role::Read]),
         queues: vec![queues.into()],
         speaks_for_others: false,
         run_as: None,
@@ -101,5 +103,5 @@ pub fn sight_of_reader(queues: &str) -> Sight {
         created_at: WallMs(0),
         created_by: "root".into(),
     };
-    Sight::of(&Arc::new(token), &"ann".into(), true).expect("it is limited")
+    ReadScope::for_token(&Arc::new(token), &"ann".into(), true).expect("it is limited")
 }

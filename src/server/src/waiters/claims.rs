@@ -33,8 +33,8 @@ pub struct ClaimQueue {
 struct WaitingClaims {
     last_number: u64,
     /// By number, which is the order of arrival.
-    waiting: HashMap<u64, Waiting>,
-    queues: HashMap<Arc<str>, Offer>,
+    waiting: HashMap<u64, WaitingClaim>,
+    queues: HashMap<Arc<str>, QueueOffer>,
     /// Waiting claims that have an idempotency key, each with one of the queues that it waits for.
     keyed: HashMap<KeyName, BTreeMap<u64, Arc<str>>>,
     /// How many offers there have been, to any queue.
@@ -46,7 +46,7 @@ type KeyName = (Arc<str>, u64);
 
 /// A queue's ready jobs and the claims that are waiting for them.
 #[derive(Default)]
-struct Offer {
+struct QueueOffer {
     waiting: BTreeSet<u64>,
     /// The number of the offer.
     number: u64,
@@ -59,7 +59,7 @@ struct Offer {
     woken_up_to: u64,
 }
 
-struct Waiting {
+struct WaitingClaim {
     notify: Arc<Notify>,
     woken: Option<WakeUp>,
     /// This node no longer serves the claim.
@@ -79,12 +79,12 @@ struct WakeUp {
 
 /// The result of a woken claim.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Outcome {
+enum ClaimOutcome {
     /// The queue of each job.
-    Took(Vec<Arc<str>>),
-    Nothing,
+    Granted(Vec<Arc<str>>),
+    Empty,
     /// The client went away before the claim was proposed.
-    Gone,
+    Disconnected,
 }
 
 /// A registered claim. Dropping it removes it from the queues that it waits for.
@@ -96,16 +96,16 @@ pub struct QueuedClaim<'a> {
     /// The claim accepts only some kinds, resource groups or sizes of job, or its worker is excluded from some jobs.
     is_selective: bool,
     notify: Arc<Notify>,
-    outcome: Outcome,
+    outcome: ClaimOutcome,
 }
 
 /// Why a waiting claim was woken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Wake {
+pub enum WakeReason {
     /// Jobs may be ready: propose the claim again.
-    Try,
+    Retry,
     /// This node is no longer the leader, or is shutting down.
-    Ended,
+    Closed,
 }
 
 impl ClaimQueue {
@@ -128,8 +128,16 @@ impl ClaimQueue {
         if let (Some(key), Some(queue)) = (&key, queues.first()) {
             claims.keyed.entry(key.clone()).or_default().insert(number, Arc::clone(queue));
         }
-        claims.waiting.insert(number, Waiting { notify: Arc::clone(&notify), woken: None, has_ended: false });
-        Some(QueuedClaim { claims: self, number, queues, key, is_selective, notify, outcome: Outcome::Gone })
+        claims.waiting.insert(number, WaitingClaim { notify: Arc::clone(&notify), woken: None, has_ended: false });
+        Some(QueuedClaim {
+            claims: self,
+            number,
+            queues,
+            key,
+            is_selective,
+            notify,
+            outcome: ClaimOutcome::Disconnected,
+        })
     }
 
     /// Announces that `ready` jobs can now be claimed from `queue`.
@@ -143,7 +151,7 @@ impl ClaimQueue {
         }
     }
 
-    pub fn is_waited_for(&self, queue: &str) -> bool {
+    pub fn has_waiters(&self, queue: &str) -> bool {
         self.lock().queues.contains_key(queue)
     }
 
@@ -153,7 +161,7 @@ impl ClaimQueue {
     }
 
     /// Wakes all claims because this node is no longer the leader or is shutting down.
-    pub fn end_all(&self) {
+    pub fn close_all(&self) {
         let mut claims = self.lock();
         for claim in claims.waiting.values_mut() {
             (claim.woken, claim.has_ended) = (None, true);
@@ -188,27 +196,27 @@ impl WaitingClaims {
     }
 
     /// Returns why a claim was woken, if it was, and records the latest offer that the claim will see.
-    fn tell(&mut self, number: u64) -> Option<Wake> {
+    fn take_wake_reason(&mut self, number: u64) -> Option<WakeReason> {
         let claim = self.waiting.get_mut(&number)?;
         if claim.has_ended {
-            return Some(Wake::Ended);
+            return Some(WakeReason::Closed);
         }
         claim.woken.as_mut()?.proposed_after = Some(self.offers);
-        Some(Wake::Try)
+        Some(WakeReason::Retry)
     }
 
     /// Applies the result of a woken claim to each of its queues, and wakes the next claims.
-    fn report(&mut self, claim: &QueuedClaim<'_>, wake_up: &WakeUp, outcome: &Outcome) {
-        let is_about = |offer: &Offer| !wake_up.repeats && wake_up.proposed_after >= Some(offer.number);
+    fn apply_outcome(&mut self, claim: &QueuedClaim<'_>, wake_up: &WakeUp, outcome: &ClaimOutcome) {
+        let is_about = |offer: &QueueOffer| !wake_up.repeats && wake_up.proposed_after >= Some(offer.number);
         if let Some(offer) = self.queues.get_mut(&wake_up.queue) {
             offer.trying -= 1;
             // The claim accepts any job, so none is left.
-            if *outcome == Outcome::Nothing && !claim.is_selective && is_about(offer) {
+            if *outcome == ClaimOutcome::Empty && !claim.is_selective && is_about(offer) {
                 offer.ready = 0;
             }
         }
         for queue in &claim.queues {
-            if let Outcome::Took(taken) = outcome
+            if let ClaimOutcome::Granted(taken) = outcome
                 && let Some(offer) = self.queues.get_mut(queue)
                 && is_about(offer)
             {
@@ -230,7 +238,7 @@ impl WaitingClaims {
             self.remove_key(key, claim);
         }
         if let Some(wake_up) = woken {
-            self.report(claim, &wake_up, &claim.outcome);
+            self.apply_outcome(claim, &wake_up, &claim.outcome);
         }
         for queue in &claim.queues {
             if self.queues.get(queue).is_some_and(|offer| offer.waiting.is_empty()) {
@@ -243,7 +251,7 @@ impl WaitingClaims {
     fn remove_key(&mut self, key: &KeyName, claim: &QueuedClaim<'_>) {
         let Some(same) = self.keyed.get_mut(key) else { return };
         same.remove(&claim.number);
-        if matches!(&claim.outcome, Outcome::Took(taken) if !taken.is_empty()) {
+        if matches!(&claim.outcome, ClaimOutcome::Granted(taken) if !taken.is_empty()) {
             for (number, queue) in same.iter() {
                 let other = self.waiting.get_mut(number).expect("a claim with a key waits");
                 if let Some(wake_up) = &mut other.woken {
@@ -260,7 +268,7 @@ impl WaitingClaims {
     }
 }
 
-impl Waiting {
+impl WaitingClaim {
     fn is_idle(&self) -> bool {
         self.woken.is_none() && !self.has_ended
     }
@@ -273,9 +281,9 @@ impl Waiting {
 
 impl QueuedClaim<'_> {
     /// Waits until there may be work, or until the node stops serving claims.
-    pub async fn woken(&self) -> Wake {
+    pub async fn woken(&self) -> WakeReason {
         loop {
-            let wake = self.claims.lock().tell(self.number);
+            let wake = self.claims.lock().take_wake_reason(self.number);
             if let Some(wake) = wake {
                 return wake;
             }
@@ -284,23 +292,23 @@ impl QueuedClaim<'_> {
     }
 
     /// Marks the claim as selective, so that its result no longer predicts what other claims would find.
-    pub fn becomes_selective(&mut self) {
+    pub fn mark_selective(&mut self) {
         self.is_selective = true;
     }
 
     /// Records that the claim was proposed and found nothing. The claim keeps waiting.
-    pub fn found_nothing(&self) {
+    pub fn report_empty(&self) {
         let mut claims = self.claims.lock();
         let waiting = claims.waiting.get_mut(&self.number).expect("it waits until it is dropped");
         // A wakeup that arrived after the claim was proposed stays pending.
         if let Some(wake_up) = waiting.woken.take_if(|wake_up| wake_up.proposed_after.is_some()) {
-            claims.report(self, &wake_up, &Outcome::Nothing);
+            claims.apply_outcome(self, &wake_up, &ClaimOutcome::Empty);
         }
     }
 
     /// The claim took jobs from these queues, and no longer waits.
-    pub fn took(mut self, jobs: Vec<Arc<str>>) {
-        self.outcome = Outcome::Took(jobs);
+    pub fn report_granted(mut self, jobs: Vec<Arc<str>>) {
+        self.outcome = ClaimOutcome::Granted(jobs);
     }
 }
 
@@ -328,7 +336,7 @@ mod tests {
         claims.register(BTreeSet::from([queue()]), Some(("key".into(), 0)), false).unwrap()
     }
 
-    fn woken(claim: &QueuedClaim<'_>) -> Option<Wake> {
+    fn woken(claim: &QueuedClaim<'_>) -> Option<WakeReason> {
         claim.woken().now_or_never()
     }
 
@@ -337,11 +345,11 @@ mod tests {
         let claims = ClaimQueue::default();
         let (first, second) = (register(&claims, false), register(&claims, false));
         claims.offer(&queue(), 1);
-        assert_eq!((woken(&first), woken(&second)), (Some(Wake::Try), None));
-        first.took(vec![queue()]);
+        assert_eq!((woken(&first), woken(&second)), (Some(WakeReason::Retry), None));
+        first.report_granted(vec![queue()]);
         assert_eq!(woken(&second), None);
         claims.offer(&queue(), 1);
-        assert_eq!(woken(&second), Some(Wake::Try));
+        assert_eq!(woken(&second), Some(WakeReason::Retry));
     }
 
     #[test]
@@ -350,7 +358,7 @@ mod tests {
         let (first, second) = (register(&claims, false), register(&claims, false));
         claims.offer(&queue(), 1);
         drop(first);
-        assert_eq!(woken(&second), Some(Wake::Try));
+        assert_eq!(woken(&second), Some(WakeReason::Retry));
     }
 
     #[test]
@@ -358,10 +366,10 @@ mod tests {
         let claims = ClaimQueue::default();
         let (selective, any, last) = (register(&claims, true), register(&claims, false), register(&claims, false));
         claims.offer(&queue(), 1);
-        assert_eq!(woken(&selective), Some(Wake::Try));
-        selective.found_nothing();
-        assert_eq!((woken(&selective), woken(&any)), (None, Some(Wake::Try)));
-        any.found_nothing();
+        assert_eq!(woken(&selective), Some(WakeReason::Retry));
+        selective.report_empty();
+        assert_eq!((woken(&selective), woken(&any)), (None, Some(WakeReason::Retry)));
+        any.report_empty();
         assert_eq!(woken(&last), None);
     }
 
@@ -370,10 +378,10 @@ mod tests {
         let claims = ClaimQueue::default();
         let (mut passed_over, next) = (register(&claims, false), register(&claims, false));
         claims.offer(&queue(), 1);
-        assert_eq!(woken(&passed_over), Some(Wake::Try));
-        passed_over.becomes_selective();
-        passed_over.found_nothing();
-        assert_eq!(woken(&next), Some(Wake::Try));
+        assert_eq!(woken(&passed_over), Some(WakeReason::Retry));
+        passed_over.mark_selective();
+        passed_over.report_empty();
+        assert_eq!(woken(&next), Some(WakeReason::Retry));
     }
 
     #[test]
@@ -381,10 +389,10 @@ mod tests {
         let claims = ClaimQueue::default();
         let (first, second, other) = (repeat(&claims), repeat(&claims), register(&claims, false));
         claims.offer(&queue(), 1);
-        assert_eq!((woken(&first), woken(&second)), (Some(Wake::Try), None));
-        first.took(vec![queue()]);
-        assert_eq!((woken(&second), woken(&other)), (Some(Wake::Try), None));
-        second.took(vec![queue()]);
+        assert_eq!((woken(&first), woken(&second)), (Some(WakeReason::Retry), None));
+        first.report_granted(vec![queue()]);
+        assert_eq!((woken(&second), woken(&other)), (Some(WakeReason::Retry), None));
+        second.report_granted(vec![queue()]);
         drop(other);
         assert!(claims.lock().keyed.is_empty());
     }
@@ -394,11 +402,14 @@ mod tests {
         let claims = ClaimQueue::default();
         let (first, second, other) = (repeat(&claims), repeat(&claims), register(&claims, false));
         claims.offer(&queue(), 2);
-        assert_eq!((woken(&first), woken(&second), woken(&other)), (Some(Wake::Try), Some(Wake::Try), None));
+        assert_eq!(
+            (woken(&first), woken(&second), woken(&other)),
+            (Some(WakeReason::Retry), Some(WakeReason::Retry), None)
+        );
         // Both claims are given the one job that the first took.
-        first.took(vec![queue()]);
-        second.took(vec![queue()]);
-        assert_eq!(woken(&other), Some(Wake::Try));
+        first.report_granted(vec![queue()]);
+        second.report_granted(vec![queue()]);
+        assert_eq!(woken(&other), Some(WakeReason::Retry));
     }
 
     #[test]
@@ -406,10 +417,10 @@ mod tests {
         let claims = ClaimQueue::default();
         let claim = register(&claims, false);
         claims.offer(&queue(), 1);
-        assert_eq!(woken(&claim), Some(Wake::Try));
+        assert_eq!(woken(&claim), Some(WakeReason::Retry));
         claims.offer(&queue(), 1);
-        claim.found_nothing();
-        assert_eq!(woken(&claim), Some(Wake::Try));
+        claim.report_empty();
+        assert_eq!(woken(&claim), Some(WakeReason::Retry));
     }
 
     #[test]
@@ -420,9 +431,9 @@ mod tests {
         let other = claims.register(BTreeSet::from([mail.clone()]), None, false).unwrap();
         claims.offer(&mail, 1);
         claims.offer(&sms, 1);
-        assert_eq!((woken(&both), woken(&other)), (Some(Wake::Try), None));
-        both.took(vec![sms]);
-        assert_eq!(woken(&other), Some(Wake::Try));
+        assert_eq!((woken(&both), woken(&other)), (Some(WakeReason::Retry), None));
+        both.report_granted(vec![sms]);
+        assert_eq!(woken(&other), Some(WakeReason::Retry));
     }
 
     #[test]
@@ -431,11 +442,11 @@ mod tests {
         let (mail, sms): (Arc<str>, Arc<str>) = ("mail".into(), "sms".into());
         let claim = claims.register(BTreeSet::from([mail.clone(), sms.clone()]), None, false).unwrap();
         claims.offer(&mail, 1);
-        assert_eq!(woken(&claim), Some(Wake::Try));
+        assert_eq!(woken(&claim), Some(WakeReason::Retry));
         claims.offer(&sms, 1);
-        claim.found_nothing();
-        assert_eq!(woken(&claim), Some(Wake::Try));
-        claim.found_nothing();
+        claim.report_empty();
+        assert_eq!(woken(&claim), Some(WakeReason::Retry));
+        claim.report_empty();
         assert_eq!(woken(&claim), None, "it has looked at both");
     }
 
@@ -456,20 +467,20 @@ mod tests {
         let claims = ClaimQueue::default();
         let old = register(&claims, false);
         claims.offer(&queue(), 1);
-        assert_eq!(woken(&old), Some(Wake::Try));
-        claims.end_all();
+        assert_eq!(woken(&old), Some(WakeReason::Retry));
+        claims.close_all();
         drop(old);
         let new = register(&claims, false);
         claims.offer(&queue(), 1);
-        assert_eq!(woken(&new), Some(Wake::Try));
+        assert_eq!(woken(&new), Some(WakeReason::Retry));
     }
 
     #[test]
     fn end_all_wakes_all_and_leaves_nothing_behind() {
         let claims = ClaimQueue::default();
         let (first, second) = (register(&claims, false), register(&claims, false));
-        claims.end_all();
-        assert_eq!((woken(&first), woken(&second)), (Some(Wake::Ended), Some(Wake::Ended)));
+        claims.close_all();
+        assert_eq!((woken(&first), woken(&second)), (Some(WakeReason::Closed), Some(WakeReason::Closed)));
         drop((first, second));
         assert_eq!((claims.count(), claims.queues().len()), (0, 0));
     }

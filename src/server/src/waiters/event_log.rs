@@ -13,7 +13,7 @@ use std::{
 use raftq_common::clock::Clock;
 use raftq_raft::AppliedBatch;
 use raftq_types::{
-    applied::{Effect, ScheduleNews},
+    applied::{Effect, ScheduleEvent},
     ids::{JobId, WallMs},
     job::Status,
     schedule::Taken,
@@ -26,21 +26,21 @@ const EVENTS_MAX: usize = 65_536;
 const RATE_SECONDS: usize = 60;
 
 /// The position after an event: the log index of its entry, and its number within the entry.
-pub type Position = (u64, u32);
+pub type EventPosition = (u64, u32);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Event {
-    pub at: Position,
+    pub at: EventPosition,
     /// `posted`, `started`, `finished`, `removed`, or the job's new status. For schedules `schedule_...`.
     pub kind: &'static str,
-    pub about: About,
+    pub about: EventSubject,
     /// The queue of the job or schedule at the time of the event. The job or schedule may no longer exist.
     pub queue: Arc<str>,
     pub time: WallMs,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum About {
+pub enum EventSubject {
     Job {
         id: JobId,
         was: Option<Status>,
@@ -53,22 +53,22 @@ pub enum About {
     },
 }
 
-pub struct Events {
+pub struct EventLog {
     // Held briefly, and never across an await.
-    ring: Mutex<Ring>,
-    newest: watch::Sender<Position>,
+    ring: Mutex<EventRing>,
+    newest: watch::Sender<EventPosition>,
 }
 
-struct Ring {
+struct EventRing {
     events: VecDeque<Event>,
     /// All events after this position are here.
-    floor: Position,
+    floor: EventPosition,
     /// Batches were missed. The next batch sets a new floor.
     has_gap: bool,
-    seconds: VecDeque<Second>,
+    seconds: VecDeque<RateBucket>,
     /// Jobs that were buried or failed since the node started.
     failures: u64,
-    losses: Losses,
+    losses: FailureCounters,
     began: Instant,
     /// Losses before this time are ignored. A restarted or new node first applies older entries, whose losses other
     /// nodes have already counted.
@@ -77,16 +77,16 @@ struct Ring {
 
 /// What has gone wrong since the node started.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Losses {
+pub struct FailureCounters {
     pub leases_expired: u64,
-    /// Jobs that will not be retried, by reason (`fail_reason::OF_GIVEN_UP`).
+    /// Jobs that will not be retried, by reason (`fail_reason::TERMINAL_REASONS`).
     pub given_up: BTreeMap<&'static str, u64>,
 }
 
 /// How many jobs were submitted and finished in one second. The history is not used for rates, because it samples every
 /// ten seconds and has no rate until the second sample.
 #[derive(Clone, Copy, Default)]
-struct Second {
+struct RateBucket {
     number: u64,
     posted: u64,
     ended: u64,
@@ -101,20 +101,20 @@ pub struct Rates {
 
 /// The position is older than the retained events. All events after `oldest` are available.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct TooOld {
-    pub oldest: Position,
+pub struct PositionTooOld {
+    pub oldest: EventPosition,
 }
 
-impl Default for Events {
+impl Default for EventLog {
     fn default() -> Self {
         let (events, seconds) = (VecDeque::new(), VecDeque::new());
-        let ring = Ring {
+        let ring = EventRing {
             events,
             floor: (0, 0),
             has_gap: false,
             seconds,
             failures: 0,
-            losses: Losses::default(),
+            losses: FailureCounters::default(),
             began: Instant::now(),
             losses_since: WallMs(Clock::system().wall_ms()),
         };
@@ -122,10 +122,10 @@ impl Default for Events {
     }
 }
 
-impl Events {
+impl EventLog {
     /// Sets the floor: entries up to `index` were applied before this node collected events. At index 0 nothing was
     /// missed.
-    pub fn begin(&self, index: u64) {
+    pub fn set_floor(&self, index: u64) {
         self.lock().floor = if index == 0 { (0, 0) } else { (index, u32::MAX) };
         self.newest.send_replace((index, u32::MAX));
     }
@@ -143,7 +143,7 @@ impl Events {
     }
 
     /// Records that batches were missed.
-    pub fn note_gap(&self) {
+    pub fn record_gap(&self) {
         self.lock().has_gap = true;
     }
 
@@ -159,9 +159,9 @@ impl Events {
             let (mut number, has_new_losses) = (0, entry.clocks.wall >= ring.losses_since);
             for effect in &entry.effects {
                 if has_new_losses {
-                    ring.losses.count(effect);
+                    ring.losses.record(effect);
                 }
-                let Some(event) = event((entry.index, number), entry.clocks.wall, effect) else { continue };
+                let Some(event) = event_for_effect((entry.index, number), entry.clocks.wall, effect) else { continue };
                 number += 1;
                 if event.at > ring.floor {
                     ring.push(event);
@@ -173,15 +173,15 @@ impl Events {
     }
 
     /// Returns a receiver for waiting until there are more events.
-    pub fn newest(&self) -> watch::Receiver<Position> {
+    pub fn subscribe(&self) -> watch::Receiver<EventPosition> {
         self.newest.subscribe()
     }
 
     /// At most `max` events after `position`.
-    pub fn after(&self, position: Position, max: usize) -> Result<Vec<Event>, TooOld> {
+    pub fn read_after(&self, position: EventPosition, max: usize) -> Result<Vec<Event>, PositionTooOld> {
         let ring = self.lock();
         if position < ring.floor {
-            return Err(TooOld { oldest: ring.floor });
+            return Err(PositionTooOld { oldest: ring.floor });
         }
         let start = ring.events.partition_point(|event| event.at <= position);
         Ok(ring.events.range(start..).take(max).cloned().collect())
@@ -198,26 +198,26 @@ impl Events {
     }
 
     /// Returns how long the node has been counting events.
-    pub fn counted(&self) -> Duration {
+    pub fn measured_duration(&self) -> Duration {
         self.lock().began.elapsed()
     }
 
     /// Returns how many jobs were buried or failed since the node started.
-    pub fn failures(&self) -> u64 {
+    pub fn failed_job_count(&self) -> u64 {
         self.lock().failures
     }
 
-    pub fn losses(&self) -> Losses {
+    pub fn failure_counters(&self) -> FailureCounters {
         self.lock().losses.clone()
     }
 
-    fn lock(&self) -> MutexGuard<'_, Ring> {
+    fn lock(&self) -> MutexGuard<'_, EventRing> {
         self.ring.lock().expect("nothing panics under this lock")
     }
 }
 
-impl Losses {
-    fn count(&mut self, effect: &Effect) {
+impl FailureCounters {
+    fn record(&mut self, effect: &Effect) {
         match effect {
             Effect::LeaseEnded { expired: true, .. } => self.leases_expired += 1,
             Effect::GivenUp { reason, .. } => *self.given_up.entry(reason).or_default() += 1,
@@ -226,11 +226,11 @@ impl Losses {
     }
 }
 
-impl Ring {
+impl EventRing {
     fn begin_second(&mut self) {
         let number = self.began.elapsed().as_secs();
         if self.seconds.back().is_none_or(|second| second.number != number) {
-            self.seconds.push_back(Second { number, ..Second::default() });
+            self.seconds.push_back(RateBucket { number, ..RateBucket::default() });
         }
         if self.seconds.len() > RATE_SECONDS {
             self.seconds.pop_front();
@@ -243,7 +243,7 @@ impl Ring {
             second.ended += u64::from(event.kind == FINISHED);
         }
         let failed = [Some(Status::Buried), Some(Status::Error)];
-        self.failures += u64::from(matches!(&event.about, About::Job { status, .. } if failed.contains(status)));
+        self.failures += u64::from(matches!(&event.about, EventSubject::Job { status, .. } if failed.contains(status)));
         self.events.push_back(event);
         if self.events.len() > EVENTS_MAX
             && let Some(oldest) = self.events.pop_front()
@@ -259,21 +259,25 @@ const FINISHED: &str = "finished";
 /// Whether the batch has, or may have, any event for clients.
 pub(super) fn has_events(batch: &AppliedBatch) -> bool {
     let mut effects = batch.entries.iter().flat_map(|entry| &entry.effects);
-    batch.skipped || effects.any(|effect| event((0, 0), WallMs(0), effect).is_some())
+    batch.skipped || effects.any(|effect| event_for_effect((0, 0), WallMs(0), effect).is_some())
 }
 
 /// The event that clients get for an effect. A change that leaves the job's status as it is has none.
-fn event(at: Position, time: WallMs, effect: &Effect) -> Option<Event> {
+fn event_for_effect(at: EventPosition, time: WallMs, effect: &Effect) -> Option<Event> {
     let event = |kind, queue: &Arc<str>, about| Some(Event { at, kind, about, queue: Arc::clone(queue), time });
     match effect {
-        Effect::Posted { job, queue } => event(POSTED, queue, About::Job { id: *job, was: None, status: None }),
-        Effect::Removed { job, queue } => event("removed", queue, About::Job { id: *job, was: None, status: None }),
-        Effect::Changed { job, queue, was, status } if was != status => {
-            event(kind(*status), queue, About::Job { id: *job, was: Some(*was), status: Some(*status) })
+        Effect::Posted { job, queue } => event(POSTED, queue, EventSubject::Job { id: *job, was: None, status: None }),
+        Effect::Removed { job, queue } => {
+            event("removed", queue, EventSubject::Job { id: *job, was: None, status: None })
         }
+        Effect::Changed { job, queue, was, status } if was != status => event(
+            status_event_kind(*status),
+            queue,
+            EventSubject::Job { id: *job, was: Some(*was), status: Some(*status) },
+        ),
         Effect::Schedule { name, queue, news } => {
-            let (kind, taken) = schedule(news);
-            event(kind, queue, About::Schedule { name: name.clone(), taken })
+            let (kind, taken) = schedule_event(news);
+            event(kind, queue, EventSubject::Schedule { name: name.clone(), taken })
         }
         Effect::Changed { .. }
         | Effect::Ready { .. }
@@ -286,17 +290,17 @@ fn event(at: Position, time: WallMs, effect: &Effect) -> Option<Event> {
     }
 }
 
-fn schedule(news: &ScheduleNews) -> (&'static str, Option<Box<Taken>>) {
+fn schedule_event(news: &ScheduleEvent) -> (&'static str, Option<Box<Taken>>) {
     match news {
-        ScheduleNews::Defined => ("schedule_defined", None),
-        ScheduleNews::Paused => ("schedule_paused", None),
-        ScheduleNews::Resumed => ("schedule_resumed", None),
-        ScheduleNews::Removed => ("schedule_removed", None),
-        ScheduleNews::Taken(taken) => ("schedule_slot", Some(taken.clone())),
+        ScheduleEvent::Defined => ("schedule_defined", None),
+        ScheduleEvent::Paused => ("schedule_paused", None),
+        ScheduleEvent::Resumed => ("schedule_resumed", None),
+        ScheduleEvent::Removed => ("schedule_removed", None),
+        ScheduleEvent::Taken(taken) => ("schedule_slot", Some(taken.clone())),
     }
 }
 
-fn kind(status: Status) -> &'static str {
+fn status_event_kind(status: Status) -> &'static str {
     match status {
         Status::Running => "started",
         Status::Success | Status::Error | Status::Canceled => FINISHED,
@@ -309,55 +313,55 @@ fn kind(status: Status) -> &'static str {
 #[cfg(test)]
 mod tests {
     use raftq_raft::AppliedEntry;
-    use raftq_types::{command::Clocks, fail_reason::LOST_CONTACT, ids::LeaseId};
+    use raftq_types::{command::EntryClocks, fail_reason::LOST_CONTACT, ids::LeaseId};
 
     use super::*;
 
     fn batch(index: u64, jobs: std::ops::Range<u64>) -> AppliedBatch {
         let effects = jobs.map(|job| Effect::Posted { job: JobId(job), queue: "q".into() }).collect();
-        let entries = vec![AppliedEntry { index, clocks: Clocks::default(), effects }];
+        let entries = vec![AppliedEntry { index, clocks: EntryClocks::default(), effects }];
         AppliedBatch { index, entries, skipped: false }
     }
 
-    fn jobs(events: &Events, after: Position) -> Result<Vec<u64>, TooOld> {
+    fn jobs(events: &EventLog, after: EventPosition) -> Result<Vec<u64>, PositionTooOld> {
         let job = |event: &Event| match &event.about {
-            About::Job { id, .. } => id.0,
-            About::Schedule { name, .. } => panic!("no job: {name}"),
+            EventSubject::Job { id, .. } => id.0,
+            EventSubject::Schedule { name, .. } => panic!("no job: {name}"),
         };
-        Ok(events.after(after, 100)?.iter().map(job).collect())
+        Ok(events.read_after(after, 100)?.iter().map(job).collect())
     }
 
     #[test]
     fn stream_goes_on_exactly_after_a_position() {
-        let events = Events::default();
-        events.begin(4);
+        let events = EventLog::default();
+        events.set_floor(4);
         events.add(&batch(4, 1..3));
         events.add(&batch(5, 3..6));
         events.add(&batch(7, 6..7));
         assert_eq!(jobs(&events, (4, u32::MAX)), Ok(vec![3, 4, 5, 6]));
         assert_eq!(jobs(&events, (5, 1)), Ok(vec![5, 6]));
         assert_eq!(jobs(&events, (9, 0)), Ok(vec![]));
-        assert_eq!(jobs(&events, (3, 0)), Err(TooOld { oldest: (4, u32::MAX) }));
+        assert_eq!(jobs(&events, (3, 0)), Err(PositionTooOld { oldest: (4, u32::MAX) }));
     }
 
     #[test]
     fn skipped_range_is_told_instead_of_passed_over() {
-        let events = Events::default();
-        events.begin(0);
+        let events = EventLog::default();
+        events.set_floor(0);
         events.add(&batch(1, 1..2));
         assert_eq!(jobs(&events, (0, 0)), Ok(vec![1]));
         events.add(&AppliedBatch { index: 50, entries: Vec::new(), skipped: true });
-        assert_eq!(jobs(&events, (1, 0)), Err(TooOld { oldest: (50, u32::MAX) }));
+        assert_eq!(jobs(&events, (1, 0)), Err(PositionTooOld { oldest: (50, u32::MAX) }));
         assert_eq!(jobs(&events, (50, u32::MAX)), Ok(vec![]));
-        events.note_gap();
+        events.record_gap();
         events.add(&batch(60, 1..2));
-        assert_eq!(jobs(&events, (50, u32::MAX)), Err(TooOld { oldest: (60, u32::MAX) }));
+        assert_eq!(jobs(&events, (50, u32::MAX)), Err(PositionTooOld { oldest: (60, u32::MAX) }));
     }
 
     /// A restarted or new node reapplies entries whose losses were already counted.
     #[test]
     fn losses_from_before_the_start_do_not_count() {
-        let events = Events::default();
+        let events = EventLog::default();
         let job = JobId(1);
         let effects = vec![
             Effect::LeaseEnded { job, lease: LeaseId(1), expired: true },
@@ -365,25 +369,28 @@ mod tests {
             Effect::GivenUp { job, reason: LOST_CONTACT },
         ];
         let add = |index, wall| {
-            let clocks = Clocks { wall, ..Clocks::default() };
+            let clocks = EntryClocks { wall, ..EntryClocks::default() };
             let entries = vec![AppliedEntry { index, clocks, effects: effects.clone() }];
             events.add(&AppliedBatch { index, entries, skipped: false });
         };
         let now = Clock::system().wall_ms();
         add(1, WallMs(now - 60_000));
-        assert_eq!(events.losses(), Losses::default());
+        assert_eq!(events.failure_counters(), FailureCounters::default());
         add(2, WallMs(now + 60_000));
-        assert_eq!(events.losses(), Losses { leases_expired: 1, given_up: [(LOST_CONTACT, 1)].into() });
+        assert_eq!(
+            events.failure_counters(),
+            FailureCounters { leases_expired: 1, given_up: [(LOST_CONTACT, 1)].into() }
+        );
     }
 
     #[test]
     fn oldest_events_make_room() {
-        let events = Events::default();
-        events.begin(0);
+        let events = EventLog::default();
+        events.set_floor(0);
         for index in 1..=(EVENTS_MAX as u64 + 10) {
             events.add(&batch(index, index..index + 1));
         }
-        assert_eq!(jobs(&events, (9, 0)), Err(TooOld { oldest: (10, 0) }));
+        assert_eq!(jobs(&events, (9, 0)), Err(PositionTooOld { oldest: (10, 0) }));
         assert_eq!(jobs(&events, (10, 0)).map(|jobs| jobs[0]), Ok(11));
         assert!(events.rates().posted > 0.0);
     }

@@ -11,7 +11,7 @@ use raftq_types::ids::JobId;
 use tokio::sync::Notify;
 
 #[derive(Default)]
-pub struct JobWaits {
+pub struct JobWaiters {
     // Held briefly, and never across an await.
     entries: Mutex<HashMap<JobId, Entry>>,
 }
@@ -23,19 +23,19 @@ struct Entry {
 }
 
 /// A registered waiter. Dropping it unregisters the waiter.
-pub struct JobWait<'a> {
-    waits: &'a JobWaits,
+pub struct JobWaiter<'a> {
+    waits: &'a JobWaiters,
     job: JobId,
     changed: Arc<Notify>,
 }
 
-impl JobWaits {
+impl JobWaiters {
     /// Registers a waiter. To avoid missing a change, register first, then read the job, then wait.
-    pub fn register(&self, job: JobId) -> JobWait<'_> {
+    pub fn register(&self, job: JobId) -> JobWaiter<'_> {
         let mut entries = self.lock();
         let entry = entries.entry(job).or_default();
         entry.waiters += 1;
-        JobWait { waits: self, job, changed: Arc::clone(&entry.changed) }
+        JobWaiter { waits: self, job, changed: Arc::clone(&entry.changed) }
     }
 
     pub fn wake(&self, job: JobId) {
@@ -60,13 +60,13 @@ impl JobWaits {
     }
 }
 
-impl JobWait<'_> {
+impl JobWaiter<'_> {
     pub fn changed(&self) -> &Notify {
         &self.changed
     }
 }
 
-impl Drop for JobWait<'_> {
+impl Drop for JobWaiter<'_> {
     fn drop(&mut self) {
         let mut entries = self.waits.lock();
         if let Some(entry) = entries.get_mut(&self.job) {

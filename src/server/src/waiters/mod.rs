@@ -33,32 +33,32 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-pub use claims::{ClaimQueue, QueuedClaim, Wake};
-pub use event_log::{About, Event, Events, Position, TooOld};
-pub use jobs::JobWaits;
+pub use claims::{ClaimQueue, QueuedClaim, WakeReason};
+pub use event_log::{Event, EventLog, EventPosition, EventSubject, PositionTooOld};
+pub use jobs::JobWaiters;
 pub use restart::ShutdownRecorder;
 
-use raftq_raft::{AppliedBatch, Consistency, Node, Role};
+use raftq_raft::{AppliedBatch, Consistency, Node, RaftRole};
 use raftq_types::applied::Effect;
 
 #[derive(Default)]
 pub struct Waiters {
-    pub jobs: JobWaits,
+    pub jobs: JobWaiters,
     pub claims: ClaimQueue,
-    pub events: Events,
+    pub events: EventLog,
     ended: AtomicBool,
 }
 
 impl Waiters {
     /// Collects the events of the entries that the node has applied since it loaded its state. Call this before serving
     /// requests, and pass the result to [`run`].
-    pub fn begin(&self, node: &Node) -> Receiver<Arc<AppliedBatch>> {
+    pub fn start(&self, node: &Node) -> Receiver<Arc<AppliedBatch>> {
         let (loaded, mut batches) = node.take_startup_batches();
-        self.events.begin(restart::take_resume_index(node.data_dir(), loaded));
+        self.events.set_floor(restart::take_resume_index(node.data_dir(), loaded));
         loop {
             match batches.try_recv() {
                 Ok(batch) => self.events.add(&batch),
-                Err(TryRecvError::Lagged(_)) => self.events.note_gap(),
+                Err(TryRecvError::Lagged(_)) => self.events.record_gap(),
                 Err(TryRecvError::Empty | TryRecvError::Closed) => break,
             }
         }
@@ -67,21 +67,21 @@ impl Waiters {
     }
 
     /// Terminates all waits because the node is shutting down.
-    pub fn end(&self) {
+    pub fn shut_down(&self) {
         self.ended.store(true, Ordering::Release);
-        self.claims.end_all();
+        self.claims.close_all();
         self.jobs.wake_all();
         self.events.wake_all();
     }
 
-    pub fn has_ended(&self) -> bool {
+    pub fn is_shut_down(&self) -> bool {
         self.ended.load(Ordering::Acquire)
     }
 }
 
 /// A notification that [`run`] delivers before it wakes requests for applied entries.
 #[derive(Clone, Copy, Debug)]
-pub enum News<'a> {
+pub enum ApplyHook<'a> {
     Applied(&'a AppliedBatch),
     /// Entries were applied without being reported.
     Missed,
@@ -94,23 +94,23 @@ pub async fn run(
     node: Node,
     waiters: Arc<Waiters>,
     mut batches: Receiver<Arc<AppliedBatch>>,
-    hear: impl Fn(News<'_>) + Send,
+    hear: impl Fn(ApplyHook<'_>) + Send,
     stop: CancellationToken,
 ) {
     let mut leadership = node.leadership();
-    hear(News::Missed);
-    let mut led = leadership.borrow().role == Role::Leader;
+    hear(ApplyHook::Missed);
+    let mut led = leadership.borrow().role == RaftRole::Leader;
     loop {
         tokio::select! {
             () = stop.cancelled() => return,
             batch = batches.recv() => match batch {
                 Ok(batch) => {
-                    hear(News::Applied(&batch));
+                    hear(ApplyHook::Applied(&batch));
                     wake_affected(&node, &waiters, &batch).await;
                 }
                 Err(RecvError::Lagged(_)) => {
-                    hear(News::Missed);
-                    waiters.events.note_gap();
+                    hear(ApplyHook::Missed);
+                    waiters.events.record_gap();
                     wake_all(&node, &waiters).await;
                 }
                 Err(RecvError::Closed) => return,
@@ -119,10 +119,10 @@ pub async fn run(
                 if changed.is_err() {
                     return;
                 }
-                let leads = leadership.borrow().role == Role::Leader;
+                let leads = leadership.borrow().role == RaftRole::Leader;
                 if led && !leads {
-                    waiters.claims.end_all();
-                    hear(News::Deposed);
+                    waiters.claims.close_all();
+                    hear(ApplyHook::Deposed);
                 }
                 led = leads;
             }
@@ -154,23 +154,23 @@ async fn wake_affected(node: &Node, waiters: &Waiters, batch: &AppliedBatch) {
     if all_ready {
         ready = waiters.claims.queues();
     }
-    offer(node, waiters, &ready).await;
+    offer_ready_jobs(node, waiters, &ready).await;
 }
 
 async fn wake_all(node: &Node, waiters: &Waiters) {
     waiters.jobs.wake_all();
-    offer(node, waiters, &waiters.claims.queues()).await;
+    offer_ready_jobs(node, waiters, &waiters.claims.queues()).await;
 }
 
 /// Tells waiting claims how many jobs are ready in these queues.
-async fn offer(node: &Node, waiters: &Waiters, queues: &BTreeSet<Arc<str>>) {
-    let waited_for: Vec<_> = queues.iter().filter(|queue| waiters.claims.is_waited_for(queue)).collect();
+async fn offer_ready_jobs(node: &Node, waiters: &Waiters, queues: &BTreeSet<Arc<str>>) {
+    let waited_for: Vec<_> = queues.iter().filter(|queue| waiters.claims.has_waiters(queue)).collect();
     if waited_for.is_empty() {
         return;
     }
     let Ok(view) = node.view(Consistency::Local, 0, Instant::now()).await else { return };
     let counts: Vec<usize> =
-        view.look(|reading| waited_for.iter().map(|queue| reading.state().ready_count(queue)).collect());
+        view.with_state(|reading| waited_for.iter().map(|queue| reading.state().ready_count(queue)).collect());
     for (queue, count) in waited_for.into_iter().zip(counts) {
         waiters.claims.offer(queue, count);
     }

@@ -28,7 +28,7 @@ pub struct ShutdownRecorder {
 
 /// The entries after index `after`, up to and including `through`, have no events.
 #[derive(Serialize, Deserialize)]
-struct QuietRange {
+struct EventFreeRange {
     after: u64,
     through: u64,
 }
@@ -37,14 +37,14 @@ impl ShutdownRecorder {
     /// Call this before the event streams end.
     pub fn start(node: &Node) -> Self {
         // Subscribe before reading the index, so that no batch falls between the two.
-        let batches = node.applied_batches();
-        let index = *node.applied().borrow();
+        let batches = node.subscribe_batches();
+        let index = *node.watch_applied().borrow();
         Self { path: node.data_dir().join(FILE), index, batches }
     }
 
     /// Call this after the node has halted.
     pub async fn finish(mut self) {
-        let mut quiet = QuietRange { after: self.index, through: self.index };
+        let mut quiet = EventFreeRange { after: self.index, through: self.index };
         loop {
             match self.batches.try_recv() {
                 Ok(batch) => {
@@ -73,7 +73,7 @@ pub(super) fn take_resume_index(data_dir: &Path, loaded: u64) -> u64 {
     let Ok(json) = fs::read(&path) else { return loaded };
     // The record must not outlive this start, because the directory may later join another cluster.
     drop(fs::remove_file(&path));
-    match serde_json::from_slice::<QuietRange>(&json) {
+    match serde_json::from_slice::<EventFreeRange>(&json) {
         Ok(quiet) if (quiet.after..=quiet.through).contains(&loaded) => quiet.after,
         _ => loaded,
     }
@@ -82,7 +82,7 @@ pub(super) fn take_resume_index(data_dir: &Path, loaded: u64) -> u64 {
 #[cfg(test)]
 mod tests {
     use raftq_raft::AppliedEntry;
-    use raftq_types::{applied::Effect, command::Clocks, ids::JobId};
+    use raftq_types::{applied::Effect, command::EntryClocks, ids::JobId};
     use tokio::sync::broadcast;
 
     use super::*;
@@ -95,7 +95,7 @@ mod tests {
             for index in 6..=9 {
                 let posted = (index == 7).then(|| Effect::Posted { job: JobId(1), queue: "q".into() });
                 let effects = posted.into_iter().collect();
-                let entries = vec![AppliedEntry { index, clocks: Clocks::default(), effects }];
+                let entries = vec![AppliedEntry { index, clocks: EntryClocks::default(), effects }];
                 sender.send(Arc::new(AppliedBatch { index, entries, skipped: false })).expect("it has a receiver");
             }
             ShutdownRecorder { path: directory.path().join(FILE), index: 5, batches }.finish().await;

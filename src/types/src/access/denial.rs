@@ -41,7 +41,7 @@ pub enum Denial {
 impl Denial {
     /// Shortens a denial that is repeated for each job of a request: lists the token's first queues and counts the
     /// rest.
-    pub fn brief(self, level: FeatureLevel) -> Self {
+    pub fn abbreviate(self, level: FeatureLevel) -> Self {
         const NAMED_MAX: usize = 3;
         match self {
             Self::Queue { queue, reach } if level >= FeatureLevel(6) => {
@@ -110,7 +110,7 @@ mod tests {
     /// Users search the documentation for the message that they received.
     #[test]
     fn page_quotes_what_a_token_lacks() {
-        let role = Denial::Role { needs: Role::Operate, has: Roles::of([Role::Submit]) };
+        let role = Denial::Role { needs: Role::Operate, has: Roles::from_roles([Role::Submit]) };
         let queue = Denial::Queue { queue: "prod".into(), reach: "build".into() };
         for said in [role.to_string(), queue.to_string()] {
             let said = said.split(", only: ").next().unwrap_or_default();

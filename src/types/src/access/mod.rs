@@ -79,7 +79,7 @@ impl Role {
     }
 
     /// Describes what the role permits, in the wording of docs/security.md.
-    pub fn may(self) -> &'static str {
+    pub fn description(self) -> &'static str {
         match self {
             Self::Read => "see jobs, queues, workers, schedules, settings, events and metrics",
             Self::Submit => "submit jobs, and see, change, cancel and delete those of its own user",
@@ -95,18 +95,18 @@ impl Role {
 }
 
 impl Roles {
-    pub fn of(roles: impl IntoIterator<Item = Role>) -> Self {
+    pub fn from_roles(roles: impl IntoIterator<Item = Role>) -> Self {
         Self(roles.into_iter().fold(0, |bits, role| bits | role.bit()))
     }
 
     /// Returns whether the set includes `role`. `operate` implies `read` and `submit`, and `admin` implies all roles.
-    pub fn allow(self, role: Role) -> bool {
+    pub fn allows(self, role: Role) -> bool {
         let has = |role: Role| self.0 & role.bit() != 0;
         has(role) || has(Role::Admin) || (has(Role::Operate) && matches!(role, Role::Read | Role::Submit))
     }
 
     /// Returns the explicitly granted roles, without implied roles.
-    pub fn given(self) -> impl Iterator<Item = Role> {
+    pub fn granted(self) -> impl Iterator<Item = Role> {
         Role::ALL.into_iter().filter(move |role| self.0 & role.bit() != 0)
     }
 }
@@ -114,35 +114,35 @@ impl Roles {
 /// Formats the roles as `submit, work`.
 impl std::fmt::Display for Roles {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        let names: Vec<&str> = self.given().map(Role::name).collect();
+        let names: Vec<&str> = self.granted().map(Role::name).collect();
         f.write_str(&names.join(", "))
     }
 }
 
 impl Token {
     pub fn reaches(&self, queue: &str) -> bool {
-        self.queues.is_empty() || self.queues.iter().any(|reach| covers(reach, queue))
+        self.queues.is_empty() || self.queues.iter().any(|reach| matches_queue_pattern(reach, queue))
     }
 
     /// Returns the token's validity at `now`.
-    pub fn state_at(&self, now: WallMs) -> Validity {
+    pub fn state_at(&self, now: WallMs) -> TokenValidity {
         match (self.revoked_at, self.expires_at) {
-            (Some(_), _) => Validity::Revoked,
-            (None, Some(end)) if end <= now => Validity::Expired,
-            _ => Validity::Valid,
+            (Some(_), _) => TokenValidity::Revoked,
+            (None, Some(end)) if end <= now => TokenValidity::Expired,
+            _ => TokenValidity::Valid,
         }
     }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Validity {
+pub enum TokenValidity {
     Valid,
     Expired,
     Revoked,
 }
 
 /// Returns whether `queue` matches `reach`, which is an exact name or a prefix followed by `*`.
-pub fn covers(reach: &str, queue: &str) -> bool {
+pub fn matches_queue_pattern(reach: &str, queue: &str) -> bool {
     reach.strip_suffix('*').map_or(reach == queue, |beginning| queue.starts_with(beginning))
 }
 

@@ -8,14 +8,14 @@ use crate::{
         Role, Token,
         denial::{ALL_QUEUES, Denial},
     },
-    command::{Claim, Command, ScheduleChange, Wanted, WorkerChange},
+    command::{Claim, ClaimTarget, Command, ScheduleChange, WorkerChange},
 };
 
 /// The category of a request for authorization.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Act {
-    SeeJobs,
-    SeeCluster,
+pub enum AccessAction {
+    ReadJobs,
+    ReadCluster,
     Submit,
     ChangeJobs,
     Work,
@@ -30,7 +30,7 @@ pub enum Act {
 
 /// The permissions that an action requires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Needs {
+pub struct Requirement {
     /// The role that permits the action on jobs of the token's own user.
     pub role: Role,
     /// The role that permits the action on any user's jobs.
@@ -39,13 +39,13 @@ pub struct Needs {
     pub all_queues: bool,
 }
 
-impl Act {
+impl AccessAction {
     /// The title of the action's row in docs/security.md.
     #[cfg(test)]
     pub fn title(self) -> &'static str {
         match self {
-            Self::SeeJobs => "see jobs",
-            Self::SeeCluster => "see the cluster",
+            Self::ReadJobs => "see jobs",
+            Self::ReadCluster => "see the cluster",
             Self::Submit => "submit jobs",
             Self::ChangeJobs => "change jobs",
             Self::Work => "do jobs",
@@ -58,8 +58,8 @@ impl Act {
 
     #[cfg(test)]
     pub const ALL: [Self; 9] = [
-        Self::SeeJobs,
-        Self::SeeCluster,
+        Self::ReadJobs,
+        Self::ReadCluster,
         Self::Submit,
         Self::ChangeJobs,
         Self::Work,
@@ -69,13 +69,13 @@ impl Act {
         Self::AdministerAll,
     ];
 
-    pub fn needs(self) -> Needs {
-        let of = |role, all_queues| Needs { role, for_all_users: role, all_queues };
+    pub fn requirement(self) -> Requirement {
+        let of = |role, all_queues| Requirement { role, for_all_users: role, all_queues };
         match self {
-            Self::SeeJobs => Needs { for_all_users: Role::Read, ..of(Role::Submit, false) },
-            Self::SeeCluster => of(Role::Read, false),
+            Self::ReadJobs => Requirement { for_all_users: Role::Read, ..of(Role::Submit, false) },
+            Self::ReadCluster => of(Role::Read, false),
             Self::Submit => of(Role::Submit, false),
-            Self::ChangeJobs => Needs { for_all_users: Role::Operate, ..of(Role::Submit, false) },
+            Self::ChangeJobs => Requirement { for_all_users: Role::Operate, ..of(Role::Submit, false) },
             Self::Work => of(Role::Work, false),
             Self::Operate => of(Role::Operate, false),
             Self::OperateAll => of(Role::Operate, true),
@@ -86,7 +86,7 @@ impl Act {
 
     /// Returns the command's action and the queues that the command lists explicitly. Objects referenced by ID are
     /// checked at lookup, and the queue of a new job is checked with that job.
-    pub fn of(command: &Command) -> (Self, &[Arc<str>]) {
+    pub fn for_command(command: &Command) -> (Self, &[Arc<str>]) {
         let act = match command {
             Command::Submit { .. }
             | Command::SubmitOnce { .. }
@@ -100,12 +100,14 @@ impl Act {
             | Command::Delete { .. }
             | Command::Edit { .. }
             | Command::EditNeeds { .. } => Self::ChangeJobs,
-            Command::Claim(claim) | Command::Leases { claim: Some(claim), .. } => return (Self::Work, claimed(claim)),
+            Command::Claim(claim) | Command::Leases { claim: Some(claim), .. } => {
+                return (Self::Work, claimed_queues(claim));
+            }
             Command::Leases { claim: None, .. }
             | Command::Worker(WorkerChange::Put { .. } | WorkerChange::Serving { .. } | WorkerChange::Remove { .. }) => {
                 Self::Work
             }
-            Command::Schedule(change) => return of_schedule(change),
+            Command::Schedule(change) => return schedule_action(change),
             Command::ForgetQueue { queue } => return (Self::Operate, slice::from_ref(queue)),
             Command::Limit { .. } | Command::Autoarchive(_) | Command::Forget { .. } => Self::OperateAll,
             Command::Pause { queue: Some(queue), .. } | Command::PauseFor { queue: Some(queue), .. } => {
@@ -124,48 +126,48 @@ impl Act {
             | Command::Token(_)
             | Command::AuthMode(_) => Self::AdministerAll,
             Command::Chunk { command, .. } | Command::IfVersion { command, .. } | Command::As(_, command) => {
-                return Self::of(command);
+                return Self::for_command(command);
             }
         };
         (act, &[])
     }
 }
 
-fn claimed(claim: &Claim) -> &[Arc<str>] {
+fn claimed_queues(claim: &Claim) -> &[Arc<str>] {
     match &claim.wanted {
-        Wanted::Queues(queues) | Wanted::Ahead { queues, .. } => queues,
-        Wanted::Ids(_) | Wanted::AnyState(_) => &[],
+        ClaimTarget::Queues(queues) | ClaimTarget::Ahead { queues, .. } => queues,
+        ClaimTarget::Ids(_) | ClaimTarget::AnyState(_) => &[],
     }
 }
 
-fn of_schedule(change: &ScheduleChange) -> (Act, &[Arc<str>]) {
+fn schedule_action(change: &ScheduleChange) -> (AccessAction, &[Arc<str>]) {
     match change {
-        ScheduleChange::Put { definition, .. } => (Act::Operate, slice::from_ref(&definition.spec.queue)),
+        ScheduleChange::Put { definition, .. } => (AccessAction::Operate, slice::from_ref(&definition.spec.queue)),
         ScheduleChange::Remove { .. } | ScheduleChange::Pause { .. } | ScheduleChange::Run { .. } => {
-            (Act::Operate, &[])
+            (AccessAction::Operate, &[])
         }
-        ScheduleChange::Advance(_) => (Act::AdministerAll, &[]),
+        ScheduleChange::Advance(_) => (AccessAction::AdministerAll, &[]),
     }
 }
 
 /// Checks the permissions that do not depend on the request's target.
-pub fn check_act(token: &Token, act: Act) -> Result<(), Denial> {
+pub fn check_action(token: &Token, act: AccessAction) -> Result<(), Denial> {
     check_role(token, act)?;
-    if act.needs().all_queues { check_reach(token, ALL_QUEUES) } else { Ok(()) }
+    if act.requirement().all_queues { check_queue_scope(token, ALL_QUEUES) } else { Ok(()) }
 }
 
-pub fn check_role(token: &Token, act: Act) -> Result<(), Denial> {
-    let (has, Needs { role, for_all_users, .. }) = (token.roles, act.needs());
-    match has.allow(role) || has.allow(for_all_users) {
+pub fn check_role(token: &Token, act: AccessAction) -> Result<(), Denial> {
+    let (has, Requirement { role, for_all_users, .. }) = (token.roles, act.requirement());
+    match has.allows(role) || has.allows(for_all_users) {
         true => Ok(()),
         // Report `read` as the missing role, not `submit`.
-        false if act == Act::SeeJobs => Err(Denial::Role { needs: for_all_users, has }),
+        false if act == AccessAction::ReadJobs => Err(Denial::Role { needs: for_all_users, has }),
         false => Err(Denial::Role { needs: role, has }),
     }
 }
 
 /// Checks that the queue is in the token's scope.
-pub fn check_reach(token: &Token, queue: &str) -> Result<(), Denial> {
+pub fn check_queue_scope(token: &Token, queue: &str) -> Result<(), Denial> {
     match token.reaches(queue) {
         true => Ok(()),
         false => Err(Denial::Queue { queue: queue.into(), reach: token.queues.join(", ").into() }),
@@ -173,7 +175,7 @@ pub fn check_reach(token: &Token, queue: &str) -> Result<(), Denial> {
 }
 
 /// Returns the command's name for reports.
-pub fn verb(command: &Command) -> &'static str {
+pub fn command_name(command: &Command) -> &'static str {
     match command {
         Command::Submit { .. } | Command::SubmitOnce { .. } | Command::SubmitAgain { .. } => "submit",
         Command::Cancel { .. } => "cancel",
@@ -186,7 +188,9 @@ pub fn verb(command: &Command) -> &'static str {
         Command::Claim(_) => "claim",
         Command::Leases { .. } => "leases",
         Command::Schedule(_) => "schedule",
-        Command::Chunk { command, .. } | Command::IfVersion { command, .. } | Command::As(_, command) => verb(command),
+        Command::Chunk { command, .. } | Command::IfVersion { command, .. } | Command::As(_, command) => {
+            command_name(command)
+        }
         _ => "change settings",
     }
 }
@@ -200,8 +204,8 @@ mod tests {
     #[test]
     fn page_says_what_each_act_needs() {
         let rows: Vec<Vec<&str>> = PAGE.lines().map(|line| line.split('|').map(str::trim).collect()).collect();
-        for act in Act::ALL {
-            let Needs { role, for_all_users, all_queues } = act.needs();
+        for act in AccessAction::ALL {
+            let Requirement { role, for_all_users, all_queues } = act.requirement();
             let needs = match role == for_all_users {
                 true => format!("`{}`", role.name()),
                 false => format!("`{}`; `{}` for those of its own user", for_all_users.name(), role.name()),
@@ -215,7 +219,7 @@ mod tests {
     #[test]
     fn page_says_what_each_role_may() {
         for role in Role::ALL {
-            assert!(PAGE.contains(&format!("| `{}` | {}", role.name(), role.may())), "{role:?}");
+            assert!(PAGE.contains(&format!("| `{}` | {}", role.name(), role.description())), "{role:?}");
         }
     }
 }

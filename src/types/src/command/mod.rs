@@ -18,40 +18,40 @@ use crate::{
     job::{Json, LeaderTerm, Spec},
     notice::NoticeId,
     refusal::Refusal,
-    schedule::{Missed, Next, Overlap, Timing},
+    schedule::{Missed, NextSlot, Overlap, Timing},
     text,
 };
 
 /// One entry of the Raft log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Entry {
-    pub clocks: Clocks,
+pub struct QueueEntry {
+    pub clocks: EntryClocks,
     /// The leader term in which the entry was proposed. After a leader change, the first entry sets a deadline on the
     /// previous pool's leases.
     pub leader_term: LeaderTerm,
-    pub requests: Vec<Request>,
+    pub requests: Vec<CommandRequest>,
 }
 
 /// The two timestamps of an entry. The leader sets them, so apply never reads a clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Clocks {
+pub struct EntryClocks {
     pub cluster: ClusterMs,
     pub wall: WallMs,
 }
 
 /// One command, with its principal and idempotency key.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Request {
+pub struct CommandRequest {
     /// The sender of the request. Idempotency keys are scoped to a principal.
     #[serde(deserialize_with = "text::shared")]
     pub principal: Arc<str>,
-    pub key: Option<Key>,
+    pub key: Option<IdempotencyKey>,
     pub command: Command,
 }
 
 /// An idempotency key `NAME/N` (docs/http.md, Idempotency keys).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Key {
+pub struct IdempotencyKey {
     #[serde(deserialize_with = "text::shared")]
     pub name: Arc<str>,
     pub number: u64,
@@ -75,7 +75,7 @@ pub enum Command {
     },
     Submit {
         /// The jobs in request order. A job that the API could not decode is replaced by its rejection.
-        jobs: Vec<Member>,
+        jobs: Vec<BatchItem>,
         atomic: bool,
     },
     Claim(Claim),
@@ -108,7 +108,7 @@ pub enum Command {
     },
     Edit {
         id: JobId,
-        edit: Box<Edit>,
+        edit: Box<JobEdit>,
     },
     Drain {
         drained: bool,
@@ -162,7 +162,7 @@ pub enum Command {
     /// Like [`Self::Policy`], and also sets the cluster's failure hook. Requires feature level 3.
     PolicyAndFailureCommand(PolicyChange, Option<Arc<str>>),
     /// Submits failure hook jobs. Only the leader proposes this command. Requires feature level 3.
-    Tell(Vec<Told>),
+    Tell(Vec<Notification>),
     /// A request that carries a token. Requires feature level 4, as do `Token` and `AuthMode`.
     As(#[serde(deserialize_with = "text::shared")] TokenId, Box<Command>),
     Token(TokenChange),
@@ -175,13 +175,13 @@ pub enum Command {
     /// Like [`Self::Submit`], but a unique key remains taken while a successful job with that key exists. Requires
     /// feature level 4.
     SubmitOnce {
-        jobs: Vec<Member>,
+        jobs: Vec<BatchItem>,
         atomic: bool,
     },
     /// Like [`Self::SubmitOnce`], but also updates or replaces the existing jobs with the same keys in the same step.
     /// Requires feature level 10, as does `EditNeeds`.
     SubmitAgain {
-        jobs: Vec<Member>,
+        jobs: Vec<BatchItem>,
         atomic: bool,
         /// Dependencies with IDs up to this value were submitted by earlier requests of the same list.
         earlier: JobId,
@@ -189,7 +189,7 @@ pub enum Command {
     /// An edit that sets the job's resource requests explicitly, which resets any increases caused by failures.
     EditNeeds {
         id: JobId,
-        edit: Box<Edit>,
+        edit: Box<JobEdit>,
     },
 }
 
@@ -250,7 +250,7 @@ pub const NO_QUEUE: &str = "";
 
 /// The failure hook job for a notice. `job` is `None` if the failed job was deleted and there is nothing to report.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Told {
+pub struct Notification {
     pub notice: NoticeId,
     pub job: Option<Arc<Spec>>,
 }
@@ -258,7 +258,7 @@ pub struct Told {
 impl Command {
     /// Rejects the jobs that an older member cannot decode, because that member would stop.
     pub fn refuse_newer(&mut self, level: FeatureLevel) {
-        let refuse = |job: &mut Member| {
+        let refuse = |job: &mut BatchItem| {
             if let Some(refusal) = job.as_ref().ok().and_then(|spec| spec.check_level(level).err()) {
                 *job = Err(refusal);
             }
@@ -317,7 +317,7 @@ pub struct Autoarchive {
 
 /// Replaces the spec of a job that has no lease.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Edit {
+pub struct JobEdit {
     /// The new spec, `None` for no change, or the API's rejection if the spec could not be built.
     pub spec: Result<Option<Arc<Spec>>, Refusal>,
     /// The version at which the old spec was read. If the job has changed since then, the API must rebuild the new
@@ -365,7 +365,7 @@ pub enum ScheduleChange {
         name: Arc<str>,
     },
     /// Proposed only by the leader.
-    Advance(Advance),
+    Advance(ScheduleAdvance),
 }
 
 /// The user-supplied definition of a schedule.
@@ -381,19 +381,19 @@ pub struct Definition {
 
 /// Advances a schedule to its next occurrence.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Advance {
+pub struct ScheduleAdvance {
     pub name: Arc<str>,
     /// The version of the definition from which the leader computed the occurrences.
     pub version: Index,
-    pub from: Next,
-    pub to: Next,
+    pub from: NextSlot,
+    pub to: NextSlot,
     /// The due occurrence, or `None` if the leader is only planning the first occurrence.
-    pub slot: Option<Slot>,
+    pub slot: Option<DueSlot>,
 }
 
 /// A due occurrence of a schedule. If several have passed, this is the most recent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Slot {
+pub struct DueSlot {
     pub at: WallMs,
     /// The human-readable form of `at`, in the schedule's time zone.
     pub text: Box<str>,

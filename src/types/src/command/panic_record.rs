@@ -11,15 +11,15 @@ use crate::{
 };
 
 /// The message for a job that is suspended after a panic.
-pub const HELD: &str =
+pub const SUSPENDED_MESSAGE: &str =
     "raftq itself fails on it, and tries again later (docs/operations.md, `A request that raftq fails on`)";
 
-/// See [`Pieces::panics`].
-pub const PANICS: &str = "panics";
+/// See [`ApplyUnits::panics`].
+pub const PANIC_TEST_QUEUE: &str = "panics";
 
 /// Background work that recurs until it completes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub enum Chore {
+pub enum BackgroundTask {
     /// Grants this job to a worker, or expires its delay or lease.
     Job(JobId),
     DropNames,
@@ -33,7 +33,7 @@ pub enum Chore {
 }
 
 /// Describes the work that is skipped while the task is suspended.
-impl fmt::Display for Chore {
+impl fmt::Display for BackgroundTask {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let what = match self {
             Self::Job(id) => return write!(f, "job {id}"),
@@ -52,20 +52,20 @@ impl fmt::Display for Chore {
 
 /// The replicated record of panics.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Faults {
+pub struct PanicRecord {
     /// The version that all members run. `None` if the versions differ, because a panic on one member might then not
     /// occur on the rest.
     pub version: Option<Box<str>>,
     /// The last entry in which a unit was skipped.
     pub last: Index,
     /// The suspended tasks, each with the time of its next attempt.
-    pub held: Vec<(Chore, ClusterMs)>,
+    pub held: Vec<(BackgroundTask, ClusterMs)>,
 }
 
 /// Tracks the units of the entry that is being applied. Units are numbered in the order in which they start.
 #[derive(Clone, Debug, Default)]
-pub struct Pieces {
-    /// For tests: debug builds panic whenever a job of the queue [`PANICS`] changes.
+pub struct ApplyUnits {
+    /// For tests: debug builds panic whenever a job of the queue [`PANIC_TEST_QUEUE`] changes.
     pub panics: bool,
     /// The number of requests that have started.
     pub requests: usize,
@@ -77,25 +77,25 @@ pub struct Pieces {
     pub left_out: BTreeSet<u32>,
 }
 
-impl Faults {
+impl PanicRecord {
     /// Returns the currently suspended tasks.
-    pub fn held(&self) -> &[(Chore, ClusterMs)] {
+    pub fn suspended(&self) -> &[(BackgroundTask, ClusterMs)] {
         &self.held
     }
 
-    pub fn holds(&self, chore: &Chore) -> bool {
+    pub fn is_suspended(&self, chore: &BackgroundTask) -> bool {
         self.held.iter().any(|(held, _)| held == chore)
     }
 
     /// Returns whether claims and ticks must skip this job.
-    pub fn holds_job(&self, id: JobId) -> bool {
-        self.holds(&Chore::Job(id))
+    pub fn is_job_suspended(&self, id: JobId) -> bool {
+        self.is_suspended(&BackgroundTask::Job(id))
     }
 }
 
-impl Pieces {
+impl ApplyUnits {
     /// Creates a tracker that skips the given units.
-    pub fn without(left_out: BTreeSet<u32>, panics: bool) -> Self {
+    pub fn skipping(left_out: BTreeSet<u32>, panics: bool) -> Self {
         Self { panics, left_out, ..Self::default() }
     }
 
@@ -104,15 +104,15 @@ impl Pieces {
     }
 
     /// Records that `job` is being modified. Call this in the middle of the change.
-    pub fn changes(&mut self, job: &Job) {
+    pub fn record_job_change(&mut self, job: &Job) {
         self.job = Some(job.id);
-        let fails = cfg!(debug_assertions) && self.panics && &*job.shape.queue == PANICS;
+        let fails = cfg!(debug_assertions) && self.panics && &*job.shape.queue == PANIC_TEST_QUEUE;
         assert!(!fails, "job {} is in the queue on which tests let the core fail", job.id);
     }
 }
 
 /// Returns the rejection for a skipped unit.
-pub fn refusal() -> Refusal {
+pub fn panic_rejection() -> Refusal {
     let message =
         "raftq itself has failed on this, and nothing was changed; the log of its nodes says more. Please report it";
     Refusal::invalid("request", message)

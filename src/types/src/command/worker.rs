@@ -11,7 +11,7 @@ use crate::{
 };
 
 /// One job of a batch: its spec, or the API's reason for rejecting the job.
-pub type Member = Result<Arc<Spec>, Refusal>;
+pub type BatchItem = Result<Arc<Spec>, Refusal>;
 
 /// A request for jobs from queues or by ID (docs/workers.md, Claim).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -22,7 +22,7 @@ pub struct Claim {
     /// Whether the claim comes from the leader's pool. Pool leases have no deadline until another process becomes the
     /// leader.
     pub pool: bool,
-    pub wanted: Wanted,
+    pub wanted: ClaimTarget,
     /// `None` accepts any kind.
     pub kinds: Option<Vec<Arc<str>>>,
     pub resource_groups: Option<Vec<Arc<str>>>,
@@ -36,7 +36,7 @@ pub struct Claim {
 
 impl Claim {
     /// Creates a claim that reserves one job, with defaults for all other fields.
-    pub fn of(worker: &str, wanted: Wanted) -> Self {
+    pub fn of(worker: &str, wanted: ClaimTarget) -> Self {
         Self {
             worker: worker.into(),
             host: worker.into(),
@@ -54,7 +54,7 @@ impl Claim {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Wanted {
+pub enum ClaimTarget {
     Queues(Vec<Arc<str>>),
     /// Exactly these jobs. The response has one result per job.
     Ids(Vec<JobId>),
@@ -68,7 +68,7 @@ pub enum Wanted {
     },
 }
 
-impl Wanted {
+impl ClaimTarget {
     /// Returns the job IDs that the claim lists explicitly.
     pub fn ids(&self) -> &[JobId] {
         match self {
@@ -117,15 +117,15 @@ pub enum LeaseAction {
     },
     Success {
         result: Option<Json>,
-        jobs: Vec<Member>,
+        jobs: Vec<BatchItem>,
         atomic_children: bool,
-        report: Box<Report>,
+        report: Box<FinishReport>,
     },
     Failure {
         fail_reason: Box<str>,
         retryable: Option<bool>,
         delay_ms: Option<u64>,
-        report: Box<Report>,
+        report: Box<FinishReport>,
     },
     Release {
         delay_ms: u64,
@@ -139,16 +139,16 @@ pub enum LeaseAction {
     /// feature level 2.
     SuccessKeepingJobs {
         result: Option<Json>,
-        jobs: Vec<Member>,
-        report: Box<Report>,
+        jobs: Vec<BatchItem>,
+        report: Box<FinishReport>,
     },
     /// An action combined with another change to the job in the same step. Requires feature level 4.
-    With(Box<LeaseAction>, Extra),
+    With(Box<LeaseAction>, LeaseActionModifier),
 }
 
 impl LeaseAction {
     /// Returns the child jobs that this finish submits.
-    pub fn jobs_mut(&mut self) -> &mut [Member] {
+    pub fn jobs_mut(&mut self) -> &mut [BatchItem] {
         match self {
             LeaseAction::Success { jobs, .. } | LeaseAction::SuccessKeepingJobs { jobs, .. } => jobs,
             LeaseAction::With(action, _) => action.jobs_mut(),
@@ -170,7 +170,7 @@ impl LeaseAction {
 
 /// An additional change that accompanies a lease operation ([`LeaseAction::With`]).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Extra {
+pub enum LeaseActionModifier {
     /// Deletes the job if this operation finishes the job.
     Remove,
     /// Sets the priority of the job that is released or buried.
@@ -179,7 +179,7 @@ pub enum Extra {
 
 /// The measurements and output of an attempt, which the holder sends with the finish.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Report {
+pub struct FinishReport {
     pub exit_code: Option<i32>,
     pub error: Option<Box<str>>,
     pub stdout: Option<Box<str>>,
@@ -194,9 +194,9 @@ pub struct Report {
 }
 
 /// A borrowed view of [`LeaseAction::Failure`].
-pub struct Failure<'a> {
+pub struct FailureDetails<'a> {
     pub reason: &'a str,
     pub retryable: Option<bool>,
     pub delay_ms: Option<u64>,
-    pub report: &'a Report,
+    pub report: &'a FinishReport,
 }

@@ -4,24 +4,24 @@ use std::sync::Arc;
 
 use crate::{
     ids::JobId,
-    job::{Dep, FinalStatuses, JobRef, Spec, Status},
+    job::{Dependency, FinalStatuses, JobRef, Spec, Status},
 };
 
 /// The combined state of an op's dependencies.
-pub enum Verdict<'a> {
-    Met,
-    Open,
+pub enum DependencyState<'a> {
+    Satisfied,
+    Pending,
     /// This dependency finished with a status that the op does not accept.
-    Failed(&'a Dep),
+    Failed(&'a Dependency),
 }
 
 /// Evaluates the op's dependencies. The first failed dependency takes precedence over pending dependencies.
-pub fn verdict(deps: &[Dep], op: usize) -> Verdict<'_> {
-    let mut verdict = Verdict::Met;
+pub fn evaluate(deps: &[Dependency], op: usize) -> DependencyState<'_> {
+    let mut verdict = DependencyState::Satisfied;
     for dep in deps.iter().filter(|dep| dep.op as usize == op) {
         match dep.outcome {
-            None => verdict = Verdict::Open,
-            Some(outcome) if !dep.accepts(outcome) => return Verdict::Failed(dep),
+            None => verdict = DependencyState::Pending,
+            Some(outcome) if !dep.accepts(outcome) => return DependencyState::Failed(dep),
             Some(_) => {}
         }
     }
@@ -29,16 +29,16 @@ pub fn verdict(deps: &[Dep], op: usize) -> Verdict<'_> {
 }
 
 /// Returns the first dependency that finished with an unacceptable status, which prevents the op from ever running.
-pub fn failed(deps: &[Dep], op: usize) -> Option<&Dep> {
-    match verdict(deps, op) {
-        Verdict::Failed(dep) => Some(dep),
-        Verdict::Met | Verdict::Open => None,
+pub fn first_failed(deps: &[Dependency], op: usize) -> Option<&Dependency> {
+    match evaluate(deps, op) {
+        DependencyState::Failed(dep) => Some(dep),
+        DependencyState::Satisfied | DependencyState::Pending => None,
     }
 }
 
 /// Returns whether all dependencies of the op are satisfied.
-pub fn are_met(deps: &[Dep], op: usize) -> bool {
-    matches!(verdict(deps, op), Verdict::Met)
+pub fn are_met(deps: &[Dependency], op: usize) -> bool {
+    matches!(evaluate(deps, op), DependencyState::Satisfied)
 }
 
 impl FinalStatuses {
@@ -59,45 +59,45 @@ impl FinalStatuses {
     }
 }
 
-impl Dep {
+impl Dependency {
     pub fn accepts(&self, outcome: Status) -> bool {
         self.accept.allows(outcome)
     }
 
     /// Describes why the dependent cannot run. Panics if the outcome is not known yet.
-    pub fn failure(&self) -> String {
+    pub fn failure_message(&self) -> String {
         let outcome = self.outcome.expect("a failed dependency has an outcome");
-        format!("job {} ended as {}, required was {}", self.on, outcome.name(), self.required())
+        format!("job {} ended as {}, required was {}", self.on, outcome.name(), self.required_statuses())
     }
 
-    fn required(&self) -> String {
+    fn required_statuses(&self) -> String {
         let named =
             [Status::Success, Status::Error, Status::Canceled].into_iter().filter(|status| self.accepts(*status));
         named.map(Status::name).collect::<Vec<_>>().join(" or ")
     }
 
     /// Returns whether the outcome is still unknown.
-    pub fn is_open(&self) -> bool {
+    pub fn is_pending(&self) -> bool {
         self.outcome.is_none()
     }
 }
 
 /// Marks a group dependency, which stores its own position instead of a job ID. No job ID has this bit set.
-const GROUP: u64 = 1 << 62;
+const GROUP_BIT: u64 = 1 << 62;
 
-impl Dep {
-    pub fn on_group(position: usize) -> JobId {
-        JobId(GROUP | position as u64)
+impl Dependency {
+    pub fn group_marker(position: usize) -> JobId {
+        JobId(GROUP_BIT | position as u64)
     }
 
     /// For a group dependency, returns its position in the job's dependency list.
-    pub fn group(&self) -> Option<u32> {
-        (self.on.0 & GROUP != 0).then_some((self.on.0 & !GROUP) as u32)
+    pub fn group_position(&self) -> Option<u32> {
+        (self.on.0 & GROUP_BIT != 0).then_some((self.on.0 & !GROUP_BIT) as u32)
     }
 }
 
 /// Returns the groups that a job's ops depend on, each with the position of the dependency.
-pub fn named_groups(spec: &Spec) -> impl Iterator<Item = (u32, Arc<str>)> {
+pub fn group_dependencies(spec: &Spec) -> impl Iterator<Item = (u32, Arc<str>)> {
     let depends = spec.ops.iter().flat_map(|op| &op.depends);
     (0..).zip(depends).filter_map(|(position, depend)| match &depend.on {
         JobRef::Group(name) => Some((position, name.clone())),
@@ -108,6 +108,6 @@ pub fn named_groups(spec: &Spec) -> impl Iterator<Item = (u32, Arc<str>)> {
 impl Spec {
     /// Returns whether the job depends on a group, in which case loading the state requires its spec.
     pub fn names_a_group(&self) -> bool {
-        named_groups(self).next().is_some()
+        group_dependencies(self).next().is_some()
     }
 }

@@ -6,20 +6,22 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use crate::{
-    ids::{ClusterMs, LeaseId, Priority, Stamp, WallMs},
-    job::{CancelSignal, Hold, Job, JobExtras, LastLease, Lease, LeaseEnd, Op, OpStatus, Runs, Status, Unable},
+    ids::{ClusterMs, LeaseId, OptionalWallMs, Priority, WallMs},
+    job::{
+        CancelSignal, ExcludedWorkers, Hold, Job, JobExtras, LastLease, Lease, LeaseEnd, Op, OpStatus, RunStats, Status,
+    },
     limits,
 };
 
-static NO_RUNS: Runs = Runs {
+static NO_RUNS: RunStats = RunStats {
     attempts: 0,
     retries_used: 0,
     lost: 0,
     start_failures: 0,
     recorded: 0,
-    reserved_at: Stamp::NONE,
-    exec_at: Stamp::NONE,
-    ended_at: Stamp::NONE,
+    reserved_at: OptionalWallMs::NONE,
+    exec_at: OptionalWallMs::NONE,
+    ended_at: OptionalWallMs::NONE,
     last: None,
 };
 
@@ -64,17 +66,17 @@ impl Op {
         Self { kind, priority, status: OpStatus::Queued, runs: None }
     }
 
-    pub fn runs(&self) -> &Runs {
+    pub fn runs(&self) -> &RunStats {
         self.runs.as_deref().unwrap_or(&NO_RUNS)
     }
 
-    pub fn runs_mut(&mut self) -> &mut Runs {
+    pub fn runs_mut(&mut self) -> &mut RunStats {
         self.runs.get_or_insert_default()
     }
 
     /// Returns when the op's last run started, if the start has been recorded.
     pub fn run_started_at(&self) -> Option<WallMs> {
-        let waits = self.status.lease().is_some_and(Lease::waits_for_slot);
+        let waits = self.status.lease().is_some_and(Lease::is_prefetched);
         self.runs().exec_at.time().filter(|_| !waits)
     }
 }
@@ -176,8 +178,8 @@ impl Job {
     }
 
     /// Returns the workers that currently cannot claim the job.
-    pub fn unable(&self) -> &Unable {
-        static NONE: Unable = BTreeSet::new();
+    pub fn unable(&self) -> &ExcludedWorkers {
+        static NONE: ExcludedWorkers = BTreeSet::new();
         match &self.hold {
             Hold::Elsewhere(elsewhere) => &elsewhere.unable,
             _ => &NONE,
@@ -208,7 +210,8 @@ impl Job {
         assert_eq!(op.status, OpStatus::Queued, "only a queued op is claimed");
         op.status = OpStatus::Reserved(Box::new(lease));
         let runs = op.runs_mut();
-        (runs.reserved_at, runs.exec_at, runs.ended_at) = (Stamp::at(wall), Stamp::NONE, Stamp::NONE);
+        (runs.reserved_at, runs.exec_at, runs.ended_at) =
+            (OptionalWallMs::at(wall), OptionalWallMs::NONE, OptionalWallMs::NONE);
     }
 
     /// Transitions from reserved to running and counts the attempt.
@@ -219,10 +222,10 @@ impl Job {
         };
         op.status = OpStatus::Running(lease);
         let runs = op.runs_mut();
-        runs.exec_at = Stamp::at(wall);
+        runs.exec_at = OptionalWallMs::at(wall);
         runs.attempts = runs.attempts.saturating_add(1);
-        if self.started_at == Stamp::NONE {
-            self.started_at = Stamp::at(wall);
+        if self.started_at == OptionalWallMs::NONE {
+            self.started_at = OptionalWallMs::at(wall);
         }
     }
 
@@ -234,7 +237,7 @@ impl Job {
         };
         op.status = OpStatus::Reserved(lease);
         let runs = op.runs_mut();
-        (runs.attempts, runs.exec_at) = (runs.attempts.saturating_sub(1), Stamp::NONE);
+        (runs.attempts, runs.exec_at) = (runs.attempts.saturating_sub(1), OptionalWallMs::NONE);
     }
 
     /// Removes the current op's lease, records the cause and requeues the op.
@@ -247,7 +250,7 @@ impl Job {
             }
         };
         let runs = op.runs_mut();
-        runs.ended_at = Stamp::at(wall);
+        runs.ended_at = OptionalWallMs::at(wall);
         runs.last = Some(LastLease { lease: lease.id, ended_by, worker: lease.holder.worker.clone() });
         *lease
     }
@@ -285,7 +288,7 @@ impl Job {
     }
 
     fn seal(&mut self, wall: WallMs) {
-        self.ended_at = Stamp::at(wall);
+        self.ended_at = OptionalWallMs::at(wall);
     }
 
     /// Signals the holder of the running op to stop.
@@ -313,15 +316,15 @@ impl Job {
 
 impl Lease {
     /// Returns whether the pool prefetched the job and has not reported a start yet.
-    pub fn waits_for_slot(&self) -> bool {
+    pub fn is_prefetched(&self) -> bool {
         self.holder.leader_term.is_some() && self.holder.pid == 0
     }
 }
 
-impl Runs {
+impl RunStats {
     /// Reorders records from slot order to write order. Once the ring is full, the next slot to be written holds the
     /// oldest record.
-    pub fn oldest_first<T>(&self, slots: &mut [T]) {
+    pub fn sort_oldest_first<T>(&self, slots: &mut [T]) {
         if slots.len() == limits::ATTEMPTS_KEPT as usize {
             slots.rotate_left((self.recorded % limits::ATTEMPTS_KEPT) as usize);
         }

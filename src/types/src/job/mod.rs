@@ -5,8 +5,8 @@
 //! is written as a row when it changes. Results, attempts and log lines are separate rows.
 //!
 //! The memory budget is 300 bytes per live job, including indexes, for a million jobs. An untouched job therefore takes
-//! two allocations, and fields that are needed only for running ([`Runs`], [`Lease`]) or are rarely set ([`JobExtras`])
-//! are boxed.
+//! two allocations, and fields that are needed only for running ([`RunStats`], [`Lease`]) or are rarely set
+//! ([`JobExtras`]) are boxed.
 
 pub mod dependency;
 mod lifecycle;
@@ -18,7 +18,7 @@ use serde::{Deserialize, Serialize};
 pub use super::spec::*;
 pub use crate::fail_reason::{DEPENDENCY, PRECEDING_OP, RESOURCES_IMPOSSIBLE};
 use crate::{
-    ids::{ClusterMs, Index, JobId, LeaseId, Priority, Stamp, WallMs},
+    ids::{ClusterMs, Index, JobId, LeaseId, OptionalWallMs, Priority, WallMs},
     order::order_by,
 };
 
@@ -46,7 +46,7 @@ pub enum CancelSignal {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Lease {
     pub id: LeaseId,
-    pub holder: Arc<Holder>,
+    pub holder: Arc<LeaseOwner>,
     /// The lease duration. A touch sets the deadline this far in the future.
     pub length_ms: u64,
     /// `None` for a pool lease until another process becomes the leader (docs/jobs.md, Lost workers).
@@ -59,7 +59,7 @@ pub struct Lease {
 
 /// The process that holds a lease.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Holder {
+pub struct LeaseOwner {
     /// The worker's name.
     pub worker: Box<str>,
     pub host: Box<str>,
@@ -84,12 +84,12 @@ pub struct Op {
     pub priority: Priority,
     pub status: OpStatus,
     /// `None` until the op's first lease.
-    pub runs: Option<Box<Runs>>,
+    pub runs: Option<Box<RunStats>>,
 }
 
 /// Counters and times of an op's leases and attempts.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Runs {
+pub struct RunStats {
     pub attempts: u32,
     /// The number of retries consumed.
     pub retries_used: u32,
@@ -100,9 +100,9 @@ pub struct Runs {
     /// [`crate::limits::ATTEMPTS_KEPT`].
     pub recorded: u32,
     /// When the current or last attempt was reserved, started and finished.
-    pub reserved_at: Stamp,
-    pub exec_at: Stamp,
-    pub ended_at: Stamp,
+    pub reserved_at: OptionalWallMs,
+    pub exec_at: OptionalWallMs,
+    pub ended_at: OptionalWallMs,
     /// The outcome of the last lease, so that a retry of the final call gets the same response.
     pub last: Option<LastLease>,
 }
@@ -142,9 +142,9 @@ pub enum Hold {
     /// Requires feature level 7.
     Aside,
     /// The job is claimable, except by the listed workers. Requires feature level 7.
-    Elsewhere(Box<Elsewhere>),
+    Elsewhere(Box<WorkerExclusion>),
     /// The job is claimable, and capacity is reserved for it. Requires feature level 7.
-    Next(Box<Next>),
+    Next(Box<CapacityReservation>),
     /// No known worker has the requested resources. The status is `buried` until a suitable worker appears. Requires
     /// feature level 7.
     Unserved,
@@ -152,36 +152,36 @@ pub enum Hold {
 
 /// The workers that failed to start a job, possibly because of a problem with their machines.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Elsewhere {
-    pub unable: Unable,
+pub struct WorkerExclusion {
+    pub unable: ExcludedWorkers,
     /// The time at which these workers can claim the job again.
     pub until: ClusterMs,
 }
 
 /// A capacity reservation for a job.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Next {
+pub struct CapacityReservation {
     /// The worker that accepts no other job until this job fits. `None` reserves only slots in the job's limit groups.
     pub worker: Option<Box<str>>,
     pub until: ClusterMs,
 }
 
 /// The names of the workers that cannot claim a job.
-pub type Unable = BTreeSet<Box<str>>;
+pub type ExcludedWorkers = BTreeSet<Box<str>>;
 
 /// The mutable state of a live job. The job's row has the same structure.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Job {
     pub id: JobId,
-    pub shape: Arc<Shape>,
+    pub shape: Arc<JobShape>,
     pub policy: Arc<RunPolicy>,
     pub hold: Hold,
     pub ops: Box<[Op]>,
     pub received_at: WallMs,
     /// When the first op first started.
-    pub started_at: Stamp,
+    pub started_at: OptionalWallMs,
     /// Set if and only if the job has finished.
-    pub ended_at: Stamp,
+    pub ended_at: OptionalWallMs,
     pub changed_at: WallMs,
     /// The index of the entry that last changed the job. Touches and progress updates do not change the version.
     pub version: Index,
@@ -218,7 +218,7 @@ pub struct JobCounts {
 
 /// A dependency of one op, with its outcome once known.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Dep {
+pub struct Dependency {
     pub op: u32,
     pub on: JobId,
     pub accept: FinalStatuses,
@@ -231,7 +231,7 @@ pub struct Dep {
 ///
 /// The kind is excluded because it belongs to the current op. The index key, `ShapeKey`, adds the kind.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Shape {
+pub struct JobShape {
     pub queue: Arc<str>,
     pub limits: BTreeSet<Arc<str>>,
     /// The resource requests as submitted. [`crate::needs::effective`] computes the effective values.
@@ -244,7 +244,7 @@ pub struct Shape {
     pub time_floor_s: u64,
 }
 
-order_by!(Shape: queue, limits, needs, needs_override, resource_group, ram_floor_mb, time_floor_s);
+order_by!(JobShape: queue, limits, needs, needs_override, resource_group, ram_floor_mb, time_floor_s);
 
 /// A job's status as users see it, computed from its ops (docs/jobs.md, Life and statuses).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -331,8 +331,8 @@ pub struct LogLine {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OpResult {
     pub result: Option<Json>,
-    pub jobs: Vec<Generated>,
+    pub jobs: Vec<ChildResult>,
 }
 
 /// The ID of a child job, or the code and message of its rejection.
-pub type Generated = Result<JobId, (Box<str>, Box<str>)>;
+pub type ChildResult = Result<JobId, (Box<str>, Box<str>)>;

@@ -88,7 +88,7 @@ impl FailureRule {
         }
     }
 
-    pub fn then(&self) -> OnFailure {
+    pub fn action(&self) -> OnFailure {
         match self {
             Self::Bury | Self::BuryAndRun(_) => OnFailure::Bury,
             Self::Error | Self::ErrorAndRun(_) => OnFailure::Error,
@@ -211,7 +211,7 @@ pub struct OpSpec {
 
 /// When a job first becomes claimable.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub enum When {
+pub enum StartTime {
     #[default]
     Now,
     /// After this many milliseconds of cluster time.
@@ -242,7 +242,7 @@ pub struct Spec {
     pub limits: Vec<(Arc<str>, Option<u32>)>,
     pub needs: Option<Needs>,
     pub policy: RunPolicy,
-    pub when: When,
+    pub when: StartTime,
     /// A small JSON object.
     pub meta: Option<Json>,
     pub comment: Option<Box<str>>,
@@ -276,7 +276,7 @@ impl Spec {
             limits: Vec::new(),
             needs: None,
             policy: RunPolicy::for_ops(ops.len()),
-            when: When::Now,
+            when: StartTime::Now,
             meta: None,
             comment: None,
             reasons: Vec::new(),

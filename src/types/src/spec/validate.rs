@@ -5,26 +5,28 @@
 use std::sync::Arc;
 
 use crate::{
-    access::{AuthMode, Role, Roles, covers, denial::ALL_QUEUES},
-    command::{Claim, Command, Extra, LeaseAction, Report, ScheduleChange, Wanted},
+    access::{AuthMode, Role, Roles, denial::ALL_QUEUES, matches_queue_pattern},
+    command::{Claim, ClaimTarget, Command, FinishReport, LeaseAction, LeaseActionModifier, ScheduleChange},
     feature_level::FeatureLevel,
     ids::{NUMBER_LIMIT, Priority},
-    job::{Depends, JobRef, LEASE_MS_MAX, LEASE_MS_MIN, Needs, OpSpec, Payload, RunPolicy, Spec, When, needs_override},
+    job::{
+        Depends, JobRef, LEASE_MS_MAX, LEASE_MS_MIN, Needs, OpSpec, Payload, RunPolicy, Spec, StartTime, needs_override,
+    },
     limits::{self, check_count, check_name, check_queue, check_range, check_text},
     refusal::Refusal,
 };
 
 /// Rejects failure hooks until every member can decode them.
 pub fn check_failure_commands(level: FeatureLevel) -> Result<(), Refusal> {
-    needs(FeatureLevel(3), level, "on_failure_run")
+    require_level(FeatureLevel(3), level, "on_failure_run")
 }
 
 /// Rejects tokens until every member can decode them.
 pub fn check_tokens(level: FeatureLevel) -> Result<(), Refusal> {
-    needs(FeatureLevel(4), level, "tokens")
+    require_level(FeatureLevel(4), level, "tokens")
 }
 
-fn needs(wanted: FeatureLevel, level: FeatureLevel, what: &str) -> Result<(), Refusal> {
+fn require_level(wanted: FeatureLevel, level: FeatureLevel, what: &str) -> Result<(), Refusal> {
     if level >= wanted {
         return Ok(());
     }
@@ -46,9 +48,9 @@ impl Command {
     /// does the same for individual jobs.
     pub fn check_level(&self, level: FeatureLevel) -> Result<(), Refusal> {
         match self {
-            Self::PauseFor { .. } => needs(FeatureLevel(4), level, "for_ms"),
-            Self::SubmitOnce { .. } => needs(FeatureLevel(4), level, "once"),
-            Self::SubmitAgain { .. } | Self::EditNeeds { .. } => needs(FeatureLevel(10), level, "this command"),
+            Self::PauseFor { .. } => require_level(FeatureLevel(4), level, "for_ms"),
+            Self::SubmitOnce { .. } => require_level(FeatureLevel(4), level, "once"),
+            Self::SubmitAgain { .. } | Self::EditNeeds { .. } => require_level(FeatureLevel(10), level, "this command"),
             Self::Claim(claim) => claim.check_level(level),
             Self::Leases { items, claim } => {
                 items.iter().try_for_each(|item| item.action.check_level(level))?;
@@ -58,7 +60,7 @@ impl Command {
             Self::Schedule(ScheduleChange::Put { definition, .. }) => definition.spec.check_level(level),
             Self::As(_, command) => check_tokens(level).and_then(|()| command.check_level(level)),
             Self::AuthMode(AuthMode::RequireApart | AuthMode::RequireSameUser) => {
-                needs(FeatureLevel(5), level, "this mode")
+                require_level(FeatureLevel(5), level, "this mode")
             }
             Self::Token(_) | Self::AuthMode(_) => check_tokens(level),
             Self::Chunk { command, .. } | Self::IfVersion { command, .. } => command.check_level(level),
@@ -89,9 +91,9 @@ impl Command {
 impl Claim {
     fn check_level(&self, level: FeatureLevel) -> Result<(), Refusal> {
         match self.wanted {
-            Wanted::AnyState(_) => needs(FeatureLevel(4), level, "any_state"),
-            Wanted::Ahead { .. } => needs(FeatureLevel(8), level, "a claim ahead of free slots"),
-            Wanted::Queues(_) | Wanted::Ids(_) => Ok(()),
+            ClaimTarget::AnyState(_) => require_level(FeatureLevel(4), level, "any_state"),
+            ClaimTarget::Ahead { .. } => require_level(FeatureLevel(8), level, "a claim ahead of free slots"),
+            ClaimTarget::Queues(_) | ClaimTarget::Ids(_) => Ok(()),
         }
     }
 }
@@ -99,9 +101,9 @@ impl Claim {
 impl LeaseAction {
     fn check_level(&self, level: FeatureLevel) -> Result<(), Refusal> {
         match self {
-            Self::With(_, Extra::Remove) => needs(FeatureLevel(4), level, "remove"),
-            Self::With(_, Extra::Priority(_)) => needs(FeatureLevel(4), level, "priority"),
-            Self::SuccessKeepingJobs { .. } => needs(FeatureLevel(2), level, "jobs that are kept"),
+            Self::With(_, LeaseActionModifier::Remove) => require_level(FeatureLevel(4), level, "remove"),
+            Self::With(_, LeaseActionModifier::Priority(_)) => require_level(FeatureLevel(4), level, "priority"),
+            Self::SuccessKeepingJobs { .. } => require_level(FeatureLevel(2), level, "jobs that are kept"),
             Self::Start { .. }
             | Self::Touch { .. }
             | Self::Success { .. }
@@ -155,9 +157,9 @@ impl Spec {
 
     fn check_when(&self) -> Result<(), Refusal> {
         match self.when {
-            When::Now => Ok(()),
-            When::Delay(delay_ms) => check_range("delay_ms", delay_ms, 0, limits::DELAY_MS_MAX),
-            When::RunAt(at) => check_range("run_at_ms", at.0, 0, NUMBER_LIMIT - 1),
+            StartTime::Now => Ok(()),
+            StartTime::Delay(delay_ms) => check_range("delay_ms", delay_ms, 0, limits::DELAY_MS_MAX),
+            StartTime::RunAt(at) => check_range("run_at_ms", at.0, 0, NUMBER_LIMIT - 1),
         }
     }
 
@@ -259,8 +261,10 @@ impl Claim {
         check_strings("kinds", self.kinds.as_deref())?;
         check_strings("resource_groups", self.resource_groups.as_deref())?;
         match &self.wanted {
-            Wanted::Queues(queues) | Wanted::Ahead { queues, .. } => check_strings("queues", Some(queues)),
-            Wanted::Ids(ids) | Wanted::AnyState(ids) => check_count("ids", ids.len(), limits::CLAIM_MAX as usize),
+            ClaimTarget::Queues(queues) | ClaimTarget::Ahead { queues, .. } => check_strings("queues", Some(queues)),
+            ClaimTarget::Ids(ids) | ClaimTarget::AnyState(ids) => {
+                check_count("ids", ids.len(), limits::CLAIM_MAX as usize)
+            }
         }
     }
 }
@@ -291,8 +295,8 @@ impl LeaseAction {
                 check_text("reason", reason.as_deref(), limits::TEXT_BYTES_MAX)
             }
             LeaseAction::Bury { reason } => check_text("reason", reason.as_deref(), limits::TEXT_BYTES_MAX),
-            LeaseAction::With(action, Extra::Remove) => action.check(),
-            LeaseAction::With(action, Extra::Priority(priority)) => {
+            LeaseAction::With(action, LeaseActionModifier::Remove) => action.check(),
+            LeaseAction::With(action, LeaseActionModifier::Priority(priority)) => {
                 check_priority("priority", Some(*priority))?;
                 action.check()
             }
@@ -314,7 +318,7 @@ impl LeaseAction {
     }
 }
 
-impl Report {
+impl FinishReport {
     fn check(&self) -> Result<(), Refusal> {
         check_text("error", self.error.as_deref(), limits::TEXT_BYTES_MAX)?;
         check_text("stdout", self.stdout.as_deref(), limits::OUTPUT_BYTES_MAX)?;
@@ -341,9 +345,9 @@ pub fn check_priority(field: &str, priority: Option<Priority>) -> Result<(), Ref
 }
 
 /// Rejects permissions that grant more than they appear to. The API calls this for new tokens.
-pub fn check_rights(roles: Roles, queues: &[Arc<str>], run_as: Option<&str>) -> Result<(), Refusal> {
-    let reaches_all = queues.is_empty() || queues.iter().any(|reach| covers(reach, ALL_QUEUES));
-    if roles.allow(Role::Admin) && !reaches_all {
+pub fn check_token_permissions(roles: Roles, queues: &[Arc<str>], run_as: Option<&str>) -> Result<(), Refusal> {
+    let reaches_all = queues.is_empty() || queues.iter().any(|reach| matches_queue_pattern(reach, ALL_QUEUES));
+    if roles.allows(Role::Admin) && !reaches_all {
         let message = "an administrator reaches all queues: leave this out, or take the role operate";
         return Err(Refusal::invalid("queues", message));
     }
@@ -352,7 +356,7 @@ pub fn check_rights(roles: Roles, queues: &[Arc<str>], run_as: Option<&str>) -> 
         return Err(Refusal::invalid("run_as", "name a user of the machines that run commands"));
     }
     // A token with the work role could introduce commands for any user.
-    match roles.allow(Role::Work) {
+    match roles.allows(Role::Work) {
         true => Err(Refusal::invalid("run_as", "this is for tokens that submit, without the roles work and admin")),
         false => Ok(()),
     }

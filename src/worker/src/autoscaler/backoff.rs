@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 
-const FIRST: Duration = Duration::from_secs(15);
-const LONGEST: Duration = Duration::from_secs(300);
+const INITIAL_DELAY: Duration = Duration::from_secs(15);
+const DELAY_MAX: Duration = Duration::from_secs(300);
 
 /// Tracks the consecutive failures of one operation.
 #[derive(Clone, Copy, Debug, Default)]
@@ -16,14 +16,14 @@ pub struct Backoff {
 
 impl Backoff {
     /// Records a failure and returns the delay before the next attempt.
-    pub fn failed(&mut self) -> Duration {
-        let pause = FIRST.saturating_mul(1 << self.failures.min(10)).min(LONGEST);
+    pub fn record_failure(&mut self) -> Duration {
+        let pause = INITIAL_DELAY.saturating_mul(1 << self.failures.min(10)).min(DELAY_MAX);
         self.failures += 1;
         self.until = Some(Instant::now() + pause);
         pause
     }
 
-    pub fn is_over(&self) -> bool {
+    pub fn has_elapsed(&self) -> bool {
         self.until.is_none_or(|until| until <= Instant::now())
     }
 }
@@ -35,9 +35,9 @@ mod tests {
     #[test]
     fn pauses_double_up_to_five_minutes() {
         let mut backoff = Backoff::default();
-        assert!(backoff.is_over());
-        let pauses: Vec<u64> = (0..6).map(|_| backoff.failed().as_secs()).collect();
+        assert!(backoff.has_elapsed());
+        let pauses: Vec<u64> = (0..6).map(|_| backoff.record_failure().as_secs()).collect();
         assert_eq!(pauses, [15, 30, 60, 120, 240, 300]);
-        assert!(!backoff.is_over());
+        assert!(!backoff.has_elapsed());
     }
 }

@@ -11,39 +11,39 @@ use raftq_client::{Call, Client, Method, path_segment};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::{backend::Via, partition::Partition};
+use super::{backend::BackendKind, partition::Partition};
 
 /// Long enough for the entry to survive a restart of this process. Without the entry, jobs that fit only in the batch
 /// system would appear unschedulable.
-const EXPIRES: Duration = Duration::from_secs(600);
-const RENEW_EVERY: Duration = Duration::from_secs(60);
+const ENTRY_TTL: Duration = Duration::from_secs(600);
+const RENEW_INTERVAL: Duration = Duration::from_secs(60);
 /// A failed update is retried in the next polling round.
 const TIMEOUT: Duration = Duration::from_secs(5);
 
-pub struct Notice {
+pub struct StatusHeartbeat {
     client: Client,
     name: String,
-    via: Via,
+    via: BackendKind,
     host: String,
     queues: Vec<String>,
-    last: RefCell<Option<Last>>,
+    last: RefCell<Option<PublishedStatus>>,
 }
 
 #[derive(Clone)]
-struct Last {
+struct PublishedStatus {
     text: String,
     largest: Partition,
     at: Instant,
 }
 
-impl Notice {
-    pub fn new(client: Client, name: String, via: Via, host: String, queues: Vec<String>) -> Self {
+impl StatusHeartbeat {
+    pub fn new(client: Client, name: String, via: BackendKind, host: String, queues: Vec<String>) -> Self {
         Self { client, name, via, host, queues, last: RefCell::new(None) }
     }
 
     /// Publishes `text` in the worker registry, unless the same text was published recently.
-    pub async fn put(&self, text: &str, largest: &Partition) {
-        let is_there = |last: &Last| last.text == text && last.at.elapsed() < RENEW_EVERY;
+    pub async fn publish(&self, text: &str, largest: &Partition) {
+        let is_there = |last: &PublishedStatus| last.text == text && last.at.elapsed() < RENEW_INTERVAL;
         if self.last.borrow().as_ref().is_some_and(is_there) {
             return;
         }
@@ -51,15 +51,19 @@ impl Notice {
         let call = Call::write(Method::PUT, path, &self.entry(text, largest), Instant::now() + TIMEOUT);
         let Ok(call) = call else { return };
         if self.client.call(call).await.is_ok() {
-            self.last.replace(Some(Last { text: text.to_owned(), largest: largest.clone(), at: Instant::now() }));
+            self.last.replace(Some(PublishedStatus {
+                text: text.to_owned(),
+                largest: largest.clone(),
+                at: Instant::now(),
+            }));
         }
     }
 
     /// Reports that this process has stopped starting workers.
-    pub async fn end(&self) {
+    pub async fn publish_stopped(&self) {
         let last = self.last.borrow().clone();
         if let Some(last) = last {
-            self.put("`raftq runners` was stopped", &last.largest).await;
+            self.publish("`raftq runners` was stopped", &last.largest).await;
         }
     }
 
@@ -74,7 +78,7 @@ impl Notice {
             "slots": 0,
             "resources": resources,
             "metadata": { "queues": self.queues, "runners": format!("{}: {text}", self.via) },
-            "ttl_ms": EXPIRES.as_millis() as u64,
+            "ttl_ms": ENTRY_TTL.as_millis() as u64,
         })
     }
 }

@@ -2,16 +2,16 @@
 
 use std::path::PathBuf;
 
-use raftq_api::spec::exec_args::typed;
+use raftq_api::spec::exec_args::format_command_line;
 
-use super::{partition::ENDING_S, size::Size};
+use super::{partition::SHUTDOWN_MARGIN_S, size::WorkerSize};
 
 /// How long an idle worker waits for more jobs, which is cheaper than starting a new worker.
 const IDLE_S: u64 = 30;
 
 /// What all workers of one `raftq runners` have in common.
 #[derive(Clone, Debug, Default)]
-pub struct Launch {
+pub struct WorkerTemplate {
     /// The path to `raftq` on the batch system's machines.
     pub program: PathBuf,
     /// For `--server`.
@@ -29,49 +29,49 @@ pub struct Launch {
 
 /// A worker as the batch system knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Entry {
+pub struct BatchJob {
     /// The ID used to withdraw the worker.
     pub id: String,
-    pub size: Size,
-    pub state: State,
+    pub size: WorkerSize,
+    pub state: BatchJobState,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum State {
+pub enum BatchJobState {
     /// The worker is waiting for a machine.
-    Waits,
-    Runs,
+    Pending,
+    Running,
     /// The batch system has suspended the worker on its machine, so the worker cannot claim jobs.
     Suspended,
     /// The worker will not be scheduled until it is released manually. The string is the reason.
     Held(String),
 }
 
-impl Launch {
+impl WorkerTemplate {
     /// The name of workers of this size in the batch system.
-    pub fn name(&self, size: Size) -> String {
+    pub fn name(&self, size: WorkerSize) -> String {
         format!("{}{size}", self.prefix)
     }
 
     /// Parses the size from a name that starts with [`Self::name`]. Returns `None` if the prefix does not match. An
     /// unrecognized size maps to the default size, which no job requests.
-    pub fn size_of(&self, name: &str) -> Option<Size> {
+    pub fn parse_size(&self, name: &str) -> Option<WorkerSize> {
         let size = name.strip_prefix(&self.prefix)?.split(['-', '[']).next().unwrap_or_default();
         Some(size.parse().unwrap_or_default())
     }
 
     /// The arguments of a worker. `time_s` is how long its allocation lasts.
-    pub fn arguments(&self, size: Size, time_s: Option<u64>) -> Vec<String> {
+    pub fn arguments(&self, size: WorkerSize, time_s: Option<u64>) -> Vec<String> {
         let mut words =
             ["worker", "--server", &self.servers, "--queue", &self.queues.join(",")].map(str::to_owned).to_vec();
         for (flag, file) in [("--ca", &self.ca), ("--token-file", &self.token_file)] {
             words.extend(file.iter().flat_map(|file| [flag.to_owned(), file.display().to_string()]));
         }
-        let Size { cores, ram_mb, .. } = size;
+        let WorkerSize { cores, ram_mb, .. } = size;
         // Each worker runs one job at a time, so that job counts translate directly into worker counts.
         words.extend(["--slots", "1", "--cores", &cores.to_string(), "--ram", &ram_mb.to_string()].map(str::to_owned));
         if let Some(time_s) = time_s {
-            words.extend(["--max-time".to_owned(), format!("{}s", time_s.saturating_sub(ENDING_S).max(1))]);
+            words.extend(["--max-time".to_owned(), format!("{}s", time_s.saturating_sub(SHUTDOWN_MARGIN_S).max(1))]);
         }
         words.extend(["--exit-when-idle".to_owned(), "--idle-time".to_owned(), format!("{IDLE_S}s")]);
         words
@@ -79,10 +79,10 @@ impl Launch {
 
     /// Returns a batch script that `exec`s the worker, so that signals reach the worker. `id` is a shell expression
     /// that expands to the entry's ID in the batch system.
-    pub fn script(&self, size: Size, time_s: u64, id: &str) -> String {
+    pub fn script(&self, size: WorkerSize, time_s: u64, id: &str) -> String {
         let program = self.program.display().to_string();
         let words = [vec![program], self.arguments(size, Some(time_s))].concat();
-        let line = typed(words.iter().map(String::as_str));
+        let line = format_command_line(words.iter().map(String::as_str));
         format!("#!/bin/sh\nexec {line} --name \"{}-{id}\"\n", self.name(size))
     }
 }
@@ -93,14 +93,14 @@ mod tests {
 
     #[test]
     fn script_becomes_a_worker() {
-        let launch = Launch {
+        let launch = WorkerTemplate {
             program: "/opt/it's/raftq".into(),
             servers: "n1:7401,n2:7401".into(),
             ca: Some("/etc/ca.pem".into()),
             token_file: Some("/etc/token".into()),
             queues: vec!["etl".into(), "x$y".into()],
             prefix: "raftq-12ab-".into(),
-            ..Launch::default()
+            ..WorkerTemplate::default()
         };
         let size = "c2m4096t60".parse().expect("a size");
         let expected = "#!/bin/sh\nexec '/opt/it'\"'\"'s/raftq' worker --server n1:7401,n2:7401 --queue 'etl,x$y' --ca /etc/ca.pem --token-file /etc/token \
@@ -110,10 +110,10 @@ mod tests {
             ("raftq-12ab-c2m4096t60", Some(size)),
             ("raftq-12ab-c2m4096t60-17_3", Some(size)),
             ("raftq-12ab-c2m4096t60[3]", Some(size)),
-            ("raftq-12ab-later", Some(Size::default())),
+            ("raftq-12ab-later", Some(WorkerSize::default())),
             ("raftq-12ac-c2m4096t60", None),
         ] {
-            assert_eq!(launch.size_of(name), expected, "{name}");
+            assert_eq!(launch.parse_size(name), expected, "{name}");
         }
     }
 }

@@ -16,28 +16,28 @@ use tokio::time::Instant;
 /// The queue for lock jobs. Workers that run commands do not claim these job kinds.
 const QUEUE: &str = "raftq-runners";
 /// Exceeds the timeout for batch system commands, so that a successor sees everything that this process submitted.
-const LEASE: Duration = Duration::from_secs(60);
-const TOUCH_EVERY: Duration = Duration::from_secs(15);
+const LEASE_DURATION: Duration = Duration::from_secs(60);
+const TOUCH_INTERVAL: Duration = Duration::from_secs(15);
 /// Bounds how long a standby process takes to notice that the lock job no longer exists.
 const CLAIM_WAIT: Duration = Duration::from_secs(10);
 const TIMEOUT: Duration = Duration::from_secs(10);
 
-pub struct Duty {
+pub struct LeaderLock {
     client: Client,
     /// Processes of the same kind replace each other.
     kind: String,
     me: WorkerRef,
-    held: Cell<Option<Held>>,
+    held: Cell<Option<HeldLease>>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Held {
+struct HeldLease {
     job: JobId,
     lease: LeaseId,
     until: Boottime,
 }
 
-impl Duty {
+impl LeaderLock {
     pub fn new(client: Client, kind: String, me: WorkerRef) -> Self {
         Self { client, kind, me, held: Cell::new(None) }
     }
@@ -49,7 +49,7 @@ impl Duty {
 
     /// Submits the lock job if necessary and waits up to `CLAIM_WAIT` for its lease. Returns whether the lease was
     /// acquired.
-    pub async fn take(&self) -> Result<bool, ClientError> {
+    pub async fn acquire(&self) -> Result<bool, ClientError> {
         let refusal = self.submit().await?;
         let sent = Boottime::now();
         let request = ClaimRequest {
@@ -57,14 +57,14 @@ impl Duty {
             queues: Some(vec![QUEUE.into()]),
             kinds: Some(vec![self.kind.as_str().into()]),
             wait_ms: CLAIM_WAIT.as_millis() as u64,
-            lease_ms: Some(LEASE.as_millis() as u64),
+            lease_ms: Some(LEASE_DURATION.as_millis() as u64),
             start: true,
             ..ClaimRequest::default()
         };
         let call = Call::write(Method::POST, "/v1/claim", &request, Instant::now() + CLAIM_WAIT + TIMEOUT)?;
         let answer: ClaimAnswer = self.client.call(call.waiting(CLAIM_WAIT)).await?.json()?;
         let granted = answer.jobs.first().and_then(|claimed| Some((claimed.job.id, claimed.lease?)));
-        self.held.set(granted.map(|(job, lease)| Held { job, lease, until: end_of(sent) }));
+        self.held.set(granted.map(|(job, lease)| HeldLease { job, lease, until: lease_deadline(sent) }));
         match refusal {
             Some(refusal) if granted.is_none() => Err(refusal),
             _ => Ok(granted.is_some()),
@@ -91,13 +91,13 @@ impl Duty {
     }
 
     /// Renews the lease until the lease is lost or a user cancels the job.
-    pub async fn keep(&self) {
+    pub async fn renew_until_lost(&self) {
         while let Some(held) = self.held.get().filter(|_| self.is_held()) {
-            tokio::time::sleep(TOUCH_EVERY).await;
+            tokio::time::sleep(TOUCH_INTERVAL).await;
             let sent = Boottime::now();
             match self.call(held, "touch", None).await {
-                Some(Ok(true)) => self.held.set(Some(Held { until: end_of(sent), ..held })),
-                Some(Ok(false)) => return self.end().await,
+                Some(Ok(true)) => self.held.set(Some(HeldLease { until: lease_deadline(sent), ..held })),
+                Some(Ok(false)) => return self.release().await,
                 Some(Err(())) => self.held.set(None),
                 // There was no response, but the lease remains valid until it expires.
                 None => {}
@@ -108,7 +108,7 @@ impl Duty {
 
     /// Finishes the lock job so that another process can take over immediately. While the cluster is drained, the job
     /// is released instead, because a new lock job could not be submitted and the existing jobs still need workers.
-    pub async fn end(&self) {
+    pub async fn release(&self) {
         let Some(held) = self.held.take() else { return };
         match self.is_drained().await {
             true => self.call(held, "release", None).await,
@@ -123,8 +123,8 @@ impl Duty {
 
     /// Performs a lease operation and returns whether to continue. Returns `Some(Err(()))` if this process does not
     /// hold the lease, and `None` if there was no response.
-    async fn call(&self, held: Held, verb: &str, outcome: Option<&str>) -> Option<Result<bool, ()>> {
-        let Held { job, lease, .. } = held;
+    async fn call(&self, held: HeldLease, verb: &str, outcome: Option<&str>) -> Option<Result<bool, ()>> {
+        let HeldLease { job, lease, .. } = held;
         let item =
             LeaseItem { job, lease, verb: verb.into(), outcome: outcome.map(Into::into), ..LeaseItem::default() };
         let request = LeasesRequest { items: vec![item], ..LeasesRequest::default() };
@@ -136,8 +136,8 @@ impl Duty {
     }
 }
 
-fn end_of(sent: Boottime) -> Boottime {
-    sent.after_ms(LEASE.as_millis() as u64)
+fn lease_deadline(sent: Boottime) -> Boottime {
+    sent.after_ms(LEASE_DURATION.as_millis() as u64)
 }
 
 /// Returns the cluster ID. A restored cluster has a new ID.

@@ -28,6 +28,6 @@ mod launch;
 
 mod backoff;
 
-pub use backend::{System, Via};
-pub use controller::{Dispatcher, Orders};
-pub use launch::Launch;
+pub use backend::{Backend, BackendKind};
+pub use controller::{Autoscaler, AutoscalerConfig};
+pub use launch::WorkerTemplate;

@@ -2,7 +2,7 @@
 
 use std::{cmp::Reverse, collections::BTreeSet};
 
-use super::size::Size;
+use super::size::WorkerSize;
 
 /// A Slurm partition, an LSF queue, or the local machine. A heterogeneous partition has one value per machine type.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -27,24 +27,24 @@ pub struct Allocation {
 }
 
 /// The memory overhead of the worker's processes, in addition to the job.
-const OWN_RAM_MB: u64 = 100;
+const WORKER_RAM_MB: u64 = 100;
 /// The time between the worker's deadline and the expiry of its allocation, in which the worker stops its job and
 /// reports to the cluster. Slurm signals a worker up to two minutes before its allocation expires, and that signal
 /// should not interrupt the last job.
-pub const ENDING_S: u64 = 120;
+pub const SHUTDOWN_MARGIN_S: u64 = 120;
 /// The total time overhead of a worker: shutdown plus startup.
-const AROUND_S: u64 = ENDING_S + 60;
+const TIME_OVERHEAD_S: u64 = SHUTDOWN_MARGIN_S + 60;
 /// How long a worker accepts new jobs. With a shorter period, each short job would pay for a worker startup.
-const SERVICE_S: u64 = 1800;
+const ACCEPT_PERIOD_S: u64 = 1800;
 
 /// Returns the best partition for a worker of this size, skipping the first `closed` candidates, or `None` if none
 /// remains. For jobs of unknown duration, the worker requests `unknown_s`, capped at the longest time limit available.
-pub fn choose(partitions: &[Partition], size: Size, unknown_s: u64, closed: usize) -> Option<Allocation> {
+pub fn choose(partitions: &[Partition], size: WorkerSize, unknown_s: u64, closed: usize) -> Option<Allocation> {
     let (needed_s, wished_s) = match size.time_s {
         0 => (unknown_s, unknown_s),
-        time_s => (time_s + AROUND_S, time_s + SERVICE_S + AROUND_S),
+        time_s => (time_s + TIME_OVERHEAD_S, time_s + ACCEPT_PERIOD_S + TIME_OVERHEAD_S),
     };
-    let ram_mb = size.ram_mb + OWN_RAM_MB;
+    let ram_mb = size.ram_mb + WORKER_RAM_MB;
     let has = |limit: Option<u64>, need: u64| limit.is_none_or(|limit| need <= limit);
     let limit = |one: &Partition| one.time_s.unwrap_or(u64::MAX);
     let mut fitting: Vec<&Partition> = partitions.iter().collect();
@@ -70,8 +70,8 @@ pub fn largest(partitions: &[Partition]) -> Partition {
         |of: fn(&Partition) -> Option<u64>| partitions.iter().map(of).collect::<Option<Vec<_>>>()?.into_iter().max();
     Partition {
         cores: most(|one| one.cores),
-        ram_mb: most(|one| one.ram_mb.map(|ram_mb| ram_mb.saturating_sub(OWN_RAM_MB))),
-        time_s: most(|one| one.time_s.map(|time_s| time_s.saturating_sub(AROUND_S))),
+        ram_mb: most(|one| one.ram_mb.map(|ram_mb| ram_mb.saturating_sub(WORKER_RAM_MB))),
+        time_s: most(|one| one.time_s.map(|time_s| time_s.saturating_sub(TIME_OVERHEAD_S))),
         ..Partition::default()
     }
 }

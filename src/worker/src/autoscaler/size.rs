@@ -9,29 +9,29 @@ const RAM_MIN_MB: u64 = 1024;
 
 /// The resources that a worker offers to a job.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Size {
+pub struct WorkerSize {
     pub cores: u64,
     pub ram_mb: u64,
     /// The duration of the worker's jobs, or 0 if unspecified.
     pub time_s: u64,
 }
 
-impl Size {
+impl WorkerSize {
     /// Returns the size for a resource request. Batch systems do not allocate disk space, so the worker handles that.
-    pub fn of(needs: &NeedsSpec) -> Self {
+    pub fn for_request(needs: &NeedsSpec) -> Self {
         let cores = needs.cores.milli.div_ceil(1000).max(1);
         Self { cores, ram_mb: needs.ram_mb.max(RAM_MIN_MB), time_s: needs.time_s }
     }
 }
 
 /// `c4m8192t60`: cores, megabytes, minutes.
-impl fmt::Display for Size {
+impl fmt::Display for WorkerSize {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "c{}m{}t{}", self.cores, self.ram_mb, self.time_s.div_ceil(60))
     }
 }
 
-impl FromStr for Size {
+impl FromStr for WorkerSize {
     type Err = ();
 
     fn from_str(text: &str) -> Result<Self, ()> {
@@ -43,7 +43,7 @@ impl FromStr for Size {
 }
 
 /// Formats a size for display, for example `4 cores, 8 GB and 2 h`.
-pub fn in_words(size: Size) -> String {
+pub fn describe(size: WorkerSize) -> String {
     let cores = if size.cores == 1 { "1 core".to_owned() } else { format!("{} cores", size.cores) };
     let ram = size.ram_mb.div_ceil(1024);
     match size.time_s {
@@ -62,11 +62,11 @@ mod tests {
     #[test]
     fn size_is_read_as_it_was_written() {
         let needs = NeedsSpec { cores: Cores { milli: 4000 }, ram_mb: 8192, disk_mb: 5, time_s: 3600 };
-        let size = Size::of(&needs);
+        let size = WorkerSize::for_request(&needs);
         assert_eq!((size.to_string().as_str(), size.to_string().parse()), ("c4m8192t60", Ok(size)));
-        assert_eq!(Size::of(&NeedsSpec::default()), Size { cores: 1, ram_mb: 1024, time_s: 0 });
+        assert_eq!(WorkerSize::for_request(&NeedsSpec::default()), WorkerSize { cores: 1, ram_mb: 1024, time_s: 0 });
         for wrong in ["", "c4", "c4m8", "c4m8tx", "4m8t1"] {
-            assert_eq!(wrong.parse::<Size>(), Err(()), "{wrong}");
+            assert_eq!(wrong.parse::<WorkerSize>(), Err(()), "{wrong}");
         }
     }
 
@@ -77,7 +77,7 @@ mod tests {
             ("c4m8192t120", "4 cores, 8 GB and 2 h"),
             ("c2m1024t90", "2 cores, 1 GB and 90 min"),
         ] {
-            assert_eq!(in_words(text.parse().expect("a size")), words);
+            assert_eq!(describe(text.parse().expect("a size")), words);
         }
     }
 }

@@ -11,13 +11,13 @@ use serde_json::value::RawValue;
 
 use crate::{
     protocol::{
-        Output,
-        capture::{END_BYTES, bytes_behind},
-        failure_reason::Reason,
+        CapturedOutput,
+        capture::{EXCERPT_BYTES, source_byte_count},
+        failure_reason::FailureReason,
     },
     runner::{
-        report::{Outcome, Report},
-        task_state::{Progress, Updates},
+        report::{AttemptOutcome, AttemptReport},
+        task_state::{Progress, TaskUpdates},
     },
 };
 
@@ -25,10 +25,10 @@ use crate::{
 pub const LOG_MESSAGE: &str = "message";
 
 /// Lines for the job's log: the type and the text of each.
-pub type Lines = Vec<(Box<str>, Box<str>)>;
+pub type LogLines = Vec<(Box<str>, Box<str>)>;
 
 /// A touch with all that the command has sent since the last one.
-pub fn touch(updates: Updates, number: u64) -> LeaseAction {
+pub fn touch(updates: TaskUpdates, number: u64) -> LeaseAction {
     let checkpoint = updates.checkpoint.as_deref().map(checkpoint_to_json);
     let progress = updates.progress.as_ref().map(progress_to_json);
     LeaseAction::Touch { log: lines(updates), log_seq: Some(number), progress, checkpoint }
@@ -41,12 +41,12 @@ pub fn start(host: &str, pid: u32) -> LeaseAction {
 
 /// Releases a granted job that the holder will not start.
 pub fn release() -> LeaseAction {
-    LeaseAction::Release { delay_ms: 0, reason: Some(Reason::Interrupted.as_str().into()) }
+    LeaseAction::Release { delay_ms: 0, reason: Some(FailureReason::Interrupted.as_str().into()) }
 }
 
 /// The call that reports the outcome of an attempt to the queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Finish {
+pub struct FinishCall {
     pub action: LeaseAction,
     /// Specs of jobs that a successful command left ([`Report::jobs`]), as the command wrote them.
     pub children: Vec<String>,
@@ -56,30 +56,30 @@ pub struct Finish {
 /// of raftq's own runners is built here.**
 ///
 /// `reruns` is true if the job can be rerun after a lost attempt.
-pub fn finish(report: &Report, rest: Updates, number: u64, reruns: bool) -> Finish {
-    let told = Box::new(command::Report {
+pub fn finish(report: &AttemptReport, rest: TaskUpdates, number: u64, reruns: bool) -> FinishCall {
+    let told = Box::new(command::FinishReport {
         exit_code: report.exit_code,
-        error: report.error.as_deref().map(|error| limits::fit(error, limits::TEXT_BYTES_MAX).into()),
+        error: report.error.as_deref().map(|error| limits::truncate_text(error, limits::TEXT_BYTES_MAX).into()),
         stdout: output_text(&report.stdout),
         stderr: output_text(&report.stderr),
         wall_ms: Some(report.wall_ms),
         cpu_ms: Some(report.cpu_ms),
         peak_ram_mb: Some(report.peak_ram_mb),
-        shell: report.shell.as_deref().map(|shell| limits::fit(shell, limits::NAME_BYTES_MAX).into()),
+        shell: report.shell.as_deref().map(|shell| limits::truncate_text(shell, limits::NAME_BYTES_MAX).into()),
         log: lines(rest),
         log_seq: Some(number),
     });
     let action = match report.outcome {
-        Outcome::Success => LeaseAction::Success {
+        AttemptOutcome::Success => LeaseAction::Success {
             result: report.result.as_deref().map(|text| Json(text.into())),
             jobs: Vec::new(),
             atomic_children: false,
             report: told,
         },
-        Outcome::Failure(Reason::Interrupted) if !report.started => unstarted(told, reruns),
-        Outcome::Failure(reason) => failure(reason, told),
+        AttemptOutcome::Failure(FailureReason::Interrupted) if !report.started => unstarted_outcome(told, reruns),
+        AttemptOutcome::Failure(reason) => failure(reason, told),
     };
-    Finish { action, children: report.jobs.clone() }
+    FinishCall { action, children: report.jobs.clone() }
 }
 
 /// Builds the outcome of a job that the claim marked as started but that never ran. It must count neither as an attempt
@@ -87,38 +87,39 @@ pub fn finish(report: &Report, rest: Updates, number: u64, reruns: bool) -> Fini
 ///
 /// The queue normally treats an interruption as a release, which is not counted, but treats it as a lost attempt for a
 /// job that must not run twice. In that case the reason is `start_failed`, which the queue accepts five times in a row.
-pub fn unstarted(report: Box<command::Report>, reruns: bool) -> LeaseAction {
-    let reason = if reruns { Reason::Interrupted } else { Reason::StartFailed };
+pub fn unstarted_outcome(report: Box<command::FinishReport>, reruns: bool) -> LeaseAction {
+    let reason = if reruns { FailureReason::Interrupted } else { FailureReason::StartFailed };
     LeaseAction::Failure { fail_reason: reason.as_str().into(), retryable: Some(true), delay_ms: Some(0), report }
 }
 
 /// A failed attempt. The queue treats the reason `interrupted` as a release.
-fn failure(reason: Reason, report: Box<command::Report>) -> LeaseAction {
+fn failure(reason: FailureReason, report: Box<command::FinishReport>) -> LeaseAction {
     // Some commands exit with 128 for any error.
-    let retryable = Some(reason.is_retryable() || (reason == Reason::InvalidExit && report.exit_code == Some(128)));
+    let retryable =
+        Some(reason.is_retryable() || (reason == FailureReason::InvalidExit && report.exit_code == Some(128)));
     LeaseAction::Failure { fail_reason: reason.as_str().into(), retryable, delay_ms: None, report }
 }
 
 /// Returns the text of an output, or `None` if it is empty. If only the tail was kept, a marker shows how many bytes
 /// precede it.
-fn output_text(output: &Output) -> Option<Box<str>> {
-    let Output { text, total } = output;
-    let omitted = total.saturating_sub(END_BYTES as u64);
-    let marked =
-        (omitted > 0 && bytes_behind(text) == END_BYTES).then(|| format!("... omitting {omitted} bytes ...\n{text}"));
+fn output_text(output: &CapturedOutput) -> Option<Box<str>> {
+    let CapturedOutput { text, total } = output;
+    let omitted = total.saturating_sub(EXCERPT_BYTES as u64);
+    let marked = (omitted > 0 && source_byte_count(text) == EXCERPT_BYTES)
+        .then(|| format!("... omitting {omitted} bytes ...\n{text}"));
     let text = marked.as_ref().unwrap_or(text);
-    (!text.is_empty()).then(|| limits::fit(text, limits::OUTPUT_BYTES_MAX).into())
+    (!text.is_empty()).then(|| limits::truncate_text(text, limits::OUTPUT_BYTES_MAX).into())
 }
 
-fn lines(updates: Updates) -> Lines {
+fn lines(updates: TaskUpdates) -> LogLines {
     let dropped = (updates.dropped > 0).then(|| format!("... {} lines dropped ...", updates.dropped));
     let texts = dropped.into_iter().chain(updates.log);
-    texts.map(|text| (LOG_MESSAGE.into(), limits::fit(&text, limits::LOG_LINE_BYTES_MAX).into())).collect()
+    texts.map(|text| (LOG_MESSAGE.into(), limits::truncate_text(&text, limits::LOG_LINE_BYTES_MAX).into())).collect()
 }
 
 /// The results of the earlier ops, as the command reads them: a JSON array in the order of the ops, with `null` for an
 /// op without a result. `None` if there are no earlier ops.
-pub fn results(results: &[Option<Box<RawValue>>]) -> Option<String> {
+pub fn encode_earlier_results(results: &[Option<Box<RawValue>>]) -> Option<String> {
     if results.is_empty() {
         return None;
     }
@@ -127,13 +128,13 @@ pub fn results(results: &[Option<Box<RawValue>>]) -> Option<String> {
 
 /// Cuts the text so that the whole JSON stays within the limit.
 fn progress_to_json(progress: &Progress) -> Json {
-    const BESIDE_THE_TEXT: usize = 64;
-    let text = begin_of_json(&progress.text, limits::TEXT_BYTES_MAX - BESIDE_THE_TEXT);
+    const JSON_OVERHEAD_BYTES: usize = 64;
+    let text = json_string_prefix(&progress.text, limits::TEXT_BYTES_MAX - JSON_OVERHEAD_BYTES);
     Json(serde_json::json!({"fraction": progress.fraction, "text": text}).to_string().into())
 }
 
 /// The longest prefix of the text that takes at most `max` bytes within a JSON string.
-fn begin_of_json(text: &str, max: usize) -> &str {
+fn json_string_prefix(text: &str, max: usize) -> &str {
     let mut bytes = 0;
     let end = text.char_indices().find(|(_, char)| {
         bytes += match char {
@@ -174,7 +175,7 @@ mod tests {
     use raftq_types::feature_level::FeatureLevel;
 
     use super::*;
-    use crate::protocol::Output;
+    use crate::protocol::CapturedOutput;
 
     #[test]
     fn checkpoint_survives_the_way_through_json() {
@@ -188,7 +189,7 @@ mod tests {
     fn whatever_a_command_writes_keeps_the_limits_of_the_queue() {
         for chunk in ["x", "\u{e9}", "\u{fffd}", "\0", "\u{1b}[1m\"", "\\"] {
             let long = chunk.repeat(5_000);
-            let updates = Updates {
+            let updates = TaskUpdates {
                 log: vec![long.clone()],
                 dropped: 0,
                 progress: Some(Progress { fraction: 1.0 / 3.0, text: long.clone() }),
@@ -196,10 +197,13 @@ mod tests {
             };
             let touch = touch(updates, 1);
             assert_eq!((touch.check(), touch.check_checkpoint(FeatureLevel(2))), (Ok(()), Ok(())), "{chunk:?}");
-            let output = Output { text: chunk.repeat(100_000), total: 0 };
-            let failure =
-                Report { stdout: output.clone(), stderr: output, ..Report::failure(Reason::NotFound, true, &*long) };
-            let rest = Updates { log: vec![long.clone()], ..Updates::default() };
+            let output = CapturedOutput { text: chunk.repeat(100_000), total: 0 };
+            let failure = AttemptReport {
+                stdout: output.clone(),
+                stderr: output,
+                ..AttemptReport::failure(FailureReason::NotFound, true, &*long)
+            };
+            let rest = TaskUpdates { log: vec![long.clone()], ..TaskUpdates::default() };
             assert_eq!(finish(&failure, rest, 2, true).action.check(), Ok(()), "{chunk:?}");
         }
     }
@@ -207,13 +211,16 @@ mod tests {
     #[test]
     fn results_are_an_array_with_a_place_for_each_op() {
         let json = |text: &str| Some(RawValue::from_string(text.into()).expect("JSON"));
-        assert_eq!(results(&[]), None);
-        assert_eq!(results(&[json("7"), None, json(r#"{"a": 1}"#)]).as_deref(), Some(r#"[7,null,{"a": 1}]"#));
+        assert_eq!(encode_earlier_results(&[]), None);
+        assert_eq!(
+            encode_earlier_results(&[json("7"), None, json(r#"{"a": 1}"#)]).as_deref(),
+            Some(r#"[7,null,{"a": 1}]"#)
+        );
     }
 
     #[test]
     fn touch_carries_lines_dropped_ones_and_progress() {
-        let updates = Updates {
+        let updates = TaskUpdates {
             log: vec!["b".into()],
             dropped: 2,
             progress: Some(Progress { fraction: 0.5, text: "half".into() }),

@@ -1,7 +1,7 @@
 //! Limits how much one request about leases carries.
 
 use raftq_types::{
-    command::{LeaseAction, Report},
+    command::{FinishReport, LeaseAction},
     job::Json,
 };
 
@@ -14,22 +14,22 @@ pub const REQUEST_CALLS_MAX: usize = 1_000;
 const CALL_BYTES: usize = 200;
 
 /// Returns how many of the first calls fit into one request of at most `most` calls. The first call always fits.
-pub fn first_request(calls: &[LeaseCall], most: usize) -> usize {
+pub fn count_fitting_calls(calls: &[LeaseCall], most: usize) -> usize {
     let mut bytes = 0;
     let fit = calls.iter().take(most).take_while(|call| {
-        bytes += weight(call);
+        bytes += estimated_bytes(call);
         bytes <= REQUEST_BYTES_MAX
     });
     fit.count().max(1).min(calls.len())
 }
 
 /// About how many bytes a call takes in the log.
-fn weight(call: &LeaseCall) -> usize {
+fn estimated_bytes(call: &LeaseCall) -> usize {
     let text = |text: &Option<Box<str>>| text.as_ref().map_or(0, |text| text.len());
     let json = |json: &Option<Json>| json.as_ref().map_or(0, |json| json.0.len());
     let lines = |log: &[(Box<str>, Box<str>)]| log.iter().map(|(kind, text)| kind.len() + text.len()).sum::<usize>();
     let report =
-        |report: &Report| text(&report.error) + text(&report.stdout) + text(&report.stderr) + lines(&report.log);
+        |report: &FinishReport| text(&report.error) + text(&report.stdout) + text(&report.stderr) + lines(&report.log);
     let texts = match &call.action {
         LeaseAction::Start { .. } => 0,
         LeaseAction::Touch { log, progress, checkpoint, .. } => lines(log) + json(progress) + json(checkpoint),

@@ -32,20 +32,20 @@ use futures::FutureExt;
 
 /// The types of the queue that a holder needs, for modules that may not import the queue.
 pub use raftq_types::{applied::LeaseState, job::CancelSignal};
-pub use rejection::{Meaning, Refused};
-pub use table::{Grant, GrantState, Instruction, LeaseTable};
-pub use tasks::{AskOthers, HadElsewhere, RunEvent};
+pub use rejection::{LeaseRejection, RejectionKind};
+pub use table::{GrantState, HolderInstruction, LeaseGrant, LeaseTable};
+pub use tasks::{FoundOnPeer, PeerFileProbe, TaskEvent};
 
 use raftq_types::{
     command::LeaseAction,
     ids::{JobId, LeaseId},
 };
 
-use self::tasks::LeaseRuns;
-use super::{Handle, Outcome, Report, Runner, Task, Updates, leases::actions::Finish};
+use self::tasks::LeasedTasks;
+use super::{AttemptOutcome, AttemptReport, Runner, Task, TaskHandle, TaskUpdates, leases::actions::FinishCall};
 
 /// How long to collect log lines and progress before a touch carries them.
-const GATHER: Duration = Duration::from_millis(100);
+const TOUCH_BATCH_DELAY: Duration = Duration::from_millis(100);
 
 /// One call under a lease. The holder retains the call until the queue responds.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,9 +70,9 @@ impl LeaseCall {
     }
 }
 
-/// The runs that have finished since the last call to [`LeaseHolder::hear`].
+/// The runs that have finished since the last call to [`LeaseHolder::handle_event`].
 #[derive(Debug, Default)]
-pub struct Ended {
+pub struct FinishedTasks {
     pub leases: Vec<LeaseId>,
     /// A slot or memory was freed, so a job that did not fit before may fit now.
     pub leaves_room: bool,
@@ -81,11 +81,11 @@ pub struct Ended {
 }
 
 /// The holder warns each time this many consecutive jobs fail to start.
-const COMPLAINT_EVERY: u32 = 3;
+const START_FAILURES_PER_WARNING: u32 = 3;
 
 pub struct LeaseHolder {
     table: LeaseTable,
-    runs: LeaseRuns,
+    runs: LeasedTasks,
     /// Leases with updates for the next touch.
     talking: BTreeSet<LeaseId>,
     /// Leases for whose next touch the holder itself has something to add.
@@ -103,7 +103,7 @@ impl LeaseHolder {
     pub fn new(runner: Runner, loss_grace: Duration) -> Self {
         Self {
             table: LeaseTable::default(),
-            runs: LeaseRuns::new(runner, None),
+            runs: LeasedTasks::new(runner, None),
             talking: BTreeSet::new(),
             noted: BTreeSet::new(),
             touch_at: None,
@@ -114,13 +114,13 @@ impl LeaseHolder {
     }
 
     /// Makes the holder check whether another machine has a command's missing files before reporting the failure.
-    pub fn asking_others(self, runner: Runner, ask_others: AskOthers) -> Self {
-        Self { runs: LeaseRuns::new(runner, Some(ask_others)), ..self }
+    pub fn with_peer_file_probe(self, runner: Runner, ask_others: PeerFileProbe) -> Self {
+        Self { runs: LeasedTasks::new(runner, Some(ask_others)), ..self }
     }
 
     /// Makes touches carry output, for a worker from which the leader cannot request it. A final touch, sent with the
     /// finish, carries the output that the report omits.
-    pub fn sending_output(self) -> Self {
+    pub fn with_output_in_touches(self) -> Self {
         Self { sends_output: true, ..self }
     }
 
@@ -128,8 +128,8 @@ impl LeaseHolder {
         &self.table
     }
 
-    /// Runs a job in response to [`Instruction::Run`].
-    pub fn start(&mut self, task: Task) -> Handle {
+    /// Runs a job in response to [`HolderInstruction::Run`].
+    pub fn start(&mut self, task: Task) -> TaskHandle {
         self.runs.start(task)
     }
 
@@ -140,23 +140,23 @@ impl LeaseHolder {
     }
 
     /// See [`LeaseTable::reserve`].
-    pub fn reserve(&mut self, grant: Grant, start: LeaseAction) {
+    pub fn reserve(&mut self, grant: LeaseGrant, start: LeaseAction) {
         self.table.reserve(grant, start);
     }
 
-    /// See [`LeaseTable::give_back`].
-    pub fn give_back(&mut self, grant: Grant, release: LeaseAction) {
-        self.table.give_back(grant, release);
+    /// See [`LeaseTable::release`].
+    pub fn release(&mut self, grant: LeaseGrant, release: LeaseAction) {
+        self.table.release(grant, release);
     }
 
-    /// See [`LeaseTable::wait`].
-    pub fn wait(&mut self, lease: LeaseId) {
-        self.table.wait(lease);
+    /// See [`LeaseTable::wait_for_slot`].
+    pub fn wait_for_slot(&mut self, lease: LeaseId) {
+        self.table.wait_for_slot(lease);
     }
 
-    /// See [`LeaseTable::begin`]. Call [`Self::start`] next.
-    pub fn begin(&mut self, lease: LeaseId) {
-        self.table.begin(lease, std::process::id());
+    /// See [`LeaseTable::mark_running`]. Call [`Self::start`] next.
+    pub fn mark_running(&mut self, lease: LeaseId) {
+        self.table.mark_running(lease, std::process::id());
     }
 
     /// See [`LeaseTable::decline`].
@@ -165,80 +165,80 @@ impl LeaseHolder {
     }
 
     /// Returns the next event of a command. Waits indefinitely while no command is running.
-    pub async fn next_event(&mut self) -> RunEvent {
+    pub async fn next_event(&mut self) -> TaskEvent {
         self.runs.next().await
     }
 
     /// Handles an event and all other events that are ready. The supervisor reports exits in batches, and a single
     /// request should report each batch to the queue.
-    pub async fn hear(&mut self, event: RunEvent) -> Ended {
-        let mut ended = Ended::default();
-        self.hear_one(event, &mut ended);
+    pub async fn handle_event(&mut self, event: TaskEvent) -> FinishedTasks {
+        let mut ended = FinishedTasks::default();
+        self.process_event(event, &mut ended);
         tokio::task::yield_now().await;
         while let Some(event) = self.runs.next().now_or_never() {
-            self.hear_one(event, &mut ended);
+            self.process_event(event, &mut ended);
         }
         ended
     }
 
     /// Handles a single event, for a holder whose next job should not wait for further events.
-    pub fn hear_at_once(&mut self, event: RunEvent) -> Ended {
-        let mut ended = Ended::default();
-        self.hear_one(event, &mut ended);
+    pub fn handle_single_event(&mut self, event: TaskEvent) -> FinishedTasks {
+        let mut ended = FinishedTasks::default();
+        self.process_event(event, &mut ended);
         ended
     }
 
-    fn hear_one(&mut self, event: RunEvent, ended: &mut Ended) {
+    fn process_event(&mut self, event: TaskEvent, ended: &mut FinishedTasks) {
         match event {
-            RunEvent::LivesOn(lease) => self.name(lease),
-            RunEvent::Told(lease) => self.will_touch(lease),
-            RunEvent::Ended(lease, report, had_elsewhere) => {
-                ended.complaint = self.complaint(&report).or(ended.complaint.take());
-                ended.leaves_room |= self.ended(lease, &report, had_elsewhere);
+            TaskEvent::StillRunning(lease) => self.report_pid(lease),
+            TaskEvent::Updated(lease) => self.schedule_touch(lease),
+            TaskEvent::Exited(lease, report, had_elsewhere) => {
+                ended.complaint = self.start_failure_warning(&report).or(ended.complaint.take());
+                ended.leaves_room |= self.handle_exit(lease, &report, had_elsewhere);
                 ended.leases.push(lease);
             }
         }
     }
 
     /// Schedules a touch because the holder itself has something to report for this lease.
-    pub fn has_news(&mut self, lease: LeaseId) {
+    pub fn request_touch(&mut self, lease: LeaseId) {
         self.noted.insert(lease);
-        self.will_touch(lease);
+        self.schedule_touch(lease);
     }
 
-    fn will_touch(&mut self, lease: LeaseId) {
+    fn schedule_touch(&mut self, lease: LeaseId) {
         self.talking.insert(lease);
-        self.touch_at.get_or_insert_with(|| Instant::now() + GATHER);
+        self.touch_at.get_or_insert_with(|| Instant::now() + TOUCH_BATCH_DELAY);
     }
 
-    fn complaint(&mut self, report: &Report) -> Option<String> {
+    fn start_failure_warning(&mut self, report: &AttemptReport) -> Option<String> {
         match report.outcome {
-            Outcome::Success => self.not_started = 0,
-            Outcome::Failure(reason) if reason.may_be_the_machine() || report.lacked_space() => {
+            AttemptOutcome::Success => self.not_started = 0,
+            AttemptOutcome::Failure(reason) if reason.may_be_machine_specific() || report.ran_out_of_space() => {
                 self.not_started += 1;
-                if self.not_started.is_multiple_of(COMPLAINT_EVERY) {
+                if self.not_started.is_multiple_of(START_FAILURES_PER_WARNING) {
                     let (jobs, last) = (self.not_started, report.error.as_deref().unwrap_or(reason.as_str()));
                     return Some(format!(
                         "{jobs} jobs in a row could not be started on this machine; the last: {last}"
                     ));
                 }
             }
-            Outcome::Failure(_) => {}
+            AttemptOutcome::Failure(_) => {}
         }
         None
     }
 
-    fn ended(&mut self, lease: LeaseId, report: &Report, HadElsewhere(had_elsewhere): HadElsewhere) -> bool {
-        self.name(lease);
+    fn handle_exit(&mut self, lease: LeaseId, report: &AttemptReport, FoundOnPeer(had_elsewhere): FoundOnPeer) -> bool {
+        self.report_pid(lease);
         self.talking.remove(&lease);
         self.noted.remove(&lease);
         let mut rest = self.runs.take_updates(lease);
-        if rest.wants_touch() || (self.sends_output && self.runs.wrote_much(lease)) {
+        if rest.needs_touch() || (self.sends_output && self.runs.has_long_output(lease)) {
             let updates = std::mem::take(&mut rest);
             self.table.touch(lease, |number| actions::touch(updates, number));
         }
         self.runs.forget(lease);
-        self.table.ended(lease, |number, grant| {
+        self.table.handle_exit(lease, |number, grant| {
             let mut finish = actions::finish(report, rest, number, grant.reruns);
             if let LeaseAction::Failure { retryable, .. } = &mut finish.action
                 && had_elsewhere
@@ -250,43 +250,44 @@ impl LeaseHolder {
     }
 
     /// Reports the command's process ID. The claim could only include the holder's process ID.
-    fn name(&mut self, lease: LeaseId) {
+    fn report_pid(&mut self, lease: LeaseId) {
         if let Some(pid) = self.runs.pid(lease) {
-            self.table.name(lease, pid);
+            self.table.report_pid(lease, pid);
         }
     }
 
     /// When the next touch is due, if any command has sent something.
-    pub fn touch_at(&self) -> Option<Instant> {
+    pub fn next_touch_at(&self) -> Option<Instant> {
         self.touch_at
     }
 
     /// Builds touches from the commands' updates, if a touch is due or a request is being sent anyway. Returns whether
     /// there is anything to send.
-    pub fn gather(&mut self) -> bool {
-        if self.touch_at.is_some_and(|at| at <= Instant::now()) || self.table.has_mail() {
+    pub fn collect_touches(&mut self) -> bool {
+        if self.touch_at.is_some_and(|at| at <= Instant::now()) || self.table.has_pending_calls() {
             self.touch_at = None;
-            let waiting = if self.talking.is_empty() { BTreeSet::new() } else { self.table.with_touch() };
+            let waiting =
+                if self.talking.is_empty() { BTreeSet::new() } else { self.table.leases_with_pending_touch() };
             for lease in std::mem::take(&mut self.talking) {
                 match waiting.contains(&lease) {
                     true => drop(self.talking.insert(lease)),
-                    false => self.touch(lease, Updates::is_empty),
+                    false => self.touch(lease, TaskUpdates::is_empty),
                 }
             }
         }
-        self.table.has_mail()
+        self.table.has_pending_calls()
     }
 
     /// Touches a lease even if its command has sent nothing, unless a touch is already on its way.
     pub fn renew(&mut self, lease: LeaseId) {
-        if !self.table.with_touch().contains(&lease) {
+        if !self.table.leases_with_pending_touch().contains(&lease) {
             self.talking.remove(&lease);
             self.touch(lease, |_| false);
         }
     }
 
-    fn touch(&mut self, lease: LeaseId, is_needless: impl FnOnce(&Updates) -> bool) {
-        self.name(lease);
+    fn touch(&mut self, lease: LeaseId, is_needless: impl FnOnce(&TaskUpdates) -> bool) {
+        self.report_pid(lease);
         let updates = self.runs.take_updates(lease);
         if !self.noted.remove(&lease) && is_needless(&updates) {
             return;
@@ -294,27 +295,32 @@ impl LeaseHolder {
         self.table.touch(lease, |number| actions::touch(updates, number));
     }
 
-    /// Takes the next request. Pass the outcome to [`Self::answered`], [`Self::refused`] or [`Self::unanswered`].
-    pub fn send(&mut self) -> Vec<LeaseCall> {
-        self.table.send()
+    /// Takes the next request. Pass the outcome to [`Self::handle_response`], [`Self::handle_rejection`] or
+    /// [`Self::handle_no_response`].
+    pub fn take_request(&mut self) -> Vec<LeaseCall> {
+        self.table.take_request()
     }
 
     /// Handles a response. Stops commands as instructed, and returns the remaining instructions.
-    pub fn answered(&mut self, results: &[Result<LeaseState, Refused>], granted: &[Grant]) -> Vec<Instruction> {
-        let instructions = self.table.answered(results, granted);
+    pub fn handle_response(
+        &mut self,
+        results: &[Result<LeaseState, LeaseRejection>],
+        granted: &[LeaseGrant],
+    ) -> Vec<HolderInstruction> {
+        let instructions = self.table.handle_response(results, granted);
         self.rearm();
-        self.obey(instructions)
+        self.apply_instructions(instructions)
     }
 
     /// Handles the rejection of an entire request.
-    pub fn refused(&mut self, refused: &Refused) -> Vec<Instruction> {
-        let instructions = self.table.refused(refused);
+    pub fn handle_rejection(&mut self, refused: &LeaseRejection) -> Vec<HolderInstruction> {
+        let instructions = self.table.handle_rejection(refused);
         self.rearm();
-        self.obey(instructions)
+        self.apply_instructions(instructions)
     }
 
-    pub fn unanswered(&mut self) {
-        self.table.unanswered();
+    pub fn handle_no_response(&mut self) {
+        self.table.handle_no_response();
     }
 
     /// Schedules the touches that were waiting for the response to an earlier touch.
@@ -324,22 +330,22 @@ impl LeaseHolder {
         }
     }
 
-    /// See [`LeaseTable::compare`].
-    pub fn compare(&mut self, states: &[GrantState]) -> Vec<Instruction> {
-        let instructions = self.table.compare(states);
-        self.obey(instructions)
+    /// See [`LeaseTable::reconcile`].
+    pub fn reconcile(&mut self, states: &[GrantState]) -> Vec<HolderInstruction> {
+        let instructions = self.table.reconcile(states);
+        self.apply_instructions(instructions)
     }
 
     /// Stops a job at a user's request.
     pub fn stop(&mut self, lease: LeaseId, signal: CancelSignal) {
         let instruction = self.table.stop(lease, signal);
-        self.obey(instruction);
+        self.apply_instructions(instruction);
     }
 
     /// Handles a lease that was terminated by something other than this holder's calls.
-    pub fn lost(&mut self, lease: LeaseId) {
-        let instruction = self.table.lost(lease);
-        self.obey(instruction);
+    pub fn handle_lease_lost(&mut self, lease: LeaseId) {
+        let instruction = self.table.handle_lease_lost(lease);
+        self.apply_instructions(instruction);
     }
 
     /// Stops a run because the holder is shutting down. The run is reported as interrupted.
@@ -348,13 +354,18 @@ impl LeaseHolder {
     }
 
     /// Stops commands as instructed, and returns the instructions that the caller must carry out.
-    fn obey(&mut self, instructions: impl IntoIterator<Item = Instruction>) -> Vec<Instruction> {
+    fn apply_instructions(
+        &mut self,
+        instructions: impl IntoIterator<Item = HolderInstruction>,
+    ) -> Vec<HolderInstruction> {
         let mut others = Vec::new();
         for instruction in instructions {
             match instruction {
-                Instruction::Stop(lease, signal) => self.runs.cancel(lease, signal),
-                Instruction::Kill(lease) => self.runs.interrupt(lease, self.loss_grace),
-                Instruction::Run(_) | Instruction::Renewed(_) | Instruction::Pause => others.push(instruction),
+                HolderInstruction::Stop(lease, signal) => self.runs.cancel(lease, signal),
+                HolderInstruction::Kill(lease) => self.runs.interrupt(lease, self.loss_grace),
+                HolderInstruction::Run(_) | HolderInstruction::Renewed(_) | HolderInstruction::Pause => {
+                    others.push(instruction)
+                }
             }
         }
         others

@@ -14,20 +14,20 @@
 //! would then lose its progress because of an oversized checkpoint, or its entire log because of one oversized line.
 
 use raftq_types::{
-    command::{LeaseAction, Report},
+    command::{FinishReport, LeaseAction},
     limits,
     refusal::Refusal,
 };
 
 use super::LeaseCall;
 use crate::{
-    leases::actions::{LOG_MESSAGE, Lines},
-    protocol::failure_reason::Reason,
+    leases::actions::{LOG_MESSAGE, LogLines},
+    protocol::failure_reason::FailureReason,
 };
 
 /// Why a call was rejected, whether the response came over HTTP or from the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Refused {
+pub struct LeaseRejection {
     /// The error code of the HTTP API.
     pub code: Box<str>,
     /// The invalid field, if the response identifies it.
@@ -36,16 +36,16 @@ pub struct Refused {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Meaning {
+pub enum RejectionKind {
     /// The holder no longer has the lease.
     LeaseLost,
     /// The cluster temporarily rejects this call or all calls.
-    NotNow,
+    Temporary,
     /// The cluster will never accept the call as it is.
-    Content,
+    InvalidContent,
 }
 
-impl From<&Refusal> for Refused {
+impl From<&Refusal> for LeaseRejection {
     fn from(refusal: &Refusal) -> Self {
         let field = match refusal {
             Refusal::Invalid { field, .. } => Some(field.clone()),
@@ -55,44 +55,44 @@ impl From<&Refusal> for Refused {
     }
 }
 
-impl Refused {
-    pub fn meaning(&self) -> Meaning {
+impl LeaseRejection {
+    pub fn kind(&self) -> RejectionKind {
         match &*self.code {
-            "stale_lease" | "not_claimed" | "not_found" | "finished" => Meaning::LeaseLost,
-            "invalid" | "too_large" | "aborted" | "conflict" => Meaning::Content,
+            "stale_lease" | "not_claimed" | "not_found" | "finished" => RejectionKind::LeaseLost,
+            "invalid" | "too_large" | "aborted" | "conflict" => RejectionKind::InvalidContent,
             // Unknown codes from later versions are treated as temporary. If the call never succeeds, the lease
             // expires.
-            _ => Meaning::NotNow,
+            _ => RejectionKind::Temporary,
         }
     }
 
     /// Returns the index of the call that caused the entire request to be rejected, such as 3 for `items[3].log`.
-    pub fn item(&self) -> Option<usize> {
+    pub fn item_index(&self) -> Option<usize> {
         let rest = self.field.as_deref()?.strip_prefix("items[")?;
         rest.split_once(']')?.0.parse().ok()
     }
 
     /// Whether this part of a call might be the cause. A rejection without a field refers to the size of the entire
     /// call.
-    fn may_mean(&self, part: &str) -> bool {
+    fn may_refer_to(&self, part: &str) -> bool {
         self.field.as_deref().is_none_or(|field| field.split(['.', '[', ']']).any(|name| name == part))
     }
 
     /// Builds a line for the job's log that explains which part was omitted or truncated, and why.
-    fn remark(&self, what: &str) -> (Box<str>, Box<str>) {
-        let text = format!("{REMARK}{what}: {}", self.message);
-        (LOG_MESSAGE.into(), limits::fit(&text, limits::LOG_LINE_BYTES_MAX).into())
+    fn log_notice(&self, what: &str) -> (Box<str>, Box<str>) {
+        let text = format!("{NOTICE_PREFIX}{what}: {}", self.message);
+        (LOG_MESSAGE.into(), limits::truncate_text(&text, limits::LOG_LINE_BYTES_MAX).into())
     }
 }
 
 /// All log lines that this module writes start with this.
-const REMARK: &str = "raftq did not take all of ";
+const NOTICE_PREFIX: &str = "raftq did not take all of ";
 
 impl LeaseCall {
     /// Truncates or removes every part that exceeds a limit, and notes this in the job's log.
-    pub fn fitted(mut self) -> Self {
+    pub fn truncate_to_limits(mut self) -> Self {
         while let Err(refusal) = self.check() {
-            let lesser = self.clone().without_refused_part(&Refused::from(&refusal));
+            let lesser = self.clone().without_rejected_part(&LeaseRejection::from(&refusal));
             let Some(lesser) = lesser.filter(|lesser| *lesser != self) else { break };
             self = lesser;
         }
@@ -105,20 +105,20 @@ impl LeaseCall {
     }
 
     /// Returns the call without the rejected part, or `None` if nothing acceptable remains.
-    pub fn without_refused_part(mut self, refused: &Refused) -> Option<Self> {
+    pub fn without_rejected_part(mut self, refused: &LeaseRejection) -> Option<Self> {
         self.action = match self.action {
             LeaseAction::Start { host: None, pid: None } | LeaseAction::Bury { reason: None } => return None,
             LeaseAction::Start { .. } => LeaseAction::Start { host: None, pid: None },
             LeaseAction::Bury { reason: Some(_) } => LeaseAction::Bury { reason: None },
             LeaseAction::Release { delay_ms, reason: Some(_) } => LeaseAction::Release { delay_ms, reason: None },
             LeaseAction::Release { reason: None, .. } => bury(refused),
-            touch @ LeaseAction::Touch { .. } => touch_without(touch, refused)?,
+            touch @ LeaseAction::Touch { .. } => strip_touch(touch, refused)?,
             success @ (LeaseAction::Success { .. } | LeaseAction::SuccessKeepingJobs { .. }) => {
-                success_without(success, &mut self.children, refused)
+                strip_success(success, &mut self.children, refused)
             }
             LeaseAction::With(action, _) => *action,
             LeaseAction::Failure { fail_reason, retryable, delay_ms, mut report } => {
-                match shorten_report(&mut report, refused) {
+                match truncate_report(&mut report, refused) {
                     true => LeaseAction::Failure { fail_reason, retryable, delay_ms, report },
                     false => bury(refused),
                 }
@@ -128,63 +128,71 @@ impl LeaseCall {
     }
 }
 
-fn touch_without(mut touch: LeaseAction, refused: &Refused) -> Option<LeaseAction> {
+fn strip_touch(mut touch: LeaseAction, refused: &LeaseRejection) -> Option<LeaseAction> {
     let LeaseAction::Touch { log, progress, checkpoint, .. } = &mut touch else { return None };
     // Live output is not retained for a retry.
-    let is_output = refused.field.is_some() && refused.may_mean("output");
-    if refused.may_mean("checkpoint") && checkpoint.take().is_some() {
-        log.push(refused.remark("the checkpoint"));
-    } else if refused.may_mean("progress") && progress.take().is_some() {
-        log.push(refused.remark("the progress"));
-    } else if !is_output && !shorten_log(log, refused) {
+    let is_output = refused.field.is_some() && refused.may_refer_to("output");
+    if refused.may_refer_to("checkpoint") && checkpoint.take().is_some() {
+        log.push(refused.log_notice("the checkpoint"));
+    } else if refused.may_refer_to("progress") && progress.take().is_some() {
+        log.push(refused.log_notice("the progress"));
+    } else if !is_output && !truncate_log(log, refused) {
         return None;
     }
     Some(touch)
 }
 
-fn success_without(mut success: LeaseAction, children: &mut Vec<String>, refused: &Refused) -> LeaseAction {
+fn strip_success(mut success: LeaseAction, children: &mut Vec<String>, refused: &LeaseRejection) -> LeaseAction {
     let (LeaseAction::Success { result, report, .. } | LeaseAction::SuccessKeepingJobs { result, report, .. }) =
         &mut success
     else {
         return success;
     };
-    let names_jobs = refused.field.is_some() && refused.may_mean("jobs");
-    if !names_jobs && refused.may_mean("result") && result.take().is_some() {
+    let names_jobs = refused.field.is_some() && refused.may_refer_to("jobs");
+    if !names_jobs && refused.may_refer_to("result") && result.take().is_some() {
         children.clear();
-        return outcome_refused("the result was refused", refused, std::mem::take(&mut **report));
+        return rejected_outcome_failure("the result was refused", refused, std::mem::take(&mut **report));
     }
-    if !children.is_empty() && refused.may_mean("jobs") {
+    if !children.is_empty() && refused.may_refer_to("jobs") {
         children.clear();
-        return outcome_refused("the jobs that the command left were refused", refused, std::mem::take(&mut **report));
+        return rejected_outcome_failure(
+            "the jobs that the command left were refused",
+            refused,
+            std::mem::take(&mut **report),
+        );
     }
-    if shorten_report(report, refused) {
+    if truncate_report(report, refused) {
         return success;
     }
     children.clear();
-    outcome_refused("the command succeeded, and its outcome was refused", refused, std::mem::take(&mut **report))
+    rejected_outcome_failure(
+        "the command succeeded, and its outcome was refused",
+        refused,
+        std::mem::take(&mut **report),
+    )
 }
 
 /// Replaces a rejected outcome with a non-retryable failure that explains the rejection. The attempt has already run,
 /// so it must finish somehow.
-fn outcome_refused(what: &str, refused: &Refused, report: Report) -> LeaseAction {
+fn rejected_outcome_failure(what: &str, refused: &LeaseRejection, report: FinishReport) -> LeaseAction {
     let error = format!("{what}: {}", refused.message);
-    let error = Some(limits::fit(&error, limits::TEXT_BYTES_MAX).into());
-    let fail_reason = Reason::InvalidExit.as_str().into();
+    let error = Some(limits::truncate_text(&error, limits::TEXT_BYTES_MAX).into());
+    let fail_reason = FailureReason::InvalidExit.as_str().into();
     LeaseAction::Failure {
         fail_reason,
         retryable: Some(false),
         delay_ms: None,
-        report: Box::new(Report { error, ..report }),
+        report: Box::new(FinishReport { error, ..report }),
     }
 }
 
-fn bury(refused: &Refused) -> LeaseAction {
+fn bury(refused: &LeaseRejection) -> LeaseAction {
     let reason = format!("its outcome was refused: {}", refused.message);
-    LeaseAction::Bury { reason: Some(limits::fit(&reason, limits::TEXT_BYTES_MAX).into()) }
+    LeaseAction::Bury { reason: Some(limits::truncate_text(&reason, limits::TEXT_BYTES_MAX).into()) }
 }
 
 /// Truncates or removes the rejected part. Returns false if the report does not have that part.
-fn shorten_report(report: &mut Report, refused: &Refused) -> bool {
+fn truncate_report(report: &mut FinishReport, refused: &LeaseRejection) -> bool {
     let texts = [
         ("stdout", &mut report.stdout, limits::OUTPUT_BYTES_MAX),
         ("stderr", &mut report.stderr, limits::OUTPUT_BYTES_MAX),
@@ -192,44 +200,44 @@ fn shorten_report(report: &mut Report, refused: &Refused) -> bool {
         ("shell", &mut report.shell, limits::NAME_BYTES_MAX),
     ];
     for (name, text, max) in texts {
-        if refused.may_mean(name) && shorten(text, max) {
-            report.log.push(refused.remark(name));
+        if refused.may_refer_to(name) && truncate_or_remove(text, max) {
+            report.log.push(refused.log_notice(name));
             return true;
         }
     }
     let numbers =
         [("wall_ms", &mut report.wall_ms), ("cpu_ms", &mut report.cpu_ms), ("peak_ram_mb", &mut report.peak_ram_mb)];
     for (name, number) in numbers {
-        if refused.field.is_some() && refused.may_mean(name) && number.take().is_some() {
+        if refused.field.is_some() && refused.may_refer_to(name) && number.take().is_some() {
             return true;
         }
     }
-    shorten_log(&mut report.log, refused)
+    truncate_log(&mut report.log, refused)
 }
 
 /// Truncates a string to its limit, or removes it if it is already within the limit. Returns false if there is no
 /// string.
-fn shorten(text: &mut Option<Box<str>>, max: usize) -> bool {
+fn truncate_or_remove(text: &mut Option<Box<str>>, max: usize) -> bool {
     let Some(long) = text.take() else { return false };
-    *text = (long.len() > max).then(|| limits::fit(&long, max).into());
+    *text = (long.len() > max).then(|| limits::truncate_text(&long, max).into());
     true
 }
 
 /// Truncates oversized lines. If no line is oversized, replaces all lines with a note.
-fn shorten_log(log: &mut Lines, refused: &Refused) -> bool {
-    let has_own_lines = log.iter().any(|(_, text)| !text.starts_with(REMARK));
-    if !refused.may_mean("log") || !has_own_lines {
+fn truncate_log(log: &mut LogLines, refused: &LeaseRejection) -> bool {
+    let has_own_lines = log.iter().any(|(_, text)| !text.starts_with(NOTICE_PREFIX));
+    if !refused.may_refer_to("log") || !has_own_lines {
         return false;
     }
     let too_long = |text: &str| text.len() > limits::LOG_LINE_BYTES_MAX;
     if log.iter().any(|(_, text)| too_long(text)) {
         log.iter_mut().filter(|(_, text)| too_long(text)).for_each(|(_, text)| {
-            *text = limits::fit(text, limits::LOG_LINE_BYTES_MAX).into();
+            *text = limits::truncate_text(text, limits::LOG_LINE_BYTES_MAX).into();
         });
         return true;
     }
     let count = log.len();
-    *log = vec![refused.remark(&format!("the log ({count} lines)"))];
+    *log = vec![refused.log_notice(&format!("the log ({count} lines)"))];
     true
 }
 
@@ -261,22 +269,22 @@ mod tests {
     }
 
     fn success() -> LeaseCall {
-        let report = Report { stdout: Some("out".into()), log: vec![line("own")], ..Report::default() };
+        let report = FinishReport { stdout: Some("out".into()), log: vec![line("own")], ..FinishReport::default() };
         let result = Some(Json("1".into()));
         let action =
             LeaseAction::Success { result, jobs: Vec::new(), atomic_children: false, report: Box::new(report) };
         LeaseCall { children: vec!["{}".into()], ..call(action) }
     }
 
-    fn refused(code: &str, field: Option<&str>) -> Refused {
-        Refused { code: code.into(), field: field.map(Into::into), message: "because".into() }
+    fn refused(code: &str, field: Option<&str>) -> LeaseRejection {
+        LeaseRejection { code: code.into(), field: field.map(Into::into), message: "because".into() }
     }
 
     /// Lists the remaining parts of a call.
     fn parts(call: Option<&LeaseCall>) -> String {
         let Some(call) = call else { return "nothing".into() };
         let mut parts = Vec::new();
-        let mut log = |lines: &Lines| parts.extend(lines.iter().map(|(_, text)| text.to_string()));
+        let mut log = |lines: &LogLines| parts.extend(lines.iter().map(|(_, text)| text.to_string()));
         match &call.action {
             LeaseAction::Touch { log: lines, progress, checkpoint, .. } => {
                 log(lines);
@@ -316,7 +324,7 @@ mod tests {
             ),
             (success(), Some("jobs"), "invalid_exit: the jobs that the command left were refused: because"),
         ] {
-            let lesser = call.without_refused_part(&refused("invalid", field));
+            let lesser = call.without_rejected_part(&refused("invalid", field));
             assert_eq!(parts(lesser.as_ref()), left, "{field:?}");
         }
     }
@@ -325,7 +333,7 @@ mod tests {
     fn success_with_more_jobs_than_a_request_may_have_fails_and_says_why() {
         let many = LeaseCall { children: vec!["{}".into(); limits::JOBS_PER_REQUEST_MAX + 1], ..success() };
         let told = "invalid_exit: the jobs that the command left were refused: jobs: at most 10000 are allowed";
-        assert_eq!(parts(Some(&many.fitted())), told);
+        assert_eq!(parts(Some(&many.truncate_to_limits())), told);
     }
 
     /// A call that is rejected repeatedly eventually loses all of its parts. An outcome degrades to a form that the
@@ -334,7 +342,7 @@ mod tests {
     fn calls_refused_for_ever_run_out_of_parts() {
         for (call, last) in [(touch(), "Touch"), (success(), "Bury { reason: None }")] {
             let lessers = std::iter::successors(Some(call), |call| {
-                call.clone().without_refused_part(&refused("too_large", None))
+                call.clone().without_rejected_part(&refused("too_large", None))
             });
             let lessers: Vec<_> = lessers.take(20).collect();
             assert!(lessers.len() < 12, "{lessers:?}");
@@ -348,33 +356,33 @@ mod tests {
         let long = "\u{e4}".repeat(limits::LOG_LINE_BYTES_MAX);
         let progress = Some(Json("1".repeat(limits::TEXT_BYTES_MAX + 1).into()));
         let call = call(LeaseAction::Touch { log: vec![line(&long)], log_seq: Some(1), progress, checkpoint: None });
-        let fitted = call.fitted();
+        let fitted = call.truncate_to_limits();
         assert_eq!(fitted.action.check(), Ok(()));
         let LeaseAction::Touch { log, progress: None, .. } = fitted.action else { panic!("without its progress") };
         assert!(log[0].1.len() > limits::LOG_LINE_BYTES_MAX - 5 && log[1].1.contains("the progress"), "{log:?}");
-        assert_eq!(touch().fitted(), touch());
+        assert_eq!(touch().truncate_to_limits(), touch());
     }
 
     #[test]
     fn codes_tell_a_lost_lease_from_everything_else() {
         for (code, meaning) in [
-            ("stale_lease", Meaning::LeaseLost),
-            ("not_claimed", Meaning::LeaseLost),
-            ("not_found", Meaning::LeaseLost),
-            ("finished", Meaning::LeaseLost),
-            ("invalid", Meaning::Content),
-            ("too_large", Meaning::Content),
-            ("no_space", Meaning::NotNow),
-            ("drained", Meaning::NotNow),
-            ("busy", Meaning::NotNow),
-            ("internal", Meaning::NotNow),
-            ("of_a_later_version", Meaning::NotNow),
+            ("stale_lease", RejectionKind::LeaseLost),
+            ("not_claimed", RejectionKind::LeaseLost),
+            ("not_found", RejectionKind::LeaseLost),
+            ("finished", RejectionKind::LeaseLost),
+            ("invalid", RejectionKind::InvalidContent),
+            ("too_large", RejectionKind::InvalidContent),
+            ("no_space", RejectionKind::Temporary),
+            ("drained", RejectionKind::Temporary),
+            ("busy", RejectionKind::Temporary),
+            ("internal", RejectionKind::Temporary),
+            ("of_a_later_version", RejectionKind::Temporary),
         ] {
-            assert_eq!(refused(code, None).meaning(), meaning, "{code}");
+            assert_eq!(refused(code, None).kind(), meaning, "{code}");
         }
         let stale = Refusal::StaleLease { status: Status::Queued, owner: None };
-        assert_eq!(Refused::from(&stale).meaning(), Meaning::LeaseLost);
-        assert_eq!(refused("invalid", Some("items[12].log.text")).item(), Some(12));
-        assert_eq!(refused("invalid", Some("claim.queues")).item(), None);
+        assert_eq!(LeaseRejection::from(&stale).kind(), RejectionKind::LeaseLost);
+        assert_eq!(refused("invalid", Some("items[12].log.text")).item_index(), Some(12));
+        assert_eq!(refused("invalid", Some("claim.queues")).item_index(), None);
     }
 }

@@ -8,43 +8,43 @@ use raftq_types::{
     job::CancelSignal,
 };
 
-use crate::{Cancel, Handle, Outcome, Reason, Report, Runner, Task, Updates};
+use crate::{AttemptOutcome, AttemptReport, CancelMode, FailureReason, Runner, Task, TaskHandle, TaskUpdates};
 
 /// How long a command runs before its process ID is reported to the queue.
-const NAMED_AFTER: Duration = Duration::from_millis(100);
-/// How long a failed command's report waits for [`AskOthers`], which checks the job's paths and can block on them.
-const ASK_OTHERS_TIMEOUT: Duration = Duration::from_secs(5);
+const PID_REPORT_DELAY: Duration = Duration::from_millis(100);
+/// How long a failed command's report waits for [`PeerFileProbe`], which checks the job's paths and can block on them.
+const PEER_PROBE_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// An event of a running command.
-pub enum RunEvent {
-    /// The command has been running for [`NAMED_AFTER`]. Most commands exit sooner, and their report includes the
+pub enum TaskEvent {
+    /// The command has been running for [`PID_REPORT_DELAY`]. Most commands exit sooner, and their report includes the
     /// process ID.
-    LivesOn(LeaseId),
+    StillRunning(LeaseId),
     /// The command has sent log lines, progress or a checkpoint.
-    Told(LeaseId),
+    Updated(LeaseId),
     /// The command's entire process tree is gone. Another machine may have the files that were missing here.
-    Ended(LeaseId, Arc<Report>, HadElsewhere),
+    Exited(LeaseId, Arc<AttemptReport>, FoundOnPeer),
 }
 
 /// Whether another machine is known to have the files that a command could not find.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct HadElsewhere(pub bool);
+pub struct FoundOnPeer(pub bool);
 
 /// Checks whether another machine has the missing files of an op that failed for the given reason.
-pub type AskOthers = Arc<dyn Fn(JobId, u32, Reason) -> BoxFuture<'static, bool> + Send + Sync>;
+pub type PeerFileProbe = Arc<dyn Fn(JobId, u32, FailureReason) -> BoxFuture<'static, bool> + Send + Sync>;
 
-pub struct LeaseRuns {
+pub struct LeasedTasks {
     runner: Runner,
-    ask_others: Option<AskOthers>,
+    ask_others: Option<PeerFileProbe>,
     ops: BTreeMap<LeaseId, (JobId, u32)>,
-    handles: BTreeMap<LeaseId, Handle>,
-    events: FuturesUnordered<BoxFuture<'static, RunEvent>>,
+    handles: BTreeMap<LeaseId, TaskHandle>,
+    events: FuturesUnordered<BoxFuture<'static, TaskEvent>>,
     /// Signals for jobs that were canceled before they started here.
     early_stops: BTreeMap<LeaseId, CancelSignal>,
 }
 
-impl LeaseRuns {
-    pub fn new(runner: Runner, ask_others: Option<AskOthers>) -> Self {
+impl LeasedTasks {
+    pub fn new(runner: Runner, ask_others: Option<PeerFileProbe>) -> Self {
         Self {
             runner,
             ask_others,
@@ -55,13 +55,13 @@ impl LeaseRuns {
         }
     }
 
-    pub fn start(&mut self, task: Task) -> Handle {
+    pub fn start(&mut self, task: Task) -> TaskHandle {
         let (lease, op) = (task.lease, (task.job, task.op));
         let handle = self.runner.run(task);
         if self.ask_others.is_some() {
             self.ops.insert(lease, op);
         }
-        self.events.push(self.listen(lease, handle.clone()));
+        self.events.push(self.next_event_of(lease, handle.clone()));
         self.handles.insert(lease, handle.clone());
         if let Some(signal) = self.early_stops.remove(&lease) {
             self.cancel(lease, signal);
@@ -70,20 +70,20 @@ impl LeaseRuns {
     }
 
     /// Returns the next event. Waits indefinitely while no command is running.
-    pub async fn next(&mut self) -> RunEvent {
+    pub async fn next(&mut self) -> TaskEvent {
         let Some(event) = self.events.next().await else { return std::future::pending().await };
         match &event {
-            RunEvent::LivesOn(lease) | RunEvent::Told(lease) => {
-                let event = self.handles.get(lease).map(|handle| self.listen(*lease, handle.clone()));
+            TaskEvent::StillRunning(lease) | TaskEvent::Updated(lease) => {
+                let event = self.handles.get(lease).map(|handle| self.next_event_of(*lease, handle.clone()));
                 self.events.extend(event);
             }
-            RunEvent::Ended(..) => {}
+            TaskEvent::Exited(..) => {}
         }
         event
     }
 
-    pub fn take_updates(&self, lease: LeaseId) -> Updates {
-        self.handles.get(&lease).map(Handle::take_updates).unwrap_or_default()
+    pub fn take_updates(&self, lease: LeaseId) -> TaskUpdates {
+        self.handles.get(&lease).map(TaskHandle::take_updates).unwrap_or_default()
     }
 
     /// The process id of a command that has a process.
@@ -92,7 +92,7 @@ impl LeaseRuns {
     }
 
     /// Whether a finished command wrote more output than its report holds.
-    pub fn wrote_much(&self, lease: LeaseId) -> bool {
+    pub fn has_long_output(&self, lease: LeaseId) -> bool {
         self.runner.last_tail(lease).is_some()
     }
 
@@ -102,22 +102,22 @@ impl LeaseRuns {
         self.early_stops.remove(&lease);
     }
 
-    fn listen(&self, lease: LeaseId, handle: Handle) -> BoxFuture<'static, RunEvent> {
+    fn next_event_of(&self, lease: LeaseId, handle: TaskHandle) -> BoxFuture<'static, TaskEvent> {
         let ask_others = self.ask_others.clone().zip(self.ops.get(&lease).copied());
         Box::pin(async move {
             tokio::select! {
                 biased;
                 report = handle.wait() => {
                     let had_elsewhere = match (report.outcome, ask_others) {
-                        (Outcome::Failure(reason), Some((ask, (job, op)))) if reason.may_be_the_machine() => {
-                            tokio::time::timeout(ASK_OTHERS_TIMEOUT, ask(job, op, reason)).await.unwrap_or(false)
+                        (AttemptOutcome::Failure(reason), Some((ask, (job, op)))) if reason.may_be_machine_specific() => {
+                            tokio::time::timeout(PEER_PROBE_TIMEOUT, ask(job, op, reason)).await.unwrap_or(false)
                         }
                         _ => false,
                     };
-                    RunEvent::Ended(lease, report, HadElsewhere(had_elsewhere))
+                    TaskEvent::Exited(lease, report, FoundOnPeer(had_elsewhere))
                 }
-                () = lives_on(&handle) => RunEvent::LivesOn(lease),
-                () = handle.updated() => RunEvent::Told(lease),
+                () = wait_until_pid_due(&handle) => TaskEvent::StillRunning(lease),
+                () = handle.wait_for_updates() => TaskEvent::Updated(lease),
             }
         })
     }
@@ -128,8 +128,8 @@ impl LeaseRuns {
             return;
         };
         handle.cancel(match signal {
-            CancelSignal::Term => Cancel::Term,
-            CancelSignal::Kill => Cancel::Kill,
+            CancelSignal::Term => CancelMode::Term,
+            CancelSignal::Kill => CancelMode::Kill,
         });
     }
 
@@ -140,7 +140,7 @@ impl LeaseRuns {
     }
 }
 
-async fn lives_on(handle: &Handle) {
-    tokio::time::sleep(NAMED_AFTER).await;
-    handle.started().await;
+async fn wait_until_pid_due(handle: &TaskHandle) {
+    tokio::time::sleep(PID_REPORT_DELAY).await;
+    handle.wait_until_started().await;
 }

@@ -1,14 +1,14 @@
 //! Captures a bounded part of a command's output. A [`Capture`] holds the head and tail of one stream, and
-//! [`Directives`] extracts the lines that are addressed to raftq.
+//! [`DirectiveParser`] extracts the lines that are addressed to raftq.
 
 use std::{char::REPLACEMENT_CHARACTER, collections::VecDeque};
 
 use raftq_types::limits::LOG_LINE_BYTES_MAX;
 
-use super::Output;
+use super::CapturedOutput;
 
 /// The size of the head and of the tail of a stream in a report.
-pub const END_BYTES: usize = 4096;
+pub const EXCERPT_BYTES: usize = 4096;
 /// How many bytes of a stream the live tail keeps. The two streams of a running job take at most 64 KiB.
 pub const TAIL_BYTES: usize = 32 * 1024;
 /// The maximum length of a directive line. This slightly exceeds the stored length, so that the text can later be
@@ -27,15 +27,15 @@ pub const LOG_PREFIX: &str = concat!(prefix!(), "log ");
 
 /// The first and the last bytes of a stream, and its length.
 #[derive(Default)]
-pub struct Capture {
+pub struct StreamCapture {
     head: Vec<u8>,
     tail: VecDeque<u8>,
     total: u64,
 }
 
-impl Capture {
+impl StreamCapture {
     pub fn push(&mut self, bytes: &[u8]) {
-        let room = END_BYTES - self.head.len();
+        let room = EXCERPT_BYTES - self.head.len();
         self.head.extend_from_slice(&bytes[..bytes.len().min(room)]);
         self.total += bytes.len() as u64;
         self.tail.extend(&bytes[bytes.len().saturating_sub(TAIL_BYTES)..]);
@@ -43,7 +43,7 @@ impl Capture {
     }
 
     /// How many bytes were written.
-    pub fn total(&self) -> u64 {
+    pub fn total_bytes(&self) -> u64 {
         self.total
     }
 
@@ -54,54 +54,57 @@ impl Capture {
 
     /// Whether the stream would still fit into a report's head and tail after appending these bytes.
     pub fn would_fit(&self, more: &[u8]) -> bool {
-        self.total + more.len() as u64 <= 2 * END_BYTES as u64
-            && (more.is_ascii() || is_text_so_far(&[&self.whole()[..], more].concat()))
+        self.total + more.len() as u64 <= 2 * EXCERPT_BYTES as u64
+            && (more.is_ascii() || is_valid_text_prefix(&[&self.whole()[..], more].concat()))
     }
 
     /// Whether the report of a successful command, which holds only the tail, reproduces the stream exactly.
-    pub fn fits_into_one_end(&self) -> bool {
+    pub fn fits_in_tail(&self) -> bool {
         !self.is_long() && self.is_text()
     }
 
     /// Whether the stream converts to text without loss.
     pub fn is_text(&self) -> bool {
         let whole = self.whole();
-        is_text_so_far(&whole) && std::str::from_utf8(&whole).is_ok()
+        is_valid_text_prefix(&whole) && std::str::from_utf8(&whole).is_ok()
     }
 
     /// Whether the stream is longer than a report's tail.
     pub fn is_long(&self) -> bool {
-        self.total > END_BYTES as u64
+        self.total > EXCERPT_BYTES as u64
     }
 
     /// Returns the head and tail, separated by the exact number of omitted bytes.
-    pub fn both_ends(&self) -> Output {
-        let kept = 2 * END_BYTES as u64;
+    pub fn head_and_tail(&self) -> CapturedOutput {
+        let kept = 2 * EXCERPT_BYTES as u64;
         if self.total <= kept {
-            return self.last(2 * END_BYTES);
+            return self.last(2 * EXCERPT_BYTES);
         }
-        let (omitted, end) = (self.total - kept, self.last(END_BYTES));
-        Output { text: format!("{}\n... omitting {omitted} bytes ...\n{}", to_text(&self.head), end.text), ..end }
+        let (omitted, end) = (self.total - kept, self.last(EXCERPT_BYTES));
+        CapturedOutput {
+            text: format!("{}\n... omitting {omitted} bytes ...\n{}", to_text(&self.head), end.text),
+            ..end
+        }
     }
 
-    pub fn last_end(&self) -> Output {
-        self.last(END_BYTES)
+    pub fn report_tail(&self) -> CapturedOutput {
+        self.last(EXCERPT_BYTES)
     }
 
-    pub fn live_tail(&self) -> Output {
+    pub fn live_tail(&self) -> CapturedOutput {
         self.last(TAIL_BYTES)
     }
 
-    fn last(&self, count: usize) -> Output {
+    fn last(&self, count: usize) -> CapturedOutput {
         let from = self.tail.len().saturating_sub(count);
         let bytes: Vec<u8> = self.tail.range(from..).copied().collect();
-        Output { text: to_text(&bytes), total: self.total }
+        CapturedOutput { text: to_text(&bytes), total: self.total }
     }
 }
 
 /// Whether these bytes are a prefix of valid text. The last character can be incomplete. U+FFFD represents invalid
 /// bytes, so the text must not contain that character.
-fn is_text_so_far(bytes: &[u8]) -> bool {
+fn is_valid_text_prefix(bytes: &[u8]) -> bool {
     match std::str::from_utf8(bytes) {
         Ok(text) => !text.contains(REPLACEMENT_CHARACTER),
         Err(error) => error.error_len().is_none(),
@@ -109,7 +112,7 @@ fn is_text_so_far(bytes: &[u8]) -> bool {
 }
 
 /// Converts bytes to text, because reports are JSON. Each invalid byte, including each byte of a truncated character,
-/// becomes one U+FFFD. Unlike `String::from_utf8_lossy`, this lets [`bytes_behind`] recover the original length.
+/// becomes one U+FFFD. Unlike `String::from_utf8_lossy`, this lets [`source_byte_count`] recover the original length.
 fn to_text(bytes: &[u8]) -> String {
     let mut text = String::with_capacity(bytes.len());
     for chunk in bytes.utf8_chunks() {
@@ -119,34 +122,34 @@ fn to_text(bytes: &[u8]) -> String {
     text
 }
 
-/// Returns how many stream bytes the text of an [`Output`] represents. These are the last of its [`Output::total`]
-/// bytes.
-pub fn bytes_behind(text: &str) -> usize {
+/// Returns how many stream bytes the text of a [`CapturedOutput`] represents. These are the last of its
+/// [`CapturedOutput::total_bytes`] bytes.
+pub fn source_byte_count(text: &str) -> usize {
     text.chars().map(|char| if char == REPLACEMENT_CHARACTER { 1 } else { char.len_utf8() }).sum()
 }
 
 /// Extracts lines that begin with `::raftq ` from a chunked stream, without buffering other lines. A carriage return
 /// also terminates a line, because progress bars use it and Windows programs write it before the newline.
 #[derive(Default)]
-pub struct Directives {
+pub struct DirectiveParser {
     line: Vec<u8>,
     skipping: bool,
 }
 
-impl Directives {
+impl DirectiveParser {
     /// Calls `found` for each complete line, with the text after the prefix.
     pub fn push(&mut self, mut bytes: &[u8], found: &mut impl FnMut(String)) {
         while !bytes.is_empty() {
             let end = bytes.iter().position(|byte| matches!(byte, b'\n' | b'\r'));
             self.take(&bytes[..end.unwrap_or(bytes.len())]);
             let Some(end) = end else { return };
-            self.end(found);
+            self.finish_line(found);
             bytes = &bytes[end + 1..];
         }
     }
 
     /// Completes the current line. Call this at the end of the stream to handle a last line without a newline.
-    pub fn end(&mut self, found: &mut impl FnMut(String)) {
+    pub fn finish_line(&mut self, found: &mut impl FnMut(String)) {
         if let Some(text) = self.line.strip_prefix(PREFIX) {
             found(String::from_utf8_lossy(text).into_owned());
         }
@@ -172,8 +175,8 @@ impl Directives {
 mod tests {
     use super::*;
 
-    fn captured(chunks: &[&[u8]]) -> Capture {
-        let mut capture = Capture::default();
+    fn captured(chunks: &[&[u8]]) -> StreamCapture {
+        let mut capture = StreamCapture::default();
         chunks.iter().for_each(|chunk| capture.push(chunk));
         capture
     }
@@ -184,15 +187,15 @@ mod tests {
         let capture = captured(&output.as_bytes().chunks(1000).collect::<Vec<_>>());
         assert_eq!(output.len(), 14_550);
         let expected = format!("{}\n... omitting 6358 bytes ...\n{}", &output[..4096], &output[14_550 - 4096..]);
-        assert_eq!(capture.both_ends().text, expected);
+        assert_eq!(capture.head_and_tail().text, expected);
     }
 
     #[test]
     fn both_ends_of_short_output_is_all_of_it() {
         for length in [0, 1, 4096, 4097, 8192] {
-            assert_eq!(captured(&[&vec![b'x'; length]]).both_ends().text, "x".repeat(length));
+            assert_eq!(captured(&[&vec![b'x'; length]]).head_and_tail().text, "x".repeat(length));
         }
-        let one_more = captured(&[&[b'x'; 8193]]).both_ends().text;
+        let one_more = captured(&[&[b'x'; 8193]]).head_and_tail().text;
         assert!(one_more.contains("\n... omitting 1 bytes ...\n"), "{one_more}");
     }
 
@@ -210,17 +213,17 @@ mod tests {
             assert_eq!(captured(&[written.as_bytes()]).would_fit(more), fits, "{} {more:?}", written.len());
         }
         for (written, is_text) in [(&b""[..], true), (b"ab\n", true), (b"a\xc3", false), (b"\xff", false)] {
-            assert_eq!(captured(&[written]).fits_into_one_end(), is_text, "{written:?}");
+            assert_eq!(captured(&[written]).fits_in_tail(), is_text, "{written:?}");
         }
     }
 
     #[test]
     fn capture_of_endless_output_stays_small() {
-        let mut capture = Capture::default();
+        let mut capture = StreamCapture::default();
         (0..2000).for_each(|_| capture.push(&[b'x'; 65536]));
         assert!(capture.tail.capacity() <= 4 * TAIL_BYTES, "{}", capture.tail.capacity());
         assert_eq!(capture.live_tail().text.len(), TAIL_BYTES);
-        assert_eq!(capture.last_end().text.len(), END_BYTES);
+        assert_eq!(capture.report_tail().text.len(), EXCERPT_BYTES);
     }
 
     #[test]
@@ -233,15 +236,15 @@ mod tests {
         ] {
             let tail = captured(&[bytes]).live_tail();
             assert_eq!((tail.text.as_str(), tail.total as usize), (text, bytes.len()));
-            assert_eq!(bytes_behind(text), bytes.len(), "{text}");
+            assert_eq!(source_byte_count(text), bytes.len(), "{text}");
         }
     }
 
     fn directives(chunks: &[&str]) -> Vec<String> {
         let mut found = Vec::new();
-        let mut scanner = Directives::default();
+        let mut scanner = DirectiveParser::default();
         chunks.iter().for_each(|chunk| scanner.push(chunk.as_bytes(), &mut |line| found.push(line)));
-        scanner.end(&mut |line| found.push(line));
+        scanner.finish_line(&mut |line| found.push(line));
         found
     }
 

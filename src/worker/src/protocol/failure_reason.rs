@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub enum Reason {
+pub enum FailureReason {
     ExitNonzero,
     /// The command died by a signal that raftq did not send.
     Signal,
@@ -32,7 +32,7 @@ pub enum Reason {
     LostContact,
 }
 
-impl Reason {
+impl FailureReason {
     pub fn all() -> impl Iterator<Item = Self> {
         std::iter::successors(Some(Self::ExitNonzero), |reason| reason.next())
     }
@@ -85,7 +85,7 @@ impl Reason {
     }
 
     /// Whether the failure might be specific to this machine.
-    pub fn may_be_the_machine(self) -> bool {
+    pub fn may_be_machine_specific(self) -> bool {
         match self {
             Self::CwdMissing | Self::EnvInvalid | Self::NotFound | Self::NotExecutable | Self::StartFailed => true,
             Self::ExitNonzero | Self::Signal | Self::Ram | Self::Time | Self::InvalidExit | Self::Killed => false,
@@ -94,7 +94,7 @@ impl Reason {
     }
 
     /// The reason for the exit code of a command that was not stopped. `None` means success.
-    pub(crate) fn of_exit_code(code: i32) -> Option<Self> {
+    pub(crate) fn from_exit_code(code: i32) -> Option<Self> {
         match code {
             0 => None,
             126 => Some(Self::NotExecutable),
@@ -105,7 +105,7 @@ impl Reason {
     }
 }
 
-impl std::fmt::Display for Reason {
+impl std::fmt::Display for FailureReason {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter.write_str(self.as_str())
     }
@@ -117,17 +117,19 @@ mod tests {
 
     #[test]
     fn exit_codes_have_distinct_reasons() {
-        assert_eq!(Reason::of_exit_code(0), None);
-        assert_eq!(Reason::of_exit_code(1), Some(Reason::ExitNonzero));
-        assert_eq!(Reason::of_exit_code(126), Some(Reason::NotExecutable));
-        assert_eq!(Reason::of_exit_code(127), Some(Reason::NotFound));
-        assert_eq!(Reason::of_exit_code(128), Some(Reason::InvalidExit));
-        assert_eq!(Reason::of_exit_code(137), Some(Reason::ExitNonzero));
+        assert_eq!(FailureReason::from_exit_code(0), None);
+        assert_eq!(FailureReason::from_exit_code(1), Some(FailureReason::ExitNonzero));
+        assert_eq!(FailureReason::from_exit_code(126), Some(FailureReason::NotExecutable));
+        assert_eq!(FailureReason::from_exit_code(127), Some(FailureReason::NotFound));
+        assert_eq!(FailureReason::from_exit_code(128), Some(FailureReason::InvalidExit));
+        assert_eq!(FailureReason::from_exit_code(137), Some(FailureReason::ExitNonzero));
     }
 
     #[test]
     fn names_are_those_of_the_api() {
-        for reason in [Reason::ExitNonzero, Reason::CwdMissing, Reason::LostContact, Reason::Ram] {
+        for reason in
+            [FailureReason::ExitNonzero, FailureReason::CwdMissing, FailureReason::LostContact, FailureReason::Ram]
+        {
             assert_eq!(serde_json::to_string(&reason).unwrap(), format!("\"{reason}\""));
         }
     }

@@ -1,7 +1,7 @@
-//! The messages between the node and the supervisor. They are encoded by [`raftq_types::codec`], prefixed with their length,
-//! and sent over a socket pair. Both processes run the same binary, so the format needs no compatibility between
-//! versions. Rejected alternative: JSON. It is easier to read in `strace`, but with a string for each environment
-//! variable, the supervisor needed 19,000 more instructions for a short command.
+//! The messages between the node and the supervisor. They are encoded by [`raftq_types::codec`], prefixed with their
+//! length, and sent over a socket pair. Both processes run the same binary, so the format needs no compatibility
+//! between versions. Rejected alternative: JSON. It is easier to read in `strace`, but with a string for each
+//! environment variable, the supervisor needed 19,000 more instructions for a short command.
 
 pub mod capture;
 pub mod failure_reason;
@@ -13,7 +13,7 @@ use raftq_common::clock::boottime::Boottime;
 use raftq_types::codec::{self, CodecError, Format};
 use serde::{Deserialize, Serialize, de::DeserializeOwned};
 
-use super::{protocol::failure_reason::Reason, runner::shutdown_detection::Traces, sys::user::Account};
+use super::{protocol::failure_reason::FailureReason, runner::shutdown_detection::SignalEvidence, sys::user::OsUser};
 
 /// Marks all processes that a supervisor has started. They keep the variable even if they change their parent, process
 /// group and session.
@@ -24,16 +24,16 @@ const LENGTH_BYTES: usize = 4;
 
 #[derive(Debug, Serialize, Deserialize)]
 pub enum ToSupervisor {
-    Start(Box<Start>),
+    Start(Box<StartRequest>),
     /// Sends TERM now and KILL after the grace period. A grace period of 0 kills immediately. The first stop's reason
     /// wins.
     Stop {
         lease: u64,
-        reason: Reason,
+        reason: FailureReason,
         grace_ms: u64,
     },
     StopAll {
-        reason: Reason,
+        reason: FailureReason,
         grace_ms: u64,
     },
     /// Sets the deadline for commands that have no individual deadline. The latest message wins.
@@ -57,14 +57,14 @@ pub enum ToSupervisor {
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Start {
+pub struct StartRequest {
     pub job: u64,
     pub lease: u64,
     /// `None`: the command runs under the supervisor's own user.
-    pub account: Option<Account>,
-    pub argv: Strings,
+    pub account: Option<OsUser>,
+    pub argv: CStringArray,
     /// The whole environment, as `NAME=value`.
-    pub env: Strings,
+    pub env: CStringArray,
     /// More variables, which the command's user must be able to read.
     pub env_file: Option<EnvFile>,
     /// The PATH in which `argv[0]` is looked up.
@@ -122,19 +122,19 @@ pub enum FromSupervisor {
     },
     Tail {
         lease: u64,
-        stdout: Output,
-        stderr: Output,
+        stdout: CapturedOutput,
+        stderr: CapturedOutput,
         /// The memory of the command's tree at the last measurement, or 0 before the first measurement.
         ram_mb: u64,
         /// Whether this is the final tail, which precedes `Ended` if the command wrote more than its report holds.
         is_last: bool,
     },
-    Ended(Box<Ended>),
+    Ended(Box<ExitReport>),
 }
 
 /// The part of a stream that is reported.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Output {
+pub struct CapturedOutput {
     pub text: String,
     /// How many bytes the command has written in all.
     pub total: u64,
@@ -142,48 +142,48 @@ pub struct Output {
 
 /// The process tree of this lease is gone.
 #[derive(Debug, Serialize, Deserialize)]
-pub struct Ended {
+pub struct ExitReport {
     pub lease: u64,
-    pub end: End,
+    pub end: ExitKind,
     /// Why the command was stopped, if it was. `end` then only describes how the process died.
-    pub stopped: Option<Reason>,
+    pub stopped: Option<FailureReason>,
     /// More about the stop, if the reason alone does not explain it.
     pub note: Option<String>,
     pub pid: Option<i32>,
-    pub stdout: Output,
-    pub stderr: Output,
+    pub stdout: CapturedOutput,
+    pub stderr: CapturedOutput,
     pub wall_ms: u64,
     pub cpu_ms: u64,
     pub peak_ram_mb: u64,
-    pub traces: Traces,
+    pub traces: SignalEvidence,
 }
 
-impl Ended {
+impl ExitReport {
     /// The end of a command without measurements and output.
-    pub fn unseen(lease: u64, end: End) -> Self {
+    pub fn without_measurements(lease: u64, end: ExitKind) -> Self {
         Self {
             lease,
             end,
             stopped: None,
             note: None,
             pid: None,
-            stdout: Output::default(),
-            stderr: Output::default(),
+            stdout: CapturedOutput::default(),
+            stderr: CapturedOutput::default(),
             wall_ms: 0,
             cpu_ms: 0,
             peak_ram_mb: 0,
-            traces: Traces::default(),
+            traces: SignalEvidence::default(),
         }
     }
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum End {
+pub enum ExitKind {
     Exited(i32),
     Signaled(i32),
     /// No process was started.
     Refused {
-        reason: Reason,
+        reason: FailureReason,
         error: String,
     },
     /// Created by the node after the supervisor dies. It is unknown how the command exited, or whether it started.
@@ -192,9 +192,9 @@ pub enum End {
 
 /// A list of null-terminated strings in one buffer, as `execve` expects them.
 #[derive(Debug, Default, Serialize, Deserialize)]
-pub struct Strings(String);
+pub struct CStringArray(String);
 
-impl Strings {
+impl CStringArray {
     /// Appends the concatenation of `parts` as one string. Like any C string, it is truncated at the first null byte.
     pub fn push(&mut self, parts: &[&str]) {
         let begins = self.0.len();
@@ -279,7 +279,7 @@ mod tests {
 
     #[test]
     fn strings_end_at_a_zero_byte() {
-        let mut strings = Strings::default();
+        let mut strings = CStringArray::default();
         assert_eq!((strings.first(), strings.pointers().len()), ("", 1));
         strings.push(&["A", "=", "b\0RAFTQ_LEASE=1"]);
         strings.push(&[]);

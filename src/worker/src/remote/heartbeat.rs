@@ -5,40 +5,40 @@ use std::{cell::Cell, sync::Arc, time::Duration};
 use super::config::WorkerContext;
 use raftq_api::{FreeSpec, LOSES_OUTPUT};
 use raftq_client::{Call, ClientError, Method, path_segment};
-use raftq_common::output_store::Outputs;
+use raftq_common::output_store::OutputStore;
 use serde_json::{Value, json};
 use tokio::time::{Instant, MissedTickBehavior};
 
 use crate::Capacity;
 
 /// The web UI marks a worker as silent when a heartbeat is 5 s late. The entry expires about a minute later.
-const HEARTBEAT: Duration = Duration::from_secs(10);
-pub const EXPIRES_MS: u64 = 70_000;
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);
+pub const TTL_MS: u64 = 70_000;
 /// How often the worker refreshes the member list, because an operator can replace all nodes in quick succession.
-const MEMBERS_EVERY: Duration = Duration::from_secs(1);
+const MEMBER_REFRESH_INTERVAL: Duration = Duration::from_secs(1);
 /// The timeout of a heartbeat. The next heartbeat supersedes a late one.
-const PATIENCE: Duration = Duration::from_secs(5);
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(5);
 /// The timeout of the final request if the previous request failed. The nodes may have recovered or may stay down.
-const LAST_PATIENCE: Duration = Duration::from_secs(1);
+const DEREGISTER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The disk space that is reported to the registry. Small changes are not reported, because each change can make the
 /// cluster rescan all waiting jobs.
-pub struct DiskSpace {
+pub struct ReportedDiskSpace {
     now_mb: Cell<u64>,
     told_mb: Cell<u64>,
 }
 
-impl DiskSpace {
+impl ReportedDiskSpace {
     pub fn new(mb: u64) -> Self {
         Self { now_mb: Cell::new(mb), told_mb: Cell::new(mb) }
     }
 
     /// Records the space available to jobs, including the space that running jobs may have used.
-    pub fn is(&self, mb: u64) {
+    pub fn update(&self, mb: u64) {
         self.now_mb.set(mb);
     }
 
-    fn to_tell(&self) -> u64 {
+    fn value_to_report(&self) -> u64 {
         let (now_mb, told_mb) = (self.now_mb.get(), self.told_mb.get());
         if now_mb.abs_diff(told_mb) > told_mb / 10 {
             self.told_mb.set(now_mb);
@@ -49,16 +49,16 @@ impl DiskSpace {
 
 /// Tracks whether this machine recently lost command output, which the nodes cannot observe.
 pub struct OutputLoss {
-    outputs: Option<Arc<Outputs>>,
+    outputs: Option<Arc<OutputStore>>,
     /// The number of lost bytes at the last check, and when that number last increased.
     seen: Cell<(u64, Option<Instant>)>,
 }
 
 impl OutputLoss {
     /// How long a loss is reported, so that a metrics collector has time to see it.
-    const TOLD_FOR: Duration = Duration::from_secs(15 * 60);
+    const REPORT_DURATION: Duration = Duration::from_secs(15 * 60);
 
-    pub fn of(outputs: Option<&Arc<Outputs>>) -> Self {
+    pub fn for_outputs(outputs: Option<&Arc<OutputStore>>) -> Self {
         Self { outputs: outputs.cloned(), seen: Cell::default() }
     }
 
@@ -67,7 +67,7 @@ impl OutputLoss {
         if bytes > self.seen.get().0 {
             self.seen.set((bytes, Some(Instant::now())));
         }
-        self.seen.get().1.is_some_and(|at| at.elapsed() < Self::TOLD_FOR)
+        self.seen.get().1.is_some_and(|at| at.elapsed() < Self::REPORT_DURATION)
     }
 }
 
@@ -76,7 +76,7 @@ pub struct Registration<'a> {
     pub name: String,
     pub host: String,
     pub room: Capacity,
-    pub disk: &'a DiskSpace,
+    pub disk: &'a ReportedDiskSpace,
     pub loss: OutputLoss,
     pub queues: Vec<String>,
     pub kinds: Vec<String>,
@@ -87,9 +87,9 @@ pub struct Registration<'a> {
 impl Registration<'_> {
     /// Sends heartbeats and never returns. A worker without an entry still runs jobs but is not listed. Between
     /// heartbeats, refreshes the member list for the worker and its commands.
-    pub async fn keep(&self) {
-        let mut heartbeat = tokio::time::interval(HEARTBEAT);
-        let mut members = tokio::time::interval(MEMBERS_EVERY);
+    pub async fn run(&self) {
+        let mut heartbeat = tokio::time::interval(HEARTBEAT_INTERVAL);
+        let mut members = tokio::time::interval(MEMBER_REFRESH_INTERVAL);
         members.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
             tokio::select! {
@@ -99,38 +99,38 @@ impl Registration<'_> {
                         self.context.observer.note(&format!("this worker is missing in `raftq workers` for now: {error}"));
                     }
                 }
-                _ = members.tick() => self.context.client.learn_members(Instant::now() + PATIENCE).await,
+                _ = members.tick() => self.context.client.learn_members(Instant::now() + HEARTBEAT_TIMEOUT).await,
             }
         }
     }
 
     async fn renew(&self) -> Result<(), ClientError> {
-        let room = Capacity { disk_mb: self.disk.to_tell(), ..self.room };
+        let room = Capacity { disk_mb: self.disk.value_to_report(), ..self.room };
         let mut entry = json!({
             "kind": "runner",
             "host": self.host,
             "pid": std::process::id(),
             "version": env!("CARGO_PKG_VERSION"),
             "slots": self.room.slots,
-            "resources": FreeSpec::from(room.free(self.time_s)),
+            "resources": FreeSpec::from(room.to_claim_resources(self.time_s)),
             "metadata": {
                 "queues": self.queues,
                 "kinds": self.kinds,
-                "heartbeat_ms": HEARTBEAT.as_millis() as u64,
+                "heartbeat_ms": HEARTBEAT_INTERVAL.as_millis() as u64,
             },
-            "ttl_ms": EXPIRES_MS,
+            "ttl_ms": TTL_MS,
         });
         if self.loss.is_recent() {
             entry["metadata"][LOSES_OUTPUT] = true.into();
         }
-        let call = Call::write(Method::PUT, self.path(), &entry, Instant::now() + PATIENCE)?;
+        let call = Call::write(Method::PUT, self.path(), &entry, Instant::now() + HEARTBEAT_TIMEOUT)?;
         self.context.client.call(call).await.map(drop)
     }
 
     /// Removes the entry. An expired entry is treated as removed. An entry of another process with the same name is
     /// kept, because the worker may have been restarted during this shutdown.
     pub async fn remove(&self) -> Result<(), ClientError> {
-        let patience = self.context.client.unserved_since().map_or(PATIENCE, |_| LAST_PATIENCE);
+        let patience = self.context.client.unserved_since().map_or(HEARTBEAT_TIMEOUT, |_| DEREGISTER_TIMEOUT);
         let call = Call::read("/v1/workers", Instant::now() + patience);
         // A work-only token cannot list workers. In that case, remove the entry anyway: a new process soon registers
         // again.
@@ -157,11 +157,11 @@ mod tests {
 
     #[test]
     fn disk_space_is_told_anew_after_it_has_changed_by_more_than_a_tenth() {
-        let disk = DiskSpace::new(1_000);
+        let disk = ReportedDiskSpace::new(1_000);
         for (now_mb, told_mb) in [(1_000, 1_000), (900, 1_000), (899, 899), (980, 899), (1_000, 1_000), (0, 0), (1, 1)]
         {
-            disk.is(now_mb);
-            assert_eq!(disk.to_tell(), told_mb, "{now_mb}");
+            disk.update(now_mb);
+            assert_eq!(disk.value_to_report(), told_mb, "{now_mb}");
         }
     }
 }

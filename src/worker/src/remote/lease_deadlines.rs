@@ -11,22 +11,22 @@ use raftq_common::clock::boottime::Boottime;
 const MARGIN: Duration = Duration::from_millis(1500);
 
 #[derive(Default)]
-pub struct Renewals(BTreeMap<LeaseId, Renewal>);
+pub struct LeaseRenewals(BTreeMap<LeaseId, LeaseRenewal>);
 
-struct Renewal {
+struct LeaseRenewal {
     lease_ms: u64,
     touch_at: Boottime,
 }
 
-impl Renewals {
+impl LeaseRenewals {
     /// Adds a lease that was granted by a request sent at `sent`. Returns the command's deadline.
     pub fn insert(&mut self, lease: LeaseId, lease_ms: u64, sent: Boottime) -> Boottime {
-        self.0.insert(lease, Renewal { lease_ms, touch_at: sent.after_ms(lease_ms / 3) });
+        self.0.insert(lease, LeaseRenewal { lease_ms, touch_at: sent.after_ms(lease_ms / 3) });
         valid_until(sent, lease_ms)
     }
 
     /// Returns the command's new deadline after a renewal that was sent at `sent`.
-    pub fn renewed(&self, lease: LeaseId, sent: Boottime) -> Option<Boottime> {
+    pub fn record_renewal(&self, lease: LeaseId, sent: Boottime) -> Option<Boottime> {
         self.0.get(&lease).map(|renewal| valid_until(sent, renewal.lease_ms))
     }
 
@@ -44,7 +44,7 @@ impl Renewals {
         .collect()
     }
 
-    pub fn next(&self) -> Option<Boottime> {
+    pub fn next_due(&self) -> Option<Boottime> {
         self.0.values().map(|renewal| renewal.touch_at).min()
     }
 }
@@ -61,12 +61,12 @@ mod tests {
     #[test]
     fn lease_is_touched_each_third_and_ends_early_for_its_command() {
         let (lease, at) = (LeaseId(1), Boottime::from_ms);
-        let mut renewals = Renewals::default();
+        let mut renewals = LeaseRenewals::default();
         assert_eq!(renewals.insert(lease, 60_000, at(0)), at(58_500));
-        assert_eq!((renewals.take_due(at(19_999)), renewals.next()), (vec![], Some(at(20_000))));
-        assert_eq!((renewals.take_due(at(21_000)), renewals.next()), (vec![lease], Some(at(41_000))));
-        assert_eq!(renewals.renewed(lease, at(21_000)), Some(at(79_500)));
+        assert_eq!((renewals.take_due(at(19_999)), renewals.next_due()), (vec![], Some(at(20_000))));
+        assert_eq!((renewals.take_due(at(21_000)), renewals.next_due()), (vec![lease], Some(at(41_000))));
+        assert_eq!(renewals.record_renewal(lease, at(21_000)), Some(at(79_500)));
         renewals.remove(lease);
-        assert_eq!((renewals.next(), renewals.renewed(lease, at(0))), (None, None));
+        assert_eq!((renewals.next_due(), renewals.record_renewal(lease, at(0))), (None, None));
     }
 }

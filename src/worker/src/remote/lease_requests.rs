@@ -3,31 +3,31 @@
 use raftq_api::{ErrorBody, LeaseItem, LeaseResult};
 use serde_json::value::RawValue;
 
-use super::live_output::LiveOutput;
-use crate::leases::{CancelSignal, LeaseCall, LeaseState, Refused};
+use super::live_output::LiveOutputCollector;
+use crate::leases::{CancelSignal, LeaseCall, LeaseRejection, LeaseState};
 
 /// Converts a call to its API form. Child jobs are sent as the command wrote them. A touch also carries new output.
-pub fn item(call: LeaseCall, live: &mut LiveOutput) -> LeaseItem {
+pub fn to_lease_item(call: LeaseCall, live: &mut LiveOutputCollector) -> LeaseItem {
     let output = if call.is_touch() { live.take(call.lease) } else { None };
     let LeaseCall { job, lease, action, children } = call;
-    let jobs = children.iter().filter_map(|text| child(text)).collect();
+    let jobs = children.iter().filter_map(|text| child_spec_json(text)).collect();
     LeaseItem { job, lease, output, jobs, ..action.into() }
 }
 
 /// Wraps a line that is not JSON in a string. The cluster then rejects the invalid spec, as it does for the pool.
-fn child(line: &str) -> Option<Box<RawValue>> {
+fn child_spec_json(line: &str) -> Option<Box<RawValue>> {
     let string = || serde_json::value::to_raw_value(line).ok();
     RawValue::from_string(line.to_owned()).ok().or_else(string)
 }
 
-pub fn judged(result: &LeaseResult) -> Result<LeaseState, Refused> {
+pub fn to_lease_result(result: &LeaseResult) -> Result<LeaseState, LeaseRejection> {
     match &result.error {
-        None => Ok(LeaseState { cancel: signal(result), lease_ms: result.lease_ms.unwrap_or(0) }),
-        Some(error) => Err(refused(error)),
+        None => Ok(LeaseState { cancel: cancel_signal(result), lease_ms: result.lease_ms.unwrap_or(0) }),
+        Some(error) => Err(to_rejection(error)),
     }
 }
 
-fn signal(result: &LeaseResult) -> Option<CancelSignal> {
+fn cancel_signal(result: &LeaseResult) -> Option<CancelSignal> {
     match result.cancel.as_deref() {
         Some("term") => Some(CancelSignal::Term),
         Some("kill") => Some(CancelSignal::Kill),
@@ -35,9 +35,9 @@ fn signal(result: &LeaseResult) -> Option<CancelSignal> {
     }
 }
 
-pub fn refused(error: &ErrorBody) -> Refused {
+pub fn to_rejection(error: &ErrorBody) -> LeaseRejection {
     let field = error.details.get("field").and_then(|field| field.as_str()).map(Into::into);
-    Refused { code: error.code.as_ref().into(), field, message: error.message.as_str().into() }
+    LeaseRejection { code: error.code.as_ref().into(), field, message: error.message.as_str().into() }
 }
 
 #[cfg(test)]
@@ -46,16 +46,16 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::{Progress, Updates, leases::actions};
+    use crate::{Progress, TaskUpdates, leases::actions};
 
     #[test]
     fn touch_carries_lines_dropped_ones_and_progress() {
         let progress = Some(Progress { fraction: 0.5, text: "half".into() });
-        let updates = Updates { log: vec!["b".into()], dropped: 2, progress, checkpoint: Some(b"c".to_vec()) };
+        let updates = TaskUpdates { log: vec!["b".into()], dropped: 2, progress, checkpoint: Some(b"c".to_vec()) };
         let action = actions::touch(updates, 7);
         let call = LeaseCall { job: JobId(1), lease: LeaseId(2), action, children: Vec::new() };
         assert_eq!(
-            serde_json::to_value(item(call, &mut LiveOutput::default())).expect("items encode"),
+            serde_json::to_value(to_lease_item(call, &mut LiveOutputCollector::default())).expect("items encode"),
             json!({ "job": 1, "lease": 2, "do": "touch", "log_seq": 7, "progress": { "fraction": 0.5, "text": "half" },
                     "checkpoint": "c",
                     "log": [{ "type": "message", "text": "... 2 lines dropped ..." }, { "type": "message", "text": "b" }] })
@@ -66,6 +66,6 @@ mod tests {
     fn refusal_names_the_field_at_fault() {
         let error = ErrorBody::new("invalid", "because").with("field", "items[1].log");
         let result = LeaseResult { error: Some(error), ..LeaseResult::default() };
-        assert_eq!(judged(&result).map_err(|refused| refused.item()), Err(Some(1)));
+        assert_eq!(to_lease_result(&result).map_err(|refused| refused.item_index()), Err(Some(1)));
     }
 }

@@ -5,31 +5,31 @@ use std::{collections::BTreeMap, time::Duration};
 use futures::{StreamExt, future::BoxFuture, stream::FuturesUnordered};
 use raftq_api::{LeaseId, OutputTail};
 
-use crate::{Handle, Tail};
+use crate::{LiveTail, TaskHandle};
 
 /// How often to read the output. Each read that finds something new costs a touch.
-const LOOK: Duration = Duration::from_secs(1);
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 #[derive(Default)]
-pub struct LiveOutput {
-    latest: BTreeMap<LeaseId, Latest>,
-    looks: FuturesUnordered<BoxFuture<'static, (Handle, Option<Tail>)>>,
+pub struct LiveOutputCollector {
+    latest: BTreeMap<LeaseId, LatestOutput>,
+    looks: FuturesUnordered<BoxFuture<'static, (TaskHandle, Option<LiveTail>)>>,
     /// The total byte counts for each output that was taken, as `LEASE:STDOUT:STDERR`.
     totals: Vec<String>,
 }
 
 #[derive(Default)]
-struct Latest {
-    tail: Tail,
+struct LatestOutput {
+    tail: LiveTail,
     is_news: bool,
     /// Whether this is the command's final output.
     is_last: bool,
 }
 
-impl LiveOutput {
-    pub fn insert(&mut self, handle: Handle) {
-        self.latest.insert(handle.lease(), Latest::default());
-        self.looks.push(look(handle));
+impl LiveOutputCollector {
+    pub fn insert(&mut self, handle: TaskHandle) {
+        self.latest.insert(handle.lease(), LatestOutput::default());
+        self.looks.push(poll_output(handle));
     }
 
     /// Waits for the next run with new output. Stays pending while no command is running.
@@ -39,10 +39,10 @@ impl LiveOutput {
             let lease = handle.lease();
             // A missing tail means that the command has exited.
             let (Some(latest), Some(tail)) = (self.latest.get_mut(&lease), tail) else { continue };
-            self.looks.push(look(handle));
+            self.looks.push(poll_output(handle));
             // Memory usage changes constantly and does not justify a touch by itself.
             if (&latest.tail.stdout, &latest.tail.stderr) != (&tail.stdout, &tail.stderr) {
-                *latest = Latest { tail, is_news: true, is_last: false };
+                *latest = LatestOutput { tail, is_news: true, is_last: false };
                 return lease;
             }
         }
@@ -52,7 +52,7 @@ impl LiveOutput {
     pub fn take(&mut self, lease: LeaseId) -> Option<OutputTail> {
         let latest = self.latest.get_mut(&lease).filter(|latest| latest.is_news)?;
         latest.is_news = false;
-        let Tail { stdout, stderr, .. } = latest.tail.clone();
+        let LiveTail { stdout, stderr, .. } = latest.tail.clone();
         if latest.is_last {
             self.latest.remove(&lease);
         }
@@ -67,17 +67,17 @@ impl LiveOutput {
     }
 
     /// Records that the command exited. `rest` is the tail of the output if the command's report is truncated.
-    pub fn ended(&mut self, lease: LeaseId, rest: Option<Tail>) {
+    pub fn mark_finished(&mut self, lease: LeaseId, rest: Option<LiveTail>) {
         match rest {
-            Some(tail) => drop(self.latest.insert(lease, Latest { tail, is_news: true, is_last: true })),
+            Some(tail) => drop(self.latest.insert(lease, LatestOutput { tail, is_news: true, is_last: true })),
             None => drop(self.latest.remove(&lease)),
         }
     }
 }
 
-fn look(handle: Handle) -> BoxFuture<'static, (Handle, Option<Tail>)> {
+fn poll_output(handle: TaskHandle) -> BoxFuture<'static, (TaskHandle, Option<LiveTail>)> {
     Box::pin(async move {
-        tokio::time::sleep(LOOK).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
         let tail = handle.tail().await;
         (handle, tail)
     })

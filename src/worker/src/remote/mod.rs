@@ -9,7 +9,7 @@ mod output_upload;
 mod task_input;
 
 pub use config::{Observer, RemoteWorkerConfig, WorkerContext};
-pub use heartbeat::EXPIRES_MS;
+pub use heartbeat::TTL_MS;
 
 use std::{collections::BTreeMap, future::Future, pin::Pin, sync::Arc, time::Duration};
 
@@ -17,7 +17,7 @@ use raftq_api::{ClaimAnswer, ClaimRequest, ClaimedJob, ErrorBody, LeaseId, Lease
 use raftq_client::{Call, ClientError, Method};
 use raftq_common::{
     clock::boottime::Boottime,
-    os::{shutdown_signals::Ending, systemd},
+    os::{shutdown_signals::TerminationSignals, systemd},
 };
 use tokio::{
     signal::unix::{SignalKind, signal},
@@ -25,14 +25,14 @@ use tokio::{
 };
 
 use self::{
-    heartbeat::{DiskSpace, OutputLoss, Registration},
-    lease_deadlines::Renewals,
-    live_output::LiveOutput,
-    output_upload::Sender,
+    heartbeat::{OutputLoss, Registration, ReportedDiskSpace},
+    lease_deadlines::LeaseRenewals,
+    live_output::LiveOutputCollector,
+    output_upload::OutputUploader,
 };
 use crate::{
-    Capacity, ClusterAccess, Runner, Supervisor,
-    leases::{Ended, Grant, Instruction, LeaseHolder, Meaning, actions},
+    Capacity, ClusterAccess, Runner, SupervisorHandle,
+    leases::{FinishedTasks, HolderInstruction, LeaseGrant, LeaseHolder, RejectionKind, actions},
 };
 
 /// The long-poll duration of a claim. A worker that is shutting down must wait for the response, because the leases in
@@ -43,23 +43,23 @@ const CLAIM_TIMEOUT: Duration = Duration::from_secs(30);
 /// A report without a response is rebuilt with newer touches after this time.
 const REPORT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The pause after a failed call.
-const PAUSE: Duration = Duration::from_millis(500);
+const RETRY_DELAY: Duration = Duration::from_millis(500);
 /// The time between SIGTERM and SIGKILL for commands that a shutdown interrupts.
-const END_GRACE: Duration = Duration::from_secs(5);
+const SHUTDOWN_GRACE: Duration = Duration::from_secs(5);
 /// How long a stopping worker waits for responses to its final reports.
-const END_TIMEOUT: Duration = Duration::from_secs(20);
-/// Replaces `END_TIMEOUT` if no node responds or there is no leader. This time is longer than an election but short
-/// enough for a waiting user.
-const UNSERVED_TIMEOUT: Duration = Duration::from_millis(1500);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(20);
+/// Replaces `SHUTDOWN_TIMEOUT` if no node responds or there is no leader. This time is longer than an election but
+/// short enough for a waiting user.
+const UNREACHABLE_TIMEOUT: Duration = Duration::from_millis(1500);
 /// The additional time for uploading the remaining output.
 const LAST_OUTPUT_TIMEOUT: Duration = Duration::from_secs(10);
 /// The shutdown timeout after a second signal. Killed commands exit within this time.
-const HASTENED_TIMEOUT: Duration = Duration::from_secs(1);
+const FORCED_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How often a stopping worker checks whether to keep waiting.
-const END_POLL: Duration = Duration::from_millis(100);
+const SHUTDOWN_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
-type Asking<'a, T> = Option<Pin<Box<dyn Future<Output = (Boottime, T)> + 'a>>>;
+type PendingRequest<'a, T> = Option<Pin<Box<dyn Future<Output = (Boottime, T)> + 'a>>>;
 
 /// Why a worker stopped without completing its work.
 #[derive(Debug, thiserror::Error)]
@@ -74,25 +74,25 @@ pub enum WorkerError {
     Signals(#[from] std::io::Error),
 }
 
-struct Station<'a> {
+struct RemoteWorker<'a> {
     context: WorkerContext<'a>,
     config: &'a RemoteWorkerConfig,
     me: WorkerRef,
     room: Capacity,
-    disk: &'a DiskSpace,
+    disk: &'a ReportedDiskSpace,
     runner: Runner,
     holder: LeaseHolder,
-    renewals: Renewals,
-    live: LiveOutput,
+    renewals: LeaseRenewals,
+    live: LiveOutputCollector,
     /// Granted jobs that do not run yet.
     granted: BTreeMap<LeaseId, ClaimedJob>,
-    telling: Asking<'a, (LeasesRequest, Result<LeasesAnswer, ClientError>)>,
+    telling: PendingRequest<'a, (LeasesRequest, Result<LeasesAnswer, ClientError>)>,
     /// Whether the request in flight carries a claim.
     telling_claims: bool,
     /// Whether claims are sent separately. Set after a combined request was rejected, because the claim may be the
     /// cause.
     claims_apart: bool,
-    claiming: Asking<'a, Result<ClaimAnswer, ClientError>>,
+    claiming: PendingRequest<'a, Result<ClaimAnswer, ClientError>>,
     not_before: Instant,
     /// The last problem that was printed, so that an outage is reported once instead of on every retry.
     problem: Option<String>,
@@ -116,30 +116,30 @@ struct Station<'a> {
 pub async fn run(
     context: WorkerContext<'_>,
     config: &RemoteWorkerConfig,
-    supervisor: Supervisor,
+    supervisor: SupervisorHandle,
 ) -> Result<(), WorkerError> {
     let runner = Runner::new(supervisor);
     let host = crate::host_name();
     let name = config.name.clone().unwrap_or_else(|| format!("{host}-{}", std::process::id()));
-    let room = room(config, &runner);
+    let room = job_capacity(config, &runner);
     let (queues, kinds) = (config.queues.clone(), config.kinds.clone());
-    let time_s = config.max_time.map(|time| time.saturating_sub(END_GRACE).as_secs());
-    let disk = &DiskSpace::new(room.disk_mb);
-    let loss = OutputLoss::of(runner.outputs());
+    let time_s = config.max_time.map(|time| time.saturating_sub(SHUTDOWN_GRACE).as_secs());
+    let disk = &ReportedDiskSpace::new(room.disk_mb);
+    let loss = OutputLoss::for_outputs(runner.outputs());
     let registration =
         Registration { context, name: name.clone(), host: host.clone(), room, disk, loss, queues, kinds, time_s };
     let me = WorkerRef { id: name.into(), host: host.into(), pid: std::process::id() };
-    let station = Station::new(context, config, me, (room, disk), runner.clone());
-    let mut outputs = runner.outputs().map(|outputs| Sender::new(context, Arc::clone(outputs))).transpose()?;
+    let station = RemoteWorker::new(context, config, me, (room, disk), runner.clone());
+    let mut outputs = runner.outputs().map(|outputs| OutputUploader::new(context, Arc::clone(outputs))).transpose()?;
     let sending = async {
         match &mut outputs {
-            Some(outputs) => outputs.keep().await,
+            Some(outputs) => outputs.run().await,
             None => std::future::pending().await,
         }
     };
     let ended = tokio::select! {
         ended = station.run() => ended,
-        () = registration.keep() => unreachable!("it never ends"),
+        () = registration.run() => unreachable!("it never ends"),
         () = sending => unreachable!("it never ends"),
     };
     if let Some(outputs) = &mut outputs {
@@ -153,8 +153,8 @@ pub async fn run(
 }
 
 /// Returns the capacity for jobs: the entire machine, or the part that the flags allow.
-fn room(config: &RemoteWorkerConfig, runner: &Runner) -> Capacity {
-    let machine = runner.machine();
+fn job_capacity(config: &RemoteWorkerConfig, runner: &Runner) -> Capacity {
+    let machine = runner.machine_capacity();
     Capacity {
         slots: config.slots.unwrap_or(machine.slots),
         cores_milli: config.cores.map_or(machine.cores_milli, |cores| cores.milli),
@@ -163,12 +163,12 @@ fn room(config: &RemoteWorkerConfig, runner: &Runner) -> Capacity {
     }
 }
 
-impl<'a> Station<'a> {
+impl<'a> RemoteWorker<'a> {
     fn new(
         context: WorkerContext<'a>,
         config: &'a RemoteWorkerConfig,
         me: WorkerRef,
-        (room, disk): (Capacity, &'a DiskSpace),
+        (room, disk): (Capacity, &'a ReportedDiskSpace),
         runner: Runner,
     ) -> Self {
         let now = Instant::now();
@@ -178,10 +178,10 @@ impl<'a> Station<'a> {
             me,
             room,
             disk,
-            holder: LeaseHolder::new(runner.clone(), Duration::ZERO).sending_output(),
+            holder: LeaseHolder::new(runner.clone(), Duration::ZERO).with_output_in_touches(),
             runner,
-            renewals: Renewals::default(),
-            live: LiveOutput::default(),
+            renewals: LeaseRenewals::default(),
+            live: LiveOutputCollector::default(),
             granted: BTreeMap::new(),
             telling: None,
             telling_claims: false,
@@ -200,53 +200,53 @@ impl<'a> Station<'a> {
     }
 
     async fn run(mut self) -> Result<(), WorkerError> {
-        let mut ending = Ending::listen()?;
+        let mut ending = TerminationSignals::listen()?;
         // LSF sends SIGUSR2 when an allocation expires.
         let mut time_is_over = signal(SignalKind::user_defined2())?;
-        systemd::tell("READY=1\nSTATUS=takes jobs");
+        systemd::notify("READY=1\nSTATUS=takes jobs");
         self.context.observer.worker_started(&self.config.queues, self.room.slots);
         loop {
-            self.tell();
-            if self.is_done() || self.gives_up_at().is_some_and(|at| Instant::now() >= at) {
-                return self.end();
+            self.send_reports();
+            if self.is_done() || self.shutdown_deadline().is_some_and(|at| Instant::now() >= at) {
+                return self.finish();
             }
-            self.claim();
+            self.send_claim();
             let wake = self.wake_at();
             tokio::select! {
-                (sent, (request, answer)) = answer_of(&mut self.telling) => self.answered(sent, &request, answer),
-                (_, answer) = answer_of(&mut self.claiming) => self.claimed(answer),
+                (sent, (request, answer)) = await_response(&mut self.telling) => self.handle_report_response(sent, &request, answer),
+                (_, answer) = await_response(&mut self.claiming) => self.handle_claim_response(answer),
                 event = self.holder.next_event() => {
-                    let ended = self.holder.hear(event).await;
-                    self.ended(&ended);
+                    let ended = self.holder.handle_event(event).await;
+                    self.handle_exit(&ended);
                 }
-                lease = self.live.next() => self.holder.has_news(lease),
-                _ = ending.next() => self.told_to_end(),
-                _ = time_is_over.recv() => self.told_to_end(),
+                lease = self.live.next() => self.holder.request_touch(lease),
+                _ = ending.next() => self.handle_stop_signal(),
+                _ = time_is_over.recv() => self.handle_stop_signal(),
                 () = tokio::time::sleep_until(wake) => {}
             }
-            if self.ends_at.is_some_and(|at| Instant::now() + END_GRACE >= at) {
-                self.begin_to_end();
+            if self.ends_at.is_some_and(|at| Instant::now() + SHUTDOWN_GRACE >= at) {
+                self.begin_shutdown();
             }
         }
     }
 
     /// Handles a shutdown signal. A second signal skips the grace period.
-    fn told_to_end(&mut self) {
+    fn handle_stop_signal(&mut self) {
         // Track signals separately, because the worker may have started to shut down without a signal.
         if !std::mem::replace(&mut self.was_told, true) {
             self.context.observer.note("stopping running jobs; press Ctrl-C again to kill them at once");
-            return self.begin_to_end();
+            return self.begin_shutdown();
         }
         self.hastened_at.get_or_insert_with(Instant::now);
         self.interrupt_all(Duration::ZERO);
     }
 
     /// Stops claiming, interrupts the running jobs and releases them.
-    fn begin_to_end(&mut self) {
+    fn begin_shutdown(&mut self) {
         if self.ending_since.is_none() {
-            systemd::tell("STOPPING=1\nSTATUS=ends: stops its commands and gives their jobs back");
+            systemd::notify("STOPPING=1\nSTATUS=ends: stops its commands and gives their jobs back");
             self.ending_since = Some(Instant::now());
-            self.interrupt_all(END_GRACE);
+            self.interrupt_all(SHUTDOWN_GRACE);
         }
     }
 
@@ -256,46 +256,46 @@ impl<'a> Station<'a> {
 
     /// Returns when a stopping worker gives up waiting for responses. Unreported jobs and grants in lost responses then
     /// wait until their leases expire.
-    fn gives_up_at(&self) -> Option<Instant> {
+    fn shutdown_deadline(&self) -> Option<Instant> {
         let since = self.ending_since?;
-        let told_by = since + END_GRACE + END_TIMEOUT;
+        let told_by = since + SHUTDOWN_GRACE + SHUTDOWN_TIMEOUT;
         let unserved_since = self.context.client.unserved_since().filter(|_| self.runner.running() == 0);
-        let unserved_by = unserved_since.map(|at| at.max(since).max(self.last_ended) + UNSERVED_TIMEOUT);
-        let hastened_by = self.hastened_at.map(|at| at + HASTENED_TIMEOUT);
+        let unserved_by = unserved_since.map(|at| at.max(since).max(self.last_ended) + UNREACHABLE_TIMEOUT);
+        let hastened_by = self.hastened_at.map(|at| at + FORCED_SHUTDOWN_TIMEOUT);
         [Some(told_by), unserved_by, hastened_by].into_iter().flatten().min()
     }
 
     fn is_done(&self) -> bool {
-        let quiet = self.holder.table().is_settled() && self.telling.is_none() && self.claiming.is_none();
+        let quiet = self.holder.table().is_idle() && self.telling.is_none() && self.claiming.is_none();
         let ends = self.ending_since.is_some() || self.fault.is_some();
-        quiet && (ends || (self.config.exit_when_idle && self.has_idled()))
+        quiet && (ends || (self.config.exit_when_idle && self.is_idle_timeout_reached()))
     }
 
     /// Returns whether the worker has been idle long enough to exit. Time without a responding node also qualifies,
     /// because the worker holds an allocation that others could use.
-    fn has_idled(&self) -> bool {
+    fn is_idle_timeout_reached(&self) -> bool {
         let Some(enough) = self.config.idle_time else { return self.idle };
         let is_unserved = || self.context.client.unserved_since().is_some_and(|since| since.elapsed() >= enough);
         self.last_ended.elapsed() >= enough && (self.idle || is_unserved())
     }
 
-    fn end(self) -> Result<(), WorkerError> {
+    fn finish(self) -> Result<(), WorkerError> {
         match self.fault {
             Some(fault) => Err(fault.into()),
-            None if self.holder.table().is_settled() => Ok(()),
+            None if self.holder.table().is_idle() => Ok(()),
             None => Err(WorkerError::UnreportedResults),
         }
     }
 
     fn wake_at(&self) -> Instant {
         let now = Instant::now();
-        let touch = self.renewals.next().map(|at| now + Duration::from_millis(at.ms_since(Boottime::now())));
-        let news = self.holder.touch_at().map(Instant::from_std);
+        let touch = self.renewals.next_due().map(|at| now + Duration::from_millis(at.ms_since(Boottime::now())));
+        let news = self.holder.next_touch_at().map(Instant::from_std);
         let told = [touch, news].into_iter().flatten().min().filter(|_| self.telling.is_none());
-        let end = self.ends_at.filter(|_| self.ending_since.is_none()).map(|at| at - END_GRACE.min(at - now));
+        let end = self.ends_at.filter(|_| self.ending_since.is_none()).map(|at| at - SHUTDOWN_GRACE.min(at - now));
         let pause = Some(self.not_before).filter(|at| *at > now);
         // Node availability can change without an event, so a stopping worker polls.
-        let look = if self.ending_since.is_some() { END_POLL } else { CLAIM_TIMEOUT };
+        let look = if self.ending_since.is_some() { SHUTDOWN_POLL_INTERVAL } else { CLAIM_TIMEOUT };
         // No report is sent before the pause is over.
         let told = told.map(|at| at.max(self.not_before));
         let soonest = [told, end, pause].into_iter().flatten().min();
@@ -303,17 +303,17 @@ impl<'a> Station<'a> {
     }
 
     /// Sends all pending reports in one request. Adds a claim if a slot is free and no other claim is in flight.
-    fn tell(&mut self) {
+    fn send_reports(&mut self) {
         let now = Instant::now();
         if self.telling.is_some() || now < self.not_before {
             return;
         }
         self.renewals.take_due(Boottime::now()).into_iter().for_each(|lease| self.holder.renew(lease));
-        if !self.holder.gather() {
+        if !self.holder.collect_touches() {
             return;
         }
-        let calls = self.holder.send();
-        let items: Vec<_> = calls.into_iter().map(|call| lease_requests::item(call, &mut self.live)).collect();
+        let calls = self.holder.take_request();
+        let items: Vec<_> = calls.into_iter().map(|call| lease_requests::to_lease_item(call, &mut self.live)).collect();
         let finishes = items.iter().any(|item| &*item.verb == "finish");
         let may_claim = finishes && self.claiming.is_none() && !self.claims_apart;
         let claim = if may_claim { self.next_claim(Duration::ZERO) } else { None };
@@ -330,7 +330,7 @@ impl<'a> Station<'a> {
     }
 
     /// Sends a long poll for free slots.
-    fn claim(&mut self) {
+    fn send_claim(&mut self) {
         let now = Instant::now();
         let is_asking = self.claiming.is_some() || (self.telling.is_some() && self.telling_claims);
         if is_asking || now < self.not_before {
@@ -349,61 +349,61 @@ impl<'a> Station<'a> {
     fn next_claim(&self, wait: Duration) -> Option<ClaimRequest> {
         let room = match self.config.disk_mb {
             Some(_) => self.room,
-            None => self.room.with_disk(self.runner.free_disk_mb(), self.holder.table().needs()),
+            None => self.room.with_disk(self.runner.free_disk_mb(), self.holder.table().resource_requests()),
         };
-        self.disk.is(room.disk_mb);
-        let left = room.beside(self.holder.table().needs());
+        self.disk.update(room.disk_mb);
+        let left = room.remaining_after(self.holder.table().resource_requests());
         if left.slots == 0 || self.ending_since.is_some() || self.fault.is_some() {
             return None;
         }
-        let time_s = self.ends_at.map(|at| at.saturating_duration_since(Instant::now() + END_GRACE).as_secs());
+        let time_s = self.ends_at.map(|at| at.saturating_duration_since(Instant::now() + SHUTDOWN_GRACE).as_secs());
         Some(ClaimRequest {
             worker: self.me.clone(),
             queues: Some(self.config.queues.iter().map(|queue| queue.as_str().into()).collect()),
-            kinds: Some(crate::kinds_of(&self.config.kinds).into_iter().map(Into::into).collect()),
+            kinds: Some(crate::claimable_kinds(&self.config.kinds).into_iter().map(Into::into).collect()),
             max: Some(left.slots),
             wait_ms: wait.as_millis() as u64,
             lease_ms: self.config.lease.map(|lease| lease.as_millis() as u64),
             start: wait.is_zero(),
-            free: Some(left.free(time_s).into()),
+            free: Some(left.to_claim_resources(time_s).into()),
             ..ClaimRequest::default()
         })
     }
 
-    fn ended(&mut self, ended: &Ended) {
+    fn handle_exit(&mut self, ended: &FinishedTasks) {
         for lease in &ended.leases {
             self.last_ended = Instant::now();
             self.renewals.remove(*lease);
-            self.live.ended(*lease, self.runner.last_tail(*lease));
+            self.live.mark_finished(*lease, self.runner.last_tail(*lease));
         }
         if let Some(complaint) = &ended.complaint {
             self.context.observer.note(complaint);
         }
     }
 
-    fn claimed(&mut self, answer: Result<ClaimAnswer, ClientError>) {
+    fn handle_claim_response(&mut self, answer: Result<ClaimAnswer, ClientError>) {
         self.claiming = None;
         match answer {
             Ok(answer) => {
                 self.idle = answer.jobs.is_empty();
-                self.served();
+                self.record_success();
                 self.claims_apart = false;
                 for grant in self.take_grants(answer.jobs) {
                     match self.ending_since {
                         None => self.holder.reserve(grant, actions::start(&self.me.host, self.me.pid)),
-                        Some(_) => self.holder.give_back(grant, actions::release()),
+                        Some(_) => self.holder.release(grant, actions::release()),
                     }
                 }
             }
-            Err(error) => self.failed(error),
+            Err(error) => self.handle_error(error),
         }
     }
 
     /// Stores the job of each granted lease until it runs.
-    fn take_grants(&mut self, jobs: Vec<ClaimedJob>) -> Vec<Grant> {
+    fn take_grants(&mut self, jobs: Vec<ClaimedJob>) -> Vec<LeaseGrant> {
         let mut grants = Vec::new();
         for claimed in jobs {
-            let Some(grant) = task_input::grant(&claimed) else {
+            let Some(grant) = task_input::to_grant(&claimed) else {
                 let id = claimed.job.id;
                 self.context.observer.note(&format!("job {id} was granted without a lease or an op; it is left alone"));
                 continue;
@@ -415,52 +415,57 @@ impl<'a> Station<'a> {
         grants
     }
 
-    fn answered(&mut self, sent: Boottime, request: &LeasesRequest, answer: Result<LeasesAnswer, ClientError>) {
+    fn handle_report_response(
+        &mut self,
+        sent: Boottime,
+        request: &LeasesRequest,
+        answer: Result<LeasesAnswer, ClientError>,
+    ) {
         self.telling = None;
         let instructions = match answer {
             Ok(answer) => {
-                self.served();
-                self.note_refusals(request, &answer);
+                self.record_success();
+                self.report_rejections(request, &answer);
                 self.context.observer.leases_reported(request, &answer);
-                let results: Vec<_> = answer.results.iter().map(lease_requests::judged).collect();
+                let results: Vec<_> = answer.results.iter().map(lease_requests::to_lease_result).collect();
                 let grants = self.take_grants(answer.jobs);
-                self.holder.answered(&results, &grants)
+                self.holder.handle_response(&results, &grants)
             }
-            Err(ClientError::Refused(error)) => self.refused(error),
+            Err(ClientError::Refused(error)) => self.handle_rejection(error),
             Err(error) => {
-                self.holder.unanswered();
-                self.failed(error);
+                self.holder.handle_no_response();
+                self.handle_error(error);
                 Vec::new()
             }
         };
-        self.obey(sent, instructions);
+        self.execute_instructions(sent, instructions);
         let holder = &self.holder;
         self.granted.retain(|lease, _| holder.table().holds(*lease));
     }
 
     /// Handles the rejection of an entire request, which the claim, one report or something else can cause.
-    fn refused(&mut self, error: ErrorBody) -> Vec<Instruction> {
-        let refused = lease_requests::refused(&error);
-        if refused.meaning() != Meaning::Content {
-            self.holder.unanswered();
-            self.failed(ClientError::Refused(error));
+    fn handle_rejection(&mut self, error: ErrorBody) -> Vec<HolderInstruction> {
+        let refused = lease_requests::to_rejection(&error);
+        if refused.kind() != RejectionKind::InvalidContent {
+            self.holder.handle_no_response();
+            self.handle_error(ClientError::Refused(error));
             // A token that expired or lost access to a queue cannot claim, but reports without a claim are accepted.
             if self.fault.is_some() && !self.telling_claims {
                 // The cluster will accept no reports about these jobs.
-                self.begin_to_end();
+                self.begin_shutdown();
             }
             return Vec::new();
         }
         self.context.observer.note(&error.message);
-        if self.telling_claims && refused.item().is_none() {
+        if self.telling_claims && refused.item_index().is_none() {
             self.claims_apart = true;
-            self.holder.unanswered();
+            self.holder.handle_no_response();
             return Vec::new();
         }
-        self.holder.refused(&refused)
+        self.holder.handle_rejection(&refused)
     }
 
-    fn note_refusals(&self, request: &LeasesRequest, answer: &LeasesAnswer) {
+    fn report_rejections(&self, request: &LeasesRequest, answer: &LeasesAnswer) {
         for (item, result) in request.items.iter().zip(&answer.results) {
             if let Some(error) = &result.error {
                 self.context.observer.note(&format!("job {}: {}: {}", item.job, item.verb, error.message));
@@ -468,61 +473,61 @@ impl<'a> Station<'a> {
         }
     }
 
-    fn obey(&mut self, sent: Boottime, instructions: Vec<Instruction>) {
+    fn execute_instructions(&mut self, sent: Boottime, instructions: Vec<HolderInstruction>) {
         for instruction in instructions {
             match instruction {
-                Instruction::Run(grant) => self.start(sent, grant),
-                Instruction::Renewed(lease) => {
-                    if let Some(until) = self.renewals.renewed(lease, sent) {
-                        self.runner.extend(lease, until);
+                HolderInstruction::Run(grant) => self.start(sent, grant),
+                HolderInstruction::Renewed(lease) => {
+                    if let Some(until) = self.renewals.record_renewal(lease, sent) {
+                        self.runner.extend_lease(lease, until);
                     }
                 }
-                Instruction::Pause => self.not_before = Instant::now() + PAUSE,
+                HolderInstruction::Pause => self.not_before = Instant::now() + RETRY_DELAY,
                 // The holder has stopped the command already.
-                Instruction::Stop(..) | Instruction::Kill(_) => {}
+                HolderInstruction::Stop(..) | HolderInstruction::Kill(_) => {}
             }
         }
     }
 
-    fn start(&mut self, sent: Boottime, grant: Grant) {
+    fn start(&mut self, sent: Boottime, grant: LeaseGrant) {
         let Some(claimed) = self.granted.remove(&grant.lease) else { return };
         let until = self.renewals.insert(grant.lease, claimed.lease_ms.unwrap_or(0), sent);
         self.context.observer.job_started(&claimed);
         let cluster = ClusterAccess { servers: self.context.client.known_servers(), ca: self.context.ca.cloned() };
-        let handle = self.holder.start(task_input::task(claimed, grant, cluster, until));
+        let handle = self.holder.start(task_input::to_task(claimed, grant, cluster, until));
         self.live.insert(handle);
         if self.ending_since.is_some() {
-            self.holder.interrupt(grant.lease, END_GRACE);
+            self.holder.interrupt(grant.lease, SHUTDOWN_GRACE);
         }
     }
 
     /// Records that a node responded.
-    fn served(&mut self) {
+    fn record_success(&mut self) {
         self.context.observer.request_succeeded(self.context.client);
         if self.problem.take().is_some() {
-            systemd::status("takes jobs");
+            systemd::set_status("takes jobs");
         }
     }
 
     /// Handles a failed request. Most failures are transient: no leader, no disk space or an unreachable node. Commands
     /// keep running, and their reports are retained.
-    fn failed(&mut self, error: ClientError) {
+    fn handle_error(&mut self, error: ClientError) {
         let problem = error.to_string();
         // Avoid printing the error twice if the worker is about to exit with it.
-        let is_last_word = is_final(&error) && self.holder.table().is_settled();
+        let is_last_word = is_fatal(&error) && self.holder.table().is_idle();
         if !is_last_word && self.problem.as_ref() != Some(&problem) {
             self.context.observer.note(&problem);
-            systemd::status(&problem);
+            systemd::set_status(&problem);
             self.problem = Some(problem);
         }
-        self.not_before = Instant::now() + PAUSE;
+        self.not_before = Instant::now() + RETRY_DELAY;
         if is_revoked(&error) {
             // The cluster no longer accepts this worker's reports, and other workers may already be running its jobs.
-            self.begin_to_end();
+            self.begin_shutdown();
             self.hastened_at.get_or_insert_with(Instant::now);
             self.interrupt_all(Duration::ZERO);
         }
-        if is_final(&error) {
+        if is_fatal(&error) {
             self.fault = Some(error);
         }
     }
@@ -536,7 +541,7 @@ fn is_revoked(error: &ClientError) -> bool {
 
 /// Returns whether retrying is pointless, for example because the request is invalid or the node belongs to another
 /// cluster.
-fn is_final(error: &ClientError) -> bool {
+fn is_fatal(error: &ClientError) -> bool {
     match error {
         ClientError::Usage(_) => true,
         ClientError::Refused(error) => {
@@ -549,7 +554,7 @@ fn is_final(error: &ClientError) -> bool {
 }
 
 /// Waits for the response to the request in flight. Stays pending if there is no request.
-async fn answer_of<T>(asking: &mut Asking<'_, T>) -> (Boottime, T) {
+async fn await_response<T>(asking: &mut PendingRequest<'_, T>) -> (Boottime, T) {
     match asking {
         Some(asking) => asking.as_mut().await,
         None => std::future::pending().await,

@@ -9,56 +9,56 @@ use raftq_api::ErrorBody;
 use raftq_client::{Call, Client, ClientError, path_with_query};
 use raftq_common::{
     clock::Clock,
-    output_store::{Evicted, Lane, Outputs, Parcel, Run},
+    output_store::{AttemptId, EvictionStats, IoClass, OutputStore, UploadChunk},
 };
 use serde::Deserialize;
 use tokio::time::Instant;
 
 /// How often to look for new output.
-const LOOK: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// The delay before retrying a failed upload.
-const PAUSE: Duration = Duration::from_secs(2);
+const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// The retry delay if the cluster's version does not accept output. The cluster may be upgraded later.
-const PAUSE_OLD: Duration = Duration::from_secs(60);
+const UNSUPPORTED_RETRY_DELAY: Duration = Duration::from_secs(60);
 const SEND_TIMEOUT: Duration = Duration::from_secs(30);
 /// The timeout for one piece before trying another node. A link with 30 KB per second is fast enough.
-const ATTEMPT: Duration = Duration::from_secs(10);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub struct Sender<'a> {
+pub struct OutputUploader<'a> {
     context: WorkerContext<'a>,
     /// A dedicated client, so that a slow upload cannot delay the worker's reports.
     client: Client,
-    outputs: Arc<Outputs>,
+    outputs: Arc<OutputStore>,
     /// The next offset to upload for each stream.
-    next: BTreeMap<Run, [u64; 2]>,
+    next: BTreeMap<AttemptId, [u64; 2]>,
     /// The run that was tried last.
-    last_tried: Option<Run>,
+    last_tried: Option<AttemptId>,
     /// The last problem that was printed, until it is resolved.
     problem: Option<String>,
 }
 
 #[derive(Deserialize)]
-struct Kept {
+struct UploadResponse {
     next: u64,
 }
 
-impl<'a> Sender<'a> {
-    pub fn new(context: WorkerContext<'a>, outputs: Arc<Outputs>) -> Result<Self, ClientError> {
-        let client = context.client.apart(ATTEMPT)?;
+impl<'a> OutputUploader<'a> {
+    pub fn new(context: WorkerContext<'a>, outputs: Arc<OutputStore>) -> Result<Self, ClientError> {
+        let client = context.client.detached(ATTEMPT_TIMEOUT)?;
         Ok(Self { context, client, outputs, next: BTreeMap::new(), last_tried: None, problem: None })
     }
 
     /// Uploads output continuously and never returns.
-    pub async fn keep(&mut self) {
+    pub async fn run(&mut self) {
         loop {
             let pause = match self.send_all().await {
                 Ok(()) => {
                     self.problem = None;
-                    LOOK
+                    POLL_INTERVAL
                 }
                 Err(error) => {
-                    self.make_room().await;
-                    self.failed(&error)
+                    self.enforce_limits().await;
+                    self.handle_error(&error)
                 }
             };
             self.report_evictions();
@@ -70,10 +70,10 @@ impl<'a> Sender<'a> {
     pub async fn finish(&mut self, within: Duration) {
         let deadline = Instant::now() + within;
         self.report_evictions();
-        while self.outputs.run_count() > 0 {
+        while self.outputs.attempt_count() > 0 {
             let sent = tokio::time::timeout_at(deadline, self.send_all()).await;
             if let Ok(Err(ClientError::Refused(error))) = &sent
-                && is_unknown(error)
+                && is_unsupported(error)
             {
                 return;
             }
@@ -85,18 +85,18 @@ impl<'a> Sender<'a> {
     }
 
     async fn send_all(&mut self) -> Result<(), ClientError> {
-        let runs = self.outputs.runs();
+        let runs = self.outputs.attempts();
         // Evicted runs are gone. The list is sorted.
         self.next.retain(|run, _| runs.binary_search_by_key(run, |(stored, _)| *stored).is_ok());
         if runs.is_empty() {
             return Ok(());
         }
-        self.client.learn_from(self.context.client);
+        self.client.copy_nodes_from(self.context.client);
         for (run, is_open) in starting_after(runs, self.last_tried) {
             self.last_tried = Some(run);
             match self.send(run, is_open).await {
                 // The job was deleted, or its lease expired long ago.
-                Err(ClientError::Refused(error)) if is_gone(&error) => self.forget(run).await,
+                Err(ClientError::Refused(error)) if is_gone(&error) => self.remove_run(run).await,
                 sent => sent?,
             }
         }
@@ -104,65 +104,65 @@ impl<'a> Sender<'a> {
     }
 
     /// Applies the limits of the store while no node accepts output.
-    async fn make_room(&self) {
+    async fn enforce_limits(&self) {
         let now_ms = Clock::system().wall_ms();
         // If files cannot be deleted, the next write reports the lack of space.
-        drop(self.outputs.run_blocking(Lane::Write, move |outputs| outputs.enforce_limits(now_ms)).await);
+        drop(self.outputs.run_blocking(IoClass::Write, move |outputs| outputs.enforce_limits(now_ms)).await);
     }
 
     /// A worker deletes what it has uploaded, so anything that it evicts is lost.
     fn report_evictions(&self) {
-        let Evicted { runs, bytes } = self.outputs.take_evicted();
+        let EvictionStats { runs, bytes } = self.outputs.take_evicted();
         if runs > 0 {
-            self.outputs.lose(bytes);
+            self.outputs.record_lost_bytes(bytes);
             let why = "no node takes it, and this machine has no room for more";
             self.context.observer.note(&format!("the output of {runs} ended commands is lost but for its ends: {why}"));
         }
     }
 
-    async fn send(&mut self, run: Run, is_open: bool) -> Result<(), ClientError> {
+    async fn send(&mut self, run: AttemptId, is_open: bool) -> Result<(), ClientError> {
         let mut next = self.next.get(&run).copied().unwrap_or_default();
-        let sent = self.outputs.send((run, is_open), &mut next, |parcel| put(&self.client, parcel)).await;
+        let sent = self.outputs.send((run, is_open), &mut next, |parcel| upload_chunk(&self.client, parcel)).await;
         self.next.insert(run, next);
         if sent? {
-            self.forget(run).await;
+            self.remove_run(run).await;
         }
         Ok(())
     }
 
-    async fn forget(&mut self, run: Run) {
+    async fn remove_run(&mut self, run: AttemptId) {
         self.next.remove(&run);
         // Ignore errors, because remaining files are deleted with the worker's directory.
-        drop(self.outputs.run_blocking(Lane::Write, move |outputs| outputs.remove_run(run)).await);
+        drop(self.outputs.run_blocking(IoClass::Write, move |outputs| outputs.remove_attempt(run)).await);
     }
 
-    fn failed(&mut self, error: &ClientError) -> Duration {
+    fn handle_error(&mut self, error: &ClientError) -> Duration {
         if let ClientError::Refused(error) = error
-            && is_unknown(error)
+            && is_unsupported(error)
         {
-            return PAUSE_OLD;
+            return UNSUPPORTED_RETRY_DELAY;
         }
         let problem = format!("output of commands waits on this machine: {error}");
         if self.problem.as_ref() != Some(&problem) {
             self.context.observer.note(&problem);
             self.problem = Some(problem);
         }
-        PAUSE
+        RETRY_DELAY
     }
 }
 
 /// Rotates the sorted `runs` so that `last` comes last. A run that is always rejected then cannot block the others.
 ///
 /// Continuing within the same pass would delay the warning and eviction by [`SEND_TIMEOUT`] for each rejected run.
-fn starting_after(mut runs: Vec<(Run, bool)>, last: Option<Run>) -> Vec<(Run, bool)> {
+fn starting_after(mut runs: Vec<(AttemptId, bool)>, last: Option<AttemptId>) -> Vec<(AttemptId, bool)> {
     let tried = runs.partition_point(|(run, _)| Some(*run) <= last);
     runs.rotate_left(tried);
     runs
 }
 
 /// Uploads a piece and returns the next offset that the node expects.
-async fn put(client: &Client, parcel: Parcel) -> Result<u64, ClientError> {
-    let Parcel { run, stream, from, skip, last, bytes } = parcel;
+async fn upload_chunk(client: &Client, parcel: UploadChunk) -> Result<u64, ClientError> {
+    let UploadChunk { run, stream, from, skip, last, bytes } = parcel;
     let query = [
         ("lease", run.lease.to_string()),
         ("from", from.to_string()),
@@ -171,7 +171,7 @@ async fn put(client: &Client, parcel: Parcel) -> Result<u64, ClientError> {
     ];
     let path = path_with_query(&format!("/v1/jobs/{}/output/{}", run.job, stream.name()), &query);
     let call = Call::put_bytes(path, bytes, Instant::now() + SEND_TIMEOUT).of_new_versions();
-    client.call(call).await?.json::<Kept>().map(|kept| kept.next)
+    client.call(call).await?.json::<UploadResponse>().map(|kept| kept.next)
 }
 
 fn is_gone(error: &ErrorBody) -> bool {
@@ -179,7 +179,7 @@ fn is_gone(error: &ErrorBody) -> bool {
 }
 
 /// Returns whether the cluster's version does not accept output. `not_found` without details means an unknown route.
-fn is_unknown(error: &ErrorBody) -> bool {
+fn is_unsupported(error: &ErrorBody) -> bool {
     error.code == "not_found" && error.details.is_empty()
 }
 
@@ -191,7 +191,7 @@ mod tests {
 
     #[test]
     fn pass_after_a_rejected_run_sends_the_others_first() {
-        let run = |number| Run { job: JobId(number), lease: LeaseId(number) };
+        let run = |number| AttemptId { job: JobId(number), lease: LeaseId(number) };
         let runs = |numbers: [u64; 3]| numbers.map(|number| (run(number), false)).to_vec();
         for (last, order) in [(None, [1, 3, 5]), (Some(1), [3, 5, 1]), (Some(4), [5, 1, 3]), (Some(5), [1, 3, 5])] {
             assert_eq!(starting_after(runs([1, 3, 5]), last.map(run)), runs(order), "after {last:?}");
@@ -207,7 +207,7 @@ mod tests {
             (refusal("not_found"), false, true),
             (refusal("busy"), false, false),
         ] {
-            assert_eq!((is_gone(&error), is_unknown(&error)), (gone, unknown), "{error:?}");
+            assert_eq!((is_gone(&error), is_unsupported(&error)), (gone, unknown), "{error:?}");
         }
     }
 }

@@ -5,13 +5,13 @@ use raftq_common::clock::boottime::Boottime;
 
 use crate::{
     ClusterAccess, RunPermit, Task,
-    leases::{Grant, actions},
+    leases::{LeaseGrant, actions},
 };
 
 /// Returns `None` if the cluster granted a job without a lease or an op, which no version does.
-pub fn grant(claimed: &ClaimedJob) -> Option<Grant> {
+pub fn to_grant(claimed: &ClaimedJob) -> Option<LeaseGrant> {
     let op = claimed.op.as_ref()?;
-    Some(Grant {
+    Some(LeaseGrant {
         job: claimed.job.id,
         op: op.index,
         lease: claimed.lease?,
@@ -23,7 +23,7 @@ pub fn grant(claimed: &ClaimedJob) -> Option<Grant> {
 }
 
 /// Builds the runner's task. `cluster` is the connection information that the command receives.
-pub fn task(claimed: ClaimedJob, grant: Grant, cluster: ClusterAccess, until: Boottime) -> Task {
+pub fn to_task(claimed: ClaimedJob, grant: LeaseGrant, cluster: ClusterAccess, until: Boottime) -> Task {
     let op = claimed.op.unwrap_or_default();
     let args = match (op.args, op.body) {
         (Some(args), _) => args.get().to_owned(),
@@ -41,7 +41,7 @@ pub fn task(claimed: ClaimedJob, grant: Grant, cluster: ClusterAccess, until: Bo
         environment: claimed.job.environment.as_deref().map(|environment| environment.get().to_owned()),
         cluster,
         checkpoint: claimed.job.checkpoint.as_deref().map(|json| actions::checkpoint_to_bytes(json.get())),
-        results: actions::results(&claimed.job.results),
+        results: actions::encode_earlier_results(&claimed.job.results),
         keep_output: claimed.job.keep_output,
         needs_ram_mb: grant.needs.ram_mb,
         permit: RunPermit::Lease(until),

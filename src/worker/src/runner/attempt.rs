@@ -10,38 +10,44 @@ use std::{
 };
 
 use nix::sys::statvfs::statvfs;
-use raftq_api::spec::exec_args::in_file_name;
+use raftq_api::spec::exec_args::expand_file_name;
 use raftq_common::clock::boottime::Boottime;
 use raftq_types::fail_reason::NO_SPACE;
 use tokio::sync::oneshot;
 
 use super::{
-    Shared, Task,
-    exec_args::{Cwd, Exec, Shell, What, Work},
-    inherit_cwd::by_command,
-    report::{Outcome, Report},
-    scratch::{Scratch, Written, ensure_directory},
-    shutdown_detection::attribute,
-    task_state::Run,
+    RunnerInner, Task,
+    exec_args::{BuiltinOp, CommandLine, ExecOp, Shell, WorkingDir},
+    inherit_cwd::inherit_from_parent,
+    report::{AttemptOutcome, AttemptReport},
+    scratch::{ScratchDir, ScratchResults, ensure_directory},
+    shutdown_detection::attribute_to_shutdown,
+    task_state::TaskState,
 };
 use crate::{
     protocol::{
-        End, Ended, EnvFile, LEASE_VARIABLE, MARKER_VARIABLE, Start, Strings, ToSupervisor, failure_reason::Reason,
+        CStringArray, EnvFile, ExitKind, ExitReport, LEASE_VARIABLE, MARKER_VARIABLE, StartRequest, ToSupervisor,
+        failure_reason::FailureReason,
     },
-    sys::{blocking::run_blocking, user::Account},
+    sys::{blocking::run_blocking, user::OsUser},
 };
 
 /// How often to read a running command's checkpoint.
-const CHECKPOINT_EVERY: Duration = Duration::from_secs(1);
+const CHECKPOINT_INTERVAL: Duration = Duration::from_secs(1);
 /// How long an attempt that was stopped still waits for an operation on its files.
 const FILE_GRACE: Duration = Duration::from_secs(2);
 const PATH_DEFAULT: &str = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin";
 
-pub async fn drive(shared: &Arc<Shared>, task: Task, run: &Arc<Run>, ended: oneshot::Receiver<Ended>) -> Report {
-    match Work::parse(&task.kind, &task.args) {
-        Err(error) => Report::failure(Reason::EnvInvalid, false, error),
-        Ok(Work::Sleep(time)) => sleep(shared, run, time).await,
-        Ok(Work::Exec(exec)) => execute(shared, &task, &exec, run, ended).await,
+pub async fn run_attempt(
+    shared: &Arc<RunnerInner>,
+    task: Task,
+    run: &Arc<TaskState>,
+    ended: oneshot::Receiver<ExitReport>,
+) -> AttemptReport {
+    match BuiltinOp::parse(&task.kind, &task.args) {
+        Err(error) => AttemptReport::failure(FailureReason::EnvInvalid, false, error),
+        Ok(BuiltinOp::Sleep(time)) => sleep(shared, run, time).await,
+        Ok(BuiltinOp::Exec(exec)) => execute(shared, &task, &exec, run, ended).await,
     }
 }
 
@@ -49,148 +55,155 @@ pub async fn drive(shared: &Arc<Shared>, task: Task, run: &Arc<Run>, ended: ones
 /// the supervisor checks that deadline. The leader's tasks may have to wait briefly: after a stall, a leader can be
 /// granted jobs before a majority has reconfirmed its leadership. Returns `Err` if the task is stopped first, in which
 /// case nothing ran.
-async fn permitted(shared: &Shared, run: &Run) -> Result<(), Report> {
-    if run.until().is_some() {
+async fn wait_for_permit(shared: &RunnerInner, run: &TaskState) -> Result<(), AttemptReport> {
+    if run.deadline().is_some() {
         return Ok(());
     }
     tokio::select! {
         biased;
         () = run.stopped.cancelled() => {
-            Err(Report::failure(run.stop_reason().unwrap_or(Reason::Interrupted), false, "stopped before its start"))
+            Err(AttemptReport::failure(run.stop_reason().unwrap_or(FailureReason::Interrupted), false, "stopped before its start"))
         }
-        () = shared.leads() => Ok(()),
+        () = shared.wait_for_leadership() => Ok(()),
     }
 }
 
 /// Runs a `sleep`: a timer without a process. It needs the same permission to run as a command.
-async fn sleep(shared: &Shared, run: &Run, time: Duration) -> Report {
-    if let Err(report) = permitted(shared, run).await {
+async fn sleep(shared: &RunnerInner, run: &TaskState, time: Duration) -> AttemptReport {
+    if let Err(report) = wait_for_permit(shared, run).await {
         return report;
     }
     let started = Boottime::now();
     let ends = started.after_ms(time.as_millis() as u64);
     loop {
         let now = Boottime::now();
-        let lapses = run.until().unwrap_or_else(|| shared.alive_until());
+        let lapses = run.deadline().unwrap_or_else(|| shared.leadership_deadline());
         if now >= lapses {
-            return Report::failure(Reason::Interrupted, true, "the right to run it has ended");
+            return AttemptReport::failure(FailureReason::Interrupted, true, "the right to run it has ended");
         }
         if now >= ends {
-            return Report::slept(now.ms_since(started));
+            return AttemptReport::for_sleep(now.ms_since(started));
         }
         tokio::select! {
             () = tokio::time::sleep(Duration::from_millis(ends.min(lapses).ms_since(now))) => {}
             () = run.stopped.cancelled() => {
-                return Report::failure(run.stop_reason().unwrap_or(Reason::Interrupted), true, "stopped");
+                return AttemptReport::failure(run.stop_reason().unwrap_or(FailureReason::Interrupted), true, "stopped");
             }
         }
     }
 }
 
 async fn execute(
-    shared: &Arc<Shared>,
+    shared: &Arc<RunnerInner>,
     task: &Task,
-    exec: &Exec,
-    run: &Arc<Run>,
-    mut ended: oneshot::Receiver<Ended>,
-) -> Report {
+    exec: &ExecOp,
+    run: &Arc<TaskState>,
+    mut ended: oneshot::Receiver<ExitReport>,
+) -> AttemptReport {
     let time_limit = exec.timeout.map(|limit| limit.saturating_add(FILE_GRACE));
     let scratch = tokio::select! {
         biased;
-        prepared = prepared(shared, task, exec) => match prepared {
+        prepared = prepare_attempt(shared, task, exec) => match prepared {
             Ok(scratch) => Arc::new(scratch),
             Err(report) => return report,
         },
-        reason = abandoned(run, None) => return Report::failure(reason, false, "stopped before its start"),
+        reason = wait_until_abandoned(run, None) => return AttemptReport::failure(reason, false, "stopped before its start"),
         () = tokio::time::sleep(time_limit.unwrap_or_default()), if time_limit.is_some() => {
             let error = "cannot start within the time limit: the scratch directory or the user database does not respond";
-            return Report::failure(Reason::Time, true, error);
+            return AttemptReport::failure(FailureReason::Time, true, error);
         }
     };
     let ended = loop {
         if let Err(report) = start(shared, task, exec, run, &scratch).await {
             tokio::select! {
-                () = clean(shared, scratch) => {}
-                _ = abandoned(run, None) => {}
+                () = clean_scratch(shared, scratch) => {}
+                _ = wait_until_abandoned(run, None) => {}
             }
             return report;
         }
-        match until_ended(run, &scratch, ended).await {
+        match wait_for_exit(run, &scratch, ended).await {
             // The permit expired before the supervisor received the message.
-            Some(refused) if is_too_late(&refused) && run.until().is_none() && run.stop_reason().is_none() => {
-                ended = run.expect_end();
+            Some(refused) if is_too_late(&refused) && run.deadline().is_none() && run.stop_reason().is_none() => {
+                ended = run.prepare_restart();
             }
             ended => break ended,
         }
     };
     let report = match ended {
-        Some(ended) => collect(shared, run, attribute(shared, ended).await, scratch).await,
-        None => Report::failure(Reason::LostContact, true, "the link to the supervisor has ended"),
+        Some(ended) => collect_report(shared, run, attribute_to_shutdown(shared, ended).await, scratch).await,
+        None => AttemptReport::failure(FailureReason::LostContact, true, "the link to the supervisor has ended"),
     };
-    let jobs = report.jobs.iter().map(|job| by_command(job, exec.cwd.path(), exec.run_as.as_deref())).collect();
-    let report = Report { jobs, ..report };
-    if let What::Shell(_) = exec.what { run_by(&shared.options.shell, report) } else { report }
+    let jobs =
+        report.jobs.iter().map(|job| inherit_from_parent(job, exec.cwd.path(), exec.run_as.as_deref())).collect();
+    let report = AttemptReport { jobs, ..report };
+    if let CommandLine::Shell(_) = exec.what { annotate_with_shell(&shared.options.shell, report) } else { report }
 }
 
 /// Adds the shell's name to the report, and explains the shell's lesser-known exit codes.
-fn run_by(shell: &Shell, report: Report) -> Report {
-    let code = report.exit_code.filter(|_| report.outcome == Outcome::Failure(Reason::ExitNonzero));
-    let error = report.error.or_else(|| shell.explain(code?));
-    Report { shell: Some(shell.to_string()), error, ..report }
+fn annotate_with_shell(shell: &Shell, report: AttemptReport) -> AttemptReport {
+    let code = report.exit_code.filter(|_| report.outcome == AttemptOutcome::Failure(FailureReason::ExitNonzero));
+    let error = report.error.or_else(|| shell.explain_exit_code(code?));
+    AttemptReport { shell: Some(shell.to_string()), error, ..report }
 }
 
 /// Sends the start request to the supervisor.
-async fn start(shared: &Shared, task: &Task, exec: &Exec, run: &Run, scratch: &Scratch) -> Result<(), Report> {
+async fn start(
+    shared: &RunnerInner,
+    task: &Task,
+    exec: &ExecOp,
+    run: &TaskState,
+    scratch: &ScratchDir,
+) -> Result<(), AttemptReport> {
     let start = |until| Box::new(start_message(shared, task, exec, scratch, until));
     loop {
-        permitted(shared, run).await?;
+        wait_for_permit(shared, run).await?;
         let started = run.start(|until| shared.outbox.send(&ToSupervisor::Start(start(until))));
         let Err(stopped) = started else { return Ok(()) };
         if let Some(reason) = stopped {
-            return Err(Report::failure(reason, false, "stopped before its start"));
+            return Err(AttemptReport::failure(reason, false, "stopped before its start"));
         }
         // If the supervisor has died, a replacement starts shortly.
-        if !shared.outbox.takes_messages().await {
-            return Err(Report::failure(Reason::StartFailed, false, "there is no supervisor"));
+        if !shared.outbox.wait_until_connected().await {
+            return Err(AttemptReport::failure(FailureReason::StartFailed, false, "there is no supervisor"));
         }
     }
 }
 
-fn is_too_late(ended: &Ended) -> bool {
-    matches!(ended.end, End::Refused { reason: Reason::Interrupted, .. })
+fn is_too_late(ended: &ExitReport) -> bool {
+    matches!(ended.end, ExitKind::Refused { reason: FailureReason::Interrupted, .. })
 }
 
 /// Resolves the command's user and acquires a scratch directory.
-async fn prepared(shared: &Arc<Shared>, task: &Task, exec: &Exec) -> Result<Scratch, Report> {
-    let refused = |error| Report::failure(Reason::EnvInvalid, false, error);
-    let failed = |error| Report::failure(Reason::StartFailed, false, error);
+async fn prepare_attempt(shared: &Arc<RunnerInner>, task: &Task, exec: &ExecOp) -> Result<ScratchDir, AttemptReport> {
+    let refused = |error| AttemptReport::failure(FailureReason::EnvInvalid, false, error);
+    let failed = |error| AttemptReport::failure(FailureReason::StartFailed, false, error);
     let user = shared.options.users.choose(exec.run_as.as_deref()).map_err(refused)?;
     let account = match user.map(str::to_owned) {
         Some(user) => {
-            let found = run_blocking(move || Account::find(&user)).await;
+            let found = run_blocking(move || OsUser::lookup(&user)).await;
             Some(found.map_err(|error| failed(error.to_string()))?.map_err(failed)?)
         }
         None => None,
     };
     let whose = account.as_ref().map_or(String::new(), |account| format!(" for user {}", account.name));
-    let scratch = take_scratch(shared, task, exec.script(), account).await;
+    let scratch = acquire_scratch(shared, task, exec.script(), account).await;
     scratch.map_err(|error| failed(format!("scratch directory{whose}: {error}")))
 }
 
 /// Acquires a scratch directory and writes the command's input files. Most commands have none, and need no I/O here.
-async fn take_scratch(
-    shared: &Arc<Shared>,
+async fn acquire_scratch(
+    shared: &Arc<RunnerInner>,
     task: &Task,
     script: Option<&str>,
-    account: Option<Account>,
-) -> io::Result<Scratch> {
+    account: Option<OsUser>,
+) -> io::Result<ScratchDir> {
     let (checkpoint, results) = (task.checkpoint.clone(), task.results.clone());
     let script = script.map(str::to_owned);
     if checkpoint.is_none()
         && results.is_none()
         && script.is_none()
         && account.is_none()
-        && let Some(idle) = shared.scratches.idle()
+        && let Some(idle) = shared.scratches.take_idle()
     {
         return Ok(idle);
     }
@@ -198,7 +211,7 @@ async fn take_scratch(
     run_blocking(move || {
         let scratch = match account {
             Some(account) => shared.scratches.create_for(account),
-            None => shared.scratches.idle().map_or_else(|| shared.scratches.create(), Ok),
+            None => shared.scratches.take_idle().map_or_else(|| shared.scratches.create(), Ok),
         }?;
         ensure_directory(scratch.directory())?;
         if let Some(checkpoint) = checkpoint {
@@ -210,7 +223,7 @@ async fn take_scratch(
         if let Some(script) = script {
             fs::write(scratch.script_file(), script)?;
         }
-        scratch.hand_over()?;
+        scratch.chown_to_owner()?;
         Ok(scratch)
     })
     .await?
@@ -218,25 +231,29 @@ async fn take_scratch(
 
 /// Completes when the attempt should no longer wait for its files, so that a hung file cannot keep a stopped job in its
 /// slot. `stopped` is the reason that the supervisor stopped the command, if it did.
-async fn abandoned(run: &Run, stopped: Option<Reason>) -> Reason {
+async fn wait_until_abandoned(run: &TaskState, stopped: Option<FailureReason>) -> FailureReason {
     if stopped.is_none() {
         run.stopped.cancelled().await;
     }
     tokio::time::sleep(FILE_GRACE).await;
-    stopped.or(run.stop_reason()).unwrap_or(Reason::Interrupted)
+    stopped.or(run.stop_reason()).unwrap_or(FailureReason::Interrupted)
 }
 
 /// Waits for the command to exit, and reads its checkpoint periodically. A slow read does not delay the result.
-async fn until_ended(run: &Run, scratch: &Arc<Scratch>, mut ended: oneshot::Receiver<Ended>) -> Option<Ended> {
+async fn wait_for_exit(
+    run: &TaskState,
+    scratch: &Arc<ScratchDir>,
+    mut ended: oneshot::Receiver<ExitReport>,
+) -> Option<ExitReport> {
     loop {
         let read_checkpoint = async {
-            tokio::time::sleep(CHECKPOINT_EVERY).await;
+            tokio::time::sleep(CHECKPOINT_INTERVAL).await;
             let scratch = scratch.clone();
             run_blocking(move || scratch.checkpoint()).await
         };
         tokio::select! {
             ended = &mut ended => return ended.ok(),
-            Ok(checkpoint) = read_checkpoint => run.checkpoint_read(checkpoint),
+            Ok(checkpoint) = read_checkpoint => run.record_checkpoint(checkpoint),
         }
     }
 }
@@ -244,55 +261,60 @@ async fn until_ended(run: &Run, scratch: &Arc<Scratch>, mut ended: oneshot::Rece
 /// What a command left in its scratch directory.
 struct CommandFiles {
     checkpoint: Result<Option<Vec<u8>>, String>,
-    written: Result<Written, String>,
+    written: Result<ScratchResults, String>,
 }
 
 /// Builds the report from the files that the command wrote, and releases the directory.
-async fn collect(shared: &Arc<Shared>, run: &Run, ended: Ended, scratch: Arc<Scratch>) -> Report {
+async fn collect_report(
+    shared: &Arc<RunnerInner>,
+    run: &TaskState,
+    ended: ExitReport,
+    scratch: Arc<ScratchDir>,
+) -> AttemptReport {
     let stopped = ended.stopped;
-    let succeeded = ended.end == End::Exited(0) && stopped.is_none();
+    let succeeded = ended.end == ExitKind::Exited(0) && stopped.is_none();
     let directory = scratch.clone();
     let reading = run_blocking(move || {
         (!directory.is_reusable()).then(|| CommandFiles {
             checkpoint: directory.checkpoint(),
-            written: if succeeded { directory.written() } else { Ok(Written::default()) },
+            written: if succeeded { directory.read_results() } else { Ok(ScratchResults::default()) },
         })
     });
     let files = tokio::select! {
         biased;
         files = reading => files,
-        reason = abandoned(run, stopped) => {
+        reason = wait_until_abandoned(run, stopped) => {
             tracing::warn!(directory = %scratch.directory().display(), "cannot read a stopped job's files: no response");
-            return Report::of(Ended { stopped: Some(reason), ..ended }, || Ok(Written::default()));
+            return AttemptReport::from_exit(ExitReport { stopped: Some(reason), ..ended }, || Ok(ScratchResults::default()));
         }
     };
     let files = match files {
         Ok(Some(files)) => files,
         Ok(None) => {
-            give_back(shared, scratch);
-            return Report::of(ended, || Ok(Written::default()));
+            release_scratch(shared, scratch);
+            return AttemptReport::from_exit(ended, || Ok(ScratchResults::default()));
         }
-        Err(error) => return Report::failure(Reason::LostContact, true, error.to_string()),
+        Err(error) => return AttemptReport::failure(FailureReason::LostContact, true, error.to_string()),
     };
     // A command often writes its last checkpoint just before it dies.
-    run.checkpoint_read(files.checkpoint);
-    let report = Report::of(ended, || files.written);
+    run.record_checkpoint(files.checkpoint);
+    let report = AttemptReport::from_exit(ended, || files.written);
     let cleaning = async {
-        clean(shared, scratch).await;
+        clean_scratch(shared, scratch).await;
         space_error(shared, &report).await
     };
     let space_error = tokio::select! {
         biased;
         error = cleaning => error,
-        _ = abandoned(run, stopped) => None,
+        _ = wait_until_abandoned(run, stopped) => None,
     };
-    Report { error: space_error.or(report.error), ..report }
+    AttemptReport { error: space_error.or(report.error), ..report }
 }
 
-/// Returns an error if the command failed because the scratch disk is full. Its own files have been removed by now, so it
-/// did not fill the disk itself.
-async fn space_error(shared: &Shared, report: &Report) -> Option<String> {
-    if report.outcome != Outcome::Failure(Reason::ExitNonzero)
+/// Returns an error if the command failed because the scratch disk is full. Its own files have been removed by now, so
+/// it did not fill the disk itself.
+async fn space_error(shared: &RunnerInner, report: &AttemptReport) -> Option<String> {
+    if report.outcome != AttemptOutcome::Failure(FailureReason::ExitNonzero)
         || !report.stderr.text.contains("No space left on device")
     {
         return None;
@@ -308,13 +330,13 @@ fn is_full(directory: &Path) -> bool {
 }
 
 /// Empties the directory for the next attempt. A directory that cannot be emptied is not used again.
-async fn clean(shared: &Arc<Shared>, scratch: Arc<Scratch>) {
+async fn clean_scratch(shared: &Arc<RunnerInner>, scratch: Arc<ScratchDir>) {
     let cleaned = run_blocking({
         let scratch = scratch.clone();
-        move || scratch.empty()
+        move || scratch.clear()
     });
     match cleaned.await.and_then(|emptied| emptied) {
-        Ok(()) => give_back(shared, scratch),
+        Ok(()) => release_scratch(shared, scratch),
         Err(error) => {
             tracing::warn!(directory = %scratch.directory().display(), %error, "scratch directory not emptied");
         }
@@ -322,24 +344,30 @@ async fn clean(shared: &Arc<Shared>, scratch: Arc<Scratch>) {
 }
 
 /// A directory that an unfinished checkpoint read still holds is not reused. It is removed when the runner stops.
-fn give_back(shared: &Shared, scratch: Arc<Scratch>) {
+fn release_scratch(shared: &RunnerInner, scratch: Arc<ScratchDir>) {
     if let Ok(scratch) = Arc::try_unwrap(scratch) {
-        shared.scratches.give_back(scratch);
+        shared.scratches.release(scratch);
     }
 }
 
-fn start_message(shared: &Shared, task: &Task, exec: &Exec, scratch: &Scratch, until: Option<Boottime>) -> Start {
-    let (inherited, own) = (inherited(task), own_variables(shared, task));
-    let account = scratch.owner().map_or_else(BTreeMap::new, Account::variables);
+fn start_message(
+    shared: &RunnerInner,
+    task: &Task,
+    exec: &ExecOp,
+    scratch: &ScratchDir,
+    until: Option<Boottime>,
+) -> StartRequest {
+    let (inherited, own) = (inherited_env(task), raftq_env(shared, task));
+    let account = scratch.owner().map_or_else(BTreeMap::new, OsUser::login_env);
     let variables = environment(&[&shared.base_env, &inherited, &account, &exec.env], &own, scratch);
-    let output_file = |name: &Option<String>| in_file_name(name.as_ref()?, task.job.0).map(PathBuf::from);
-    let mut env = Strings::default();
+    let output_file = |name: &Option<String>| expand_file_name(name.as_ref()?, task.job.0).map(PathBuf::from);
+    let mut env = CStringArray::default();
     variables.iter().for_each(|(name, value)| env.push(&[name, "=", value]));
     let env_file = exec.env_file.as_ref().map(|path| {
         let own = own.iter().chain(scratch.variables()).map(|(name, _)| (*name).to_owned());
         EnvFile { path: path.clone(), above: exec.env.keys().cloned().chain(own).collect() }
     });
-    Start {
+    StartRequest {
         job: task.job.0,
         lease: task.lease.0,
         account: scratch.owner().cloned(),
@@ -348,7 +376,7 @@ fn start_message(shared: &Shared, task: &Task, exec: &Exec, scratch: &Scratch, u
         env,
         env_file,
         cwd: exec.cwd.path().to_owned(),
-        needs_cwd: !matches!(exec.cwd, Cwd::OfSubmitter(_)),
+        needs_cwd: !matches!(exec.cwd, WorkingDir::SubmitDir(_)),
         scratch: scratch.directory().to_owned(),
         stdin_file: exec.stdin_file.clone(),
         stdout_file: output_file(&exec.stdout_file),
@@ -362,14 +390,14 @@ fn start_message(shared: &Shared, task: &Task, exec: &Exec, scratch: &Scratch, u
     }
 }
 
-fn argv(shared: &Shared, exec: &Exec, scratch: &Scratch) -> Strings {
+fn argv(shared: &RunnerInner, exec: &ExecOp, scratch: &ScratchDir) -> CStringArray {
     let of_shell = |line: &str| shared.options.shell.argv(line);
     let words = match &exec.what {
-        What::Argv(words) => words,
-        What::Shell(_) if exec.script().is_some() => &of_shell(&Shell::line_for(&scratch.script_file())),
-        What::Shell(line) => &of_shell(line),
+        CommandLine::Argv(words) => words,
+        CommandLine::Shell(_) if exec.script().is_some() => &of_shell(&Shell::source_line(&scratch.script_file())),
+        CommandLine::Shell(line) => &of_shell(line),
     };
-    let mut argv = Strings::default();
+    let mut argv = CStringArray::default();
     words.iter().for_each(|word| argv.push(&[word]));
     argv
 }
@@ -379,7 +407,7 @@ fn argv(shared: &Shared, exec: &Exec, scratch: &Scratch) -> Strings {
 fn environment<'a>(
     given: &[&'a BTreeMap<String, String>],
     own: &'a [(&'static str, String)],
-    scratch: &'a Scratch,
+    scratch: &'a ScratchDir,
 ) -> BTreeMap<&'a str, &'a str> {
     let given = given.iter().flat_map(|variables| variables.iter());
     let given = given.map(|(name, value)| (name.as_str(), value.as_str()));
@@ -389,7 +417,7 @@ fn environment<'a>(
 
 /// The submitter's environment. The queue checked it at submission; if it can't be read here, the command inherits
 /// nothing.
-fn inherited(task: &Task) -> BTreeMap<String, String> {
+fn inherited_env(task: &Task) -> BTreeMap<String, String> {
     let Some(text) = task.environment.as_deref() else { return BTreeMap::new() };
     serde_json::from_str(text).unwrap_or_else(|error| {
         tracing::warn!(job = task.job.0, %error, "inherited environment not readable");
@@ -397,7 +425,7 @@ fn inherited(task: &Task) -> BTreeMap<String, String> {
     })
 }
 
-fn own_variables(shared: &Shared, task: &Task) -> Vec<(&'static str, String)> {
+fn raftq_env(shared: &RunnerInner, task: &Task) -> Vec<(&'static str, String)> {
     let ca = task.cluster.ca.as_ref().map(|path| ("RAFTQ_CA", path.to_string_lossy().into_owned()));
     let own = [
         ("RAFTQ_SERVER", task.cluster.servers.clone()),

@@ -8,7 +8,7 @@ use std::{
 };
 
 use nix::{libc::SIGPIPE, sys::signal::Signal};
-use raftq_api::spec::exec_args::{ExecArgs, STRING_BYTES_MAX, SUBMIT_DIR, SleepArgs, typed};
+use raftq_api::spec::exec_args::{ExecArgs, STRING_BYTES_MAX, SUBMIT_DIR, SleepArgs, format_command_line};
 use raftq_types::job::{KIND_EXEC, KIND_EXEC_AS, KIND_EXEC_TO_FILES, KIND_SLEEP, is_command};
 use serde::Deserialize;
 
@@ -16,21 +16,21 @@ use serde::Deserialize;
 pub const KINDS: [&str; 4] = [KIND_EXEC, KIND_EXEC_TO_FILES, KIND_EXEC_AS, KIND_SLEEP];
 
 /// Returns the kinds to claim for a runner that is restricted to `allowed`. `exec` includes all command kinds.
-pub fn kinds_of(allowed: &[String]) -> Vec<&'static str> {
+pub fn claimable_kinds(allowed: &[String]) -> Vec<&'static str> {
     let is_allowed = |kind: &str| allowed.iter().any(|one| one == kind || (one == KIND_EXEC && is_command(kind)));
     KINDS.into_iter().filter(|kind| is_allowed(kind)).collect()
 }
 
 #[derive(Debug, PartialEq)]
-pub(crate) enum Work {
-    Exec(Box<Exec>),
+pub(crate) enum BuiltinOp {
+    Exec(Box<ExecOp>),
     Sleep(Duration),
 }
 
 #[derive(Debug, PartialEq)]
-pub(crate) struct Exec {
-    pub what: What,
-    pub cwd: Cwd,
+pub(crate) struct ExecOp {
+    pub what: CommandLine,
+    pub cwd: WorkingDir,
     pub env: BTreeMap<String, String>,
     pub stdin_file: Option<PathBuf>,
     /// Names with `%j` for the job's id.
@@ -44,60 +44,60 @@ pub(crate) struct Exec {
 
 /// In which directory a command runs.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Cwd {
+pub(crate) enum WorkingDir {
     /// The job specifies the directory, and fails if it is missing.
-    Given(PathBuf),
+    Explicit(PathBuf),
     /// The directory in which the job was submitted, if this machine has it.
-    OfSubmitter(PathBuf),
+    SubmitDir(PathBuf),
     /// `/`, as for any service. The node's own directory means nothing to a job.
     Root,
 }
 
-impl Cwd {
+impl WorkingDir {
     fn new(given: Option<String>, env: Option<&BTreeMap<String, String>>) -> Self {
         let of_submitter = env.and_then(|env| env.get(SUBMIT_DIR)).filter(|directory| directory.starts_with('/'));
         match (given, of_submitter) {
-            (Some(given), _) => Self::Given(given.into()),
-            (None, Some(directory)) => Self::OfSubmitter(directory.into()),
+            (Some(given), _) => Self::Explicit(given.into()),
+            (None, Some(directory)) => Self::SubmitDir(directory.into()),
             (None, None) => Self::Root,
         }
     }
 
     pub(crate) fn path(&self) -> &Path {
         match self {
-            Self::Given(directory) | Self::OfSubmitter(directory) => directory,
+            Self::Explicit(directory) | Self::SubmitDir(directory) => directory,
             Self::Root => Path::new("/"),
         }
     }
 }
 
 #[derive(Debug, PartialEq)]
-pub(crate) enum What {
+pub(crate) enum CommandLine {
     Argv(Vec<String>),
     Shell(String),
 }
 
-impl Exec {
+impl ExecOp {
     /// A `shell` line that is too long for an argument. It is written to a file and run from there.
     pub(crate) fn script(&self) -> Option<&str> {
         match &self.what {
-            What::Shell(line) if line.len() >= STRING_BYTES_MAX => Some(line),
+            CommandLine::Shell(line) if line.len() >= STRING_BYTES_MAX => Some(line),
             _ => None,
         }
     }
 }
 
-impl Work {
+impl BuiltinOp {
     pub(crate) fn parse(kind: &str, args: &str) -> Result<Self, String> {
         match kind {
             kind if is_command(kind) => {
                 let args: ExecArgs = parse_json(kind, args)?;
-                args.check().map_err(fault)?;
+                args.check().map_err(format_field_error)?;
                 Ok(Self::Exec(Box::new(args.into())))
             }
             KIND_SLEEP => {
                 let args: SleepArgs = parse_json(kind, args)?;
-                args.check().map_err(fault)?;
+                args.check().map_err(format_field_error)?;
                 Ok(Self::Sleep(args.time()))
             }
             _ => Err(format!("kind {kind:?} is not known to this runner, which knows exec and sleep")),
@@ -109,20 +109,20 @@ fn parse_json<'a, T: Deserialize<'a>>(kind: &str, args: &'a str) -> Result<T, St
     serde_json::from_str(args).map_err(|error| format!("arguments of {kind}: {error}"))
 }
 
-fn fault((field, message): (&str, &str)) -> String {
+fn format_field_error((field, message): (&str, &str)) -> String {
     format!("{field}: {message}")
 }
 
-impl From<ExecArgs> for Exec {
+impl From<ExecArgs> for ExecOp {
     /// Requires args that have been checked.
     fn from(args: ExecArgs) -> Self {
         let timeout = args.timeout();
         Self {
             what: match args.argv {
-                Some(argv) => What::Argv(argv),
-                None => What::Shell(args.shell.unwrap_or_default()),
+                Some(argv) => CommandLine::Argv(argv),
+                None => CommandLine::Shell(args.shell.unwrap_or_default()),
             },
-            cwd: Cwd::new(args.cwd, args.env.as_ref()),
+            cwd: WorkingDir::new(args.cwd, args.env.as_ref()),
             env: args.env.unwrap_or_default(),
             stdin_file: args.stdin_file.map(PathBuf::from),
             stdout_file: args.stdout_file,
@@ -149,14 +149,14 @@ pub struct Shell {
 
 impl Shell {
     /// Bash if it is installed, otherwise `/bin/sh`.
-    pub fn installed() -> Self {
+    pub fn detect() -> Self {
         let bash =
             ["/bin/bash", "/usr/bin/bash", "/usr/local/bin/bash"].into_iter().find(|path| Path::new(path).exists());
-        Self::at(bash.unwrap_or("/bin/sh"))
+        Self::from_path(bash.unwrap_or("/bin/sh"))
     }
 
     /// A shell that the operator chose. `pipefail` is enabled if the file name identifies a shell that supports it.
-    pub fn at(program: impl Into<PathBuf>) -> Self {
+    pub fn from_path(program: impl Into<PathBuf>) -> Self {
         let program = program.into();
         let pipefail =
             program.file_name().is_some_and(|name| ["bash", "zsh", "ksh"].iter().any(|known| name == *known));
@@ -174,12 +174,12 @@ impl Shell {
 
     /// A line that runs the script in a file within the same shell, so that `$0` and the options are the same as for a
     /// line.
-    pub(crate) fn line_for(script: &Path) -> String {
-        format!(". {}", typed([&*script.to_string_lossy()]))
+    pub(crate) fn source_line(script: &Path) -> String {
+        format!(". {}", format_command_line([&*script.to_string_lossy()]))
     }
 
     /// Explains an exit code above 128 with which a shell reports a signal.
-    pub(crate) fn explain(&self, exit_code: i32) -> Option<String> {
+    pub(crate) fn explain_exit_code(&self, exit_code: i32) -> Option<String> {
         if exit_code == 128 + SIGPIPE && self.pipefail {
             return Some(BROKEN_PIPE.to_owned());
         }
@@ -208,9 +208,9 @@ mod tests {
             ("exec", r#"{"argv": ["true"], "stdin_file": "/etc/passwd"}"#),
             ("sleep", r#"{"seconds": 0}"#),
         ] {
-            Work::parse(kind, args).unwrap();
+            BuiltinOp::parse(kind, args).unwrap();
         }
-        assert_eq!(Work::parse("sleep", r#"{"seconds": 0.25}"#), Ok(Work::Sleep(Duration::from_millis(250))));
+        assert_eq!(BuiltinOp::parse("sleep", r#"{"seconds": 0.25}"#), Ok(BuiltinOp::Sleep(Duration::from_millis(250))));
     }
 
     #[test]
@@ -224,26 +224,29 @@ mod tests {
             ("exec", "[", "exec"),
             ("other", "{}", "other"),
         ] {
-            let error = Work::parse(kind, args).unwrap_err();
+            let error = BuiltinOp::parse(kind, args).unwrap_err();
             assert!(error.contains(because), "{args}: {error}");
         }
     }
 
     #[test]
     fn directory_is_the_job_s_own_or_that_of_its_submitter() {
-        let cwd = |args: &str| match Work::parse("exec", args) {
-            Ok(Work::Exec(exec)) => exec.cwd,
+        let cwd = |args: &str| match BuiltinOp::parse("exec", args) {
+            Ok(BuiltinOp::Exec(exec)) => exec.cwd,
             other => panic!("{other:?}"),
         };
-        assert_eq!(cwd(r#"{"shell": "x"}"#), Cwd::Root);
-        assert_eq!(cwd(r#"{"shell": "x", "env": {"RAFTQ_SUBMIT_DIR": "/srv"}}"#), Cwd::OfSubmitter("/srv".into()));
-        assert_eq!(cwd(r#"{"shell": "x", "env": {"RAFTQ_SUBMIT_DIR": "srv"}}"#), Cwd::Root);
-        assert_eq!(cwd(r#"{"shell": "x", "cwd": "/a", "env": {"RAFTQ_SUBMIT_DIR": "/srv"}}"#), Cwd::Given("/a".into()));
+        assert_eq!(cwd(r#"{"shell": "x"}"#), WorkingDir::Root);
+        assert_eq!(cwd(r#"{"shell": "x", "env": {"RAFTQ_SUBMIT_DIR": "/srv"}}"#), WorkingDir::SubmitDir("/srv".into()));
+        assert_eq!(cwd(r#"{"shell": "x", "env": {"RAFTQ_SUBMIT_DIR": "srv"}}"#), WorkingDir::Root);
+        assert_eq!(
+            cwd(r#"{"shell": "x", "cwd": "/a", "env": {"RAFTQ_SUBMIT_DIR": "/srv"}}"#),
+            WorkingDir::Explicit("/a".into())
+        );
     }
 
     #[test]
     fn exit_codes_of_signals_are_explained() {
-        let explained = |shell: &str, code| Shell::at(shell).explain(code).unwrap_or_default();
+        let explained = |shell: &str, code| Shell::from_path(shell).explain_exit_code(code).unwrap_or_default();
         assert!(explained("/bin/bash", 141).contains("SIGPIPE") && explained("/bin/bash", 141).contains("pipefail"));
         assert!(explained("/bin/sh", 141).contains("SIGPIPE") && !explained("/bin/sh", 141).contains("pipefail"));
         assert!(explained("/bin/bash", 137).contains("SIGKILL"));
@@ -254,10 +257,10 @@ mod tests {
 
     #[test]
     fn shell_uses_pipefail_where_it_is_known() {
-        assert_eq!(Shell::at("/bin/bash").argv("a | b"), ["/bin/bash", "-o", "pipefail", "-c", "a | b"]);
-        assert_eq!(Shell::at("/bin/sh").argv("a | b"), ["/bin/sh", "-c", "a | b"]);
-        assert_eq!(Shell::at("/bin/sh").argv("-x/run"), ["/bin/sh", "-c", "--", "-x/run"]);
-        assert_eq!(Shell::at("/bin/bash").argv("+x"), ["/bin/bash", "-o", "pipefail", "-c", "--", "+x"]);
-        assert_eq!(Shell::at("/bin/bash").to_string(), "/bin/bash -o pipefail");
+        assert_eq!(Shell::from_path("/bin/bash").argv("a | b"), ["/bin/bash", "-o", "pipefail", "-c", "a | b"]);
+        assert_eq!(Shell::from_path("/bin/sh").argv("a | b"), ["/bin/sh", "-c", "a | b"]);
+        assert_eq!(Shell::from_path("/bin/sh").argv("-x/run"), ["/bin/sh", "-c", "--", "-x/run"]);
+        assert_eq!(Shell::from_path("/bin/bash").argv("+x"), ["/bin/bash", "-o", "pipefail", "-c", "--", "+x"]);
+        assert_eq!(Shell::from_path("/bin/bash").to_string(), "/bin/bash -o pipefail");
     }
 }

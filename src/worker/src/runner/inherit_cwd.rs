@@ -19,19 +19,19 @@ const FAILURE_COMMAND: &str = "on_failure_run";
 /// Adjusts the spec of a job that a command submits. If the parent job specifies a user, every command of the new job
 /// gets the same user, so that submitting a job cannot be used to switch users. As with tokens that specify a user,
 /// `on_failure_run` is allowed only if the job has another command.
-pub fn by_command(spec: &str, directory: &Path, run_as: Option<&str>) -> String {
-    let placed = submitted_in(spec, directory);
+pub fn inherit_from_parent(spec: &str, directory: &Path, run_as: Option<&str>) -> String {
+    let placed = with_submit_dir(spec, directory);
     // The queue rejects an unparsable spec, whichever user it specifies.
-    run_as.and_then(|user| of_user(&placed, user)).unwrap_or(placed)
+    run_as.and_then(|user| with_user(&placed, user)).unwrap_or(placed)
 }
 
-fn of_user(spec: &str, user: &str) -> Option<String> {
+fn with_user(spec: &str, user: &str) -> Option<String> {
     let mut has_command = false;
     let given = with_each_op(spec, |op| {
-        has_command |= give_user(op, user)?;
+        has_command |= set_user(op, user)?;
         Some(())
     })?;
-    let mut job: Fields = serde_json::from_str(&given).ok()?;
+    let mut job: OrderedObject = serde_json::from_str(&given).ok()?;
     if has_command || job.value(FAILURE_COMMAND).is_none() {
         return Some(given);
     }
@@ -41,17 +41,17 @@ fn of_user(spec: &str, user: &str) -> Option<String> {
 
 /// Adds the directory to each command op that has none. An unparsable spec is returned unchanged, and the queue reports
 /// the error.
-fn submitted_in(spec: &str, directory: &Path) -> String {
+fn with_submit_dir(spec: &str, directory: &Path) -> String {
     let directory = directory.to_str().filter(|directory| *directory != "/");
-    let placed = directory.and_then(|directory| with_each_op(spec, |op| place(op, directory)));
+    let placed = directory.and_then(|directory| with_each_op(spec, |op| set_submit_dir(op, directory)));
     placed.unwrap_or_else(|| spec.to_owned())
 }
 
-fn with_each_op(spec: &str, mut change: impl FnMut(&mut Fields) -> Option<()>) -> Option<String> {
-    let mut job: Fields = serde_json::from_str(spec).ok()?;
+fn with_each_op(spec: &str, mut change: impl FnMut(&mut OrderedObject) -> Option<()>) -> Option<String> {
+    let mut job: OrderedObject = serde_json::from_str(spec).ok()?;
     match job.value("ops") {
         Some(ops) => {
-            let mut ops: Vec<Fields> = serde_json::from_str(ops.get()).ok()?;
+            let mut ops: Vec<OrderedObject> = serde_json::from_str(ops.get()).ok()?;
             ops.iter_mut().try_for_each(&mut change)?;
             job.set("ops", &ops)?;
         }
@@ -61,19 +61,20 @@ fn with_each_op(spec: &str, mut change: impl FnMut(&mut Fields) -> Option<()>) -
 }
 
 /// `None` if a field has the wrong type.
-fn place(op: &mut Fields, directory: &str) -> Option<()> {
+fn set_submit_dir(op: &mut OrderedObject, directory: &str) -> Option<()> {
     if let Some(args) = op.value("args") {
         // The long form with `args`, which any kind of op may have.
         if op.value("kind").is_some_and(|kind| kind.get() == r#""exec""#) {
-            let mut args: Fields = serde_json::from_str(args.get()).ok()?;
-            place(&mut args, directory)?;
+            let mut args: OrderedObject = serde_json::from_str(args.get()).ok()?;
+            set_submit_dir(&mut args, directory)?;
             op.set("args", &args)?;
         }
         return Some(());
     }
     let is_command = op.value("argv").or(op.value("shell")).is_some();
     if is_command && op.value("cwd").is_none() {
-        let mut env = op.value("env").map_or(Some(Fields::default()), |env| serde_json::from_str(env.get()).ok())?;
+        let mut env =
+            op.value("env").map_or(Some(OrderedObject::default()), |env| serde_json::from_str(env.get()).ok())?;
         if env.value(SUBMIT_DIR).is_none() {
             env.set(SUBMIT_DIR, &directory)?;
             op.set("env", &env)?;
@@ -83,11 +84,11 @@ fn place(op: &mut Fields, directory: &str) -> Option<()> {
 }
 
 /// Returns whether the op is a command. `None` if a field has the wrong type.
-fn give_user(op: &mut Fields, user: &str) -> Option<bool> {
+fn set_user(op: &mut OrderedObject, user: &str) -> Option<bool> {
     let kind = op.value("kind").and_then(|kind| serde_json::from_str::<String>(kind.get()).ok());
     let has_kind = kind.is_some_and(|kind| is_command(&kind));
     if let Some(args) = op.value("args").filter(|_| has_kind) {
-        let mut args: Fields = serde_json::from_str(args.get()).ok()?;
+        let mut args: OrderedObject = serde_json::from_str(args.get()).ok()?;
         args.set("run_as", &user)?;
         op.set("args", &args)?;
         return Some(true);
@@ -102,9 +103,9 @@ fn give_user(op: &mut Fields, user: &str) -> Option<bool> {
 /// A JSON object that is written back as it was read: in the same order, with duplicate fields, and with every digit of
 /// its numbers.
 #[derive(Default)]
-struct Fields(Vec<(String, Box<RawValue>)>);
+struct OrderedObject(Vec<(String, Box<RawValue>)>);
 
-impl Fields {
+impl OrderedObject {
     /// `null` counts as absent.
     fn value(&self, name: &str) -> Option<&RawValue> {
         let (_, value) = self.0.iter().find(|(field, _)| field == name)?;
@@ -121,33 +122,33 @@ impl Fields {
     }
 }
 
-impl Serialize for Fields {
+impl Serialize for OrderedObject {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         serializer.collect_map(self.0.iter().map(|(name, value)| (name, value)))
     }
 }
 
-impl<'de> Deserialize<'de> for Fields {
+impl<'de> Deserialize<'de> for OrderedObject {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
-        deserializer.deserialize_map(InOrder)
+        deserializer.deserialize_map(OrderedObjectVisitor)
     }
 }
 
-struct InOrder;
+struct OrderedObjectVisitor;
 
-impl<'de> Visitor<'de> for InOrder {
-    type Value = Fields;
+impl<'de> Visitor<'de> for OrderedObjectVisitor {
+    type Value = OrderedObject;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("an object")
     }
 
-    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<Fields, A::Error> {
+    fn visit_map<A: MapAccess<'de>>(self, mut map: A) -> Result<OrderedObject, A::Error> {
         let mut fields = Vec::new();
         while let Some(field) = map.next_entry()? {
             fields.push(field);
         }
-        Ok(Fields(fields))
+        Ok(OrderedObject(fields))
     }
 }
 
@@ -172,8 +173,8 @@ mod tests {
                 ),
             ),
         ] {
-            assert_eq!(submitted_in(spec, Path::new("/srv")), expected);
-            assert_eq!(submitted_in(spec, Path::new("/")), spec);
+            assert_eq!(with_submit_dir(spec, Path::new("/srv")), expected);
+            assert_eq!(with_submit_dir(spec, Path::new("/")), spec);
         }
     }
 
@@ -191,8 +192,8 @@ mod tests {
             (r#"{"shell":"a","on_failure_run":"b"}"#, r#"{"shell":"a","on_failure_run":"b","run_as":"etl"}"#),
             (r#"{"kind":"render","on_failure_run":"b"}"#, r#"{"kind":"render","on_failure_run":null}"#),
         ] {
-            assert_eq!(by_command(spec, root, Some("etl")), expected);
-            assert_eq!(by_command(spec, root, None), spec);
+            assert_eq!(inherit_from_parent(spec, root, Some("etl")), expected);
+            assert_eq!(inherit_from_parent(spec, root, None), spec);
         }
     }
 
@@ -209,7 +210,7 @@ mod tests {
             "no JSON",
             "[1]",
         ] {
-            assert_eq!(submitted_in(spec, Path::new("/srv")), spec);
+            assert_eq!(with_submit_dir(spec, Path::new("/srv")), spec);
         }
     }
 }

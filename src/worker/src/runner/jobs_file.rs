@@ -4,13 +4,13 @@ use raftq_api::json;
 use serde_json::value::RawValue;
 
 /// Returns the text of each spec. An error includes the line number and the cause.
-pub fn specs(text: &str) -> Result<Vec<String>, String> {
+pub fn split_specs(text: &str) -> Result<Vec<String>, String> {
     // Files that were concatenated may have a byte order mark before each part.
     let text = text.replace("\n\u{feff}", "\n");
     let mut specs = Vec::new();
     let values = serde_json::Deserializer::from_str(&text).into_iter::<&RawValue>();
     for value in values {
-        let value = value.map_err(|error| mistake(&text, &error))?.get();
+        let value = value.map_err(|error| describe_syntax_error(&text, &error))?.get();
         if value.starts_with('[') {
             let list: Vec<&RawValue> = serde_json::from_str(value).map_err(|error| error.to_string())?;
             specs.extend(list.into_iter().map(|spec| spec.get().to_owned()));
@@ -22,7 +22,7 @@ pub fn specs(text: &str) -> Result<Vec<String>, String> {
 }
 
 /// Explains why this text is not valid JSON.
-pub fn mistake(text: &str, error: &serde_json::Error) -> String {
+pub fn describe_syntax_error(text: &str, error: &serde_json::Error) -> String {
     let mistake = json::explain(text, error);
     format!("line {}: this is not JSON: {}", mistake.line, mistake.what)
 }
@@ -41,7 +41,7 @@ mod tests {
             (" \n[]\n", &[]),
         ] {
             assert_eq!(
-                specs(text).as_deref(),
+                split_specs(text).as_deref(),
                 Ok(expect.iter().map(|spec| (*spec).to_owned()).collect::<Vec<_>>()).as_deref()
             );
         }
@@ -54,7 +54,7 @@ mod tests {
             ("{}\nls -l\n", "line 2: this is not JSON: `ls` is no value"),
             ("{}\n{\"a\"\n", "line 2: this is not JSON: it ends too early"),
         ] {
-            let told = specs(text).unwrap_err();
+            let told = split_specs(text).unwrap_err();
             assert!(told.starts_with(expect), "{told}");
         }
     }

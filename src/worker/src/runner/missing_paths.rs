@@ -6,24 +6,24 @@ use std::{
     path::PathBuf,
 };
 
-use raftq_api::spec::exec_args::{in_file_name, is_of_shell};
+use raftq_api::spec::exec_args::{expand_file_name, is_shell_builtin};
 
 use super::{
     Task,
     attempt::base_env,
-    exec_args::{Exec, What, Work},
+    exec_args::{BuiltinOp, CommandLine, ExecOp},
 };
-use crate::protocol::failure_reason::Reason;
+use crate::protocol::failure_reason::FailureReason;
 
 /// Returns the missing paths, which are alternatives: any one of them might have helped. This accesses the disk and can
 /// block.
-pub fn lacks(task: &Task, reason: Reason) -> Vec<String> {
-    let Ok(Work::Exec(exec)) = Work::parse(&task.kind, &task.args) else { return Vec::new() };
+pub fn missing_paths(task: &Task, reason: FailureReason) -> Vec<String> {
+    let Ok(BuiltinOp::Exec(exec)) = BuiltinOp::parse(&task.kind, &task.args) else { return Vec::new() };
     let wanted = match reason {
         // A missing directory takes precedence over missing files inside it.
         _ if !exec.cwd.path().is_dir() => vec![exec.cwd.path().to_owned()],
-        Reason::NotFound | Reason::NotExecutable => programs(task, &exec),
-        Reason::EnvInvalid => files(task, &exec),
+        FailureReason::NotFound | FailureReason::NotExecutable => missing_program_paths(task, &exec),
+        FailureReason::EnvInvalid => required_paths(task, &exec),
         _ => Vec::new(),
     };
     let missing = wanted.into_iter().filter(|path| !path.exists());
@@ -35,7 +35,7 @@ const WORDS_MAX: usize = 32;
 
 /// Returns the candidate paths of missing programs, and the missing paths among their arguments. A wrong guess either
 /// yields a file that no other machine has, or delays the failure of a mistyped command by a few minutes.
-fn programs(task: &Task, exec: &Exec) -> Vec<PathBuf> {
+fn missing_program_paths(task: &Task, exec: &ExecOp) -> Vec<PathBuf> {
     let inherited: BTreeMap<String, String> =
         task.environment.as_deref().and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
     let (own, cwd) = (base_env(), exec.cwd.path());
@@ -47,10 +47,10 @@ fn programs(task: &Task, exec: &Exec) -> Vec<PathBuf> {
         }
     };
     let (programs, words): (Vec<&str>, Vec<&str>) = match &exec.what {
-        What::Argv(argv) => {
+        CommandLine::Argv(argv) => {
             (argv.iter().take(1).map(|word| &**word).collect(), argv.iter().skip(1).map(|word| &**word).collect())
         }
-        What::Shell(line) => {
+        CommandLine::Shell(line) => {
             let commands = first_commands(line);
             (
                 commands.iter().filter_map(|command| program(command)).collect(),
@@ -59,8 +59,11 @@ fn programs(task: &Task, exec: &Exec) -> Vec<PathBuf> {
         }
     };
     // Programs such as `bash` and `timeout` run one of their arguments, and `PATH=/share/bin:...` contains a directory.
-    let paths =
-        words.into_iter().flat_map(|word| word.split(['=', ':'])).filter_map(plain).filter(|word| word.contains('/'));
+    let paths = words
+        .into_iter()
+        .flat_map(|word| word.split(['=', ':']))
+        .filter_map(literal_word)
+        .filter(|word| word.contains('/'));
     let each = programs.into_iter().chain(paths).take(WORDS_MAX).map(places);
     let mut seen = BTreeSet::new();
     each.filter(|places| !places.iter().any(|place| place.exists()))
@@ -83,19 +86,19 @@ fn first_commands(line: &str) -> Vec<&str> {
 fn program(command: &str) -> Option<&str> {
     let is_before = |word: &&str| word.contains('=') || ["!", "{", "if", "time", "exec"].contains(word);
     let first = command.split_whitespace().find(|word| !is_before(word))?;
-    (!is_of_shell(first)).then(|| plain(first).unwrap_or(first))
+    (!is_shell_builtin(first)).then(|| literal_word(first).unwrap_or(first))
 }
 
 /// Returns the word without its quotes, or `None` if it contains an expansion or a redirection.
-fn plain(word: &str) -> Option<&str> {
+fn literal_word(word: &str) -> Option<&str> {
     Some(word.trim_matches(['"', '\''])).filter(|word| !word.contains(['$', '`', '<', '>']))
 }
 
 /// Returns the input files and the directories of the output files.
-fn files(task: &Task, exec: &Exec) -> Vec<PathBuf> {
+fn required_paths(task: &Task, exec: &ExecOp) -> Vec<PathBuf> {
     let read = [&exec.stdin_file, &exec.env_file].into_iter().flatten().cloned();
     let written = [&exec.stdout_file, &exec.stderr_file].into_iter().flatten();
-    let written = written.filter_map(|name| in_file_name(name, task.job.0)).map(PathBuf::from);
+    let written = written.filter_map(|name| expand_file_name(name, task.job.0)).map(PathBuf::from);
     let directories = written.filter_map(|file| file.parent().map(PathBuf::from));
     read.chain(directories).map(|file| exec.cwd.path().join(file)).collect()
 }
@@ -125,28 +128,32 @@ mod tests {
             permit: RunPermit::Leadership,
         };
         for (args, reason, missing) in [
-            (r#"{"argv": ["x"], "cwd": "/no/where"}"#, Reason::CwdMissing, &["/no/where"][..]),
-            (r#"{"argv": ["no-such"]}"#, Reason::NotFound, &["/no/bin/no-such", "/bin/no-such"]),
-            (r#"{"argv": ["./no-such"], "cwd": "/tmp"}"#, Reason::NotFound, &["/tmp/./no-such"]),
-            (r#"{"argv": ["sh", "/no/script"]}"#, Reason::NotFound, &["/no/script"]),
-            (r#"{"shell": "timeout 10 /no/run"}"#, Reason::NotFound, &["/no/run"]),
+            (r#"{"argv": ["x"], "cwd": "/no/where"}"#, FailureReason::CwdMissing, &["/no/where"][..]),
+            (r#"{"argv": ["no-such"]}"#, FailureReason::NotFound, &["/no/bin/no-such", "/bin/no-such"]),
+            (r#"{"argv": ["./no-such"], "cwd": "/tmp"}"#, FailureReason::NotFound, &["/tmp/./no-such"]),
+            (r#"{"argv": ["sh", "/no/script"]}"#, FailureReason::NotFound, &["/no/script"]),
+            (r#"{"shell": "timeout 10 /no/run"}"#, FailureReason::NotFound, &["/no/run"]),
             (
                 r#"{"shell": "export PATH=/no/tools:$PATH; x-y"}"#,
-                Reason::NotFound,
+                FailureReason::NotFound,
                 &["/no/bin/x-y", "/bin/x-y", "/no/tools"],
             ),
-            (r#"{"shell": "sh -c effect | /no/run"}"#, Reason::NotFound, &[]),
-            (r#"{"shell": "echo ran >> ledger; /no/run"}"#, Reason::NotFound, &[]),
-            (r#"{"shell": "no-such"}"#, Reason::NotFound, &["/no/bin/no-such", "/bin/no-such"]),
-            (r#"{"shell": "cd / && A=1 '/no/run' a >log 2>/dev/null && $NEXT"}"#, Reason::NotFound, &["/no/run"]),
+            (r#"{"shell": "sh -c effect | /no/run"}"#, FailureReason::NotFound, &[]),
+            (r#"{"shell": "echo ran >> ledger; /no/run"}"#, FailureReason::NotFound, &[]),
+            (r#"{"shell": "no-such"}"#, FailureReason::NotFound, &["/no/bin/no-such", "/bin/no-such"]),
+            (
+                r#"{"shell": "cd / && A=1 '/no/run' a >log 2>/dev/null && $NEXT"}"#,
+                FailureReason::NotFound,
+                &["/no/run"],
+            ),
             (
                 r#"{"argv": ["cat"], "stdin_file": "/no/in", "stdout_file": "/tmp/out"}"#,
-                Reason::EnvInvalid,
+                FailureReason::EnvInvalid,
                 &["/no/in"],
             ),
-            (r#"{"argv": ["cat"], "stdout_file": "/no/%j/out"}"#, Reason::EnvInvalid, &["/no/7"]),
+            (r#"{"argv": ["cat"], "stdout_file": "/no/%j/out"}"#, FailureReason::EnvInvalid, &["/no/7"]),
         ] {
-            assert_eq!(lacks(&task(args), reason), missing, "{args}");
+            assert_eq!(missing_paths(&task(args), reason), missing, "{args}");
         }
     }
 }

@@ -25,7 +25,7 @@ use std::{
     time::Duration,
 };
 
-use raftq_common::{clock::boottime::Boottime, os::abort_on_panic::vital, output_store::Outputs};
+use raftq_common::{clock::boottime::Boottime, os::abort_on_panic::abort_on_panic, output_store::OutputStore};
 use raftq_types::ids::{JobId, LeaseId};
 use tokio::{
     runtime,
@@ -35,14 +35,14 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
-    protocol::{FromSupervisor, ToSupervisor, failure_reason::Reason},
+    protocol::{FromSupervisor, ToSupervisor, failure_reason::FailureReason},
     runner::{
-        attempt::{base_env, drive},
-        report::Report,
-        scratch::Scratches,
-        scratch_root::SIGN_OF_LIFE_EVERY,
-        supervisor_client::{Options, Outbox, Supervisor, keep},
-        task_state::{Run, Tail, Updates},
+        attempt::{base_env, run_attempt},
+        report::AttemptReport,
+        scratch::ScratchPool,
+        scratch_root::HEARTBEAT_INTERVAL,
+        supervisor_client::{Outbox, SupervisorHandle, SupervisorOptions, keep_running},
+        task_state::{LiveTail, TaskState, TaskUpdates},
     },
     sys::{
         blocking::run_blocking,
@@ -51,7 +51,8 @@ use super::{
 };
 
 /// Printed before the process exits because it can no longer reach its commands.
-const FAILURE: &str = "the link to the supervisor of commands has failed; the process ends, and its jobs run again";
+const FATAL_MESSAGE: &str =
+    "the link to the supervisor of commands has failed; the process ends, and its jobs run again";
 const TAIL_TIMEOUT: Duration = Duration::from_secs(2);
 /// How many last tails are kept, of at most 64 KiB each.
 const LAST_TAILS_MAX: usize = 128;
@@ -95,15 +96,15 @@ pub struct ClusterAccess {
 /// Until when a task may run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RunPermit {
-    /// While this node is the leader, as reported through [`Runner::alive`].
+    /// While this node is the leader, as reported through [`Runner::set_leadership_deadline`].
     Leadership,
-    /// Until this time, or a later time from [`Runner::extend`]. The command then receives TERM, and KILL
+    /// Until this time, or a later time from [`Runner::extend_lease`]. The command then receives TERM, and KILL
     /// `loss_grace_ms` later. Both must happen before the lease expires.
     Lease(Boottime),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Cancel {
+pub enum CancelMode {
     /// Sends TERM, and KILL after the grace period.
     Term,
     /// Sends KILL immediately.
@@ -114,29 +115,29 @@ pub enum Cancel {
 /// gone.
 #[derive(Debug, thiserror::Error)]
 #[error("{0} process trees do not end")]
-pub struct StillRunning(pub usize);
+pub struct KillTimeoutError(pub usize);
 
 /// Runs tasks. Cheap to clone: all clones are the same runner.
 #[derive(Clone)]
 pub struct Runner {
-    shared: Arc<Shared>,
+    shared: Arc<RunnerInner>,
     link_runtime: runtime::Handle,
     keeper: Arc<Mutex<Option<JoinHandle<()>>>>,
 }
 
-pub(crate) struct Shared {
-    pub(crate) options: Options,
+pub(crate) struct RunnerInner {
+    pub(crate) options: SupervisorOptions,
     pub(crate) marker: String,
     pub(crate) outbox: Outbox,
     pub(crate) shutdown: CancellationToken,
     /// The number of consecutive pings without a response.
     pub(crate) unanswered: AtomicU32,
-    pub(crate) scratches: Scratches,
+    pub(crate) scratches: ScratchPool,
     pub(crate) base_env: BTreeMap<String, String>,
-    runs: Mutex<HashMap<u64, Arc<Run>>>,
+    runs: Mutex<HashMap<u64, Arc<TaskState>>>,
     /// The final tails of recent commands that wrote more than their reports hold, oldest first. These serve clients
     /// that follow the output.
-    last_tails: Mutex<VecDeque<(u64, Tail)>>,
+    last_tails: Mutex<VecDeque<(u64, LiveTail)>>,
     running: watch::Sender<usize>,
     alive_until: watch::Sender<Boottime>,
     /// The serial numbers of the last deadline that was sent, and of the last one that the supervisor confirmed.
@@ -149,19 +150,19 @@ pub(crate) struct Shared {
 
 impl Runner {
     /// Must be called within a tokio runtime.
-    pub fn new(supervisor: Supervisor) -> Self {
-        Self::on(runtime::Handle::current(), supervisor)
+    pub fn new(supervisor: SupervisorHandle) -> Self {
+        Self::with_runtime(runtime::Handle::current(), supervisor)
     }
 
     /// Creates a runner whose connection to the supervisor is served by `link_runtime`.
-    pub fn on(link_runtime: runtime::Handle, supervisor: Supervisor) -> Self {
-        let shared = Arc::new(Shared {
+    pub fn with_runtime(link_runtime: runtime::Handle, supervisor: SupervisorHandle) -> Self {
+        let shared = Arc::new(RunnerInner {
             options: supervisor.options.clone(),
             marker: supervisor.marker.clone(),
             outbox: Outbox::new(),
             shutdown: CancellationToken::new(),
             unanswered: AtomicU32::new(0),
-            scratches: Scratches::new(Arc::clone(&supervisor.directory)),
+            scratches: ScratchPool::new(Arc::clone(&supervisor.directory)),
             base_env: base_env(),
             runs: Mutex::default(),
             last_tails: Mutex::default(),
@@ -172,20 +173,20 @@ impl Runner {
             told_to_stop: watch::Sender::new(None),
             drivers: TaskTracker::new(),
         });
-        shared.drivers.spawn(vital(FAILURE, shutdown_detection::watch(shared.clone())));
-        shared.drivers.spawn(vital(FAILURE, show_life(shared.clone())));
-        let keeper = link_runtime.spawn(vital(FAILURE, keep(shared.clone(), supervisor)));
+        shared.drivers.spawn(abort_on_panic(FATAL_MESSAGE, shutdown_detection::watch_stop_signals(shared.clone())));
+        shared.drivers.spawn(abort_on_panic(FATAL_MESSAGE, heartbeat_scratch_root(shared.clone())));
+        let keeper = link_runtime.spawn(abort_on_panic(FATAL_MESSAGE, keep_running(shared.clone(), supervisor)));
         Self { shared, link_runtime, keeper: Arc::new(Mutex::new(Some(keeper))) }
     }
 
-    /// The runtime for the task that calls [`Self::alive`].
+    /// The runtime for the task that calls [`Self::set_leadership_deadline`].
     pub fn link_runtime(&self) -> &runtime::Handle {
         &self.link_runtime
     }
 
     /// Returns this machine's capacity for jobs.
-    pub fn machine(&self) -> Capacity {
-        Capacity::of_machine(&self.shared.options.scratch)
+    pub fn machine_capacity(&self) -> Capacity {
+        Capacity::detect(&self.shared.options.scratch)
     }
 
     /// Returns the current free space on the scratch disk.
@@ -193,14 +194,14 @@ impl Runner {
         free_disk_mb(&self.shared.options.scratch)
     }
 
-    /// Sets the deadline for tasks with [`RunPermit::Leadership`]. They can run until that time, and new tasks wait for a
-    /// later deadline once it has passed. Returns a serial number for [`Self::confirmed_deadline`].
-    pub fn alive(&self, until: Boottime) -> u64 {
+    /// Sets the deadline for tasks with [`RunPermit::Leadership`]. They can run until that time, and new tasks wait for
+    /// a later deadline once it has passed. Returns a serial number for [`Self::confirmed_deadline`].
+    pub fn set_leadership_deadline(&self, until: Boottime) -> u64 {
         let mut serial = 0;
         // Notify the supervisor before waking the waiting tasks, so that the deadline precedes their start requests.
         self.shared.alive_until.send_modify(|known| {
             *known = until;
-            serial = self.shared.send_alive(until);
+            serial = self.shared.send_deadline(until);
         });
         serial
     }
@@ -212,33 +213,37 @@ impl Runner {
     }
 
     /// Extends the lease of a task with [`RunPermit::Lease`]. The time never goes back.
-    pub fn extend(&self, lease: LeaseId, until: Boottime) {
-        if let Some(run) = self.shared.run(lease.0) {
+    pub fn extend_lease(&self, lease: LeaseId, until: Boottime) {
+        if let Some(run) = self.shared.task(lease.0) {
             run.extend(until);
             self.shared.outbox.send(&ToSupervisor::Extend { lease: lease.0, until });
         }
     }
 
     /// Starts a task. An invalid task produces a report that describes the error.
-    pub fn run(&self, task: Task) -> Handle {
+    pub fn run(&self, task: Task) -> TaskHandle {
         let (ended, when_ended) = oneshot::channel();
         let until = match task.permit {
             RunPermit::Leadership => None,
             RunPermit::Lease(until) => Some(until),
         };
-        let run = Arc::new(Run::new(until, task.checkpoint.clone(), ended));
+        let run = Arc::new(TaskState::new(until, task.checkpoint.clone(), ended));
         let (report, reported) = watch::channel(None);
-        let handle = Handle { shared: self.shared.clone(), lease: task.lease.0, run: run.clone(), report: reported };
+        let handle =
+            TaskHandle { shared: self.shared.clone(), lease: task.lease.0, run: run.clone(), report: reported };
         if !self.shared.register(task.lease.0, &run) {
-            let refused =
-                Report::failure(Reason::StartFailed, false, "this lease runs already, or the runner is stopped");
+            let refused = AttemptReport::failure(
+                FailureReason::StartFailed,
+                false,
+                "this lease runs already, or the runner is stopped",
+            );
             report.send_replace(Some(Arc::new(refused)));
             return handle;
         }
         let shared = self.shared.clone();
         self.shared.drivers.spawn(async move {
             let lease = task.lease.0;
-            let done = drive(&shared, task, &run, when_ended).await;
+            let done = run_attempt(&shared, task, &run, when_ended).await;
             // Publish the report before updating the count, so that a caller that waits for zero finds every report.
             report.send_replace(Some(Arc::new(done)));
             shared.forget(lease);
@@ -247,30 +252,30 @@ impl Runner {
     }
 
     /// The files of long outputs, if there are any.
-    pub fn outputs(&self) -> Option<&Arc<Outputs>> {
-        self.shared.options.outputs.files()
+    pub fn outputs(&self) -> Option<&Arc<OutputStore>> {
+        self.shared.options.outputs.store()
     }
 
     /// Returns the last 32 KiB of each stream of a recently finished command, or `None` if the report holds as much.
-    pub fn last_tail(&self, lease: LeaseId) -> Option<Tail> {
+    pub fn last_tail(&self, lease: LeaseId) -> Option<LiveTail> {
         let tails = self.shared.last_tails.lock().expect("no holder of this lock panics");
         tails.iter().rfind(|(of, _)| *of == lease.0).map(|(_, tail)| tail.clone())
     }
 
     /// Stops all tasks with the reason `interrupted`, and waits until every process tree is gone.
-    pub async fn kill_everything(&self, grace: Duration) -> Result<(), StillRunning> {
+    pub async fn kill_all(&self, grace: Duration) -> Result<(), KillTimeoutError> {
         let grace_ms = grace.as_millis() as u64;
-        for (lease, run) in self.shared.runs() {
-            self.shared.stop(lease, &run, Reason::Interrupted, grace_ms);
+        for (lease, run) in self.shared.tasks() {
+            self.shared.stop(lease, &run, FailureReason::Interrupted, grace_ms);
         }
-        self.until_none_runs(grace + KILL_TIMEOUT).await
+        self.wait_until_idle(grace + KILL_TIMEOUT).await
     }
 
     /// Waits until nothing runs.
-    pub async fn until_none_runs(&self, time_limit: Duration) -> Result<(), StillRunning> {
+    pub async fn wait_until_idle(&self, time_limit: Duration) -> Result<(), KillTimeoutError> {
         let mut running = self.shared.running.subscribe();
         let none = tokio::time::timeout(time_limit, running.wait_for(|count| *count == 0)).await;
-        if none.is_ok() { Ok(()) } else { Err(StillRunning(self.running())) }
+        if none.is_ok() { Ok(()) } else { Err(KillTimeoutError(self.running())) }
     }
 
     pub fn running(&self) -> usize {
@@ -280,7 +285,7 @@ impl Runner {
     /// Kills all commands, stops the supervisor, and waits for both.
     pub async fn stop(&self) {
         let loss_grace = Duration::from_millis(self.shared.options.loss_grace_ms);
-        if let Err(error) = self.kill_everything(loss_grace).await {
+        if let Err(error) = self.kill_all(loss_grace).await {
             tracing::error!(%error, "commands do not end");
         }
         self.shared.shutdown.cancel();
@@ -299,49 +304,53 @@ impl Runner {
 }
 
 /// Prevents machines that share the file system from treating this runner's directory as abandoned.
-async fn show_life(shared: Arc<Shared>) {
+async fn heartbeat_scratch_root(shared: Arc<RunnerInner>) {
     loop {
         tokio::select! {
-            () = tokio::time::sleep(SIGN_OF_LIFE_EVERY) => {}
+            () = tokio::time::sleep(HEARTBEAT_INTERVAL) => {}
             () = shared.shutdown.cancelled() => return,
         }
         let all = Arc::clone(&shared.scratches.all);
-        drop(run_blocking(move || all.show_life()).await);
+        drop(run_blocking(move || all.heartbeat()).await);
     }
 }
 
 /// A handle for a running or finished task. Clones refer to the same task, and dropping them does not stop it.
 #[derive(Clone)]
-pub struct Handle {
-    shared: Arc<Shared>,
+pub struct TaskHandle {
+    shared: Arc<RunnerInner>,
     lease: u64,
-    run: Arc<Run>,
-    report: watch::Receiver<Option<Arc<Report>>>,
+    run: Arc<TaskState>,
+    report: watch::Receiver<Option<Arc<AttemptReport>>>,
 }
 
-impl Handle {
+impl TaskHandle {
     pub fn lease(&self) -> LeaseId {
         LeaseId(self.lease)
     }
 
     /// Waits until the whole process tree is gone.
-    pub async fn wait(&self) -> Arc<Report> {
+    pub async fn wait(&self) -> Arc<AttemptReport> {
         let mut report = self.report.clone();
         match report.wait_for(Option::is_some).await {
             Ok(report) => report.clone().expect("waited for"),
-            Err(_) => Arc::new(Report::failure(Reason::Interrupted, self.pid().is_some(), "the runner has ended")),
+            Err(_) => Arc::new(AttemptReport::failure(
+                FailureReason::Interrupted,
+                self.pid().is_some(),
+                "the runner has ended",
+            )),
         }
     }
 
     /// Stops the task for a user, with the reason `killed`. A second call may change TERM to KILL.
-    pub fn cancel(&self, how: Cancel) {
-        let grace_ms = if how == Cancel::Kill { 0 } else { self.shared.options.grace_ms };
-        self.shared.stop(self.lease, &self.run, Reason::Killed, grace_ms);
+    pub fn cancel(&self, how: CancelMode) {
+        let grace_ms = if how == CancelMode::Kill { 0 } else { self.shared.options.grace_ms };
+        self.shared.stop(self.lease, &self.run, FailureReason::Killed, grace_ms);
     }
 
     /// Stops the task because this worker stops, with the reason `interrupted`.
     pub fn interrupt(&self, grace: Duration) {
-        self.shared.stop(self.lease, &self.run, Reason::Interrupted, grace.as_millis() as u64);
+        self.shared.stop(self.lease, &self.run, FailureReason::Interrupted, grace.as_millis() as u64);
     }
 
     /// The process id of the main process, if it has started.
@@ -351,31 +360,31 @@ impl Handle {
 
     /// Waits until the command has a process, which may never happen. Completes only once, is cancel-safe, and supports
     /// one waiter.
-    pub async fn started(&self) {
+    pub async fn wait_until_started(&self) {
         self.run.started.notified().await;
     }
 
     /// What the command has sent since the last call.
-    pub fn take_updates(&self) -> Updates {
+    pub fn take_updates(&self) -> TaskUpdates {
         self.run.take_updates()
     }
 
-    /// Waits until there is something for [`Handle::take_updates`]. Cancel-safe, for one waiter.
-    pub async fn updated(&self) {
+    /// Waits until there is something for [`TaskHandle::take_updates`]. Cancel-safe, for one waiter.
+    pub async fn wait_for_updates(&self) {
         self.run.changed.notified().await;
     }
 
     /// Returns the last 32 KiB of each stream of the running command, or `None` if the command has finished or the
     /// supervisor does not respond.
-    pub async fn tail(&self) -> Option<Tail> {
+    pub async fn tail(&self) -> Option<LiveTail> {
         let tail = self.run.wait_for_tail()?;
         self.shared.outbox.send(&ToSupervisor::Tail { lease: self.lease });
         tokio::time::timeout(TAIL_TIMEOUT, tail).await.ok()?.ok()
     }
 }
 
-impl Shared {
-    fn register(&self, lease: u64, run: &Arc<Run>) -> bool {
+impl RunnerInner {
+    fn register(&self, lease: u64, run: &Arc<TaskState>) -> bool {
         let mut runs = self.runs.lock().expect("no holder of this lock panics");
         if self.shutdown.is_cancelled() || runs.contains_key(&lease) {
             return false;
@@ -391,28 +400,28 @@ impl Shared {
         self.running.send_replace(runs.len());
     }
 
-    fn run(&self, lease: u64) -> Option<Arc<Run>> {
+    fn task(&self, lease: u64) -> Option<Arc<TaskState>> {
         self.runs.lock().expect("no holder of this lock panics").get(&lease).cloned()
     }
 
-    pub(crate) fn runs(&self) -> Vec<(u64, Arc<Run>)> {
+    pub(crate) fn tasks(&self) -> Vec<(u64, Arc<TaskState>)> {
         let runs = self.runs.lock().expect("no holder of this lock panics");
         runs.iter().map(|(lease, run)| (*lease, run.clone())).collect()
     }
 
-    fn stop(&self, lease: u64, run: &Run, reason: Reason, grace_ms: u64) {
+    fn stop(&self, lease: u64, run: &TaskState, reason: FailureReason, grace_ms: u64) {
         run.stop(reason, || {
             self.outbox.send(&ToSupervisor::Stop { lease, reason, grace_ms });
         });
     }
 
-    pub(crate) fn alive_until(&self) -> Boottime {
+    pub(crate) fn leadership_deadline(&self) -> Boottime {
         *self.alive_until.borrow()
     }
 
     /// Waits until the node has confirmed its leadership. After a stall of the node, this takes a few milliseconds.
-    pub(crate) async fn leads(&self) {
-        if Boottime::now() >= self.alive_until() {
+    pub(crate) async fn wait_for_leadership(&self) {
+        if Boottime::now() >= self.leadership_deadline() {
             let mut alive_until = self.alive_until.subscribe();
             // The sender lives as long as `self`, so this returns no error.
             drop(alive_until.wait_for(|until| Boottime::now() < *until).await);
@@ -420,19 +429,19 @@ impl Shared {
     }
 
     /// Sends the current leadership deadline to a new supervisor.
-    pub(crate) fn repeat_alive(&self) {
+    pub(crate) fn resend_deadline(&self) {
         // Hold the borrow while sending, so that a newer deadline cannot be sent before this one.
         let until = self.alive_until.borrow();
-        self.send_alive(*until);
+        self.send_deadline(*until);
     }
 
-    fn send_alive(&self, until: Boottime) -> u64 {
+    fn send_deadline(&self, until: Boottime) -> u64 {
         let serial = self.alive_serial.fetch_add(1, Ordering::Relaxed) + 1;
         self.outbox.send(&ToSupervisor::Alive { until, serial });
         serial
     }
 
-    fn keep_last_tail(&self, lease: u64, tail: Tail) {
+    fn keep_last_tail(&self, lease: u64, tail: LiveTail) {
         let mut tails = self.last_tails.lock().expect("no holder of this lock panics");
         tails.push_back((lease, tail));
         let surplus = tails.len().saturating_sub(LAST_TAILS_MAX);
@@ -441,7 +450,7 @@ impl Shared {
 
     pub(crate) fn deliver(&self, message: FromSupervisor) {
         if let FromSupervisor::Tail { lease, stdout, stderr, ram_mb, is_last: true } = &message {
-            self.keep_last_tail(*lease, Tail { stdout: stdout.clone(), stderr: stderr.clone(), ram_mb: *ram_mb });
+            self.keep_last_tail(*lease, LiveTail { stdout: stdout.clone(), stderr: stderr.clone(), ram_mb: *ram_mb });
         }
         let lease = match &message {
             FromSupervisor::Pong { alive_serial } => {
@@ -452,14 +461,14 @@ impl Shared {
             | FromSupervisor::Lines { lease, .. }
             | FromSupervisor::Tail { lease, .. } => *lease,
             FromSupervisor::Dropped { lease, bytes } => {
-                if let Some(outputs) = self.options.outputs.files() {
-                    outputs.lose(*bytes);
+                if let Some(outputs) = self.options.outputs.store() {
+                    outputs.record_lost_bytes(*bytes);
                 }
                 *lease
             }
             FromSupervisor::Ended(ended) => ended.lease,
         };
-        if let Some(run) = self.run(lease) {
+        if let Some(run) = self.task(lease) {
             run.deliver(message);
         }
     }

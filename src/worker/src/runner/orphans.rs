@@ -18,33 +18,40 @@ use nix::{
 
 use crate::sys::{
     cgroup::Cgroup,
-    process_tree::{Process, all_processes, by_lease, children_of, is_starting_command, lease_in_environment, user},
-    user::may_change_users,
+    process_tree::{
+        Process, all_processes, children_of, group_by_lease, is_starting_command, lease_in_environment, user,
+    },
+    user::can_switch_users,
 };
 
-const POLL: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 /// How long to keep killing. Only a process that is blocked in the kernel can survive KILL for this long.
-const PATIENCE: Duration = Duration::from_secs(10);
+const KILL_TIMEOUT: Duration = Duration::from_secs(10);
 
-pub fn adopt_orphans_of_supervisors() -> std::io::Result<()> {
+pub fn become_subreaper() -> std::io::Result<()> {
     Ok(prctl::set_child_subreaper(true)?)
 }
 
 /// Waits for the supervisor to exit, and kills it after the time limit. Then kills the processes that it left behind:
 /// members of its cgroup, processes with its marker, and the process groups of its commands.
-pub fn bury(mut supervisor: Child, time_limit: Duration, marker: &str, groups: HashSet<i32>) -> std::io::Result<()> {
+pub fn reap_supervisor(
+    mut supervisor: Child,
+    time_limit: Duration,
+    marker: &str,
+    groups: HashSet<i32>,
+) -> std::io::Result<()> {
     let give_up = Instant::now() + time_limit;
     // An error means that the supervisor is no longer a child of this process, so it has exited.
     while let Ok(None) = supervisor.try_wait() {
         if Instant::now() >= give_up {
             supervisor.kill()?;
         }
-        std::thread::sleep(POLL);
+        std::thread::sleep(POLL_INTERVAL);
     }
-    let mut orphans = Orphans { marker, groups, cgroup: Cgroup::of_supervisor(marker), members: HashSet::new() };
-    let give_up = Instant::now() + PATIENCE;
+    let mut orphans = Orphans { marker, groups, cgroup: Cgroup::for_supervisor(marker), members: HashSet::new() };
+    let give_up = Instant::now() + KILL_TIMEOUT;
     while orphans.kill() > 0 && Instant::now() < give_up {
-        std::thread::sleep(POLL);
+        std::thread::sleep(POLL_INTERVAL);
     }
     if let Some(cgroup) = orphans.cgroup {
         cgroup.remove();
@@ -70,7 +77,7 @@ impl Orphans<'_> {
         }
         let own = std::process::id() as i32;
         let processes = all_processes();
-        let trees = by_lease(&processes, own, |child| self.is_ours(child).then_some(0));
+        let trees = group_by_lease(&processes, own, |child| self.is_ours(child).then_some(0));
         let living = trees.into_values().flatten().map(|process| process.pid);
         let dead = children_of(own, &processes).filter(|child| child.is_zombie && self.is_known(child));
         let pids: Vec<i32> = living.chain(dead.map(|child| child.pid)).collect();
@@ -90,12 +97,12 @@ impl Orphans<'_> {
         self.is_known(process)
             || is_starting_command(process.pid, self.marker)
             || lease_in_environment(process.pid, self.marker).is_some()
-            || is_of_another_user(process.pid)
+            || runs_as_other_user(process.pid)
     }
 }
 
 /// Whether a child of this process is a command that runs as another user. A node or worker starts nothing else as
 /// another user. A process that cannot switch users may still have setuid children, which it cannot kill.
-fn is_of_another_user(child: i32) -> bool {
-    user(child).is_some_and(|user| user != geteuid().as_raw()) && may_change_users()
+fn runs_as_other_user(child: i32) -> bool {
+    user(child).is_some_and(|user| user != geteuid().as_raw()) && can_switch_users()
 }

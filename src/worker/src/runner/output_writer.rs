@@ -8,67 +8,74 @@ use std::{
     thread,
 };
 
-use raftq_common::output_store::{NotKept, Outputs, Run};
+use raftq_common::output_store::{AttemptId, OutputStore, StoreError};
 
-use super::Shared;
+use super::RunnerInner;
 use crate::protocol::{
     FromSupervisor,
-    output_frame::{HEAD_BYTES, Head, What},
+    output_frame::{FrameHeader, FrameKind, HEADER_BYTES},
 };
 
 /// The maximum chunk size. The supervisor forwards each read as a separate chunk.
-const PIECE_BYTES_MAX: u64 = 1 << 20;
+const CHUNK_BYTES_MAX: u64 = 1 << 20;
 
 /// Starts a thread that stores a supervisor's output until the socket closes.
-pub fn keep(shared: &Arc<Shared>, socket: UnixStream, outputs: Arc<Outputs>) {
+pub fn spawn_writer(shared: &Arc<RunnerInner>, socket: UnixStream, outputs: Arc<OutputStore>) {
     let shared = Arc::clone(shared);
     let started = thread::Builder::new().name("output".to_owned()).spawn(move || {
         let mut open = BTreeSet::new();
-        if let Err(error) = take(&shared, socket, &outputs, &mut open) {
+        if let Err(error) = store_frames(&shared, socket, &outputs, &mut open) {
             tracing::warn!(%error, "output of commands not understood; their files end here");
         }
         // The commands are gone with their supervisor.
-        open.into_iter().for_each(|run| outputs.end(run));
+        open.into_iter().for_each(|run| outputs.close_attempt(run));
     });
     if let Err(error) = started {
         tracing::error!(%error, "long outputs of commands are not kept");
     }
 }
 
-fn take(shared: &Shared, mut socket: UnixStream, outputs: &Outputs, open: &mut BTreeSet<Run>) -> io::Result<()> {
-    let (mut head, mut bytes) = ([0; HEAD_BYTES], Vec::new());
+fn store_frames(
+    shared: &RunnerInner,
+    mut socket: UnixStream,
+    outputs: &OutputStore,
+    open: &mut BTreeSet<AttemptId>,
+) -> io::Result<()> {
+    let (mut head, mut bytes) = ([0; HEADER_BYTES], Vec::new());
     loop {
         match socket.read_exact(&mut head) {
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => return Ok(()),
             read => read?,
         }
-        let Some(Head { run, what }) = Head::decode(&head) else { return Err(io::ErrorKind::InvalidData.into()) };
+        let Some(FrameHeader { run, what }) = FrameHeader::decode(&head) else {
+            return Err(io::ErrorKind::InvalidData.into());
+        };
         match what {
-            What::Piece { stream, offset, bytes: length } if length <= PIECE_BYTES_MAX => {
+            FrameKind::Chunk { stream, offset, bytes: length } if length <= CHUNK_BYTES_MAX => {
                 bytes.resize(length as usize, 0);
                 socket.read_exact(&mut bytes)?;
                 open.insert(run);
                 let stored = outputs.put(run, stream, offset, &bytes);
                 outputs.mark_local(run);
-                if let Err(NotKept { error, is_news }) = stored {
-                    outputs.lose(length);
+                if let Err(StoreError { error, is_news }) = stored {
+                    outputs.record_lost_bytes(length);
                     if is_news {
                         tracing::warn!(job = run.job.0, %error, "output not kept");
-                        tell(shared, run, &error);
+                        log_to_job(shared, run, &error);
                     }
                 }
             }
-            What::Piece { .. } => return Err(io::ErrorKind::InvalidData.into()),
-            What::End => {
+            FrameKind::Chunk { .. } => return Err(io::ErrorKind::InvalidData.into()),
+            FrameKind::End => {
                 open.remove(&run);
-                outputs.end(run);
+                outputs.close_attempt(run);
             }
         }
     }
 }
 
 /// Adds a line to the job's log, as if its command had written it.
-fn tell(shared: &Shared, run: Run, error: &str) {
+fn log_to_job(shared: &RunnerInner, run: AttemptId, error: &str) {
     let lines = vec![format!("log a part of the output is not kept: {error}")];
     shared.deliver(FromSupervisor::Lines { lease: run.lease.0, lines, dropped: 0 });
 }

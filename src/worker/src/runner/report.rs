@@ -2,26 +2,26 @@
 
 use raftq_types::fail_reason::NO_SPACE;
 
-use super::scratch::Written;
-use crate::protocol::{End, Ended, Output, failure_reason::Reason};
+use super::scratch::ScratchResults;
+use crate::protocol::{CapturedOutput, ExitKind, ExitReport, failure_reason::FailureReason};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Outcome {
+pub enum AttemptOutcome {
     Success,
-    Failure(Reason),
+    Failure(FailureReason),
 }
 
 /// The outcome of an attempt whose entire process tree is gone.
 #[derive(Clone, Debug)]
-pub struct Report {
-    pub outcome: Outcome,
+pub struct AttemptReport {
+    pub outcome: AttemptOutcome,
     /// Whether this counts as an attempt: a process ran, or the program can't be run.
     pub started: bool,
     /// Also set if the program can't be run: to 126 or 127, as a shell would.
     pub exit_code: Option<i32>,
     pub error: Option<String>,
-    pub stdout: Output,
-    pub stderr: Output,
+    pub stdout: CapturedOutput,
+    pub stderr: CapturedOutput,
     pub wall_ms: u64,
     /// User and system time of every process in the tree that was waited for.
     pub cpu_ms: u64,
@@ -36,28 +36,28 @@ pub struct Report {
     pub shell: Option<String>,
 }
 
-impl Report {
+impl AttemptReport {
     /// A failure without output and measurements.
-    pub(crate) fn failure(reason: Reason, started: bool, error: impl Into<String>) -> Self {
-        Self { outcome: Outcome::Failure(reason), error: Some(error.into()), ..Self::empty(started) }
+    pub(crate) fn failure(reason: FailureReason, started: bool, error: impl Into<String>) -> Self {
+        Self { outcome: AttemptOutcome::Failure(reason), error: Some(error.into()), ..Self::empty(started) }
     }
 
-    pub(crate) fn lacked_space(&self) -> bool {
+    pub(crate) fn ran_out_of_space(&self) -> bool {
         self.error.as_deref().is_some_and(|error| error.starts_with(NO_SPACE))
     }
 
-    pub(crate) fn slept(wall_ms: u64) -> Self {
+    pub(crate) fn for_sleep(wall_ms: u64) -> Self {
         Self { wall_ms, ..Self::empty(true) }
     }
 
     fn empty(started: bool) -> Self {
         Self {
-            outcome: Outcome::Success,
+            outcome: AttemptOutcome::Success,
             started,
             exit_code: None,
             error: None,
-            stdout: Output::default(),
-            stderr: Output::default(),
+            stdout: CapturedOutput::default(),
+            stderr: CapturedOutput::default(),
             wall_ms: 0,
             cpu_ms: 0,
             peak_ram_mb: 0,
@@ -69,11 +69,11 @@ impl Report {
     }
 
     /// Calls `written` only if the command succeeded.
-    pub(crate) fn of(ended: Ended, written: impl FnOnce() -> Result<Written, String>) -> Self {
-        let (failure, exit_code, error) = judge(&ended);
-        let never_ran = matches!(ended.end, End::Refused { .. });
+    pub(crate) fn from_exit(ended: ExitReport, written: impl FnOnce() -> Result<ScratchResults, String>) -> Self {
+        let (failure, exit_code, error) = classify_exit(&ended);
+        let never_ran = matches!(ended.end, ExitKind::Refused { .. });
         let report = Self {
-            outcome: failure.map_or(Outcome::Success, Outcome::Failure),
+            outcome: failure.map_or(AttemptOutcome::Success, AttemptOutcome::Failure),
             exit_code,
             error: ended.note.or(error),
             stdout: ended.stdout,
@@ -88,27 +88,33 @@ impl Report {
             return report;
         }
         match written() {
-            Ok(Written { result, jobs }) => Self { result, jobs, ..report },
-            Err(error) => Self { outcome: Outcome::Failure(Reason::InvalidExit), error: Some(error), ..report },
+            Ok(ScratchResults { result, jobs }) => Self { result, jobs, ..report },
+            Err(error) => {
+                Self { outcome: AttemptOutcome::Failure(FailureReason::InvalidExit), error: Some(error), ..report }
+            }
         }
     }
 }
 
 /// Returns the failure reason, the exit code, and a message with any further detail.
-fn judge(ended: &Ended) -> (Option<Reason>, Option<i32>, Option<String>) {
-    let stopped = |otherwise: Option<Reason>| ended.stopped.or(otherwise);
+fn classify_exit(ended: &ExitReport) -> (Option<FailureReason>, Option<i32>, Option<String>) {
+    let stopped = |otherwise: Option<FailureReason>| ended.stopped.or(otherwise);
     match &ended.end {
-        End::Exited(code) => (stopped(Reason::of_exit_code(*code)), Some(*code), None),
-        End::Signaled(signal) => (stopped(Some(Reason::Signal)), None, Some(format!("ended by signal {signal}"))),
-        End::Refused { reason, error } => {
+        ExitKind::Exited(code) => (stopped(FailureReason::from_exit_code(*code)), Some(*code), None),
+        ExitKind::Signaled(signal) => {
+            (stopped(Some(FailureReason::Signal)), None, Some(format!("ended by signal {signal}")))
+        }
+        ExitKind::Refused { reason, error } => {
             let as_a_shell_would = match reason {
-                Reason::NotExecutable => Some(126),
-                Reason::NotFound => Some(127),
+                FailureReason::NotExecutable => Some(126),
+                FailureReason::NotFound => Some(127),
                 _ => None,
             };
             (Some(*reason), as_a_shell_would, Some(error.clone()))
         }
-        End::Lost => (stopped(Some(Reason::LostContact)), None, Some("the supervisor of this worker has ended".into())),
+        ExitKind::Lost => {
+            (stopped(Some(FailureReason::LostContact)), None, Some("the supervisor of this worker has ended".into()))
+        }
     }
 }
 
@@ -116,30 +122,36 @@ fn judge(ended: &Ended) -> (Option<Reason>, Option<i32>, Option<String>) {
 mod tests {
     use super::*;
 
-    fn report(end: End, stopped: Option<Reason>) -> Report {
-        let pid = if matches!(end, End::Refused { .. }) { None } else { Some(1) };
-        let ended = Ended { stopped, pid, ..Ended::unseen(1, end) };
-        Report::of(ended, || Ok(Written::default()))
+    fn report(end: ExitKind, stopped: Option<FailureReason>) -> AttemptReport {
+        let pid = if matches!(end, ExitKind::Refused { .. }) { None } else { Some(1) };
+        let ended = ExitReport { stopped, pid, ..ExitReport::without_measurements(1, end) };
+        AttemptReport::from_exit(ended, || Ok(ScratchResults::default()))
     }
 
-    fn check(end: End, stopped: Option<Reason>, outcome: Outcome, started: bool, exit_code: Option<i32>) {
+    fn check(
+        end: ExitKind,
+        stopped: Option<FailureReason>,
+        outcome: AttemptOutcome,
+        started: bool,
+        exit_code: Option<i32>,
+    ) {
         let report = report(end, stopped);
         assert_eq!((report.outcome, report.started, report.exit_code), (outcome, started, exit_code));
     }
 
     #[test]
     fn report_follows_the_table_of_reasons() {
-        use Outcome::{Failure, Success};
-        let refused = |reason| End::Refused { reason, error: "because".into() };
-        check(End::Exited(0), None, Success, true, Some(0));
-        check(End::Exited(3), None, Failure(Reason::ExitNonzero), true, Some(3));
-        check(End::Signaled(11), None, Failure(Reason::Signal), true, None);
-        check(End::Signaled(15), Some(Reason::Killed), Failure(Reason::Killed), true, None);
-        check(End::Exited(0), Some(Reason::Time), Failure(Reason::Time), true, Some(0));
-        check(refused(Reason::NotFound), None, Failure(Reason::NotFound), true, Some(127));
-        check(refused(Reason::NotExecutable), None, Failure(Reason::NotExecutable), true, Some(126));
-        check(refused(Reason::CwdMissing), None, Failure(Reason::CwdMissing), false, None);
-        check(refused(Reason::StartFailed), None, Failure(Reason::StartFailed), false, None);
-        check(End::Lost, Some(Reason::LostContact), Failure(Reason::LostContact), true, None);
+        use AttemptOutcome::{Failure, Success};
+        let refused = |reason| ExitKind::Refused { reason, error: "because".into() };
+        check(ExitKind::Exited(0), None, Success, true, Some(0));
+        check(ExitKind::Exited(3), None, Failure(FailureReason::ExitNonzero), true, Some(3));
+        check(ExitKind::Signaled(11), None, Failure(FailureReason::Signal), true, None);
+        check(ExitKind::Signaled(15), Some(FailureReason::Killed), Failure(FailureReason::Killed), true, None);
+        check(ExitKind::Exited(0), Some(FailureReason::Time), Failure(FailureReason::Time), true, Some(0));
+        check(refused(FailureReason::NotFound), None, Failure(FailureReason::NotFound), true, Some(127));
+        check(refused(FailureReason::NotExecutable), None, Failure(FailureReason::NotExecutable), true, Some(126));
+        check(refused(FailureReason::CwdMissing), None, Failure(FailureReason::CwdMissing), false, None);
+        check(refused(FailureReason::StartFailed), None, Failure(FailureReason::StartFailed), false, None);
+        check(ExitKind::Lost, Some(FailureReason::LostContact), Failure(FailureReason::LostContact), true, None);
     }
 }

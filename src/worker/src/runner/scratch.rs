@@ -20,8 +20,8 @@ use raftq_common::encoding;
 use raftq_types::limits::CHECKPOINT_BYTES_MAX;
 use serde::de::IgnoredAny;
 
-use super::{jobs_file, scratch_root::OwnDirectory};
-use crate::sys::user::Account;
+use super::{jobs_file, scratch_root::ScratchRoot};
+use crate::sys::user::OsUser;
 
 /// Together with the kept output of both streams, these stay below the 2 MiB that a job may have in all (docs/jobs.md,
 /// Limits).
@@ -29,7 +29,7 @@ pub const RESULT_BYTES_MAX: u64 = 512 * 1024;
 pub const JOBS_BYTES_MAX: u64 = 1024 * 1024;
 
 /// The names of all directories made here start with this.
-const NAME: &str = "slot-";
+const NAME_PREFIX: &str = "slot-";
 const RESULT: &str = "result";
 const JOBS: &str = "jobs";
 const CHECKPOINT: &str = "checkpoint";
@@ -37,54 +37,55 @@ const RESULTS: &str = "results";
 const SCRIPT: &str = "script";
 
 /// A runner's scratch directories, one for each concurrent attempt.
-pub struct Scratches {
-    pub(crate) all: Arc<OwnDirectory>,
+pub struct ScratchPool {
+    pub(crate) all: Arc<ScratchRoot>,
     made: AtomicU64,
-    idle: Mutex<Vec<Scratch>>,
+    idle: Mutex<Vec<ScratchDir>>,
 }
 
 /// The directory of one attempt.
-pub struct Scratch {
+pub struct ScratchDir {
     directory: PathBuf,
     /// The directory's owner, if the command runs as another user.
-    owner: Option<Account>,
+    owner: Option<OsUser>,
     variables: [(&'static str, String); 4],
 }
 
 /// What a command left in its files.
 #[derive(Debug, Default, PartialEq)]
-pub struct Written {
+pub struct ScratchResults {
     /// The result, as JSON.
     pub result: Option<String>,
     /// Specs of jobs, one JSON text each.
     pub jobs: Vec<String>,
 }
 
-impl Scratches {
-    pub fn new(all: Arc<OwnDirectory>) -> Self {
+impl ScratchPool {
+    pub fn new(all: Arc<ScratchRoot>) -> Self {
         Self { all, made: AtomicU64::new(0), idle: Mutex::default() }
     }
 
-    /// An unused directory, if there is one. This does not touch the file system, so call [`ensure_directory`] before use.
-    pub fn idle(&self) -> Option<Scratch> {
+    /// An unused directory, if there is one. This does not touch the file system, so call [`ensure_directory`] before
+    /// use.
+    pub fn take_idle(&self) -> Option<ScratchDir> {
         self.idle.lock().expect("no holder of this lock panics").pop()
     }
 
-    pub fn create(&self) -> io::Result<Scratch> {
+    pub fn create(&self) -> io::Result<ScratchDir> {
         let number = self.made.fetch_add(1, Ordering::Relaxed);
-        let scratch = Scratch::new(self.all.path().join(format!("{NAME}{number}")));
+        let scratch = ScratchDir::new(self.all.path().join(format!("{NAME_PREFIX}{number}")));
         ensure_directory(&scratch.directory)?;
         Ok(scratch)
     }
 
     /// Creates a directory for a command that runs as another user. The directory is never reused, because a process of
     /// that user may still know the path.
-    pub fn create_for(&self, owner: Account) -> io::Result<Scratch> {
-        Ok(Scratch { owner: Some(owner), ..self.create()? })
+    pub fn create_for(&self, owner: OsUser) -> io::Result<ScratchDir> {
+        Ok(ScratchDir { owner: Some(owner), ..self.create()? })
     }
 
     /// Returns a directory for reuse. The directory must be empty, or already removed if another user owned it.
-    pub fn give_back(&self, scratch: Scratch) {
+    pub fn release(&self, scratch: ScratchDir) {
         if scratch.owner.is_some() {
             return;
         }
@@ -102,14 +103,14 @@ pub fn ensure_directory(directory: &Path) -> io::Result<()> {
 
 pub fn remove_all(all: &Path) -> io::Result<()> {
     for entry in fs::read_dir(all)?.flatten() {
-        if entry.file_name().to_string_lossy().starts_with(NAME) {
+        if entry.file_name().to_string_lossy().starts_with(NAME_PREFIX) {
             fs::remove_dir_all(entry.path())?;
         }
     }
     Ok(())
 }
 
-impl Scratch {
+impl ScratchDir {
     fn new(directory: PathBuf) -> Self {
         let path = |name: &str| directory.join(name).to_string_lossy().into_owned();
         let variables = [
@@ -125,13 +126,13 @@ impl Scratch {
         &self.directory
     }
 
-    pub fn owner(&self) -> Option<&Account> {
+    pub fn owner(&self) -> Option<&OsUser> {
         self.owner.as_ref()
     }
 
     /// Transfers the directory and its input files to the owner.
-    pub fn hand_over(&self) -> io::Result<()> {
-        self.owner.as_ref().map_or(Ok(()), |owner| owner.take_over(&self.directory))
+    pub fn chown_to_owner(&self) -> io::Result<()> {
+        self.owner.as_ref().map_or(Ok(()), |owner| owner.chown_directory(&self.directory))
     }
 
     /// Returns the environment variables that hold the file paths.
@@ -161,7 +162,7 @@ impl Scratch {
     }
 
     /// Removes whatever the command wrote, and the directory itself, because the command may have changed that as well.
-    pub fn empty(&self) -> io::Result<()> {
+    pub fn clear(&self) -> io::Result<()> {
         match fs::remove_dir_all(&self.directory) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
             _ if self.owner.is_some() => return Ok(()),
@@ -171,15 +172,15 @@ impl Scratch {
     }
 
     /// Reads the files of a successful command. An error identifies the invalid file and the problem.
-    pub fn written(&self) -> Result<Written, String> {
+    pub fn read_results(&self) -> Result<ScratchResults, String> {
         let result =
             self.read_text("result file", &self.result_file(), RESULT_BYTES_MAX)?.filter(|text| !is_blank(text));
         if let Some(text) = &result {
             check_result(text).map_err(|error| format!("result file: {error}"))?;
         }
         let jobs = self.read_text("jobs file", &self.jobs_file(), JOBS_BYTES_MAX)?.unwrap_or_default();
-        let jobs = jobs_file::specs(&jobs).map_err(|error| format!("jobs file: {error}"))?;
-        Ok(Written { result, jobs })
+        let jobs = jobs_file::split_specs(&jobs).map_err(|error| format!("jobs file: {error}"))?;
+        Ok(ScratchResults { result, jobs })
     }
 
     /// Reads the checkpoint, if there is one. An error explains why it cannot be stored, but does not stop the command.
@@ -197,8 +198,8 @@ impl Scratch {
     fn read_text(&self, name: &str, path: &Path, limit: u64) -> Result<Option<String>, String> {
         let read = self.read(path, limit).map_err(|error| format!("{name}: {error}"))?;
         let Some(bytes) = read else { return Ok(None) };
-        let bytes = encoding::without_mark(&bytes);
-        match encoding::fault(&bytes) {
+        let bytes = encoding::decode_with_bom(&bytes);
+        match encoding::utf8_error_message(&bytes) {
             None => Ok(String::from_utf8(bytes.into_owned()).ok()),
             Some(fault) => Err(format!("{name}: {fault}")),
         }
@@ -206,7 +207,7 @@ impl Scratch {
 
     fn read(&self, path: &Path, limit: u64) -> io::Result<Option<Vec<u8>>> {
         let read = match &self.owner {
-            Some(owner) => owner.read(path, limit)?,
+            Some(owner) => owner.read_file(path, limit)?,
             None => read(path, limit)?,
         };
         match read.as_ref().is_some_and(|bytes| bytes.len() as u64 > limit) {
@@ -217,7 +218,7 @@ impl Scratch {
 }
 
 fn check_result(text: &str) -> Result<(), String> {
-    serde_json::from_str::<IgnoredAny>(text).map_err(|error| jobs_file::mistake(text, &error))?;
+    serde_json::from_str::<IgnoredAny>(text).map_err(|error| jobs_file::describe_syntax_error(text, &error))?;
     json::check(text)
 }
 
@@ -245,41 +246,42 @@ mod tests {
 
     use super::*;
 
-    fn scratches() -> (tempfile::TempDir, Scratches) {
+    fn scratches() -> (tempfile::TempDir, ScratchPool) {
         let all = tempfile::tempdir().unwrap();
-        let scratches = Scratches::new(Arc::new(OwnDirectory::make_in(all.path()).unwrap()));
+        let scratches = ScratchPool::new(Arc::new(ScratchRoot::create_in(all.path()).unwrap()));
         (all, scratches)
     }
 
-    fn written(result: &[u8], jobs: &[u8]) -> Result<Written, String> {
+    fn written(result: &[u8], jobs: &[u8]) -> Result<ScratchResults, String> {
         let (_all, scratches) = scratches();
         let scratch = scratches.create().unwrap();
         fs::write(scratch.result_file(), result).unwrap();
         fs::write(scratch.jobs_file(), jobs).unwrap();
-        scratch.written()
+        scratch.read_results()
     }
 
     #[test]
     fn written_reads_what_keeps_the_contract() {
-        let expected = Written { result: Some("{\"a\": 1}\n".into()), jobs: vec!["{}".into(), "7".into()] };
+        let expected = ScratchResults { result: Some("{\"a\": 1}\n".into()), jobs: vec!["{}".into(), "7".into()] };
         assert_eq!(written(b"{\"a\": 1}\n", b"{}\n\n7\n"), Ok(expected));
-        assert_eq!(written(b" \n", b""), Ok(Written::default()));
+        assert_eq!(written(b" \n", b""), Ok(ScratchResults::default()));
     }
 
     #[test]
     fn written_reads_files_as_other_systems_save_them() {
-        let expected = |result: &str| Written { result: Some(result.into()), jobs: vec!["{}".into(), "{}".into()] };
+        let expected =
+            |result: &str| ScratchResults { result: Some(result.into()), jobs: vec!["{}".into(), "{}".into()] };
         assert_eq!(written(b"\xef\xbb\xbf7", b"\xef\xbb\xbf{}\r\n\r\n{}\r\n"), Ok(expected("7")));
         assert_eq!(written(b"\xff\xfe7\0", b"\xfe\xff\0{\0}\0\n\0{\0}"), Ok(expected("7")));
-        assert_eq!(written(b"\xef\xbb\xbf", b"\xef\xbb\xbf\r\n"), Ok(Written::default()));
+        assert_eq!(written(b"\xef\xbb\xbf", b"\xef\xbb\xbf\r\n"), Ok(ScratchResults::default()));
     }
 
     #[test]
     fn idle_scratch_that_was_tidied_away_is_made_anew() {
         let (all, scratches) = scratches();
-        scratches.give_back(scratches.create().unwrap());
+        scratches.release(scratches.create().unwrap());
         fs::remove_dir_all(all.path()).unwrap();
-        let scratch = scratches.idle().unwrap();
+        let scratch = scratches.take_idle().unwrap();
         assert!(!scratch.is_reusable());
         ensure_directory(scratch.directory()).unwrap();
         assert!(scratch.is_reusable());
@@ -308,11 +310,11 @@ mod tests {
         let scratch = scratches.create().unwrap();
         assert_eq!(scratch.directory.metadata().unwrap().permissions().mode() & 0o777, 0o700);
         fs::create_dir(scratch.result_file()).unwrap();
-        scratch.empty().unwrap();
+        scratch.clear().unwrap();
         assert_eq!(fs::read_dir(&scratch.directory).unwrap().count(), 0);
         fs::remove_dir(&scratch.directory).unwrap();
-        scratch.empty().unwrap();
-        scratches.give_back(scratch);
-        assert!(scratches.idle().is_some() && scratches.idle().is_none());
+        scratch.clear().unwrap();
+        scratches.release(scratch);
+        assert!(scratches.take_idle().is_some() && scratches.take_idle().is_none());
     }
 }

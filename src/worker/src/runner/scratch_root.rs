@@ -27,17 +27,17 @@ use nix::{
 use super::scratch;
 
 /// The names of all such directories start with this.
-const NAME: &str = "raftq-worker-";
+const NAME_PREFIX: &str = "raftq-worker-";
 const LOCK: &str = "lock";
 /// Differs after each start of a machine, and between machines.
 const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 /// How often an owner updates the modification time of its lock file.
-pub const SIGN_OF_LIFE_EVERY: Duration = Duration::from_secs(3600);
-const SILENCE_MAX: Duration = Duration::from_secs(24 * 3600);
+pub const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3600);
+const STALE_AFTER: Duration = Duration::from_secs(24 * 3600);
 /// The permission bits that let other users traverse a directory without listing it.
-const PASS: u32 = 0o011;
+const TRAVERSE_MODE: u32 = 0o011;
 
-pub struct OwnDirectory {
+pub struct ScratchRoot {
     path: PathBuf,
     /// Held until the process ends.
     lock: File,
@@ -45,16 +45,16 @@ pub struct OwnDirectory {
     _kept: Option<File>,
 }
 
-impl OwnDirectory {
+impl ScratchRoot {
     /// Makes a new directory in `all`, which is created if it is missing.
-    pub fn make_in(all: &Path) -> io::Result<Self> {
+    pub fn create_in(all: &Path) -> io::Result<Self> {
         // Only the directory itself is private, because commands of other users must traverse its ancestors.
         all.parent().map_or(Ok(()), fs::create_dir_all)?;
         DirBuilder::new().recursive(true).mode(0o700).create(all)?;
-        let path = all.join(format!("{NAME}{}-{:08x}", std::process::id(), rand::random::<u32>()));
+        let path = all.join(format!("{NAME_PREFIX}{}-{:08x}", std::process::id(), rand::random::<u32>()));
         DirBuilder::new().mode(0o700).create(&path)?;
         let lock = lock(&path)?;
-        remove_left_behind(all, &lock);
+        remove_stale(all, &lock);
         let kept = File::open(&path).and_then(|kept| kept.lock_shared().map(|()| kept)).ok();
         Ok(Self { path, lock, _kept: kept })
     }
@@ -64,15 +64,19 @@ impl OwnDirectory {
     }
 
     /// Lets commands under other users reach their own directories through this one.
-    pub fn let_others_pass(&self) -> io::Result<()> {
+    pub fn allow_traversal(&self) -> io::Result<()> {
         [self.path.parent(), Some(&self.path)].into_iter().flatten().try_for_each(|path| {
             let mode = fs::metadata(path)?.permissions().mode();
-            if mode & PASS == PASS { Ok(()) } else { fs::set_permissions(path, Permissions::from_mode(mode | PASS)) }
+            if mode & TRAVERSE_MODE == TRAVERSE_MODE {
+                Ok(())
+            } else {
+                fs::set_permissions(path, Permissions::from_mode(mode | TRAVERSE_MODE))
+            }
         })
     }
 
     /// Shows other machines that the owner is there. The file system sets the time, because clocks differ.
-    pub fn show_life(&self) {
+    pub fn heartbeat(&self) {
         if let Err(error) = futimens(&self.lock, &TimeSpec::UTIME_NOW, &TimeSpec::UTIME_NOW) {
             tracing::debug!(%error, "no sign of life in the scratch directory");
         }
@@ -86,7 +90,7 @@ impl OwnDirectory {
     }
 }
 
-impl Drop for OwnDirectory {
+impl Drop for ScratchRoot {
     fn drop(&mut self) {
         // If this fails, the next process removes the directory.
         drop(self.remove());
@@ -109,9 +113,9 @@ fn boot_id() -> String {
 }
 
 /// Removes directories whose owner is dead. Directories that cannot be checked or removed are harmless and remain.
-fn remove_left_behind(all: &Path, own: &File) {
+fn remove_stale(all: &Path, own: &File) {
     for entry in fs::read_dir(all).into_iter().flatten().flatten() {
-        if is_left_behind(&entry.path(), &entry.file_name(), own) {
+        if is_stale(&entry.path(), &entry.file_name(), own) {
             // The next process tries again.
             drop(fs::remove_dir_all(entry.path()));
         }
@@ -124,27 +128,27 @@ fn remove_left_behind(all: &Path, own: &File) {
 }
 
 /// Whether this is a directory of the same user, not a link to one, whose owner is dead.
-fn is_left_behind(path: &Path, name: &OsStr, own: &File) -> bool {
+fn is_stale(path: &Path, name: &OsStr, own: &File) -> bool {
     let is_ours = |found: fs::Metadata| found.is_dir() && found.uid() == geteuid().as_raw();
-    let named_so = name.as_encoded_bytes().starts_with(NAME.as_bytes());
+    let named_so = name.as_encoded_bytes().starts_with(NAME_PREFIX.as_bytes());
     if !named_so || !fs::symlink_metadata(path).is_ok_and(is_ours) {
         return false;
     }
     // On NFS only a file that is open for writing can be locked.
     let lock = OpenOptions::new().read(true).write(true).custom_flags(O_NOFOLLOW).open(path.join(LOCK));
-    lock.is_ok_and(|lock| lock.try_lock().is_ok() && (is_of_this_boot(&lock) || is_silent(&lock, own)))
+    lock.is_ok_and(|lock| lock.try_lock().is_ok() && (is_from_this_boot(&lock) || is_heartbeat_expired(&lock, own)))
 }
 
-fn is_of_this_boot(lock: &File) -> bool {
+fn is_from_this_boot(lock: &File) -> bool {
     let own = boot_id();
     !own.is_empty() && io::read_to_string(lock).is_ok_and(|boot| boot == own)
 }
 
 /// Compares with a file that was written just now, by the clock of the file system.
-fn is_silent(lock: &File, own: &File) -> bool {
+fn is_heartbeat_expired(lock: &File, own: &File) -> bool {
     let changed = |file: &File| file.metadata().and_then(|file| file.modified()).ok();
     let silence = changed(own).zip(changed(lock)).and_then(|(now, last)| now.duration_since(last).ok());
-    silence.is_some_and(|silence| silence > SILENCE_MAX)
+    silence.is_some_and(|silence| silence > STALE_AFTER)
 }
 
 #[cfg(test)]
@@ -155,8 +159,8 @@ mod tests {
 
     /// The directory of a process that was killed.
     fn left_behind(all: &Path) -> PathBuf {
-        let own = OwnDirectory::make_in(all).expect("makes one");
-        let path = all.join(format!("{NAME}killed"));
+        let own = ScratchRoot::create_in(all).expect("makes one");
+        let path = all.join(format!("{NAME_PREFIX}killed"));
         fs::rename(own.path(), &path).expect("moved out of its owner's reach");
         path
     }
@@ -171,7 +175,7 @@ mod tests {
             fs::create_dir(&path).expect("new");
             path
         };
-        let living = OwnDirectory::make_in(all.path()).expect("makes one");
+        let living = ScratchRoot::create_in(all.path()).expect("makes one");
         let gone = left_behind(all.path());
         fs::create_dir(gone.join("slot-0")).expect("new");
         let (unlocked, others) = (make("raftq-worker-17"), make("somebody-else"));
@@ -179,7 +183,7 @@ mod tests {
         let link = all.path().join("raftq-worker-18");
         std::os::unix::fs::symlink(elsewhere.path(), &link).expect("new");
 
-        let next = OwnDirectory::make_in(all.path()).expect("makes a third");
+        let next = ScratchRoot::create_in(all.path()).expect("makes a third");
         assert!(!gone.exists(), "its owner has gone");
         for path in [living.path(), next.path(), &unlocked, &others, &link, elsewhere.path()] {
             assert!(path.exists(), "{}", path.display());
@@ -195,11 +199,11 @@ mod tests {
         let all = tempfile::tempdir().expect("a directory");
         let theirs = left_behind(all.path());
         fs::write(theirs.join(LOCK), "another machine").expect("writes");
-        OwnDirectory::make_in(all.path()).expect("makes another");
+        ScratchRoot::create_in(all.path()).expect("makes another");
         assert!(theirs.exists(), "it may be in use");
         let lock = File::options().write(true).open(theirs.join(LOCK)).expect("there");
-        lock.set_modified(SystemTime::now() - SILENCE_MAX - SIGN_OF_LIFE_EVERY).expect("set");
-        OwnDirectory::make_in(all.path()).expect("makes a third");
+        lock.set_modified(SystemTime::now() - STALE_AFTER - HEARTBEAT_INTERVAL).expect("set");
+        ScratchRoot::create_in(all.path()).expect("makes a third");
         assert!(!theirs.exists());
     }
 
@@ -211,17 +215,17 @@ mod tests {
         fs::write(&other, "").expect("writes");
         let running = File::open(all.path()).expect("there");
         running.lock_shared().expect("free");
-        OwnDirectory::make_in(all.path()).expect("makes one");
+        ScratchRoot::create_in(all.path()).expect("makes one");
         assert!(slot.exists());
         drop(running);
-        OwnDirectory::make_in(all.path()).expect("makes another");
+        ScratchRoot::create_in(all.path()).expect("makes another");
         assert!(!slot.exists() && other.exists());
     }
 
     #[test]
     fn directory_is_locked_as_long_as_it_is_used() {
         let all = tempfile::tempdir().expect("a directory");
-        let own = OwnDirectory::make_in(all.path()).expect("makes one");
+        let own = ScratchRoot::create_in(all.path()).expect("makes one");
         let cleaner = File::open(own.path()).expect("there");
         assert!(cleaner.try_lock().is_err());
         drop(own);

@@ -24,9 +24,9 @@ use raftq_common::clock::boottime::Boottime;
 use serde::{Deserialize, Serialize};
 use tokio::signal::unix::{SignalKind, signal};
 
-use super::Shared;
+use super::RunnerInner;
 use crate::{
-    protocol::{End, Ended, ToSupervisor, failure_reason::Reason},
+    protocol::{ExitKind, ExitReport, ToSupervisor, failure_reason::FailureReason},
     sys::procfs,
 };
 
@@ -35,11 +35,11 @@ const WINDOW_MS: u64 = 1000;
 /// How far apart signals may arrive that were sent at the same moment.
 const SKEW_MS: u64 = 200;
 /// Commands that ran for at least this long are worth a read of `/proc` at their end.
-pub const LONG_MS: u64 = 1000;
+pub const LONG_RUNNING_MS: u64 = 1000;
 
 /// What the supervisor knows of a signal that may have ended a command.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Traces {
+pub struct SignalEvidence {
     /// When the command's main process exited.
     pub ended_at: Option<Boottime>,
     /// When the supervisor last received a stop signal, or learned that the node had.
@@ -48,27 +48,29 @@ pub struct Traces {
     pub handled_term: Option<bool>,
 }
 
-impl Traces {
+impl SignalEvidence {
     /// `told_at` is when the node was told to stop.
-    fn is_interrupted(self, end: &End, told_at: Option<Boottime>) -> bool {
+    fn is_interrupted(self, end: &ExitKind, told_at: Option<Boottime>) -> bool {
         let Some(ended_at) = self.ended_at else { return false };
         let is_before = |told: &Boottime| told.ms_since(ended_at) <= SKEW_MS;
         let mut told = [told_at, self.told_at].into_iter().flatten().filter(is_before);
         match end {
-            End::Signaled(SIGTERM | SIGINT | SIGUSR2) => told.next().is_some(),
-            End::Exited(_) | End::Signaled(_) => {
+            ExitKind::Signaled(SIGTERM | SIGINT | SIGUSR2) => told.next().is_some(),
+            ExitKind::Exited(_) | ExitKind::Signaled(_) => {
                 self.handled_term != Some(false) && told.any(|told| ended_at.ms_since(told) <= WINDOW_MS)
             }
-            End::Refused { .. } | End::Lost => false,
+            ExitKind::Refused { .. } | ExitKind::Lost => false,
         }
     }
 
     /// Returns how long to wait for the node to receive the same signal. The wait is short, and applies only to
     /// commands that may have been signaled.
-    fn doubt(self, end: &End, wall_ms: u64) -> Duration {
+    fn signal_wait(self, end: &ExitKind, wall_ms: u64) -> Duration {
         Duration::from_millis(match end {
-            End::Signaled(SIGTERM | SIGINT | SIGUSR2) => SKEW_MS,
-            End::Exited(_) | End::Signaled(_) if self.handled_term == Some(true) => (wall_ms / 50).min(SKEW_MS),
+            ExitKind::Signaled(SIGTERM | SIGINT | SIGUSR2) => SKEW_MS,
+            ExitKind::Exited(_) | ExitKind::Signaled(_) if self.handled_term == Some(true) => {
+                (wall_ms / 50).min(SKEW_MS)
+            }
             _ => 0,
         })
     }
@@ -84,7 +86,7 @@ pub fn handles_term(pid: i32) -> Option<bool> {
 
 /// Records when this process receives a stop signal, and notifies the supervisor. Other code handles the shutdown
 /// itself.
-pub(super) async fn watch(shared: Arc<Shared>) {
+pub(super) async fn watch_stop_signals(shared: Arc<RunnerInner>) {
     let signals =
         (signal(SignalKind::terminate()), signal(SignalKind::interrupt()), signal(SignalKind::user_defined2()));
     let (Ok(mut terminate), Ok(mut interrupt), Ok(mut time_is_over)) = signals else {
@@ -103,19 +105,19 @@ pub(super) async fn watch(shared: Arc<Shared>) {
 }
 
 /// Sets the reason of an end to `interrupted` if a signal to all processes caused it.
-pub(super) async fn attribute(shared: &Shared, ended: Ended) -> Ended {
+pub(super) async fn attribute_to_shutdown(shared: &RunnerInner, ended: ExitReport) -> ExitReport {
     if ended.stopped.is_some() {
         return ended;
     }
-    let doubt = ended.traces.doubt(&ended.end, ended.wall_ms);
+    let doubt = ended.traces.signal_wait(&ended.end, ended.wall_ms);
     let mut told = shared.told_to_stop.subscribe();
     if !doubt.is_zero() && ended.traces.told_at.is_none() {
         // Most of the time no signal comes.
         drop(tokio::time::timeout(doubt, told.wait_for(Option::is_some)).await);
     }
     let told_at = *told.borrow();
-    let stopped = ended.traces.is_interrupted(&ended.end, told_at).then_some(Reason::Interrupted);
-    Ended { stopped, ..ended }
+    let stopped = ended.traces.is_interrupted(&ended.end, told_at).then_some(FailureReason::Interrupted);
+    ExitReport { stopped, ..ended }
 }
 
 #[cfg(test)]
@@ -125,7 +127,7 @@ mod tests {
     #[test]
     fn command_is_interrupted_by_a_signal_that_all_got() {
         let at = |ms: u64| Some(Boottime::from_ms(ms));
-        let term = || End::Signaled(SIGTERM);
+        let term = || ExitKind::Signaled(SIGTERM);
         for (end, handled_term, node, supervisor, is_interrupted) in [
             (term(), Some(false), None, None, false),
             (term(), Some(false), at(9_990), None, true),
@@ -133,18 +135,18 @@ mod tests {
             (term(), Some(false), at(10_050), None, true),
             (term(), Some(false), at(12_000), None, false),
             (term(), Some(false), at(3_000), None, true),
-            (End::Signaled(SIGUSR2), Some(false), at(9_990), None, true),
-            (End::Signaled(SIGUSR2), Some(false), None, None, false),
-            (End::Exited(0), Some(true), at(9_990), None, true),
-            (End::Exited(0), Some(true), None, at(9_990), true),
-            (End::Exited(0), None, at(9_990), None, true),
-            (End::Exited(0), Some(false), at(9_990), None, false),
-            (End::Exited(0), Some(true), at(8_000), None, false),
-            (End::Exited(3), Some(true), at(9_100), None, true),
-            (End::Signaled(11), Some(false), at(9_990), None, false),
-            (End::Lost, None, at(9_990), None, false),
+            (ExitKind::Signaled(SIGUSR2), Some(false), at(9_990), None, true),
+            (ExitKind::Signaled(SIGUSR2), Some(false), None, None, false),
+            (ExitKind::Exited(0), Some(true), at(9_990), None, true),
+            (ExitKind::Exited(0), Some(true), None, at(9_990), true),
+            (ExitKind::Exited(0), None, at(9_990), None, true),
+            (ExitKind::Exited(0), Some(false), at(9_990), None, false),
+            (ExitKind::Exited(0), Some(true), at(8_000), None, false),
+            (ExitKind::Exited(3), Some(true), at(9_100), None, true),
+            (ExitKind::Signaled(11), Some(false), at(9_990), None, false),
+            (ExitKind::Lost, None, at(9_990), None, false),
         ] {
-            let traces = Traces { ended_at: at(10_000), told_at: supervisor, handled_term };
+            let traces = SignalEvidence { ended_at: at(10_000), told_at: supervisor, handled_term };
             assert_eq!(traces.is_interrupted(&end, node), is_interrupted, "{end:?} {traces:?}, node told at {node:?}");
         }
     }

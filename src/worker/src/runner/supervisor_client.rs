@@ -14,7 +14,7 @@ use std::{
 };
 
 use nix::sys::resource::{Resource, getrlimit};
-use raftq_common::output_store::{Limits, Outputs};
+use raftq_common::output_store::{OutputLimits, OutputStore};
 use tokio::{
     io::{Interest, unix::AsyncFd},
     sync::Notify,
@@ -22,42 +22,42 @@ use tokio::{
 };
 
 use super::{
-    Shared,
+    RunnerInner,
     exec_args::Shell,
-    orphans::{adopt_orphans_of_supervisors, bury},
+    orphans::{become_subreaper, reap_supervisor},
     output_writer,
-    scratch_root::OwnDirectory,
+    scratch_root::ScratchRoot,
 };
 use crate::{
-    protocol::{ToSupervisor, decode, encode, failure_reason::Reason},
+    protocol::{ToSupervisor, decode, encode, failure_reason::FailureReason},
     supervisor::ARGUMENT,
-    sys::{meminfo::MEMINFO, procfs, user::Users},
+    sys::{meminfo::MEMINFO, procfs, user::RunAsPolicy},
 };
 
 /// A backlog above this size means that the supervisor is not reading, so new messages are rejected.
 const OUTBOX_BYTES: usize = 32 * 1024 * 1024;
 const INBOX_BYTES: usize = 64 * 1024;
 /// The delay before retrying a write to a full socket. The socket holds a few hundred kilobytes, so this is rare.
-const FULL_PAUSE: Duration = Duration::from_millis(1);
+const WRITE_RETRY_DELAY: Duration = Duration::from_millis(1);
 /// How long to wait for a supervisor to exit after it has closed its socket.
 const CRASH_TIMEOUT: Duration = Duration::from_secs(1);
 /// How long the supervisor can take to exit after the node closes the socket, in addition to the commands' grace
 /// period.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
-const PING_EVERY: Duration = Duration::from_millis(500);
+const PING_INTERVAL: Duration = Duration::from_millis(500);
 /// Ten seconds in total. A machine that is merely busy responds sooner.
-const UNANSWERED_MAX: u32 = 20;
+const MISSED_PINGS_MAX: u32 = 20;
 const RESTART_WAIT_MIN: Duration = Duration::from_millis(50);
 const RESTART_WAIT_MAX: Duration = Duration::from_secs(5);
 /// The restart backoff is reset after a supervisor has run for this long.
 const HEALTHY_AFTER: Duration = Duration::from_secs(10);
 
 /// The soft limit of nearly every system.
-const OPEN_FILES_USUAL: u64 = 1024;
+const DEFAULT_OPEN_FILE_LIMIT: u64 = 1024;
 
 #[derive(Clone, Debug)]
-pub struct Options {
-    /// The raftq binary. Its `main` must call [`crate::supervisor::run_if_asked`] first.
+pub struct SupervisorOptions {
+    /// The raftq binary. Its `main` must call [`crate::supervisor::run_if_supervisor`] first.
     pub program: PathBuf,
     /// The directory for the files of attempts, which is created if missing. Each process uses a separate subdirectory.
     pub scratch: PathBuf,
@@ -78,44 +78,44 @@ pub struct Options {
     /// How many files a command may have open, unless it raises the limit. This is the limit that this process had
     /// before it raised its own, because programs that call `select` can't use more.
     pub open_files: u64,
-    pub users: Users,
+    pub users: RunAsPolicy,
     /// Where to store command output that does not fit into reports.
-    pub outputs: KeepOutputs,
+    pub outputs: OutputSink,
 }
 
 /// Where long outputs go.
 #[derive(Clone, Debug)]
-pub enum KeepOutputs {
-    Nowhere,
-    In(Arc<Outputs>),
+pub enum OutputSink {
+    Discard,
+    Store(Arc<OutputStore>),
     /// In this process's scratch directory, which is removed when the process exits.
-    InScratch(Limits),
+    Scratch(OutputLimits),
 }
 
-impl KeepOutputs {
-    pub fn files(&self) -> Option<&Arc<Outputs>> {
+impl OutputSink {
+    pub fn store(&self) -> Option<&Arc<OutputStore>> {
         match self {
-            Self::In(outputs) => Some(outputs),
-            Self::Nowhere | Self::InScratch(_) => None,
+            Self::Store(outputs) => Some(outputs),
+            Self::Discard | Self::Scratch(_) => None,
         }
     }
 }
 
-impl Options {
+impl SupervisorOptions {
     pub fn new(scratch: impl Into<PathBuf>) -> Self {
         Self {
             // The file that this process was started from, even if it was replaced on disk since.
             program: "/proc/self/exe".into(),
             scratch: scratch.into(),
-            shell: Shell::installed(),
+            shell: Shell::detect(),
             grace_ms: 5000,
             loss_grace_ms: 500,
-            unanswered_max: UNANSWERED_MAX,
+            unanswered_max: MISSED_PINGS_MAX,
             meminfo: MEMINFO.into(),
             umask: own_umask().unwrap_or_default(),
-            open_files: getrlimit(Resource::RLIMIT_NOFILE).map_or(OPEN_FILES_USUAL, |(soft, _)| soft),
-            users: Users::default(),
-            outputs: KeepOutputs::Nowhere,
+            open_files: getrlimit(Resource::RLIMIT_NOFILE).map_or(DEFAULT_OPEN_FILE_LIMIT, |(soft, _)| soft),
+            users: RunAsPolicy::default(),
+            outputs: OutputSink::Discard,
         }
     }
 }
@@ -128,36 +128,36 @@ fn own_umask() -> Option<String> {
 
 /// A handle for the process that owns the commands. Start the supervisor before any thread, so that it inherits as
 /// little as possible, and then pass the handle to a [`crate::Runner`]. Dropping the handle makes the process exit.
-pub struct Supervisor {
-    pub(crate) options: Options,
+pub struct SupervisorHandle {
+    pub(crate) options: SupervisorOptions,
     pub(crate) marker: String,
-    pub(crate) directory: Arc<OwnDirectory>,
+    pub(crate) directory: Arc<ScratchRoot>,
     process: Child,
     socket: UnixStream,
     /// Long outputs arrive here.
     outputs: Option<UnixStream>,
 }
 
-impl Supervisor {
-    pub fn start(mut options: Options) -> io::Result<Self> {
+impl SupervisorHandle {
+    pub fn start(mut options: SupervisorOptions) -> io::Result<Self> {
         // An absolute path, because the supervisor and its commands run in other directories.
         options.scratch = std::path::absolute(&options.scratch)?;
-        let directory = Arc::new(OwnDirectory::make_in(&options.scratch)?);
-        if options.users.are_others() {
-            directory.let_others_pass()?;
+        let directory = Arc::new(ScratchRoot::create_in(&options.scratch)?);
+        if options.users.always_switches_user() {
+            directory.allow_traversal()?;
         }
-        if let KeepOutputs::InScratch(limits) = options.outputs {
-            let outputs = Outputs::new(directory.path().join("output"), limits);
-            options.outputs = KeepOutputs::In(Arc::new(outputs));
+        if let OutputSink::Scratch(limits) = options.outputs {
+            let outputs = OutputStore::new(directory.path().join("output"), limits);
+            options.outputs = OutputSink::Store(Arc::new(outputs));
         }
-        adopt_orphans_of_supervisors()?;
+        become_subreaper()?;
         let marker = format!("{}-{:016x}", std::process::id(), rand::random::<u64>());
         Self::spawn(options, marker, directory)
     }
 
-    fn spawn(options: Options, marker: String, directory: Arc<OwnDirectory>) -> io::Result<Self> {
+    fn spawn(options: SupervisorOptions, marker: String, directory: Arc<ScratchRoot>) -> io::Result<Self> {
         let (socket, theirs) = UnixStream::pair()?;
-        let (outputs, stdout) = match options.outputs.files() {
+        let (outputs, stdout) = match options.outputs.store() {
             Some(_) => UnixStream::pair().map(|(own, theirs)| (Some(own), OwnedFd::from(theirs).into()))?,
             None => (None, Stdio::null()),
         };
@@ -221,7 +221,7 @@ impl Outbox {
     }
 
     /// Whether a supervisor accepts messages. If none is running, waits for its replacement.
-    pub(crate) async fn takes_messages(&self) -> bool {
+    pub(crate) async fn wait_until_connected(&self) -> bool {
         let connected = self.connected.notified();
         {
             let state = self.state.lock().expect("no holder of this lock panics");
@@ -233,7 +233,7 @@ impl Outbox {
         tokio::time::timeout(RESTART_WAIT_MAX, connected).await.is_ok()
     }
 
-    async fn filled(&self) {
+    async fn wait_for_messages(&self) {
         while self.state.lock().expect("no holder of this lock panics").bytes.is_empty() {
             self.filled.notified().await;
         }
@@ -245,17 +245,17 @@ impl Outbox {
 }
 
 /// Keeps a supervisor running as long as the runner lives.
-pub(crate) async fn keep(shared: Arc<Shared>, mut supervisor: Supervisor) {
+pub(crate) async fn keep_running(shared: Arc<RunnerInner>, mut supervisor: SupervisorHandle) {
     let mut wait = RESTART_WAIT_MIN;
     loop {
         let started = Instant::now();
         tracing::info!(pid = supervisor.pid(), "supervisor started");
-        if let (Some(socket), Some(outputs)) = (supervisor.outputs.take(), shared.options.outputs.files()) {
-            output_writer::keep(&shared, socket, Arc::clone(outputs));
+        if let (Some(socket), Some(outputs)) = (supervisor.outputs.take(), shared.options.outputs.store()) {
+            output_writer::spawn_writer(&shared, socket, Arc::clone(outputs));
         }
-        converse(&shared, supervisor.socket).await;
+        exchange_messages(&shared, supervisor.socket).await;
         shared.outbox.set_connected(false);
-        lose(&shared, supervisor.process).await;
+        handle_supervisor_loss(&shared, supervisor.process).await;
         if shared.shutdown.is_cancelled() {
             return;
         }
@@ -263,12 +263,12 @@ pub(crate) async fn keep(shared: Arc<Shared>, mut supervisor: Supervisor) {
         let Some(next) = restart(&shared, wait).await else { return };
         supervisor = next;
         shared.outbox.set_connected(true);
-        shared.repeat_alive();
+        shared.resend_deadline();
     }
 }
 
 /// Exchanges messages with the supervisor until either side stops.
-async fn converse(shared: &Shared, socket: UnixStream) {
+async fn exchange_messages(shared: &RunnerInner, socket: UnixStream) {
     // Do not register for writability: the kernel would wake this process whenever the supervisor reads a message.
     // SAFETY: the stream owns its descriptor, and nothing replaces or closes it while it is in there.
     let socket = match unsafe { AsyncFd::register_with_interest(socket, Interest::READABLE) } {
@@ -278,12 +278,12 @@ async fn converse(shared: &Shared, socket: UnixStream) {
     tokio::select! {
         () = receive(shared, &socket) => {}
         error = send(shared, socket.get_ref()) => tracing::warn!(%error, "supervisor unreachable"),
-        () = until_silent(shared) => tracing::error!("supervisor does not answer, and is replaced"),
+        () = wait_until_unresponsive(shared) => tracing::error!("supervisor does not answer, and is replaced"),
         () = shared.shutdown.cancelled() => {}
     }
 }
 
-async fn receive(shared: &Shared, socket: &AsyncFd<UnixStream>) {
+async fn receive(shared: &RunnerInner, socket: &AsyncFd<UnixStream>) {
     let (mut inbox, mut chunk) = (Vec::new(), vec![0; INBOX_BYTES]);
     loop {
         match socket.async_io(Interest::READABLE, |mut socket| socket.read(&mut chunk)).await {
@@ -298,9 +298,9 @@ async fn receive(shared: &Shared, socket: &AsyncFd<UnixStream>) {
     }
 }
 
-async fn send(shared: &Shared, socket: &UnixStream) -> io::Error {
+async fn send(shared: &RunnerInner, socket: &UnixStream) -> io::Error {
     loop {
-        shared.outbox.filled().await;
+        shared.outbox.wait_for_messages().await;
         // Lets other tasks add their messages to this write: one claim starts many commands.
         tokio::task::yield_now().await;
         let bytes = shared.outbox.take();
@@ -314,7 +314,7 @@ async fn write_all(mut socket: &UnixStream, mut bytes: &[u8]) -> io::Result<()> 
     while !bytes.is_empty() {
         match socket.write(bytes) {
             Ok(written) => bytes = &bytes[written..],
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => tokio::time::sleep(FULL_PAUSE).await,
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => tokio::time::sleep(WRITE_RETRY_DELAY).await,
             Err(error) => return Err(error),
         }
     }
@@ -323,9 +323,9 @@ async fn write_all(mut socket: &UnixStream, mut bytes: &[u8]) -> io::Result<()> 
 
 /// Returns when the supervisor stops responding, for example after SIGSTOP. This counts pings instead of time, so that
 /// a node that was itself stopped does not blame the supervisor.
-async fn until_silent(shared: &Shared) {
+async fn wait_until_unresponsive(shared: &RunnerInner) {
     shared.unanswered.store(0, Ordering::Relaxed);
-    let mut pings = tokio::time::interval(PING_EVERY);
+    let mut pings = tokio::time::interval(PING_INTERVAL);
     pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
     while shared.unanswered.fetch_add(1, Ordering::Relaxed) < shared.options.unanswered_max {
         shared.outbox.send(&ToSupervisor::Ping);
@@ -334,35 +334,35 @@ async fn until_silent(shared: &Shared) {
 }
 
 /// Waits until the supervisor and all its processes are gone, and then finishes their runs.
-async fn lose(shared: &Arc<Shared>, process: Child) {
+async fn handle_supervisor_loss(shared: &Arc<RunnerInner>, process: Child) {
     let (time_limit, reason) = match shared.shutdown.is_cancelled() {
-        true => (STOP_TIMEOUT + Duration::from_millis(shared.options.loss_grace_ms), Reason::Interrupted),
+        true => (STOP_TIMEOUT + Duration::from_millis(shared.options.loss_grace_ms), FailureReason::Interrupted),
         // `interrupted` would be a release, which is not counted. A command that kills its supervisor every time must
         // eventually fail.
-        false => (CRASH_TIMEOUT, Reason::LostContact),
+        false => (CRASH_TIMEOUT, FailureReason::LostContact),
     };
-    let groups: HashSet<i32> = shared.runs().iter().filter_map(|(_, run)| run.pid()).collect();
+    let groups: HashSet<i32> = shared.tasks().iter().filter_map(|(_, run)| run.pid()).collect();
     let marker = shared.marker.clone();
-    let buried = tokio::task::spawn_blocking(move || bury(process, time_limit, &marker, groups)).await;
+    let buried = tokio::task::spawn_blocking(move || reap_supervisor(process, time_limit, &marker, groups)).await;
     match buried {
         Ok(Ok(())) => tracing::info!("supervisor ended"),
         Ok(Err(error)) => tracing::error!(%error, "supervisor not buried"),
         Err(error) => tracing::error!(%error, "supervisor not buried"),
     }
-    for (lease, run) in shared.runs() {
-        run.supervisor_lost(lease, reason);
+    for (lease, run) in shared.tasks() {
+        run.handle_supervisor_loss(lease, reason);
     }
 }
 
 /// Starts a new supervisor. Returns `None` if the runner is stopped first.
-async fn restart(shared: &Arc<Shared>, mut wait: Duration) -> Option<Supervisor> {
+async fn restart(shared: &Arc<RunnerInner>, mut wait: Duration) -> Option<SupervisorHandle> {
     loop {
         tokio::select! {
             () = tokio::time::sleep(wait) => {}
             () = shared.shutdown.cancelled() => return None,
         }
         let directory = Arc::clone(&shared.scratches.all);
-        match Supervisor::spawn(shared.options.clone(), shared.marker.clone(), directory) {
+        match SupervisorHandle::spawn(shared.options.clone(), shared.marker.clone(), directory) {
             Ok(supervisor) => return Some(supervisor),
             Err(error) => tracing::error!(%error, "supervisor not started"),
         }

@@ -6,7 +6,7 @@ use raftq_common::clock::boottime::Boottime;
 use tokio::sync::{Notify, oneshot};
 use tokio_util::sync::CancellationToken;
 
-use crate::protocol::{End, Ended, FromSupervisor, Output, failure_reason::Reason};
+use crate::protocol::{CapturedOutput, ExitKind, ExitReport, FromSupervisor, failure_reason::FailureReason};
 
 /// How many log lines are kept until the caller takes them. If there are more, the oldest are dropped and counted.
 const LOG_LINES_MAX: usize = 256;
@@ -15,7 +15,7 @@ const TAIL_WAITERS_MAX: usize = 16;
 
 /// What the command has sent since the last call.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Updates {
+pub struct TaskUpdates {
     /// Oldest first.
     pub log: Vec<String>,
     /// How many lines were dropped before these.
@@ -33,17 +33,17 @@ pub struct Progress {
     pub text: String,
 }
 
-impl Updates {
+impl TaskUpdates {
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
     /// Whether there is anything that only a touch can carry, and not the report of an attempt.
-    pub fn wants_touch(&self) -> bool {
+    pub fn needs_touch(&self) -> bool {
         self.progress.is_some() || self.checkpoint.is_some()
     }
 
-    fn take_line(&mut self, line: &str) {
+    fn handle_directive(&mut self, line: &str) {
         match line.split_once(' ').unwrap_or((line, "")) {
             ("log", text) => self.log(text.to_owned()),
             ("progress", rest) => self.progress = parse_progress(rest).or(self.progress.take()),
@@ -78,15 +78,15 @@ fn parse_progress(told: &str) -> Option<Progress> {
 
 /// The tails of both streams of a running command.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Tail {
-    pub stdout: Output,
-    pub stderr: Output,
+pub struct LiveTail {
+    pub stdout: CapturedOutput,
+    pub stderr: CapturedOutput,
     /// The command's memory usage, or 0 before the first measurement.
     pub ram_mb: u64,
 }
 
-pub struct Run {
-    state: Mutex<State>,
+pub struct TaskState {
+    state: Mutex<TaskStateInner>,
     /// Notified when there are updates.
     pub changed: Notify,
     /// Notified when the command has a process.
@@ -96,30 +96,30 @@ pub struct Run {
     pub stopped: CancellationToken,
 }
 
-struct State {
+struct TaskStateInner {
     /// Whether the start request was sent to the supervisor. A stop request can only be sent after that.
     is_sent: bool,
-    stop_reason: Option<Reason>,
+    stop_reason: Option<FailureReason>,
     pid: Option<i32>,
     until: Option<Boottime>,
-    updates: Updates,
+    updates: TaskUpdates,
     last_checkpoint: Option<Vec<u8>>,
     /// Why the last checkpoint could not be read.
     checkpoint_fault: Option<String>,
     /// How many bytes of the output are not kept.
     dropped_bytes: u64,
-    ended: Option<oneshot::Sender<Ended>>,
-    tails: Vec<oneshot::Sender<Tail>>,
+    ended: Option<oneshot::Sender<ExitReport>>,
+    tails: Vec<oneshot::Sender<LiveTail>>,
 }
 
-impl Run {
-    pub fn new(until: Option<Boottime>, checkpoint: Option<Vec<u8>>, ended: oneshot::Sender<Ended>) -> Self {
-        let state = State {
+impl TaskState {
+    pub fn new(until: Option<Boottime>, checkpoint: Option<Vec<u8>>, ended: oneshot::Sender<ExitReport>) -> Self {
+        let state = TaskStateInner {
             is_sent: false,
             stop_reason: None,
             pid: None,
             until,
-            updates: Updates::default(),
+            updates: TaskUpdates::default(),
             last_checkpoint: checkpoint,
             checkpoint_fault: None,
             dropped_bytes: 0,
@@ -135,13 +135,13 @@ impl Run {
     }
 
     /// The lock is a std mutex, held for a few instructions and never over an await.
-    fn state(&self) -> MutexGuard<'_, State> {
+    fn state(&self) -> MutexGuard<'_, TaskStateInner> {
         self.state.lock().expect("no holder of this lock panics")
     }
 
     /// Calls `send` to request the start from the supervisor, unless the run has been stopped. The lock makes this
     /// atomic with respect to a stop.
-    pub fn start(&self, send: impl FnOnce(Option<Boottime>) -> bool) -> Result<(), Option<Reason>> {
+    pub fn start(&self, send: impl FnOnce(Option<Boottime>) -> bool) -> Result<(), Option<FailureReason>> {
         let mut state = self.state();
         if state.stop_reason.is_some() {
             return Err(state.stop_reason);
@@ -152,14 +152,14 @@ impl Run {
 
     /// Prepares a second start after the supervisor rejected the first because the permit had briefly expired. Returns
     /// the receiver for the outcome.
-    pub fn expect_end(&self) -> oneshot::Receiver<Ended> {
+    pub fn prepare_restart(&self) -> oneshot::Receiver<ExitReport> {
         let (waiter, ended) = oneshot::channel();
         self.state().ended = Some(waiter);
         ended
     }
 
     /// Stops the run. Calls `send` to notify the supervisor only if the start request was sent.
-    pub fn stop(&self, reason: Reason, send: impl FnOnce()) {
+    pub fn stop(&self, reason: FailureReason, send: impl FnOnce()) {
         let mut state = self.state();
         state.stop_reason.get_or_insert(reason);
         if state.is_sent {
@@ -168,7 +168,7 @@ impl Run {
         self.stopped.cancel();
     }
 
-    pub fn stop_reason(&self) -> Option<Reason> {
+    pub fn stop_reason(&self) -> Option<FailureReason> {
         self.state().stop_reason
     }
 
@@ -176,7 +176,7 @@ impl Run {
         self.state().pid
     }
 
-    pub fn until(&self) -> Option<Boottime> {
+    pub fn deadline(&self) -> Option<Boottime> {
         self.state().until
     }
 
@@ -185,12 +185,12 @@ impl Run {
         state.until = state.until.max(Some(until));
     }
 
-    pub fn take_updates(&self) -> Updates {
+    pub fn take_updates(&self) -> TaskUpdates {
         std::mem::take(&mut self.state().updates)
     }
 
     /// Records a new checkpoint. If the checkpoint is unreadable, adds the cause to the job's log, once for each cause.
-    pub fn checkpoint_read(&self, checkpoint: Result<Option<Vec<u8>>, String>) {
+    pub fn record_checkpoint(&self, checkpoint: Result<Option<Vec<u8>>, String>) {
         let mut state = self.state();
         match checkpoint {
             Ok(Some(checkpoint)) if state.last_checkpoint.as_ref() != Some(&checkpoint) => {
@@ -208,7 +208,7 @@ impl Run {
     }
 
     /// Returns `None` if too many callers are already waiting, or if the command has not started or has finished.
-    pub fn wait_for_tail(&self) -> Option<oneshot::Receiver<Tail>> {
+    pub fn wait_for_tail(&self) -> Option<oneshot::Receiver<LiveTail>> {
         let mut state = self.state();
         state.tails.retain(|waiter| !waiter.is_closed());
         if state.tails.len() >= TAIL_WAITERS_MAX || !state.is_sent || state.ended.is_none() {
@@ -226,11 +226,12 @@ impl Run {
                 self.state().pid = Some(pid);
                 self.started.notify_one();
             }
-            FromSupervisor::Lines { lines, dropped, .. } => self.take_lines(&lines, dropped),
+            FromSupervisor::Lines { lines, dropped, .. } => self.handle_directives(&lines, dropped),
             FromSupervisor::Dropped { bytes, .. } => self.state().dropped_bytes += bytes,
             FromSupervisor::Tail { stdout, stderr, ram_mb, .. } => {
                 for waiter in std::mem::take(&mut self.state().tails) {
-                    let _may_have_gone = waiter.send(Tail { stdout: stdout.clone(), stderr: stderr.clone(), ram_mb });
+                    let _may_have_gone =
+                        waiter.send(LiveTail { stdout: stdout.clone(), stderr: stderr.clone(), ram_mb });
                 }
             }
             FromSupervisor::Ended(ended) => {
@@ -249,15 +250,15 @@ impl Run {
         }
     }
 
-    fn take_lines(&self, lines: &[String], dropped: u64) {
+    fn handle_directives(&self, lines: &[String], dropped: u64) {
         let mut state = self.state();
         state.updates.dropped += dropped;
-        lines.iter().for_each(|line| state.updates.take_line(line));
+        lines.iter().for_each(|line| state.updates.handle_directive(line));
         self.changed.notify_one();
     }
 
     /// Finishes the run after the supervisor has died, unless the start request was never sent.
-    pub fn supervisor_lost(&self, lease: u64, reason: Reason) {
+    pub fn handle_supervisor_loss(&self, lease: u64, reason: FailureReason) {
         let pid = {
             let state = self.state();
             if !state.is_sent {
@@ -265,7 +266,8 @@ impl Run {
             }
             state.pid
         };
-        let ended = Ended { stopped: Some(reason), pid, ..Ended::unseen(lease, End::Lost) };
+        let ended =
+            ExitReport { stopped: Some(reason), pid, ..ExitReport::without_measurements(lease, ExitKind::Lost) };
         self.deliver(FromSupervisor::Ended(Box::new(ended)));
     }
 }
@@ -276,22 +278,22 @@ mod tests {
 
     #[test]
     fn updates_keep_the_newest_lines_and_the_latest_progress() {
-        let mut updates = Updates::default();
+        let mut updates = TaskUpdates::default();
         for line in ["progress 0.4 half way", "progress 7", "progress x", "log a b", "unknown", "log"] {
-            updates.take_line(line);
+            updates.handle_directive(line);
         }
         assert_eq!(updates.progress, Some(Progress { fraction: 0.4, text: "half way".into() }));
         assert_eq!(updates.log, ["a b", ""]);
-        (0..LOG_LINES_MAX).for_each(|number| updates.take_line(&format!("log {number}")));
+        (0..LOG_LINES_MAX).for_each(|number| updates.handle_directive(&format!("log {number}")));
         assert_eq!((updates.dropped, updates.log.len(), updates.log[0].as_str()), (2, LOG_LINES_MAX, "0"));
     }
 
     #[test]
     fn output_that_was_dropped_is_told_once_at_the_end() {
-        let run = Run::new(None, None, oneshot::channel().0);
+        let run = TaskState::new(None, None, oneshot::channel().0);
         [5, 7].into_iter().for_each(|bytes| run.deliver(FromSupervisor::Dropped { lease: 1, bytes }));
         assert!(run.take_updates().is_empty());
-        let end = || FromSupervisor::Ended(Box::new(Ended::unseen(1, End::Exited(0))));
+        let end = || FromSupervisor::Ended(Box::new(ExitReport::without_measurements(1, ExitKind::Exited(0))));
         run.deliver(end());
         let log = run.take_updates().log;
         assert!(log.len() == 1 && log[0].starts_with("12 bytes of the output are not kept"), "{log:?}");
@@ -322,15 +324,15 @@ mod tests {
 
     #[test]
     fn checkpoint_that_cannot_be_kept_is_told_once() {
-        let run = Run::new(None, None, oneshot::channel().0);
+        let run = TaskState::new(None, None, oneshot::channel().0);
         let too_large = || Err("checkpoint file: too large".to_owned());
-        [too_large(), too_large(), Ok(None)].into_iter().for_each(|read| run.checkpoint_read(read));
+        [too_large(), too_large(), Ok(None)].into_iter().for_each(|read| run.record_checkpoint(read));
         let updates = run.take_updates();
         assert_eq!((updates.log.len(), updates.checkpoint), (1, None));
         assert!(updates.log[0].starts_with("checkpoint file: too large; "), "{:?}", updates.log);
         [Ok(Some(b"1".to_vec())), Ok(Some(b"1".to_vec())), too_large()]
             .into_iter()
-            .for_each(|read| run.checkpoint_read(read));
+            .for_each(|read| run.record_checkpoint(read));
         let updates = run.take_updates();
         assert_eq!((updates.log.len(), updates.checkpoint), (1, Some(b"1".to_vec())));
     }

@@ -26,7 +26,7 @@ use nix::{
 
 use super::{
     super::{
-        protocol::{End, Start, Strings, failure_reason::Reason},
+        protocol::{CStringArray, ExitKind, StartRequest, failure_reason::FailureReason},
         runner::scratch,
         sys::inherited_signals,
     },
@@ -80,7 +80,7 @@ impl Drop for ExitOnUnwind {
 }
 
 /// Executes the command, or reports why that is impossible and exits. Call this only in a newly forked child.
-pub fn run(settings: &ChildSettings, start: &mut Start, pipes: &ChildPipes) -> ! {
+pub fn run(settings: &ChildSettings, start: &mut StartRequest, pipes: &ChildPipes) -> ! {
     let _exit_on_unwind = ExitOnUnwind;
     let failure = match prepare(settings, start, pipes) {
         Ok(()) => execute(start),
@@ -95,12 +95,12 @@ fn exit() -> ! {
     unsafe { libc::_exit(127) }
 }
 
-fn prepare(settings: &ChildSettings, start: &mut Start, pipes: &ChildPipes) -> Result<(), End> {
+fn prepare(settings: &ChildSettings, start: &mut StartRequest, pipes: &ChildPipes) -> Result<(), ExitKind> {
     detach(settings, pipes).map_err(start_failed)?;
     if let Some(account) = &start.account {
         run_as::switch_to(account).map_err(|(step, error)| step_failed(start, step, error))?;
     }
-    if let Some(line) = start.find_directory() {
+    if let Some(line) = start.resolve_cwd() {
         StartEvent::Log(line).send(&pipes.status);
     }
     paths::check_cwd(&start.cwd)?;
@@ -130,13 +130,13 @@ fn detach(settings: &ChildSettings, pipes: &ChildPipes) -> io::Result<()> {
     _ = prctl::set_name(STARTING_NAME);
     for signal in &settings.ignored_signals {
         // SAFETY: this process has no handlers for ignored signals.
-        unsafe { inherited_signals::take_default(*signal) };
+        unsafe { inherited_signals::set_default_action(*signal) };
     }
     Ok(sigprocmask(SigmaskHow::SIG_SETMASK, Some(&SigSet::empty()), None)?)
 }
 
-/// Closes every descriptor except the standard streams and `keep`. Close-on-exec is not enough: a stuck child would hold
-/// the node's socket and other jobs' pipes open, and a child of another user would expose them to that user.
+/// Closes every descriptor except the standard streams and `keep`. Close-on-exec is not enough: a stuck child would
+/// hold the node's socket and other jobs' pipes open, and a child of another user would expose them to that user.
 fn close_all_except(keep: RawFd) -> io::Result<()> {
     let close_range = |first: RawFd, last: RawFd| {
         // SAFETY: the child never uses or drops the owners of these descriptors again.
@@ -157,7 +157,7 @@ fn close_all_except(keep: RawFd) -> io::Result<()> {
     Ok(())
 }
 
-fn check_scratch(start: &Start) -> io::Result<()> {
+fn check_scratch(start: &StartRequest) -> io::Result<()> {
     match start.account {
         // A parent directory may be inaccessible to this user.
         Some(_) => start.scratch.read_dir().map(drop),
@@ -165,7 +165,7 @@ fn check_scratch(start: &Start) -> io::Result<()> {
     }
 }
 
-fn redirect(start: &Start) -> Result<(), End> {
+fn redirect(start: &StartRequest) -> Result<(), ExitKind> {
     let stdin = paths::open_stdin(start)?;
     let [stdout, stderr] = paths::open_outputs(start)?;
     stdin.map_or(Ok(()), dup2_stdin).map_err(start_failed)?;
@@ -174,7 +174,7 @@ fn redirect(start: &Start) -> Result<(), End> {
 }
 
 /// Returns only on failure. Like `execvp`, uses `sh` to run a text file that has no `#!` line.
-fn execute(start: &Start) -> End {
+fn execute(start: &StartRequest) -> ExitKind {
     let program = match paths::find_program(start) {
         Ok(program) => program,
         Err(failure) => return failure,
@@ -189,7 +189,7 @@ fn execute(start: &Start) -> End {
 }
 
 /// Returns only on failure.
-fn execve(program: &Path, argv: &Strings, env: &Strings) -> io::Error {
+fn execve(program: &Path, argv: &CStringArray, env: &CStringArray) -> io::Error {
     let Ok(program) = CString::new(program.as_os_str().as_bytes()) else {
         return io::Error::from_raw_os_error(libc::EINVAL);
     };
@@ -199,7 +199,10 @@ fn execve(program: &Path, argv: &Strings, env: &Strings) -> io::Error {
     io::Error::last_os_error()
 }
 
-fn step_failed(start: &Start, step: &str, error: impl std::fmt::Display) -> End {
+fn step_failed(start: &StartRequest, step: &str, error: impl std::fmt::Display) -> ExitKind {
     let user = start.account.as_ref().map(|account| format!(" as user {}", account.name)).unwrap_or_default();
-    End::Refused { reason: Reason::StartFailed, error: format!("no process could be started{user}: {step}: {error}") }
+    ExitKind::Refused {
+        reason: FailureReason::StartFailed,
+        error: format!("no process could be started{user}: {step}: {error}"),
+    }
 }

@@ -11,43 +11,45 @@ use nix::{
 };
 use raftq_common::{
     clock::boottime::Boottime,
-    output_store::{Run, Stream as Name},
+    output_store::{AttemptId, Stream as Name},
 };
 use raftq_types::ids::{JobId, LeaseId};
 
 use super::{
     super::{
-        protocol::{End, Ended, Output, Start, capture::Directives, failure_reason::Reason},
-        runner::shutdown_detection::Traces,
+        protocol::{
+            CapturedOutput, ExitKind, ExitReport, StartRequest, capture::DirectiveParser, failure_reason::FailureReason,
+        },
+        runner::shutdown_detection::SignalEvidence,
     },
     child::ChildSettings,
-    output_socket::OutputEnd,
-    poller::{Plumbing, Stream},
-    reap::Usage,
-    spawn::{Method, spawn},
+    output_socket::OutputSocket,
+    poller::{OutputPipe, Poller},
+    reap::ResourceUsage,
+    spawn::{SpawnMethod, spawn},
     start_status::StartStatus,
 };
 
 const MIB: u64 = 1024 * 1024;
 /// The age at which the loop starts to watch a job's pipes. Most commands exit sooner, and their output is then read in
 /// a single pass. Watching the pipes from the start costs more than the rest of a short job.
-const UNHEARD_MS: u64 = 5;
+const WATCH_PIPES_AFTER_MS: u64 = 5;
 /// The age at which a command's output goes to a file, however short the output is. If the machine fails, the report
 /// that would hold the output is lost, and the cost of a file is negligible for a run of this length.
-const KEPT_AFTER_MS: u64 = 5_000;
+const PERSIST_OUTPUT_AFTER_MS: u64 = 5_000;
 /// The maximum number of directive lines to keep from one read. The oldest lines are dropped first.
 const LINES_MAX: usize = 256;
 /// How long to wait for a child that was killed during startup before finishing its job without it.
 const KILLED_START_WAIT_MS: u64 = 1_000;
 
-pub struct Job {
-    run: Run,
+pub struct RunningCommand {
+    run: AttemptId,
     pub lease: u64,
     pub pid: i32,
     /// The command's user ID, unless the command runs as the supervisor's user.
     pub user: Option<u32>,
     pub started: Boottime,
-    pub stop: Option<Stop>,
+    pub stop: Option<Termination>,
     pub cpu: Duration,
     pub peak_bytes: u64,
     /// The largest amount of mapped file memory measured in a single process of the tree.
@@ -63,15 +65,15 @@ pub struct Job {
     keep_output: bool,
     started_at: Instant,
     is_listened_to: bool,
-    main_end: Option<(End, Duration)>,
+    main_end: Option<(ExitKind, Duration)>,
     pub start_status: StartStatus,
     /// When the child was killed, if it had not yet become the command.
     start_killed_at: Option<Boottime>,
     gave_way: bool,
-    pub traces: Traces,
-    stdout: Stream,
-    stderr: Stream,
-    directives: Directives,
+    pub traces: SignalEvidence,
+    stdout: OutputPipe,
+    stderr: OutputPipe,
+    directives: DirectiveParser,
 }
 
 /// The deadline for commands that have no individual deadline, and the time from TERM to KILL after a deadline expires.
@@ -82,32 +84,32 @@ pub struct NodeDeadline {
 }
 
 impl NodeDeadline {
-    pub fn lapses(self, own_until: Option<Boottime>) -> Boottime {
+    pub fn expires_at(self, own_until: Option<Boottime>) -> Boottime {
         own_until.unwrap_or(self.alive_until)
     }
 }
 
 /// A pending termination of the process tree, which receives TERM immediately and KILL starting at `kill_at`.
 #[derive(Clone, Copy)]
-pub struct Stop {
+pub struct Termination {
     /// `None` if the command has already exited and only its leftover processes are being terminated.
-    pub reason: Option<Reason>,
+    pub reason: Option<FailureReason>,
     pub kill_at: Boottime,
     pub is_told: bool,
 }
 
 /// The error of a command that was killed because the machine ran short of memory.
-const SHORTAGE: &str = "the machine ran short of memory, and this command was the furthest over its needs";
+const LOW_MEMORY_MESSAGE: &str = "the machine ran short of memory, and this command was the furthest over its needs";
 /// The error of a command that was stopped before `execve` completed.
 const STOPPED_DURING_START: &str =
     "stopped while starting; check that the file systems with the command's program, directory and files respond";
 
-impl Job {
+impl RunningCommand {
     /// Starts the command's process.
-    pub fn spawn(settings: &Rc<ChildSettings>, start: Start, method: Method) -> Result<Self, End> {
-        let Start { job, lease, max_ram_mb, needs_ram_mb, grace_ms, until, timeout_ms, keep_output, .. } = start;
+    pub fn spawn(settings: &Rc<ChildSettings>, start: StartRequest, method: SpawnMethod) -> Result<Self, ExitKind> {
+        let StartRequest { job, lease, max_ram_mb, needs_ram_mb, grace_ms, until, timeout_ms, keep_output, .. } = start;
         let user = start.account.as_ref().map(|account| account.uid);
-        let run = Run { job: JobId(job), lease: LeaseId(lease) };
+        let run = AttemptId { job: JobId(job), lease: LeaseId(lease) };
         let spawned = spawn(settings, start, method)?;
         let now = Boottime::now();
         Ok(Self {
@@ -134,30 +136,30 @@ impl Job {
             start_status: spawned.status,
             start_killed_at: None,
             gave_way: false,
-            traces: Traces::default(),
-            stdout: Stream::new(spawned.stdout, run, Name::Stdout),
-            stderr: Stream::new(spawned.stderr, run, Name::Stderr),
-            directives: Directives::default(),
+            traces: SignalEvidence::default(),
+            stdout: OutputPipe::new(spawned.stdout, run, Name::Stdout),
+            stderr: OutputPipe::new(spawned.stderr, run, Name::Stderr),
+            directives: DirectiveParser::default(),
         })
     }
 
     /// Returns the command with its remaining time limits, if its direct start gave up and must be retried.
-    pub fn take_retry(&mut self, now: Boottime) -> Option<Start> {
+    pub fn take_retry(&mut self, now: Boottime) -> Option<StartRequest> {
         let start = self.start_status.take_retry().filter(|_| self.stop.is_none())?;
         let timeout_ms = start.timeout_ms.map(|limit| limit.saturating_sub(now.ms_since(self.started)));
-        Some(Start { until: self.until, timeout_ms, ..start })
+        Some(StartRequest { until: self.until, timeout_ms, ..start })
     }
 
     /// Terminates the process tree. A later call can move KILL to an earlier time. The first reason wins, and no reason
     /// is recorded if the command has already exited.
-    pub fn stop(&mut self, reason: Option<Reason>, kill_at: Boottime) {
+    pub fn stop(&mut self, reason: Option<FailureReason>, kill_at: Boottime) {
         let reason = reason.filter(|_| self.main_end.is_none());
-        let stop = self.stop.get_or_insert(Stop { reason, kill_at, is_told: false });
+        let stop = self.stop.get_or_insert(Termination { reason, kill_at, is_told: false });
         stop.kill_at = stop.kill_at.min(kill_at);
         stop.reason = stop.reason.or(reason);
         if self.main_end.is_none() && self.start_killed_at.is_none() && self.start_status.is_pending() {
-            // No grace period: there is nothing to clean up, and the command must not begin to run now. The child is not
-            // reaped yet, so its process ID is still valid.
+            // No grace period: there is nothing to clean up, and the command must not begin to run now. The child is
+            // not reaped yet, so its process ID is still valid.
             let _may_have_exited = kill(Pid::from_raw(self.pid), Signal::SIGKILL);
             self.start_killed_at = Some(Boottime::now());
         }
@@ -169,52 +171,54 @@ impl Job {
             && self.start_status.is_pending()
     }
 
-    /// Whether [`Self::check_time`] is about to stop a command that is not known to have exited.
+    /// Whether [`Self::check_deadlines`] is about to stop a command that is not known to have exited.
     pub fn is_overdue(&self, now: Boottime, node_deadline: NodeDeadline) -> bool {
-        self.stop.is_none() && self.main_end.is_none() && now >= self.times_out_at.min(node_deadline.lapses(self.until))
+        self.stop.is_none()
+            && self.main_end.is_none()
+            && now >= self.times_out_at.min(node_deadline.expires_at(self.until))
     }
 
     /// Kills the command to free memory for other commands.
-    pub fn give_way(&mut self, now: Boottime) {
+    pub fn kill_for_memory(&mut self, now: Boottime) {
         self.gave_way = true;
-        self.stop(Some(Reason::Ram), now);
+        self.stop(Some(FailureReason::Ram), now);
     }
 
-    pub fn is_giving_way(&self) -> bool {
+    pub fn is_killed_for_memory(&self) -> bool {
         self.gave_way
     }
 
     /// Starts watching the pipes when that is due, and stops the command if its permit has expired or it has timed out.
-    pub fn check_time(&mut self, now: Boottime, node_deadline: NodeDeadline, plumbing: &Plumbing) {
-        if !self.is_listened_to && now >= self.listen_at() {
+    pub fn check_deadlines(&mut self, now: Boottime, node_deadline: NodeDeadline, plumbing: &Poller) {
+        if !self.is_listened_to && now >= self.watch_pipes_at() {
             self.is_listened_to = true;
-            self.stdout.listen(plumbing);
-            self.stderr.listen(plumbing);
+            self.stdout.register(plumbing);
+            self.stderr.register(plumbing);
         }
-        let lapses = node_deadline.lapses(self.until);
+        let lapses = node_deadline.expires_at(self.until);
         if now >= lapses {
-            self.stop(Some(Reason::Interrupted), lapses.after_ms(node_deadline.loss_grace_ms));
+            self.stop(Some(FailureReason::Interrupted), lapses.after_ms(node_deadline.loss_grace_ms));
         }
         if now >= self.times_out_at && self.main_end.is_none() {
             self.times_out_at = Boottime::NEVER;
-            self.stop(Some(Reason::Time), now.after_ms(self.grace_ms));
+            self.stop(Some(FailureReason::Time), now.after_ms(self.grace_ms));
         }
     }
 
     /// Sends short streams to files once the command is old enough.
-    pub fn keep_if_old(&mut self, now: Boottime, outputs: &mut OutputEnd) {
-        if now >= self.started.after_ms(KEPT_AFTER_MS) {
+    pub fn persist_output_if_old(&mut self, now: Boottime, outputs: &mut OutputSocket) {
+        if now >= self.started.after_ms(PERSIST_OUTPUT_AFTER_MS) {
             let written =
-                [&mut self.stdout, &mut self.stderr].into_iter().filter(|stream| stream.capture().total() > 0);
-            written.for_each(|stream| stream.keep_whole(outputs));
+                [&mut self.stdout, &mut self.stderr].into_iter().filter(|stream| stream.capture().total_bytes() > 0);
+            written.for_each(|stream| stream.persist_all(outputs));
         }
     }
 
     /// When `check_time` or the next signal is due.
     pub fn next_deadline(&self, node_deadline: NodeDeadline, next_kill: Boottime) -> Boottime {
-        let lapses = node_deadline.lapses(self.until);
+        let lapses = node_deadline.expires_at(self.until);
         if !self.is_listened_to {
-            return self.listen_at().min(lapses);
+            return self.watch_pipes_at().min(lapses);
         }
         match self.stop {
             None => lapses.min(self.times_out_at),
@@ -224,12 +228,12 @@ impl Job {
         }
     }
 
-    fn listen_at(&self) -> Boottime {
-        self.started.after_ms(UNHEARD_MS)
+    fn watch_pipes_at(&self) -> Boottime {
+        self.started.after_ms(WATCH_PIPES_AFTER_MS)
     }
 
     /// Records how much memory the whole tree holds.
-    pub fn measured(&mut self, resident_bytes: u64) {
+    pub fn record_memory(&mut self, resident_bytes: u64) {
         self.resident_bytes = resident_bytes;
         self.peak_bytes = self.peak_bytes.max(resident_bytes);
     }
@@ -239,7 +243,7 @@ impl Job {
         self.resident_bytes.div_ceil(MIB)
     }
 
-    pub fn mapped(&mut self, bytes: u64) {
+    pub fn record_mapped_bytes(&mut self, bytes: u64) {
         self.mapped_bytes = self.mapped_bytes.max(bytes);
     }
 
@@ -249,91 +253,93 @@ impl Job {
     }
 
     /// Adds the resource usage of a reaped process of this tree.
-    pub fn used(&mut self, usage: &Usage) {
+    pub fn add_usage(&mut self, usage: &ResourceUsage) {
         self.cpu += usage.cpu;
         // The kernel's peak includes mapped files.
         self.peak_bytes = self.peak_bytes.max(usage.peak_bytes.saturating_sub(self.mapped_bytes));
     }
 
-    pub fn main_ended(&mut self, end: End) {
+    pub fn record_main_exit(&mut self, end: ExitKind) {
         self.traces.ended_at = Some(Boottime::now());
         self.main_end = Some((end, self.started_at.elapsed()));
     }
 
-    pub fn has_main_ended(&self) -> bool {
+    pub fn has_main_exited(&self) -> bool {
         self.main_end.is_some()
     }
 
     /// Reads standard output. Returns the directive lines and the number of dropped lines.
-    pub fn read_stdout(&mut self, plumbing: &mut Plumbing, outputs: &mut OutputEnd) -> (Vec<String>, u64) {
+    pub fn read_stdout(&mut self, plumbing: &mut Poller, outputs: &mut OutputSocket) -> (Vec<String>, u64) {
         let mut lines = self.start_status.take_log();
         let (stdout, directives) = (&mut self.stdout, &mut self.directives);
         stdout.read(plumbing, outputs, |bytes| directives.push(bytes, &mut |line| lines.push(line)));
-        newest(lines)
+        keep_newest_lines(lines)
     }
 
-    pub fn read_stderr(&mut self, plumbing: &mut Plumbing, outputs: &mut OutputEnd) {
+    pub fn read_stderr(&mut self, plumbing: &mut Poller, outputs: &mut OutputSocket) {
         self.stderr.read(plumbing, outputs, |_| ());
     }
 
     /// Pauses reading if the stream is long and the node cannot accept more output. Returns whether the stream is
     /// paused.
-    pub fn holds_back(&mut self, stream: Name, plumbing: &Plumbing, outputs: &mut OutputEnd) -> bool {
+    pub fn pause_if_backlogged(&mut self, stream: Name, plumbing: &Poller, outputs: &mut OutputSocket) -> bool {
         match stream {
-            Name::Stdout => self.stdout.hold_back(plumbing, outputs),
-            Name::Stderr => self.stderr.hold_back(plumbing, outputs),
+            Name::Stdout => self.stdout.pause_if_backlogged(plumbing, outputs),
+            Name::Stderr => self.stderr.pause_if_backlogged(plumbing, outputs),
         }
     }
 
     /// Resumes reading paused streams if possible. Returns whether any stream is still paused.
-    pub fn listen_again(&mut self, plumbing: &Plumbing, outputs: &mut OutputEnd) -> bool {
-        let is_held_back = self.stdout.is_held_back() || self.stderr.is_held_back();
-        if !is_held_back || outputs.holds_back(self.run) {
+    pub fn resume_paused_streams(&mut self, plumbing: &Poller, outputs: &mut OutputSocket) -> bool {
+        let is_held_back = self.stdout.is_paused() || self.stderr.is_paused();
+        if !is_held_back || outputs.should_pause(self.run) {
             return is_held_back;
         }
-        let streams = [&mut self.stdout, &mut self.stderr].into_iter().filter(|stream| stream.is_held_back());
-        streams.for_each(|stream| stream.listen(plumbing));
+        let streams = [&mut self.stdout, &mut self.stderr].into_iter().filter(|stream| stream.is_paused());
+        streams.for_each(|stream| stream.register(plumbing));
         false
     }
 
     /// Reads what is left in the pipes once no process can write to them.
-    pub fn drain(&mut self, plumbing: &mut Plumbing, outputs: &mut OutputEnd) -> (Vec<String>, u64) {
+    pub fn drain(&mut self, plumbing: &mut Poller, outputs: &mut OutputSocket) -> (Vec<String>, u64) {
         let mut lines = self.start_status.take_log();
         let directives = &mut self.directives;
         self.stdout.drain(plumbing, outputs, |bytes| directives.push(bytes, &mut |line| lines.push(line)));
         self.stderr.drain(plumbing, outputs, |_| ());
-        directives.end(&mut |line| lines.push(line));
-        newest(lines)
+        directives.finish_line(&mut |line| lines.push(line));
+        keep_newest_lines(lines)
     }
 
-    pub fn live_tail(&self) -> (Output, Output) {
+    pub fn live_tail(&self) -> (CapturedOutput, CapturedOutput) {
         (self.stdout.capture().live_tail(), self.stderr.capture().live_tail())
     }
 
     /// Whether the report might omit output that the live tail still holds.
-    pub fn wrote_much(&self) -> bool {
+    pub fn has_long_output(&self) -> bool {
         [&self.stdout, &self.stderr].into_iter().any(|stream| stream.capture().is_long())
     }
 
-    pub fn into_ended(mut self, outputs: &mut OutputEnd) -> Ended {
+    pub fn into_exit_report(mut self, outputs: &mut OutputSocket) -> ExitReport {
         let (end, wall) = self.main_end.take().expect("the main process is reaped before its tree is gone");
         if let Some(failure) = self.start_status.take_failure() {
-            return Ended::unseen(self.lease, failure);
+            return ExitReport::without_measurements(self.lease, failure);
         }
         let stopped = self.stop.and_then(|stop| stop.reason);
         let note = match stopped {
-            Some(Reason::Ram) if self.gave_way => Some(SHORTAGE),
-            _ if self.start_killed_at.is_some() && end == End::Signaled(libc::SIGKILL) => Some(STOPPED_DURING_START),
+            Some(FailureReason::Ram) if self.gave_way => Some(LOW_MEMORY_MESSAGE),
+            _ if self.start_killed_at.is_some() && end == ExitKind::Signaled(libc::SIGKILL) => {
+                Some(STOPPED_DURING_START)
+            }
             _ => None,
         };
-        let succeeded = end == End::Exited(0) && stopped.is_none();
+        let succeeded = end == ExitKind::Exited(0) && stopped.is_none();
         let keeps_one_end = succeeded && !self.keep_output;
-        self.keep_what_the_report_lacks(keeps_one_end, outputs);
-        let output = |stream: &Stream| match keeps_one_end {
-            true => stream.capture().last_end(),
-            false => stream.capture().both_ends(),
+        self.persist_unreported_output(keeps_one_end, outputs);
+        let output = |stream: &OutputPipe| match keeps_one_end {
+            true => stream.capture().report_tail(),
+            false => stream.capture().head_and_tail(),
         };
-        Ended {
+        ExitReport {
             lease: self.lease,
             stopped,
             note: note.map(str::to_owned),
@@ -350,24 +356,24 @@ impl Job {
     }
 }
 
-impl Job {
+impl RunningCommand {
     /// Sends a stream to a file if the report cannot reproduce it exactly. A stream that already has a file is complete
     /// there.
-    fn keep_what_the_report_lacks(&mut self, keeps_one_end: bool, outputs: &mut OutputEnd) {
+    fn persist_unreported_output(&mut self, keeps_one_end: bool, outputs: &mut OutputSocket) {
         let streams = [&mut self.stdout, &mut self.stderr];
         for stream in streams {
             let capture = stream.capture();
-            if !stream.is_long() && !(if keeps_one_end { capture.fits_into_one_end() } else { capture.is_text() }) {
-                stream.keep_whole(outputs);
+            if !stream.is_long() && !(if keeps_one_end { capture.fits_in_tail() } else { capture.is_text() }) {
+                stream.persist_all(outputs);
             }
         }
         if self.stdout.is_long() || self.stderr.is_long() {
-            outputs.end(self.run);
+            outputs.send_end(self.run);
         }
     }
 }
 
-fn newest(mut lines: Vec<String>) -> (Vec<String>, u64) {
+fn keep_newest_lines(mut lines: Vec<String>) -> (Vec<String>, u64) {
     let dropped = lines.len().saturating_sub(LINES_MAX);
     lines.drain(..dropped);
     (lines, dropped as u64)

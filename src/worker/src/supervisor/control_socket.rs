@@ -12,7 +12,7 @@ const OUTBOX_BYTES: usize = 1024 * 1024;
 
 const READ_BYTES: usize = 64 * 1024;
 
-pub struct NodeEnd {
+pub struct ControlSocket {
     socket: UnixStream,
     chunk: Box<[u8]>,
     inbox: Vec<u8>,
@@ -20,7 +20,7 @@ pub struct NodeEnd {
     is_open: bool,
 }
 
-impl NodeEnd {
+impl ControlSocket {
     pub fn new(socket: UnixStream) -> Self {
         Self {
             socket,
@@ -82,7 +82,7 @@ impl NodeEnd {
     }
 }
 
-impl AsFd for NodeEnd {
+impl AsFd for ControlSocket {
     fn as_fd(&self) -> BorrowedFd<'_> {
         self.socket.as_fd()
     }

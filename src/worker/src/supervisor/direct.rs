@@ -1,9 +1,11 @@
-//! Starts a simple command without copying the supervisor's address space. A fork would halve the rate of short commands.
+//! Starts a simple command without copying the supervisor's address space. A fork would halve the rate of short
+//! commands.
 //!
-//! The child shares the supervisor's memory until `execve`, as after `vfork`, but the supervisor keeps running. The child
-//! therefore reads only a [`Plan`] that was prepared for it, and makes only raw system calls: it must not allocate, panic or
-//! touch `errno`. It cannot explain a failure either. If any step fails, the child gives up, and the supervisor starts the
-//! command again with a forked [child](super::child), which reports the cause or applies a fallback.
+//! The child shares the supervisor's memory until `execve`, as after `vfork`, but the supervisor keeps running. The
+//! child therefore reads only an [`ExecPlan`] that was prepared for it, and makes only raw system calls: it must not
+//! allocate, panic or touch `errno`. It cannot explain a failure either. If any step fails, the child gives up, and the
+//! supervisor starts the command again with a forked [child](super::child), which reports the cause or applies a
+//! fallback.
 
 use std::{
     ffi::{CString, c_char, c_int, c_long, c_void},
@@ -19,7 +21,7 @@ use std::{
 
 use super::{
     super::{
-        protocol::Start,
+        protocol::StartRequest,
         sys::inherited_signals::{DEFAULT_ACTION, SET_BYTES},
     },
     child::{ChildPipes, ChildSettings, FIRST_EXTRA_DESCRIPTOR, STARTING_NAME},
@@ -27,16 +29,16 @@ use super::{
 
 const STACK_BYTES: usize = 64 * 1024;
 
-/// The memory that a child uses until it calls `execve` or exits. Dropping this value leaks the memory, because a child that
-/// is stuck in the kernel can outlive its job. Call [`Self::release`] instead.
-pub struct DirectStart(ManuallyDrop<(Rc<Plan>, Stack)>);
+/// The memory that a child uses until it calls `execve` or exits. Dropping this value leaks the memory, because a child
+/// that is stuck in the kernel can outlive its job. Call [`Self::release`] instead.
+pub struct DirectStart(ManuallyDrop<(Rc<ExecPlan>, Stack)>);
 
 /// The element type gives the stack its alignment.
 type Stack = Box<[MaybeUninit<u128>]>;
 
 /// Everything that the child reads.
-struct Plan {
-    start: Start,
+struct ExecPlan {
+    start: StartRequest,
     settings: Rc<ChildSettings>,
     /// The descriptors that become standard input, output and error.
     streams: [RawFd; 3],
@@ -55,15 +57,15 @@ struct Plan {
 
 impl DirectStart {
     /// Whether the command needs nothing that only a forked child can do.
-    pub fn supports(start: &Start) -> bool {
+    pub fn supports(start: &StartRequest) -> bool {
         let has_files = start.stdin_file.is_some() || start.stdout_file.is_some() || start.stderr_file.is_some();
         let is_known_architecture = cfg!(any(target_arch = "x86_64", target_arch = "aarch64"));
         is_known_architecture && start.account.is_none() && start.env_file.is_none() && !has_files
     }
 
     /// Creates the child, and returns its process ID without waiting for it.
-    pub fn spawn(settings: &Rc<ChildSettings>, start: Start, pipes: &ChildPipes) -> nix::Result<(i32, Self)> {
-        let plan = Rc::new(Plan::new(settings, start, pipes));
+    pub fn spawn(settings: &Rc<ChildSettings>, start: StartRequest, pipes: &ChildPipes) -> nix::Result<(i32, Self)> {
+        let plan = Rc::new(ExecPlan::new(settings, start, pipes));
         let mut stack: Stack = Box::new_uninit_slice(STACK_BYTES / size_of::<u128>());
         let (top, argument) = (stack.as_mut_ptr_range().end.cast(), Rc::as_ptr(&plan).cast_mut().cast());
         // SAFETY: the returned value keeps the stack and the plan alive, and the supervisor does not modify them.
@@ -75,15 +77,15 @@ impl DirectStart {
     ///
     /// # Safety
     /// The child must have called `execve` or exited.
-    pub unsafe fn release(self) -> Option<Start> {
+    pub unsafe fn release(self) -> Option<StartRequest> {
         let (plan, _stack) = ManuallyDrop::into_inner(self.0);
         let plan = Rc::into_inner(plan)?;
         plan.gave_up.load(Ordering::Acquire).then_some(plan.start)
     }
 }
 
-impl Plan {
-    fn new(settings: &Rc<ChildSettings>, start: Start, pipes: &ChildPipes) -> Self {
+impl ExecPlan {
+    fn new(settings: &Rc<ChildSettings>, start: StartRequest, pipes: &ChildPipes) -> Self {
         // No file has the empty path, so a path with a zero byte makes the child give up.
         let c_path = |path: &Path| CString::new(path.as_os_str().as_bytes()).unwrap_or_default();
         let pwd = start.missing_pwd().and_then(|directory| CString::new(format!("PWD={directory}")).ok());
@@ -109,7 +111,7 @@ impl Plan {
 
 extern "C" fn run_child(plan: *mut c_void) -> c_int {
     // SAFETY: `DirectStart` keeps the plan alive until this process calls `execve` or exits.
-    let plan = unsafe { &*plan.cast::<Plan>() };
+    let plan = unsafe { &*plan.cast::<ExecPlan>() };
     // SAFETY: this is the child, and the plan owns everything that its pointers refer to.
     unsafe { detach(plan).and_then(|()| execute(plan)) };
     plan.gave_up.store(true, Ordering::Release);
@@ -117,7 +119,7 @@ extern "C" fn run_child(plan: *mut c_void) -> c_int {
 }
 
 /// Replaces the state inherited from the supervisor with that of a command, as the forked child does.
-unsafe fn detach(plan: &Plan) -> Option<()> {
+unsafe fn detach(plan: &ExecPlan) -> Option<()> {
     let settings = &*plan.settings;
     let no_signals = 0_u64;
     let (status, first_extra) = (plan.status as usize, FIRST_EXTRA_DESCRIPTOR as usize);
@@ -142,7 +144,7 @@ unsafe fn detach(plan: &Plan) -> Option<()> {
 }
 
 /// Returns only on failure. Any of these calls can block indefinitely.
-unsafe fn execute(plan: &Plan) -> Option<()> {
+unsafe fn execute(plan: &ExecPlan) -> Option<()> {
     let here = libc::AT_FDCWD as usize;
     // SAFETY: the strings and both tables are null-terminated.
     unsafe {
@@ -159,7 +161,8 @@ unsafe fn execute(plan: &Plan) -> Option<()> {
     }
 }
 
-/// Makes a system call, and returns `None` if it fails. The C library's wrapper would overwrite the supervisor's `errno`.
+/// Makes a system call, and returns `None` if it fails. The C library's wrapper would overwrite the supervisor's
+/// `errno`.
 unsafe fn syscall(number: c_long, [first, second, third, fourth]: [usize; 4]) -> Option<()> {
     let result: isize;
     #[cfg(target_arch = "x86_64")]

@@ -3,16 +3,16 @@
 
 use std::{fs::File, io::Read};
 
-use super::super::protocol::{End, Start, Strings, failure_reason::Reason};
+use super::super::protocol::{CStringArray, ExitKind, StartRequest, failure_reason::FailureReason};
 
 const BYTES_MAX: u64 = 1 << 20;
 
 /// Adds the file's variables to the command's environment. This can block, so call it only from the forked child.
-pub fn read(start: &mut Start) -> Result<(), End> {
+pub fn read(start: &mut StartRequest) -> Result<(), ExitKind> {
     let Some(file) = &start.env_file else { return Ok(()) };
     let path = start.cwd.join(&file.path);
-    let refuse = |error: String| End::Refused {
-        reason: Reason::EnvInvalid,
+    let refuse = |error: String| ExitKind::Refused {
+        reason: FailureReason::EnvInvalid,
         error: format!("env_file {}: {error}", path.display()),
     };
     // A FIFO without a writer would occupy the job's slot forever.
@@ -24,13 +24,13 @@ pub fn read(start: &mut Start) -> Result<(), End> {
     if read.map_err(|error| refuse(error.to_string()))? as u64 > BYTES_MAX {
         return Err(refuse(format!("over {BYTES_MAX} bytes")));
     }
-    let read = variables(&text).map_err(refuse)?;
+    let read = parse_variables(&text).map_err(refuse)?;
     let new: Vec<(&str, &str)> =
         read.into_iter().filter(|(name, _)| !file.above.iter().any(|above| above == name)).collect();
     if let Some((_, path)) = new.iter().rfind(|(name, _)| *name == "PATH") {
         start.path = (*path).to_owned();
     }
-    let mut env = Strings::default();
+    let mut env = CStringArray::default();
     let is_replaced = |variable: &&str| {
         let name = variable.split('=').next().unwrap_or_default();
         new.iter().any(|(replaced, _)| *replaced == name)
@@ -43,7 +43,7 @@ pub fn read(start: &mut Start) -> Result<(), End> {
 
 /// Parses lines like `NAME=value`, `NAME="two words"` and `export NAME=value`, without expanding anything. If a name
 /// occurs twice, the last value wins.
-fn variables(text: &str) -> Result<Vec<(&str, &str)>, String> {
+fn parse_variables(text: &str) -> Result<Vec<(&str, &str)>, String> {
     let mut variables: Vec<(&str, &str)> = Vec::new();
     for (number, line) in text.trim_start_matches('\u{feff}').lines().enumerate() {
         let line = line.trim();
@@ -57,12 +57,12 @@ fn variables(text: &str) -> Result<Vec<(&str, &str)>, String> {
             return Err(format!("line {} is no NAME=VALUE", number + 1));
         }
         variables.retain(|(known, _)| *known != name);
-        variables.push((name, unquoted(value.trim())));
+        variables.push((name, unquote(value.trim())));
     }
     Ok(variables)
 }
 
-fn unquoted(value: &str) -> &str {
+fn unquote(value: &str) -> &str {
     let within = |quote: char| value.strip_prefix(quote)?.strip_suffix(quote);
     within('"').or_else(|| within('\'')).unwrap_or(value)
 }
@@ -75,9 +75,9 @@ mod tests {
     fn variables_are_read_as_people_write_them() {
         let text = "\u{feff}# a comment\r\nA=1\r\n\n export B = \"two words\"\nC='x=y'\nD=\nA=it's\nE=\"\n";
         let expected = [("B", "two words"), ("C", "x=y"), ("D", ""), ("A", "it's"), ("E", "\"")];
-        assert_eq!(variables(text).unwrap(), expected);
+        assert_eq!(parse_variables(text).unwrap(), expected);
         for wrong in ["A=1\nsecret", "=secret", "A B=secret"] {
-            let error = variables(wrong).unwrap_err();
+            let error = parse_variables(wrong).unwrap_err();
             assert!(error.ends_with("is no NAME=VALUE") && !error.contains("secret"), "{error}");
         }
     }

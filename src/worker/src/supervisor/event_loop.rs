@@ -12,17 +12,17 @@ use raftq_common::{clock::boottime::Boottime, output_store::Stream};
 
 use super::{
     super::{
-        protocol::{End, Ended, FromSupervisor, Start, ToSupervisor, failure_reason::Reason},
-        sys::{cgroup::Cgroup, memory_pressure::MemoryWatch},
+        protocol::{ExitKind, ExitReport, FromSupervisor, StartRequest, ToSupervisor, failure_reason::FailureReason},
+        sys::{cgroup::Cgroup, memory_pressure::PressureMonitor},
     },
-    Orders,
+    SupervisorArgs,
     child::ChildSettings,
-    command::{Job, NodeDeadline},
-    control_socket::NodeEnd,
+    command::{NodeDeadline, RunningCommand},
+    control_socket::ControlSocket,
     monitor::oom_kills,
-    output_socket::OutputEnd,
-    poller::{LEASE_MAX, Plumbing, Source},
-    spawn::Method,
+    output_socket::OutputSocket,
+    poller::{LEASE_MAX, PollToken, Poller},
+    spawn::SpawnMethod,
 };
 
 /// The longest sleep of the loop while commands run. epoll's timeout does not count suspend, but deadlines do.
@@ -30,23 +30,23 @@ const WAIT_MS_MAX: u64 = 200;
 
 /// How long after the loss grace period the supervisor keeps killing individual trees once the node is gone. The
 /// supervisor then kills the cgroup, which includes the supervisor itself.
-const TREES_MS: u64 = 500;
+const TREE_KILL_WINDOW_MS: u64 = 500;
 
 pub struct EventLoop {
     pub marker: String,
-    pub memory: MemoryWatch,
+    pub memory: PressureMonitor,
     pub node_deadline: NodeDeadline,
     alive_serial: u64,
     child_settings: Rc<ChildSettings>,
-    pub node: NodeEnd,
-    outputs: OutputEnd,
+    pub node: ControlSocket,
+    outputs: OutputSocket,
     /// Whether reading is paused for any long stream.
     holds_back: bool,
     is_waiting_to_keep: bool,
     child_signal: SignalFd,
-    pub plumbing: Plumbing,
+    pub plumbing: Poller,
     is_waiting_to_send: bool,
-    pub jobs: BTreeMap<u64, Job>,
+    pub jobs: BTreeMap<u64, RunningCommand>,
     /// Main processes that are not reaped yet, with their leases.
     pub mains: HashMap<i32, u64>,
     /// Other children whose job is known, with its lease.
@@ -68,23 +68,23 @@ pub struct EventLoop {
 
 impl EventLoop {
     pub fn new(
-        orders: Orders,
+        orders: SupervisorArgs,
         dev_null: OwnedFd,
         (node, outputs): (UnixStream, Option<UnixStream>),
         child_signal: SignalFd,
     ) -> io::Result<Self> {
-        let Orders { marker, loss_grace_ms, meminfo, open_files, umask: _ } = orders;
-        let plumbing = Plumbing::new()?;
-        plumbing.listen(&node, Source::Node)?;
-        plumbing.listen(&child_signal, Source::Children)?;
+        let SupervisorArgs { marker, loss_grace_ms, meminfo, open_files, umask: _ } = orders;
+        let plumbing = Poller::new()?;
+        plumbing.register(&node, PollToken::Node)?;
+        plumbing.register(&child_signal, PollToken::Children)?;
         Ok(Self {
             marker,
-            memory: MemoryWatch::new(meminfo),
+            memory: PressureMonitor::new(meminfo),
             node_deadline: NodeDeadline { alive_until: Boottime::ZERO, loss_grace_ms },
             alive_serial: 0,
             child_settings: Rc::new(ChildSettings::new(dev_null, open_files)),
-            node: NodeEnd::new(node),
-            outputs: OutputEnd::new(outputs),
+            node: ControlSocket::new(node),
+            outputs: OutputSocket::new(outputs),
             holds_back: false,
             is_waiting_to_keep: false,
             child_signal,
@@ -106,21 +106,21 @@ impl EventLoop {
     /// Runs until the node and all processes of its commands are gone.
     pub fn run(mut self, cgroup: Option<&Cgroup>) -> io::Result<()> {
         while self.node.is_open() || !self.jobs.is_empty() {
-            let news = self.plumbing.wait(self.time_to_wait())?;
+            let news = self.plumbing.wait(self.poll_timeout())?;
             news.into_iter().for_each(|source| self.handle(source));
             let now = Boottime::now();
-            self.check_time(now);
-            self.jobs.values_mut().for_each(|job| job.keep_if_old(now, &mut self.outputs));
+            self.run_due_timers(now);
+            self.jobs.values_mut().for_each(|job| job.persist_output_if_old(now, &mut self.outputs));
             self.flush()?;
             if let Some(cgroup) = cgroup.filter(|_| Boottime::now() >= self.cgroup_kill_at) {
                 cgroup.kill();
             }
         }
-        self.kill_strays_until_none_is_left();
+        self.kill_all_strays();
         Ok(())
     }
 
-    fn time_to_wait(&self) -> EpollTimeout {
+    fn poll_timeout(&self) -> EpollTimeout {
         // If epoll cannot watch the output socket, the loop must wake up to retry the write.
         let is_unwatched = self.outputs.has_unsent() && !self.is_waiting_to_keep;
         if self.jobs.is_empty() && self.strays.is_empty() && !is_unwatched {
@@ -128,25 +128,25 @@ impl EventLoop {
         }
         let deadlines = self.jobs.values().map(|job| job.next_deadline(self.node_deadline, self.next_kill));
         let next = deadlines.chain(self.strays.values().copied()).min().unwrap_or(Boottime::NEVER);
-        let next_glance = if self.jobs.is_empty() { Boottime::NEVER } else { self.memory.next_glance() };
-        let next = next.min(self.next_look_due()).min(next_glance);
+        let next_glance = if self.jobs.is_empty() { Boottime::NEVER } else { self.memory.next_sample_at() };
+        let next = next.min(self.next_scan_at()).min(next_glance);
         let wait = next.ms_since(Boottime::now()).min(WAIT_MS_MAX);
         EpollTimeout::try_from(wait).expect("at most WAIT_MS_MAX")
     }
 
-    fn handle(&mut self, source: Source) {
+    fn handle(&mut self, source: PollToken) {
         match source {
-            Source::Node => self.handle_messages(),
-            Source::Children => self.collect_exits(),
-            Source::Stdout { lease } => self.read_output(lease, Stream::Stdout),
-            Source::Stderr { lease } => self.read_output(lease, Stream::Stderr),
+            PollToken::Node => self.handle_messages(),
+            PollToken::Children => self.collect_exits(),
+            PollToken::Stdout { lease } => self.read_output(lease, Stream::Stdout),
+            PollToken::Stderr { lease } => self.read_output(lease, Stream::Stderr),
             // The loop flushes after all events.
-            Source::Outputs => {}
+            PollToken::Outputs => {}
         }
     }
 
-    /// Reads all pending signals and reaps the children that have exited. Call this before stopping a job: after a stall of
-    /// this process, its command may have finished long ago, and must not be reported as stopped.
+    /// Reads all pending signals and reaps the children that have exited. Call this before stopping a job: after a
+    /// stall of this process, its command may have finished long ago, and must not be reported as stopped.
     pub fn collect_exits(&mut self) {
         while let Ok(Some(signal)) = self.child_signal.read_signal() {
             if signal.ssi_signo != Signal::SIGCHLD as u32 {
@@ -164,15 +164,15 @@ impl EventLoop {
             self.handle_message(message);
         }
         if !self.node.is_open() {
-            self.plumbing.forget(&self.node);
-            self.stop_all(Reason::Interrupted, self.node_deadline.loss_grace_ms);
-            self.cgroup_kill_at = Boottime::now().after_ms(self.node_deadline.loss_grace_ms + TREES_MS);
+            self.plumbing.deregister(&self.node);
+            self.stop_all(FailureReason::Interrupted, self.node_deadline.loss_grace_ms);
+            self.cgroup_kill_at = Boottime::now().after_ms(self.node_deadline.loss_grace_ms + TREE_KILL_WINDOW_MS);
         }
     }
 
     fn handle_message(&mut self, message: ToSupervisor) {
         match message {
-            ToSupervisor::Start(start) => self.start(*start, Method::Cheapest),
+            ToSupervisor::Start(start) => self.start(*start, SpawnMethod::PreferDirect),
             ToSupervisor::Stop { lease, reason, grace_ms } => {
                 self.collect_exits();
                 if let Some(job) = self.jobs.get_mut(&lease) {
@@ -196,37 +196,37 @@ impl EventLoop {
         }
     }
 
-    fn stop_all(&mut self, reason: Reason, grace_ms: u64) {
+    fn stop_all(&mut self, reason: FailureReason, grace_ms: u64) {
         self.collect_exits();
         let kill_at = Boottime::now().after_ms(grace_ms);
         self.jobs.values_mut().for_each(|job| job.stop(Some(reason), kill_at));
     }
 
-    fn start(&mut self, start: Start, method: Method) {
+    fn start(&mut self, start: StartRequest, method: SpawnMethod) {
         let lease = start.lease;
         match self.try_start(start, method) {
             Ok(pid) => self.node.send(&FromSupervisor::Started { lease, pid }),
-            Err(end) => self.node.send(&FromSupervisor::Ended(Box::new(Ended::unseen(lease, end)))),
+            Err(end) => self.node.send(&FromSupervisor::Ended(Box::new(ExitReport::without_measurements(lease, end)))),
         }
     }
 
     /// Replaces a job whose direct start gave up.
-    pub fn restart_with_fork(&mut self, start: Start) {
+    pub fn restart_with_fork(&mut self, start: StartRequest) {
         if let Some(mut job) = self.jobs.remove(&start.lease) {
             job.drain(&mut self.plumbing, &mut self.outputs);
         }
-        self.start(start, Method::Fork);
+        self.start(start, SpawnMethod::Fork);
     }
 
-    fn try_start(&mut self, start: Start, method: Method) -> Result<i32, End> {
-        let refuse = |reason, error: &str| Err(End::Refused { reason, error: error.into() });
-        if Boottime::now() >= self.node_deadline.lapses(start.until) || !self.node.is_open() {
-            return refuse(Reason::Interrupted, "the right to run it has ended");
+    fn try_start(&mut self, start: StartRequest, method: SpawnMethod) -> Result<i32, ExitKind> {
+        let refuse = |reason, error: &str| Err(ExitKind::Refused { reason, error: error.into() });
+        if Boottime::now() >= self.node_deadline.expires_at(start.until) || !self.node.is_open() {
+            return refuse(FailureReason::Interrupted, "the right to run it has ended");
         }
         if start.lease == 0 || start.lease > LEASE_MAX || self.jobs.contains_key(&start.lease) {
-            return refuse(Reason::StartFailed, "its lease is in use, or no lease");
+            return refuse(FailureReason::StartFailed, "its lease is in use, or no lease");
         }
-        let job = Job::spawn(&self.child_settings, start, method)?;
+        let job = RunningCommand::spawn(&self.child_settings, start, method)?;
         let pid = job.pid;
         self.mains.insert(pid, job.lease);
         self.jobs.insert(job.lease, job);
@@ -235,7 +235,7 @@ impl EventLoop {
 
     fn read_output(&mut self, lease: u64, stream: Stream) {
         let Some(job) = self.jobs.get_mut(&lease) else { return };
-        if job.holds_back(stream, &self.plumbing, &mut self.outputs) {
+        if job.pause_if_backlogged(stream, &self.plumbing, &mut self.outputs) {
             self.holds_back = true;
             return;
         }
@@ -279,11 +279,11 @@ impl EventLoop {
         job.traces.told_at = self.told_to_stop;
         let (lines, dropped) = job.drain(&mut self.plumbing, &mut self.outputs);
         self.send_lines(lease, lines, dropped);
-        if job.wrote_much() && !self.node.is_full() {
+        if job.has_long_output() && !self.node.is_full() {
             let (stdout, stderr) = job.live_tail();
             self.node.send(&FromSupervisor::Tail { lease, stdout, stderr, ram_mb: job.ram_mb(), is_last: true });
         }
-        let ended = job.into_ended(&mut self.outputs);
+        let ended = job.into_exit_report(&mut self.outputs);
         // This must precede `Ended`, after which the node discards the run.
         self.send_dropped();
         self.node.send(&FromSupervisor::Ended(Box::new(ended)));
@@ -303,7 +303,7 @@ impl EventLoop {
         self.node.flush();
         if self.node.is_open() && self.node.has_unsent() != self.is_waiting_to_send {
             self.is_waiting_to_send = self.node.has_unsent();
-            self.plumbing.listen_for_room(&self.node, Source::Node, self.is_waiting_to_send)?;
+            self.plumbing.set_write_interest(&self.node, PollToken::Node, self.is_waiting_to_send)?;
         }
         Ok(())
     }
@@ -315,14 +315,14 @@ impl EventLoop {
         {
             // An output problem must not terminate commands. If the watch fails, the next iteration retries the write.
             self.is_waiting_to_keep =
-                self.outputs.has_unsent() && self.plumbing.wait_for_room(socket, Source::Outputs).is_ok();
+                self.outputs.has_unsent() && self.plumbing.register_writable(socket, PollToken::Outputs).is_ok();
             if !self.is_waiting_to_keep {
-                self.plumbing.forget(socket);
+                self.plumbing.deregister(socket);
             }
         }
         if std::mem::take(&mut self.holds_back) {
             for job in self.jobs.values_mut() {
-                self.holds_back |= job.listen_again(&self.plumbing, &mut self.outputs);
+                self.holds_back |= job.resume_paused_streams(&self.plumbing, &mut self.outputs);
             }
         }
     }
@@ -333,10 +333,10 @@ mod tests {
     use std::{fs::File, io::Read};
 
     use nix::sys::{signal::SigSet, signalfd::SfdFlags};
-    use raftq_common::output_store::Run;
+    use raftq_common::output_store::AttemptId;
     use raftq_types::ids::{JobId, LeaseId};
 
-    use super::{super::super::protocol::output_frame::HEAD_BYTES, *};
+    use super::{super::super::protocol::output_frame::HEADER_BYTES, *};
 
     /// Simulates a kernel that has run out of epoll watches.
     #[test]
@@ -348,21 +348,21 @@ mod tests {
         };
         let ((node, _of_node), (outputs, mut files)) = (pair(), pair());
         let meminfo = "/proc/meminfo".into();
-        let orders = Orders { marker: String::new(), loss_grace_ms: 0, meminfo, umask: None, open_files: 1024 };
+        let orders = SupervisorArgs { marker: String::new(), loss_grace_ms: 0, meminfo, umask: None, open_files: 1024 };
         let dev_null = File::open("/dev/null").expect("it is there").into();
         let signals = SignalFd::with_flags(&SigSet::empty(), SfdFlags::SFD_NONBLOCK).expect("a descriptor");
         let mut event_loop = EventLoop::new(orders, dev_null, (node, Some(outputs)), signals).expect("made");
 
         let bytes = vec![b'x'; 1 << 20];
-        event_loop.outputs.send(Run { job: JobId(1), lease: LeaseId(2) }, Stream::Stdout, 0, &bytes);
+        event_loop.outputs.send(AttemptId { job: JobId(1), lease: LeaseId(2) }, Stream::Stdout, 0, &bytes);
         let socket = event_loop.outputs.socket().expect("given");
         // A second watch of the same socket fails.
-        event_loop.plumbing.wait_for_room(socket, Source::Outputs).expect("the first one");
+        event_loop.plumbing.register_writable(socket, PollToken::Outputs).expect("the first one");
         event_loop.flush().expect("commands go on");
         assert!(event_loop.outputs.has_unsent() && !event_loop.is_waiting_to_keep);
-        assert!(event_loop.time_to_wait().is_some(), "it is tried again");
+        assert!(event_loop.poll_timeout().is_some(), "it is tried again");
 
-        let (mut left, mut chunk) = (HEAD_BYTES + bytes.len(), vec![0; 1 << 20]);
+        let (mut left, mut chunk) = (HEADER_BYTES + bytes.len(), vec![0; 1 << 20]);
         while left > 0 {
             left -= files.read(&mut chunk).expect("the rest comes");
             event_loop.flush().expect("commands go on");

@@ -75,7 +75,7 @@ const OOM_SCORE_ADJ: i32 = 500;
 const SESSION_NICE: &str = "5";
 
 /// The arguments that the node starts this process with.
-struct Orders {
+struct SupervisorArgs {
     marker: String,
     loss_grace_ms: u64,
     meminfo: PathBuf,
@@ -84,8 +84,8 @@ struct Orders {
     open_files: u64,
 }
 
-impl Orders {
-    fn read(mut arguments: impl Iterator<Item = String>) -> Option<Self> {
+impl SupervisorArgs {
+    fn parse(mut arguments: impl Iterator<Item = String>) -> Option<Self> {
         Some(Self {
             marker: arguments.next()?,
             loss_grace_ms: arguments.next()?.parse().ok()?,
@@ -101,12 +101,12 @@ impl Orders {
 
 /// Runs the supervisor if this process was started as one, and then never returns. Call this first in `main`, before
 /// any thread is started.
-pub fn run_if_asked() {
+pub fn run_if_supervisor() {
     let mut arguments = std::env::args().skip(1);
     if arguments.next().as_deref() != Some(ARGUMENT) {
         return;
     }
-    let code = match Orders::read(arguments) {
+    let code = match SupervisorArgs::parse(arguments) {
         Some(orders) => serve(orders),
         None => Err(io::Error::other("this command is for raftq itself")),
     };
@@ -117,7 +117,7 @@ pub fn run_if_asked() {
     std::process::exit(i32::from(code.is_err()));
 }
 
-fn serve(orders: Orders) -> io::Result<()> {
+fn serve(orders: SupervisorArgs) -> io::Result<()> {
     let dev_null = OwnedFd::from(fs::File::options().read(true).write(true).open("/dev/null")?);
     let node = take_socket(&io::stdin())?;
     nix::unistd::dup2_stdin(&dev_null)?;
@@ -125,7 +125,7 @@ fn serve(orders: Orders) -> io::Result<()> {
     let outputs = take_socket(&io::stdout()).ok().filter(|socket| socket.peer_addr().is_ok());
     nix::unistd::dup2_stdout(&dev_null)?;
     orders.umask.map(umask);
-    let child_signal = prepare_signals()?;
+    let child_signal = ignore_stop_signals()?;
     // A new session keeps Ctrl-C and terminal hangups from reaching the commands. This fails only if the process is
     // already a process group leader.
     let _already_leads = setsid();
@@ -133,13 +133,13 @@ fn serve(orders: Orders) -> io::Result<()> {
     prctl::set_name(c"raftq-commands")?;
     // A node disables huge pages, and its commands must not inherit that. If this call fails, so did the node's.
     _ = prctl::set_thp_disable(false);
-    yield_to_the_node();
+    lower_priority();
     // This must come after the writes to /proc, because the /proc files of a non-dumpable process belong to root.
     _ = prctl::set_dumpable(false);
     // Each command needs up to three pipes, and the usual limit is 1024. If the limit cannot be raised, fewer commands
     // can run concurrently.
     _ = getrlimit(Resource::RLIMIT_NOFILE).and_then(|(_, hard)| setrlimit(Resource::RLIMIT_NOFILE, hard, hard));
-    let cgroup = Cgroup::of_supervisor(&orders.marker).filter(|cgroup| cgroup.enter().is_ok());
+    let cgroup = Cgroup::for_supervisor(&orders.marker).filter(|cgroup| cgroup.enter().is_ok());
     EventLoop::new(orders, dev_null, (node, outputs), child_signal)?.run(cgroup.as_ref())?;
     if let Some(cgroup) = cgroup {
         cgroup.leave();
@@ -159,7 +159,7 @@ fn take_socket(stream: &impl AsFd) -> io::Result<UnixStream> {
 /// Makes this process ignore stop signals. The supervisor must outlive its node even when a whole process group or
 /// service is signaled, because the commands would otherwise be orphaned. The supervisor still reads these signals,
 /// because the commands may have received them too.
-fn prepare_signals() -> io::Result<SignalFd> {
+fn ignore_stop_signals() -> io::Result<SignalFd> {
     let stops = [Signal::SIGTERM, Signal::SIGINT, Signal::SIGUSR2];
     for ignored in stops.into_iter().chain([Signal::SIGHUP, Signal::SIGQUIT, Signal::SIGPIPE]) {
         // SAFETY: no handler is installed.
@@ -173,7 +173,7 @@ fn prepare_signals() -> io::Result<SignalFd> {
 
 /// Lowers the priority of this process and its commands. Commands still run if the kernel does not provide these files
 /// or a container hides them.
-fn yield_to_the_node() {
+fn lower_priority() {
     let inherited = procfs::read("/proc/self/oom_score_adj").ok().and_then(|text| text.trim().parse::<i32>().ok());
     let raised = inherited.unwrap_or(0).saturating_add(OOM_SCORE_ADJ).min(1000);
     let _may_be_hidden = fs::write("/proc/self/oom_score_adj", raised.to_string());

@@ -11,32 +11,34 @@ use raftq_common::clock::boottime::Boottime;
 
 use super::{
     super::{
-        protocol::{End, failure_reason::Reason},
+        protocol::{ExitKind, failure_reason::FailureReason},
         sys::{
-            process_tree::{Process, all_processes, by_lease, descendants, proportional_bytes, quick_memory},
+            process_tree::{
+                Process, all_processes, approximate_memory, descendants, group_by_lease, proportional_bytes,
+            },
             procfs,
         },
     },
-    command::Job,
+    command::RunningCommand,
     event_loop::EventLoop,
 };
 
 /// Jobs younger than this are not measured. Most jobs finish sooner, and a scan of /proc costs as much as starting a
 /// command.
-const UNSEEN_MS: u64 = 100;
+const MEASURE_AFTER_MS: u64 = 100;
 /// The interval between scans that only measure.
-const LOOK_MS: u64 = 250;
+const SCAN_INTERVAL_MS: u64 = 250;
 /// Measuring uses at most 1/N of one core. Scans become less frequent when commands have very many processes.
-const LOOK_SHARE: u64 = 20;
+const SCAN_CPU_DIVISOR: u64 = 20;
 /// A command that exceeds its memory request by less than this is not killed when the machine runs low on memory.
 const EXCESS_BYTES_MIN: u64 = 32 << 20;
 /// The interval between rounds of KILL for a tree that survives because it forks or is blocked in the kernel.
-const KILL_AGAIN_MS: u64 = 20;
+const KILL_RETRY_MS: u64 = 20;
 
 impl EventLoop {
     /// Does everything that is due.
-    pub fn check_time(&mut self, now: Boottime) {
-        if self.jobs.values().any(|job| now >= self.node_deadline.lapses(job.until)) {
+    pub fn run_due_timers(&mut self, now: Boottime) {
+        if self.jobs.values().any(|job| now >= self.node_deadline.expires_at(job.until)) {
             // After a stall of this process, a newer deadline may wait in the socket, behind the output of many
             // commands.
             self.handle_messages();
@@ -44,7 +46,7 @@ impl EventLoop {
         if self.jobs.values().any(|job| job.is_overdue(now, self.node_deadline)) {
             self.collect_exits();
         }
-        self.jobs.values_mut().for_each(|job| job.check_time(now, self.node_deadline, &self.plumbing));
+        self.jobs.values_mut().for_each(|job| job.check_deadlines(now, self.node_deadline, &self.plumbing));
         self.abandon_unkillable_starts(now);
         if self.strays.values().any(|kill_at| now >= *kill_at) {
             self.adopt_orphans();
@@ -54,12 +56,12 @@ impl EventLoop {
             .jobs
             .values()
             .any(|job| job.stop.is_some_and(|stop| !stop.is_told || (now >= stop.kill_at && now >= self.next_kill)));
-        let has_run_short = !self.jobs.is_empty() && self.memory.glance(now);
+        let has_run_short = !self.jobs.is_empty() && self.memory.sample(now);
         if has_run_short {
             self.next_look = now;
         }
-        if is_signal_due || has_run_short || now >= self.next_look_due() {
-            self.look(now, is_signal_due);
+        if is_signal_due || has_run_short || now >= self.next_scan_at() {
+            self.scan_processes(now, is_signal_due);
         }
     }
 
@@ -70,7 +72,7 @@ impl EventLoop {
         let mut abandoned = Vec::new();
         for job in self.jobs.values_mut() {
             if job.is_start_unkillable(now) {
-                job.main_ended(End::Signaled(libc::SIGKILL));
+                job.record_main_exit(ExitKind::Signaled(libc::SIGKILL));
                 abandoned.push(job.lease);
             }
         }
@@ -78,16 +80,17 @@ impl EventLoop {
     }
 
     /// When the oldest job is old enough to be measured.
-    pub fn next_look_due(&self) -> Boottime {
-        let oldest = self.jobs.values().map(|job| job.started.after_ms(UNSEEN_MS)).min();
+    pub fn next_scan_at(&self) -> Boottime {
+        let oldest = self.jobs.values().map(|job| job.started.after_ms(MEASURE_AFTER_MS)).min();
         oldest.map_or(Boottime::NEVER, |oldest| oldest.max(self.next_look))
     }
 
-    fn look(&mut self, now: Boottime, is_signal_due: bool) {
+    fn scan_processes(&mut self, now: Boottime, is_signal_due: bool) {
         let cpu_before_ms = cpu_ms();
         // A fork bomb leaves the supervisor hardly any time to read /proc, so kill the command's process group first.
         // The group ID cannot be reused until the command is reaped.
-        let is_to_die = |job: &&Job| !job.has_main_ended() && job.stop.is_some_and(|stop| now >= stop.kill_at);
+        let is_to_die =
+            |job: &&RunningCommand| !job.has_main_exited() && job.stop.is_some_and(|stop| now >= stop.kill_at);
         self.jobs.values().filter(is_to_die).for_each(|job| send(-job.pid, Signal::SIGKILL));
         self.adopt_orphans();
         let own = std::process::id() as i32;
@@ -96,17 +99,17 @@ impl EventLoop {
         // orphan.
         let processes = if is_signal_due { all_processes() } else { descendants(own) };
         let owner = |pid: &i32| self.mains.get(pid).or_else(|| self.orphans.get(pid)).copied();
-        let trees = by_lease(&processes, own, |child| owner(&child.pid));
+        let trees = group_by_lease(&processes, own, |child| owner(&child.pid));
         self.seen = trees.iter().flat_map(|(lease, tree)| tree.iter().map(|process| (process.pid, *lease))).collect();
         // Signals take priority over measuring, because a tree with thousands of processes leaves the supervisor little
         // CPU time.
         let measures = now >= self.next_look && !is_signal_due;
         if measures {
             self.send_start_logs();
-            let is_short = self.memory.is_short();
+            let is_short = self.memory.is_under_pressure();
             self.measure(&trees, is_short, now);
             if is_short {
-                self.relieve(now);
+                self.relieve_memory_pressure(now);
             }
         }
         self.signal(&trees, now);
@@ -114,45 +117,45 @@ impl EventLoop {
             // Elapsed time is only doubled, unlike CPU time. On an overloaded machine, this leaves half of the time for
             // the node's messages, and a single stall does not leave commands unmeasured for many times its length.
             let (cpu_ms, passed_ms) = (cpu_ms().saturating_sub(cpu_before_ms), Boottime::now().ms_since(now));
-            self.next_look = now.after_ms(LOOK_MS.max(LOOK_SHARE * cpu_ms).max(2 * passed_ms));
+            self.next_look = now.after_ms(SCAN_INTERVAL_MS.max(SCAN_CPU_DIVISOR * cpu_ms).max(2 * passed_ms));
         }
         self.oom_kills = oom_kills();
     }
 
     fn measure(&mut self, trees: &HashMap<u64, Vec<Process>>, is_short: bool, now: Boottime) {
         for (lease, tree) in trees {
-            let is_being_killed = |job: &Job| job.stop.is_some_and(|stop| now >= stop.kill_at);
+            let is_being_killed = |job: &RunningCommand| job.stop.is_some_and(|stop| now >= stop.kill_at);
             let Some(job) = self.jobs.get_mut(lease).filter(|job| !is_being_killed(job)) else { continue };
             if job.start_status.is_pending() {
                 // The child's memory is still a copy of the supervisor's.
                 continue;
             }
-            let memory = quick_memory(tree);
+            let memory = approximate_memory(tree);
             let quick = memory.bytes;
-            job.mapped(memory.mapped_bytes);
+            job.record_mapped_bytes(memory.mapped_bytes);
             let is_over = |bytes: u64| job.max_bytes.is_some_and(|limit| bytes > limit);
             // The exact sum is expensive, so it is computed only if it changes a decision.
             let decides = is_over(quick) || (tree.len() > 1 && (quick > job.peak_bytes || is_short));
             let bytes = if decides { proportional_bytes(tree) } else { quick };
             let is_over = is_over(bytes);
-            job.measured(bytes);
+            job.record_memory(bytes);
             if is_over {
                 // Skip the grace period, during which the command could keep growing.
-                job.stop(Some(Reason::Ram), now);
+                job.stop(Some(FailureReason::Ram), now);
             }
         }
     }
 
     /// Kills the command that exceeds its memory request the most, before the kernel's OOM killer chooses a victim.
     /// Only one command is killed at a time, because the amount of freed memory is known only after it exits.
-    fn relieve(&mut self, now: Boottime) {
-        if self.jobs.values().any(Job::is_giving_way) {
+    fn relieve_memory_pressure(&mut self, now: Boottime) {
+        if self.jobs.values().any(RunningCommand::is_killed_for_memory) {
             return;
         }
         let staying = self.jobs.values_mut().filter(|job| job.stop.is_none());
         let furthest = staying.max_by_key(|job| job.excess_bytes());
         if let Some(job) = furthest.filter(|job| job.excess_bytes() >= EXCESS_BYTES_MIN) {
-            job.give_way(now);
+            job.kill_for_memory(now);
         }
     }
 
@@ -162,9 +165,9 @@ impl EventLoop {
             let tree = trees.get(lease).map(Vec::as_slice).unwrap_or_default();
             if now >= stop.kill_at {
                 kill_tree(tree, job.pid);
-                self.next_kill = now.after_ms(KILL_AGAIN_MS);
+                self.next_kill = now.after_ms(KILL_RETRY_MS);
             } else if !stop.is_told {
-                ask_tree(tree);
+                terminate_tree(tree);
             }
             stop.is_told = true;
         }
@@ -177,7 +180,7 @@ fn cpu_ms() -> u64 {
 }
 
 /// Sends TERM to each process, and CONT, because a stopped process does not handle TERM.
-fn ask_tree(tree: &[Process]) {
+fn terminate_tree(tree: &[Process]) {
     for signal in [Signal::SIGTERM, Signal::SIGCONT] {
         tree.iter().for_each(|process| send(process.pid, signal));
     }

@@ -10,21 +10,21 @@ use std::{
 
 use raftq_common::{
     clock::boottime::Boottime,
-    output_store::{Run, Stream},
+    output_store::{AttemptId, Stream},
 };
 
-use super::super::protocol::output_frame::{HEAD_BYTES, Head, What};
+use super::super::protocol::output_frame::{FrameHeader, FrameKind, HEADER_BYTES};
 
 /// Above this size, long streams wait in their pipes.
 const OUTBOX_BYTES: usize = 1024 * 1024;
 /// How long commands wait for a node that reads nothing at all. A disk that is merely busy makes progress sooner.
-const STANDSTILL_MS_MAX: u64 = 5_000;
+const STALL_MS_MAX: u64 = 5_000;
 /// The total time that one command waits for a slow node.
 const WAIT_MS_MAX: u64 = 30_000;
 /// A command can additionally wait for 1/N of the time since its first wait, so that a service can run for months.
-const WAIT_PART: u64 = 10;
+const WAIT_TIME_DIVISOR: u64 = 10;
 
-pub struct OutputEnd {
+pub struct OutputSocket {
     /// `None` if the node does not store output.
     socket: Option<UnixStream>,
     is_open: bool,
@@ -36,33 +36,33 @@ pub struct OutputEnd {
     /// The time since which the node has read nothing.
     stuck_since: Option<Boottime>,
     /// The running commands that have had to wait.
-    waits: BTreeMap<Run, Wait>,
+    waits: BTreeMap<AttemptId, BackpressureWait>,
     /// How many bytes were dropped since [`Self::take_dropped`].
-    dropped: BTreeMap<Run, u64>,
+    dropped: BTreeMap<AttemptId, u64>,
 }
 
 /// An encoded header and its payload.
 struct Frame {
-    run: Run,
+    run: AttemptId,
     bytes: Vec<u8>,
 }
 
 /// How long a command has waited for the node.
-struct Wait {
+struct BackpressureWait {
     first: Boottime,
     waited_ms: u64,
     /// When the current wait began.
     since: Option<Boottime>,
 }
 
-impl Wait {
-    fn is_over(&self, now: Boottime) -> bool {
+impl BackpressureWait {
+    fn is_exhausted(&self, now: Boottime) -> bool {
         let waited_ms = self.waited_ms + self.since.map_or(0, |since| now.ms_since(since));
-        waited_ms > WAIT_MS_MAX + now.ms_since(self.first) / WAIT_PART
+        waited_ms > WAIT_MS_MAX + now.ms_since(self.first) / WAIT_TIME_DIVISOR
     }
 }
 
-impl OutputEnd {
+impl OutputSocket {
     pub fn new(socket: Option<UnixStream>) -> Self {
         Self {
             is_open: socket.is_some(),
@@ -78,35 +78,35 @@ impl OutputEnd {
 
     /// Queues a chunk, or drops it. Chunks after a dropped chunk leave a gap in the file, which shows how much is
     /// missing.
-    pub fn send(&mut self, run: Run, stream: Stream, offset: u64, bytes: &[u8]) {
+    pub fn send(&mut self, run: AttemptId, stream: Stream, offset: u64, bytes: &[u8]) {
         if self.socket.is_none() || bytes.is_empty() {
             return;
         }
         if self.is_open && (!self.is_full() || self.may_wait(run)) {
-            self.push(Head { run, what: What::Piece { stream, offset, bytes: bytes.len() as u64 } }, bytes);
+            self.push(FrameHeader { run, what: FrameKind::Chunk { stream, offset, bytes: bytes.len() as u64 } }, bytes);
         } else {
             *self.dropped.entry(run).or_default() += bytes.len() as u64;
         }
     }
 
-    pub fn end(&mut self, run: Run) {
+    pub fn send_end(&mut self, run: AttemptId) {
         self.waits.remove(&run);
         if self.is_open {
-            self.push(Head { run, what: What::End }, &[]);
+            self.push(FrameHeader { run, what: FrameKind::End }, &[]);
         }
     }
 
-    fn push(&mut self, head: Head, bytes: &[u8]) {
+    fn push(&mut self, head: FrameHeader, bytes: &[u8]) {
         let frame = Frame { run: head.run, bytes: [&head.encode()[..], bytes].concat() };
         self.unsent += frame.bytes.len();
         self.outbox.push_back(frame);
     }
 
     /// Whether a long stream of this command must stay in its pipe for now.
-    pub fn holds_back(&mut self, run: Run) -> bool {
+    pub fn should_pause(&mut self, run: AttemptId) -> bool {
         if self.is_full() && self.may_wait(run) {
             let now = Boottime::now();
-            let wait = self.waits.entry(run).or_insert(Wait { first: now, waited_ms: 0, since: None });
+            let wait = self.waits.entry(run).or_insert(BackpressureWait { first: now, waited_ms: 0, since: None });
             wait.since.get_or_insert(now);
             return true;
         }
@@ -122,14 +122,14 @@ impl OutputEnd {
         self.unsent > OUTBOX_BYTES
     }
 
-    fn may_wait(&self, run: Run) -> bool {
+    fn may_wait(&self, run: AttemptId) -> bool {
         let now = Boottime::now();
-        let stands_still = self.stuck_since.is_some_and(|since| now.ms_since(since) > STANDSTILL_MS_MAX);
-        !stands_still && self.waits.get(&run).is_none_or(|wait| !wait.is_over(now))
+        let stands_still = self.stuck_since.is_some_and(|since| now.ms_since(since) > STALL_MS_MAX);
+        !stands_still && self.waits.get(&run).is_none_or(|wait| !wait.is_exhausted(now))
     }
 
     /// How many bytes of each command were dropped since the last call.
-    pub fn take_dropped(&mut self) -> BTreeMap<Run, u64> {
+    pub fn take_dropped(&mut self) -> BTreeMap<AttemptId, u64> {
         std::mem::take(&mut self.dropped)
     }
 
@@ -168,8 +168,8 @@ impl OutputEnd {
     fn close(&mut self) {
         self.is_open = false;
         (self.unsent, self.written) = (0, 0);
-        for frame in std::mem::take(&mut self.outbox).into_iter().filter(|frame| frame.bytes.len() > HEAD_BYTES) {
-            *self.dropped.entry(frame.run).or_default() += (frame.bytes.len() - HEAD_BYTES) as u64;
+        for frame in std::mem::take(&mut self.outbox).into_iter().filter(|frame| frame.bytes.len() > HEADER_BYTES) {
+            *self.dropped.entry(frame.run).or_default() += (frame.bytes.len() - HEADER_BYTES) as u64;
         }
     }
 }
@@ -184,15 +184,15 @@ mod tests {
 
     const PIECE: &[u8] = &[b'x'; 64 * 1024];
 
-    fn run(lease: u64) -> Run {
-        Run { job: JobId(lease), lease: LeaseId(lease) }
+    fn run(lease: u64) -> AttemptId {
+        AttemptId { job: JobId(lease), lease: LeaseId(lease) }
     }
 
-    /// Returns an `OutputEnd` with an overfull outbox, and the node's socket.
-    fn full() -> (OutputEnd, UnixStream) {
+    /// Returns an `OutputSocket` with an overfull outbox, and the node's socket.
+    fn full() -> (OutputSocket, UnixStream) {
         let (socket, node) = UnixStream::pair().expect("a pair");
         socket.set_nonblocking(true).expect("set");
-        let mut end = OutputEnd::new(Some(socket));
+        let mut end = OutputSocket::new(Some(socket));
         while !end.is_full() {
             end.send(run(1), Stream::Stdout, 0, PIECE);
             end.flush();
@@ -201,7 +201,7 @@ mod tests {
     }
 
     /// Reads as the node does until everything is written.
-    fn take_all(end: &mut OutputEnd, node: &mut UnixStream) {
+    fn take_all(end: &mut OutputSocket, node: &mut UnixStream) {
         let mut chunk = vec![0; 1 << 20];
         while end.has_unsent() {
             assert!(node.read(&mut chunk).expect("the socket is full") > 0);
@@ -212,9 +212,9 @@ mod tests {
     #[test]
     fn what_a_node_that_stands_still_has_no_room_for_is_counted() {
         let (mut end, mut node) = full();
-        assert!(end.holds_back(run(1)) && end.take_dropped().is_empty());
+        assert!(end.should_pause(run(1)) && end.take_dropped().is_empty());
         end.stuck_since = Some(Boottime::ZERO);
-        assert!(!end.holds_back(run(1)));
+        assert!(!end.should_pause(run(1)));
         for (lease, bytes) in [(1, PIECE), (2, b"two"), (1, b"one")] {
             end.send(run(lease), Stream::Stdout, 0, bytes);
         }
@@ -228,44 +228,44 @@ mod tests {
     #[test]
     fn command_that_has_waited_long_enough_goes_on_and_others_still_wait() {
         let (mut end, mut node) = full();
-        assert!(end.holds_back(run(1)) && end.holds_back(run(2)));
+        assert!(end.should_pause(run(1)) && end.should_pause(run(2)));
         end.waits.get_mut(&run(1)).expect("it waits").waited_ms = u64::MAX / 2;
-        assert!(!end.holds_back(run(1)) && end.holds_back(run(2)));
+        assert!(!end.should_pause(run(1)) && end.should_pause(run(2)));
         end.send(run(1), Stream::Stdout, 0, PIECE);
         // The remaining output of a command that has exited.
         end.send(run(2), Stream::Stdout, 0, PIECE);
         assert_eq!(end.take_dropped(), BTreeMap::from([(run(1), PIECE.len() as u64)]));
         take_all(&mut end, &mut node);
-        assert!(!end.holds_back(run(2)));
-        end.end(run(1));
-        end.end(run(2));
+        assert!(!end.should_pause(run(2)));
+        end.send_end(run(1));
+        end.send_end(run(2));
         assert!(end.waits.is_empty());
     }
 
     #[test]
     fn service_may_wait_for_a_part_of_its_time() {
-        let wait = Wait { first: Boottime::ZERO, waited_ms: WAIT_MS_MAX + 6_000, since: None };
-        assert!(wait.is_over(Boottime::from_ms(59_000)));
-        assert!(!wait.is_over(Boottime::from_ms(61_000)));
+        let wait = BackpressureWait { first: Boottime::ZERO, waited_ms: WAIT_MS_MAX + 6_000, since: None };
+        assert!(wait.is_exhausted(Boottime::from_ms(59_000)));
+        assert!(!wait.is_exhausted(Boottime::from_ms(61_000)));
     }
 
     #[test]
     fn what_nobody_takes_any_more_is_counted() {
         let (mut end, node) = full();
-        let unsent: usize = end.outbox.iter().map(|frame| frame.bytes.len() - HEAD_BYTES).sum();
+        let unsent: usize = end.outbox.iter().map(|frame| frame.bytes.len() - HEADER_BYTES).sum();
         drop(node);
         end.flush();
         assert_eq!(end.take_dropped(), BTreeMap::from([(run(1), unsent as u64)]));
         end.send(run(1), Stream::Stdout, 0, b"later");
-        end.end(run(1));
+        end.send_end(run(1));
         assert_eq!((end.take_dropped(), end.has_unsent()), (BTreeMap::from([(run(1), 5)]), false));
     }
 
     #[test]
     fn without_files_nothing_counts_as_dropped() {
-        let mut end = OutputEnd::new(None);
+        let mut end = OutputSocket::new(None);
         end.send(run(1), Stream::Stdout, 0, PIECE);
-        end.end(run(1));
+        end.send_end(run(1));
         assert!(end.take_dropped().is_empty() && !end.has_unsent());
     }
 }

@@ -11,17 +11,17 @@ use std::{
 };
 
 use nix::unistd::{AccessFlags, access};
-use raftq_api::spec::exec_args::is_of_shell;
+use raftq_api::spec::exec_args::is_shell_builtin;
 
 use super::{
-    super::protocol::{End, Start, Strings, failure_reason::Reason},
+    super::protocol::{CStringArray, ExitKind, StartRequest, failure_reason::FailureReason},
     shebang_errors,
 };
 
-impl Start {
-    /// Chooses the working directory. If the submitter's directory is optional and missing, falls back to `/` and returns
-    /// a line for the job's log.
-    pub fn find_directory(&mut self) -> Option<String> {
+impl StartRequest {
+    /// Chooses the working directory. If the submitter's directory is optional and missing, falls back to `/` and
+    /// returns a line for the job's log.
+    pub fn resolve_cwd(&mut self) -> Option<String> {
         let mut line = None;
         if !self.needs_cwd && check_cwd(&self.cwd).is_err() {
             let missing = self.cwd.display();
@@ -34,8 +34,8 @@ impl Start {
         line
     }
 
-    /// The value for `PWD`, unless the job sets that variable. Without `PWD`, the command's shell and a `raftq submit` in it
-    /// would see the target of a symbolic link instead of the job's path. Accesses no path.
+    /// The value for `PWD`, unless the job sets that variable. Without `PWD`, the command's shell and a `raftq submit`
+    /// in it would see the target of a symbolic link instead of the job's path. Accesses no path.
     pub fn missing_pwd(&self) -> Option<&str> {
         let is_set = self.env.iter().any(|variable| variable.starts_with("PWD="));
         self.cwd.to_str().filter(|directory| directory.starts_with('/') && !is_set)
@@ -51,12 +51,12 @@ impl Start {
     }
 }
 
-fn refused(reason: Reason, error: String) -> End {
-    End::Refused { reason, error }
+fn start_rejection(reason: FailureReason, error: String) -> ExitKind {
+    ExitKind::Refused { reason, error }
 }
 
-pub fn check_cwd(cwd: &Path) -> Result<(), End> {
-    let missing = |error: String| refused(Reason::CwdMissing, format!("cwd {}: {error}", cwd.display()));
+pub fn check_cwd(cwd: &Path) -> Result<(), ExitKind> {
+    let missing = |error: String| start_rejection(FailureReason::CwdMissing, format!("cwd {}: {error}", cwd.display()));
     let metadata = cwd.metadata().map_err(|error| missing(error.to_string()))?;
     if !metadata.is_dir() {
         return Err(missing("not a directory".into()));
@@ -65,10 +65,11 @@ pub fn check_cwd(cwd: &Path) -> Result<(), End> {
 }
 
 /// Opens the file relative to the command's directory, as `<file` in a shell does.
-pub fn open_stdin(start: &Start) -> Result<Option<File>, End> {
+pub fn open_stdin(start: &StartRequest) -> Result<Option<File>, ExitKind> {
     let Some(file) = &start.stdin_file else { return Ok(None) };
     let path = start.cwd.join(file);
-    let refuse = |error: String| refused(Reason::EnvInvalid, format!("stdin_file {}: {error}", path.display()));
+    let refuse =
+        |error: String| start_rejection(FailureReason::EnvInvalid, format!("stdin_file {}: {error}", path.display()));
     // A FIFO without a writer would occupy the job's slot forever.
     if path.metadata().map_err(|error| refuse(error.to_string()))?.is_file() {
         File::open(&path).map(Some).map_err(|error| refuse(error.to_string()))
@@ -79,11 +80,12 @@ pub fn open_stdin(start: &Start) -> Result<Option<File>, End> {
 
 /// Opens the files for standard output and standard error. They are opened for appending, because another attempt or
 /// another job may have written to them.
-pub fn open_outputs(start: &Start) -> Result<[Option<File>; 2], End> {
+pub fn open_outputs(start: &StartRequest) -> Result<[Option<File>; 2], ExitKind> {
     let open = |field: &str, file: &Option<PathBuf>| {
         let Some(file) = file else { return Ok(None) };
         let path = start.cwd.join(file);
-        let refuse = |error: String| refused(Reason::EnvInvalid, format!("{field} {}: {error}", path.display()));
+        let refuse =
+            |error: String| start_rejection(FailureReason::EnvInvalid, format!("{field} {}: {error}", path.display()));
         // A FIFO without a reader would occupy the job's slot forever.
         if path.metadata().is_ok_and(|metadata| metadata.file_type().is_fifo() && !is_own_output(&metadata)) {
             return Err(refuse("it is a pipe, and no file".into()));
@@ -101,7 +103,7 @@ fn is_own_output(file: &Metadata) -> bool {
 
 /// Finds the program as `execvp` does, relative to the command's directory. A name with a slash is not looked up in
 /// PATH.
-pub fn find_program(start: &Start) -> Result<PathBuf, End> {
+pub fn find_program(start: &StartRequest) -> Result<PathBuf, ExitKind> {
     let name = start.argv.first();
     if name.contains('/') {
         return Ok(PathBuf::from(name));
@@ -110,42 +112,45 @@ pub fn find_program(start: &Start) -> Result<PathBuf, End> {
     let first = existing.peek().cloned();
     match (existing.find(|path| access(path, AccessFlags::X_OK).is_ok()), first) {
         (Some(path), _) => Ok(path),
-        (None, Some(path)) => Err(refused(Reason::NotExecutable, format!("{}: not executable", path.display()))),
-        (None, None) => {
-            Err(refused(Reason::NotFound, format!("{name}: {}not found in {}", meant_for_shell(name), start.path)))
+        (None, Some(path)) => {
+            Err(start_rejection(FailureReason::NotExecutable, format!("{}: not executable", path.display())))
         }
+        (None, None) => Err(start_rejection(
+            FailureReason::NotFound,
+            format!("{name}: {}not found in {}", shell_syntax_hint(name), start.path),
+        )),
     }
 }
 
 /// A hint for names that only a shell understands.
-fn meant_for_shell(name: &str) -> &'static str {
-    match is_of_shell(name) || name.contains(char::is_whitespace) {
+fn shell_syntax_hint(name: &str) -> &'static str {
+    match is_shell_builtin(name) || name.contains(char::is_whitespace) {
         true => "this is for a shell (submit --shell, or `shell` in a spec) and no program; ",
         false => "",
     }
 }
 
 /// Returns `None` if the job is not at fault, for example if the machine is out of memory.
-pub fn explain_exec_error(start: &Start, program: &Path, error: &io::Error) -> Option<End> {
-    let interpreter = || shebang_errors::fault(&start.cwd.join(program));
+pub fn explain_exec_error(start: &StartRequest, program: &Path, error: &io::Error) -> Option<ExitKind> {
+    let interpreter = || shebang_errors::describe_interpreter_error(&start.cwd.join(program));
     let cause = match error.raw_os_error() {
         Some(libc::ENOENT | libc::EACCES | libc::ENOEXEC) => interpreter(),
-        Some(libc::E2BIG) => Some(longest(start)),
+        Some(libc::E2BIG) => Some(describe_oversized_string(start)),
         _ => None,
     };
     let text = format!("{}: {}", program.display(), cause.unwrap_or_else(|| error.to_string()));
     let reason = match error.raw_os_error()? {
-        libc::ENOENT | libc::ENOTDIR | libc::ELOOP | libc::ENAMETOOLONG => Reason::NotFound,
-        libc::EACCES | libc::EPERM | libc::ENOEXEC | libc::EISDIR | libc::ELIBBAD => Reason::NotExecutable,
-        libc::E2BIG | libc::EINVAL => Reason::EnvInvalid,
+        libc::ENOENT | libc::ENOTDIR | libc::ELOOP | libc::ENAMETOOLONG => FailureReason::NotFound,
+        libc::EACCES | libc::EPERM | libc::ENOEXEC | libc::EISDIR | libc::ELIBBAD => FailureReason::NotExecutable,
+        libc::E2BIG | libc::EINVAL => FailureReason::EnvInvalid,
         _ => return None,
     };
-    Some(refused(reason, text))
+    Some(start_rejection(reason, text))
 }
 
 /// Describes the longest argument or variable of a command that exceeds the kernel's size limit.
-fn longest(start: &Start) -> String {
-    let longest = |texts: &Strings| texts.iter().max_by_key(|text| text.len()).unwrap_or_default().to_owned();
+fn describe_oversized_string(start: &StartRequest) -> String {
+    let longest = |texts: &CStringArray| texts.iter().max_by_key(|text| text.len()).unwrap_or_default().to_owned();
     let (argument, variable) = (longest(&start.argv), longest(&start.env));
     let (what, bytes) = match argument.len() > variable.len() {
         true => ("an argument".to_owned(), argument.len()),

@@ -10,11 +10,11 @@ use std::{
 };
 
 use nix::sys::epoll::{Epoll, EpollCreateFlags, EpollEvent, EpollFlags, EpollTimeout};
-use raftq_common::output_store::{Run, Stream as Name};
+use raftq_common::output_store::{AttemptId, Stream as Name};
 
-use super::{super::protocol::capture::Capture, output_socket::OutputEnd};
+use super::{super::protocol::capture::StreamCapture, output_socket::OutputSocket};
 
-/// The limit for packing a lease into a [`Source`]. Leases are below 2^53, like all numbers in JSON.
+/// The limit for packing a lease into a [`PollToken`]. Leases are below 2^53, like all numbers in JSON.
 pub const LEASE_MAX: u64 = 1 << 61;
 /// The largest pipe size that an unprivileged process can request.
 const PIPE_BYTES_MAX: usize = 1024 * 1024;
@@ -22,7 +22,7 @@ const READ_BYTES: usize = 64 * 1024;
 
 /// The source of an epoll event. The kernel stores it as a single integer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Source {
+pub enum PollToken {
     Node,
     Children,
     Stdout {
@@ -35,7 +35,7 @@ pub enum Source {
     Outputs,
 }
 
-impl Source {
+impl PollToken {
     fn pack(self) -> u64 {
         match self {
             Self::Node => 0,
@@ -58,42 +58,42 @@ impl Source {
 }
 
 /// The epoll instance, and the one buffer for all reads.
-pub struct Plumbing {
+pub struct Poller {
     epoll: Epoll,
     buffer: Box<[u8]>,
 }
 
-impl Plumbing {
+impl Poller {
     pub fn new() -> nix::Result<Self> {
         let epoll = Epoll::new(EpollCreateFlags::EPOLL_CLOEXEC)?;
         Ok(Self { epoll, buffer: vec![0; READ_BYTES].into_boxed_slice() })
     }
 
-    pub fn listen(&self, to: impl AsFd, source: Source) -> nix::Result<()> {
+    pub fn register(&self, to: impl AsFd, source: PollToken) -> nix::Result<()> {
         self.epoll.add(to, EpollEvent::new(EpollFlags::EPOLLIN, source.pack()))
     }
 
     /// Sets whether epoll also reports that `to` is writable.
-    pub fn listen_for_room(&self, to: impl AsFd, source: Source, is_wanted: bool) -> nix::Result<()> {
+    pub fn set_write_interest(&self, to: impl AsFd, source: PollToken, is_wanted: bool) -> nix::Result<()> {
         let room = if is_wanted { EpollFlags::EPOLLOUT } else { EpollFlags::empty() };
         self.epoll.modify(to, &mut EpollEvent::new(EpollFlags::EPOLLIN | room, source.pack()))
     }
 
     /// Registers `to` for writability events.
-    pub fn wait_for_room(&self, to: impl AsFd, source: Source) -> nix::Result<()> {
+    pub fn register_writable(&self, to: impl AsFd, source: PollToken) -> nix::Result<()> {
         self.epoll.add(to, EpollEvent::new(EpollFlags::EPOLLOUT, source.pack()))
     }
 
     /// Removes a descriptor from epoll. Closing the descriptor is not enough: a newly forked child still holds a copy,
     /// so epoll would keep reporting the end of the closed pipe.
-    pub fn forget(&self, what: impl AsFd) {
+    pub fn deregister(&self, what: impl AsFd) {
         let _is_known_to_be_there = self.epoll.delete(what);
     }
 
-    pub fn wait(&self, timeout: EpollTimeout) -> nix::Result<Vec<Source>> {
+    pub fn wait(&self, timeout: EpollTimeout) -> nix::Result<Vec<PollToken>> {
         let mut events = [EpollEvent::empty(); 64];
         match self.epoll.wait(&mut events, timeout) {
-            Ok(count) => Ok(events[..count].iter().map(|event| Source::unpack(event.data())).collect()),
+            Ok(count) => Ok(events[..count].iter().map(|event| PollToken::unpack(event.data())).collect()),
             Err(nix::Error::EINTR) => Ok(Vec::new()),
             Err(error) => Err(error),
         }
@@ -101,53 +101,53 @@ impl Plumbing {
 }
 
 /// One output stream of a command.
-pub struct Stream {
+pub struct OutputPipe {
     pipe: Option<File>,
-    source: Source,
+    source: PollToken,
     is_listened_to: bool,
-    capture: Capture,
-    run: Run,
+    capture: StreamCapture,
+    run: AttemptId,
     name: Name,
     /// The stream goes to a file.
     is_long: bool,
 }
 
-impl Stream {
-    pub fn new(pipe: OwnedFd, run: Run, name: Name) -> Self {
+impl OutputPipe {
+    pub fn new(pipe: OwnedFd, run: AttemptId, name: Name) -> Self {
         let lease = run.lease.0;
         let source = match name {
-            Name::Stdout => Source::Stdout { lease },
-            Name::Stderr => Source::Stderr { lease },
+            Name::Stdout => PollToken::Stdout { lease },
+            Name::Stderr => PollToken::Stderr { lease },
         };
-        let (pipe, capture) = (Some(pipe.into()), Capture::default());
+        let (pipe, capture) = (Some(pipe.into()), StreamCapture::default());
         Self { pipe, source, is_listened_to: false, capture, run, name, is_long: false }
     }
 
     /// Watches the stream. If the kernel has no watches left, the command still runs, but its output waits in the pipe.
     /// A command that fills its pipe then blocks until this process reads it.
-    pub fn listen(&mut self, plumbing: &Plumbing) {
-        self.is_listened_to = self.pipe.as_ref().is_some_and(|pipe| plumbing.listen(pipe, self.source).is_ok());
+    pub fn register(&mut self, plumbing: &Poller) {
+        self.is_listened_to = self.pipe.as_ref().is_some_and(|pipe| plumbing.register(pipe, self.source).is_ok());
     }
 
-    /// Pauses a long stream until [`Self::listen`] if the node cannot accept more output. Returns whether the stream is
-    /// paused.
-    pub fn hold_back(&mut self, plumbing: &Plumbing, outputs: &mut OutputEnd) -> bool {
-        let holds_back = self.is_long && outputs.holds_back(self.run);
+    /// Pauses a long stream until [`Self::register`] if the node cannot accept more output. Returns whether the stream
+    /// is paused.
+    pub fn pause_if_backlogged(&mut self, plumbing: &Poller, outputs: &mut OutputSocket) -> bool {
+        let holds_back = self.is_long && outputs.should_pause(self.run);
         if holds_back
             && self.is_listened_to
             && let Some(pipe) = &self.pipe
         {
-            plumbing.forget(pipe);
+            plumbing.deregister(pipe);
             self.is_listened_to = false;
         }
         holds_back
     }
 
-    pub fn is_held_back(&self) -> bool {
+    pub fn is_paused(&self) -> bool {
         self.is_long && !self.is_listened_to && self.pipe.is_some()
     }
 
-    pub fn capture(&self) -> &Capture {
+    pub fn capture(&self) -> &StreamCapture {
         &self.capture
     }
 
@@ -156,28 +156,28 @@ impl Stream {
     }
 
     /// Sends new bytes to the stream's file, if the report can't hold all of the stream.
-    fn keep(&mut self, bytes: &[u8], outputs: &mut OutputEnd) {
+    fn persist_if_long(&mut self, bytes: &[u8], outputs: &mut OutputSocket) {
         if !self.is_long && self.capture.would_fit(bytes) {
             return;
         }
-        self.keep_whole(outputs);
-        outputs.send(self.run, self.name, self.capture.total(), bytes);
+        self.persist_all(outputs);
+        outputs.send(self.run, self.name, self.capture.total_bytes(), bytes);
     }
 
     /// Sends all of a short stream to a file.
-    pub fn keep_whole(&mut self, outputs: &mut OutputEnd) {
+    pub fn persist_all(&mut self, outputs: &mut OutputSocket) {
         if !std::mem::replace(&mut self.is_long, true) {
             outputs.send(self.run, self.name, 0, &self.capture.whole());
         }
     }
 
     /// Performs a single read, so that one command cannot starve other commands. Returns the number of bytes read.
-    pub fn read(&mut self, plumbing: &mut Plumbing, outputs: &mut OutputEnd, mut also: impl FnMut(&[u8])) -> usize {
+    pub fn read(&mut self, plumbing: &mut Poller, outputs: &mut OutputSocket, mut also: impl FnMut(&[u8])) -> usize {
         let Some(pipe) = &mut self.pipe else { return 0 };
         match pipe.read(&mut plumbing.buffer) {
             Ok(0) => self.close(plumbing),
             Ok(count) => {
-                self.keep(&plumbing.buffer[..count], outputs);
+                self.persist_if_long(&plumbing.buffer[..count], outputs);
                 self.capture.push(&plumbing.buffer[..count]);
                 also(&plumbing.buffer[..count]);
                 return count;
@@ -189,7 +189,7 @@ impl Stream {
     }
 
     /// Reads what is left, and closes the pipe.
-    pub fn drain(&mut self, plumbing: &mut Plumbing, outputs: &mut OutputEnd, mut also: impl FnMut(&[u8])) {
+    pub fn drain(&mut self, plumbing: &mut Poller, outputs: &mut OutputSocket, mut also: impl FnMut(&[u8])) {
         let mut read = 0;
         while read <= PIPE_BYTES_MAX {
             match self.read(plumbing, outputs, &mut also) {
@@ -200,9 +200,9 @@ impl Stream {
         self.close(plumbing);
     }
 
-    fn close(&mut self, plumbing: &Plumbing) {
+    fn close(&mut self, plumbing: &Poller) {
         if let Some(pipe) = self.pipe.take().filter(|_| self.is_listened_to) {
-            plumbing.forget(&pipe);
+            plumbing.deregister(&pipe);
         }
     }
 }
@@ -213,9 +213,9 @@ mod tests {
 
     #[test]
     fn sources_survive_packing() {
-        let leases = [Source::Stdout { lease: 1 }, Source::Stderr { lease: LEASE_MAX }];
-        for source in leases.into_iter().chain([Source::Node, Source::Children, Source::Outputs]) {
-            assert_eq!(Source::unpack(source.pack()), source);
+        let leases = [PollToken::Stdout { lease: 1 }, PollToken::Stderr { lease: LEASE_MAX }];
+        for source in leases.into_iter().chain([PollToken::Node, PollToken::Children, PollToken::Outputs]) {
+            assert_eq!(PollToken::unpack(source.pack()), source);
         }
     }
 }

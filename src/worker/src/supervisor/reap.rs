@@ -26,8 +26,8 @@ use raftq_common::clock::boottime::Boottime;
 
 use super::{
     super::{
-        protocol::{End, failure_reason::Reason},
-        runner::shutdown_detection::{LONG_MS, handles_term},
+        protocol::{ExitKind, failure_reason::FailureReason},
+        runner::shutdown_detection::{LONG_RUNNING_MS, handles_term},
         sys::process_tree::{lease_in_environment, own_children, process, user},
     },
     event_loop::EventLoop,
@@ -37,9 +37,9 @@ use super::{
 /// How long a child with an unknown job can live before it is killed, and the interval between repeated kills.
 const STRAY_MS: u64 = 10;
 /// The kernel counts the pages of a process in batches, so its figures may be off by this much.
-const COUNTED_LATE_KIB: u64 = 1024;
+const RSS_TOLERANCE_KIB: u64 = 1024;
 /// The exit code of a shell whose last command was killed.
-const KILLED_IN_A_SHELL: i32 = 128 + libc::SIGKILL;
+const SHELL_SIGKILL_EXIT_CODE: i32 = 128 + libc::SIGKILL;
 /// The pause between two attempts to kill the last children.
 const STRAY_WAIT: Duration = Duration::from_millis(5);
 
@@ -48,7 +48,7 @@ impl EventLoop {
     /// /proc.
     pub fn reap(&mut self) {
         let mut may_be_over = false;
-        while let Some(pid) = next_ended_child() {
+        while let Some(pid) = next_exited_child() {
             match self.mains.remove(&pid) {
                 Some(lease) => self.reap_main(pid, lease),
                 None => self.reap_orphan(pid),
@@ -61,47 +61,47 @@ impl EventLoop {
     }
 
     fn reap_main(&mut self, pid: i32, lease: u64) {
-        self.trace_signal(pid, lease);
+        self.record_signal_evidence(pid, lease);
         let (status, usage) = wait4(pid);
         let end = match status {
-            Some(status) if libc::WIFEXITED(status) => End::Exited(libc::WEXITSTATUS(status)),
-            Some(status) => End::Signaled(libc::WTERMSIG(status)),
-            None => End::Lost,
+            Some(status) if libc::WIFEXITED(status) => ExitKind::Exited(libc::WEXITSTATUS(status)),
+            Some(status) => ExitKind::Signaled(libc::WTERMSIG(status)),
+            None => ExitKind::Lost,
         };
-        let is_killed = matches!(end, End::Signaled(libc::SIGKILL) | End::Exited(KILLED_IN_A_SHELL));
-        let is_out_of_memory = is_killed && self.has_kernel_killed_for_memory();
+        let is_killed = matches!(end, ExitKind::Signaled(libc::SIGKILL) | ExitKind::Exited(SHELL_SIGKILL_EXIT_CODE));
+        let is_out_of_memory = is_killed && self.has_new_oom_kill();
         let Some(job) = self.jobs.get_mut(&lease) else { return };
         if let Some(start) = job.take_retry(Boottime::now()) {
             return self.restart_with_fork(start);
         }
         if is_out_of_memory {
-            job.stop(Some(Reason::Ram), Boottime::now());
+            job.stop(Some(FailureReason::Ram), Boottime::now());
         }
-        job.used(&usage);
-        job.main_ended(end);
+        job.add_usage(&usage);
+        job.record_main_exit(end);
     }
 
     /// Records whether the command handled TERM. Call this before the process is reaped. The check is skipped for short
     /// commands unless a stop signal has arrived.
-    fn trace_signal(&mut self, pid: i32, lease: u64) {
+    fn record_signal_evidence(&mut self, pid: i32, lease: u64) {
         let told = self.told_to_stop.is_some();
         let job = self.jobs.get_mut(&lease);
-        if let Some(job) = job.filter(|job| told || Boottime::now().ms_since(job.started) > LONG_MS) {
+        if let Some(job) = job.filter(|job| told || Boottime::now().ms_since(job.started) > LONG_RUNNING_MS) {
             job.traces.handled_term = handles_term(pid);
         }
     }
 
-    fn has_kernel_killed_for_memory(&mut self) -> bool {
+    fn has_new_oom_kill(&mut self) -> bool {
         let before = std::mem::replace(&mut self.oom_kills, oom_kills());
         self.oom_kills > before
     }
 
     fn reap_orphan(&mut self, pid: i32) {
         self.strays.remove(&pid);
-        let lease = self.orphans.remove(&pid).or_else(|| self.responsible_for(pid));
+        let lease = self.orphans.remove(&pid).or_else(|| self.owning_lease(pid));
         let (_, usage) = wait4(pid);
         if let Some(job) = lease.and_then(|lease| self.jobs.get_mut(&lease)) {
-            job.used(&usage);
+            job.add_usage(&usage);
             if job.stop.is_some() {
                 // The supervisor has inherited this process's children, and must kill them next.
                 self.next_kill = Boottime::now();
@@ -110,7 +110,7 @@ impl EventLoop {
     }
 
     /// Returns the lease of the job that an orphan belongs to, if that job is known and has not finished.
-    pub fn responsible_for(&self, pid: i32) -> Option<u64> {
+    pub fn owning_lease(&self, pid: i32) -> Option<u64> {
         let by_look = self.seen.get(&pid).copied().filter(|lease| self.jobs.contains_key(lease));
         let by_group = || {
             let group = process(pid)?.group;
@@ -131,7 +131,7 @@ impl EventLoop {
 
     /// Finishes each job whose main process has exited and that has no remaining orphans.
     pub fn finish_jobs_without_children(&mut self) {
-        let ended: Vec<u64> = self.jobs.values().filter(|job| job.has_main_ended()).map(|job| job.lease).collect();
+        let ended: Vec<u64> = self.jobs.values().filter(|job| job.has_main_exited()).map(|job| job.lease).collect();
         if ended.is_empty() {
             return;
         }
@@ -161,7 +161,7 @@ impl EventLoop {
             if self.mains.contains_key(&pid) || self.orphans.contains_key(&pid) {
                 continue;
             }
-            if let Some(lease) = self.responsible_for(pid) {
+            if let Some(lease) = self.owning_lease(pid) {
                 self.strays.remove(&pid);
                 self.orphans.insert(pid, lease);
                 continue;
@@ -174,7 +174,7 @@ impl EventLoop {
         }
     }
 
-    pub fn kill_strays_until_none_is_left(&mut self) {
+    pub fn kill_all_strays(&mut self) {
         loop {
             self.reap();
             let strays = own_children();
@@ -200,7 +200,7 @@ fn kill_child(pid: i32) {
 
 /// Returns a child that has exited, without reaping it. This calls libc directly, because nix's `waitid` does not
 /// support real-time signals: it would fail with EINVAL on every call once a child has died of such a signal.
-fn next_ended_child() -> Option<i32> {
+fn next_exited_child() -> Option<i32> {
     let mut info = MaybeUninit::<libc::siginfo_t>::zeroed();
     let flags = libc::WEXITED | libc::WNOHANG | libc::WNOWAIT;
     // SAFETY: the call either fills in `info` or leaves it zeroed, which means that no child has exited.
@@ -217,19 +217,19 @@ fn next_ended_child() -> Option<i32> {
 }
 
 /// The resource usage of a process, including the children that it waited for.
-pub struct Usage {
+pub struct ResourceUsage {
     pub cpu: Duration,
     /// The peak of the largest single process, or 0 if it is unknown.
     pub peak_bytes: u64,
 }
 
-impl Usage {
+impl ResourceUsage {
     /// A child copies or shares the supervisor's memory until `execve`, so the kernel's figure can be as high as the
     /// supervisor's peak. A figure up to that peak reveals nothing about the command.
     fn new(usage: &libc::rusage) -> Self {
         let time = |time: libc::timeval| Duration::new(time.tv_sec as u64, time.tv_usec as u32 * 1000);
         let kib = usage.ru_maxrss.max(0) as u64;
-        let peak_bytes = if kib > own_peak_kib() + COUNTED_LATE_KIB { kib * 1024 } else { 0 };
+        let peak_bytes = if kib > own_peak_kib() + RSS_TOLERANCE_KIB { kib * 1024 } else { 0 };
         Self { cpu: time(usage.ru_utime) + time(usage.ru_stime), peak_bytes }
     }
 }
@@ -239,7 +239,7 @@ fn own_peak_kib() -> u64 {
 }
 
 /// Reaps a child, and returns its status and resource usage. The status is `None` if the child was already reaped.
-fn wait4(pid: i32) -> (Option<i32>, Usage) {
+fn wait4(pid: i32) -> (Option<i32>, ResourceUsage) {
     let mut status = 0;
     let mut usage = MaybeUninit::zeroed();
     // SAFETY: the call writes both. If it fails, a rusage of zeros is valid.
@@ -247,7 +247,7 @@ fn wait4(pid: i32) -> (Option<i32>, Usage) {
         let reaped = libc::wait4(pid, &raw mut status, libc::WNOHANG, usage.as_mut_ptr());
         (reaped, usage.assume_init())
     };
-    ((reaped == pid).then_some(status), Usage::new(&usage))
+    ((reaped == pid).then_some(status), ResourceUsage::new(&usage))
 }
 
 #[cfg(test)]

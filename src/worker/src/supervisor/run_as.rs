@@ -9,14 +9,14 @@ use nix::{
     unistd::{Gid, Uid, setgroups},
 };
 
-use super::super::sys::user::Account;
+use super::super::sys::user::OsUser;
 
 /// The version and size of the kernel's capability sets (`capset`).
 const CAPABILITY_VERSION: u32 = 0x2008_0522;
 
 /// Drops every privilege that the user does not have. The order matters: each step needs privileges that the next step
 /// removes. An error identifies the step that failed.
-pub fn switch_to(account: &Account) -> Result<(), (&'static str, nix::Error)> {
+pub fn switch_to(account: &OsUser) -> Result<(), (&'static str, nix::Error)> {
     let groups: Vec<Gid> = account.groups.iter().copied().map(Gid::from_raw).collect();
     let (uid, gid) = (Uid::from_raw(account.uid), Gid::from_raw(account.gid));
     setgroups(&groups).map_err(|error| ("setgroups", error))?;

@@ -7,23 +7,23 @@ use std::path::Path;
 
 use nix::unistd::{AccessFlags, access};
 
-use super::super::protocol::{Start, Strings};
+use super::super::protocol::{CStringArray, StartRequest};
 
 /// Runs scripts that have no `#!` line.
 pub const SH: &str = "/bin/sh";
 
 /// Enough to find the interpreter: the kernel reads 256 bytes of a script, and the name of a program's loader is in its
 /// first page.
-const BEGINNING_BYTES: u64 = 4096;
+const HEADER_BYTES: u64 = 4096;
 
 /// Returns the arguments for running the program with `sh`, or `None` if the program is not a plain text file (for
 /// example, a binary for another architecture). Like shells, this checks only the first line.
-pub fn argv_for_sh(start: &Start, program: &Path) -> Option<Strings> {
-    let beginning = beginning(&start.cwd.join(program))?;
+pub fn argv_for_sh(start: &StartRequest, program: &Path) -> Option<CStringArray> {
+    let beginning = read_header(&start.cwd.join(program))?;
     if beginning.starts_with(b"#!") || first_line(&beginning).contains(&0) {
         return None;
     }
-    let mut argv = Strings::default();
+    let mut argv = CStringArray::default();
     argv.push(&[SH]);
     let path = program.to_str()?;
     // A file in the command's own directory may have a name that looks like an option.
@@ -33,9 +33,9 @@ pub fn argv_for_sh(start: &Start, program: &Path) -> Option<Strings> {
 }
 
 /// Describes the problem with the program's interpreter, if the interpreter is why the program cannot run.
-pub fn fault(program: &Path) -> Option<String> {
-    let beginning = beginning(program)?;
-    let name = of_script(&beginning).or_else(|| of_program(&beginning))?;
+pub fn describe_interpreter_error(program: &Path) -> Option<String> {
+    let beginning = read_header(program)?;
+    let name = script_interpreter(&beginning).or_else(|| elf_interpreter(&beginning))?;
     let (path, fault) = match access(name.as_str(), AccessFlags::X_OK) {
         Ok(()) => return None,
         Err(nix::Error::ENOENT) => (name.escape_default(), "not there"),
@@ -46,12 +46,12 @@ pub fn fault(program: &Path) -> Option<String> {
     Some(format!("its interpreter {path} is {fault}{hint}"))
 }
 
-fn beginning(program: &Path) -> Option<Vec<u8>> {
+fn read_header(program: &Path) -> Option<Vec<u8>> {
     if !program.metadata().ok()?.is_file() {
         return None;
     }
     let mut beginning = Vec::new();
-    File::open(program).ok()?.take(BEGINNING_BYTES).read_to_end(&mut beginning).ok()?;
+    File::open(program).ok()?.take(HEADER_BYTES).read_to_end(&mut beginning).ok()?;
     Some(beginning)
 }
 
@@ -60,17 +60,17 @@ fn first_line(text: &[u8]) -> &[u8] {
 }
 
 /// Returns a script's interpreter: `/bin/sh` for `#!/bin/sh -e`. Only a space or a tab terminates the name.
-fn of_script(beginning: &[u8]) -> Option<String> {
+fn script_interpreter(beginning: &[u8]) -> Option<String> {
     let line = String::from_utf8_lossy(first_line(beginning.strip_prefix(b"#!")?)).into_owned();
     line.trim_start_matches([' ', '\t']).split([' ', '\t']).next().map(str::to_owned).filter(|name| !name.is_empty())
 }
 
 /// Returns the dynamic loader of a 64-bit ELF program (the `PT_INTERP` program header). The loader can be missing if
 /// the program was built for another C library.
-fn of_program(beginning: &[u8]) -> Option<String> {
-    const INTERPRETER: u64 = 3;
-    const SIXTY_FOUR_BITS: u8 = 2;
-    if !beginning.starts_with(b"\x7fELF") || beginning.get(4) != Some(&SIXTY_FOUR_BITS) {
+fn elf_interpreter(beginning: &[u8]) -> Option<String> {
+    const PT_INTERP: u64 = 3;
+    const ELF_CLASS_64: u8 = 2;
+    if !beginning.starts_with(b"\x7fELF") || beginning.get(4) != Some(&ELF_CLASS_64) {
         return None;
     }
     let number = |at: usize, bytes: usize| {
@@ -80,7 +80,7 @@ fn of_program(beginning: &[u8]) -> Option<String> {
     };
     let (headers, size, count) = (number(32, 8)?, number(54, 2)?, number(56, 2)?);
     let header = (0..count).map_while(|header| headers.checked_add(header * size));
-    let header = header.into_iter().find(|at| number(*at, 4) == Some(INTERPRETER as usize))?;
+    let header = header.into_iter().find(|at| number(*at, 4) == Some(PT_INTERP as usize))?;
     let (begins, length) = (number(header.checked_add(8)?, 8)?, number(header.checked_add(32)?, 8)?);
     let name = beginning.get(begins..begins.checked_add(length)?)?;
     Some(String::from_utf8_lossy(name).trim_end_matches('\0').to_owned())
@@ -98,7 +98,7 @@ mod tests {
         let fault = |text: &[u8]| {
             let program = directory.path().join("program");
             fs::write(&program, text).unwrap();
-            fault(&program)
+            describe_interpreter_error(&program)
         };
         assert_eq!(fault(b"#!/bin/sh\necho"), None);
         assert_eq!(fault(b"#! /bin/sh -e\necho"), None);
@@ -108,16 +108,16 @@ mod tests {
         assert_eq!(fault(b"#!/etc/passwd\n").as_deref(), Some("its interpreter /etc/passwd is not executable"));
         let windows = fault(b"#!/bin/sh\r\necho\r\n").unwrap();
         assert!(windows.starts_with(r"its interpreter /bin/sh\r is not there; ") && windows.contains("dos2unix"));
-        assert_eq!(super::fault(&directory.path().join("none")), None);
+        assert_eq!(super::describe_interpreter_error(&directory.path().join("none")), None);
     }
 
     #[test]
     fn loader_of_a_program_is_found() {
-        let own = beginning(Path::new("/proc/self/exe")).unwrap();
-        let loader = of_program(&own).expect("tests are linked dynamically");
+        let own = read_header(Path::new("/proc/self/exe")).unwrap();
+        let loader = elf_interpreter(&own).expect("tests are linked dynamically");
         assert!(loader.starts_with('/') && Path::new(&loader).exists(), "{loader}");
         for cut in 0..own.len().min(1000) {
-            of_program(&own[..cut]);
+            elf_interpreter(&own[..cut]);
         }
     }
 }

@@ -4,11 +4,12 @@
 //! therefore happens in the child. The child is the job's main process from the start, so cancellation, time limits and
 //! deadlines apply to a stuck start just as they do to a running command.
 //!
-//! The supervisor has a single thread, so a forked [child] inherits no held lock and can allocate, no two starts overlap,
-//! and each child is registered before the loop can reap it. Simple commands try the cheaper [`DirectStart`] first.
+//! The supervisor has a single thread, so a forked [child] inherits no held lock and can allocate, no two starts
+//! overlap, and each child is registered before the loop can reap it. Simple commands try the cheaper [`DirectStart`]
+//! first.
 //!
-//! Rejected alternatives: `vfork` and `posix_spawn` suspend the caller until `execve` completes. A thread for each start
-//! cannot be killed when its job is canceled.
+//! Rejected alternatives: `vfork` and `posix_spawn` suspend the caller until `execve` completes. A thread for each
+//! start cannot be killed when its job is canceled.
 
 use std::{io, os::fd::OwnedFd, rc::Rc};
 
@@ -18,21 +19,21 @@ use nix::{
 };
 
 use super::{
-    super::protocol::{End, Start, failure_reason::Reason},
+    super::protocol::{ExitKind, StartRequest, failure_reason::FailureReason},
     child::{self, ChildPipes, ChildSettings},
     direct::DirectStart,
     start_status::StartStatus,
 };
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Method {
+pub enum SpawnMethod {
     /// A [`DirectStart`] if the command allows it, and otherwise a fork.
-    Cheapest,
+    PreferDirect,
     Fork,
 }
 
 /// A child, and the supervisor's ends of its pipes.
-pub struct Spawned {
+pub struct SpawnedChild {
     pub pid: i32,
     pub stdout: OwnedFd,
     pub stderr: OwnedFd,
@@ -40,28 +41,32 @@ pub struct Spawned {
 }
 
 /// Fails only for lack of processes, memory or descriptors. The child reports all other errors through [`StartStatus`].
-pub fn spawn(settings: &Rc<ChildSettings>, mut start: Start, method: Method) -> Result<Spawned, End> {
+pub fn spawn(
+    settings: &Rc<ChildSettings>,
+    mut start: StartRequest,
+    method: SpawnMethod,
+) -> Result<SpawnedChild, ExitKind> {
     let (stdout, child_stdout) = pipe().map_err(start_failed)?;
     let (stderr, child_stderr) = pipe().map_err(start_failed)?;
     let (status, child_status) = pipe().map_err(start_failed)?;
     // The parent closes these on return, before the next fork, so no other child inherits a write end.
     let pipes = ChildPipes { stdout: child_stdout, stderr: child_stderr, status: child_status.into() };
-    if method == Method::Cheapest && DirectStart::supports(&start) {
+    if method == SpawnMethod::PreferDirect && DirectStart::supports(&start) {
         let (pid, direct) = DirectStart::spawn(settings, start, &pipes).map_err(start_failed)?;
-        return Ok(Spawned { pid, stdout, stderr, status: StartStatus::new(status, Some(direct)) });
+        return Ok(SpawnedChild { pid, stdout, stderr, status: StartStatus::new(status, Some(direct)) });
     }
     // SAFETY: this process has a single thread, so no lock is held in the child.
     match unsafe { fork() }.map_err(start_failed)? {
         ForkResult::Parent { child } => {
-            Ok(Spawned { pid: child.as_raw(), stdout, stderr, status: StartStatus::new(status, None) })
+            Ok(SpawnedChild { pid: child.as_raw(), stdout, stderr, status: StartStatus::new(status, None) })
         }
         ForkResult::Child => child::run(settings, &mut start, &pipes),
     }
 }
 
-pub fn start_failed(error: impl Into<io::Error>) -> End {
+pub fn start_failed(error: impl Into<io::Error>) -> ExitKind {
     let error: io::Error = error.into();
-    End::Refused { reason: Reason::StartFailed, error: format!("no process could be started: {error}") }
+    ExitKind::Refused { reason: FailureReason::StartFailed, error: format!("no process could be started: {error}") }
 }
 
 /// Returns a nonblocking read end and a blocking write end.

@@ -7,7 +7,7 @@ use std::os::fd::OwnedFd;
 
 use serde::{Deserialize, Serialize};
 
-use super::super::protocol::{End, Start, decode, encode};
+use super::super::protocol::{ExitKind, StartRequest, decode, encode};
 use super::direct::DirectStart;
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -15,7 +15,7 @@ pub enum StartEvent {
     /// A line for the job's log.
     Log(String),
     /// The command cannot start, and the child is about to exit.
-    Failed(End),
+    Failed(ExitKind),
 }
 
 impl StartEvent {
@@ -34,11 +34,11 @@ pub struct StartStatus {
     pipe: Option<File>,
     inbox: Vec<u8>,
     log: Vec<String>,
-    failure: Option<End>,
+    failure: Option<ExitKind>,
     /// The memory that a directly started child uses while the pipe is open.
     direct: Option<DirectStart>,
     /// The command, if that child gave up.
-    retry: Option<Box<Start>>,
+    retry: Option<Box<StartRequest>>,
 }
 
 impl StartStatus {
@@ -60,13 +60,13 @@ impl StartStatus {
     }
 
     /// Returns the reason that the command could not start, if the child reported one.
-    pub fn take_failure(&mut self) -> Option<End> {
+    pub fn take_failure(&mut self) -> Option<ExitKind> {
         self.poll();
         self.failure.take()
     }
 
     /// Returns the command if it must be started again with a fork.
-    pub fn take_retry(&mut self) -> Option<Start> {
+    pub fn take_retry(&mut self) -> Option<StartRequest> {
         self.poll();
         self.retry.take().map(|start| *start)
     }
@@ -76,7 +76,8 @@ impl StartStatus {
         // While the child holds the pipe open, the read ends with `WouldBlock`.
         if pipe.read_to_end(&mut self.inbox).is_ok() {
             self.pipe = None;
-            // SAFETY: on both `execve` and exit, the kernel detaches the child from this memory before it closes the pipe.
+            // SAFETY: on both `execve` and exit, the kernel detaches the child from this memory before it closes the
+            // pipe.
             self.retry = self.direct.take().and_then(|direct| unsafe { direct.release() }).map(Box::new);
         }
         for event in decode::<StartEvent>(&mut self.inbox).unwrap_or_default() {

@@ -7,7 +7,7 @@ use std::path::Path;
 
 use raftq_types::{command::Free, job::Needs};
 
-use super::{cgroup_limits::Limits, meminfo};
+use super::{cgroup_limits::CgroupLimits, meminfo};
 
 /// Slots, cores (in thousandths) and megabytes. Jobs never take more than there is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,10 +21,10 @@ pub struct Capacity {
 impl Capacity {
     /// The part of this machine that this process may use: its cores, its memory, and the free space on the disk of
     /// `directory`. There is a slot for each core.
-    pub fn of_machine(directory: &Path) -> Self {
+    pub fn detect(directory: &Path) -> Self {
         // `available_parallelism` rounds a cgroup's limit down: one and a half cores count as one.
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        let limits = Limits::of_this_process();
+        let limits = CgroupLimits::detect();
         Self {
             slots: u32::try_from(cores).unwrap_or(u32::MAX),
             cores_milli: cores_milli(cores as u64 * 1000, limits.cores_milli),
@@ -41,7 +41,7 @@ impl Capacity {
     }
 
     /// Returns the capacity that remains while jobs with these requests are running.
-    pub fn beside(self, held: impl Iterator<Item = Needs>) -> Self {
+    pub fn remaining_after(self, held: impl Iterator<Item = Needs>) -> Self {
         held.fold(self, |room, needs| Self {
             slots: room.slots.saturating_sub(1),
             cores_milli: room.cores_milli.saturating_sub(needs.cores_milli.into()),
@@ -51,7 +51,7 @@ impl Capacity {
     }
 
     /// The capacity in the form of a claim. `time_s` is how long jobs may take; `None` if there is no limit.
-    pub fn free(self, time_s: Option<u64>) -> Free {
+    pub fn to_claim_resources(self, time_s: Option<u64>) -> Free {
         Free { cores_milli: Some(self.cores_milli), ram_mb: Some(self.ram_mb), disk_mb: Some(self.disk_mb), time_s }
     }
 }
@@ -85,11 +85,11 @@ mod tests {
     fn room_beside_jobs_is_room_less_their_needs() {
         let room = Capacity { slots: 2, cores_milli: 2000, ram_mb: 1000, disk_mb: 10 };
         let needs = Needs { cores_milli: 1500, ram_mb: 400, disk_mb: 9, time_s: 60 };
-        let left = room.beside([needs].into_iter());
+        let left = room.remaining_after([needs].into_iter());
         assert_eq!(left, Capacity { slots: 1, cores_milli: 500, ram_mb: 600, disk_mb: 1 });
-        let none = room.beside([needs; 3].into_iter());
+        let none = room.remaining_after([needs; 3].into_iter());
         assert_eq!(none, Capacity { slots: 0, cores_milli: 0, ram_mb: 0, disk_mb: 0 });
-        assert_eq!(room.beside([Needs::default()].into_iter()), Capacity { slots: 1, ..room });
+        assert_eq!(room.remaining_after([Needs::default()].into_iter()), Capacity { slots: 1, ..room });
     }
 
     #[test]
@@ -114,7 +114,7 @@ mod tests {
 
     #[test]
     fn machine_has_something_of_everything() {
-        let room = Capacity::of_machine(Path::new("/"));
+        let room = Capacity::detect(Path::new("/"));
         assert!(room.slots > 0 && room.cores_milli >= 1000 && room.ram_mb > 0 && room.disk_mb > 0, "{room:?}");
     }
 }

@@ -13,7 +13,7 @@ use super::cgroup_limits::cgroups;
 use super::procfs;
 
 /// The names of all cgroups made here start with this, followed by the supervisor's marker.
-const NAME: &str = "raftq-";
+const NAME_PREFIX: &str = "raftq-";
 
 pub struct Cgroup {
     parent: PathBuf,
@@ -22,17 +22,17 @@ pub struct Cgroup {
 
 impl Cgroup {
     /// The supervisor's cgroup, for the supervisor before it has entered it, and for the node.
-    pub fn of_supervisor(marker: &str) -> Option<Self> {
+    pub fn for_supervisor(marker: &str) -> Option<Self> {
         let mounts = procfs::read("/proc/self/mountinfo").ok()?;
         let own = procfs::read("/proc/self/cgroup").ok()?;
         let parent = cgroups(&mounts, &own, None).into_iter().next()?;
-        let directory = parent.join(format!("{NAME}{marker}"));
+        let directory = parent.join(format!("{NAME_PREFIX}{marker}"));
         Some(Self { parent, directory })
     }
 
     /// Creates the cgroup and moves this process into it. Where that fails, the supervisor does without a cgroup.
     pub fn enter(&self) -> io::Result<()> {
-        self.remove_those_of_the_dead();
+        self.remove_stale();
         match fs::create_dir(&self.directory) {
             Err(error) if error.kind() != io::ErrorKind::AlreadyExists => return Err(error),
             _ => {}
@@ -69,9 +69,9 @@ impl Cgroup {
         fs::write(directory.join("cgroup.procs"), std::process::id().to_string())
     }
 
-    fn remove_those_of_the_dead(&self) {
+    fn remove_stale(&self) {
         let siblings = fs::read_dir(&self.parent).into_iter().flatten().flatten();
-        for sibling in siblings.filter(|sibling| sibling.file_name().to_string_lossy().starts_with(NAME)) {
+        for sibling in siblings.filter(|sibling| sibling.file_name().to_string_lossy().starts_with(NAME_PREFIX)) {
             let _may_be_in_use = fs::remove_dir(sibling.path());
         }
     }

@@ -10,13 +10,13 @@ use super::procfs;
 
 /// `None` where there is no limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Limits {
+pub struct CgroupLimits {
     pub ram_mb: Option<u64>,
     pub cores_milli: Option<u64>,
 }
 
-impl Limits {
-    pub fn of_this_process() -> Self {
+impl CgroupLimits {
+    pub fn detect() -> Self {
         let read = |file| procfs::read(file).unwrap_or_default();
         Self::read(&read("/proc/self/mountinfo"), &read("/proc/self/cgroup"))
     }
@@ -27,9 +27,13 @@ impl Limits {
         // Above `memory.high`, the kernel kills nothing, but throttles the cgroup's processes until they stall.
         let second_ram = second.iter().flat_map(|cgroup| [number(cgroup, "memory.max"), number(cgroup, "memory.high")]);
         let first_ram = memory.iter().map(|cgroup| number(cgroup, "memory.limit_in_bytes"));
-        let second_cpu = second.iter().map(|cgroup| share(&text(cgroup, "cpu.max")?));
+        let second_cpu = second.iter().map(|cgroup| parse_cpu_quota(&text(cgroup, "cpu.max")?));
         let first_cpu = cpu.iter().map(|cgroup| {
-            share(&format!("{} {}", text(cgroup, "cpu.cfs_quota_us")?.trim(), text(cgroup, "cpu.cfs_period_us")?))
+            parse_cpu_quota(&format!(
+                "{} {}",
+                text(cgroup, "cpu.cfs_quota_us")?.trim(),
+                text(cgroup, "cpu.cfs_period_us")?
+            ))
         });
         Self {
             ram_mb: second_ram.chain(first_ram).flatten().min().map(|bytes| bytes >> 20),
@@ -40,7 +44,7 @@ impl Limits {
 
 /// The memory of one cgroup.
 #[derive(Clone, Debug)]
-pub struct MemoryGroup {
+pub struct MemoryCgroup {
     directory: PathBuf,
     files: &'static MemoryFiles,
 }
@@ -65,18 +69,18 @@ const SECOND: MemoryFiles = MemoryFiles {
 };
 
 /// The cgroups of a process that count memory.
-pub fn memory_groups(mounts: &str, memberships: &str) -> Vec<MemoryGroup> {
+pub fn memory_cgroups(mounts: &str, memberships: &str) -> Vec<MemoryCgroup> {
     let groups = |controller, files| {
-        cgroups(mounts, memberships, controller).into_iter().map(move |directory| MemoryGroup { directory, files })
+        cgroups(mounts, memberships, controller).into_iter().map(move |directory| MemoryCgroup { directory, files })
     };
     let all = groups(None, &SECOND).chain(groups(Some("memory"), &FIRST));
     // The root cgroup has neither these files nor a limit.
     all.filter(|group| group.directory.join(group.files.used).exists()).collect()
 }
 
-impl MemoryGroup {
+impl MemoryCgroup {
     #[cfg(test)]
-    pub fn second(directory: PathBuf) -> Self {
+    pub fn v2(directory: PathBuf) -> Self {
         Self { directory, files: &SECOND }
     }
 
@@ -108,7 +112,7 @@ fn number(cgroup: &Path, file: &str) -> Option<u64> {
 
 /// Parses a CPU quota into millicores. `150000 100000` means 150,000 µs of CPU time in each period of 100,000 µs. `max`
 /// or a negative number means no limit.
-fn share(text: &str) -> Option<u64> {
+fn parse_cpu_quota(text: &str) -> Option<u64> {
     let (quota, period) = text.trim().split_once(' ')?;
     let (quota, period): (u64, u64) = (quota.parse().ok()?, period.trim().parse().ok()?);
     quota.saturating_mul(1000).checked_div(period)
@@ -117,8 +121,9 @@ fn share(text: &str) -> Option<u64> {
 /// The cgroup of this process and all visible ones above it, in the hierarchy of a controller; without a controller, in
 /// version 2.
 pub fn cgroups(mounts: &str, memberships: &str, controller: Option<&str>) -> Vec<PathBuf> {
-    let found =
-        mounts.lines().find_map(|mount| Some((mount_of(mount, controller)?, own_path(memberships, controller)?)));
+    let found = mounts
+        .lines()
+        .find_map(|mount| Some((parse_mount(mount, controller)?, parse_cgroup_path(memberships, controller)?)));
     let Some(((root, mount), own)) = found else { return Vec::new() };
     // In a container the path may be the host's, or lead out of the mount. Then the mount itself is this process's
     // cgroup.
@@ -129,27 +134,27 @@ pub fn cgroups(mounts: &str, memberships: &str, controller: Option<&str>) -> Vec
 }
 
 /// The root and the mount point in a line like `36 25 0:30 ROOT MOUNT rw,nosuid - cgroup2 cgroup2 rw`.
-fn mount_of<'a>(mount: &'a str, controller: Option<&str>) -> Option<(&'a str, &'a str)> {
+fn parse_mount<'a>(mount: &'a str, controller: Option<&str>) -> Option<(&'a str, &'a str)> {
     let (place, kind) = mount.split_once(" - ")?;
     let is_it = match controller {
         None => kind.starts_with("cgroup2 "),
-        Some(controller) => kind.starts_with("cgroup ") && has(kind.rsplit(' ').next()?, controller),
+        Some(controller) => kind.starts_with("cgroup ") && list_contains(kind.rsplit(' ').next()?, controller),
     };
     let mut place = place.split(' ').skip(3).filter(|_| is_it);
     Some((place.next()?, place.next()?))
 }
 
 /// The path in a line like `0::/user.slice` (version 2) or `4:cpu,cpuacct:/user.slice` (version 1).
-fn own_path<'a>(memberships: &'a str, controller: Option<&str>) -> Option<&'a str> {
+fn parse_cgroup_path<'a>(memberships: &'a str, controller: Option<&str>) -> Option<&'a str> {
     memberships.lines().find_map(|line| {
         let mut parts = line.splitn(3, ':').skip(1);
         let (controllers, path) = (parts.next()?, parts.next()?);
-        let is_it = controller.map_or(controllers.is_empty(), |controller| has(controllers, controller));
+        let is_it = controller.map_or(controllers.is_empty(), |controller| list_contains(controllers, controller));
         is_it.then_some(path)
     })
 }
 
-fn has(list: &str, name: &str) -> bool {
+fn list_contains(list: &str, name: &str) -> bool {
     list.split(',').any(|entry| entry == name)
 }
 
@@ -169,7 +174,7 @@ mod tests {
             fs::write(file, text).unwrap();
         }
         let mounts = mount.replace("MOUNT", directory.path().to_str().unwrap());
-        assert_eq!(Limits::read(&mounts, membership), Limits { ram_mb, cores_milli }, "{files:?}");
+        assert_eq!(CgroupLimits::read(&mounts, membership), CgroupLimits { ram_mb, cores_milli }, "{files:?}");
     }
 
     const SECOND: &str =
@@ -215,7 +220,7 @@ mod tests {
 
     #[test]
     fn machine_without_cgroups_has_no_limits() {
-        assert_eq!(Limits::read("", ""), Limits::default());
-        Limits::of_this_process();
+        assert_eq!(CgroupLimits::read("", ""), CgroupLimits::default());
+        CgroupLimits::detect();
     }
 }

@@ -10,7 +10,7 @@ use nix::sys::signal::{SigHandler, SigSet, SigmaskHow, Signal, raise, signal, si
 
 /// Resets SIGCHLD and unblocks all signals. Call this first in `main`. Other ignored signals stay ignored, because that
 /// may be intended: `nohup` ignores SIGHUP, and shells ignore SIGINT for processes in the background.
-pub fn settle_inherited() {
+pub fn reset_inherited() {
     // SAFETY: no handler is installed. Both calls fail only for signals that don't exist.
     _ = unsafe { signal(Signal::SIGCHLD, SigHandler::SigDfl) };
     _ = sigprocmask(SigmaskHow::SIG_SETMASK, Some(&SigSet::empty()), None);
@@ -23,17 +23,18 @@ pub fn ignored() -> Vec<c_int> {
 }
 
 /// At least as long as the kernel's own structure on every machine. That structure begins with the handler.
-type Action = [usize; 8];
+type RawSigaction = [usize; 8];
 
 /// The size of the kernel's signal set.
 pub const SET_BYTES: usize = 8;
-pub static DEFAULT_ACTION: Action = [libc::SIG_DFL; 8];
+pub static DEFAULT_ACTION: RawSigaction = [libc::SIG_DFL; 8];
 
 fn is_ignored(signal: c_int) -> bool {
-    let mut action: Action = [0; 8];
-    // SAFETY: the call only writes, and at most the size of `Action`.
-    let asked =
-        unsafe { libc::syscall(libc::SYS_rt_sigaction, signal, ptr::null::<Action>(), action.as_mut_ptr(), SET_BYTES) };
+    let mut action: RawSigaction = [0; 8];
+    // SAFETY: the call only writes, and at most the size of `RawSigaction`.
+    let asked = unsafe {
+        libc::syscall(libc::SYS_rt_sigaction, signal, ptr::null::<RawSigaction>(), action.as_mut_ptr(), SET_BYTES)
+    };
     asked == 0 && action[0] == libc::SIG_IGN
 }
 
@@ -41,17 +42,19 @@ fn is_ignored(signal: c_int) -> bool {
 ///
 /// # Safety
 /// No handler that is still needed may be installed for the signal.
-pub unsafe fn take_default(signal: c_int) {
-    // SAFETY: the call only reads, and at most the size of `Action`.
-    unsafe { libc::syscall(libc::SYS_rt_sigaction, signal, DEFAULT_ACTION.as_ptr(), ptr::null::<Action>(), SET_BYTES) };
+pub unsafe fn set_default_action(signal: c_int) {
+    // SAFETY: the call only reads, and at most the size of `RawSigaction`.
+    unsafe {
+        libc::syscall(libc::SYS_rt_sigaction, signal, DEFAULT_ACTION.as_ptr(), ptr::null::<RawSigaction>(), SET_BYTES)
+    };
 }
 
 /// Terminates this process with a signal that a handler has caught, so that the parent sees the signal instead of an
 /// exit code.
 #[allow(clippy::exit, reason = "nothing may run after the signal")]
-pub fn end_by(signal: Signal) -> ! {
+pub fn exit_with_signal(signal: Signal) -> ! {
     // SAFETY: the process is about to exit, so the handler is no longer needed.
-    unsafe { take_default(signal as c_int) };
+    unsafe { set_default_action(signal as c_int) };
     _ = raise(signal);
     // The signal is blocked, or its default action does not terminate the process.
     process::exit(128 + signal as c_int)

@@ -7,16 +7,16 @@ use super::procfs;
 pub const MEMINFO: &str = "/proc/meminfo";
 
 /// A machine is low on memory if less than 1/N of its memory is available. The kernel's OOM killer would soon step in.
-pub const SHORT_PART: u64 = 32;
+pub const LOW_MEMORY_DIVISOR: u64 = 32;
 
 /// In megabytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Memory {
+pub struct MemInfo {
     pub total_mb: u64,
     pub available_mb: u64,
 }
 
-impl Memory {
+impl MemInfo {
     /// `None` if the file can't be read.
     pub fn read(meminfo: &Path) -> Option<Self> {
         Self::parse(&procfs::read(meminfo).ok()?)
@@ -31,14 +31,14 @@ impl Memory {
     }
 
     /// How many megabytes must become free before the machine is no longer short of memory. 0 if it isn't short.
-    pub fn lacking_mb(self) -> u64 {
-        (self.total_mb / SHORT_PART).saturating_sub(self.available_mb)
+    pub fn shortfall_mb(self) -> u64 {
+        (self.total_mb / LOW_MEMORY_DIVISOR).saturating_sub(self.available_mb)
     }
 }
 
 /// Returns the machine's total memory, or `u64::MAX` if the kernel does not report it.
 pub fn total_mb() -> u64 {
-    Memory::read(Path::new(MEMINFO)).map_or(u64::MAX, |memory| memory.total_mb)
+    MemInfo::read(Path::new(MEMINFO)).map_or(u64::MAX, |memory| memory.total_mb)
 }
 
 #[cfg(test)]
@@ -48,15 +48,15 @@ mod tests {
     #[test]
     fn memory_is_read_as_the_kernel_writes_it() {
         let text = "MemTotal:       33554432 kB\nMemFree:          100 kB\nMemAvailable:    1048575 kB\n";
-        let memory = Memory::parse(text);
-        assert_eq!(memory, Some(Memory { total_mb: 32_768, available_mb: 1_023 }));
-        assert_eq!(Memory::parse("MemTotal: 1 kB\n"), None);
-        assert!(Memory::read(Path::new(MEMINFO)).is_some_and(|memory| memory.total_mb > 0));
+        let memory = MemInfo::parse(text);
+        assert_eq!(memory, Some(MemInfo { total_mb: 32_768, available_mb: 1_023 }));
+        assert_eq!(MemInfo::parse("MemTotal: 1 kB\n"), None);
+        assert!(MemInfo::read(Path::new(MEMINFO)).is_some_and(|memory| memory.total_mb > 0));
     }
 
     #[test]
     fn machine_is_short_below_a_part_of_its_memory() {
-        let lacking = |available_mb| Memory { total_mb: 3200, available_mb }.lacking_mb();
+        let lacking = |available_mb| MemInfo { total_mb: 3200, available_mb }.shortfall_mb();
         assert_eq!([lacking(101), lacking(100), lacking(99), lacking(0)], [0, 0, 1, 100]);
     }
 }

@@ -9,83 +9,83 @@ use std::path::PathBuf;
 use raftq_common::clock::boottime::Boottime;
 
 use super::{
-    cgroup_limits::{MemoryGroup, memory_groups},
-    meminfo::{Memory, SHORT_PART},
+    cgroup_limits::{MemoryCgroup, memory_cgroups},
+    meminfo::{LOW_MEMORY_DIVISOR, MemInfo},
     procfs,
 };
 
 /// The fastest rate at which a command can fill memory, in megabytes per millisecond.
-const FASTEST_MB: u64 = 2;
+const FILL_MB_PER_MS_MAX: u64 = 2;
 /// The number of polls to make before a cgroup can fill up.
-const GLANCES: u64 = 4;
-const GLANCE_MS_MIN: u64 = 20;
-const GLANCE_MS_MAX: u64 = 250;
+const SAMPLES_BEFORE_FULL: u64 = 4;
+const SAMPLE_INTERVAL_MS_MIN: u64 = 20;
+const SAMPLE_INTERVAL_MS_MAX: u64 = 250;
 /// Finding the command and killing it takes less than this, most of the time.
 const KILL_MS: u64 = 30;
 
-pub struct MemoryWatch {
+pub struct PressureMonitor {
     /// The file that reports the machine's memory.
     meminfo: PathBuf,
-    groups: Vec<Seen>,
+    groups: Vec<CgroupSample>,
     next_glance: Boottime,
 }
 
-struct Seen {
-    group: MemoryGroup,
+struct CgroupSample {
+    group: MemoryCgroup,
     /// The usage at the last poll, including the page cache.
     used: u64,
     at: Boottime,
     is_short: bool,
 }
 
-impl MemoryWatch {
+impl PressureMonitor {
     /// Watches the machine, and the cgroups of this process.
     pub fn new(meminfo: PathBuf) -> Self {
         let read = |file| procfs::read(file).unwrap_or_default();
-        Self::of(meminfo, memory_groups(&read("/proc/self/mountinfo"), &read("/proc/self/cgroup")))
+        Self::from_sources(meminfo, memory_cgroups(&read("/proc/self/mountinfo"), &read("/proc/self/cgroup")))
     }
 
-    fn of(meminfo: PathBuf, groups: Vec<MemoryGroup>) -> Self {
-        let seen = |group| Seen { group, used: u64::MAX, at: Boottime::ZERO, is_short: false };
+    fn from_sources(meminfo: PathBuf, groups: Vec<MemoryCgroup>) -> Self {
+        let seen = |group| CgroupSample { group, used: u64::MAX, at: Boottime::ZERO, is_short: false };
         Self { meminfo, groups: groups.into_iter().map(seen).collect(), next_glance: Boottime::ZERO }
     }
 
-    /// When [`Self::glance`] is due.
-    pub fn next_glance(&self) -> Boottime {
+    /// When [`Self::sample`] is due.
+    pub fn next_sample_at(&self) -> Boottime {
         self.next_glance
     }
 
     /// Whether a cgroup has just run short of memory.
-    pub fn glance(&mut self, now: Boottime) -> bool {
+    pub fn sample(&mut self, now: Boottime) -> bool {
         if now < self.next_glance {
             return false;
         }
         let (mut has_run_short, mut least) = (false, u64::MAX);
         for seen in &mut self.groups {
             let was_short = seen.is_short;
-            least = least.min(seen.glance(now));
+            least = least.min(seen.sample(now));
             has_run_short |= seen.is_short && !was_short;
         }
-        let pause = (least >> 20) / (FASTEST_MB * GLANCES);
-        self.next_glance = now.after_ms(pause.clamp(GLANCE_MS_MIN, GLANCE_MS_MAX));
+        let pause = (least >> 20) / (FILL_MB_PER_MS_MAX * SAMPLES_BEFORE_FULL);
+        self.next_glance = now.after_ms(pause.clamp(SAMPLE_INTERVAL_MS_MIN, SAMPLE_INTERVAL_MS_MAX));
         has_run_short
     }
 
-    pub fn is_short(&self) -> bool {
-        let is_machine_short = || Memory::read(&self.meminfo).is_some_and(|memory| memory.lacking_mb() > 0);
+    pub fn is_under_pressure(&self) -> bool {
+        let is_machine_short = || MemInfo::read(&self.meminfo).is_some_and(|memory| memory.shortfall_mb() > 0);
         self.groups.iter().any(|seen| seen.is_short) || is_machine_short()
     }
 }
 
-impl Seen {
+impl CgroupSample {
     /// Returns the number of bytes remaining, or `u64::MAX` if there is no limit.
-    fn glance(&mut self, now: Boottime) -> u64 {
+    fn sample(&mut self, now: Boottime) -> u64 {
         self.is_short = false;
         let Some(limit) = self.group.limit() else { return u64::MAX };
         let used = self.group.used();
         let grown = used.saturating_sub(std::mem::replace(&mut self.used, used));
         let passed_ms = now.ms_since(std::mem::replace(&mut self.at, now)).max(1);
-        let reserve = limit / SHORT_PART + grown.saturating_mul(KILL_MS) / passed_ms;
+        let reserve = limit / LOW_MEMORY_DIVISOR + grown.saturating_mul(KILL_MS) / passed_ms;
         let left = limit.saturating_sub(used);
         // The kernel reclaims the cache before it kills. The cache size is in a larger file, so it is checked second.
         self.is_short = left < reserve && limit.saturating_sub(used.saturating_sub(self.group.cached())) < reserve;
@@ -109,12 +109,12 @@ mod tests {
         write("meminfo", "MemTotal: 32000000 kB\nMemAvailable: 32000000 kB\n".to_owned());
         write("memory.max", "max\n".to_owned());
         write("memory.stat", "anon 5\n".to_owned());
-        let mut watch = MemoryWatch::of(meminfo, vec![MemoryGroup::second(directory.path().to_owned())]);
+        let mut watch = PressureMonitor::from_sources(meminfo, vec![MemoryCgroup::v2(directory.path().to_owned())]);
         let mut now = Boottime::from_ms(1000);
-        let mut glance = |watch: &mut MemoryWatch, used_mb: u64| {
+        let mut glance = |watch: &mut PressureMonitor, used_mb: u64| {
             write("memory.current", format!("{}\n", used_mb * MB));
-            now = now.after_ms(KILL_MS).max(watch.next_glance());
-            (watch.glance(now), watch.is_short())
+            now = now.after_ms(KILL_MS).max(watch.next_sample_at());
+            (watch.sample(now), watch.is_under_pressure())
         };
         assert_eq!(glance(&mut watch, 5000), (false, false), "there is no limit");
         write("memory.max", format!("{}\n", 640 * MB));
@@ -129,8 +129,8 @@ mod tests {
 
     #[test]
     fn glances_are_rare_while_there_is_much_room() {
-        let mut watch = MemoryWatch::of("/nonexistent".into(), Vec::new());
-        assert!(!watch.glance(Boottime::from_ms(1000)) && !watch.is_short());
-        assert_eq!(watch.next_glance(), Boottime::from_ms(1000 + GLANCE_MS_MAX));
+        let mut watch = PressureMonitor::from_sources("/nonexistent".into(), Vec::new());
+        assert!(!watch.sample(Boottime::from_ms(1000)) && !watch.is_under_pressure());
+        assert_eq!(watch.next_sample_at(), Boottime::from_ms(1000 + SAMPLE_INTERVAL_MS_MAX));
     }
 }

@@ -26,7 +26,7 @@ pub struct Process {
 
 /// The memory of a tree without the pages of mapped files, which the kernel drops when it needs memory.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Memory {
+pub struct TreeMemory {
     pub bytes: u64,
     /// The mapped files of the process that holds most of them.
     pub mapped_bytes: u64,
@@ -50,7 +50,7 @@ pub fn descendants(root: i32) -> Vec<Process> {
     while let Some(parent) = pending.pop() {
         // The kernel lists children separately for each thread.
         for thread in fs::read_dir(format!("/proc/{parent}/task")).into_iter().flatten().flatten() {
-            let children = listed(&thread.path().join("children")).unwrap_or_default();
+            let children = read_pids(&thread.path().join("children")).unwrap_or_default();
             pending.extend(children.into_iter().filter(|child| found.insert(*child)));
         }
     }
@@ -58,7 +58,7 @@ pub fn descendants(root: i32) -> Vec<Process> {
 }
 
 /// The process ids in a file.
-fn listed(file: &Path) -> Option<Vec<i32>> {
+fn read_pids(file: &Path) -> Option<Vec<i32>> {
     Some(procfs::read(file).ok()?.split_ascii_whitespace().filter_map(|pid| pid.parse().ok()).collect())
 }
 
@@ -81,20 +81,20 @@ fn parse_stat(pid: i32, stat: &str) -> Option<Process> {
 
 /// Returns a cheap sum of the processes' memory. Shared memory is counted once per process, which overestimates forked
 /// workers.
-pub fn quick_memory(tree: &[Process]) -> Memory {
-    tree.iter().fold(Memory::default(), |sum, process| {
+pub fn approximate_memory(tree: &[Process]) -> TreeMemory {
+    tree.iter().fold(TreeMemory::default(), |sum, process| {
         // A process that has exited since the scan holds no memory.
         let status = procfs::read(format!("/proc/{}/status", process.pid)).unwrap_or_default();
         let is_alive = status.contains("VmRSS:");
         let resident = if is_alive { process.resident_bytes } else { 0 };
-        let own = sum_of(&status, &["RssAnon:", "RssShmem:"]).unwrap_or(resident);
-        let mapped = sum_of(&status, &["RssFile:"]).unwrap_or(0);
-        Memory { bytes: sum.bytes + own, mapped_bytes: sum.mapped_bytes.max(mapped) }
+        let own = sum_status_fields(&status, &["RssAnon:", "RssShmem:"]).unwrap_or(resident);
+        let mapped = sum_status_fields(&status, &["RssFile:"]).unwrap_or(0);
+        TreeMemory { bytes: sum.bytes + own, mapped_bytes: sum.mapped_bytes.max(mapped) }
     })
 }
 
 /// Sums the values of lines such as `RssAnon:   1234 kB`, in bytes.
-fn sum_of(text: &str, names: &[&str]) -> Option<u64> {
+fn sum_status_fields(text: &str, names: &[&str]) -> Option<u64> {
     let kib = |name: &str| {
         let amount = text.lines().find_map(|line| line.strip_prefix(name)?.trim().strip_suffix(" kB"))?;
         amount.parse::<u64>().ok()
@@ -118,7 +118,7 @@ fn proportional(pid: i32) -> Option<u64> {
         Err(_) => return None,
     };
     // Kernels before 5.4 report only the total.
-    sum_of(&sums, &["Pss_Anon:", "Pss_Shmem:"]).or_else(|| sum_of(&sums, &["Pss:"]))
+    sum_status_fields(&sums, &["Pss_Anon:", "Pss_Shmem:"]).or_else(|| sum_status_fields(&sums, &["Pss:"]))
 }
 
 fn page_bytes() -> u64 {
@@ -130,7 +130,7 @@ fn page_bytes() -> u64 {
 /// all of /proc.
 pub fn own_children() -> Vec<i32> {
     let own = std::process::id() as i32;
-    listed(Path::new(&format!("/proc/{own}/task/{own}/children")))
+    read_pids(Path::new(&format!("/proc/{own}/task/{own}/children")))
         .unwrap_or_else(|| children_of(own, &all_processes()).map(|process| process.pid).collect())
 }
 
@@ -164,7 +164,7 @@ pub fn is_starting_command(pid: i32, marker: &str) -> bool {
 }
 
 /// Groups the living descendants of `root` by lease. `lease_of` returns the lease of each child of `root`.
-pub fn by_lease(
+pub fn group_by_lease(
     processes: &[Process],
     root: i32,
     lease_of: impl Fn(&Process) -> Option<u64>,
@@ -234,7 +234,7 @@ mod tests {
     #[test]
     fn proportional_bytes_are_no_more_than_resident_ones() {
         let own = [process_of(std::process::id() as i32)];
-        let (exact, quick) = (proportional_bytes(&own), quick_memory(&own).bytes);
+        let (exact, quick) = (proportional_bytes(&own), approximate_memory(&own).bytes);
         // Other threads of these tests change the memory in between.
         assert!(exact > 0 && exact <= quick + (64 << 20), "{exact} of {quick}");
     }
@@ -243,11 +243,11 @@ mod tests {
     fn mapped_files_are_no_memory_of_the_process() {
         let program = std::env::current_exe().unwrap();
         let size = fs::metadata(&program).unwrap().len();
-        let before = quick_memory(&[process_of(std::process::id() as i32)]);
+        let before = approximate_memory(&[process_of(std::process::id() as i32)]);
         assert!(before.mapped_bytes > 0 && before.mapped_bytes < size + (64 << 20), "its program is one: {before:?}");
         let text = "VmRSS:\t  4 kB\nRssAnon:\t     3 kB\nRssFile:\t   900 kB\nRssShmem:\t     2 kB\n";
-        assert_eq!(sum_of(text, &["RssAnon:", "RssShmem:"]), Some(5 << 10));
-        assert_eq!(sum_of(text, &["RssAnon:", "Pss:"]), None);
+        assert_eq!(sum_status_fields(text, &["RssAnon:", "RssShmem:"]), Some(5 << 10));
+        assert_eq!(sum_status_fields(text, &["RssAnon:", "Pss:"]), None);
     }
 
     #[test]
@@ -258,7 +258,7 @@ mod tests {
             std::thread::yield_now();
         }
         let ended = [Process { resident_bytes: 7, ..process(pid, 0) }];
-        assert_eq!((proportional_bytes(&ended), quick_memory(&ended)), (0, Memory::default()));
+        assert_eq!((proportional_bytes(&ended), approximate_memory(&ended)), (0, TreeMemory::default()));
         child.wait().unwrap();
         assert_eq!(proportional_bytes(&ended), 0);
     }
@@ -277,7 +277,7 @@ mod tests {
     fn by_lease_follows_the_tree_below_each_child() {
         let processes =
             [process(10, 1), process(11, 10), process(12, 11), process(20, 1), process(30, 2), process(40, 1)];
-        let sorted = by_lease(&processes, 1, |top| (top.pid != 40).then_some(top.pid as u64));
+        let sorted = group_by_lease(&processes, 1, |top| (top.pid != 40).then_some(top.pid as u64));
         let pids = |lease: u64| sorted[&lease].iter().map(|process| process.pid).collect::<Vec<_>>();
         assert_eq!((pids(10), pids(20), sorted.len()), (vec![10, 11, 12], vec![20], 2));
     }
@@ -285,6 +285,6 @@ mod tests {
     #[test]
     fn by_lease_ends_on_a_circle() {
         let processes = [process(10, 1), process(11, 12), process(12, 11), process(10, 10)];
-        assert_eq!(by_lease(&processes, 1, |_| Some(1))[&1].len(), 2);
+        assert_eq!(group_by_lease(&processes, 1, |_| Some(1))[&1].len(), 2);
     }
 }

@@ -22,7 +22,7 @@ const CAPABILITIES: [u32; 6] = [0, 1, 3, 5, 6, 7];
 
 /// A user account on the machine that runs the command.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Account {
+pub struct OsUser {
     pub name: String,
     pub uid: u32,
     pub gid: u32,
@@ -30,9 +30,9 @@ pub struct Account {
     pub home: String,
 }
 
-impl Account {
+impl OsUser {
     /// Looks up the user. The error message includes the user name.
-    pub fn find(name: &str) -> Result<Self, String> {
+    pub fn lookup(name: &str) -> Result<Self, String> {
         let unknown = |error: &dyn std::fmt::Display| format!("user {name} can't be looked up: {error}");
         let user = User::from_name(name).map_err(|error| unknown(&error))?;
         let user = user.ok_or_else(|| format!("there is no user {name} on this machine"))?;
@@ -51,7 +51,7 @@ impl Account {
     }
 
     /// The variables that a login would set.
-    pub fn variables(&self) -> BTreeMap<String, String> {
+    pub fn login_env(&self) -> BTreeMap<String, String> {
         [("HOME", &self.home), ("USER", &self.name), ("LOGNAME", &self.name)]
             .map(|(name, value)| (name.to_owned(), value.clone()))
             .into()
@@ -59,7 +59,7 @@ impl Account {
 
     /// Transfers ownership of a directory and its files to this user. Until then, no other user could enter the
     /// directory.
-    pub fn take_over(&self, directory: &Path) -> io::Result<()> {
+    pub fn chown_directory(&self, directory: &Path) -> io::Result<()> {
         for entry in fs::read_dir(directory)? {
             lchown(entry?.path(), Some(self.uid), Some(self.gid))?;
         }
@@ -70,7 +70,7 @@ impl Account {
     ///
     /// # Errors
     /// Fails if the file is unreadable, or is not a regular file that this user owns.
-    pub fn read(&self, path: &Path, limit: u64) -> io::Result<Option<Vec<u8>>> {
+    pub fn read_file(&self, path: &Path, limit: u64) -> io::Result<Option<Vec<u8>>> {
         // A pipe without a writer would block this thread.
         let file = match File::options().read(true).custom_flags(O_NOFOLLOW | O_NONBLOCK).open(path) {
             Ok(file) => file,
@@ -95,16 +95,16 @@ impl Account {
 
 /// The users that a runner's commands can run as.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Users {
+pub struct RunAsPolicy {
     /// `None` means the user of this process.
     pub default: Option<String>,
     /// The users that a job can request in addition to the default.
     pub others: Vec<String>,
 }
 
-impl Users {
+impl RunAsPolicy {
     /// Whether no command runs under the user of this process.
-    pub fn are_others(&self) -> bool {
+    pub fn always_switches_user(&self) -> bool {
         self.default.is_some()
     }
 
@@ -125,17 +125,17 @@ impl Users {
     /// Looks up every user, so that a mistake is found before anything runs.
     pub fn check(&self) -> Result<(), String> {
         if let Some(user) = &self.default
-            && !may_change_users()
+            && !can_switch_users()
         {
             return Err(format!("only root can run commands as {user}: start this process as root"));
         }
-        self.default.iter().chain(&self.others).try_for_each(|user| Account::find(user).map(drop))
+        self.default.iter().chain(&self.others).try_for_each(|user| OsUser::lookup(user).map(drop))
     }
 }
 
 /// Whether this process has the capabilities that its supervisor needs. If the kernel does not report them, this
 /// returns true and the first command reveals any problem.
-pub(crate) fn may_change_users() -> bool {
+pub(crate) fn can_switch_users() -> bool {
     let status = procfs::read("/proc/self/status").unwrap_or_default();
     let has = status.lines().find_map(|line| u64::from_str_radix(line.strip_prefix("CapEff:")?.trim(), 16).ok());
     has.is_none_or(|has| CAPABILITIES.iter().all(|capability| has & (1 << capability) != 0))
@@ -143,7 +143,7 @@ pub(crate) fn may_change_users() -> bool {
 
 /// Keeps other processes of the same user from reading the memory and the environment of this one in /proc, and its
 /// memory out of core dumps. Root can read both.
-pub fn hide_memory() {
+pub fn set_non_dumpable() {
     if let Err(error) = set_dumpable(false) {
         tracing::warn!(%error, "other processes of this user can read the memory of this one");
     }
@@ -155,24 +155,24 @@ mod tests {
 
     #[test]
     fn only_users_that_are_configured_are_chosen() {
-        let users = Users { default: Some("job".into()), others: vec!["etl".into()] };
+        let users = RunAsPolicy { default: Some("job".into()), others: vec!["etl".into()] };
         assert_eq!(users.choose(None), Ok(Some("job")));
         assert_eq!((users.choose(Some("job")), users.choose(Some("etl"))), (Ok(Some("job")), Ok(Some("etl"))));
         let refused = users.choose(Some("root")).unwrap_err();
         assert_eq!(refused, "commands may run here as job, etl, and not as root");
-        assert_eq!(Users::default().choose(None), Ok(None));
-        assert!(Users::default().choose(Some("etl")).is_err());
+        assert_eq!(RunAsPolicy::default().choose(None), Ok(None));
+        assert!(RunAsPolicy::default().choose(Some("etl")).is_err());
     }
 
     #[test]
     fn users_that_are_no_wall_are_refused() {
-        assert!(Account::find("root").unwrap_err().contains("can read all"));
-        assert!(Account::find("nobody-of-this-name").unwrap_err().contains("there is no user"));
+        assert!(OsUser::lookup("root").unwrap_err().contains("can read all"));
+        assert!(OsUser::lookup("nobody-of-this-name").unwrap_err().contains("there is no user"));
     }
 
     #[test]
     fn memory_of_this_process_is_hidden() {
-        hide_memory();
+        set_non_dumpable();
         assert_eq!(nix::sys::prctl::get_dumpable(), Ok(false));
         set_dumpable(true).unwrap();
     }
@@ -181,15 +181,15 @@ mod tests {
     fn files_are_read_only_if_they_are_the_user_s_own() {
         let directory = tempfile::tempdir().unwrap();
         let path = |name: &str| directory.path().join(name);
-        let own = Account { name: "me".into(), uid: geteuid().as_raw(), gid: 0, groups: vec![], home: "/".into() };
+        let own = OsUser { name: "me".into(), uid: geteuid().as_raw(), gid: 0, groups: vec![], home: "/".into() };
         fs::write(path("key"), "secret").unwrap();
         std::os::unix::fs::symlink(path("key"), path("link")).unwrap();
         nix::unistd::mkfifo(&path("pipe"), nix::sys::stat::Mode::S_IRWXU).unwrap();
-        assert_eq!(own.read(&path("key"), 10).unwrap().as_deref(), Some(&b"secret"[..]));
-        assert_eq!(own.read(&path("none"), 10).unwrap(), None);
-        assert!(own.read(&path("link"), 10).unwrap_err().to_string().contains("a link"));
-        assert!(own.read(&path("pipe"), 10).unwrap_err().to_string().contains("not a regular file"));
-        let other = Account { name: "etl".into(), uid: own.uid + 1, ..own };
-        assert!(other.read(&path("key"), 10).unwrap_err().to_string().contains("does not belong to etl"));
+        assert_eq!(own.read_file(&path("key"), 10).unwrap().as_deref(), Some(&b"secret"[..]));
+        assert_eq!(own.read_file(&path("none"), 10).unwrap(), None);
+        assert!(own.read_file(&path("link"), 10).unwrap_err().to_string().contains("a link"));
+        assert!(own.read_file(&path("pipe"), 10).unwrap_err().to_string().contains("not a regular file"));
+        let other = OsUser { name: "etl".into(), uid: own.uid + 1, ..own };
+        assert!(other.read_file(&path("key"), 10).unwrap_err().to_string().contains("does not belong to etl"));
     }
 }

@@ -8,13 +8,13 @@ use super::*;
 async fn exit_codes_have_their_reasons() {
     let bench = Bench::new();
     for (line, reason, exit_code) in [
-        ("exit 1", Reason::ExitNonzero, 1),
-        ("exit 255", Reason::ExitNonzero, 255),
-        ("exit 126", Reason::NotExecutable, 126),
-        ("exit 127", Reason::NotFound, 127),
-        ("exit 128", Reason::InvalidExit, 128),
-        ("no-such-command-here", Reason::NotFound, 127),
-        ("/etc/passwd", Reason::NotExecutable, 126),
+        ("exit 1", FailureReason::ExitNonzero, 1),
+        ("exit 255", FailureReason::ExitNonzero, 255),
+        ("exit 126", FailureReason::NotExecutable, 126),
+        ("exit 127", FailureReason::NotFound, 127),
+        ("exit 128", FailureReason::InvalidExit, 128),
+        ("no-such-command-here", FailureReason::NotFound, 127),
+        ("/etc/passwd", FailureReason::NotExecutable, 126),
     ] {
         let report = bench.shell(line).await;
         failed(&report, reason);
@@ -32,7 +32,7 @@ async fn failure_within_a_pipeline_is_a_failure() {
     let bench = Bench::new();
     let report = bench.shell("true | false | true").await;
     if report.shell.as_deref().unwrap().contains("pipefail") {
-        failed(&report, Reason::ExitNonzero);
+        failed(&report, FailureReason::ExitNonzero);
     }
     bench.end().await;
 }
@@ -41,7 +41,7 @@ async fn failure_within_a_pipeline_is_a_failure() {
 async fn signal_that_nobody_sent_is_a_failure_by_signal() {
     let bench = Bench::new();
     let report = bench.shell("kill -SEGV $$").await;
-    failed(&report, Reason::Signal);
+    failed(&report, FailureReason::Signal);
     assert_eq!((report.exit_code, report.error.as_deref()), (None, Some("ended by signal 11")));
     bench.end().await;
 }
@@ -52,11 +52,11 @@ async fn programs_that_cannot_run_have_the_reasons_a_shell_gives() {
     let directory = bench.directory.path();
     fs::write(directory.join("plain"), "#!/bin/sh\n").unwrap();
     for (argv, reason, exit_code) in [
-        (json!(["no-such-program-here"]), Reason::NotFound, 127),
-        (json!(["./no-such-program-here"]), Reason::NotFound, 127),
-        (json!(["./plain"]), Reason::NotExecutable, 126),
-        (json!(["plain"]), Reason::NotExecutable, 126),
-        (json!(["/"]), Reason::NotExecutable, 126),
+        (json!(["no-such-program-here"]), FailureReason::NotFound, 127),
+        (json!(["./no-such-program-here"]), FailureReason::NotFound, 127),
+        (json!(["./plain"]), FailureReason::NotExecutable, 126),
+        (json!(["plain"]), FailureReason::NotExecutable, 126),
+        (json!(["/"]), FailureReason::NotExecutable, 126),
     ] {
         let report = bench.run(json!({"argv": argv, "cwd": directory, "env": {"PATH": "."}})).await;
         failed(&report, reason);
@@ -71,19 +71,19 @@ async fn programs_that_cannot_run_have_the_reasons_a_shell_gives() {
 async fn what_prevents_a_start_is_no_attempt() {
     let bench = Bench::new();
     for (args, reason) in [
-        (json!({"argv": ["true"], "cwd": "/no/such/directory"}), Reason::CwdMissing),
-        (json!({"argv": ["true"], "cwd": "/etc/passwd"}), Reason::CwdMissing),
-        (json!({"argv": ["true"], "stdin_file": "/no/such/file"}), Reason::EnvInvalid),
-        (json!({"argv": ["true"], "stdin_file": "/dev"}), Reason::EnvInvalid),
-        (json!({"argv": ["true", "x".repeat(200_000)]}), Reason::EnvInvalid),
-        (json!({"argv": ["true"], "unknown": 1}), Reason::EnvInvalid),
+        (json!({"argv": ["true"], "cwd": "/no/such/directory"}), FailureReason::CwdMissing),
+        (json!({"argv": ["true"], "cwd": "/etc/passwd"}), FailureReason::CwdMissing),
+        (json!({"argv": ["true"], "stdin_file": "/no/such/file"}), FailureReason::EnvInvalid),
+        (json!({"argv": ["true"], "stdin_file": "/dev"}), FailureReason::EnvInvalid),
+        (json!({"argv": ["true", "x".repeat(200_000)]}), FailureReason::EnvInvalid),
+        (json!({"argv": ["true"], "unknown": 1}), FailureReason::EnvInvalid),
     ] {
         let report = bench.run(args).await;
         failed(&report, reason);
         assert_eq!((report.exit_code, report.started), (None, false));
     }
     let unknown = report_of(&bench.runner.run(bench.task("print", json!({})))).await;
-    failed(&unknown, Reason::EnvInvalid);
+    failed(&unknown, FailureReason::EnvInvalid);
     bench.end().await;
 }
 
@@ -175,14 +175,14 @@ async fn files_of_a_success_become_result_and_jobs() {
     succeeded(&report);
     assert_eq!((report.result.as_deref(), report.jobs.len()), (Some("{\"a\": 1}\n"), 2));
     let report = bench.shell(&format!("{line} 1")).await;
-    failed(&report, Reason::ExitNonzero);
+    failed(&report, FailureReason::ExitNonzero);
     assert_eq!((report.result.as_deref(), report.jobs.len()), (None, 0));
     let report = bench.shell("echo '{' > $RAFTQ_RESULT_FILE").await;
-    failed(&report, Reason::InvalidExit);
+    failed(&report, FailureReason::InvalidExit);
     assert!(report.error.as_deref().unwrap().starts_with("result file: "));
-    failed(&bench.shell("echo nonsense > $RAFTQ_JOBS_FILE").await, Reason::InvalidExit);
-    failed(&bench.shell("head -c 2000000 /dev/zero > $RAFTQ_JOBS_FILE").await, Reason::InvalidExit);
-    failed(&bench.shell("mkfifo $RAFTQ_RESULT_FILE").await, Reason::InvalidExit);
+    failed(&bench.shell("echo nonsense > $RAFTQ_JOBS_FILE").await, FailureReason::InvalidExit);
+    failed(&bench.shell("head -c 2000000 /dev/zero > $RAFTQ_JOBS_FILE").await, FailureReason::InvalidExit);
+    failed(&bench.shell("mkfifo $RAFTQ_RESULT_FILE").await, FailureReason::InvalidExit);
     bench.end().await;
 }
 
@@ -207,7 +207,7 @@ async fn lines_to_raftq_and_live_output_are_there_while_it_runs() {
     let mut log = Vec::new();
     let (mut progress, mut checkpoint) = (None, None);
     while checkpoint.is_none() || progress.is_none() {
-        tokio::time::timeout(PATIENCE, handle.updated()).await.expect("there are updates");
+        tokio::time::timeout(PATIENCE, handle.wait_for_updates()).await.expect("there are updates");
         let updates = handle.take_updates();
         log.extend(updates.log);
         progress = updates.progress.or(progress);
@@ -218,7 +218,7 @@ async fn lines_to_raftq_and_live_output_are_there_while_it_runs() {
     let tail = handle.tail().await.unwrap();
     assert!(tail.stdout.text.starts_with("visible\n"), "{tail:?}");
     assert_eq!(tail.stderr.text, "bad\n");
-    handle.cancel(raftq_worker::Cancel::Kill);
+    handle.cancel(raftq_worker::CancelMode::Kill);
     report_of(&handle).await;
     assert_eq!(handle.take_updates().checkpoint, None, "it was told before");
     assert_eq!(handle.tail().await, None);
@@ -258,7 +258,7 @@ async fn command_that_says_nothing_costs_nothing() {
     succeeded(&bench.shell("sleep 1").await);
     let used = ticks() - before;
     assert!(used < 30, "{used} hundredths of a second");
-    silent.cancel(raftq_worker::Cancel::Kill);
+    silent.cancel(raftq_worker::CancelMode::Kill);
     report_of(&silent).await;
     bench.end().await;
 }
@@ -266,7 +266,7 @@ async fn command_that_says_nothing_costs_nothing() {
 #[tokio::test]
 async fn a_hundred_commands_at_once_mix_nothing_up() {
     let bench = Bench::new();
-    let handles: Vec<Handle> =
+    let handles: Vec<TaskHandle> =
         (0..100).map(|n| bench.start(json!({"shell": format!("sleep 0.2; echo {n}; exit {}", n % 2)}))).collect();
     for (n, handle) in handles.iter().enumerate() {
         let report = report_of(handle).await;
@@ -292,8 +292,8 @@ async fn lease_that_runs_already_is_refused() {
     let bench = Bench::new();
     let first = bench.runner.run(task(5, "sleep", json!({"seconds": 1000})));
     let second = bench.runner.run(task(5, "exec", json!({"argv": ["true"]})));
-    failed(&report_of(&second).await, Reason::StartFailed);
-    first.cancel(raftq_worker::Cancel::Term);
-    failed(&report_of(&first).await, Reason::Killed);
+    failed(&report_of(&second).await, FailureReason::StartFailed);
+    first.cancel(raftq_worker::CancelMode::Term);
+    failed(&report_of(&first).await, FailureReason::Killed);
     bench.end().await;
 }

@@ -20,8 +20,8 @@ const STAND_IN_LINE: &str = "RAFTQ_TEST_STAND_IN";
 async fn stand_in() {
     let Ok(line) = std::env::var(STAND_IN_LINE) else { return };
     let directory = tempfile::tempdir().unwrap();
-    let runner = Runner::new(Supervisor::start(options(directory.path().into())).unwrap());
-    let alive = || _ = runner.alive(Boottime::now().after_ms(2000));
+    let runner = Runner::new(SupervisorHandle::start(options(directory.path().into())).unwrap());
+    let alive = || _ = runner.set_leadership_deadline(Boottime::now().after_ms(2000));
     alive();
     let handle = runner.run(task(1, "exec", json!({ "shell": line })));
     until_async("it runs", || handle.pid().is_some()).await;
@@ -120,12 +120,12 @@ async fn killed_supervisor_loses_its_commands_and_is_replaced() {
     let killer = bench.start(json!({"shell": "kill -9 $PPID; sleep 1000"}));
     for handle in [bystander, killer] {
         let report = report_of(&handle).await;
-        failed(&report, Reason::LostContact);
+        failed(&report, FailureReason::LostContact);
         assert!(report.started);
     }
     none_lives(&token, "");
     let give_up = Instant::now() + PATIENCE;
-    while bench.shell("true").await.outcome != Outcome::Success {
+    while bench.shell("true").await.outcome != AttemptOutcome::Success {
         assert!(Instant::now() < give_up, "no new supervisor");
         tokio::time::sleep(Duration::from_millis(5)).await;
     }
@@ -145,7 +145,7 @@ async fn killed_supervisor_leaves_nothing_that_hides() {
         return eprintln!("skipped: no cgroup may be made here");
     }
     kill(Pid::from_raw(bench.supervisor as i32), Signal::SIGKILL).unwrap();
-    failed(&report_of(&handle).await, Reason::LostContact);
+    failed(&report_of(&handle).await, FailureReason::LostContact);
     none_lives(&token, "");
     bench.end().await;
 }
@@ -156,7 +156,7 @@ async fn supervisor_that_hangs_is_replaced() {
     let bench = Bench::with(|options| options.unanswered_max = 6);
     let token = unique();
     let handle = bench.start(json!({"shell": format!("kill -STOP $PPID; sleep {token} | sleep {token}")}));
-    failed(&report_of(&handle).await, Reason::LostContact);
+    failed(&report_of(&handle).await, FailureReason::LostContact);
     none_lives(&token, "");
     bench.end().await;
 }

@@ -21,7 +21,10 @@ use std::{
 
 use raftq_common::clock::boottime::Boottime;
 use raftq_types::ids::{JobId, LeaseId};
-use raftq_worker::{ClusterAccess, Handle, Options, Outcome, Reason, Report, RunPermit, Runner, Supervisor, Task};
+use raftq_worker::{
+    AttemptOutcome, AttemptReport, ClusterAccess, FailureReason, RunPermit, Runner, SupervisorHandle,
+    SupervisorOptions, Task, TaskHandle,
+};
 use serde_json::{Value, json};
 
 const PATIENCE: Duration = Duration::from_secs(20);
@@ -39,14 +42,14 @@ impl Bench {
         Self::with(|_| ())
     }
 
-    fn with(change: impl FnOnce(&mut Options)) -> Self {
+    fn with(change: impl FnOnce(&mut SupervisorOptions)) -> Self {
         let directory = tempfile::tempdir().unwrap();
         let mut options = options(directory.path().join("scratch"));
         change(&mut options);
-        let supervisor = Supervisor::start(options).unwrap();
+        let supervisor = SupervisorHandle::start(options).unwrap();
         let pid = supervisor.pid();
         let runner = Runner::new(supervisor);
-        runner.alive(Boottime::now().after_ms(600_000));
+        runner.set_leadership_deadline(Boottime::now().after_ms(600_000));
         Self { runner, supervisor: pid, directory, leases: AtomicU64::new(1) }
     }
 
@@ -54,15 +57,15 @@ impl Bench {
         task(self.leases.fetch_add(1, Ordering::Relaxed), kind, args)
     }
 
-    fn start(&self, args: Value) -> Handle {
+    fn start(&self, args: Value) -> TaskHandle {
         self.runner.run(self.task("exec", args))
     }
 
-    async fn run(&self, args: Value) -> Arc<Report> {
+    async fn run(&self, args: Value) -> Arc<AttemptReport> {
         report_of(&self.start(args)).await
     }
 
-    async fn shell(&self, line: &str) -> Arc<Report> {
+    async fn shell(&self, line: &str) -> Arc<AttemptReport> {
         self.run(json!({ "shell": line })).await
     }
 
@@ -74,8 +77,13 @@ impl Bench {
     }
 }
 
-fn options(scratch: PathBuf) -> Options {
-    Options { program: env!("CARGO_BIN_EXE_raftq").into(), grace_ms: 500, loss_grace_ms: 200, ..Options::new(scratch) }
+fn options(scratch: PathBuf) -> SupervisorOptions {
+    SupervisorOptions {
+        program: env!("CARGO_BIN_EXE_raftq").into(),
+        grace_ms: 500,
+        loss_grace_ms: 200,
+        ..SupervisorOptions::new(scratch)
+    }
 }
 
 fn task(lease: u64, kind: &str, args: Value) -> Task {
@@ -96,16 +104,16 @@ fn task(lease: u64, kind: &str, args: Value) -> Task {
     }
 }
 
-async fn report_of(handle: &Handle) -> Arc<Report> {
+async fn report_of(handle: &TaskHandle) -> Arc<AttemptReport> {
     tokio::time::timeout(PATIENCE, handle.wait()).await.expect("the task ends")
 }
 
-fn failed(report: &Arc<Report>, reason: Reason) {
-    assert_eq!(report.outcome, Outcome::Failure(reason), "{report:?}");
+fn failed(report: &Arc<AttemptReport>, reason: FailureReason) {
+    assert_eq!(report.outcome, AttemptOutcome::Failure(reason), "{report:?}");
 }
 
-fn succeeded(report: &Arc<Report>) {
-    assert_eq!(report.outcome, Outcome::Success, "{report:?}");
+fn succeeded(report: &Arc<AttemptReport>) {
+    assert_eq!(report.outcome, AttemptOutcome::Success, "{report:?}");
 }
 
 /// A text that no other process on this machine has on its command line.
@@ -145,7 +153,7 @@ async fn until_async(what: &str, mut is_so: impl FnMut() -> bool) {
 }
 
 /// Waits until the supervisor has found that the command holds so much memory.
-async fn until_measured(handle: &Handle, ram_mb: u64) {
+async fn until_measured(handle: &TaskHandle, ram_mb: u64) {
     let give_up = Instant::now() + PATIENCE;
     while handle.tail().await.is_none_or(|tail| tail.ram_mb < ram_mb) {
         assert!(Instant::now() < give_up, "{ram_mb} MB were not measured in time");

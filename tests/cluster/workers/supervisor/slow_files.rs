@@ -7,7 +7,7 @@ use nix::{
     sys::signal::{SigHandler, Signal, kill, signal},
     unistd::Pid,
 };
-use raftq_worker::Cancel;
+use raftq_worker::CancelMode;
 
 use super::*;
 
@@ -62,7 +62,7 @@ impl Drop for SlowFile {
     }
 }
 
-async fn pid_of(handle: &Handle) -> i32 {
+async fn pid_of(handle: &TaskHandle) -> i32 {
     until_async("the process exists", || handle.pid().is_some()).await;
     handle.pid().unwrap()
 }
@@ -80,7 +80,7 @@ async fn start_with_slow_file_delays_no_other_job() {
     let bench = Bench::new();
     let files = FILE_FIELDS.map(|field| SlowFile::new(&bench, field));
     let bystander = bench.start(json!({"argv": ["sleep", "1000"]}));
-    let stuck: Vec<Handle> = files.iter().cycle().take(50).map(|slow| bench.start(slow.command())).collect();
+    let stuck: Vec<TaskHandle> = files.iter().cycle().take(50).map(|slow| bench.start(slow.command())).collect();
     for handle in &stuck {
         pid_of(handle).await;
     }
@@ -94,8 +94,8 @@ async fn start_with_slow_file_delays_no_other_job() {
         succeeded(&report_of(handle).await);
     }
     assert!(has_run(&bench));
-    bystander.cancel(Cancel::Kill);
-    failed(&report_of(&bystander).await, Reason::Killed);
+    bystander.cancel(CancelMode::Kill);
+    failed(&report_of(&bystander).await, FailureReason::Killed);
     bench.end().await;
 }
 
@@ -107,8 +107,8 @@ async fn cancel_during_stuck_start_kills_without_grace() {
         let handle = bench.start(slow.command());
         let pid = pid_of(&handle).await;
         slow.until_blocking().await;
-        handle.cancel(Cancel::Term);
-        failed(&report_of(&handle).await, Reason::Killed);
+        handle.cancel(CancelMode::Term);
+        failed(&report_of(&handle).await, FailureReason::Killed);
         until_async("the child is gone", || is_gone(pid)).await;
     }
     assert!(!has_run(&bench));
@@ -121,7 +121,7 @@ async fn time_limit_during_stuck_start_names_the_cause() {
     let slow = SlowFile::new(&bench, "argv");
     // The supervisor's memory, which the child still shares, must not count toward the RAM limit.
     let report = bench.run(json!({"argv": [slow.path], "timeout_s": 0.5, "max_ram_mb": 1})).await;
-    failed(&report, Reason::Time);
+    failed(&report, FailureReason::Time);
     assert!(report.error.as_deref().unwrap().starts_with("stopped while starting"), "{report:?}");
     bench.end().await;
 }
@@ -133,8 +133,8 @@ async fn deadline_during_stuck_start_prevents_the_command() {
     let handle = bench.start(slow.command());
     let pid = pid_of(&handle).await;
     slow.until_blocking().await;
-    bench.runner.alive(Boottime::now());
-    failed(&report_of(&handle).await, Reason::Interrupted);
+    bench.runner.set_leadership_deadline(Boottime::now());
+    failed(&report_of(&handle).await, FailureReason::Interrupted);
     until_async("the child is gone", || is_gone(pid)).await;
     drop(slow);
     assert!(!has_run(&bench));
@@ -150,7 +150,7 @@ async fn supervisor_death_during_stuck_start_leaves_no_process() {
     let pid = pid_of(&handle).await;
     slow.until_blocking().await;
     kill(Pid::from_raw(bench.supervisor as i32), Signal::SIGKILL).unwrap();
-    failed(&report_of(&handle).await, Reason::LostContact);
+    failed(&report_of(&handle).await, FailureReason::LostContact);
     assert!(is_gone(pid));
     bench.end().await;
 }
@@ -189,9 +189,9 @@ fn slow_result_files_use_no_shared_blocking_thread() {
         let checkpoint =
             bench.start(json!({"shell": link("RAFTQ_CHECKPOINT_FILE") + "; sleep 1000", "timeout_s": 1.5}));
         assert_eq!(bench.shell("echo 7 > $RAFTQ_RESULT_FILE").await.result.as_deref(), Some("7\n"));
-        result.cancel(Cancel::Term);
-        failed(&report_of(&result).await, Reason::Killed);
-        failed(&report_of(&checkpoint).await, Reason::Time);
+        result.cancel(CancelMode::Term);
+        failed(&report_of(&result).await, FailureReason::Killed);
+        failed(&report_of(&checkpoint).await, FailureReason::Time);
         bench.end().await;
     });
 }

@@ -1,7 +1,7 @@
 //! Commands are stopped: by users, by limits, because of the processes that they leave, or because the permit to run is
 //! lost.
 
-use raftq_worker::Cancel;
+use raftq_worker::CancelMode;
 
 use super::*;
 
@@ -29,7 +29,7 @@ async fn daemon_lives_as_long_as_its_job() {
         let daemon = format!("(setsid setsid sh -c 'exec sh -c \"sleep 0.5; echo {n}; touch {}\"' &)", ended(n));
         format!("{daemon}; until [ -e {} ]; do sleep 0.1; done", ended(n))
     };
-    let handles: Vec<Handle> = (0..40).map(|n: u32| bench.start(json!({"shell": line(n)}))).collect();
+    let handles: Vec<TaskHandle> = (0..40).map(|n: u32| bench.start(json!({"shell": line(n)}))).collect();
     for (n, handle) in handles.iter().enumerate() {
         assert_eq!(report_of(handle).await.stdout.text, format!("{n}\n"));
     }
@@ -48,8 +48,8 @@ async fn orphans_of_one_job_do_not_hold_up_another() {
         assert!(started.elapsed() < Duration::from_secs(10), "shorter than the grace of leftovers");
     }
     assert_eq!(living(&token).len(), 3);
-    long.cancel(Cancel::Kill);
-    failed(&report_of(&long).await, Reason::Killed);
+    long.cancel(CancelMode::Kill);
+    failed(&report_of(&long).await, FailureReason::Killed);
     none_lives(&token, "");
     bench.end().await;
 }
@@ -61,9 +61,9 @@ async fn cancel_asks_first() {
     let line = "trap 'echo bye; exit 0' TERM; sleep 1000 & echo ready; wait";
     let handle = bench.start(json!({ "shell": line }));
     until_output(&handle, "ready").await;
-    handle.cancel(Cancel::Term);
+    handle.cancel(CancelMode::Term);
     let report = report_of(&handle).await;
-    failed(&report, Reason::Killed);
+    failed(&report, FailureReason::Killed);
     assert_eq!((report.stdout.text.as_str(), report.exit_code), ("ready\nbye\n", Some(0)));
     bench.end().await;
 }
@@ -74,8 +74,8 @@ async fn cancel_kills_after_the_grace() {
     let deaf = bench.start(json!({"shell": "trap '' TERM; echo ready; sleep 1000; sleep 1000"}));
     until_output(&deaf, "ready").await;
     let started = Instant::now();
-    deaf.cancel(Cancel::Term);
-    failed(&report_of(&deaf).await, Reason::Killed);
+    deaf.cancel(CancelMode::Term);
+    failed(&report_of(&deaf).await, FailureReason::Killed);
     assert!(started.elapsed() >= Duration::from_millis(700), "{:?}", started.elapsed());
     bench.end().await;
 }
@@ -85,9 +85,9 @@ async fn cancel_is_sharpened_by_kill() {
     let bench = Bench::with(|options| options.grace_ms = 600_000);
     let deaf = bench.start(json!({"shell": "trap '' TERM; echo ready; sleep 1000; sleep 1000"}));
     until_output(&deaf, "ready").await;
-    deaf.cancel(Cancel::Term);
-    deaf.cancel(Cancel::Kill);
-    failed(&report_of(&deaf).await, Reason::Killed);
+    deaf.cancel(CancelMode::Term);
+    deaf.cancel(CancelMode::Kill);
+    failed(&report_of(&deaf).await, FailureReason::Killed);
     bench.end().await;
 }
 
@@ -96,8 +96,8 @@ async fn cancel_right_after_run_is_not_lost() {
     let bench = Bench::new();
     for _ in 0..20 {
         let handle = bench.start(json!({"argv": ["sleep", "1000"]}));
-        handle.cancel(Cancel::Kill);
-        failed(&report_of(&handle).await, Reason::Killed);
+        handle.cancel(CancelMode::Kill);
+        failed(&report_of(&handle).await, FailureReason::Killed);
     }
     bench.end().await;
 }
@@ -107,7 +107,7 @@ async fn time_limit_ends_it_with_its_children() {
     let bench = Bench::new();
     let token = unique();
     let report = bench.run(json!({"shell": format!("sleep {token} | sleep {token}"), "timeout_s": 0.3})).await;
-    failed(&report, Reason::Time);
+    failed(&report, FailureReason::Time);
     assert!((300..5000).contains(&report.wall_ms), "{report:?}");
     none_lives(&token, "");
     let quick = bench.run(json!({"argv": ["true"], "timeout_s": 30})).await;
@@ -121,7 +121,7 @@ async fn memory_limit_counts_the_whole_tree() {
     // A command follows `sleep` because a shell replaces itself by its last command, and would free the memory.
     let hold = "x=$(head -c 40000000 /dev/zero | tr '\\0' x); sleep 1000; echo $x";
     let report = bench.run(json!({"shell": format!("({hold}) & ({hold}) & wait"), "max_ram_mb": 60})).await;
-    failed(&report, Reason::Ram);
+    failed(&report, FailureReason::Ram);
     assert!(report.peak_ram_mb > 60, "{report:?}");
     bench.end().await;
 }
@@ -146,14 +146,14 @@ async fn machine_short_of_memory_ends_who_is_furthest_over_its_needs() {
     assert_eq!(bench.runner.running(), 3, "there is enough for all");
     available(900_000);
     let report = report_of(&over).await;
-    failed(&report, Reason::Ram);
+    failed(&report, FailureReason::Ram);
     assert!(
         report.peak_ram_mb >= 95 && report.error.as_deref().is_some_and(|text| text.contains("short")),
         "{report:?}"
     );
     succeeded(&bench.shell("sleep 0.6").await);
     assert_eq!(bench.runner.running(), 2, "the others have what they need, or too little to matter");
-    bench.runner.kill_everything(Duration::ZERO).await.unwrap();
+    bench.runner.kill_all(Duration::ZERO).await.unwrap();
     bench.end().await;
 }
 
@@ -168,8 +168,8 @@ async fn fork_bomb_is_ended() {
     let handle = bench.start(json!({ "shell": bomb }));
     // Not by /proc: on a busy machine it would have stopped breeding before that is read.
     until_async("it breeds", || fs::metadata(&born).is_ok_and(|file| file.len() > 50)).await;
-    handle.cancel(Cancel::Kill);
-    failed(&report_of(&handle).await, Reason::Killed);
+    handle.cancel(CancelMode::Kill);
+    failed(&report_of(&handle).await, FailureReason::Killed);
     none_lives(&token, "");
     bench.end().await;
 }
@@ -180,7 +180,7 @@ async fn many_that_are_stopped_in_every_way_leave_nothing() {
     let bench = Bench::with(|options| options.grace_ms = 300);
     let token = unique();
     let escapes = escapes(&token);
-    let handles: Vec<Handle> = (0..150)
+    let handles: Vec<TaskHandle> = (0..150)
         .map(|n| {
             let stay = if n % 3 == 0 { format!("sleep {token}") } else { format!("sleep 0.{}", n % 7) };
             let line = format!("{}; {stay}", escapes[n % escapes.len()].1.trim_end_matches('&'));
@@ -189,14 +189,18 @@ async fn many_that_are_stopped_in_every_way_leave_nothing() {
         .collect();
     for (n, handle) in handles.iter().enumerate() {
         match n % 5 {
-            0 => handle.cancel(Cancel::Kill),
-            1 => handle.cancel(Cancel::Term),
+            0 => handle.cancel(CancelMode::Kill),
+            1 => handle.cancel(CancelMode::Term),
             _ => {}
         }
     }
     for handle in &handles {
         let report = report_of(handle).await;
-        let stopped = [Outcome::Success, Outcome::Failure(Reason::Killed), Outcome::Failure(Reason::Time)];
+        let stopped = [
+            AttemptOutcome::Success,
+            AttemptOutcome::Failure(FailureReason::Killed),
+            AttemptOutcome::Failure(FailureReason::Time),
+        ];
         assert!(stopped.contains(&report.outcome), "{report:?}");
     }
     none_lives(&token, "");
@@ -208,7 +212,7 @@ async fn many_that_are_stopped_in_every_way_leave_nothing() {
 async fn kill_everything_returns_when_all_is_gone() {
     let bench = Bench::new();
     let tokens: Vec<String> = (0..10).map(|_| unique()).collect();
-    let mut handles: Vec<Handle> = tokens
+    let mut handles: Vec<TaskHandle> = tokens
         .iter()
         .map(|token| bench.start(json!({"shell": format!("trap '' TERM; sleep {token}; sleep {token}")})))
         .collect();
@@ -216,10 +220,10 @@ async fn kill_everything_returns_when_all_is_gone() {
     until_async("all run", || tokens.iter().all(|token| living(token).len() == 2)).await;
     // One more command, which has not even been sent to the supervisor when the order comes.
     handles.push(bench.start(json!({"argv": ["sleep", "1000"]})));
-    bench.runner.kill_everything(Duration::from_millis(200)).await.unwrap();
+    bench.runner.kill_all(Duration::from_millis(200)).await.unwrap();
     assert!(tokens.iter().all(|token| living(token).is_empty()));
     for handle in handles {
-        failed(&report_of(&handle).await, Reason::Interrupted);
+        failed(&report_of(&handle).await, FailureReason::Interrupted);
     }
     succeeded(&bench.shell("true").await);
     bench.end().await;
@@ -229,30 +233,30 @@ async fn kill_everything_returns_when_all_is_gone() {
 #[tokio::test]
 async fn commands_end_when_the_proof_of_leadership_runs_out() {
     let directory = tempfile::tempdir().unwrap();
-    let runner = Runner::new(Supervisor::start(options(directory.path().into())).unwrap());
+    let runner = Runner::new(SupervisorHandle::start(options(directory.path().into())).unwrap());
     let early = |lease| runner.run(task(lease, "exec", json!({"argv": ["true"]})));
     let (stopped, waits) = (early(10), early(11));
     stopped.interrupt(Duration::ZERO);
     let report = report_of(&stopped).await;
-    failed(&report, Reason::Interrupted);
+    failed(&report, FailureReason::Interrupted);
     assert!(!report.started);
 
     let token = unique();
-    runner.alive(Boottime::now().after_ms(60_000));
+    runner.set_leadership_deadline(Boottime::now().after_ms(60_000));
     succeeded(&report_of(&waits).await);
     let deaf = runner.run(task(2, "exec", json!({"shell": format!("trap '' TERM; sleep {token}; sleep {token}")})));
     until_async("it runs", || living(&token).len() == 2).await;
     let runs_out = Boottime::now().after_ms(1500);
-    runner.alive(runs_out);
+    runner.set_leadership_deadline(runs_out);
     let sleeping = runner.run(task(3, "sleep", json!({"seconds": 1000})));
-    failed(&report_of(&deaf).await, Reason::Interrupted);
+    failed(&report_of(&deaf).await, FailureReason::Interrupted);
     none_lives(&token, "");
     let late_ms = Boottime::now().ms_since(runs_out);
     // SIGKILL follows after the grace period. On a busy machine it may come much later.
     assert!(late_ms >= 200, "{late_ms} ms");
-    failed(&report_of(&sleeping).await, Reason::Interrupted);
+    failed(&report_of(&sleeping).await, FailureReason::Interrupted);
 
-    runner.alive(Boottime::now().after_ms(60_000));
+    runner.set_leadership_deadline(Boottime::now().after_ms(60_000));
     succeeded(&report_of(&runner.run(task(4, "exec", json!({"argv": ["true"]})))).await);
     runner.stop().await;
 }
@@ -261,13 +265,13 @@ async fn commands_end_when_the_proof_of_leadership_runs_out() {
 #[tokio::test]
 async fn commands_that_had_no_time_limit_get_one() {
     let bench = Bench::new();
-    let unlimited = bench.runner.alive(Boottime::NEVER);
+    let unlimited = bench.runner.set_leadership_deadline(Boottime::NEVER);
     let handle = bench.start(json!({"argv": ["sleep", "1000"]}));
     until_async("it runs", || handle.pid().is_some()).await;
     until_async("there is no limit", || bench.runner.confirmed_deadline() == unlimited).await;
-    let limit = bench.runner.alive(Boottime::now().after_ms(100));
+    let limit = bench.runner.set_leadership_deadline(Boottime::now().after_ms(100));
     until_async("the limit is confirmed", || bench.runner.confirmed_deadline() == limit).await;
-    failed(&report_of(&handle).await, Reason::Interrupted);
+    failed(&report_of(&handle).await, FailureReason::Interrupted);
     bench.end().await;
 }
 
@@ -275,23 +279,23 @@ async fn commands_that_had_no_time_limit_get_one() {
 #[tokio::test]
 async fn proof_that_waited_in_the_socket_counts() {
     let directory = tempfile::tempdir().unwrap();
-    let supervisor = Supervisor::start(options(directory.path().into())).unwrap();
+    let supervisor = SupervisorHandle::start(options(directory.path().into())).unwrap();
     let pid = nix::unistd::Pid::from_raw(supervisor.pid() as i32);
     let runner = Runner::new(supervisor);
     let runs_out = Boottime::now().after_ms(3000);
-    runner.alive(runs_out);
+    runner.set_leadership_deadline(runs_out);
     // The commands write output, so that the supervisor has more to do than to read the socket when it continues.
     let line = "trap '' TERM; while :; do echo; read -t 0.05 < <(:) ; done";
-    let handles: Vec<Handle> =
+    let handles: Vec<TaskHandle> =
         (1..=10).map(|lease| runner.run(task(lease, "exec", json!({ "shell": line })))).collect();
     until_async("all run", || handles.iter().all(|handle| handle.pid().is_some())).await;
     nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGSTOP).unwrap();
-    runner.alive(Boottime::now().after_ms(600_000));
+    runner.set_leadership_deadline(Boottime::now().after_ms(600_000));
     until_async("the first proof has run out", || Boottime::now() > runs_out.after_ms(100)).await;
     nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGCONT).unwrap();
     assert!(handles[0].tail().await.is_some());
     assert_eq!(runner.running(), handles.len());
-    runner.kill_everything(Duration::ZERO).await.unwrap();
+    runner.kill_all(Duration::ZERO).await.unwrap();
     runner.stop().await;
 }
 
@@ -305,16 +309,16 @@ async fn command_ends_with_its_own_lease() {
         bench.runner.run(task)
     };
     let (left, extended) = (leased(1001, 400), leased(1002, 400));
-    bench.runner.extend(LeaseId(1002), Boottime::now().after_ms(60_000));
-    failed(&report_of(&left).await, Reason::Interrupted);
+    bench.runner.extend_lease(LeaseId(1002), Boottime::now().after_ms(60_000));
+    failed(&report_of(&left).await, FailureReason::Interrupted);
     until_async("the other runs", || extended.pid().is_some()).await;
     assert_eq!(bench.runner.running(), 1);
-    extended.cancel(Cancel::Term);
-    failed(&report_of(&extended).await, Reason::Killed);
+    extended.cancel(CancelMode::Term);
+    failed(&report_of(&extended).await, FailureReason::Killed);
     bench.end().await;
 }
 
-async fn until_output(handle: &Handle, text: &str) {
+async fn until_output(handle: &TaskHandle, text: &str) {
     let give_up = Instant::now() + PATIENCE;
     while !handle.tail().await.is_some_and(|tail| tail.stdout.text.contains(text)) {
         assert!(Instant::now() < give_up, "no {text} in time");

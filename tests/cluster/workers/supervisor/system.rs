@@ -12,7 +12,7 @@ async fn commands_that_die_of_any_signal_are_noticed() {
     let bench = Bench::new();
     for signal in [9, 11, 34, 40, 64] {
         let report = bench.shell(&format!("kill -{signal} $$; sleep 1000")).await;
-        failed(&report, Reason::Signal);
+        failed(&report, FailureReason::Signal);
         assert!(report.error.as_deref().unwrap().contains(&format!("signal {signal}")), "{report:?}");
         // The same for an orphan of the command, which the supervisor has to reap.
         succeeded(&bench.shell(&format!("setsid sh -c 'sleep 0.1; kill -{signal} $$' & sleep 0.2")).await);
@@ -48,11 +48,11 @@ async fn programs_run_as_a_shell_would_run_them() {
         (
             b"#!/bin/sh\r\necho\r\n",
             127,
-            Some(Reason::NotFound),
+            Some(FailureReason::NotFound),
             r"interpreter /bin/sh\r is not there; the file has the line ends of Windows",
         ),
-        (b"#!/opt/none/python3 -u\n", 127, Some(Reason::NotFound), "interpreter /opt/none/python3 is not there"),
-        (b"\x7fELF\0\0", 126, Some(Reason::NotExecutable), "Exec format error"),
+        (b"#!/opt/none/python3 -u\n", 127, Some(FailureReason::NotFound), "interpreter /opt/none/python3 is not there"),
+        (b"\x7fELF\0\0", 126, Some(FailureReason::NotExecutable), "Exec format error"),
     ] {
         fs::write(directory.join("work"), text).unwrap();
         fs::set_permissions(directory.join("work"), fs::Permissions::from_mode(0o700)).unwrap();
@@ -76,7 +76,7 @@ async fn shell_lines_run_however_they_begin_and_however_long_they_are() {
     let bench = Bench::new();
     let long = format!("{}\nread line; echo $0 $line; false | true", ": a comment of some length\n".repeat(10_000));
     let report = bench.shell(&long).await;
-    failed(&report, Reason::ExitNonzero);
+    failed(&report, FailureReason::ExitNonzero);
     assert!(report.stdout.text.trim_end().ends_with("sh"), "{report:?}");
     succeeded(&bench.shell(&format!("{long}; exit 0")).await);
     let report = bench.run(json!({"shell": "-x/run || echo '+y'", "cwd": "/usr"})).await;
@@ -102,7 +102,7 @@ async fn memory_that_forked_processes_share_counts_once() {
     succeeded(&report);
     assert!((95..250).contains(&report.peak_ram_mb), "{report:?}");
     let grows = "my @x; for (1..4) { if (!fork) { $x = 'x' x 100_000_000; sleep 20; exit } } 1 while wait() > 0;";
-    failed(&bench.run(json!({"argv": ["perl", "-e", grows], "max_ram_mb": 250})).await, Reason::Ram);
+    failed(&bench.run(json!({"argv": ["perl", "-e", grows], "max_ram_mb": 250})).await, FailureReason::Ram);
     let small = bench.run(json!({"argv": ["true"]})).await.peak_ram_mb;
     assert!((1..5).contains(&small), "{small} MB are the supervisor's own");
     bench.end().await;
@@ -116,7 +116,7 @@ async fn ram_limit_with_non_ascii_program_name_is_enforced() {
         let program = bench.directory.path().join(name);
         std::os::unix::fs::symlink("/usr/bin/perl", &program).unwrap();
         let allocate = "$x = 'x' x 100_000_000; sleep 1000";
-        failed(&bench.run(json!({"argv": [program, "-e", allocate], "max_ram_mb": 50})).await, Reason::Ram);
+        failed(&bench.run(json!({"argv": [program, "-e", allocate], "max_ram_mb": 50})).await, FailureReason::Ram);
     }
     bench.end().await;
 }
@@ -160,7 +160,7 @@ async fn memory_limit_holds_after_a_measurement_that_took_long() {
     stall.await.unwrap();
     until_measured(&handle, 1).await;
     fs::write(&go, "").unwrap();
-    failed(&report_of(&handle).await, Reason::Ram);
+    failed(&report_of(&handle).await, FailureReason::Ram);
     bench.end().await;
 }
 

@@ -10,7 +10,7 @@ use nix::{
     sys::signal::{Signal, kill},
     unistd::{Pid, geteuid},
 };
-use raftq_worker::{Cancel, Reason, Users};
+use raftq_worker::{CancelMode, FailureReason, RunAsPolicy};
 use serde_json::json;
 
 use super::{Bench, failed, living, none_lives, report_of, succeeded, unique, until, until_async};
@@ -31,7 +31,7 @@ fn bench_of_user() -> Bench {
 }
 
 fn bench_as(user: &str) -> Bench {
-    let bench = Bench::with(|options| options.users = Users { default: Some(user.into()), others: vec![] });
+    let bench = Bench::with(|options| options.users = RunAsPolicy { default: Some(user.into()), others: vec![] });
     fs::set_permissions(bench.directory.path(), Permissions::from_mode(0o711)).unwrap();
     bench
 }
@@ -61,10 +61,10 @@ async fn command_of_another_user_has_his_rights_and_no_more() {
     assert_eq!(said[10], "4", "{said:?}");
     for path in [&key, &format!("/proc/{node}/environ"), &format!("/proc/{supervisor}/environ")] {
         let report = bench.shell(&format!("cat {path}")).await;
-        failed(&report, Reason::ExitNonzero);
+        failed(&report, FailureReason::ExitNonzero);
         assert!(report.stderr.text.contains("Permission denied"), "{path}: {report:?}");
     }
-    failed(&bench.shell(&format!("kill -9 {supervisor}")).await, Reason::ExitNonzero);
+    failed(&bench.shell(&format!("kill -9 {supervisor}")).await, FailureReason::ExitNonzero);
     bench.end().await;
 }
 
@@ -98,17 +98,17 @@ async fn files_of_others_are_not_read_for_a_command() {
         ("head -c 600000 /dev/zero > $RAFTQ_RESULT_FILE".to_owned(), "result file: over"),
     ] {
         let report = bench.shell(&line).await;
-        failed(&report, Reason::InvalidExit);
+        failed(&report, FailureReason::InvalidExit);
         assert!(report.error.as_ref().is_some_and(|error| error.starts_with(because)), "{line}: {report:?}");
     }
     let stdin = bench.run(json!({"argv": ["cat"], "stdin_file": key})).await;
-    failed(&stdin, Reason::EnvInvalid);
+    failed(&stdin, FailureReason::EnvInvalid);
     let closed = bench.directory.path().join("closed");
     fs::create_dir(&closed).unwrap();
     fs::set_permissions(&closed, Permissions::from_mode(0o700)).unwrap();
-    failed(&bench.run(json!({"argv": ["true"], "cwd": closed})).await, Reason::CwdMissing);
+    failed(&bench.run(json!({"argv": ["true"], "cwd": closed})).await, FailureReason::CwdMissing);
     let output = bench.run(json!({"argv": ["true"], "stdout_file": closed.join("out")})).await;
-    failed(&output, Reason::EnvInvalid);
+    failed(&output, FailureReason::EnvInvalid);
     bench.end().await;
 }
 
@@ -119,12 +119,12 @@ async fn what_cannot_start_says_why() {
     }
     let bench = bench_of_user();
     let missing = bench.run(json!({"argv": ["no-such-program"]})).await;
-    failed(&missing, Reason::NotFound);
+    failed(&missing, FailureReason::NotFound);
     assert_eq!(missing.exit_code, Some(127), "{missing:?}");
     let script = bench.directory.path().join("script");
     fs::write(&script, "echo $1 from sh\n").unwrap();
     fs::set_permissions(&script, Permissions::from_mode(0o644)).unwrap();
-    failed(&bench.run(json!({"argv": [script]})).await, Reason::NotExecutable);
+    failed(&bench.run(json!({"argv": [script]})).await, FailureReason::NotExecutable);
     fs::set_permissions(&script, Permissions::from_mode(0o755)).unwrap();
     let report = bench.run(json!({"argv": [script, "hello"]})).await;
     assert_eq!(report.stdout.text, "hello from sh\n", "{report:?}");
@@ -137,14 +137,14 @@ async fn what_cannot_start_says_why() {
 
     let bench = bench_as("nobody-of-this-name");
     let report = bench.shell("id").await;
-    failed(&report, Reason::StartFailed);
+    failed(&report, FailureReason::StartFailed);
     assert!(report.error.as_ref().is_some_and(|error| error.contains("no user nobody-of-this-name")), "{report:?}");
     bench.end().await;
 
     let bench = bench_of_user();
     fs::set_permissions(bench.directory.path(), Permissions::from_mode(0o700)).unwrap();
     let report = bench.shell("id").await;
-    failed(&report, Reason::StartFailed);
+    failed(&report, FailureReason::StartFailed);
     assert!(report.error.as_ref().is_some_and(|error| error.contains("as user daemon: its directory")), "{report:?}");
     bench.end().await;
 }
@@ -165,8 +165,8 @@ async fn trees_of_another_user_end_as_a_whole() {
     let token = unique();
     let handle = bench.start(json!({"shell": tree(&token)}));
     until_async("all run", || living(&token).len() >= 4).await;
-    handle.cancel(Cancel::Term);
-    failed(&report_of(&handle).await, Reason::Killed);
+    handle.cancel(CancelMode::Term);
+    failed(&report_of(&handle).await, FailureReason::Killed);
     none_lives(&token, "canceled");
 
     // What a command leaves in the background ends with it.
@@ -186,7 +186,7 @@ async fn trees_of_another_user_die_with_their_supervisor() {
     let handle = bench.start(json!({"shell": tree(&token)}));
     until_async("all run", || living(&token).len() >= 4).await;
     kill(Pid::from_raw(i32::try_from(bench.supervisor).unwrap()), Signal::SIGKILL).unwrap();
-    failed(&report_of(&handle).await, Reason::LostContact);
+    failed(&report_of(&handle).await, FailureReason::LostContact);
     until("none is left", || living(&token).is_empty());
     bench.end().await;
 }

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use raftq_types::{
-    command::{Claim, Extra, Free, LeaseAction, LeaseItem, Report, Wanted},
+    command::{Claim, ClaimTarget, FinishReport, Free, LeaseAction, LeaseActionModifier, LeaseItem},
     feature_level::FeatureLevel,
     ids::{JobId, LeaseId, Priority},
     job::Json,
@@ -65,7 +65,7 @@ impl Hand {
                     RefusedChildren::AreTold => LeaseAction::Success { result, jobs, atomic_children: false, report },
                     RefusedChildren::RefuseIt => LeaseAction::Success { result, jobs, atomic_children: true, report },
                 };
-                if *remove { LeaseAction::With(Box::new(success), Extra::Remove) } else { success }
+                if *remove { LeaseAction::With(Box::new(success), LeaseActionModifier::Remove) } else { success }
             }
             ActionSeed::Failure { reason, retryable, delay_ms, report: seed } => LeaseAction::Failure {
                 fail_reason: (*reason).into(),
@@ -84,7 +84,7 @@ impl Hand {
 }
 
 fn with(priority: Option<i64>, action: LeaseAction) -> LeaseAction {
-    let extra = priority.map(|priority| Extra::Priority(Priority(priority)));
+    let extra = priority.map(|priority| LeaseActionModifier::Priority(Priority(priority)));
     extra.map_or(action.clone(), |extra| LeaseAction::With(Box::new(action), extra))
 }
 
@@ -94,12 +94,12 @@ const MACHINE_MB: u64 = 500;
 pub fn claim(model: &Model, seed: &ClaimSeed) -> Claim {
     let worker = format!("worker{}", seed.worker);
     let wanted = match &seed.ids {
-        Some(picks) if seed.any_state => Wanted::AnyState(ids(model, picks)),
-        Some(picks) => Wanted::Ids(ids(model, picks)),
+        Some(picks) if seed.any_state => ClaimTarget::AnyState(ids(model, picks)),
+        Some(picks) => ClaimTarget::Ids(ids(model, picks)),
         None if seed.pool && seed.start && model.level >= FeatureLevel(8) => {
-            Wanted::Ahead { queues: queues(seed), slots: seed.max / 2 }
+            ClaimTarget::Ahead { queues: queues(seed), slots: seed.max / 2 }
         }
-        None => Wanted::Queues(queues(seed)),
+        None => ClaimTarget::Queues(queues(seed)),
     };
     Claim {
         free: seed.free.as_ref().map(|seed| match seed {
@@ -148,9 +148,9 @@ fn result(job: Option<&Job>, seed: ResultSeed) -> Option<Json> {
     }
 }
 
-fn report(seed: &ReportSeed) -> Report {
+fn report(seed: &ReportSeed) -> FinishReport {
     let [stdout, stderr] = seed.outputs.map(|bytes| bytes.map(text));
-    let mut report = Report {
+    let mut report = FinishReport {
         exit_code: seed.more,
         error: seed.more.map(|code| {
             if code == 2 { "there is no space left in /tmp".into() } else { format!("ended with {code}").into() }

@@ -7,12 +7,12 @@ mod specs;
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use raftq_core::Restoration;
+use raftq_core::RestorePoint;
 use raftq_types::{
-    applied::Answer,
+    applied::CommandResponse,
     command::{
-        Autoarchive, CancelHow, Clocks, Command, Edit, Free, Key, LeaseAction, LeaseItem, PolicyChange, PoolChange,
-        Request, Told, Wanted, WorkerChange,
+        Autoarchive, CancelHow, ClaimTarget, Command, CommandRequest, EntryClocks, Free, IdempotencyKey, JobEdit,
+        LeaseAction, LeaseItem, Notification, PolicyChange, PoolChange, WorkerChange,
     },
     feature_level::FeatureLevel,
     ids::{ClusterMs, Index, JobId, LeaseId, Priority, WallMs},
@@ -36,9 +36,9 @@ const JUMP: u64 = 50;
 /// Remembers requests and leases, so that later steps can repeat them, send them late, or send them for the wrong job.
 #[derive(Clone, Debug)]
 pub struct Hand {
-    clocks: Clocks,
+    clocks: EntryClocks,
     leader_term: LeaderTerm,
-    asked: Vec<Request>,
+    asked: Vec<CommandRequest>,
     /// Number of request bodies so far.
     digests: u128,
     next_number: BTreeMap<usize, u64>,
@@ -52,7 +52,7 @@ pub struct Hand {
 impl Hand {
     pub fn new() -> Self {
         Self {
-            clocks: Clocks { cluster: ClusterMs(1_000), wall: WallMs(1_700_000_000_000) },
+            clocks: EntryClocks { cluster: ClusterMs(1_000), wall: WallMs(1_700_000_000_000) },
             leader_term: LeaderTerm { term: 1, node: 1, incarnation: 11 },
             asked: Vec::new(),
             digests: 0,
@@ -65,7 +65,7 @@ impl Hand {
     }
 
     /// The clocks and the leader of the next entry.
-    pub fn begin(&mut self, seed: &EntrySeed) -> (Clocks, LeaderTerm) {
+    pub fn begin(&mut self, seed: &EntrySeed) -> (EntryClocks, LeaderTerm) {
         self.clocks.cluster = self.clocks.cluster.after(seed.cluster_ms);
         let wall_ms = self.clocks.wall.0.saturating_add(seed.cluster_ms).saturating_add_signed(seed.wall_ms);
         // No machine shows the epoch itself.
@@ -81,8 +81,8 @@ impl Hand {
     }
 
     /// A restore of the model's present state.
-    pub fn restoration(&self, model: &Model, paused: bool) -> Restoration {
-        Restoration {
+    pub fn restoration(&self, model: &Model, paused: bool) -> RestorePoint {
+        RestorePoint {
             index: Index(model.index.0 + JUMP),
             wall: self.clocks.wall,
             last_job: JobId(model.last_job.0 + JUMP),
@@ -91,7 +91,7 @@ impl Hand {
         }
     }
 
-    pub fn request(&mut self, model: &Model, key: KeySeed, step: &Step) -> Request {
+    pub fn request(&mut self, model: &Model, key: KeySeed, step: &Step) -> CommandRequest {
         // The leader's own commands have no key.
         let key = if let Step::Tick { .. } = step { KeySeed::None } else { key };
         if let KeySeed::Again { pick } | KeySeed::Conflict { pick } = key
@@ -105,7 +105,7 @@ impl Hand {
             return request;
         }
         let (principal, key) = self.key(key);
-        let request = Request { principal: principal.into(), key, command: self.command(model, step) };
+        let request = CommandRequest { principal: principal.into(), key, command: self.command(model, step) };
         if request.key.is_some() {
             self.asked.push(request.clone());
         }
@@ -113,17 +113,17 @@ impl Hand {
     }
 
     /// Remembers the leases that an answer granted.
-    pub fn answered(&mut self, answer: &Answer) {
+    pub fn answered(&mut self, answer: &CommandResponse) {
         let claimed = match answer {
-            Answer::Claimed(claimed) | Answer::Leases { claimed, .. } => claimed,
-            Answer::Archived { next, .. } => return self.cursor = *next,
+            CommandResponse::Claimed(claimed) | CommandResponse::Leases { claimed, .. } => claimed,
+            CommandResponse::Archived { next, .. } => return self.cursor = *next,
             _ => return,
         };
         self.granted.extend(claimed.iter().flatten().map(|claimed| (claimed.job, claimed.lease)));
     }
 
     /// The principal and the idempotency key of a request.
-    fn key(&mut self, seed: KeySeed) -> (&'static str, Option<Key>) {
+    fn key(&mut self, seed: KeySeed) -> (&'static str, Option<IdempotencyKey>) {
         // Two principals use the same name. Each has its own numbers.
         const NAMES: [(&str, &str); 4] =
             [("alice", "client0"), ("alice", "client1"), ("bob", "client0"), ("bob", "client2")];
@@ -151,8 +151,8 @@ impl Hand {
     }
 
     /// Every request gets its own digest. Repeats are a step of their own.
-    fn keyed(&mut self, name: String, number: u64) -> Key {
-        Key { name: name.into(), number, digest: self.digest() }
+    fn keyed(&mut self, name: String, number: u64) -> IdempotencyKey {
+        IdempotencyKey { name: name.into(), number, digest: self.digest() }
     }
 
     fn digest(&mut self) -> u128 {
@@ -198,7 +198,7 @@ impl Hand {
                 let id = id(model, *pick);
                 let spec = Ok(to.as_ref().and_then(|seed| self.edited(model, id, seed)));
                 let read_at = is_current.map(|is_current| version(model, id, is_current));
-                let edit = Box::new(Edit { spec, read_at });
+                let edit = Box::new(JobEdit { spec, read_at });
                 match model.level >= FeatureLevel(10) && to.as_ref().is_some_and(|seed| seed.says) {
                     true => Command::EditNeeds { id, edit },
                     false => Command::Edit { id, edit },
@@ -233,7 +233,7 @@ impl Hand {
                 let notices = &model.failures.notices;
                 let notice = notices.keys().nth(pick % notices.len().max(1)).copied().unwrap_or_default();
                 let job = job.as_ref().and_then(|seed| self.spec(model, seed).ok());
-                Command::Tell(vec![Told { notice, job }])
+                Command::Tell(vec![Notification { notice, job }])
             }
             Step::Worker { id, change } => Command::Worker(worker(format!("worker{id}").into(), change)),
             Step::ForgetQueue(queue) => Command::ForgetQueue { queue: QUEUES[*queue].into() },
@@ -291,8 +291,8 @@ fn beyond(mut command: Command, many: bool) -> Command {
             items.resize(ONE_TOO_MANY, items[0].clone());
         }
         Command::Submit { jobs, .. } => jobs.resize(ONE_TOO_MANY, Err(Refusal::Aborted)),
-        Command::Claim(claim) if many => claim.wanted = Wanted::Ids(vec![JobId(1); 1_001]),
-        Command::Claim(claim) => claim.wanted = Wanted::Queues(vec![QUEUES[0].into(); 1_001]),
+        Command::Claim(claim) if many => claim.wanted = ClaimTarget::Ids(vec![JobId(1); 1_001]),
+        Command::Claim(claim) => claim.wanted = ClaimTarget::Queues(vec![QUEUES[0].into(); 1_001]),
         Command::Drain { reason, .. } => *reason = Some(calls::text(4_097)),
         Command::Autoarchive(wanted) => wanted.limit = ONE_TOO_MANY as u32,
         other => panic!("this has no such limit: {other:?}"),

@@ -4,10 +4,11 @@ use std::sync::Arc;
 
 use raftq_types::{
     command::{
-        Claim, Command, Extra, Free, LeaseAction, LeaseItem, PolicyChange, Report, ScheduleChange, WorkerChange,
+        Claim, Command, FinishReport, Free, LeaseAction, LeaseActionModifier, LeaseItem, PolicyChange, ScheduleChange,
+        WorkerChange,
     },
     ids::JobId,
-    job::{JobRef, Spec, When},
+    job::{JobRef, Spec, StartTime},
     schedule::Timing,
 };
 
@@ -87,9 +88,9 @@ fn of_spec(spec: &mut Arc<Spec>) -> Vec<Number<'_>> {
     numbers.extend(spec.priority.iter_mut().map(|priority| Number::I64(&mut priority.0)));
     numbers.extend(spec.limits.iter_mut().filter_map(|(_, max)| max.as_mut()).map(Number::U32));
     match &mut spec.when {
-        When::Now => {}
-        When::Delay(ms) => numbers.push(Number::U64(ms)),
-        When::RunAt(at) => numbers.push(Number::U64(&mut at.0)),
+        StartTime::Now => {}
+        StartTime::Delay(ms) => numbers.push(Number::U64(ms)),
+        StartTime::RunAt(at) => numbers.push(Number::U64(&mut at.0)),
     }
     if let Some(needs) = &mut spec.needs {
         numbers.push(Number::U32(&mut needs.cores_milli));
@@ -134,8 +135,8 @@ fn of_action(action: &mut LeaseAction) -> Vec<Number<'_>> {
         }
         LeaseAction::Release { delay_ms, .. } => vec![Number::U64(delay_ms)],
         LeaseAction::Bury { .. } => Vec::new(),
-        LeaseAction::With(action, Extra::Remove) => of_action(action),
-        LeaseAction::With(action, Extra::Priority(priority)) => {
+        LeaseAction::With(action, LeaseActionModifier::Remove) => of_action(action),
+        LeaseAction::With(action, LeaseActionModifier::Priority(priority)) => {
             let mut numbers = of_action(action);
             numbers.push(Number::I64(&mut priority.0));
             numbers
@@ -143,8 +144,8 @@ fn of_action(action: &mut LeaseAction) -> Vec<Number<'_>> {
     }
 }
 
-fn of_report(report: &mut Report) -> Vec<Number<'_>> {
-    let Report { wall_ms, cpu_ms, peak_ram_mb, log_seq, .. } = report;
+fn of_report(report: &mut FinishReport) -> Vec<Number<'_>> {
+    let FinishReport { wall_ms, cpu_ms, peak_ram_mb, log_seq, .. } = report;
     [wall_ms, cpu_ms, peak_ram_mb, log_seq].into_iter().flatten().map(Number::U64).collect()
 }
 

@@ -3,14 +3,14 @@
 use std::sync::Arc;
 
 use raftq_types::{
-    command::{Advance, Definition, ScheduleChange, Slot},
+    command::{Definition, DueSlot, ScheduleAdvance, ScheduleChange},
     ids::{Index, JobId, Priority, WallMs},
     job::{
         Depends, FailureRule, FinalStatuses, JobRef, Json, Needs, OnFailure, OpSpec, Payload, Reason, RunPolicy, Spec,
-        When,
+        StartTime,
     },
     refusal::Refusal,
-    schedule::{Missed, Next, Overlap, Timing},
+    schedule::{Missed, NextSlot, Overlap, Timing},
 };
 
 use super::{Hand, KINDS, QUEUES, calls::text, free, limit_group, picked::id};
@@ -42,19 +42,19 @@ impl Hand {
         }
     }
 
-    fn advance(&self, model: &Model, name: Arc<str>, seed: &ScheduleSeed) -> Advance {
+    fn advance(&self, model: &Model, name: Arc<str>, seed: &ScheduleSeed) -> ScheduleAdvance {
         let ScheduleSeed::Advance { stale, age_ms, missed, next } = seed else { panic!("the caller has looked") };
         let now = self.clocks.wall;
         let (version, from) =
-            model.schedules.get(&name).map_or((Index(0), Next::Unplanned), |it| (it.version, it.next));
+            model.schedules.get(&name).map_or((Index(0), NextSlot::Unplanned), |it| (it.version, it.next));
         let at = WallMs(now.0.saturating_add_signed(-age_ms));
-        let slot = Slot { at, text: "a time".into(), missed: *missed };
-        Advance {
+        let slot = DueSlot { at, text: "a time".into(), missed: *missed };
+        ScheduleAdvance {
             name,
             version: if *stale { Index(version.0 + 1) } else { version },
             from,
-            to: next.map_or(Next::Never, |ms| Next::Slot(WallMs(now.0 + ms))),
-            slot: (from != Next::Unplanned).then_some(slot),
+            to: next.map_or(NextSlot::Never, |ms| NextSlot::Slot(WallMs(now.0 + ms))),
+            slot: (from != NextSlot::Unplanned).then_some(slot),
         }
     }
 
@@ -117,11 +117,11 @@ impl Hand {
         Reason { source: "alice".into(), text: "asked by ops".into(), at: self.clocks.wall }
     }
 
-    fn when(&self, seed: &SpecSeed) -> When {
+    fn when(&self, seed: &SpecSeed) -> StartTime {
         match (seed.delay_ms, seed.run_in_ms) {
-            (Some(ms), _) => When::Delay(ms),
-            (None, Some(ms)) => When::RunAt(WallMs(self.clocks.wall.0.saturating_add_signed(ms))),
-            (None, None) => When::Now,
+            (Some(ms), _) => StartTime::Delay(ms),
+            (None, Some(ms)) => StartTime::RunAt(WallMs(self.clocks.wall.0.saturating_add_signed(ms))),
+            (None, None) => StartTime::Now,
         }
     }
 }
@@ -136,7 +136,7 @@ pub fn failure_command(seed: FailureCommand) -> Arc<str> {
 
 fn policy(seed: &SpecSeed) -> RunPolicy {
     let then = match seed.bury {
-        None => RunPolicy::for_ops(seed.ops.len()).on_failure.then(),
+        None => RunPolicy::for_ops(seed.ops.len()).on_failure.action(),
         Some(true) => OnFailure::Bury,
         Some(false) => OnFailure::Error,
     };

@@ -5,28 +5,28 @@ use std::{collections::BTreeMap, time::Duration};
 
 use serde_json::{Value, json};
 
-use crate::{context::Context, error::Failure};
+use crate::{context::CliContext, error::CliError};
 
 /// Returns the `GET /v1/auth` response with the rejections of all known nodes.
-pub async fn everywhere(context: &Context) -> Result<Value, Failure> {
+pub async fn fetch_cluster_denials(context: &CliContext) -> Result<Value, CliError> {
     let mut answer: Value = context.read("/v1/auth", &[]).await?;
     if answer["refused"].is_null() || context.is_local() {
         return Ok(answer);
     }
     let servers = context.servers();
     let mut lists = Vec::new();
-    for (server, seen) in servers.iter().zip(context.ask_each(&servers, "/v1/auth", Duration::ZERO).await) {
+    for (server, seen) in servers.iter().zip(context.query_each_node(&servers, "/v1/auth", Duration::ZERO).await) {
         match seen {
             Ok(mut seen) => lists.push(seen["refused"].take()),
             Err(error) => context.output.note(&format!("what {server} knows is missing: {error}")),
         }
     }
-    answer["refused"] = merged(&lists);
+    answer["refused"] = merge_denials(&lists);
     Ok(answer)
 }
 
 /// One entry for each request, with the sum of its counts.
-fn merged(lists: &[Value]) -> Value {
+fn merge_denials(lists: &[Value]) -> Value {
     let mut requests: BTreeMap<String, Value> = BTreeMap::new();
     for entry in lists.iter().filter_map(Value::as_array).flatten() {
         let known = requests
@@ -48,6 +48,6 @@ mod tests {
     fn same_request_to_two_nodes_is_one_entry() {
         let entry = |user: &str, count: u64, last: u64| json!({ "request": { "user": user }, "times": { "count": count, "last_at": last } });
         let lists = [json!([entry("ann", 2, 7), entry("bob", 1, 1)]), Value::Null, json!([entry("ann", 3, 5)])];
-        assert_eq!(merged(&lists), json!([entry("ann", 5, 7), entry("bob", 1, 1)]));
+        assert_eq!(merge_denials(&lists), json!([entry("ann", 5, 7), entry("bob", 1, 1)]));
     }
 }

@@ -8,8 +8,8 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use crate::{
-    context::Context,
-    error::{Exit, Failure, Outcome},
+    context::CliContext,
+    error::{CliError, CliResult, ExitKind},
     output::confirm,
     parse::units,
 };
@@ -32,17 +32,17 @@ struct AuthView {
     mode: String,
     /// The user whose token authenticated the request.
     you: Option<UserView>,
-    refused: Option<Vec<RefusedView>>,
+    refused: Option<Vec<DenialView>>,
 }
 
 #[derive(Deserialize)]
-struct RefusedView {
-    request: RequestView,
-    times: TimesView,
+struct DenialView {
+    request: DeniedRequestView,
+    times: DenialCountView,
 }
 
 #[derive(Deserialize)]
-struct RequestView {
+struct DeniedRequestView {
     user: String,
     method: String,
     path: String,
@@ -50,65 +50,68 @@ struct RequestView {
 }
 
 #[derive(Deserialize)]
-struct TimesView {
+struct DenialCountView {
     count: u64,
     last_at: u64,
 }
 
 /// Prompts before opening the cluster to unauthenticated clients, if other machines can reach the cluster.
-async fn may_open(context: &Context) -> Result<bool, Failure> {
+async fn confirm_open_access(context: &CliContext) -> Result<bool, CliError> {
     let answer: Value = context.read("/v1/auth", &[]).await?;
     match answer["reachable"].as_str() {
-        Some(address) => confirm::agrees_to(context, &format!("let anyone who can connect to {address} run commands")),
+        Some(address) => {
+            confirm::confirm_prompt(context, &format!("let anyone who can connect to {address} run commands"))
+        }
         None => Ok(true),
     }
 }
 
-pub async fn auth(context: &Context, args: AuthArgs) -> Outcome {
+pub async fn auth(context: &CliContext, args: AuthArgs) -> CliResult {
     if let Some(mode) = args.mode {
-        if mode == "off" && !args.yes && confirm::is_typed() && !may_open(context).await? {
-            return Ok(Exit::Failed);
+        if mode == "off" && !args.yes && confirm::is_interactive() && !confirm_open_access(context).await? {
+            return Ok(ExitKind::Failed);
         }
         let request = AuthRequest { mode: mode.into(), same_user: args.same_user };
         context.write::<Value>(Method::PUT, "/v1/auth", &request).await?;
-        return Ok(Exit::Ok);
+        return Ok(ExitKind::Ok);
     }
-    let answer = denials::everywhere(context).await?;
+    let answer = denials::fetch_cluster_denials(context).await?;
     if context.output.is_json() {
         context.output.json(&answer)?;
-        return Ok(Exit::Ok);
+        return Ok(ExitKind::Ok);
     }
     let view: AuthView = serde_json::from_value(answer).map_err(anyhow::Error::from)?;
-    let whole = [vec![("tokens", view.mode.clone())], view.you.as_ref().map(about).unwrap_or_default()].concat();
+    let whole =
+        [vec![("tokens", view.mode.clone())], view.you.as_ref().map(describe_identity).unwrap_or_default()].concat();
     context.output.record(&whole)?;
-    if view.you.as_ref().is_some_and(is_narrowed) {
+    if view.you.as_ref().is_some_and(is_queue_restricted) {
         context.output.note("this token can't set limits or change anything else that belongs to all queues");
     }
     let refused = view.refused.unwrap_or_default();
     if !refused.is_empty() {
         let said = if view.mode == "require" { "refused" } else { "would be refused" };
         context.output.note(said);
-        let row = |entry: &RefusedView| {
-            let RefusedView { request, times } = entry;
-            let RequestView { user, method, path, reason } = request;
-            let last = units::show_time(times.last_at);
+        let row = |entry: &DenialView| {
+            let DenialView { request, times } = entry;
+            let DeniedRequestView { user, method, path, reason } = request;
+            let last = units::format_time(times.last_at);
             vec![user.clone(), format!("{method} {path}"), reason.clone(), times.count.to_string(), last]
         };
         let rows: Vec<Vec<String>> = refused.iter().map(row).collect();
         context.output.rows(&["user", "request", "reason", "times", "last"], &rows)?;
     }
-    Ok(Exit::Ok)
+    Ok(ExitKind::Ok)
 }
 
 /// Returns whether the token's queue scope restricts its role.
-fn is_narrowed(you: &UserView) -> bool {
+fn is_queue_restricted(you: &UserView) -> bool {
     let operates = you.roles.iter().any(|role| matches!(&**role, "operate" | "admin"));
     operates && !you.queues.is_empty() && you.queues.iter().all(|queue| &**queue != "*")
 }
 
 /// Describes the caller's identity and permissions.
-fn about(you: &UserView) -> Vec<(&'static str, String)> {
-    let end = you.expires_at.map_or_else(|| "never".to_owned(), |at| units::show_time(at.0));
+fn describe_identity(you: &UserView) -> Vec<(&'static str, String)> {
+    let end = you.expires_at.map_or_else(|| "never".to_owned(), |at| units::format_time(at.0));
     let queues = if you.queues.is_empty() { "*".to_owned() } else { you.queues.join(",") };
     vec![
         ("user", you.user.to_string()),
@@ -136,7 +139,7 @@ mod tests {
             let queues = queues.iter().map(|queue| (*queue).into()).collect();
             let roles = vec![role.into()];
             let you = UserView { token: "t".into(), user: "ann".into(), roles, queues, expires_at: None };
-            assert_eq!(is_narrowed(&you), expected, "{you:?}");
+            assert_eq!(is_queue_restricted(&you), expected, "{you:?}");
         }
     }
 }

@@ -9,24 +9,24 @@ use std::path::{Path, PathBuf};
 use clap::{CommandFactory, parser::ValueSource};
 use nix::unistd::{Gid, User, initgroups, setgid, setuid};
 use raftq_api::WorkerRef;
-use raftq_beanstalkd::{Address, Bound, Event, Events, Options, PATIENCE};
+use raftq_beanstalkd::{BoundSocket, BridgeOptions, LEADER_TIMEOUT, LifecycleEvent, LifecycleEvents, ListenAddress};
 use raftq_client::Client;
 use raftq_common::{
-    os::{shutdown_signals::Ending, systemd},
+    os::{shutdown_signals::TerminationSignals, systemd},
     token::Secret,
 };
-use raftq_server::node::{self, Inside, Phase};
+use raftq_server::node::{self, EmbeddedNode, ShutdownPhase};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
 use crate::{
-    Cli, Common, context,
-    error::{Exit, Failure, Outcome},
-    output::Output,
+    Cli, GlobalArgs, context,
+    error::{CliError, CliResult, ExitKind},
+    output::Console,
     parse::units,
     requests::token_source,
 };
-use temp_dir::Temporary;
+use temp_dir::TempDataDir;
 
 pub const NOTES: &str = "Without --server and RAFTQ_SERVER it starts a cluster of one node inside, and so takes the place of beanstalkd.\n\n\
                          SIGUSR1: refuse new jobs here from now on. SIGTERM: give back what clients hold, and end.\n\n\
@@ -36,7 +36,7 @@ pub const NOTES: &str = "Without --server and RAFTQ_SERVER it starts a cluster o
 const JOB_BYTES_MAX: u64 = (1 << 20) - 1_024;
 const JOB_BYTES_DEFAULT: u64 = 65_535;
 const LOOPBACK: &str = "127.0.0.1";
-const EVERYWHERE: &str = "0.0.0.0";
+const ALL_INTERFACES: &str = "0.0.0.0";
 
 #[derive(Debug, clap::Args)]
 pub struct BeanstalkdArgs {
@@ -47,7 +47,7 @@ pub struct BeanstalkdArgs {
     #[arg(short = 'p', long = "port", value_name = "PORT", default_value_t = 11300)]
     port: u16,
     /// Keep the jobs of the cluster inside in this directory [default: a temporary one, until the process ends]
-    #[arg(short = 'b', long = "data-dir", value_name = "DIR", value_parser = units::path())]
+    #[arg(short = 'b', long = "data-dir", value_name = "DIR", value_parser = units::parse_path())]
     data_dir: Option<PathBuf>,
     /// The largest job, up to 1047552 bytes
     #[arg(short = 'z', long = "job-bytes", value_name = "BYTES", default_value_t = JOB_BYTES_DEFAULT)]
@@ -85,29 +85,29 @@ pub struct BeanstalkdArgs {
 }
 
 /// Runs until the process receives a shutdown signal. Call this before starting any thread.
-pub fn run(common: &Common, args: BeanstalkdArgs) -> Outcome {
-    let output = Output::choose(common.json).without_waiting();
+pub fn run(common: &GlobalArgs, args: BeanstalkdArgs) -> CliResult {
+    let output = Console::detect(common.json).nonblocking();
     if args.version {
         output.line(&format!("beanstalkd {} (raftq {})", raftq_beanstalkd::VERSION, env!("CARGO_PKG_VERSION")))?;
-        return Ok(Exit::Ok);
+        return Ok(ExitKind::Ok);
     }
-    args.remarks(output);
+    args.warn_ignored_flags(output);
     let bound = args.bind(output)?;
-    let has_cluster = names_a_cluster();
+    let has_cluster = has_explicit_cluster();
     // Read the token before switching users, because the new user may not have access to the file.
     let token = if has_cluster { token_source::find(common)? } else { None };
     if let Some(user) = &args.user {
-        become_user(user)?;
+        drop_privileges(user)?;
     }
     match has_cluster {
         true => serve(common, &args, bound, token),
-        false => serve_alone(&args, bound),
+        false => serve_standalone(&args, bound),
     }
 }
 
 impl BeanstalkdArgs {
     /// Warns about flags that have no effect.
-    fn remarks(&self, output: Output) {
+    fn warn_ignored_flags(&self, output: Console) {
         for (flag, is_given) in [
             ("-f", self.sync_ms.is_some()),
             ("-F", self.never_sync),
@@ -126,8 +126,8 @@ impl BeanstalkdArgs {
     }
 
     /// Builds the options. `worker` is the worker ID of this process in the cluster.
-    fn options(&self, worker: String) -> Options {
-        Options {
+    fn options(&self, worker: String) -> BridgeOptions {
+        BridgeOptions {
             worker: WorkerRef { id: worker.into(), host: raftq_worker::host_name().into(), pid: std::process::id() },
             job_bytes_max: self.job_bytes.min(JOB_BYTES_MAX) as u32,
             keep_finished: self.keep_finished,
@@ -135,13 +135,13 @@ impl BeanstalkdArgs {
         }
     }
 
-    fn bind(&self, output: Output) -> Result<Bound, Failure> {
-        let bound = match Bound::inherited() {
-            Some(inherited) => inherited.map_err(|error| Failure::usage(format!("the inherited socket: {error}")))?,
+    fn bind(&self, output: Console) -> Result<BoundSocket, CliError> {
+        let bound = match BoundSocket::from_systemd() {
+            Some(inherited) => inherited.map_err(|error| CliError::usage(format!("the inherited socket: {error}")))?,
             None => self.open(output)?,
         };
-        match bound.address().filter(|_| bound.is_open_to_others() && !self.insecure) {
-            Some(address) => Err(Failure::usage(format!(
+        match bound.address().filter(|_| bound.is_remotely_reachable() && !self.insecure) {
+            Some(address) => Err(CliError::usage(format!(
                 "anyone who can connect to {address} could put and take jobs; listen on {LOOPBACK}, or allow it \
                  with --insecure or RAFTQ_INSECURE=1"
             ))),
@@ -149,10 +149,10 @@ impl BeanstalkdArgs {
         }
     }
 
-    fn open(&self, output: Output) -> Result<Bound, Failure> {
+    fn open(&self, output: Console) -> Result<BoundSocket, CliError> {
         let host = match (&self.address, self.insecure) {
             (Some(address), _) => address,
-            (None, true) => EVERYWHERE,
+            (None, true) => ALL_INTERFACES,
             (None, false) => {
                 output.note(&format!(
                     "listens on {LOOPBACK} only; to let other machines connect, set RAFTQ_INSECURE=1 or name an address with -l"
@@ -160,8 +160,8 @@ impl BeanstalkdArgs {
                 LOOPBACK
             }
         };
-        let bound = Address::new(host, self.port).bind();
-        bound.map_err(|error| Failure::usage(format!("cannot listen on {host}, port {}: {error}", self.port)))
+        let bound = ListenAddress::new(host, self.port).bind();
+        bound.map_err(|error| CliError::usage(format!("cannot listen on {host}, port {}: {error}", self.port)))
     }
 
     fn log_level(&self) -> &'static str {
@@ -174,10 +174,10 @@ impl BeanstalkdArgs {
 }
 
 /// Drops root privileges, as beanstalkd does.
-fn become_user(name: &str) -> Result<(), Failure> {
-    let refused = |error: nix::Error| Failure::usage(format!("cannot become user {name}: {error}"));
+fn drop_privileges(name: &str) -> Result<(), CliError> {
+    let refused = |error: nix::Error| CliError::usage(format!("cannot become user {name}: {error}"));
     let user = User::from_name(name).map_err(refused)?;
-    let user = user.ok_or_else(|| Failure::usage(format!("there is no user {name}")))?;
+    let user = user.ok_or_else(|| CliError::usage(format!("there is no user {name}")))?;
     if user.uid == nix::unistd::geteuid() {
         return Ok(());
     }
@@ -187,7 +187,7 @@ fn become_user(name: &str) -> Result<(), Failure> {
 }
 
 /// Returns whether the user specified a cluster. The default value of `--server` is ignored.
-fn names_a_cluster() -> bool {
+fn has_explicit_cluster() -> bool {
     let Ok(matches) = Cli::command().try_get_matches() else { return false };
     let Some((_, matches)) = matches.subcommand() else { return false };
     let is_named = matches.value_source("server").is_some_and(|source| source != ValueSource::DefaultValue);
@@ -196,44 +196,44 @@ fn names_a_cluster() -> bool {
 }
 
 /// Creates a client. `token_file` is the file that the token came from.
-fn client_of(
+fn build_client(
     servers: Vec<String>,
     ca: Option<&Path>,
     token: Option<Secret>,
     token_file: Option<&Path>,
-) -> Result<Client, Failure> {
+) -> Result<Client, CliError> {
     let options = raftq_client::Options {
-        timeout: PATIENCE,
-        patience: PATIENCE,
-        user: context::user(),
+        timeout: LEADER_TIMEOUT,
+        patience: LEADER_TIMEOUT,
+        user: context::current_user(),
         ..raftq_client::Options::new(servers)
     };
-    Ok(Client::with_token_of(options, ca, token, token_file)?)
+    Ok(Client::with_token_from_file(options, ca, token, token_file)?)
 }
 
 /// Serves clients as a proxy for an external cluster.
-fn serve(common: &Common, args: &BeanstalkdArgs, bound: Bound, token: Option<Secret>) -> Outcome {
+fn serve(common: &GlobalArgs, args: &BeanstalkdArgs, bound: BoundSocket, token: Option<Secret>) -> CliResult {
     node::log_to_stderr(args.log_level());
     raftq_common::os::rlimit::raise_limit();
-    let client = client_of(common.server.clone(), common.ca.as_deref(), token, common.token_file.as_deref())?;
+    let client = build_client(common.server.clone(), common.ca.as_deref(), token, common.token_file.as_deref())?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     runtime.block_on(async {
         let stop = CancellationToken::new();
-        let (mut ending, stopping) = (Ending::listen()?, stop.clone());
+        let (mut ending, stopping) = (TerminationSignals::listen()?, stop.clone());
         tokio::spawn(async move {
             ending.next().await;
             stopping.cancel();
         });
-        systemd::tell("READY=1");
+        systemd::notify("READY=1");
         let options = args.options(format!("beanstalkd-{}-{}", raftq_worker::host_name(), std::process::id()));
-        let events = Events { started: Box::pin(std::future::ready(())), drain: drain()?, stop };
+        let events = LifecycleEvents { started: Box::pin(std::future::ready(())), drain: drain_signal()?, stop };
         raftq_beanstalkd::serve(bound.listen()?, client, options, events).await;
-        Ok(Exit::Ok)
+        Ok(ExitKind::Ok)
     })
 }
 
 /// Returns a future that resolves on SIGUSR1.
-fn drain() -> std::io::Result<Event> {
+fn drain_signal() -> std::io::Result<LifecycleEvent> {
     let mut told = signal(SignalKind::user_defined1())?;
     Ok(Box::pin(async move {
         told.recv().await;
@@ -241,8 +241,8 @@ fn drain() -> std::io::Result<Event> {
 }
 
 /// Serves clients from an embedded single-node cluster.
-fn serve_alone(args: &BeanstalkdArgs, bound: Bound) -> Outcome {
-    let temporary = args.data_dir.is_none().then(Temporary::new).transpose()?;
+fn serve_standalone(args: &BeanstalkdArgs, bound: BoundSocket) -> CliResult {
+    let temporary = args.data_dir.is_none().then(TempDataDir::new).transpose()?;
     let data_dir = match (&args.data_dir, &temporary) {
         // Use a subdirectory, because the directory may contain beanstalkd's own log.
         (Some(directory), _) => directory.join("raftq"),
@@ -250,28 +250,34 @@ fn serve_alone(args: &BeanstalkdArgs, bound: Bound) -> Outcome {
         (None, None) => unreachable!("a process without a directory has a temporary one"),
     };
     // The embedded cluster has no other worker with this name.
-    let options = Options { owns_cluster: true, ..args.options("beanstalkd".to_owned()) };
-    let beside = move |inside: Inside| -> Event {
+    let options = BridgeOptions { owns_cluster: true, ..args.options("beanstalkd".to_owned()) };
+    let beside = move |inside: EmbeddedNode| -> LifecycleEvent {
         Box::pin(async move {
-            if let Err(failure) = serve_beside(inside, bound, options).await {
+            if let Err(failure) = serve_as_sidecar(inside, bound, options).await {
                 tracing::error!(%failure, "clients can't be served");
             }
         })
     };
-    node::serve_alone(data_dir, args.log_level(), Box::new(beside)).map_err(Failure::Server)?;
-    Ok(Exit::Ok)
+    node::serve_embedded(data_dir, args.log_level(), Box::new(beside)).map_err(CliError::Server)?;
+    Ok(ExitKind::Ok)
 }
 
-async fn serve_beside(inside: Inside, bound: Bound, options: Options) -> Result<(), Failure> {
-    let Inside { api, mut serves, mut phase } = inside;
-    let client = client_of(vec![api], None, None, None)?;
+async fn serve_as_sidecar(inside: EmbeddedNode, bound: BoundSocket, options: BridgeOptions) -> Result<(), CliError> {
+    let EmbeddedNode { api, mut serves, mut phase } = inside;
+    let client = build_client(vec![api], None, None, None)?;
     let started = Box::pin(async move { drop(serves.wait_for(|serves| *serves).await) });
     let stop = CancellationToken::new();
     let stopping = stop.clone();
     tokio::spawn(async move {
-        drop(phase.wait_for(|phase| *phase != Phase::Serve).await);
+        drop(phase.wait_for(|phase| *phase != ShutdownPhase::Serving).await);
         stopping.cancel();
     });
-    raftq_beanstalkd::serve(bound.listen()?, client, options, Events { started, drain: drain()?, stop }).await;
+    raftq_beanstalkd::serve(
+        bound.listen()?,
+        client,
+        options,
+        LifecycleEvents { started, drain: drain_signal()?, stop },
+    )
+    .await;
     Ok(())
 }

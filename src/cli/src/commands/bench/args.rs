@@ -6,8 +6,8 @@ use clap::{Args, Subcommand, ValueEnum};
 
 use super::exec::ExecArgs;
 use crate::{
-    error::Failure,
-    loadgen::{ANSWER_TIMEOUT, Keys, Load, Manners, Mode},
+    error::CliError,
+    loadgen::{ConnectionOptions, KeyMode, LoadConfig, RESPONSE_TIMEOUT, Workload},
     parse::units,
 };
 
@@ -22,7 +22,7 @@ pub enum BenchCommand {
     /// Submit jobs, and count acknowledged jobs per second
     Submit(LoadArgs),
     /// Submit, claim and finish jobs
-    Life(LifeArgs),
+    Life(LifecycleArgs),
     /// Read jobs from every node, linearizably
     Read(ReadArgs),
     /// Run real commands in the pool, and compare with a loop that only starts them and waits
@@ -42,10 +42,10 @@ pub struct LoadArgs {
     #[arg(long, value_name = "BYTES", default_value_t = 200)]
     pub payload: usize,
     /// How long to measure, after the warm-up
-    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = units::duration)]
+    #[arg(long, value_name = "TIME", default_value = "10s", value_parser = units::parse_duration)]
     pub duration: Duration,
     /// How long to run before the measurement
-    #[arg(long, value_name = "TIME", default_value = "1s", value_parser = units::duration)]
+    #[arg(long, value_name = "TIME", default_value = "1s", value_parser = units::parse_duration)]
     pub warm_up: Duration,
     /// End after this many submitted jobs instead of after a time
     #[arg(long, value_name = "N", conflicts_with = "duration", value_parser = clap::value_parser!(u64).range(1..))]
@@ -55,7 +55,7 @@ pub struct LoadArgs {
     #[arg(long, value_name = "N")]
     pub connections: Option<usize>,
     #[command(flatten)]
-    pub waiting: WaitingArgs,
+    pub waiting: LongPollArgs,
     /// Keep this many other jobs live in another queue during the run
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub live: u64,
@@ -80,42 +80,46 @@ pub struct LoadArgs {
 }
 
 impl LoadArgs {
-    pub fn load(&self, mode: Mode, local: bool) -> Load {
-        Load {
+    pub fn load(&self, mode: Workload, local: bool) -> LoadConfig {
+        LoadConfig {
             mode,
             batch: self.batch,
             payload: self.payload,
             connections: self.connections,
             keys: match (self.without_keys, self.random_keys) {
-                (true, _) => Keys::None,
-                (false, true) => Keys::Random,
-                (false, false) => Keys::Numbered,
+                (true, _) => KeyMode::None,
+                (false, true) => KeyMode::Random,
+                (false, false) => KeyMode::Numbered,
             },
-            manners: Manners { usual_headers: self.usual_headers, http2: self.http2, reconnect: self.reconnect },
+            manners: ConnectionOptions {
+                usual_headers: self.usual_headers,
+                http2: self.http2,
+                reconnect: self.reconnect,
+            },
             local,
-            answer_timeout: ANSWER_TIMEOUT,
+            answer_timeout: RESPONSE_TIMEOUT,
         }
     }
 
-    pub fn check(&self, mode: Mode) -> Result<(), Failure> {
+    pub fn check(&self, mode: Workload) -> Result<(), CliError> {
         if self.in_flight.contains(&0) {
-            return Err(Failure::usage("--in-flight is at least 1"));
+            return Err(CliError::usage("--in-flight is at least 1"));
         }
         if self.connections == Some(0) {
-            return Err(Failure::usage("--connections is at least 1"));
+            return Err(CliError::usage("--connections is at least 1"));
         }
         if self.http2 && self.in_flight.iter().any(|in_flight| self.connections > Some(*in_flight)) {
-            return Err(Failure::usage("with --http2, --connections is at most --in-flight"));
+            return Err(CliError::usage("with --http2, --connections is at most --in-flight"));
         }
-        if self.total.is_some() && !matches!(mode, Mode::Submit | Mode::Life { .. }) {
-            return Err(Failure::usage("--total counts submissions; a read has none"));
+        if self.total.is_some() && !matches!(mode, Workload::Submit | Workload::Lifecycle { .. }) {
+            return Err(CliError::usage("--total counts submissions; a read has none"));
         }
         Ok(())
     }
 }
 
 #[derive(Clone, Debug, Args)]
-pub struct WaitingArgs {
+pub struct LongPollArgs {
     /// Keep this many claims waiting during the run, for jobs that never come
     #[arg(long, value_name = "N", default_value_t = 0)]
     pub waiting_claims: u64,
@@ -125,7 +129,7 @@ pub struct WaitingArgs {
 }
 
 #[derive(Clone, Debug, Args)]
-pub struct LifeArgs {
+pub struct LifecycleArgs {
     #[command(flatten)]
     pub load: LoadArgs,
     /// Finish a job and claim the next in one request: two requests for each job instead of three
@@ -153,11 +157,11 @@ pub enum ReadKind {
 }
 
 impl ReadArgs {
-    pub fn mode(&self) -> Mode {
+    pub fn mode(&self) -> Workload {
         match self.kind {
-            ReadKind::Job => Mode::Read { jobs: self.jobs },
-            ReadKind::Page => Mode::Page,
-            ReadKind::Stats => Mode::Stats,
+            ReadKind::Job => Workload::Read { jobs: self.jobs },
+            ReadKind::Page => Workload::Page,
+            ReadKind::Stats => Workload::Stats,
         }
     }
 }

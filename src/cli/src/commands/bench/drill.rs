@@ -14,9 +14,12 @@ use tokio::{process::Command, time::Instant};
 
 use super::fixtures;
 use crate::{
-    context::Context,
-    error::{Exit, Failure, Outcome},
-    loadgen::{Load, Requests, Run, Samples, SilenceMeter, StopSignal, Target, Window, Witness},
+    context::CliContext,
+    error::{CliError, CliResult, ExitKind},
+    loadgen::{
+        DowntimeMeter, HistoryRecorder, LoadConfig, LoadRun, MeasurementWindow, RequestFactory, Samples, StopSignal,
+        TargetCluster,
+    },
     parse::units,
 };
 
@@ -32,51 +35,51 @@ pub struct DrillArgs {
     #[arg(long, value_name = "LINE", requires = "disturb")]
     restore: Option<String>,
     /// Time between two rounds
-    #[arg(long, value_name = "TIME", default_value = "3s", value_parser = units::duration)]
+    #[arg(long, value_name = "TIME", default_value = "3s", value_parser = units::parse_duration)]
     pause: Duration,
     /// Jobs in flight at once
     #[arg(long, value_name = "N", default_value_t = 16)]
     in_flight: usize,
 }
 
-pub async fn run(context: &Context, args: DrillArgs) -> Outcome {
-    let target = Target::find(&context.client, context.deadline()).await?;
-    let requests = Requests::random();
-    let (silence, stop) = (SilenceMeter::default(), StopSignal::default());
+pub async fn run(context: &CliContext, args: DrillArgs) -> CliResult {
+    let target = TargetCluster::discover(&context.client, context.deadline()).await?;
+    let requests = RequestFactory::random();
+    let (silence, stop) = (DowntimeMeter::default(), StopSignal::default());
     // The number of rounds limits the run, so the window has no deadline.
-    let window = Window::new(Instant::now(), None);
-    let load = Load::single_jobs(context.is_local());
-    let witness = Witness::of_run(args.pause * (2 * args.rounds + 1));
+    let window = MeasurementWindow::new(Instant::now(), None);
+    let load = LoadConfig::single_jobs(context.is_local());
+    let witness = HistoryRecorder::for_duration(args.pause * (2 * args.rounds + 1));
     let (target, requests) = (&target, &requests);
-    let run = Run { target, requests, silence: &silence, stop: &stop, window, load, witness: Some(&witness) };
+    let run = LoadRun { target, requests, silence: &silence, stop: &stop, window, load, witness: Some(&witness) };
     let disturbing = async {
-        let disturbed = disturb(context, &args, &silence).await;
+        let disturbed = disrupt_leader(context, &args, &silence).await;
         stop.set();
         disturbed
     };
     let reading = witness.read(target, &stop, load.answer_timeout);
-    let (samples, disturbed, ()) = futures::join!(run.go(args.in_flight), disturbing, reading);
+    let (samples, disturbed, ()) = futures::join!(run.execute(args.in_flight), disturbing, reading);
     let samples = samples?;
     disturbed?;
     let missing = fixtures::count_missing(context, &samples).await?;
     fixtures::delete(context, requests).await;
-    let verdict = witness.verdict();
+    let verdict = witness.check_history();
     verdict.as_ref().err().inspect(|broken| context.output.note(broken));
     print(context, &silence.rounds(), &samples, [missing, u64::from(verdict.is_err())])
 }
 
-async fn disturb(context: &Context, args: &DrillArgs, silence: &SilenceMeter) -> Result<(), Failure> {
+async fn disrupt_leader(context: &CliContext, args: &DrillArgs, silence: &DowntimeMeter) -> Result<(), CliError> {
     let progress = context.output.progress(Some(u64::from(args.rounds)), "rounds");
     for _ in 0..args.rounds {
         tokio::time::sleep(args.pause).await;
         silence.begin_round();
         match &args.disturb {
-            Some(line) => shell(line).await?,
+            Some(line) => run_shell(line).await?,
             None => drop(context.post("/v1/cluster/transfer", &json!({})).await?),
         }
         if let Some(line) = &args.restore {
             tokio::time::sleep(args.pause).await;
-            shell(line).await?;
+            run_shell(line).await?;
         }
         progress.inc(1);
     }
@@ -85,17 +88,17 @@ async fn disturb(context: &Context, args: &DrillArgs, silence: &SilenceMeter) ->
     Ok(())
 }
 
-async fn shell(line: &str) -> Result<(), Failure> {
+async fn run_shell(line: &str) -> Result<(), CliError> {
     let output = Command::new("sh").args(["-c", line]).output().await?;
     if output.status.success() {
         return Ok(());
     }
     let said = String::from_utf8_lossy(&output.stderr);
-    Err(Failure::usage(format!("`{line}` failed ({}): {}", output.status, said.lines().last().unwrap_or(""))))
+    Err(CliError::usage(format!("`{line}` failed ({}): {}", output.status, said.lines().last().unwrap_or(""))))
 }
 
-fn print(context: &Context, gaps: &[Duration], samples: &Samples, [missing, broken]: [u64; 2]) -> Outcome {
-    let twice = granted_twice(samples);
+fn print(context: &CliContext, gaps: &[Duration], samples: &Samples, [missing, broken]: [u64; 2]) -> CliResult {
+    let twice = count_duplicate_grants(samples);
     let milliseconds: Vec<u64> = gaps.iter().map(|gap| gap.as_millis() as u64).collect();
     let (median, longest) = (median(&milliseconds), milliseconds.iter().max().copied().unwrap_or(0));
     let counts = [
@@ -119,10 +122,10 @@ fn print(context: &Context, gaps: &[Duration], samples: &Samples, [missing, brok
         let record: Vec<(&str, String)> = counts.iter().map(|(name, count)| (*name, count.to_string())).collect();
         context.output.record(&record)?;
     }
-    Ok(Exit::ok_if(missing == 0 && twice == 0 && broken == 0))
+    Ok(ExitKind::ok_if(missing == 0 && twice == 0 && broken == 0))
 }
 
-fn granted_twice(samples: &Samples) -> u64 {
+fn count_duplicate_grants(samples: &Samples) -> u64 {
     let mut grants: HashMap<u64, u32> = HashMap::new();
     samples.granted.iter().for_each(|id| *grants.entry(*id).or_default() += 1);
     grants.values().filter(|count| **count > 1).count() as u64
@@ -152,6 +155,6 @@ mod tests {
     #[test]
     fn jobs_granted_twice_are_counted_once_each() {
         let samples = Samples { granted: vec![1, 2, 1, 3, 1, 2], ..Samples::default() };
-        assert_eq!(granted_twice(&samples), 2);
+        assert_eq!(count_duplicate_grants(&samples), 2);
     }
 }

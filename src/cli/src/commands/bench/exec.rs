@@ -12,14 +12,14 @@ use clap::Args;
 use futures::TryStreamExt;
 use raftq_api::{PoolRequest, PoolView, SubmitAnswer};
 use raftq_client::Method;
-use raftq_common::os::shutdown_signals::Ending;
+use raftq_common::os::shutdown_signals::TerminationSignals;
 use serde_json::{Value, json};
 use tokio::{signal::unix::SignalKind, time::Instant};
 
 use crate::{
     commands::wait,
-    context::Context,
-    error::{Exit, Failure, Outcome},
+    context::CliContext,
+    error::{CliError, CliResult, ExitKind},
     parse::units,
 };
 
@@ -29,7 +29,7 @@ pub struct ExecArgs {
     #[arg(long, value_name = "N", default_value_t = 2000)]
     jobs: u64,
     /// Give up if the commands have not all ended by then
-    #[arg(long, value_name = "TIME", default_value = "5m", value_parser = units::duration)]
+    #[arg(long, value_name = "TIME", default_value = "5m", value_parser = units::parse_duration)]
     patience: Duration,
     /// Give the pool this many slots during the run
     #[arg(long, value_name = "N")]
@@ -41,49 +41,49 @@ pub struct ExecArgs {
 
 const CHUNK: u64 = 1000;
 const POLL: Duration = Duration::from_millis(20);
-const BARE_LOOP: Duration = Duration::from_secs(2);
+const BASELINE_DURATION: Duration = Duration::from_secs(2);
 
-pub async fn run(context: &Context, args: ExecArgs) -> Outcome {
+pub async fn run(context: &CliContext, args: ExecArgs) -> CliResult {
     let pool: PoolView = context.read("/v1/pool", &[]).await?;
     let Some(size) = args.pool_size else { return measure(context, &args, &pool).await };
     // From here on, a signal stops only the measurement, so that the pool's original size is restored.
-    let mut ending = Ending::listen()?;
+    let mut ending = TerminationSignals::listen()?;
     let measured = async { measure(context, &args, &resize(context, size).await?).await };
     let outcome = tokio::select! {
         outcome = measured => outcome,
-        signal = ending.next() => Ok(ended_by(signal)),
+        signal = ending.next() => Ok(signal_exit_code(signal)),
     };
     resize(context, pool.size).await?;
     outcome
 }
 
 /// Returns the exit code that a shell reports for this signal.
-fn ended_by(signal: SignalKind) -> Exit {
-    Exit::Command(128 + signal.as_raw_value() as u8)
+fn signal_exit_code(signal: SignalKind) -> ExitKind {
+    ExitKind::Command(128 + signal.as_raw_value() as u8)
 }
 
-async fn resize(context: &Context, size: u32) -> Result<PoolView, Failure> {
+async fn resize(context: &CliContext, size: u32) -> Result<PoolView, CliError> {
     let request = PoolRequest { size: Some(size), ..PoolRequest::default() };
     context.write(Method::PUT, "/v1/pool", &request).await
 }
 
-async fn measure(context: &Context, args: &ExecArgs, pool: &PoolView) -> Outcome {
+async fn measure(context: &CliContext, args: &ExecArgs, pool: &PoolView) -> CliResult {
     let Some(queue) = pool.queues.first().filter(|_| pool.active && pool.size > 0) else {
-        return Err(Failure::usage("the pool is not active: `raftq pool activate` and `raftq pool resize N`"));
+        return Err(CliError::usage("the pool is not active: `raftq pool activate` and `raftq pool resize N`"));
     };
-    let bare = bare_rate(&args.command, pool.size as usize)?;
+    let bare = baseline_rate(&args.command, pool.size as usize)?;
     let group = format!("bench-{:08x}", rand::random::<u32>());
     let began = Instant::now();
     let last = submit(context, args, queue, &group).await?;
-    let ended = until_ended(context, last, &group, began + args.patience).await?;
+    let ended = wait_until_finished(context, last, &group, began + args.patience).await?;
     let seconds = (ended - began).as_secs_f64();
     let successes = count(context, &group, "success", args.jobs).await?;
     print(context, args, pool.size, args.jobs as f64 / seconds, bare, args.jobs - successes)?;
-    Ok(Exit::ok_if(successes == args.jobs))
+    Ok(ExitKind::ok_if(successes == args.jobs))
 }
 
 /// Submits the commands and returns the ID of the last job.
-async fn submit(context: &Context, args: &ExecArgs, queue: &str, group: &str) -> Result<Option<u64>, Failure> {
+async fn submit(context: &CliContext, args: &ExecArgs, queue: &str, group: &str) -> Result<Option<u64>, CliError> {
     let spec = json!({ "queue": queue, "groups": [group], "argv": args.command, "cwd": "/" });
     let mut left = args.jobs;
     let mut last = None;
@@ -93,7 +93,7 @@ async fn submit(context: &Context, args: &ExecArgs, queue: &str, group: &str) ->
         let answer: SubmitAnswer = context.write(Method::POST, "/v1/jobs", &request).await?;
         last = answer.results.last().and_then(|result| result.id).map(|id| id.0);
         if let Some(error) = answer.results.into_iter().find_map(|result| result.error) {
-            return Err(Failure::Refused(error));
+            return Err(CliError::Rejected(error));
         }
         left -= chunk;
     }
@@ -102,7 +102,12 @@ async fn submit(context: &Context, args: &ExecArgs, queue: &str, group: &str) ->
 
 /// Waits for the last submitted job before checking the rest. That job also starts last, and polling thousands of
 /// finished jobs would distort the measurement.
-async fn until_ended(context: &Context, last: Option<u64>, group: &str, patience: Instant) -> Result<Instant, Failure> {
+async fn wait_until_finished(
+    context: &CliContext,
+    last: Option<u64>,
+    group: &str,
+    patience: Instant,
+) -> Result<Instant, CliError> {
     const LIVE: &str = "queued,delayed,blocked,reserved,running,canceling";
     if let Some(id) = last
         && let Ok(settled) = tokio::time::timeout_at(patience, wait::wait_until_settled(context, id)).await
@@ -115,21 +120,21 @@ async fn until_ended(context: &Context, last: Option<u64>, group: &str, patience
             return Ok(now);
         }
         if now >= patience {
-            return Err(Failure::TimedOut("the commands have not all ended; see `raftq list`".into()));
+            return Err(CliError::TimedOut("the commands have not all ended; see `raftq list`".into()));
         }
         tokio::time::sleep(POLL).await;
     }
 }
 
 /// Counts the group's jobs that have one of these statuses, up to `most`.
-async fn count(context: &Context, group: &str, status: &str, most: u64) -> Result<u64, Failure> {
+async fn count(context: &CliContext, group: &str, status: &str, most: u64) -> Result<u64, CliError> {
     let query = vec![
         ("group", group.to_owned()),
         ("status", status.to_owned()),
         ("fields", "id".to_owned()),
         ("limit", most.min(CHUNK).to_string()),
     ];
-    let mut pages = pin!(context.jobs::<Value>(query));
+    let mut pages = pin!(context.list_jobs::<Value>(query));
     let mut found = 0;
     while found < most
         && let Some(jobs) = pages.try_next().await?
@@ -140,33 +145,33 @@ async fn count(context: &Context, group: &str, status: &str, most: u64) -> Resul
 }
 
 /// Measures the commands per second of `threads` loops that only start a command and wait for it.
-fn bare_rate(command: &[String], threads: usize) -> Result<f64, Failure> {
+fn baseline_rate(command: &[String], threads: usize) -> Result<f64, CliError> {
     let began = WallInstant::now();
     let loops: Vec<_> = (0..threads)
         .map(|_| {
             let command = command.to_vec();
-            thread::spawn(move || bare_loop(&command, began + BARE_LOOP))
+            thread::spawn(move || baseline_loop(&command, began + BASELINE_DURATION))
         })
         .collect();
     let mut runs = 0;
     for ended in loops {
-        runs += ended.join().map_err(|_| Failure::usage("the bare loop broke"))??;
+        runs += ended.join().map_err(|_| CliError::usage("the bare loop broke"))??;
     }
     Ok(runs as f64 / began.elapsed().as_secs_f64())
 }
 
-fn bare_loop(command: &[String], end: WallInstant) -> Result<u64, Failure> {
+fn baseline_loop(command: &[String], end: WallInstant) -> Result<u64, CliError> {
     let mut runs = 0;
     while WallInstant::now() < end {
         let mut child = Command::new(&command[0]);
         child.args(&command[1..]).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-        child.status().map_err(|error| Failure::usage(format!("`{}` cannot be started: {error}", command[0])))?;
+        child.status().map_err(|error| CliError::usage(format!("`{}` cannot be started: {error}", command[0])))?;
         runs += 1;
     }
     Ok(runs)
 }
 
-fn print(context: &Context, args: &ExecArgs, size: u32, rate: f64, bare: f64, failed: u64) -> Result<(), Failure> {
+fn print(context: &CliContext, args: &ExecArgs, size: u32, rate: f64, bare: f64, failed: u64) -> Result<(), CliError> {
     let share = rate / bare;
     if context.output.is_json() {
         let report = json!({

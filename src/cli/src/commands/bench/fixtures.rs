@@ -9,22 +9,22 @@ use serde_json::json;
 
 use super::args::LoadArgs;
 use crate::{
-    context::Context,
-    error::Failure,
-    loadgen::{Mode, PAGE, Page, Requests, Row, Samples, submission, submitted_id},
+    context::CliContext,
+    error::CliError,
+    loadgen::{PAGE_SIZE, Page, RequestFactory, Row, Samples, Workload, submission, submitted_id},
 };
 
 /// The number of jobs per request during setup and verification.
 const CHUNK: usize = 1000;
 
 /// Creates the jobs that the run reads, and the other live jobs.
-pub async fn create(context: &Context, args: &LoadArgs, mode: Mode) -> Result<Requests, Failure> {
-    let mut requests = Requests::random();
+pub async fn create(context: &CliContext, args: &LoadArgs, mode: Workload) -> Result<RequestFactory, CliError> {
+    let mut requests = RequestFactory::random();
     create_idle(context, &requests, args.live, args.payload).await?;
     let to_read = match mode {
-        Mode::Read { jobs } => jobs,
-        Mode::Page => PAGE,
-        Mode::Submit | Mode::Life { .. } | Mode::Stats => 0,
+        Workload::Read { jobs } => jobs,
+        Workload::Page => PAGE_SIZE,
+        Workload::Submit | Workload::Lifecycle { .. } | Workload::Stats => 0,
     };
     requests.ids = submit(context, &requests.queue, to_read, args.payload).await?;
     Ok(requests)
@@ -32,15 +32,15 @@ pub async fn create(context: &Context, args: &LoadArgs, mode: Mode) -> Result<Re
 
 /// Creates jobs that no worker claims and returns their IDs.
 pub async fn create_idle(
-    context: &Context,
-    requests: &Requests,
+    context: &CliContext,
+    requests: &RequestFactory,
     count: u64,
     payload: usize,
-) -> Result<Vec<u64>, Failure> {
+) -> Result<Vec<u64>, CliError> {
     submit(context, &requests.idle_queue, count, payload).await
 }
 
-async fn submit(context: &Context, queue: &str, count: u64, payload: usize) -> Result<Vec<u64>, Failure> {
+async fn submit(context: &CliContext, queue: &str, count: u64, payload: usize) -> Result<Vec<u64>, CliError> {
     let progress = context.output.progress((count > 0).then_some(count), "jobs put in place");
     let mut ids = Vec::new();
     while (ids.len() as u64) < count {
@@ -57,7 +57,7 @@ async fn submit(context: &Context, queue: &str, count: u64, payload: usize) -> R
 }
 
 /// Counts the acknowledged jobs that are missing, or not in the state that was acknowledged.
-pub async fn count_missing(context: &Context, samples: &Samples) -> Result<u64, Failure> {
+pub async fn count_missing(context: &CliContext, samples: &Samples) -> Result<u64, CliError> {
     let finished: HashSet<u64> = samples.finished.iter().copied().collect();
     let progress = context.output.progress(Some(samples.submitted.len() as u64), "looked for");
     let mut missing = 0;
@@ -77,14 +77,14 @@ pub async fn count_missing(context: &Context, samples: &Samples) -> Result<u64, 
 }
 
 /// Deletes the jobs of the run. A failure is only a warning, so that the results are still printed.
-pub async fn delete(context: &Context, requests: &Requests) {
+pub async fn delete(context: &CliContext, requests: &RequestFactory) {
     if let Err(failure) = delete_all(context, requests).await {
-        let Requests { queue, idle_queue, .. } = requests;
+        let RequestFactory { queue, idle_queue, .. } = requests;
         context.output.note(&format!("the jobs in the queues {queue} and {idle_queue} were not deleted: {failure}"));
     }
 }
 
-async fn delete_all(context: &Context, requests: &Requests) -> Result<(), Failure> {
+async fn delete_all(context: &CliContext, requests: &RequestFactory) -> Result<(), CliError> {
     let progress = context.output.progress(None, "deleted");
     for queue in [&requests.queue, &requests.idle_queue] {
         let request = json!({ "do": "delete", "select": { "queue": queue } });

@@ -1,7 +1,7 @@
 //! `raftq bench`: measures cluster performance from a client and verifies that no acknowledged job was lost.
 //!
-//! [`crate::loadgen`] generates the load with `--in-flight` closed loops. `--without-keys` shows the cost of idempotency
-//! keys. After each run, the command reads back every acknowledged job and fails if any job is missing.
+//! [`crate::loadgen`] generates the load with `--in-flight` closed loops. `--without-keys` shows the cost of
+//! idempotency keys. After each run, the command reads back every acknowledged job and fails if any job is missing.
 //!
 //! `--connections`, `--waiting-claims` and `--waiting-jobs` show the overhead of many additional clients. `--total`
 //! with `--keep` fills a cluster. The report includes the load generator's own CPU time.
@@ -17,67 +17,70 @@ use tokio::time::Instant;
 pub use self::args::BenchArgs;
 use self::{
     args::{BenchCommand, LoadArgs},
-    report::{Conditions, Report},
+    report::{RunConditions, RunReport},
 };
 use crate::{
-    context::Context,
-    error::{Exit, Failure, Outcome},
-    loadgen::{Mode, Requests, Run, SilenceMeter, StopSignal, Target, WaitingRequests, Window, check_open_files},
+    context::CliContext,
+    error::{CliError, CliResult, ExitKind},
+    loadgen::{
+        DowntimeMeter, LoadRun, LongPolls, MeasurementWindow, RequestFactory, StopSignal, TargetCluster, Workload,
+        check_open_files,
+    },
 };
 
-pub async fn run(context: &Context, args: BenchArgs) -> Outcome {
+pub async fn run(context: &CliContext, args: BenchArgs) -> CliResult {
     let (mode, args) = match args.command {
         BenchCommand::Exec(args) => return exec::run(context, args).await,
-        BenchCommand::Submit(args) => (Mode::Submit, args),
-        BenchCommand::Life(life) => (Mode::Life { take_next: life.take_next }, life.load),
+        BenchCommand::Submit(args) => (Workload::Submit, args),
+        BenchCommand::Life(life) => (Workload::Lifecycle { take_next: life.take_next }, life.load),
         BenchCommand::Read(read) => (read.mode(), read.load),
     };
     args.check(mode)?;
     if args.http2 && context.client.known_servers().starts_with("https:") {
-        return Err(Failure::usage("--http2 is spoken without TLS only; leave it out"));
+        return Err(CliError::usage("--http2 is spoken without TLS only; leave it out"));
     }
-    let target = Target::find(&context.client, context.deadline()).await?;
-    let conditions = Conditions::new(mode, &args, &target);
+    let target = TargetCluster::discover(&context.client, context.deadline()).await?;
+    let conditions = RunConditions::new(mode, &args, &target);
     let mut reports = Vec::new();
     for in_flight in &args.in_flight {
         reports.push(measure(context, &target, mode, &args, *in_flight).await?);
     }
     report::print(context, &conditions, &reports)?;
-    Ok(Exit::ok_if(reports.iter().all(|report| report.missing == 0)))
+    Ok(ExitKind::ok_if(reports.iter().all(|report| report.missing == 0)))
 }
 
 async fn measure(
-    context: &Context,
-    target: &Target,
-    mode: Mode,
+    context: &CliContext,
+    target: &TargetCluster,
+    mode: Workload,
     args: &LoadArgs,
     in_flight: usize,
-) -> Result<Report, Failure> {
+) -> Result<RunReport, CliError> {
     let requests = fixtures::create(context, args, mode).await?;
-    let mut waiting = start_waiting(context, target, args, &requests).await?;
+    let mut waiting = start_long_polls(context, target, args, &requests).await?;
     let length = args.total.is_none().then_some(args.duration);
-    let window = Window::new(Instant::now() + args.warm_up, length);
-    let (silence, stop) = (SilenceMeter::default(), StopSignal::after_submissions(args.total));
+    let window = MeasurementWindow::new(Instant::now() + args.warm_up, length);
+    let (silence, stop) = (DowntimeMeter::default(), StopSignal::after_submissions(args.total));
     let load = args.load(mode, context.is_local());
-    let run = Run { target, requests: &requests, silence: &silence, stop: &stop, window, load, witness: None };
-    let samples = run.go(in_flight).await?;
+    let run = LoadRun { target, requests: &requests, silence: &silence, stop: &stop, window, load, witness: None };
+    let samples = run.execute(in_flight).await?;
     waiting.check()?;
     drop(waiting);
     let missing = fixtures::count_missing(context, &samples).await?;
     if !args.keep {
         fixtures::delete(context, &requests).await;
     }
-    Ok(Report::new(in_flight, args, samples, missing))
+    Ok(RunReport::new(in_flight, args, samples, missing))
 }
 
-async fn start_waiting(
-    context: &Context,
-    target: &Target,
+async fn start_long_polls(
+    context: &CliContext,
+    target: &TargetCluster,
     args: &LoadArgs,
-    requests: &Requests,
-) -> Result<WaitingRequests, Failure> {
+    requests: &RequestFactory,
+) -> Result<LongPolls, CliError> {
     let waiting = &args.waiting;
     check_open_files(waiting.waiting_claims + waiting.waiting_jobs)?;
     let jobs = fixtures::create_idle(context, requests, waiting.waiting_jobs, 0).await?;
-    Ok(WaitingRequests::start(target, requests, waiting.waiting_claims, &jobs).await?)
+    Ok(LongPolls::start(target, requests, waiting.waiting_claims, &jobs).await?)
 }

@@ -5,14 +5,14 @@ use serde_json::json;
 
 use super::args::LoadArgs;
 use crate::{
-    context::Context,
-    error::Failure,
-    loadgen::{Mode, Samples, Target, percentile},
+    context::CliContext,
+    error::CliError,
+    loadgen::{Samples, TargetCluster, Workload, percentile},
 };
 
 /// The conditions of a run, which are required to interpret the results.
 #[derive(Debug, Serialize)]
-pub struct Conditions {
+pub struct RunConditions {
     pub mode: &'static str,
     pub version: String,
     pub nodes: Vec<String>,
@@ -34,8 +34,8 @@ pub struct Conditions {
     pub warm_up_seconds: f64,
 }
 
-impl Conditions {
-    pub fn new(mode: Mode, args: &LoadArgs, target: &Target) -> Self {
+impl RunConditions {
+    pub fn new(mode: Workload, args: &LoadArgs, target: &TargetCluster) -> Self {
         let manners = [
             ("--random-keys", args.random_keys),
             ("--usual-headers", args.usual_headers),
@@ -63,8 +63,8 @@ impl Conditions {
     }
 }
 
-impl Conditions {
-    fn sentence(&self) -> String {
+impl RunConditions {
+    fn describe(&self) -> String {
         let until = match (self.seconds, self.total_jobs) {
             (Some(seconds), _) => format!("{seconds} s after {} s", self.warm_up_seconds),
             (None, total) => format!("{} jobs", total.unwrap_or(0)),
@@ -91,7 +91,7 @@ impl Conditions {
 
 /// The results of one run.
 #[derive(Debug, Serialize)]
-pub struct Report {
+pub struct RunReport {
     pub in_flight: usize,
     pub requests_per_s: f64,
     pub jobs_per_s: f64,
@@ -110,7 +110,7 @@ pub struct Report {
     pub client_cores: f64,
 }
 
-impl Report {
+impl RunReport {
     pub fn new(in_flight: usize, args: &LoadArgs, samples: Samples, missing: u64) -> Self {
         let seconds = samples.window.as_secs_f64();
         let whole = (args.warm_up + samples.window).as_secs_f64();
@@ -167,11 +167,11 @@ const HEADINGS: [&str; 13] = [
     "client cores",
 ];
 
-pub fn print(context: &Context, conditions: &Conditions, reports: &[Report]) -> Result<(), Failure> {
+pub fn print(context: &CliContext, conditions: &RunConditions, reports: &[RunReport]) -> Result<(), CliError> {
     if context.output.is_json() {
         return Ok(context.output.json(&json!({ "conditions": conditions, "runs": reports }))?);
     }
-    context.output.note(&conditions.sentence());
-    let rows: Vec<Vec<String>> = reports.iter().map(Report::row).collect();
+    context.output.note(&conditions.describe());
+    let rows: Vec<Vec<String>> = reports.iter().map(RunReport::row).collect();
     Ok(context.output.rows(&HEADINGS, &rows)?)
 }

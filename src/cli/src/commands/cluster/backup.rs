@@ -20,17 +20,17 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 use tokio_util::io::ReaderStream;
 
-use super::backup_dir::{Directory, Keep, Unfinished};
+use super::backup_dir::{BackupDir, PartialBackup, RetentionPolicy};
 use crate::{
-    context::Context,
-    error::{Exit, Failure, Outcome},
-    parse::{input::Input, units},
+    context::CliContext,
+    error::{CliError, CliResult, ExitKind},
+    parse::{input::InputFile, units},
 };
 
 /// The longest time that a node may take to read its state before it starts to send a backup.
-const SNAPSHOT_TIME: Duration = Duration::from_secs(3600);
+const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(3600);
 /// The timeout for sending and restoring a backup of any size.
-const RESTORE_TIME: Duration = Duration::from_secs(6 * 3600);
+const RESTORE_TIMEOUT: Duration = Duration::from_secs(6 * 3600);
 /// How long a backup can continue without a leader. A backup requires a leader only to start or restart.
 const LEADERLESS_MAX: Duration = Duration::from_secs(60);
 /// The maximum number of times that a download to a file restarts after a connection failure.
@@ -43,13 +43,13 @@ pub struct BackupArgs {
     #[arg(
         long,
         value_name = "FILE",
-        value_parser = units::path(),
+        value_parser = units::parse_path(),
         required_unless_present = "into",
         conflicts_with = "into"
     )]
     out: Option<PathBuf>,
     /// Write a file of its own into this directory, and delete old ones there. Each cluster needs its own directory
-    #[arg(long, value_name = "DIR", value_parser = units::path())]
+    #[arg(long, value_name = "DIR", value_parser = units::parse_path())]
     into: Option<PathBuf>,
     /// With --into: keep the newest backup of each of the last N hours that have one
     #[arg(long, value_name = "N", default_value_t = 48, conflicts_with = "out")]
@@ -66,7 +66,7 @@ pub struct BackupArgs {
 #[derive(Debug, clap::Args)]
 pub struct RestoreArgs {
     /// A file that `cluster backup` wrote
-    #[arg(value_parser = units::path())]
+    #[arg(value_parser = units::parse_path())]
     file: PathBuf,
     /// The highest job id of the old cluster, if you know it. Otherwise, new ids start far above any that it can have
     /// given
@@ -82,64 +82,64 @@ pub struct RestoreArgs {
 
 impl BackupArgs {
     /// Returns the command to run after the backup. An empty variable is treated as unset.
-    fn line(&self) -> Option<&str> {
+    fn hook_command(&self) -> Option<&str> {
         self.then.as_deref().filter(|line| !line.trim().is_empty())
     }
 }
 
-pub async fn backup(context: &Context, args: &BackupArgs) -> Outcome {
+pub async fn backup(context: &CliContext, args: &BackupArgs) -> CliResult {
     let is_output = |out: &Path| [Path::new("-"), Path::new("/dev/stdout")].contains(&out);
     match (&args.into, &args.out) {
-        (Some(directory), _) => into_directory(context, args, directory).await,
-        (None, Some(out)) if is_output(out) && args.line().is_some() => {
-            Err(Failure::usage("--then needs a file: give --out FILE, or --into DIR"))
+        (Some(directory), _) => backup_to_directory(context, args, directory).await,
+        (None, Some(out)) if is_output(out) && args.hook_command().is_some() => {
+            Err(CliError::usage("--then needs a file: give --out FILE, or --into DIR"))
         }
-        (None, Some(out)) if is_output(out) => to_standard_output(context).await,
-        (None, Some(out)) => to_file(context, args, out).await,
-        (None, None) => Err(Failure::usage("where should the backup go? Give --out FILE, or --into DIR")),
+        (None, Some(out)) if is_output(out) => backup_to_stdout(context).await,
+        (None, Some(out)) => backup_to_file(context, args, out).await,
+        (None, None) => Err(CliError::usage("where should the backup go? Give --out FILE, or --into DIR")),
     }
 }
 
-async fn to_file(context: &Context, args: &BackupArgs, out: &Path) -> Outcome {
+async fn backup_to_file(context: &CliContext, args: &BackupArgs, out: &Path) -> CliResult {
     if out.exists() {
-        return Err(Failure::usage(format!("{} exists already; name another file", out.display())));
+        return Err(CliError::usage(format!("{} exists already; name another file", out.display())));
     }
-    let partial = Partial::beside(out);
+    let partial = PartialFile::next_to(out);
     // The backup contains all job input, including secrets, so only the owner can read the file.
     let mut options = fs::OpenOptions::new();
     let options = options.write(true).create(true).truncate(true).mode(0o600);
     let mut file = options.open(&partial.0).with_context(|| format!("cannot write {}", partial.0.display()))?;
-    let download = ask(context).await?;
+    let download = request_backup(context).await?;
     let summary = save(context, download, &mut file, &partial, out).await?;
     finish(context, args, out).await?;
-    context.output.document(&document(out, &summary))?;
-    Ok(Exit::Ok)
+    context.output.document(&summary_json(out, &summary))?;
+    Ok(ExitKind::Ok)
 }
 
 /// Prunes old backups before writing the new backup, so that they cannot cause a failure by filling the disk.
-async fn into_directory(context: &Context, args: &BackupArgs, path: &Path) -> Outcome {
+async fn backup_to_directory(context: &CliContext, args: &BackupArgs, path: &Path) -> CliResult {
     let unusable = || format!("cannot keep backups in {}", path.display());
-    let keep = Keep { hourly: args.keep_hourly, daily: args.keep_daily };
+    let keep = RetentionPolicy { hourly: args.keep_hourly, daily: args.keep_daily };
     let now = i64::try_from(Clock::system().wall_ms()).map_err(anyhow::Error::from)?;
     let now = Timestamp::from_millisecond(now).map_err(anyhow::Error::from)?;
-    let mut directory = Directory::open(path, keep, now).with_context(unusable)?;
+    let mut directory = BackupDir::open(path, keep, now).with_context(unusable)?;
     directory.delete_abandoned().with_context(unusable)?;
-    let download = ask(context).await?;
-    let mut deleted = directory.make_way().with_context(unusable)?;
-    deleted.extend(make_space(context, &directory, path, download.length.unwrap_or(0))?);
-    let Unfinished { mut file, partial, whole } = directory.begin().with_context(unusable)?;
-    let summary = save(context, download, &mut file, &Partial(partial), &whole).await?;
+    let download = request_backup(context).await?;
+    let mut deleted = directory.prune_before_backup().with_context(unusable)?;
+    deleted.extend(free_space(context, &directory, path, download.length.unwrap_or(0))?);
+    let PartialBackup { mut file, partial, whole } = directory.begin().with_context(unusable)?;
+    let summary = save(context, download, &mut file, &PartialFile(partial), &whole).await?;
     deleted.extend(directory.prune().with_context(unusable)?);
     finish(context, args, &whole).await?;
-    let mut document = document(&whole, &summary);
+    let mut document = summary_json(&whole, &summary);
     document["deleted"] = json!(deleted);
     context.output.document(&document)?;
-    Ok(Exit::Ok)
+    Ok(ExitKind::Ok)
 }
 
-fn make_space(context: &Context, directory: &Directory, path: &Path, bytes: u64) -> Result<Vec<String>, Failure> {
+fn free_space(context: &CliContext, directory: &BackupDir, path: &Path, bytes: u64) -> Result<Vec<String>, CliError> {
     let unusable = || format!("cannot keep backups in {}", path.display());
-    match directory.make_space(bytes).with_context(unusable)? {
+    match directory.free_space(bytes).with_context(unusable)? {
         Ok(deleted) => {
             if !deleted.is_empty() {
                 context.output.note(&format!(
@@ -150,7 +150,7 @@ fn make_space(context: &Context, directory: &Directory, path: &Path, bytes: u64)
             }
             Ok(deleted)
         }
-        Err(lacking) => Err(Failure::Other(anyhow::anyhow!(
+        Err(lacking) => Err(CliError::Other(anyhow::anyhow!(
             "the disk of {} has no room for a backup of {} MB: free {} MB, or use another disk. The backups of the last seven days \
              are not deleted",
             path.display(),
@@ -161,8 +161,8 @@ fn make_space(context: &Context, directory: &Directory, path: &Path, bytes: u64)
 }
 
 /// Runs the user's command that copies the backup elsewhere, and only then confirms the backup to the cluster.
-async fn finish(context: &Context, args: &BackupArgs, backup: &Path) -> Result<(), Failure> {
-    if let Some(line) = args.line() {
+async fn finish(context: &CliContext, args: &BackupArgs, backup: &Path) -> Result<(), CliError> {
+    if let Some(line) = args.hook_command() {
         run(line, backup)?;
     }
     confirm(context).await;
@@ -170,17 +170,17 @@ async fn finish(context: &Context, args: &BackupArgs, backup: &Path) -> Result<(
 }
 
 /// Runs a shell command. Its output goes to standard error, because standard output is for the backup summary.
-fn run(line: &str, backup: &Path) -> Result<(), Failure> {
+fn run(line: &str, backup: &Path) -> Result<(), CliError> {
     let mut shell = Command::new("/bin/sh");
     shell.args(["-c", line]).env("RAFTQ_BACKUP", backup).stdin(Stdio::null()).stdout(io::stderr());
     let status = shell.status().context("cannot start /bin/sh")?;
     let told = || format!("the backup is in {}, but `{line}` failed: {status}", backup.display());
-    if status.success() { Ok(()) } else { Err(Failure::Other(anyhow::anyhow!(told()))) }
+    if status.success() { Ok(()) } else { Err(CliError::Other(anyhow::anyhow!(told()))) }
 }
 
 /// Notifies the cluster that a backup is complete. If the request fails, the backup is still valid, but an alert may
 /// report a missing backup.
-async fn confirm(context: &Context) {
+async fn confirm(context: &CliContext) {
     let path = "/v1/cluster/backup/confirm";
     let told = match Call::write(Method::POST, path, &json!({}), Instant::now() + TIMEOUT_DEFAULT) {
         Ok(call) => context.client.call(call).await,
@@ -196,54 +196,54 @@ async fn confirm(context: &Context) {
 
 /// Writes to a temporary name, and renames the file only once it is complete, on disk and checked.
 async fn save(
-    context: &Context,
+    context: &CliContext,
     mut download: Download,
     file: &mut fs::File,
-    partial: &Partial,
+    partial: &PartialFile,
     whole: &Path,
-) -> Result<BackupSummary, Failure> {
+) -> Result<BackupSummary, CliError> {
     let unwritable = || format!("cannot write {}", partial.0.display());
     let mut restarts = 0;
     while let Err(failure) = receive(context, download, file, unwritable).await {
-        if restarts == RESTARTS_MAX || !matches!(failure, Failure::Client(ClientError::Timeout { .. })) {
+        if restarts == RESTARTS_MAX || !matches!(failure, CliError::Client(ClientError::Timeout { .. })) {
             return Err(failure);
         }
         restarts += 1;
         context.output.note(&format!("{failure}; restarting the backup"));
         file.set_len(0).and_then(|()| file.rewind()).with_context(unwritable)?;
-        download = ask(context).await?;
+        download = request_backup(context).await?;
     }
     file.sync_all().with_context(unwritable)?;
-    let summary = examined(context, &open(&partial.0)?)?;
-    keep(&partial.0, whole).with_context(|| format!("cannot write {}", whole.display()))?;
+    let summary = read_summary(context, &open(&partial.0)?)?;
+    persist_file(&partial.0, whole).with_context(|| format!("cannot write {}", whole.display()))?;
     Ok(summary)
 }
 
 /// Writes the backup to standard output. The consumer must run `cluster verify`, because this process stores no copy to
 /// verify.
-async fn to_standard_output(context: &Context) -> Outcome {
+async fn backup_to_stdout(context: &CliContext) -> CliResult {
     if io::stdout().is_terminal() {
-        return Err(Failure::usage("a backup is binary data: write it to a file or into a pipe"));
+        return Err(CliError::usage("a backup is binary data: write it to a file or into a pipe"));
     }
     let unwritable = || "cannot write to standard output".to_owned();
-    receive(context, ask(context).await?, &mut io::stdout(), unwritable).await?;
+    receive(context, request_backup(context).await?, &mut io::stdout(), unwritable).await?;
     io::stdout().flush().with_context(unwritable)?;
     context.output.note("`raftq cluster verify` checks whether it is complete");
-    Ok(Exit::Ok)
+    Ok(ExitKind::Ok)
 }
 
 /// A file that is deleted on drop unless it was renamed.
-struct Partial(PathBuf);
+struct PartialFile(PathBuf);
 
-impl Partial {
-    fn beside(path: &Path) -> Self {
+impl PartialFile {
+    fn next_to(path: &Path) -> Self {
         let mut name = path.as_os_str().to_owned();
         name.push(".partial");
         Self(name.into())
     }
 }
 
-impl Drop for Partial {
+impl Drop for PartialFile {
     fn drop(&mut self) {
         // Ignore errors: the file was either renamed or is useless.
         drop(fs::remove_file(&self.0));
@@ -251,22 +251,22 @@ impl Drop for Partial {
 }
 
 /// Requests a backup and returns when a node starts sending.
-async fn ask(context: &Context) -> Result<Download, Failure> {
-    must_be_led(context, context.deadline()).await?;
-    let deadline = context.end_of_wait().unwrap_or_else(|| Instant::now() + SNAPSHOT_TIME * 2);
-    let call = context.call(Call::read("/v1/cluster/backup", deadline)).waiting(SNAPSHOT_TIME);
+async fn request_backup(context: &CliContext) -> Result<Download, CliError> {
+    require_leader(context, context.deadline()).await?;
+    let deadline = context.wait_deadline().unwrap_or_else(|| Instant::now() + SNAPSHOT_TIMEOUT * 2);
+    let call = context.apply_consistency(Call::read("/v1/cluster/backup", deadline)).waiting(SNAPSHOT_TIMEOUT);
     tokio::select! {
         download = context.client.download(call) => Ok(download?),
-        failure = leader_lost(context) => Err(failure),
+        failure = wait_for_leader_loss(context) => Err(failure),
     }
 }
 
 async fn receive(
-    context: &Context,
+    context: &CliContext,
     mut download: Download,
     into: &mut impl Write,
     unwritable: impl Fn() -> String,
-) -> Result<(), Failure> {
+) -> Result<(), CliError> {
     let bar = context.output.progress(download.length, "receiving");
     while let Some(chunk) = download.next().await? {
         into.write_all(&chunk).with_context(&unwritable)?;
@@ -278,7 +278,7 @@ async fn receive(
 
 /// Fails if the cluster has no leader by the deadline. Writing the backup may take an hour, but a missing leader is
 /// reported soon.
-async fn must_be_led(context: &Context, deadline: Instant) -> Result<(), Failure> {
+async fn require_leader(context: &CliContext, deadline: Instant) -> Result<(), CliError> {
     if context.is_local() {
         return Ok(());
     }
@@ -298,41 +298,41 @@ async fn must_be_led(context: &Context, deadline: Instant) -> Result<(), Failure
 }
 
 /// Returns when the cluster has had no leader for `LEADERLESS_MAX`.
-async fn leader_lost(context: &Context) -> Failure {
+async fn wait_for_leader_loss(context: &CliContext) -> CliError {
     loop {
         tokio::time::sleep(LEADERLESS_MAX / 4).await;
-        if let Err(failure) = must_be_led(context, Instant::now() + LEADERLESS_MAX).await {
+        if let Err(failure) = require_leader(context, Instant::now() + LEADERLESS_MAX).await {
             return failure;
         }
     }
 }
 
-fn keep(partial: &Path, out: &Path) -> std::io::Result<()> {
+fn persist_file(partial: &Path, out: &Path) -> std::io::Result<()> {
     fs::rename(partial, out)?;
     let directory = out.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     fs::File::open(directory)?.sync_all()
 }
 
 /// Reads an entire backup and prints a summary.
-pub fn verify(context: &Context, path: &Path) -> Outcome {
-    let summary = examined(context, &open(path)?)?;
-    context.output.document(&document(path, &summary))?;
-    Ok(Exit::Ok)
+pub fn verify(context: &CliContext, path: &Path) -> CliResult {
+    let summary = read_summary(context, &open(path)?)?;
+    context.output.document(&summary_json(path, &summary))?;
+    Ok(ExitKind::Ok)
 }
 
 /// Opens a backup. An unreadable file is a failure rather than a usage error.
-fn open(path: &Path) -> Result<Input, Failure> {
-    Input::open(path).map_err(|failure| Failure::Other(anyhow::anyhow!(failure.to_string())))
+fn open(path: &Path) -> Result<InputFile, CliError> {
+    InputFile::open(path).map_err(|failure| CliError::Other(anyhow::anyhow!(failure.to_string())))
 }
 
-fn examined(context: &Context, backup: &Input) -> Result<BackupSummary, Failure> {
+fn read_summary(context: &CliContext, backup: &InputFile) -> Result<BackupSummary, CliError> {
     let mut file = backup.reader().with_context(|| format!("cannot read {}", backup.name()))?;
     // Reading the first bytes consumes them from a stream, so they are prepended again afterward.
     let mut first = [0; 6];
     let read = file.read(&mut first).with_context(|| format!("cannot read {}", backup.name()))?;
-    if let Some(unpack) = unpacked_by(&first[..read]) {
+    if let Some(unpack) = decompressor_for(&first[..read]) {
         let name = backup.name();
-        return Err(Failure::Other(anyhow::anyhow!("{name} is compressed; unpack it on the way: <({unpack} {name})")));
+        return Err(CliError::Other(anyhow::anyhow!("{name} is compressed; unpack it on the way: <({unpack} {name})")));
     }
     let bar = context.output.progress(backup.length(), "verifying");
     let summary = examine_backup((&first[..read]).chain(file), &mut |bytes| bar.inc(bytes));
@@ -341,13 +341,13 @@ fn examined(context: &Context, backup: &Input) -> Result<BackupSummary, Failure>
 }
 
 /// Returns the program that decompresses a file with these magic bytes.
-fn unpacked_by(first: &[u8]) -> Option<&'static str> {
-    const PACKED: [(&[u8], &str); 4] =
+fn decompressor_for(first: &[u8]) -> Option<&'static str> {
+    const COMPRESSION_FORMATS: [(&[u8], &str); 4] =
         [(b"\x1f\x8b", "zcat"), (b"\x28\xb5\x2f\xfd", "zstdcat"), (b"\xfd7zXZ\0", "xzcat"), (b"BZh", "bzcat")];
-    PACKED.iter().find(|(magic, _)| first.starts_with(magic)).map(|(_, program)| *program)
+    COMPRESSION_FORMATS.iter().find(|(magic, _)| first.starts_with(magic)).map(|(_, program)| *program)
 }
 
-fn document(path: &Path, summary: &BackupSummary) -> Value {
+fn summary_json(path: &Path, summary: &BackupSummary) -> Value {
     json!({
         "file": path.display().to_string(),
         "cluster": summary.cluster.to_string(),
@@ -367,11 +367,11 @@ fn document(path: &Path, summary: &BackupSummary) -> Value {
 }
 
 /// Sends a backup to a node that is not in use yet.
-pub async fn restore(context: &Context, args: &RestoreArgs) -> Outcome {
+pub async fn restore(context: &CliContext, args: &RestoreArgs) -> CliResult {
     // The file is read twice: once for verification and once for the upload.
-    let file = open(&args.file)?.rereadable()?;
-    let backup = examined(context, &file)?;
-    must_be_unused(context).await?;
+    let file = open(&args.file)?.make_rereadable()?;
+    let backup = read_summary(context, &file)?;
+    require_unused_node(context).await?;
     let mut query = vec![("paused", (!args.resume).to_string())];
     query.extend(args.after_job.map(|id| ("after_job", id.to_string())));
     query.extend(args.no_tokens.then(|| ("tokens", false.to_string())));
@@ -379,19 +379,19 @@ pub async fn restore(context: &Context, args: &RestoreArgs) -> Outcome {
     let bar = context.output.progress(Some(backup.bytes), "sending");
     let sent = bar.clone();
     let chunks = ReaderStream::with_capacity(file, CHUNK_BYTES).inspect_ok(move |chunk| sent.inc(chunk.len() as u64));
-    let deadline = context.end_of_wait().unwrap_or_else(|| Instant::now() + RESTORE_TIME);
+    let deadline = context.wait_deadline().unwrap_or_else(|| Instant::now() + RESTORE_TIMEOUT);
     let path = path_with_query("/v1/cluster/restore", &query);
     let restored = context.client.upload(&path, backup.bytes, chunks, deadline).await;
     bar.finish_and_clear();
     let restored: Value = restored?.json()?;
     context.output.document(&restored)?;
-    advise(context, &restored);
-    Ok(Exit::Ok)
+    print_next_steps(context, &restored);
+    Ok(ExitKind::Ok)
 }
 
 /// Fails if the node belongs to a cluster that is in use. This check precedes the upload, because an error response
 /// during the transfer could get lost.
-async fn must_be_unused(context: &Context) -> Result<(), Failure> {
+async fn require_unused_node(context: &CliContext) -> Result<(), CliError> {
     let node: Value = context.client.call(Call::read("/v1/cluster", context.deadline()).local()).await?.json()?;
     if node["role"] == "pristine" {
         return Ok(());
@@ -410,7 +410,7 @@ async fn must_be_unused(context: &Context) -> Result<(), Failure> {
     Err(ClientError::Refused(ErrorBody::new("conflict", message)).into())
 }
 
-fn advise(context: &Context, restored: &Value) {
+fn print_next_steps(context: &CliContext, restored: &Value) {
     if restored["led"] == false {
         context.output.note("restored, but no leader yet: see `raftq cluster status`");
     }

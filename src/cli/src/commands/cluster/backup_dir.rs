@@ -22,51 +22,51 @@ use raftq_common::os::disk::{DiskSpace, disk_space};
 const NAME: &str = "raftq-%Y-%m-%dT%H%M%SZ.raftq";
 const PARTIAL: &str = ".partial";
 /// The number of recent days whose newest backup is never deleted to free space.
-const DAYS_SPARED: usize = 7;
+const PROTECTED_DAYS: usize = 7;
 /// The space that a backup leaves free, capped at a quarter of the disk. At half of this amount, a node with data on
 /// the same disk rejects new jobs.
-const LEFT_FREE_MAX: u64 = 1 << 30;
+const RESERVED_BYTES_MAX: u64 = 1 << 30;
 
 /// The start time of a backup, in UTC.
-type Begun = civil::DateTime;
+type BackupTime = civil::DateTime;
 
 /// The number of hourly and daily backups to retain. Hours and days without a backup are not counted.
 #[derive(Clone, Copy, Debug)]
-pub struct Keep {
+pub struct RetentionPolicy {
     pub hourly: usize,
     pub daily: usize,
 }
 
-pub struct Directory {
+pub struct BackupDir {
     path: PathBuf,
-    keep: Keep,
-    now: Begun,
+    keep: RetentionPolicy,
+    now: BackupTime,
 }
 
 /// A backup in progress, which is renamed when complete.
-pub struct Unfinished {
+pub struct PartialBackup {
     pub file: Flock<File>,
     pub partial: PathBuf,
     pub whole: PathBuf,
 }
 
-impl Directory {
+impl BackupDir {
     /// Creates the directory if necessary, with access for the owner only.
-    pub fn open(path: &Path, keep: Keep, now: Timestamp) -> io::Result<Self> {
+    pub fn open(path: &Path, keep: RetentionPolicy, now: Timestamp) -> io::Result<Self> {
         DirBuilder::new().recursive(true).mode(0o700).create(path)?;
         Ok(Self { path: path.to_owned(), keep, now: now.to_zoned(TimeZone::UTC).datetime() })
     }
 
     /// Starts a backup, allowing for another backup that started in the same second.
-    pub fn begin(&mut self) -> io::Result<Unfinished> {
+    pub fn begin(&mut self) -> io::Result<PartialBackup> {
         loop {
-            let whole = self.path.join(name(self.now));
-            let partial = self.path.join(name(self.now) + PARTIAL);
+            let whole = self.path.join(backup_file_name(self.now));
+            let partial = self.path.join(backup_file_name(self.now) + PARTIAL);
             let file = OpenOptions::new().write(true).create_new(true).mode(0o600).open(&partial);
             match file {
                 Ok(file) if !whole.exists() => {
                     let file = Flock::lock(file, FlockArg::LockExclusiveNonblock).map_err(|(_, errno)| errno)?;
-                    return Ok(Unfinished { file, partial, whole });
+                    return Ok(PartialBackup { file, partial, whole });
                 }
                 Ok(_) => fs::remove_file(&partial)?,
                 Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}
@@ -78,8 +78,10 @@ impl Directory {
 
     /// Deletes the files of interrupted backups. A locked file is still being written.
     pub fn delete_abandoned(&self) -> io::Result<()> {
-        for name in
-            self.names()?.iter().filter(|name| name.strip_suffix(PARTIAL).is_some_and(|name| begun(name).is_some()))
+        for name in self
+            .file_names()?
+            .iter()
+            .filter(|name| name.strip_suffix(PARTIAL).is_some_and(|name| parse_backup_time(name).is_some()))
         {
             let path = self.path.join(name);
             let Ok(file) = OpenOptions::new().write(true).open(&path) else { continue };
@@ -91,46 +93,51 @@ impl Directory {
     }
 
     /// Deletes the backups that the next backup would make obsolete. The newest backup is always retained.
-    pub fn make_way(&self) -> io::Result<Vec<String>> {
+    pub fn prune_before_backup(&self) -> io::Result<Vec<String>> {
         let there = self.backups()?;
         let mut with_next = there.clone();
         with_next.insert(self.now);
-        self.delete(self.keep.superfluous(&with_next).into_iter().filter(|old| Some(old) != there.last()))
+        self.delete(self.keep.expired_backups(&with_next).into_iter().filter(|old| Some(old) != there.last()))
     }
 
     /// Deletes the backups that the retention policy does not cover.
     pub fn prune(&self) -> io::Result<Vec<String>> {
-        self.delete(self.keep.superfluous(&self.backups()?).into_iter())
+        self.delete(self.keep.expired_backups(&self.backups()?).into_iter())
     }
 
     /// Deletes additional backups, least valuable first, to free space for a backup of `bytes`. If that would not be
     /// enough, deletes nothing and returns the shortfall in bytes.
-    pub fn make_space(&self, bytes: u64) -> io::Result<Result<Vec<String>, u64>> {
+    pub fn free_space(&self, bytes: u64) -> io::Result<Result<Vec<String>, u64>> {
         let DiskSpace { free, total, .. } = disk_space(&self.path)?;
-        let mut lacking = (bytes + LEFT_FREE_MAX.min(total / 4)).saturating_sub(free);
+        let mut lacking = (bytes + RESERVED_BYTES_MAX.min(total / 4)).saturating_sub(free);
         let mut chosen = Vec::new();
-        for old in dispensable(&self.backups()?) {
+        for old in eviction_candidates(&self.backups()?) {
             if lacking == 0 {
                 break;
             }
-            lacking = lacking.saturating_sub(fs::metadata(self.path.join(name(old)))?.len());
+            lacking = lacking.saturating_sub(fs::metadata(self.path.join(backup_file_name(old)))?.len());
             chosen.push(old);
         }
         if lacking > 0 { Ok(Err(lacking)) } else { self.delete(chosen.into_iter()).map(Ok) }
     }
 
-    fn delete(&self, backups: impl Iterator<Item = Begun>) -> io::Result<Vec<String>> {
+    fn delete(&self, backups: impl Iterator<Item = BackupTime>) -> io::Result<Vec<String>> {
         let delete = |name: String| fs::remove_file(self.path.join(&name)).map(|()| name);
-        backups.map(name).map(delete).collect()
+        backups.map(backup_file_name).map(delete).collect()
     }
 
     /// Returns the existing backups. Backups that a wrong clock dated in the future are neither counted nor deleted.
-    fn backups(&self) -> io::Result<BTreeSet<Begun>> {
-        Ok(self.names()?.iter().filter_map(|name| begun(name)).filter(|begun| *begun <= self.now).collect())
+    fn backups(&self) -> io::Result<BTreeSet<BackupTime>> {
+        Ok(self
+            .file_names()?
+            .iter()
+            .filter_map(|name| parse_backup_time(name))
+            .filter(|begun| *begun <= self.now)
+            .collect())
     }
 
     /// The names of all regular files.
-    fn names(&self) -> io::Result<Vec<String>> {
+    fn file_names(&self) -> io::Result<Vec<String>> {
         let mut names = Vec::new();
         for entry in fs::read_dir(&self.path)? {
             let entry = entry?;
@@ -142,11 +149,11 @@ impl Directory {
     }
 }
 
-impl Keep {
+impl RetentionPolicy {
     /// Returns the backups that the retention policy does not cover. The newest backup is always retained.
-    fn superfluous(self, backups: &BTreeSet<Begun>) -> BTreeSet<Begun> {
-        let mut kept = newest_of_each(backups, hour, self.hourly);
-        kept.extend(newest_of_each(backups, civil::DateTime::date, self.daily));
+    fn expired_backups(self, backups: &BTreeSet<BackupTime>) -> BTreeSet<BackupTime> {
+        let mut kept = newest_per_period(backups, hour, self.hourly);
+        kept.extend(newest_per_period(backups, civil::DateTime::date, self.daily));
         kept.extend(backups.last());
         backups - &kept
     }
@@ -154,45 +161,50 @@ impl Keep {
 
 /// Returns the backups that can be deleted to free space, least valuable first: all but the newest backup of each day,
 /// and then the oldest days.
-fn dispensable(backups: &BTreeSet<Begun>) -> Vec<Begun> {
-    let days = newest_of_each(backups, civil::DateTime::date, usize::MAX);
-    let spared = newest_of_each(backups, civil::DateTime::date, DAYS_SPARED);
+fn eviction_candidates(backups: &BTreeSet<BackupTime>) -> Vec<BackupTime> {
+    let days = newest_per_period(backups, civil::DateTime::date, usize::MAX);
+    let spared = newest_per_period(backups, civil::DateTime::date, PROTECTED_DAYS);
     (backups - &days).into_iter().chain(&days - &spared).collect()
 }
 
 /// Returns the newest backup from each of the last `count` periods that have a backup.
-fn newest_of_each<Span: Ord>(backups: &BTreeSet<Begun>, span: fn(Begun) -> Span, count: usize) -> BTreeSet<Begun> {
-    let newest: BTreeMap<Span, Begun> = backups.iter().map(|begun| (span(*begun), *begun)).collect();
+fn newest_per_period<Span: Ord>(
+    backups: &BTreeSet<BackupTime>,
+    span: fn(BackupTime) -> Span,
+    count: usize,
+) -> BTreeSet<BackupTime> {
+    let newest: BTreeMap<Span, BackupTime> = backups.iter().map(|begun| (span(*begun), *begun)).collect();
     newest.into_values().rev().take(count).collect()
 }
 
-fn hour(begun: Begun) -> (civil::Date, i8) {
+fn hour(begun: BackupTime) -> (civil::Date, i8) {
     (begun.date(), begun.hour())
 }
 
-fn name(begun: Begun) -> String {
+fn backup_file_name(begun: BackupTime) -> String {
     begun.strftime(NAME).to_string()
 }
 
 /// Parses the start time from a file name. Returns `None` unless the name has exactly the format of a backup.
-fn begun(file: &str) -> Option<Begun> {
-    Begun::strptime(NAME, file).ok().filter(|begun| name(*begun) == file)
+fn parse_backup_time(file: &str) -> Option<BackupTime> {
+    BackupTime::strptime(NAME, file).ok().filter(|begun| backup_file_name(*begun) == file)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn at(text: &str) -> Begun {
+    fn at(text: &str) -> BackupTime {
         text.parse().expect("a time")
     }
 
-    fn directory(path: &Path, hourly: usize, daily: usize, now: &str) -> Directory {
-        Directory::open(path, Keep { hourly, daily }, format!("{now}Z").parse().expect("a time")).expect("a directory")
+    fn directory(path: &Path, hourly: usize, daily: usize, now: &str) -> BackupDir {
+        BackupDir::open(path, RetentionPolicy { hourly, daily }, format!("{now}Z").parse().expect("a time"))
+            .expect("a directory")
     }
 
-    fn names(directory: &Directory) -> Vec<String> {
-        let mut names = directory.names().expect("readable");
+    fn names(directory: &BackupDir) -> Vec<String> {
+        let mut names = directory.file_names().expect("readable");
         names.sort();
         names
     }
@@ -207,9 +219,9 @@ mod tests {
             "2026-12-21T08:00",
             "2026-12-21T08:30",
         ];
-        let backups: BTreeSet<Begun> = times.map(at).into();
+        let backups: BTreeSet<BackupTime> = times.map(at).into();
         let kept = |hourly, daily| {
-            let kept = &backups - &Keep { hourly, daily }.superfluous(&backups);
+            let kept = &backups - &RetentionPolicy { hourly, daily }.expired_backups(&backups);
             times.iter().map(|time| if kept.contains(&at(time)) { 'k' } else { '-' }).collect::<String>()
         };
         assert_eq!(kept(2, 0), "---k-k");
@@ -236,7 +248,11 @@ mod tests {
         fs::create_dir(place.path().join("raftq-2026-12-01T000001Z.raftq")).expect("made");
         let mut directory = directory(place.path(), 1, 0, "2026-12-23T20:00:00");
         directory.delete_abandoned().expect("deletes");
-        assert_eq!(directory.make_way().expect("deletes"), Vec::<String>::new(), "there is no newer one yet");
+        assert_eq!(
+            directory.prune_before_backup().expect("deletes"),
+            Vec::<String>::new(),
+            "there is no newer one yet"
+        );
         let next = directory.begin().expect("begins");
         directory.delete_abandoned().expect("deletes");
         fs::rename(&next.partial, &next.whole).expect("it is still there");
@@ -262,7 +278,7 @@ mod tests {
         let days = (1..=9).map(|day| at(&format!("2026-12-{day:02}T23:00")));
         let backups = days.chain([at("2026-12-09T21:00"), at("2026-12-03T05:00")]).collect();
         let expect = ["2026-12-03T05:00", "2026-12-09T21:00", "2026-12-01T23:00", "2026-12-02T23:00"];
-        assert_eq!(dispensable(&backups), expect.map(at));
+        assert_eq!(eviction_candidates(&backups), expect.map(at));
     }
 
     #[test]
@@ -272,7 +288,7 @@ mod tests {
             fs::write(place.path().join(name), "old").expect("written");
         }
         let directory = directory(place.path(), 48, 30, "2026-12-23T20:00:00");
-        assert!(directory.make_space(1 << 60).expect("readable").is_err_and(|lacking| lacking > 1 << 59));
+        assert!(directory.free_space(1 << 60).expect("readable").is_err_and(|lacking| lacking > 1 << 59));
         assert_eq!(names(&directory).len(), 2);
     }
 }

@@ -19,8 +19,8 @@ use serde_json::{Value, json};
 use tokio::time::{Instant, timeout};
 
 use crate::{
-    context::Context,
-    error::{Exit, Failure, Outcome},
+    context::CliContext,
+    error::{CliError, CliResult, ExitKind},
     output,
     parse::units,
 };
@@ -29,10 +29,10 @@ use crate::{
 const HANDOVER_WAIT: Duration = Duration::from_secs(14);
 
 /// If a request takes longer than this, the command prints what it is waiting for.
-const SAY_AFTER: Duration = Duration::from_millis(300);
+const PROGRESS_NOTE_AFTER: Duration = Duration::from_millis(300);
 
 /// A request with less time than this copies almost nothing.
-const COPYING_MIN: Duration = Duration::from_secs(1);
+const COPY_TIME_MIN: Duration = Duration::from_secs(1);
 
 const CATCHING_UP: &str = "the new node is still catching up: see `raftq cluster status`";
 
@@ -121,76 +121,77 @@ enum ClusterCommand {
     )]
     Verify {
         /// A file that `cluster backup` wrote; no node is asked
-        #[arg(value_parser = units::path())]
+        #[arg(value_parser = units::parse_path())]
         file: Option<PathBuf>,
     },
 }
 
-pub async fn run(context: &Context, args: ClusterArgs) -> Outcome {
+pub async fn run(context: &CliContext, args: ClusterArgs) -> CliResult {
     let answer = match args.what {
         ClusterCommand::Status => return status::status(context).await,
         ClusterCommand::Backup(args) => return backup::backup(context, &args).await,
         ClusterCommand::Restore(args) => return backup::restore(context, &args).await,
         ClusterCommand::Recover(args) => return recover::recover(context, &args).await,
         ClusterCommand::Verify { file: Some(file) } => return backup::verify(context, &file),
-        ClusterCommand::Verify { file: None } => return verify::members(context).await,
+        ClusterCommand::Verify { file: None } => return verify::verify_members(context).await,
         ClusterCommand::Init { insecure } => init(context, insecure).await?,
         ClusterCommand::Add { id, api, peer, promote } => {
             let member = json!({ "id": id, "api": api, "peer": peer, "promote": promote });
-            repeat_until_done(context, "/v1/cluster/members", &member).await?
+            retry_until_done(context, "/v1/cluster/members", &member).await?
         }
         ClusterCommand::Promote { id } => {
-            repeat_until_done(context, &format!("/v1/cluster/members/{id}/promote"), &json!({})).await?
+            retry_until_done(context, &format!("/v1/cluster/members/{id}/promote"), &json!({})).await?
         }
         ClusterCommand::Replace { old, new, api, peer } => {
             let member = json!({ "id": new, "api": api, "peer": peer, "replaces": old });
-            let replace = async || repeat_until_done(context, "/v1/cluster/members", &member).await;
-            after_copying(context, replace).await?
+            let replace = async || retry_until_done(context, "/v1/cluster/members", &member).await;
+            remove_after_copying(context, replace).await?
         }
         ClusterCommand::Remove { id } => {
             let (path, order) = (format!("/v1/cluster/members/{id}"), json!({}));
-            let remove = async || hand_over(context, Method::DELETE, &path, &order, HANDOVER_WAIT, Some(id)).await;
-            after_copying(context, remove).await?
+            let remove =
+                async || call_with_handover(context, Method::DELETE, &path, &order, HANDOVER_WAIT, Some(id)).await;
+            remove_after_copying(context, remove).await?
         }
         ClusterCommand::Transfer { to, now } => {
             let wait = if now { Duration::ZERO } else { HANDOVER_WAIT };
             let order = json!({ "to": to, "now": now });
-            hand_over(context, Method::POST, "/v1/cluster/transfer", &order, wait, None).await?
+            call_with_handover(context, Method::POST, "/v1/cluster/transfer", &order, wait, None).await?
         }
         ClusterCommand::Snapshot => context.post("/v1/cluster/snapshot", &json!({})).await?,
     };
     context.output.document(&answer)?;
-    Ok(Exit::Ok)
+    Ok(ExitKind::Ok)
 }
 
 /// Gives a slow node the full timeout, because a retry would fail with an already initialized cluster.
-async fn init(context: &Context, insecure: bool) -> Result<Value, Failure> {
+async fn init(context: &CliContext, insecure: bool) -> Result<Value, CliError> {
     let deadline = context.deadline();
     // Older nodes accept no fields in this request.
     let order = if insecure { json!({ "insecure": true }) } else { json!({}) };
     let call = Call::write(Method::POST, "/v1/cluster/init", &order, deadline)?;
-    context.ask(call.waiting(deadline.saturating_duration_since(Instant::now()))).await
+    context.send_json(call.waiting(deadline.saturating_duration_since(Instant::now()))).await
 }
 
 /// Sends a request that first lets running jobs finish: the jobs on node `leaving`, or on any leader if `leaving` is
 /// `None`. If the request is slow and that node is the leader, prints how much time the jobs have.
-async fn hand_over(
-    context: &Context,
+async fn call_with_handover(
+    context: &CliContext,
     method: Method,
     path: &str,
     order: &Value,
     wait: Duration,
     leaving: Option<u64>,
-) -> Result<Value, Failure> {
-    let deadline = context.end_of_wait().unwrap_or_else(|| context.deadline() + wait);
+) -> Result<Value, CliError> {
+    let deadline = context.wait_deadline().unwrap_or_else(|| context.deadline() + wait);
     let within = (ATTEMPT_DEFAULT + wait).min(deadline.saturating_duration_since(Instant::now()));
     let mut calling = pin!(context.client.call(Call::write(method, path, order, deadline)?.waiting(wait)));
-    let answer = match timeout(SAY_AFTER, calling.as_mut()).await {
+    let answer = match timeout(PROGRESS_NOTE_AFTER, calling.as_mut()).await {
         Ok(answer) => answer,
         Err(_) => {
             let telling = async {
-                if !wait.is_zero() && leads(context, leaving).await {
-                    context.output.note(&time_limit(Transfer::time_for_jobs(within)));
+                if !wait.is_zero() && is_leader(context, leaving).await {
+                    context.output.note(&time_limit_message(Transfer::time_for_jobs(within)));
                 }
             };
             tokio::join!(calling, telling).0
@@ -200,7 +201,7 @@ async fn hand_over(
 }
 
 /// Returns whether there is a leader and, if `node` is given, whether that node is the leader.
-async fn leads(context: &Context, node: Option<u64>) -> bool {
+async fn is_leader(context: &CliContext, node: Option<u64>) -> bool {
     let call = Call::read("/v1/cluster", Instant::now() + ATTEMPT_DEFAULT).local();
     let Ok(answer) = context.client.call(call).await else { return false };
     let leader = answer.json().ok().and_then(|cluster: Value| cluster["leader"]["id"].as_u64());
@@ -208,7 +209,7 @@ async fn leads(context: &Context, node: Option<u64>) -> bool {
 }
 
 /// Describes how much time running jobs have and how to extend the time.
-fn time_limit(time: Duration) -> String {
+fn time_limit_message(time: Duration) -> String {
     let seconds = time.as_secs_f64();
     let more = if seconds < 10.0 { "; with --timeout 14s or more it is 10 s" } else { "" };
     format!("running jobs on the leader have {seconds:.1} s to end before another node leads{more}")
@@ -216,15 +217,15 @@ fn time_limit(time: Duration) -> String {
 
 /// Adds a node and waits until the node can vote. The node must first catch up, which can take arbitrarily long. If a
 /// request times out, the retry resumes the catch-up.
-async fn repeat_until_done(context: &Context, path: &str, order: &Value) -> Result<Value, Failure> {
+async fn retry_until_done(context: &CliContext, path: &str, order: &Value) -> Result<Value, CliError> {
     let mut told = false;
     loop {
         match context.post(path, order).await {
-            Err(Failure::Client(ClientError::Timeout { .. } | ClientError::OutcomeUnknown { .. })) => {}
+            Err(CliError::Client(ClientError::Timeout { .. } | ClientError::OutcomeUnknown { .. })) => {}
             outcome => return outcome,
         }
-        if context.end_of_wait().is_some() {
-            return Err(Failure::TimedOut(format!("{CATCHING_UP}; run the command again to continue")));
+        if context.wait_deadline().is_some() {
+            return Err(CliError::TimedOut(format!("{CATCHING_UP}; run the command again to continue")));
         }
         if !std::mem::replace(&mut told, true) {
             context.output.note(&format!("{CATCHING_UP}, which this command waits for"));
@@ -234,17 +235,17 @@ async fn repeat_until_done(context: &Context, path: &str, order: &Value) -> Resu
 
 /// Removes a member and waits while the member copies output that no other node has. Reports any output that was not
 /// copied.
-async fn after_copying(
-    context: &Context,
-    take_away: impl AsyncFn() -> Result<Value, Failure>,
-) -> Result<Value, Failure> {
-    let copies = |failure: &Failure| failure.refusal().is_some_and(|error| error.details.contains_key("output_mb"));
+async fn remove_after_copying(
+    context: &CliContext,
+    take_away: impl AsyncFn() -> Result<Value, CliError>,
+) -> Result<Value, CliError> {
+    let copies = |failure: &CliError| failure.rejection().is_some_and(|error| error.details.contains_key("output_mb"));
     let mut told = false;
     loop {
         match take_away().await {
             Err(failure) if copies(&failure) => {
-                if context.end_of_wait().is_some_and(|end| end <= Instant::now() + COPYING_MIN) {
-                    return Err(Failure::TimedOut(format!("{failure}; run the command again to continue")));
+                if context.wait_deadline().is_some_and(|end| end <= Instant::now() + COPY_TIME_MIN) {
+                    return Err(CliError::TimedOut(format!("{failure}; run the command again to continue")));
                 }
                 if !std::mem::replace(&mut told, true) {
                     context.output.note(&failure.to_string());
@@ -262,7 +263,7 @@ async fn after_copying(
     }
 }
 
-async fn view(context: &Context) -> Result<Value, Failure> {
+async fn fetch_status(context: &CliContext) -> Result<Value, CliError> {
     let call = Call::read("/v1/cluster", context.deadline()).local();
     Ok(context.client.call(call).await?.json()?)
 }
@@ -283,10 +284,10 @@ fn summary(status: &Value) -> Vec<(&'static str, String)> {
         ("feature_level", text(&status["feature_level"])),
         ("version", text(&status["version"])),
     ];
-    record.extend(level_pin::held(status).map(|told| ("level_held", told)));
-    record.extend(security_warnings::insecure(status).map(|told| ("insecure", told)));
+    record.extend(level_pin::describe_pin(status).map(|told| ("level_held", told)));
+    record.extend(security_warnings::insecure_warning(status).map(|told| ("insecure", told)));
     record.extend(tls::summary(status).map(|modes| ("tls", modes)));
-    record.extend(security_warnings::tokens(status).map(|told| ("tokens", told)));
+    record.extend(security_warnings::auth_summary(status).map(|told| ("tokens", told)));
     if let Some(problem) = status["clock_problem"].as_str() {
         record.push(("clock_problem", problem.to_owned()));
     }
@@ -298,11 +299,14 @@ fn summary(status: &Value) -> Vec<(&'static str, String)> {
     record
 }
 
-fn members(status: &Value) -> Vec<Vec<String>> {
+fn member_rows(status: &Value) -> Vec<Vec<String>> {
     let members = status["members"].as_array().map_or(&[][..], Vec::as_slice);
-    members.iter().map(|member| MEMBER_FIELDS.iter().map(|name| output::cell(name, &member[*name])).collect()).collect()
+    members
+        .iter()
+        .map(|member| MEMBER_FIELDS.iter().map(|name| output::format_cell(name, &member[*name])).collect())
+        .collect()
 }
 
 fn text(value: &Value) -> String {
-    output::cell("", value)
+    output::format_cell("", value)
 }

@@ -7,10 +7,10 @@ use raftq_client::{Call, Client, ClientError, Method, PATIENCE_DEFAULT};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::{text, view};
+use super::{fetch_status, text};
 use crate::{
-    context::Context,
-    error::{Exit, Failure, Outcome},
+    context::CliContext,
+    error::{CliError, CliResult, ExitKind},
     output::confirm,
 };
 
@@ -31,28 +31,28 @@ pub struct RecoverArgs {
     after_job: Option<u64>,
 }
 
-pub async fn recover(context: &Context, args: &RecoverArgs) -> Outcome {
+pub async fn recover(context: &CliContext, args: &RecoverArgs) -> CliResult {
     let (survivor, consequences) = choose_survivor(context).await?;
     context.output.note(&consequences);
     if !args.yes {
-        if !confirm::is_typed() {
-            return Err(Failure::usage("cannot recover without confirmation: repeat the command with --yes"));
+        if !confirm::is_interactive() {
+            return Err(CliError::usage("cannot recover without confirmation: repeat the command with --yes"));
         }
-        if !confirm::agrees_to(context, "recover, and accept that acknowledged writes can be lost")? {
-            return Ok(Exit::Failed);
+        if !confirm::confirm_prompt(context, "recover, and accept that acknowledged writes can be lost")? {
+            return Ok(ExitKind::Failed);
         }
     }
     let request = json!({ "accept_data_loss": true, "after_job": args.after_job });
-    let deadline = context.end_of_wait().unwrap_or_else(|| Instant::now() + RECOVERY_TIMEOUT);
+    let deadline = context.wait_deadline().unwrap_or_else(|| Instant::now() + RECOVERY_TIMEOUT);
     let call = Call::write(Method::POST, PATH, &request, deadline)?.without_key().waiting(RECOVERY_TIMEOUT);
     let recovered: Value = survivor.call(call).await?.json()?;
     context.output.document(&recovered)?;
     next_steps(&recovered).iter().for_each(|step| context.output.note(step));
-    Ok(Exit::Ok)
+    Ok(ExitKind::Ok)
 }
 
 /// Returns a client for the surviving node with the newest log, and that node's description of the recovery.
-async fn choose_survivor(context: &Context) -> Result<(Client, String), Failure> {
+async fn choose_survivor(context: &CliContext) -> Result<(Client, String), CliError> {
     let (mut server, mut untried) = (find_survivor(context).await?, context.servers());
     loop {
         untried.retain(|other| *other != server);
@@ -75,21 +75,21 @@ fn newer_node(error: &ClientError) -> Option<&str> {
 }
 
 /// Returns the address of the responding member that has applied the most entries.
-async fn find_survivor(context: &Context) -> Result<String, Failure> {
+async fn find_survivor(context: &CliContext) -> Result<String, CliError> {
     let servers = context.servers();
-    let responses = context.ask_each(&servers, "/v1/cluster", Duration::ZERO).await;
+    let responses = context.query_each_node(&servers, "/v1/cluster", Duration::ZERO).await;
     let statuses = servers.into_iter().zip(responses).filter_map(|(server, status)| Some((server, status.ok()?)));
     let best = statuses.max_by_key(|(_, status)| (status["role"] != "pristine", status["applied"].as_u64()));
     if let Some((server, _)) = best {
         return Ok(server);
     }
     // A node may be starting, so retry with the full timeout. If that fails, the error explains why.
-    view(context).await?;
+    fetch_status(context).await?;
     Ok(context.client.current())
 }
 
 /// Checks the preconditions on the node and returns the node's description of what a recovery would do.
-async fn check(context: &Context, survivor: &Client) -> Result<String, ClientError> {
+async fn check(context: &CliContext, survivor: &Client) -> Result<String, ClientError> {
     let call = Call::write(Method::POST, PATH, &json!({}), context.deadline())?.without_key().waiting(CHECK_WAIT);
     match survivor.call(call).await {
         Err(ClientError::Refused(error)) if needs_confirmation(&error) => Ok(error.message),

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 /// Returns a reference for each emergency, in page order.
-pub fn advice(status: &Value) -> Vec<&'static str> {
+pub fn runbook_hints(status: &Value) -> Vec<&'static str> {
     if status["role"] == "pristine" {
         return Vec::new();
     }
@@ -41,7 +41,7 @@ mod tests {
         ] {
             let mut status = well.clone();
             status[field] = value;
-            let told = advice(&status);
+            let told = runbook_hints(&status);
             assert_eq!(told.len(), parts.len(), "{status}: {told:?}");
             assert!(told.iter().zip(parts).all(|(told, part)| told.contains(part)), "{status}: {told:?}");
         }

@@ -3,7 +3,7 @@
 use serde_json::Value;
 
 /// Explains why the cluster is exposed to other machines. `status` is a `GET /v1/cluster` response.
-pub fn insecure(status: &Value) -> Option<String> {
+pub fn insecure_warning(status: &Value) -> Option<String> {
     let address = |name: &str| status[name].as_str();
     match (address("insecure"), address("open")) {
         (Some(insecure), _) if status["auth"] == "require" => Some(format!(
@@ -20,7 +20,7 @@ pub fn insecure(status: &Value) -> Option<String> {
 }
 
 /// Describes whether tokens are required. Returns `None` if the cluster uses neither tokens nor TLS.
-pub fn tokens(status: &Value) -> Option<String> {
+pub fn auth_summary(status: &Value) -> Option<String> {
     let told = match status["auth"].as_str()? {
         "require" => "required",
         "observe" => "not required yet; `raftq auth` lists who would be refused",
@@ -51,11 +51,15 @@ mod tests {
             (false, "require", None, Some("required")),
         ] {
             let status = status(insecure_port, auth);
-            let said = insecure(&status).unwrap_or_default();
+            let said = insecure_warning(&status).unwrap_or_default();
             assert!(said.contains(told.unwrap_or_default()) && said.is_empty() == told.is_none(), "{status}: {said}");
-            let said = tokens(&status).unwrap_or_default();
+            let said = auth_summary(&status).unwrap_or_default();
             assert!(said.starts_with(tokens_told.unwrap_or_default()), "{status}: {said}");
         }
-        assert_eq!((insecure(&json!({})), tokens(&json!({}))), (None, None), "an older node says nothing");
+        assert_eq!(
+            (insecure_warning(&json!({})), auth_summary(&json!({}))),
+            (None, None),
+            "an older node says nothing"
+        );
     }
 }

@@ -7,20 +7,20 @@ use raftq_client::ClientError;
 use raftq_common::clock::Clock;
 use serde_json::{Value, json};
 
-use super::{MEMBER_FIELDS, members, runbook_hints, summary, tls, view};
+use super::{MEMBER_FIELDS, fetch_status, member_rows, runbook_hints, summary, tls};
 use crate::{
-    context::Context,
-    error::{Exit, Failure, Outcome},
+    context::CliContext,
+    error::{CliError, CliResult, ExitKind},
 };
 
 /// One node's response or error.
-struct NodeAnswer {
+struct NodeResponse {
     server: String,
     answer: Result<Value, String>,
 }
 
 /// The combined responses of all nodes.
-pub struct Survey {
+pub struct NodeStatuses {
     /// The response of the leader that a majority follows, because only that node knows which members lag. Without such
     /// a leader, this is the response of the best-informed node.
     pub status: Value,
@@ -30,40 +30,40 @@ pub struct Survey {
     asked: Vec<Value>,
 }
 
-pub async fn survey(context: &Context) -> Result<Survey, Failure> {
-    let asks_others = !context.is_local() && !context.asks_a_socket();
-    let mut nodes = if asks_others { ask_all(context, &context.servers()).await } else { Vec::new() };
+pub async fn collect_statuses(context: &CliContext) -> Result<NodeStatuses, CliError> {
+    let asks_others = !context.is_local() && !context.uses_admin_socket();
+    let mut nodes = if asks_others { query_all(context, &context.servers()).await } else { Vec::new() };
     if !nodes.iter().any(|node| node.answer.is_ok()) {
         // A node may be starting, so retry with the full timeout. If that fails, the error includes a hint.
-        let answer = view(context).await?;
-        nodes = vec![NodeAnswer { server: context.client.current(), answer: Ok(answer) }];
+        let answer = fetch_status(context).await?;
+        nodes = vec![NodeResponse { server: context.client.current(), answer: Ok(answer) }];
     }
     if asks_others {
-        ask_unlisted_leader(context, &mut nodes).await;
+        query_unlisted_leader(context, &mut nodes).await;
     }
-    let Some(status) = most_informed(&nodes).cloned() else { return Err(Failure::usage("no node was asked")) };
+    let Some(status) = most_authoritative(&nodes).cloned() else { return Err(CliError::usage("no node was asked")) };
     if asks_others {
-        ask_unlisted_members(context, &status, &mut nodes).await;
+        query_unlisted_members(context, &status, &mut nodes).await;
     }
-    let mut remarks: Vec<String> = nodes.iter().filter_map(|node| remark(node, &status)).collect();
+    let mut remarks: Vec<String> = nodes.iter().filter_map(|node| node_warning(node, &status)).collect();
     let setup = |answer: &Value| answer["remarks"].as_array().cloned().unwrap_or_default();
     let answered = nodes.iter().filter_map(|node| node.answer.as_ref().ok());
     let setup: BTreeSet<String> = answered.flat_map(setup).filter_map(|it| Some(it.as_str()?.to_owned())).collect();
     remarks.extend(setup);
     let (now, answers) = (Clock::system().wall_ms(), nodes.iter().filter_map(|node| node.answer.as_ref().ok()));
-    remarks.extend(answers.flat_map(|answer| tls::remarks(answer, now)));
-    Ok(Survey { remarks, asked: nodes.iter().map(asked_entry).collect(), status })
+    remarks.extend(answers.flat_map(|answer| tls::tls_warnings(answer, now)));
+    Ok(NodeStatuses { remarks, asked: nodes.iter().map(queried_node_json).collect(), status })
 }
 
 /// Prints the leader and the members, as the most informed node knows them.
-pub async fn status(context: &Context) -> Outcome {
-    let Survey { mut status, remarks, asked } = survey(context).await?;
+pub async fn status(context: &CliContext) -> CliResult {
+    let NodeStatuses { mut status, remarks, asked } = collect_statuses(context).await?;
     if context.output.is_json() {
         status["asked"] = asked.into();
         context.output.json(&status)?;
     } else {
         context.output.record(&summary(&status))?;
-        context.output.rows(&MEMBER_FIELDS, &members(&status))?;
+        context.output.rows(&MEMBER_FIELDS, &member_rows(&status))?;
     }
     remarks.iter().for_each(|remark| context.output.note(remark));
     let has_leader = !status["leader"].is_null();
@@ -72,18 +72,18 @@ pub async fn status(context: &Context) -> Outcome {
         (None, false) => context.output.note("no leader: more than half of the members must be up"),
         (None, true) => {}
     }
-    runbook_hints::advice(&status).into_iter().for_each(|advice| context.output.note(advice));
-    Ok(if has_leader { Exit::Ok } else { Exit::Unreachable })
+    runbook_hints::runbook_hints(&status).into_iter().for_each(|advice| context.output.note(advice));
+    Ok(if has_leader { ExitKind::Ok } else { ExitKind::Unreachable })
 }
 
-async fn ask_all(context: &Context, servers: &[String]) -> Vec<NodeAnswer> {
+async fn query_all(context: &CliContext, servers: &[String]) -> Vec<NodeResponse> {
     // Do not retry: a node that rejects the connection is treated as unreachable.
-    let answers = context.ask_each(servers, "/v1/cluster", Duration::ZERO).await;
+    let answers = context.query_each_node(servers, "/v1/cluster", Duration::ZERO).await;
     let cause = |error| match error {
         ClientError::Unreachable { cause, .. } | ClientError::Timeout { cause, .. } => cause,
         error => error.to_string(),
     };
-    let answered = |(server, answer): (&String, Result<Value, ClientError>)| NodeAnswer {
+    let answered = |(server, answer): (&String, Result<Value, ClientError>)| NodeResponse {
         server: server.clone(),
         answer: answer.map_err(cause),
     };
@@ -91,36 +91,36 @@ async fn ask_all(context: &Context, servers: &[String]) -> Vec<NodeAnswer> {
 }
 
 /// Also queries the leader if it is not in the server list, which may predate the leader's membership.
-async fn ask_unlisted_leader(context: &Context, nodes: &mut Vec<NodeAnswer>) {
-    let Some(leader) = most_informed(nodes).filter(|status| status["role"] != "leader") else { return };
+async fn query_unlisted_leader(context: &CliContext, nodes: &mut Vec<NodeResponse>) {
+    let Some(leader) = most_authoritative(nodes).filter(|status| status["role"] != "leader") else { return };
     if let Some(api) = leader["leader"]["api"].as_str().map(str::to_owned)
         && !nodes.iter().any(|node| node.server == api)
     {
-        nodes.extend(ask_all(context, &[api]).await);
+        nodes.extend(query_all(context, &[api]).await);
     }
 }
 
 /// Also queries members that are not in the server list. A member that the leader cannot reach may know the cause. For
 /// the other members, only the certificate matters: a certificate for the wrong address breaks clients as soon as that
 /// node becomes the leader.
-async fn ask_unlisted_members(context: &Context, status: &Value, nodes: &mut Vec<NodeAnswer>) {
+async fn query_unlisted_members(context: &CliContext, status: &Value, nodes: &mut Vec<NodeResponse>) {
     let known: BTreeSet<&str> = nodes.iter().map(|node| node.server.as_str()).collect();
     let members = status["members"].as_array().map_or(&[][..], Vec::as_slice);
     let is_reached = |api: &str| members.iter().any(|member| member["api"] == api && member["reachable"] == true);
     let speaks_tls = !status["tls"].is_null();
     let unlisted = members.iter().filter_map(|member| member["api"].as_str()).filter(|api| !known.contains(api));
     let unasked: Vec<String> = unlisted.filter(|api| speaks_tls || !is_reached(api)).map(str::to_owned).collect();
-    let answers = ask_all(context, &unasked).await.into_iter();
+    let answers = query_all(context, &unasked).await.into_iter();
     nodes.extend(answers.filter(|node| !is_reached(&node.server) || has_wrong_certificate(node)));
 }
 
-fn has_wrong_certificate(node: &NodeAnswer) -> bool {
+fn has_wrong_certificate(node: &NodeResponse) -> bool {
     node.answer.as_ref().is_err_and(|cause| cause.contains("its certificate"))
 }
 
 /// Returns the response of the best-informed node. The first choice is the leader with the highest term that a majority
 /// follows, then a node that knows a leader, and then a member that knows why there is no leader.
-fn most_informed(nodes: &[NodeAnswer]) -> Option<&Value> {
+fn most_authoritative(nodes: &[NodeResponse]) -> Option<&Value> {
     let answers = || nodes.iter().filter_map(|node| node.answer.as_ref().ok());
     // Followers may still report a partitioned leader as their leader.
     let is_cut_off = |id: &Value| answers().any(|status| status["id"] == *id && status["leader"].is_null());
@@ -145,7 +145,7 @@ fn most_informed(nodes: &[NodeAnswer]) -> Option<&Value> {
 const SERVERS: [&str; 3] = ["127.0.0.1:7401", "127.0.0.1:7402", "127.0.0.1:7403"];
 
 /// Returns a warning if the node is unreachable or disagrees with `status`.
-fn remark(node: &NodeAnswer, status: &Value) -> Option<String> {
+fn node_warning(node: &NodeResponse, status: &Value) -> Option<String> {
     let members = status["members"].as_array().map_or(&[][..], Vec::as_slice);
     let server = &node.server;
     let answer = match &node.answer {
@@ -175,7 +175,7 @@ fn remark(node: &NodeAnswer, status: &Value) -> Option<String> {
     members.iter().find(is_unreachable).map(|_| format!("{name} answers this command, but not the leader"))
 }
 
-fn asked_entry(node: &NodeAnswer) -> Value {
+fn queried_node_json(node: &NodeResponse) -> Value {
     match &node.answer {
         Ok(answer) => {
             let fields = ["id", "cluster", "role", "term", "leader", "problem"].into_iter();
@@ -190,13 +190,13 @@ fn asked_entry(node: &NodeAnswer) -> Value {
 mod tests {
     use super::*;
 
-    fn view(server: &str, id: u64, role: &str, term: u64, leader: Option<u64>) -> NodeAnswer {
+    fn view(server: &str, id: u64, role: &str, term: u64, leader: Option<u64>) -> NodeResponse {
         let leader = leader.map(|id| json!({ "id": id }));
         let answer = json!({
             "id": id, "role": role, "term": term, "leader": leader, "cluster": (role != "pristine").then_some("c"),
             "members": [{ "id": 1, "api": "a:1", "reachable": true }, { "id": 3, "api": "c:3", "reachable": false }],
         });
-        NodeAnswer { server: server.to_owned(), answer: Ok(answer) }
+        NodeResponse { server: server.to_owned(), answer: Ok(answer) }
     }
 
     #[test]
@@ -209,7 +209,7 @@ mod tests {
             (vec![view("a:1", 1, "pristine", 0, None), view("b:2", 2, "candidate", 5, None)], 2),
             (vec![view("a:1", 1, "follower", 5, Some(2)), view("b:2", 2, "leader", 5, None)], 2),
         ] {
-            assert_eq!(most_informed(&nodes).expect("some answered")["id"], expect);
+            assert_eq!(most_authoritative(&nodes).expect("some answered")["id"], expect);
         }
     }
 
@@ -217,16 +217,16 @@ mod tests {
     fn remarks_name_the_nodes_that_differ_and_say_why() {
         let leader = view("a:1", 1, "leader", 5, Some(1));
         let status = leader.answer.as_ref().expect("it answered");
-        let gone = NodeAnswer { server: "c:3".into(), answer: Err("Connection refused".into()) };
+        let gone = NodeResponse { server: "c:3".into(), answer: Err("Connection refused".into()) };
         for (node, expect) in [
             (&leader, None),
             (&gone, Some("node 3 at c:3 does not answer: Connection refused")),
-            (&NodeAnswer { server: SERVERS[2].into(), answer: Err("Connection refused".into()) }, None),
+            (&NodeResponse { server: SERVERS[2].into(), answer: Err("Connection refused".into()) }, None),
             (&view("b:2", 2, "pristine", 0, None), Some("node 2 at b:2 belongs to no cluster")),
             (&view("b:2", 2, "follower", 5, None), Some("node 2 at b:2 knows no leader")),
             (&view("c:3", 3, "follower", 5, Some(1)), Some("node 3 at c:3 answers this command, but not the leader")),
         ] {
-            assert_eq!(remark(node, status).as_deref(), expect);
+            assert_eq!(node_warning(node, status).as_deref(), expect);
         }
     }
 }

@@ -1,10 +1,10 @@
 //! Summaries and warnings about a node's TLS configuration (docs/security.md).
 
-use raftq_common::tls::{NEW_HOST, replacement};
+use raftq_common::tls::{NEW_HOST_HINT, renewal_hint};
 use serde_json::{Value, json};
 
 /// The command warns about a certificate this many days before it expires.
-const SOON_DAYS: u64 = 30;
+const EXPIRY_WARNING_DAYS: u64 = 30;
 const DAY_MS: u64 = 86_400_000;
 
 /// Returns the TLS modes, such as `api require, nodes optional`.
@@ -14,7 +14,7 @@ pub fn summary(status: &Value) -> Option<String> {
 }
 
 /// Returns the TLS warnings for a node. `status` is a `GET /v1/cluster` response.
-pub fn remarks(status: &Value, now_ms: u64) -> Vec<String> {
+pub fn tls_warnings(status: &Value, now_ms: u64) -> Vec<String> {
     let (node, tls) = (&status["id"], &status["tls"]);
     let plain = |port: &str| {
         let from: Vec<&str> = tls[port]["plain_from"].as_array()?.iter().filter_map(Value::as_str).collect();
@@ -29,19 +29,19 @@ pub fn remarks(status: &Value, now_ms: u64) -> Vec<String> {
         // Nodes of the first version with TLS leave this decision to the client.
         let is_soon = match tls["certificates_end_soon"].as_array() {
             Some(soon) => soon.contains(&json!(of)),
-            None => days < SOON_DAYS,
+            None => days < EXPIRY_WARNING_DAYS,
         };
         if is_soon {
             let when = match ends.as_u64().is_some_and(|ends| ends <= now_ms) {
                 true => "has ended".to_owned(),
                 false => format!("ends in {days} days"),
             };
-            remarks.push(format!("the certificate {of} of node {node} {when}; {}", replacement(of)));
+            remarks.push(format!("the certificate {of} of node {node} {when}; {}", renewal_hint(of)));
         }
     }
     if let Some(host) = tls["host_without_certificate"].as_str() {
         remarks.push(format!(
-            "clients refuse node {node} at {host}, because its certificate is for other hosts; {NEW_HOST}"
+            "clients refuse node {node} at {host}, because its certificate is for other hosts; {NEW_HOST_HINT}"
         ));
     }
     if tls["reload_failed"] == true {
@@ -68,9 +68,9 @@ mod tests {
             "clients ask node 2 without TLS, from 10.0.0.9",
             "the certificate api of node 2 ends in 3 days; make a new one: `raftq certs renew`, or as your own CA does it",
             "the certificate peer-ca of node 2 ends in 9 days; replace this CA as in docs/security.md, `When certificates expire`",
-            &format!("clients refuse node 2 at 10.0.0.2, because its certificate is for other hosts; {NEW_HOST}"),
+            &format!("clients refuse node 2 at 10.0.0.2, because its certificate is for other hosts; {NEW_HOST_HINT}"),
         ];
-        assert_eq!(remarks(&status, 0), expect);
-        assert_eq!((summary(&json!({ "tls": null })), remarks(&json!({}), 0).len()), (None, 0));
+        assert_eq!(tls_warnings(&status, 0), expect);
+        assert_eq!((summary(&json!({ "tls": null })), tls_warnings(&json!({}), 0).len()), (None, 0));
     }
 }

@@ -13,33 +13,33 @@ use raftq_client::{ClientError, PATIENCE_DEFAULT};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::view;
+use super::fetch_status;
 use crate::{
-    context::Context,
-    error::{Exit, Failure, Outcome},
+    context::CliContext,
+    error::{CliError, CliResult, ExitKind},
     output,
 };
 
 /// The members store a hash every ten seconds.
-const PATIENCE: Duration = Duration::from_secs(15);
+const HASH_TIMEOUT: Duration = Duration::from_secs(15);
 const POLL: Duration = Duration::from_millis(100);
 const FIELDS: [&str; 4] = ["id", "api", "index", "hash"];
 
-pub async fn members(context: &Context) -> Outcome {
-    if context.asks_a_socket() {
+pub async fn verify_members(context: &CliContext) -> CliResult {
+    if context.uses_admin_socket() {
         let message = "a node's socket opens no other node; name the nodes with --server, their CA and a token";
-        return Err(Failure::usage(message));
+        return Err(CliError::usage(message));
     }
-    let cluster = view(context).await?;
+    let cluster = fetch_status(context).await?;
     let members = cluster["members"].as_array().cloned().unwrap_or_default();
     if members.is_empty() {
-        return Err(Failure::usage("this node belongs to no cluster yet; there is nothing to compare"));
+        return Err(CliError::usage("this node belongs to no cluster yet; there is nothing to compare"));
     }
     let servers: Vec<String> =
         members.iter().map(|member| member["api"].as_str().unwrap_or_default().to_owned()).collect();
-    let deadline = context.end_of_wait().unwrap_or_else(|| Instant::now() + PATIENCE);
+    let deadline = context.wait_deadline().unwrap_or_else(|| Instant::now() + HASH_TIMEOUT);
     loop {
-        let answers = context.ask_each(&servers, "/v1/cluster", PATIENCE_DEFAULT).await;
+        let answers = context.query_each_node(&servers, "/v1/cluster", PATIENCE_DEFAULT).await;
         // Another node may have taken over the address.
         let own =
             |(answer, member): (Result<Value, ClientError>, &Value)| answer.ok().filter(|it| it["id"] == member["id"]);
@@ -48,24 +48,24 @@ pub async fn members(context: &Context) -> Outcome {
         let (answering, there): (Vec<&Value>, Vec<&Value>) =
             there.into_iter().filter_map(|(member, view)| Some((member, view.as_ref()?))).unzip();
         let missing: Vec<&Value> = missing.into_iter().map(|(member, _)| member).collect();
-        let rows = at_one_index(&there, "rows").filter(|hashes| {
+        let rows = hashes_at_same_index(&there, "rows").filter(|hashes| {
             let is_same_slice = hashes.iter().all(|hash| hash["slice"] == hashes[0]["slice"]);
             is_same_slice && !are_equal(hashes)
         });
-        let found = rows.or_else(|| ["hash", "mark"].into_iter().find_map(|which| at_one_index(&there, which)));
+        let found = rows.or_else(|| ["hash", "mark"].into_iter().find_map(|which| hashes_at_same_index(&there, which)));
         match found {
             Some(hashes) if members.len() == 1 || hashes.len() > 1 => {
                 return report(context, &answering, &hashes, &missing);
             }
-            Some(_) => return Err(alone(&missing)),
+            Some(_) => return Err(single_member_error(&missing)),
             None if Instant::now() < deadline => tokio::time::sleep(POLL).await,
-            None => return Err(unanswered(&missing)),
+            None => return Err(no_response_error(&missing)),
         }
     }
 }
 
 /// Returns each member's index and hash if all indexes are equal.
-fn at_one_index(views: &[&Value], which: &str) -> Option<Vec<Value>> {
+fn hashes_at_same_index(views: &[&Value], which: &str) -> Option<Vec<Value>> {
     let hashes: Vec<Value> = views.iter().map(|view| view[which].clone()).collect();
     let index = hashes.first()?["index"].as_u64()?;
     hashes.iter().all(|hash| hash["index"] == index).then_some(hashes)
@@ -75,7 +75,7 @@ fn are_equal(hashes: &[Value]) -> bool {
     hashes.iter().all(|hash| hash == &hashes[0])
 }
 
-fn report(context: &Context, members: &[&Value], hashes: &[Value], missing: &[&Value]) -> Outcome {
+fn report(context: &CliContext, members: &[&Value], hashes: &[Value], missing: &[&Value]) -> CliResult {
     let agree = are_equal(hashes);
     let rows: Vec<Value> = members
         .iter()
@@ -91,23 +91,26 @@ fn report(context: &Context, members: &[&Value], hashes: &[Value], missing: &[&V
         false => format!("the states of {who} differ"),
     });
     match missing.is_empty() || !agree {
-        true => Ok(Exit::ok_if(agree)),
-        false => Err(Failure::TimedOut(format!("{} did not answer and is not compared", named(missing)))),
+        true => Ok(ExitKind::ok_if(agree)),
+        false => Err(CliError::TimedOut(format!("{} did not answer and is not compared", format_members(missing)))),
     }
 }
 
-fn alone(missing: &[&Value]) -> Failure {
-    Failure::TimedOut(format!("no answer from {}: there is nobody to compare with", named(missing)))
+fn single_member_error(missing: &[&Value]) -> CliError {
+    CliError::TimedOut(format!("no answer from {}: there is nobody to compare with", format_members(missing)))
 }
 
-fn unanswered(missing: &[&Value]) -> Failure {
+fn no_response_error(missing: &[&Value]) -> CliError {
     match missing.is_empty() {
-        true => Failure::TimedOut("the members were not seen at one index; try again when there is less load".into()),
-        false => Failure::TimedOut(format!("no answer from {}; the rest was not seen at one index", named(missing))),
+        true => CliError::TimedOut("the members were not seen at one index; try again when there is less load".into()),
+        false => CliError::TimedOut(format!(
+            "no answer from {}; the rest was not seen at one index",
+            format_members(missing)
+        )),
     }
 }
 
-fn named(members: &[&Value]) -> String {
-    let told = members.iter().map(|member| format!("{} at {}", member["id"], output::cell("", &member["api"])));
+fn format_members(members: &[&Value]) -> String {
+    let told = members.iter().map(|member| format!("{} at {}", member["id"], output::format_cell("", &member["api"])));
     format!("member {}", told.collect::<Vec<_>>().join(", "))
 }

@@ -5,12 +5,12 @@ use clap::{Arg, ArgMatches, Args, Command, Error, FromArgMatches, parser::ValueS
 const NAME: &str = "limit";
 
 #[derive(Clone, Copy, Debug)]
-pub struct Limit {
+pub struct LimitArg {
     pub jobs: u64,
     pub is_typed: bool,
 }
 
-impl Args for Limit {
+impl Args for LimitArg {
     fn augment_args(command: Command) -> Command {
         let limit = Arg::new(NAME).long(NAME).value_name("N").value_parser(value_parser!(u64)).default_value("1000");
         command.arg(limit.help("Show at most this many jobs. Without it, a listing in a pipe or a file is whole"))
@@ -21,7 +21,7 @@ impl Args for Limit {
     }
 }
 
-impl FromArgMatches for Limit {
+impl FromArgMatches for LimitArg {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, Error> {
         let jobs = *matches.get_one(NAME).expect("it has a default");
         Ok(Self { jobs, is_typed: matches.value_source(NAME) == Some(ValueSource::CommandLine) })

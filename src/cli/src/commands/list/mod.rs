@@ -11,20 +11,20 @@ use raftq_client::{Call, ClientError, path_with_query};
 use serde_json::Value;
 use tokio::time::Instant;
 
-use self::limit::Limit;
+use self::limit::LimitArg;
 use crate::{
-    context::Context,
-    error::{Exit, Failure, Outcome},
+    context::CliContext,
+    error::{CliError, CliResult, ExitKind},
     output,
-    parse::{selector::Selection, units},
+    parse::{selector::SelectorArgs, units},
     requests::{
         job_json,
-        pagination::{PAGE_MAX, Page},
+        pagination::{JobPage, PAGE_MAX},
     },
 };
 
 /// Returns the text that `--help` prints below the flags.
-pub fn notes() -> String {
+pub fn help_notes() -> String {
     let mut notes = EXAMPLES.to_owned();
     let mut width = usize::MAX;
     for field in Field::ALL.iter().map(|field| field.name()) {
@@ -60,7 +60,7 @@ Fields for -o and --filter:";
 #[derive(Debug, clap::Args)]
 pub struct ListArgs {
     #[command(flatten)]
-    select: Selection,
+    select: SelectorArgs,
     /// Fields to show: `-o id,status,exit_code,fail_reason`, or `-o +unique` to add to the usual ones
     #[arg(long = "output", short = 'o', value_name = "FIELDS", allow_hyphen_values = true)]
     fields: Option<String>,
@@ -68,10 +68,10 @@ pub struct ListArgs {
     #[arg(long)]
     archived: bool,
     /// Show jobs that ended since then, archived ones too, and those that have not ended: today, yesterday, 06:10, 2h, 2026-12-24
-    #[arg(long, value_name = "TIME", value_parser = units::since)]
+    #[arg(long, value_name = "TIME", value_parser = units::parse_since)]
     since: Option<u64>,
     /// Show jobs that were submitted before the end of this time
-    #[arg(long, value_name = "TIME", value_parser = units::until)]
+    #[arg(long, value_name = "TIME", value_parser = units::parse_until)]
     until: Option<u64>,
     /// Show only jobs that wait to run
     #[arg(long, conflicts_with_all = ["running", "error", "finished"])]
@@ -98,7 +98,7 @@ pub struct ListArgs {
     #[arg(long, value_name = "N")]
     similar: Option<u32>,
     #[command(flatten)]
-    limit: Limit,
+    limit: LimitArg,
     /// Continue after this cursor of an earlier listing
     #[arg(long, value_name = "CURSOR")]
     after: Option<String>,
@@ -109,20 +109,20 @@ const FIELDS: [&str; 8] = ["id", "status", "priority", "queue", "name", "attempt
 const SIMILAR_FIELDS: [&str; 7] = ["id", "status", "exit_code", "fail_reason", "queue", "name", "ended_at"];
 const SIMILAR: &str = "similar";
 /// The duration of one long poll.
-const WAIT: Duration = Duration::from_secs(5);
+const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(5);
 
-pub async fn run(context: &Context, args: ListArgs) -> Outcome {
+pub async fn run(context: &CliContext, args: ListArgs) -> CliResult {
     let for_people = context.output.is_terminal() && args.fields.is_none() && args.similar.is_none();
-    if for_people && args.may_begin_anywhere() {
-        let (jobs, more) = table::newest(context, args.query(), args.limit.jobs).await?;
-        printer::for_people(context, &jobs)?;
+    if for_people && args.has_default_order() {
+        let (jobs, more) = table::fetch_newest(context, args.query(), args.limit.jobs).await?;
+        printer::print_table(context, &jobs)?;
         if more {
             context.output.note(&format!("these are the newest {}; for more: --limit N", jobs.len()));
         }
         if jobs.is_empty() {
-            tell_of_older(context, &args).await;
+            hint_archived_matches(context, &args).await;
         }
-        return Ok(Exit::Ok);
+        return Ok(ExitKind::Ok);
     }
     let usual: &[&str] = match args.similar {
         Some(_) => &SIMILAR_FIELDS,
@@ -131,32 +131,32 @@ pub async fn run(context: &Context, args: ListArgs) -> Outcome {
     };
     let mut fields = chosen_fields(usual, args.fields.as_deref());
     if args.similar.is_none() && fields.iter().any(|field| field == SIMILAR) {
-        return Err(Failure::usage("the field `similar` needs --similar N, which groups similar jobs"));
+        return Err(CliError::usage("the field `similar` needs --similar N, which groups similar jobs"));
     }
     let mut query = args.query();
-    query.push(("fields", asked_for(&fields).join(",")));
+    query.push(("fields", api_fields(&fields).join(",")));
     // `similar` is the group size. The API adds this field automatically and rejects it in a field list.
     fields.extend(args.similar.filter(|_| !fields.iter().any(|field| field == SIMILAR)).map(|_| SIMILAR.to_owned()));
-    let mut listing = printer::Listing::new(context, fields, for_people);
+    let mut listing = printer::ListPrinter::new(context, fields, for_people);
     loop {
-        let next = read(context, &args, &query, &mut listing).await?;
+        let next = read_pages(context, &args, &query, &mut listing).await?;
         if !args.wait || !listing.is_empty() || args.limit.jobs == 0 {
             let is_empty = listing.is_empty();
-            let exit = listing.end(next)?;
+            let exit = listing.finish(next)?;
             if is_empty {
-                tell_of_older(context, &args).await;
+                hint_archived_matches(context, &args).await;
             }
             return Ok(exit);
         }
-        if context.end_of_wait().is_some_and(|end| Instant::now() >= end) {
-            return Err(Failure::TimedOut("no job matched in time".into()));
+        if context.wait_deadline().is_some_and(|end| Instant::now() >= end) {
+            return Err(CliError::TimedOut("no job matched in time".into()));
         }
     }
 }
 
 /// Prints a hint on a terminal if the result is empty but archived jobs match.
-async fn tell_of_older(context: &Context, args: &ListArgs) {
-    let leaves_out = !args.archived && args.since.is_none() && args.may_begin_anywhere();
+async fn hint_archived_matches(context: &CliContext, args: &ListArgs) {
+    let leaves_out = !args.archived && args.since.is_none() && args.has_default_order();
     if !leaves_out || !context.output.is_terminal() {
         return;
     }
@@ -164,7 +164,7 @@ async fn tell_of_older(context: &Context, args: &ListArgs) {
     query.retain(|(name, _)| *name != SIMILAR);
     let newest = [("archived", "true"), ("order", "newest"), ("fields", "id"), ("limit", "1")];
     query.extend(newest.map(|(name, value)| (name, value.to_owned())));
-    let found: Result<Page, Failure> = context.read("/v1/jobs", &query).await;
+    let found: Result<JobPage, CliError> = context.read("/v1/jobs", &query).await;
     // The hint is optional, so ignore errors.
     if found.is_ok_and(|page| !page.jobs.is_empty()) {
         context.output.note("older jobs match: add --archived to see them");
@@ -172,24 +172,24 @@ async fn tell_of_older(context: &Context, args: &ListArgs) {
 }
 
 /// Reads all pages up to the limit. Returns the next cursor if more jobs match.
-async fn read(
-    context: &Context,
+async fn read_pages(
+    context: &CliContext,
     args: &ListArgs,
     query: &[(&'static str, String)],
-    listing: &mut printer::Listing<'_>,
-) -> Result<Option<String>, Failure> {
-    let mut left = args.most(context.output.is_terminal());
+    listing: &mut printer::ListPrinter<'_>,
+) -> Result<Option<String>, CliError> {
+    let mut left = args.effective_limit(context.output.is_terminal());
     let mut after = args.after.clone();
-    for ids in args.select.ids_of_pages(PAGE_MAX) {
+    for ids in args.select.id_chunks(PAGE_MAX) {
         let query = [query, &ids.map(|ids| ("ids", ids)).into_iter().collect::<Vec<_>>()].concat();
         while left > 0 {
             let waits = args.wait && listing.is_empty();
-            let page = page(context, &query, left.min(PAGE_MAX as u64), after.as_deref(), waits).await;
-            let page = page.map_err(with_own_columns)?;
+            let page = fetch_page(context, &query, left.min(PAGE_MAX as u64), after.as_deref(), waits).await;
+            let page = page.map_err(with_cli_columns)?;
             left = left.saturating_sub(page.jobs.len() as u64);
             after = page.next();
-            listing.take(page.jobs)?;
-            context.output.check_reader()?;
+            listing.push_page(page.jobs)?;
+            context.output.check_stdout_open()?;
             if after.is_none() {
                 break;
             }
@@ -198,20 +198,20 @@ async fn read(
     Ok(after)
 }
 
-async fn page(
-    context: &Context,
+async fn fetch_page(
+    context: &CliContext,
     query: &[(&'static str, String)],
     limit: u64,
     after: Option<&str>,
     waits: bool,
-) -> Result<Page, Failure> {
+) -> Result<JobPage, CliError> {
     let mut query = query.to_vec();
     query.push(("limit", limit.to_string()));
     query.extend(after.map(|after| ("after", after.to_owned())));
-    query.extend(waits.then(|| ("wait_ms", WAIT.as_millis().to_string())));
-    let wait = if waits { WAIT } else { Duration::ZERO };
+    query.extend(waits.then(|| ("wait_ms", LONG_POLL_TIMEOUT.as_millis().to_string())));
+    let wait = if waits { LONG_POLL_TIMEOUT } else { Duration::ZERO };
     let call = Call::read(path_with_query("/v1/jobs", &query), context.deadline() + wait).waiting(wait);
-    context.ask(context.call(call)).await
+    context.send_json(context.apply_consistency(call)).await
 }
 
 /// Returns whether the entry represents a requested ID that does not exist.
@@ -220,27 +220,27 @@ fn is_missing(job: &Value) -> bool {
 }
 
 /// Adds the CLI's own columns to an error that lists the valid job fields.
-fn with_own_columns(failure: Failure) -> Failure {
+fn with_cli_columns(failure: CliError) -> CliError {
     match failure {
-        Failure::Client(ClientError::Refused(error))
+        CliError::Client(ClientError::Refused(error))
             if error.details.get("field").is_some_and(|name| name == "fields") =>
         {
-            let message = format!("{}, {OF_LAST_ATTEMPT}, {COMMAND}", error.message);
-            Failure::Client(ClientError::Refused(ErrorBody { message, ..error }))
+            let message = format!("{}, {LAST_ATTEMPT_COLUMN}, {COMMAND}", error.message);
+            CliError::Client(ClientError::Refused(ErrorBody { message, ..error }))
         }
         other => other,
     }
 }
 
 /// This column comes from the last attempt, which the API returns within the ops.
-const OF_LAST_ATTEMPT: &str = "error";
+const LAST_ATTEMPT_COLUMN: &str = "error";
 /// The column for the job's command, as the terminal view shows it. This column is also derived from the ops.
 const COMMAND: &str = "command";
 
-fn asked_for(fields: &[String]) -> Vec<&str> {
+fn api_fields(fields: &[String]) -> Vec<&str> {
     let mut asked: Vec<&str> = Vec::new();
     for field in fields.iter().filter(|field| *field != SIMILAR) {
-        let name = if [OF_LAST_ATTEMPT, COMMAND].contains(&field.as_str()) { "ops" } else { field.as_str() };
+        let name = if [LAST_ATTEMPT_COLUMN, COMMAND].contains(&field.as_str()) { "ops" } else { field.as_str() };
         if !asked.contains(&name) {
             asked.push(name);
         }
@@ -252,11 +252,11 @@ fn column(field: &str, job: &Value) -> String {
     if field == COMMAND {
         return table::command(job);
     }
-    if field == OF_LAST_ATTEMPT {
+    if field == LAST_ATTEMPT_COLUMN {
         let attempt = job_json::last_attempt(job);
-        return output::cell(field, attempt.map_or(&Value::Null, |attempt| &attempt[field]));
+        return output::format_cell(field, attempt.map_or(&Value::Null, |attempt| &attempt[field]));
     }
-    output::cell(field, &job[field])
+    output::format_cell(field, &job[field])
 }
 
 fn heading(field: &str) -> &str {
@@ -278,19 +278,19 @@ fn chosen_fields(usual: &[&str], typed: Option<&str>) -> Vec<String> {
 
 impl ListArgs {
     /// Returns whether the user specified no starting point or order, so that the newest jobs can be shown.
-    fn may_begin_anywhere(&self) -> bool {
+    fn has_default_order(&self) -> bool {
         self.after.is_none() && !self.by_priority && !self.wait && self.select.ids.is_empty() && self.limit.jobs > 0
     }
 
     /// Returns the number of jobs to show. Explicit IDs are never truncated. Piped output has no default limit, because
     /// a program cannot detect the truncation.
-    fn most(&self, is_terminal: bool) -> u64 {
+    fn effective_limit(&self, is_terminal: bool) -> u64 {
         let is_whole = !self.select.ids.is_empty() || !(is_terminal || self.limit.is_typed);
         if is_whole && self.limit.jobs > 0 { u64::MAX } else { self.limit.jobs }
     }
 
     /// Adds the time range to the user's filter.
-    fn add_times(&self, query: &mut Vec<(&'static str, String)>) {
+    fn add_time_filters(&self, query: &mut Vec<(&'static str, String)>) {
         let since = |at| format!("not (ended_at < {at} or status = buried and changed_at < {at})");
         let until = |at| format!("received_at < {at}");
         let times: Vec<String> = self.since.map(since).into_iter().chain(self.until.map(until)).collect();
@@ -313,7 +313,7 @@ impl ListArgs {
         };
         query.extend(shorthand.map(|statuses| ("status", statuses.to_owned())));
         query.extend((self.archived || self.since.is_some()).then(|| ("archived", "true".to_owned())));
-        self.add_times(&mut query);
+        self.add_time_filters(&mut query);
         query.extend(self.unclaimed.then(|| ("unclaimed", "true".to_owned())));
         query.extend(self.by_priority.then(|| ("order", "priority".to_owned())));
         query.extend(self.similar.map(|similar| ("similar", similar.to_string())));
@@ -337,7 +337,7 @@ mod tests {
     #[test]
     fn error_of_the_last_attempt_is_a_column() {
         let fields = ["id", "exit_code", "error"].map(str::to_owned);
-        assert_eq!(asked_for(&fields), ["id", "exit_code", "ops"]);
+        assert_eq!(api_fields(&fields), ["id", "exit_code", "ops"]);
         let job =
             json!({ "id": 17, "exit_code": 3, "ops": [{ "history": [{ "error": "first" }, { "error": "last" }] }] });
         assert_eq!(fields.each_ref().map(|field| column(field, &job)), ["17", "3", "last"]);
@@ -347,7 +347,7 @@ mod tests {
     fn times_are_joined_with_the_filter() {
         let mut query = vec![("filter", "id = 1 or id = 2".to_owned()), ("status", "error".to_owned())];
         let args = crate::tests::list_args("raftq list --since 1000000000001 --until 2000000000002");
-        args.add_times(&mut query);
+        args.add_time_filters(&mut query);
         let since = "not (ended_at < 1000000000001 or status = buried and changed_at < 1000000000001)";
         let filter = format!("(id = 1 or id = 2) and {since} and received_at < 2000000000002");
         assert_eq!(query, [("status", "error".to_owned()), ("filter", filter.clone())]);
@@ -362,7 +362,7 @@ mod tests {
 
     #[test]
     fn command_is_a_column() {
-        assert_eq!(asked_for(&["command", "error", "ops"].map(str::to_owned)), ["ops"]);
+        assert_eq!(api_fields(&["command", "error", "ops"].map(str::to_owned)), ["ops"]);
         let job = json!({ "id": 17, "ops": [{ "kind": "exec", "args": { "argv": ["sort", "a"] } }] });
         assert_eq!(column("command", &job), "sort a");
     }

@@ -5,12 +5,12 @@ use serde_json::{Value, json};
 
 use super::{column, heading, is_missing, table};
 use crate::{
-    context::Context,
-    error::{Exit, Failure, Outcome},
+    context::CliContext,
+    error::{CliError, CliResult, ExitKind},
 };
 
-pub struct Listing<'a> {
-    context: &'a Context,
+pub struct ListPrinter<'a> {
+    context: &'a CliContext,
     fields: Vec<String>,
     for_people: bool,
     /// The buffered jobs for terminal output.
@@ -20,8 +20,8 @@ pub struct Listing<'a> {
     missing: Vec<u64>,
 }
 
-impl<'a> Listing<'a> {
-    pub fn new(context: &'a Context, fields: Vec<String>, for_people: bool) -> Self {
+impl<'a> ListPrinter<'a> {
+    pub fn new(context: &'a CliContext, fields: Vec<String>, for_people: bool) -> Self {
         Self { context, fields, for_people, kept: Vec::new(), count: 0, missing: Vec::new() }
     }
 
@@ -30,14 +30,14 @@ impl<'a> Listing<'a> {
     }
 
     /// Prints or buffers the next page.
-    pub fn take(&mut self, mut jobs: Vec<Value>) -> Result<(), Failure> {
+    pub fn push_page(&mut self, mut jobs: Vec<Value>) -> Result<(), CliError> {
         let output = &self.context.output;
         let before = self.count;
         self.count += jobs.len();
         self.missing.extend(jobs.iter().filter(|job| is_missing(job)).filter_map(|job| job["id"].as_u64()));
         if output.is_json() {
-            let text: Vec<String> = jobs.iter().map(|job| big_numbers::given_back(job.to_string())).collect();
-            let begin = if before == 0 { BEGIN } else { "," };
+            let text: Vec<String> = jobs.iter().map(|job| big_numbers::restore_numbers(job.to_string())).collect();
+            let begin = if before == 0 { JSON_PREFIX } else { "," };
             return if text.is_empty() {
                 Ok(())
             } else {
@@ -47,37 +47,37 @@ impl<'a> Listing<'a> {
         jobs.retain(|job| !is_missing(job));
         match output.is_terminal() {
             true => self.kept.append(&mut jobs),
-            false => self.rows(&jobs)?,
+            false => self.print_rows(&jobs)?,
         }
         Ok(())
     }
 
     /// Completes the output. `next` is the cursor after the last job, if more jobs match.
-    pub fn end(self, next: Option<String>) -> Outcome {
+    pub fn finish(self, next: Option<String>) -> CliResult {
         let output = &self.context.output;
         if output.is_json() {
-            let begin = if self.is_empty() { BEGIN } else { "" };
+            let begin = if self.is_empty() { JSON_PREFIX } else { "" };
             output.line(&format!(r#"{begin}],"next":{}}}"#, json!(next)))?;
         } else if self.for_people {
             if !self.kept.is_empty() || self.missing.is_empty() {
-                for_people(self.context, &self.kept)?;
+                print_table(self.context, &self.kept)?;
             }
         } else if output.is_terminal() {
             if self.is_empty() {
                 output.line("no jobs")?;
             }
-            self.rows(&self.kept)?;
+            self.print_rows(&self.kept)?;
         }
         if let Some(next) = next.filter(|_| !output.is_json()) {
             output.note(&format!("there are more: --limit N, or --after {next}"));
         }
         for id in &self.missing {
-            output.refused("job", *id, &ErrorBody::new("not_found", format!("there is no job {id}")));
+            output.report_rejection("job", *id, &ErrorBody::new("not_found", format!("there is no job {id}")));
         }
-        Ok(Exit::ok_if(self.missing.is_empty()))
+        Ok(ExitKind::ok_if(self.missing.is_empty()))
     }
 
-    fn rows(&self, jobs: &[Value]) -> Result<(), Failure> {
+    fn print_rows(&self, jobs: &[Value]) -> Result<(), CliError> {
         let headings: Vec<&str> = self.fields.iter().map(|field| heading(field)).collect();
         let row = |job: &Value| self.fields.iter().map(|field| column(field, job)).collect();
         Ok(self.context.output.rows(&headings, &jobs.iter().map(row).collect::<Vec<_>>())?)
@@ -85,11 +85,11 @@ impl<'a> Listing<'a> {
 }
 
 /// The start of the API response. `--json` prints all pages as one object.
-const BEGIN: &str = r#"{"jobs":["#;
+const JSON_PREFIX: &str = r#"{"jobs":["#;
 
-pub fn for_people(context: &Context, jobs: &[Value]) -> Result<(), Failure> {
+pub fn print_table(context: &CliContext, jobs: &[Value]) -> Result<(), CliError> {
     match jobs {
         [] => Ok(context.output.line("no jobs")?),
-        jobs => Ok(context.output.raw(table::view(jobs, context.output.look()).as_bytes())?),
+        jobs => Ok(context.output.raw(table::render_table(jobs, context.output.render_context()).as_bytes())?),
     }
 }

@@ -8,12 +8,12 @@ use serde_json::Value;
 
 use crate::{
     commands::show,
-    context::Context,
-    error::Failure,
-    output::format::{Cell, Look, Room, Style, columns, distance},
-    parse::units::show_duration,
+    context::CliContext,
+    error::CliError,
+    output::format::{Cell, ColumnWidth, RenderContext, Style, relative_time, render_columns},
+    parse::units::format_duration,
     requests::{
-        job_json::{self, Job, UNSERVED, state},
+        job_json::{self, JobJson, UNSERVED, display_status},
         pagination::{PAGE_MAX, Query},
     },
 };
@@ -33,23 +33,23 @@ pub const FIELDS: [&str; 11] = [
     "ops",
 ];
 /// The minimum terminal width for showing memory usage and limits.
-const WIDE: usize = 100;
+const WIDE_LAYOUT_WIDTH: usize = 100;
 /// The page size, which is small because ops can contain output.
-const JOBS_AT_ONCE: usize = 200;
+const JOBS_PER_REQUEST: usize = 200;
 
 /// Returns the newest `limit` matching jobs, oldest first, and whether older jobs match.
-pub async fn newest(context: &Context, mut query: Query, limit: u64) -> Result<(Vec<Value>, bool), Failure> {
+pub async fn fetch_newest(context: &CliContext, mut query: Query, limit: u64) -> Result<(Vec<Value>, bool), CliError> {
     let limit = usize::try_from(limit).unwrap_or(usize::MAX);
-    let at_once = limit.saturating_add(1).min(JOBS_AT_ONCE);
+    let at_once = limit.saturating_add(1).min(JOBS_PER_REQUEST);
     query.extend([("fields", FIELDS.join(",")), ("limit", at_once.to_string())]);
     let by_age = [&query[..], &[("order", "newest".to_owned())]].concat();
-    let mut pages = pin!(context.jobs(by_age));
+    let mut pages = pin!(context.list_jobs(by_age));
     let mut jobs = Vec::new();
     while jobs.len() <= limit {
         match pages.try_next().await {
             Ok(Some(page)) => jobs.extend(page),
             Ok(None) => break,
-            Err(failure) if is_about_order(&failure) => return among_last(context, query, limit).await,
+            Err(failure) if is_order_unsupported(&failure) => return fetch_newest_legacy(context, query, limit).await,
             Err(failure) => return Err(failure),
         }
     }
@@ -60,34 +60,39 @@ pub async fn newest(context: &Context, mut query: Query, limit: u64) -> Result<(
 }
 
 /// Returns whether the node rejected the sort order. Early versions list jobs only in ascending order.
-fn is_about_order(failure: &Failure) -> bool {
-    failure.refusal().is_some_and(|error| error.details.get("field").is_some_and(|field| field == "order"))
+fn is_order_unsupported(failure: &CliError) -> bool {
+    failure.rejection().is_some_and(|error| error.details.get("field").is_some_and(|field| field == "order"))
 }
 
 /// The fallback for nodes without a sort order: selects from the last thousand jobs.
-async fn among_last(context: &Context, mut query: Query, limit: usize) -> Result<(Vec<Value>, bool), Failure> {
+async fn fetch_newest_legacy(
+    context: &CliContext,
+    mut query: Query,
+    limit: usize,
+) -> Result<(Vec<Value>, bool), CliError> {
     let stats: Value = context.read("/v1/stats", &[]).await?;
     let first = stats["totals"]["submitted"].as_u64().unwrap_or(0).saturating_sub(PAGE_MAX as u64);
     query.push(("after", first.to_string()));
-    let mut jobs: Vec<Value> = context.jobs(query).try_concat().await?;
+    let mut jobs: Vec<Value> = context.list_jobs(query).try_concat().await?;
     let older = jobs.len().saturating_sub(limit);
     jobs.drain(..older);
     Ok((jobs, first > 0 || older > 0))
 }
 
 /// Renders the table. The name column appears only if a job has a name.
-pub fn view(jobs: &[Value], look: Look) -> String {
+pub fn render_table(jobs: &[Value], look: RenderContext) -> String {
     let has_names = jobs.iter().any(|job| job["name"].is_string());
-    let is_wide = look.width >= WIDE;
+    let is_wide = look.width >= WIDE_LAYOUT_WIDTH;
     let has_memory = is_wide && jobs.iter().any(|job| memory(job).is_some());
-    let mut headings = vec![("ID", Room::Whole), ("STATE", Room::Whole)];
-    headings.extend(has_names.then_some(("NAME", Room::Part)));
-    headings.extend([("COMMAND", Room::Rest), ("QUEUE", Room::Part), ("TIME", Room::Whole)]);
-    headings.extend(has_memory.then_some(("MEMORY", Room::Whole)));
-    headings.push(("WHEN", Room::Whole));
+    let mut headings = vec![("ID", ColumnWidth::Content), ("STATE", ColumnWidth::Content)];
+    headings.extend(has_names.then_some(("NAME", ColumnWidth::Capped)));
+    headings.extend([("COMMAND", ColumnWidth::Fill), ("QUEUE", ColumnWidth::Capped), ("TIME", ColumnWidth::Content)]);
+    headings.extend(has_memory.then_some(("MEMORY", ColumnWidth::Content)));
+    headings.push(("WHEN", ColumnWidth::Content));
     let row = |job: &Value| {
         let text = |name: &str| job[name].as_str().unwrap_or_default();
-        let mut row = vec![job["id"].to_string().into(), Cell::new(state(job), Style::of_status(text("status")))];
+        let mut row =
+            vec![job["id"].to_string().into(), Cell::new(display_status(job), Style::for_status(text("status")))];
         row.extend(has_names.then(|| text("name").into()));
         row.extend([
             command(job).into(),
@@ -95,10 +100,10 @@ pub fn view(jobs: &[Value], look: Look) -> String {
             run_time(job, look.now, is_wide).unwrap_or_default().into(),
         ]);
         row.extend(has_memory.then(|| memory(job).unwrap_or_default().into()));
-        row.push(when_or_why(job, look.now));
+        row.push(time_or_wait_reason(job, look.now));
         row
     };
-    columns(&headings, &jobs.iter().map(row).collect::<Vec<_>>(), look)
+    render_columns(&headings, &jobs.iter().map(row).collect::<Vec<_>>(), look)
 }
 
 /// Formats the duration of the last or current attempt, optionally followed by `of` and the time limit.
@@ -112,8 +117,8 @@ fn run_time(job: &Value, now: u64, with_limit: bool) -> Option<String> {
     };
     let most = limit(job, "timeout_s").and_then(Value::as_f64).filter(|_| with_limit);
     let most = most.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
-    let most = most.map(|most| format!(" of {}", show_duration(most))).unwrap_or_default();
-    Some(show_duration(Duration::from_millis(ms)) + &most)
+    let most = most.map(|most| format!(" of {}", format_duration(most))).unwrap_or_default();
+    Some(format_duration(Duration::from_millis(ms)) + &most)
 }
 
 /// Formats the last attempt's peak memory and the limit. For a running command, only the limit is available.
@@ -143,17 +148,17 @@ fn megabytes(mb: u64) -> String {
 }
 
 /// Returns the wait reason of a waiting job, or else the time of the last state change.
-fn when_or_why(job: &Value, now: u64) -> Cell {
-    let waits = |reason: &&str| *reason == UNSERVED || matches!(state(job), "queued" | "blocked");
+fn time_or_wait_reason(job: &Value, now: u64) -> Cell {
+    let waits = |reason: &&str| *reason == UNSERVED || matches!(display_status(job), "queued" | "blocked");
     let reason = job["held_by"][0].as_str().filter(waits);
-    match reason.map(in_short) {
+    match reason.map(short_wait_reason) {
         Some(reason) => Cell::new(reason, Style::Held),
-        None => Cell::new(when(job).map(|at| distance(at, now)).unwrap_or_default(), Style::Dim),
+        None => Cell::new(status_time(job).map(|at| relative_time(at, now)).unwrap_or_default(), Style::Dim),
     }
 }
 
 /// Shortens the node's wait reason to fit a column: `job 17`, `paused`.
-fn in_short(reason: &str) -> &str {
+fn short_wait_reason(reason: &str) -> &str {
     match reason {
         "its queue is paused" | "all queues are paused" => "paused",
         "no known worker has what it needs" | UNSERVED => "too large",
@@ -168,13 +173,13 @@ fn in_short(reason: &str) -> &str {
 
 /// The command line of the job's first op, or its kind and the start of its body.
 pub fn command(job: &Value) -> String {
-    let job = Job(job.clone());
+    let job = JobJson(job.clone());
     let Some(op) = job.ops().first() else { return String::new() };
-    let work = big_numbers::given_back(show::work(op));
+    let work = big_numbers::restore_numbers(show::describe_op(op));
     let first = match op["kind"].as_str() {
         Some("exec" | "exec_to_files" | "exec_as") | None => work,
         Some("sleep") if op["args"]["seconds"].is_number() => {
-            format!("sleep {}", big_numbers::given_back(op["args"]["seconds"].to_string()))
+            format!("sleep {}", big_numbers::restore_numbers(op["args"]["seconds"].to_string()))
         }
         Some(kind) => format!("{kind} {work}").trim_end().to_owned(),
     };
@@ -185,7 +190,7 @@ pub fn command(job: &Value) -> String {
 }
 
 /// Returns when the job entered its state, or when a delayed job is due.
-fn when(job: &Value) -> Option<u64> {
+fn status_time(job: &Value) -> Option<u64> {
     let names: &[&str] = match job["status"].as_str()? {
         "success" | "error" | "canceled" => &["ended_at", "changed_at"],
         "running" | "canceling" => &["started_at", "changed_at"],
@@ -228,7 +233,7 @@ mod tests {
     #[test]
     fn listing_is_as_drawn() {
         for (width, golden) in [(80, include_str!("golden/80.txt")), (120, include_str!("golden/120.txt"))] {
-            let drawn = view(&jobs(), Look { width, color: false, now: NOW });
+            let drawn = render_table(&jobs(), RenderContext { width, color: false, now: NOW });
             assert!(drawn == golden, "at {width} columns:\n{drawn}");
             assert!(drawn.lines().all(|line| line.chars().count() <= width), "{drawn}");
         }
@@ -238,7 +243,7 @@ mod tests {
     fn buried_job_is_told_by_why_it_is_there() {
         let told = |reason: &str| {
             let job = json!({ "status": "buried", "changed_at": NOW, "held_by": [reason] });
-            (state(&job).to_owned(), when_or_why(&job, NOW).text)
+            (display_status(&job).to_owned(), time_or_wait_reason(&job, NOW).text)
         };
         assert_eq!(told("buried; kick it to run it again"), ("failed".to_owned(), "now".to_owned()));
         assert_eq!(told("put aside until it is kicked by its id"), ("aside".to_owned(), "now".to_owned()));
@@ -247,8 +252,8 @@ mod tests {
 
     #[test]
     fn colours_are_around_states_and_users_have_none() {
-        let look = Look { width: 80, color: true, now: NOW };
-        let drawn = view(&jobs(), look);
+        let look = RenderContext { width: 80, color: true, now: NOW };
+        let drawn = render_table(&jobs(), look);
         assert!(drawn.contains("\x1b[31mfailed\x1b[0m") && drawn.contains("\x1b[32msuccess\x1b[0m"), "{drawn}");
         assert!(!drawn.contains("\x1b[31mred") && !drawn.contains("\x1b[2J"), "{drawn}");
     }

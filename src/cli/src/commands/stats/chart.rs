@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use super::{History, Range};
+use super::{HistoryRange, HistoryResponse};
 use crate::{
-    output::format::{Look, Style, distance},
-    parse::units::show_duration,
+    output::format::{RenderContext, Style, relative_time},
+    parse::units::format_duration,
 };
 
 /// The widths of the name and of the figures next to a chart.
@@ -17,14 +17,14 @@ const HEIGHTS: u64 = 16;
 
 /// How the data points in one column are aggregated.
 #[derive(Clone, Copy)]
-enum Joined {
+enum Aggregation {
     /// The points are counts, shown per minute.
     Sum,
     /// The points are gauges, and the column shows their maximum.
-    Highest,
+    Max,
 }
 
-pub fn draw(history: &History, range: Range, look: Look) -> String {
+pub fn draw(history: &HistoryResponse, range: HistoryRange, look: RenderContext) -> String {
     let Some(since) = history.since else {
         return "The node has not seen anything yet: it has just started, or no node leads.\n".to_owned();
     };
@@ -32,16 +32,16 @@ pub fn draw(history: &History, range: Range, look: Look) -> String {
         return "The node has just begun to look. Ask again in a few seconds.\n".to_owned();
     }
     let width = look.width.clamp(50, 160) - NAME_WIDTH - FIGURES_WIDTH;
-    let begin = begin(history, range, width, look.now);
+    let begin = start_time(history, range, width, look.now);
     let columns = |values: &[u64], joined| columns(history, values, begin, width, look.now, joined);
     let total = |values: &[u64]| format!("{} in all", values.iter().sum::<u64>());
     let last = |values: &[u64]| values.last().copied().unwrap_or_default();
-    let age = |ms| show_duration(Duration::from_millis(ms));
+    let age = |ms| format_duration(Duration::from_millis(ms));
     let (waiting, oldest) = (&history.waiting, &history.oldest_ms);
     let most = |values: &[u64]| values.iter().copied().max().unwrap_or_default();
     let counted = |name, values: &[u64], style| {
-        let figures = [format!("most {} a min", most_a_minute(values, history.step_ms)), total(values)];
-        chart(name, &columns(values, Joined::Sum), figures, style, look)
+        let figures = [format!("most {} a min", peak_per_minute(values, history.step_ms)), total(values)];
+        chart(name, &columns(values, Aggregation::Sum), figures, style, look)
     };
     let states = [
         ("waiting", waiting, [format!("most {}", most(waiting)), format!("{} now", last(waiting))]),
@@ -52,14 +52,14 @@ pub fn draw(history: &History, range: Range, look: Look) -> String {
     drawn += &counted("succeeded", &history.succeeded, Style::Good);
     drawn += &counted("failed", &history.failed, Style::Bad);
     for (name, values, figures) in states {
-        drawn += &chart(name, &columns(values, Joined::Highest), figures, Style::Held, look);
+        drawn += &chart(name, &columns(values, Aggregation::Max), figures, Style::Held, look);
     }
     drawn + &axis(begin, width, look)
 }
 
-fn heading(since: u64, range: Range, look: Look) -> String {
+fn heading(since: u64, range: HistoryRange, look: RenderContext) -> String {
     let is_whole = since + range.milliseconds() <= look.now;
-    let seen = match distance(since, look.now).strip_suffix(" ago") {
+    let seen = match relative_time(since, look.now).strip_suffix(" ago") {
         Some(time) if !is_whole => format!("; data of the last {time}"),
         _ => String::new(),
     };
@@ -67,7 +67,7 @@ fn heading(since: u64, range: Range, look: Look) -> String {
 }
 
 /// Returns the start time of the charts, which cover the part of the range that the node has data for.
-fn begin(history: &History, range: Range, width: usize, now: u64) -> u64 {
+fn start_time(history: &HistoryResponse, range: HistoryRange, width: usize, now: u64) -> u64 {
     let seen = now.saturating_sub(history.since.unwrap_or(now));
     // Each column needs at least one point, or the chart would have gaps.
     let least = width as u64 * history.step_ms * 5 / 4;
@@ -75,14 +75,21 @@ fn begin(history: &History, range: Range, width: usize, now: u64) -> u64 {
 }
 
 /// Returns the peak count per minute. A point that spans more than a minute is treated as evenly distributed.
-fn most_a_minute(values: &[u64], step_ms: u64) -> u64 {
+fn peak_per_minute(values: &[u64], step_ms: u64) -> u64 {
     let points = (60_000 / step_ms.max(1)).max(1) as usize;
     let most = values.windows(points.min(values.len())).map(|minute| minute.iter().sum::<u64>()).max().unwrap_or(0);
     (most * 60_000).div_ceil(step_ms.max(60_000))
 }
 
 /// Returns one value per chart column, or `None` where the node has no data.
-fn columns(history: &History, values: &[u64], begin: u64, width: usize, now: u64, joined: Joined) -> Vec<Option<u64>> {
+fn columns(
+    history: &HistoryResponse,
+    values: &[u64],
+    begin: u64,
+    width: usize,
+    now: u64,
+    joined: Aggregation,
+) -> Vec<Option<u64>> {
     let mut columns: Vec<Vec<u64>> = vec![Vec::new(); width];
     for (at, value) in history.at.iter().zip(values).filter(|(at, _)| **at > begin) {
         let place = (at - begin) * width as u64 / (now - begin).max(1);
@@ -90,17 +97,17 @@ fn columns(history: &History, values: &[u64], begin: u64, width: usize, now: u64
     }
     let join = |values: Vec<u64>| match joined {
         _ if values.is_empty() => None,
-        Joined::Sum => {
+        Aggregation::Sum => {
             let time = values.len() as u64 * history.step_ms.max(1);
             Some((values.iter().sum::<u64>() * 60_000).div_ceil(time))
         }
-        Joined::Highest => values.into_iter().max(),
+        Aggregation::Max => values.into_iter().max(),
     };
     columns.into_iter().map(join).collect()
 }
 
 /// Draws a two-line chart with a figure next to each line.
-fn chart(name: &str, columns: &[Option<u64>], figures: [String; 2], style: Style, look: Look) -> String {
+fn chart(name: &str, columns: &[Option<u64>], figures: [String; 2], style: Style, look: RenderContext) -> String {
     let most = columns.iter().flatten().copied().max().unwrap_or(0).max(1);
     // Round up so that every nonzero value is visible.
     let height = |value: u64| (value * HEIGHTS).div_ceil(most);
@@ -119,9 +126,9 @@ fn chart(name: &str, columns: &[Option<u64>], figures: [String; 2], style: Style
     line(name, upper.collect(), &above) + &line("", lower.collect(), &below)
 }
 
-fn axis(begin: u64, width: usize, look: Look) -> String {
+fn axis(begin: u64, width: usize, look: RenderContext) -> String {
     let (half, rest) = (width / 2, width - width / 2 - "now".len());
-    let (first, middle) = (distance(begin, look.now), distance(begin.midpoint(look.now), look.now));
+    let (first, middle) = (relative_time(begin, look.now), relative_time(begin.midpoint(look.now), look.now));
     Style::Dim.paint(&format!("{:NAME_WIDTH$}{first:half$}{middle:rest$}now", ""), look.color) + "\n"
 }
 
@@ -133,7 +140,7 @@ mod tests {
     fn hour_is_drawn_on_80_columns() {
         let now = 1_797_710_700_000;
         let points: Vec<u64> = (0..240).collect();
-        let history = History {
+        let history = HistoryResponse {
             since: Some(now - 2_400_000),
             step_ms: 10_000,
             at: points.iter().map(|point| now - 2_390_000 + point * 10_000).collect(),
@@ -143,7 +150,7 @@ mod tests {
             waiting: points.iter().map(|point| point * 5).collect(),
             oldest_ms: points.iter().map(|point| point * 1_000).collect(),
         };
-        let drawn = draw(&history, Range::Hour, Look { width: 80, color: false, now });
+        let drawn = draw(&history, HistoryRange::Hour, RenderContext { width: 80, color: false, now });
         assert!(drawn == include_str!("golden.txt"), "{drawn}");
         assert!(drawn.lines().all(|line| line.chars().count() <= 80), "{drawn}");
     }

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 
 use crate::{
-    context::Context,
-    error::{Exit, Outcome},
+    context::CliContext,
+    error::{CliResult, ExitKind},
     parse::units,
 };
 
@@ -16,43 +16,43 @@ use crate::{
 pub struct StatsArgs {
     /// Draw how the last hour, day, week or year went, as the asked node has seen it
     #[arg(long, value_name = "hour|day|week|year", num_args = 0..=1, default_missing_value = "hour", conflicts_with = "forget")]
-    history: Option<Range>,
+    history: Option<HistoryRange>,
     /// Delete what this resource group has learned, and the group itself
-    #[arg(long, value_name = "RESOURCE_GROUP", value_parser = units::name)]
+    #[arg(long, value_name = "RESOURCE_GROUP", value_parser = units::parse_name)]
     forget: Option<String>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
-enum Range {
+enum HistoryRange {
     Hour,
     Day,
     Week,
     Year,
 }
 
-impl Range {
+impl HistoryRange {
     fn name(self) -> &'static str {
         match self {
-            Range::Hour => "hour",
-            Range::Day => "day",
-            Range::Week => "week",
-            Range::Year => "year",
+            HistoryRange::Hour => "hour",
+            HistoryRange::Day => "day",
+            HistoryRange::Week => "week",
+            HistoryRange::Year => "year",
         }
     }
 
     fn milliseconds(self) -> u64 {
         match self {
-            Range::Hour => 3_600_000,
-            Range::Day => 86_400_000,
-            Range::Week => 604_800_000,
-            Range::Year => 366 * 86_400_000,
+            HistoryRange::Hour => 3_600_000,
+            HistoryRange::Day => 86_400_000,
+            HistoryRange::Week => 604_800_000,
+            HistoryRange::Year => 366 * 86_400_000,
         }
     }
 }
 
 /// The response to `GET /v1/stats/history`. Each list has one element per data point, oldest first.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
-struct History {
+struct HistoryResponse {
     since: Option<u64>,
     step_ms: u64,
     at: Vec<u64>,
@@ -63,7 +63,7 @@ struct History {
     oldest_ms: Vec<u64>,
 }
 
-pub async fn stats(context: &Context, args: StatsArgs) -> Outcome {
+pub async fn stats(context: &CliContext, args: StatsArgs) -> CliResult {
     if let Some(range) = args.history {
         return history(context, range).await;
     }
@@ -75,31 +75,31 @@ pub async fn stats(context: &Context, args: StatsArgs) -> Outcome {
         None => context.read("/v1/stats", &[]).await?,
     };
     context.output.document(&answer)?;
-    Ok(Exit::Ok)
+    Ok(ExitKind::Ok)
 }
 
-async fn history(context: &Context, range: Range) -> Outcome {
+async fn history(context: &CliContext, range: HistoryRange) -> CliResult {
     let answer: Value = context.read("/v1/stats/history", &[("range", range.name().to_owned())]).await?;
     let output = &context.output;
     if output.is_json() {
         output.json(&answer)?;
-        return Ok(Exit::Ok);
+        return Ok(ExitKind::Ok);
     }
-    let history: History = serde_json::from_value(answer).map_err(anyhow::Error::from)?;
+    let history: HistoryResponse = serde_json::from_value(answer).map_err(anyhow::Error::from)?;
     match output.is_terminal() {
-        true => output.raw(chart::draw(&history, range, output.look()).as_bytes())?,
+        true => output.raw(chart::draw(&history, range, output.render_context()).as_bytes())?,
         false => output.rows(&[], &rows(&history))?,
     }
-    Ok(Exit::Ok)
+    Ok(ExitKind::Ok)
 }
 
 /// Returns a row per data point: time, submitted, succeeded, failed, waiting, and the longest wait in milliseconds.
-fn rows(history: &History) -> Vec<Vec<String>> {
-    let History { at, submitted, succeeded, failed, waiting, oldest_ms, .. } = history;
+fn rows(history: &HistoryResponse) -> Vec<Vec<String>> {
+    let HistoryResponse { at, submitted, succeeded, failed, waiting, oldest_ms, .. } = history;
     let values = [submitted, succeeded, failed, waiting, oldest_ms];
     let value = |values: &Vec<u64>, point: usize| values.get(point).copied().unwrap_or_default().to_string();
     let row = |(point, at): (usize, &u64)| {
-        std::iter::once(units::show_time(*at)).chain(values.iter().map(|values| value(values, point))).collect()
+        std::iter::once(units::format_time(*at)).chain(values.iter().map(|values| value(values, point))).collect()
     };
     at.iter().enumerate().map(row).collect()
 }

@@ -5,30 +5,33 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::items;
-use crate::{context::Context, error::Failure};
+use crate::{context::CliContext, error::CliError};
 
 const PATH: &str = "/v1/health";
 
 /// Returns the leader's health report, which is the most complete, and falls back to any node.
-pub async fn health(context: &Context, cluster: &Value) -> Result<Value, Failure> {
+pub async fn fetch_health(context: &CliContext, cluster: &Value) -> Result<Value, CliError> {
     let leader = cluster["leader"]["api"].as_str().filter(|_| !context.is_local());
     if let Some(leader) = leader
-        && let Ok(health) = ask(context, leader, context.deadline().min(Instant::now() + super::ASK)).await
+        && let Ok(health) =
+            query_node(context, leader, context.deadline().min(Instant::now() + super::LEADER_TIMEOUT)).await
     {
         return Ok(health);
     }
     match context.read(PATH, &[]).await {
-        Err(failure) if failure.refusal().is_some_and(|refusal| refusal.code == "not_found") => Ok(of_older(cluster)),
+        Err(failure) if failure.rejection().is_some_and(|refusal| refusal.code == "not_found") => {
+            Ok(legacy_health(cluster))
+        }
         answer => answer,
     }
 }
 
-async fn ask(context: &Context, server: &str, deadline: Instant) -> Result<Value, ClientError> {
+async fn query_node(context: &CliContext, server: &str, deadline: Instant) -> Result<Value, ClientError> {
     context.client.for_node(server, PATIENCE_DEFAULT)?.call(Call::read(PATH, deadline)).await?.json()
 }
 
 /// Derives a report from the cluster status, because older nodes do not evaluate health.
-fn of_older(cluster: &Value) -> Value {
+fn legacy_health(cluster: &Value) -> Value {
     let text = "Whether all is well is not known: the nodes run a version that does not say it.";
     let known = [&cluster["problem"], &cluster["clock_problem"]].into_iter().filter_map(Value::as_str);
     let known = known.map(|problem| json!({ "level": "warning", "code": "cluster", "text": format!("{problem}.") }));
@@ -38,13 +41,13 @@ fn of_older(cluster: &Value) -> Value {
 }
 
 /// Returns a message for each problem, most severe first.
-pub fn texts(health: &Value) -> Vec<&str> {
+pub fn problem_messages(health: &Value) -> Vec<&str> {
     items(&health["problems"]).iter().filter_map(|problem| problem["text"].as_str()).collect()
 }
 
 /// Returns all problem messages, or the summary if there are no problems.
-pub fn sentences(health: &Value) -> String {
-    let texts = texts(health);
+pub fn health_messages(health: &Value) -> String {
+    let texts = problem_messages(health);
     if texts.is_empty() { health["text"].as_str().unwrap_or_default().to_owned() } else { texts.join(" ") }
 }
 
@@ -54,10 +57,10 @@ mod tests {
 
     #[test]
     fn older_nodes_are_not_taken_for_well() {
-        let health = of_older(&json!({ "problem": null, "clock_problem": "node 2 is 9 s ahead" }));
+        let health = legacy_health(&json!({ "problem": null, "clock_problem": "node 2 is 9 s ahead" }));
         assert_eq!(health["level"], "warning");
         let said =
             "Whether all is well is not known: the nodes run a version that does not say it. node 2 is 9 s ahead.";
-        assert_eq!(sentences(&health), said);
+        assert_eq!(health_messages(&health), said);
     }
 }

@@ -1,7 +1,7 @@
 //! `raftq status`: summarizes the cluster's health on one screen.
 //!
-//! The screen starts with the problems that the node reports, most severe first ([`health`]), followed by details
-//! ([`view`]). With `--watch`, the screen refreshes every two seconds.
+//! The screen starts with the problems that the node reports, most severe first ([`fetch_health`]), followed by details
+//! ([`render`]). With `--watch`, the screen refreshes every two seconds.
 
 mod health;
 mod view;
@@ -11,11 +11,11 @@ use std::{collections::BTreeMap, pin::pin, time::Duration};
 use futures::{StreamExt, TryStreamExt, stream, try_join};
 use serde_json::{Value, json};
 
-use super::cluster::status::survey;
+use super::cluster::status::collect_statuses;
 use crate::{
-    context::Context,
-    error::{Exit, Failure, Outcome},
-    requests::pagination::{Page, Query},
+    context::CliContext,
+    error::{CliError, CliResult, ExitKind},
+    requests::pagination::{JobPage, Query},
 };
 
 #[derive(Debug, clap::Args)]
@@ -26,7 +26,7 @@ pub struct StatusArgs {
 }
 
 /// How long to wait for the leader's health report before querying another node.
-const ASK: Duration = Duration::from_secs(2);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 /// The maximum number of queues with waiting jobs to inspect. Additional queues are only counted.
 const QUEUES_MAX: usize = 6;
@@ -37,7 +37,7 @@ const OLDEST_PAGES_MAX: usize = 5;
 
 /// The data from the cluster. Without a leader, only `health`, `cluster` and `remarks` are populated.
 #[derive(Clone, Debug, Default)]
-struct Facts {
+struct StatusSnapshot {
     /// The collection time, in milliseconds since the Unix epoch.
     at: u64,
     /// `{"level": "ok" | "warning" | "critical", "text": "...", "problems": [...]}`
@@ -57,14 +57,14 @@ struct Facts {
     schedules: Value,
 }
 
-pub async fn run(context: &Context, args: StatusArgs) -> Outcome {
+pub async fn run(context: &CliContext, args: StatusArgs) -> CliResult {
     if !args.watch {
-        let facts = Box::pin(Facts::gather(context)).await?;
+        let facts = Box::pin(StatusSnapshot::fetch(context)).await?;
         print(context, &facts, false)?;
-        return Ok(if facts.is_led() { Exit::Ok } else { Exit::Unreachable });
+        return Ok(if facts.has_leader() { ExitKind::Ok } else { ExitKind::Unreachable });
     }
     loop {
-        match Box::pin(Facts::gather(context)).await {
+        match Box::pin(StatusSnapshot::fetch(context)).await {
             Ok(facts) => print(context, &facts, true)?,
             // Keep watching, because an outage is exactly what the user wants to see.
             Err(failure) if context.output.is_terminal() => {
@@ -72,20 +72,20 @@ pub async fn run(context: &Context, args: StatusArgs) -> Outcome {
             }
             Err(failure) => context.output.note(&failure.to_string()),
         }
-        context.output.check_reader()?;
+        context.output.check_stdout_open()?;
         if !context.pause_before_next(POLL_INTERVAL).await {
-            return Ok(Exit::Ok);
+            return Ok(ExitKind::Ok);
         }
     }
 }
 
-fn print(context: &Context, facts: &Facts, again: bool) -> Result<(), Failure> {
+fn print(context: &CliContext, facts: &StatusSnapshot, again: bool) -> Result<(), CliError> {
     if context.output.is_json() {
         return Ok(context.output.json(&facts.json())?);
     }
     // Scripts may depend on the term that the first release used.
     let failed = if context.output.is_terminal() { "failed" } else { view::BURIED };
-    let drawn = view::view(facts, context.output.look(), failed);
+    let drawn = view::render(facts, context.output.render_context(), failed);
     match again && context.output.is_terminal() {
         true => redraw(context, &drawn),
         false => Ok(context.output.raw(drawn.as_bytes())?),
@@ -93,18 +93,18 @@ fn print(context: &Context, facts: &Facts, again: bool) -> Result<(), Failure> {
 }
 
 /// Overwrites the previous screen line by line, because clearing the screen first would flicker.
-fn redraw(context: &Context, drawn: &str) -> Result<(), Failure> {
+fn redraw(context: &CliContext, drawn: &str) -> Result<(), CliError> {
     let lines = drawn.replace('\n', "\x1b[K\n");
     Ok(context.output.raw(format!("\x1b[H{lines}\x1b[J").as_bytes())?)
 }
 
-impl Facts {
-    async fn gather(context: &Context) -> Result<Self, Failure> {
-        let survey = survey(context).await?;
-        let at = context.output.look().now;
-        let health = health::health(context, &survey.status).await?;
+impl StatusSnapshot {
+    async fn fetch(context: &CliContext) -> Result<Self, CliError> {
+        let survey = collect_statuses(context).await?;
+        let at = context.output.render_context().now;
+        let health = health::fetch_health(context, &survey.status).await?;
         let facts = Self { at, health, cluster: survey.status, remarks: survey.remarks, ..Self::default() };
-        if !facts.is_led() {
+        if !facts.has_leader() {
             return Ok(facts);
         }
         let (drain, pool, stats, workers, queues, schedules, failures) = try_join!(
@@ -114,20 +114,20 @@ impl Facts {
             context.read("/v1/workers", &[]),
             context.read("/v1/queues", &[]),
             context.read("/v1/schedules", &[]),
-            failures(context),
+            fetch_failures(context),
         )?;
-        let oldest = oldest(context, &queues).await?;
+        let oldest = fetch_oldest_jobs(context, &queues).await?;
         Ok(Self { drain, pool, stats, workers, queues, oldest, failures, schedules, ..facts })
     }
 
-    fn is_led(&self) -> bool {
+    fn has_leader(&self) -> bool {
         !self.cluster["leader"].is_null()
     }
 
     fn json(&self) -> Value {
         json!({
             "well": self.health["level"] == "ok",
-            "problems": health::texts(&self.health),
+            "problems": health::problem_messages(&self.health),
             "health": self.health,
             "cluster": self.cluster,
             "drain": self.drain,
@@ -161,7 +161,7 @@ fn busy_queues(queues: &Value) -> Vec<&Value> {
     queues
 }
 
-async fn oldest(context: &Context, queues: &Value) -> Result<BTreeMap<String, Value>, Failure> {
+async fn fetch_oldest_jobs(context: &CliContext, queues: &Value) -> Result<BTreeMap<String, Value>, CliError> {
     let waiting = busy_queues(queues).into_iter().filter(|queue| count(queue, "queued") > 0).take(QUEUES_MAX);
     let names: Vec<String> = waiting.filter_map(|queue| queue["name"].as_str()).map(str::to_owned).collect();
     let found = stream::iter(names).map(|name| async move {
@@ -171,21 +171,21 @@ async fn oldest(context: &Context, queues: &Value) -> Result<BTreeMap<String, Va
             ("fields", "id,changed_at,received_at,held_by".to_owned()),
             ("limit", "1".to_owned()),
         ];
-        let jobs = pages(context, query, OLDEST_PAGES_MAX, 1).await?;
+        let jobs = fetch_pages(context, query, OLDEST_PAGES_MAX, 1).await?;
         let mut job = jobs.into_iter().next().unwrap_or_default();
         if job["held_by"].as_array().is_some_and(Vec::is_empty)
-            && let Some(reason) = no_free_slot(context, &job["id"]).await
+            && let Some(reason) = busy_slots_message(context, &job["id"]).await
         {
             job["held_by"] = json!([reason]);
         }
-        Ok::<_, Failure>((name, job))
+        Ok::<_, CliError>((name, job))
     });
     found.buffered(QUEUES_MAX).try_collect().await
 }
 
 /// Returns the "all slots are busy" reason if the job is waiting only for a slot. This reason reveals that all running
 /// jobs may be hanging. Returns `None` if the job has since been claimed.
-async fn no_free_slot(context: &Context, id: &Value) -> Option<String> {
+async fn busy_slots_message(context: &CliContext, id: &Value) -> Option<String> {
     let answer: Value = context.read(&format!("/v1/jobs/{id}/why"), &[]).await.ok()?;
     let mut reasons = items(&answer["why"]).iter().filter_map(Value::as_str);
     reasons.find(|reason| reason.ends_with("busy")).map(str::to_owned)
@@ -194,10 +194,10 @@ async fn no_free_slot(context: &Context, id: &Value) -> Option<String> {
 const FAILURE_FIELDS: &str = "id,status,name,exit_code,fail_reason,ended_at,changed_at,ops";
 
 /// Returns one job per kind of failure, with the count in `similar`. The web UI uses the same grouping.
-async fn failures(context: &Context) -> Result<Vec<Value>, Failure> {
+async fn fetch_failures(context: &CliContext) -> Result<Vec<Value>, CliError> {
     let answer: Value = match context.read("/v1/failures", &[]).await {
-        Err(failure) if failure.refusal().is_some_and(|refusal| refusal.code == "not_found") => {
-            return failures_of_older(context).await;
+        Err(failure) if failure.rejection().is_some_and(|refusal| refusal.code == "not_found") => {
+            return fetch_failures_legacy(context).await;
         }
         answer => answer?,
     };
@@ -209,7 +209,7 @@ async fn failures(context: &Context) -> Result<Vec<Value>, Failure> {
         return Ok(Vec::new());
     }
     let ids = counts.keys().map(u64::to_string).collect::<Vec<_>>().join(",");
-    let page: Page = context.read("/v1/jobs", &[("ids", ids), ("fields", FAILURE_FIELDS.to_owned())]).await?;
+    let page: JobPage = context.read("/v1/jobs", &[("ids", ids), ("fields", FAILURE_FIELDS.to_owned())]).await?;
     let mut jobs = page.jobs;
     for job in &mut jobs {
         job["similar"] =
@@ -220,7 +220,7 @@ async fn failures(context: &Context) -> Result<Vec<Value>, Failure> {
     Ok(jobs)
 }
 
-async fn failures_of_older(context: &Context) -> Result<Vec<Value>, Failure> {
+async fn fetch_failures_legacy(context: &CliContext) -> Result<Vec<Value>, CliError> {
     // Ops can contain output, so use small pages.
     let query = vec![
         ("status", "error,buried".to_owned()),
@@ -228,7 +228,7 @@ async fn failures_of_older(context: &Context) -> Result<Vec<Value>, Failure> {
         ("fields", FAILURE_FIELDS.to_owned()),
         ("limit", "100".to_owned()),
     ];
-    Ok(most_frequent(pages(context, query, FAILURE_PAGES_MAX, usize::MAX).await?))
+    Ok(most_frequent(fetch_pages(context, query, FAILURE_PAGES_MAX, usize::MAX).await?))
 }
 
 /// Merges the counts for each kind of failure across pages.
@@ -248,8 +248,8 @@ fn most_frequent(jobs: Vec<Value>) -> Vec<Value> {
 }
 
 /// Reads up to `most` pages and stops early after `enough` jobs.
-async fn pages(context: &Context, query: Query, most: usize, enough: usize) -> Result<Vec<Value>, Failure> {
-    let mut pages = pin!(context.jobs(query).take(most));
+async fn fetch_pages(context: &CliContext, query: Query, most: usize, enough: usize) -> Result<Vec<Value>, CliError> {
+    let mut pages = pin!(context.list_jobs(query).take(most));
     let mut jobs = Vec::new();
     while jobs.len() < enough
         && let Some(page) = pages.try_next().await?

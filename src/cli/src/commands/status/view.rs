@@ -3,11 +3,13 @@
 use raftq_api::last_line;
 use serde_json::Value;
 
-use super::{Facts, QUEUES_MAX, busy_queues, count, health, items};
+use super::{QUEUES_MAX, StatusSnapshot, busy_queues, count, health, items};
 use crate::{
     commands::{cluster::security_warnings, list::table::command},
-    output::format::{self, Cell, Look, Room, Style, columns, distance, fit, one_line},
-    requests::job_json::Job,
+    output::format::{
+        self, Cell, ColumnWidth, RenderContext, Style, relative_time, render_columns, sanitize_line, truncate_to_width,
+    },
+    requests::job_json::JobJson,
 };
 
 /// The word for failed jobs in a pipe.
@@ -17,23 +19,24 @@ const ROWS_MAX: usize = 3;
 
 /// Renders the screen. `failed` is the label for jobs that are buried after a failure. In a pipe, the label is
 /// [`BURIED`] and also covers jobs on hold.
-pub fn view(facts: &Facts, look: Look, failed: &str) -> String {
+pub fn render(facts: &StatusSnapshot, look: RenderContext, failed: &str) -> String {
     let style = match facts.health["level"].as_str() {
         Some("ok") => Style::Good,
         Some("warning") => Style::Held,
         _ => Style::Bad,
     };
-    let mut drawn = wrapped(&one_line(&health::sentences(&facts.health)), look.width)
+    let mut drawn = wrap_words(&sanitize_line(&health::health_messages(&facts.health)), look.width)
         .iter()
         .map(|line| style.paint(line, look.color) + "\n")
         .collect::<String>();
     drawn.push('\n');
     for (name, told) in summary(facts, failed) {
-        let told = fit(&one_line(&told), look.width.saturating_sub(NAME_WIDTH));
+        let told = truncate_to_width(&sanitize_line(&told), look.width.saturating_sub(NAME_WIDTH));
         drawn.push_str(&format!("{}{told}\n", Style::Dim.paint(&format!("{name:NAME_WIDTH$}"), look.color)));
     }
-    for table in
-        [queues(facts, look, failed), failures(facts, look, failed), schedules(facts, look)].into_iter().flatten()
+    for table in [queue_table(facts, look, failed), failure_table(facts, look, failed), schedule_table(facts, look)]
+        .into_iter()
+        .flatten()
     {
         drawn.push('\n');
         drawn.push_str(&table);
@@ -44,7 +47,7 @@ pub fn view(facts: &Facts, look: Look, failed: &str) -> String {
 const NAME_WIDTH: usize = 9;
 
 /// Breaks a sentence between words.
-fn wrapped(text: &str, width: usize) -> Vec<String> {
+fn wrap_words(text: &str, width: usize) -> Vec<String> {
     let mut lines = vec![String::new()];
     for word in text.split(' ') {
         let line = lines.last_mut().expect("there is one");
@@ -54,15 +57,15 @@ fn wrapped(text: &str, width: usize) -> Vec<String> {
             false => lines.push(word.to_owned()),
         }
     }
-    lines.iter().map(|line| fit(line, width)).collect()
+    lines.iter().map(|line| truncate_to_width(line, width)).collect()
 }
 
-fn summary(facts: &Facts, failed: &str) -> Vec<(&'static str, String)> {
+fn summary(facts: &StatusSnapshot, failed: &str) -> Vec<(&'static str, String)> {
     let cluster = &facts.cluster;
     let members = items(&cluster["members"]);
     let up = members.iter().filter(|member| member["reachable"] != false).count();
     let mut summary = Vec::new();
-    match facts.is_led() {
+    match facts.has_leader() {
         true => {
             let (id, api) = (&cluster["leader"]["id"], cluster["leader"]["api"].as_str().unwrap_or("?"));
             summary.push(("leader", format!("node {id} at {api}; {up} of {} members answer", members.len())));
@@ -70,29 +73,29 @@ fn summary(facts: &Facts, failed: &str) -> Vec<(&'static str, String)> {
         false => summary.push(("leader", "none".to_owned())),
     }
     summary.extend(facts.remarks.iter().map(|remark| ("", remark.clone())));
-    summary.extend(security_warnings::insecure(cluster).map(|told| ("insecure", told)));
-    if !facts.is_led() {
+    summary.extend(security_warnings::insecure_warning(cluster).map(|told| ("insecure", told)));
+    if !facts.has_leader() {
         return summary;
     }
     if facts.drain["drained"] == true {
         let by = facts.drain["by"].as_str().unwrap_or("somebody");
-        let since = facts.drain["since"].as_u64().map(|at| distance(at, facts.at)).unwrap_or_default();
+        let since = facts.drain["since"].as_u64().map(|at| relative_time(at, facts.at)).unwrap_or_default();
         summary.push(("closed", format!("{since} by {by}; `raftq drain off` opens it")));
     }
-    summary.push(("pool", pool(facts)));
-    summary.push(("jobs", jobs(facts, failed)));
+    summary.push(("pool", pool_summary(facts)));
+    summary.push(("jobs", job_summary(facts, failed)));
     summary
 }
 
 /// `2 of 8 slots busy, for queues default; 3 other workers`
-fn pool(facts: &Facts) -> String {
+fn pool_summary(facts: &StatusSnapshot) -> String {
     let pool = &facts.pool;
     let queues: Vec<&str> = items(&pool["queues"]).iter().filter_map(Value::as_str).collect();
     let off = if pool["active"] == false { "off; " } else { "" };
     let others = items(&facts.workers["workers"]).iter().filter(|worker| worker["kind"] != "pool").count();
     let others = match others {
         0 => String::new(),
-        others => format!("; {}", format::count(others as u64, "other worker")),
+        others => format!("; {}", format::pluralize(others as u64, "other worker")),
     };
     // The token may have no access to any of the pool's queues.
     let queues = if queues.is_empty() { String::new() } else { format!(", for {}", queues.join(", ")) };
@@ -101,7 +104,7 @@ fn pool(facts: &Facts) -> String {
 
 /// Summarizes the job counts: `12 waiting, 2 delayed or blocked, 3 running, 5 failed; 1.5 end per second`. There is no
 /// ETA because it would include jobs that no worker can run. `raftq stats` shows an ETA.
-fn jobs(facts: &Facts, failed: &str) -> String {
+fn job_summary(facts: &StatusSnapshot, failed: &str) -> String {
     let stats = &facts.stats;
     let sum = |names: &[&str]| names.iter().filter_map(|name| stats["live"][*name].as_u64()).sum::<u64>();
     let aside = if failed == BURIED { 0 } else { stats["aside"].as_u64().unwrap_or(0) };
@@ -121,7 +124,7 @@ fn jobs(facts: &Facts, failed: &str) -> String {
     told.join(", ") + &rate.map(|rate| format!("; {rate:.1} end per second")).unwrap_or_default()
 }
 
-fn queues(facts: &Facts, look: Look, failed: &str) -> Option<String> {
+fn queue_table(facts: &StatusSnapshot, look: RenderContext, failed: &str) -> Option<String> {
     let busy = busy_queues(&facts.queues);
     let row = |queue: &&Value| {
         let name = queue["name"].as_str().unwrap_or_default();
@@ -129,9 +132,9 @@ fn queues(facts: &Facts, look: Look, failed: &str) -> Option<String> {
         let is_paused = queue["paused"] == true || facts.queues["paused"] == true;
         let remark = match is_paused {
             true => "paused".to_owned(),
-            false => oldest.and_then(|job| reason(job, failed)).unwrap_or_default(),
+            false => oldest.and_then(|job| wait_reason(job, failed)).unwrap_or_default(),
         };
-        let since = oldest.and_then(|job| job["changed_at"].as_u64()).map(|at| distance(at, look.now));
+        let since = oldest.and_then(|job| job["changed_at"].as_u64()).map(|at| relative_time(at, look.now));
         let cell = |number: u64, style| match number {
             0 => Cell::new("-", Style::Dim),
             number => Cell::new(number.to_string(), style),
@@ -151,23 +154,23 @@ fn queues(facts: &Facts, look: Look, failed: &str) -> Option<String> {
     let rows: Vec<Vec<Cell>> = busy.iter().take(QUEUES_MAX).map(row).collect();
     let failed = failed.to_uppercase();
     let headings = [
-        ("QUEUE", Room::Part),
-        ("WAITING", Room::Whole),
-        ("OLDEST", Room::Whole),
-        ("LATER", Room::Whole),
-        ("RUNNING", Room::Whole),
-        (&*failed, Room::Whole),
-        ("", Room::Rest),
+        ("QUEUE", ColumnWidth::Capped),
+        ("WAITING", ColumnWidth::Content),
+        ("OLDEST", ColumnWidth::Content),
+        ("LATER", ColumnWidth::Content),
+        ("RUNNING", ColumnWidth::Content),
+        (&*failed, ColumnWidth::Content),
+        ("", ColumnWidth::Fill),
     ];
     let more = match busy.len().saturating_sub(QUEUES_MAX) {
         0 => String::new(),
         more => format!("and {more} more: raftq queues\n"),
     };
-    (!rows.is_empty()).then(|| columns(&headings, &rows, look) + &more)
+    (!rows.is_empty()).then(|| render_columns(&headings, &rows, look) + &more)
 }
 
 /// Why a queue's oldest job waits.
-fn reason(job: &Value, failed: &str) -> Option<String> {
+fn wait_reason(job: &Value, failed: &str) -> Option<String> {
     let reason = job["held_by"][0].as_str()?;
     Some(match reason {
         // Mention the specific job, because other jobs in the queue may be able to run.
@@ -178,16 +181,16 @@ fn reason(job: &Value, failed: &str) -> Option<String> {
     })
 }
 
-fn failures(facts: &Facts, look: Look, failed: &str) -> Option<String> {
+fn failure_table(facts: &StatusSnapshot, look: RenderContext, failed: &str) -> Option<String> {
     let row = |job: &Value| {
-        let told = Job(job.clone());
+        let told = JobJson(job.clone());
         let reason = match (job["exit_code"].as_i64(), job["fail_reason"].as_str()) {
             (Some(code), _) if code != 0 => format!("exit code {code}"),
             (_, Some("signal")) => {
                 told.signal().map_or_else(|| "signal".to_owned(), |signal| format!("signal {signal}"))
             }
             (_, Some(reason)) if failed == BURIED => reason.to_owned(),
-            (_, Some(reason)) => in_words(reason),
+            (_, Some(reason)) => describe_failure_reason(reason),
             (_, None) => job["status"].as_str().unwrap_or_default().to_owned(),
         };
         let said = told.last_attempt().and_then(|attempt| last_line(attempt["stderr"].as_str()?));
@@ -198,22 +201,22 @@ fn failures(facts: &Facts, look: Look, failed: &str) -> Option<String> {
             reason.into(),
             job["id"].to_string().into(),
             command.into(),
-            Cell::new(at.map(|at| distance(at, look.now)).unwrap_or_default(), Style::Dim),
+            Cell::new(at.map(|at| relative_time(at, look.now)).unwrap_or_default(), Style::Dim),
         ]
     };
     let rows: Vec<Vec<Cell>> = facts.failures.iter().take(ROWS_MAX).map(row).collect();
     let headings = [
-        ("FAILED", Room::Whole),
-        ("WITH", Room::Part),
-        ("SUCH AS", Room::Whole),
-        ("COMMAND", Room::Rest),
-        ("WHEN", Room::Whole),
+        ("FAILED", ColumnWidth::Content),
+        ("WITH", ColumnWidth::Capped),
+        ("SUCH AS", ColumnWidth::Content),
+        ("COMMAND", ColumnWidth::Fill),
+        ("WHEN", ColumnWidth::Content),
     ];
-    (!rows.is_empty()).then(|| columns(&headings, &rows, look))
+    (!rows.is_empty()).then(|| render_columns(&headings, &rows, look))
 }
 
 /// Translates a failure reason into plain words.
-fn in_words(reason: &str) -> String {
+fn describe_failure_reason(reason: &str) -> String {
     match reason {
         "time" => "time limit".to_owned(),
         "ram" => "out of memory".to_owned(),
@@ -224,16 +227,17 @@ fn in_words(reason: &str) -> String {
     }
 }
 
-fn schedules(facts: &Facts, look: Look) -> Option<String> {
+fn schedule_table(facts: &StatusSnapshot, look: RenderContext) -> Option<String> {
     let due = |schedule: &Value| schedule["next_at"].as_u64().filter(|_| schedule["paused"] != true);
     let mut next: Vec<(u64, &str)> = items(&facts.schedules["schedules"])
         .iter()
         .filter_map(|schedule| Some((due(schedule)?, schedule["name"].as_str()?)))
         .collect();
     next.sort_unstable();
-    let row = |(at, name): &(u64, &str)| vec![Cell::from(name), distance(*at, look.now).into()];
+    let row = |(at, name): &(u64, &str)| vec![Cell::from(name), relative_time(*at, look.now).into()];
     let rows: Vec<Vec<Cell>> = next.iter().take(ROWS_MAX).map(row).collect();
-    (!rows.is_empty()).then(|| columns(&[("SCHEDULE", Room::Rest), ("DUE", Room::Whole)], &rows, look))
+    (!rows.is_empty())
+        .then(|| render_columns(&[("SCHEDULE", ColumnWidth::Fill), ("DUE", ColumnWidth::Content)], &rows, look))
 }
 
 #[cfg(test)]
@@ -250,8 +254,8 @@ mod tests {
         json!({ "id": id, "api": format!("10.0.0.{id}:7401"), "reachable": reachable, "role": "voter" })
     }
 
-    fn quiet() -> Facts {
-        Facts {
+    fn quiet() -> StatusSnapshot {
+        StatusSnapshot {
             at: NOW,
             health: json!({ "level": "ok", "problems": [], "text": "All is well. Node 1 leads, all 3 members answer, 0 of 8 slots are busy." }),
             cluster: json!({ "leader": { "id": 1, "api": "10.0.0.1:7401" }, "space": "plenty", "problem": null,
@@ -262,17 +266,17 @@ mod tests {
             workers: json!({ "workers": [{ "kind": "pool" }] }),
             queues: json!({ "paused": false, "queues": [{ "name": "default", "paused": false, "counts": {} }] }),
             schedules: json!({ "schedules": [] }),
-            ..Facts::default()
+            ..StatusSnapshot::default()
         }
     }
 
     #[test]
     fn pool_without_queues_in_reach_names_none() {
         let pool = json!({ "active": true, "size": 2, "running": 0, "queues": [] });
-        assert_eq!(super::pool(&Facts { pool, ..quiet() }), "0 of 2 slots busy");
+        assert_eq!(super::pool_summary(&StatusSnapshot { pool, ..quiet() }), "0 of 2 slots busy");
     }
 
-    fn troubled() -> Facts {
+    fn troubled() -> StatusSnapshot {
         let calm = quiet();
         let op = |line: &str| json!([{ "kind": "exec", "args": { "shell": line } }]);
         let queue = |name: &str, paused: bool, queued: u64, running: u64, buried: u64| json!({ "name": name, "paused": paused, "counts": { "queued": queued, "running": running, "buried": buried } });
@@ -288,7 +292,7 @@ mod tests {
             problem("5 jobs failed. Run them again, or discard them."),
         ];
         let unserved = "the pool takes no jobs of its queue and kind, and no worker is known that may";
-        Facts {
+        StatusSnapshot {
             health: json!({ "level": "critical", "problems": problems }),
             cluster,
             remarks: vec!["node 3 at 10.0.0.3:7401 does not answer: Connection refused".to_owned()],
@@ -322,17 +326,21 @@ mod tests {
     #[test]
     fn odd_job_is_named_and_its_queue_is_not_blamed() {
         let job = json!({ "id": 20, "held_by": ["no known worker has what it needs"] });
-        assert_eq!(reason(&job, "failed").as_deref(), Some("job 20 is too large"));
-        assert_eq!(reason(&job, BURIED).as_deref(), Some("no known worker has what it needs"));
+        assert_eq!(wait_reason(&job, "failed").as_deref(), Some("job 20 is too large"));
+        assert_eq!(wait_reason(&job, BURIED).as_deref(), Some("no known worker has what it needs"));
     }
 
     #[test]
     fn screen_is_as_drawn() {
         for (width, golden) in [(80, include_str!("golden/80.txt")), (120, include_str!("golden/120.txt"))] {
-            let look = Look { width, color: false, now: NOW };
+            let look = RenderContext { width, color: false, now: NOW };
             let health = json!({ "level": "critical", "text": "No node leads, so no job is accepted or started: more than half of the members must be up." });
-            let leaderless = Facts { health, cluster: json!({ "leader": null, "members": [] }), ..Facts::default() };
-            let screens = [quiet(), troubled(), leaderless].map(|facts| view(&facts, look, "failed"));
+            let leaderless = StatusSnapshot {
+                health,
+                cluster: json!({ "leader": null, "members": [] }),
+                ..StatusSnapshot::default()
+            };
+            let screens = [quiet(), troubled(), leaderless].map(|facts| render(&facts, look, "failed"));
             let drawn = screens.join("----\n");
             assert!(drawn == golden, "at {width} columns:\n{drawn}");
             assert!(drawn.lines().all(|line| line.chars().count() <= width), "{drawn}");

@@ -7,10 +7,10 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use raftq_api::{Depends, ErrorBody, JobId, JobRef, Spec, SubmitResult};
 
-use super::job_reader::What;
+use super::job_reader::ParsedJob;
 
 #[derive(Default)]
-pub struct Links {
+pub struct DependencyResolver {
     /// The IDs of all jobs in earlier batches, in order. A rejected job is `None`.
     ids: Vec<Option<JobId>>,
     /// The job index for each name. If several jobs share a name, the last job wins.
@@ -27,9 +27,9 @@ pub struct Links {
     pub earlier: Option<JobId>,
 }
 
-impl Links {
+impl DependencyResolver {
     /// The spec with its dependencies resolved. `at` is the job's index in its batch.
-    pub fn linked(&self, spec: &Spec, at: usize) -> Spec {
+    pub fn resolve(&self, spec: &Spec, at: usize) -> Spec {
         let mut spec = spec.clone();
         let ops = spec.ops.iter_mut().flatten().flat_map(|op| &mut op.depends);
         for depends in spec.depends.iter_mut().chain(ops) {
@@ -55,8 +55,8 @@ impl Links {
     }
 
     /// Adds one more job of this batch.
-    pub fn add(&mut self, what: &What) {
-        if let What::Spec(spec) = what {
+    pub fn add(&mut self, what: &ParsedJob) {
+        if let ParsedJob::Spec(spec) = what {
             self.members.extend(spec.groups.iter().map(|group| (self.jobs, Arc::clone(group))));
             let at = self.jobs - self.ids.len();
             if depends(spec).filter_map(|depends| self.earlier_job(&depends.on, at)).any(|job| self.ids[job].is_none())
@@ -68,12 +68,12 @@ impl Links {
                 on => self.id_of(on, at),
             });
             self.earlier = self.earlier.max(awaited.max().flatten());
-            self.name(spec);
+            self.record_name(spec);
         }
         self.jobs += 1;
     }
 
-    fn name(&mut self, spec: &Spec) {
+    fn record_name(&mut self, spec: &Spec) {
         if let Some(name) = &spec.batch_name {
             self.names.insert(name.clone(), self.jobs);
         }
@@ -81,7 +81,7 @@ impl Links {
 
     /// Records the results of this batch. Clarifies errors about rejected dependencies, which the cluster can only
     /// report as not found.
-    pub fn took(&mut self, results: &mut [SubmitResult]) {
+    pub fn record_results(&mut self, results: &mut [SubmitResult]) {
         for at in self.behind_refused.drain(..) {
             if let Some(error) = results.get_mut(at).and_then(|result| result.error.as_mut()) {
                 "depends: a line for which it waits was refused".clone_into(&mut error.message);

@@ -12,29 +12,29 @@ use serde_json::{Value, json};
 
 use super::{
     super::wait,
-    batch_deps::Links,
-    job_reader::{Form, Job, Jobs, What},
-    json_splitter::Unreadable,
-    stale_failures::Groups,
-    warnings::{Kept, Named},
+    batch_deps::DependencyResolver,
+    job_reader::{InputFormat, InputJob, JobReader, ParsedJob},
+    json_splitter::SyntaxError,
+    stale_failures::SubmittedGroups,
+    warnings::{References, UnchangedJobs},
 };
 use crate::{
-    context::Context,
-    error::{Exit, Failure, Outcome, exit_of_code},
-    output::format::count,
-    parse::input::Input,
+    context::CliContext,
+    error::{CliError, CliResult, ExitKind, exit_for_code},
+    output::format::pluralize,
+    parse::input::InputFile,
 };
 
-pub struct Plan {
-    pub input: Input,
-    pub form: Form,
+pub struct BulkOptions {
+    pub input: InputFile,
+    pub form: InputFormat,
     pub atomic: bool,
     /// Skips jobs whose unique key has already succeeded. Jobs without a key get a key derived from their command.
     pub once: bool,
     pub batch: usize,
     pub wait: bool,
     /// The dependencies and limit groups that the shared flags reference.
-    pub named: Named,
+    pub named: References,
 }
 
 /// This limit is well below the maximum request size of 16 MiB.
@@ -42,85 +42,88 @@ const BATCH_BYTES_MAX: usize = 4 << 20;
 /// The size limit of a request. An atomic submission cannot be split, so reading more would be pointless.
 const ATOMIC_BYTES_MAX: usize = 16 << 20;
 /// The maximum number of invalid lines to report individually.
-const FAULTS_TOLD: usize = 20;
+const ERRORS_REPORTED_MAX: usize = 20;
 
 /// The result of the lines so far.
 #[derive(Default)]
-struct Tally {
+struct SubmitProgress {
     ids: Vec<u64>,
     existed: u64,
     refused: u64,
-    kept: Kept,
+    kept: UnchangedJobs,
     /// The code of the last rejection, which determines the exit code if no job was accepted.
     code: Option<String>,
 }
 
-pub async fn run(context: &Context, plan: Plan) -> Outcome {
-    let ahead = if plan.input.is_stream() { None } else { Some(check(context, &plan)?) };
+pub async fn run(context: &CliContext, plan: BulkOptions) -> CliResult {
+    let ahead = if plan.input.is_stream() { None } else { Some(validate_file(context, &plan)?) };
     let progress = context.output.progress(ahead, "submitted");
-    let mut tally = Tally::default();
-    let mut batches = Batches::of(&plan)?;
-    while let Some(batch) = batches.next().map_err(|failure| tally.so_far(failure, None))? {
+    let mut tally = SubmitProgress::default();
+    let mut batches = BatchReader::open(&plan)?;
+    while let Some(batch) = batches.next().map_err(|failure| tally.add_progress(failure, None))? {
         let lines = &batch.lines;
         let mut answer =
-            submit(context, &batch).await.map_err(|failure| tally.so_far(failure, lines.first().copied()))?;
-        batches.links.took(&mut answer.results);
-        tally.take(context, &plan, lines, answer.results)?;
+            submit(context, &batch).await.map_err(|failure| tally.add_progress(failure, lines.first().copied()))?;
+        batches.links.record_results(&mut answer.results);
+        tally.record(context, &plan, lines, answer.results)?;
         progress.inc(lines.len() as u64);
     }
     progress.finish_and_clear();
     tally.report(context, &plan)?;
     if let Some(first) = tally.ids.first().filter(|_| tally.existed == 0) {
-        batches.named.tell(context, *first).await;
+        batches.named.warn(context, *first).await;
     }
     // A rejected line has no ID in the response, so its job would wrongly appear to be left behind.
     if tally.refused == 0 {
-        batches.groups.tell_left_behind(context, &tally.ids).await;
+        batches.groups.warn_stale_failures(context, &tally.ids).await;
     }
     if plan.wait && !tally.ids.is_empty() {
-        let ended = wait::for_all(context, &tally.ids).await?;
-        return Ok(if tally.refused > 0 { Exit::Failed } else { ended });
+        let ended = wait::wait_for_jobs(context, &tally.ids).await?;
+        return Ok(if tally.refused > 0 { ExitKind::Failed } else { ended });
     }
     Ok(tally.exit())
 }
 
 /// Validates the entire file as the cluster would and returns the number of jobs. Reports all errors together.
-fn check(context: &Context, plan: &Plan) -> Result<u64, Failure> {
-    let mut jobs = Jobs::read(&plan.input, &plan.form)?;
+fn validate_file(context: &CliContext, plan: &BulkOptions) -> Result<u64, CliError> {
+    let mut jobs = JobReader::open(&plan.input, &plan.form)?;
     let (mut count, mut faults) = (0, Vec::new());
-    let mut links = Links::default();
-    while let Some(job) = jobs.next().map_err(|failed| nothing_done(unreadable(&failed)))? {
+    let mut links = DependencyResolver::default();
+    while let Some(job) = jobs.next().map_err(|failed| note_nothing_submitted(syntax_failure(&failed)))? {
         count += 1;
         let checked = match job.what {
-            What::Refused(_, fault) => Err(fault),
-            What::Spec(spec) => links.check(&spec).and_then(|()| spec.check().map_err(ErrorBody::from)),
+            ParsedJob::Invalid(_, fault) => Err(fault),
+            ParsedJob::Spec(spec) => links.check(&spec).and_then(|()| spec.check().map_err(ErrorBody::from)),
         };
         faults.extend(checked.err().map(|fault| (job.line, fault)));
     }
     match &*faults {
         [] => Ok(count),
-        [(line, fault)] => Err(nothing_done(Failure::Refused(at_line(*line, fault.clone())))),
+        [(line, fault)] => Err(note_nothing_submitted(CliError::Rejected(at_line(*line, fault.clone())))),
         faults => {
-            faults.iter().take(FAULTS_TOLD).for_each(|(line, fault)| context.output.refused("line", *line, fault));
+            faults
+                .iter()
+                .take(ERRORS_REPORTED_MAX)
+                .for_each(|(line, fault)| context.output.report_rejection("line", *line, fault));
             let message = format!("{} of {count} jobs have errors", faults.len());
-            Err(nothing_done(Failure::usage(message)))
+            Err(note_nothing_submitted(CliError::usage(message)))
         }
     }
 }
 
-fn unreadable(failed: &Unreadable) -> Failure {
-    Failure::usage(format!("line {}: {}", failed.line, failed.what))
+fn syntax_failure(failed: &SyntaxError) -> CliError {
+    CliError::usage(format!("line {}: {}", failed.line, failed.what))
 }
 
 fn at_line(line: u64, fault: ErrorBody) -> ErrorBody {
     ErrorBody { message: format!("line {line}: {}", fault.message), ..fault }.with("line", line)
 }
 
-fn nothing_done(failure: Failure) -> Failure {
+fn note_nothing_submitted(failure: CliError) -> CliError {
     let message = format!("{failure}; nothing was submitted");
     match failure {
-        Failure::Refused(fault) => Failure::Refused(ErrorBody { message, ..fault }),
-        _ => Failure::usage(message),
+        CliError::Rejected(fault) => CliError::Rejected(ErrorBody { message, ..fault }),
+        _ => CliError::usage(message),
     }
 }
 
@@ -132,7 +135,7 @@ struct Batch {
     earlier: Option<JobId>,
 }
 
-async fn submit(context: &Context, Batch { fields, earlier, .. }: &Batch) -> Result<SubmitAnswer, Failure> {
+async fn submit(context: &CliContext, Batch { fields, earlier, .. }: &Batch) -> Result<SubmitAnswer, CliError> {
     let send = async |more: String| {
         let body = Bytes::from(format!("{{{more}{fields}}}"));
         context.client.call(Call::write_bytes(Method::POST, "/v1/jobs", body, context.deadline())).await
@@ -148,23 +151,23 @@ async fn submit(context: &Context, Batch { fields, earlier, .. }: &Batch) -> Res
 }
 
 /// Splits the jobs of a file into requests, each as large as possible.
-struct Batches<'p> {
-    jobs: Jobs<'p>,
+struct BatchReader<'p> {
+    jobs: JobReader<'p>,
     atomic: bool,
     once: bool,
     most: usize,
-    links: Links,
-    named: Named,
-    groups: Groups,
+    links: DependencyResolver,
+    named: References,
+    groups: SubmittedGroups,
     /// A job that did not fit into the last batch.
-    held: Option<Job>,
+    held: Option<InputJob>,
     /// A reading error. It is reported once the jobs before it have been submitted.
-    failed: Option<Unreadable>,
+    failed: Option<SyntaxError>,
 }
 
-impl<'p> Batches<'p> {
-    fn of(plan: &'p Plan) -> Result<Self, Failure> {
-        let jobs = Jobs::read(&plan.input, &plan.form)?;
+impl<'p> BatchReader<'p> {
+    fn open(plan: &'p BulkOptions) -> Result<Self, CliError> {
+        let jobs = JobReader::open(&plan.input, &plan.form)?;
         let (atomic, once, most) = (plan.atomic, plan.once, plan.batch);
         let named = plan.named.clone();
         Ok(Self {
@@ -172,38 +175,38 @@ impl<'p> Batches<'p> {
             atomic,
             once,
             most,
-            links: Links::default(),
+            links: DependencyResolver::default(),
             named,
-            groups: Groups::default(),
+            groups: SubmittedGroups::default(),
             held: None,
             failed: None,
         })
     }
 
-    fn next(&mut self) -> Result<Option<Batch>, Failure> {
+    fn next(&mut self) -> Result<Option<Batch>, CliError> {
         if let Some(failed) = &self.failed {
             let message = format!(
                 "line {}: {}; the lines before it were submitted, so fix it and submit the rest",
                 failed.line, failed.what
             );
-            return Err(Failure::usage(message));
+            return Err(CliError::usage(message));
         }
         let (mut lines, mut list) = (Vec::new(), String::new());
         while let Some(job) = self.next_job(!lines.is_empty())? {
             self.atomic |= self.jobs.is_atomic();
             self.once |= self.jobs.is_once();
             let text = match &job.what {
-                What::Refused(text, _) => text.to_string(),
-                What::Spec(spec) => {
+                ParsedJob::Invalid(text, _) => text.to_string(),
+                ParsedJob::Spec(spec) => {
                     self.named.add_limits(spec.limits.iter().map(|limit| &**limit));
                     if self.once {
                         self.groups.add(spec);
                     }
-                    let mut linked = self.links.linked(spec, lines.len());
+                    let mut linked = self.links.resolve(spec, lines.len());
                     if self.once && spec.unique.is_none() {
                         linked.unique = Some(job_key(spec).into());
                     }
-                    written(&linked)
+                    serialize_spec(&linked)
                 }
             };
             let is_full = lines.len() >= self.most || list.len() + text.len() > BATCH_BYTES_MAX;
@@ -217,7 +220,7 @@ impl<'p> Batches<'p> {
             self.links.add(&job.what);
             if self.atomic && list.len() > ATOMIC_BYTES_MAX {
                 let message = "cannot submit these jobs atomically: they exceed 16 MiB; split them into smaller lists";
-                return Err(Failure::Refused(at_line(job.line, ErrorBody::new("too_large", message))));
+                return Err(CliError::Rejected(at_line(job.line, ErrorBody::new("too_large", message))));
             }
         }
         if lines.is_empty() {
@@ -233,7 +236,7 @@ impl<'p> Batches<'p> {
     }
 
     /// Returns the next job. If reading fails mid-batch, the batch stops here and the next call returns the error.
-    fn next_job(&mut self, has_begun: bool) -> Result<Option<Job>, Failure> {
+    fn next_job(&mut self, has_begun: bool) -> Result<Option<InputJob>, CliError> {
         if let Some(held) = self.held.take() {
             return Ok(Some(held));
         }
@@ -243,24 +246,24 @@ impl<'p> Batches<'p> {
                 self.failed = Some(failed);
                 Ok(None)
             }
-            Err(failed) => Err(unreadable(&failed)),
+            Err(failed) => Err(syntax_failure(&failed)),
         }
     }
 }
 
-fn written(spec: &Spec) -> String {
+fn serialize_spec(spec: &Spec) -> String {
     serde_json::to_string(spec).expect("specs encode")
 }
 
-impl Tally {
+impl SubmitProgress {
     /// Tallies the results and prints the IDs in a pipe. A command that waits prints each job when it finishes instead.
-    fn take(
+    fn record(
         &mut self,
-        context: &Context,
-        plan: &Plan,
+        context: &CliContext,
+        plan: &BulkOptions,
         lines: &[u64],
         results: Vec<SubmitResult>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), CliError> {
         let print_ids = !plan.wait && !context.output.is_terminal();
         for (line, result) in lines.iter().zip(results) {
             if let Some(id) = result.id {
@@ -271,7 +274,7 @@ impl Tally {
             if let Some(error) = &result.error {
                 self.refused += 1;
                 self.code = Some(error.code.to_string());
-                context.output.refused("line", *line, error);
+                context.output.report_rejection("line", *line, error);
             }
             if context.output.is_json() {
                 let mut value = json!(result);
@@ -285,7 +288,7 @@ impl Tally {
     }
 
     /// Prints a summary on a terminal. In a pipe, the IDs were already printed.
-    fn report(&self, context: &Context, plan: &Plan) -> Result<(), Failure> {
+    fn report(&self, context: &CliContext, plan: &BulkOptions) -> Result<(), CliError> {
         if self.ids.is_empty() && self.refused == 0 {
             context.output.note(&format!("there are no jobs in {}", plan.input.name()));
         }
@@ -297,7 +300,7 @@ impl Tally {
             };
             context.output.note(&format!("the other lines were submitted; {advice}"));
         }
-        self.kept.remarks().for_each(|remark| context.output.note(&remark));
+        self.kept.warnings().for_each(|remark| context.output.note(&remark));
         if !context.output.is_terminal() {
             return Ok(());
         }
@@ -309,27 +312,27 @@ impl Tally {
         let new = self.ids.len() as u64 - self.existed;
         let others = [(self.existed, "existed"), (self.refused, "refused")].into_iter().filter(|(many, _)| *many > 0);
         let others: String = others.map(|(many, what)| format!("; {many} {what}")).collect();
-        context.output.line(&format!("{} submitted{range}{others}", count(new, "job")))?;
+        context.output.line(&format!("{} submitted{range}{others}", pluralize(new, "job")))?;
         Ok(())
     }
 
-    fn exit(&self) -> Exit {
+    fn exit(&self) -> ExitKind {
         match &self.code {
-            Some(code) if self.ids.is_empty() => exit_of_code(code),
-            Some(_) => Exit::Failed,
-            None => Exit::Ok,
+            Some(code) if self.ids.is_empty() => exit_for_code(code),
+            Some(_) => ExitKind::Failed,
+            None => ExitKind::Ok,
         }
     }
 
     /// Adds to a failure which jobs were submitted, and with which line to continue.
-    fn so_far(&self, failure: Failure, next: Option<u64>) -> Failure {
+    fn add_progress(&self, failure: CliError, next: Option<u64>) -> CliError {
         let Some(last) = self.ids.last() else { return failure };
         let done = format!("{} jobs were submitted before this, the last is {last}", self.ids.len());
         // If the outcome of a request is unknown, its jobs may or may not have been submitted.
-        let is_unknown = matches!(failure, Failure::Client(ClientError::OutcomeUnknown { .. }));
+        let is_unknown = matches!(failure, CliError::Client(ClientError::OutcomeUnknown { .. }));
         match next.filter(|_| !is_unknown) {
-            Some(line) => failure.after(format!("{done}; continue with line {line}")),
-            None => failure.after(done),
+            Some(line) => failure.with_progress(format!("{done}; continue with line {line}")),
+            None => failure.with_progress(done),
         }
     }
 }

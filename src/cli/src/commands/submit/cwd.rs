@@ -6,10 +6,10 @@ use std::{
     path::{Component, Path, PathBuf},
 };
 
-use crate::error::Failure;
+use crate::error::CliError;
 
 /// The directory as an absolute path, because the node that runs the command has another current directory.
-pub struct Directory {
+pub struct WorkingDir {
     /// The path as the shell reports it. Symbolic links, such as a link to the current release, are not resolved.
     pub path: String,
     /// The path with all links resolved. Unique keys are derived from this path.
@@ -17,20 +17,20 @@ pub struct Directory {
 }
 
 /// Resolves `given`, or the current directory by default.
-pub fn directory(given: Option<&str>) -> Result<Directory, Failure> {
+pub fn resolve_working_dir(given: Option<&str>) -> Result<WorkingDir, CliError> {
     let given = given.unwrap_or(".");
-    let unreadable = |error| Failure::usage(format!("the current directory cannot be read ({error}); give --cwd"));
+    let unreadable = |error| CliError::usage(format!("the current directory cannot be read ({error}); give --cwd"));
     let resolved = std::path::absolute(given).map_err(unreadable)?;
     let path = match shell_directory() {
         Some(current) => std::path::absolute(current.join(given)).map_err(unreadable)?,
         None => resolved.clone(),
     };
-    Ok(Directory { path: text(path)?, resolved: text(resolved)? })
+    Ok(WorkingDir { path: path_to_string(path)?, resolved: path_to_string(resolved)? })
 }
 
-fn text(path: PathBuf) -> Result<String, Failure> {
+fn path_to_string(path: PathBuf) -> Result<String, CliError> {
     path.into_os_string().into_string().map_err(|path| {
-        Failure::usage(format!("the name of the directory {} is not UTF-8; choose another with --cwd", path.display()))
+        CliError::usage(format!("the name of the directory {} is not UTF-8; choose another with --cwd", path.display()))
     })
 }
 

@@ -9,63 +9,69 @@ use raftq_api::{ErrorBody, Spec, decode};
 use raftq_common::encoding;
 
 use super::{
-    json_splitter::{Found, Specs, Unreadable},
-    spec_args::Template,
+    json_splitter::{JsonSplitter, RawSpec, SyntaxError},
+    spec_args::SpecTemplate,
 };
 use crate::{
-    error::Failure,
-    parse::input::{Input, SPEC_BYTES_MAX},
+    error::CliError,
+    parse::input::{InputFile, SPEC_BYTES_MAX},
 };
 
 /// A job, and the line on which it begins.
-pub struct Job {
+pub struct InputJob {
     pub line: u64,
-    pub what: What,
+    pub what: ParsedJob,
 }
 
-pub enum What {
+pub enum ParsedJob {
     Spec(Box<Spec>),
     /// An invalid spec, which the cluster rejects.
-    Refused(Box<str>, ErrorBody),
+    Invalid(Box<str>, ErrorBody),
 }
 
 /// How a file describes its jobs.
-pub enum Form {
+pub enum InputFormat {
     /// Each job is a spec. `directory` is the default working directory.
     Specs { directory: Option<String> },
     /// Each line is a command line for the shell.
-    Commands(Box<Template>),
+    Commands(Box<SpecTemplate>),
 }
 
-pub struct Jobs<'f> {
-    form: &'f Form,
-    source: Source,
+pub struct JobReader<'f> {
+    form: &'f InputFormat,
+    source: JobSource,
 }
 
-enum Source {
-    Specs(Box<Specs>),
-    Lines(Lines),
+enum JobSource {
+    Specs(Box<JsonSplitter>),
+    Lines(CommandLineReader),
 }
 
-impl<'f> Jobs<'f> {
+impl<'f> JobReader<'f> {
     /// Reads from the beginning of `input`.
-    pub fn read(input: &Input, form: &'f Form) -> Result<Self, Failure> {
-        let text = input.text().map_err(|error| Failure::usage(format!("{} cannot be read: {error}", input.name())))?;
+    pub fn open(input: &InputFile, form: &'f InputFormat) -> Result<Self, CliError> {
+        let text =
+            input.text().map_err(|error| CliError::usage(format!("{} cannot be read: {error}", input.name())))?;
         let source = match form {
-            Form::Specs { .. } => Source::Specs(Box::new(Specs::new(text, input.document_bytes_max()))),
-            Form::Commands(_) => Source::Lines(Lines { source: text, line: 0 }),
+            InputFormat::Specs { .. } => {
+                JobSource::Specs(Box::new(JsonSplitter::new(text, input.document_bytes_max())))
+            }
+            InputFormat::Commands(_) => JobSource::Lines(CommandLineReader { source: text, line: 0 }),
         };
         Ok(Self { form, source })
     }
 
-    pub fn next(&mut self) -> Result<Option<Job>, Unreadable> {
+    pub fn next(&mut self) -> Result<Option<InputJob>, SyntaxError> {
         match (&mut self.source, self.form) {
-            (Source::Specs(specs), Form::Specs { directory }) => {
-                Ok(specs.next()?.map(|found| job(found, directory.as_deref())))
+            (JobSource::Specs(specs), InputFormat::Specs { directory }) => {
+                Ok(specs.next()?.map(|found| parse_job(found, directory.as_deref())))
             }
-            (Source::Lines(lines), Form::Commands(template)) => {
+            (JobSource::Lines(lines), InputFormat::Commands(template)) => {
                 let command = lines.next()?;
-                Ok(command.map(|(line, command)| Job { line, what: What::Spec(Box::new(template.with_line(command))) }))
+                Ok(command.map(|(line, command)| InputJob {
+                    line,
+                    what: ParsedJob::Spec(Box::new(template.with_line(command))),
+                }))
             }
             _ => unreachable!("the source was chosen by the form"),
         }
@@ -73,45 +79,45 @@ impl<'f> Jobs<'f> {
 
     /// Returns whether the file itself requests an atomic submission.
     pub fn is_atomic(&self) -> bool {
-        matches!(&self.source, Source::Specs(specs) if specs.atomic)
+        matches!(&self.source, JobSource::Specs(specs) if specs.atomic)
     }
 
     /// Returns whether the file itself requests skipping jobs whose unique key has succeeded.
     pub fn is_once(&self) -> bool {
-        matches!(&self.source, Source::Specs(specs) if specs.once)
+        matches!(&self.source, JobSource::Specs(specs) if specs.once)
     }
 
     /// The environment that all of its jobs inherit.
     pub fn environment(&self) -> Option<&BTreeMap<String, String>> {
         match self.form {
-            Form::Commands(template) => template.environment.as_ref(),
-            Form::Specs { .. } => None,
+            InputFormat::Commands(template) => template.environment.as_ref(),
+            InputFormat::Specs { .. } => None,
         }
     }
 }
 
-fn job(found: Found, directory: Option<&str>) -> Job {
+fn parse_job(found: RawSpec, directory: Option<&str>) -> InputJob {
     let what = match decode::<Spec>(found.text.as_bytes()) {
         Ok(mut spec) => {
             if let Some(directory) = directory {
                 spec.submitted_in(directory);
             }
             spec.environment = spec.environment.take().or_else(|| found.environment.as_deref().cloned());
-            What::Spec(Box::new(spec))
+            ParsedJob::Spec(Box::new(spec))
         }
-        Err(refusal) => What::Refused(found.text.into(), refusal.into()),
+        Err(refusal) => ParsedJob::Invalid(found.text.into(), refusal.into()),
     };
-    Job { line: found.line, what }
+    InputJob { line: found.line, what }
 }
 
 /// Reads command lines as a shell does: blank lines and comments are skipped, and a trailing `\` continues a line.
-struct Lines {
+struct CommandLineReader {
     source: Box<dyn BufRead>,
     line: u64,
 }
 
-impl Lines {
-    fn next(&mut self) -> Result<Option<(u64, String)>, Unreadable> {
+impl CommandLineReader {
+    fn next(&mut self) -> Result<Option<(u64, String)>, SyntaxError> {
         while let Some(mut command) = self.read(SPEC_BYTES_MAX)? {
             let first = self.line;
             while is_continued(&command) {
@@ -128,9 +134,9 @@ impl Lines {
     }
 
     /// Reads a line without its `\n` or `\r\n`. Fails as soon as it exceeds `limit` bytes.
-    fn read(&mut self, limit: u64) -> Result<Option<String>, Unreadable> {
+    fn read(&mut self, limit: u64) -> Result<Option<String>, SyntaxError> {
         let mut line = Vec::new();
-        let failed = |what: String| Unreadable { line: self.line + 1, what };
+        let failed = |what: String| SyntaxError { line: self.line + 1, what };
         let read = (&mut self.source).take(limit + 1).read_until(b'\n', &mut line);
         if read.map_err(|error| failed(error.to_string()))? == 0 {
             return Ok(None);
@@ -138,7 +144,7 @@ impl Lines {
         if line.len() as u64 > limit {
             return Err(failed("the command is longer than 1 MiB, the limit of a job; put it in a script".to_owned()));
         }
-        if let Some(fault) = encoding::fault(&line) {
+        if let Some(fault) = encoding::utf8_error_message(&line) {
             return Err(failed(fault));
         }
         self.line += 1;
@@ -165,7 +171,7 @@ mod tests {
         let sources: [Box<dyn BufRead>; 2] =
             [Box::new(BufReader::new(io::repeat(0))), Box::new(Cursor::new(continued))];
         for source in sources {
-            let mut lines = Lines { source, line: 0 };
+            let mut lines = CommandLineReader { source, line: 0 };
             assert!(lines.next().is_err_and(|failed| failed.what.contains("1 MiB")));
         }
     }
@@ -173,13 +179,13 @@ mod tests {
     #[test]
     fn command_lines_are_read_as_a_shell_does() {
         let text = "\u{feff}sort a\r\n\n# sort b\n  sort c | uniq \\\n  -c\n# no \\\necho '\\\\'\\\\\n";
-        let mut lines = Lines { source: Box::new(Cursor::new(text)), line: 0 };
+        let mut lines = CommandLineReader { source: Box::new(Cursor::new(text)), line: 0 };
         let mut read = Vec::new();
         while let Some((line, command)) = lines.next().expect("all is text") {
             read.push(format!("{line}:{command}"));
         }
         assert_eq!(read, ["1:sort a", "4:  sort c | uniq   -c", "7:echo '\\\\'\\\\"]);
-        let mut latin = Lines { source: Box::new(Cursor::new(b"ls\ncat caf\xe9\n")), line: 0 };
+        let mut latin = CommandLineReader { source: Box::new(Cursor::new(b"ls\ncat caf\xe9\n")), line: 0 };
         assert!(latin.next().is_ok());
         assert_eq!(latin.next().map_err(|failed| failed.line), Err(2));
     }

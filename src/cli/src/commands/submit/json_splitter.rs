@@ -16,7 +16,7 @@ use raftq_common::encoding;
 use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use super::spec_size::SpecSize;
+use super::spec_size::SpecSizeScanner;
 use crate::parse::input::SPEC_TEXT_BYTES_MAX;
 
 /// How much of a line is read before the size limits are checked again.
@@ -24,7 +24,7 @@ const READ_BYTES: u64 = 64 << 10;
 
 /// One spec that was not parsed yet.
 #[derive(Debug)]
-pub struct Found {
+pub struct RawSpec {
     /// The 1-based line on which the spec starts.
     pub line: u64,
     pub text: String,
@@ -36,24 +36,24 @@ type Environment = BTreeMap<String, String>;
 
 /// An error that prevents reading past `line`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Unreadable {
+pub struct SyntaxError {
     pub line: u64,
     pub what: String,
 }
 
-pub struct Specs {
+pub struct JsonSplitter {
     source: Box<dyn BufRead>,
     /// The size limit of one top-level value, which may be a list of many specs.
     value_bytes_max: u64,
-    spec_size: SpecSize,
+    spec_size: SpecSizeScanner,
     /// How many lines have been read.
     line: u64,
     /// The text of incomplete values, its line count, and the line count at which to retry parsing.
     open: String,
     open_lines: u64,
     enough_lines: u64,
-    ready: VecDeque<Found>,
-    failed: Option<Unreadable>,
+    ready: VecDeque<RawSpec>,
+    failed: Option<SyntaxError>,
     /// Whether a document requested an atomic submission.
     pub atomic: bool,
     /// Whether a document requested skipping jobs whose unique key has succeeded.
@@ -63,7 +63,7 @@ pub struct Specs {
 /// A submission in the form of the HTTP API.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Batch<'t> {
+struct RawBatch<'t> {
     #[serde(borrow)]
     jobs: Vec<&'t RawValue>,
     #[serde(default)]
@@ -73,12 +73,12 @@ struct Batch<'t> {
     environment: Option<Environment>,
 }
 
-impl Specs {
+impl JsonSplitter {
     pub fn new(source: Box<dyn BufRead>, value_bytes_max: u64) -> Self {
         Self {
             source,
             value_bytes_max,
-            spec_size: SpecSize::default(),
+            spec_size: SpecSizeScanner::default(),
             line: 0,
             open: String::new(),
             open_lines: 0,
@@ -90,7 +90,7 @@ impl Specs {
         }
     }
 
-    pub fn next(&mut self) -> Result<Option<Found>, Unreadable> {
+    pub fn next(&mut self) -> Result<Option<RawSpec>, SyntaxError> {
         loop {
             if let Some(found) = self.ready.pop_front() {
                 return Ok(Some(found));
@@ -99,7 +99,7 @@ impl Specs {
                 return Err(failed.clone());
             }
             match self.read_line()? {
-                true if self.may_be_whole() => self.take_values(false),
+                true if self.may_be_complete() => self.take_values(false),
                 true => {}
                 false if self.open.trim().is_empty() => return Ok(None),
                 false => self.take_values(true),
@@ -108,8 +108,8 @@ impl Specs {
     }
 
     /// Returns false at the end.
-    fn read_line(&mut self) -> Result<bool, Unreadable> {
-        let failed = |what: String| Unreadable { line: self.line + 1, what };
+    fn read_line(&mut self) -> Result<bool, SyntaxError> {
+        let failed = |what: String| SyntaxError { line: self.line + 1, what };
         let mut line = Vec::new();
         loop {
             let start = line.len();
@@ -133,8 +133,9 @@ impl Specs {
         if line.is_empty() {
             return Ok(false);
         }
-        let line = String::from_utf8(line)
-            .map_err(|error| failed(encoding::fault(error.as_bytes()).unwrap_or_else(|| error.to_string())))?;
+        let line = String::from_utf8(line).map_err(|error| {
+            failed(encoding::utf8_error_message(error.as_bytes()).unwrap_or_else(|| error.to_string()))
+        })?;
         self.line += 1;
         self.open_lines += 1;
         // Files that were concatenated may have a byte order mark before each part.
@@ -144,7 +145,7 @@ impl Specs {
     }
 
     /// Whether to try to parse the text. Trying after each line of a long value would take quadratic time.
-    fn may_be_whole(&self) -> bool {
+    fn may_be_complete(&self) -> bool {
         let last = self.open.lines().next_back().unwrap_or_default().trim_end();
         self.open_lines >= self.enough_lines || last == "}" || last == "]"
     }
@@ -152,14 +153,14 @@ impl Specs {
     /// Extracts the complete values. The remainder is kept for more lines, except at the end of the input.
     fn take_values(&mut self, is_end: bool) {
         let text = std::mem::take(&mut self.open);
-        let mut at = Position { text: &text, offset: 0, line: self.line + 1 - self.open_lines };
+        let mut at = LineTracker { text: &text, offset: 0, line: self.line + 1 - self.open_lines };
         let mut values = serde_json::Deserializer::from_str(&text).into_iter::<&RawValue>();
         let mut whole = 0;
         while let Some(value) = values.next() {
             let taken = match value {
-                Ok(value) => self.take(value, &mut at),
+                Ok(value) => self.take_value(value, &mut at),
                 Err(error) if error.is_eof() && !is_end => break,
-                Err(error) => Err(self.mistake(&text, &error, whole)),
+                Err(error) => Err(self.syntax_error(&text, &error, whole)),
             };
             if let Err(failed) = taken {
                 self.failed = Some(failed);
@@ -177,34 +178,39 @@ impl Specs {
         }
     }
 
-    fn take<'t>(&mut self, value: &'t RawValue, at: &mut Position<'t>) -> Result<(), Unreadable> {
+    fn take_value<'t>(&mut self, value: &'t RawValue, at: &mut LineTracker<'t>) -> Result<(), SyntaxError> {
         let text = value.get();
         let line = at.line_of(text);
         if text.starts_with('[') {
-            let list: Vec<&RawValue> = serde_json::from_str(text).map_err(|error| Unreadable::new(line, &error))?;
-            self.put(list, at, None);
+            let list: Vec<&RawValue> = serde_json::from_str(text).map_err(|error| SyntaxError::new(line, &error))?;
+            self.push_specs(list, at, None);
             return Ok(());
         }
         if !text.starts_with('{') {
-            return Err(Unreadable { line, what: format!("a spec must be a JSON object, not `{}`", start_of(text)) });
+            return Err(SyntaxError { line, what: format!("a spec must be a JSON object, not `{}`", excerpt(text)) });
         }
         // `jobs` is not a spec field, so it identifies a batch.
         if !text.contains("\"jobs\"") || !has_jobs(text) {
-            self.ready.push_back(Found { line, text: text.to_owned(), environment: None });
+            self.ready.push_back(RawSpec { line, text: text.to_owned(), environment: None });
             return Ok(());
         }
-        let batch: Batch<'_> = serde_json::from_str(text).map_err(|error| {
+        let batch: RawBatch<'_> = serde_json::from_str(text).map_err(|error| {
             let told = decode::<SubmitRequest>(text.as_bytes()).err().map(|refusal| refusal.to_string());
-            Unreadable { line, what: told.unwrap_or_else(|| error.to_string()) }
+            SyntaxError { line, what: told.unwrap_or_else(|| error.to_string()) }
         })?;
         self.atomic |= batch.atomic;
         self.once |= batch.once;
-        self.put(batch.jobs, at, batch.environment.map(Rc::new));
+        self.push_specs(batch.jobs, at, batch.environment.map(Rc::new));
         Ok(())
     }
 
-    fn put<'t>(&mut self, list: Vec<&'t RawValue>, at: &mut Position<'t>, environment: Option<Rc<Environment>>) {
-        self.ready.extend(list.into_iter().map(|spec| Found {
+    fn push_specs<'t>(
+        &mut self,
+        list: Vec<&'t RawValue>,
+        at: &mut LineTracker<'t>,
+        environment: Option<Rc<Environment>>,
+    ) {
+        self.ready.extend(list.into_iter().map(|spec| RawSpec {
             line: at.line_of(spec.get()),
             text: spec.get().to_owned(),
             environment: environment.clone(),
@@ -212,7 +218,7 @@ impl Specs {
     }
 
     /// Describes a syntax error. `whole` is where the last valid value ends.
-    fn mistake(&self, text: &str, error: &serde_json::Error, whole: usize) -> Unreadable {
+    fn syntax_error(&self, text: &str, error: &serde_json::Error, whole: usize) -> SyntaxError {
         let begin = self.line + 1 - self.open_lines;
         let rest = text[whole..].trim_start();
         let first = rest.chars().next().unwrap_or(' ');
@@ -224,16 +230,16 @@ impl Specs {
             _ => {
                 let mistake = explain_json(text, error);
                 let line = begin + mistake.line as u64 - 1;
-                return Unreadable { line, what: format!("this is not JSON: {}", mistake.what) };
+                return SyntaxError { line, what: format!("this is not JSON: {}", mistake.what) };
             }
         };
         let before = text.len() - rest.len();
         let line = begin + text[..before].matches('\n').count() as u64;
-        Unreadable { line, what: what.to_owned() }
+        SyntaxError { line, what: what.to_owned() }
     }
 }
 
-impl Unreadable {
+impl SyntaxError {
     fn new(line: u64, error: &serde_json::Error) -> Self {
         Self { line, what: error.to_string() }
     }
@@ -244,18 +250,18 @@ fn has_jobs(text: &str) -> bool {
     fields.is_ok_and(|fields| fields.contains_key("jobs"))
 }
 
-fn start_of(text: &str) -> String {
+fn excerpt(text: &str) -> String {
     text.chars().take(20).collect()
 }
 
 /// Finds the line numbers of parts of a text. The parts must come in their order.
-struct Position<'t> {
+struct LineTracker<'t> {
     text: &'t str,
     offset: usize,
     line: u64,
 }
 
-impl Position<'_> {
+impl LineTracker<'_> {
     /// `part` must be a slice of the text.
     fn line_of(&mut self, part: &str) -> u64 {
         let offset = part.as_ptr().addr() - self.text.as_ptr().addr();
@@ -273,13 +279,13 @@ mod tests {
 
     /// The specs as `line:text`, and at the end the reading error.
     fn read(text: &str) -> String {
-        let mut specs = Specs::new(Box::new(Cursor::new(text.as_bytes().to_vec())), 1 << 20);
+        let mut specs = JsonSplitter::new(Box::new(Cursor::new(text.as_bytes().to_vec())), 1 << 20);
         let mut lines = Vec::new();
         loop {
             match specs.next() {
                 Ok(Some(found)) => lines.push(format!("{}:{}", found.line, found.text.replace(['\n', ' '], ""))),
                 Ok(None) => return lines.join(" "),
-                Err(Unreadable { line, what }) => {
+                Err(SyntaxError { line, what }) => {
                     lines.push(format!("line {line}: {what}"));
                     return lines.join(" ");
                 }
@@ -311,7 +317,7 @@ mod tests {
     fn read_endless_spec_fails_at_the_limit() {
         for (start, filler) in [("", 0), ("[{\"shell\": \"", b'}')] {
             let source = BufReader::new(Cursor::new(start).chain(io::repeat(filler)));
-            let failed = Specs::new(Box::new(source), 1 << 30).next().expect_err("it is endless");
+            let failed = JsonSplitter::new(Box::new(source), 1 << 30).next().expect_err("it is endless");
             assert!(failed.what.contains("limit of a job"), "{start}: {failed:?}");
         }
     }

@@ -18,15 +18,15 @@ use raftq_api::{Spec, SubmitAnswer, SubmitRequest, SubmitResult};
 use raftq_client::Method;
 use serde_json::{Value, json};
 
-use self::{cwd::directory, job_reader::Form, warnings::Kept};
+use self::{cwd::resolve_working_dir, job_reader::InputFormat, warnings::UnchangedJobs};
 use super::{
-    wait::{self, ctrl_c::Awaited},
+    wait::{self, ctrl_c::PendingJobs},
     watch,
 };
 use crate::{
-    context::Context,
-    error::{Exit, Failure, Outcome},
-    parse::input::Input,
+    context::CliContext,
+    error::{CliError, CliResult, ExitKind},
+    parse::input::InputFile,
 };
 
 #[derive(Debug, clap::Args)]
@@ -86,56 +86,57 @@ TIME: 90, 90s, 5m, 6h, 2d. SIZE: 500, 500M, 2G. Repeat -e, -g, -d, --limit.
 ";
 
 /// `raftq run`: submits a job and follows it, as if the command ran locally.
-pub async fn run_here(context: &Context, args: SubmitArgs) -> Outcome {
+pub async fn submit_and_follow(context: &CliContext, args: SubmitArgs) -> CliResult {
     let is_one = args.file.is_none() && args.commands.is_none();
     run(context, SubmitArgs { follow: is_one, wait: true, ..args }).await
 }
 
-pub async fn run(context: &Context, args: SubmitArgs) -> Outcome {
-    args.spec.remarks().iter().for_each(|remark| context.output.note(remark));
-    if !args.wait && !args.follow && context.end_of_wait().is_some() {
+pub async fn run(context: &CliContext, args: SubmitArgs) -> CliResult {
+    args.spec.warnings().iter().for_each(|remark| context.output.note(remark));
+    if !args.wait && !args.follow && context.wait_deadline().is_some() {
         context.output.note("--timeout limits how long this command waits; to limit the job, use --time-limit");
     }
     let once = args.once;
-    let named = args.spec.named();
+    let named = args.spec.references();
     let queue = args.spec.queue();
     if let Some(file) = args.file.as_ref().or(args.commands.as_ref()) {
-        let input = Input::open(file)?;
+        let input = InputFile::open(file)?;
         let form = match args.commands {
-            Some(_) => Form::Commands(Box::new(args.spec.keyed(once).into_template()?)),
+            Some(_) => InputFormat::Commands(Box::new(args.spec.with_command_key(once).into_template()?)),
             // If the current directory was deleted, or its name is not UTF-8, the jobs get no directory.
-            None => Form::Specs { directory: directory(None).ok().map(|directory| directory.path) },
+            None => InputFormat::Specs { directory: resolve_working_dir(None).ok().map(|directory| directory.path) },
         };
         let (atomic, batch, wait) = (args.atomic, args.batch as usize, args.wait);
-        let plan = bulk::Plan { input, form, atomic, once, batch, wait, named };
+        let plan = bulk::BulkOptions { input, form, atomic, once, batch, wait, named };
         return bulk::run(context, plan).await;
     }
-    let spec = args.spec.keyed(once).into_spec()?;
-    let mut result = submit_one(context, &spec, once).await.map_err(Failure::of_flags)?;
-    if let (id, true) = accepted(&result).map_err(Failure::of_flags)? {
+    let spec = args.spec.with_command_key(once).into_spec()?;
+    let mut result = submit_one(context, &spec, once).await.map_err(CliError::with_flag_names)?;
+    if let (id, true) = into_accepted(&result).map_err(CliError::with_flag_names)? {
         let remark = match once {
-            true => of_the_same(context, id).await,
-            false => with_key(context, id, &spec, &mut result).await?,
+            true => once_message(context, id).await,
+            false => unique_key_message(context, id, &spec, &mut result).await?,
         };
-        let mut kept = Kept::default();
+        let mut kept = UnchangedJobs::default();
         kept.add(&result);
-        kept.remarks().chain([remark]).for_each(|remark| context.output.note(&remark));
+        kept.warnings().chain([remark]).for_each(|remark| context.output.note(&remark));
     }
-    let (id, existed) = accepted(&result).map_err(Failure::of_flags)?;
-    announce(context, id, existed, args.follow).map_err(|failure| failure.after(format!("job {id} is submitted")))?;
+    let (id, existed) = into_accepted(&result).map_err(CliError::with_flag_names)?;
+    print_job_id(context, id, existed, args.follow)
+        .map_err(|failure| failure.with_progress(format!("job {id} is submitted")))?;
     if !existed {
-        named.tell(context, id).await;
-        no_worker_warning::tell(context, id, queue.as_deref()).await;
+        named.warn(context, id).await;
+        no_worker_warning::warn_if_unserved(context, id, queue.as_deref()).await;
     }
     match (args.wait, args.follow) {
-        (_, true) => Awaited::new(&[id]).unless_interrupted(context, watch::follow(context, id)).await,
-        (true, false) => wait::for_one(context, id).await,
-        (false, false) => Ok(Exit::Ok),
+        (_, true) => PendingJobs::new(&[id]).unless_interrupted(context, watch::follow(context, id)).await,
+        (true, false) => wait::wait_for_job(context, id).await,
+        (false, false) => Ok(ExitKind::Ok),
     }
 }
 
 /// Prints the id alone on its line, for `id=$(raftq submit ...)`.
-fn announce(context: &Context, id: u64, existed: bool, follow: bool) -> Result<(), Failure> {
+fn print_job_id(context: &CliContext, id: u64, existed: bool, follow: bool) -> Result<(), CliError> {
     if context.output.is_json() {
         context.output.json(&json!({ "id": id, "existed": existed }))?;
     } else if follow {
@@ -146,14 +147,14 @@ fn announce(context: &Context, id: u64, existed: bool, follow: bool) -> Result<(
     Ok(())
 }
 
-async fn submit_one(context: &Context, spec: &Spec, once: bool) -> Result<SubmitResult, Failure> {
+async fn submit_one(context: &CliContext, spec: &Spec, once: bool) -> Result<SubmitResult, CliError> {
     let request = SubmitRequest { jobs: vec![spec.clone()], once, ..SubmitRequest::default() };
     let answer: SubmitAnswer = context.write(Method::POST, "/v1/jobs", &request).await?;
     Ok(answer.results.into_iter().next().unwrap_or_default())
 }
 
 /// Describes how `--once` handled the existing job.
-async fn of_the_same(context: &Context, id: u64) -> String {
+async fn once_message(context: &CliContext, id: u64) -> String {
     // A submit-only token cannot read jobs.
     let job: Value =
         context.read(&format!("/v1/jobs/{id}"), &[("fields", "status".to_owned())]).await.unwrap_or_default();
@@ -167,7 +168,12 @@ async fn of_the_same(context: &Context, id: u64) -> String {
 /// Handles the live job that holds the unique key. A failed job is retried or replaced according to this spec.
 /// Otherwise, that job would keep the key and block every nightly submission until an operator intervened. A job that
 /// must not run twice is left to the user.
-async fn with_key(context: &Context, id: u64, spec: &Spec, result: &mut SubmitResult) -> Result<String, Failure> {
+async fn unique_key_message(
+    context: &CliContext,
+    id: u64,
+    spec: &Spec,
+    result: &mut SubmitResult,
+) -> Result<String, CliError> {
     let fields = [("fields", "status,rerun_on_loss".to_owned())];
     // A submit-only token cannot read jobs.
     let job = async || context.read::<Value>(&format!("/v1/jobs/{id}"), &fields).await.unwrap_or_default();
@@ -196,10 +202,10 @@ async fn with_key(context: &Context, id: u64, spec: &Spec, result: &mut SubmitRe
 }
 
 /// Returns the ID and whether the job already existed, or the job's rejection.
-fn accepted(result: &SubmitResult) -> Result<(u64, bool), Failure> {
+fn into_accepted(result: &SubmitResult) -> Result<(u64, bool), CliError> {
     match (result.id, &result.error) {
         (Some(id), _) => Ok((id.0, result.existed == Some(true))),
-        (None, Some(error)) => Err(Failure::Refused(error.clone())),
+        (None, Some(error)) => Err(CliError::Rejected(error.clone())),
         (None, None) => Err(anyhow::anyhow!("a submission was answered with neither an id nor an error").into()),
     }
 }
@@ -211,7 +217,7 @@ mod tests {
     use super::*;
 
     #[derive(Parser)]
-    struct Alone {
+    struct TestCli {
         #[command(flatten)]
         args: SubmitArgs,
     }
@@ -219,9 +225,9 @@ mod tests {
     #[test]
     fn file_takes_no_fields_from_flags() {
         for line in ["submit --file jobs.jsonl -q etl", "submit --file jobs.jsonl -- ls", "submit -f - --retries 2"] {
-            assert!(Alone::try_parse_from(line.split(' ')).is_err(), "{line}");
+            assert!(TestCli::try_parse_from(line.split(' ')).is_err(), "{line}");
         }
-        assert!(Alone::try_parse_from("submit --file - --wait --atomic".split(' ')).is_ok());
+        assert!(TestCli::try_parse_from("submit --file - --wait --atomic".split(' ')).is_ok());
     }
 
     #[test]
@@ -230,7 +236,7 @@ mod tests {
         assert!(HELP.lines().count() < 24, "{} lines", HELP.lines().count());
         let too_long = HELP.lines().find(|line| line.chars().count() > 80);
         assert_eq!(too_long, None);
-        for argument in Alone::command().get_arguments().filter_map(clap::Arg::get_long) {
+        for argument in TestCli::command().get_arguments().filter_map(clap::Arg::get_long) {
             assert!(HELP.contains(&format!("--{argument}")), "--{argument}");
         }
     }

@@ -3,22 +3,22 @@
 use raftq_api::near;
 use serde_json::Value;
 
-use crate::context::Context;
+use crate::context::CliContext;
 
 /// Warns only on a terminal, because a program can legitimately submit jobs before its workers start.
-pub async fn tell(context: &Context, id: u64, queue: Option<&str>) {
+pub async fn warn_if_unserved(context: &CliContext, id: u64, queue: Option<&str>) {
     let Some(queue) = queue.filter(|_| context.output.is_terminal()) else { return };
     // The job is already submitted, so ignore read errors.
     let Ok(job) = context.read::<Value>(&format!("/v1/jobs/{id}"), &[("fields", "held_by".to_owned())]).await else {
         return;
     };
     let Ok(pool) = context.read::<Value>("/v1/pool", &[]).await else { return };
-    if let Some(remark) = about(queue, &job, &pool) {
+    if let Some(remark) = unserved_warning(queue, &job, &pool) {
         context.output.note(&remark);
     }
 }
 
-fn about(queue: &str, job: &Value, pool: &Value) -> Option<String> {
+fn unserved_warning(queue: &str, job: &Value, pool: &Value) -> Option<String> {
     job["held_by"][0].as_str().filter(|reason| reason.contains("no worker is known"))?;
     let served: Vec<&str> = pool["queues"].as_array().into_iter().flatten().filter_map(Value::as_str).collect();
     let then = match near(queue, &served) {
@@ -40,11 +40,11 @@ mod tests {
         let unserved =
             json!({ "held_by": ["the pool takes no jobs of its queue and kind, and no worker is known that may"] });
         assert_eq!(
-            about("defualt", &unserved, &pool).as_deref(),
+            unserved_warning("defualt", &unserved, &pool).as_deref(),
             Some("no worker serves queue `defualt`: is `default` meant?")
         );
-        let other = about("warehouse", &unserved, &pool).expect("a remark");
+        let other = unserved_warning("warehouse", &unserved, &pool).expect("a remark");
         assert!(other.ends_with("`raftq worker --queue warehouse`"), "{other}");
-        assert_eq!(about("mail", &json!({ "held_by": [] }), &pool), None);
+        assert_eq!(unserved_warning("mail", &json!({ "held_by": [] }), &pool), None);
     }
 }

@@ -10,7 +10,7 @@ const HEAD_BYTES: usize = 256;
 
 /// Resolves the command relative to `directory`. A program that is not found is left unchanged, because the worker's
 /// machine may have the program.
-pub fn found(command: Vec<String>, directory: &str) -> Vec<String> {
+pub fn resolve_program(command: Vec<String>, directory: &str) -> Vec<String> {
     let Some((name, arguments)) = command.split_first() else { return command };
     let path = Path::new(directory).join(name);
     if !name.contains('/') && is_installed(name) || !path.is_file() {
@@ -71,7 +71,7 @@ mod tests {
         write("data.bin", "\0\0", 0o644);
         let run = |command: &str| {
             let words = command.split(' ').map(str::to_owned).collect();
-            found(words, place.path().to_str().expect("UTF-8")).join(" ")
+            resolve_program(words, place.path().to_str().expect("UTF-8")).join(" ")
         };
         for (typed, runs) in [
             ("job.sh a b", "/bin/bash -e ./job.sh a b"),

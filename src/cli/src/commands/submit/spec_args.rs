@@ -10,12 +10,12 @@ use raftq_api::{
 use serde_json::{Number, value::RawValue};
 
 use super::{
-    cwd::directory,
+    cwd::resolve_working_dir,
     resolve_program,
-    warnings::{self, Named},
+    warnings::{self, References},
 };
 use crate::{
-    error::Failure,
+    error::CliError,
     parse::{input, units},
 };
 
@@ -27,11 +27,11 @@ pub struct SpecArgs {
     command: Vec<String>,
     #[arg(long, alias = "wrap", value_name = "LINE", allow_hyphen_values = true, conflicts_with_all = ["command", "kind", "sleep"])]
     shell: Option<String>,
-    #[arg(long, value_name = "TIME", value_parser = units::duration, conflicts_with_all = ["command", "kind"])]
+    #[arg(long, value_name = "TIME", value_parser = units::parse_duration, conflicts_with_all = ["command", "kind"])]
     sleep: Option<Duration>,
     #[arg(long, conflicts_with = "command")]
     kind: Option<String>,
-    #[arg(long, value_name = "JSON", requires = "kind", conflicts_with_all = ["command", "shell", "sleep"], value_parser = json)]
+    #[arg(long, value_name = "JSON", requires = "kind", conflicts_with_all = ["command", "shell", "sleep"], value_parser = parse_json)]
     args: Option<Box<RawValue>>,
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true, conflicts_with_all = ["args", "command", "shell", "sleep"])]
     body: Option<String>,
@@ -39,28 +39,28 @@ pub struct SpecArgs {
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true, conflicts_with_all = ["body", "args", "command", "shell", "sleep"])]
     text: Option<String>,
 
-    #[arg(long, alias = "chdir", value_name = "DIR", value_parser = units::path_text())]
+    #[arg(long, alias = "chdir", value_name = "DIR", value_parser = units::parse_path_string())]
     cwd: Option<String>,
-    #[arg(long, short, value_name = "NAME=VALUE", value_parser = assignment)]
+    #[arg(long, short, value_name = "NAME=VALUE", value_parser = parse_assignment)]
     env: Vec<(String, String)>,
     /// Let the command inherit this shell's environment; --env has precedence
     #[arg(long)]
     env_inherit: bool,
     /// Read more variables from this file of the machine that runs the command. The cluster stores its name only
-    #[arg(long, value_name = "FILE", value_parser = units::path_text())]
+    #[arg(long, value_name = "FILE", value_parser = units::parse_path_string())]
     env_file: Option<String>,
     /// Run the command under this user, if the machine allows it
     #[arg(long, value_name = "USER")]
     run_as: Option<String>,
-    #[arg(long, value_name = "FILE", value_parser = units::path_text())]
+    #[arg(long, value_name = "FILE", value_parser = units::parse_path_string())]
     stdin_file: Option<String>,
     #[arg(long, value_name = "FILE")]
     stdout: Option<String>,
     #[arg(long, value_name = "FILE")]
     stderr: Option<String>,
-    #[arg(long, value_name = "TIME", value_parser = units::duration)]
+    #[arg(long, value_name = "TIME", value_parser = units::parse_duration)]
     time_limit: Option<Duration>,
-    #[arg(long, value_name = "SIZE", value_parser = units::megabytes)]
+    #[arg(long, value_name = "SIZE", value_parser = units::parse_megabytes)]
     ram_limit: Option<u64>,
 
     #[arg(long, short, alias = "partition")]
@@ -80,28 +80,28 @@ pub struct SpecArgs {
     /// With --unique or --unique-command: the key is free again once the job has started
     #[arg(long)]
     until_start: bool,
-    #[arg(long, value_name = "JSON", value_parser = json)]
+    #[arg(long, value_name = "JSON", value_parser = parse_json)]
     meta: Option<Box<RawValue>>,
     #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
     comment: Option<String>,
-    #[arg(long, value_name = "TEXT", allow_hyphen_values = true, value_parser = units::reason)]
+    #[arg(long, value_name = "TEXT", allow_hyphen_values = true, value_parser = units::parse_reason)]
     reason: Option<String>,
 
-    #[arg(long, value_name = "TIME", value_parser = units::duration)]
+    #[arg(long, value_name = "TIME", value_parser = units::parse_duration)]
     delay: Option<Duration>,
-    #[arg(long, value_name = "TIME", value_parser = units::wall_time, conflicts_with = "delay")]
+    #[arg(long, value_name = "TIME", value_parser = units::parse_wall_time, conflicts_with = "delay")]
     run_at: Option<u64>,
-    #[arg(long, short, value_name = "ID[:STATUS,...]|group:NAME", value_parser = depends)]
+    #[arg(long, short, value_name = "ID[:STATUS,...]|group:NAME", value_parser = parse_depends)]
     depends: Vec<Depends>,
 
     #[arg(long, short, value_name = "N")]
     retries: Option<u32>,
-    #[arg(long, value_name = "BASE[..CAP]", value_parser = backoff)]
+    #[arg(long, value_name = "BASE[..CAP]", value_parser = parse_backoff)]
     backoff: Option<Backoff>,
-    #[arg(long, value_name = "TIME", value_parser = units::duration)]
+    #[arg(long, value_name = "TIME", value_parser = units::parse_duration)]
     no_retry_after: Option<Duration>,
     #[arg(long, value_name = "WHAT")]
-    on_failure: Option<FailureArg>,
+    on_failure: Option<OnFailureArg>,
     /// Run this command if the job fails, instead of the cluster's (`raftq policy --on-failure`); '' runs none
     #[arg(long, value_name = "COMMAND", allow_hyphen_values = true)]
     on_failure_run: Option<String>,
@@ -109,18 +109,18 @@ pub struct SpecArgs {
     lost_limit: Option<u32>,
     #[arg(long)]
     no_rerun_on_loss: bool,
-    #[arg(long, value_name = "TIME", value_parser = units::duration)]
+    #[arg(long, value_name = "TIME", value_parser = units::parse_duration)]
     lease: Option<Duration>,
     #[arg(long)]
     keep_output: bool,
 
-    #[arg(long, alias = "cpus-per-task", value_name = "N", value_parser = units::cores)]
+    #[arg(long, alias = "cpus-per-task", value_name = "N", value_parser = units::parse_cores)]
     cores: Option<Cores>,
-    #[arg(long, value_name = "SIZE", value_parser = units::megabytes)]
+    #[arg(long, value_name = "SIZE", value_parser = units::parse_megabytes)]
     ram: Option<u64>,
-    #[arg(long, value_name = "SIZE", value_parser = units::megabytes)]
+    #[arg(long, value_name = "SIZE", value_parser = units::parse_megabytes)]
     disk: Option<u64>,
-    #[arg(long, value_name = "TIME", value_parser = units::duration)]
+    #[arg(long, value_name = "TIME", value_parser = units::parse_duration)]
     time: Option<Duration>,
     #[arg(long, value_name = "NAME")]
     resource_group: Option<String>,
@@ -136,23 +136,23 @@ pub fn flags() -> Vec<clap::Id> {
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
-enum FailureArg {
+enum OnFailureArg {
     Bury,
     Error,
 }
 
-impl From<FailureArg> for OnFailure {
-    fn from(arg: FailureArg) -> Self {
+impl From<OnFailureArg> for OnFailure {
+    fn from(arg: OnFailureArg) -> Self {
         match arg {
-            FailureArg::Bury => OnFailure::Bury,
-            FailureArg::Error => OnFailure::Error,
+            OnFailureArg::Bury => OnFailure::Bury,
+            OnFailureArg::Error => OnFailure::Error,
         }
     }
 }
 
 /// The settings that all command lines of a file share.
 #[derive(Debug)]
-pub struct Template {
+pub struct SpecTemplate {
     spec: Spec,
     /// The environment is the same for all jobs, so a request contains it once.
     pub environment: Option<BTreeMap<String, String>>,
@@ -160,7 +160,7 @@ pub struct Template {
     key_directory: Option<String>,
 }
 
-impl Template {
+impl SpecTemplate {
     pub fn with_line(&self, line: String) -> Spec {
         let mut spec = Spec { shell: Some(line), ..self.spec.clone() };
         if let Some(directory) = &self.key_directory {
@@ -172,46 +172,46 @@ impl Template {
 
 impl SpecArgs {
     /// The spec of a job with one op. Commands run in the directory of the submission, unless `--cwd` names another.
-    pub fn into_spec(mut self) -> Result<Spec, Failure> {
-        let (mut spec, directory) = self.work()?;
+    pub fn into_spec(mut self) -> Result<Spec, CliError> {
+        let (mut spec, directory) = self.build_work()?;
         spec.unique = match self.unique_command {
             true => Some(command_key(&spec, directory.as_deref()).into()),
             false => self.unique.take().map(Into::into),
         };
         spec.needs = self.needs();
         spec.unique_until = self.until_start.then_some(UniqueUntil::Start);
-        let spec = self.behaviour(spec);
-        Ok(self.labels(spec))
+        let spec = self.apply_run_policy(spec);
+        Ok(self.apply_labels(spec))
     }
 
     /// With `once`, derives the unique key from the command unless the job has an explicit key.
-    pub fn keyed(self, once: bool) -> Self {
+    pub fn with_command_key(self, once: bool) -> Self {
         Self { unique_command: self.unique_command || once && self.unique.is_none(), ..self }
     }
 
     /// A template for many command lines: everything but the command.
-    pub fn into_template(self) -> Result<Template, Failure> {
+    pub fn into_template(self) -> Result<SpecTemplate, CliError> {
         let key_directory = self
             .unique_command
-            .then(|| directory(self.cwd.as_deref()))
+            .then(|| resolve_working_dir(self.cwd.as_deref()))
             .transpose()?
             .map(|directory| directory.resolved);
         let any = Self { shell: Some(String::new()), unique_command: false, ..self };
         let mut spec = any.into_spec()?;
-        Ok(Template { environment: spec.environment.take(), key_directory, spec })
+        Ok(SpecTemplate { environment: spec.environment.take(), key_directory, spec })
     }
 
     /// Hints for the user, which are printed beside the job's id.
-    pub fn remarks(&self) -> Vec<String> {
-        let left_out = if self.env_inherit { own_environment().1 } else { Vec::new() };
+    pub fn warnings(&self) -> Vec<String> {
+        let left_out = if self.env_inherit { inherited_environment().1 } else { Vec::new() };
         let left_out = left_out.into_iter().map(|name| format!("the variable {name} is not UTF-8 and is left out"));
-        let program = warnings::about_program(&self.command, self.cwd.as_deref());
-        program.into_iter().chain(warnings::about_body(self.body.as_deref())).chain(left_out).collect()
+        let program = warnings::program_hint(&self.command, self.cwd.as_deref());
+        program.into_iter().chain(warnings::body_hint(self.body.as_deref())).chain(left_out).collect()
     }
 
     /// Returns the references to check after submission.
-    pub fn named(&self) -> Named {
-        let mut named = Named { depends: self.depends.clone(), ..Named::default() };
+    pub fn references(&self) -> References {
+        let mut named = References { depends: self.depends.clone(), ..References::default() };
         named.add_limits(self.limit.iter().map(String::as_str));
         named
     }
@@ -222,30 +222,30 @@ impl SpecArgs {
     }
 
     /// Builds the spec of the job's work. For commands, also returns the working directory with all links resolved.
-    fn work(&mut self) -> Result<(Spec, Option<String>), Failure> {
+    fn build_work(&mut self) -> Result<(Spec, Option<String>), CliError> {
         let spec = Spec::default();
         if let Some(sleep) = self.sleep {
             return Ok((Spec { sleep: Some(seconds(sleep)), ..spec }, None));
         }
         if self.kind.is_some() || self.body.is_some() || self.text.is_some() {
             let text = self.text.take().map(|text| Body::Text(text.into()));
-            let body = self.body.take().map(body).transpose()?.or(text);
+            let body = self.body.take().map(parse_body).transpose()?.or(text);
             return Ok((Spec { kind: self.kind.take().map(Into::into), args: self.args.take(), body, ..spec }, None));
         }
         if self.command.is_empty() && self.shell.is_none() {
-            return Err(Failure::usage(
+            return Err(CliError::usage(
                 "nothing to run: name a command, as in `raftq submit ./extract --day 2026-11-20`, or see `raftq submit --help`",
             ));
         }
         let env: BTreeMap<String, String> = std::mem::take(&mut self.env).into_iter().collect();
-        let directory = directory(self.cwd.take().as_deref())?;
-        let command = resolve_program::found(std::mem::take(&mut self.command), &directory.path);
+        let directory = resolve_working_dir(self.cwd.take().as_deref())?;
+        let command = resolve_program::resolve_program(std::mem::take(&mut self.command), &directory.path);
         let spec = Spec {
             argv: (!command.is_empty()).then_some(command),
             shell: self.shell.take(),
             cwd: Some(directory.path),
             env: (!env.is_empty()).then_some(env),
-            environment: self.env_inherit.then(|| own_environment().0),
+            environment: self.env_inherit.then(|| inherited_environment().0),
             env_file: self.env_file.take(),
             run_as: self.run_as.take(),
             stdin_file: self.stdin_file.take(),
@@ -258,7 +258,7 @@ impl SpecArgs {
         Ok((spec, Some(directory.resolved)))
     }
 
-    fn behaviour(&self, spec: Spec) -> Spec {
+    fn apply_run_policy(&self, spec: Spec) -> Spec {
         Spec {
             delay_ms: self.delay.map(milliseconds),
             run_at_ms: self.run_at,
@@ -277,7 +277,7 @@ impl SpecArgs {
         }
     }
 
-    fn labels(self, spec: Spec) -> Spec {
+    fn apply_labels(self, spec: Spec) -> Spec {
         Spec {
             queue: self.queue.map(Into::into),
             name: self.name.map(Into::into),
@@ -304,11 +304,11 @@ impl SpecArgs {
 }
 
 /// The text, or the content of a file after `@`: as text if it is UTF-8, otherwise as bytes.
-fn body(text: String) -> Result<Body, Failure> {
+fn parse_body(text: String) -> Result<Body, CliError> {
     let Some(path) = text.strip_prefix('@') else { return Ok(Body::Text(text.into())) };
     let file = input::open_value(path)
-        .map_err(|error| Failure::usage(format!("{error}; for a text that begins with `@`, use --text")))?;
-    let bytes = file.read_job_field(input::SPEC_BYTES_MAX).map_err(Failure::usage)?;
+        .map_err(|error| CliError::usage(format!("{error}; for a text that begins with `@`, use --text")))?;
+    let bytes = file.read_job_field(input::SPEC_BYTES_MAX).map_err(CliError::usage)?;
     Ok(match String::from_utf8(bytes) {
         Ok(text) => Body::Text(text.into()),
         Err(error) => Body::Binary(error.into_bytes()),
@@ -330,8 +330,8 @@ fn seconds(duration: Duration) -> Number {
 }
 
 /// JSON, or a file with JSON after `@`.
-fn json(text: &str) -> Result<Box<RawValue>, String> {
-    let text = text.strip_prefix('@').map_or_else(|| Ok(text.to_owned()), input::text_of)?;
+fn parse_json(text: &str) -> Result<Box<RawValue>, String> {
+    let text = text.strip_prefix('@').map_or_else(|| Ok(text.to_owned()), input::read_text)?;
     serde_json::from_str::<Box<RawValue>>(&text).map_err(|error| {
         let mistake = explain_json(&text, &error);
         let line = if text.trim_end().contains('\n') { format!("line {}: ", mistake.line) } else { String::new() };
@@ -339,13 +339,13 @@ fn json(text: &str) -> Result<Box<RawValue>, String> {
     })
 }
 
-fn assignment(text: &str) -> Result<(String, String), String> {
+fn parse_assignment(text: &str) -> Result<(String, String), String> {
     let (name, value) = text.split_once('=').ok_or_else(|| format!("`{text}` is not NAME=VALUE"))?;
     Ok((name.into(), value.into()))
 }
 
 /// Turns `17` or `17:success,error` into the API's form `[17, ["success", "error"]]`. `group:night` is a group.
-fn depends(text: &str) -> Result<Depends, String> {
+fn parse_depends(text: &str) -> Result<Depends, String> {
     if text.starts_with("group:") {
         let last = text.rsplit(':').next().unwrap_or_default();
         if last.split(',').all(|word| matches!(word, "success" | "error" | "canceled")) && text.matches(':').count() > 1
@@ -363,24 +363,24 @@ fn depends(text: &str) -> Result<Depends, String> {
     serde_json::from_value(serde_json::json!([id, statuses])).map_err(|error| error.to_string())
 }
 
-fn backoff(text: &str) -> Result<Backoff, String> {
+fn parse_backoff(text: &str) -> Result<Backoff, String> {
     let (base, cap) = text.split_once("..").map_or((text, None), |(base, cap)| (base, Some(cap)));
-    let base_ms = Some(milliseconds(units::duration(base)?));
-    let cap_ms = cap.map(units::duration).transpose()?.map(milliseconds);
+    let base_ms = Some(milliseconds(units::parse_duration(base)?));
+    let cap_ms = cap.map(units::parse_duration).transpose()?.map(milliseconds);
     Ok(Backoff { base_ms, cap_ms })
 }
 
 /// Variables that describe this shell and mean nothing to another process.
-const OF_THE_SHELL: [&str; 4] = ["PWD", "OLDPWD", "SHLVL", "_"];
+const SHELL_VARIABLES: [&str; 4] = ["PWD", "OLDPWD", "SHLVL", "_"];
 
 /// Returns this process's environment without raftq's own variables, and the names of variables that a job cannot carry
 /// because they are not UTF-8.
 #[allow(clippy::unnecessary_debug_formatting, reason = "it shows the bytes that are no UTF-8")]
-fn own_environment() -> (BTreeMap<String, String>, Vec<String>) {
+fn inherited_environment() -> (BTreeMap<String, String>, Vec<String>) {
     let (mut kept, mut left_out) = (BTreeMap::new(), Vec::new());
     for (name, value) in std::env::vars_os() {
         match (name.into_string(), value.into_string()) {
-            (Ok(name), _) if name.starts_with("RAFTQ_") || OF_THE_SHELL.contains(&&*name) => {}
+            (Ok(name), _) if name.starts_with("RAFTQ_") || SHELL_VARIABLES.contains(&&*name) => {}
             (Ok(name), Ok(value)) => drop(kept.insert(name, value)),
             (Ok(name), Err(_)) => left_out.push(name),
             (Err(name), _) => left_out.push(format!("{name:?}")),
@@ -396,14 +396,14 @@ mod tests {
     use super::*;
 
     #[derive(Parser)]
-    struct Line {
+    struct TestCli {
         #[command(flatten)]
         spec: SpecArgs,
     }
 
     fn parse(line: &str) -> Result<Spec, String> {
         let words = std::iter::once("submit").chain(line.split(' '));
-        let line = Line::try_parse_from(words).map_err(|error| error.to_string())?;
+        let line = TestCli::try_parse_from(words).map_err(|error| error.to_string())?;
         line.spec.into_spec().map_err(|failure| failure.to_string())
     }
 

@@ -6,38 +6,38 @@
 const SPEC_DEPTH_MAX: u64 = 2;
 
 #[derive(Default)]
-pub struct SpecSize {
+pub struct SpecSizeScanner {
     /// The number of bytes since the last place where a spec could have ended.
     bytes: u64,
     depth: u64,
-    state: State,
+    state: ScanState,
 }
 
 #[derive(Clone, Copy, Default)]
-enum State {
+enum ScanState {
     #[default]
     Structure,
     String,
     Escape,
 }
 
-impl SpecSize {
+impl SpecSizeScanner {
     /// Scans the next bytes of the input, and returns the size of the unfinished spec.
     pub fn add(&mut self, text: &[u8]) -> u64 {
         for byte in text {
             self.bytes += 1;
             match (self.state, *byte) {
-                (State::Structure, b'"') | (State::Escape, _) => self.state = State::String,
-                (State::String, b'"') => self.state = State::Structure,
-                (State::String, b'\\') => self.state = State::Escape,
-                (State::Structure, b'{' | b'[') => self.depth += 1,
-                (State::Structure, b'}' | b']') if self.depth > 0 => {
+                (ScanState::Structure, b'"') | (ScanState::Escape, _) => self.state = ScanState::String,
+                (ScanState::String, b'"') => self.state = ScanState::Structure,
+                (ScanState::String, b'\\') => self.state = ScanState::Escape,
+                (ScanState::Structure, b'{' | b'[') => self.depth += 1,
+                (ScanState::Structure, b'}' | b']') if self.depth > 0 => {
                     self.depth -= 1;
                     if self.depth <= SPEC_DEPTH_MAX {
                         self.bytes = 0;
                     }
                 }
-                (State::Structure, b'\n') if self.depth == 0 => self.bytes = 0,
+                (ScanState::Structure, b'\n') if self.depth == 0 => self.bytes = 0,
                 _ => {}
             }
         }
@@ -54,7 +54,7 @@ mod tests {
         for (finished, unfinished) in
             [("{\"a\":1}\n", "{\"b\":\n"), (r#"[{"a":1}"#, r#",{"b":"}\"}"#), (r#"{"jobs":[{"a":"\\"}"#, r#",{"b":{}"#)]
         {
-            let mut size = SpecSize::default();
+            let mut size = SpecSizeScanner::default();
             assert_eq!(size.add(finished.as_bytes()), 0, "{finished}");
             assert_eq!(size.add(unfinished.as_bytes()), unfinished.len() as u64, "{unfinished}");
         }

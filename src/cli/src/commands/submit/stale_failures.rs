@@ -6,44 +6,47 @@ use std::collections::{BTreeMap, BTreeSet};
 use raftq_api::Spec;
 use serde_json::Value;
 
-use super::{batch_deps::depends, warnings::group};
-use crate::{context::Context, requests::job_json};
+use super::{batch_deps::depends, warnings::dependency_group};
+use crate::{context::CliContext, requests::job_json};
 
 /// The groups that the list's jobs belong to or depend on.
 #[derive(Default)]
-pub struct Groups(BTreeSet<String>);
+pub struct SubmittedGroups(BTreeSet<String>);
 
 /// The number of most recent buried jobs to examine, and the maximum number to report.
-const BURIED_READ: usize = 1000;
-const BURIED_NAMED: usize = 20;
+const BURIED_SCANNED_MAX: usize = 1000;
+const BURIED_LISTED_MAX: usize = 20;
 
-impl Groups {
+impl SubmittedGroups {
     pub fn add(&mut self, spec: &Spec) {
-        self.0.extend(spec.groups.iter().map(|name| &**name).chain(depends(spec).filter_map(group)).map(Into::into));
+        self.0.extend(
+            spec.groups.iter().map(|name| &**name).chain(depends(spec).filter_map(dependency_group)).map(Into::into),
+        );
     }
 
     /// Reports failed jobs in these groups that are not part of the list. Ignores read errors.
-    pub async fn tell_left_behind(&self, context: &Context, of_list: &[u64]) {
+    pub async fn warn_stale_failures(&self, context: &CliContext, of_list: &[u64]) {
         if self.0.is_empty() {
             return;
         }
         let query = [("status", "buried"), ("order", "newest"), ("fields", "id,status,groups,held_by")];
         let mut query = query.map(|(name, value)| (name, value.to_owned())).to_vec();
-        query.push(("limit", BURIED_READ.to_string()));
+        query.push(("limit", BURIED_SCANNED_MAX.to_string()));
         let listed: Value = context.read("/v1/jobs", &query).await.unwrap_or_default();
-        if let Some(remark) = self.about_buried(&listed["jobs"], &of_list.iter().copied().collect()) {
+        if let Some(remark) = self.stale_failure_warning(&listed["jobs"], &of_list.iter().copied().collect()) {
             context.output.note(&remark);
         }
     }
 
-    fn about_buried(&self, buried: &Value, of_list: &BTreeSet<u64>) -> Option<String> {
+    fn stale_failure_warning(&self, buried: &Value, of_list: &BTreeSet<u64>) -> Option<String> {
         let left = |job: &Value| {
-            let id = job["id"].as_u64().filter(|id| job_json::state(job) == "failed" && !of_list.contains(id))?;
+            let id =
+                job["id"].as_u64().filter(|id| job_json::display_status(job) == "failed" && !of_list.contains(id))?;
             Some((id, job["groups"].as_array()?.iter().find_map(|name| self.0.get(name.as_str()?))?))
         };
         let left: BTreeMap<u64, &String> = buried.as_array()?.iter().filter_map(left).collect();
         let (first, group) = left.first_key_value()?;
-        let ids = left.keys().take(BURIED_NAMED).map(u64::to_string).collect::<Vec<_>>().join(" ");
+        let ids = left.keys().take(BURIED_LISTED_MAX).map(u64::to_string).collect::<Vec<_>>().join(" ");
         Some(match left.len() - 1 {
             0 => format!(
                 "job {first} has failed and is not in this list, but holds up group `{group}`; if its line was mended, \
@@ -52,7 +55,7 @@ impl Groups {
             more => format!(
                 "job {first} of group `{group}` and {more} more have failed and are not in this list, but hold up its \
                  groups; if their lines were mended, discard them: `raftq cancel {ids}`{}",
-                if more < BURIED_NAMED { "" } else { ", and so on" }
+                if more < BURIED_LISTED_MAX { "" } else { ", and so on" }
             ),
         })
     }
@@ -66,9 +69,9 @@ mod tests {
 
     #[test]
     fn failed_jobs_that_a_list_has_left_in_its_groups_are_named() {
-        let groups = Groups(["parts".to_owned()].into());
+        let groups = SubmittedGroups(["parts".to_owned()].into());
         let job = |id: u64, group: &str| json!({ "id": id, "groups": ["x", group], "status": "buried" });
-        let told = |jobs: Vec<Value>| groups.about_buried(&jobs.into(), &[7].into()).unwrap_or_default();
+        let told = |jobs: Vec<Value>| groups.stale_failure_warning(&jobs.into(), &[7].into()).unwrap_or_default();
         let aside = json!({ "id": 5, "groups": ["parts"], "status": "buried", "held_by": ["put aside until it is kicked by its id"] });
         assert_eq!(told(vec![job(7, "parts"), job(6, "other"), aside]), "");
         let two = told(vec![job(4, "parts"), job(2, "parts")]);

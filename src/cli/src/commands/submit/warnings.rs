@@ -8,22 +8,22 @@ use std::{
 
 use raftq_api::{
     Depends, FinalStatuses, JobRef, SubmitResult, near,
-    spec::exec_args::{is_of_shell, typed},
+    spec::exec_args::{format_command_line, is_shell_builtin},
 };
 use serde_json::Value;
 
-use crate::{context::Context, requests::job_json::Job};
+use crate::{context::CliContext, requests::job_json::JobJson};
 
 /// Operators that only a shell understands. Few programs take them as arguments: `expr` and `test` do.
 const OPERATORS: &[&str] = &["|", "||", "&&", ">", ">>", "2>&1"];
-const TAKE_OPERATORS: &[&str] = &["expr", "test", "["];
+const PROGRAMS_WITH_OPERATORS: &[&str] = &["expr", "test", "["];
 
 /// A hint if the program is a shell builtin, or if an argument is meant for a shell.
-pub fn about_program(command: &[String], cwd: Option<&str>) -> Option<String> {
+pub fn program_hint(command: &[String], cwd: Option<&str>) -> Option<String> {
     let program = command.first()?;
     let operator = command.iter().find(|word| OPERATORS.contains(&word.as_str()));
-    let line = typed([&*line_of(command)]);
-    if let Some(operator) = operator.filter(|_| !TAKE_OPERATORS.contains(&program.as_str())) {
+    let line = format_command_line([&*shell_command(command)]);
+    if let Some(operator) = operator.filter(|_| !PROGRAMS_WITH_OPERATORS.contains(&program.as_str())) {
         return Some(format!(
             "`{program}` gets `{operator}` as an argument; to run a shell command line, use --shell {line}"
         ));
@@ -31,7 +31,7 @@ pub fn about_program(command: &[String], cwd: Option<&str>) -> Option<String> {
     if Path::new(cwd.unwrap_or(".")).join(program).exists() {
         return None;
     }
-    if is_of_shell(program) {
+    if is_shell_builtin(program) {
         let directory = if program == "cd" { "set the directory with --cwd, or " } else { "" };
         return Some(format!(
             "`{program}` is part of the shell, not a program: {directory}run the line in a shell with --shell {line}"
@@ -47,9 +47,9 @@ pub fn about_program(command: &[String], cwd: Option<&str>) -> Option<String> {
 }
 
 /// Reconstructs the intended line by restoring the quotes that the shell removed.
-fn line_of(command: &[String]) -> String {
+fn shell_command(command: &[String]) -> String {
     let written = |(at, word): (usize, &String)| match at > 0 && word.contains(char::is_whitespace) {
-        true => typed([word.as_str()]),
+        true => format_command_line([word.as_str()]),
         false => word.clone(),
     };
     // The first word is not quoted because it can be an entire shell command.
@@ -58,54 +58,54 @@ fn line_of(command: &[String]) -> String {
 
 /// The references in a submission, which may be misspelled or never be satisfied.
 #[derive(Clone, Debug, Default)]
-pub struct Named {
+pub struct References {
     pub depends: Vec<Depends>,
     /// The limit groups that the submission uses but does not create.
     pub limits: BTreeSet<Box<str>>,
 }
 
-impl Named {
+impl References {
     /// Records limit groups. Skips the form `"etl:5"`, which creates the group.
     pub fn add_limits<'l>(&mut self, limits: impl IntoIterator<Item = &'l str>) {
         self.limits.extend(limits.into_iter().filter(|limit| !limit.contains(':')).map(Into::into));
     }
 
     /// Prints warnings after job `id` is submitted. Ignores read errors.
-    pub async fn tell(&self, context: &Context, id: u64) {
+    pub async fn warn(&self, context: &CliContext, id: u64) {
         let mut remarks = Vec::new();
-        let groups: Vec<&str> = self.depends.iter().filter_map(group).collect();
+        let groups: Vec<&str> = self.depends.iter().filter_map(dependency_group).collect();
         if !groups.is_empty()
             && let Ok(job) = context.read(&format!("/v1/jobs/{id}"), &[("fields", "status,held_by".to_owned())]).await
         {
-            remarks.extend(about_groups(&Job(job), &groups));
+            remarks.extend(group_warnings(&JobJson(job), &groups));
         }
-        let awaited: BTreeMap<u64, FinalStatuses> = self.depends.iter().filter_map(job).collect();
+        let awaited: BTreeMap<u64, FinalStatuses> = self.depends.iter().filter_map(dependency_job).collect();
         if !awaited.is_empty() {
             let ids = awaited.keys().map(u64::to_string).collect::<Vec<_>>().join(",");
             let query = [("ids", ids), ("fields", "id,status".to_owned())];
             let listed: Value = context.read("/v1/jobs", &query).await.unwrap_or_default();
-            let jobs = listed["jobs"].as_array().into_iter().flatten().cloned().map(Job);
-            remarks.extend(jobs.filter_map(|job| about_awaited(&job, *awaited.get(&job.id())?)));
+            let jobs = listed["jobs"].as_array().into_iter().flatten().cloned().map(JobJson);
+            remarks.extend(jobs.filter_map(|job| dependency_warning(&job, *awaited.get(&job.id())?)));
         }
         if !self.limits.is_empty()
             && let Ok(known) = context.read::<Value>("/v1/limits", &[]).await
         {
-            remarks.extend(about_limits(&self.limits, &known));
+            remarks.extend(limit_warnings(&self.limits, &known));
         }
         remarks.iter().for_each(|remark| context.output.note(remark));
     }
 }
 
-pub fn group(depends: &Depends) -> Option<&str> {
+pub fn dependency_group(depends: &Depends) -> Option<&str> {
     if let JobRef::Group(name) = &depends.on { Some(name) } else { None }
 }
 
-fn job(depends: &Depends) -> Option<(u64, FinalStatuses)> {
+fn dependency_job(depends: &Depends) -> Option<(u64, FinalStatuses)> {
     if let JobRef::Id(id) = depends.on { Some((id.0, depends.accept)) } else { None }
 }
 
 /// Warns about a dependency that has already failed. The new job may wait indefinitely or run despite the failure.
-fn about_awaited(job: &Job, accept: FinalStatuses) -> Option<String> {
+fn dependency_warning(job: &JobJson, accept: FinalStatuses) -> Option<String> {
     let id = job.id();
     match job.status() {
         "buried" if accept.success || accept.is_empty() => {
@@ -118,7 +118,7 @@ fn about_awaited(job: &Job, accept: FinalStatuses) -> Option<String> {
     }
 }
 
-fn about_limits(named: &BTreeSet<Box<str>>, known: &Value) -> Vec<String> {
+fn limit_warnings(named: &BTreeSet<Box<str>>, known: &Value) -> Vec<String> {
     let known = known["limits"].as_array().map_or(&[][..], Vec::as_slice);
     let known: Vec<&str> =
         known.iter().filter(|limit| limit["max"].is_u64()).filter_map(|limit| limit["name"].as_str()).collect();
@@ -133,12 +133,12 @@ fn about_limits(named: &BTreeSet<Box<str>>, known: &Value) -> Vec<String> {
     unknown.map(|name| remark(name)).collect()
 }
 
-fn about_groups(job: &Job, groups: &[&str]) -> Vec<String> {
+fn group_warnings(job: &JobJson, groups: &[&str]) -> Vec<String> {
     // The dependencies of a delayed job are checked later.
     if job.status() == "delayed" {
         return Vec::new();
     }
-    let reasons = job.held_by();
+    let reasons = job.wait_reason();
     let is_awaited = |group: &str| reasons.iter().any(|reason| reason.ends_with(&format!("of group {group}")));
     let empty = groups.iter().filter(|group| !is_awaited(group));
     empty.map(|group| format!("group `{group}` has no active job, so this does not wait for it")).collect()
@@ -146,16 +146,16 @@ fn about_groups(job: &Job, groups: &[&str]) -> Vec<String> {
 
 /// Existing jobs that the submission did not update because they are running or on hold.
 #[derive(Default)]
-pub struct Kept(BTreeMap<Vec<Box<str>>, Vec<u64>>);
+pub struct UnchangedJobs(BTreeMap<Vec<Box<str>>, Vec<u64>>);
 
-impl Kept {
+impl UnchangedJobs {
     pub fn add(&mut self, result: &SubmitResult) {
         if let Some(id) = result.id.filter(|_| !result.differs.is_empty()) {
             self.0.entry(result.differs.clone()).or_default().push(id.0);
         }
     }
 
-    pub fn remarks(&self) -> impl Iterator<Item = String> {
+    pub fn warnings(&self) -> impl Iterator<Item = String> {
         self.0.iter().map(|(fields, ids)| {
             let fields = fields.join(", ");
             match &ids[..] {
@@ -170,7 +170,7 @@ impl Kept {
 
 /// A hint about `--body -`, which is the text `-` and not standard input. Programs that read a list line by line rely
 /// on that.
-pub fn about_body(body: Option<&str>) -> Option<String> {
+pub fn body_hint(body: Option<&str>) -> Option<String> {
     let is_meant_for_people = io::stderr().is_terminal();
     (body == Some("-") && is_meant_for_people)
         .then(|| "the body is the text `-`; to read standard input, use --body @-".to_owned())
@@ -185,17 +185,18 @@ mod tests {
     #[test]
     fn groups_without_live_jobs_are_named() {
         let groups = ["night", "nihgt"];
-        let job = |status: &str| Job(json!({ "status": status, "held_by": ["waits for earlier jobs of group night"] }));
+        let job =
+            |status: &str| JobJson(json!({ "status": status, "held_by": ["waits for earlier jobs of group night"] }));
         assert_eq!(
-            about_groups(&job("blocked"), &groups),
+            group_warnings(&job("blocked"), &groups),
             ["group `nihgt` has no active job, so this does not wait for it"]
         );
-        assert!(about_groups(&job("delayed"), &groups).is_empty());
+        assert!(group_warnings(&job("delayed"), &groups).is_empty());
     }
 
     #[test]
     fn jobs_that_keep_their_fields_are_told_together() {
-        let mut kept = Kept::default();
+        let mut kept = UnchangedJobs::default();
         for (id, differs) in [(17, &["retries"][..]), (18, &["retries"]), (19, &[]), (20, &["cwd", "env"])] {
             kept.add(&serde_json::from_value(json!({ "ok": true, "id": id, "differs": differs })).expect("a result"));
         }
@@ -203,22 +204,22 @@ mod tests {
             "job 20 existed already and keeps its own cwd, env",
             "job 17 and 1 more existed already and keep their own retries",
         ];
-        assert_eq!(kept.remarks().collect::<Vec<_>>(), told);
+        assert_eq!(kept.warnings().collect::<Vec<_>>(), told);
     }
 
     #[test]
     fn failed_jobs_and_unknown_limits_are_named() {
         let awaited = |status: &str, accept| {
-            about_awaited(&Job(json!({ "id": 17, "status": status })), accept).unwrap_or_default()
+            dependency_warning(&JobJson(json!({ "id": 17, "status": status })), accept).unwrap_or_default()
         };
         let (ended, errors) = (FinalStatuses::default(), FinalStatuses { error: true, ..FinalStatuses::default() });
         assert!(awaited("buried", ended).ends_with("`raftq retry 17` runs it"));
         assert!(awaited("error", ended).contains("use -d 17:success"));
         assert_eq!([awaited("running", ended), awaited("buried", errors), awaited("error", errors)], ["", "", ""]);
-        let mut named = Named::default();
+        let mut named = References::default();
         named.add_limits(["db", "dbb", "new:3"]);
         let known = json!({ "limits": [{ "name": "db", "max": 2 }, { "name": "dbb", "max": null }] });
-        let remarks = about_limits(&named.limits, &known);
+        let remarks = limit_warnings(&named.limits, &known);
         assert!(
             matches!(&*remarks, [one] if one.contains("group `dbb` does not exist") && one.ends_with("did you mean `db`?"))
         );
@@ -236,11 +237,11 @@ mod tests {
             (&["ls", "|", "wc"], "`ls` gets `|` as an argument; to run a shell command line, use --shell 'ls | wc'"),
         ] {
             let command: Vec<String> = command.iter().map(|word| (*word).to_owned()).collect();
-            let remark = about_program(&command, Some("/")).unwrap_or_default();
+            let remark = program_hint(&command, Some("/")).unwrap_or_default();
             assert!(remark.contains(part), "{command:?}: {remark}");
         }
         for fine in ["ls", "./work", "/bin/ls", "no-such-program"] {
-            assert_eq!(about_program(&[fine.to_owned()], Some("/")), None);
+            assert_eq!(program_hint(&[fine.to_owned()], Some("/")), None);
         }
     }
 }

@@ -15,8 +15,8 @@ use raftq_client::{Call, Method, path_segment};
 use raftq_common::{clock::Clock, token::Secret};
 
 use crate::{
-    context::Context,
-    error::{Exit, Failure, Outcome},
+    context::CliContext,
+    error::{CliError, CliResult, ExitKind},
     parse::units,
     requests::token_source,
 };
@@ -52,14 +52,14 @@ enum TokenCommand {
     #[command(after_help = "Examples:\n  raftq token renew k3f9x2ab --overlap 24h > new-token")]
     Renew {
         /// The id of the old one
-        #[arg(value_parser = units::name)]
+        #[arg(value_parser = units::parse_name)]
         id: String,
         /// How long both are valid
-        #[arg(long, value_name = "TIME", default_value = "24h", value_parser = units::duration)]
+        #[arg(long, value_name = "TIME", default_value = "24h", value_parser = units::parse_duration)]
         overlap: Duration,
         /// The new one ends after this long, or `never`
-        #[arg(long, value_name = "TIME", default_value = "365d", value_parser = life)]
-        expires: Life,
+        #[arg(long, value_name = "TIME", default_value = "365d", value_parser = parse_lifetime)]
+        expires: TokenLifetime,
     },
     /// Take ended tokens off the list
     ///
@@ -68,7 +68,7 @@ enum TokenCommand {
     #[command(after_help = "Examples:\n  raftq token delete k3f9x2ab")]
     Delete {
         /// The ids
-        #[arg(required = true, value_parser = units::name)]
+        #[arg(required = true, value_parser = units::parse_name)]
         ids: Vec<String>,
     },
 }
@@ -76,7 +76,7 @@ enum TokenCommand {
 #[derive(Debug, clap::Args)]
 struct CreateArgs {
     /// What it is for
-    #[arg(value_parser = units::name)]
+    #[arg(value_parser = units::parse_name)]
     name: String,
     /// read, submit, work, operate or admin. May be repeated
     #[arg(long, required = true, value_delimiter = ',', value_name = "ROLE")]
@@ -94,14 +94,14 @@ struct CreateArgs {
     #[arg(long, value_name = "USER")]
     run_as: Option<String>,
     /// It ends after this long, or `never`
-    #[arg(long, value_name = "TIME", default_value = "365d", value_parser = life)]
-    expires: Life,
+    #[arg(long, value_name = "TIME", default_value = "365d", value_parser = parse_lifetime)]
+    expires: TokenLifetime,
 }
 
 #[derive(Debug, clap::Args)]
 struct EditArgs {
     /// The ids, as `raftq token list` shows them
-    #[arg(required = true, value_parser = units::name)]
+    #[arg(required = true, value_parser = units::parse_name)]
     ids: Vec<String>,
     /// The new roles, in place of the old ones
     #[arg(long, value_delimiter = ',', value_name = "ROLE")]
@@ -110,7 +110,7 @@ struct EditArgs {
     #[arg(long, value_delimiter = ',', value_name = "QUEUE")]
     queue: Vec<String>,
     /// What it is for
-    #[arg(long, value_parser = units::name)]
+    #[arg(long, value_parser = units::parse_name)]
     name: Option<String>,
     /// Run the commands of its jobs under this user, if the machines allow that
     #[arg(long, value_name = "USER")]
@@ -122,27 +122,27 @@ struct EditArgs {
 
 /// The lifetime of a token. `None` means that the token never expires.
 #[derive(Clone, Copy, Debug)]
-struct Life(Option<Duration>);
+struct TokenLifetime(Option<Duration>);
 
-fn life(text: &str) -> Result<Life, String> {
+fn parse_lifetime(text: &str) -> Result<TokenLifetime, String> {
     match text {
-        "never" => Ok(Life(None)),
-        text => match units::duration(text)? {
+        "never" => Ok(TokenLifetime(None)),
+        text => match units::parse_duration(text)? {
             Duration::ZERO => {
                 Err("such a token would expire at once: give a longer time, such as 90d, or `never`".to_owned())
             }
-            life => Ok(Life(Some(life))),
+            life => Ok(TokenLifetime(Some(life))),
         },
     }
 }
 
-impl Life {
-    fn end(self) -> Option<WallMs> {
-        self.0.map(in_time)
+impl TokenLifetime {
+    fn expires_at(self) -> Option<WallMs> {
+        self.0.map(time_from_now)
     }
 }
 
-fn in_time(time: Duration) -> WallMs {
+fn time_from_now(time: Duration) -> WallMs {
     WallMs(Clock::system().wall_ms().saturating_add(u64::try_from(time.as_millis()).unwrap_or(u64::MAX)))
 }
 
@@ -151,13 +151,13 @@ struct TokenList {
     tokens: Vec<TokenView>,
 }
 
-pub async fn token(context: &Context, args: TokenArgs) -> Outcome {
+pub async fn token(context: &CliContext, args: TokenArgs) -> CliResult {
     match args.what {
         TokenCommand::Create(args) => create(context, args).await,
         TokenCommand::List => list(context).await,
         TokenCommand::Draw => {
             context.output.line(Secret::draw().reveal())?;
-            Ok(Exit::Ok)
+            Ok(ExitKind::Ok)
         }
         TokenCommand::Revoke(args) => revoke::revoke(context, args).await,
         TokenCommand::Edit(args) => edit(context, args).await,
@@ -167,12 +167,12 @@ pub async fn token(context: &Context, args: TokenArgs) -> Outcome {
                 let path = format!("/v1/tokens/{}", path_segment(id));
                 context.write::<Value>(Method::DELETE, &path, &json!({})).await?;
             }
-            Ok(Exit::Ok)
+            Ok(ExitKind::Ok)
         }
     }
 }
 
-async fn create(context: &Context, args: CreateArgs) -> Outcome {
+async fn create(context: &CliContext, args: CreateArgs) -> CliResult {
     let CreateArgs { name, role, queue, user, speaks_for_others, run_as, expires } = args;
     let request = TokenRequest {
         id: "".into(),
@@ -183,13 +183,13 @@ async fn create(context: &Context, args: CreateArgs) -> Outcome {
         speaks_for_others,
         run_as: run_as.map(Into::into),
         sha256: "".into(),
-        expires_at: expires.end(),
+        expires_at: expires.expires_at(),
     };
-    make(context, request).await
+    issue_token(context, request).await
 }
 
 /// Generates a token, registers its digest with the cluster, and prints the token.
-async fn make(context: &Context, request: TokenRequest) -> Outcome {
+async fn issue_token(context: &CliContext, request: TokenRequest) -> CliResult {
     let secret = Secret::draw();
     let request = TokenRequest { id: secret.id().into(), sha256: secret.hexadecimal_digest().into(), ..request };
     context.post("/v1/tokens", &request).await?;
@@ -199,30 +199,30 @@ async fn make(context: &Context, request: TokenRequest) -> Outcome {
         context.output.line(secret.reveal())?;
     }
     context.output.note("keep it in a file that only its user can read; it can't be shown again");
-    Ok(Exit::Ok)
+    Ok(ExitKind::Ok)
 }
 
-async fn tokens(context: &Context) -> Result<Vec<TokenView>, Failure> {
+async fn fetch_tokens(context: &CliContext) -> Result<Vec<TokenView>, CliError> {
     Ok(context.read::<TokenList>("/v1/tokens", &[]).await?.tokens)
 }
 
-async fn list(context: &Context) -> Outcome {
-    let tokens = tokens(context).await?;
+async fn list(context: &CliContext) -> CliResult {
+    let tokens = fetch_tokens(context).await?;
     if context.output.is_json() {
         context.output.json(&json!({ "tokens": tokens }))?;
-        return Ok(Exit::Ok);
+        return Ok(ExitKind::Ok);
     }
     let now = WallMs(Clock::system().wall_ms());
     let rows: Vec<Vec<String>> = tokens.iter().map(|token| row(token, now)).collect();
     context.output.rows(&["id", "name", "user", "roles", "queues", "runs as", "ends", "last used"], &rows)?;
-    for note in narrower(&tokens) {
+    for note in restricted_tokens_note(&tokens) {
         context.output.note(&note);
     }
-    Ok(Exit::Ok)
+    Ok(ExitKind::Ok)
 }
 
 /// Lists the tokens whose queue scope restricts their role. Older versions gave these tokens more permissions.
-fn narrower(tokens: &[TokenView]) -> Vec<String> {
+fn restricted_tokens_note(tokens: &[TokenView]) -> Vec<String> {
     let limited = tokens.iter().filter(|token| token.revoked_at.is_none() && !token.queues.is_empty());
     let limited: Vec<_> = limited.filter(|token| token.queues.iter().all(|queue| &**queue != "*")).collect();
     let with = |role: &str| {
@@ -247,17 +247,17 @@ fn row(token: &TokenView, now: WallMs) -> Vec<String> {
     let end = match (token.revoked_at, token.expires_at) {
         (Some(_), _) => "revoked".to_owned(),
         (None, Some(end)) if end <= now => "ended".to_owned(),
-        (None, Some(end)) => units::show_time(end.0),
+        (None, Some(end)) => units::format_time(end.0),
         (None, None) => "never".to_owned(),
     };
     let queues = if token.queues.is_empty() { "*".to_owned() } else { token.queues.join(",") };
-    let used = token.last_used_at.map_or_else(|| "-".to_owned(), |at| units::show_time(at.0));
+    let used = token.last_used_at.map_or_else(|| "-".to_owned(), |at| units::format_time(at.0));
     let run_as = token.run_as.as_deref().unwrap_or("-").to_owned();
     let roles = token.roles.join(",");
     vec![token.id.to_string(), token.name.to_string(), token.user.to_string(), roles, queues, run_as, end, used]
 }
 
-async fn edit(context: &Context, args: EditArgs) -> Outcome {
+async fn edit(context: &CliContext, args: EditArgs) -> CliResult {
     let EditArgs { ids, role, queue, name, run_as, no_run_as } = args;
     let run_as = run_as.map(|user| Some(user.into()));
     let queues = queue.into_iter().map(Into::into).collect::<Vec<_>>();
@@ -268,19 +268,19 @@ async fn edit(context: &Context, args: EditArgs) -> Outcome {
         run_as: if no_run_as { Some(None) } else { run_as },
     };
     if request == EditTokenRequest::default() {
-        return Err(Failure::usage("nothing to change: give --role, --queue, --name or --run-as".to_owned()));
+        return Err(CliError::usage("nothing to change: give --role, --queue, --name or --run-as".to_owned()));
     }
     for id in &ids {
         let path = format!("/v1/tokens/{}", path_segment(id));
         context.write::<Value>(Method::PATCH, &path, &request).await?;
     }
-    Ok(Exit::Ok)
+    Ok(ExitKind::Ok)
 }
 
-async fn renew(context: &Context, id: &str, overlap: Duration, expires: Life) -> Outcome {
-    let old = tokens(context).await?.into_iter().find(|token| &*token.id == id);
+async fn renew(context: &CliContext, id: &str, overlap: Duration, expires: TokenLifetime) -> CliResult {
+    let old = fetch_tokens(context).await?.into_iter().find(|token| &*token.id == id);
     let Some(old) = old else {
-        return Err(Failure::usage(format!("there is no token {id}; `raftq token list` shows all")));
+        return Err(CliError::usage(format!("there is no token {id}; `raftq token list` shows all")));
     };
     let request = TokenRequest {
         id: "".into(),
@@ -291,31 +291,31 @@ async fn renew(context: &Context, id: &str, overlap: Duration, expires: Life) ->
         speaks_for_others: old.speaks_for_others,
         run_as: old.run_as,
         sha256: "".into(),
-        expires_at: expires.end(),
+        expires_at: expires.expires_at(),
     };
-    make(context, request).await?;
-    let end = RevokeRequest { at: Some(in_time(overlap)), release: false };
+    issue_token(context, request).await?;
+    let end = RevokeRequest { at: Some(time_from_now(overlap)), release: false };
     context.post(&format!("/v1/tokens/{}/revoke", path_segment(id)), &end).await?;
-    Ok(Exit::Ok)
+    Ok(ExitKind::Ok)
 }
 
 /// Reads a token from standard input, validates the token, and stores it for later commands.
-pub async fn login(context: &Context, servers: &[String]) -> Outcome {
+pub async fn login(context: &CliContext, servers: &[String]) -> CliResult {
     if std::io::IsTerminal::is_terminal(&std::io::stdin()) {
         context.output.note("paste the token, then press Enter and Ctrl-D");
     }
     let mut text = String::new();
     std::io::stdin().take(1_000).read_to_string(&mut text)?;
-    let secret = Secret::parse(&text).map_err(|problem| Failure::usage(problem.to_string()))?;
+    let secret = Secret::parse(&text).map_err(|problem| CliError::usage(problem.to_string()))?;
     // Without the token, the client would identify itself as the local user.
-    let client = context.client.showing(secret.clone())?;
+    let client = context.client.clone_with_token(secret.clone())?;
     let body = json!({ "token": secret.reveal() });
     let answer = client.call(Call::write(Method::POST, "/v1/session", &body, context.deadline())?).await?;
     let answer: Value = answer.json()?;
-    let path = token_source::keep(servers, &secret)?;
+    let path = token_source::save_token(servers, &secret)?;
     let user = answer["you"]["user"].as_str().unwrap_or_default();
     context.output.note(&format!("logged in as {user}; the token is stored in {}", path.display()));
-    Ok(Exit::Ok)
+    Ok(ExitKind::Ok)
 }
 
 #[cfg(test)]
@@ -350,7 +350,7 @@ mod tests {
             serde_json::from_value(token).expect("a token")
         };
         let tokens = [("a", "admin", "q"), ("b", "operate", "q"), ("c", "operate", "*"), ("d", "submit", "q")];
-        let told = narrower(&tokens.map(|(id, role, queue)| token(id, role, queue)));
+        let told = restricted_tokens_note(&tokens.map(|(id, role, queue)| token(id, role, queue)));
         let begins = told.iter().map(|told| told.split(" rights").next().unwrap_or_default()).collect::<Vec<_>>();
         assert_eq!(begins, ["a: admin", "b: operate"]);
     }
@@ -358,7 +358,7 @@ mod tests {
     #[test]
     fn no_token_is_made_that_ends_at_once() {
         for (text, is_life) in [("0", false), ("0d", false), ("1s", true), ("never", true)] {
-            assert_eq!(life(text).is_ok(), is_life, "{text}");
+            assert_eq!(parse_lifetime(text).is_ok(), is_life, "{text}");
         }
     }
 }

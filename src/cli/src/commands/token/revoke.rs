@@ -8,18 +8,18 @@ use raftq_client::path_segment;
 use serde::Deserialize;
 use serde_json::json;
 
-use super::tokens;
+use super::fetch_tokens;
 use crate::{
-    context::Context,
-    error::{Exit, Failure, Outcome},
-    output::format::count,
+    context::CliContext,
+    error::{CliError, CliResult, ExitKind},
+    output::format::pluralize,
     parse::units,
 };
 
 #[derive(Debug, clap::Args)]
 pub struct RevokeArgs {
     /// The ids, as `raftq token list` shows them
-    #[arg(required_unless_present = "user", value_parser = units::name)]
+    #[arg(required_unless_present = "user", value_parser = units::parse_name)]
     ids: Vec<String>,
     /// Queue the jobs again that workers of its user hold. Their commands may still run for a moment
     #[arg(long)]
@@ -28,29 +28,29 @@ pub struct RevokeArgs {
     #[arg(long)]
     cancel_jobs: bool,
     /// End everything of this user: all his tokens, as with --release and --cancel-jobs
-    #[arg(long, value_name = "NAME", value_parser = units::name, conflicts_with = "ids")]
+    #[arg(long, value_name = "NAME", value_parser = units::parse_name, conflicts_with = "ids")]
     user: Option<String>,
 }
 
 #[derive(Deserialize)]
-struct You {
-    you: Option<TokenOf>,
+struct AuthIdentity {
+    you: Option<TokenIdentity>,
 }
 
 #[derive(Deserialize)]
-struct TokenOf {
+struct TokenIdentity {
     token: String,
 }
 
 #[derive(Deserialize)]
-struct Schedules {
+struct ScheduleList {
     schedules: Vec<ScheduleView>,
 }
 
-pub async fn revoke(context: &Context, args: RevokeArgs) -> Outcome {
+pub async fn revoke(context: &CliContext, args: RevokeArgs) -> CliResult {
     let RevokeArgs { ids, release, cancel_jobs, user } = args;
     let (release, cancel_jobs) = (release || user.is_some(), cancel_jobs || user.is_some());
-    let known = tokens(context).await?;
+    let known = fetch_tokens(context).await?;
     let is_his = |his: &str| user.as_deref().is_some_and(|user| *user == *his);
     let (revoked, valid): (Vec<_>, Vec<_>) =
         known.iter().filter(|token| is_his(&token.user)).partition(|token| token.revoked_at.is_some());
@@ -61,17 +61,17 @@ pub async fn revoke(context: &Context, args: RevokeArgs) -> Outcome {
     let users: BTreeSet<String> = users.chain(user).collect();
 
     // Revoke this command's own token last, because the other requests need it.
-    let own = context.read::<You>("/v1/auth", &[]).await?.you.map(|you| you.token);
+    let own = context.read::<AuthIdentity>("/v1/auth", &[]).await?.you.map(|you| you.token);
     let (last, first): (Vec<_>, Vec<_>) = ids.iter().partition(|id| own.as_ref() == Some(*id));
-    end(context, &first, release).await?;
+    revoke_tokens(context, &first, release).await?;
     for user in &users {
         if cancel_jobs {
             let paused = pause_schedules(context, user).await?;
-            let canceled = cancel_jobs_of(context, user).await?;
+            let canceled = cancel_user_jobs(context, user).await?;
             let is_known = canceled > 0 || !paused.is_empty() || known.iter().any(|token| *token.user == **user);
             let paused = if paused.is_empty() { String::new() } else { format!(", paused: {}", paused.join(", ")) };
             context.output.note(&match is_known {
-                true => format!("{} of {user} canceled{paused}", count(canceled, "job")),
+                true => format!("{} of {user} canceled{paused}", pluralize(canceled, "job")),
                 // The name may be misspelled, so the output must not suggest that access was revoked.
                 false => format!("{user} has nothing here; `raftq token list` shows the users"),
             });
@@ -79,7 +79,7 @@ pub async fn revoke(context: &Context, args: RevokeArgs) -> Outcome {
             .iter()
             .all(|token| *token.user != **user || token.revoked_at.is_some() || ids.contains(&token.id.to_string()))
         {
-            let left = schedules_of(context, user).await?;
+            let left = user_schedules(context, user).await?;
             if !left.is_empty() {
                 let names = left.join(", ");
                 context.output.note(&format!(
@@ -88,11 +88,11 @@ pub async fn revoke(context: &Context, args: RevokeArgs) -> Outcome {
             }
         }
     }
-    end(context, &last, release).await?;
-    Ok(Exit::Ok)
+    revoke_tokens(context, &last, release).await?;
+    Ok(ExitKind::Ok)
 }
 
-async fn end(context: &Context, ids: &[&String], release: bool) -> Result<(), Failure> {
+async fn revoke_tokens(context: &CliContext, ids: &[&String], release: bool) -> Result<(), CliError> {
     for id in ids {
         let request = RevokeRequest { at: None, release };
         context.post(&format!("/v1/tokens/{}/revoke", path_segment(id)), &request).await?;
@@ -101,14 +101,14 @@ async fn end(context: &Context, ids: &[&String], release: bool) -> Result<(), Fa
 }
 
 /// Returns the user's schedules that are not paused.
-async fn schedules_of(context: &Context, user: &str) -> Result<Vec<String>, Failure> {
-    let known = context.read::<Schedules>("/v1/schedules", &[]).await?.schedules;
+async fn user_schedules(context: &CliContext, user: &str) -> Result<Vec<String>, CliError> {
+    let known = context.read::<ScheduleList>("/v1/schedules", &[]).await?.schedules;
     let his = known.into_iter().filter(|schedule| *schedule.created_by == *user && !schedule.paused);
     Ok(his.map(|schedule| schedule.name.to_string()).collect())
 }
 
-async fn pause_schedules(context: &Context, user: &str) -> Result<Vec<String>, Failure> {
-    let names = schedules_of(context, user).await?;
+async fn pause_schedules(context: &CliContext, user: &str) -> Result<Vec<String>, CliError> {
+    let names = user_schedules(context, user).await?;
     for name in &names {
         context.post(&format!("/v1/schedules/{}/pause", path_segment(name)), &json!({})).await?;
     }
@@ -116,7 +116,7 @@ async fn pause_schedules(context: &Context, user: &str) -> Result<Vec<String>, F
 }
 
 /// Cancels all of the user's unfinished jobs and returns their number.
-async fn cancel_jobs_of(context: &Context, user: &str) -> Result<u64, Failure> {
+async fn cancel_user_jobs(context: &CliContext, user: &str) -> Result<u64, CliError> {
     let select = json!({ "filter": format!("submitted_by = {}", json!(user)) });
     let reason = "the token of its submitter was revoked";
     let request = json!({ "do": { "verb": "cancel", "kill": true, "reason": reason }, "select": select });

@@ -9,39 +9,39 @@ use std::{
 use serde_json::Value;
 
 use crate::{
-    context::Context,
-    error::Failure,
+    context::CliContext,
+    error::CliError,
     requests::{
-        job_json::Job,
-        pagination::{PAGE_MAX, Page},
+        job_json::JobJson,
+        pagination::{JobPage, PAGE_MAX},
     },
 };
 
 /// The time between two checks. Users must have time to read the messages.
-pub const TELL_AGAIN: Duration = Duration::from_secs(10);
+pub const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
 /// The reasons that were printed.
 #[derive(Default)]
-pub struct Holds {
+pub struct BlockerReporter {
     told: BTreeSet<String>,
 }
 
-impl Holds {
+impl BlockerReporter {
     /// Prints each reason why queued jobs are waiting, once per reason. Examines one page of jobs across all queues.
-    pub async fn tell(&mut self, context: &Context) -> Result<(), Failure> {
+    pub async fn report(&mut self, context: &CliContext) -> Result<(), CliError> {
         let fields = "id,status,held_by".to_owned();
         let query = [("status", "queued".to_owned()), ("fields", fields), ("limit", PAGE_MAX.to_string())];
-        let page: Page = context.read("/v1/jobs", &query).await?;
-        let jobs: Vec<Job> = page.jobs.into_iter().map(Job).collect();
-        self.tell_of(context, &jobs).await;
+        let page: JobPage = context.read("/v1/jobs", &query).await?;
+        let jobs: Vec<JobJson> = page.jobs.into_iter().map(JobJson).collect();
+        self.report_for_jobs(context, &jobs).await;
         Ok(())
     }
 
     /// Like `tell`, but for the given jobs. Also reports failed dependencies of blocked jobs.
-    pub async fn tell_of(&mut self, context: &Context, jobs: &[Job]) {
+    pub async fn report_for_jobs(&mut self, context: &CliContext, jobs: &[JobJson]) {
         let failed = failed_blockers(context, jobs).await;
-        let failed = failed.into_iter().map(|(blocker, id)| (blocker.to_string(), waits_for_buried(id, blocker)));
-        for (reason, sentence) in sentences(jobs).into_iter().chain(failed) {
+        let failed = failed.into_iter().map(|(blocker, id)| (blocker.to_string(), buried_blocker_message(id, blocker)));
+        for (reason, sentence) in wait_reason_messages(jobs).into_iter().chain(failed) {
             if self.told.insert(reason) {
                 context.output.note(&sentence);
             }
@@ -50,30 +50,30 @@ impl Holds {
 }
 
 /// Maps each failed dependency to the first job that waits for it.
-async fn failed_blockers(context: &Context, jobs: &[Job]) -> BTreeMap<u64, u64> {
+async fn failed_blockers(context: &CliContext, jobs: &[JobJson]) -> BTreeMap<u64, u64> {
     let (mut failed, mut groups) = (BTreeMap::new(), BTreeMap::new());
     for job in jobs.iter().filter(|job| job.status() == "blocked") {
         job.blocked_by_buried().into_iter().for_each(|blocker| _ = failed.entry(blocker).or_insert(job.id()));
-        let awaited = job.held_by().into_iter().filter(|reason| reason.contains(" of group "));
+        let awaited = job.wait_reason().into_iter().filter(|reason| reason.contains(" of group "));
         awaited.for_each(|reason| _ = groups.entry(reason).or_insert(job.id()));
     }
     for id in groups.into_values() {
         // List results omit blockers within a group. Ignore errors, because the job may have been deleted.
-        let why: Value = context.read_between(&format!("/v1/jobs/{id}/why"), &[]).await.unwrap_or_default();
-        Job(why).blocked_by_buried().into_iter().for_each(|blocker| _ = failed.entry(blocker).or_insert(id));
+        let why: Value = context.read_between_polls(&format!("/v1/jobs/{id}/why"), &[]).await.unwrap_or_default();
+        JobJson(why).blocked_by_buried().into_iter().for_each(|blocker| _ = failed.entry(blocker).or_insert(id));
     }
     failed
 }
 
-pub fn waits_for_buried(id: u64, blocker: u64) -> String {
+pub fn buried_blocker_message(id: u64, blocker: u64) -> String {
     format!("job {id} waits for job {blocker}, which has failed or was set aside: `raftq retry {blocker}` runs it")
 }
 
 /// Maps each wait reason to a message that includes the ID of one affected job.
-fn sentences(jobs: &[Job]) -> BTreeMap<String, String> {
+fn wait_reason_messages(jobs: &[JobJson]) -> BTreeMap<String, String> {
     let mut by_reason: BTreeMap<String, (u64, u64)> = BTreeMap::new();
-    for job in jobs.iter().filter(|job| job.status() == "queued" && !job.held_by().is_empty()) {
-        by_reason.entry(job.held_by().join("; ")).or_insert((job.id(), 0)).1 += 1;
+    for job in jobs.iter().filter(|job| job.status() == "queued" && !job.wait_reason().is_empty()) {
+        by_reason.entry(job.wait_reason().join("; ")).or_insert((job.id(), 0)).1 += 1;
     }
     let sentence = |reason: &str, (first, count)| match count {
         1 => format!("job {first} waits: {reason}"),
@@ -90,9 +90,9 @@ mod tests {
 
     #[test]
     fn jobs_are_told_together_that_wait_for_the_same() {
-        let held = |id: u64, reasons: &[&str]| Job(json!({ "id": id, "status": "queued", "held_by": reasons }));
+        let held = |id: u64, reasons: &[&str]| JobJson(json!({ "id": id, "status": "queued", "held_by": reasons }));
         let jobs = [held(3, &["no worker"]), held(4, &[]), held(5, &["paused", "full"]), held(6, &["no worker"])];
-        let told: Vec<String> = sentences(&jobs).into_values().collect();
+        let told: Vec<String> = wait_reason_messages(&jobs).into_values().collect();
         assert_eq!(told, ["job 3 and 1 more wait: no worker", "job 5 waits: paused; full"]);
     }
 }

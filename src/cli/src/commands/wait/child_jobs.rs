@@ -3,38 +3,38 @@
 use raftq_api::KEPT;
 use serde_json::Value;
 
-use crate::requests::job_json::Job;
+use crate::requests::job_json::JobJson;
 
 /// Summarizes the child jobs. Returns `None` if the commands wrote no jobs.
-pub fn sentence(job: &Job) -> Option<String> {
+pub fn describe_child_jobs(job: &JobJson) -> Option<String> {
     let left: Vec<&Value> = job.ops().iter().filter_map(|op| op["result"]["jobs"].as_array()).flatten().collect();
     let submitted: Vec<String> = left.iter().filter(|job| job[0] == true).map(|job| job[1].to_string()).collect();
     let refused: Vec<&Value> = left.iter().filter(|job| job[0] == false).map(|job| &job[1]).collect();
     let (kept, refused): (Vec<&Value>, Vec<&Value>) = refused.into_iter().partition(|why| why["code"] == KEPT);
     let mut parts = Vec::new();
     if !submitted.is_empty() {
-        parts.push(format!("it submitted {}", jobs_named(&submitted)));
+        parts.push(format!("it submitted {}", format_job_list(&submitted)));
     }
     if let [why, ..] = kept[..] {
-        parts.push(format!("{} not submitted yet: {}", count(kept.len()), text(why)));
+        parts.push(format!("{} not submitted yet: {}", format_job_count(kept.len()), text(why)));
     }
     if let [why, ..] = refused[..] {
-        parts.push(format!("{} refused: {}", count(refused.len()), text(why)));
+        parts.push(format!("{} refused: {}", format_job_count(refused.len()), text(why)));
     }
     (!parts.is_empty()).then(|| format!("job {}: {}", job.id(), parts.join("; ")))
 }
 
-const NAMED_MAX: usize = 10;
+const LISTED_MAX: usize = 10;
 
-fn jobs_named(ids: &[String]) -> String {
+fn format_job_list(ids: &[String]) -> String {
     match ids {
         [id] => format!("job {id}"),
-        _ if ids.len() <= NAMED_MAX => format!("jobs {}", ids.join(", ")),
+        _ if ids.len() <= LISTED_MAX => format!("jobs {}", ids.join(", ")),
         _ => format!("{} jobs, {} to {}", ids.len(), ids[0], ids[ids.len() - 1]),
     }
 }
 
-fn count(jobs: usize) -> String {
+fn format_job_count(jobs: usize) -> String {
     if jobs == 1 { "1 job that it left is".to_owned() } else { format!("{jobs} jobs that it left are") }
 }
 
@@ -50,10 +50,13 @@ mod tests {
 
     #[test]
     fn each_way_of_a_job_is_told() {
-        let job = |jobs: Value| Job(json!({ "id": 7, "ops": [{ "result": { "jobs": jobs } }] }));
-        assert_eq!(sentence(&job(json!([]))), None);
-        assert_eq!(sentence(&job(json!([[true, 8]]))).unwrap(), "job 7: it submitted job 8");
+        let job = |jobs: Value| JobJson(json!({ "id": 7, "ops": [{ "result": { "jobs": jobs } }] }));
+        assert_eq!(describe_child_jobs(&job(json!([]))), None);
+        assert_eq!(describe_child_jobs(&job(json!([[true, 8]]))).unwrap(), "job 7: it submitted job 8");
         let mixed = job(json!([[true, 8], [true, 9], [false, { "code": "queue_full", "message": "too many" }]]));
-        assert_eq!(sentence(&mixed).unwrap(), "job 7: it submitted jobs 8, 9; 1 job that it left is refused: too many");
+        assert_eq!(
+            describe_child_jobs(&mixed).unwrap(),
+            "job 7: it submitted jobs 8, 9; 1 job that it left is refused: too many"
+        );
     }
 }

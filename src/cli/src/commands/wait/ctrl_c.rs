@@ -10,24 +10,24 @@ use nix::sys::signal::Signal;
 use raftq_worker::sys::inherited_signals;
 use tokio::signal::unix::{SignalKind, signal};
 
-use crate::context::Context;
+use crate::context::CliContext;
 
 /// The jobs that a command still waits for.
-pub struct Awaited(RefCell<BTreeSet<u64>>);
+pub struct PendingJobs(RefCell<BTreeSet<u64>>);
 
-impl Awaited {
+impl PendingJobs {
     pub fn new(ids: &[u64]) -> Self {
         Self(RefCell::new(ids.iter().copied().collect()))
     }
 
     /// Removes the job from the awaited set.
-    pub fn settled(&self, id: u64) {
+    pub fn mark_settled(&self, id: u64) {
         self.0.borrow_mut().remove(&id);
     }
 
     /// Awaits `waiting`. On SIGINT, reports that the jobs keep running and terminates the process with that signal, so
     /// that a shell reports 130 and stops the script. If the parent process ignores SIGINT, the signal stays ignored.
-    pub async fn unless_interrupted<T>(&self, context: &Context, waiting: impl Future<Output = T>) -> T {
+    pub async fn unless_interrupted<T>(&self, context: &CliContext, waiting: impl Future<Output = T>) -> T {
         let ignored = inherited_signals::ignored().contains(&(Signal::SIGINT as i32));
         let Some(mut interrupt) = (!ignored).then(|| signal(SignalKind::interrupt()).ok()).flatten() else {
             return waiting.await;
@@ -37,12 +37,12 @@ impl Awaited {
             _ = interrupt.recv() => {
                 if io::stderr().is_terminal() {
                     // The terminal has written `^C` into this line.
-                    context.output.raw_error("\n");
+                    context.output.raw_stderr("\n");
                 }
-                if let Some(sentence) = sentence(&self.0.borrow()) {
+                if let Some(sentence) = interrupt_message(&self.0.borrow()) {
                     context.output.note(&sentence);
                 }
-                inherited_signals::end_by(Signal::SIGINT)
+                inherited_signals::exit_with_signal(Signal::SIGINT)
             }
         }
     }
@@ -51,8 +51,8 @@ impl Awaited {
 /// The maximum number of ranges to list. With more ranges, the user has to specify the jobs.
 const RANGES_MAX: usize = 5;
 
-fn sentence(open: &BTreeSet<u64>) -> Option<String> {
-    let ranges = ranges(open);
+fn interrupt_message(open: &BTreeSet<u64>) -> Option<String> {
+    let ranges = format_ranges(open);
     let named = if ranges.len() > RANGES_MAX { "ID...".to_owned() } else { ranges.join(" ") };
     match open.len() {
         0 => None,
@@ -62,7 +62,7 @@ fn sentence(open: &BTreeSet<u64>) -> Option<String> {
 }
 
 /// Formats the IDs in command-line syntax: `17`, `20-29`.
-fn ranges(ids: &BTreeSet<u64>) -> Vec<String> {
+fn format_ranges(ids: &BTreeSet<u64>) -> Vec<String> {
     let mut ranges: Vec<(u64, u64)> = Vec::new();
     for id in ids {
         match ranges.last_mut() {
@@ -86,7 +86,7 @@ mod tests {
             (vec![3, 4, 5, 9], Some("4 jobs are still active; to stop them: raftq cancel --kill 3-5 9")),
             (vec![1, 3, 5, 7, 9, 11], Some("6 jobs are still active; to stop them: raftq cancel --kill ID...")),
         ] {
-            assert_eq!(sentence(&ids.into_iter().collect()).as_deref(), told);
+            assert_eq!(interrupt_message(&ids.into_iter().collect()).as_deref(), told);
         }
     }
 }

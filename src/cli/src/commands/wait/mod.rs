@@ -19,40 +19,40 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 
 use super::wait::{
-    blockers::{Holds, TELL_AGAIN, waits_for_buried},
-    ctrl_c::Awaited,
+    blockers::{BlockerReporter, REPORT_INTERVAL, buried_blocker_message},
+    ctrl_c::PendingJobs,
 };
 use crate::{
-    context::{Context, UNREACHABLE_MAX},
-    error::{Exit, Failure, Outcome},
+    context::{CliContext, UNREACHABLE_MAX},
+    error::{CliError, CliResult, ExitKind},
     output::format,
-    parse::{selector::Selection, units},
+    parse::{selector::SelectorArgs, units},
     requests::{
-        job_json::Job,
-        pagination::{PAGE_MAX, Page},
+        job_json::JobJson,
+        pagination::{JobPage, PAGE_MAX},
         resolve_selector,
     },
 };
 
 #[derive(Debug, clap::Args)]
-#[command(mut_arg("ids", |ids| ids.required_unless_present_any(Selection::PROPERTIES)))]
+#[command(mut_arg("ids", |ids| ids.required_unless_present_any(SelectorArgs::PROPERTIES)))]
 pub struct WaitArgs {
     #[command(flatten)]
-    select: Selection,
+    select: SelectorArgs,
 }
 
 /// The duration of one long poll. A short poll quickly detects a newly buried dependency or a frozen node.
-pub const POLL: Duration = Duration::from_secs(5);
+pub const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(5);
 /// The duration of the long poll between two reads of many jobs.
-const PAUSE: Duration = Duration::from_secs(1);
+const BATCH_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The minimum interval between two such reads, because a job with heavy output changes constantly.
 const READ_MS_MIN: usize = 50;
 const LIVE_FIELDS: &str = "id,status,version,held_by,blocked_by";
 /// The page size for finished jobs, which is small because ops can contain output.
-const ENDED_AT_ONCE: usize = 100;
+const FINISHED_JOBS_PER_REQUEST: usize = 100;
 /// The response to one poll.
 #[derive(Deserialize)]
-pub struct PollAnswer {
+pub struct PollResponse {
     /// The job, if it has changed.
     pub job: Option<Value>,
     #[serde(default)]
@@ -61,78 +61,79 @@ pub struct PollAnswer {
 
 /// The job state that the caller has already seen.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Known {
+pub struct LastSeen {
     pub version: Option<u64>,
     pub log_serial: Option<u64>,
 }
 
-pub async fn run(context: &Context, args: WaitArgs) -> Outcome {
+pub async fn run(context: &CliContext, args: WaitArgs) -> CliResult {
     let ids = match args.select.is_by_property() {
-        true => resolve_selector::ids(context, &args.select).await?,
+        true => resolve_selector::resolve_ids(context, &args.select).await?,
         false => args.select.ids.iter().flat_map(|ids| ids.iter()).collect(),
     };
     if ids.is_empty() {
         context.output.note("no active job matches, so there is nothing to wait for");
-        return Ok(Exit::Ok);
+        return Ok(ExitKind::Ok);
     }
     if let [id] = ids[..] {
-        let job = Awaited::new(&ids).unless_interrupted(context, wait_until_settled(context, id)).await?;
+        let job = PendingJobs::new(&ids).unless_interrupted(context, wait_until_settled(context, id)).await?;
         report(context, &job)?;
-        tell_of_left_jobs(context, &job);
-        return Ok(Exit::ok_if(job.succeeded()));
+        report_child_jobs(context, &job);
+        return Ok(ExitKind::ok_if(job.succeeded()));
     }
-    for_all(context, &ids).await
+    wait_for_jobs(context, &ids).await
 }
 
 /// Waits for a job that was just submitted. Exits with the exit code of its command.
-pub async fn for_one(context: &Context, id: u64) -> Outcome {
-    let job = Awaited::new(&[id]).unless_interrupted(context, wait_until_settled(context, id)).await?;
+pub async fn wait_for_job(context: &CliContext, id: u64) -> CliResult {
+    let job = PendingJobs::new(&[id]).unless_interrupted(context, wait_until_settled(context, id)).await?;
     if context.output.is_json() {
         context.output.json(&job.0)?;
     }
-    tell_of_left_jobs(context, &job);
+    report_child_jobs(context, &job);
     if !context.output.is_json() && !job.succeeded() {
-        tell_of_files(context, &job);
-        context.output.note(&failure(&job));
+        report_output_files(context, &job);
+        context.output.note(&describe_failure(&job));
     }
     Ok(command_exit(&job))
 }
 
 /// Reports the location of the command's output if the output was redirected to files.
-pub fn tell_of_files(context: &Context, job: &Job) {
-    if let Some(files) = job.files() {
+pub fn report_output_files(context: &CliContext, job: &JobJson) {
+    if let Some(files) = job.output_files() {
         context.output.note(&files);
     }
 }
 
 /// Prints what became of the jobs that this job's commands submitted. They don't change this job's result.
-pub fn tell_of_left_jobs(context: &Context, job: &Job) {
-    if let Some(sentence) = child_jobs::sentence(job) {
+pub fn report_child_jobs(context: &CliContext, job: &JobJson) {
+    if let Some(sentence) = child_jobs::describe_child_jobs(job) {
         context.output.note(&sentence);
     }
 }
 
 /// Waits for many jobs with a progress bar and prints each job when it finishes.
-pub async fn for_all(context: &Context, ids: &[u64]) -> Outcome {
-    let awaited = Awaited::new(ids);
+pub async fn wait_for_jobs(context: &CliContext, ids: &[u64]) -> CliResult {
+    let awaited = PendingJobs::new(ids);
     awaited.unless_interrupted(context, until_all_settled(context, ids, &awaited)).await
 }
 
 /// Reads up to a thousand jobs per request to keep the number of requests low. Between reads, long-polls one of the
 /// jobs, so that the completion of the last job is detected immediately.
-async fn until_all_settled(context: &Context, ids: &[u64], awaited: &Awaited) -> Outcome {
-    let progress = context.output.progress_of_jobs(ids.len() as u64, "ended");
-    let (mut open, mut failed, mut holds) = (ids.to_vec(), 0, Holds::default());
-    let mut tell_at = Instant::now() + PAUSE;
+async fn until_all_settled(context: &CliContext, ids: &[u64], awaited: &PendingJobs) -> CliResult {
+    let progress = context.output.job_progress(ids.len() as u64, "ended");
+    let (mut open, mut failed, mut holds) = (ids.to_vec(), 0, BlockerReporter::default());
+    let mut tell_at = Instant::now() + BATCH_POLL_INTERVAL;
     while !open.is_empty() {
         let read_at = Instant::now();
         let rest = open.split_off(open.len().min(PAGE_MAX));
-        let mut found = read(context, &open, LIVE_FIELDS).await?;
-        let live: Vec<Job> = open.iter().filter_map(|id| found.remove(id)).filter(|job| !job.is_settled()).collect();
-        let is_live: HashSet<u64> = live.iter().map(Job::id).collect();
+        let mut found = fetch_jobs(context, &open, LIVE_FIELDS).await?;
+        let live: Vec<JobJson> =
+            open.iter().filter_map(|id| found.remove(id)).filter(|job| !job.is_settled()).collect();
+        let is_live: HashSet<u64> = live.iter().map(JobJson::id).collect();
         let (mut live_ids, over): (Vec<u64>, Vec<u64>) = open.iter().partition(|id| is_live.contains(*id));
-        for some in over.chunks(ENDED_AT_ONCE) {
-            let mut jobs = read(context, some, "id,status,ops").await?;
+        for some in over.chunks(FINISHED_JOBS_PER_REQUEST) {
+            let mut jobs = fetch_jobs(context, some, "id,status,ops").await?;
             for id in some {
                 let settled = match jobs.remove(id) {
                     Some(job) if job.is_settled() => Ok(job),
@@ -144,21 +145,21 @@ async fn until_all_settled(context: &Context, ids: &[u64], awaited: &Awaited) ->
                     // The response explains why the job is missing.
                     None => wait_until_settled(context, *id).await,
                 };
-                awaited.settled(*id);
-                failed += u64::from(!progress.suspend(|| tell_of_end(context, *id, settled))?);
+                awaited.mark_settled(*id);
+                failed += u64::from(!progress.suspend(|| report_outcome(context, *id, settled))?);
                 progress.inc(1);
             }
         }
         if Instant::now() >= tell_at {
-            holds.tell_of(context, &live).await;
-            tell_at = Instant::now() + TELL_AGAIN;
+            holds.report_for_jobs(context, &live).await;
+            tell_at = Instant::now() + REPORT_INTERVAL;
         }
         if let Some(job) = live.first() {
-            let known = Known { version: Some(job.version()), log_serial: None };
-            let pause = if rest.is_empty() { PAUSE } else { Duration::ZERO };
+            let known = LastSeen { version: Some(job.version()), log_serial: None };
+            let pause = if rest.is_empty() { BATCH_POLL_INTERVAL } else { Duration::ZERO };
             match poll_once(context, job.id(), known, pause).await {
                 // The next read reports a deleted job.
-                Err(failure) if failure.refusal().is_none() => return Err(failure),
+                Err(failure) if failure.rejection().is_none() => return Err(failure),
                 _ => {}
             }
             // Limit the load on the node to a thousand jobs per second.
@@ -170,43 +171,43 @@ async fn until_all_settled(context: &Context, ids: &[u64], awaited: &Awaited) ->
     if context.output.is_terminal() {
         context.output.line(&format!("{} ended, {failed} of them failed or were canceled", ids.len()))?;
     }
-    Ok(Exit::ok_if(failed == 0))
+    Ok(ExitKind::ok_if(failed == 0))
 }
 
 /// Reads the given jobs and omits missing jobs.
-async fn read(context: &Context, ids: &[u64], fields: &str) -> Result<HashMap<u64, Job>, Failure> {
+async fn fetch_jobs(context: &CliContext, ids: &[u64], fields: &str) -> Result<HashMap<u64, JobJson>, CliError> {
     let named = ids.iter().map(u64::to_string).collect::<Vec<_>>().join(",");
     let query = [("ids", named), ("fields", fields.to_owned()), ("limit", PAGE_MAX.to_string())];
-    let page: Page = context.read_between("/v1/jobs", &query).await?;
-    let found = page.jobs.into_iter().filter(|job| job["missing"] != true).map(Job);
+    let page: JobPage = context.read_between_polls("/v1/jobs", &query).await?;
+    let found = page.jobs.into_iter().filter(|job| job["missing"] != true).map(JobJson);
     Ok(found.map(|job| (job.id(), job)).collect())
 }
 
 /// Returns whether the job has succeeded.
-fn tell_of_end(context: &Context, id: u64, settled: Result<Job, Failure>) -> Result<bool, Failure> {
+fn report_outcome(context: &CliContext, id: u64, settled: Result<JobJson, CliError>) -> Result<bool, CliError> {
     let job = match settled {
         Ok(job) => job,
         Err(failure) => {
-            let Some(error) = failure.refusal() else { return Err(failure) };
-            context.output.refused("job", id, error);
+            let Some(error) = failure.rejection() else { return Err(failure) };
+            context.output.report_rejection("job", id, error);
             return Ok(false);
         }
     };
     if !context.output.is_terminal() || !job.succeeded() {
         report(context, &job)?;
     }
-    tell_of_left_jobs(context, &job);
+    report_child_jobs(context, &job);
     Ok(job.succeeded())
 }
 
 /// Waits until the job is final or buried.
-pub async fn wait_until_settled(context: &Context, id: u64) -> Result<Job, Failure> {
-    let mut known = Known::default();
-    let mut obstacles = Obstacles::default();
+pub async fn wait_until_settled(context: &CliContext, id: u64) -> Result<JobJson, CliError> {
+    let mut known = LastSeen::default();
+    let mut obstacles = BlockerLookup::default();
     loop {
-        let answer = poll_once(context, id, known, POLL).await?;
-        let job = answer.job.map(Job);
-        known.version = job.as_ref().map(Job::version).or(known.version);
+        let answer = poll_once(context, id, known, LONG_POLL_TIMEOUT).await?;
+        let job = answer.job.map(JobJson);
+        known.version = job.as_ref().map(JobJson::version).or(known.version);
         match job {
             Some(job) if job.is_settled() => return Ok(job),
             job => obstacles.warn(context, id, job.as_ref()).await?,
@@ -216,56 +217,58 @@ pub async fn wait_until_settled(context: &Context, id: u64) -> Result<Job, Failu
 
 /// Finds out what keeps a job waiting.
 #[derive(Default)]
-pub struct Obstacles {
+pub struct BlockerLookup {
     status: String,
     /// The messages that were already printed.
     told: BTreeSet<String>,
 }
 
-impl Obstacles {
+impl BlockerLookup {
     /// Prints each reason for a potentially long wait once. `seen` is the job if it has changed.
-    pub async fn warn(&mut self, context: &Context, id: u64, seen: Option<&Job>) -> Result<(), Failure> {
+    pub async fn warn(&mut self, context: &CliContext, id: u64, seen: Option<&JobJson>) -> Result<(), CliError> {
         self.status = seen.map_or_else(|| std::mem::take(&mut self.status), |job| job.status().to_owned());
         match (&*self.status, seen) {
             ("blocked", _) => self.warn_of_buried(context, id).await,
             // Most queued jobs run soon. So the reason is printed only if the job has not changed during a whole poll.
             ("queued", None) => self.warn_of_reasons(context, id).await,
-            ("delayed", None) => self.tell_until_when(context, id).await,
+            ("delayed", None) => self.report_retry_time(context, id).await,
             _ => Ok(()),
         }
     }
 
     /// Checks the blockers each time, because the job itself does not change when one of them is buried.
-    async fn warn_of_buried(&mut self, context: &Context, id: u64) -> Result<(), Failure> {
+    async fn warn_of_buried(&mut self, context: &CliContext, id: u64) -> Result<(), CliError> {
         // This response also lists blockers within a group.
-        let job = context.read_between(&format!("/v1/jobs/{id}/why"), &[]).await.map(Job)?;
-        job.blocked_by_buried().into_iter().for_each(|blocker| self.tell(context, waits_for_buried(id, blocker)));
+        let job = context.read_between_polls(&format!("/v1/jobs/{id}/why"), &[]).await.map(JobJson)?;
+        job.blocked_by_buried()
+            .into_iter()
+            .for_each(|blocker| self.print_once(context, buried_blocker_message(id, blocker)));
         Ok(())
     }
 
     /// Reports when a delayed job is due, so that a user who follows a failed command sees the pending retry.
-    async fn tell_until_when(&mut self, context: &Context, id: u64) -> Result<(), Failure> {
+    async fn report_retry_time(&mut self, context: &CliContext, id: u64) -> Result<(), CliError> {
         let fields = [("fields", "status,ready_at".to_owned())];
-        let job = context.read_between(&format!("/v1/jobs/{id}"), &fields).await.map(Job)?;
+        let job = context.read_between_polls(&format!("/v1/jobs/{id}"), &fields).await.map(JobJson)?;
         if let Some(at) = job.0["ready_at"].as_u64().filter(|_| job.status() == "delayed") {
-            self.tell(context, format!("job {id} waits until {}", units::show_time(at)));
+            self.print_once(context, format!("job {id} waits until {}", units::format_time(at)));
         }
         Ok(())
     }
 
-    fn tell(&mut self, context: &Context, text: String) {
+    fn print_once(&mut self, context: &CliContext, text: String) {
         if !self.told.contains(&text) {
             context.output.note(&text);
             self.told.insert(text);
         }
     }
 
-    async fn warn_of_reasons(&mut self, context: &Context, id: u64) -> Result<(), Failure> {
+    async fn warn_of_reasons(&mut self, context: &CliContext, id: u64) -> Result<(), CliError> {
         let fields = [("fields", "held_by".to_owned())];
-        let job = context.read_between(&format!("/v1/jobs/{id}"), &fields).await.map(Job)?;
-        let reasons = job.held_by().join("; ");
+        let job = context.read_between_polls(&format!("/v1/jobs/{id}"), &fields).await.map(JobJson)?;
+        let reasons = job.wait_reason().join("; ");
         if !reasons.is_empty() {
-            self.tell(context, format!("job {id} waits: {reasons}"));
+            self.print_once(context, format!("job {id} waits: {reasons}"));
         }
         Ok(())
     }
@@ -273,48 +276,54 @@ impl Obstacles {
 
 /// Sends one long poll. Returns immediately if the job is final or newer than `known`, and otherwise when the job
 /// changes or `poll` elapses.
-pub async fn poll_once(context: &Context, id: u64, known: Known, poll: Duration) -> Result<PollAnswer, Failure> {
+pub async fn poll_once(
+    context: &CliContext,
+    id: u64,
+    known: LastSeen,
+    poll: Duration,
+) -> Result<PollResponse, CliError> {
     let now = Instant::now();
-    let end = context.end_of_wait();
+    let end = context.wait_deadline();
     if end.is_some_and(|end| end <= now) {
-        return Err(Failure::TimedOut(format!("job {id} has not ended yet; it is still active")));
+        return Err(CliError::TimedOut(format!("job {id} has not ended yet; it is still active")));
     }
     let poll = end.map_or(poll, |end| poll.min(end - now));
     let mut query = vec![("timeout_ms", poll.as_millis().to_string())];
     query.extend(known.version.map(|version| ("since", version.to_string())));
     query.extend(known.log_serial.map(|serial| ("log_serial", serial.to_string())));
     let path = path_with_query(&format!("/v1/jobs/{id}/wait"), &query);
-    let deadline = end.map_or(now + poll + UNREACHABLE_MAX, |_| context.deadline_between());
-    let call = context.call(Call::read(path, deadline).waiting(poll));
-    context.ask(call).await
+    let deadline = end.map_or(now + poll + UNREACHABLE_MAX, |_| context.deadline_between_polls());
+    let call = context.apply_consistency(Call::read(path, deadline).waiting(poll));
+    context.send_json(call).await
 }
 
 /// Prints one finished job as a row.
-fn report(context: &Context, job: &Job) -> Result<(), Failure> {
+fn report(context: &CliContext, job: &JobJson) -> Result<(), CliError> {
     if context.output.is_json() {
         return Ok(context
             .output
             .json(&json!({ "id": job.id(), "status": job.status(), "exit_code": job.exit_code() }))?);
     }
     if context.output.is_terminal() {
-        return Ok(context.output.line(&ending(job))?);
+        return Ok(context.output.line(&describe_outcome(job))?);
     }
     let code = job.exit_code().map_or_else(|| "-".to_owned(), |code| code.to_string());
     Ok(context.output.rows(&[], &[vec![job.id().to_string(), job.status().to_owned(), code]])?)
 }
 
 /// Describes the job's outcome, including the cause if its command did not start.
-pub fn ending(job: &Job) -> String {
+pub fn describe_outcome(job: &JobJson) -> String {
     let id = job.id();
-    let reason = reason(job).filter(|_| !job.succeeded()).map(|reason| format!(" ({reason})")).unwrap_or_default();
-    let error = job.error().map(|error| format::fit(&format::one_line(error), ERROR_MAX));
+    let reason =
+        failure_reason(job).filter(|_| !job.succeeded()).map(|reason| format!(" ({reason})")).unwrap_or_default();
+    let error = job.error().map(|error| format::truncate_to_width(&format::sanitize_line(error), ERROR_MAX));
     match (job.status(), error) {
         ("buried", None) if reason.is_empty() => {
-            format!("job {id} was set aside: see `raftq show {id}`{}", advice(job))
+            format!("job {id} was set aside: see `raftq show {id}`{}", next_step_hint(job))
         }
-        ("buried", None) => format!("job {id} has failed{reason}: see `raftq show {id}`{}", advice(job)),
+        ("buried", None) => format!("job {id} has failed{reason}: see `raftq show {id}`{}", next_step_hint(job)),
         ("buried", Some(error)) => {
-            format!("job {id} has failed{reason}: {error}; see `raftq show {id}`{}", advice(job))
+            format!("job {id} has failed{reason}: {error}; see `raftq show {id}`{}", next_step_hint(job))
         }
         (status, None) => format!("job {id}: {status}{reason}"),
         (status, Some(error)) => format!("job {id}: {status}{reason}: {error}"),
@@ -322,7 +331,7 @@ pub fn ending(job: &Job) -> String {
 }
 
 /// Suggests next steps for a buried job.
-fn advice(job: &Job) -> String {
+fn next_step_hint(job: &JobJson) -> String {
     let id = job.id();
     if job.status() == "buried" { format!(", then `raftq retry {id}` or `raftq cancel {id}`") } else { String::new() }
 }
@@ -333,20 +342,22 @@ const LAST_LINE_MAX: usize = 200;
 const ERROR_MAX: usize = 600;
 
 /// Describes the failure, the command's last line on standard error, and where to find the full output.
-fn failure(job: &Job) -> String {
+fn describe_failure(job: &JobJson) -> String {
     if job.error().is_some() {
-        return ending(job);
+        return describe_outcome(job);
     }
     let written = job.last_attempt().and_then(|attempt| attempt["stderr"].as_str()).unwrap_or_default();
-    let Some(last) = written.lines().map(str::trim).rfind(|line| !line.is_empty()) else { return ending(job) };
-    let reason = reason(job).map(|reason| format!(" ({reason})")).unwrap_or_default();
-    let (id, last) = (job.id(), format::fit(&format::one_line(last), LAST_LINE_MAX));
+    let Some(last) = written.lines().map(str::trim).rfind(|line| !line.is_empty()) else {
+        return describe_outcome(job);
+    };
+    let reason = failure_reason(job).map(|reason| format!(" ({reason})")).unwrap_or_default();
+    let (id, last) = (job.id(), format::truncate_to_width(&format::sanitize_line(last), LAST_LINE_MAX));
     let ended = if job.status() == "canceled" { "was canceled" } else { "has failed" };
-    format!("job {id} {ended}{reason}: {last}; see `raftq show {id} --output`{}", advice(job))
+    format!("job {id} {ended}{reason}: {last}; see `raftq show {id} --output`{}", next_step_hint(job))
 }
 
 /// `exit code 3`, `signal 9`, `time`.
-fn reason(job: &Job) -> Option<String> {
+fn failure_reason(job: &JobJson) -> Option<String> {
     let code = job.exit_code().filter(|code| *code != 0).map(|code| format!("exit code {code}"));
     let code = code.or_else(|| job.signal().map(|signal| format!("signal {signal}")));
     match (job.fail_reason()?, code) {
@@ -359,31 +370,31 @@ fn reason(job: &Job) -> Option<String> {
 /// The exit code of `timeout` for a command that it had to stop.
 const TIMED_OUT: u8 = 124;
 /// Shells add this to the number of the signal by which a command died.
-const BY_SIGNAL: u8 = 128;
+const SIGNAL_EXIT_BASE: u8 = 128;
 
 /// The exit code for a job. If the job has a single command, it is that command's exit code, as a shell would give it.
-pub fn command_exit(job: &Job) -> Exit {
+pub fn command_exit(job: &JobJson) -> ExitKind {
     match job.ops() {
-        _ if job.succeeded() => Exit::Ok,
-        [_] => own_code(job).map_or(Exit::Failed, Exit::Command),
-        _ => Exit::Failed,
+        _ if job.succeeded() => ExitKind::Ok,
+        [_] => command_exit_code(job).map_or(ExitKind::Failed, ExitKind::Command),
+        _ => ExitKind::Failed,
     }
 }
 
-fn own_code(job: &Job) -> Option<u8> {
+fn command_exit_code(job: &JobJson) -> Option<u8> {
     if job.fail_reason() == Some("time") {
         return Some(TIMED_OUT);
     }
     let code = job.exit_code().and_then(|code| u8::try_from(code).ok()).filter(|code| *code > 0);
-    code.or_else(|| job.signal()?.checked_add(BY_SIGNAL))
+    code.or_else(|| job.signal()?.checked_add(SIGNAL_EXIT_BASE))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn job(status: &str, attempts: Value) -> Job {
-        Job(json!({ "id": 17, "status": status, "ops": [{ "kind": "exec", "history": attempts }] }))
+    fn job(status: &str, attempts: Value) -> JobJson {
+        JobJson(json!({ "id": 17, "status": status, "ops": [{ "kind": "exec", "history": attempts }] }))
     }
 
     #[test]
@@ -413,34 +424,34 @@ mod tests {
             { "history": [{ "exit_code": 3, "fail_reason": "exit_nonzero" }] },
             { "history": [{ "exit_code": null, "fail_reason": "preceding_op" }] },
         ]);
-        let job = Job(json!({ "id": 17, "status": "error", "ops": ops }));
-        assert_eq!(ending(&job), "job 17: error (exit code 3)");
+        let job = JobJson(json!({ "id": 17, "status": "error", "ops": ops }));
+        assert_eq!(describe_outcome(&job), "job 17: error (exit code 3)");
     }
 
     #[test]
     fn failures_end_with_the_last_words() {
         let attempt = json!([{ "exit_code": 3, "fail_reason": "exit_nonzero", "stderr": "one\n\u{1b}[31mno such table\u{1b}[0m\n\n" }]);
         assert_eq!(
-            failure(&job("buried", attempt)),
+            describe_failure(&job("buried", attempt)),
             "job 17 has failed (exit code 3): no such table; see `raftq show 17 --output`, then `raftq retry 17` \
              or `raftq cancel 17`"
         );
         let silent = job("error", json!([{ "exit_code": 3, "fail_reason": "exit_nonzero", "stderr": "" }]));
-        assert_eq!(failure(&silent), "job 17: error (exit code 3)");
+        assert_eq!(describe_failure(&silent), "job 17: error (exit code 3)");
     }
 
     #[test]
     fn endings_say_what_to_do() {
         let buried = job("buried", json!([{ "exit_code": 3, "fail_reason": "exit_nonzero" }]));
         assert_eq!(
-            ending(&buried),
+            describe_outcome(&buried),
             "job 17 has failed (exit code 3): see `raftq show 17`, then `raftq retry 17` or `raftq cancel 17`"
         );
         let aside = "job 17 was set aside: see `raftq show 17`, then `raftq retry 17` or `raftq cancel 17`";
-        assert_eq!(ending(&job("buried", json!([]))), aside);
-        assert_eq!(ending(&job("success", json!([{ "exit_code": 0 }]))), "job 17: success");
+        assert_eq!(describe_outcome(&job("buried", json!([]))), aside);
+        assert_eq!(describe_outcome(&job("success", json!([{ "exit_code": 0 }]))), "job 17: success");
         let killed = job("error", json!([{ "fail_reason": "signal", "error": "ended by signal 9" }]));
-        assert_eq!(ending(&killed), "job 17: error (signal 9)");
+        assert_eq!(describe_outcome(&killed), "job 17: error (signal 9)");
     }
 
     #[test]
@@ -449,8 +460,8 @@ mod tests {
         let attempt = json!([{ "exit_code": 127, "fail_reason": "not_found", "error": error }]);
         let told = "job 17 has failed (not_found, exit code 127): ./part: its interpreter /bin/sh\\r is not there; convert it \
                     with dos2unix; see `raftq show 17`, then `raftq retry 17` or `raftq cancel 17`";
-        assert_eq!(failure(&job("buried", attempt.clone())), told);
-        assert_eq!(ending(&job("buried", attempt.clone())), told);
-        assert!(failure(&job("error", attempt)).ends_with("convert it with dos2unix"));
+        assert_eq!(describe_failure(&job("buried", attempt.clone())), told);
+        assert_eq!(describe_outcome(&job("buried", attempt.clone())), told);
+        assert!(describe_failure(&job("error", attempt)).ends_with("convert it with dos2unix"));
     }
 }

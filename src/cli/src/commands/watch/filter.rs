@@ -2,27 +2,27 @@
 
 use regex::bytes::Regex;
 
-use crate::requests::output_reader::{Attempt, Name};
+use crate::requests::output_reader::{AttemptRef, StreamName};
 
 #[derive(Clone, Debug, Default)]
-pub struct Selection {
+pub struct OutputFilter {
     pub op: Option<u64>,
     pub attempt: Option<u64>,
     /// The stream to show, or `None` for both streams.
-    pub name: Option<Name>,
+    pub name: Option<StreamName>,
     /// Selects only lines that match this pattern.
     pub pattern: Option<Regex>,
     /// Selects this many trailing lines of each stream, plus any later output.
     pub tail: Option<u64>,
 }
 
-impl Selection {
+impl OutputFilter {
     /// Returns the newest attempt that the selection covers.
-    pub fn attempt(&self) -> Attempt {
-        Attempt { op: self.op, number: self.attempt, lease: None }
+    pub fn attempt(&self) -> AttemptRef {
+        AttemptRef { op: self.op, number: self.attempt, lease: None }
     }
 
-    pub fn has(&self, name: Name) -> bool {
+    pub fn includes(&self, name: StreamName) -> bool {
         self.name.is_none_or(|only| only == name)
     }
 
@@ -34,19 +34,19 @@ impl Selection {
 
 /// Filters lines by a pattern. Without a pattern, all bytes pass without buffering.
 #[derive(Clone, Debug, Default)]
-pub struct Matching {
+pub struct LineMatcher {
     pattern: Option<Regex>,
     /// The current incomplete line.
     begun: Vec<u8>,
 }
 
-impl Matching {
+impl LineMatcher {
     pub fn new(pattern: Option<Regex>) -> Self {
         Self { pattern, begun: Vec::new() }
     }
 
     /// Consumes the next bytes and returns the lines that match.
-    pub fn pass(&mut self, bytes: &[u8]) -> Vec<u8> {
+    pub fn filter(&mut self, bytes: &[u8]) -> Vec<u8> {
         let Some(pattern) = &self.pattern else { return bytes.to_vec() };
         let mut passed = Vec::new();
         for part in bytes.split_inclusive(|byte| *byte == b'\n') {
@@ -62,7 +62,7 @@ impl Matching {
     }
 
     /// Returns the final unterminated line if it matches.
-    pub fn rest(&mut self) -> Vec<u8> {
+    pub fn flush(&mut self) -> Vec<u8> {
         let line = std::mem::take(&mut self.begun);
         let passes = self.pattern.as_ref().is_some_and(|pattern| pattern.is_match(&line));
         if passes { line } else { Vec::new() }
@@ -78,9 +78,9 @@ mod tests {
         let text = b"error: a\nfine\n\xff error\nlast error";
         let pattern = Regex::new("error$|^error").expect("valid");
         for size in [1, 3, 100] {
-            let mut matching = Matching::new(Some(pattern.clone()));
-            let mut passed: Vec<u8> = text.chunks(size).flat_map(|chunk| matching.pass(chunk)).collect();
-            passed.extend(matching.rest());
+            let mut matching = LineMatcher::new(Some(pattern.clone()));
+            let mut passed: Vec<u8> = text.chunks(size).flat_map(|chunk| matching.filter(chunk)).collect();
+            passed.extend(matching.flush());
             assert_eq!(passed, b"error: a\n\xff error\nlast error", "{size}");
         }
     }

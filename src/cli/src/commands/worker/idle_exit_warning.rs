@@ -6,25 +6,27 @@ use std::time::Duration;
 use raftq_api::QueueView;
 use serde::Deserialize;
 
-use crate::context::Context;
+use crate::context::CliContext;
 
 /// The timeout is short so that the report does not delay the exit.
-const PATIENCE: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 const WAITING: [&str; 3] = ["queued", "delayed", "blocked"];
 
 #[derive(Deserialize)]
-struct Queues {
+struct QueuesResponse {
     queues: Vec<QueueView>,
 }
 
-pub async fn tell(context: &Context, served: &[String]) {
+pub async fn warn_waiting_jobs(context: &CliContext, served: &[String]) {
     // The report is optional, so ignore read errors.
-    if let Ok(Ok(Queues { queues })) = tokio::time::timeout(PATIENCE, context.read("/v1/queues", &[])).await {
-        sentences(&queues, served).iter().for_each(|sentence| context.output.note(sentence));
+    if let Ok(Ok(QueuesResponse { queues })) =
+        tokio::time::timeout(REQUEST_TIMEOUT, context.read("/v1/queues", &[])).await
+    {
+        waiting_job_warnings(&queues, served).iter().for_each(|sentence| context.output.note(sentence));
     }
 }
 
-fn sentences(queues: &[QueueView], served: &[String]) -> Vec<String> {
+fn waiting_job_warnings(queues: &[QueueView], served: &[String]) -> Vec<String> {
     let sentence = |queue: &QueueView| {
         let left = WAITING.into_iter().filter_map(|status| Some((*queue.counts.get(status)?, status)));
         let left: Vec<_> = left.filter(|(count, _)| *count > 0).collect();
@@ -56,7 +58,7 @@ mod tests {
             queue("idle", json!({ "buried": 1 })),
         ]);
         let queues: Vec<QueueView> = serde_json::from_value(queues).expect("queues");
-        let told = sentences(&queues, &["burst", "etl", "idle"].map(str::to_owned));
+        let told = waiting_job_warnings(&queues, &["burst", "etl", "idle"].map(str::to_owned));
         assert_eq!(told.len(), 2, "{told:?}");
         assert!(told[0].starts_with("queue burst still has 1 delayed job: "), "{told:?}");
         assert!(told[1].starts_with("queue etl still has 2 delayed, 1 blocked jobs: "), "{told:?}");

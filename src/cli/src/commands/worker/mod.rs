@@ -27,20 +27,21 @@ use std::{
 };
 
 use raftq_api::Cores;
-use raftq_common::output_store::Limits;
+use raftq_common::output_store::OutputLimits;
 use raftq_worker::{
-    KeepOutputs, Options, Supervisor, Users, hide_memory,
+    OutputSink, RunAsPolicy, SupervisorHandle, SupervisorOptions,
     remote::{self, RemoteWorkerConfig, WorkerContext},
+    set_non_dumpable,
 };
 
-use self::progress::Commentary;
+use self::progress::ProgressPrinter;
 use crate::{
-    Common,
-    context::Context,
-    error::{Exit, Failure, Outcome},
-    output::Output,
+    GlobalArgs,
+    context::CliContext,
+    error::{CliError, CliResult, ExitKind},
+    output::Console,
     parse::units,
-    requests::{cluster_id_check::noticed, token_source},
+    requests::{cluster_id_check::with_cluster_id_check, token_source},
 };
 
 #[derive(Debug, clap::Args)]
@@ -52,31 +53,31 @@ pub struct WorkerArgs {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=1000))]
     slots: Option<u32>,
     /// Cores for jobs [default: all]
-    #[arg(long, value_name = "N", value_parser = units::cores)]
+    #[arg(long, value_name = "N", value_parser = units::parse_cores)]
     cores: Option<Cores>,
     /// Memory for jobs [default: all]
-    #[arg(long, value_name = "SIZE", value_parser = units::megabytes)]
+    #[arg(long, value_name = "SIZE", value_parser = units::parse_megabytes)]
     ram: Option<u64>,
     /// Disk space for jobs [default: all that is free]
-    #[arg(long, value_name = "SIZE", value_parser = units::megabytes)]
+    #[arg(long, value_name = "SIZE", value_parser = units::parse_megabytes)]
     disk: Option<u64>,
     /// End after this long. Jobs that need longer are not taken, and jobs that still run are given back
-    #[arg(long, value_name = "TIME", value_parser = units::duration)]
+    #[arg(long, value_name = "TIME", value_parser = units::parse_duration)]
     max_time: Option<Duration>,
     /// End when there is nothing to do
     #[arg(long)]
     exit_when_idle: bool,
     /// With --exit-when-idle: wait this long for more jobs [default: end at once]
-    #[arg(long, value_name = "TIME", value_parser = units::duration, requires = "exit_when_idle")]
+    #[arg(long, value_name = "TIME", value_parser = units::parse_duration, requires = "exit_when_idle")]
     idle_time: Option<Duration>,
     /// The worker's name [default: HOST-PID]
     #[arg(long, value_name = "NAME")]
     name: Option<String>,
     /// Length of the leases [default: each job's own]
-    #[arg(long, value_name = "TIME", value_parser = units::duration)]
+    #[arg(long, value_name = "TIME", value_parser = units::parse_duration)]
     lease: Option<Duration>,
     /// Where the worker makes a directory for files of running commands [default: $TMPDIR or /tmp]
-    #[arg(long, value_name = "DIR", value_parser = units::path())]
+    #[arg(long, value_name = "DIR", value_parser = units::parse_path())]
     scratch_dir: Option<PathBuf>,
     /// The user under which commands run. The worker must be root [default: its own user]
     #[arg(long, value_name = "USER")]
@@ -111,31 +112,34 @@ impl WorkerArgs {
 }
 
 /// Runs the worker. Call this before any thread is started, because the supervisor must come first.
-pub fn run(common: &Common, args: WorkerArgs) -> Outcome {
-    hide_memory();
-    let users = Users { default: args.run_as.clone(), others: args.run_as_allowed.clone() };
-    users.check().map_err(|error| Failure::usage(format!("--run-as: {error}")))?;
+pub fn run(common: &GlobalArgs, args: WorkerArgs) -> CliResult {
+    set_non_dumpable();
+    let users = RunAsPolicy { default: args.run_as.clone(), others: args.run_as_allowed.clone() };
+    users.check().map_err(|error| CliError::usage(format!("--run-as: {error}")))?;
     let scratch = args.scratch_dir.clone().unwrap_or_else(std::env::temp_dir);
-    let mut limits = Limits::default();
+    let mut limits = OutputLimits::default();
     limits.stream_bytes = args.output_stream_mb.map_or(limits.stream_bytes, |mb| mb.saturating_mul(1 << 20));
-    let supervisor =
-        Supervisor::start(Options { users, outputs: KeepOutputs::InScratch(limits), ..Options::new(&scratch) })
-            .map_err(|error| unusable(&scratch, &error))?;
+    let supervisor = SupervisorHandle::start(SupervisorOptions {
+        users,
+        outputs: OutputSink::Scratch(limits),
+        ..SupervisorOptions::new(&scratch)
+    })
+    .map_err(|error| unusable_dir_error(&scratch, &error))?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    let context = Context::new(common, Output::choose(common.json).without_waiting())?.warn_of_open_files(common);
+    let context = CliContext::new(common, Console::detect(common.json).nonblocking())?.warn_if_token_exposed(common);
     let working = async {
-        let observer = Commentary::new(context.output);
+        let observer = ProgressPrinter::new(context.output);
         let worker = WorkerContext { client: &context.client, ca: context.ca.as_ref(), observer: &observer };
         let ended = remote::run(worker, &args.config(), supervisor).await;
         if args.exit_when_idle {
-            idle_exit_warning::tell(&context, &args.queue).await;
+            idle_exit_warning::warn_waiting_jobs(&context, &args.queue).await;
         }
-        ended.map(|()| Exit::Ok).map_err(Failure::from)
+        ended.map(|()| ExitKind::Ok).map_err(CliError::from)
     };
-    let ended = runtime.block_on(noticed(context.client.clone(), context.output, working));
-    ended.map_err(|failure| token_source::named_in(failure.of_flags(), common))
+    let ended = runtime.block_on(with_cluster_id_check(context.client.clone(), context.output, working));
+    ended.map_err(|failure| token_source::add_source_hint(failure.with_flag_names(), common))
 }
 
-fn unusable(scratch: &Path, error: &io::Error) -> Failure {
-    Failure::usage(format!("the worker cannot use {}: {error}; give another --scratch-dir", scratch.display()))
+fn unusable_dir_error(scratch: &Path, error: &io::Error) -> CliError {
+    CliError::usage(format!("the worker cannot use {}: {error}; give another --scratch-dir", scratch.display()))
 }

@@ -11,55 +11,55 @@ use raftq_worker::remote::Observer;
 use crate::{
     commands::list::table,
     output::{
-        Output,
-        format::{count, harmless},
+        Console,
+        format::{pluralize, sanitize},
     },
-    requests::token_expiry::Reminder,
+    requests::token_expiry::ExpiryWarning,
 };
 
-pub struct Commentary {
-    output: Output,
+pub struct ProgressPrinter {
+    output: Console,
     is_wanted: bool,
-    reminder: RefCell<Reminder>,
+    reminder: RefCell<ExpiryWarning>,
 }
 
-impl Commentary {
-    pub fn new(output: Output) -> Self {
+impl ProgressPrinter {
+    pub fn new(output: Console) -> Self {
         Self { output, is_wanted: std::io::stderr().is_terminal() && !output.is_json(), reminder: RefCell::default() }
     }
 
-    fn tell(&self, text: impl FnOnce() -> String) {
+    fn print(&self, text: impl FnOnce() -> String) {
         if self.is_wanted {
-            self.output.note(&harmless(&text()));
+            self.output.note(&sanitize(&text()));
         }
     }
 }
 
-impl Observer for Commentary {
+impl Observer for ProgressPrinter {
     fn note(&self, message: &str) {
         self.output.note(message);
     }
 
     fn worker_started(&self, queues: &[String], slots: u32) {
-        self.tell(|| {
-            format!("takes {} of {} at a time; Ctrl-C ends it", count(slots.into(), "job"), queues.join(", "))
+        self.print(|| {
+            format!("takes {} of {} at a time; Ctrl-C ends it", pluralize(slots.into(), "job"), queues.join(", "))
         });
     }
 
     fn job_started(&self, claimed: &ClaimedJob) {
-        self.tell(|| format!("job {}: {}", claimed.job.id, command(claimed)));
+        self.print(|| format!("job {}: {}", claimed.job.id, command(claimed)));
     }
 
     /// Reports the finishes that the cluster accepted.
     fn leases_reported(&self, request: &LeasesRequest, answer: &LeasesAnswer) {
         let taken = request.items.iter().zip(&answer.results).filter(|(_, result)| result.error.is_none());
         for (item, _) in taken.filter(|(item, _)| &*item.verb == "finish") {
-            self.tell(|| format!("job {} {}", item.job, outcome(item)));
+            self.print(|| format!("job {} {}", item.job, outcome(item)));
         }
     }
 
     fn request_succeeded(&self, client: &Client) {
-        self.reminder.borrow_mut().say(client, self.output);
+        self.reminder.borrow_mut().print_if_due(client, self.output);
     }
 }
 

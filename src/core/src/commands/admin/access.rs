@@ -3,20 +3,20 @@
 use std::sync::Arc;
 
 use raftq_types::{
-    access::{AuthMode, ID_BYTES, Role, Roles, Token, TokenId, Validity},
-    applied::{Answer, Effect},
+    access::{AuthMode, ID_BYTES, Role, Roles, Token, TokenId, TokenValidity},
+    applied::{CommandResponse, Effect},
     command::{NewToken, TokenChange, TokenEdit},
     limits::{self, check_count, check_name, check_text},
     refusal::Refusal,
-    spec::validate::check_rights,
+    spec::validate::check_token_permissions,
 };
 
 use crate::{
     rows::{Row, RowKey},
-    step::Step,
+    step::ApplyContext,
 };
 
-pub fn change(step: &mut Step, change: &TokenChange) -> Answer {
+pub fn change_token(step: &mut ApplyContext, change: &TokenChange) -> CommandResponse {
     let changed = match change {
         TokenChange::Create { id, token } => create(step, id, token),
         TokenChange::Revoke { id } => revoke(step, id),
@@ -29,13 +29,13 @@ pub fn change(step: &mut Step, change: &TokenChange) -> Answer {
     match changed {
         Ok(()) => {
             step.emit(Effect::AccessChanged);
-            Answer::Done
+            CommandResponse::Done
         }
-        Err(refusal) => Answer::Refused(refusal),
+        Err(refusal) => CommandResponse::Refused(refusal),
     }
 }
 
-fn create(step: &mut Step, id: &TokenId, new: &NewToken) -> Result<(), Refusal> {
+fn create(step: &mut ApplyContext, id: &TokenId, new: &NewToken) -> Result<(), Refusal> {
     check(id, new)?;
     let tokens = &step.state.access.tokens;
     if tokens.contains_key(id) {
@@ -72,7 +72,7 @@ fn check(id: &str, new: &NewToken) -> Result<(), Refusal> {
 }
 
 fn check_fields(roles: Roles, queues: &[Arc<str>]) -> Result<(), Refusal> {
-    if roles.given().next().is_none() {
+    if roles.granted().next().is_none() {
         let roles = Role::ALL.map(Role::name).join(", ");
         return Err(Refusal::invalid("roles", format!("a token has at least one role: {roles}")));
     }
@@ -84,12 +84,12 @@ fn check_fields(roles: Roles, queues: &[Arc<str>]) -> Result<(), Refusal> {
     })
 }
 
-fn revoke(step: &mut Step, id: &TokenId) -> Result<(), Refusal> {
+fn revoke(step: &mut ApplyContext, id: &TokenId) -> Result<(), Refusal> {
     let now = step.wall();
     edit(step, id, |token| token.revoked_at = token.revoked_at.or(Some(now)))
 }
 
-fn edit(step: &mut Step, id: &TokenId, edit: impl FnOnce(&mut Token)) -> Result<(), Refusal> {
+fn edit(step: &mut ApplyContext, id: &TokenId, edit: impl FnOnce(&mut Token)) -> Result<(), Refusal> {
     let mut token = Token::clone(step.state.access.tokens.get(id).ok_or_else(|| unknown(id))?);
     edit(&mut token);
     store(step, id, token);
@@ -97,7 +97,7 @@ fn edit(step: &mut Step, id: &TokenId, edit: impl FnOnce(&mut Token)) -> Result<
 }
 
 /// Changes a token's permissions. The token's secret stays valid.
-fn edit_rights(step: &mut Step, id: &TokenId, edit: &TokenEdit) -> Result<(), Refusal> {
+fn edit_rights(step: &mut ApplyContext, id: &TokenId, edit: &TokenEdit) -> Result<(), Refusal> {
     let mut token = Token::clone(step.state.access.tokens.get(id).ok_or_else(|| unknown(id))?);
     if token.revoked_at.is_some() {
         return Err(Refusal::Conflict { message: format!("the token {id} was revoked; make a new one").into() });
@@ -110,16 +110,16 @@ fn edit_rights(step: &mut Step, id: &TokenId, edit: &TokenEdit) -> Result<(), Re
     check_name("name", &token.name)?;
     check_text("run_as", token.run_as.as_deref(), limits::NAME_BYTES_MAX)?;
     check_fields(token.roles, &token.queues)?;
-    check_rights(token.roles, &token.queues, token.run_as.as_deref())?;
+    check_token_permissions(token.roles, &token.queues, token.run_as.as_deref())?;
     store(step, id, token);
     Ok(())
 }
 
 /// Removes an expired or revoked token. Removing a valid token is rejected, because the revocation would not be
 /// recorded.
-fn forget(step: &mut Step, id: &TokenId) -> Result<(), Refusal> {
+fn forget(step: &mut ApplyContext, id: &TokenId) -> Result<(), Refusal> {
     let token = step.state.access.tokens.get(id).ok_or_else(|| unknown(id))?;
-    if token.state_at(step.wall()) == Validity::Valid {
+    if token.state_at(step.wall()) == TokenValidity::Valid {
         return Err(Refusal::Conflict { message: format!("the token {id} is still valid; revoke it first").into() });
     }
     step.state.access.tokens.remove(id);
@@ -131,12 +131,12 @@ fn unknown(id: &TokenId) -> Refusal {
     Refusal::NoToken { id: (&**id).into() }
 }
 
-fn store(step: &mut Step, id: &TokenId, token: Token) {
+fn store(step: &mut ApplyContext, id: &TokenId, token: Token) {
     step.state.changes.put(RowKey::Token(id.clone()), Row::Token(Box::new(token.clone())));
     step.state.access.tokens.insert(id.clone(), Arc::new(token));
 }
 
-pub fn set_mode(step: &mut Step, mode: AuthMode) -> Answer {
+pub fn set_auth_mode(step: &mut ApplyContext, mode: AuthMode) -> CommandResponse {
     // Write the row even if the mode is unchanged, to record that the mode was set explicitly.
     step.state.changes.put(RowKey::AuthMode, Row::AuthMode(mode));
     let (now, access) = (mode.parts(), &mut step.state.access);
@@ -144,5 +144,5 @@ pub fn set_mode(step: &mut Step, mode: AuthMode) -> Answer {
         (access.mode, access.same_user) = now;
         step.emit(Effect::AccessChanged);
     }
-    Answer::Done
+    CommandResponse::Done
 }

@@ -1,21 +1,21 @@
 //! The `drain` command. A draining cluster rejects submissions and otherwise keeps running (P5).
 
 use raftq_types::{
-    applied::{Answer, Effect},
+    applied::{CommandResponse, Effect},
     limits,
     settings::Drain,
 };
 
 use crate::{
     rows::{Row, RowKey},
-    step::Step,
+    step::ApplyContext,
 };
 
 /// Starts or stops draining. Repeating the command has no effect, so the original principal, reason and time are
 /// preserved.
-pub fn drain(step: &mut Step, drained: bool, reason: Option<&str>) -> Answer {
+pub fn drain(step: &mut ApplyContext, drained: bool, reason: Option<&str>) -> CommandResponse {
     if let Err(refusal) = limits::check_text("reason", reason, limits::TEXT_BYTES_MAX) {
-        return Answer::Refused(refusal);
+        return CommandResponse::Refused(refusal);
     }
     if drained != step.state.drain.drained {
         let (by, since) = ((&*step.principal).into(), Some(step.wall()));
@@ -23,5 +23,5 @@ pub fn drain(step: &mut Step, drained: bool, reason: Option<&str>) -> Answer {
         step.state.changes.put(RowKey::Drain, Row::Drain(Box::new(step.state.drain.clone())));
         step.emit(Effect::SettingsChanged);
     }
-    Answer::Drain(step.state.drain.clone())
+    CommandResponse::Drain(step.state.drain.clone())
 }

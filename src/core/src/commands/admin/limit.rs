@@ -9,7 +9,7 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use raftq_types::{
-    applied::{Answer, Effect},
+    applied::{CommandResponse, Effect},
     feature_level::FeatureLevel,
     limits,
     refusal::Refusal,
@@ -18,15 +18,15 @@ use raftq_types::{
 use crate::{
     rows::{Row, RowKey},
     state::State,
-    step::Step,
+    step::ApplyContext,
 };
 
-pub fn limit(step: &mut Step, name: &Arc<str>, max: Option<u32>) -> Answer {
+pub fn set_limit(step: &mut ApplyContext, name: &Arc<str>, max: Option<u32>) -> CommandResponse {
     if max.is_some() {
-        step.state.make_room_for_limits(&BTreeSet::from([name]));
+        step.state.evict_limit_groups(&BTreeSet::from([name]));
     }
     if let Err(refusal) = check(step, name, max) {
-        return Answer::Refused(refusal);
+        return CommandResponse::Refused(refusal);
     }
     let before = match max {
         Some(max) => step.state.limits.insert(name.clone(), max),
@@ -34,7 +34,7 @@ pub fn limit(step: &mut Step, name: &Arc<str>, max: Option<u32>) -> Answer {
     };
     let was_brought = step.state.brought_limits.remove(name);
     if before == max && !was_brought {
-        return Answer::Done;
+        return CommandResponse::Done;
     }
     let key = RowKey::Limit(name.clone());
     match max {
@@ -45,10 +45,10 @@ pub fn limit(step: &mut Step, name: &Arc<str>, max: Option<u32>) -> Answer {
         step.wake_limit(name);
         step.emit(Effect::SettingsChanged);
     }
-    Answer::Done
+    CommandResponse::Done
 }
 
-fn check(step: &Step, name: &str, max: Option<u32>) -> Result<(), Refusal> {
+fn check(step: &ApplyContext, name: &str, max: Option<u32>) -> Result<(), Refusal> {
     limits::check_name("name", name)?;
     let new = max.is_some() && !step.state.limits.contains_key(name);
     limits::check_count("name", step.state.limits.len() + usize::from(new), limits::LIMIT_GROUPS_MAX)
@@ -70,7 +70,7 @@ impl State {
     }
 
     /// Protects a group from eviction, because a job refers to the group without declaring its limit.
-    pub(crate) fn keep_limit(&mut self, name: &Arc<str>) {
+    pub(crate) fn pin_limit(&mut self, name: &Arc<str>) {
         if self.brought_limits.remove(name) {
             self.changes.put(RowKey::Limit(name.clone()), Row::Limit(self.limits[name]));
         }
@@ -78,7 +78,7 @@ impl State {
 
     /// Evicts the implicit groups without live jobs if the new groups in `named` do not fit. All unused groups are
     /// evicted together, so that subsequent submissions fit without a search. Returns whether a search was performed.
-    pub(crate) fn make_room_for_limits(&mut self, named: &BTreeSet<&Arc<str>>) -> bool {
+    pub(crate) fn evict_limit_groups(&mut self, named: &BTreeSet<&Arc<str>>) -> bool {
         let new = named.iter().filter(|name| !self.limits.contains_key(**name)).count();
         let is_full = self.limits.len() + new > limits::LIMIT_GROUPS_MAX;
         if self.brought_limits.is_empty() || new == 0 || !is_full {

@@ -1,7 +1,7 @@
 //! The `pool` command, which sets the size, activity and queues of the built-in workers on the leader.
 
 use raftq_types::{
-    applied::{Answer, Effect},
+    applied::{CommandResponse, Effect},
     command::PoolChange,
     limits,
     refusal::Refusal,
@@ -9,12 +9,12 @@ use raftq_types::{
 
 use crate::{
     rows::{Row, RowKey},
-    step::{Step, unschedulable},
+    step::{ApplyContext, unschedulable},
 };
 
-pub fn pool(step: &mut Step, change: &PoolChange) -> Answer {
+pub fn update_pool(step: &mut ApplyContext, change: &PoolChange) -> CommandResponse {
     if let Err(refusal) = check(change) {
-        return Answer::Refused(refusal);
+        return CommandResponse::Refused(refusal);
     }
     let before = step.state.pool.clone();
     let pool = &mut step.state.pool;
@@ -26,10 +26,10 @@ pub fn pool(step: &mut Step, change: &PoolChange) -> Answer {
     if *pool != before {
         step.state.changes.put(RowKey::Pool, Row::Pool(step.state.pool.clone()));
         step.emit(Effect::SettingsChanged);
-        unschedulable::look_again(step);
+        unschedulable::request_recheck(step);
         step.wake_for_workers();
     }
-    Answer::Pool(step.state.pool.clone())
+    CommandResponse::Pool(step.state.pool.clone())
 }
 
 fn check(change: &PoolChange) -> Result<(), Refusal> {

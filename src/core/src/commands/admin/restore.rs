@@ -5,21 +5,21 @@
 //! their holders may have finished or been replaced since the backup.
 
 use raftq_types::{
-    command::{Clocks, Entry},
+    command::{EntryClocks, QueueEntry},
     ids::{Index, JobId, LeaseId, WallMs},
     job::LeaderTerm,
 };
 
 use crate::{
     commands::{admin::pause, lease::expire},
-    rows::{RowKey, Rows},
+    rows::{RowKey, RowReader},
     state::State,
-    step::{Step, wake},
+    step::{ApplyContext, wake},
 };
 
 /// The starting point of the new cluster's log. This is not a command, so clients cannot propose it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Restoration {
+pub struct RestorePoint {
     pub index: Index,
     pub wall: WallMs,
     /// New job IDs and lease IDs are greater than these numbers.
@@ -31,12 +31,12 @@ pub struct Restoration {
 
 impl State {
     /// Turns the state from a backup into the initial state of a new cluster. Returns the number of expired leases.
-    pub fn restore(&mut self, rows: &dyn Rows, restoration: &Restoration) -> u64 {
-        let Restoration { index, wall, last_job, last_lease, paused } = *restoration;
+    pub fn restore(&mut self, rows: &dyn RowReader, restoration: &RestorePoint) -> u64 {
+        let RestorePoint { index, wall, last_job, last_lease, paused } = *restoration;
         // The cluster clock has not advanced since the backup, as in any period without a leader.
-        let clocks = Clocks { cluster: self.position().clocks.cluster, wall };
-        let entry = Entry { clocks, leader_term: LeaderTerm::default(), requests: Vec::new() };
-        let mut step = Step::begin(self, rows, index, &entry);
+        let clocks = EntryClocks { cluster: self.position().clocks.cluster, wall };
+        let entry = QueueEntry { clocks, leader_term: LeaderTerm::default(), requests: Vec::new() };
+        let mut step = ApplyContext::begin(self, rows, index, &entry);
         let counters = &mut step.state.counters;
         counters.last_job = counters.last_job.max(last_job);
         counters.last_lease = counters.last_lease.max(last_lease);
@@ -47,9 +47,9 @@ impl State {
             // The new cluster may run a different version.
             step.state.set_version(None);
         }
-        let ended = end_leases(&mut step);
+        let ended = expire_all_leases(&mut step);
         wake::dependents(&mut step);
-        step.end();
+        step.into_effects();
         self.ended_index.refresh(&self.changes, rows);
         ended
     }
@@ -64,7 +64,7 @@ impl State {
     }
 }
 
-fn end_leases(step: &mut Step) -> u64 {
+fn expire_all_leases(step: &mut ApplyContext) -> u64 {
     let held: Vec<JobId> = step.state.live.values().filter(|job| job.lease().is_some()).map(|job| job.id).collect();
     let ended = held.len() as u64;
     for id in held {

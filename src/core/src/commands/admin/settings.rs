@@ -1,7 +1,7 @@
 //! Applies the settings that an operator changes with `PUT /v1/policy`.
 
 use raftq_types::{
-    applied::{Answer, Effect},
+    applied::{CommandResponse, Effect},
     command::PolicyChange,
     limits::{self, check_range},
     refusal::Refusal,
@@ -9,12 +9,12 @@ use raftq_types::{
 
 use crate::{
     rows::{Row, RowKey},
-    step::{Step, unschedulable},
+    step::{ApplyContext, unschedulable},
 };
 
-pub fn settings(step: &mut Step, change: &PolicyChange) -> Answer {
+pub fn update_settings(step: &mut ApplyContext, change: &PolicyChange) -> CommandResponse {
     if let Err(refusal) = check(change) {
-        return Answer::Refused(refusal);
+        return CommandResponse::Refused(refusal);
     }
     let settings = &mut step.state.settings;
     settings.live_jobs_max = change.live_jobs_max.unwrap_or(settings.live_jobs_max);
@@ -26,9 +26,9 @@ pub fn settings(step: &mut Step, change: &PolicyChange) -> Answer {
         step.state.pool.timeout_ms = timeout_ms;
         step.state.changes.put(RowKey::Pool, Row::Pool(step.state.pool.clone()));
     }
-    unschedulable::look_again(step);
+    unschedulable::request_recheck(step);
     step.emit(Effect::SettingsChanged);
-    Answer::Done
+    CommandResponse::Done
 }
 
 fn check(change: &PolicyChange) -> Result<(), Refusal> {

@@ -5,8 +5,8 @@
 //! finished.
 
 use raftq_types::{
-    applied::{Answer, LeaseState},
-    command::{Claim, Extra, Failure, LeaseAction, LeaseItem, panic_record},
+    applied::{CommandResponse, LeaseState},
+    command::{Claim, FailureDetails, LeaseAction, LeaseActionModifier, LeaseItem, panic_record},
     ids::LeaseId,
     job::{CancelSignal, Job, LeaseEnd, OpStatus},
     limits,
@@ -18,90 +18,93 @@ use crate::{
         bury,
         lease::{
             failure, release,
-            success::{self, Success},
+            success::{self, SuccessReport},
             touch,
         },
         placement::claim,
         priority, removal,
-        submit::children::OnRefusal,
+        submit::children::ChildRejectionPolicy,
     },
-    step::{Step, authorized_job::Named, wake},
+    step::{ApplyContext, authorized_job::AuthorizedJob, wake},
 };
 
-pub fn leases(step: &mut Step, items: &[LeaseItem], wanted: Option<&Claim>) -> Answer {
+pub fn apply_lease_calls(step: &mut ApplyContext, items: &[LeaseItem], wanted: Option<&Claim>) -> CommandResponse {
     if let Err(refusal) = limits::check_count("items", items.len(), limits::JOBS_PER_REQUEST_MAX) {
-        return Answer::Refused(refusal);
+        return CommandResponse::Refused(refusal);
     }
-    let one = |item| step.piece(|step| call(step, item)).unwrap_or_else(|| Err(panic_record::refusal()));
+    let one = |item| {
+        step.run_unit(|step| apply_lease_call(step, item)).unwrap_or_else(|| Err(panic_record::panic_rejection()))
+    };
     let results = items.iter().map(one).collect();
     // Wake dependents first, so that the claim below can receive jobs that these calls unblocked.
     wake::dependents(step);
-    let claimed = wanted.map_or(Ok(Vec::new()), |wanted| claim::take(step, wanted));
-    Answer::Leases { results, claimed: claimed.unwrap_or_else(|refusal| vec![Err(refusal)]) }
+    let claimed = wanted.map_or(Ok(Vec::new()), |wanted| claim::claim_jobs(step, wanted));
+    CommandResponse::Leases { results, claimed: claimed.unwrap_or_else(|refusal| vec![Err(refusal)]) }
 }
 
-fn call(step: &mut Step, item: &LeaseItem) -> Result<LeaseState, Refusal> {
-    if removal::is_repeat(step, item) {
+fn apply_lease_call(step: &mut ApplyContext, item: &LeaseItem) -> Result<LeaseState, Refusal> {
+    if removal::is_retry(step, item) {
         return Ok(LeaseState { cancel: None, lease_ms: 0 });
     }
-    let found = step.find(item.job)?;
+    let found = step.find_authorized(item.job)?;
     step.check_holder(found.job(), item.lease)?;
-    let caller =
-        caller(found.job(), item.lease, &item.action).map_err(|refusal| step.without_holder(found.job(), refusal))?;
-    let named = found.named();
+    let caller = classify_caller(found.job(), item.lease, &item.action)
+        .map_err(|refusal| step.redact_holder(found.job(), refusal))?;
+    let named = found.authorized();
     drop(found);
     item.action.check()?;
     item.action.check_checkpoint(step.state.level())?;
     match caller {
-        Caller::Repeat => Ok(LeaseState { cancel: None, lease_ms: 0 }),
-        Caller::Holder(state) => act(step, named, &item.action).map(|()| state),
+        LeaseCaller::Retry => Ok(LeaseState { cancel: None, lease_ms: 0 }),
+        LeaseCaller::Holder(state) => apply_action(step, named, &item.action).map(|()| state),
     }
 }
 
-fn act(step: &mut Step, named: Named, action: &LeaseAction) -> Result<(), Refusal> {
+fn apply_action(step: &mut ApplyContext, named: AuthorizedJob, action: &LeaseAction) -> Result<(), Refusal> {
     match action {
         LeaseAction::Start { host, pid } => touch::start(step, named, host.as_deref(), *pid),
         LeaseAction::Touch { .. } => touch::touch(step, named, action),
         LeaseAction::Success { result, jobs, atomic_children, report } => {
-            let on_refusal = if *atomic_children { OnRefusal::Refuse } else { OnRefusal::Tell };
-            return success::success(step, named, &Success { result, jobs, on_refusal, report });
+            let on_refusal =
+                if *atomic_children { ChildRejectionPolicy::RejectFinish } else { ChildRejectionPolicy::Report };
+            return success::finish_with_success(step, named, &SuccessReport { result, jobs, on_refusal, report });
         }
         LeaseAction::SuccessKeepingJobs { result, jobs, report } => {
-            let on_refusal = OnRefusal::Keep;
-            return success::success(step, named, &Success { result, jobs, on_refusal, report });
+            let on_refusal = ChildRejectionPolicy::Defer;
+            return success::finish_with_success(step, named, &SuccessReport { result, jobs, on_refusal, report });
         }
         LeaseAction::Failure { fail_reason, retryable, delay_ms, report } => {
-            let failed = Failure { reason: fail_reason, retryable: *retryable, delay_ms: *delay_ms, report };
-            failure::failure(step, named, &failed);
+            let failed = FailureDetails { reason: fail_reason, retryable: *retryable, delay_ms: *delay_ms, report };
+            failure::finish_with_failure(step, named, &failed);
         }
         LeaseAction::Release { delay_ms, reason } => release::release(step, named, *delay_ms, reason.as_deref()),
-        LeaseAction::Bury { reason } => bury::bury_held(step, named, reason.as_deref()),
-        LeaseAction::With(action, Extra::Remove) => {
-            let lease = step.live(named.id()).and_then(Job::lease).expect("a job under a lease is live").id;
-            act(step, named, action)?;
+        LeaseAction::Bury { reason } => bury::bury_leased(step, named, reason.as_deref()),
+        LeaseAction::With(action, LeaseActionModifier::Remove) => {
+            let lease = step.live_job(named.id()).and_then(Job::lease).expect("a job under a lease is live").id;
+            apply_action(step, named, action)?;
             removal::remove_if_ended(step, named, lease);
         }
-        LeaseAction::With(action, Extra::Priority(priority)) => {
-            act(step, named, action)?;
+        LeaseAction::With(action, LeaseActionModifier::Priority(priority)) => {
+            apply_action(step, named, action)?;
             priority::set_one(step, named.id(), *priority)?;
         }
     }
     Ok(())
 }
 
-enum Caller {
+enum LeaseCaller {
     Holder(LeaseState),
     /// A retry of the call that terminated this lease.
-    Repeat,
+    Retry,
 }
 
-fn caller(job: &Job, lease: LeaseId, action: &LeaseAction) -> Result<Caller, Refusal> {
+fn classify_caller(job: &Job, lease: LeaseId, action: &LeaseAction) -> Result<LeaseCaller, Refusal> {
     let status = job.status();
     if let Some(held) = job.lease().filter(|held| held.id == lease) {
-        return Ok(Caller::Holder(LeaseState { cancel: signal(job), lease_ms: held.length_ms }));
+        return Ok(LeaseCaller::Holder(LeaseState { cancel: signal(job), lease_ms: held.length_ms }));
     }
     if job.last_of(lease).is_some_and(|last| Some(last.ended_by) == ended_by(action)) {
-        return Ok(Caller::Repeat);
+        return Ok(LeaseCaller::Retry);
     }
     match job.lease() {
         Some(held) => Err(Refusal::StaleLease { status, owner: Some(held.holder.worker.clone()) }),

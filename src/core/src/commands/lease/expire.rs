@@ -5,8 +5,8 @@
 //! a bounded chunk and leaves the rest to the next tick.
 
 use raftq_types::{
-    applied::{Answer, Effect},
-    command::{Report, panic_record::Chore},
+    applied::{CommandResponse, Effect},
+    command::{FinishReport, panic_record::BackgroundTask},
     fail_reason,
     feature_level::FeatureLevel,
     ids::JobId,
@@ -24,64 +24,72 @@ use crate::{
         worker,
     },
     rows::RowKey,
-    state::idempotency_keys::slot_of,
-    step::{Step, attempt, authorized_job::Named, panic_isolation},
+    state::idempotency_keys::response_row_key,
+    step::{ApplyContext, attempt, authorized_job::AuthorizedJob, panic_isolation},
 };
 
-pub fn tick(step: &mut Step, hold_wall: bool) -> Answer {
-    panic_isolation::release(step);
+pub fn tick(step: &mut ApplyContext, hold_wall: bool) -> CommandResponse {
+    panic_isolation::resume_expired_tasks(step);
     let mut chunk = limits::TICK_CHUNK;
     while chunk > 0 {
         let Some(id) = next_due(step) else { break };
-        step.chore(Chore::Job(id), |step| expire(step, id));
+        step.run_background_task(BackgroundTask::Job(id), |step| expire(step, id));
         chunk -= 1;
     }
-    step.chore(Chore::DropNames, |step| {
-        drop_single_names(step, limits::KEY_SINGLES_CHUNK);
-        drop_names(step, limits::KEY_NAMES_CHUNK)
+    step.run_background_task(BackgroundTask::DropNames, |step| {
+        evict_single_use_keys(step, limits::KEY_SINGLES_CHUNK);
+        evict_key_names(step, limits::KEY_NAMES_CHUNK)
     });
-    step.chore(Chore::DropWorkers, |step| worker::expire(step, limits::TICK_CHUNK));
-    step.chore(Chore::EndRests, |step| start_failure::end_rests(step, limits::TICK_CHUNK));
-    step.chore(Chore::EndPauses, |step| pause::expire(step, limits::TICK_CHUNK));
-    chunk -= step.chore(Chore::BuryImpossible, |step| unschedulable::bury_ready(step, chunk)).unwrap_or(0);
+    step.run_background_task(BackgroundTask::DropWorkers, |step| worker::expire(step, limits::TICK_CHUNK));
+    step.run_background_task(BackgroundTask::EndRests, |step| {
+        start_failure::expire_cooldowns(step, limits::TICK_CHUNK)
+    });
+    step.run_background_task(BackgroundTask::EndPauses, |step| pause::expire(step, limits::TICK_CHUNK));
+    chunk -= step
+        .run_background_task(BackgroundTask::BuryImpossible, |step| unschedulable::recheck_jobs(step, chunk))
+        .unwrap_or(0);
     if !hold_wall {
-        chunk -= run_due(step, chunk);
-        step.chore(Chore::ArchiveAndDelete, |step| autoarchive::by_policy(step, chunk));
+        chunk -= queue_due_jobs(step, chunk);
+        step.run_background_task(BackgroundTask::ArchiveAndDelete, |step| {
+            autoarchive::apply_retention_policy(step, chunk)
+        });
     }
-    step.chore(Chore::SubmitKeptJobs, deferred_children::submit_next);
-    Answer::Done
+    step.run_background_task(BackgroundTask::SubmitKeptJobs, deferred_children::submit_next);
+    CommandResponse::Done
 }
 
 /// Returns the first job whose lease, delay or reservation has expired.
-fn next_due(step: &Step) -> Option<JobId> {
+fn next_due(step: &ApplyContext) -> Option<JobId> {
     let mut due = step.state.indexes.due().take_while(|(at, _)| *at <= step.now()).map(|(_, id)| *id);
-    due.find(|id| !step.state.faults.holds_job(*id))
+    due.find(|id| !step.state.faults.is_job_suspended(*id))
 }
 
 /// Returns the first job whose `run_at` time has been reached.
-fn next_to_run(step: &Step) -> Option<JobId> {
+fn next_to_run(step: &ApplyContext) -> Option<JobId> {
     let mut due = step.state.indexes.run_at().take_while(|(at, _)| *at <= step.wall()).map(|(_, id)| *id);
-    due.find(|id| !step.state.faults.holds_job(*id))
+    due.find(|id| !step.state.faults.is_job_suspended(*id))
 }
 
 /// Expires the lease, reservation or delay of a job that is due.
-fn expire(step: &mut Step, id: JobId) {
-    let job = step.live(id).expect("a due job is live");
+fn expire(step: &mut ApplyContext, id: JobId) {
+    let job = step.live_job(id).expect("a due job is live");
     if job.lease().is_some() {
         expire_lease(step, id);
     } else if matches!(job.hold, Hold::Next(_)) {
         reservation::release(step, id);
     } else {
-        step.change(Named::by_queue(id), |job, _| job.hold = Hold::None);
+        step.change(AuthorizedJob::system(id), |job, _| job.hold = Hold::None);
     }
 }
 
 /// Queues jobs whose `run_at` time has been reached, and returns their number.
-fn run_due(step: &mut Step, chunk: usize) -> usize {
+fn queue_due_jobs(step: &mut ApplyContext, chunk: usize) -> usize {
     let mut ready = 0;
     while ready < chunk {
         let Some(id) = next_to_run(step) else { break };
-        step.chore(Chore::Job(id), |step| step.change(Named::by_queue(id), |job, _| job.hold = Hold::None));
+        step.run_background_task(BackgroundTask::Job(id), |step| {
+            step.change(AuthorizedJob::system(id), |job, _| job.hold = Hold::None)
+        });
         ready += 1;
     }
     ready
@@ -93,51 +101,51 @@ fn run_due(step: &mut Step, chunk: usize) -> usize {
 /// A job that the pool prefetched has not started according to the log, so it is treated as reserved. If that job
 /// crashes its node every time, it soon reaches the front of its queue and starts directly in a slot, where the loss is
 /// counted.
-pub fn expire_lease(step: &mut Step, id: JobId) {
-    let lease = step.change(Named::by_queue(id), |job, writer| {
-        let is_ahead = writer.level >= FeatureLevel(8) && job.lease().is_some_and(Lease::waits_for_slot);
+pub fn expire_lease(step: &mut ApplyContext, id: JobId) {
+    let lease = step.change(AuthorizedJob::system(id), |job, writer| {
+        let is_ahead = writer.level >= FeatureLevel(8) && job.lease().is_some_and(Lease::is_prefetched);
         if is_ahead && matches!(job.current_op().status, OpStatus::Running(_)) {
             job.take_back_start();
         }
         let started = !matches!(job.current_op().status, OpStatus::Reserved(_));
         if started {
-            attempt::record(job, writer, Some(fail_reason::LOST_CONTACT), &Report::default());
+            attempt::record(job, writer, Some(fail_reason::LOST_CONTACT), &FinishReport::default());
         }
         let canceling = is_canceling(job);
         let lease = job.end_lease(LeaseEnd::Expired, writer.clocks.wall);
         if canceling || lease.cancel_after {
             job.cancel_rest(writer.clocks.wall);
         } else if started {
-            attempt::lose(job, writer);
+            attempt::record_loss(job, writer);
         }
         lease.id
     });
     step.emit(Effect::LeaseEnded { job: id, lease, expired: true });
 }
 
-fn drop_single_names(step: &mut Step, chunk: usize) {
+fn evict_single_use_keys(step: &mut ApplyContext, chunk: usize) {
     for _ in 0..chunk {
-        let Some(place) = step.state.single_keys.expired(step.now()) else { break };
+        let Some(place) = step.state.single_keys.next_expired(step.now()) else { break };
         step.state.single_keys.remove(place);
-        step.state.changes.delete(place.row());
+        step.state.changes.delete(place.row_key());
     }
 }
 
 /// Evicts at most `chunk` idempotency names that have been unused for too long, and returns their number.
-fn drop_names(step: &mut Step, chunk: usize) -> usize {
+fn evict_key_names(step: &mut ApplyContext, chunk: usize) -> usize {
     let mut dropped = 0;
     while dropped < chunk {
-        let Some((used, principal, name)) = step.state.keys.expired(step.now()) else { break };
-        let is_used_once = step.state.keys.known(&principal, &name).is_some_and(|known| known.highest == 0);
+        let Some((used, principal, name)) = step.state.keys.next_expired(step.now()) else { break };
+        let is_used_once = step.state.keys.get(&principal, &name).is_some_and(|known| known.highest == 0);
         step.state.keys.remove(used, &principal, &name);
         let changes = &mut step.state.changes;
         match is_used_once {
             // The name has only one stored response, so no scan is needed.
             true => {
-                changes.delete(slot_of(&principal, &name, 0));
+                changes.delete(response_row_key(&principal, &name, 0));
                 changes.delete(RowKey::KeyName(principal, name));
             }
-            false => changes.drop_name(&principal, &name),
+            false => changes.drop_key_name(&principal, &name),
         }
         dropped += 1;
     }

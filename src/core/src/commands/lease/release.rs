@@ -1,30 +1,30 @@
 //! The `release` call, with which a lease holder returns a job without consuming a retry.
 
 use raftq_types::{
-    command::Report,
+    command::FinishReport,
     fail_reason,
     job::{Job, LeaseEnd, OpStatus},
 };
 
-use crate::step::{Step, attempt, authorized_job::Named, counts, writer::Writer};
+use crate::step::{ApplyContext, attempt, authorized_job::AuthorizedJob, counts, writer::JobRowWriter};
 
 /// Describes how a lease terminates without a success or a failure.
-pub struct Ending<'a> {
+pub struct LeaseRelease<'a> {
     pub ended_by: LeaseEnd,
     pub delay_ms: u64,
     pub reason: &'a str,
-    pub report: &'a Report,
+    pub report: &'a FinishReport,
 }
 
-pub fn release(step: &mut Step, named: Named, delay_ms: u64, reason: Option<&str>) {
-    let (reason, report) = (reason.unwrap_or("released"), &Report::default());
-    let ending = Ending { ended_by: LeaseEnd::Released, delay_ms, reason, report };
-    step.change(named, |job, writer| give_back(job, writer, &ending));
-    counts::count(step, named.id(), |counts| counts.releases += 1);
+pub fn release(step: &mut ApplyContext, named: AuthorizedJob, delay_ms: u64, reason: Option<&str>) {
+    let (reason, report) = (reason.unwrap_or("released"), &FinishReport::default());
+    let ending = LeaseRelease { ended_by: LeaseEnd::Released, delay_ms, reason, report };
+    step.change(named, |job, writer| requeue(job, writer, &ending));
+    counts::update(step, named.id(), |counts| counts.releases += 1);
 }
 
 /// Requeues or delays the job. A started job that must not run twice is treated as lost instead.
-pub fn give_back(job: &mut Job, writer: &mut Writer, ending: &Ending) {
+pub fn requeue(job: &mut Job, writer: &mut JobRowWriter, ending: &LeaseRelease) {
     let started = !matches!(job.current_op().status, OpStatus::Reserved(_));
     let lost = started && !job.policy.rerun_on_loss;
     if started {
@@ -36,7 +36,7 @@ pub fn give_back(job: &mut Job, writer: &mut Writer, ending: &Ending) {
     if canceling || lease.cancel_after {
         job.cancel_rest(writer.clocks.wall);
     } else if lost {
-        attempt::lose(job, writer);
+        attempt::record_loss(job, writer);
     } else {
         attempt::delay(job, writer.clocks.cluster, ending.delay_ms);
     }

@@ -1,9 +1,9 @@
 //! Handles a finish call that reports success: stores the op's result and submits the child jobs.
 
 use raftq_types::{
-    command::{Member, Report},
+    command::{BatchItem, FinishReport},
     ids::JobId,
-    job::{Generated, Job, Json, LeaseEnd, OpResult, OpStatus},
+    job::{ChildResult, Job, Json, LeaseEnd, OpResult, OpStatus},
     refusal::Refusal,
 };
 
@@ -11,33 +11,33 @@ use crate::{
     commands::{
         lease::{release::is_canceling, touch},
         placement::{learn, start_failure},
-        submit::children::{self, OnRefusal},
+        submit::children::{self, ChildRejectionPolicy},
     },
     rows::{Row, RowKey},
-    step::{Step, attempt, authorized_job::Named, writer::Writer},
+    step::{ApplyContext, attempt, authorized_job::AuthorizedJob, writer::JobRowWriter},
 };
 
-pub struct Success<'a> {
+pub struct SuccessReport<'a> {
     pub result: &'a Option<Json>,
-    pub jobs: &'a [Member],
-    pub on_refusal: OnRefusal,
-    pub report: &'a Report,
+    pub jobs: &'a [BatchItem],
+    pub on_refusal: ChildRejectionPolicy,
+    pub report: &'a FinishReport,
 }
 
-pub fn success(step: &mut Step, named: Named, done: &Success) -> Result<(), Refusal> {
+pub fn finish_with_success(step: &mut ApplyContext, named: AuthorizedJob, done: &SuccessReport) -> Result<(), Refusal> {
     let id = named.id();
-    let job = step.live(id).expect("a job under a lease is live");
+    let job = step.live_job(id).expect("a job under a lease is live");
     let canceling = is_canceling(job);
-    let jobs = if canceling { Vec::new() } else { take_along(step, id, done)? };
-    learn::learn(step, id, done.report);
-    start_failure::note_success(step, id);
+    let jobs = if canceling { Vec::new() } else { submit_children(step, id, done)? };
+    learn::record_usage(step, id, done.report);
+    start_failure::record_success(step, id);
     step.change(named, |job, writer| {
         if matches!(job.current_op().status, OpStatus::Reserved(_)) {
             job.start(writer.clocks.wall);
         }
         touch::add_log(job, writer, &done.report.log, done.report.log_seq);
         if !canceling {
-            keep_result(job, writer, OpResult { result: done.result.clone(), jobs });
+            store_result(job, writer, OpResult { result: done.result.clone(), jobs });
         }
         // Record the attempt after the result. The result is known to fit, whereas outputs can be omitted.
         attempt::record(job, writer, None, done.report);
@@ -58,24 +58,24 @@ pub fn success(step: &mut Step, named: Named, done: &Success) -> Result<(), Refu
     Ok(())
 }
 
-fn take_along(step: &mut Step, id: JobId, done: &Success) -> Result<Vec<Generated>, Refusal> {
-    check_size(step.live(id).expect("a job under a lease is live"), done)?;
+fn submit_children(step: &mut ApplyContext, id: JobId, done: &SuccessReport) -> Result<Vec<ChildResult>, Refusal> {
+    check_size(step.live_job(id).expect("a job under a lease is live"), done)?;
     children::submit(step, id, done.jobs, done.on_refusal)
 }
 
-fn check_size(job: &Job, done: &Success) -> Result<(), Refusal> {
+fn check_size(job: &Job, done: &SuccessReport) -> Result<(), Refusal> {
     let bytes = done.result.as_ref().map_or(0, |json| json.0.len() as u64);
-    if attempt::has_room(job, bytes) {
+    if attempt::fits_size_limit(job, bytes) {
         return Ok(());
     }
     Err(attempt::too_large())
 }
 
-fn keep_result(job: &mut Job, writer: &mut Writer, result: OpResult) {
+fn store_result(job: &mut Job, writer: &mut JobRowWriter, result: OpResult) {
     let bytes = result.result.as_ref().map_or(0, |json| json.0.len() as u64);
     if bytes == 0 && result.jobs.is_empty() {
         return;
     }
-    attempt::count_output(job, bytes);
+    attempt::add_output_bytes(job, bytes);
     writer.changes.put(RowKey::Result(job.id, job.current() as u32), Row::Result(result));
 }

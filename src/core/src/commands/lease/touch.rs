@@ -6,40 +6,40 @@ use raftq_types::{
     applied::Effect,
     command::LeaseAction,
     ids::ClusterMs,
-    job::{Holder, Job, Lease, OpStatus},
+    job::{Job, Lease, LeaseOwner, OpStatus},
 };
 
 use crate::{
     rows::{Row, RowKey},
-    step::{Step, attempt::append_log, authorized_job::Named, writer::Writer},
+    step::{ApplyContext, attempt::append_log, authorized_job::AuthorizedJob, writer::JobRowWriter},
 };
 
 /// Moves a reserved op to running. For a running op, the call is a retry and can only update the host and process ID.
-pub fn start(step: &mut Step, named: Named, host: Option<&str>, pid: Option<u32>) {
-    let job = step.live(named.id()).expect("a job under a lease is live");
+pub fn start(step: &mut ApplyContext, named: AuthorizedJob, host: Option<&str>, pid: Option<u32>) {
+    let job = step.live_job(named.id()).expect("a job under a lease is live");
     if matches!(job.current_op().status, OpStatus::Reserved(_)) {
         step.change(named, |job, writer| {
             job.start(writer.clocks.wall);
             set_holder(job, host, pid);
-            renew(held(job), writer.clocks.cluster);
+            renew(current_lease(job), writer.clocks.cluster);
         });
     } else if host.is_some() || pid.is_some() {
-        step.renew(named, |job, _| set_holder(job, host, pid));
+        step.change_silently(named, |job, _| set_holder(job, host, pid));
     }
 }
 
-fn held(job: &mut Job) -> &mut Lease {
+fn current_lease(job: &mut Job) -> &mut Lease {
     job.current_op_mut().status.lease_mut().expect("a running or reserved op has a lease")
 }
 
 fn set_holder(job: &mut Job, host: Option<&str>, pid: Option<u32>) {
     if host.is_some() || pid.is_some() {
-        let lease = held(job);
-        lease.holder = Arc::new(with_place(&lease.holder, host, pid));
+        let lease = current_lease(job);
+        lease.holder = Arc::new(with_host_and_pid(&lease.holder, host, pid));
     }
 }
 
-fn with_place(holder: &Holder, host: Option<&str>, pid: Option<u32>) -> Holder {
+fn with_host_and_pid(holder: &LeaseOwner, host: Option<&str>, pid: Option<u32>) -> LeaseOwner {
     let mut holder = holder.clone();
     if let Some(host) = host {
         holder.host = host.into();
@@ -49,11 +49,11 @@ fn with_place(holder: &Holder, host: Option<&str>, pid: Option<u32>) -> Holder {
 }
 
 /// Renews the lease. The new deadline is measured from now, not from the old deadline.
-pub fn touch(step: &mut Step, named: Named, action: &LeaseAction) {
+pub fn touch(step: &mut ApplyContext, named: AuthorizedJob, action: &LeaseAction) {
     let id = named.id();
     let LeaseAction::Touch { log, log_seq, progress, checkpoint } = action else { panic!("only touches come here") };
-    let news = step.renew(named, |job, writer| {
-        renew(held(job), writer.clocks.cluster);
+    let news = step.change_silently(named, |job, writer| {
+        renew(current_lease(job), writer.clocks.cluster);
         add_log(job, writer, log, *log_seq)
     });
     if let Some(progress) = progress {
@@ -63,7 +63,7 @@ pub fn touch(step: &mut Step, named: Named, action: &LeaseAction) {
         step.state.changes.put(RowKey::Checkpoint(id), Row::Json(checkpoint.clone()));
     }
     if news || progress.is_some() {
-        let job = step.live(id).expect("a job under a lease is live");
+        let job = step.live_job(id).expect("a job under a lease is live");
         let (queue, status) = (job.shape.queue.clone(), job.status());
         step.emit(Effect::Changed { job: id, queue, was: status, status });
     }
@@ -78,7 +78,7 @@ fn renew(lease: &mut Lease, now: ClusterMs) {
 }
 
 /// Appends log lines unless they are duplicates. Returns whether any lines were appended.
-pub fn add_log(job: &mut Job, writer: &mut Writer, lines: &[(Box<str>, Box<str>)], seq: Option<u64>) -> bool {
+pub fn add_log(job: &mut Job, writer: &mut JobRowWriter, lines: &[(Box<str>, Box<str>)], seq: Option<u64>) -> bool {
     let op = job.current();
     let lease = job.ops[op].status.lease_mut().expect("a running or reserved op has a lease");
     if seq.is_some_and(|seq| seq < lease.log_next) {

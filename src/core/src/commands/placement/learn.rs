@@ -4,8 +4,8 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use raftq_types::{
-    applied::Answer,
-    command::{Failure, Free, Report},
+    applied::CommandResponse,
+    command::{FailureDetails, FinishReport, Free},
     feature_level::FeatureLevel,
     ids::JobId,
     job::{Job, Needs},
@@ -15,14 +15,14 @@ use raftq_types::{
 
 use crate::{
     query::offers,
-    rows::{RowKey, Worker},
-    state::{State, learned::learned_row, workers::Offer},
-    step::{Step, unschedulable},
+    rows::{RowKey, WorkerRecord},
+    state::{State, learned::learned_row, workers::WorkerOffer},
+    step::{ApplyContext, unschedulable},
 };
 
 /// Adds a run's resource usage to the statistics of the job's resource group.
-pub fn learn(step: &mut Step, id: JobId, report: &Report) {
-    let job = step.live(id).expect("a job under a lease is live");
+pub fn record_usage(step: &mut ApplyContext, id: JobId, report: &FinishReport) {
+    let job = step.live_job(id).expect("a job under a lease is live");
     let Some(group) = job.shape.resource_group.clone() else { return };
     if report.peak_ram_mb.is_none() && report.wall_ms.is_none() {
         return;
@@ -36,34 +36,34 @@ pub fn learn(step: &mut Step, id: JobId, report: &Report) {
     let learned = state.learned.entry(group.clone()).or_default();
     let before = (learned.ram_mb(), learned.time_s());
     if state.level >= FeatureLevel(7) {
-        learned.note_asked(&asked);
+        learned.record_request(&asked);
     }
     learned.add(report);
     let has_changed = before != (learned.ram_mb(), learned.time_s());
     state.changes.put(RowKey::Learned(group.clone()), learned_row(&learned));
     if has_changed {
         step.wake_group(&group);
-        unschedulable::look_again(step);
+        unschedulable::request_recheck(step);
     }
 }
 
 /// Removes a resource group and its learned needs. Its jobs fall back to the needs in their specs. The group's next
 /// submission or run recreates the group.
-pub fn forget(step: &mut Step, group: &Arc<str>) -> Answer {
+pub fn remove_resource_group(step: &mut ApplyContext, group: &Arc<str>) -> CommandResponse {
     if step.state.learned.remove(group).is_none() {
-        return Answer::Refused(Refusal::NoResourceGroup { name: (&**group).into() });
+        return CommandResponse::Refused(Refusal::NoResourceGroup { name: (&**group).into() });
     }
     step.state.changes.delete(RowKey::Learned(group.clone()));
     step.wake_all();
-    unschedulable::look_again(step);
-    Answer::Done
+    unschedulable::request_recheck(step);
+    CommandResponse::Done
 }
 
 impl State {
     /// Evicts half of the groups without live jobs if the new groups in `named` do not fit. Groups with the fewest runs
     /// are evicted first, because a group with a single job has learned almost nothing. Returns whether a search was
     /// performed.
-    pub(crate) fn make_room_for_learned(&mut self, named: &BTreeSet<&Arc<str>>) -> bool {
+    pub(crate) fn evict_resource_groups(&mut self, named: &BTreeSet<&Arc<str>>) -> bool {
         let new = named.iter().filter(|group| !self.learned.contains_key(**group)).count();
         let is_full = self.learned.len() + new > limits::RESOURCE_GROUPS_MAX;
         if self.level < FeatureLevel(8) || new == 0 || !is_full {
@@ -86,36 +86,36 @@ impl State {
 /// The largest amount of each resource among the workers that can run a job. A field is `None` if a worker has no limit
 /// or does not report its resources.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Most {
+pub struct ResourceCeiling {
     ram_mb: Option<u64>,
     time_s: Option<u64>,
 }
 
 /// Returns the largest resources that a worker offers for this job. There is no limit before feature level 7.
-pub fn most(step: &Step, id: JobId) -> Most {
-    let (state, job) = (&*step.state, step.live(id).expect("a job under a lease is live"));
+pub fn resource_ceiling(step: &ApplyContext, id: JobId) -> ResourceCeiling {
+    let (state, job) = (&*step.state, step.live_job(id).expect("a job under a lease is live"));
     if state.level < FeatureLevel(7) {
-        return Most::default();
+        return ResourceCeiling::default();
     }
     let shape = &job.shape;
-    let by_pool = offers::is_for_pool(state, &job.current_op().kind, shape);
-    let serves = |worker: &Worker| match worker.is_pool() {
+    let by_pool = offers::pool_accepts(state, &job.current_op().kind, shape);
+    let serves = |worker: &WorkerRecord| match worker.is_pool() {
         true => by_pool,
         false => {
             worker.more.queues.contains(&shape.queue)
-                || Offer::of(worker).takes(state.level, &job.current_op().kind, shape)
+                || WorkerOffer::from_worker(worker).accepts(state.level, &job.current_op().kind, shape)
         }
     };
     let most = |has: fn(&Free) -> Option<u64>| {
-        let serving = state.workers.known().values().filter(|worker| serves(worker));
+        let serving = state.workers.all().values().filter(|worker| serves(worker));
         serving.map(|worker| has(worker.resources.as_ref()?)).collect::<Option<Vec<u64>>>()?.into_iter().max()
     };
-    Most { ram_mb: most(|free| free.ram_mb), time_s: most(|free| free.time_s) }
+    ResourceCeiling { ram_mb: most(|free| free.ram_mb), time_s: most(|free| free.time_s) }
 }
 
 /// Raises a job's needs after a `ram` or `time` failure. The needs are capped at the largest worker, because no worker
 /// would claim the job otherwise.
-pub fn raise(job: &mut Job, asked: Needs, failed: &Failure, most: Most) {
+pub fn raise_needs(job: &mut Job, asked: Needs, failed: &FailureDetails, most: ResourceCeiling) {
     let shape = Arc::make_mut(&mut job.shape);
     if failed.reason == "ram" {
         let peak_mb = failed.report.peak_ram_mb.unwrap_or(asked.ram_mb);

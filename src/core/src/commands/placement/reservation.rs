@@ -14,100 +14,104 @@ use raftq_types::{
     command::Free,
     feature_level::FeatureLevel,
     ids::{JobId, Priority},
-    job::{Hold, Job, Next},
+    job::{CapacityReservation, Hold, Job},
 };
 
 use crate::{
-    commands::placement::claim_context::Taker,
+    commands::placement::claim_context::ClaimContext,
     state::indexes::ShapeKey,
-    step::{Step, authorized_job::Named},
+    step::{ApplyContext, authorized_job::AuthorizedJob},
 };
 
 /// How long a job waits before capacity is reserved for it.
-const WAITED_MS: u64 = 60_000;
-const KEPT_MS: u64 = 120_000;
+const STARVATION_THRESHOLD_MS: u64 = 60_000;
+const RESERVATION_MS: u64 = 120_000;
 /// The cap on a job's wait time. The wait includes pauses and outages, and a worker must not be idle for days.
 const WAITED_MAX_MS: u64 = 86_400_000;
 /// The cap before feature level 8. With this cap, jobs that run longer than an hour can starve a large job.
-const WAITED_MAX_MS_BEFORE: u64 = 7_200_000;
+const LEGACY_WAITED_MAX_MS: u64 = 7_200_000;
 /// The maximum number of running jobs to examine per limit group.
 const HOLDERS_MAX: usize = 100;
 
-type Urgency = (Priority, JobId);
+type PriorityKey = (Priority, JobId);
 
 /// The state of a worker's reservation.
-pub enum Kept {
+pub enum ReservationStatus {
     /// The worker has no reservation that applies to this claim.
     None,
     /// The reserved job fits now.
     Fits(JobId),
     /// The reserved job does not fit yet, so the worker must not claim lower-priority jobs.
-    Waits(Urgency),
+    Waiting(PriorityKey),
 }
 
 /// Checks the worker's reservation if the claim matches the reserved job, and renews or releases the reservation as
 /// needed.
-pub fn kept(step: &mut Step, taker: &Taker, queues: &[Arc<str>]) -> Kept {
-    let Some(id) = step.state.indexes.next_at(&taker.claim.worker) else { return Kept::None };
-    let job = step.live(id).expect("a job in the index is live");
+pub fn check_reservation(step: &mut ApplyContext, taker: &ClaimContext, queues: &[Arc<str>]) -> ReservationStatus {
+    let Some(id) = step.state.indexes.reservation_on(&taker.claim.worker) else { return ReservationStatus::None };
+    let job = step.live_job(id).expect("a job in the index is live");
     let is_asked = queues.contains(&job.shape.queue)
         && !step.state.is_paused(&job.shape.queue)
-        && taker.wants(&job.current_op().kind, &job.shape);
-    if !is_asked || step.state.faults.holds_job(id) {
-        return Kept::None;
+        && taker.accepts(&job.current_op().kind, &job.shape);
+    if !is_asked || step.state.faults.is_job_suspended(id) {
+        return ReservationStatus::None;
     }
-    let is_free = step.state.full_limit(&job.shape, id).is_none();
+    let is_free = step.state.first_full_limit(&job.shape, id).is_none();
     if is_free && taker.free.fits(&step.state.needs(&job.shape)) {
-        return Kept::Fits(id);
+        return ReservationStatus::Fits(id);
     }
-    if is_free && is_kept_out(step, taker, job) {
-        let urgency = urgency(job);
-        keep(step, id, Some(&taker.claim.worker));
-        return Kept::Waits(urgency);
+    if is_free && is_starved_on_worker(step, taker, job) {
+        let urgency = priority_key(job);
+        reserve(step, id, Some(&taker.claim.worker));
+        return ReservationStatus::Waiting(urgency);
     }
     release(step, id);
-    Kept::None
+    ReservationStatus::None
 }
 
 /// Returns the highest-priority job that would fit this worker if lower-priority jobs were not using its capacity.
-pub fn kept_out(step: &Step, taker: &Taker, queues: &[Arc<str>]) -> Option<Urgency> {
+pub fn find_starved_job(step: &ApplyContext, taker: &ClaimContext, queues: &[Arc<str>]) -> Option<PriorityKey> {
     if step.state.level < FeatureLevel(7) || taker.claim.free.is_none() {
         return None;
     }
-    let too_large = taker.keys(step, queues).filter(|(_, shape, _)| !taker.free.fits(&step.state.needs(shape)));
-    let is_it = |job: &Job| step.state.full_limit(&job.shape, job.id).is_none() && is_kept_out(step, taker, job);
-    too_large.filter_map(|key| waiting(step, key).filter(|job| is_it(job)).map(urgency)).min()
+    let too_large =
+        taker.matching_shapes(step, queues).filter(|(_, shape, _)| !taker.free.fits(&step.state.needs(shape)));
+    let is_it =
+        |job: &Job| step.state.first_full_limit(&job.shape, job.id).is_none() && is_starved_on_worker(step, taker, job);
+    too_large.filter_map(|key| reservation_candidate(step, key).filter(|job| is_it(job)).map(priority_key)).min()
 }
 
 /// Reserves a slot in each limit group of the highest-priority job that lower-priority jobs block from those groups.
-pub fn keep_places(step: &mut Step, shapes: &[ShapeKey]) {
+pub fn reserve_limit_slots(step: &mut ApplyContext, shapes: &[ShapeKey]) {
     if step.state.level < FeatureLevel(7) {
         return;
     }
     let limited = shapes.iter().filter(|(_, shape, _)| !shape.limits.is_empty());
-    let out = limited.filter_map(|key| waiting(step, key).filter(|job| is_kept_out_of_limits(step, job)).map(urgency));
+    let out = limited.filter_map(|key| {
+        reservation_candidate(step, key).filter(|job| is_starved_in_limit_groups(step, job)).map(priority_key)
+    });
     if let Some((_, id)) = out.min() {
-        keep(step, id, None);
+        reserve(step, id, None);
     }
 }
 
 /// Creates or renews a reservation for the job. Without a `worker`, the reservation covers only the job's limit groups.
-pub fn keep(step: &mut Step, id: JobId, worker: Option<&str>) {
-    let job = step.live(id).expect("a job in the index is live");
+pub fn reserve(step: &mut ApplyContext, id: JobId, worker: Option<&str>) {
+    let job = step.live_job(id).expect("a job in the index is live");
     if !matches!(&job.hold, Hold::Next(next) if is_fresh(step, next)) {
-        let next = Next { worker: worker.map(Into::into), until: step.now().after(KEPT_MS) };
-        step.renew(Named::by_queue(id), |job, _| job.hold = Hold::Next(Box::new(next)));
+        let next = CapacityReservation { worker: worker.map(Into::into), until: step.now().after(RESERVATION_MS) };
+        step.change_silently(AuthorizedJob::system(id), |job, _| job.hold = Hold::Next(Box::new(next)));
     }
 }
 
 /// Releases a job's reservation, so that other jobs can use the capacity.
-pub fn release(step: &mut Step, id: JobId) {
-    step.renew(Named::by_queue(id), |job, _| job.hold = Hold::None);
+pub fn release(step: &mut ApplyContext, id: JobId) {
+    step.change_silently(AuthorizedJob::system(id), |job, _| job.hold = Hold::None);
     step.wake_all();
 }
 
 /// Returns the first job of this kind and shape that needs a reservation, if that job has waited long enough.
-fn waiting<'a>(step: &'a Step, key: &ShapeKey) -> Option<&'a Job> {
+fn reservation_candidate<'a>(step: &'a ApplyContext, key: &ShapeKey) -> Option<&'a Job> {
     if !key.2.is_empty() {
         return None;
     }
@@ -116,50 +120,50 @@ fn waiting<'a>(step: &'a Step, key: &ShapeKey) -> Option<&'a Job> {
         Hold::Next(next) => next.worker.is_none() && !is_fresh(step, next),
         _ => false,
     };
-    let is_free = |id: JobId| !step.state.faults.holds_job(id) && step.live(id).is_some_and(is_open);
-    let (_, id) = step.state.indexes.head(key, is_free)?;
-    step.live(id).filter(|job| waited_ms(step, job) >= WAITED_MS)
+    let is_free = |id: JobId| !step.state.faults.is_job_suspended(id) && step.live_job(id).is_some_and(is_open);
+    let (_, id) = step.state.indexes.first_ready(key, is_free)?;
+    step.live_job(id).filter(|job| waited_ms(step, job) >= STARVATION_THRESHOLD_MS)
 }
 
-fn is_fresh(step: &Step, next: &Next) -> bool {
-    next.until > step.now().after(KEPT_MS / 2)
+fn is_fresh(step: &ApplyContext, next: &CapacityReservation) -> bool {
+    next.until > step.now().after(RESERVATION_MS / 2)
 }
 
-fn waited_ms(step: &Step, job: &Job) -> u64 {
+fn waited_ms(step: &ApplyContext, job: &Job) -> u64 {
     step.wall().0.saturating_sub(job.changed_at.0)
 }
 
-fn urgency(job: &Job) -> Urgency {
+fn priority_key(job: &Job) -> PriorityKey {
     (job.priority(), job.id)
 }
 
 /// Returns whether the job would fit without the lower-priority jobs that this worker holds.
-fn is_kept_out(step: &Step, taker: &Taker, job: &Job) -> bool {
+fn is_starved_on_worker(step: &ApplyContext, taker: &ClaimContext, job: &Job) -> bool {
     let mut free: Free = taker.free;
-    let held = step.state.indexes.held_by(&taker.claim.worker).filter_map(|id| step.live(id));
-    held.filter(|held| keeps_out(step, held, job)).for_each(|held| free.give(&step.state.needs(&held.shape)));
+    let held = step.state.indexes.held_by(&taker.claim.worker).filter_map(|id| step.live_job(id));
+    held.filter(|held| is_starving(step, held, job)).for_each(|held| free.give(&step.state.needs(&held.shape)));
     free.fits(&step.state.needs(&job.shape))
 }
 
-fn is_kept_out_of_limits(step: &Step, job: &Job) -> bool {
+fn is_starved_in_limit_groups(step: &ApplyContext, job: &Job) -> bool {
     let indexes = &step.state.indexes;
     let takes_place = |limit: &Arc<str>| {
-        let less_urgent = indexes.holders_of(limit, urgency(job)).take(HOLDERS_MAX);
-        less_urgent.filter_map(|id| step.live(id)).any(|held| keeps_out(step, held, job))
+        let less_urgent = indexes.lower_priority_holders(limit, priority_key(job)).take(HOLDERS_MAX);
+        less_urgent.filter_map(|id| step.live_job(id)).any(|held| is_starving(step, held, job))
     };
     let is_possible = |limit: &Arc<str>| {
-        step.state.limits.get(limit) != Some(&0) && indexes.kept_for(limit).all(|other| other == job.id)
+        step.state.limits.get(limit) != Some(&0) && indexes.reserved_for(limit).all(|other| other == job.id)
     };
-    step.state.full_limit(&job.shape, job.id).is_some()
+    step.state.first_full_limit(&job.shape, job.id).is_some()
         && job.limits().iter().all(is_possible)
         && job.limits().iter().any(takes_place)
 }
 
 /// Returns whether `held` has a lower priority than `job` and has run for less than half of the time that `job` has
 /// waited.
-fn keeps_out(step: &Step, held: &Job, job: &Job) -> bool {
+fn is_starving(step: &ApplyContext, held: &Job, job: &Job) -> bool {
     let since = held.current_op().runs().reserved_at.time().unwrap_or(step.wall());
-    let most_ms = if step.state.level >= FeatureLevel(8) { WAITED_MAX_MS } else { WAITED_MAX_MS_BEFORE };
+    let most_ms = if step.state.level >= FeatureLevel(8) { WAITED_MAX_MS } else { LEGACY_WAITED_MAX_MS };
     let waited_ms = waited_ms(step, job).min(most_ms);
-    urgency(held) > urgency(job) && step.wall().0.saturating_sub(since.0) < waited_ms / 2
+    priority_key(held) > priority_key(job) && step.wall().0.saturating_sub(since.0) < waited_ms / 2
 }

@@ -14,33 +14,33 @@ use crate::{
     query::offers,
     state::{State, indexes::ShapeKey},
     step::{
-        Step,
-        authorized_job::Named,
-        unschedulable::{bury_unserved, look_again},
+        ApplyContext,
+        authorized_job::AuthorizedJob,
+        unschedulable::{bury_unschedulable, request_recheck},
     },
 };
 
 /// Removes the offers of departed workers whose grace period has expired.
-fn forget_gone(step: &mut Step) {
+fn expire_departed_offers(step: &mut ApplyContext) {
     let now = step.now();
-    if step.state.looks.forget_gone(&mut step.state.changes, now) {
-        look_again(step);
+    if step.state.looks.expire_departed(&mut step.state.changes, now) {
+        request_recheck(step);
         step.wake_for_workers();
     }
 }
 
 /// Requeues jobs that have become schedulable and buries ready jobs that no worker can run. Changes at most `chunk`
 /// jobs, and returns their number.
-pub fn bury_ready(step: &mut Step, chunk: usize) -> usize {
-    forget_gone(step);
+pub fn recheck_jobs(step: &mut ApplyContext, chunk: usize) -> usize {
+    expire_departed_offers(step);
     if !step.state.looks.due || chunk == 0 {
         return 0;
     }
-    let back = served(step.state, chunk);
-    back.iter().for_each(|id| step.change(Named::by_queue(*id), |job, _| job.hold = Hold::None));
+    let back = schedulable_buried_jobs(step.state, chunk);
+    back.iter().for_each(|id| step.change(AuthorizedJob::system(*id), |job, _| job.hold = Hold::None));
     let left = chunk - back.len();
-    let found = if step.state.settings.bury_impossible { impossible(step.state, left) } else { Vec::new() };
-    found.iter().for_each(|id| bury_unserved(step, *id));
+    let found = if step.state.settings.bury_impossible { unschedulable_jobs(step.state, left) } else { Vec::new() };
+    found.iter().for_each(|id| bury_unschedulable(step, *id));
     if found.len() < left {
         step.state.looks.set_due(&mut step.state.changes, false);
     }
@@ -48,19 +48,19 @@ pub fn bury_ready(step: &mut Step, chunk: usize) -> usize {
 }
 
 /// Returns the first `max` ready jobs that no worker can run.
-fn impossible(state: &State, max: usize) -> Vec<JobId> {
+fn unschedulable_jobs(state: &State, max: usize) -> Vec<JobId> {
     let ready = state.indexes.queues().flat_map(|(_, queue_index)| queue_index.ready());
-    let lost = ready.filter(|((kind, shape, _), _): &(&ShapeKey, _)| offers::is_impossible(state, kind, shape));
+    let lost = ready.filter(|((kind, shape, _), _): &(&ShapeKey, _)| offers::is_unschedulable(state, kind, shape));
     lost.flat_map(|(_, jobs)| jobs.iter()).map(|(_, id)| id).take(max).collect()
 }
 
 /// Returns the first `max` jobs that were buried as unschedulable and that a worker can now run.
-fn served(state: &State, max: usize) -> Vec<JobId> {
+fn schedulable_buried_jobs(state: &State, max: usize) -> Vec<JobId> {
     let fits = |(kind, shape, _): &ShapeKey| {
         let needs = state.needs(shape);
-        offers::for_shape(state, kind, shape, offers::is_for_pool(state, kind, shape))
+        offers::for_shape(state, kind, shape, offers::pool_accepts(state, kind, shape))
             .any(|offer| offer.resources.is_none_or(|free| free.fits(&needs)))
     };
-    let served = state.indexes.unserved().filter(|(key, _)| fits(key));
+    let served = state.indexes.unschedulable().filter(|(key, _)| fits(key));
     served.flat_map(|(_, jobs)| jobs.iter()).map(|(_, id)| id).take(max).collect()
 }

@@ -4,50 +4,54 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use raftq_types::{
-    command::Member,
-    job::{Job, Shape, Spec},
+    command::BatchItem,
+    job::{Job, JobShape, Spec},
     limits,
-    needs::Learned,
+    needs::LearnedUsage,
     refusal::Refusal,
 };
 
 use crate::{
     rows::{Row, RowKey},
     state::State,
-    step::Step,
+    step::ApplyContext,
 };
 
 /// The queues, shapes and groups that one batch would create.
 #[derive(Default)]
-pub struct Kinds {
+pub struct NewNames {
     queues: BTreeSet<Arc<str>>,
-    shapes: BTreeSet<Arc<Shape>>,
+    shapes: BTreeSet<Arc<JobShape>>,
     limits: BTreeSet<Arc<str>>,
     resource_groups: BTreeSet<Arc<str>>,
 }
 
-impl Kinds {
+impl NewNames {
     /// Adds the names that a job would create, or rejects the job if that would exceed a limit.
-    pub fn add(&mut self, state: &State, spec: &Spec, shape: &Arc<Shape>) -> Result<(), Refusal> {
-        let brought = Self::brought(state, spec, shape);
+    pub fn add(&mut self, state: &State, spec: &Spec, shape: &Arc<JobShape>) -> Result<(), Refusal> {
+        let brought = Self::introduced_by(state, spec, shape);
         if brought.is_empty() {
             return Ok(());
         }
         let (known, max) = (state.indexes.queues().len(), limits::QUEUES_MAX);
-        Room { known, max, advice: "queues already; use those, or wait until one is empty" }
+        CardinalityLimit { known, max, advice: "queues already; use those, or wait until one is empty" }
             .check(&self.queues, &brought.queues)?;
         let (known, max) = (state.shared.shapes.count(), limits::SHAPES_MAX);
-        Room { known, max, advice: "kinds of needs and limits already; use those, or wait until one is unused" }
-            .check(&self.shapes, &brought.shapes)?;
+        CardinalityLimit {
+            known,
+            max,
+            advice: "kinds of needs and limits already; use those, or wait until one is unused",
+        }
+        .check(&self.shapes, &brought.shapes)?;
         check_limits(state, &self.limits, &brought.limits)?;
         let (known, max) = (state.learned.len(), limits::RESOURCE_GROUPS_MAX);
-        Room { known, max, advice: "resource groups already; use one of those, or forget one" }
+        CardinalityLimit { known, max, advice: "resource groups already; use one of those, or forget one" }
             .check(&self.resource_groups, &brought.resource_groups)?;
         self.extend(brought);
         Ok(())
     }
 
-    fn brought(state: &State, spec: &Spec, shape: &Arc<Shape>) -> Self {
+    fn introduced_by(state: &State, spec: &Spec, shape: &Arc<JobShape>) -> Self {
         let mut brought = Self::default();
         if state.indexes.queue_index(&spec.queue).is_none() {
             brought.queues.insert(spec.queue.clone());
@@ -75,18 +79,18 @@ impl Kinds {
 }
 
 /// Checks that the queue, shape and groups of the spec fit within the limits.
-pub fn check_room_for(step: &Step, spec: &Spec) -> Result<(), Refusal> {
-    Kinds::default().add(step.state, spec, &step.state.shared.template(spec).shape)
+pub fn check_cardinality(step: &ApplyContext, spec: &Spec) -> Result<(), Refusal> {
+    NewNames::default().add(step.state, spec, &step.state.shared.template(spec).shape)
 }
 
 /// The current and maximum number of names of one kind.
-struct Room {
+struct CardinalityLimit {
     known: usize,
     max: usize,
     advice: &'static str,
 }
 
-impl Room {
+impl CardinalityLimit {
     /// Checks that `more` fits in addition to the names that the batch has added so far.
     fn check<T: Ord>(&self, so_far: &BTreeSet<T>, more: &BTreeSet<T>) -> Result<(), Refusal> {
         let new = more.difference(so_far).count();
@@ -105,54 +109,54 @@ fn new_limits(state: &State, spec: &Spec) -> BTreeSet<Arc<str>> {
 
 fn check_limits(state: &State, so_far: &BTreeSet<Arc<str>>, more: &BTreeSet<Arc<str>>) -> Result<(), Refusal> {
     let (known, max) = (state.limits.len(), limits::LIMIT_GROUPS_MAX);
-    Room { known, max, advice: "limit groups already; remove one" }.check(so_far, more)
+    CardinalityLimit { known, max, advice: "limit groups already; remove one" }.check(so_far, more)
 }
 
 /// Evicts unused groups if the groups of these jobs would not fit. If all groups have live jobs, every submission with
 /// a new group would repeat an unsuccessful search, so the number of searches per entry is limited.
-pub fn make_room(step: &mut Step, jobs: &[Member]) {
+pub fn evict_unused_groups(step: &mut ApplyContext, jobs: &[BatchItem]) {
     let state = &mut *step.state;
     if step.searches_left > 0 && state.limits.len() + jobs.len() * limits::LIMITS_PER_JOB_MAX > limits::LIMIT_GROUPS_MAX
     {
         let named = jobs.iter().flatten().flat_map(|spec| &spec.limits);
-        let has_searched = state.make_room_for_limits(&named.map(|(name, _)| name).collect::<BTreeSet<_>>());
+        let has_searched = state.evict_limit_groups(&named.map(|(name, _)| name).collect::<BTreeSet<_>>());
         step.searches_left -= usize::from(has_searched);
     }
     if step.searches_left > 0 && state.learned.len() + jobs.len() > limits::RESOURCE_GROUPS_MAX {
         let named = jobs.iter().flatten().filter_map(|spec| spec.policy.resource_group.as_ref());
-        let has_searched = state.make_room_for_learned(&named.collect::<BTreeSet<_>>());
+        let has_searched = state.evict_resource_groups(&named.collect::<BTreeSet<_>>());
         step.searches_left -= usize::from(has_searched);
     }
 }
 
 /// Recreates the limit groups of a finished job that is revived. The groups may have been evicted since the job
 /// finished.
-pub fn bring_limits_again(step: &mut Step, job: &Job) -> Result<(), Refusal> {
+pub fn recreate_limit_groups(step: &mut ApplyContext, job: &Job) -> Result<(), Refusal> {
     if job.limits().is_empty() {
         return Ok(());
     }
     let Some((spec, _)) = step.spec(job.id) else { return Ok(()) };
-    make_room(step, &[Ok(Arc::clone(&spec))]);
+    evict_unused_groups(step, &[Ok(Arc::clone(&spec))]);
     check_limits(step.state, &BTreeSet::new(), &new_limits(step.state, &spec))?;
     create_limits(step, &spec);
     Ok(())
 }
 
-fn create_limits(step: &mut Step, spec: &Spec) {
+fn create_limits(step: &mut ApplyContext, spec: &Spec) {
     for (limit, max) in &spec.limits {
         match max {
             Some(max) => step.state.create_limit(limit, *max),
-            None => step.state.keep_limit(limit),
+            None => step.state.pin_limit(limit),
         }
     }
 }
 
 /// Creates the limit groups (`"etl:5"`) and the resource group that a spec refers to. Creating them with the first job
 /// ensures that they cannot be rejected later, when there is something to count or learn.
-pub fn create(step: &mut Step, spec: &Spec) {
+pub fn create_groups(step: &mut ApplyContext, spec: &Spec) {
     create_limits(step, spec);
     if let Some(group) = spec.policy.resource_group.as_ref().filter(|group| !step.state.learned.contains_key(*group)) {
-        step.state.learned.insert(group.clone(), Learned::default());
+        step.state.learned.insert(group.clone(), LearnedUsage::default());
         step.state.changes.put(RowKey::Learned(group.clone()), Row::Learned(Box::default()));
     }
 }

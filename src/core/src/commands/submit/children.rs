@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use raftq_types::{
     access::denial::Denial,
-    applied::told,
-    command::Member,
+    applied::to_child_results,
+    command::BatchItem,
     feature_level::FeatureLevel,
     ids::{JobId, Priority},
-    job::{Generated, Job, Reason, Spec},
+    job::{ChildResult, Job, Reason, Spec},
     limits,
     refusal::Refusal,
 };
@@ -17,18 +17,18 @@ use raftq_types::{
 use crate::{
     commands::submit::{self, deferred_children},
     rows::{Row, RowKey},
-    step::Step,
+    step::ApplyContext,
 };
 
 /// How a finish call handles rejected child jobs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum OnRefusal {
+pub enum ChildRejectionPolicy {
     /// Accept the finish, and report the rejected children in the response.
-    Tell,
+    Report,
     /// Reject the finish.
-    Refuse,
+    RejectFinish,
     /// Reject the finish if a child is invalid. Defer the children if the queue is only full or draining.
-    Keep,
+    Defer,
 }
 
 /// The maximum size of the reasons that each child inherits. The limit is small because a job can have 10,000 children.
@@ -36,29 +36,29 @@ const REASONS_BYTES_MAX: usize = 1 << 10;
 
 /// Submits the jobs that came with the finish of `parent`.
 pub fn submit(
-    step: &mut Step,
+    step: &mut ApplyContext,
     parent: JobId,
-    jobs: &[Member],
-    on_refusal: OnRefusal,
-) -> Result<Vec<Generated>, Refusal> {
+    jobs: &[BatchItem],
+    on_refusal: ChildRejectionPolicy,
+) -> Result<Vec<ChildResult>, Refusal> {
     if jobs.is_empty() {
         return Ok(Vec::new());
     }
-    let jobs = handed_down(step, parent, jobs);
+    let jobs = with_inherited_defaults(step, parent, jobs);
     let submitter = step.spec(parent).and_then(|(spec, _)| spec.submitted_by.clone());
-    step.with_rights_of(submitter.as_deref(), |step| submit_judged(step, parent, jobs, on_refusal))
+    step.with_permissions_of(submitter.as_deref(), |step| submit_authorized(step, parent, jobs, on_refusal))
 }
 
-fn submit_judged(
-    step: &mut Step,
+fn submit_authorized(
+    step: &mut ApplyContext,
     parent: JobId,
-    jobs: Vec<Member>,
-    on_refusal: OnRefusal,
-) -> Result<Vec<Generated>, Refusal> {
-    if on_refusal == OnRefusal::Keep {
-        return submit_or_keep(step, parent, jobs);
+    jobs: Vec<BatchItem>,
+    on_refusal: ChildRejectionPolicy,
+) -> Result<Vec<ChildResult>, Refusal> {
+    if on_refusal == ChildRejectionPolicy::Defer {
+        return submit_or_defer(step, parent, jobs);
     }
-    let atomic = on_refusal == OnRefusal::Refuse;
+    let atomic = on_refusal == ChildRejectionPolicy::RejectFinish;
     let results = match step.state.drain.refusal() {
         Some(refusal) => vec![Err(refusal); jobs.len()],
         None => submit::submit_batch(step, &jobs, atomic),
@@ -66,42 +66,43 @@ fn submit_judged(
     let faults = results.iter().filter_map(|result| result.as_ref().err());
     match faults.into_iter().find(|fault| **fault != Refusal::Aborted) {
         Some(fault) if atomic => Err(fault.clone()),
-        _ => Ok(told(results, step.state.level)),
+        _ => Ok(to_child_results(results, step.state.level)),
     }
 }
 
-fn handed_down(step: &Step, parent: JobId, jobs: &[Member]) -> Vec<Member> {
-    let parent = Parent::of(step, parent);
-    jobs.iter().map(|job| job.clone().map(|spec| parent.hand_down(spec))).collect()
+fn with_inherited_defaults(step: &ApplyContext, parent: JobId, jobs: &[BatchItem]) -> Vec<BatchItem> {
+    let parent = InheritedDefaults::of(step, parent);
+    jobs.iter().map(|job| job.clone().map(|spec| parent.inherit(spec))).collect()
 }
 
-fn submit_or_keep(step: &mut Step, parent: JobId, jobs: Vec<Member>) -> Result<Vec<Generated>, Refusal> {
+fn submit_or_defer(step: &mut ApplyContext, parent: JobId, jobs: Vec<BatchItem>) -> Result<Vec<ChildResult>, Refusal> {
     // Check permissions now, because deferred jobs are submitted later without the token.
     for (at, spec) in jobs.iter().enumerate().filter_map(|(at, job)| Some((at, job.as_ref().ok()?))) {
-        step.check_new(&spec.queue, spec.unique.as_deref()).map_err(|fault| of_child(at, named(step, fault)))?;
+        step.authorize_new_job(&spec.queue, spec.unique.as_deref())
+            .map_err(|fault| child_error(at, scope_denial_to_invalid(step, fault)))?;
     }
-    let faults = submit::faults(step, &jobs);
+    let faults = submit::find_rejections(step, &jobs);
     let full = faults.iter().map(|(_, fault)| fault).find(|fault| matches!(fault, Refusal::QueueFull { .. })).cloned();
     if let Some(closed) = full.or_else(|| step.state.drain.refusal().filter(|_| faults.is_empty())) {
         // Only valid specs can be deferred, so a child that is already rejected fails the finish.
         if let Some((at, fault)) = jobs.iter().enumerate().find_map(|(at, job)| Some((at, job.as_ref().err()?))) {
-            return Err(of_child(at, fault.clone()));
+            return Err(child_error(at, fault.clone()));
         }
         let jobs = jobs.into_iter().flatten().collect();
-        return Ok(deferred_children::keep(step, parent, jobs, &closed));
+        return Ok(deferred_children::defer(step, parent, jobs, &closed));
     }
     match faults.into_iter().next() {
-        Some((at, fault)) => Err(of_child(at, fault)),
+        Some((at, fault)) => Err(child_error(at, fault)),
         None => {
             let results = submit::submit_batch(step, &jobs, false);
-            Ok(told(results, step.state.level))
+            Ok(to_child_results(results, step.state.level))
         }
     }
 }
 
 /// Reports a queue outside the submitter's scope as an invalid job. The error is permanent, and a lease holder would
 /// keep retrying a call that is merely forbidden.
-fn named(step: &Step, fault: Refusal) -> Refusal {
+fn scope_denial_to_invalid(step: &ApplyContext, fault: Refusal) -> Refusal {
     match fault {
         Refusal::Denied(Denial::Queue { queue, reach }) if step.state.level >= FeatureLevel(5) => {
             let message =
@@ -113,12 +114,12 @@ fn named(step: &Step, fault: Refusal) -> Refusal {
 }
 
 /// Prefixes the error's field with the child's position, so that the lease holder can identify the invalid child.
-fn of_child(at: usize, fault: Refusal) -> Refusal {
+fn child_error(at: usize, fault: Refusal) -> Refusal {
     fault.within(&format!("jobs[{at}]"))
 }
 
 /// Returns the most recent reasons of a live job.
-pub fn reasons(spec: &Spec, job: &Job, read: impl Fn(&RowKey) -> Option<Row>) -> Vec<Reason> {
+pub fn recent_reasons(spec: &Spec, job: &Job, read: impl Fn(&RowKey) -> Option<Row>) -> Vec<Reason> {
     let mut reasons = spec.reasons.clone();
     for slot in job.reason_slots() {
         if let Some(Row::Reason(reason)) = read(&RowKey::Reason(job.id, slot)) {
@@ -132,7 +133,7 @@ pub fn reasons(spec: &Spec, job: &Job, read: impl Fn(&RowKey) -> Option<Row>) ->
 
 /// Retains the most recent reasons that fit the size limit together. The last reason is always retained, and is
 /// truncated if necessary.
-pub fn fit(reasons: &mut Vec<Reason>) {
+pub fn truncate_reasons(reasons: &mut Vec<Reason>) {
     let mut left = REASONS_BYTES_MAX;
     let fitting = reasons.iter().rev().take_while(|reason| {
         let fits = reason.text.len() <= left;
@@ -142,12 +143,12 @@ pub fn fit(reasons: &mut Vec<Reason>) {
     let kept = fitting.count().max(1);
     reasons.drain(..reasons.len().saturating_sub(kept));
     for reason in reasons {
-        reason.text = limits::fit(&reason.text, REASONS_BYTES_MAX).into();
+        reason.text = limits::truncate_text(&reason.text, REASONS_BYTES_MAX).into();
     }
 }
 
 /// The defaults that a child inherits from its parent. Values in the child's spec take precedence.
-struct Parent {
+struct InheritedDefaults {
     id: JobId,
     priority: Priority,
     reasons: Vec<Reason>,
@@ -155,19 +156,19 @@ struct Parent {
     submitted_by: Option<Box<str>>,
 }
 
-impl Parent {
-    fn of(step: &Step, id: JobId) -> Self {
-        let job = step.live(id).expect("a job under a lease is live");
+impl InheritedDefaults {
+    fn of(step: &ApplyContext, id: JobId) -> Self {
+        let job = step.live_job(id).expect("a job under a lease is live");
         let (spec, _) = step.spec(id).expect("a live job has a spec");
-        let mut reasons = reasons(&spec, job, |key| step.read(key));
+        let mut reasons = recent_reasons(&spec, job, |key| step.read(key));
         if step.state.level >= FeatureLevel(6) {
-            fit(&mut reasons);
+            truncate_reasons(&mut reasons);
         }
         let submitted_by = spec.submitted_by.clone().filter(|_| step.state.level >= FeatureLevel(5));
         Self { id, priority: job.current_op().priority, reasons, submitted_by }
     }
 
-    fn hand_down(&self, mut spec: Arc<Spec>) -> Arc<Spec> {
+    fn inherit(&self, mut spec: Arc<Spec>) -> Arc<Spec> {
         let child = Arc::make_mut(&mut spec);
         child.parent = Some(self.id);
         child.priority = child.priority.or(Some(self.priority));

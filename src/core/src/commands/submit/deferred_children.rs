@@ -20,27 +20,27 @@ use std::{
 use raftq_types::{
     applied,
     applied::KEPT,
-    batch::{self, Target},
-    command::Member,
+    batch::{self, DependencyTarget},
+    command::BatchItem,
     feature_level::FeatureLevel,
     ids::JobId,
-    job::{Depends, FinalStatuses, Generated, Job, JobRef, Spec},
+    job::{ChildResult, Depends, FinalStatuses, Job, JobRef, Spec},
     refusal::Refusal,
 };
 
 use crate::{
     commands::submit::{self, environment},
-    query::deferred_children::next,
+    query::deferred_children::next_parent,
     rows::{Row, RowKey},
-    step::Step,
+    step::ApplyContext,
 };
 
 /// Defers the children of a finish call. Returns the entries for the parent's result, which explain why each child has
 /// not been submitted yet.
-pub fn keep(step: &mut Step, parent: JobId, jobs: Vec<Arc<Spec>>, closed: &Refusal) -> Vec<Generated> {
-    let op = step.live(parent).expect("a job under a lease is live").current() as u32;
+pub fn defer(step: &mut ApplyContext, parent: JobId, jobs: Vec<Arc<Spec>>, closed: &Refusal) -> Vec<ChildResult> {
+    let op = step.live_job(parent).expect("a job under a lease is live").current() as u32;
     let told = vec![Err((KEPT.into(), message(closed).into())); jobs.len()];
-    let jobs: Vec<_> = jobs.into_iter().map(|spec| submit::signed(spec, &step.principal)).collect();
+    let jobs: Vec<_> = jobs.into_iter().map(|spec| submit::with_submitter(spec, &step.principal)).collect();
     step.state.kept_jobs.insert(parent, op, &jobs);
     step.state.changes.put(RowKey::KeptJobs(parent, op), Row::KeptJobs(jobs));
     told
@@ -54,7 +54,7 @@ fn message(closed: &Refusal) -> &'static str {
 }
 
 /// Rejects the deletion of a live job that a deferred job depends on. Applies since feature level 10.
-pub fn check_deletion(step: &Step, job: &Job) -> Result<(), Refusal> {
+pub fn check_deletion(step: &ApplyContext, job: &Job) -> Result<(), Refusal> {
     let is_awaited = !job.status().is_final() && step.state.kept_jobs.waiting_for(job.id).next().is_some();
     if !is_awaited || step.state.level < FeatureLevel(10) {
         return Ok(());
@@ -65,11 +65,11 @@ pub fn check_deletion(step: &Step, job: &Job) -> Result<(), Refusal> {
 
 /// A placeholder in a deferred job for a dependency that was deleted without reaching the required status. No job has
 /// this ID.
-const UNMET: JobId = JobId(0);
+const UNMET_DEPENDENCY: JobId = JobId(0);
 
 /// Marks unsatisfied dependencies on a job that is being deleted. Without the mark, a deferred job would drop the
 /// dependency and run. Applies since feature level 10.
-pub fn note_removal(step: &mut Step, job: &Job) {
+pub fn record_deletion(step: &mut ApplyContext, job: &Job) {
     let is_unmet = |accept: FinalStatuses| !(job.status().is_final() && accept.allows(job.status()));
     let waiting = step.state.kept_jobs.waiting_for(job.id).filter(|_| step.state.level >= FeatureLevel(10));
     let unmet: Vec<_> = waiting.filter(|(accept, _)| is_unmet(*accept)).collect();
@@ -79,64 +79,66 @@ pub fn note_removal(step: &mut Step, job: &Job) {
         let Some(Row::KeptJobs(mut jobs)) = step.read(&row) else { panic!("what is kept has its row") };
         for spec in jobs.iter_mut().filter(|spec| spec.ops.iter().flat_map(|op| &op.depends).any(is_meant)) {
             let depends = Arc::make_mut(spec).ops.iter_mut().flat_map(|op| &mut op.depends);
-            depends.filter(|depends| is_meant(depends)).for_each(|depends| depends.on = JobRef::Id(UNMET));
+            depends.filter(|depends| is_meant(depends)).for_each(|depends| depends.on = JobRef::Id(UNMET_DEPENDENCY));
         }
-        step.state.kept_jobs.wait_instead((job.id, UNMET), accept, (parent, op));
+        step.state.kept_jobs.replace_dependency((job.id, UNMET_DEPENDENCY), accept, (parent, op));
         step.state.changes.put(row, Row::KeptJobs(jobs));
     }
 }
 
 /// Submits the deferred jobs of the oldest parent, if the queue accepts them. The next tick continues with the rest.
-pub fn submit_next(step: &mut Step) {
-    let Some((parent, op)) = next(step.state) else { return };
+pub fn submit_next(step: &mut ApplyContext) {
+    let Some((parent, op)) = next_parent(step.state) else { return };
     let row = RowKey::KeptJobs(parent, op);
     let Some(Row::KeptJobs(jobs)) = step.read(&row) else { panic!("what is kept has its row") };
     step.state.kept_jobs.remove(parent, op, &jobs);
     step.state.changes.delete(row);
     if step.state.level >= FeatureLevel(8) {
         let user = jobs.first().and_then(|job| job.submitted_by.clone());
-        return step.with_rights_of(user.as_deref(), |step| submit_part(step, parent, op, &jobs));
+        return step.with_permissions_of(user.as_deref(), |step| submit_part(step, parent, op, &jobs));
     }
     if step.state.level >= FeatureLevel(7) {
         return submit_part(step, parent, op, &jobs);
     }
-    let jobs: Vec<Member> = jobs.into_iter().map(Ok).collect();
-    let results = submit::submit_kept(step, &jobs);
-    let told = applied::told(results, step.state.level);
-    tell_parent(step, parent, op, told);
+    let jobs: Vec<BatchItem> = jobs.into_iter().map(Ok).collect();
+    let results = submit::submit_deferred(step, &jobs);
+    let told = applied::to_child_results(results, step.state.level);
+    store_child_results(step, parent, op, told);
 }
 
 /// Submits as many of the jobs as fit, and defers the rest again.
-fn submit_part(step: &mut Step, parent: JobId, op: u32, jobs: &[Arc<Spec>]) {
+fn submit_part(step: &mut ApplyContext, parent: JobId, op: u32, jobs: &[Arc<Spec>]) {
     let room = step.state.settings.live_jobs_max.saturating_sub(step.state.live.len() as u64);
-    let awaited = awaited(jobs);
-    let mut now = first(&awaited, room);
+    let awaited = list_dependencies(jobs);
+    let mut now = select_in_dependency_order(&awaited, room);
     if now.is_empty() && step.state.level >= FeatureLevel(8) {
         // Jobs in a cycle have no dependency order. Submit them all, so that they are rejected as in a regular request.
         now = (0..jobs.len()).collect();
     }
-    let part = now.iter().map(|at| possible(step, with_refs(&jobs[*at], *at, &awaited, &now, |_| None)));
-    let part: Vec<Member> = part.collect();
-    let results = submit::submit_kept(step, &part);
-    let mut told: BTreeMap<usize, Generated> =
-        now.iter().copied().zip(applied::told(results, step.state.level)).collect();
-    refuse_waiters(step, &awaited, &mut told);
+    let part = now
+        .iter()
+        .map(|at| drop_deleted_references(step, rewrite_references(&jobs[*at], *at, &awaited, &now, |_| None)));
+    let part: Vec<BatchItem> = part.collect();
+    let results = submit::submit_deferred(step, &part);
+    let mut told: BTreeMap<usize, ChildResult> =
+        now.iter().copied().zip(applied::to_child_results(results, step.state.level)).collect();
+    reject_dependents(step, &awaited, &mut told);
     let left: BTreeSet<usize> = (0..jobs.len()).filter(|at| !told.contains_key(at)).collect();
     let submitted = |on: usize| told.get(&on).and_then(|child| child.as_ref().ok()).copied();
-    let kept: Vec<_> = left.iter().map(|at| with_refs(&jobs[*at], *at, &awaited, &left, submitted)).collect();
+    let kept: Vec<_> = left.iter().map(|at| rewrite_references(&jobs[*at], *at, &awaited, &left, submitted)).collect();
     if !kept.is_empty() {
         step.state.kept_jobs.insert(parent, op, &kept);
         step.state.changes.put(RowKey::KeptJobs(parent, op), Row::KeptJobs(kept));
     }
-    tell_parent_of(step, parent, op, told);
+    update_deferred_results(step, parent, op, told);
 }
 
 /// Returns, for each dependency of each job, the position of its target if the target is in the same list.
-fn awaited(jobs: &[Arc<Spec>]) -> Vec<Vec<Option<usize>>> {
-    let members: Vec<Member> = jobs.iter().cloned().map(Ok).collect();
-    let names = batch::names(&members);
-    let member = |at: usize, on: &JobRef| match batch::target_in_batch(on, at, &names) {
-        Ok(Target::Member(member)) => Some(member),
+fn list_dependencies(jobs: &[Arc<Spec>]) -> Vec<Vec<Option<usize>>> {
+    let members: Vec<BatchItem> = jobs.iter().cloned().map(Ok).collect();
+    let names = batch::index_names(&members);
+    let member = |at: usize, on: &JobRef| match batch::resolve_reference(on, at, &names) {
+        Ok(DependencyTarget::Member(member)) => Some(member),
         _ => None,
     };
     let of_job = |(at, job): (usize, &Arc<Spec>)| {
@@ -147,7 +149,7 @@ fn awaited(jobs: &[Arc<Spec>]) -> Vec<Vec<Option<usize>>> {
 
 /// Selects up to `room` jobs in dependency order, always choosing the earliest job whose dependencies are already
 /// selected.
-fn first(awaited: &[Vec<Option<usize>>], room: u64) -> BTreeSet<usize> {
+fn select_in_dependency_order(awaited: &[Vec<Option<usize>>], room: u64) -> BTreeSet<usize> {
     let mut waiters: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
     let mut open: Vec<usize> = vec![0; awaited.len()];
     for (at, on) in awaited.iter().enumerate() {
@@ -171,7 +173,7 @@ fn first(awaited: &[Vec<Option<usize>>], room: u64) -> BTreeSet<usize> {
 }
 
 /// Rewrites a spec's references for a list that contains only `members`. References to `submitted` jobs become IDs.
-fn with_refs(
+fn rewrite_references(
     spec: &Arc<Spec>,
     at: usize,
     awaited: &[Vec<Option<usize>>],
@@ -197,11 +199,11 @@ fn with_refs(
 
 /// Drops references to jobs and environments that were deleted while the job was deferred, so that the job is not lost.
 /// Rejects the job if a deleted dependency could never have been satisfied.
-fn possible(step: &Step, mut spec: Arc<Spec>) -> Member {
-    if step.state.level >= FeatureLevel(10) && spec.awaited().any(|on| *on == JobRef::Id(UNMET)) {
+fn drop_deleted_references(step: &ApplyContext, mut spec: Arc<Spec>) -> BatchItem {
+    if step.state.level >= FeatureLevel(10) && spec.awaited().any(|on| *on == JobRef::Id(UNMET_DEPENDENCY)) {
         return Err(Refusal::invalid("depends", "a job that it waits for did not end as required, and was deleted"));
     }
-    let is_gone = |on: &JobRef| matches!(on, JobRef::Id(id) if step.look_up(*id).is_none());
+    let is_gone = |on: &JobRef| matches!(on, JobRef::Id(id) if step.find_unchecked(*id).is_none());
     if spec.ops.iter().flat_map(|op| &op.depends).any(|depends| is_gone(&depends.on)) {
         for op in &mut Arc::make_mut(&mut spec).ops {
             op.depends.retain(|depends| !is_gone(&depends.on));
@@ -214,7 +216,7 @@ fn possible(step: &Step, mut spec: Arc<Spec>) -> Member {
 }
 
 /// Rejects the remaining jobs that depend on a rejected job, as a regular request does.
-fn refuse_waiters(step: &Step, awaited: &[Vec<Option<usize>>], told: &mut BTreeMap<usize, Generated>) {
+fn reject_dependents(step: &ApplyContext, awaited: &[Vec<Option<usize>>], told: &mut BTreeMap<usize, ChildResult>) {
     let mut refused = told.values().filter(|child| child.is_err()).count();
     while refused > 0 {
         refused = 0;
@@ -223,8 +225,8 @@ fn refuse_waiters(step: &Step, awaited: &[Vec<Option<usize>>], told: &mut BTreeM
             if !told.contains_key(&at)
                 && let Some(on) = on.iter().flatten().find(is_refused)
             {
-                let refusal = Err(batch::waits_for_refused(*on));
-                told.insert(at, applied::told(vec![refusal], step.state.level).remove(0));
+                let refusal = Err(batch::rejected_dependency_error(*on));
+                told.insert(at, applied::to_child_results(vec![refusal], step.state.level).remove(0));
                 refused += 1;
             }
         }
@@ -233,7 +235,7 @@ fn refuse_waiters(step: &Step, awaited: &[Vec<Option<usize>>], told: &mut BTreeM
 
 /// Updates the parent's result for some of its deferred jobs. The keys of `told` are positions among the jobs that were
 /// still deferred.
-fn tell_parent_of(step: &mut Step, parent: JobId, op: u32, told: BTreeMap<usize, Generated>) {
+fn update_deferred_results(step: &mut ApplyContext, parent: JobId, op: u32, told: BTreeMap<usize, ChildResult>) {
     let Some(Row::Result(result)) = step.read(&RowKey::Result(parent, op)) else { return };
     let mut jobs = result.jobs;
     let kept = jobs.iter_mut().filter(|job| matches!(job, Err((code, _)) if &**code == KEPT));
@@ -242,11 +244,11 @@ fn tell_parent_of(step: &mut Step, parent: JobId, op: u32, told: BTreeMap<usize,
             job.clone_from(child);
         }
     }
-    tell_parent(step, parent, op, jobs);
+    store_child_results(step, parent, op, jobs);
 }
 
 /// Replaces the children's outcomes in the parent's result. Does nothing if the parent was deleted.
-fn tell_parent(step: &mut Step, parent: JobId, op: u32, jobs: Vec<Generated>) {
+fn store_child_results(step: &mut ApplyContext, parent: JobId, op: u32, jobs: Vec<ChildResult>) {
     let row = RowKey::Result(parent, op);
     if let Some(Row::Result(mut result)) = step.read(&row) {
         result.jobs = jobs;

@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use raftq_types::{
-    batch::{Links, Names, Target, members, names, target_in_batch},
-    command::Member,
+    batch::{BatchDependencies, BatchNames, DependencyTarget, batch_targets, index_names, resolve_reference},
+    command::BatchItem,
     cycles,
     feature_level::FeatureLevel,
     ids::JobId,
@@ -13,13 +13,13 @@ use raftq_types::{
     refusal::Refusal,
 };
 
-use crate::{commands::submit::environment, step::Step};
+use crate::{commands::submit::environment, step::ApplyContext};
 
 /// Resolves every dependency in a batch. Rejects jobs with unknown or out-of-range references, self-references or
 /// cyclic dependencies.
-pub fn resolve(step: &Step, jobs: &[Member]) -> Links {
-    let names = names(jobs);
-    let mut links: Links = jobs
+pub fn resolve(step: &ApplyContext, jobs: &[BatchItem]) -> BatchDependencies {
+    let names = index_names(jobs);
+    let mut links: BatchDependencies = jobs
         .iter()
         .enumerate()
         .map(|(at, job)| {
@@ -30,31 +30,31 @@ pub fn resolve(step: &Step, jobs: &[Member]) -> Links {
             targets(step, spec, at, &names)
         })
         .collect();
-    refuse_groups_beside_later_jobs(&mut links);
-    cycles::refuse(jobs, &mut links, step.state.level);
+    reject_groups_with_forward_references(&mut links);
+    cycles::reject_cycles(jobs, &mut links, step.state.level);
     links
 }
 
 /// Rejects group dependencies in a batch that contains a forward reference. A group dependency waits for jobs with
 /// lower IDs, and a forward reference from one of those jobs could create a cycle.
-fn refuse_groups_beside_later_jobs(links: &mut Links) {
-    if !links.iter().enumerate().any(|(at, link)| members(link).any(|member| member > at)) {
+fn reject_groups_with_forward_references(links: &mut BatchDependencies) {
+    if !links.iter().enumerate().any(|(at, link)| batch_targets(link).any(|member| member > at)) {
         return;
     }
-    for link in links.iter_mut().filter(|link| link.iter().flatten().any(|target| *target == Target::Group)) {
+    for link in links.iter_mut().filter(|link| link.iter().flatten().any(|target| *target == DependencyTarget::Group)) {
         let message = "a job that waits for a group needs a request in which no job waits for a later one";
         *link = Err(Refusal::invalid("depends", message));
     }
 }
 
-fn check_name(spec: &Spec, at: usize, names: &Names) -> Result<(), Refusal> {
+fn check_name(spec: &Spec, at: usize, names: &BatchNames) -> Result<(), Refusal> {
     match spec.batch_name.as_deref() {
         Some(name) if names.get(name) != Some(&at) => Err(Refusal::invalid("as", "another member has this name")),
         _ => Ok(()),
     }
 }
 
-fn targets(step: &Step, spec: &Spec, at: usize, names: &Names) -> Result<Vec<Target>, Refusal> {
+fn targets(step: &ApplyContext, spec: &Spec, at: usize, names: &BatchNames) -> Result<Vec<DependencyTarget>, Refusal> {
     let mut targets = Vec::new();
     for (op, depends) in spec.ops.iter().enumerate() {
         for (position, depend) in depends.depends.iter().enumerate() {
@@ -66,9 +66,9 @@ fn targets(step: &Step, spec: &Spec, at: usize, names: &Names) -> Result<Vec<Tar
     Ok(targets)
 }
 
-fn target(step: &Step, on: &JobRef, at: usize, names: &Names) -> Result<Target, String> {
-    match target_in_batch(on, at, names)? {
-        Target::Job(id) if !step.sees(id) => Err(format!("there is no job {id}")),
+fn target(step: &ApplyContext, on: &JobRef, at: usize, names: &BatchNames) -> Result<DependencyTarget, String> {
+    match resolve_reference(on, at, names)? {
+        DependencyTarget::Job(id) if !step.is_visible(id) => Err(format!("there is no job {id}")),
         target => Ok(target),
     }
 }
@@ -86,15 +86,15 @@ pub fn with_ids(mut spec: Arc<Spec>, ids: &[JobId]) -> Arc<Spec> {
 }
 
 /// Returns `Success` once all jobs of the group that were submitted before job `id` have finished.
-pub fn outcome_of_group(step: &Step, group: &Arc<str>, id: JobId) -> Option<Status> {
-    (!step.state.dependencies.groups.holds(group, id)).then_some(Status::Success)
+pub fn group_outcome(step: &ApplyContext, group: &Arc<str>, id: JobId) -> Option<Status> {
+    (!step.state.dependencies.groups.blocks(group, id)).then_some(Status::Success)
 }
 
 /// Returns the outcome of job `on` as a dependent sees it. Since feature level 7, a job that was buried after a failure
 /// satisfies a dependent that waits for a failure.
-pub fn known_outcome(step: &Step, on: JobId, accept: FinalStatuses) -> Option<Status> {
+pub fn known_outcome(step: &ApplyContext, on: JobId, accept: FinalStatuses) -> Option<Status> {
     let has_failed = |job: &Job| job.hold == Hold::Buried && job.status() == Status::Buried;
-    match step.live(on) {
+    match step.live_job(on) {
         Some(job) if accept.wants_failure() && has_failed(job) && step.state.level >= FeatureLevel(7) => {
             Some(Status::Error)
         }
@@ -103,9 +103,9 @@ pub fn known_outcome(step: &Step, on: JobId, accept: FinalStatuses) -> Option<St
 }
 
 /// Returns the job's final status. Returns `None` for a live job, and for a job of this batch that does not exist yet.
-pub fn outcome(step: &Step, on: JobId) -> Option<Status> {
-    match step.live(on) {
+pub fn outcome(step: &ApplyContext, on: JobId) -> Option<Status> {
+    match step.live_job(on) {
         Some(_) => None,
-        None => step.ended(on).map(|job| job.status()),
+        None => step.finished_job(on).map(|job| job.status()),
     }
 }

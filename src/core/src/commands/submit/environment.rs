@@ -1,7 +1,7 @@
 //! Stores a submitter's environment once for all jobs that refer to it.
 
 use raftq_types::{
-    applied::Answer,
+    applied::CommandResponse,
     job::{Json, Spec},
     limits,
     refusal::Refusal,
@@ -9,32 +9,32 @@ use raftq_types::{
 
 use crate::{
     rows::{Row, RowKey},
-    step::Step,
+    step::ApplyContext,
 };
 
 /// Stores an environment, so that subsequently submitted jobs can refer to its digest.
-pub fn environment(step: &mut Step, digest: u128, value: &Json) -> Answer {
+pub fn store_environment(step: &mut ApplyContext, digest: u128, value: &Json) -> CommandResponse {
     if let Err(refusal) = limits::check_text("environment", Some(&value.0), limits::ENVIRONMENT_BYTES_MAX) {
-        return Answer::Refused(refusal);
+        return CommandResponse::Refused(refusal);
     }
     let state = &mut *step.state;
-    if state.environments.knows(digest) {
-        return Answer::Done;
+    if state.environments.contains(digest) {
+        return CommandResponse::Done;
     }
     let full = state.environments.count() >= limits::ENVIRONMENTS_MAX;
-    if full && !state.environments.delete_unused(&mut state.changes) {
+    if full && !state.environments.evict_unused(&mut state.changes) {
         let message = "too many distinct environments are kept; submit without one, or delete jobs that name them";
-        return Answer::Refused(Refusal::Busy { message: message.into() });
+        return CommandResponse::Refused(Refusal::Busy { message: message.into() });
     }
     state.environments.add(&mut state.changes, digest);
     state.changes.put(RowKey::Environment(digest), Row::Json(value.clone()));
-    Answer::Done
+    CommandResponse::Done
 }
 
 /// Rejects a spec whose environment is not stored.
-pub fn check(step: &Step, spec: &Spec) -> Result<(), Refusal> {
+pub fn check(step: &ApplyContext, spec: &Spec) -> Result<(), Refusal> {
     match spec.environment {
-        Some(digest) if !step.state.environments.knows(digest) => {
+        Some(digest) if !step.state.environments.contains(digest) => {
             Err(Refusal::invalid("environment", "is not kept any more; send it again"))
         }
         _ => Ok(()),

@@ -5,7 +5,7 @@
 //! 1. [`check_request`] rejects the entire request if the cluster is draining, there are too many jobs, or an
 //!    environment is missing.
 //! 2. [`depend::resolve`] checks the fields, then the dependencies, then cycles.
-//! 3. [`Planner::plan`] checks access to the queue and the unique key, then capacity. A job whose key is in use is not
+//! 3. [`BatchPlanner::plan`] checks access to the queue and the unique key, then capacity. A job whose key is in use is not
 //!    created.
 //! 4. Cycles that result from merging jobs with the same unique key are rejected.
 //! 5. Jobs that depend on a rejected job are rejected.
@@ -23,76 +23,76 @@ use std::{
 };
 
 use raftq_types::{
-    applied::{Answer, Submitted},
-    batch::{self, Target},
-    command::Member,
+    applied::{CommandResponse, Submitted},
+    batch::{self, DependencyTarget},
+    command::BatchItem,
     cycles,
     feature_level::FeatureLevel,
     ids::{JobId, WallMs},
-    job::{Dep, Hold, Job, JobRef, Spec, Status, When},
+    job::{Dependency, Hold, Job, JobRef, Spec, StartTime, Status},
     limits,
     refusal::Refusal,
     template::JobTemplate,
 };
 
-use crate::query::deferred_children::reserved;
+use crate::query::deferred_children::reserved_capacity;
 use crate::{
-    commands::{kick, submit::cardinality::Kinds},
+    commands::{kick, submit::cardinality::NewNames},
     query::{
         once,
-        resubmitted_list::{self, Line},
+        resubmitted_list::{self, LineOutcome},
     },
     rows::{Row, RowKey},
-    step::{Step, attempt, authorized_job::Named},
+    step::{ApplyContext, attempt, authorized_job::AuthorizedJob},
 };
 
 /// Determines which earlier jobs with the same unique key prevent a new job from being created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Succeeded {
+pub enum OnConflict {
     /// Only live jobs hold their keys, so a job that succeeded runs again.
-    RunAgain,
+    RerunSucceeded,
     /// Only live jobs hold their keys, except for jobs that were buried after a failure.
-    FailedToo,
+    RerunSucceededOrFailed,
     /// A job that succeeded holds its key until it is deleted, even if it is archived. The submitter wants everything
     /// else to run, so a buried job is kicked.
-    AreDone,
+    SkipSucceeded,
 }
 
-pub fn submit(step: &mut Step, jobs: &[Member], atomic: bool, succeeded: Succeeded) -> Answer {
+pub fn submit(step: &mut ApplyContext, jobs: &[BatchItem], atomic: bool, succeeded: OnConflict) -> CommandResponse {
     if let Err(refusal) = check_request(step, jobs) {
-        return Answer::Refused(refusal);
+        return CommandResponse::Refused(refusal);
     }
-    cardinality::make_room(step, jobs);
-    let plans = plan(step, jobs, reserved(step.state), succeeded);
-    Answer::Submitted(carry_out_if(step, plans, atomic, succeeded))
+    cardinality::evict_unused_groups(step, jobs);
+    let plans = plan(step, jobs, reserved_capacity(step.state), succeeded);
+    CommandResponse::Submitted(execute_unless_aborted(step, plans, atomic, succeeded))
 }
 
 /// Submits a list that may have been submitted before. Only accepted lines change the existing jobs with their keys.
-pub fn submit_again(step: &mut Step, jobs: &[Member], atomic: bool, earlier: JobId) -> Answer {
+pub fn resubmit(step: &mut ApplyContext, jobs: &[BatchItem], atomic: bool, earlier: JobId) -> CommandResponse {
     if let Err(refusal) = check_request(step, jobs) {
-        return Answer::Refused(refusal);
+        return CommandResponse::Refused(refusal);
     }
-    cardinality::make_room(step, jobs);
-    let (reserved, succeeded) = (reserved(step.state), Succeeded::AreDone);
+    cardinality::evict_unused_groups(step, jobs);
+    let (reserved, succeeded) = (reserved_capacity(step.state), OnConflict::SkipSucceeded);
     let mut plans = plan(step, jobs, reserved, succeeded);
-    let lines: Vec<Line> = plans.iter().map(line).collect();
-    let mut outdated = resubmitted_list::outdated(step.state, jobs, &lines, earlier, |id| step.may_change(id));
+    let lines: Vec<LineOutcome> = plans.iter().map(line).collect();
+    let mut outdated = resubmitted_list::outdated_jobs(step.state, jobs, &lines, earlier, |id| step.can_change(id));
     if !outdated.is_empty() {
         plans = plan_without(step, jobs, reserved, succeeded, &outdated);
     }
     let is_aborted = atomic && plans.iter().any(Result::is_err);
     let mut renewed = BTreeSet::new();
-    for ((plan, line), new) in plans.iter().zip(lines).zip(ids(step, &plans)).filter(|_| !is_aborted) {
+    for ((plan, line), new) in plans.iter().zip(lines).zip(assign_ids(step, &plans)).filter(|_| !is_aborted) {
         match (plan, line, new) {
-            (Ok(Plan::Existing(spec, id)), ..) if renewed.insert(*id) => resubmit::renew(step, *id, spec),
-            (Ok(_), Line::Job(id), Some(new)) if outdated.remove(&id) => resubmit::replace(step, id, new),
+            (Ok(JobPlan::Existing(spec, id)), ..) if renewed.insert(*id) => resubmit::update_settings(step, *id, spec),
+            (Ok(_), LineOutcome::Job(id), Some(new)) if outdated.remove(&id) => resubmit::replace(step, id, new),
             _ => {}
         }
     }
-    Answer::Submitted(carry_out_if(step, plans, atomic, succeeded))
+    CommandResponse::Submitted(execute_unless_aborted(step, plans, atomic, succeeded))
 }
 
-fn check_request(step: &Step, jobs: &[Member]) -> Result<(), Refusal> {
+fn check_request(step: &ApplyContext, jobs: &[BatchItem]) -> Result<(), Refusal> {
     if let Some(refusal) = step.state.drain.refusal() {
         return Err(refusal);
     }
@@ -106,100 +106,109 @@ fn check_request(step: &Step, jobs: &[Member]) -> Result<(), Refusal> {
 
 /// The planned outcome for one job in a batch.
 #[derive(Clone, Debug)]
-enum Plan {
-    New(Arc<Spec>, Vec<Target>, Arc<JobTemplate>),
+enum JobPlan {
+    New(Arc<Spec>, Vec<DependencyTarget>, Arc<JobTemplate>),
     /// A live job has the same unique key.
     Existing(Arc<Spec>, JobId),
     /// An earlier job in the batch has the same unique key.
-    Same(Arc<Spec>, usize),
+    Duplicate(Arc<Spec>, usize),
     /// A finished job with the same unique key succeeded, or may have succeeded.
     Done(Arc<Spec>, JobId),
 }
 
-type Plans = Vec<Result<Plan, Refusal>>;
+type JobPlans = Vec<Result<JobPlan, Refusal>>;
 
-fn line(plan: &Result<Plan, Refusal>) -> Line {
+fn line(plan: &Result<JobPlan, Refusal>) -> LineOutcome {
     match plan {
-        Err(_) => Line::Refused,
-        Ok(Plan::New(..) | Plan::Same(..)) => Line::New,
-        Ok(Plan::Existing(_, id) | Plan::Done(_, id)) => Line::Job(*id),
+        Err(_) => LineOutcome::Rejected,
+        Ok(JobPlan::New(..) | JobPlan::Duplicate(..)) => LineOutcome::New,
+        Ok(JobPlan::Existing(_, id) | JobPlan::Done(_, id)) => LineOutcome::Job(*id),
     }
 }
 
 /// Submits a batch. All jobs are planned before anything changes, so that an atomic batch can still be rejected
 /// entirely.
-pub fn submit_batch(step: &mut Step, jobs: &[Member], atomic: bool) -> Vec<Result<Submitted, Refusal>> {
-    cardinality::make_room(step, jobs);
-    let plans = plan(step, jobs, reserved(step.state), Succeeded::RunAgain);
-    carry_out_if(step, plans, atomic, Succeeded::RunAgain)
+pub fn submit_batch(step: &mut ApplyContext, jobs: &[BatchItem], atomic: bool) -> Vec<Result<Submitted, Refusal>> {
+    cardinality::evict_unused_groups(step, jobs);
+    let plans = plan(step, jobs, reserved_capacity(step.state), OnConflict::RerunSucceeded);
+    execute_unless_aborted(step, plans, atomic, OnConflict::RerunSucceeded)
 }
 
-fn carry_out_if(step: &mut Step, plans: Plans, atomic: bool, succeeded: Succeeded) -> Vec<Result<Submitted, Refusal>> {
+fn execute_unless_aborted(
+    step: &mut ApplyContext,
+    plans: JobPlans,
+    atomic: bool,
+    succeeded: OnConflict,
+) -> Vec<Result<Submitted, Refusal>> {
     if atomic && plans.iter().any(Result::is_err) {
         return plans.into_iter().map(|plan| Err(plan.err().unwrap_or(Refusal::Aborted))).collect();
     }
-    carry_out(step, plans, succeeded)
+    execute_plans(step, plans, succeeded)
 }
 
 /// Submits a schedule's job. One failure must not stop a schedule, so a failed job does not hold its unique key here.
-pub fn submit_scheduled(step: &mut Step, job: Arc<Spec>) -> Result<Submitted, Refusal> {
-    let succeeded = if step.state.level >= FeatureLevel(7) { Succeeded::FailedToo } else { Succeeded::RunAgain };
+pub fn submit_scheduled(step: &mut ApplyContext, job: Arc<Spec>) -> Result<Submitted, Refusal> {
+    let succeeded = if step.state.level >= FeatureLevel(7) {
+        OnConflict::RerunSucceededOrFailed
+    } else {
+        OnConflict::RerunSucceeded
+    };
     let jobs = [Ok(job)];
-    cardinality::make_room(step, &jobs);
-    let plans = plan(step, &jobs, reserved(step.state), succeeded);
-    carry_out(step, plans, succeeded).remove(0)
+    cardinality::evict_unused_groups(step, &jobs);
+    let plans = plan(step, &jobs, reserved_capacity(step.state), succeeded);
+    execute_plans(step, plans, succeeded).remove(0)
 }
 
 /// Submits deferred jobs, which can use the capacity that is reserved for them.
-pub fn submit_kept(step: &mut Step, jobs: &[Member]) -> Vec<Result<Submitted, Refusal>> {
-    cardinality::make_room(step, jobs);
-    let plans = plan(step, jobs, 0, Succeeded::RunAgain);
-    carry_out(step, plans, Succeeded::RunAgain)
+pub fn submit_deferred(step: &mut ApplyContext, jobs: &[BatchItem]) -> Vec<Result<Submitted, Refusal>> {
+    cardinality::evict_unused_groups(step, jobs);
+    let plans = plan(step, jobs, 0, OnConflict::RerunSucceeded);
+    execute_plans(step, plans, OnConflict::RerunSucceeded)
 }
 
 /// Returns the positions and errors of the jobs in a batch that would be rejected now.
-pub fn faults(step: &mut Step, jobs: &[Member]) -> Vec<(usize, Refusal)> {
-    cardinality::make_room(step, jobs);
-    plan(step, jobs, reserved(step.state), Succeeded::RunAgain)
+pub fn find_rejections(step: &mut ApplyContext, jobs: &[BatchItem]) -> Vec<(usize, Refusal)> {
+    cardinality::evict_unused_groups(step, jobs);
+    plan(step, jobs, reserved_capacity(step.state), OnConflict::RerunSucceeded)
         .into_iter()
         .enumerate()
         .filter_map(|(at, plan)| Some((at, plan.err()?)))
         .collect()
 }
 
-fn plan(step: &Step, jobs: &[Member], reserved: u64, succeeded: Succeeded) -> Plans {
+fn plan(step: &ApplyContext, jobs: &[BatchItem], reserved: u64, succeeded: OnConflict) -> JobPlans {
     plan_without(step, jobs, reserved, succeeded, &BTreeSet::new())
 }
 
 /// Plans the batch as if the `replaced` jobs had finished.
 fn plan_without(
-    step: &Step,
-    jobs: &[Member],
+    step: &ApplyContext,
+    jobs: &[BatchItem],
     reserved: u64,
-    succeeded: Succeeded,
+    succeeded: OnConflict,
     replaced: &BTreeSet<JobId>,
-) -> Plans {
+) -> JobPlans {
     let links = depend::resolve(step, jobs);
     let last = step.last.clone();
-    let (unique, kinds) = (BTreeMap::new(), Kinds::default());
-    let mut planner = Planner { step, reserved, succeeded, replaced, new: 0, unique, kinds, last };
-    let mut plans = Plans::with_capacity(jobs.len());
+    let (unique, kinds) = (BTreeMap::new(), NewNames::default());
+    let mut planner = BatchPlanner { step, reserved, succeeded, replaced, new: 0, unique, kinds, last };
+    let mut plans = JobPlans::with_capacity(jobs.len());
     for (at, (job, link)) in jobs.iter().zip(links).enumerate() {
         let plan = link.and_then(|targets| planner.plan(at, job.as_ref().map_err(Refusal::clone)?, targets));
         plans.push(plan);
     }
-    refuse_circles_by_unique_key(jobs, &mut plans, step.state.level);
-    refuse_waiters(&mut plans);
+    reject_unique_key_cycles(jobs, &mut plans, step.state.level);
+    reject_dependents(&mut plans);
     plans
 }
 
 /// Rejects cycles that appear only after jobs with the same unique key are merged.
-fn refuse_circles_by_unique_key(jobs: &[Member], plans: &mut Plans, level: FeatureLevel) {
-    if !plans.iter().any(|plan| matches!(plan, Ok(Plan::Same(..)))) {
+fn reject_unique_key_cycles(jobs: &[BatchItem], plans: &mut JobPlans, level: FeatureLevel) {
+    if !plans.iter().any(|plan| matches!(plan, Ok(JobPlan::Duplicate(..)))) {
         return;
     }
-    let mut links: batch::Links = plans.iter().map(link).collect();
-    cycles::refuse(jobs, &mut links, level);
+    let mut links: batch::BatchDependencies = plans.iter().map(link).collect();
+    cycles::reject_cycles(jobs, &mut links, level);
     for (plan, link) in plans.iter_mut().zip(links) {
         if let Err(refusal) = link {
             *plan = Err(refusal);
@@ -209,22 +218,22 @@ fn refuse_circles_by_unique_key(jobs: &[Member], plans: &mut Plans, level: Featu
 
 /// Returns the targets that a planned job depends on. A job with the same unique key as an earlier job is merged into
 /// that job, so it is treated as a dependent.
-fn link(plan: &Result<Plan, Refusal>) -> Result<Vec<Target>, Refusal> {
+fn link(plan: &Result<JobPlan, Refusal>) -> Result<Vec<DependencyTarget>, Refusal> {
     match plan {
         Err(refusal) => Err(refusal.clone()),
-        Ok(Plan::New(_, targets, _)) => Ok(targets.clone()),
-        Ok(Plan::Existing(..) | Plan::Done(..)) => Ok(Vec::new()),
-        Ok(Plan::Same(_, earlier)) => Ok(vec![Target::Member(*earlier)]),
+        Ok(JobPlan::New(_, targets, _)) => Ok(targets.clone()),
+        Ok(JobPlan::Existing(..) | JobPlan::Done(..)) => Ok(Vec::new()),
+        Ok(JobPlan::Duplicate(_, earlier)) => Ok(vec![DependencyTarget::Member(*earlier)]),
     }
 }
 
 /// Rejects every job that depends on a rejected job, directly or transitively. This includes jobs that share a unique
 /// key with a rejected job.
-fn refuse_waiters(plans: &mut Plans) {
+fn reject_dependents(plans: &mut JobPlans) {
     let mut waiters: BTreeMap<usize, Vec<usize>> = BTreeMap::new();
     for (at, plan) in plans.iter().enumerate() {
         for target in link(plan).into_iter().flatten() {
-            if let Target::Member(member) = target {
+            if let DependencyTarget::Member(member) = target {
                 waiters.entry(member).or_default().push(at);
             }
         }
@@ -233,71 +242,72 @@ fn refuse_waiters(plans: &mut Plans) {
     while let Some(at) = refused.pop() {
         for waiter in waiters.remove(&at).unwrap_or_default() {
             if plans[waiter].is_ok() {
-                plans[waiter] = Err(batch::waits_for_refused(at));
+                plans[waiter] = Err(batch::rejected_dependency_error(at));
                 refused.push(waiter);
             }
         }
     }
 }
 
-struct Planner<'a, 's> {
-    step: &'a Step<'s>,
+struct BatchPlanner<'a, 's> {
+    step: &'a ApplyContext<'s>,
     /// The capacity that is reserved for deferred jobs.
     reserved: u64,
-    succeeded: Succeeded,
+    succeeded: OnConflict,
     /// Jobs that pass their unique key and their share of the capacity to a new job.
     replaced: &'a BTreeSet<JobId>,
     /// The number of live jobs that the batch has added so far.
     new: u64,
     /// The unique keys of the jobs planned so far.
     unique: BTreeMap<&'a str, usize>,
-    kinds: Kinds,
+    kinds: NewNames,
     /// The template of the most recently planned job. Initially, this is the template of the last created job.
     last: Option<Arc<JobTemplate>>,
 }
 
-impl<'a> Planner<'a, '_> {
+impl<'a> BatchPlanner<'a, '_> {
     /// Checks the unique key and then the capacity. The fields are already validated.
-    fn plan(&mut self, at: usize, spec: &'a Arc<Spec>, targets: Vec<Target>) -> Result<Plan, Refusal> {
-        self.step.check_new(&spec.queue, spec.unique.as_deref())?;
-        let holder = spec.unique.as_ref().and_then(|unique| self.step.state.indexes.unique(unique));
+    fn plan(&mut self, at: usize, spec: &'a Arc<Spec>, targets: Vec<DependencyTarget>) -> Result<JobPlan, Refusal> {
+        self.step.authorize_new_job(&spec.queue, spec.unique.as_deref())?;
+        let holder = spec.unique.as_ref().and_then(|unique| self.step.state.indexes.job_with_unique_key(unique));
         let replaces = holder.is_some_and(|id| self.replaced.contains(&id));
         if let Some(unique) = &spec.unique {
-            let is_free = |id: &JobId| self.succeeded == Succeeded::FailedToo && has_failed(self.step, *id);
+            let is_free =
+                |id: &JobId| self.succeeded == OnConflict::RerunSucceededOrFailed && has_failed(self.step, *id);
             if let Some(id) = holder.filter(|id| !replaces && !is_free(id)) {
-                return Ok(Plan::Existing(spec.clone(), id));
+                return Ok(JobPlan::Existing(spec.clone(), id));
             }
             if let Some(earlier) = self.unique.get(&**unique) {
-                return Ok(Plan::Same(spec.clone(), *earlier));
+                return Ok(JobPlan::Duplicate(spec.clone(), *earlier));
             }
-            let done = || once::done(&self.step.state.changes, self.step.rows, self.step.state.level, spec);
-            if self.succeeded == Succeeded::AreDone
+            let done = || once::find_completed(&self.step.state.changes, self.step.rows, self.step.state.level, spec);
+            if self.succeeded == OnConflict::SkipSucceeded
                 && let Some(id) = done()
             {
-                self.step.check_key_holder(self.step.ended(id).as_deref())?;
-                return Ok(Plan::Done(spec.clone(), id));
+                self.step.check_key_holder(self.step.finished_job(id).as_deref())?;
+                return Ok(JobPlan::Done(spec.clone(), id));
             }
         }
         let template = self.template(spec);
         if !replaces {
-            self.check_room()?;
+            self.check_capacity()?;
         }
         self.kinds.add(self.step.state, spec, &template.shape)?;
         self.new += u64::from(!replaces);
         if let Some(unique) = &spec.unique {
             self.unique.insert(unique, at);
         }
-        Ok(Plan::New(spec.clone(), targets, template))
+        Ok(JobPlan::New(spec.clone(), targets, template))
     }
 
     fn template(&mut self, spec: &Spec) -> Arc<JobTemplate> {
-        let last = self.last.take().filter(|last| last.is_of(spec));
+        let last = self.last.take().filter(|last| last.matches(spec));
         let template = last.unwrap_or_else(|| Arc::new(self.step.state.shared.template(spec)));
         self.last = Some(Arc::clone(&template));
         template
     }
 
-    fn check_room(&self) -> Result<(), Refusal> {
+    fn check_capacity(&self) -> Result<(), Refusal> {
         let state = &self.step.state;
         let max = state.settings.live_jobs_max;
         if state.live.len() as u64 + self.reserved + self.new >= max {
@@ -307,26 +317,28 @@ impl<'a> Planner<'a, '_> {
     }
 }
 
-fn carry_out(step: &mut Step, plans: Plans, succeeded: Succeeded) -> Vec<Result<Submitted, Refusal>> {
-    let ids = ids(step, &plans);
+fn execute_plans(step: &mut ApplyContext, plans: JobPlans, succeeded: OnConflict) -> Vec<Result<Submitted, Refusal>> {
+    let ids = assign_ids(step, &plans);
     let mut results: Vec<Result<Submitted, Refusal>> = Vec::with_capacity(plans.len());
     for plan in plans {
         let result = match plan {
             Err(refusal) => Err(refusal),
-            Ok(Plan::New(spec, targets, template)) => {
+            Ok(JobPlan::New(spec, targets, template)) => {
                 let on: Vec<JobId> = targets.iter().map(|target| target.id(&ids)).collect();
                 Ok(Submitted { id: create(step, spec, template, &on), existed: false })
             }
-            Ok(Plan::Existing(spec, id)) => {
-                let existed = join(step, &spec, id);
-                if succeeded == Succeeded::AreDone && step.may_change(id) && has_failed(step, id) {
+            Ok(JobPlan::Existing(spec, id)) => {
+                let existed = merge_duplicate(step, &spec, id);
+                if succeeded == OnConflict::SkipSucceeded && step.can_change(id) && has_failed(step, id) {
                     kick::kick_buried(step, id);
                 }
                 Ok(existed)
             }
-            Ok(Plan::Done(_, id)) if step.state.level < FeatureLevel(7) => Ok(Submitted { id, existed: true }),
-            Ok(Plan::Done(spec, id)) => Ok(join(step, &spec, id)),
-            Ok(Plan::Same(spec, earlier)) => results[earlier].clone().map(|first| join(step, &spec, first.id)),
+            Ok(JobPlan::Done(_, id)) if step.state.level < FeatureLevel(7) => Ok(Submitted { id, existed: true }),
+            Ok(JobPlan::Done(spec, id)) => Ok(merge_duplicate(step, &spec, id)),
+            Ok(JobPlan::Duplicate(spec, earlier)) => {
+                results[earlier].clone().map(|first| merge_duplicate(step, &spec, first.id))
+            }
         };
         results.push(result);
     }
@@ -335,23 +347,23 @@ fn carry_out(step: &mut Step, plans: Plans, succeeded: Succeeded) -> Vec<Result<
 
 /// Returns whether a live job is buried because it failed. Since feature level 8, this excludes a job that must not run
 /// twice and whose outcome is unknown.
-fn has_failed(step: &Step, id: JobId) -> bool {
+fn has_failed(step: &ApplyContext, id: JobId) -> bool {
     let is_in_doubt = |job: &Job| step.state.level >= FeatureLevel(8) && job.is_in_doubt();
-    step.live(id).is_some_and(|job| job.status() == Status::Buried && job.hold == Hold::Buried && !is_in_doubt(job))
+    step.live_job(id).is_some_and(|job| job.status() == Status::Buried && job.hold == Hold::Buried && !is_in_doubt(job))
 }
 
 /// Computes each job's ID in advance, because a job can depend on a later job in the batch.
-fn ids(step: &Step, plans: &Plans) -> Vec<Option<JobId>> {
+fn assign_ids(step: &ApplyContext, plans: &JobPlans) -> Vec<Option<JobId>> {
     let mut last = step.state.counters.last_job.0;
     let mut ids: Vec<Option<JobId>> = Vec::with_capacity(plans.len());
     for plan in plans {
         ids.push(match plan {
-            Ok(Plan::New(..)) => {
+            Ok(JobPlan::New(..)) => {
                 last += 1;
                 Some(JobId(last))
             }
-            Ok(Plan::Existing(_, id) | Plan::Done(_, id)) => Some(*id),
-            Ok(Plan::Same(_, earlier)) => ids[*earlier],
+            Ok(JobPlan::Existing(_, id) | JobPlan::Done(_, id)) => Some(*id),
+            Ok(JobPlan::Duplicate(_, earlier)) => ids[*earlier],
             Err(_) => None,
         });
     }
@@ -360,7 +372,7 @@ fn ids(step: &Step, plans: &Plans) -> Vec<Option<JobId>> {
 
 /// Merges a duplicate submission into the job that has its unique key. The duplicate's groups are added if they fit the
 /// size limits.
-fn join(step: &mut Step, spec: &Spec, id: JobId) -> Submitted {
+fn merge_duplicate(step: &mut ApplyContext, spec: &Spec, id: JobId) -> Submitted {
     let existed = Submitted { id, existed: true };
     let (mut stored, submitted_at) = step.spec(id).expect("each job has a spec");
     let added: Vec<Arc<str>> = spec.groups.difference(&stored.groups).cloned().collect();
@@ -369,14 +381,14 @@ fn join(step: &mut Step, spec: &Spec, id: JobId) -> Submitted {
     }
     Arc::make_mut(&mut stored).groups.extend(added.iter().cloned());
     let (bytes, groups) = (stored.bytes(), stored.groups.len());
-    let has_room = match step.live(id) {
-        Some(job) => attempt::has_room_for_spec(job, bytes),
-        None => step.ended(id).is_some_and(|job| attempt::has_room_for_spec(&job, bytes)),
+    let has_room = match step.live_job(id) {
+        Some(job) => attempt::spec_fits_size_limit(job, bytes),
+        None => step.finished_job(id).is_some_and(|job| attempt::spec_fits_size_limit(&job, bytes)),
     };
     if groups > limits::GROUPS_MAX || bytes > limits::JOB_BYTES_MAX || !has_room {
         return existed;
     }
-    if step.live(id).is_some() {
+    if step.live_job(id).is_some() {
         step.join_groups(id, &added);
     }
     for group in added {
@@ -390,20 +402,20 @@ fn join(step: &mut Step, spec: &Spec, id: JobId) -> Submitted {
 
 /// Updates the size of a job's spec. The job may be finished, possibly since its submission because of a failed
 /// dependency.
-fn set_spec_size(step: &mut Step, id: JobId, spec_bytes: usize) {
-    if step.live(id).is_some() {
-        return step.change(Named::by_queue(id), |job, writer| attempt::count_spec(job, writer, spec_bytes));
+fn set_spec_size(step: &mut ApplyContext, id: JobId, spec_bytes: usize) {
+    if step.live_job(id).is_some() {
+        return step.change(AuthorizedJob::system(id), |job, writer| attempt::set_spec_bytes(job, writer, spec_bytes));
     }
-    let mut ended = step.ended_whole(id).expect("a job that is not live has ended");
+    let mut ended = step.finished_row(id).expect("a job that is not live has ended");
     ended.job.spec_bytes = u32::try_from(spec_bytes).expect("the size of a spec was checked");
     let key = if ended.job.archived { RowKey::Archived(id) } else { RowKey::Ended(id) };
     step.state.changes.put(key, ended.into());
 }
 
-fn create(step: &mut Step, spec: Arc<Spec>, template: Arc<JobTemplate>, on: &[JobId]) -> JobId {
+fn create(step: &mut ApplyContext, spec: Arc<Spec>, template: Arc<JobTemplate>, on: &[JobId]) -> JobId {
     let id = step.next_job_id();
-    let spec = depend::with_ids(signed(spec, &step.principal), on);
-    cardinality::create(step, &spec);
+    let spec = depend::with_ids(with_submitter(spec, &step.principal), on);
+    cardinality::create_groups(step, &spec);
     if let Some(digest) = spec.environment {
         step.state.environments.add_use(&mut step.state.changes, digest);
     }
@@ -411,8 +423,8 @@ fn create(step: &mut Step, spec: Arc<Spec>, template: Arc<JobTemplate>, on: &[Jo
         step.state.changes.put(RowKey::Group(group.clone(), id), Row::Mark);
     }
     let submitted_at = step.submitted_at();
-    let mut job = submitted_at.template(id, &spec, &template);
-    if let (When::RunAt(at), true) = (spec.when, step.state.level >= FeatureLevel(2)) {
+    let mut job = submitted_at.build_job_from_template(id, &spec, &template);
+    if let (StartTime::RunAt(at), true) = (spec.when, step.state.level >= FeatureLevel(2)) {
         // Only a tick knows whether the leader's clock is trustworthy, so a tick decides when the job is due. A time of
         // 0 means immediately.
         job.hold = if at == WallMs(0) { Hold::None } else { Hold::RunAt(at) };
@@ -429,23 +441,23 @@ fn create(step: &mut Step, spec: Arc<Spec>, template: Arc<JobTemplate>, on: &[Jo
 }
 
 /// Returns the dependencies of all ops, with the outcomes that are already known.
-fn deps(step: &Step, id: JobId, spec: &Spec) -> Box<[Dep]> {
-    let mut deps: Vec<Dep> = Vec::new();
+fn deps(step: &ApplyContext, id: JobId, spec: &Spec) -> Box<[Dependency]> {
+    let mut deps: Vec<Dependency> = Vec::new();
     for (op, depends) in spec.ops.iter().enumerate() {
         for depend in &depends.depends {
             let (on, outcome) = match &depend.on {
                 JobRef::Id(on) => (*on, depend::known_outcome(step, *on, depend.accept)),
-                JobRef::Group(group) => (Dep::on_group(deps.len()), depend::outcome_of_group(step, group, id)),
+                JobRef::Group(group) => (Dependency::group_marker(deps.len()), depend::group_outcome(step, group, id)),
                 JobRef::Back(_) | JobRef::Named(_) => panic!("a stored spec names jobs by their ids"),
             };
-            deps.push(Dep { op: op as u32, on, accept: depend.accept, outcome });
+            deps.push(Dependency { op: op as u32, on, accept: depend.accept, outcome });
         }
     }
     deps.into()
 }
 
 /// Sets the submitter to `principal` unless the API has already set a submitter.
-pub fn signed(mut spec: Arc<Spec>, principal: &Arc<str>) -> Arc<Spec> {
+pub fn with_submitter(mut spec: Arc<Spec>, principal: &Arc<str>) -> Arc<Spec> {
     if spec.submitted_by.is_none() && !principal.is_empty() {
         Arc::make_mut(&mut spec).submitted_by = Some((&**principal).into());
     }

@@ -4,8 +4,8 @@ use raftq_types::command::TokenEdit;
 
 use super::*;
 
-fn is_denied(answer: &Answer) -> bool {
-    matches!(answer, Answer::Refused(Refusal::Denied(Denial::Queue { .. })))
+fn is_denied(answer: &CommandResponse) -> bool {
+    matches!(answer, CommandResponse::Refused(Refusal::Denied(Denial::Queue { .. })))
 }
 
 #[test]
@@ -40,14 +40,17 @@ fn rights_change_in_place_and_never_to_more_than_they_seem() {
     let edit = |edit: TokenEdit| Command::Token(TokenChange::Edit { id: "aaaaaaaa".into(), edit: Box::new(edit) });
     assert!(submit(&mut bench, "aaaaaaaa", "prod").is_err());
     let both = TokenEdit { queues: Some(vec!["build".into(), "prod".into()]), ..TokenEdit::default() };
-    assert_eq!(ask(&mut bench, edit(both)), Answer::Done);
+    assert_eq!(ask(&mut bench, edit(both)), CommandResponse::Done);
     submit(&mut bench, "aaaaaaaa", "prod").expect("in reach now");
-    let admin = TokenEdit { roles: Some(Roles::of([Role::Admin])), ..TokenEdit::default() };
+    let admin = TokenEdit { roles: Some(Roles::from_roles([Role::Admin])), ..TokenEdit::default() };
     let refused = ask(&mut bench, edit(admin));
-    assert!(matches!(&refused, Answer::Refused(Refusal::Invalid { field, .. }) if &**field == "queues"), "{refused:?}");
+    assert!(
+        matches!(&refused, CommandResponse::Refused(Refusal::Invalid { field, .. }) if &**field == "queues"),
+        "{refused:?}"
+    );
     ask(&mut bench, Command::Token(TokenChange::Revoke { id: "aaaaaaaa".into() }));
     let refused = ask(&mut bench, edit(TokenEdit::default()));
-    assert!(matches!(refused, Answer::Refused(Refusal::Conflict { .. })), "{refused:?}");
+    assert!(matches!(refused, CommandResponse::Refused(Refusal::Conflict { .. })), "{refused:?}");
 }
 
 /// Denials are recorded separately for the worker's token and the submitter's token.
@@ -65,7 +68,7 @@ fn observing_tells_of_leases_of_others_and_of_jobs_that_a_job_submits() {
     let action = LeaseAction::SuccessKeepingJobs { result: None, jobs, report: Box::default() };
     let finish = Command::Leases { items: vec![LeaseItem { job, lease, action }], claim: None };
     let applied = bench.apply("vvvvvvvv", None, Command::As("vvvvvvvv".into(), Box::new(finish)));
-    let Answer::Leases { results, .. } = &applied.answers[0] else { panic!("{:?}", applied.answers) };
+    let CommandResponse::Leases { results, .. } = &applied.answers[0] else { panic!("{:?}", applied.answers) };
     assert!(results[0].is_ok(), "{results:?}");
     let told = applied.effects.iter().filter_map(|effect| match effect {
         Effect::Observed(observed) => Some((&*observed.token, observed.verb, observed.reason)),

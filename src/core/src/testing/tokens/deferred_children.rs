@@ -9,7 +9,7 @@ use super::*;
 use crate::rows::{Row, RowKey};
 
 /// Submits and claims a job for a user whose token has access to `build`.
-fn held(bench: &mut Bench) -> (JobId, LeaseId) {
+fn held(bench: &mut TestReplica) -> (JobId, LeaseId) {
     token(bench, "aaaaaaaa", &[Role::Submit], &["build"]);
     token(bench, "wwwwwwww", &[Role::Work], &["build"]);
     submit(bench, "aaaaaaaa", "build").expect("in reach");
@@ -17,12 +17,17 @@ fn held(bench: &mut Bench) -> (JobId, LeaseId) {
 }
 
 /// Finishes the job, calls `open` to make the queue accept submissions, and lets the deferred jobs be submitted.
-fn submit_later(bench: &mut Bench, (job, lease): (JobId, LeaseId), jobs: Vec<Spec>, open: impl FnOnce(&mut Bench)) {
+fn submit_later(
+    bench: &mut TestReplica,
+    (job, lease): (JobId, LeaseId),
+    jobs: Vec<Spec>,
+    open: impl FnOnce(&mut TestReplica),
+) {
     let before = bench.state.counters().last_job;
     let jobs = jobs.into_iter().map(|spec| Ok(spec.into())).collect();
     let action = LeaseAction::SuccessKeepingJobs { result: None, jobs, report: Box::default() };
     let finish = Command::Leases { items: vec![LeaseItem { job, lease, action }], claim: None };
-    let Answer::Leases { results, .. } = by(bench, "wwwwwwww", finish) else { panic!("it is a finish") };
+    let CommandResponse::Leases { results, .. } = by(bench, "wwwwwwww", finish) else { panic!("it is a finish") };
     assert!(results[0].is_ok(), "{results:?}");
     assert_eq!(bench.state.counters().last_job, before, "they are kept");
     open(bench);
@@ -30,7 +35,7 @@ fn submit_later(bench: &mut Bench, (job, lease): (JobId, LeaseId), jobs: Vec<Spe
 }
 
 /// Returns the children's outcomes from the parent's result, with the error code for each rejected child.
-fn told(bench: &Bench, parent: JobId) -> Vec<&str> {
+fn told(bench: &TestReplica, parent: JobId) -> Vec<&str> {
     let Some(Row::Result(result)) = bench.rows.rows.get(&RowKey::Result(parent, 0)) else { panic!("it has a result") };
     result.jobs.iter().map(|job| job.as_ref().map_or_else(|(code, _)| &**code, |_| "submitted")).collect()
 }
@@ -41,7 +46,7 @@ fn kept_job_waits_for_none_out_of_reach() {
     let mut bench = bench();
     let hidden = submitted(ask(&mut bench, submission("prod")));
     let held = held(&mut bench);
-    let set_room = |bench: &mut Bench, live_jobs_max| {
+    let set_room = |bench: &mut TestReplica, live_jobs_max| {
         let change = PolicyChange { live_jobs_max: Some(live_jobs_max), ..PolicyChange::default() };
         ask(bench, Command::Policy(change));
     };

@@ -4,11 +4,11 @@ use raftq_types::job::{Depends, FinalStatuses, JobRef};
 
 use super::*;
 
-fn refusal(answer: Answer) -> Refusal {
+fn refusal(answer: CommandResponse) -> Refusal {
     let first = match answer {
-        Answer::Jobs(results) => results.into_iter().next().and_then(Result::err),
-        Answer::Claimed(claimed) => claimed.into_iter().next().and_then(Result::err),
-        Answer::Refused(refusal) => Some(refusal),
+        CommandResponse::Jobs(results) => results.into_iter().next().and_then(Result::err),
+        CommandResponse::Claimed(claimed) => claimed.into_iter().next().and_then(Result::err),
+        CommandResponse::Refused(refusal) => Some(refusal),
         other => panic!("{other:?}"),
     };
     first.expect("it is refused")
@@ -16,7 +16,7 @@ fn refusal(answer: Answer) -> Refusal {
 
 /// Creates a job that finished before another user's job acquired its key, a queued job, and a job that depends on a
 /// job in `prod`.
-fn stage(bench: &mut Bench) -> [JobId; 3] {
+fn stage(bench: &mut TestReplica) -> [JobId; 3] {
     token(bench, "aaaaaaaa", &[Role::Submit], &["build"]);
     token(bench, "cccccccc", &[Role::Operate], &[]);
     token(bench, "wwwwwwww", &[Role::Work], &["build"]);
@@ -32,10 +32,10 @@ fn stage(bench: &mut Bench) -> [JobId; 3] {
 }
 
 /// Returns the errors for a caller who can see the other job and for a caller who cannot.
-fn asked(bench: &mut Bench) -> [[Refusal; 2]; 3] {
+fn asked(bench: &mut TestReplica) -> [[Refusal; 2]; 3] {
     let [ended, queued, waiting] = stage(bench);
-    let edit = Edit { spec: Ok(Some(keyed("build").into())), read_at: None };
-    let claim = Claim { start: true, ..Claim::of("w", Wanted::Ids(vec![waiting])) };
+    let edit = JobEdit { spec: Ok(Some(keyed("build").into())), read_at: None };
+    let claim = Claim { start: true, ..Claim::of("w", ClaimTarget::Ids(vec![waiting])) };
     [
         (["cccccccc", "aaaaaaaa"], Command::Kick { ids: vec![ended] }),
         (["cccccccc", "aaaaaaaa"], Command::Edit { id: queued, edit: edit.into() }),
@@ -57,9 +57,9 @@ fn refusal_names_no_job_that_the_token_does_not_see() {
 
 #[test]
 fn older_levels_name_the_job_as_before() {
-    let clocks = Clocks { cluster: ClusterMs(0), wall: WallMs(1_000_000) };
-    let mut bench = Bench::at(FeatureLevel(6), clocks, LeaderTerm { term: 1, node: 1, incarnation: 1 });
-    assert_eq!(ask(&mut bench, Command::AuthMode(AuthMode::Require)), Answer::Done);
+    let clocks = EntryClocks { cluster: ClusterMs(0), wall: WallMs(1_000_000) };
+    let mut bench = TestReplica::at_level(FeatureLevel(6), clocks, LeaderTerm { term: 1, node: 1, incarnation: 1 });
+    assert_eq!(ask(&mut bench, Command::AuthMode(AuthMode::Require)), CommandResponse::Done);
     for [seen, hidden] in asked(&mut bench) {
         assert_eq!(seen, hidden);
     }

@@ -10,10 +10,10 @@ mod shared_names;
 
 use raftq_types::{
     access::{AuthMode, Role, Roles, denial::Denial},
-    applied::{Answer, Effect},
+    applied::{CommandResponse, Effect},
     command::{
-        Autoarchive, CancelHow, Claim, Clocks, Command, Definition, Edit, Key, LeaseAction, LeaseItem, NewToken,
-        ScheduleChange, TokenChange, Wanted, WorkerChange,
+        Autoarchive, CancelHow, Claim, ClaimTarget, Command, Definition, EntryClocks, IdempotencyKey, JobEdit,
+        LeaseAction, LeaseItem, NewToken, ScheduleChange, TokenChange, WorkerChange,
     },
     feature_level::FeatureLevel,
     ids::{ClusterMs, Index, JobId, LeaseId, WallMs},
@@ -22,27 +22,27 @@ use raftq_types::{
     schedule::{Missed, Overlap, Timing},
 };
 
-use crate::testing::Bench;
+use crate::testing::TestReplica;
 
 const END: WallMs = WallMs(2_000_000);
 
 /// A cluster that requires tokens.
-fn bench() -> Bench {
-    let mut bench = Bench::default();
-    assert_eq!(ask(&mut bench, Command::AuthMode(AuthMode::Require)), Answer::Done);
+fn bench() -> TestReplica {
+    let mut bench = TestReplica::default();
+    assert_eq!(ask(&mut bench, Command::AuthMode(AuthMode::Require)), CommandResponse::Done);
     bench
 }
 
-fn ask(bench: &mut Bench, command: Command) -> Answer {
+fn ask(bench: &mut TestReplica, command: Command) -> CommandResponse {
     bench.apply("root", None, command).answers.remove(0)
 }
 
 /// Creates a token that uses `name` as its name, ID and user.
-fn token(bench: &mut Bench, name: &str, roles: &[Role], queues: &[&str]) {
+fn token(bench: &mut TestReplica, name: &str, roles: &[Role], queues: &[&str]) {
     let token = NewToken {
         name: name.into(),
         user: name.into(),
-        roles: Roles::of(roles.iter().copied()),
+        roles: Roles::from_roles(roles.iter().copied()),
         queues: queues.iter().map(|queue| (*queue).into()).collect(),
         speaks_for_others: false,
         run_as: None,
@@ -50,10 +50,10 @@ fn token(bench: &mut Bench, name: &str, roles: &[Role], queues: &[&str]) {
         expires_at: Some(END),
     };
     let create = TokenChange::Create { id: name.into(), token: Box::new(token) };
-    assert_eq!(ask(bench, Command::Token(create)), Answer::Done);
+    assert_eq!(ask(bench, Command::Token(create)), CommandResponse::Done);
 }
 
-fn by(bench: &mut Bench, name: &str, command: Command) -> Answer {
+fn by(bench: &mut TestReplica, name: &str, command: Command) -> CommandResponse {
     bench.apply(name, None, Command::As(name.into(), Box::new(command))).answers.remove(0)
 }
 
@@ -76,47 +76,47 @@ fn submission(queue: &str) -> Command {
     submission_of(spec(queue))
 }
 
-fn submitted(answer: Answer) -> JobId {
-    let Answer::Submitted(mut results) = answer else { panic!("{answer:?}") };
+fn submitted(answer: CommandResponse) -> JobId {
+    let CommandResponse::Submitted(mut results) = answer else { panic!("{answer:?}") };
     results.remove(0).expect("submitted").id
 }
 
-fn submit(bench: &mut Bench, name: &str, queue: &str) -> Result<JobId, Refusal> {
+fn submit(bench: &mut TestReplica, name: &str, queue: &str) -> Result<JobId, Refusal> {
     match by(bench, name, submission(queue)) {
-        Answer::Submitted(mut results) => results.remove(0).map(|submitted| submitted.id),
-        Answer::Refused(refusal) => Err(refusal),
+        CommandResponse::Submitted(mut results) => results.remove(0).map(|submitted| submitted.id),
+        CommandResponse::Refused(refusal) => Err(refusal),
         other => panic!("{other:?}"),
     }
 }
 
-fn cancel(bench: &mut Bench, name: &str, id: JobId) -> Result<(), Refusal> {
+fn cancel(bench: &mut TestReplica, name: &str, id: JobId) -> Result<(), Refusal> {
     match by(bench, name, Command::Cancel { ids: vec![id], how: CancelHow::Waiting, reason: None }) {
-        Answer::Jobs(mut results) => results.remove(0).map(drop),
-        Answer::Refused(refusal) => Err(refusal),
+        CommandResponse::Jobs(mut results) => results.remove(0).map(drop),
+        CommandResponse::Refused(refusal) => Err(refusal),
         other => panic!("{other:?}"),
     }
 }
 
-fn claim(bench: &mut Bench, name: &str, queue: &str) -> Result<Option<(JobId, LeaseId)>, Refusal> {
-    let wanted = Wanted::Queues(vec![queue.into()]);
+fn claim(bench: &mut TestReplica, name: &str, queue: &str) -> Result<Option<(JobId, LeaseId)>, Refusal> {
+    let wanted = ClaimTarget::Queues(vec![queue.into()]);
     match by(bench, name, Command::Claim(Claim { start: true, ..Claim::of(name, wanted) })) {
-        Answer::Claimed(claimed) => Ok(claimed.into_iter().flatten().next().map(|one| (one.job, one.lease))),
-        Answer::Refused(refusal) => Err(refusal),
+        CommandResponse::Claimed(claimed) => Ok(claimed.into_iter().flatten().next().map(|one| (one.job, one.lease))),
+        CommandResponse::Refused(refusal) => Err(refusal),
         other => panic!("{other:?}"),
     }
 }
 
-fn touch(bench: &mut Bench, name: &str, (job, lease): (JobId, LeaseId)) -> Result<(), Refusal> {
+fn touch(bench: &mut TestReplica, name: &str, (job, lease): (JobId, LeaseId)) -> Result<(), Refusal> {
     let action = LeaseAction::Touch { log: Vec::new(), log_seq: None, progress: None, checkpoint: None };
     match by(bench, name, Command::Leases { items: vec![LeaseItem { job, lease, action }], claim: None }) {
-        Answer::Leases { mut results, .. } => results.remove(0).map(drop),
-        Answer::Refused(refusal) => Err(refusal),
+        CommandResponse::Leases { mut results, .. } => results.remove(0).map(drop),
+        CommandResponse::Refused(refusal) => Err(refusal),
         other => panic!("{other:?}"),
     }
 }
 
 fn role_missing(needs: Role, has: &[Role]) -> Refusal {
-    Refusal::Denied(Denial::Role { needs, has: Roles::of(has.iter().copied()) })
+    Refusal::Denied(Denial::Role { needs, has: Roles::from_roles(has.iter().copied()) })
 }
 
 #[test]
@@ -165,9 +165,9 @@ fn ended_token_finishes_its_work_and_begins_none() {
     let ended = Refusal::Denied(Denial::Expired { at: END });
     assert_eq!(claim(&mut bench, "wwwwwwww", "q"), Err(ended.clone()));
     assert_eq!(submit(&mut bench, "wwwwwwww", "q"), Err(ended));
-    assert_eq!(ask(&mut bench, Command::Token(TokenChange::Revoke { id: "wwwwwwww".into() })), Answer::Done);
+    assert_eq!(ask(&mut bench, Command::Token(TokenChange::Revoke { id: "wwwwwwww".into() })), CommandResponse::Done);
     assert_eq!(touch(&mut bench, "wwwwwwww", held), Err(Refusal::Denied(Denial::Revoked { at: END })));
-    assert_eq!(ask(&mut bench, Command::Token(TokenChange::Forget { id: "wwwwwwww".into() })), Answer::Done);
+    assert_eq!(ask(&mut bench, Command::Token(TokenChange::Forget { id: "wwwwwwww".into() })), CommandResponse::Done);
     assert_eq!(touch(&mut bench, "wwwwwwww", held), Err(Refusal::Denied(Denial::Unknown)));
 }
 
@@ -175,8 +175,8 @@ fn ended_token_finishes_its_work_and_begins_none() {
 fn unique_key_tells_nothing_about_jobs_out_of_reach() {
     let mut bench = bench();
     token(&mut bench, "aaaaaaaa", &[Role::Submit], &["build"]);
-    assert!(matches!(ask(&mut bench, submission_of(keyed("prod"))), Answer::Submitted(_)));
-    let Answer::Submitted(results) = by(&mut bench, "aaaaaaaa", submission_of(keyed("build"))) else {
+    assert!(matches!(ask(&mut bench, submission_of(keyed("prod"))), CommandResponse::Submitted(_)));
+    let CommandResponse::Submitted(results) = by(&mut bench, "aaaaaaaa", submission_of(keyed("build"))) else {
         panic!("it is judged")
     };
     assert!(matches!(results[0], Err(Refusal::Conflict { .. })), "{results:?}");
@@ -187,16 +187,16 @@ fn only_administrators_make_tokens_and_a_repeat_is_answered_alike() {
     let mut bench = bench();
     token(&mut bench, "aaaaaaaa", &[Role::Operate], &[]);
     let off = Command::AuthMode(AuthMode::Off);
-    let denied = Answer::Refused(role_missing(Role::Admin, &[Role::Operate]));
+    let denied = CommandResponse::Refused(role_missing(Role::Admin, &[Role::Operate]));
     assert_eq!(by(&mut bench, "aaaaaaaa", off.clone()), denied);
-    let key = || Some(Key { name: "k".into(), number: 1, digest: 1 });
+    let key = || Some(IdempotencyKey { name: "k".into(), number: 1, digest: 1 });
     let revoke = Command::Token(TokenChange::Revoke { id: "aaaaaaaa".into() });
     for _ in 0..2 {
-        assert_eq!(bench.apply("root", key(), revoke.clone()).answers, [Answer::Done]);
+        assert_eq!(bench.apply("root", key(), revoke.clone()).answers, [CommandResponse::Done]);
     }
     // No request is denied while tokens are not required.
-    assert_eq!(ask(&mut bench, Command::AuthMode(AuthMode::Observe)), Answer::Done);
-    assert_eq!(by(&mut bench, "aaaaaaaa", off), Answer::Done);
+    assert_eq!(ask(&mut bench, Command::AuthMode(AuthMode::Observe)), CommandResponse::Done);
+    assert_eq!(by(&mut bench, "aaaaaaaa", off), CommandResponse::Done);
 }
 
 #[test]
@@ -206,7 +206,7 @@ fn faulty_tokens_are_refused_by_field() {
     let good = || NewToken {
         name: "n".into(),
         user: "u".into(),
-        roles: Roles::of([Role::Read]),
+        roles: Roles::from_roles([Role::Read]),
         queues: Vec::new(),
         speaks_for_others: false,
         run_as: None,
@@ -222,10 +222,13 @@ fn faulty_tokens_are_refused_by_field() {
         ("bbbbbbbb", NewToken { queues: vec!["a b".into()], ..good() }, "queues"),
     ] {
         let answer = ask(&mut bench, Command::Token(TokenChange::Create { id: id.into(), token: Box::new(token) }));
-        assert!(matches!(&answer, Answer::Refused(Refusal::Invalid { field: of, .. }) if &**of == field), "{answer:?}");
+        assert!(
+            matches!(&answer, CommandResponse::Refused(Refusal::Invalid { field: of, .. }) if &**of == field),
+            "{answer:?}"
+        );
     }
     let taken = TokenChange::Create { id: "aaaaaaaa".into(), token: Box::new(good()) };
-    assert!(matches!(ask(&mut bench, Command::Token(taken)), Answer::Refused(Refusal::Conflict { .. })));
+    assert!(matches!(ask(&mut bench, Command::Token(taken)), CommandResponse::Refused(Refusal::Conflict { .. })));
 }
 
 #[test]
@@ -236,10 +239,10 @@ fn key_of_a_job_out_of_reach_is_taken_whatever_brings_it() {
     // An edit.
     let far = submitted(ask(&mut bench, submission_of(keyed("prod"))));
     let own = submit(&mut bench, "aaaaaaaa", "build").expect("in reach");
-    let edit = Edit { spec: Ok(Some(keyed("build").into())), read_at: None };
+    let edit = JobEdit { spec: Ok(Some(keyed("build").into())), read_at: None };
     assert_eq!(
         by(&mut bench, "aaaaaaaa", Command::Edit { id: own, edit: edit.into() }),
-        Answer::Jobs(vec![Err(taken.clone())])
+        CommandResponse::Jobs(vec![Err(taken.clone())])
     );
     // A job that finished while it held the key, and is now kicked.
     ask(&mut bench, Command::Cancel { ids: vec![far], how: CancelHow::Waiting, reason: None });
@@ -247,7 +250,7 @@ fn key_of_a_job_out_of_reach_is_taken_whatever_brings_it() {
     assert_eq!(cancel(&mut bench, "aaaaaaaa", ended), Ok(()));
     ask(&mut bench, submission_of(keyed("prod")));
     let kick = Command::Kick { ids: vec![ended] };
-    assert_eq!(by(&mut bench, "aaaaaaaa", kick), Answer::Jobs(vec![Err(taken)]));
+    assert_eq!(by(&mut bench, "aaaaaaaa", kick), CommandResponse::Jobs(vec![Err(taken)]));
 }
 
 #[test]
@@ -256,7 +259,7 @@ fn submission_of_what_has_not_succeeded_yet_kicks_only_jobs_that_the_token_may_c
     token(&mut bench, "aaaaaaaa", &[Role::Submit], &[]);
     token(&mut bench, "cccccccc", &[Role::Operate], &[]);
     let job = submitted(ask(&mut bench, submission_of(keyed("build"))));
-    ask(&mut bench, Command::Claim(Claim::of("w", Wanted::Ids(vec![job]))));
+    ask(&mut bench, Command::Claim(Claim::of("w", ClaimTarget::Ids(vec![job]))));
     let lease = bench.state.job(job).and_then(|job| job.lease()).expect("it is claimed").id;
     let fails = LeaseItem { job, lease, action: LeaseAction::Bury { reason: None } };
     ask(&mut bench, Command::Leases { items: vec![fails], claim: None });
@@ -289,7 +292,7 @@ fn list_that_is_given_again_changes_and_replaces_only_jobs_that_the_token_may_ch
         token(&mut bench, "aaaaaaaa", &[role], &[]);
         ask(&mut bench, list("wrong", "old"));
         mode.map(|mode| ask(&mut bench, Command::AuthMode(mode)));
-        let version = |bench: &Bench| bench.state.job(JobId(3)).map(|job| job.version);
+        let version = |bench: &TestReplica| bench.state.job(JobId(3)).map(|job| job.version);
         let before = version(&bench);
         let applied = bench.apply("aaaaaaaa", None, Command::As("aaaaaaaa".into(), Box::new(list("mended", "new"))));
         assert_eq!((bench.state.job(JobId(2)).is_none(), version(&bench) != before), (changes, changes), "{role:?}");
@@ -307,21 +310,21 @@ fn operator_of_one_queue_does_not_reach_schedules_and_history_of_others() {
             Definition { timing, missed: Missed::default(), overlap: Overlap::default(), paused: None, spec };
         Command::Schedule(ScheduleChange::Put { name: name.into(), definition: definition.into(), if_absent: false })
     };
-    assert_eq!(ask(&mut bench, put("nightly", "prod")), Answer::Done);
-    assert_eq!(by(&mut bench, "cccccccc", put("hourly", "build")), Answer::Done);
+    assert_eq!(ask(&mut bench, put("nightly", "prod")), CommandResponse::Done);
+    assert_eq!(by(&mut bench, "cccccccc", put("hourly", "build")), CommandResponse::Done);
     let replaced = by(&mut bench, "cccccccc", put("nightly", "build"));
-    assert!(matches!(replaced, Answer::Refused(Refusal::Conflict { .. })), "{replaced:?}");
+    assert!(matches!(replaced, CommandResponse::Refused(Refusal::Conflict { .. })), "{replaced:?}");
     for change in [
         ScheduleChange::Run { name: "nightly".into() },
         ScheduleChange::Pause { name: "nightly".into(), paused: true },
         ScheduleChange::Remove { name: "nightly".into() },
     ] {
-        let unknown = Answer::Refused(Refusal::NoSchedule { name: "nightly".into() });
+        let unknown = CommandResponse::Refused(Refusal::NoSchedule { name: "nightly".into() });
         assert_eq!(by(&mut bench, "cccccccc", Command::Schedule(change)), unknown);
     }
     let archive = Command::Autoarchive(Autoarchive { age_ms: None, limit: 10, after: None });
     let refused = by(&mut bench, "cccccccc", archive);
-    assert!(matches!(refused, Answer::Refused(Refusal::Denied(Denial::Queue { .. }))), "{refused:?}");
+    assert!(matches!(refused, CommandResponse::Refused(Refusal::Denied(Denial::Queue { .. }))), "{refused:?}");
 }
 
 #[test]
@@ -334,7 +337,9 @@ fn worker_keeps_no_job_for_a_queue_out_of_its_reach() {
     let jobs = vec![Ok(spec("prod").into())];
     let action = LeaseAction::SuccessKeepingJobs { result: None, jobs, report: Box::default() };
     let finish = Command::Leases { items: vec![LeaseItem { job, lease, action }], claim: None };
-    let Answer::Leases { mut results, .. } = by(&mut bench, "wwwwwwww", finish) else { panic!("it is judged") };
+    let CommandResponse::Leases { mut results, .. } = by(&mut bench, "wwwwwwww", finish) else {
+        panic!("it is judged")
+    };
     let refused = results.remove(0);
     // The error must be permanent, so that the lease holder does not retry forever.
     assert!(matches!(&refused, Err(Refusal::Invalid { field, .. }) if &**field == "jobs[0].queue"), "{refused:?}");
@@ -342,7 +347,12 @@ fn worker_keeps_no_job_for_a_queue_out_of_its_reach() {
 
 /// Finishes the job, deferring any child that cannot be submitted now. Without a `worker`, the call comes from the
 /// leader's pool.
-fn finish_with(bench: &mut Bench, worker: Option<&str>, (job, lease): (JobId, LeaseId), queue: &str) -> Answer {
+fn finish_with(
+    bench: &mut TestReplica,
+    worker: Option<&str>,
+    (job, lease): (JobId, LeaseId),
+    queue: &str,
+) -> CommandResponse {
     let jobs = vec![Ok(spec(queue).into())];
     let action = LeaseAction::SuccessKeepingJobs { result: None, jobs, report: Box::default() };
     let finish = Command::Leases { items: vec![LeaseItem { job, lease, action }], claim: None };
@@ -362,14 +372,20 @@ fn jobs_of_a_job_are_judged_as_its_submitter_whoever_runs_it() {
         let held = match worker {
             Some(worker) => claim(&mut bench, worker, "build").expect("in reach").expect("a job"),
             None => {
-                let claim = Claim { start: true, ..Claim::of("pool", Wanted::Queues(vec!["build".into()])) };
-                let Answer::Claimed(claimed) = ask(&mut bench, Command::Claim(claim)) else { panic!("it is a claim") };
+                let claim = Claim { start: true, ..Claim::of("pool", ClaimTarget::Queues(vec!["build".into()])) };
+                let CommandResponse::Claimed(claimed) = ask(&mut bench, Command::Claim(claim)) else {
+                    panic!("it is a claim")
+                };
                 claimed.into_iter().flatten().next().map(|one| (one.job, one.lease)).expect("a job")
             }
         };
-        let Answer::Leases { results, .. } = finish_with(&mut bench, worker, held, "prod") else { panic!("judged") };
+        let CommandResponse::Leases { results, .. } = finish_with(&mut bench, worker, held, "prod") else {
+            panic!("judged")
+        };
         assert!(matches!(results[..], [Err(Refusal::Invalid { .. })]), "{results:?}");
-        let Answer::Leases { results, .. } = finish_with(&mut bench, worker, held, "test-7") else { panic!("judged") };
+        let CommandResponse::Leases { results, .. } = finish_with(&mut bench, worker, held, "test-7") else {
+            panic!("judged")
+        };
         assert!(results[0].is_ok(), "{results:?}");
         let child = bench.state.counters().last_job;
         assert_eq!(cancel(&mut bench, "aaaaaaaa", child), Ok(()), "it is his own");
@@ -382,7 +398,7 @@ fn jobs_from_before_tokens_submit_as_they_did() {
     token(&mut bench, "wwwwwwww", &[Role::Work], &["build"]);
     ask(&mut bench, submission("build"));
     let held = claim(&mut bench, "wwwwwwww", "build").expect("in reach").expect("a job");
-    let Answer::Leases { results, .. } = finish_with(&mut bench, Some("wwwwwwww"), held, "prod") else {
+    let CommandResponse::Leases { results, .. } = finish_with(&mut bench, Some("wwwwwwww"), held, "prod") else {
         panic!("judged")
     };
     assert!(results[0].is_ok(), "{results:?}");
@@ -406,22 +422,22 @@ fn other_users_learn_nothing_about_a_lease_and_leave_workers_alone() {
         Command::Worker(WorkerChange::Put { id: "w1".into(), info, ttl_ms: 60_000, resources: None })
     };
     let remove = || Command::Worker(WorkerChange::Remove { id: "w1".into() });
-    assert_eq!(by(&mut bench, "wwwwwwww", put()), Answer::Done);
+    assert_eq!(by(&mut bench, "wwwwwwww", put()), CommandResponse::Done);
     for change in [put(), remove()] {
         let refused = by(&mut bench, "vvvvvvvv", change);
-        assert!(matches!(refused, Answer::Refused(Refusal::Conflict { .. })), "{refused:?}");
+        assert!(matches!(refused, CommandResponse::Refused(Refusal::Conflict { .. })), "{refused:?}");
     }
-    assert_eq!(by(&mut bench, "wwwwwwww", put()), Answer::Done, "its own user goes on");
-    assert_eq!(by(&mut bench, "aaaaaaaa", remove()), Answer::Done);
-    assert_eq!(by(&mut bench, "vvvvvvvv", put()), Answer::Done, "the name is free");
+    assert_eq!(by(&mut bench, "wwwwwwww", put()), CommandResponse::Done, "its own user goes on");
+    assert_eq!(by(&mut bench, "aaaaaaaa", remove()), CommandResponse::Done);
+    assert_eq!(by(&mut bench, "vvvvvvvv", put()), CommandResponse::Done, "the name is free");
 }
 
 /// Responses and stored rows must match an older member's until that member is upgraded.
 #[test]
 fn older_levels_judge_as_they_did() {
-    let clocks = Clocks { cluster: ClusterMs(0), wall: WallMs(1_000_000) };
-    let mut bench = Bench::at(FeatureLevel(4), clocks, LeaderTerm { term: 1, node: 1, incarnation: 1 });
-    assert_eq!(ask(&mut bench, Command::AuthMode(AuthMode::Require)), Answer::Done);
+    let clocks = EntryClocks { cluster: ClusterMs(0), wall: WallMs(1_000_000) };
+    let mut bench = TestReplica::at_level(FeatureLevel(4), clocks, LeaderTerm { term: 1, node: 1, incarnation: 1 });
+    assert_eq!(ask(&mut bench, Command::AuthMode(AuthMode::Require)), CommandResponse::Done);
     for worker in ["wwwwwwww", "vvvvvvvv"] {
         token(&mut bench, worker, &[Role::Work, Role::Submit], &["build"]);
     }
@@ -429,11 +445,11 @@ fn older_levels_judge_as_they_did() {
     let held = claim(&mut bench, "wwwwwwww", "build").expect("in reach").expect("a job");
     let wrong = (held.0, LeaseId(held.1.0 + 1));
     assert!(matches!(touch(&mut bench, "vvvvvvvv", wrong), Err(Refusal::StaleLease { owner: Some(_), .. })));
-    let Answer::Leases { results, .. } = finish_with(&mut bench, Some("wwwwwwww"), held, "prod") else {
+    let CommandResponse::Leases { results, .. } = finish_with(&mut bench, Some("wwwwwwww"), held, "prod") else {
         panic!("judged")
     };
     assert!(matches!(results[..], [Err(Refusal::Denied(Denial::Queue { .. }))]), "{results:?}");
-    let Answer::Leases { results, .. } = finish_with(&mut bench, Some("wwwwwwww"), held, "build") else {
+    let CommandResponse::Leases { results, .. } = finish_with(&mut bench, Some("wwwwwwww"), held, "build") else {
         panic!("judged")
     };
     assert!(results[0].is_ok(), "{results:?}");
@@ -456,7 +472,7 @@ fn observing_changes_nothing_and_tells_what_would_be_refused() {
         (Command::Drain { drained: false, reason: None }, Some(("change settings", "role"))),
     ] {
         let applied = bench.apply("aaaaaaaa", None, Command::As("aaaaaaaa".into(), Box::new(command)));
-        assert!(!matches!(applied.answers[0], Answer::Refused(_)), "{:?}", applied.answers);
+        assert!(!matches!(applied.answers[0], CommandResponse::Refused(_)), "{:?}", applied.answers);
         let observed = applied.effects.iter().find_map(|effect| match effect {
             Effect::Observed(observed) => Some((observed.verb, observed.reason)),
             _ => None,
@@ -473,6 +489,6 @@ fn chosen_job_of_somebody_else_is_refused_and_not_called_changed() {
     let cancel = Command::Cancel { ids: vec![job], how: CancelHow::Waiting, reason: None };
     let versions = vec![bench.state.job(job).map_or(Index(0), |job| job.version)];
     let chunk = Command::Chunk { command: Box::new(cancel), ids: vec![job], versions, next: None };
-    let Answer::Chunk { results, .. } = by(&mut bench, "aaaaaaaa", chunk) else { panic!("it is a chunk") };
+    let CommandResponse::Chunk { results, .. } = by(&mut bench, "aaaaaaaa", chunk) else { panic!("it is a chunk") };
     assert_eq!(results, [Err(Refusal::Denied(Denial::OtherSubmitter { id: job }))]);
 }

@@ -1,8 +1,8 @@
 //! Tests for a user with several tokens, and for tokens whose permissions change while in use.
 
 use raftq_types::{
-    access::covers,
-    command::{TokenEdit, Told},
+    access::matches_queue_pattern,
+    command::{Notification, TokenEdit},
     job::{FailureRule, RunPolicy},
     limits::ATTEMPTS_KEPT,
 };
@@ -14,16 +14,16 @@ use crate::{
 };
 
 /// Creates a token for the user `ann`.
-fn token_of_ann(bench: &mut Bench, id: &str, roles: &[Role], queues: &[&str]) {
+fn token_of_ann(bench: &mut TestReplica, id: &str, roles: &[Role], queues: &[&str]) {
     token_of(bench, "ann", id, roles, queues);
 }
 
 /// Creates a token for `user`. The gateway's token can act on behalf of other users.
-fn token_of(bench: &mut Bench, user: &str, id: &str, roles: &[Role], queues: &[&str]) {
+fn token_of(bench: &mut TestReplica, user: &str, id: &str, roles: &[Role], queues: &[&str]) {
     let token = NewToken {
         name: id.into(),
         user: user.into(),
-        roles: Roles::of(roles.iter().copied()),
+        roles: Roles::from_roles(roles.iter().copied()),
         queues: queues.iter().map(|queue| (*queue).into()).collect(),
         speaks_for_others: user == "gateway",
         run_as: None,
@@ -31,16 +31,16 @@ fn token_of(bench: &mut Bench, user: &str, id: &str, roles: &[Role], queues: &[&
         expires_at: None,
     };
     let create = TokenChange::Create { id: id.into(), token: Box::new(token) };
-    assert_eq!(ask(bench, Command::Token(create)), Answer::Done);
+    assert_eq!(ask(bench, Command::Token(create)), CommandResponse::Done);
 }
 
 /// Sends a command as `ann` with the given token, and returns the response.
-fn by_ann(bench: &mut Bench, id: &str, key: Option<Key>, command: Command) -> Answer {
+fn by_ann(bench: &mut TestReplica, id: &str, key: Option<IdempotencyKey>, command: Command) -> CommandResponse {
     bench.apply("ann", key, Command::As(id.into(), Box::new(command))).answers.remove(0)
 }
 
-fn revoke(bench: &mut Bench, id: &str) {
-    assert_eq!(ask(bench, Command::Token(TokenChange::Revoke { id: id.into() })), Answer::Done);
+fn revoke(bench: &mut TestReplica, id: &str) {
+    assert_eq!(ask(bench, Command::Token(TokenChange::Revoke { id: id.into() })), CommandResponse::Done);
 }
 
 #[test]
@@ -48,7 +48,7 @@ fn tokens_of_a_user_share_his_jobs_leases_and_keys() {
     let mut bench = bench();
     token_of_ann(&mut bench, "aaaaaaaa", &[Role::Submit, Role::Work], &[]);
     token_of_ann(&mut bench, "bbbbbbbb", &[Role::Submit, Role::Work], &["build"]);
-    let key = || Some(Key { name: "k".into(), number: 1, digest: 1 });
+    let key = || Some(IdempotencyKey { name: "k".into(), number: 1, digest: 1 });
     let first = by_ann(&mut bench, "aaaaaaaa", key(), submission("build"));
     assert_eq!(by_ann(&mut bench, "bbbbbbbb", key(), submission("build")), first);
     let job = submitted(first);
@@ -74,15 +74,15 @@ fn worker_loses_the_jobs_of_a_queue_that_is_taken_from_its_token() {
     for (queue, answer) in [("test", Err(Refusal::NotFound { id: held.0 })), ("build", Ok(()))] {
         let edit = TokenEdit { queues: Some(vec![queue.into()]), ..TokenEdit::default() };
         let edit = TokenChange::Edit { id: "wwwwwwww".into(), edit: Box::new(edit) };
-        assert_eq!(ask(&mut bench, Command::Token(edit)), Answer::Done);
+        assert_eq!(ask(&mut bench, Command::Token(edit)), CommandResponse::Done);
         assert_eq!(touch(&mut bench, "wwwwwwww", held), answer, "{queue}");
     }
 }
 
 /// Finishes a job that `ann` submitted with a child in `queue`, and returns the outcome.
-fn child(bench: &mut Bench, queue: &str) -> Result<(), Refusal> {
+fn child(bench: &mut TestReplica, queue: &str) -> Result<(), Refusal> {
     let held = claim(bench, "wwwwwwww", "build").expect("in reach").expect("a job");
-    let Answer::Leases { mut results, .. } = finish_with(bench, Some("wwwwwwww"), held, queue) else {
+    let CommandResponse::Leases { mut results, .. } = finish_with(bench, Some("wwwwwwww"), held, queue) else {
         panic!("it is judged")
     };
     results.remove(0).map(drop)
@@ -104,7 +104,7 @@ fn jobs_submit_others_where_a_valid_token_of_their_user_reaches() {
     revoke(&mut bench, "bbbbbbbb");
     assert!(matches!(child(&mut bench, "test"), Err(Refusal::Invalid { .. })), "none of her tokens is valid");
     for id in ["aaaaaaaa", "bbbbbbbb"] {
-        assert_eq!(ask(&mut bench, Command::Token(TokenChange::Forget { id: id.into() })), Answer::Done);
+        assert_eq!(ask(&mut bench, Command::Token(TokenChange::Forget { id: id.into() })), CommandResponse::Done);
     }
     assert_eq!(child(&mut bench, "prod"), Ok(()), "nothing is known of her any more");
 }
@@ -122,9 +122,9 @@ fn jobs_of_people_without_tokens_submit_where_their_gateway_reaches() {
 }
 
 /// Makes a job fail permanently.
-fn fail(bench: &mut Bench, job: JobId) {
-    let claim = Claim { start: true, ..Claim::of("w", Wanted::Ids(vec![job])) };
-    let Answer::Claimed(claimed) = ask(bench, Command::Claim(claim)) else { panic!("it is claimed") };
+fn fail(bench: &mut TestReplica, job: JobId) {
+    let claim = Claim { start: true, ..Claim::of("w", ClaimTarget::Ids(vec![job])) };
+    let CommandResponse::Claimed(claimed) = ask(bench, Command::Claim(claim)) else { panic!("it is claimed") };
     let lease = claimed[0].as_ref().expect("nobody holds it").lease;
     let (fail_reason, report) = ("odd".into(), Box::default());
     let action = LeaseAction::Failure { fail_reason, retryable: Some(false), delay_ms: None, report };
@@ -141,7 +141,7 @@ fn command_that_a_failed_job_names_goes_only_where_its_submitter_reaches() {
         fail(&mut bench, failed);
         let notice = *bench.state.notices().keys().next().expect("it is to be told");
         let job = Spec { submitted_by: Some("aaaaaaaa".into()), ..spec(queue) };
-        ask(&mut bench, Command::Tell(vec![Told { notice, job: Some(job.into()) }]));
+        ask(&mut bench, Command::Tell(vec![Notification { notice, job: Some(job.into()) }]));
         assert!(bench.state.notices().is_empty());
         assert_eq!(bench.state.counters().last_job > failed, is_run, "{queue}");
     }
@@ -158,7 +158,7 @@ fn pattern_covers_what_begins_so_and_a_name_itself_alone() {
         ("build-*", "rebuild-2", false),
         ("*", "anything", true),
     ] {
-        assert_eq!(covers(reach, queue), is_covered, "{reach} {queue}");
+        assert_eq!(matches_queue_pattern(reach, queue), is_covered, "{reach} {queue}");
     }
     // A `*` is a wildcard only as the last character, and queue names cannot contain it.
     let mut bench = bench();
@@ -167,12 +167,15 @@ fn pattern_covers_what_begins_so_and_a_name_itself_alone() {
         let edit = TokenEdit { queues: Some(vec![queue.into()]), ..TokenEdit::default() };
         let edit = TokenChange::Edit { id: "aaaaaaaa".into(), edit: Box::new(edit) };
         let refused = ask(&mut bench, Command::Token(edit));
-        assert!(matches!(&refused, Answer::Refused(Refusal::Invalid { field, .. }) if &**field == "queues"), "{queue}");
+        assert!(
+            matches!(&refused, CommandResponse::Refused(Refusal::Invalid { field, .. }) if &**field == "queues"),
+            "{queue}"
+        );
     }
 }
 
 /// Claims and releases a job `count` times. Returns the rows that record which user held each lease.
-fn release_often(bench: &mut Bench, job: JobId, count: usize) -> Vec<(RowKey, Row)> {
+fn release_often(bench: &mut TestReplica, job: JobId, count: usize) -> Vec<(RowKey, Row)> {
     let mut held = Vec::new();
     for worker in ["wwwwwwww", "vvvvvvvv"].into_iter().cycle().take(count) {
         let (_, lease) = claim(bench, worker, "build").expect("in reach").expect("a job");
@@ -183,7 +186,7 @@ fn release_often(bench: &mut Bench, job: JobId, count: usize) -> Vec<(RowKey, Ro
     held
 }
 
-fn kept_holders(bench: &Bench) -> Vec<(RowKey, Row)> {
+fn kept_holders(bench: &TestReplica) -> Vec<(RowKey, Row)> {
     let rows = bench.rows.rows.iter().filter(|(key, _)| matches!(key, RowKey::WasHeldBy(..)));
     rows.map(|(key, row)| (key.clone(), row.clone())).collect()
 }
@@ -192,10 +195,10 @@ fn kept_holders(bench: &Bench) -> Vec<(RowKey, Row)> {
 #[test]
 fn ended_lease_keeps_its_user_as_long_as_its_attempt() {
     const FORGOTTEN: usize = 3;
-    let clocks = Clocks { cluster: ClusterMs(0), wall: WallMs(1_000_000) };
+    let clocks = EntryClocks { cluster: ClusterMs(0), wall: WallMs(1_000_000) };
     for level in [FeatureLevel(7), FeatureLevel(8)] {
-        let mut bench = Bench::at(level, clocks, LeaderTerm { term: 1, node: 1, incarnation: 1 });
-        assert_eq!(ask(&mut bench, Command::AuthMode(AuthMode::Require)), Answer::Done);
+        let mut bench = TestReplica::at_level(level, clocks, LeaderTerm { term: 1, node: 1, incarnation: 1 });
+        assert_eq!(ask(&mut bench, Command::AuthMode(AuthMode::Require)), CommandResponse::Done);
         for worker in ["wwwwwwww", "vvvvvvvv"] {
             token(&mut bench, worker, &[Role::Work], &[]);
         }

@@ -2,36 +2,37 @@
 //! restricts them.
 
 use raftq_types::{
-    command::{Advance, Slot, TokenEdit},
-    schedule::{Next, Outcome},
+    command::{DueSlot, ScheduleAdvance, TokenEdit},
+    schedule::{NextSlot, SlotOutcome},
 };
 
 use super::*;
 
 /// Defines a schedule that submits this job, as the operator of one queue.
-fn define(bench: &mut Bench, spec: Spec) {
+fn define(bench: &mut TestReplica, spec: Spec) {
     token(bench, "cccccccc", &[Role::Operate], &["build"]);
     put(bench, "cccccccc", spec);
 }
 
-fn put(bench: &mut Bench, name: &str, spec: Spec) {
+fn put(bench: &mut TestReplica, name: &str, spec: Spec) {
     let (timing, spec) = (Timing::Every { ms: 60_000 }, spec.into());
     let definition = Definition { timing, missed: Missed::default(), overlap: Overlap::default(), paused: None, spec };
     let put = ScheduleChange::Put { name: "hourly".into(), definition: definition.into(), if_absent: false };
-    assert_eq!(by(bench, name, Command::Schedule(put)), Answer::Done);
+    assert_eq!(by(bench, name, Command::Schedule(put)), CommandResponse::Done);
 }
 
 /// Fires the schedule's first slot, as the leader does.
-fn take_slot(bench: &mut Bench) -> Option<Outcome> {
-    let version = bench.state.schedules().known()["hourly"].version;
+fn take_slot(bench: &mut TestReplica) -> Option<SlotOutcome> {
+    let version = bench.state.schedules().all()["hourly"].version;
     let (now, later) = (WallMs(1_000_000), WallMs(1_060_000));
-    let slot = Slot { at: now, text: "now".into(), missed: false };
-    for (from, to, slot) in [(Next::Unplanned, Next::Slot(now), None), (Next::Slot(now), Next::Slot(later), Some(slot))]
+    let slot = DueSlot { at: now, text: "now".into(), missed: false };
+    for (from, to, slot) in
+        [(NextSlot::Unplanned, NextSlot::Slot(now), None), (NextSlot::Slot(now), NextSlot::Slot(later), Some(slot))]
     {
-        let advance = ScheduleChange::Advance(Advance { name: "hourly".into(), version, from, to, slot });
-        assert_eq!(ask(bench, Command::Schedule(advance)), Answer::Done);
+        let advance = ScheduleChange::Advance(ScheduleAdvance { name: "hourly".into(), version, from, to, slot });
+        assert_eq!(ask(bench, Command::Schedule(advance)), CommandResponse::Done);
     }
-    bench.state.schedules().known()["hourly"].last.clone().map(|taken| taken.outcome)
+    bench.state.schedules().all()["hourly"].last.clone().map(|taken| taken.outcome)
 }
 
 #[test]
@@ -41,8 +42,8 @@ fn slot_of_a_schedule_gets_the_job_with_its_key_wherever_that_is() {
     define(&mut bench, keyed("build"));
     let run = Command::Schedule(ScheduleChange::Run { name: "hourly".into() });
     let refused = by(&mut bench, "cccccccc", run);
-    assert!(matches!(refused, Answer::Refused(Refusal::Conflict { .. })), "here a token asks: {refused:?}");
-    assert_eq!(take_slot(&mut bench), Some(Outcome::Existed(far)));
+    assert!(matches!(refused, CommandResponse::Refused(Refusal::Conflict { .. })), "here a token asks: {refused:?}");
+    assert_eq!(take_slot(&mut bench), Some(SlotOutcome::Existed(far)));
 }
 
 #[test]
@@ -54,8 +55,8 @@ fn schedule_goes_on_whatever_becomes_of_the_token_that_defined_it() {
     ] {
         let mut bench = bench();
         define(&mut bench, spec("build"));
-        assert_eq!(ask(&mut bench, Command::Token(change)), Answer::Done);
-        assert!(matches!(take_slot(&mut bench), Some(Outcome::Submitted(_))));
+        assert_eq!(ask(&mut bench, Command::Token(change)), CommandResponse::Done);
+        assert!(matches!(take_slot(&mut bench), Some(SlotOutcome::Submitted(_))));
     }
 }
 
@@ -67,6 +68,6 @@ fn schedule_that_is_replaced_with_less_reach_changes_its_user() {
         token(&mut bench, "aaaaaaaa", &[Role::Operate], reach);
         put(&mut bench, "aaaaaaaa", spec("build"));
         define(&mut bench, spec("build"));
-        assert_eq!(&*bench.state.schedules().known()["hourly"].created_by, user, "{reach:?}");
+        assert_eq!(&*bench.state.schedules().all()["hourly"].created_by, user, "{reach:?}");
     }
 }

@@ -3,7 +3,7 @@
 use raftq_types::{applied::JobBrief, ids::Priority};
 
 use super::*;
-use crate::{rows::RowKey, testing::Memory};
+use crate::{rows::RowKey, testing::MemoryRows};
 
 /// Returns the commands with which a client can change a job.
 fn verbs(id: JobId) -> Vec<Command> {
@@ -15,12 +15,12 @@ fn verbs(id: JobId) -> Vec<Command> {
         Command::Priority { ids: ids.clone(), priority: Priority(7) },
         Command::Archive { ids: ids.clone() },
         Command::Delete { ids },
-        Command::Edit { id, edit: Box::new(Edit { spec: Ok(Some(spec("build").into())), read_at: None }) },
+        Command::Edit { id, edit: Box::new(JobEdit { spec: Ok(Some(spec("build").into())), read_at: None }) },
     ]
 }
 
 /// A queued, a buried, a canceled and an archived job.
-fn jobs_of_each_kind(bench: &mut Bench, name: &str, queue: &str) -> Vec<JobId> {
+fn jobs_of_each_kind(bench: &mut TestReplica, name: &str, queue: &str) -> Vec<JobId> {
     let ids: Vec<JobId> = (0..4).map(|_| submit(bench, name, queue).expect("in reach")).collect();
     let bury = Command::Bury { ids: vec![ids[1]], reason: None };
     let cancel = Command::Cancel { ids: ids[2..].to_vec(), how: CancelHow::Waiting, reason: None };
@@ -30,13 +30,13 @@ fn jobs_of_each_kind(bench: &mut Bench, name: &str, queue: &str) -> Vec<JobId> {
     ids
 }
 
-fn results(answer: Answer) -> Vec<Result<JobBrief, Refusal>> {
-    let Answer::Jobs(results) = answer else { panic!("it names jobs: {answer:?}") };
+fn results(answer: CommandResponse) -> Vec<Result<JobBrief, Refusal>> {
+    let CommandResponse::Jobs(results) = answer else { panic!("it names jobs: {answer:?}") };
     results
 }
 
 /// All rows but the position in the log.
-fn rows(bench: &Bench) -> Memory {
+fn rows(bench: &TestReplica) -> MemoryRows {
     let mut rows = bench.rows.clone();
     rows.rows.remove(&RowKey::Counters);
     rows
@@ -80,9 +80,9 @@ fn worker_learns_the_statuses_of_jobs_in_its_queues_and_of_no_others() {
 /// Older members respond the same way, except for the canceled job, on which they panic.
 #[test]
 fn archive_out_of_reach_answers_at_older_levels_as_before() {
-    let clocks = Clocks { cluster: ClusterMs(0), wall: WallMs(1_000_000) };
-    let mut bench = Bench::at(FeatureLevel(5), clocks, LeaderTerm { term: 1, node: 1, incarnation: 1 });
-    assert_eq!(ask(&mut bench, Command::AuthMode(AuthMode::Require)), Answer::Done);
+    let clocks = EntryClocks { cluster: ClusterMs(0), wall: WallMs(1_000_000) };
+    let mut bench = TestReplica::at_level(FeatureLevel(5), clocks, LeaderTerm { term: 1, node: 1, incarnation: 1 });
+    assert_eq!(ask(&mut bench, Command::AuthMode(AuthMode::Require)), CommandResponse::Done);
     token(&mut bench, "aaaaaaaa", &[Role::Submit], &[]);
     token(&mut bench, "bbbbbbbb", &[Role::Submit], &[]);
     let ids = jobs_of_each_kind(&mut bench, "aaaaaaaa", "prod");
@@ -109,8 +109,8 @@ fn operator_of_one_queue_puts_no_command_into_the_job_of_who_reaches_more() {
         let hers = Spec { submitted_by: Some("aaaaaaaa".into()), ..spec("build") };
         let id = submitted(by(&mut bench, "aaaaaaaa", submission_of(hers)));
         let mut edits = |spec: Spec| {
-            let edit = Box::new(Edit { spec: Ok(Some(spec.into())), read_at: None });
-            let Answer::Jobs(results) = by(&mut bench, "cccccccc", Command::Edit { id, edit }) else {
+            let edit = Box::new(JobEdit { spec: Ok(Some(spec.into())), read_at: None });
+            let CommandResponse::Jobs(results) = by(&mut bench, "cccccccc", Command::Edit { id, edit }) else {
                 panic!("refused")
             };
             assert!(matches!(results[0], Ok(_) | Err(Refusal::Denied(_))), "{results:?}");

@@ -8,7 +8,7 @@ use raftq_types::{
 };
 
 use super::*;
-use crate::rows::{Row, RowKey, Rows};
+use crate::rows::{Row, RowKey, RowReader};
 
 #[test]
 fn submission_creates_a_limit_for_all_queues_and_changes_none() {
@@ -34,7 +34,7 @@ fn job_waits_for_a_group_with_jobs_out_of_reach_and_learns_when_they_have_ended(
     let mut waiting = spec("build");
     waiting.ops[0].depends = vec![Depends { on: JobRef::Group("night".into()), accept: FinalStatuses::default() }];
     let waiting = submitted(by(&mut bench, "aaaaaaaa", submission_of(waiting)));
-    let status = |bench: &Bench| bench.state.job(waiting).map(|job| job.status());
+    let status = |bench: &TestReplica| bench.state.job(waiting).map(|job| job.status());
     assert_eq!(status(&bench), Some(Status::Blocked));
     ask(&mut bench, Command::Cancel { ids: vec![far], how: CancelHow::Waiting, reason: None });
     assert_eq!(status(&bench), Some(Status::Queued));
@@ -53,10 +53,10 @@ fn key_of_a_colleagues_job_leads_to_it_and_adds_groups() {
 }
 
 /// Claims a command as the worker `known`, and fails to start it.
-fn fail_as_known(bench: &mut Bench, name: &str) {
-    let wanted = Wanted::Queues(vec!["build".into()]);
+fn fail_as_known(bench: &mut TestReplica, name: &str) {
+    let wanted = ClaimTarget::Queues(vec!["build".into()]);
     let claimed = by(bench, name, Command::Claim(Claim { start: true, ..Claim::of("known", wanted) }));
-    let Answer::Claimed(claimed) = claimed else { panic!("{claimed:?}") };
+    let CommandResponse::Claimed(claimed) = claimed else { panic!("{claimed:?}") };
     let held = claimed[0].as_ref().expect("granted");
     let (fail_reason, report) = (CWD_MISSING.into(), Box::default());
     let action = LeaseAction::Failure { fail_reason, retryable: None, delay_ms: None, report };
@@ -76,7 +76,7 @@ fn worker_answers_for_nothing_that_others_do_under_its_name() {
         for worker in ["known", "other"] {
             let (id, info, queues) = (worker.into(), Json("{}".into()), vec!["build".into()]);
             let serving = WorkerChange::Serving { id, info, ttl_ms: 60_000, resources: None, queues };
-            assert_eq!(by(&mut bench, "wwwwwwww", Command::Worker(serving)), Answer::Done);
+            assert_eq!(by(&mut bench, "wwwwwwww", Command::Worker(serving)), CommandResponse::Done);
         }
         for _ in 0..3 {
             let mut command = spec("build");
@@ -98,7 +98,7 @@ fn worker_counts_for_no_queue_out_of_its_reach() {
         let queues = named.iter().map(|queue| Arc::from(*queue)).collect();
         let (id, info) = ("w".into(), Json("{}".into()));
         let serving = WorkerChange::Serving { id, info, ttl_ms: 60_000, resources: None, queues };
-        assert_eq!(by(&mut bench, "wwwwwwww", Command::Worker(serving)), Answer::Done);
+        assert_eq!(by(&mut bench, "wwwwwwww", Command::Worker(serving)), CommandResponse::Done);
         assert_eq!(bench.state.workers()["w"].more.queues, [Arc::<str>::from(counts_for)], "{named:?}");
     }
 }

@@ -20,11 +20,11 @@ pub const VERSION: u32 = 1;
 /// Higher versions will never be used, so they indicate corruption.
 const VERSION_MAX: u32 = 255;
 /// The offset of the checksum in the header.
-const SUM_AT: usize = 48;
-pub const HEADER: usize = SUM_AT + size_of::<u64>();
+const CHECKSUM_OFFSET: usize = 48;
+pub const HEADER_BYTES: usize = CHECKSUM_OFFSET + size_of::<u64>();
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Header {
+pub struct FrameHeader {
     /// A random ID shared by all frames of a journal, so that client data in a job cannot be mistaken for a frame.
     pub journal: u64,
     /// The segment number, which identifies this use of the file. Frames from earlier uses are ignored.
@@ -33,13 +33,13 @@ pub struct Header {
     pub number: u64,
     /// The durable file size when the frame was written. A shorter file was truncated.
     pub file_bytes: u64,
-    pub kind: Kind,
+    pub kind: FrameKind,
     pub body_bytes: u32,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[repr(u32)]
-pub enum Kind {
+pub enum FrameKind {
     Changes = 0,
     /// The journal continues in another file.
     Continued = 1,
@@ -47,28 +47,28 @@ pub enum Kind {
 
 /// The key of a small value that is stored alongside the records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Note(pub u64);
+pub struct MetadataKey(pub u64);
 
 /// One change in a frame.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Change<'a> {
+pub enum FrameChange<'a> {
     /// Appends a record, after removing existing records with this or a higher number.
     Record(u64, &'a [u8]),
     /// Removes the records with this or a higher number.
-    Cut(u64),
+    Truncate(u64),
     /// Releases the records below this number: they are no longer needed.
     Release(u64),
     /// Replaces the value of a note.
-    Note(Note, &'a [u8]),
+    Metadata(MetadataKey, &'a [u8]),
     /// Sets the number of the next record.
-    Next(u64),
+    SetNext(u64),
     /// Refers to earlier records that are in another file.
-    Elsewhere(Part),
+    ExternalRange(RecordRange),
 }
 
 /// Records that are in one file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Part {
+pub struct RecordRange {
     /// The segment number of the file.
     pub segment: u64,
     pub records: Range<u64>,
@@ -84,7 +84,7 @@ pub struct Frame {
 
 impl Default for Frame {
     fn default() -> Self {
-        Self { bytes: vec![0; HEADER] }
+        Self { bytes: vec![0; HEADER_BYTES] }
     }
 }
 
@@ -94,7 +94,7 @@ impl Frame {
         self.value(write);
     }
 
-    pub fn cut(&mut self, from: u64) {
+    pub fn truncate(&mut self, from: u64) {
         self.change(1, from);
     }
 
@@ -102,16 +102,16 @@ impl Frame {
         self.change(2, below);
     }
 
-    pub fn note(&mut self, note: Note, value: &[u8]) {
+    pub fn set_metadata(&mut self, note: MetadataKey, value: &[u8]) {
         self.change(3, note.0);
         self.value(|bytes| bytes.extend_from_slice(value));
     }
 
-    pub fn next(&mut self, number: u64) {
+    pub fn set_next(&mut self, number: u64) {
         self.change(4, number);
     }
 
-    pub fn elsewhere(&mut self, part: &Part) {
+    pub fn add_external_range(&mut self, part: &RecordRange) {
         self.change(5, part.segment);
         for number in [part.records.start, part.records.end, part.offset] {
             self.bytes.extend_from_slice(&number.to_le_bytes());
@@ -133,7 +133,7 @@ impl Frame {
     }
 
     pub fn is_empty(&self) -> bool {
-        self.bytes.len() == HEADER
+        self.bytes.len() == HEADER_BYTES
     }
 
     /// The size of the header and the changes, before padding to full blocks.
@@ -142,28 +142,28 @@ impl Frame {
     }
 
     /// Completes the frame with `header`, and fills in the body size and the checksum.
-    pub fn seal(self, header: Header) -> Sealed {
+    pub fn seal(self, header: FrameHeader) -> SealedFrame {
         let mut blocks = self.bytes;
-        let body_bytes = u32::try_from(blocks.len() - HEADER).expect("the writer keeps frames far below 4 GiB");
-        let header = Header { body_bytes, ..header };
+        let body_bytes = u32::try_from(blocks.len() - HEADER_BYTES).expect("the writer keeps frames far below 4 GiB");
+        let header = FrameHeader { body_bytes, ..header };
         blocks.resize(header.disk_bytes(), 0);
-        blocks[..SUM_AT].copy_from_slice(&header.encode());
+        blocks[..CHECKSUM_OFFSET].copy_from_slice(&header.encode());
         let sum = checksum(&blocks);
-        blocks[SUM_AT..HEADER].copy_from_slice(&sum.to_le_bytes());
-        Sealed { header, blocks }
+        blocks[CHECKSUM_OFFSET..HEADER_BYTES].copy_from_slice(&sum.to_le_bytes());
+        SealedFrame { header, blocks }
     }
 }
 
 /// A complete frame, as it is on disk.
-pub struct Sealed {
-    pub header: Header,
+pub struct SealedFrame {
+    pub header: FrameHeader,
     blocks: Vec<u8>,
 }
 
-impl Sealed {
+impl SealedFrame {
     /// The frame with this header, if the checksum matches. `blocks` must have the length that the header states.
-    pub fn of(header: Header, blocks: Vec<u8>) -> Option<Self> {
-        let is_whole = blocks[SUM_AT..HEADER] == checksum(&blocks).to_le_bytes();
+    pub fn verify(header: FrameHeader, blocks: Vec<u8>) -> Option<Self> {
+        let is_whole = blocks[CHECKSUM_OFFSET..HEADER_BYTES] == checksum(&blocks).to_le_bytes();
         is_whole.then_some(Self { header, blocks })
     }
 
@@ -172,24 +172,24 @@ impl Sealed {
     }
 
     /// Decodes the changes in order. Returns `None` for a malformed body, which this code never writes.
-    pub fn changes(&self) -> Option<Vec<Change<'_>>> {
-        let mut body = &self.blocks[HEADER..HEADER + self.header.body_bytes as usize];
+    pub fn changes(&self) -> Option<Vec<FrameChange<'_>>> {
+        let mut body = &self.blocks[HEADER_BYTES..HEADER_BYTES + self.header.body_bytes as usize];
         let mut changes = Vec::new();
         while let [kind, rest @ ..] = body {
             if rest.len() < size_of::<u64>() {
                 return None;
             }
             body = rest;
-            let number = u64_of(&mut body);
+            let number = read_u64(&mut body);
             changes.push(match kind {
-                0 => Change::Record(number, value_of(&mut body)?),
-                1 => Change::Cut(number),
-                2 => Change::Release(number),
-                3 => Change::Note(Note(number), value_of(&mut body)?),
-                4 => Change::Next(number),
+                0 => FrameChange::Record(number, read_value(&mut body)?),
+                1 => FrameChange::Truncate(number),
+                2 => FrameChange::Release(number),
+                3 => FrameChange::Metadata(MetadataKey(number), read_value(&mut body)?),
+                4 => FrameChange::SetNext(number),
                 5 if body.len() >= 3 * size_of::<u64>() => {
-                    let records = u64_of(&mut body)..u64_of(&mut body);
-                    Change::Elsewhere(Part { segment: number, records, offset: u64_of(&mut body) })
+                    let records = read_u64(&mut body)..read_u64(&mut body);
+                    FrameChange::ExternalRange(RecordRange { segment: number, records, offset: read_u64(&mut body) })
                 }
                 _ => return None,
             });
@@ -200,15 +200,15 @@ impl Sealed {
 
 /// The result of parsing the start of a block.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Found {
-    Frame(Header),
-    Newer { version: u32 },
+pub enum BlockContent {
+    Frame(FrameHeader),
+    NewerFormat { version: u32 },
     Nothing,
 }
 
-impl Header {
-    fn encode(self) -> [u8; SUM_AT] {
-        let mut bytes = [0; SUM_AT];
+impl FrameHeader {
+    fn encode(self) -> [u8; CHECKSUM_OFFSET] {
+        let mut bytes = [0; CHECKSUM_OFFSET];
         bytes[..4].copy_from_slice(&MAGIC);
         bytes[4..8].copy_from_slice(&VERSION.to_le_bytes());
         bytes[8..16].copy_from_slice(&self.journal.to_le_bytes());
@@ -220,66 +220,66 @@ impl Header {
         bytes
     }
 
-    /// Reads a header. It does not check whether the frame is complete; [`Sealed::of`] does.
-    pub fn find(block: &[u8]) -> Found {
-        let Some(rest) = block.strip_prefix(&MAGIC).filter(|rest| rest.len() >= HEADER - MAGIC.len()) else {
-            return Found::Nothing;
+    /// Reads a header. It does not check whether the frame is complete; [`SealedFrame::verify`] does.
+    pub fn parse(block: &[u8]) -> BlockContent {
+        let Some(rest) = block.strip_prefix(&MAGIC).filter(|rest| rest.len() >= HEADER_BYTES - MAGIC.len()) else {
+            return BlockContent::Nothing;
         };
         let mut at = rest;
-        let version = u32_of(&mut at);
+        let version = read_u32(&mut at);
         match version {
             VERSION => {}
-            ..=VERSION_MAX => return Found::Newer { version },
-            _ => return Found::Nothing,
+            ..=VERSION_MAX => return BlockContent::NewerFormat { version },
+            _ => return BlockContent::Nothing,
         }
-        let (journal, segment) = (u64_of(&mut at), u64_of(&mut at));
-        let (number, file_bytes) = (u64_of(&mut at), u64_of(&mut at));
-        let kind = match u32_of(&mut at) {
-            0 => Kind::Changes,
-            1 => Kind::Continued,
-            _ => return Found::Nothing,
+        let (journal, segment) = (read_u64(&mut at), read_u64(&mut at));
+        let (number, file_bytes) = (read_u64(&mut at), read_u64(&mut at));
+        let kind = match read_u32(&mut at) {
+            0 => FrameKind::Changes,
+            1 => FrameKind::Continued,
+            _ => return BlockContent::Nothing,
         };
-        Found::Frame(Self { journal, segment, number, file_bytes, kind, body_bytes: u32_of(&mut at) })
+        BlockContent::Frame(Self { journal, segment, number, file_bytes, kind, body_bytes: read_u32(&mut at) })
     }
 
     /// Whether a block starts with at least a partial header of this frame. Frames from earlier uses of the file have
     /// the same journal ID and can have the same frame number, so the segment number must match too.
-    pub fn resembles(block: &[u8], (journal, segment, number): (u64, u64, u64)) -> bool {
+    pub fn matches_partial(block: &[u8], (journal, segment, number): (u64, u64, u64)) -> bool {
         let is_at = |at: usize, value: u64| block[at..at + size_of::<u64>()] == value.to_le_bytes();
         is_at(16, segment) && (is_at(8, journal) || is_at(24, number) && block.starts_with(&MAGIC))
     }
 
     /// The size of the frame on disk.
     pub fn disk_bytes(&self) -> usize {
-        (HEADER + self.body_bytes as usize).next_multiple_of(BLOCK)
+        (HEADER_BYTES + self.body_bytes as usize).next_multiple_of(BLOCK)
     }
 }
 
 fn checksum(frame: &[u8]) -> u64 {
     let mut hasher = Xxh3::new();
-    hasher.update(&frame[..SUM_AT]);
-    hasher.update(&frame[HEADER..]);
+    hasher.update(&frame[..CHECKSUM_OFFSET]);
+    hasher.update(&frame[HEADER_BYTES..]);
     hasher.digest()
 }
 
-fn value_of<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
+fn read_value<'a>(bytes: &mut &'a [u8]) -> Option<&'a [u8]> {
     if bytes.len() < size_of::<u32>() {
         return None;
     }
-    let length = u32_of(bytes) as usize;
+    let length = read_u32(bytes) as usize;
     let (value, rest) = bytes.split_at_checked(length)?;
     *bytes = rest;
     Some(value)
 }
 
 /// Reads a number. The caller has checked the length.
-fn u32_of(bytes: &mut &[u8]) -> u32 {
+fn read_u32(bytes: &mut &[u8]) -> u32 {
     let (number, rest) = bytes.split_first_chunk().expect("the caller has checked the length");
     *bytes = rest;
     u32::from_le_bytes(*number)
 }
 
-fn u64_of(bytes: &mut &[u8]) -> u64 {
+fn read_u64(bytes: &mut &[u8]) -> u64 {
     let (number, rest) = bytes.split_first_chunk().expect("the caller has checked the length");
     *bytes = rest;
     u64::from_le_bytes(*number)

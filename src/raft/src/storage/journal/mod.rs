@@ -34,28 +34,28 @@ use std::{
     sync::{Arc, Mutex, MutexGuard},
 };
 
-pub use self::frame::{Frame, Note};
+pub use self::frame::{Frame, MetadataKey};
 use self::{
-    frame::{Change, Header, Kind, Sealed},
-    index::{Index, Place},
-    replay::{End, replay},
+    frame::{FrameChange, FrameHeader, FrameKind, SealedFrame},
+    index::{FrameLocation, JournalIndex},
+    replay::{SegmentEnd, replay},
     segment::Segment,
 };
 use super::error::StorageError;
-use raftq_common::os::disk::disk_room;
+use raftq_common::os::disk::usable_disk_space;
 
 /// A new file is started when a frame would grow the current file beyond this size. A larger frame gets a dedicated
 /// file. Tests use a small limit so that every node reuses files.
 const SEGMENT_BYTES: u64 = if cfg!(test) { 64 << 10 } else { 16 << 20 };
 const SEGMENT_SUFFIX: &str = "log";
 /// The maximum number of free files kept for reuse, which is about what one purge releases. Their total size is also
-/// limited to the free disk space divided by [`FREE_PARTS`].
-const SPARE_MAX: u64 = 12;
-const FREE_PARTS: u64 = 8;
+/// limited to the free disk space divided by [`FREE_SPACE_DIVISOR`].
+const FREE_FILES_MAX: u64 = 12;
+const FREE_SPACE_DIVISOR: u64 = 8;
 
 pub struct Journal {
     path: PathBuf,
-    index: Mutex<Index>,
+    index: Mutex<JournalIndex>,
     position: Mutex<WritePosition>,
 }
 
@@ -82,7 +82,7 @@ impl Journal {
     pub const BLOCK_BYTES: u64 = frame::BLOCK as u64;
 
     /// Opens the journal and reads every frame, so that corruption is detected at startup. An empty directory is an
-    /// empty journal. Nothing is written before [`Journal::settle`] or the first write.
+    /// empty journal. Nothing is written before [`Journal::sync_recovered`] or the first write.
     ///
     /// # Errors
     /// A frame other than the last is corrupt, a file is missing, or the format is unsupported.
@@ -102,8 +102,8 @@ impl Journal {
     }
 
     /// The last value of this note.
-    pub fn note(&self, note: Note) -> Option<Vec<u8>> {
-        self.index().notes().get(&note).cloned()
+    pub fn metadata(&self, note: MetadataKey) -> Option<Vec<u8>> {
+        self.index().metadata().get(&note).cloned()
     }
 
     /// Writes a frame. When this returns, the whole frame is on disk and its records can be read.
@@ -115,7 +115,7 @@ impl Journal {
             return Ok(());
         }
         self.with_position(|position| {
-            position.settle(&self.path).and_then(|()| position.write(frame, &self.path, &self.index))
+            position.sync_recovered(&self.path).and_then(|()| position.write(frame, &self.path, &self.index))
         })
     }
 
@@ -123,8 +123,8 @@ impl Journal {
     ///
     /// # Errors
     /// As [`Journal::write`].
-    pub fn settle(&self) -> Result<(), StorageError> {
-        self.with_position(|position| position.settle(&self.path))
+    pub fn sync_recovered(&self) -> Result<(), StorageError> {
+        self.with_position(|position| position.sync_recovered(&self.path))
     }
 
     /// Appends an empty frame before a period without writes. Corruption of the last frame is indistinguishable from a
@@ -166,10 +166,10 @@ impl Journal {
     pub fn read(&self, from: u64, to: u64, each: &mut dyn FnMut(u64, &[u8]) -> bool) -> Result<(), StorageError> {
         // Look up all frames first. The references prevent their files from being reused, so records that are released
         // or truncated concurrently remain readable.
-        let places = self.index().places(from..to);
+        let places = self.index().locations(from..to);
         for place in places {
             let read = place.segment.read(place.offset).map_err(|e| StorageError::from_io(place.segment.path(), &e))?;
-            let damaged = || replay::damaged(&place.segment, place.offset);
+            let damaged = || replay::corrupt_error(&place.segment, place.offset);
             let read = read.ok_or_else(damaged)?;
             for (number, value) in records(&read, &place).ok_or_else(damaged)? {
                 if (from..to).contains(&number) && !each(number, value) {
@@ -180,20 +180,20 @@ impl Journal {
         Ok(())
     }
 
-    fn index(&self) -> MutexGuard<'_, Index> {
+    fn index(&self) -> MutexGuard<'_, JournalIndex> {
         lock(&self.index)
     }
 }
 
-fn lock(index: &Mutex<Index>) -> MutexGuard<'_, Index> {
+fn lock(index: &Mutex<JournalIndex>) -> MutexGuard<'_, JournalIndex> {
     index.lock().expect("no holder of this lock panics")
 }
 
 /// The records of the frame at `place`. If a number occurs twice, the later record wins.
-fn records<'a>(frame: &'a Sealed, place: &Place) -> Option<Vec<(u64, &'a [u8])>> {
+fn records<'a>(frame: &'a SealedFrame, place: &FrameLocation) -> Option<Vec<(u64, &'a [u8])>> {
     let mut records: Vec<(u64, &[u8])> = Vec::new();
     for change in frame.changes()? {
-        if let Change::Record(number, value) = change {
+        if let FrameChange::Record(number, value) = change {
             records.truncate(records.partition_point(|&(before, _)| before < number));
             records.push((number, value));
         }
@@ -222,49 +222,49 @@ impl WritePosition {
     ///   considers it written.
     /// - Appends an empty frame. Otherwise, another crash during the next write could complete a torn frame by
     ///   overwriting only part of it. Also, corruption of a frame is detected only if another frame follows.
-    fn settle(&mut self, path: &Path) -> Result<(), StorageError> {
+    fn sync_recovered(&mut self, path: &Path) -> Result<(), StorageError> {
         let Some(newest) = self.segment.as_ref().filter(|_| !self.is_settled) else { return Ok(()) };
         let failed = |error: io::Error| StorageError::from_io(path, &error);
-        let last = newest.read(self.last).map_err(failed)?.ok_or_else(|| replay::damaged(newest, self.last))?;
+        let last = newest.read(self.last).map_err(failed)?.ok_or_else(|| replay::corrupt_error(newest, self.last))?;
         newest.write(self.last, &last).map_err(failed)?;
         for segment in self.files.iter().filter(|segment| segment.number == 0) {
-            segment.clear_beginning().map_err(failed)?;
+            segment.zero_first_block().map_err(failed)?;
         }
         sync_directory(path).map_err(failed)?;
         // The crash may have occurred before the previous file was marked as continued.
         if self.frames == 1
             && let Some(before) = self.files.iter().find(|segment| segment.number + 1 == newest.number)
-            && let End { offset, frames, continued: false, .. } = replay::end(before, self.journal)?
+            && let SegmentEnd { offset, frames, continued: false, .. } = replay::find_end(before, self.journal)?
         {
-            before.write(offset, &self.continued(before, frames)).map_err(failed)?;
+            before.write(offset, &self.continuation_frame(before, frames)).map_err(failed)?;
         }
         self.is_settled = true;
         self.append(Frame::default()).map(drop)
     }
 
-    fn write(&mut self, frame: Frame, path: &Path, index: &Mutex<Index>) -> Result<(), StorageError> {
+    fn write(&mut self, frame: Frame, path: &Path, index: &Mutex<JournalIndex>) -> Result<(), StorageError> {
         if self.segment.is_none() || self.offset + frame.len() as u64 > SEGMENT_BYTES {
-            let beginning = beginning(&lock(index));
+            let beginning = initial_frame(&lock(index));
             self.begin_segment(path, beginning)?;
         }
         let offset = self.offset;
         let frame = self.append(frame)?;
         let segment = self.segment.as_ref().expect("every journal that is written has a current file");
         let changes = frame.changes().expect("a frame that was just sealed can be read");
-        lock(index).follow(segment, offset, &changes);
-        if changes.iter().any(|change| matches!(change, Change::Release(_))) {
+        lock(index).apply_frame(segment, offset, &changes);
+        if changes.iter().any(|change| matches!(change, FrameChange::Release(_))) {
             self.remove_surplus(path).map_err(|error| StorageError::from_io(path, &error))?;
         }
         Ok(())
     }
 
-    fn append(&mut self, frame: Frame) -> Result<Sealed, StorageError> {
+    fn append(&mut self, frame: Frame) -> Result<SealedFrame, StorageError> {
         #[cfg(test)]
         super::fault::count_write();
         let segment = self.segment.as_ref().expect("every journal that is written has a current file");
         #[cfg(test)]
-        super::fault::meet(segment.path()).map_err(|error| StorageError::from_io(segment.path(), &error))?;
-        let frame = frame.seal(self.header(segment, self.frames, Kind::Changes));
+        super::fault::inject_fault(segment.path()).map_err(|error| StorageError::from_io(segment.path(), &error))?;
+        let frame = frame.seal(self.header(segment, self.frames, FrameKind::Changes));
         segment.write(self.offset, &frame).map_err(|error| StorageError::from_io(segment.path(), &error))?;
         self.last = self.offset;
         self.offset += frame.header.disk_bytes() as u64;
@@ -286,17 +286,17 @@ impl WritePosition {
         self.append(beginning)?;
         sync_directory(path).map_err(failed)?;
         let Some(left) = left else { return Ok(()) };
-        left.write(offset, &self.continued(&left, frames)).map_err(failed)
+        left.write(offset, &self.continuation_frame(&left, frames)).map_err(failed)
     }
 
     /// The final frame of a file, which marks that the journal continues in another file.
-    fn continued(&self, segment: &Segment, frames: u64) -> Sealed {
-        Frame::default().seal(self.header(segment, frames, Kind::Continued))
+    fn continuation_frame(&self, segment: &Segment, frames: u64) -> SealedFrame {
+        Frame::default().seal(self.header(segment, frames, FrameKind::Continued))
     }
 
-    fn header(&self, segment: &Segment, number: u64, kind: Kind) -> Header {
+    fn header(&self, segment: &Segment, number: u64, kind: FrameKind) -> FrameHeader {
         let file_bytes = segment.synced_bytes();
-        Header { journal: self.journal, segment: segment.number, number, file_bytes, kind, body_bytes: 0 }
+        FrameHeader { journal: self.journal, segment: segment.number, number, file_bytes, kind, body_bytes: 0 }
     }
 
     /// Returns a free file, or creates one.
@@ -323,11 +323,11 @@ impl WritePosition {
         free
     }
 
-    /// Removes free files beyond the limits of [`SPARE_MAX`] and [`FREE_PARTS`].
+    /// Removes free files beyond the limits of [`FREE_FILES_MAX`] and [`FREE_SPACE_DIVISOR`].
     fn remove_surplus(&mut self, path: &Path) -> io::Result<()> {
-        let room = disk_room(path)?.free / FREE_PARTS / SEGMENT_BYTES;
+        let room = usable_disk_space(path)?.free / FREE_SPACE_DIVISOR / SEGMENT_BYTES;
         let mut free = self.take_free();
-        for surplus in free.split_off(free.len().min(SPARE_MAX.min(room) as usize)) {
+        for surplus in free.split_off(free.len().min(FREE_FILES_MAX.min(room) as usize)) {
             fs::remove_file(surplus.path())?;
         }
         self.files.extend(free.into_iter().map(Arc::new));
@@ -340,11 +340,11 @@ fn sync_directory(path: &Path) -> io::Result<()> {
 }
 
 /// The first frame of each file.
-fn beginning(index: &Index) -> Frame {
+fn initial_frame(index: &JournalIndex) -> Frame {
     let mut frame = Frame::default();
     frame.release(index.first());
-    index.parts().iter().for_each(|part| frame.elsewhere(part));
-    frame.next(index.next());
-    index.notes().iter().for_each(|(note, value)| frame.note(*note, value));
+    index.ranges().iter().for_each(|part| frame.add_external_range(part));
+    frame.set_next(index.next());
+    index.metadata().iter().for_each(|(note, value)| frame.set_metadata(*note, value));
     frame
 }

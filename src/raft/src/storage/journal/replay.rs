@@ -18,15 +18,15 @@ use std::{
 
 use super::{
     SEGMENT_SUFFIX, WritePosition,
-    frame::{self, BLOCK, Found, Header, Kind},
-    index::Index,
+    frame::{self, BLOCK, BlockContent, FrameHeader, FrameKind},
+    index::JournalIndex,
     segment::Segment,
 };
 use crate::storage::error::StorageError;
 
 /// The end of the frames in a file.
 #[derive(Default)]
-pub struct End {
+pub struct SegmentEnd {
     pub offset: u64,
     /// The offset of the last frame.
     pub last: u64,
@@ -37,11 +37,11 @@ pub struct End {
     pub continued: bool,
 }
 
-pub fn end(segment: &Arc<Segment>, journal: u64) -> Result<End, StorageError> {
-    follow(segment, journal, &mut Index::default())
+pub fn find_end(segment: &Arc<Segment>, journal: u64) -> Result<SegmentEnd, StorageError> {
+    replay_segment(segment, journal, &mut JournalIndex::default())
 }
 
-pub fn replay(path: &Path) -> Result<(WritePosition, Index), StorageError> {
+pub fn replay(path: &Path) -> Result<(WritePosition, JournalIndex), StorageError> {
     // This file identifies a RocksDB directory, whose log files are named like journal files.
     if path.join("CURRENT").exists() {
         return Err(StorageError::OlderFormat { path: path.to_path_buf() });
@@ -49,7 +49,7 @@ pub fn replay(path: &Path) -> Result<(WritePosition, Index), StorageError> {
     let (mut files, mut journal) = (Vec::new(), 0);
     for file in paths(path).map_err(|error| StorageError::from_io(path, &error))? {
         let mut segment = Segment::open(&file).map_err(|error| StorageError::from_io(&file, &error))?;
-        if let Some(first) = beginning(&segment)? {
+        if let Some(first) = read_first_frame(&segment)? {
             if journal != 0 && journal != first.journal {
                 return Err(StorageError::corrupt(&file, "it belongs to another log"));
             }
@@ -57,41 +57,41 @@ pub fn replay(path: &Path) -> Result<(WritePosition, Index), StorageError> {
         }
         files.push(Arc::new(segment));
     }
-    let mut index = Index::default();
+    let mut index = JournalIndex::default();
     let newest = files.iter().max_by_key(|segment| segment.number).filter(|segment| segment.number > 0).map(Arc::clone);
     let Some(newest) = newest else {
         // The very first write is a single block, so nothing is readable if a crash tore it. Data beyond that block
         // means that the first write was acknowledged.
         for segment in &files {
-            if segment.is_written_behind(BLOCK as u64).map_err(|error| StorageError::from_io(segment.path(), &error))? {
-                return Err(damaged(segment, 0));
+            if segment.has_data_after(BLOCK as u64).map_err(|error| StorageError::from_io(segment.path(), &error))? {
+                return Err(corrupt_error(segment, 0));
             }
         }
         return Ok((WritePosition::new(files), index));
     };
-    let end = follow(&newest, journal, &mut index)?;
-    let End { offset, last, frames, continued, .. } = end;
+    let end = replay_segment(&newest, journal, &mut index)?;
+    let SegmentEnd { offset, last, frames, continued, .. } = end;
     if continued {
         return Err(StorageError::corrupt(newest.path(), "the file that the log goes on in is missing, or damaged"));
     }
     check_format(&newest, offset)?;
     check_length(&newest, &end)?;
     // Search for newer frames after the end of the newest file, and in files whose first frame is unreadable.
-    let is_later = |found: &Header| found.journal == journal && found.segment >= newest.number;
+    let is_later = |found: &FrameHeader| found.journal == journal && found.segment >= newest.number;
     let unread = files.iter().filter(|segment| segment.number == 0).map(|segment| (segment, 0));
     for (segment, end) in unread.chain([(&newest, offset)]) {
         if has_frame_after(segment, end, is_later)? {
-            return Err(damaged(segment, end));
+            return Err(corrupt_error(segment, end));
         }
     }
-    for part in index.take_elsewhere() {
+    for part in index.take_external_ranges() {
         let segment = files.iter().find(|segment| segment.number == part.segment);
         let segment = segment
             .ok_or_else(|| StorageError::corrupt(path, "a file of it is missing, or its beginning is damaged"))?;
-        let mut own = Index::default();
-        let end = follow(segment, journal, &mut own)?;
+        let mut own = JournalIndex::default();
+        let end = replay_segment(segment, journal, &mut own)?;
         if end.offset <= part.offset {
-            return Err(damaged(segment, end.offset));
+            return Err(corrupt_error(segment, end.offset));
         }
         index.adopt(own, &part.records);
     }
@@ -121,7 +121,7 @@ fn paths(path: &Path) -> io::Result<Vec<PathBuf>> {
 }
 
 /// The first frame that was written since the file was last reused. `None` if there is none, or if a crash tore it.
-fn beginning(segment: &Segment) -> Result<Option<Header>, StorageError> {
+fn read_first_frame(segment: &Segment) -> Result<Option<FrameHeader>, StorageError> {
     check_format(segment, 0)?;
     let read = segment.read(0).map_err(|error| StorageError::from_io(segment.path(), &error))?;
     Ok(read.map(|frame| frame.header))
@@ -129,20 +129,21 @@ fn beginning(segment: &Segment) -> Result<Option<Header>, StorageError> {
 
 /// Rejects a frame with a newer format version, which would otherwise look like a torn write.
 fn check_format(segment: &Segment, offset: u64) -> Result<(), StorageError> {
-    match segment.find(offset).map_err(|error| StorageError::from_io(segment.path(), &error))? {
-        Found::Newer { version } => {
+    match segment.read_header(offset).map_err(|error| StorageError::from_io(segment.path(), &error))? {
+        BlockContent::NewerFormat { version } => {
             let what = format!("a log of format {version}, this one reads up to {}", frame::VERSION);
             Err(StorageError::NewerFormat { path: segment.path().to_path_buf(), what })
         }
-        Found::Frame(_) | Found::Nothing => Ok(()),
+        BlockContent::Frame(_) | BlockContent::Nothing => Ok(()),
     }
 }
 
 /// Rejects a truncated file, because a crash never shortens a file. Truncation is tolerated if no frame is missing,
 /// which is the case when the last frame is followed by a block that does not start the next frame.
-fn check_length(segment: &Segment, end: &End) -> Result<(), StorageError> {
-    let next = segment.find(end.offset).map_err(|error| StorageError::from_io(segment.path(), &error))?;
-    let is_next = matches!(next, Found::Frame(next) if (next.segment, next.number) == (segment.number, end.frames));
+fn check_length(segment: &Segment, end: &SegmentEnd) -> Result<(), StorageError> {
+    let next = segment.read_header(end.offset).map_err(|error| StorageError::from_io(segment.path(), &error))?;
+    let is_next =
+        matches!(next, BlockContent::Frame(next) if (next.segment, next.number) == (segment.number, end.frames));
     if segment.bytes() >= end.file_bytes || (segment.bytes() >= end.offset + BLOCK as u64 && !is_next) {
         return Ok(());
     }
@@ -151,10 +152,10 @@ fn check_length(segment: &Segment, end: &End) -> Result<(), StorageError> {
 }
 
 /// Warns if the log ends with a partial frame. The usual cause is a crash, but it can also be corruption.
-fn warn_if_torn(segment: &Segment, journal: u64, end: &End) -> Result<(), StorageError> {
+fn warn_if_torn(segment: &Segment, journal: u64, end: &SegmentEnd) -> Result<(), StorageError> {
     let next = (journal, segment.number, end.frames);
     let is_torn =
-        segment.has_remains(end.offset, next).map_err(|error| StorageError::from_io(segment.path(), &error))?;
+        segment.has_partial_header(end.offset, next).map_err(|error| StorageError::from_io(segment.path(), &error))?;
     if is_torn {
         tracing::warn!(
             path = %segment.path().display(),
@@ -166,19 +167,19 @@ fn warn_if_torn(segment: &Segment, journal: u64, end: &End) -> Result<(), Storag
 }
 
 /// Applies the frames of a file to the index, stopping at the first frame that is not part of this segment.
-fn follow(segment: &Arc<Segment>, journal: u64, index: &mut Index) -> Result<End, StorageError> {
+fn replay_segment(segment: &Arc<Segment>, journal: u64, index: &mut JournalIndex) -> Result<SegmentEnd, StorageError> {
     let failed = |error: io::Error| StorageError::from_io(segment.path(), &error);
-    let mut end = End::default();
+    let mut end = SegmentEnd::default();
     while let Some(frame) = segment.read(end.offset).map_err(failed)? {
         let header = frame.header;
         if (header.journal, header.segment, header.number) != (journal, segment.number, end.frames) {
             break;
         }
-        if header.kind == Kind::Continued {
+        if header.kind == FrameKind::Continued {
             end.continued = true;
             break;
         }
-        index.follow(segment, end.offset, &frame.changes().ok_or_else(|| damaged(segment, end.offset))?);
+        index.apply_frame(segment, end.offset, &frame.changes().ok_or_else(|| corrupt_error(segment, end.offset))?);
         end.file_bytes = end.file_bytes.max(header.file_bytes);
         end.last = end.offset;
         end.offset += header.disk_bytes() as u64;
@@ -188,10 +189,14 @@ fn follow(segment: &Arc<Segment>, journal: u64, index: &mut Index) -> Result<End
 }
 
 /// Whether a complete frame that `is_wanted` accepts begins at any block after `offset`.
-fn has_frame_after(segment: &Segment, offset: u64, is_wanted: impl Fn(&Header) -> bool) -> Result<bool, StorageError> {
+fn has_frame_after(
+    segment: &Segment,
+    offset: u64,
+    is_wanted: impl Fn(&FrameHeader) -> bool,
+) -> Result<bool, StorageError> {
     let search = || -> io::Result<bool> {
         for at in (offset + BLOCK as u64..segment.bytes()).step_by(BLOCK) {
-            if let Found::Frame(header) = segment.find(at)?
+            if let BlockContent::Frame(header) = segment.read_header(at)?
                 && is_wanted(&header)
                 && segment.read(at)?.is_some()
             {
@@ -203,6 +208,6 @@ fn has_frame_after(segment: &Segment, offset: u64, is_wanted: impl Fn(&Header) -
     search().map_err(|error| StorageError::from_io(segment.path(), &error))
 }
 
-pub fn damaged(segment: &Segment, offset: u64) -> StorageError {
+pub fn corrupt_error(segment: &Segment, offset: u64) -> StorageError {
     StorageError::corrupt(segment.path(), &format!("what was written at byte {offset} does not read"))
 }

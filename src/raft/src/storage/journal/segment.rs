@@ -8,12 +8,12 @@ use std::{
     sync::atomic::{AtomicU64, Ordering},
 };
 
-use super::frame::{BLOCK, Found, Header, Sealed};
+use super::frame::{BLOCK, BlockContent, FrameHeader, SealedFrame};
 use crate::storage::{error::StorageError, file_id::FileId};
 
 /// A file grows in steps of this size, so that most writes go to existing blocks even during its first use. On the
 /// machine of docs/performance.md a sync then takes 0.15 ms instead of 0.31 ms.
-const STEP_BYTES: usize = 128 << 10;
+const GROWTH_BYTES: usize = 128 << 10;
 
 pub struct Segment {
     file: File,
@@ -33,7 +33,7 @@ impl Segment {
     pub fn open(path: &Path) -> io::Result<Self> {
         let file = File::options().read(true).write(true).create(true).truncate(false).open(path)?;
         let bytes = AtomicU64::new(file.metadata()?.len());
-        let id = FileId::at(path)?;
+        let id = FileId::from_path(path)?;
         Ok(Self { file, path: path.to_path_buf(), id, bytes, synced_bytes: AtomicU64::new(0), number: 0 })
     }
 
@@ -55,14 +55,14 @@ impl Segment {
     }
 
     /// Writes a frame. It is on disk when this returns.
-    pub fn write(&self, offset: u64, frame: &Sealed) -> io::Result<()> {
+    pub fn write(&self, offset: u64, frame: &SealedFrame) -> io::Result<()> {
         #[cfg(test)]
         super::tests::crash(&self.file, offset, frame.blocks())?;
         self.file.write_all_at(frame.blocks(), offset)?;
         let end = offset + frame.blocks().len() as u64;
         if end >= self.bytes() {
-            self.file.write_all_at(&vec![0; STEP_BYTES], end)?;
-            self.bytes.store(end + STEP_BYTES as u64, Ordering::Relaxed);
+            self.file.write_all_at(&vec![0; GROWTH_BYTES], end)?;
+            self.bytes.store(end + GROWTH_BYTES as u64, Ordering::Relaxed);
         }
         self.file.sync_data()?;
         self.synced_bytes.store(self.bytes(), Ordering::Relaxed);
@@ -70,47 +70,47 @@ impl Segment {
     }
 
     /// Zeroes the first block, so that the file no longer starts with a frame.
-    pub fn clear_beginning(&self) -> io::Result<()> {
+    pub fn zero_first_block(&self) -> io::Result<()> {
         self.file.write_all_at(&[0; BLOCK], 0)?;
         self.file.sync_data()
     }
 
     /// Whether there are bytes other than zero after `offset`.
-    pub fn is_written_behind(&self, offset: u64) -> io::Result<bool> {
+    pub fn has_data_after(&self, offset: u64) -> io::Result<bool> {
         let mut blocks = vec![0; usize::try_from(self.bytes().saturating_sub(offset)).expect("a file fits in memory")];
         self.file.read_exact_at(&mut blocks, offset)?;
         Ok(blocks.iter().any(|byte| *byte != 0))
     }
 
     /// Parses the header at `offset`. Finds nothing if the block is beyond the end of the file.
-    pub fn find(&self, offset: u64) -> io::Result<Found> {
+    pub fn read_header(&self, offset: u64) -> io::Result<BlockContent> {
         let mut block = [0; BLOCK];
         match self.file.read_exact_at(&mut block, offset) {
-            Ok(()) => Ok(Header::find(&block)),
-            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(Found::Nothing),
+            Ok(()) => Ok(FrameHeader::parse(&block)),
+            Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(BlockContent::Nothing),
             Err(error) => Err(error),
         }
     }
 
     /// Whether the block at `offset` contains at least a partial header of `frame`, which is a tuple of journal ID,
     /// segment number and frame number.
-    pub fn has_remains(&self, offset: u64, frame: (u64, u64, u64)) -> io::Result<bool> {
+    pub fn has_partial_header(&self, offset: u64, frame: (u64, u64, u64)) -> io::Result<bool> {
         let mut block = [0; BLOCK];
         match self.file.read_exact_at(&mut block, offset) {
-            Ok(()) => Ok(Header::resembles(&block, frame)),
+            Ok(()) => Ok(FrameHeader::matches_partial(&block, frame)),
             Err(error) if error.kind() == io::ErrorKind::UnexpectedEof => Ok(false),
             Err(error) => Err(error),
         }
     }
 
     /// The frame at `offset`, if it is complete.
-    pub fn read(&self, offset: u64) -> io::Result<Option<Sealed>> {
-        let Found::Frame(header) = self.find(offset)? else { return Ok(None) };
+    pub fn read(&self, offset: u64) -> io::Result<Option<SealedFrame>> {
+        let BlockContent::Frame(header) = self.read_header(offset)? else { return Ok(None) };
         if offset + header.disk_bytes() as u64 > self.bytes() {
             return Ok(None);
         }
         let mut blocks = vec![0; header.disk_bytes()];
         self.file.read_exact_at(&mut blocks, offset)?;
-        Ok(Sealed::of(header, blocks))
+        Ok(SealedFrame::verify(header, blocks))
     }
 }

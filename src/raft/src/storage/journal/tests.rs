@@ -13,8 +13,8 @@ use rand::{Rng, SeedableRng, rngs::StdRng};
 use tempfile::TempDir;
 
 use super::{
-    Frame, Journal, Note, SEGMENT_BYTES,
-    frame::{BLOCK, Change, Found, Header, Kind, Part, Sealed},
+    Frame, Journal, MetadataKey, SEGMENT_BYTES,
+    frame::{BLOCK, BlockContent, FrameChange, FrameHeader, FrameKind, RecordRange, SealedFrame},
 };
 use crate::storage::StorageError;
 
@@ -66,7 +66,7 @@ impl Model {
                 0 => {
                     let from = rng.random_range(self.first..=self.next() + 1);
                     self.records.split_off(&from);
-                    frame.cut(from);
+                    frame.truncate(from);
                 }
                 1 => {
                     let below = rng.random_range(self.first..=self.next() + 2);
@@ -76,7 +76,7 @@ impl Model {
                 }
                 2 => {
                     let (name, value) = (rng.random_range(0..3), rng.random());
-                    frame.note(Note(name), &[value]);
+                    frame.set_metadata(MetadataKey(name), &[value]);
                     self.notes.insert(name, value);
                 }
                 _ => {
@@ -96,17 +96,17 @@ impl Model {
             records.insert(number, (value[0], value.len())).is_none()
         });
         read.expect("reads");
-        let notes = (0..3).filter_map(|name| Some((name, journal.note(Note(name))?[0]))).collect();
+        let notes = (0..3).filter_map(|name| Some((name, journal.metadata(MetadataKey(name))?[0]))).collect();
         Self { first: journal.index().first(), records, notes }
     }
 }
 
-struct Stage {
+struct JournalFixture {
     directory: TempDir,
     rng: StdRng,
 }
 
-impl Stage {
+impl JournalFixture {
     fn new(seed: u64) -> Self {
         // These tests simulate what reaches the disk, so an in-memory file system is sufficient.
         let directory = TempDir::new_in("/dev/shm").or_else(|_| TempDir::new()).expect("a directory");
@@ -146,7 +146,7 @@ impl Stage {
 #[test]
 fn journal_holds_what_a_map_would_through_restarts() {
     for seed in 0..40 {
-        let mut stage = Stage::new(seed);
+        let mut stage = JournalFixture::new(seed);
         let (mut journal, mut model) = (stage.open().expect("opens"), Model::default());
         for _ in 0..120 {
             journal.write(model.change(&mut stage.rng)).expect("writes");
@@ -165,11 +165,11 @@ fn journal_holds_what_a_map_would_through_restarts() {
 #[test]
 fn write_that_a_crash_tears_is_whole_or_gone() {
     for seed in 0..400 {
-        let mut stage = Stage::new(seed);
+        let mut stage = JournalFixture::new(seed);
         let (mut model, mut torn) = (Model::default(), Model::default());
         for _ in 0..12 {
             let mut journal = stage.open().unwrap_or_else(|error| panic!("seed {seed}: {error}"));
-            while stage.crashes_after(4, || journal.settle()) {
+            while stage.crashes_after(4, || journal.sync_recovered()) {
                 drop(journal);
                 journal = stage.open().unwrap_or_else(|error| panic!("seed {seed}: {error}"));
             }
@@ -189,7 +189,7 @@ fn write_that_a_crash_tears_is_whole_or_gone() {
 fn damage_is_refused_wherever_something_would_be_missing() {
     let mut refused = 0;
     for seed in 0..150 {
-        let mut stage = Stage::new(seed);
+        let mut stage = JournalFixture::new(seed);
         let before = stage.written(40);
         let journal = stage.open().expect("opens");
         let mut model = before.clone();
@@ -232,7 +232,7 @@ fn logged(act: impl FnOnce()) -> String {
 #[test]
 fn damaged_last_record_is_told_and_what_an_earlier_use_left_is_not() {
     for seed in 0..60 {
-        let mut stage = Stage::new(seed);
+        let mut stage = JournalFixture::new(seed);
         stage.written(40);
         let mut last = None;
         let clean = logged(|| {
@@ -255,7 +255,7 @@ fn damaged_last_record_is_told_and_what_an_earlier_use_left_is_not() {
 /// continued.
 #[test]
 fn damaged_beginning_is_refused_though_no_file_refers_to_it() {
-    let stage = Stage::new(1);
+    let stage = JournalFixture::new(1);
     let write = |journal: &Journal, number| {
         let mut frame = Frame::default();
         frame.record(number, |bytes| bytes.push(7));
@@ -280,7 +280,7 @@ fn damaged_beginning_is_refused_though_no_file_refers_to_it() {
 fn file_that_was_cut_is_refused_unless_nothing_is_missing() {
     let mut refused = 0;
     for seed in 0..100 {
-        let mut stage = Stage::new(seed);
+        let mut stage = JournalFixture::new(seed);
         let model = stage.written(40);
         let files = stage.files();
         let file = File::options().write(true).open(&files[stage.rng.random_range(0..files.len())]).expect("opens");
@@ -299,7 +299,7 @@ fn file_that_was_cut_is_refused_unless_nothing_is_missing() {
 #[test]
 fn file_that_is_missing_is_refused() {
     for seed in 0..60 {
-        let mut stage = Stage::new(seed);
+        let mut stage = JournalFixture::new(seed);
         let model = stage.written(40);
         let files = stage.files();
         fs::remove_file(&files[stage.rng.random_range(0..files.len())]).expect("removed");
@@ -311,7 +311,7 @@ fn file_that_is_missing_is_refused() {
 
 #[test]
 fn log_of_a_rocksdb_is_refused_as_older() {
-    let stage = Stage::new(1);
+    let stage = JournalFixture::new(1);
     fs::write(stage.directory.path().join("CURRENT"), "MANIFEST-000004").expect("writes");
     fs::write(stage.directory.path().join("000005.log"), [7; 9000]).expect("writes");
     let error = stage.open().err().expect("not of this version");
@@ -328,27 +328,27 @@ fn frame_of_version_1_reads() {
         (0..STORED.len() / 2).map(|at| u8::from_str_radix(&STORED[2 * at..][..2], 16).expect("hex")).collect();
     let mut blocks = stored.clone();
     blocks.resize(BLOCK, 0);
-    let Found::Frame(header) = Header::find(&blocks) else { panic!("no frame") };
+    let BlockContent::Frame(header) = FrameHeader::parse(&blocks) else { panic!("no frame") };
     assert_eq!(
         header,
-        Header { journal: 7, segment: 3, number: 0, file_bytes: 8192, kind: Kind::Changes, body_bytes: 95 }
+        FrameHeader { journal: 7, segment: 3, number: 0, file_bytes: 8192, kind: FrameKind::Changes, body_bytes: 95 }
     );
-    let frame = Sealed::of(header, blocks).expect("whole");
-    let part = Part { segment: 2, records: 3..5, offset: 4096 };
+    let frame = SealedFrame::verify(header, blocks).expect("whole");
+    let part = RecordRange { segment: 2, records: 3..5, offset: 4096 };
     let changes = [
-        Change::Release(3),
-        Change::Elsewhere(part),
-        Change::Next(5),
-        Change::Note(Note(1), b"vote"),
-        Change::Cut(5),
-        Change::Record(5, b"entry"),
+        FrameChange::Release(3),
+        FrameChange::ExternalRange(part),
+        FrameChange::SetNext(5),
+        FrameChange::Metadata(MetadataKey(1), b"vote"),
+        FrameChange::Truncate(5),
+        FrameChange::Record(5, b"entry"),
     ];
     assert_eq!(frame.changes().expect("reads"), changes);
 }
 
 #[test]
 fn log_of_a_newer_format_is_refused_as_that() {
-    let mut stage = Stage::new(1);
+    let mut stage = JournalFixture::new(1);
     stage.written(3);
     let path = &stage.files()[0];
     File::options().write(true).open(path).and_then(|file| file.write_all_at(&[9], 4)).expect("writes");
@@ -358,7 +358,7 @@ fn log_of_a_newer_format_is_refused_as_that() {
 
 #[test]
 fn frame_larger_than_a_file_has_one_of_its_own() {
-    let stage = Stage::new(1);
+    let stage = JournalFixture::new(1);
     let journal = stage.open().expect("opens");
     let large = 3 * SEGMENT_BYTES as usize;
     for number in 0..3 {
@@ -374,7 +374,7 @@ fn frame_larger_than_a_file_has_one_of_its_own() {
 /// A slow reader can still be active when its records are released and files are reused.
 #[test]
 fn file_that_is_read_is_not_written_over() {
-    let stage = Stage::new(1);
+    let stage = JournalFixture::new(1);
     let journal = stage.open().expect("opens");
     let write = |number: u64, released: u64| {
         let mut frame = Frame::default();
@@ -383,7 +383,7 @@ fn file_that_is_read_is_not_written_over() {
         journal.write(frame).expect("writes");
     };
     (0..4).for_each(|number| write(number, 0));
-    let place = journal.index().places(2..3).pop().expect("there");
+    let place = journal.index().locations(2..3).pop().expect("there");
     (4..100).for_each(|number| write(number, number));
     let frame = place.segment.read(place.offset).expect("reads").expect("whole");
     assert!(format!("{:?}", frame.changes()).contains("Record(2"));

@@ -5,7 +5,7 @@ use rand::{Rng, rngs::StdRng, seq::IndexedRandom};
 /// A number selects among the nodes (or backups) that exist at that time, so an action remains meaningful when earlier
 /// actions are removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Act {
+pub enum NemesisAction {
     /// Crashes a process. Only the flushed state survives.
     Halt(usize),
     HaltAll,
@@ -62,8 +62,8 @@ const OUTPUT_MIB: [usize; 3] = [1, 9, 24];
 const STALL_MS: [u64; 3] = [500, 1_500, 3_000];
 const SLOW_MS: [u64; 4] = [5, 50, 400, 1_000];
 
-impl Act {
-    pub fn draw(rng: &mut StdRng) -> Self {
+impl NemesisAction {
+    pub fn random(rng: &mut StdRng) -> Self {
         let (one, other) = (rng.random_range(0..12), rng.random_range(0..12));
         match rng.random_range(0..116) {
             0..12 => Self::Halt(one),

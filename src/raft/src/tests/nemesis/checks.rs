@@ -5,40 +5,40 @@ use std::{
     hash::{DefaultHasher, Hash, Hasher},
 };
 
-use raftq_common::checker::{Ask, Outcome};
+use raftq_common::checker::{CallOutcome, Operation};
 use raftq_core::state::invariants;
 use raftq_types::{command::PolicyChange, job::Status};
 
 use super::{
     super::*,
     client::status,
-    timeouts::{EVER, Patience, within},
-    world::World,
+    timeouts::{HANG_TIMEOUT, TimeBudget, within},
+    world::NemesisCluster,
 };
 use crate::storage::{BROKEN, DiskFault};
 
 /// A voter with a slower disk cannot take part in an election within the timeouts.
-const SLOW: Duration = Duration::from_millis(30);
-const ATTEMPT: Duration = Duration::from_secs(3);
+const SLOW_DISK_THRESHOLD: Duration = Duration::from_millis(30);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(3);
 /// If a majority is up, a write commits within this time.
-const COMMIT: Duration = Duration::from_secs(10);
+const COMMIT_TIMEOUT: Duration = Duration::from_secs(10);
 
-impl World {
+impl NemesisCluster {
     /// # Errors
     /// A node stopped unexpectedly, or a majority is up but cannot commit a write.
-    pub async fn check(&mut self) -> Result<(), String> {
+    pub async fn check_invariants(&mut self) -> Result<(), String> {
         self.write(Command::Tick { hold_wall: true }).await.map(drop)
     }
 
     /// Sets retention periods of days. No finished job may expire during a test, whatever the clocks show.
-    pub async fn set_rules(&mut self) -> Result<(), String> {
+    pub async fn set_retention(&mut self) -> Result<(), String> {
         const DAY_MS: u64 = 24 * 3_600_000;
         let (archive_after_ms, delete_after_ms) = (Some(Some(DAY_MS)), Some(Some(2 * DAY_MS)));
         let rules = PolicyChange { archive_after_ms, delete_after_ms, ..PolicyChange::default() };
-        let mut patience = Patience::new();
+        let mut patience = TimeBudget::new();
         loop {
             match self.write(Command::Policy(rules.clone())).await? {
-                Some(Answer::Done) => return Ok(()),
+                Some(CommandResponse::Done) => return Ok(()),
                 _ if patience.pause().await => {}
                 answer => return Err(format!("the rules for ended jobs are not set: {answer:?}")),
             }
@@ -46,13 +46,13 @@ impl World {
     }
 
     /// Shuts down the nodes that have reported a stop reason.
-    async fn end_stopped_nodes(&mut self) -> Result<(), String> {
-        let reason = |node: &Node| node.stopped().borrow().clone();
+    async fn shut_down_stopped_nodes(&mut self) -> Result<(), String> {
+        let reason = |node: &Node| node.watch_fatal_error().borrow().clone();
         let stopped: Vec<_> = self.running().filter_map(|(id, node)| Some((id, reason(node)?))).collect();
         for (id, reason) in stopped {
             let is_right = match &reason {
-                StopReason::Removed => self.voters().iter().all(|voters| !voters.contains(&id)),
-                StopReason::Disk(why) => why.contains(BROKEN),
+                FatalError::Removed => self.voters().iter().all(|voters| !voters.contains(&id)),
+                FatalError::Disk(why) => why.contains(BROKEN),
                 _ => false,
             };
             if !is_right {
@@ -69,7 +69,7 @@ impl World {
         let lists = self.voters();
         let is_fast = |id: &u64| match self.hosts[id].disk_fault {
             None => true,
-            Some(DiskFault::Slow(by)) => by <= SLOW,
+            Some(DiskFault::Slow(by)) => by <= SLOW_DISK_THRESHOLD,
             Some(DiskFault::Broken) => false,
         };
         let up: Vec<u64> = self.running().map(|(id, _)| id).filter(is_fast).collect();
@@ -96,14 +96,14 @@ impl World {
     }
 
     /// Writes through any node of a majority. `None` if there is no majority.
-    async fn write(&mut self, command: Command) -> Result<Option<Answer>, String> {
-        self.end_stopped_nodes().await?;
+    async fn write(&mut self, command: Command) -> Result<Option<CommandResponse>, String> {
+        self.shut_down_stopped_nodes().await?;
         let Some(through) = self.majority() else { return Ok(None) };
-        let mut patience = Patience::of(COMMIT);
+        let mut patience = TimeBudget::of(COMMIT_TIMEOUT);
         for id in through.iter().cycle() {
             let Some(node) = self.node(*id) else { continue };
-            let asked = node.propose_anywhere(request(command.clone()), Instant::now() + ATTEMPT);
-            match within(EVER, asked).await {
+            let asked = node.propose_or_forward(request(command.clone()), Instant::now() + ATTEMPT_TIMEOUT);
+            match within(HANG_TIMEOUT, asked).await {
                 (Some(Ok(committed)), _) => return Ok(Some(committed.answer)),
                 (_, took) if patience.pause_after(took).await => {}
                 (outcome, _) => {
@@ -122,21 +122,21 @@ impl World {
     /// # Errors
     /// A member fails to start, or its state differs.
     pub async fn recover(&mut self) -> Result<(), String> {
-        self.mend();
+        self.heal();
         let ids: Vec<u64> = self.hosts.keys().copied().collect();
         for id in ids {
             self.start(id).await?;
         }
-        self.check().await
+        self.check_invariants().await
     }
 
     /// Waits until no member has a job that is leased to a dead worker.
-    async fn outlive_workers(&mut self) -> Result<(), String> {
-        let mortal = self.shared.history.told().mortal.clone();
-        let (mut patience, held) = (Patience::new(), Some(Status::Running));
-        let is_held = |node: &Node| node.look(|reading| mortal.iter().any(|id| status(reading, *id) == held));
+    async fn wait_for_dead_worker_leases(&mut self) -> Result<(), String> {
+        let mortal = self.shared.history.observations().mortal.clone();
+        let (mut patience, held) = (TimeBudget::new(), Some(Status::Running));
+        let is_held = |node: &Node| node.with_state(|reading| mortal.iter().any(|id| status(reading, *id) == held));
         loop {
-            self.check().await?;
+            self.check_invariants().await?;
             // A node that has not learned of its removal keeps its stale state.
             let holding = self.members().into_iter().find(|id| self.node(*id).is_some_and(is_held));
             match holding {
@@ -153,10 +153,10 @@ impl World {
     ///
     /// # Errors
     /// A node does not respond.
-    pub async fn look_around(&mut self) -> Result<(), String> {
-        self.outlive_workers().await?;
+    pub async fn record_final_state(&mut self) -> Result<(), String> {
+        self.wait_for_dead_worker_leases().await?;
         let history = Arc::clone(&self.shared.history);
-        let mut patience = Patience::new();
+        let mut patience = TimeBudget::new();
         // The leader may still finish a change that an operator abandoned, which can remove a voter.
         while self.voters().len() > 1 {
             if !patience.pause().await {
@@ -166,13 +166,15 @@ impl World {
                 ));
             }
         }
-        self.check().await?;
+        self.check_invariants().await?;
         let members: BTreeSet<u64> = self.voters().into_iter().flatten().collect();
         for id in &members {
             let Some(node) = self.node(*id) else { continue };
             let (begun, view) = loop {
                 let begun = history.now();
-                match within(EVER, node.view(Consistency::Linearizable, 0, Instant::now() + ATTEMPT)).await {
+                match within(HANG_TIMEOUT, node.view(Consistency::Linearizable, 0, Instant::now() + ATTEMPT_TIMEOUT))
+                    .await
+                {
                     (Some(Ok(view)), _) => break (begun, view),
                     (_, took) if patience.pause_after(took).await => {}
                     (Some(Err(error)), _) => {
@@ -184,15 +186,15 @@ impl World {
                     (None, _) => return Err(format!("all nodes are up, and a read at node {id} does not end")),
                 }
             };
-            let statuses: Vec<_> = view.look(|reading| {
+            let statuses: Vec<_> = view.with_state(|reading| {
                 invariants::check(reading.state());
                 let jobs = (1..=reading.state().counters().last_job.0).map(JobId);
                 jobs.map(|job| (job, status(reading, job))).collect()
             });
             let span = (begun, history.now());
-            let mut told = history.told();
+            let mut told = history.observations();
             for (job, status) in statuses {
-                told.job(job, span, Ask::Read, Some(Outcome::Is(status)));
+                told.record_job_call(job, span, Operation::Read, Some(CallOutcome::Is(status)));
             }
         }
         loop {
@@ -200,7 +202,7 @@ impl World {
             let held: BTreeMap<u64, u64> = nodes.map(|(id, node)| (id, hash(&node.local_rows()))).collect();
             let agree = held.values().collect::<BTreeSet<_>>().len() <= 1;
             if agree || !patience.pause().await {
-                history.told().members = held;
+                history.observations().members = held;
                 return Ok(());
             }
         }

@@ -8,14 +8,16 @@ use std::{
     },
 };
 
-use raftq_common::checker::{Ask, DoorCall, History, How, OPEN, Outcome, Span, Wait};
-use raftq_core::rows::{Row, RowKey, Rows};
+use raftq_common::checker::{
+    CallOutcome, CallSpan, DrainOperation, FinishKind, History, NEVER_COMPLETED, Operation, ResponseTime,
+};
+use raftq_core::rows::{Row, RowKey, RowReader};
 use raftq_types::{
     access::Role,
-    command::{CancelHow, Claim, Edit, Key, LeaseAction, LeaseItem, Wanted},
+    command::{CancelHow, Claim, ClaimTarget, IdempotencyKey, JobEdit, LeaseAction, LeaseItem},
     feature_level::FeatureLevel,
     ids::{LeaseId, WallMs},
-    job::{Depends, FinalStatuses, JobRef, Status, When},
+    job::{Depends, FinalStatuses, JobRef, StartTime, Status},
     refusal::Refusal,
 };
 use rand::{Rng, SeedableRng, rngs::StdRng, seq::IteratorRandom};
@@ -23,25 +25,25 @@ use rand::{Rng, SeedableRng, rngs::StdRng, seq::IteratorRandom};
 use super::{
     super::*,
     roles,
-    timeouts::{EVER, Patience, within},
+    timeouts::{HANG_TIMEOUT, TimeBudget, within},
 };
 
 /// How long a client waits for a response before it tries another node.
-const ANSWER: Duration = Duration::from_millis(700);
+const RESPONSE_TIMEOUT: Duration = Duration::from_millis(700);
 const PAUSE_MS: u64 = 25;
 /// Requests target the newest jobs, so that they conflict with each other.
-const NEWEST: usize = 6;
+const TARGET_JOB_COUNT: usize = 6;
 const HALF_AN_HOUR_MS: u64 = 1_800_000;
 /// The jobs of this queue are for workers that die.
-const MORTAL: &str = "mortal";
+const CRASHING_WORKER_QUEUE: &str = "mortal";
 /// The maximum size of a claim, and roughly the size of a bulk submission.
-const MANY: u32 = 1_000;
+const BATCH_SIZE: u32 = 1_000;
 /// Entry timestamps have millisecond resolution.
 const CLOCK_MS: u64 = 2;
 
 /// What clients and the nemesis share.
 #[derive(Clone, Default)]
-pub struct Shared {
+pub struct SharedState {
     pub running: Arc<Mutex<BTreeMap<u64, Node>>>,
     pub history: Arc<History>,
     /// Once set, clients start no more calls.
@@ -50,7 +52,7 @@ pub struct Shared {
     pub has_tokens: Arc<AtomicBool>,
 }
 
-impl Shared {
+impl SharedState {
     pub fn nodes(&self) -> Vec<Node> {
         self.running.lock().expect("no holder of this lock panics").values().cloned().collect()
     }
@@ -66,27 +68,27 @@ impl Shared {
         self.nodes().iter().map(Node::feature_level).max().unwrap_or_default()
     }
 
-    fn some_node(&self, rng: &mut StdRng) -> Option<Node> {
+    fn random_node(&self, rng: &mut StdRng) -> Option<Node> {
         self.nodes().into_iter().choose(rng)
     }
 
     /// Runs a request and records its duration. Returns `None` if the node never responds.
     async fn timed<T>(&self, ask: impl Future<Output = T>) -> Option<T> {
-        let (answer, took) = within(EVER, ask).await;
-        self.history.told().waits.push(Wait { allowed: ANSWER, took });
+        let (answer, took) = within(HANG_TIMEOUT, ask).await;
+        self.history.observations().waits.push(ResponseTime { allowed: RESPONSE_TIMEOUT, took });
         answer
     }
 }
 
-pub struct Client {
+pub struct RandomClient {
     name: String,
     rng: StdRng,
-    shared: Shared,
+    shared: SharedState,
     calls: u64,
 }
 
-impl Client {
-    pub fn new(seed: u64, number: u64, shared: Shared) -> Self {
+impl RandomClient {
+    pub fn new(seed: u64, number: u64, shared: SharedState) -> Self {
         let rng = StdRng::seed_from_u64(seed ^ (number << 32));
         Self { name: format!("client{number}"), rng, shared, calls: 0 }
     }
@@ -100,7 +102,7 @@ impl Client {
                 65..80 => self.change().await,
                 80..85 => self.edit().await,
                 85..96 => self.read().await,
-                96 => self.trespass().await,
+                96 => self.send_unauthorized().await,
                 _ => self.drain().await,
             }
             let pause = self.rng.random_range(0..PAUSE_MS);
@@ -109,11 +111,11 @@ impl Client {
     }
 
     /// Adds a token to half of the requests, once tokens exist.
-    fn signed(&mut self, command: Command) -> Command {
+    fn maybe_with_token(&mut self, command: Command) -> Command {
         match self.shared.has_tokens.load(Ordering::SeqCst) && self.rng.random() {
             true => {
-                let role = roles::allowing(&command).iter().choose(&mut self.rng);
-                roles::signed(*role.expect("an administrator may"), command)
+                let role = roles::allowed_roles(&command).iter().choose(&mut self.rng);
+                roles::with_role_token(*role.expect("an administrator may"), command)
             }
             false => command,
         }
@@ -121,57 +123,60 @@ impl Client {
 
     /// Retries the command with the same idempotency key until a node responds. Returns `None` if no node responds or
     /// the command is too large.
-    async fn ask(&mut self, command: Command) -> Option<(Answer, Span)> {
-        let command = self.signed(command);
-        self.ask_exactly(command).await
+    async fn send_with_retries(&mut self, command: Command) -> Option<(CommandResponse, CallSpan)> {
+        let command = self.maybe_with_token(command);
+        self.send_unchanged(command).await
     }
 
-    async fn ask_exactly(&mut self, command: Command) -> Option<(Answer, Span)> {
+    async fn send_unchanged(&mut self, command: Command) -> Option<(CommandResponse, CallSpan)> {
         self.calls += 1;
-        let key = Key { name: self.name.as_str().into(), number: self.calls, digest: self.calls.into() };
-        let request = Request { principal: Arc::from("test"), key: Some(key), command };
+        let key = IdempotencyKey { name: self.name.as_str().into(), number: self.calls, digest: self.calls.into() };
+        let request = CommandRequest { principal: Arc::from("test"), key: Some(key), command };
         let begun = self.shared.history.now();
         let answer = self.answer(&request).await?;
         let span = (begun, self.shared.history.now());
         // An empty claim is not final, because the node proposes it again once there are jobs.
-        let is_final = !matches!(&answer, Answer::Claimed(claimed) if claimed.is_empty());
+        let is_final = !matches!(&answer, CommandResponse::Claimed(claimed) if claimed.is_empty());
         if is_final
             && self.rng.random_ratio(1, 10)
             && let Some(again) = self.answer(&request).await
         {
-            self.shared.history.told().repeats.push([answer.clone(), again]);
+            self.shared.history.observations().repeats.push([answer.clone(), again]);
         }
         Some((answer, span))
     }
 
-    /// Like [`Self::ask`], but the client occasionally gives up after one attempt and never learns the outcome.
-    async fn ask_patiently_or_not(&mut self, command: Command) -> Option<(Option<Answer>, Span)> {
+    /// Like [`Self::send_with_retries`], but the client occasionally gives up after one attempt and never learns the
+    /// outcome.
+    async fn send_or_give_up(&mut self, command: Command) -> Option<(Option<CommandResponse>, CallSpan)> {
         if !self.rng.random_ratio(1, 8) {
-            return self.ask(command).await.map(|(answer, span)| (Some(answer), span));
+            return self.send_with_retries(command).await.map(|(answer, span)| (Some(answer), span));
         }
-        let node = self.shared.some_node(&mut self.rng)?;
-        let request = request(self.signed(command));
+        let node = self.shared.random_node(&mut self.rng)?;
+        let request = request(self.maybe_with_token(command));
         let begun = self.shared.history.now();
-        match self.shared.timed(node.propose_anywhere(request, Instant::now() + ANSWER)).await {
+        match self.shared.timed(node.propose_or_forward(request, Instant::now() + RESPONSE_TIMEOUT)).await {
             Some(Ok(committed)) if is_too_early(&committed.answer) => None,
             Some(Ok(committed)) => Some((Some(committed.answer), (begun, self.shared.history.now()))),
-            None | Some(Err(ProposeError::Unknown)) => Some((None, (begun, OPEN))),
+            None | Some(Err(ProposeError::OutcomeUnknown)) => Some((None, (begun, NEVER_COMPLETED))),
             Some(Err(_)) => None,
         }
     }
 
-    async fn answer(&mut self, request: &Request) -> Option<Answer> {
-        let mut patience = Patience::new();
+    async fn answer(&mut self, request: &CommandRequest) -> Option<CommandResponse> {
+        let mut patience = TimeBudget::new();
         loop {
-            let asked = match self.shared.some_node(&mut self.rng) {
-                Some(node) => self.shared.timed(node.propose_anywhere(request.clone(), Instant::now() + ANSWER)).await,
+            let asked = match self.shared.random_node(&mut self.rng) {
+                Some(node) => {
+                    self.shared.timed(node.propose_or_forward(request.clone(), Instant::now() + RESPONSE_TIMEOUT)).await
+                }
                 None => None,
             };
-            match asked.unwrap_or(Err(ProposeError::Unknown)) {
+            match asked.unwrap_or(Err(ProposeError::OutcomeUnknown)) {
                 Ok(committed) if !is_too_early(&committed.answer) => return Some(committed.answer),
                 Err(ProposeError::TooLarge) => return None,
                 // Nodes are not required to respond while faults are being injected.
-                _ if !self.shared.is_over.load(Ordering::SeqCst) => patience = Patience::new(),
+                _ if !self.shared.is_over.load(Ordering::SeqCst) => patience = TimeBudget::new(),
                 _ => {}
             }
             if !patience.pause().await {
@@ -182,7 +187,7 @@ impl Client {
     }
 
     fn fault(&self, fault: String) {
-        self.shared.history.told().faults.push(fault);
+        self.shared.history.observations().faults.push(fault);
     }
 
     async fn submit(&mut self) {
@@ -192,18 +197,20 @@ impl Client {
             _ => None,
         };
         let is_mortal = wait_ms.is_none() && self.rng.random_ratio(1, 10);
-        let count = if self.rng.random_ratio(1, 200) { MANY } else { self.rng.random_range(1..4) };
-        let queue = if is_mortal { MORTAL } else { "default" };
+        let count = if self.rng.random_ratio(1, 200) { BATCH_SIZE } else { self.rng.random_range(1..4) };
+        let queue = if is_mortal { CRASHING_WORKER_QUEUE } else { "default" };
         let jobs: Vec<_> = (0..count).map(|_| Ok(Arc::new(self.spec(queue, wait_ms)))).collect();
-        let Some((answer, span)) = self.ask(Command::Submit { jobs, atomic: false }).await else { return };
-        let mut told = self.shared.history.told();
+        let Some((answer, span)) = self.send_with_retries(Command::Submit { jobs, atomic: false }).await else {
+            return;
+        };
+        let mut told = self.shared.history.observations();
         match answer {
-            Answer::Submitted(jobs) => {
-                told.door(span, DoorCall::Submit { accepted: true });
+            CommandResponse::Submitted(jobs) => {
+                told.record_drain_call(span, DrainOperation::Submit { accepted: true });
                 for job in jobs {
                     match job {
                         Ok(job) => {
-                            told.job(job.id, span, Ask::Submit, Some(Outcome::Done));
+                            told.record_job_call(job.id, span, Operation::Submit, Some(CallOutcome::Done));
                             told.due.extend(wait_ms.map(|ms| (job.id, span.0 + (ms - CLOCK_MS) * 1_000)));
                             told.mortal.extend(is_mortal.then_some(job.id));
                         }
@@ -213,7 +220,9 @@ impl Client {
                     }
                 }
             }
-            Answer::Refused(Refusal::Drained { .. }) => told.door(span, DoorCall::Submit { accepted: false }),
+            CommandResponse::Refused(Refusal::Drained { .. }) => {
+                told.record_drain_call(span, DrainOperation::Submit { accepted: false })
+            }
             other => told.faults.push(format!("a submission was answered with {other:?}")),
         }
     }
@@ -226,9 +235,9 @@ impl Client {
         }
         let now = || Clock::system().wall_ms();
         let when = match wait_ms {
-            Some(HALF_AN_HOUR_MS) => When::RunAt(WallMs(now() + HALF_AN_HOUR_MS)),
-            Some(ms) => When::Delay(ms),
-            None => When::Now,
+            Some(HALF_AN_HOUR_MS) => StartTime::RunAt(WallMs(now() + HALF_AN_HOUR_MS)),
+            Some(ms) => StartTime::Delay(ms),
+            None => StartTime::Now,
         };
         let comment = "c".repeat(if self.rng.random_ratio(1, 10) { 4_000 } else { 0 });
         Spec { queue: queue.into(), when, comment: Some(comment.into()), ..Spec::of_ops(vec![op]) }
@@ -237,127 +246,130 @@ impl Client {
     async fn claim(&mut self) {
         let dies = self.rng.random_ratio(1, 6);
         let (queue, lease_ms) = match dies {
-            true => (MORTAL, self.rng.random_range(100..1_500)),
+            true => (CRASHING_WORKER_QUEUE, self.rng.random_range(100..1_500)),
             false => ("default", HALF_AN_HOUR_MS),
         };
-        let max = if self.rng.random_ratio(1, 100) { MANY } else { self.rng.random_range(1..3) };
-        let wanted = Wanted::Queues(vec![Arc::from(queue)]);
+        let max = if self.rng.random_ratio(1, 100) { BATCH_SIZE } else { self.rng.random_range(1..3) };
+        let wanted = ClaimTarget::Queues(vec![Arc::from(queue)]);
         let claim = Claim { start: true, max, lease_ms: Some(lease_ms), ..Claim::of(&self.name, wanted) };
-        let Some((answer, span)) = self.ask(Command::Claim(claim)).await else { return };
-        let mut told = self.shared.history.told();
-        let Answer::Claimed(claimed) = answer else {
+        let Some((answer, span)) = self.send_with_retries(Command::Claim(claim)).await else { return };
+        let mut told = self.shared.history.observations();
+        let CommandResponse::Claimed(claimed) = answer else {
             return told.faults.push(format!("a claim was answered with {answer:?}"));
         };
         for granted in claimed.into_iter().flatten() {
-            told.job(granted.job, span, Ask::Grant(granted.lease), Some(Outcome::Done));
+            told.record_job_call(granted.job, span, Operation::Grant(granted.lease), Some(CallOutcome::Done));
             told.lent.extend(dies.then_some((granted.lease, (lease_ms - CLOCK_MS) * 1_000)));
         }
     }
 
     /// Picks one of the newest jobs and one of its leases, which may no longer be active.
-    fn some_job(&mut self) -> Option<(JobId, Option<LeaseId>)> {
-        let told = self.shared.history.told();
-        let jobs = told.jobs.iter().rev().filter(|(id, _)| told.is_changed(**id)).take(NEWEST);
+    fn random_job(&mut self) -> Option<(JobId, Option<LeaseId>)> {
+        let told = self.shared.history.observations();
+        let jobs = told.jobs.iter().rev().filter(|(id, _)| told.is_mutable(**id)).take(TARGET_JOB_COUNT);
         let (id, calls) = jobs.choose(&mut self.rng)?;
         let leases = calls.iter().filter_map(|timed| match timed.call.ask {
-            Ask::Grant(lease) => Some(lease),
+            Operation::Grant(lease) => Some(lease),
             _ => None,
         });
         Some((*id, leases.choose(&mut self.rng)))
     }
 
     async fn call_with_lease(&mut self) {
-        let Some((job, Some(lease))) = self.some_job() else { return };
+        let Some((job, Some(lease))) = self.random_job() else { return };
         let (ask, action) = match self.rng.random_range(0..4) {
             0 => {
                 let action = LeaseAction::Touch { log: Vec::new(), log_seq: None, progress: None, checkpoint: None };
-                (Ask::Touch(lease), action)
+                (Operation::Touch(lease), action)
             }
-            1 => (Ask::End(lease, How::Release), LeaseAction::Release { delay_ms: 0, reason: None }),
-            2 => (Ask::End(lease, How::Bury), LeaseAction::Bury { reason: None }),
+            1 => (Operation::End(lease, FinishKind::Release), LeaseAction::Release { delay_ms: 0, reason: None }),
+            2 => (Operation::End(lease, FinishKind::Bury), LeaseAction::Bury { reason: None }),
             _ => {
                 let (result, jobs, report) = (None, Vec::new(), Box::default());
                 let action = LeaseAction::Success { result, jobs, atomic_children: false, report };
-                (Ask::End(lease, How::Success), action)
+                (Operation::End(lease, FinishKind::Success), action)
             }
         };
         let items = vec![LeaseItem { job, lease, action }];
-        let asked = self.ask_patiently_or_not(Command::Leases { items, claim: None }).await;
+        let asked = self.send_or_give_up(Command::Leases { items, claim: None }).await;
         let Some((answer, span)) = asked else { return };
         let outcome = answer.map(|answer| match answer {
-            Answer::Leases { results, .. } if results[0].is_ok() => Outcome::Done,
-            _ => Outcome::Refused,
+            CommandResponse::Leases { results, .. } if results[0].is_ok() => CallOutcome::Done,
+            _ => CallOutcome::Refused,
         });
-        self.shared.history.told().job(job, span, ask, outcome);
+        self.shared.history.observations().record_job_call(job, span, ask, outcome);
     }
 
     async fn change(&mut self) {
-        let Some((job, _)) = self.some_job() else { return };
+        let Some((job, _)) = self.random_job() else { return };
         let ids = vec![job];
         let (ask, command) = match self.rng.random_range(0..10) {
-            0..3 => (Ask::Cancel, Command::Cancel { ids, how: CancelHow::Waiting, reason: None }),
-            3..6 => (Ask::Kick, Command::Kick { ids }),
-            6 => (Ask::Delete, Command::Delete { ids }),
-            _ => (Ask::Bury(self.shared.level()), Command::Bury { ids, reason: None }),
+            0..3 => (Operation::Cancel, Command::Cancel { ids, how: CancelHow::Waiting, reason: None }),
+            3..6 => (Operation::Kick, Command::Kick { ids }),
+            6 => (Operation::Delete, Command::Delete { ids }),
+            _ => (Operation::Bury(self.shared.level()), Command::Bury { ids, reason: None }),
         };
-        self.ask_about(job, ask, command).await;
+        self.send_and_record(job, ask, command).await;
     }
 
     /// Reads a job's spec from a random node and writes it back with a marker.
     async fn edit(&mut self) {
-        let Some((job, _)) = self.some_job() else { return };
+        let Some((job, _)) = self.random_job() else { return };
         // A node cannot restart while a handle to it exists, so drop the handle before waiting for the edit.
-        let old = self.shared.some_node(&mut self.rng).and_then(|node| node.look(|reading| live_spec(reading, job)));
+        let old =
+            self.shared.random_node(&mut self.rng).and_then(|node| node.with_state(|reading| live_spec(reading, job)));
         let Some(old) = old else { return };
         let mark = self.shared.history.now();
         let spec = Spec { comment: Some(mark.to_string().into()), ..Spec::clone(&old) };
-        let edit = Box::new(Edit { spec: Ok(Some(Arc::new(spec))), read_at: None });
-        self.ask_about(job, Ask::Edit(mark), Command::Edit { id: job, edit }).await;
+        let edit = Box::new(JobEdit { spec: Ok(Some(Arc::new(spec))), read_at: None });
+        self.send_and_record(job, Operation::Edit(mark), Command::Edit { id: job, edit }).await;
     }
 
-    async fn ask_about(&mut self, job: JobId, ask: Ask, command: Command) {
-        let Some((answer, span)) = self.ask_patiently_or_not(command).await else { return };
-        if matches!(&answer, Some(Answer::Jobs(results)) if matches!(results[0], Err(Refusal::Busy { .. }))) {
+    async fn send_and_record(&mut self, job: JobId, ask: Operation, command: Command) {
+        let Some((answer, span)) = self.send_or_give_up(command).await else { return };
+        if matches!(&answer, Some(CommandResponse::Jobs(results)) if matches!(results[0], Err(Refusal::Busy { .. }))) {
             // The node has not yet learned that all members support this spec.
             return;
         }
         let outcome = answer.map(|answer| match answer {
-            Answer::Jobs(results) if results[0].as_ref().is_ok_and(|brief| brief.changed) => Outcome::Done,
-            Answer::Jobs(results) if results[0].is_ok() => Outcome::Same,
-            _ => Outcome::Refused,
+            CommandResponse::Jobs(results) if results[0].as_ref().is_ok_and(|brief| brief.changed) => CallOutcome::Done,
+            CommandResponse::Jobs(results) if results[0].is_ok() => CallOutcome::Same,
+            _ => CallOutcome::Refused,
         });
-        self.shared.history.told().job(job, span, ask, outcome);
+        self.shared.history.observations().record_job_call(job, span, ask, outcome);
     }
 
     async fn read(&mut self) {
-        let Some((job, _)) = self.some_job() else { return };
-        let Some(node) = self.shared.some_node(&mut self.rng) else { return };
+        let Some((job, _)) = self.random_job() else { return };
+        let Some(node) = self.shared.random_node(&mut self.rng) else { return };
         let begun = self.shared.history.now();
-        let view = self.shared.timed(node.view(Consistency::Linearizable, 0, Instant::now() + ANSWER)).await;
+        let view = self.shared.timed(node.view(Consistency::Linearizable, 0, Instant::now() + RESPONSE_TIMEOUT)).await;
         let Some(Ok(view)) = view else { return };
-        let (status, spec) = view.look(|reading| (status(reading, job), live_spec(reading, job)));
+        let (status, spec) = view.with_state(|reading| (status(reading, job), live_spec(reading, job)));
         let span = (begun, self.shared.history.now());
-        let mut told = self.shared.history.told();
-        told.job(job, span, Ask::Read, Some(Outcome::Is(status)));
+        let mut told = self.shared.history.observations();
+        told.record_job_call(job, span, Operation::Read, Some(CallOutcome::Is(status)));
         if let Some(spec) = spec {
             let mark = spec.comment.as_ref().and_then(|comment| comment.parse().ok());
-            told.job(job, span, Ask::FindMark(mark.unwrap_or(0)), Some(Outcome::Done));
+            told.record_job_call(job, span, Operation::FindMark(mark.unwrap_or(0)), Some(CallOutcome::Done));
         }
     }
 
     /// Checks that a request that its token does not allow has no effect, whichever node is the leader.
-    async fn trespass(&mut self) {
+    async fn send_unauthorized(&mut self) {
         let has_tokens = self.shared.has_tokens.load(Ordering::SeqCst);
-        let Some((job, _)) = self.some_job().filter(|_| has_tokens) else { return };
+        let Some((job, _)) = self.random_job().filter(|_| has_tokens) else { return };
         let command = match self.rng.random_range(0..3) {
             0 => Command::Delete { ids: vec![job] },
-            1 => Command::Claim(Claim::of(&self.name, Wanted::Ids(vec![job]))),
+            1 => Command::Claim(Claim::of(&self.name, ClaimTarget::Ids(vec![job]))),
             _ => Command::Drain { drained: true, reason: None },
         };
-        let others = Role::ALL.into_iter().filter(|role| !roles::allowing(&command).contains(role));
+        let others = Role::ALL.into_iter().filter(|role| !roles::allowed_roles(&command).contains(role));
         let role = others.choose(&mut self.rng).expect("a reader may not");
-        let Some((answer, _)) = self.ask_exactly(roles::signed(role, command.clone())).await else { return };
-        if !matches!(answer, Answer::Refused(Refusal::Denied(_))) {
+        let Some((answer, _)) = self.send_unchanged(roles::with_role_token(role, command.clone())).await else {
+            return;
+        };
+        if !matches!(answer, CommandResponse::Refused(Refusal::Denied(_))) {
             self.fault(format!("the role {role:?} does not allow {command:?}, and is told {answer:?}"));
         }
     }
@@ -365,26 +377,26 @@ impl Client {
     /// Briefly drains the cluster, so that it rejects submissions.
     async fn drain(&mut self) {
         for drained in [true, false] {
-            let asked = self.ask(Command::Drain { drained, reason: None }).await;
+            let asked = self.send_with_retries(Command::Drain { drained, reason: None }).await;
             let Some((_, span)) = asked else { return };
-            self.shared.history.told().door(span, DoorCall::Drain(drained));
+            self.shared.history.observations().record_drain_call(span, DrainOperation::Drain(drained));
         }
     }
 }
 
 /// Whether the request had no effect and can be retried, because the node has not yet learned what all members support.
-fn is_too_early(answer: &Answer) -> bool {
-    matches!(answer, Answer::Refused(Refusal::Busy { .. }))
+fn is_too_early(answer: &CommandResponse) -> bool {
+    matches!(answer, CommandResponse::Refused(Refusal::Busy { .. }))
 }
 
-fn live_spec(reading: &Reading, id: JobId) -> Option<Arc<Spec>> {
+fn live_spec(reading: &ReadGuard, id: JobId) -> Option<Arc<Spec>> {
     reading.state().job(id)?;
     let (spec, _) = reading.get(&RowKey::Spec(id)).and_then(Row::into_spec).expect("a live job has a spec");
     Some(spec)
 }
 
 /// The status of a live, finished or archived job.
-pub fn status(reading: &Reading, id: JobId) -> Option<Status> {
+pub fn status(reading: &ReadGuard, id: JobId) -> Option<Status> {
     if let Some(job) = reading.state().job(id) {
         return Some(job.status());
     }

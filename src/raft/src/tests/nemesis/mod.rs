@@ -8,7 +8,7 @@
 //! ```
 //!
 //! After each action, the test checks that a write commits if a majority is up, that no node stops unexpectedly, and
-//! that every node can restart. At the end, [`judge`] validates the responses that the clients received.
+//! that every node can restart. At the end, [`check_guarantees`] validates the responses that the clients received.
 //!
 //! A seed determines the actions and the client requests, but not the timing between nodes. Bugs that the test has
 //! found are kept as action lists in [`found`]. [`known`] verifies that the test detects bugs that were already fixed.
@@ -47,19 +47,19 @@ use rand::{Rng, SeedableRng, rngs::StdRng};
 use tokio::{runtime::Handle, task::JoinSet};
 
 use self::{
-    action::Act,
-    client::{Client, Shared},
-    summary::Tally,
-    timeouts::{ever, until_there_is_room, within},
-    world::World,
+    action::NemesisAction,
+    client::{RandomClient, SharedState},
+    summary::RunSummary,
+    timeouts::{wait_for_capacity, within, within_unless_overloaded},
+    world::NemesisCluster,
 };
 use super::*;
-use crate::reverted_fixes::Repair;
+use crate::reverted_fixes::BugFix;
 
 /// The default number of seeds, which is small enough for every test run.
 const SEEDS: u64 = 5;
 /// The number of concurrent seeds per CPU, unless `RAFTQ_AT_ONCE` sets the total.
-const AT_ONCE: usize = 3;
+const SEEDS_PER_CPU: usize = 3;
 const CLIENTS: u64 = 3;
 /// Far more than any run takes.
 const RUN_MAX: Duration = Duration::from_secs(120);
@@ -69,7 +69,7 @@ const TRIES: u64 = 2;
 
 /// The parameters of one run.
 #[derive(Clone, Copy, Debug)]
-struct Setting {
+struct RunConfig {
     seed: u64,
     size: u64,
     level: FeatureLevel,
@@ -80,8 +80,8 @@ struct Setting {
     insists: bool,
 }
 
-impl Setting {
-    fn of(seed: u64) -> Self {
+impl RunConfig {
+    fn from_seed(seed: u64) -> Self {
         let mut rng = StdRng::seed_from_u64(!seed);
         let size = if rng.random_ratio(1, 4) { 1 } else { 3 };
         let newest = FeatureLevel::NEWEST.0;
@@ -91,35 +91,35 @@ impl Setting {
 }
 
 /// The acts of a seed.
-fn acts(seed: u64) -> Vec<Act> {
+fn actions(seed: u64) -> Vec<NemesisAction> {
     let mut rng = StdRng::seed_from_u64(seed);
-    (0..rng.random_range(5..16)).map(|_| Act::draw(&mut rng)).collect()
+    (0..rng.random_range(5..16)).map(|_| NemesisAction::random(&mut rng)).collect()
 }
 
 /// Returns the number of client requests.
 ///
 /// # Errors
 /// A description of the failure and the actions that preceded it.
-async fn run(setting: Setting, acts: &[Act]) -> Result<usize, String> {
-    let Setting { seed, size, level, ends_dark, insists } = setting;
+async fn run(setting: RunConfig, acts: &[NemesisAction]) -> Result<usize, String> {
+    let RunConfig { seed, size, level, ends_dark, insists } = setting;
     let done = RefCell::new(format!("{size} nodes of feature level {level}"));
     let note = |what: &str| *done.borrow_mut() += &format!("\n{what}");
-    let (mut world, mut clients) = (World::formed(seed, size, level).await, JoinSet::new());
+    let (mut world, mut clients) = (NemesisCluster::bootstrapped(seed, size, level).await, JoinSet::new());
     world.insists = insists;
     let shared = world.shared.clone();
     let life = async {
-        world.check().await?;
-        world.set_rules().await?;
-        clients.spawn(tick_on(world.shared.clone()));
-        clients.spawn(roles::hand_out(world.shared.clone()));
+        world.check_invariants().await?;
+        world.set_retention().await?;
+        clients.spawn(propose_ticks(world.shared.clone()));
+        clients.spawn(roles::create_tokens(world.shared.clone()));
         for number in 0..CLIENTS {
-            clients.spawn(Client::new(seed, number, world.shared.clone()).run());
+            clients.spawn(RandomClient::new(seed, number, world.shared.clone()).run());
         }
         for act in acts {
             note(&format!("{act:?}"));
             let came_of_it = world.perform(*act).await?;
             note(&format!("    {came_of_it}"));
-            world.check().await?;
+            world.check_invariants().await?;
         }
         if ends_dark {
             world.halt_all().await;
@@ -132,23 +132,24 @@ async fn run(setting: Setting, acts: &[Act]) -> Result<usize, String> {
             ended.map_err(|error| format!("a client failed: {error}"))?;
         }
         note("all nodes are read");
-        world.look_around().await?;
+        world.record_final_state().await?;
         world.check_outputs().await?;
-        let told = world.shared.history.told();
-        checker::judge(&told).map(|()| told.waits.len())
+        let told = world.shared.history.observations();
+        checker::check_guarantees(&told).map(|()| told.waits.len())
     };
     // On a permanently overloaded machine, no timeout ever expires, so report where the run hangs.
     let is_overdue = || eprintln!("{}\nseed {seed} is still there: {}", done.borrow(), shared.progress());
-    let outcome = match ever(RUN_MAX, AssertUnwindSafe(Box::pin(life)).catch_unwind(), is_overdue).await {
-        Some(Ok(outcome)) => outcome,
-        Some(Err(_)) => Err("something has panicked, as said above".to_owned()),
-        None => Err("something blocks for ever".to_owned()),
-    };
+    let outcome =
+        match within_unless_overloaded(RUN_MAX, AssertUnwindSafe(Box::pin(life)).catch_unwind(), is_overdue).await {
+            Some(Ok(outcome)) => outcome,
+            Some(Err(_)) => Err("something has panicked, as said above".to_owned()),
+            None => Err("something blocks for ever".to_owned()),
+        };
     clients.shutdown().await;
     // If a node hangs here, the failure is already known.
     within(RUN_MAX, world.halt_all()).await;
     let done = done.into_inner();
-    if Repair::undone().is_some() {
+    if BugFix::disabled().is_some() {
         // This output helps to explain why an expected failure was not found.
         eprintln!("{done}");
     }
@@ -156,29 +157,29 @@ async fn run(setting: Setting, acts: &[Act]) -> Result<usize, String> {
 }
 
 /// Proposes ticks to advance the queue's time, as the leader's background task does.
-async fn tick_on(shared: Shared) {
+async fn propose_ticks(shared: SharedState) {
     while !shared.is_over.load(Ordering::SeqCst) {
         tokio::time::sleep(TICK).await;
         for leader in shared.nodes().into_iter().filter(Node::has_taken_over) {
-            let hold_wall = leader.is_wall_clock_off();
+            let hold_wall = leader.is_wall_clock_untrusted();
             drop(leader.propose(request(Command::Tick { hold_wall }), Instant::now() + TICK).await);
         }
     }
 }
 
 /// Runs a seed. If it finds a new kind of failure, shrinks the list of actions.
-async fn play(seed: u64, tally: &Mutex<Tally>) {
+async fn run_seed(seed: u64, tally: &Mutex<RunSummary>) {
     let tally = || tally.lock().expect("no holder of this lock panics");
-    until_there_is_room().await;
+    wait_for_capacity().await;
     tally().begin(seed);
     let begun = Instant::now();
-    let outcome = run(Setting::of(seed), &acts(seed)).await;
+    let outcome = run(RunConfig::from_seed(seed), &actions(seed)).await;
     let lived = begun.elapsed();
     if let Err(fault) = &outcome {
         eprintln!("{fault}\nseed {seed} found this");
         let is_new = tally().is_new(fault);
         if is_new {
-            let (acts, fault) = shortened(seed, acts(seed), fault.clone()).await;
+            let (acts, fault) = shrink(seed, actions(seed), fault.clone()).await;
             tally().report(format!("{fault}\nagain: RAFTQ_SEED={seed}, or in found.rs: ({seed}, &{acts:?})"));
         }
     }
@@ -186,12 +187,12 @@ async fn play(seed: u64, tally: &Mutex<Tally>) {
 }
 
 /// Removes actions as long as the failure still reproduces.
-async fn shortened(seed: u64, mut acts: Vec<Act>, mut fault: String) -> (Vec<Act>, String) {
+async fn shrink(seed: u64, mut acts: Vec<NemesisAction>, mut fault: String) -> (Vec<NemesisAction>, String) {
     for at in (0..acts.len()).rev() {
         let mut fewer = acts.clone();
         fewer.remove(at);
         for _ in 0..TRIES {
-            if let Err(again) = run(Setting::of(seed), &fewer).await
+            if let Err(again) = run(RunConfig::from_seed(seed), &fewer).await
                 && summary::kind(&again) == summary::kind(&fault)
             {
                 (acts, fault) = (fewer, again);
@@ -214,15 +215,15 @@ async fn nemesis_finds_no_fault() {
         (None, None) => 0..number("RAFTQ_SEEDS").unwrap_or(SEEDS),
     };
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
-    let at_once = number("RAFTQ_AT_ONCE").map_or(AT_ONCE * cores, |lives| lives as usize);
+    let at_once = number("RAFTQ_AT_ONCE").map_or(SEEDS_PER_CPU * cores, |lives| lives as usize);
     let begun = Instant::now();
     let is_watched = minutes.is_some() || number("RAFTQ_SEED").or(number("RAFTQ_SEEDS")).is_some();
-    let tally = Mutex::new(Tally::new(is_watched));
+    let tally = Mutex::new(RunSummary::new(is_watched));
     let seeds = Mutex::new(seeds.take_while(|_| minutes.is_none_or(|minutes| begun.elapsed() < minutes)));
     let next = || seeds.lock().expect("no holder of this lock panics").next();
     let runtime = Handle::current();
     // Each run has a thread, so that checking one run's history does not delay the operators of other runs.
-    let play_on = || iter::from_fn(next).for_each(|seed| runtime.block_on(play(seed, &tally)));
+    let play_on = || iter::from_fn(next).for_each(|seed| runtime.block_on(run_seed(seed, &tally)));
     thread::scope(|scope| (0..at_once).for_each(|_| drop(scope.spawn(play_on))));
     tally.into_inner().expect("no holder of this lock panics").conclude();
 }

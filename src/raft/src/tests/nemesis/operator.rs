@@ -2,35 +2,35 @@
 
 use std::future::pending;
 
-use raftq_types::command::{Claim, Wanted};
+use raftq_types::command::{Claim, ClaimTarget};
 
 use super::{
     super::{
         restores::{AT_ONCE, download, sent_to},
         *,
     },
-    action::Act,
-    timeouts::{EVER, Patience, within},
-    world::World,
+    action::NemesisAction,
+    timeouts::{HANG_TIMEOUT, TimeBudget, within},
+    world::NemesisCluster,
 };
 use crate::storage::DiskFault;
 
 /// How long an operator waits for a response.
-const PATIENCE: Duration = Duration::from_secs(2);
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 /// The timeout for a large request, which takes seconds to send on a busy machine.
-const PATIENCE_WITH_LARGE: Duration = Duration::from_secs(6);
+const LARGE_REQUEST_TIMEOUT: Duration = Duration::from_secs(6);
 const HOSTS_MAX: usize = 6;
 /// With fewer voters, the cluster cannot determine which clock is wrong.
-const VOTERS_TO_KNOW_THE_TIME: usize = 3;
+const CLOCK_VOTERS_MIN: usize = 3;
 const MIB: usize = 1 << 20;
 
 fn soon() -> Instant {
-    Instant::now() + PATIENCE
+    Instant::now() + REQUEST_TIMEOUT
 }
 
 /// Whether a retry is pointless: a removed member stays unknown, and a learner cannot become the leader.
 fn is_final(error: &MembershipError) -> bool {
-    matches!(error, MembershipError::Unknown { .. } | MembershipError::Learner { .. })
+    matches!(error, MembershipError::UnknownMember { .. } | MembershipError::Learner { .. })
 }
 
 fn nth(ids: impl Iterator<Item = u64>, n: usize) -> Option<u64> {
@@ -38,33 +38,37 @@ fn nth(ids: impl Iterator<Item = u64>, n: usize) -> Option<u64> {
     ids.get(n.checked_rem(ids.len())?).copied()
 }
 
-impl World {
+impl NemesisCluster {
     /// The node that an action targets, or `None` if no node qualifies.
-    fn target(&self, act: Act) -> Option<u64> {
+    fn target(&self, act: NemesisAction) -> Option<u64> {
         let stopped = self.hosts.iter().filter(|(_, host)| host.node.is_none()).map(|(id, _)| *id);
         match act {
-            Act::Start(n) => nth(stopped, n),
-            Act::Promote(n)
-            | Act::Remove(n)
-            | Act::Replace(n)
-            | Act::ReplaceBy(n, _)
-            | Act::Transfer(n)
-            | Act::Cut(n, _)
-            | Act::SetClock(n, _)
-            | Act::Upgrade(n) => nth(self.hosts.keys().copied(), n),
-            Act::Halt(n)
-            | Act::Stop(n)
-            | Act::Restart(n)
-            | Act::Snapshot(n)
-            | Act::Backup(n)
-            | Act::CutOff(n)
-            | Act::SlowDisk(n, _)
-            | Act::StallMajority(n, _)
-            | Act::LargeOutput(n, _)
-            | Act::BreakDisk(n) => nth(self.running().map(|(id, _)| id), n),
-            Act::HaltAll | Act::Add | Act::Restore(_) | Act::Mend | Act::FillDisks | Act::Large(_) | Act::Rest(_) => {
-                nth(self.running().map(|(id, _)| id), 0)
-            }
+            NemesisAction::Start(n) => nth(stopped, n),
+            NemesisAction::Promote(n)
+            | NemesisAction::Remove(n)
+            | NemesisAction::Replace(n)
+            | NemesisAction::ReplaceBy(n, _)
+            | NemesisAction::Transfer(n)
+            | NemesisAction::Cut(n, _)
+            | NemesisAction::SetClock(n, _)
+            | NemesisAction::Upgrade(n) => nth(self.hosts.keys().copied(), n),
+            NemesisAction::Halt(n)
+            | NemesisAction::Stop(n)
+            | NemesisAction::Restart(n)
+            | NemesisAction::Snapshot(n)
+            | NemesisAction::Backup(n)
+            | NemesisAction::CutOff(n)
+            | NemesisAction::SlowDisk(n, _)
+            | NemesisAction::StallMajority(n, _)
+            | NemesisAction::LargeOutput(n, _)
+            | NemesisAction::BreakDisk(n) => nth(self.running().map(|(id, _)| id), n),
+            NemesisAction::HaltAll
+            | NemesisAction::Add
+            | NemesisAction::Restore(_)
+            | NemesisAction::Mend
+            | NemesisAction::FillDisks
+            | NemesisAction::Large(_)
+            | NemesisAction::Rest(_) => nth(self.running().map(|(id, _)| id), 0),
         }
     }
 
@@ -72,82 +76,89 @@ impl World {
     ///
     /// # Errors
     /// The action revealed a bug.
-    pub async fn perform(&mut self, act: Act) -> Result<String, String> {
+    pub async fn perform(&mut self, act: NemesisAction) -> Result<String, String> {
         let Some(id) = self.target(act) else { return Ok("nobody is there for it".to_owned()) };
         let mut outcome = Ok(());
         match act {
-            Act::Halt(_) => self.halt(id).await,
-            Act::HaltAll => self.halt_all().await,
-            Act::Stop(_) => {
+            NemesisAction::Halt(_) => self.halt(id).await,
+            NemesisAction::HaltAll => self.halt_all().await,
+            NemesisAction::Stop(_) => {
                 let node = self.take(id).expect("it runs");
                 node.shutdown().await;
             }
-            Act::Start(_) => self.start(id).await?,
-            Act::Restart(_) => {
+            NemesisAction::Start(_) => self.start(id).await?,
+            NemesisAction::Restart(_) => {
                 self.halt(id).await;
                 self.start(id).await?;
             }
-            Act::Upgrade(_) => {
+            NemesisAction::Upgrade(_) => {
                 self.upgrade(id);
                 self.halt(id).await;
                 self.start(id).await?;
             }
-            Act::Add => {
-                let new = self.newcomer().await?;
-                outcome = self.at_leader(async |leader| leader.add(None, &new).await.map(drop)).await;
+            NemesisAction::Add => {
+                let new = self.spare_node_address().await?;
+                outcome = self.at_leader(async |leader| leader.add_member(None, &new).await.map(drop)).await;
             }
-            Act::Promote(_) => outcome = self.at_leader(async |leader| leader.promote(id, soon()).await).await,
-            Act::Remove(_) => {
+            NemesisAction::Promote(_) => {
+                outcome = self.at_leader(async |leader| leader.promote_learner(id, soon()).await).await
+            }
+            NemesisAction::Remove(_) => {
                 self.correct_clocks();
-                outcome = self.at_leader(async |leader| leader.remove(id, soon()).await.map(drop)).await;
+                outcome = self.at_leader(async |leader| leader.remove_member(id, soon()).await.map(drop)).await;
             }
-            Act::Replace(_) => {
-                let new = self.newcomer().await?;
-                outcome = self.at_leader(async |leader| leader.replace(id, None, &new, soon()).await.map(drop)).await;
+            NemesisAction::Replace(_) => {
+                let new = self.spare_node_address().await?;
+                outcome =
+                    self.at_leader(async |leader| leader.replace_member(id, None, &new, soon()).await.map(drop)).await;
             }
-            Act::ReplaceBy(_, n) => {
+            NemesisAction::ReplaceBy(_, n) => {
                 let by = nth(self.hosts.keys().copied(), n).unwrap_or(id);
                 let peer = self.peer(by);
+                outcome = self
+                    .at_leader(async |leader| leader.replace_member(id, Some(by), &peer, soon()).await.map(drop))
+                    .await;
+            }
+            NemesisAction::Transfer(_) => {
                 outcome =
-                    self.at_leader(async |leader| leader.replace(id, Some(by), &peer, soon()).await.map(drop)).await;
+                    self.at_leader(async |leader| leader.transfer_leadership(Some(id), soon()).await.map(drop)).await;
             }
-            Act::Transfer(_) => {
-                outcome = self.at_leader(async |leader| leader.transfer(Some(id), soon()).await.map(drop)).await;
+            NemesisAction::Snapshot(_) => {
+                outcome = self.node(id).expect("it runs").snapshot_now(soon()).await.map(drop)
             }
-            Act::Snapshot(_) => outcome = self.node(id).expect("it runs").snapshot_now(soon()).await.map(drop),
-            Act::Backup(_) => self.back_up(id).await,
-            Act::Restore(n) => self.rehearse_restore(id, n).await?,
-            Act::Cut(_, n) => {
+            NemesisAction::Backup(_) => self.back_up(id).await,
+            NemesisAction::Restore(n) => self.rehearse_restore(id, n).await?,
+            NemesisAction::Cut(_, n) => {
                 let to = nth(self.hosts.keys().copied().filter(|other| *other != id), n);
                 self.cuts.extend(to.map(|to| (id, to)));
             }
-            Act::CutOff(_) => {
+            NemesisAction::CutOff(_) => {
                 let others = self.hosts.keys().filter(|other| **other != id);
                 self.cuts.extend(others.flat_map(|other| [(id, *other), (*other, id)]));
             }
-            Act::Mend => self.mend(),
-            Act::SetClock(_, minutes) => {
+            NemesisAction::Mend => self.heal(),
+            NemesisAction::SetClock(_, minutes) => {
                 self.correct_clocks();
-                if self.voters().iter().all(|voters| voters.len() >= VOTERS_TO_KNOW_THE_TIME) {
+                if self.voters().iter().all(|voters| voters.len() >= CLOCK_VOTERS_MIN) {
                     self.set_clock(id, minutes);
                 }
             }
-            Act::SlowDisk(_, ms) => self.set_disk_fault(id, Some(DiskFault::Slow(Duration::from_millis(ms)))),
-            Act::StallMajority(_, ms) => self.stall_majority(id, Duration::from_millis(ms)).await,
-            Act::LargeOutput(_, mib) => self.write_output(id, mib).await?,
-            Act::BreakDisk(_) => self.set_disk_fault(id, Some(DiskFault::Broken)),
-            Act::FillDisks => {
+            NemesisAction::SlowDisk(_, ms) => self.set_disk_fault(id, Some(DiskFault::Slow(Duration::from_millis(ms)))),
+            NemesisAction::StallMajority(_, ms) => self.stall_majority(id, Duration::from_millis(ms)).await,
+            NemesisAction::LargeOutput(_, mib) => self.write_output(id, mib).await?,
+            NemesisAction::BreakDisk(_) => self.set_disk_fault(id, Some(DiskFault::Broken)),
+            NemesisAction::FillDisks => {
                 self.running().for_each(|(_, node)| _ = node.core().space.send_replace(DiskState::Full));
             }
-            Act::Large(mib) => {
+            NemesisAction::Large(mib) => {
                 let value = Json(format!("\"{}\"", "x".repeat(mib * MIB)).into());
                 let large = request(Command::Environment { digest: 1, value });
-                let asked = self.node(id).expect("it runs").propose_anywhere(large, Instant::now() + EVER);
-                drop(within(PATIENCE_WITH_LARGE, asked).await);
+                let asked = self.node(id).expect("it runs").propose_or_forward(large, Instant::now() + HANG_TIMEOUT);
+                drop(within(LARGE_REQUEST_TIMEOUT, asked).await);
             }
-            Act::Rest(ms) => drop(within(Duration::from_millis(ms), pending::<()>()).await),
+            NemesisAction::Rest(ms) => drop(within(Duration::from_millis(ms), pending::<()>()).await),
         }
-        self.apply_cuts();
+        self.apply_partitions();
         Ok(outcome.map_or_else(|error| format!("node {id}: {error}"), |()| format!("node {id}")))
     }
 
@@ -164,9 +175,9 @@ impl World {
         futures::future::join_all(nodes.into_iter().map(Node::halt)).await;
     }
 
-    pub fn mend(&mut self) {
+    pub fn heal(&mut self) {
         self.cuts.clear();
-        self.apply_cuts();
+        self.apply_partitions();
         let ids: Vec<u64> = self.hosts.keys().copied().collect();
         ids.into_iter().for_each(|id| self.set_disk_fault(id, None));
     }
@@ -192,9 +203,10 @@ impl World {
 
     /// Sends a request to the current leader, as the CLI does.
     async fn at_leader(&self, ask: impl AsyncFn(&Node) -> Result<(), MembershipError>) -> Result<(), MembershipError> {
-        let (deadline, mut patience) = (soon(), Patience::new());
+        let (deadline, mut patience) = (soon(), TimeBudget::new());
         loop {
-            let leader = self.running().find(|(_, node)| node.status().role == Role::Leader && !node.is_cut_off());
+            let leader =
+                self.running().find(|(_, node)| node.status().role == RaftRole::Leader && !node.has_lost_quorum());
             let asked = match leader {
                 Some((_, leader)) => ask(leader).await,
                 None => Err(MembershipError::NotLeader { leader: None }),
@@ -210,7 +222,7 @@ impl World {
     }
 
     /// The address of a node that is not a voter. This is either a running spare node or a new node.
-    async fn newcomer(&mut self) -> Result<String, String> {
+    async fn spare_node_address(&mut self) -> Result<String, String> {
         let voters: BTreeSet<u64> = self.voters().into_iter().flatten().collect();
         let spare = self.running().find(|(id, _)| !voters.contains(id)).map(|(id, _)| id);
         let id = match spare {
@@ -240,17 +252,17 @@ impl World {
             self.back_up(id).await;
         }
         let Some(backup) = self.backups.get(n % self.backups.len().max(1)) else { return Ok(()) };
-        let new = Cluster::started(1, RaftOptions::default()).await;
+        let new = TestCluster::started(1, RaftOptions::default()).await;
         let incoming = sent_to(new.node(1), backup).await;
         new.node(1).restore(incoming, AT_ONCE).await.map_err(|error| format!("a backup is not restored: {error}"))?;
         // Submissions may have been closed when the backup was taken.
         committed(new.node(1), request(Command::Drain { drained: false, reason: None })).await?;
-        let job = submitted(&committed(new.node(1), submit(10)).await?);
-        let claim = Claim { start: true, ..Claim::of("restored", Wanted::Ids(vec![job])) };
+        let job = submitted_id(&committed(new.node(1), submit(10)).await?);
+        let claim = Claim { start: true, ..Claim::of("restored", ClaimTarget::Ids(vec![job])) };
         let claimed = committed(new.node(1), request(Command::Claim(claim))).await?;
-        let Answer::Claimed(claimed) = claimed.answer else { return Err(format!("{claimed:?}")) };
+        let CommandResponse::Claimed(claimed) = claimed.answer else { return Err(format!("{claimed:?}")) };
         if let Some(Ok(claimed)) = claimed.first() {
-            self.shared.history.told().restored.push((job, claimed.lease));
+            self.shared.history.observations().restored.push((job, claimed.lease));
         }
         new.shutdown().await;
         Ok(())
@@ -258,10 +270,10 @@ impl World {
 }
 
 /// Retries a request on the only node of a restored cluster until it commits.
-async fn committed(node: &Node, request: Request) -> Result<Committed, String> {
-    let mut patience = Patience::new();
+async fn committed(node: &Node, request: CommandRequest) -> Result<CommittedResponse, String> {
+    let mut patience = TimeBudget::new();
     loop {
-        match within(EVER, node.propose(request.clone(), soon())).await {
+        match within(HANG_TIMEOUT, node.propose(request.clone(), soon())).await {
             (Some(Ok(committed)), _) => return Ok(committed),
             (_, took) if patience.pause_after(took).await => {}
             (outcome, _) => return Err(format!("a restored cluster takes no write: {outcome:?}")),

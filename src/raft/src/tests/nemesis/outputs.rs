@@ -1,12 +1,12 @@
 //! Large command output, which is written and copied between nodes while everything else happens.
 
-use raftq_common::output_store::{Run, Stream};
+use raftq_common::output_store::{AttemptId, Stream};
 use raftq_types::ids::LeaseId;
 
 use super::{
     super::*,
-    timeouts::{Patience, within},
-    world::World,
+    timeouts::{TimeBudget, within},
+    world::NemesisCluster,
 };
 
 /// How long the act waits for the second copy. A copy that is cut short is part of the test.
@@ -15,7 +15,7 @@ const COPY_TIME: Duration = Duration::from_secs(2);
 #[derive(Clone, Copy)]
 pub struct WrittenOutput {
     writer: u64,
-    run: Run,
+    run: AttemptId,
     mib: usize,
 }
 
@@ -34,7 +34,7 @@ impl WrittenOutput {
             let Some(holder) = outputs.find(self.run, Stream::Stdout, from, Some(length as u64)).await.node else {
                 break;
             };
-            match outputs.read(holder, self.run, Stream::Stdout, from, PIECE_BYTES_MAX as u32).await {
+            match outputs.read(holder, self.run, Stream::Stdout, from, CHUNK_BYTES_MAX as u32).await {
                 Some(piece) if piece.begins == from && !piece.bytes.is_empty() => read.extend(piece.bytes),
                 _ => break,
             }
@@ -43,15 +43,15 @@ impl WrittenOutput {
     }
 }
 
-impl World {
+impl NemesisCluster {
     /// Stores the output of a command that ran on node `writer`, and starts to copy it.
     pub async fn write_output(&mut self, writer: u64, mib: usize) -> Result<(), String> {
         let number = self.outputs.len() as u64 + 1;
-        let output = WrittenOutput { writer, run: Run { job: JobId(number), lease: LeaseId(number) }, mib };
+        let output = WrittenOutput { writer, run: AttemptId { job: JobId(number), lease: LeaseId(number) }, mib };
         let outputs = self.node(writer).expect("it runs").outputs();
-        let stored = outputs.files().put(output.run, Stream::Stdout, 0, &output.content());
+        let stored = outputs.local_store().put(output.run, Stream::Stdout, 0, &output.content());
         stored.map_err(|error| format!("output is not stored: {error:?}"))?;
-        outputs.files().end(output.run);
+        outputs.local_store().close_attempt(output.run);
         self.outputs.push(output);
         within(COPY_TIME, outputs.replicate()).await;
         Ok(())
@@ -62,7 +62,7 @@ impl World {
         let (members, voters) = (self.members(), self.voters().into_iter().flatten().collect::<BTreeSet<u64>>());
         for (id, node) in self.running().filter(|(id, _)| voters.contains(id)) {
             for output in &self.outputs {
-                let (expected, mut patience) = (output.content(), Patience::new());
+                let (expected, mut patience) = (output.content(), TimeBudget::new());
                 let must_be_complete = members.contains(&output.writer) && self.node(output.writer).is_some();
                 loop {
                     let read = output.read(node, expected.len()).await;

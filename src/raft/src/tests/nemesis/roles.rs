@@ -9,10 +9,10 @@ use raftq_types::{
     refusal::Refusal,
 };
 
-use super::{super::*, TICK, client::Shared};
+use super::{super::*, TICK, client::SharedState};
 
 /// The roles that allow a client command, according to docs/security.md.
-pub fn allowing(command: &Command) -> &'static [Role] {
+pub fn allowed_roles(command: &Command) -> &'static [Role] {
     match command {
         Command::Claim(_) | Command::Leases { .. } => &[Role::Work, Role::Admin],
         Command::Drain { .. } => &[Role::Admin],
@@ -21,7 +21,7 @@ pub fn allowing(command: &Command) -> &'static [Role] {
 }
 
 /// Wraps the command as if it were sent with this role's token.
-pub fn signed(role: Role, command: Command) -> Command {
+pub fn with_role_token(role: Role, command: Command) -> Command {
     Command::As(id(role).into(), Box::new(command))
 }
 
@@ -30,7 +30,7 @@ fn id(role: Role) -> String {
 }
 
 /// Creates the tokens and enables authentication, once all members support tokens.
-pub async fn hand_out(shared: Shared) {
+pub async fn create_tokens(shared: SharedState) {
     for step in Role::ALL.map(create).into_iter().chain([Command::AuthMode(AuthMode::Require)]) {
         while !is_done(&shared, &step).await {
             if shared.is_over.load(Ordering::SeqCst) {
@@ -42,14 +42,16 @@ pub async fn hand_out(shared: Shared) {
     shared.has_tokens.store(true, Ordering::SeqCst);
 }
 
-async fn is_done(shared: &Shared, step: &Command) -> bool {
+async fn is_done(shared: &SharedState, step: &Command) -> bool {
     // Versions before level 4 have no route for tokens, but a node that only simulates an old version would create
     // them.
     let makes_tokens = |node: &Node| node.has_taken_over() && node.feature_level() >= FeatureLevel(4);
     let Some(leader) = shared.nodes().into_iter().find(makes_tokens) else { return false };
     let asked = leader.propose(request(step.clone()), Instant::now() + TICK * 10).await;
     // A conflict means that an earlier attempt created the token.
-    asked.is_ok_and(|committed| matches!(committed.answer, Answer::Done | Answer::Refused(Refusal::Conflict { .. })))
+    asked.is_ok_and(|committed| {
+        matches!(committed.answer, CommandResponse::Done | CommandResponse::Refused(Refusal::Conflict { .. }))
+    })
 }
 
 fn create(role: Role) -> Command {
@@ -57,7 +59,7 @@ fn create(role: Role) -> Command {
         name: role.name().into(),
         // All requests in this test belong to this user, with or without a token.
         user: "test".into(),
-        roles: Roles::of([role]),
+        roles: Roles::from_roles([role]),
         queues: Vec::new(),
         speaks_for_others: false,
         run_as: None,

@@ -8,7 +8,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-pub struct Tally {
+pub struct RunSummary {
     begun: Instant,
     /// Whether the user requested this run explicitly and wants progress output.
     is_watched: bool,
@@ -23,7 +23,7 @@ pub struct Tally {
     reports: Vec<String>,
 }
 
-impl Tally {
+impl RunSummary {
     pub fn new(is_watched: bool) -> Self {
         Self {
             begun: Instant::now(),
@@ -41,7 +41,7 @@ impl Tally {
     pub fn begin(&mut self, seed: u64) {
         self.playing.insert(seed);
         if self.is_watched {
-            say(self);
+            print_uncaptured(self);
         }
     }
 
@@ -51,7 +51,7 @@ impl Tally {
     }
 
     pub fn report(&mut self, finding: String) {
-        say(&finding);
+        print_uncaptured(&finding);
         self.reports.push(finding);
     }
 
@@ -65,18 +65,18 @@ impl Tally {
 
     /// Prints the summary, and fails if any bug was found.
     pub fn conclude(self) {
-        say(&self);
+        print_uncaptured(&self);
         assert!(self.findings == 0, "{}\n{self}", self.reports.join("\n\n"));
     }
 }
 
 /// Writes to stderr directly. Test runners capture `eprintln` output, hide it if the test passes, and lose it if the
 /// process dies.
-fn say(what: &impl Display) {
+fn print_uncaptured(what: &impl Display) {
     drop(writeln!(std::io::stderr(), "{what}"));
 }
 
-impl Display for Tally {
+impl Display for RunSummary {
     fn fmt(&self, to: &mut Formatter) -> Written {
         let Self { seeds, requests, findings, playing, .. } = self;
         let (hours, minutes) = (self.lived.as_secs_f64() / 3600.0, self.begun.elapsed().as_secs_f64() / 60.0);

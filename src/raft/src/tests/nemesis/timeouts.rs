@@ -11,10 +11,10 @@ use std::{
     time::{Duration, Instant},
 };
 
-use crate::reverted_fixes::Repair;
+use crate::reverted_fixes::BugFix;
 
 /// An operation that takes this long is considered hung.
-pub const EVER: Duration = Duration::from_secs(20);
+pub const HANG_TIMEOUT: Duration = Duration::from_secs(20);
 const PAUSE: Duration = Duration::from_millis(10);
 /// Half of the nodes' minimum election timeout.
 const MISSED: Duration = Duration::from_millis(250);
@@ -29,16 +29,16 @@ const PAUSES_MAX: u32 = 300;
 /// How often members may have missed each other, in all clusters of this process.
 static TIMES_MISSED: AtomicU64 = AtomicU64::new(0);
 
-pub struct Patience {
+pub struct TimeBudget {
     whole: Duration,
     left: Duration,
     times_missed: u64,
 }
 
-impl Patience {
+impl TimeBudget {
     pub fn new() -> Self {
         // An expected failure also shows up with a shorter timeout.
-        Self::of(Duration::from_secs(if Repair::undone().is_some() { 8 } else { 30 }))
+        Self::of(Duration::from_secs(if BugFix::disabled().is_some() { 8 } else { 30 }))
     }
 
     pub fn of(whole: Duration) -> Self {
@@ -79,7 +79,11 @@ pub async fn within<T>(limit: Duration, attempt: impl Future<Output = T>) -> (Op
 
 /// Returns the result of the attempt, or `None` if it exceeds `limit` while the machine is not overloaded. After an
 /// overload, calls `is_overdue` and restarts the timeout.
-pub async fn ever<T>(limit: Duration, attempt: impl Future<Output = T>, is_overdue: impl Fn()) -> Option<T> {
+pub async fn within_unless_overloaded<T>(
+    limit: Duration,
+    attempt: impl Future<Output = T>,
+    is_overdue: impl Fn(),
+) -> Option<T> {
     let mut attempt = pin!(attempt);
     loop {
         let times_missed = TIMES_MISSED.load(Ordering::Relaxed);
@@ -98,7 +102,7 @@ fn note(begun: Instant) {
 }
 
 /// Waits until the machine has capacity for another cluster. Callers are admitted one at a time.
-pub async fn until_there_is_room() {
+pub async fn wait_for_capacity() {
     static NEXT: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
     let _next = NEXT.lock().await;
     let mut punctual = 0;

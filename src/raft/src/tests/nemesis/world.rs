@@ -2,19 +2,19 @@
 
 use std::collections::BTreeMap;
 
-use super::{super::*, client::Shared, outputs::WrittenOutput, timeouts::Patience};
+use super::{super::*, client::SharedState, outputs::WrittenOutput, timeouts::TimeBudget};
 use crate::{
     storage::{self, DiskFault, StorageError},
-    transport::drop_injection::{self, Lost},
+    transport::drop_injection::{self, DropKind},
 };
 
-pub struct World {
+pub struct NemesisCluster {
     /// An address that no other test uses, so that a node finds its port free when it starts again.
     address: std::net::Ipv4Addr,
     pub hosts: BTreeMap<u64, Host>,
     /// IDs are never reused.
     last_id: u64,
-    pub shared: Shared,
+    pub shared: SharedState,
     /// The links that drop messages, as pairs of sender and recipient.
     pub cuts: BTreeSet<(u64, u64)>,
     pub backups: Vec<Vec<u8>>,
@@ -22,13 +22,13 @@ pub struct World {
     /// Whether operators retry until their requests succeed.
     pub insists: bool,
     /// The newest membership that any node has known.
-    membership: Members,
+    membership: ObservedMembership,
     /// Declared last, so that the stores are closed before their files are deleted.
     directory: TempDir,
 }
 
 #[derive(Default)]
-struct Members {
+struct ObservedMembership {
     index: u64,
     /// The active voter sets. There are two during a change.
     voters: Vec<BTreeSet<u64>>,
@@ -53,41 +53,41 @@ fn raft() -> RaftOptions {
         hash_interval: Duration::from_secs(1),
         // Neither a slow disk nor a busy machine should stop a node.
         stall_ms: 20_000,
-        ..RaftOptions::test()
+        ..RaftOptions::for_tests()
     }
 }
 
-impl World {
+impl NemesisCluster {
     /// Forms a cluster of `size` initial members that support feature level `level`. Seeds that run concurrently use
     /// different addresses.
-    pub async fn formed(seed: u64, size: u64, level: FeatureLevel) -> Self {
+    pub async fn bootstrapped(seed: u64, size: u64, level: FeatureLevel) -> Self {
         let [low, high] = (seed as u16 ^ std::process::id() as u16).to_le_bytes();
         let mut world = Self {
             directory: TempDir::new().expect("temporary directory"),
             address: std::net::Ipv4Addr::new(127, 77, low, high),
             hosts: BTreeMap::new(),
             last_id: size,
-            shared: Shared::default(),
+            shared: SharedState::default(),
             cuts: BTreeSet::new(),
             backups: Vec::new(),
             outputs: Vec::new(),
             insists: false,
-            membership: Members::default(),
+            membership: ObservedMembership::default(),
         };
-        let founder = |id| Founder { id, api: format!("api{id}"), peer: world.peer(id) };
+        let founder = |id| InitialMember { id, api: format!("api{id}"), peer: world.peer(id) };
         let founders: Vec<_> = (1..=size).map(founder).collect();
         for id in 1..=size {
             world.add_host(id, founders.clone(), level);
             world.start(id).await.expect("a new node starts");
         }
         let first = world.node(1).expect("it was started").clone();
-        let mut patience = Patience::new();
+        let mut patience = TimeBudget::new();
         // On a busy machine, a member may respond too late.
-        while let Err(error) = first.init(IfOpen::Refuse).await {
+        while let Err(error) = first.bootstrap(InsecurePolicy::Reject).await {
             assert!(patience.pause().await, "no cluster is formed: {error}");
         }
         // A member that crashes before it learns of the cluster would restart as a new node.
-        while !world.running().all(|(_, node)| node.core().is_formed()) {
+        while !world.running().all(|(_, node)| node.core().is_bootstrapped()) {
             assert!(patience.pause().await, "a founder does not hear of its cluster");
         }
         world
@@ -104,7 +104,7 @@ impl World {
         self.last_id
     }
 
-    fn add_host(&mut self, id: u64, founders: Vec<Founder>, level: FeatureLevel) {
+    fn add_host(&mut self, id: u64, founders: Vec<InitialMember>, level: FeatureLevel) {
         let options = NodeOptions {
             id,
             data_dir: self.directory.path().join(format!("node{id}")),
@@ -112,13 +112,16 @@ impl World {
             peer: self.peer(id),
             founders,
             exposure: Exposure::default(),
-            tls: Ports::default(),
+            tls: TlsPorts::default(),
             raft: RaftOptions { feature_level: level, ..raft() },
-            outputs: Arc::new(Outputs::new(self.directory.path().join(format!("node{id}/output")), Limits::default())),
-            level_max: LevelMax::default(),
-            clock: Clock::off_by(0),
+            outputs: Arc::new(OutputStore::new(
+                self.directory.path().join(format!("node{id}/output")),
+                OutputLimits::default(),
+            )),
+            level_max: LevelLimit::default(),
+            clock: Clock::with_skew(0),
         };
-        storage::forget_unflushed(&options.data_dir);
+        storage::lose_unflushed_on_close(&options.data_dir);
         let host = Host { options, node: None, last_store: None, disk_fault: None, clock_minutes: 0 };
         self.hosts.insert(id, host);
     }
@@ -142,10 +145,10 @@ impl World {
             self.set_disk_fault(id, None);
         }
         let host = self.hosts.get_mut(&id).expect("it is there");
-        host.options.clock = Clock::off_by(host.clock_minutes * 60_000);
-        let (options, mut patience) = (host.options.clone(), Patience::new());
-        // A real process has closed its store before the next one starts. RocksDB rotates its log files before it takes its
-        // lock, so an overlapping open can fail on a file that the other instance has just deleted.
+        host.options.clock = Clock::with_skew(host.clock_minutes * 60_000);
+        let (options, mut patience) = (host.options.clone(), TimeBudget::new());
+        // A real process has closed its store before the next one starts. RocksDB rotates its log files before it takes
+        // its lock, so an overlapping open can fail on a file that the other instance has just deleted.
         while host.last_store.as_ref().is_some_and(|store| Arc::strong_count(store) > 1) {
             if !patience.pause().await {
                 return Err(format!("node {id} does not start: its state store is still in use"));
@@ -170,10 +173,10 @@ impl World {
             }
         };
         node.serve_peers(listener);
-        node.seek_cluster(false);
+        node.start_cluster_discovery(false);
         self.shared.running.lock().expect("no holder of this lock panics").insert(id, node.clone());
         self.hosts.get_mut(&id).expect("it is there").node = Some(node);
-        self.apply_cuts();
+        self.apply_partitions();
         Ok(())
     }
 
@@ -195,7 +198,7 @@ impl World {
     pub fn set_clock(&mut self, id: u64, minutes: i64) {
         let host = self.hosts.get_mut(&id).expect("it is there");
         host.clock_minutes = minutes;
-        host.options.clock.set_off_by(minutes * 60_000);
+        host.options.clock.set_skew(minutes * 60_000);
     }
 
     pub fn set_disk_fault(&mut self, id: u64, fault: Option<DiskFault>) {
@@ -205,11 +208,11 @@ impl World {
     }
 
     /// Drops messages on exactly the links in `cuts`.
-    pub fn apply_cuts(&self) {
+    pub fn apply_partitions(&self) {
         for (id, node) in self.running() {
-            let requests = self.cuts.iter().filter(|(_, to)| *to == id).map(|(from, _)| (*from, Lost::Request));
-            let answers = self.cuts.iter().filter(|(from, _)| *from == id).map(|(_, to)| (*to, Lost::Answer));
-            drop_injection::lose(node.own_disk(), requests.chain(answers));
+            let requests = self.cuts.iter().filter(|(_, to)| *to == id).map(|(from, _)| (*from, DropKind::Request));
+            let answers = self.cuts.iter().filter(|(from, _)| *from == id).map(|(_, to)| (*to, DropKind::Response));
+            drop_injection::set_drop_rules(node.own_disk(), requests.chain(answers));
         }
     }
 
@@ -225,7 +228,8 @@ impl World {
             let index = known.log_id().map_or(0, |id| id.index);
             let all: BTreeSet<u64> = known.membership().nodes().map(|(id, _)| *id).collect();
             if index >= self.membership.index && !all.is_empty() {
-                self.membership = Members { index, voters: known.membership().get_joint_config().clone(), all };
+                self.membership =
+                    ObservedMembership { index, voters: known.membership().get_joint_config().clone(), all };
             }
         }
     }

@@ -2,7 +2,7 @@
 //! (docs/security.md, Who did what).
 //!
 //! Audit lines never contain a secret, a body, an environment or an argument. They include the request path without the
-//! query string, and the response fields listed in [`TOLD`].
+//! query string, and the response fields listed in [`AUDITED_FIELDS`].
 
 use std::sync::{Arc, Mutex, OnceLock};
 
@@ -19,47 +19,47 @@ use raftq_types::refusal::Refusal;
 use serde_json::Value;
 use tokio::time::Instant;
 
-use super::Who;
-use crate::http::{HttpState, conn::disconnect::Caller, error::Failure, request::headers::Context};
+use super::Principal;
+use crate::http::{HttpState, conn::disconnect::DisconnectWatcher, error::ApiError, request::headers::RequestOptions};
 
 /// The maximum number of denied requests logged per second. The rest are only counted, so that unauthenticated clients
 /// cannot fill the disk.
-const REFUSALS_A_SECOND: u32 = 10;
+const DENIALS_PER_SECOND_MAX: u32 = 10;
 /// The largest response that is parsed. Responses to administrative actions are small, except for backups.
-const ANSWER_BYTES_MAX: u64 = 1 << 20;
+const RESPONSE_BYTES_MAX: u64 = 1 << 20;
 /// Logged paths are truncated to this length, because clients control them.
 const PATH_CHARS_MAX: usize = 200;
 /// The response fields that an audit line includes.
-const TOLD: [&str; 10] =
+const AUDITED_FIELDS: [&str; 10] =
     ["id", "mode", "drained", "paused", "active", "size", "leader", "matched", "changed", "refused"];
 
 /// The sender of an audited request. The call sets this value after the request is admitted.
 #[derive(Debug, Default)]
-pub struct Author(OnceLock<Names>);
+pub struct Actor(OnceLock<ActorIdentity>);
 
 #[derive(Clone, Debug, Default)]
-struct Names {
+struct ActorIdentity {
     user: Option<String>,
     token: Option<String>,
     address: Option<String>,
 }
 
-impl Author {
-    pub fn is(&self, who: &Who, context: &Context, caller: &Caller) {
+impl Actor {
+    pub fn set(&self, who: &Principal, context: &RequestOptions, caller: &DisconnectWatcher) {
         let user = match who {
-            Who::Administrator => caller.address(),
-            Who::Anybody | Who::Token(_) => Some(context.principal.to_string()),
+            Principal::AdminSocket => caller.address(),
+            Principal::Anonymous | Principal::Token(_) => Some(context.principal.to_string()),
         };
-        let token = who.known().map(|known| known.id.to_string());
+        let token = who.verified_token().map(|known| known.id.to_string());
         // A request has only one call, so the value is still unset.
-        _ = self.0.set(Names { user, token, address: caller.address() });
+        _ = self.0.set(ActorIdentity { user, token, address: caller.address() });
     }
 }
 
 /// An administrative action. The audit line is written on drop, so the action is logged even if the client disconnects
 /// before the response.
-struct Act {
-    author: Arc<Author>,
+struct AuditEntry {
+    author: Arc<Actor>,
     verb: String,
     target: String,
     outcome: &'static str,
@@ -69,12 +69,12 @@ struct Act {
     is_told: bool,
 }
 
-impl Drop for Act {
+impl Drop for AuditEntry {
     fn drop(&mut self) {
         if self.is_told {
             return;
         }
-        let Names { user, token, address } = self.author.0.get().cloned().unwrap_or_default();
+        let ActorIdentity { user, token, address } = self.author.0.get().cloned().unwrap_or_default();
         tracing::info!(
             target: "audit",
             user,
@@ -97,17 +97,17 @@ pub async fn record(mut request: Request, next: Next) -> Response {
         return next.run(request).await;
     }
     let route = request.extensions().get::<MatchedPath>().map_or(path, MatchedPath::as_str);
-    let mut act = Act {
+    let mut act = AuditEntry {
         author: Arc::default(),
         verb: format!("{method} {route}"),
-        target: named(route, path),
+        target: path_parameters(route, path),
         outcome: "unknown",
         reason: None,
         result: None,
         is_told: false,
     };
     request.extensions_mut().insert(Arc::clone(&act.author));
-    let (response, answer) = read(next.run(request).await).await;
+    let (response, answer) = read_json_body(next.run(request).await).await;
     let error = &answer["error"];
     let reason = error["details"]["reason"].as_str();
     let is_refused = matches!(response.status(), StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN);
@@ -115,7 +115,7 @@ pub async fn record(mut request: Request, next: Next) -> Response {
     act.is_told = response.status().is_redirection() || (is_refused && reason.is_some());
     act.outcome = outcome(response.status());
     act.reason = error["code"].as_str().map(str::to_owned);
-    act.result = told(&answer);
+    act.result = format_audited_fields(&answer);
     response
 }
 
@@ -129,18 +129,18 @@ fn outcome(status: StatusCode) -> &'static str {
 }
 
 /// Extracts the path parameters of a request, using the route's pattern.
-fn named(route: &str, path: &str) -> String {
+fn path_parameters(route: &str, path: &str) -> String {
     let parts = route.split('/').zip(path.split('/')).filter(|(pattern, _)| pattern.starts_with('{'));
-    cut(&parts.map(|(_, part)| part).collect::<Vec<_>>().join("/"))
+    truncate_path(&parts.map(|(_, part)| part).collect::<Vec<_>>().join("/"))
 }
 
-fn cut(text: &str) -> String {
+fn truncate_path(text: &str) -> String {
     text.chars().take(PATH_CHARS_MAX).collect()
 }
 
 /// Parses the response body as JSON if the body is small.
-async fn read(response: Response) -> (Response, Value) {
-    if response.body().size_hint().exact().is_none_or(|bytes| bytes > ANSWER_BYTES_MAX) {
+async fn read_json_body(response: Response) -> (Response, Value) {
+    if response.body().size_hint().exact().is_none_or(|bytes| bytes > RESPONSE_BYTES_MAX) {
         return (response, Value::Null);
     }
     let (parts, body) = response.into_parts();
@@ -150,9 +150,9 @@ async fn read(response: Response) -> (Response, Value) {
 }
 
 /// Formats the audited response fields, for example `changed=12 refused=1`.
-fn told(answer: &Value) -> Option<String> {
-    let told = TOLD.iter().filter_map(|name| match &answer[*name] {
-        Value::String(text) => Some(format!("{name}={}", cut(text))),
+fn format_audited_fields(answer: &Value) -> Option<String> {
+    let told = AUDITED_FIELDS.iter().filter_map(|name| match &answer[*name] {
+        Value::String(text) => Some(format!("{name}={}", truncate_path(text))),
         value @ (Value::Bool(_) | Value::Number(_)) => Some(format!("{name}={value}")),
         _ => None,
     });
@@ -161,22 +161,22 @@ fn told(answer: &Value) -> Option<String> {
 
 /// Rate-limits the audit lines for denied requests.
 #[derive(Debug, Default)]
-pub struct Refusals(Mutex<Second>);
+pub struct DenialRateLimiter(Mutex<RateWindow>);
 
 #[derive(Debug, Default)]
-struct Second {
+struct RateWindow {
     began: Option<Instant>,
     told: u32,
     untold: u64,
 }
 
-impl Refusals {
+impl DenialRateLimiter {
     /// Counts a denial and returns whether to log it.
-    fn may_tell(&self, now: Instant) -> bool {
-        self.settle(now);
+    fn should_log(&self, now: Instant) -> bool {
+        self.roll_window(now);
         let mut second = self.0.lock().expect("nothing panics under this lock");
         second.began.get_or_insert(now);
-        let may = second.told < REFUSALS_A_SECOND;
+        let may = second.told < DENIALS_PER_SECOND_MAX;
         match may {
             true => second.told += 1,
             false => second.untold += 1,
@@ -185,12 +185,12 @@ impl Refusals {
     }
 
     /// Closes the one-second window if it has elapsed, and logs the number of suppressed denials.
-    pub fn settle(&self, now: Instant) {
+    pub fn roll_window(&self, now: Instant) {
         let mut second = self.0.lock().expect("nothing panics under this lock");
         if second.began.is_none_or(|began| now.saturating_duration_since(began).as_secs() == 0) {
             return;
         }
-        let Second { untold, .. } = std::mem::take(&mut *second);
+        let RateWindow { untold, .. } = std::mem::take(&mut *second);
         drop(second);
         if untold > 0 {
             tracing::info!(target: "audit", count = untold, "more requests refused");
@@ -199,8 +199,8 @@ impl Refusals {
 }
 
 /// Logs a request that was denied because of a missing, invalid or insufficient token. Ignores other failures.
-pub fn refused(http: &HttpState, context: &Context, address: Option<String>, failure: &Failure) {
-    let Some(reason) = reason(failure).filter(|_| http.refusals.may_tell(Instant::now())) else { return };
+pub fn log_denial(http: &HttpState, context: &RequestOptions, address: Option<String>, failure: &ApiError) {
+    let Some(reason) = denial_reason(failure).filter(|_| http.refusals.should_log(Instant::now())) else { return };
     let token = context.credentials.secret().map(|secret| secret.id().to_owned());
     // Attribute the request to the token's user only if the client presented the correct secret.
     let owner = token.as_deref().filter(|_| reason != "unknown").and_then(|id| http.door.user(id));
@@ -211,17 +211,17 @@ pub fn refused(http: &HttpState, context: &Context, address: Option<String>, fai
         token,
         address,
         verb = context.method().as_str(),
-        target = cut(path),
+        target = truncate_path(path),
         outcome = "refused",
         reason,
         "request refused"
     );
 }
 
-fn reason(failure: &Failure) -> Option<&str> {
+fn denial_reason(failure: &ApiError) -> Option<&str> {
     match failure {
-        Failure::Refused(Refusal::Denied(denial)) => Some(denial.reason()),
-        Failure::Error(body) => body.details.get("reason")?.as_str(),
+        ApiError::Rejected(Refusal::Denied(denial)) => Some(denial.reason()),
+        ApiError::Http(body) => body.details.get("reason")?.as_str(),
         _ => None,
     }
 }
@@ -236,18 +236,18 @@ mod tests {
 
     #[test]
     fn line_names_what_the_path_does_and_tells_little_of_the_answer() {
-        assert_eq!(named("/v1/queues/{queue}", "/v1/queues/build"), "build");
-        assert_eq!(named("/v1/drain", "/v1/drain"), "");
+        assert_eq!(path_parameters("/v1/queues/{queue}", "/v1/queues/build"), "build");
+        assert_eq!(path_parameters("/v1/drain", "/v1/drain"), "");
         let answer =
             json!({ "id": "k3f9x2ab", "changed": 2, "paused": true, "reason": "a secret", "leader": { "id": 1 } });
-        assert_eq!(told(&answer).as_deref(), Some("id=k3f9x2ab paused=true changed=2"));
-        assert_eq!(told(&Value::Null), None);
+        assert_eq!(format_audited_fields(&answer).as_deref(), Some("id=k3f9x2ab paused=true changed=2"));
+        assert_eq!(format_audited_fields(&Value::Null), None);
     }
 
     #[test]
     fn further_refusals_of_a_second_have_no_line() {
-        let (refusals, began) = (Refusals::default(), Instant::now());
-        let told = |at| (0..30).filter(|_| refusals.may_tell(at)).count();
+        let (refusals, began) = (DenialRateLimiter::default(), Instant::now());
+        let told = |at| (0..30).filter(|_| refusals.should_log(at)).count();
         assert_eq!((told(began), told(began + Duration::from_millis(900))), (10, 0));
         assert_eq!(told(began + Duration::from_secs(1)), 10);
     }

@@ -6,37 +6,37 @@ use std::{
 };
 
 use raftq_api::ErrorBody;
-use raftq_common::{clock::Clock, tls::date, token::Secret};
-use raftq_core::{Access, State};
+use raftq_common::{clock::Clock, tls::format_date, token::Secret};
+use raftq_core::{AccessState, State};
 use raftq_raft::{Consistency, Node};
 use raftq_types::{
     access::{
-        AuthMode, Token, TokenId, Validity,
+        AuthMode, Token, TokenId, TokenValidity,
         denial::Denial,
-        permissions::{Act, check_act},
+        permissions::{AccessAction, check_action},
     },
-    applied::Observed,
+    applied::ObservedDenial,
     ids::WallMs,
     refusal::Refusal,
 };
 use tokio::{sync::watch, time::Instant};
 
 use super::{
-    Credentials, Known, Need, Who,
-    denials::{Refused, Report, Times},
+    Credentials, Permission, Principal, VerifiedToken,
+    denials::{DenialCount, DenialKey, DenialLog},
 };
-use crate::http::error::Failure;
+use crate::http::error::ApiError;
 
 /// How long before a token expires that responses start to report the expiry time. This is long enough to cover a
 /// vacation.
-const ENDS_SOON_MS: u64 = 14 * 86_400_000;
+const EXPIRY_WARNING_MS: u64 = 14 * 86_400_000;
 
-pub struct Door {
+pub struct Authenticator {
     clock: Clock,
     /// The tokens that this node has applied. A write replaces the entire value, so readers hold the lock only briefly.
-    known: RwLock<Arc<Access>>,
+    known: RwLock<Arc<AccessState>>,
     changed: watch::Sender<()>,
-    report: Report,
+    report: DenialLog,
     /// When each token was last used on this node. This is not replicated, because every read would then become a
     /// write.
     used: Mutex<BTreeMap<TokenId, WallMs>>,
@@ -44,8 +44,8 @@ pub struct Door {
 
 /// The request details that the denial report needs.
 #[derive(Clone, Copy, Debug)]
-pub struct Asked<'a> {
-    pub need: Need,
+pub struct RequestSummary<'a> {
+    pub need: Permission,
     pub method: &'a str,
     pub path: &'a str,
     pub user: &'a str,
@@ -55,26 +55,26 @@ pub struct Asked<'a> {
 
 /// The reason for denying a request.
 #[derive(Debug)]
-enum Problem {
-    Nothing,
+enum AuthError {
+    MissingToken,
     Malformed(raftq_common::token::NoSecret),
     Denied(Denial),
     /// The token has expired or was revoked. A client that has the secret is allowed to learn the token's identity and
     /// the date.
-    Ended {
+    ExpiredOrRevoked {
         reason: &'static str,
         told: String,
     },
 }
 
-impl Door {
+impl Authenticator {
     /// `clock` is the node's clock, which is correct even if the machine's wall clock is wrong.
     pub fn new(clock: Clock) -> Self {
         Self {
             clock,
             known: RwLock::default(),
             changed: watch::Sender::new(()),
-            report: Report::default(),
+            report: DenialLog::default(),
             used: Mutex::default(),
         }
     }
@@ -86,41 +86,41 @@ impl Door {
         self.changed.send_replace(());
     }
 
-    pub fn access(&self) -> Arc<Access> {
+    pub fn access(&self) -> Arc<AccessState> {
         Arc::clone(&self.known.read().expect("nothing panics under this lock"))
     }
 
     /// Authenticates and authorizes a request. Returns `None` if this node does not know the token, which may have just
     /// been created.
-    pub fn admit(&self, credentials: &Credentials, asked: Asked<'_>) -> Option<Result<Who, Failure>> {
+    pub fn admit(&self, credentials: &Credentials, asked: RequestSummary<'_>) -> Option<Result<Principal, ApiError>> {
         let access = self.access();
         let secret = match credentials {
             Credentials::Token(secret) => secret,
             // The usual case in a cluster without tokens.
-            Credentials::None if access.mode == AuthMode::Off => return Some(Ok(Who::Anybody)),
-            Credentials::None => return Some(self.judge(&access, Err(Problem::Nothing), asked)),
+            Credentials::None if access.mode == AuthMode::Off => return Some(Ok(Principal::Anonymous)),
+            Credentials::None => return Some(self.authorize(&access, Err(AuthError::MissingToken), asked)),
             Credentials::Malformed(problem) => {
-                return Some(self.judge(&access, Err(Problem::Malformed(*problem)), asked));
+                return Some(self.authorize(&access, Err(AuthError::Malformed(*problem)), asked));
             }
         };
         let (id, token) = access.tokens.get_key_value(secret.id())?;
-        let who = self.recognize(secret, (token, access.mode), asked.need);
+        let who = self.verify_token(secret, (token, access.mode), asked.need);
         let asked = match &who {
             Ok(_) | Err(Denial::Unknown) => asked,
-            Err(_) => Asked { user: &token.user, token: Some(id), ..asked },
+            Err(_) => RequestSummary { user: &token.user, token: Some(id), ..asked },
         };
-        let who = who.map_err(|denial| Problem::of(denial, secret.id(), &token.name));
-        Some(self.judge(&access, who, asked))
+        let who = who.map_err(|denial| AuthError::from_denial(denial, secret.id(), &token.name));
+        Some(self.authorize(&access, who, asked))
     }
 
     /// Like [`Self::admit`], but first waits until the node has applied all previously acknowledged writes.
-    pub async fn admit_late(
+    pub async fn admit_after_sync(
         &self,
         node: &Node,
         credentials: &Credentials,
-        asked: Asked<'_>,
+        asked: RequestSummary<'_>,
         deadline: Instant,
-    ) -> Result<Who, Failure> {
+    ) -> Result<Principal, ApiError> {
         let consistency = match self.access().mode {
             // The token may belong to another cluster, which is no reason to make the request wait for a leader.
             AuthMode::Off => Consistency::Local,
@@ -128,68 +128,80 @@ impl Door {
         };
         // Without a leader, fall back to the tokens that this node already knows.
         if let Ok(view) = node.view(consistency, 0, deadline).await {
-            view.look(|reading| self.refresh(reading.state()));
+            view.with_state(|reading| self.refresh(reading.state()));
         }
         match self.admit(credentials, asked) {
             Some(admitted) => admitted,
-            None => self.judge(&self.access(), Err(Problem::Denied(Denial::Unknown)), asked),
+            None => self.authorize(&self.access(), Err(AuthError::Denied(Denial::Unknown)), asked),
         }
     }
 
-    fn recognize(&self, secret: &Secret, (token, mode): (&Arc<Token>, AuthMode), need: Need) -> Result<Who, Denial> {
+    fn verify_token(
+        &self,
+        secret: &Secret,
+        (token, mode): (&Arc<Token>, AuthMode),
+        need: Permission,
+    ) -> Result<Principal, Denial> {
         if !secret.has(&token.digest) {
             // Return the same error as for an unknown ID, because a distinct error would help an attacker guess tokens.
             return Err(Denial::Unknown);
         }
         let now = WallMs(self.clock.wall_ms());
         match token.state_at(now) {
-            Validity::Valid => {}
+            TokenValidity::Valid => {}
             // The state machine lets a worker with an expired token finish the leases that the worker holds.
-            Validity::Expired if need == Need::Act(Act::Work) => {}
-            Validity::Expired => return Err(Denial::Expired { at: token.expires_at.unwrap_or_default() }),
-            Validity::Revoked => return Err(Denial::Revoked { at: token.revoked_at.unwrap_or_default() }),
+            TokenValidity::Expired if need == Permission::Action(AccessAction::Work) => {}
+            TokenValidity::Expired => return Err(Denial::Expired { at: token.expires_at.unwrap_or_default() }),
+            TokenValidity::Revoked => return Err(Denial::Revoked { at: token.revoked_at.unwrap_or_default() }),
         }
-        check_need(token, need)?;
+        check_permission(token, need)?;
         let id: TokenId = secret.id().into();
         self.used.lock().expect("nothing panics under this lock").insert(Arc::clone(&id), now);
-        let ends_soon_at = token.expires_at.map(|end| end.0).filter(|end| *end <= now.0 + ENDS_SOON_MS);
+        let ends_soon_at = token.expires_at.map(|end| end.0).filter(|end| *end <= now.0 + EXPIRY_WARNING_MS);
         let (token, is_required) = (Arc::clone(token), mode == AuthMode::Require);
-        Ok(Who::Token(Arc::new(Known { id, token, speaks_for: None, ends_soon_at, is_required })))
+        Ok(Principal::Token(Arc::new(VerifiedToken { id, token, speaks_for: None, ends_soon_at, is_required })))
     }
 
-    fn judge(&self, access: &Access, who: Result<Who, Problem>, asked: Asked<'_>) -> Result<Who, Failure> {
+    fn authorize(
+        &self,
+        access: &AccessState,
+        who: Result<Principal, AuthError>,
+        asked: RequestSummary<'_>,
+    ) -> Result<Principal, ApiError> {
         let problem = match who {
             Ok(who) => return Ok(who),
-            Err(_) if asked.need == Need::Nothing || access.mode == AuthMode::Off => return Ok(Who::Anybody),
+            Err(_) if asked.need == Permission::Public || access.mode == AuthMode::Off => {
+                return Ok(Principal::Anonymous);
+            }
             Err(problem) => problem,
         };
-        let refused = Refused {
+        let refused = DenialKey {
             user: asked.user.to_owned(),
             token: asked.token.cloned(),
             method: asked.method.to_owned(),
-            path: pattern(asked.path),
+            path: path_pattern(asked.path),
             reason: problem.reason(),
         };
-        self.report.note(refused, WallMs(self.clock.wall_ms()));
-        if access.mode == AuthMode::Observe { Ok(Who::Anybody) } else { Err(problem.into()) }
+        self.report.record(refused, WallMs(self.clock.wall_ms()));
+        if access.mode == AuthMode::Observe { Ok(Principal::Anonymous) } else { Err(problem.into()) }
     }
 
     /// Records a command that the state machine would deny, regardless of which member received the request.
-    pub fn note_observed(&self, observed: &Observed) {
-        let Observed { token, verb, reason } = observed;
-        let (method, path) = request_of(verb);
-        let refused = Refused {
+    pub fn record_observed_denial(&self, observed: &ObservedDenial) {
+        let ObservedDenial { token, verb, reason } = observed;
+        let (method, path) = route_for_command(verb);
+        let refused = DenialKey {
             user: self.user(token).unwrap_or_default(),
             token: Some(token.clone()),
             method: method.to_owned(),
             path: path.to_owned(),
             reason,
         };
-        self.report.note(refused, WallMs(self.clock.wall_ms()));
+        self.report.record(refused, WallMs(self.clock.wall_ms()));
     }
 
     /// Returns a receiver for token changes.
-    pub(super) fn changes(&self) -> watch::Receiver<()> {
+    pub(super) fn subscribe(&self) -> watch::Receiver<()> {
         self.changed.subscribe()
     }
 
@@ -198,16 +210,16 @@ impl Door {
     }
 
     /// In observe mode, records that this token would be denied.
-    pub fn observe(&self, asked: Asked<'_>, who: &Who, reason: &'static str) {
-        let Some(known) = who.known().filter(|_| self.access().mode == AuthMode::Observe) else { return };
-        let refused = Refused {
+    pub fn observe(&self, asked: RequestSummary<'_>, who: &Principal, reason: &'static str) {
+        let Some(known) = who.verified_token().filter(|_| self.access().mode == AuthMode::Observe) else { return };
+        let refused = DenialKey {
             user: known.token.user.to_string(),
             token: Some(Arc::clone(&known.id)),
             method: asked.method.to_owned(),
-            path: pattern(asked.path),
+            path: path_pattern(asked.path),
             reason,
         };
-        self.report.note(refused, self.now());
+        self.report.record(refused, self.now());
     }
 
     /// Returns the user that owns the token.
@@ -215,11 +227,11 @@ impl Door {
         self.access().tokens.get(id).map(|token| token.user.to_string())
     }
 
-    pub fn report(&self) -> Vec<(Refused, Times)> {
+    pub fn denials(&self) -> Vec<(DenialKey, DenialCount)> {
         self.report.entries()
     }
 
-    pub fn clear_report(&self) {
+    pub fn clear_denials(&self) {
         self.report.clear();
     }
 
@@ -228,15 +240,15 @@ impl Door {
     }
 }
 
-fn check_need(token: &Token, need: Need) -> Result<(), Denial> {
+fn check_permission(token: &Token, need: Permission) -> Result<(), Denial> {
     match need {
-        Need::Nothing | Need::AnyToken => Ok(()),
-        Need::Act(act) => check_act(token, act),
+        Permission::Public | Permission::AnyToken => Ok(()),
+        Permission::Action(act) => check_action(token, act),
     }
 }
 
 /// Returns the method and path that clients typically use for this command.
-fn request_of(verb: &str) -> (&'static str, &'static str) {
+fn route_for_command(verb: &str) -> (&'static str, &'static str) {
     match verb {
         "submit" => ("POST", "/v1/jobs"),
         "claim" => ("POST", "/v1/claim"),
@@ -254,15 +266,15 @@ fn request_of(verb: &str) -> (&'static str, &'static str) {
 }
 
 /// Strips the query string and replaces each path segment that starts with a digit with `*`.
-fn pattern(path: &str) -> String {
+fn path_pattern(path: &str) -> String {
     let path = path.split('?').next().unwrap_or_default();
     let plain = |part: &str| if part.starts_with(|first: char| first.is_ascii_digit()) { "*" } else { part }.to_owned();
     path.split('/').map(plain).collect::<Vec<_>>().join("/")
 }
 
-impl Problem {
-    fn of(denial: Denial, id: &str, name: &str) -> Self {
-        let day = |at: WallMs| date(at.0 / 1000);
+impl AuthError {
+    fn from_denial(denial: Denial, id: &str, name: &str) -> Self {
+        let day = |at: WallMs| format_date(at.0 / 1000);
         let told = match &denial {
             Denial::Expired { at } => {
                 format!(
@@ -275,30 +287,30 @@ impl Problem {
             }
             _ => return Self::Denied(denial),
         };
-        Self::Ended { reason: denial.reason(), told }
+        Self::ExpiredOrRevoked { reason: denial.reason(), told }
     }
 
     fn reason(&self) -> &'static str {
         match self {
-            Self::Nothing => "no_token",
+            Self::MissingToken => "no_token",
             Self::Malformed(_) => "malformed",
             Self::Denied(denial) => denial.reason(),
-            Self::Ended { reason, .. } => reason,
+            Self::ExpiredOrRevoked { reason, .. } => reason,
         }
     }
 }
 
-impl From<Problem> for Failure {
-    fn from(problem: Problem) -> Self {
+impl From<AuthError> for ApiError {
+    fn from(problem: AuthError) -> Self {
         let message = match &problem {
-            Problem::Nothing => {
+            AuthError::MissingToken => {
                 "this cluster asks for a token: store yours with `raftq login`, or name its file with --token-file or RAFTQ_TOKEN_FILE"
                     .to_owned()
             }
-            Problem::Malformed(problem) => problem.to_string(),
-            Problem::Ended { told, .. } => told.clone(),
-            Problem::Denied(denial) => return Self::Refused(Refusal::Denied(denial.clone())),
+            AuthError::Malformed(problem) => problem.to_string(),
+            AuthError::ExpiredOrRevoked { told, .. } => told.clone(),
+            AuthError::Denied(denial) => return Self::Rejected(Refusal::Denied(denial.clone())),
         };
-        Self::Error(ErrorBody::new("unauthorized", message).with("reason", problem.reason()))
+        Self::Http(ErrorBody::new("unauthorized", message).with("reason", problem.reason()))
     }
 }

@@ -17,15 +17,15 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use raftq_core::rows::has_initial_settings;
 
-use super::Need;
-use crate::http::{HttpState, conn::disconnect::Caller, error::Failure, request::headers::Context};
+use super::Permission;
+use crate::http::{HttpState, conn::disconnect::DisconnectWatcher, error::ApiError, request::headers::RequestOptions};
 
 /// The routes that create a cluster.
-const FORMING: [&str; 3] = ["/v1/cluster/init", "/v1/cluster/restore", "/v1/cluster/recover"];
+const BOOTSTRAP_ROUTES: [&str; 3] = ["/v1/cluster/init", "/v1/cluster/restore", "/v1/cluster/recover"];
 
 /// The configuration that controls cluster initialization.
 #[derive(Clone, Debug, Default)]
-pub struct Beginning {
+pub struct BootstrapConfig {
     /// Only a client on the machine of a founding member can initialize the cluster.
     pub is_formed_here: bool,
     /// The addresses of the founding members.
@@ -35,32 +35,36 @@ pub struct Beginning {
 }
 
 #[derive(Debug)]
-pub struct Founding {
-    beginning: Beginning,
+pub struct BootstrapGate {
+    beginning: BootstrapConfig,
     /// Set once the cluster has initial settings, which are never removed. By then the authentication mode has been
     /// decided.
     is_over: AtomicBool,
 }
 
-impl Founding {
-    pub fn new(beginning: Beginning) -> Self {
+impl BootstrapGate {
+    pub fn new(beginning: BootstrapConfig) -> Self {
         let is_over = !beginning.is_formed_here && !beginning.requires_tokens;
         Self { beginning, is_over: AtomicBool::new(is_over) }
     }
 
-    pub fn is_over(&self) -> bool {
+    pub fn is_complete(&self) -> bool {
         self.is_over.load(Ordering::Relaxed)
     }
 }
 
 impl HttpState {
     /// Rejects a request to initialize the cluster from a machine that does not host a founding member.
-    pub async fn check_forming(&self, context: &Context, caller: &Caller) -> Result<(), Failure> {
-        let Beginning { is_formed_here, founders, .. } = &self.founding.beginning;
-        if !is_formed_here || !is_forming(context) || self.has_settings() || caller.is_on_this_machine() {
+    pub async fn check_init_origin(
+        &self,
+        context: &RequestOptions,
+        caller: &DisconnectWatcher,
+    ) -> Result<(), ApiError> {
+        let BootstrapConfig { is_formed_here, founders, .. } = &self.founding.beginning;
+        if !is_formed_here || !is_bootstrap_request(context) || self.has_settings() || caller.is_local() {
             return Ok(());
         }
-        let address = caller.visitor().and_then(|visitor| visitor.address());
+        let address = caller.connection().and_then(|visitor| visitor.address());
         for founder in founders {
             // The client may be on one member's machine and connect to another member.
             let mut found = tokio::net::lookup_host(founder).await.into_iter().flatten();
@@ -68,12 +72,12 @@ impl HttpState {
                 return Ok(());
             }
         }
-        Err(Failure::new("forbidden", FORM_IT_THERE))
+        Err(ApiError::new("forbidden", INIT_LOCALLY_MESSAGE))
     }
 
     /// Rejects requests that are not allowed while the cluster is being initialized.
-    pub fn check_founding(&self, context: &Context, need: Need) -> Result<(), Failure> {
-        let has_settings = self.node.look(|reading| {
+    pub fn check_bootstrap_gate(&self, context: &RequestOptions, need: Permission) -> Result<(), ApiError> {
+        let has_settings = self.node.with_state(|reading| {
             let has_settings = has_initial_settings(&**reading.rows());
             if has_settings {
                 // Authorize the request against the cluster's initial tokens.
@@ -84,21 +88,23 @@ impl HttpState {
         let requires_tokens = self.founding.beginning.requires_tokens;
         match need {
             _ if has_settings => self.founding.is_over.store(true, Ordering::Relaxed),
-            Need::Nothing | Need::AnyToken => {}
-            _ if is_forming(context) => {}
-            _ if requires_tokens && self.node.cluster().is_some() => return Err(Failure::new("no_leader", TOO_EARLY)),
-            _ if requires_tokens => return Err(self.no_leader()),
-            Need::Act(_) => {}
+            Permission::Public | Permission::AnyToken => {}
+            _ if is_bootstrap_request(context) => {}
+            _ if requires_tokens && self.node.cluster().is_some() => {
+                return Err(ApiError::new("no_leader", NOT_READY_MESSAGE));
+            }
+            _ if requires_tokens => return Err(self.no_leader_error()),
+            Permission::Action(_) => {}
         }
         Ok(())
     }
 }
 
-fn is_forming(context: &Context) -> bool {
-    FORMING.contains(&context.path.split('?').next().unwrap_or_default())
+fn is_bootstrap_request(context: &RequestOptions) -> bool {
+    BOOTSTRAP_ROUTES.contains(&context.path.split('?').next().unwrap_or_default())
 }
 
-const FORM_IT_THERE: &str = "other machines reach this node, so its cluster is formed or restored only from the \
+const INIT_LOCALLY_MESSAGE: &str = "other machines reach this node, so its cluster is formed or restored only from the \
                              machine of one of its nodes: give the same command there, or set insecure = true on them";
-const TOO_EARLY: &str =
+const NOT_READY_MESSAGE: &str =
     "the cluster was formed a moment ago, and will ask for tokens before it does anything; ask again";

@@ -7,7 +7,7 @@ use raftq_common::token::{NoSecret, Secret};
 /// machine can host two clusters.
 const COOKIE: &str = "raftq-token";
 /// This cookie name prefix makes the browser accept the cookie only over TLS and only from this host.
-const OVER_TLS: &str = "__Host-";
+const SECURE_COOKIE_PREFIX: &str = "__Host-";
 const SCHEME: &str = "bearer ";
 
 /// The credentials that a request presents.
@@ -23,20 +23,20 @@ pub enum Credentials {
 impl Credentials {
     /// Reads the token from this cluster's cookie. For writes, the cookie is ignored if the browser reports that the
     /// request is not same-origin.
-    pub fn of_cookies(method: &Method, headers: &HeaderMap, cluster: &str) -> Self {
+    pub fn from_cookies(method: &Method, headers: &HeaderMap, cluster: &str) -> Self {
         let site = headers.get("sec-fetch-site").filter(|_| method != Method::GET);
         if site.is_some_and(|site| site != "same-origin") {
             return Self::None;
         }
         let cookies =
             headers.get_all(header::COOKIE).iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b';'));
-        let tokens = cookies.filter_map(|cookie| of_cookie(cookie.trim_ascii(), cluster));
+        let tokens = cookies.filter_map(|cookie| parse_cookie(cookie.trim_ascii(), cluster));
         tokens.max_by_key(|(is_own, _)| *is_own).map(|(_, token)| parse(token)).unwrap_or_default()
     }
 
     /// Parses the value of `authorization`. Schemes other than `Bearer` are assumed to be for a proxy in front of this
     /// node.
-    pub fn of_header(value: &[u8]) -> Self {
+    pub fn from_header(value: &[u8]) -> Self {
         let scheme = value.get(..SCHEME.len()).filter(|scheme| scheme.eq_ignore_ascii_case(SCHEME.as_bytes()));
         match scheme {
             Some(scheme) => parse(&value[scheme.len()..]),
@@ -54,12 +54,13 @@ impl Credentials {
 
 /// The name of the cookie that a cluster gives to a browser.
 pub fn cookie_name(cluster: &str, is_secure: bool) -> String {
-    format!("{}{COOKIE}-{cluster}", if is_secure { OVER_TLS } else { "" })
+    format!("{}{COOKIE}-{cluster}", if is_secure { SECURE_COOKIE_PREFIX } else { "" })
 }
 
 /// Returns whether the cookie name includes this cluster's ID, and the token.
-fn of_cookie<'c>(cookie: &'c [u8], cluster: &str) -> Option<(bool, &'c [u8])> {
-    let cookie = cookie.strip_prefix(OVER_TLS.as_bytes()).unwrap_or(cookie).strip_prefix(COOKIE.as_bytes())?;
+fn parse_cookie<'c>(cookie: &'c [u8], cluster: &str) -> Option<(bool, &'c [u8])> {
+    let cookie =
+        cookie.strip_prefix(SECURE_COOKIE_PREFIX.as_bytes()).unwrap_or(cookie).strip_prefix(COOKIE.as_bytes())?;
     let own = cookie.strip_prefix(b"-").and_then(|rest| rest.strip_prefix(cluster.as_bytes()));
     Some((own.is_some(), own.unwrap_or(cookie).strip_prefix(b"=")?))
 }
@@ -81,7 +82,7 @@ mod tests {
         let secret = Secret::draw();
         let token = secret.reveal();
         for (value, found) in [("Bearer ", true), ("bearer  ", true), ("Basic ", false)] {
-            let credentials = Credentials::of_header(format!("{value}{token} ").as_bytes());
+            let credentials = Credentials::from_header(format!("{value}{token} ").as_bytes());
             assert_eq!(credentials.secret().is_some(), found, "{value}");
         }
         let other = Secret::draw();
@@ -94,7 +95,7 @@ mod tests {
             (format!("other-{COOKIE}={token}"), false),
         ] {
             let headers = HeaderMap::from_iter([(header::COOKIE, cookies.parse().unwrap())]);
-            let shown = Credentials::of_cookies(&Method::GET, &headers, "c1");
+            let shown = Credentials::from_cookies(&Method::GET, &headers, "c1");
             assert_eq!(shown.secret() == Some(&secret), found, "{cookies}");
         }
     }
@@ -111,7 +112,7 @@ mod tests {
             let cookie = format!("{COOKIE}={}", secret.reveal()).parse().unwrap();
             let site = ("sec-fetch-site".parse().unwrap(), site.parse().unwrap());
             let headers = HeaderMap::from_iter([(header::COOKIE, cookie), site.clone()]);
-            let shown = Credentials::of_cookies(&method, &headers, "c1");
+            let shown = Credentials::from_cookies(&method, &headers, "c1");
             assert_eq!(shown.secret().is_some(), counts, "{method} {site:?}");
         }
     }

@@ -10,7 +10,7 @@ use serde::Serialize;
 const ENTRIES_MAX: usize = 1_000;
 
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-pub struct Refused {
+pub struct DenialKey {
     /// The token's user, or else the name that the client reports.
     pub user: String,
     /// The presented token, if the token belongs to this cluster.
@@ -23,25 +23,25 @@ pub struct Refused {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
-pub struct Times {
+pub struct DenialCount {
     pub count: u64,
     pub last_at: WallMs,
 }
 
 #[derive(Debug, Default)]
-pub struct Report(Mutex<BTreeMap<Refused, Times>>);
+pub struct DenialLog(Mutex<BTreeMap<DenialKey, DenialCount>>);
 
-impl Report {
-    pub fn note(&self, refused: Refused, now: WallMs) {
+impl DenialLog {
+    pub fn record(&self, refused: DenialKey, now: WallMs) {
         let mut entries = self.0.lock().expect("nothing panics under this lock");
         if entries.len() >= ENTRIES_MAX && !entries.contains_key(&refused) {
             return;
         }
-        let times = entries.entry(refused).or_insert(Times { count: 0, last_at: now });
-        *times = Times { count: times.count + 1, last_at: now };
+        let times = entries.entry(refused).or_insert(DenialCount { count: 0, last_at: now });
+        *times = DenialCount { count: times.count + 1, last_at: now };
     }
 
-    pub fn entries(&self) -> Vec<(Refused, Times)> {
+    pub fn entries(&self) -> Vec<(DenialKey, DenialCount)> {
         let entries = self.0.lock().expect("nothing panics under this lock");
         entries.iter().map(|(refused, times)| (refused.clone(), *times)).collect()
     }

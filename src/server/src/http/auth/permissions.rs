@@ -3,32 +3,32 @@
 use std::{collections::BTreeSet, sync::Arc};
 
 use axum::{Extension, Router, middleware::from_fn, routing::MethodRouter};
-use raftq_types::access::{Role, permissions::Act};
+use raftq_types::access::{Role, permissions::AccessAction};
 
 use crate::http::{HttpState, auth::audit, request::params};
 
 /// What a token must have for a route.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Need {
+pub enum Permission {
     /// No token is required, because the route exposes no data.
-    Nothing,
+    Public,
     AnyToken,
     /// A token that permits this action.
-    Act(Act),
+    Action(AccessAction),
 }
 
 /// The methods of a route, with their required permissions.
-pub struct Guarded(MethodRouter<Arc<HttpState>>);
+pub struct GuardedRoute(MethodRouter<Arc<HttpState>>);
 
-pub fn needs(need: Need, methods: MethodRouter<Arc<HttpState>>) -> Guarded {
-    let guarded = Guarded(methods.layer(Extension(need)));
+pub fn requires(need: Permission, methods: MethodRouter<Arc<HttpState>>) -> GuardedRoute {
+    let guarded = GuardedRoute(methods.layer(Extension(need)));
     match need {
-        Need::Act(act) if matches!(act.needs().role, Role::Operate | Role::Admin) => guarded.audited(),
-        Need::Nothing | Need::AnyToken | Need::Act(_) => guarded,
+        Permission::Action(act) if matches!(act.requirement().role, Role::Operate | Role::Admin) => guarded.audited(),
+        Permission::Public | Permission::AnyToken | Permission::Action(_) => guarded,
     }
 }
 
-impl Guarded {
+impl GuardedRoute {
     /// Writes an audit line for each write request.
     pub fn audited(self) -> Self {
         Self(self.0.layer(from_fn(audit::record)))
@@ -42,13 +42,13 @@ impl Guarded {
 
 /// A router in which every route declares a required permission.
 #[derive(Default)]
-pub struct Routes {
+pub struct GuardedRouter {
     router: Router<Arc<HttpState>>,
     paths: BTreeSet<String>,
 }
 
-impl Routes {
-    pub fn route(mut self, path: &str, guarded: Guarded) -> Self {
+impl GuardedRouter {
+    pub fn route(mut self, path: &str, guarded: GuardedRoute) -> Self {
         self.paths.insert(path.to_owned());
         Self { router: self.router.route(path, guarded.0), ..self }
     }
@@ -60,7 +60,7 @@ impl Routes {
 
     /// Makes these routes reject all query parameters.
     pub fn without_parameters(self) -> Self {
-        Self { router: self.router.route_layer(from_fn(params::none)), ..self }
+        Self { router: self.router.route_layer(from_fn(params::reject_any_middleware)), ..self }
     }
 
     /// Returns the route patterns, with path parameters in braces.

@@ -4,25 +4,25 @@
 use std::time::Duration;
 
 use raftq_types::{
-    access::{AuthMode, Validity},
+    access::{AuthMode, TokenValidity},
     ids::WallMs,
 };
 
-use super::{Door, Known, Who};
+use super::{Authenticator, Principal, VerifiedToken};
 
 /// A token's expiry is rechecked at this interval, in case the clock was adjusted.
-const LOOK_AGAIN: Duration = Duration::from_secs(60);
+const RECHECK_INTERVAL: Duration = Duration::from_secs(60);
 
-impl Door {
+impl Authenticator {
     /// Completes once the request would be authorized differently: the token requirement was enabled or disabled, or
     /// the token has expired, was revoked or has different permissions. The client then retries and is authorized
     /// again.
-    pub async fn until_over(&self, who: &Who) {
-        let mut changes = self.changes();
-        while self.stands(who) {
+    pub async fn until_invalidated(&self, who: &Principal) {
+        let mut changes = self.subscribe();
+        while self.is_still_authorized(who) {
             let end = async {
-                match who.known().filter(|known| known.is_required).and_then(|known| self.time_left(known)) {
-                    Some(left) => tokio::time::sleep(left.min(LOOK_AGAIN)).await,
+                match who.verified_token().filter(|known| known.is_required).and_then(|known| self.time_left(known)) {
+                    Some(left) => tokio::time::sleep(left.min(RECHECK_INTERVAL)).await,
                     None => std::future::pending().await,
                 }
             };
@@ -34,21 +34,21 @@ impl Door {
     }
 
     /// Returns whether the request would be admitted again with the same permissions.
-    pub fn stands(&self, who: &Who) -> bool {
+    pub fn is_still_authorized(&self, who: &Principal) -> bool {
         let access = self.access();
         let is_required = access.mode == AuthMode::Require;
         match who {
-            Who::Administrator => true,
-            Who::Anybody => !is_required,
-            Who::Token(known) if !is_required => !known.is_required,
-            Who::Token(known) => access.tokens.get(&known.id).is_some_and(|token| {
+            Principal::AdminSocket => true,
+            Principal::Anonymous => !is_required,
+            Principal::Token(known) if !is_required => !known.is_required,
+            Principal::Token(known) => access.tokens.get(&known.id).is_some_and(|token| {
                 let is_same = (token.roles, &token.queues) == (known.token.roles, &known.token.queues);
-                known.is_required && is_same && token.state_at(self.now()) == Validity::Valid
+                known.is_required && is_same && token.state_at(self.now()) == TokenValidity::Valid
             }),
         }
     }
 
-    fn time_left(&self, known: &Known) -> Option<Duration> {
+    fn time_left(&self, known: &VerifiedToken) -> Option<Duration> {
         let WallMs(end) = self.access().tokens.get(&known.id)?.expires_at?;
         Some(Duration::from_millis(end.saturating_sub(self.now().0)))
     }

@@ -5,7 +5,7 @@
 use raftq_api::run_as;
 use raftq_types::command::{Command, ScheduleChange};
 
-pub fn set(command: &mut Command, user: &str) {
+pub fn apply_run_as(command: &mut Command, user: &str) {
     match command {
         Command::Submit { jobs, .. } | Command::SubmitOnce { jobs, .. } | Command::SubmitAgain { jobs, .. } => {
             jobs.iter_mut().flatten().for_each(|spec| run_as(spec, user));
@@ -14,7 +14,7 @@ pub fn set(command: &mut Command, user: &str) {
             edit.spec.iter_mut().flatten().for_each(|spec| run_as(spec, user));
         }
         Command::Schedule(ScheduleChange::Put { definition, .. }) => run_as(&mut definition.spec, user),
-        Command::IfVersion { command, .. } => set(command, user),
+        Command::IfVersion { command, .. } => apply_run_as(command, user),
         _ => {}
     }
 }

@@ -8,7 +8,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use tokio::net::{UnixListener, UnixStream};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
-use super::{client_connection::Visitor, disconnect::Caller};
+use super::{client_connection::ClientConnection, disconnect::DisconnectWatcher};
 use crate::http::middleware::Middleware;
 
 /// The name of the socket in the data directory.
@@ -28,7 +28,7 @@ pub async fn serve(listener: UnixListener, middleware: Middleware, shutdown: Can
             accepted = listener.accept() => accepted,
         };
         match accepted {
-            Ok((stream, _)) => drop(connections.spawn(connection(stream, middleware.clone(), shutdown.clone()))),
+            Ok((stream, _)) => drop(connections.spawn(serve_connection(stream, middleware.clone(), shutdown.clone()))),
             Err(error) => {
                 tracing::debug!(%error, "could not accept a connection to the administrator's socket");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
@@ -40,13 +40,13 @@ pub async fn serve(listener: UnixListener, middleware: Middleware, shutdown: Can
     _ = tokio::time::timeout(SHUTDOWN_GRACE, connections.wait()).await;
 }
 
-async fn connection(stream: UnixStream, middleware: Middleware, shutdown: CancellationToken) {
+async fn serve_connection(stream: UnixStream, middleware: Middleware, shutdown: CancellationToken) {
     let uid = stream.peer_cred().map(|peer| peer.uid()).ok();
     tracing::info!(?uid, "somebody uses the administrator's socket");
-    let visitor = Arc::new(Visitor::of_socket(uid));
+    let visitor = Arc::new(ClientConnection::from_admin_socket(uid));
     let service = service_fn(move |mut request: hyper::Request<_>| {
-        request.extensions_mut().insert(Caller::unwatched(false, Arc::clone(&visitor)));
-        middleware.clone().answer(request)
+        request.extensions_mut().insert(DisconnectWatcher::unwatched(false, Arc::clone(&visitor)));
+        middleware.clone().handle(request)
     });
     let mut builder = http1::Builder::new();
     builder.timer(TokioTimer::new());

@@ -16,7 +16,7 @@ use std::{
     time::Duration,
 };
 
-use raftq_common::net::Place as Seat;
+use raftq_common::net::ConnectionPermit as Seat;
 use tokio::{task::AbortHandle, time::Instant};
 
 /// The maximum number of concurrent unauthenticated connections. A new connection evicts the oldest connection. A
@@ -31,11 +31,11 @@ pub const HEAD_BYTES_MAX: usize = 16 << 10;
 
 /// The client's side of a connection. All requests of the connection share it.
 #[derive(Debug)]
-pub struct Visitor {
+pub struct ClientConnection {
     origin: Origin,
     /// This connection's slot in the port's connection limit.
     seat: Option<Seat>,
-    place: Option<Place>,
+    place: Option<AnonymousSlot>,
     is_on_this_machine: bool,
     /// The expiry time of the last request's token if the token expires soon, otherwise 0.
     token_ends_at: AtomicU64,
@@ -50,16 +50,16 @@ enum Origin {
 
 /// An entry in the list of unauthenticated connections.
 #[derive(Debug)]
-struct Place {
-    strangers: Arc<Strangers>,
+struct AnonymousSlot {
+    strangers: Arc<AnonymousLimiter>,
     number: u64,
     has_token: AtomicBool,
 }
 
-impl Visitor {
-    pub fn remote(address: SocketAddr, strangers: Option<&Arc<Strangers>>) -> Self {
-        let place = strangers.filter(|_| !is_local(address.ip())).map(|strangers| Place {
-            number: strangers.enter(Instant::now()),
+impl ClientConnection {
+    pub fn remote(address: SocketAddr, strangers: Option<&Arc<AnonymousLimiter>>) -> Self {
+        let place = strangers.filter(|_| !is_local(address.ip())).map(|strangers| AnonymousSlot {
+            number: strangers.register(Instant::now()),
             strangers: Arc::clone(strangers),
             has_token: AtomicBool::new(false),
         });
@@ -73,26 +73,26 @@ impl Visitor {
         }
     }
 
-    pub fn of_socket(uid: Option<u32>) -> Self {
+    pub fn from_admin_socket(uid: Option<u32>) -> Self {
         let (origin, token_ends_at) = (Origin::Socket(uid), AtomicU64::new(0));
         Self { origin, seat: None, place: None, is_on_this_machine: true, token_ends_at }
     }
 
-    pub fn at(mut self, seat: Seat) -> Self {
+    pub fn with_seat(mut self, seat: Seat) -> Self {
         self.seat = Some(seat);
         self
     }
 
     /// Marks the connection as idle or active. An idle connection can be evicted in favor of a new connection.
-    pub fn rests(&self, rests: bool) {
+    pub fn set_idle(&self, rests: bool) {
         if let Some(seat) = &self.seat {
-            seat.rests(rests);
+            seat.set_idle(rests);
         }
     }
 
     /// Compares the connection's local address with the client's address. They are equal only for a program on this
     /// machine.
-    pub fn reaches(mut self, local: Option<SocketAddr>) -> Self {
+    pub fn with_local_address(mut self, local: Option<SocketAddr>) -> Self {
         let Origin::Network(address) = self.origin else { return self };
         self.is_on_this_machine |= local.is_some_and(|local| local.ip().to_canonical() == address.to_canonical());
         self
@@ -106,60 +106,60 @@ impl Visitor {
         }
     }
 
-    pub fn is_on_this_machine(&self) -> bool {
+    pub fn is_local(&self) -> bool {
         self.is_on_this_machine
     }
 
     /// Registers the task that serves the connection, so that the task can be aborted.
-    pub fn is_served_by(&self, task: AbortHandle) {
+    pub fn register_task(&self, task: AbortHandle) {
         if let Some(seat) = &self.seat {
-            seat.is_served_by(task.clone());
+            seat.set_task(task.clone());
         }
-        if let Some(place) = self.strange_place() {
-            place.strangers.is_served_by(place.number, task);
+        if let Some(place) = self.anonymous_slot() {
+            place.strangers.register_task(place.number, task);
         }
     }
 
-    pub fn is_stranger(&self) -> bool {
-        self.strange_place().is_some()
+    pub fn is_anonymous(&self) -> bool {
+        self.anonymous_slot().is_some()
     }
 
-    fn strange_place(&self) -> Option<&Place> {
+    fn anonymous_slot(&self) -> Option<&AnonymousSlot> {
         self.place.as_ref().filter(|place| !place.has_token.load(Ordering::Relaxed))
     }
 
     /// Records that a request head has arrived.
-    pub fn asks(&self) {
-        if let Some(place) = self.strange_place() {
-            place.strangers.asks(place.number, Instant::now());
+    pub fn record_request(&self) {
+        if let Some(place) = self.anonymous_slot() {
+            place.strangers.record_request(place.number, Instant::now());
         }
     }
 
     /// Records that a request presented a valid token. `ends_at` is the expiry time, if the token expires soon.
-    pub fn shows_token(&self, ends_at: Option<u64>) {
+    pub fn mark_authenticated(&self, ends_at: Option<u64>) {
         self.token_ends_at.store(ends_at.unwrap_or(0), Ordering::Relaxed);
-        if let Some(place) = self.strange_place() {
+        if let Some(place) = self.anonymous_slot() {
             place.has_token.store(true, Ordering::Relaxed);
-            place.strangers.leave(place.number);
+            place.strangers.unregister(place.number);
         }
     }
 
     /// Returns the expiry time of the last request's token, if the token expires soon.
-    pub fn token_ends_at(&self) -> Option<u64> {
+    pub fn token_expires_at(&self) -> Option<u64> {
         Some(self.token_ends_at.load(Ordering::Relaxed)).filter(|at| *at > 0)
     }
 }
 
-impl Drop for Visitor {
+impl Drop for ClientConnection {
     fn drop(&mut self) {
-        if let Some(place) = self.strange_place() {
-            place.strangers.leave(place.number);
+        if let Some(place) = self.anonymous_slot() {
+            place.strangers.unregister(place.number);
         }
     }
 }
 
 /// An address, or `unix:UID`.
-impl fmt::Display for Visitor {
+impl fmt::Display for ClientConnection {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.origin {
             Origin::Network(address) => address.to_canonical().fmt(f),
@@ -176,11 +176,11 @@ fn is_local(address: IpAddr) -> bool {
 
 /// The loopback address that tests use to connect as a remote client.
 #[cfg(test)]
-pub const STRANGER: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(127, 0, 0, 46));
+pub const TEST_REMOTE_ADDRESS: IpAddr = IpAddr::V4(std::net::Ipv4Addr::new(127, 0, 0, 46));
 
 #[cfg(test)]
 fn is_stranger_in_tests(address: IpAddr) -> bool {
-    address == STRANGER
+    address == TEST_REMOTE_ADDRESS
 }
 
 #[cfg(not(test))]
@@ -190,37 +190,37 @@ fn is_stranger_in_tests(_: IpAddr) -> bool {
 
 /// The connections that have not presented a valid token.
 #[derive(Debug, Default)]
-pub struct Strangers(Mutex<Connections>);
+pub struct AnonymousLimiter(Mutex<AnonymousConnections>);
 
 #[derive(Debug, Default)]
-struct Connections {
+struct AnonymousConnections {
     next: u64,
     /// Ordered from oldest to newest.
-    open: BTreeMap<u64, Connection>,
+    open: BTreeMap<u64, AnonymousConnection>,
 }
 
 #[derive(Debug)]
-struct Connection {
+struct AnonymousConnection {
     /// When the connection was opened or last received a request.
     active: Instant,
     task: Option<AbortHandle>,
 }
 
-impl Strangers {
-    fn enter(&self, now: Instant) -> u64 {
+impl AnonymousLimiter {
+    fn register(&self, now: Instant) -> u64 {
         let mut connections = self.lock();
         if connections.open.len() >= CONNECTIONS_MAX
-            && let Some((_, Connection { task: Some(task), .. })) = connections.open.pop_first()
+            && let Some((_, AnonymousConnection { task: Some(task), .. })) = connections.open.pop_first()
         {
             task.abort();
         }
         let number = connections.next;
         connections.next += 1;
-        connections.open.insert(number, Connection { active: now, task: None });
+        connections.open.insert(number, AnonymousConnection { active: now, task: None });
         number
     }
 
-    fn is_served_by(&self, number: u64, task: AbortHandle) {
+    fn register_task(&self, number: u64, task: AbortHandle) {
         match self.lock().open.get_mut(&number) {
             Some(connection) => connection.task = Some(task),
             // Newer connections have already evicted this connection.
@@ -228,18 +228,18 @@ impl Strangers {
         }
     }
 
-    fn asks(&self, number: u64, now: Instant) {
+    fn record_request(&self, number: u64, now: Instant) {
         if let Some(connection) = self.lock().open.get_mut(&number) {
             connection.active = now;
         }
     }
 
-    fn leave(&self, number: u64) {
+    fn unregister(&self, number: u64) {
         self.lock().open.remove(&number);
     }
 
     /// Closes the connections that have timed out.
-    pub fn close_late(&self, now: Instant) {
+    pub fn close_expired(&self, now: Instant) {
         self.lock().open.retain(|_, connection| {
             let is_late = now.saturating_duration_since(connection.active) >= TIMEOUT;
             if let Some(task) = connection.task.as_ref().filter(|_| is_late) {
@@ -249,7 +249,7 @@ impl Strangers {
         });
     }
 
-    fn lock(&self) -> MutexGuard<'_, Connections> {
+    fn lock(&self) -> MutexGuard<'_, AnonymousConnections> {
         self.0.lock().expect("nothing panics under this lock")
     }
 }
@@ -259,41 +259,41 @@ mod tests {
     use super::*;
 
     /// Creates an unauthenticated connection that stays open until aborted.
-    fn stranger(strangers: &Arc<Strangers>) -> (Visitor, tokio::task::JoinHandle<()>) {
-        let visitor = Visitor::remote((STRANGER, 1).into(), Some(strangers));
+    fn stranger(strangers: &Arc<AnonymousLimiter>) -> (ClientConnection, tokio::task::JoinHandle<()>) {
+        let visitor = ClientConnection::remote((TEST_REMOTE_ADDRESS, 1).into(), Some(strangers));
         let serving = tokio::spawn(std::future::pending());
-        visitor.is_served_by(serving.abort_handle());
+        visitor.register_task(serving.abort_handle());
         (visitor, serving)
     }
 
     #[tokio::test]
     async fn oldest_stranger_goes_for_a_new_one_and_who_shows_a_token_stays() {
-        let strangers = Arc::<Strangers>::default();
+        let strangers = Arc::<AnonymousLimiter>::default();
         let (known, (silent, silent_task)) = (stranger(&strangers), stranger(&strangers));
-        known.0.shows_token(None);
+        known.0.mark_authenticated(None);
         let others: Vec<_> = (1..CONNECTIONS_MAX).map(|_| stranger(&strangers)).collect();
         tokio::task::yield_now().await;
         assert!(!silent_task.is_finished(), "there is just room for it");
         let _one_more = stranger(&strangers);
-        assert!(silent_task.await.is_err_and(|error| error.is_cancelled()) && silent.is_stranger());
-        assert!(!known.1.is_finished() && !known.0.is_stranger());
+        assert!(silent_task.await.is_err_and(|error| error.is_cancelled()) && silent.is_anonymous());
+        assert!(!known.1.is_finished() && !known.0.is_anonymous());
         drop(others);
         assert_eq!(strangers.lock().open.len(), 1, "those who go leave no trace");
     }
 
     #[tokio::test]
     async fn stranger_who_asks_in_time_may_go_on() {
-        let strangers = Arc::<Strangers>::default();
+        let strangers = Arc::<AnonymousLimiter>::default();
         let ((_silent, silent), (asking, other)) = (stranger(&strangers), stranger(&strangers));
         let began = Instant::now();
-        asking.place.as_ref().expect("a stranger").strangers.asks(1, began + TIMEOUT / 2);
-        strangers.close_late(began + TIMEOUT);
+        asking.place.as_ref().expect("a stranger").strangers.record_request(1, began + TIMEOUT / 2);
+        strangers.close_expired(began + TIMEOUT);
         assert!(silent.await.is_err() && !other.is_finished());
     }
 
     #[test]
     fn programs_of_this_machine_are_no_strangers() {
-        let strangers = Arc::<Strangers>::default();
+        let strangers = Arc::<AnonymousLimiter>::default();
         for (address, is_stranger) in [
             ("127.0.0.1:1", false),
             ("[::1]:1", false),
@@ -302,8 +302,8 @@ mod tests {
             ("[::ffff:10.0.0.1]:1", true),
         ] {
             let address: SocketAddr = address.parse().expect("an address");
-            assert_eq!(Visitor::remote(address, Some(&strangers)).is_stranger(), is_stranger, "{address}");
-            assert!(!Visitor::remote(address, None).is_stranger());
+            assert_eq!(ClientConnection::remote(address, Some(&strangers)).is_anonymous(), is_stranger, "{address}");
+            assert!(!ClientConnection::remote(address, None).is_anonymous());
         }
     }
 }

@@ -5,25 +5,25 @@ use std::sync::Arc;
 
 use tokio::net::TcpStream;
 
-use super::client_connection::Visitor;
+use super::client_connection::ClientConnection;
 
 /// The client's side of the connection.
 #[derive(Clone, Debug, Default)]
-pub struct Caller {
+pub struct DisconnectWatcher {
     /// `None` if the connection itself cancels waiting requests when the client disconnects, as with HTTP/2, TLS and
     /// [`crate::http::fast_path`].
     stream: Option<Arc<TcpStream>>,
-    visitor: Option<Arc<Visitor>>,
+    visitor: Option<Arc<ClientConnection>>,
     is_secure: bool,
 }
 
-impl Caller {
-    pub fn of(stream: Arc<TcpStream>, visitor: Arc<Visitor>) -> Self {
+impl DisconnectWatcher {
+    pub fn new(stream: Arc<TcpStream>, visitor: Arc<ClientConnection>) -> Self {
         Self { stream: Some(stream), visitor: Some(visitor), ..Self::default() }
     }
 
     /// Creates a caller whose connection cancels waiting requests on disconnect.
-    pub fn unwatched(is_secure: bool, visitor: Arc<Visitor>) -> Self {
+    pub fn unwatched(is_secure: bool, visitor: Arc<ClientConnection>) -> Self {
         Self { is_secure, visitor: Some(visitor), ..Self::default() }
     }
 
@@ -32,12 +32,12 @@ impl Caller {
         self.visitor.as_ref().is_some_and(|visitor| visitor.address().is_none())
     }
 
-    pub fn visitor(&self) -> Option<&Arc<Visitor>> {
+    pub fn connection(&self) -> Option<&Arc<ClientConnection>> {
         self.visitor.as_ref()
     }
 
-    pub fn is_on_this_machine(&self) -> bool {
-        self.visitor.as_ref().is_some_and(|visitor| visitor.is_on_this_machine())
+    pub fn is_local(&self) -> bool {
+        self.visitor.as_ref().is_some_and(|visitor| visitor.is_local())
     }
 
     /// Returns the client's address.
@@ -45,7 +45,7 @@ impl Caller {
         self.visitor.as_ref().map(ToString::to_string)
     }
 
-    /// Returns whether [`Self::sending_has_ended`] can detect a disconnect.
+    /// Returns whether [`Self::read_closed`] can detect a disconnect.
     pub fn is_watched(&self) -> bool {
         self.stream.is_some()
     }
@@ -57,7 +57,7 @@ impl Caller {
 
     /// Completes when the client has closed its sending side. The client may have disconnected, or may still be
     /// reading, as `nc -N` does. The handler should therefore stop waiting and respond with the current result.
-    pub async fn sending_has_ended(&self) {
+    pub async fn read_closed(&self) {
         match &self.stream {
             Some(stream) if !matches!(stream.peek(&mut [0]).await, Ok(1..)) => {}
             // Pipelined requests that are still unread hide the end of the stream.

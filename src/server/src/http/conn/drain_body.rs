@@ -17,15 +17,15 @@ use hyper::body::{Body, Buf, Frame, SizeHint};
 const BYTES_MAX: usize = 64 * 1024;
 const TIME_MAX: Duration = Duration::from_secs(2);
 
-pub struct Unread<B: Body + Send + Unpin + 'static>(Option<B>);
+pub struct DrainOnDrop<B: Body + Send + Unpin + 'static>(Option<B>);
 
-impl<B: Body<Data: Send> + Send + Unpin + 'static> Unread<B> {
+impl<B: Body<Data: Send> + Send + Unpin + 'static> DrainOnDrop<B> {
     pub fn new(body: B) -> Self {
         Self(Some(body))
     }
 }
 
-impl<B: Body + Send + Unpin + 'static> Body for Unread<B> {
+impl<B: Body + Send + Unpin + 'static> Body for DrainOnDrop<B> {
     type Data = B::Data;
     type Error = B::Error;
 
@@ -48,17 +48,17 @@ impl<B: Body + Send + Unpin + 'static> Body for Unread<B> {
     }
 }
 
-impl<B: Body + Send + Unpin + 'static> Drop for Unread<B> {
+impl<B: Body + Send + Unpin + 'static> Drop for DrainOnDrop<B> {
     fn drop(&mut self) {
         let Some(body) = self.0.take().filter(|body| !body.is_end_stream()) else { return };
         // Without a runtime, the node is shutting down and the connections are closing anyway.
         if let Ok(runtime) = tokio::runtime::Handle::try_current() {
-            runtime.spawn(async move { tokio::time::timeout(TIME_MAX, read_on(body)).await });
+            runtime.spawn(async move { tokio::time::timeout(TIME_MAX, drain_body(body)).await });
         }
     }
 }
 
-async fn read_on(mut body: impl Body + Unpin) {
+async fn drain_body(mut body: impl Body + Unpin) {
     let mut left = BYTES_MAX;
     while let Some(Ok(frame)) = body.frame().await {
         let bytes = frame.data_ref().map_or(0, Buf::remaining);
@@ -83,7 +83,7 @@ mod tests {
     async fn taken(piece: usize, pieces: usize) -> usize {
         let (mut sender, receiver) = mpsc::channel::<Bytes>(0);
         let frames = receiver.map(|bytes| Ok::<_, Infallible>(Frame::data(bytes)));
-        drop(Unread::new(StreamBody::new(frames)));
+        drop(DrainOnDrop::new(StreamBody::new(frames)));
         let mut taken = 0;
         while taken < pieces && sender.send(vec![0; piece].into()).await.is_ok() {
             taken += 1;

@@ -9,7 +9,7 @@ use hyper::{
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use raftq_common::{
     net::Listener,
-    tls::{self, Mode, Port, Stream},
+    tls::{self, MaybeTlsStream, PortTlsMode, TlsPort},
 };
 use tokio::{
     net::TcpStream,
@@ -18,12 +18,12 @@ use tokio::{
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 
 use super::{
-    client_connection::{self, Visitor},
-    disconnect::Caller,
+    client_connection::{self, ClientConnection},
+    disconnect::DisconnectWatcher,
     tls_required,
 };
 use crate::http::{
-    fast_path::{self, Closing, End, HandedOver, IdleLimit},
+    fast_path::{self, CloseSignal, ConnectionTimeouts, FastPathExit, RewindStream},
     middleware::Middleware,
 };
 
@@ -32,47 +32,47 @@ const STREAMS_MAX: u32 = 4_096;
 /// The first bytes of every HTTP/2 connection.
 const HTTP2_PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 /// The delay before peeking again if too few bytes have arrived. The first bytes normally arrive together.
-const BEGINNING_PAUSE: Duration = Duration::from_millis(10);
+const PEEK_RETRY_DELAY: Duration = Duration::from_millis(10);
 /// A client that has not sent a complete request head within this time is disconnected.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long in-flight requests have to complete at shutdown.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
 /// How often the listener checks for unauthenticated connections that have timed out.
-const STRANGERS_POLL: Duration = Duration::from_secs(1);
+const ANONYMOUS_SWEEP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Serves until `shutdown`, then lets in-flight requests complete. `port` determines whether TLS is allowed or
 /// required.
-pub async fn serve(listener: Listener, port: Arc<Port>, middleware: Middleware, shutdown: CancellationToken) {
+pub async fn serve(listener: Listener, port: Arc<TlsPort>, middleware: Middleware, shutdown: CancellationToken) {
     let connections = TaskTracker::new();
-    let ending = Ending { shutdown, closing: Arc::default() };
-    let mut plain = ending.part();
-    let mut changes = port.changes();
-    let (http, mut poll) = (Arc::clone(&middleware.http), interval(STRANGERS_POLL));
+    let ending = ShutdownSignal { shutdown, closing: Arc::default() };
+    let mut plain = ending.child();
+    let mut changes = port.watch_config();
+    let (http, mut poll) = (Arc::clone(&middleware.http), interval(ANONYMOUS_SWEEP_INTERVAL));
     loop {
         let accepted = tokio::select! {
             () = ending.shutdown.cancelled() => break,
             Ok(()) = changes.changed() => {
-                if port.mode() == Mode::Require {
-                    std::mem::replace(&mut plain, ending.part()).begin();
+                if port.mode() == PortTlsMode::Require {
+                    std::mem::replace(&mut plain, ending.child()).trigger();
                 }
                 continue;
             }
             accepted = listener.accept() => accepted,
             _ = poll.tick() => {
-                http.strangers.close_late(Instant::now());
-                http.refusals.settle(Instant::now());
+                http.strangers.close_expired(Instant::now());
+                http.refusals.roll_window(Instant::now());
                 continue;
             }
         };
         let (stream, address, place) = accepted;
-        let visitor = Arc::new(http.visitor(&stream, address).at(place));
-        let endings = Endings { plain: plain.clone(), secure: ending.clone() };
+        let visitor = Arc::new(http.new_connection(&stream, address).with_seat(place));
+        let endings = ShutdownSignals { plain: plain.clone(), secure: ending.clone() };
         let client = (stream, Arc::clone(&visitor));
-        let serving = connections.spawn(connection(client, Arc::clone(&port), middleware.clone(), endings));
-        visitor.is_served_by(serving.abort_handle());
+        let serving = connections.spawn(serve_connection(client, Arc::clone(&port), middleware.clone(), endings));
+        visitor.register_task(serving.abort_handle());
     }
-    plain.closing.begin();
-    ending.closing.begin();
+    plain.closing.trigger();
+    ending.closing.trigger();
     connections.close();
     if tokio::time::timeout(SHUTDOWN_GRACE * 2, connections.wait()).await.is_err() {
         tracing::warn!("some connections did not end in time");
@@ -81,57 +81,59 @@ pub async fn serve(listener: Listener, port: Arc<Port>, middleware: Middleware, 
 
 /// Signals shutdown to both fast-path and hyper connections.
 #[derive(Clone)]
-struct Ending {
+struct ShutdownSignal {
     shutdown: CancellationToken,
-    closing: Arc<Closing>,
+    closing: Arc<CloseSignal>,
 }
 
-impl Ending {
+impl ShutdownSignal {
     /// Creates a child signal for a subset of the connections, which may have to close earlier than the rest.
-    fn part(&self) -> Self {
+    fn child(&self) -> Self {
         Self { shutdown: self.shutdown.child_token(), closing: Arc::default() }
     }
 
-    fn begin(self) {
-        self.closing.begin();
+    fn trigger(self) {
+        self.closing.trigger();
         self.shutdown.cancel();
     }
 }
 
 /// The shutdown signals for plaintext and TLS connections. The first bytes determine which signal applies.
-struct Endings {
-    plain: Ending,
-    secure: Ending,
+struct ShutdownSignals {
+    plain: ShutdownSignal,
+    secure: ShutdownSignal,
 }
 
-async fn connection(
-    (stream, visitor): (TcpStream, Arc<Visitor>),
-    port: Arc<Port>,
+async fn serve_connection(
+    (stream, visitor): (TcpStream, Arc<ClientConnection>),
+    port: Arc<TlsPort>,
     middleware: Middleware,
-    endings: Endings,
+    endings: ShutdownSignals,
 ) {
     if let Err(error) = stream.set_nodelay(true) {
         tracing::debug!(%error, "connection was gone at once");
         return;
     }
     let beginning = tokio::select! {
-        beginning = tokio::time::timeout(HEAD_TIMEOUT, Beginning::of(&stream)) => beginning,
+        beginning = tokio::time::timeout(HEAD_TIMEOUT, DetectedProtocol::detect(&stream)) => beginning,
         () = endings.secure.shutdown.cancelled() => return,
     };
-    let Endings { plain: ending, secure } = endings;
-    let is_plain = matches!(&beginning, Ok(Ok(beginning)) if !matches!(beginning, Beginning::Tls | Beginning::Nothing));
-    let _seen = is_plain.then(|| port.note_plain(&stream));
+    let ShutdownSignals { plain: ending, secure } = endings;
+    let is_plain = matches!(&beginning, Ok(Ok(beginning)) if !matches!(beginning, DetectedProtocol::Tls | DetectedProtocol::Closed));
+    let _seen = is_plain.then(|| port.track_plaintext(&stream));
     // The other branches are boxed, because their futures are much larger than the fast path's future, and there can be
     // ten thousand fast-path connections.
     match beginning {
         // A load balancer is checking whether this port is open.
-        Ok(Ok(Beginning::Nothing)) => {}
-        Ok(Ok(Beginning::Tls)) => Box::pin(serve_tls((stream, visitor), port, middleware, secure)).await,
-        Ok(Ok(_)) if port.mode() == Mode::Require => Box::pin(tls_required::answer(stream)).await,
-        Ok(Ok(Beginning::Plain)) => serve_plain(stream.into(), visitor, middleware, ending).await,
-        Ok(Ok(Beginning::Http2)) => Box::pin(serve_http2(stream.into(), visitor, middleware, ending.shutdown)).await,
-        Ok(Ok(Beginning::Other)) => {
-            let stream = HandedOver::new(stream.into(), Vec::new());
+        Ok(Ok(DetectedProtocol::Closed)) => {}
+        Ok(Ok(DetectedProtocol::Tls)) => Box::pin(serve_tls((stream, visitor), port, middleware, secure)).await,
+        Ok(Ok(_)) if port.mode() == PortTlsMode::Require => Box::pin(tls_required::reject_plaintext(stream)).await,
+        Ok(Ok(DetectedProtocol::FastPath)) => serve_fast_path(stream.into(), visitor, middleware, ending).await,
+        Ok(Ok(DetectedProtocol::Http2)) => {
+            Box::pin(serve_http2(stream.into(), visitor, middleware, ending.shutdown)).await
+        }
+        Ok(Ok(DetectedProtocol::Other)) => {
+            let stream = RewindStream::new(stream.into(), Vec::new());
             Box::pin(serve_http1(stream, visitor, middleware, ending.shutdown)).await;
         }
         Ok(Err(error)) => tracing::debug!(%error, "connection was gone at once"),
@@ -141,105 +143,128 @@ async fn connection(
 
 /// The protocol of a connection, detected from the first bytes.
 #[derive(Debug, PartialEq, Eq)]
-enum Beginning {
+enum DetectedProtocol {
     /// The connection closed before sending any bytes.
-    Nothing,
+    Closed,
     Tls,
     Http2,
     /// The request may qualify for [`fast_path`].
-    Plain,
+    FastPath,
     Other,
 }
 
-impl Beginning {
+impl DetectedProtocol {
     /// Peeks, so the bytes stay in the socket. Bytes that were read would have to be prepended to the rest of the
     /// stream, and each connection would keep a buffer of twice the size.
-    async fn of(stream: &TcpStream) -> io::Result<Self> {
+    async fn detect(stream: &TcpStream) -> io::Result<Self> {
         let mut bytes = [0; HTTP2_PREFACE.len()];
         loop {
             let begun = stream.peek(&mut bytes).await?;
             let bytes = &bytes[..begun];
             if begun == 0 {
-                return Ok(Self::Nothing);
+                return Ok(Self::Closed);
             }
-            if tls::is_greeting(bytes) {
+            if tls::is_client_hello(bytes) {
                 return Ok(Self::Tls);
             }
             if !HTTP2_PREFACE.starts_with(bytes) {
-                return Ok(if fast_path::may_be_plain(bytes) { Self::Plain } else { Self::Other });
+                return Ok(if fast_path::may_be_fast(bytes) { Self::FastPath } else { Self::Other });
             }
             if begun == HTTP2_PREFACE.len() {
                 return Ok(Self::Http2);
             }
-            tokio::time::sleep(BEGINNING_PAUSE).await;
+            tokio::time::sleep(PEEK_RETRY_DELAY).await;
         }
     }
 }
 
 async fn serve_tls(
-    (socket, visitor): (TcpStream, Arc<Visitor>),
-    port: Arc<Port>,
+    (socket, visitor): (TcpStream, Arc<ClientConnection>),
+    port: Arc<TlsPort>,
     middleware: Middleware,
-    ending: Ending,
+    ending: ShutdownSignal,
 ) {
-    let Some(config) = port.terms().server.clone() else {
+    let Some(config) = port.config().server.clone() else {
         let client =
             socket.peer_addr().map_or_else(|_| "somewhere".to_owned(), |from| from.ip().to_canonical().to_string());
         let mistake = io::Error::new(io::ErrorKind::InvalidData, "it speaks TLS, and this port does not");
-        port.report(&format!("a client at {client} was refused"), &mistake);
-        return tls::refuse(socket).await;
+        port.log_rejection(&format!("a client at {client} was refused"), &mistake);
+        return tls::send_no_tls_alert(socket).await;
     };
     let accepted = tokio::select! {
         accepted = tls::accept(config, socket) => accepted,
         () = ending.shutdown.cancelled() => return,
     };
     match accepted {
-        Ok(stream) if stream.speaks_http2() => serve_http2(stream, visitor, middleware, ending.shutdown).await,
-        Ok(stream) => serve_plain(stream, visitor, middleware, ending).await,
+        Ok(stream) if stream.is_http2() => serve_http2(stream, visitor, middleware, ending.shutdown).await,
+        Ok(stream) => serve_fast_path(stream, visitor, middleware, ending).await,
         Err(error) => tracing::debug!(%error, "no TLS connection came about"),
     }
 }
 
 /// Serves HTTP/1, starting with the fast path.
-async fn serve_plain(stream: Stream, visitor: Arc<Visitor>, middleware: Middleware, ending: Ending) {
-    let time_limit = IdleLimit { idle: HEAD_TIMEOUT, closing: SHUTDOWN_GRACE };
+async fn serve_fast_path(
+    stream: MaybeTlsStream,
+    visitor: Arc<ClientConnection>,
+    middleware: Middleware,
+    ending: ShutdownSignal,
+) {
+    let time_limit = ConnectionTimeouts { idle: HEAD_TIMEOUT, closing: SHUTDOWN_GRACE };
     let (http, client) = (Arc::clone(&middleware.http), Arc::clone(&visitor));
-    let plain = fast_path::Connection::new(stream, client, http, ending.closing, time_limit);
-    if let End::Unusual(stream) = plain.await {
+    let plain = fast_path::FastConnection::new(stream, client, http, ending.closing, time_limit);
+    if let FastPathExit::Fallback(stream) = plain.await {
         Box::pin(serve_http1(stream, visitor, middleware, ending.shutdown)).await;
     }
 }
 
-async fn serve_http1(stream: HandedOver, visitor: Arc<Visitor>, middleware: Middleware, shutdown: CancellationToken) {
+async fn serve_http1(
+    stream: RewindStream,
+    visitor: Arc<ClientConnection>,
+    middleware: Middleware,
+    shutdown: CancellationToken,
+) {
     let mut builder = http1::Builder::new();
-    if visitor.is_stranger() {
+    if visitor.is_anonymous() {
         builder.max_buf_size(client_connection::HEAD_BYTES_MAX);
     }
-    let caller = stream.caller(visitor);
+    let caller = stream.disconnect_watcher(visitor);
     // A client that closes its sending side still receives the response. Waiting handlers detect the half-close through
     // `caller`. TLS clients do not half-close, so closing a TLS connection cancels the requests.
     builder.timer(TokioTimer::new()).header_read_timeout(HEAD_TIMEOUT).half_close(caller.is_watched());
     let service = service_fn(move |mut request: hyper::Request<_>| {
         request.extensions_mut().insert(caller.clone());
-        middleware.clone().answer(request)
+        middleware.clone().handle(request)
     });
-    until_end(builder.serve_connection(TokioIo::new(stream), service), |served| served.graceful_shutdown(), shutdown)
-        .await;
+    serve_until_shutdown(
+        builder.serve_connection(TokioIo::new(stream), service),
+        |served| served.graceful_shutdown(),
+        shutdown,
+    )
+    .await;
 }
 
-async fn serve_http2(stream: Stream, visitor: Arc<Visitor>, middleware: Middleware, shutdown: CancellationToken) {
+async fn serve_http2(
+    stream: MaybeTlsStream,
+    visitor: Arc<ClientConnection>,
+    middleware: Middleware,
+    shutdown: CancellationToken,
+) {
     let mut builder = http2::Builder::new(TokioExecutor::new());
     builder.timer(TokioTimer::new()).max_concurrent_streams(STREAMS_MAX);
-    let caller = Caller::unwatched(stream.is_secure(), visitor);
+    let caller = DisconnectWatcher::unwatched(stream.is_tls(), visitor);
     let service = service_fn(move |mut request: hyper::Request<_>| {
         request.extensions_mut().insert(caller.clone());
-        middleware.clone().answer(request)
+        middleware.clone().handle(request)
     });
-    until_end(builder.serve_connection(TokioIo::new(stream), service), |served| served.graceful_shutdown(), shutdown)
-        .await;
+    serve_until_shutdown(
+        builder.serve_connection(TokioIo::new(stream), service),
+        |served| served.graceful_shutdown(),
+        shutdown,
+    )
+    .await;
 }
 
-async fn until_end<C: Future<Output = hyper::Result<()>>>(
+async fn serve_until_shutdown<C: Future<Output = hyper::Result<()>>>(
     served: C,
     end_in_order: impl FnOnce(Pin<&mut C>),
     shutdown: CancellationToken,
@@ -269,11 +294,11 @@ mod tests {
     use super::*;
 
     /// Detects the protocol when the first bytes arrive in two chunks and the first chunk is ambiguous.
-    async fn made_of(first: &[u8], second: &[u8]) -> Beginning {
+    async fn made_of(first: &[u8], second: &[u8]) -> DetectedProtocol {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("listening");
         let mut client = TcpStream::connect(listener.local_addr().expect("an address")).await.expect("connected");
         let (stream, _) = listener.accept().await.expect("accepted");
-        let mut beginning = std::pin::pin!(Beginning::of(&stream));
+        let mut beginning = std::pin::pin!(DetectedProtocol::detect(&stream));
         client.write_all(first).await.expect("written");
         stream.readable().await.expect("arrived");
         assert!(futures::poll!(beginning.as_mut()).is_pending());
@@ -284,10 +309,10 @@ mod tests {
 
     #[tokio::test]
     async fn protocol_is_told_by_its_first_bytes_in_however_many_chunks() {
-        assert_eq!(made_of(&HTTP2_PREFACE[..1], &HTTP2_PREFACE[1..]).await, Beginning::Http2);
-        assert_eq!(made_of(&HTTP2_PREFACE[..23], &HTTP2_PREFACE[23..]).await, Beginning::Http2);
-        assert_eq!(made_of(b"P", b"OST /v1/jobs HTTP/1.1\r\n").await, Beginning::Plain);
-        assert_eq!(made_of(b"PR", b"OPFIND / HTTP/1.1\r\n").await, Beginning::Other);
+        assert_eq!(made_of(&HTTP2_PREFACE[..1], &HTTP2_PREFACE[1..]).await, DetectedProtocol::Http2);
+        assert_eq!(made_of(&HTTP2_PREFACE[..23], &HTTP2_PREFACE[23..]).await, DetectedProtocol::Http2);
+        assert_eq!(made_of(b"P", b"OST /v1/jobs HTTP/1.1\r\n").await, DetectedProtocol::FastPath);
+        assert_eq!(made_of(b"PR", b"OPFIND / HTTP/1.1\r\n").await, DetectedProtocol::Other);
     }
 
     #[tokio::test]
@@ -295,6 +320,6 @@ mod tests {
         let listener = TcpListener::bind("127.0.0.1:0").await.expect("listening");
         drop(TcpStream::connect(listener.local_addr().expect("an address")).await.expect("connected"));
         let (stream, _) = listener.accept().await.expect("accepted");
-        assert_eq!(Beginning::of(&stream).await.expect("ended in order"), Beginning::Nothing);
+        assert_eq!(DetectedProtocol::detect(&stream).await.expect("ended in order"), DetectedProtocol::Closed);
     }
 }

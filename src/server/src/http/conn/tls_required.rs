@@ -15,9 +15,9 @@ const CODE: &str = "tls_required";
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
 const UNREAD_BYTES_MAX: u64 = 1 << 20;
 
-pub async fn answer(mut stream: TcpStream) {
+pub async fn reject_plaintext(mut stream: TcpStream) {
     let answered = async {
-        stream.write_all(text().as_bytes()).await?;
+        stream.write_all(response_text().as_bytes()).await?;
         stream.shutdown().await?;
         tokio::io::copy(&mut stream.take(UNREAD_BYTES_MAX), &mut tokio::io::sink()).await
     };
@@ -25,7 +25,7 @@ pub async fn answer(mut stream: TcpStream) {
     _ = timeout(READ_TIMEOUT, answered).await;
 }
 
-fn text() -> String {
+fn response_text() -> String {
     let error = ErrorBody::new(CODE, "this port speaks only TLS: ask with https://");
     let body = serde_json::to_string(&ErrorEnvelope { error }).expect("texts are JSON");
     let head = "upgrade: TLS/1.3\r\nconnection: upgrade, close\r\ncontent-type: application/json";

@@ -18,7 +18,7 @@ use std::{
 };
 
 use futures::future::{BoxFuture, MaybeDone};
-use raftq_common::tls::Stream;
+use raftq_common::tls::MaybeTlsStream;
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     time::{Instant, Sleep, sleep_until},
@@ -27,48 +27,48 @@ use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 use super::{
     FastRoute,
-    parse::{self, Parsed, Plain},
-    pipelining::Begun,
+    parse::{self, FastRequest, ParseResult},
+    pipelining::InFlightRequest,
     response,
-    rewind::HandedOver,
+    rewind::RewindStream,
 };
 use crate::http::{
     HttpState,
-    conn::{client_connection::Visitor, disconnect::Caller},
-    error::Failure,
-    middleware::caught,
-    request::{Call, headers::Context, response::Reply},
+    conn::{client_connection::ClientConnection, disconnect::DisconnectWatcher},
+    error::ApiError,
+    middleware::panic_to_response,
+    request::{ApiRequest, headers::RequestOptions, response::JsonResponse},
 };
 
 /// The maximum size of one read.
 const READ_BYTES: usize = 64 << 10;
 /// How many bytes are buffered for requests that cannot start yet. The rest waits in the kernel and in the client.
-const KEPT_BYTES_MAX: usize = 256 << 10;
+const BUFFERED_BYTES_MAX: usize = 256 << 10;
 /// Once a client has this many unread response bytes, further responses and requests wait.
 const UNSENT_BYTES_MAX: usize = 256 << 10;
 /// The maximum number of in-flight requests per connection.
-const UNDER_WAY_MAX: usize = 128;
+const IN_FLIGHT_MAX: usize = 128;
 /// An empty request queue keeps its allocation up to this capacity.
-const UNDER_WAY_KEPT: usize = 32;
+const IN_FLIGHT_RETAINED_CAPACITY: usize = 32;
 /// A busy connection yields to other tasks after this many rounds.
 const ROUNDS_MAX: usize = 4;
 /// A request that stays incomplete for this long is passed to hyper, which handles slow requests.
-const PART_TIMEOUT: Duration = Duration::from_secs(1);
+const PARTIAL_REQUEST_TIMEOUT: Duration = Duration::from_secs(1);
 
 thread_local! {
-    static READ: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
+    static READ_BUFFER: Cell<Vec<u8>> = const { Cell::new(Vec::new()) };
 }
 
 /// Notifies all connections that the listener is closing.
 #[derive(Debug, Default)]
-pub struct Closing {
+pub struct CloseSignal {
     // Checked in every round, because the flag is cheaper to check than the cancellation token.
     begun: AtomicBool,
     closing_notice: CancellationToken,
 }
 
-impl Closing {
-    pub fn begin(&self) {
+impl CloseSignal {
+    pub fn trigger(&self) {
         self.begun.store(true, Ordering::Release);
         self.closing_notice.cancel();
     }
@@ -76,24 +76,24 @@ impl Closing {
 
 /// How long a connection can be idle, and how long requests have to complete once the listener is closing.
 #[derive(Clone, Copy, Debug)]
-pub struct IdleLimit {
+pub struct ConnectionTimeouts {
     pub idle: Duration,
     pub closing: Duration,
 }
 
 /// The way in which a connection leaves the fast path.
 #[derive(Debug)]
-pub enum End {
+pub enum FastPathExit {
     Closed,
     /// hyper serves the rest of the connection, starting with the buffered bytes of requests that have not started.
-    Unusual(HandedOver),
+    Fallback(RewindStream),
 }
 
-pub struct Connection {
+pub struct FastConnection {
     /// `Some` until the connection is closed or passed to hyper.
-    stream: Option<Stream>,
+    stream: Option<MaybeTlsStream>,
     is_secure: bool,
-    visitor: Arc<Visitor>,
+    visitor: Arc<ClientConnection>,
     http: Arc<HttpState>,
     /// Buffered bytes of requests that have not started.
     kept: Vec<u8>,
@@ -105,7 +105,7 @@ pub struct Connection {
     /// The client has closed its sending side, but may still be waiting for responses.
     is_at_end: bool,
     /// The started requests in arrival order, which is also the order of the responses.
-    under_way: VecDeque<UnderWay>,
+    under_way: VecDeque<PendingResponse>,
     /// Set by the last request once its command is queued for the log.
     is_queued: Arc<AtomicBool>,
     next_is_unusual: bool,
@@ -116,35 +116,35 @@ pub struct Connection {
     /// Since when `kept` has held an incomplete request.
     part_since: Option<Instant>,
     closing_since: Option<Instant>,
-    time_limit: IdleLimit,
-    closing: Arc<Closing>,
+    time_limit: ConnectionTimeouts,
+    closing: Arc<CloseSignal>,
     closing_notice: Pin<Box<WaitForCancellationFutureOwned>>,
     timer: Pin<Box<Sleep>>,
     /// The task that `closing_notice` and `timer` wake.
     woken: Option<Waker>,
 }
 
-struct UnderWay {
+struct PendingResponse {
     route: &'static str,
     fast_route: FastRoute,
     began: Instant,
-    begun: Begun,
-    answer: MaybeDone<BoxFuture<'static, Answer>>,
+    begun: InFlightRequest,
+    answer: MaybeDone<BoxFuture<'static, ResponseFuture>>,
 }
 
-type Answer = Result<Reply, Failure>;
+type ResponseFuture = Result<JsonResponse, ApiError>;
 
-impl Connection {
+impl FastConnection {
     pub fn new(
-        stream: Stream,
-        visitor: Arc<Visitor>,
+        stream: MaybeTlsStream,
+        visitor: Arc<ClientConnection>,
         http: Arc<HttpState>,
-        closing: Arc<Closing>,
-        time_limit: IdleLimit,
+        closing: Arc<CloseSignal>,
+        time_limit: ConnectionTimeouts,
     ) -> Self {
         let active = Instant::now();
         Self {
-            is_secure: stream.is_secure(),
+            is_secure: stream.is_tls(),
             stream: Some(stream),
             visitor,
             http,
@@ -168,23 +168,27 @@ impl Connection {
         }
     }
 
-    fn stream(&mut self) -> Pin<&mut Stream> {
+    fn stream(&mut self) -> Pin<&mut MaybeTlsStream> {
         Pin::new(self.stream.as_mut().expect("the stream stays until the connection ends"))
     }
 
     /// Appends the responses that are ready to `unsent`, in order. Returns whether there were any.
-    fn answer(&mut self, task: &mut Task<'_>) -> bool {
+    fn poll_responses(&mut self, task: &mut Task<'_>) -> bool {
         let mut now = None;
-        while self.may_answer()
+        while self.can_respond()
             && let Some(first) = self.under_way.front_mut()
             && Pin::new(&mut first.answer).poll(task).is_ready()
         {
             let now = *now.get_or_insert_with(Instant::now);
             let mut first = self.under_way.pop_front().expect("the loop has seen it");
             let answer = Pin::new(&mut first.answer).take_output().expect("it is ready");
-            let ends = self.is_ending() && self.under_way.is_empty();
-            let status = response::put(&mut self.unsent, answer, (&self.http, &self.visitor), ends, now);
-            self.http.metrics.answered_plain(first.route, status.as_u16(), now.saturating_duration_since(first.began));
+            let ends = self.is_closing() && self.under_way.is_empty();
+            let status = response::write_result(&mut self.unsent, answer, (&self.http, &self.visitor), ends, now);
+            self.http.metrics.record_fast_path(
+                first.route,
+                status.as_u16(),
+                now.saturating_duration_since(first.began),
+            );
             self.active = now;
         }
         now.is_some()
@@ -192,7 +196,7 @@ impl Connection {
 
     /// A waiting claim is polled even if the client is not reading responses. Otherwise no worker would claim the job
     /// for which the claim was woken.
-    fn may_answer(&self) -> bool {
+    fn can_respond(&self) -> bool {
         self.unsent.len() - self.sent < UNSENT_BYTES_MAX || self.waits_for_work()
     }
 
@@ -200,7 +204,7 @@ impl Connection {
     /// completes.
     fn waits_for_work(&self) -> bool {
         let last = self.under_way.back();
-        last.is_some_and(|last| last.fast_route == FastRoute::Claim && !last.begun.lets_next_begin(self.is_queued()))
+        last.is_some_and(|last| last.fast_route == FastRoute::Claim && !last.begun.allows_next(self.is_queued()))
     }
 
     /// Writes to the socket. Returns whether any bytes were written.
@@ -228,10 +232,10 @@ impl Connection {
     /// Reads once and starts the complete requests. Returns whether anything arrived, or an error if the connection is
     /// broken.
     fn read(&mut self, task: &mut Task<'_>) -> io::Result<bool> {
-        if self.kept.len() >= KEPT_BYTES_MAX || self.is_at_end {
+        if self.kept.len() >= BUFFERED_BYTES_MAX || self.is_at_end {
             return Ok(false);
         }
-        let mut buffer = READ.take();
+        let mut buffer = READ_BUFFER.take();
         buffer.resize(READ_BYTES, 0);
         let mut read = ReadBuf::new(&mut buffer);
         let outcome = match self.stream().poll_read(task, &mut read) {
@@ -246,28 +250,28 @@ impl Connection {
                 Ok(true)
             }
             Poll::Ready(Ok(())) => {
-                self.arrived(read.filled(), task);
+                self.handle_bytes(read.filled(), task);
                 Ok(true)
             }
         };
-        READ.set(buffer);
+        READ_BUFFER.set(buffer);
         outcome
     }
 
-    fn arrived(&mut self, bytes: &[u8], task: &mut Task<'_>) {
+    fn handle_bytes(&mut self, bytes: &[u8], task: &mut Task<'_>) {
         self.active = Instant::now();
         if self.kept.is_empty() {
-            let begun = self.begin_those_in(bytes, task);
+            let begun = self.start_requests_in(bytes, task);
             self.kept.extend_from_slice(&bytes[begun..]);
         } else {
             self.kept.extend_from_slice(bytes);
-            self.begin_kept(task);
+            self.start_buffered(task);
         }
     }
 
-    fn begin_kept(&mut self, task: &mut Task<'_>) {
+    fn start_buffered(&mut self, task: &mut Task<'_>) {
         let mut kept = std::mem::take(&mut self.kept);
-        let begun = self.begin_those_in(&kept, task);
+        let begun = self.start_requests_in(&kept, task);
         if begun < kept.len() {
             kept.drain(..begun);
             self.kept = kept;
@@ -275,34 +279,34 @@ impl Connection {
     }
 
     /// Starts the complete requests in `bytes` and returns the number of bytes consumed.
-    fn begin_those_in(&mut self, bytes: &[u8], task: &mut Task<'_>) -> usize {
+    fn start_requests_in(&mut self, bytes: &[u8], task: &mut Task<'_>) -> usize {
         let http = Arc::clone(&self.http);
         let mut begun = 0;
-        while begun < bytes.len() && self.may_begin() {
+        while begun < bytes.len() && self.can_start() {
             match parse::parse(&bytes[begun..], &http.names) {
-                Parsed::Incomplete => break,
-                Parsed::Unusual => self.next_is_unusual = true,
-                Parsed::Plain(plain) if self.must_forward(&plain) => self.next_is_unusual = true,
+                ParseResult::Incomplete => break,
+                ParseResult::Fallback => self.next_is_unusual = true,
+                ParseResult::Fast(plain) if self.must_forward(&plain) => self.next_is_unusual = true,
                 // TLS requires a closing message, which hyper sends.
-                Parsed::Plain(plain) if plain.is_last && self.is_secure => self.next_is_unusual = true,
+                ParseResult::Fast(plain) if plain.is_last && self.is_secure => self.next_is_unusual = true,
                 // Do not start a claim after the end of the stream, for the same reason that a waiting claim is
                 // dropped.
-                Parsed::Plain(plain) if plain.fast_route == FastRoute::Claim && self.is_at_end => break,
-                Parsed::Plain(plain)
-                    if self.last_begun().is_some_and(|last| !last.goes_with(plain.fast_route.is_read())) =>
+                ParseResult::Fast(plain) if plain.fast_route == FastRoute::Claim && self.is_at_end => break,
+                ParseResult::Fast(plain)
+                    if self.last_started().is_some_and(|last| !last.can_overlap_with(plain.fast_route.is_read())) =>
                 {
                     break;
                 }
-                Parsed::Plain(plain) => {
+                ParseResult::Fast(plain) => {
                     begun += plain.length;
-                    self.begin(plain, task);
+                    self.start_request(plain, task);
                 }
             }
         }
         begun
     }
 
-    fn last_begun(&self) -> Option<Begun> {
+    fn last_started(&self) -> Option<InFlightRequest> {
         self.under_way.back().map(|last| last.begun)
     }
 
@@ -310,34 +314,35 @@ impl Connection {
         self.is_queued.load(Ordering::Relaxed)
     }
 
-    fn may_begin(&self) -> bool {
-        let in_turn = self.last_begun().is_none_or(|last| last.lets_next_begin(self.is_queued()));
-        let has_room = self.under_way.len() < UNDER_WAY_MAX && self.unsent.len() - self.sent < UNSENT_BYTES_MAX;
-        in_turn && has_room && !self.next_is_unusual && !self.is_ending()
+    fn can_start(&self) -> bool {
+        let in_turn = self.last_started().is_none_or(|last| last.allows_next(self.is_queued()));
+        let has_room = self.under_way.len() < IN_FLIGHT_MAX && self.unsent.len() - self.sent < UNSENT_BYTES_MAX;
+        in_turn && has_room && !self.next_is_unusual && !self.is_closing()
     }
 
     /// Returns whether the connection has stopped starting new requests.
-    fn is_ending(&self) -> bool {
+    fn is_closing(&self) -> bool {
         self.has_last || self.closing_since.is_some()
     }
 
     /// Returns whether the request may have to be forwarded to the leader. The leader can change while a claim waits
     /// for work, so a claim that allows forwarding always goes to hyper.
-    fn must_forward(&self, plain: &Plain<'_>) -> bool {
+    fn must_forward(&self, plain: &FastRequest<'_>) -> bool {
         match plain.fast_route {
             FastRoute::Show(_) => false,
             FastRoute::Claim => plain.known.wants_forwarding(),
-            FastRoute::Submit | FastRoute::Leases => plain.known.wants_forwarding() && !self.http.leads(),
+            FastRoute::Submit | FastRoute::Leases => plain.known.wants_forwarding() && !self.http.is_leader(),
         }
     }
 
     /// Returns the call, and whether the call can start immediately.
-    fn call(&self, plain: &Plain<'_>) -> Result<(Call, bool), Failure> {
-        let mut context = Context::of(&plain.method, plain.path, &plain.known)?;
-        let caller = Caller::unwatched(self.is_secure, Arc::clone(&self.visitor));
-        self.visitor.asks();
-        let admitted = self.http.admit_at_once(&mut context, &caller, plain.fast_route.need()).transpose()?;
-        let mut call = Call::of_fast_path(Arc::clone(&self.http), context, plain.body, Arc::clone(&self.is_queued));
+    fn build_request(&self, plain: &FastRequest<'_>) -> Result<(ApiRequest, bool), ApiError> {
+        let mut context = RequestOptions::from_headers(&plain.method, plain.path, &plain.known)?;
+        let caller = DisconnectWatcher::unwatched(self.is_secure, Arc::clone(&self.visitor));
+        self.visitor.record_request();
+        let admitted = self.http.try_admit(&mut context, &caller, plain.fast_route.permission()).transpose()?;
+        let mut call =
+            ApiRequest::from_fast_path(Arc::clone(&self.http), context, plain.body, Arc::clone(&self.is_queued));
         call.caller = caller;
         // Another node may be the leader by the time the command is proposed.
         if plain.known.wants_forwarding() && !plain.fast_route.is_read() {
@@ -349,31 +354,31 @@ impl Connection {
         Ok((call, is_ready))
     }
 
-    fn begin(&mut self, plain: Plain<'_>, task: &mut Task<'_>) {
-        let Plain { route, fast_route, is_last, .. } = plain;
+    fn start_request(&mut self, plain: FastRequest<'_>, task: &mut Task<'_>) {
+        let FastRequest { route, fast_route, is_last, .. } = plain;
         self.has_last = is_last;
         self.is_queued.store(false, Ordering::Relaxed);
-        let answer: BoxFuture<'static, Answer> = match self.call(&plain) {
+        let answer: BoxFuture<'static, ResponseFuture> = match self.build_request(&plain) {
             Err(failure) => Box::pin(std::future::ready(Err(failure))),
-            Ok((call, true)) => Box::pin(caught(route, fast_route.answer(call))),
-            Ok((mut call, false)) => Box::pin(caught(route, async move {
-                call.prepare(fast_route.need()).await?;
-                fast_route.answer(call).await
+            Ok((call, true)) => Box::pin(panic_to_response(route, fast_route.handle(call))),
+            Ok((mut call, false)) => Box::pin(panic_to_response(route, async move {
+                call.prepare(fast_route.permission()).await?;
+                fast_route.handle(call).await
             })),
         };
         let mut answer = MaybeDone::Future(answer);
         let is_answered = Pin::new(&mut answer).poll(task).is_ready();
-        let begun = Begun { is_read: fast_route.is_read(), is_answered };
-        self.under_way.push_back(UnderWay { route, fast_route, began: self.active, begun, answer });
+        let begun = InFlightRequest { is_read: fast_route.is_read(), is_answered };
+        self.under_way.push_back(PendingResponse { route, fast_route, began: self.active, begun, answer });
     }
 
     /// Makes as much progress as possible within a limited number of rounds. Fails if the connection is broken.
-    fn move_on(&mut self, task: &mut Task<'_>) -> io::Result<()> {
+    fn drive(&mut self, task: &mut Task<'_>) -> io::Result<()> {
         for _ in 0..ROUNDS_MAX {
-            let answered = self.answer(task);
+            let answered = self.poll_responses(task);
             let sent = self.send(task)?;
             if (answered || sent) && !self.kept.is_empty() {
-                self.begin_kept(task);
+                self.start_buffered(task);
             }
             let arrived = self.read(task)?;
             if !(answered || sent || arrived) {
@@ -386,19 +391,19 @@ impl Connection {
 
     /// Called when no more progress is possible. Sets the timer, and returns `Some` if the fast path is done with the
     /// connection.
-    fn pause(&mut self, task: &mut Task<'_>) -> Option<End> {
+    fn park(&mut self, task: &mut Task<'_>) -> Option<FastPathExit> {
         let is_at_rest = self.under_way.is_empty() && self.unsent.is_empty() && self.is_flushed;
-        self.visitor.rests(is_at_rest);
-        if is_at_rest && self.is_ending() {
-            return Some(End::Closed);
+        self.visitor.set_idle(is_at_rest);
+        if is_at_rest && self.is_closing() {
+            return Some(FastPathExit::Closed);
         }
         if is_at_rest && self.next_is_unusual {
-            return self.hand_over();
+            return self.fall_back();
         }
         if is_at_rest && self.is_at_end {
-            return Some(End::Closed);
+            return Some(FastPathExit::Closed);
         }
-        if is_at_rest && self.under_way.capacity() > UNDER_WAY_KEPT {
+        if is_at_rest && self.under_way.capacity() > IN_FLIGHT_RETAINED_CAPACITY {
             self.under_way = VecDeque::new();
         }
         let is_part = is_at_rest && !self.kept.is_empty();
@@ -408,9 +413,9 @@ impl Connection {
             let now = Instant::now();
             match deadline {
                 Some(deadline) if now >= deadline && is_part && self.closing_since.is_none() => {
-                    return self.hand_over();
+                    return self.fall_back();
                 }
-                Some(deadline) if now >= deadline => return Some(End::Closed),
+                Some(deadline) if now >= deadline => return Some(FastPathExit::Closed),
                 _ => self.set_timer(deadline.unwrap_or(now + self.time_limit.idle), task),
             }
         } else if let Some(deadline) = deadline.filter(|deadline| *deadline < self.timer.deadline()) {
@@ -423,7 +428,7 @@ impl Connection {
     /// read the responses is treated as idle.
     fn deadline(&self) -> Option<Instant> {
         let closing = self.closing_since.map(|since| since + self.time_limit.closing);
-        let part = self.part_since.map(|since| since + PART_TIMEOUT);
+        let part = self.part_since.map(|since| since + PARTIAL_REQUEST_TIMEOUT);
         let idle = self.under_way.is_empty().then(|| self.active + self.time_limit.idle);
         closing.or(part).or(idle)
     }
@@ -435,13 +440,13 @@ impl Connection {
         }
     }
 
-    fn hand_over(&mut self) -> Option<End> {
-        Some(End::Unusual(HandedOver::new(self.stream.take()?, std::mem::take(&mut self.kept))))
+    fn fall_back(&mut self) -> Option<FastPathExit> {
+        Some(FastPathExit::Fallback(RewindStream::new(self.stream.take()?, std::mem::take(&mut self.kept))))
     }
 
     /// Registers this task's waker with the timer and the closing notice. Both retain the waker, so registering once is
     /// enough.
-    fn listen(&mut self, task: &mut Task<'_>) {
+    fn register_waker(&mut self, task: &mut Task<'_>) {
         if self.woken.as_ref().is_none_or(|woken| !woken.will_wake(task.waker())) {
             self.woken = Some(task.waker().clone());
             // The results are ignored here, because each round checks both conditions.
@@ -451,20 +456,20 @@ impl Connection {
     }
 }
 
-impl Future for Connection {
-    type Output = End;
+impl Future for FastConnection {
+    type Output = FastPathExit;
 
-    fn poll(self: Pin<&mut Self>, task: &mut Task<'_>) -> Poll<End> {
+    fn poll(self: Pin<&mut Self>, task: &mut Task<'_>) -> Poll<FastPathExit> {
         let this = self.get_mut();
-        this.listen(task);
+        this.register_waker(task);
         if this.closing_since.is_none() && this.closing.begun.load(Ordering::Acquire) {
             this.closing_since = Some(Instant::now());
         }
-        let end = match this.move_on(task) {
-            Ok(()) => this.pause(task),
+        let end = match this.drive(task) {
+            Ok(()) => this.park(task),
             Err(error) => {
                 tracing::debug!(%error, "connection ended");
-                Some(End::Closed)
+                Some(FastPathExit::Closed)
             }
         };
         end.map_or(Poll::Pending, Poll::Ready)

@@ -20,21 +20,21 @@ mod pipelining;
 mod response;
 mod rewind;
 
-use raftq_types::{access::permissions::Act, ids::JobId};
+use raftq_types::{access::permissions::AccessAction, ids::JobId};
 
 use super::{
-    auth::Need,
-    error::Failure,
+    auth::Permission,
+    error::ApiError,
     handlers::{
         jobs::{read, submit},
         workers::{claim, leases},
     },
-    request::{Call, response::Reply},
+    request::{ApiRequest, response::JsonResponse},
 };
 
-pub use connection::{Closing, Connection, End, IdleLimit};
-pub use parse::may_be_plain;
-pub use rewind::HandedOver;
+pub use connection::{CloseSignal, ConnectionTimeouts, FastConnection, FastPathExit};
+pub use parse::may_be_fast;
+pub use rewind::RewindStream;
 
 /// The most frequent calls.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -57,20 +57,20 @@ impl FastRoute {
         matches!(self, Self::Show(_))
     }
 
-    pub fn need(self) -> Need {
+    pub fn permission(self) -> Permission {
         match self {
-            Self::Submit => Need::Act(Act::Submit),
-            Self::Claim | Self::Leases => Need::Act(Act::Work),
-            Self::Show(_) => Need::Act(Act::SeeJobs),
+            Self::Submit => Permission::Action(AccessAction::Submit),
+            Self::Claim | Self::Leases => Permission::Action(AccessAction::Work),
+            Self::Show(_) => Permission::Action(AccessAction::ReadJobs),
         }
     }
 
-    pub async fn answer(self, call: Call) -> Result<Reply, Failure> {
+    pub async fn handle(self, call: ApiRequest) -> Result<JsonResponse, ApiError> {
         match self {
             Self::Submit => submit::submit(call).await,
             Self::Claim => claim::claim(call).await,
             Self::Leases => leases::leases(call).await,
-            Self::Show(id) => read::show_whole(id, call).await,
+            Self::Show(id) => read::show_all_fields(id, call).await,
         }
     }
 }

@@ -8,7 +8,7 @@ use raftq_types::ids::JobId;
 use super::{FAST_ROUTES, FastRoute, SHOW_ROUTE};
 use crate::http::{
     middleware::is_known_host,
-    request::{DECODED_AT_ONCE_BYTES_MAX, headers::RequestHeaders, is_json},
+    request::{INLINE_DECODE_BYTES_MAX, headers::RequestHeaders, is_json},
 };
 
 /// Requests with more headers go to hyper.
@@ -23,17 +23,17 @@ const ID_DIGITS_MAX: usize = 16;
 /// The result of parsing the buffered bytes of a connection.
 #[derive(Debug)]
 #[expect(clippy::large_enum_variant, reason = "it lives for as long as it takes to look at it")]
-pub enum Parsed<'b> {
+pub enum ParseResult<'b> {
     /// The request is incomplete, and may still turn out to be plain.
     Incomplete,
-    Plain(Plain<'b>),
+    Fast(FastRequest<'b>),
     /// The request must be passed to hyper.
-    Unusual,
+    Fallback,
 }
 
 /// A request that the fast path can handle, because no header requires special treatment.
 #[derive(Debug)]
-pub struct Plain<'b> {
+pub struct FastRequest<'b> {
     pub method: Method,
     pub path: &'b str,
     /// The route label for metrics.
@@ -48,7 +48,7 @@ pub struct Plain<'b> {
 }
 
 /// Whether a connection that begins with these bytes may be for the fast path.
-pub fn may_be_plain(bytes: &[u8]) -> bool {
+pub fn may_be_fast(bytes: &[u8]) -> bool {
     let begins = |with: &[u8]| {
         let common = bytes.len().min(with.len());
         bytes[..common] == with[..common]
@@ -59,33 +59,33 @@ pub fn may_be_plain(bytes: &[u8]) -> bool {
     begins(WRITES) || (begins(READS) && behind_id.is_none_or(|byte| *byte == b' '))
 }
 
-pub fn parse<'b>(bytes: &'b [u8], names: &[String]) -> Parsed<'b> {
-    if !may_be_plain(bytes) {
-        return Parsed::Unusual;
+pub fn parse<'b>(bytes: &'b [u8], names: &[String]) -> ParseResult<'b> {
+    if !may_be_fast(bytes) {
+        return ParseResult::Fallback;
     }
     let mut headers = [const { MaybeUninit::uninit() }; HEADERS_MAX];
     let mut request = httparse::Request::new(&mut []);
     let length = match request.parse_with_uninit_headers(bytes, &mut headers) {
         Ok(httparse::Status::Complete(length)) if length <= HEAD_BYTES_MAX => length,
-        Ok(httparse::Status::Partial) if bytes.len() <= HEAD_BYTES_MAX => return Parsed::Incomplete,
-        Ok(_) | Err(_) => return Parsed::Unusual,
+        Ok(httparse::Status::Partial) if bytes.len() <= HEAD_BYTES_MAX => return ParseResult::Incomplete,
+        Ok(_) | Err(_) => return ParseResult::Fallback,
     };
     let (Some(method), Some(path), Some(1)) = (request.method, request.path, request.version) else {
-        return Parsed::Unusual;
+        return ParseResult::Fallback;
     };
-    let Some((method, route, fast_route)) = find_route(method, path) else { return Parsed::Unusual };
-    let Some(fields) = Fields::read(request.headers) else { return Parsed::Unusual };
-    let Some(body_length) = fields.body_length(fast_route) else { return Parsed::Unusual };
+    let Some((method, route, fast_route)) = find_route(method, path) else { return ParseResult::Fallback };
+    let Some(fields) = ParsedHeaders::read(request.headers) else { return ParseResult::Fallback };
+    let Some(body_length) = fields.body_length(fast_route) else { return ParseResult::Fallback };
     // A one-shot client may close its sending side immediately. Unlike the fast path, hyper still responds to the
     // claim.
     if fields.is_last && fast_route == FastRoute::Claim {
-        return Parsed::Unusual;
+        return ParseResult::Fallback;
     }
     if !is_known_host(fields.host, names) || fields.known.is_forwarded() {
-        return Parsed::Unusual;
+        return ParseResult::Fallback;
     }
     match bytes.get(length..length + body_length) {
-        Some(body) => Parsed::Plain(Plain {
+        Some(body) => ParseResult::Fast(FastRequest {
             method,
             path,
             route,
@@ -95,7 +95,7 @@ pub fn parse<'b>(bytes: &'b [u8], names: &[String]) -> Parsed<'b> {
             body,
             length: length + body_length,
         }),
-        None => Parsed::Incomplete,
+        None => ParseResult::Incomplete,
     }
 }
 
@@ -117,7 +117,7 @@ fn find_route(method: &str, path: &str) -> Option<(Method, &'static str, FastRou
 }
 
 /// The parsed headers of a plain request.
-struct Fields<'b> {
+struct ParsedHeaders<'b> {
     host: &'b str,
     length: Option<&'b str>,
     media: Option<&'b str>,
@@ -128,7 +128,7 @@ struct Fields<'b> {
 /// Longer than the name of any header that matters here.
 const NAME_BYTES_MAX: usize = 20;
 
-impl<'b> Fields<'b> {
+impl<'b> ParsedHeaders<'b> {
     /// Returns `None` if any header is unusual, whether or not the header is valid.
     fn read(headers: &[httparse::Header<'b>]) -> Option<Self> {
         let (mut host, mut length, mut media, mut known) = (None, None, None, RequestHeaders::default());
@@ -159,7 +159,7 @@ impl<'b> Fields<'b> {
                 | b"raftq-keep-jobs"
                 | b"raftq-output-bytes" => return None,
                 name => {
-                    known.note(std::str::from_utf8(name).ok()?, header.value).ok()?;
+                    known.record(std::str::from_utf8(name).ok()?, header.value).ok()?;
                     continue;
                 }
             };
@@ -178,7 +178,7 @@ impl<'b> Fields<'b> {
         let text = self.length.filter(|_| self.media.is_some_and(is_json))?;
         let digits = text.bytes().all(|byte| byte.is_ascii_digit());
         let length = text.parse().ok().filter(|_| digits)?;
-        (1..=DECODED_AT_ONCE_BYTES_MAX).contains(&length).then_some(length)
+        (1..=INLINE_DECODE_BYTES_MAX).contains(&length).then_some(length)
     }
 }
 
@@ -191,17 +191,17 @@ mod tests {
                          Idempotency-Key: a/1\r\nX-Else: 1\r\nConnection: Keep-Alive\r\nContent-Length: 2\r\n\r\n{}";
 
     fn is_unusual(request: &str) -> bool {
-        matches!(parse(request.as_bytes(), &NAMES), Parsed::Unusual)
+        matches!(parse(request.as_bytes(), &NAMES), ParseResult::Fallback)
     }
 
     #[test]
     fn plain_request_is_seen_once_its_last_byte_is_there() {
         for end in 0..PLAIN.len() {
             let parsed = parse(&PLAIN.as_bytes()[..end], &NAMES);
-            assert!(matches!(parsed, Parsed::Incomplete), "{end}: {parsed:?}");
+            assert!(matches!(parsed, ParseResult::Incomplete), "{end}: {parsed:?}");
         }
         let twice = PLAIN.repeat(2);
-        let Parsed::Plain(plain) = parse(twice.as_bytes(), &NAMES) else { panic!("it is plain") };
+        let ParseResult::Fast(plain) = parse(twice.as_bytes(), &NAMES) else { panic!("it is plain") };
         assert_eq!(
             (plain.path, plain.fast_route, plain.body, plain.length),
             ("/v1/jobs", FastRoute::Submit, &b"{}"[..], PLAIN.len())
@@ -212,7 +212,7 @@ mod tests {
     fn last_request_of_a_connection_says_so() {
         for (connection, ends) in [("Keep-Alive", false), ("close", true), ("Close", true)] {
             let request = PLAIN.replacen("Keep-Alive", connection, 1);
-            let Parsed::Plain(plain) = parse(request.as_bytes(), &NAMES) else { panic!("it is plain") };
+            let ParseResult::Fast(plain) = parse(request.as_bytes(), &NAMES) else { panic!("it is plain") };
             assert_eq!(plain.is_last, ends, "{connection}");
         }
     }

@@ -2,16 +2,16 @@
 
 /// The state of an in-flight request that determines whether the next request can start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Begun {
+pub struct InFlightRequest {
     pub is_read: bool,
     /// The request completed on the first poll. The response may not have been written yet.
     pub is_answered: bool,
 }
 
-impl Begun {
+impl InFlightRequest {
     /// Returns whether the next request can start before this request's response is written. `is_queued` indicates that
     /// this request's command is queued for the log.
-    pub fn lets_next_begin(self, is_queued: bool) -> bool {
+    pub fn allows_next(self, is_queued: bool) -> bool {
         match self {
             // The response contains a job, which may be large.
             Self { is_read: true, is_answered: true } => false,
@@ -22,7 +22,7 @@ impl Begun {
     }
 
     /// A read must observe all earlier writes and no later writes, so reads and writes are never in flight together.
-    pub fn goes_with(self, next_is_read: bool) -> bool {
+    pub fn can_overlap_with(self, next_is_read: bool) -> bool {
         self.is_read == next_is_read
     }
 }
@@ -31,30 +31,30 @@ impl Begun {
 mod tests {
     use super::*;
 
-    fn write(is_answered: bool) -> Begun {
-        Begun { is_read: false, is_answered }
+    fn write(is_answered: bool) -> InFlightRequest {
+        InFlightRequest { is_read: false, is_answered }
     }
 
-    fn read(is_answered: bool) -> Begun {
-        Begun { is_read: true, is_answered }
+    fn read(is_answered: bool) -> InFlightRequest {
+        InFlightRequest { is_read: true, is_answered }
     }
 
     #[test]
     fn commands_enter_the_log_in_the_order_of_their_requests() {
-        assert!(!write(false).lets_next_begin(false), "the next command could overtake this one");
-        assert!(write(false).lets_next_begin(true));
-        assert!(write(true).lets_next_begin(false), "a refused command never comes into the log");
+        assert!(!write(false).allows_next(false), "the next command could overtake this one");
+        assert!(write(false).allows_next(true));
+        assert!(write(true).allows_next(false), "a refused command never comes into the log");
     }
 
     #[test]
     fn at_most_one_answer_with_a_job_is_in_memory() {
-        assert!(!read(true).lets_next_begin(false));
-        assert!(read(false).lets_next_begin(false));
+        assert!(!read(true).allows_next(false));
+        assert!(read(false).allows_next(false));
     }
 
     #[test]
     fn a_read_sees_the_writes_before_it_and_none_behind_it() {
-        assert!(write(true).goes_with(false) && read(true).goes_with(true));
-        assert!(!write(true).goes_with(true) && !read(true).goes_with(false));
+        assert!(write(true).can_overlap_with(false) && read(true).can_overlap_with(true));
+        assert!(!write(true).can_overlap_with(true) && !read(true).can_overlap_with(false));
     }
 }

@@ -17,9 +17,9 @@ use tokio::time::Instant;
 
 use crate::http::{
     HttpState,
-    conn::client_connection::Visitor,
-    error::Failure,
-    request::{headers, response::Reply},
+    conn::client_connection::ClientConnection,
+    error::ApiError,
+    request::{headers, response::JsonResponse},
 };
 
 /// The `date` header is formatted again after this long.
@@ -33,10 +33,10 @@ thread_local! {
 }
 
 /// Appends the response to `out` and returns the status. `ends` marks the connection's last response.
-pub fn put(
+pub fn write_result(
     out: &mut Vec<u8>,
-    answer: Result<Reply, Failure>,
-    (http, visitor): (&HttpState, &Visitor),
+    answer: Result<JsonResponse, ApiError>,
+    (http, visitor): (&HttpState, &ClientConnection),
     ends: bool,
     now: Instant,
 ) -> StatusCode {
@@ -44,49 +44,49 @@ pub fn put(
         Ok(reply) => {
             let status = reply.status;
             out.reserve(HEAD_BYTES + reply.body.len());
-            put_head(out, status, ends, now);
-            put_token_end(out, visitor);
+            write_head(out, status, ends, now);
+            write_token_expiry(out, visitor);
             out.extend_from_slice(b"content-type: application/json\r\n");
-            put_index(out, http, reply.index);
-            put_body(out, &reply.body);
+            write_index(out, http, reply.index);
+            write_body(out, &reply.body);
             status
         }
-        Err(failure) => put_response(out, failure.into_response(), (http, visitor), ends, now),
+        Err(failure) => write_response(out, failure.into_response(), (http, visitor), ends, now),
     }
 }
 
-fn put_response(
+fn write_response(
     out: &mut Vec<u8>,
     response: Response,
-    (http, visitor): (&HttpState, &Visitor),
+    (http, visitor): (&HttpState, &ClientConnection),
     ends: bool,
     now: Instant,
 ) -> StatusCode {
     let (head, body) = response.into_parts();
-    put_head(out, head.status, ends, now);
-    put_token_end(out, visitor);
-    for (name, value) in head.headers.iter().filter(|(name, _)| !is_own(name.as_str())) {
+    write_head(out, head.status, ends, now);
+    write_token_expiry(out, visitor);
+    for (name, value) in head.headers.iter().filter(|(name, _)| !is_local_header(name.as_str())) {
         for chunk in [name.as_str().as_bytes(), b": ", value.as_bytes(), b"\r\n"] {
             out.extend_from_slice(chunk);
         }
     }
     // A response forwarded from the leader already has the header.
     if !head.headers.contains_key(headers::INDEX) {
-        put_index(out, http, None);
+        write_index(out, http, None);
     }
     // The body is available immediately, both for local failures and for responses that `Call::send_to_leader` relays.
     let body = body.collect().now_or_never().and_then(Result::ok).unwrap_or_default();
-    put_body(out, &body.to_bytes());
+    write_body(out, &body.to_bytes());
     head.status
 }
 
 /// Returns whether this node always sets the header, instead of copying it from another node's response.
-fn is_own(name: &str) -> bool {
+fn is_local_header(name: &str) -> bool {
     matches!(name, "date" | "cache-control" | "connection" | "content-length" | "transfer-encoding")
         || name == headers::TOKEN_EXPIRES
 }
 
-fn put_head(out: &mut Vec<u8>, status: StatusCode, ends: bool, now: Instant) {
+fn write_head(out: &mut Vec<u8>, status: StatusCode, ends: bool, now: Instant) {
     for chunk in ["HTTP/1.1 ", status.as_str(), " ", status.canonical_reason().unwrap_or_default(), "\r\ndate: "] {
         out.extend_from_slice(chunk.as_bytes());
     }
@@ -99,18 +99,18 @@ fn put_head(out: &mut Vec<u8>, status: StatusCode, ends: bool, now: Instant) {
 }
 
 /// Writes `raftq-index`: the index that the response reflects, or else this node's applied index.
-fn put_index(out: &mut Vec<u8>, http: &HttpState, made_at: Option<u64>) {
-    let index = made_at.unwrap_or_else(|| http.applied());
-    write!(out, "{}: {}.{index}\r\n", headers::INDEX, http.cluster()).expect("writing to memory succeeds");
+fn write_index(out: &mut Vec<u8>, http: &HttpState, made_at: Option<u64>) {
+    let index = made_at.unwrap_or_else(|| http.applied_index());
+    write!(out, "{}: {}.{index}\r\n", headers::INDEX, http.cluster_id()).expect("writing to memory succeeds");
 }
 
-fn put_token_end(out: &mut Vec<u8>, visitor: &Visitor) {
-    if let Some(at) = visitor.token_ends_at() {
+fn write_token_expiry(out: &mut Vec<u8>, visitor: &ClientConnection) {
+    if let Some(at) = visitor.token_expires_at() {
         write!(out, "{}: {at}\r\n", headers::TOKEN_EXPIRES).expect("writing to memory succeeds");
     }
 }
 
-fn put_body(out: &mut Vec<u8>, body: &[u8]) {
+fn write_body(out: &mut Vec<u8>, body: &[u8]) {
     write!(out, "content-length: {}\r\n\r\n", body.len()).expect("writing to memory succeeds");
     out.extend_from_slice(body);
 }

@@ -9,55 +9,55 @@ use std::{
 };
 
 use nix::sys::socket::{Shutdown, shutdown};
-use raftq_common::tls::{Secure, Stream};
+use raftq_common::tls::{MaybeTlsStream, TlsTcpStream};
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     net::TcpStream,
 };
 
-use crate::http::conn::{client_connection::Visitor, disconnect::Caller};
+use crate::http::conn::{client_connection::ClientConnection, disconnect::DisconnectWatcher};
 
 /// A stream that yields the bytes in `prefix`, frees them, and then reads from the connection.
 #[derive(Debug)]
-pub struct HandedOver {
+pub struct RewindStream {
     prefix: Vec<u8>,
     /// How many bytes of `prefix` have been read again.
     read: usize,
-    stream: Held,
+    stream: InnerStream,
 }
 
 #[derive(Debug)]
-enum Held {
-    /// Shared with the [`Caller`] of each request.
+enum InnerStream {
+    /// Shared with the [`DisconnectWatcher`] of each request.
     Plain(Arc<TcpStream>),
-    Secure(Box<Secure>),
+    Secure(Box<TlsTcpStream>),
 }
 
-impl HandedOver {
-    pub fn new(stream: Stream, prefix: Vec<u8>) -> Self {
+impl RewindStream {
+    pub fn new(stream: MaybeTlsStream, prefix: Vec<u8>) -> Self {
         let stream = match stream {
-            Stream::Plain(socket) => Held::Plain(Arc::new(socket)),
-            Stream::Secure(stream) => Held::Secure(stream),
+            MaybeTlsStream::Plain(socket) => InnerStream::Plain(Arc::new(socket)),
+            MaybeTlsStream::Tls(stream) => InnerStream::Secure(stream),
         };
         Self { prefix, read: 0, stream }
     }
 
-    pub fn caller(&self, visitor: Arc<Visitor>) -> Caller {
+    pub fn disconnect_watcher(&self, visitor: Arc<ClientConnection>) -> DisconnectWatcher {
         match &self.stream {
-            Held::Plain(socket) => Caller::of(Arc::clone(socket), visitor),
-            Held::Secure(_) => Caller::unwatched(true, visitor),
+            InnerStream::Plain(socket) => DisconnectWatcher::new(Arc::clone(socket), visitor),
+            InnerStream::Secure(_) => DisconnectWatcher::unwatched(true, visitor),
         }
     }
 }
 
-impl AsyncRead for HandedOver {
+impl AsyncRead for RewindStream {
     fn poll_read(mut self: Pin<&mut Self>, task: &mut Context<'_>, into: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         if self.read == self.prefix.len() {
             return match &mut self.stream {
-                Held::Plain(socket) => {
-                    once_ready(|| socket.poll_read_ready(task), || socket.try_read_buf(into)).map_ok(|_| ())
+                InnerStream::Plain(socket) => {
+                    retry_when_ready(|| socket.poll_read_ready(task), || socket.try_read_buf(into)).map_ok(|_| ())
                 }
-                Held::Secure(stream) => Pin::new(stream).poll_read(task, into),
+                InnerStream::Secure(stream) => Pin::new(stream).poll_read(task, into),
             };
         }
         let count = into.remaining().min(self.prefix.len() - self.read);
@@ -70,11 +70,13 @@ impl AsyncRead for HandedOver {
     }
 }
 
-impl AsyncWrite for HandedOver {
+impl AsyncWrite for RewindStream {
     fn poll_write(mut self: Pin<&mut Self>, task: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         match &mut self.stream {
-            Held::Plain(socket) => once_ready(|| socket.poll_write_ready(task), || socket.try_write(bytes)),
-            Held::Secure(stream) => Pin::new(stream).poll_write(task, bytes),
+            InnerStream::Plain(socket) => {
+                retry_when_ready(|| socket.poll_write_ready(task), || socket.try_write(bytes))
+            }
+            InnerStream::Secure(stream) => Pin::new(stream).poll_write(task, bytes),
         }
     }
 
@@ -84,8 +86,10 @@ impl AsyncWrite for HandedOver {
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
         match &mut self.stream {
-            Held::Plain(socket) => once_ready(|| socket.poll_write_ready(task), || socket.try_write_vectored(slices)),
-            Held::Secure(stream) => Pin::new(stream).poll_write_vectored(task, slices),
+            InnerStream::Plain(socket) => {
+                retry_when_ready(|| socket.poll_write_ready(task), || socket.try_write_vectored(slices))
+            }
+            InnerStream::Secure(stream) => Pin::new(stream).poll_write_vectored(task, slices),
         }
     }
 
@@ -95,21 +99,23 @@ impl AsyncWrite for HandedOver {
 
     fn poll_flush(mut self: Pin<&mut Self>, task: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut self.stream {
-            Held::Plain(_) => Poll::Ready(Ok(())),
-            Held::Secure(stream) => Pin::new(stream).poll_flush(task),
+            InnerStream::Plain(_) => Poll::Ready(Ok(())),
+            InnerStream::Secure(stream) => Pin::new(stream).poll_flush(task),
         }
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, task: &mut Context<'_>) -> Poll<io::Result<()>> {
         match &mut self.stream {
-            Held::Plain(socket) => Poll::Ready(shutdown(socket.as_raw_fd(), Shutdown::Write).map_err(io::Error::from)),
-            Held::Secure(stream) => Pin::new(stream).poll_shutdown(task),
+            InnerStream::Plain(socket) => {
+                Poll::Ready(shutdown(socket.as_raw_fd(), Shutdown::Write).map_err(io::Error::from))
+            }
+            InnerStream::Secure(stream) => Pin::new(stream).poll_shutdown(task),
         }
     }
 }
 
 /// Retries an operation that returns `WouldBlock`, because socket readiness can be stale.
-fn once_ready<T>(
+fn retry_when_ready<T>(
     mut is_ready: impl FnMut() -> Poll<io::Result<()>>,
     mut act: impl FnMut() -> io::Result<T>,
 ) -> Poll<io::Result<T>> {

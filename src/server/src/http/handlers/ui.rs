@@ -8,14 +8,14 @@ use axum::{
     response::{IntoResponse, Response},
 };
 
-use crate::http::error::Failure;
+use crate::http::error::ApiError;
 
 /// The page may load files from this node and send requests to it, and nothing else. It has no inline code.
-const POLICY: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; connect-src 'self'; \
+const CSP_VALUE: &str = "default-src 'none'; style-src 'self'; script-src 'self'; img-src 'self'; connect-src 'self'; \
                       base-uri 'none'; form-action 'none'; frame-ancestors 'none'";
 const JAVASCRIPT: &str = "text/javascript; charset=utf-8";
 
-struct File {
+struct StaticAsset {
     name: &'static str,
     media: &'static str,
     text: &'static str,
@@ -23,13 +23,13 @@ struct File {
 
 macro_rules! files {
     ($($name:literal $media:expr;)*) => {
-        &[$(File { name: $name, media: $media, text: include_str!(concat!("../../../ui/", $name)) },)*]
+        &[$(StaticAsset { name: $name, media: $media, text: include_str!(concat!("../../../ui/", $name)) },)*]
     };
 }
 
-const INDEX: File =
-    File { name: "index.html", media: "text/html; charset=utf-8", text: include_str!("../../../ui/index.html") };
-static FILES: &[File] = files! {
+const INDEX: StaticAsset =
+    StaticAsset { name: "index.html", media: "text/html; charset=utf-8", text: include_str!("../../../ui/index.html") };
+static FILES: &[StaticAsset] = files! {
     "acts.js" JAVASCRIPT;
     "api.js" JAVASCRIPT;
     "chain.js" JAVASCRIPT;
@@ -58,24 +58,24 @@ static FILES: &[File] = files! {
 };
 
 pub async fn index(headers: HeaderMap) -> Response {
-    INDEX.answer(&headers)
+    INDEX.respond(&headers)
 }
 
-pub async fn file(Path(name): Path<String>, headers: HeaderMap) -> Result<Response, Failure> {
+pub async fn file(Path(name): Path<String>, headers: HeaderMap) -> Result<Response, ApiError> {
     let file = FILES.iter().find(|file| file.name == name);
-    let file = file.ok_or_else(|| Failure::new("not_found", "the page has no such file"))?;
-    Ok(file.answer(&headers))
+    let file = file.ok_or_else(|| ApiError::new("not_found", "the page has no such file"))?;
+    Ok(file.respond(&headers))
 }
 
-impl File {
+impl StaticAsset {
     /// Browsers revalidate their cached copy on every load, so they never mix old and new files after an upgrade.
-    fn answer(&self, asked: &HeaderMap) -> Response {
-        let tag = self.tag();
+    fn respond(&self, asked: &HeaderMap) -> Response {
+        let tag = self.etag();
         let known = asked.get(header::IF_NONE_MATCH).and_then(|tags| tags.to_str().ok());
         let is_current = known.is_some_and(|tags| tags.contains(&tag));
         let headers = [
             (header::CONTENT_TYPE, self.media),
-            (header::CONTENT_SECURITY_POLICY, POLICY),
+            (header::CONTENT_SECURITY_POLICY, CSP_VALUE),
             (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
             (header::REFERRER_POLICY, "no-referrer"),
             (header::CACHE_CONTROL, "no-cache"),
@@ -88,7 +88,7 @@ impl File {
     }
 
     /// Returns an ETag derived from the file's content.
-    fn tag(&self) -> String {
+    fn etag(&self) -> String {
         let mut hasher = DefaultHasher::new();
         self.text.hash(&mut hasher);
         format!("\"{:016x}\"", hasher.finish())
@@ -127,9 +127,9 @@ mod tests {
     fn a_copy_is_asked_for_again_only_if_it_is_old() {
         let status = |tags: &str| {
             let asked = HeaderMap::from_iter([(header::IF_NONE_MATCH, tags.parse().expect("a value"))]);
-            INDEX.answer(&asked).status()
+            INDEX.respond(&asked).status()
         };
-        assert_eq!(status(&format!("\"0\", {}", INDEX.tag())), StatusCode::NOT_MODIFIED);
+        assert_eq!(status(&format!("\"0\", {}", INDEX.etag())), StatusCode::NOT_MODIFIED);
         assert_eq!(status("\"0\""), StatusCode::OK);
     }
 }

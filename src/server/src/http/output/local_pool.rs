@@ -10,14 +10,14 @@ use raftq_types::ids::{JobId, LeaseId};
 pub trait LocalPool: Send + Sync {
     /// Returns whether commands can read the node's files, including keys and tokens, and the operator has not accepted
     /// that risk.
-    fn exposes_the_node(&self) -> bool;
+    fn exposes_node_files(&self) -> bool;
 
     /// Returns the tail of the command's output so far, or `None` if no command runs here under this lease. A finished
     /// command remains available for a while if it wrote more than its report retains.
     fn output(&self, job: JobId, lease: LeaseId) -> BoxFuture<'_, Option<LiveOutput>>;
 
     /// Stops claiming, gives running commands up to `wait` to finish, and returns the jobs that had to be interrupted.
-    fn finish_jobs(&self, wait: Duration) -> BoxFuture<'_, Vec<JobId>>;
+    fn drain(&self, wait: Duration) -> BoxFuture<'_, Vec<JobId>>;
 
     /// Resumes normal operation, if this node is the leader, after a leadership transfer has completed or failed.
     fn resume(&self);

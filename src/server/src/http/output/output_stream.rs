@@ -5,8 +5,8 @@ use std::{char::REPLACEMENT_CHARACTER, collections::BTreeSet, sync::Arc, time::D
 
 use axum::body::Bytes;
 use raftq_api::{JobParts, Written};
-use raftq_common::output_store::{Run, Stream};
-use raftq_raft::{OutputPlace, PIECE_BYTES_MAX};
+use raftq_common::output_store::{AttemptId, Stream};
+use raftq_raft::{CHUNK_BYTES_MAX, OutputLocation};
 use raftq_types::job::{Attempt, Status};
 use tokio::time::Instant;
 
@@ -14,18 +14,18 @@ use crate::http::{HttpState, LiveOutput, LiveText};
 
 /// The attempt that a client requested.
 #[derive(Clone, Debug)]
-pub struct Chosen {
-    pub run: Run,
+pub struct SelectedAttempt {
+    pub run: AttemptId,
     pub op: u32,
     pub number: u32,
     /// The attempt's record, once the attempt has finished.
     pub record: Option<Attempt>,
 }
 
-impl Chosen {
+impl SelectedAttempt {
     /// Selects the matching attempt that is running, or else the newest recorded match. `parts` must include the job's
     /// ops.
-    pub fn of(parts: &JobParts, op: Option<u32>, number: Option<u32>) -> Option<Self> {
+    pub fn select(parts: &JobParts, op: Option<u32>, number: Option<u32>) -> Option<Self> {
         let is_meant = |of: u32, is: u32| op.is_none_or(|op| op == of) && number.is_none_or(|number| number == is);
         let running = Self::running(parts).filter(|running| is_meant(running.op, running.number));
         // An interrupted attempt has number 0, because the next attempt reuses the number. Until then, the interrupted
@@ -36,7 +36,7 @@ impl Chosen {
     }
 
     /// Looks up the same attempt again. Returns `None` if newer records have evicted the attempt's record.
-    pub fn again(parts: &JobParts, run: Run) -> Option<Self> {
+    pub fn refresh(parts: &JobParts, run: AttemptId) -> Option<Self> {
         let running = Self::running(parts).filter(|running| running.run == run);
         running.or_else(|| Self::newest(parts, |_, attempt| attempt.lease == run.lease))
     }
@@ -45,14 +45,14 @@ impl Chosen {
         let job = &parts.job;
         let lease = job.lease().filter(|_| matches!(job.status(), Status::Running | Status::Canceling))?;
         let (op, number) = (job.current() as u32, job.current_op().runs().attempts);
-        Some(Self { run: Run { job: job.id, lease: lease.id }, op, number, record: None })
+        Some(Self { run: AttemptId { job: job.id, lease: lease.id }, op, number, record: None })
     }
 
     fn newest(parts: &JobParts, is_meant: impl Fn(u32, &Attempt) -> bool) -> Option<Self> {
         let recorded = parts.attempts.iter().flat_map(|(op, attempts)| attempts.iter().map(|attempt| (*op, attempt)));
         let meant = recorded.filter(|(op, attempt)| is_meant(*op, attempt));
         let (op, attempt) = meant.max_by_key(|(_, attempt)| attempt.lease)?;
-        let run = Run { job: parts.job.id, lease: attempt.lease };
+        let run = AttemptId { job: parts.job.id, lease: attempt.lease };
         Some(Self { run, op, number: attempt.number, record: Some(attempt.clone()) })
     }
 }
@@ -73,42 +73,42 @@ pub struct Extent {
 }
 
 /// How long a worker can take to send the first output bytes after a command has finished.
-const FIRST_BYTES_MS: u64 = 3_000;
+const FIRST_BYTES_TIMEOUT_MS: u64 = 3_000;
 /// How long the upload of a finished command's last bytes can stall before the reader stops waiting.
-const LAST_BYTES: Duration = Duration::from_secs(5);
-const LOOK_AGAIN: Duration = Duration::from_millis(25);
+const LAST_BYTES_TIMEOUT: Duration = Duration::from_secs(5);
+const RETRY_INTERVAL: Duration = Duration::from_millis(25);
 /// How often to poll for a running command's new output while a member is not responding.
-const NEWS_EVERY: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Clone)]
-pub struct Reading {
+pub struct OutputReader {
     http: Arc<HttpState>,
-    run: Run,
+    run: AttemptId,
     stream: Stream,
     is_running: bool,
     /// The wall-clock time at which the attempt finished.
     ended_ms: u64,
-    texts: Texts,
+    texts: InlineOutput,
     /// The member with the files.
     holder: Option<u64>,
     /// Members that could not be queried for files.
     pub unasked: BTreeSet<u64>,
 }
 
-impl Reading {
-    pub fn of(http: &Arc<HttpState>, chosen: &Chosen, stream: Stream) -> Self {
-        let texts = chosen.record.as_ref().map(|record| Texts::of_record(record, stream)).unwrap_or_default();
+impl OutputReader {
+    pub fn new(http: &Arc<HttpState>, chosen: &SelectedAttempt, stream: Stream) -> Self {
+        let texts = chosen.record.as_ref().map(|record| InlineOutput::from_record(record, stream)).unwrap_or_default();
         let ended_ms = chosen.record.as_ref().and_then(|record| record.ended_at).map_or(0, |at| at.0);
         let (http, is_running) = (Arc::clone(http), chosen.record.is_none());
         Self { http, run: chosen.run, stream, is_running, ended_ms, texts, holder: None, unasked: BTreeSet::new() }
     }
 
     /// Continues an earlier read of the same attempt, querying the member that had the stream first.
-    pub fn after(self, before: Option<&Self>) -> Self {
+    pub fn resume_from(self, before: Option<&Self>) -> Self {
         Self { holder: before.and_then(|before| before.holder), ..self }
     }
 
-    pub fn run(&self) -> Run {
+    pub fn run(&self) -> AttemptId {
         self.run
     }
 
@@ -117,21 +117,21 @@ impl Reading {
     }
 
     /// Returns whether any source for this stream has been found.
-    pub fn is_known(&self) -> bool {
+    pub fn has_source(&self) -> bool {
         self.holder.is_some() || self.texts.total.is_some()
     }
 
     /// Locates the bytes starting at `from`. A finished command's output may still be in transit to a file, so this
     /// method waits briefly for the first bytes, and then for as long as the transfer makes progress.
     pub async fn extent(&mut self, from: u64) -> Extent {
-        let (mut extent, mut moved_at) = (self.look(from).await, Instant::now());
+        let (mut extent, mut moved_at) = (self.current_extent(from).await, Instant::now());
         while !self.is_running
             && extent.begins > from
-            && moved_at.elapsed() < LAST_BYTES
-            && (extent.is_open || self.has_just_ended())
+            && moved_at.elapsed() < LAST_BYTES_TIMEOUT
+            && (extent.is_open || self.has_just_finished())
         {
-            tokio::time::sleep(LOOK_AGAIN).await;
-            let before = std::mem::replace(&mut extent, self.look(from).await);
+            tokio::time::sleep(RETRY_INTERVAL).await;
+            let before = std::mem::replace(&mut extent, self.current_extent(from).await);
             if extent.kept != before.kept {
                 moved_at = Instant::now();
             }
@@ -139,19 +139,19 @@ impl Reading {
         extent
     }
 
-    fn has_just_ended(&self) -> bool {
-        self.http.node.clock().wall_ms().saturating_sub(self.ended_ms) < FIRST_BYTES_MS
+    fn has_just_finished(&self) -> bool {
+        self.http.node.clock().wall_ms().saturating_sub(self.ended_ms) < FIRST_BYTES_TIMEOUT_MS
     }
 
-    async fn look(&mut self, from: u64) -> Extent {
+    async fn current_extent(&mut self, from: u64) -> Extent {
         if self.texts.is_whole {
             let end = self.texts.total.unwrap_or(0);
             return Extent { begins: from.min(end), whole_to: end, end, kept: 0, is_open: false };
         }
-        let place = self.find(from).await;
+        let place = self.locate_files(from).await;
         (self.holder, self.unasked) = (place.node, place.unasked);
         if self.is_running && self.holder.is_none() {
-            self.texts = Texts::of_running(&self.http, self.run, self.stream).await;
+            self.texts = InlineOutput::from_live_output(&self.http, self.run, self.stream).await;
         }
         let kept = place.kept.unwrap_or_default();
         let texts = self.texts.parts.iter().map(|(begins, text)| ((*begins).max(from), begins + text.len() as u64));
@@ -171,32 +171,32 @@ impl Reading {
 
     /// Searches all members for the files. For a running command, stops waiting for unresponsive members once another
     /// source has new output.
-    async fn find(&self, from: u64) -> OutputPlace {
+    async fn locate_files(&self, from: u64) -> OutputLocation {
         let outputs = self.http.node.outputs();
         if !self.is_running {
             return outputs.find(self.run, self.stream, from, self.texts.total).await;
         }
         tokio::select! {
             place = outputs.find(self.run, self.stream, from, None) => place,
-            place = self.news(from) => place,
+            place = self.wait_for_output(from) => place,
         }
     }
 
     /// Waits until the next byte is available from the same source as the previous bytes. Only [`Self::find`] reports
     /// gaps.
-    async fn news(&self, from: u64) -> OutputPlace {
+    async fn wait_for_output(&self, from: u64) -> OutputLocation {
         loop {
-            tokio::time::sleep(NEWS_EVERY).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
             let (is_news, place) = match self.holder {
                 Some(holder) => {
                     let kept = self.http.node.outputs().read(holder, self.run, self.stream, from, 0).await;
                     let is_news = kept.as_ref().is_some_and(|kept| kept.begins <= from && kept.whole_to > from);
-                    (is_news, OutputPlace { node: Some(holder), kept, unasked: self.unasked.clone() })
+                    (is_news, OutputLocation { node: Some(holder), kept, unasked: self.unasked.clone() })
                 }
                 // Short output is not in a file yet.
                 None => {
-                    let texts = Texts::of_running(&self.http, self.run, self.stream).await;
-                    (texts.read(from, 1).is_some(), OutputPlace::default())
+                    let texts = InlineOutput::from_live_output(&self.http, self.run, self.stream).await;
+                    (texts.read(from, 1).is_some(), OutputLocation::default())
                 }
             };
             if is_news {
@@ -215,7 +215,7 @@ impl Reading {
     }
 
     async fn read(&self, at: u64, most: u64) -> Option<Bytes> {
-        let most = most.min(PIECE_BYTES_MAX as u64);
+        let most = most.min(CHUNK_BYTES_MAX as u64);
         if let Some(holder) = self.holder
             && let Some(piece) = self.http.node.outputs().read(holder, self.run, self.stream, at, most as u32).await
             && piece.begins == at
@@ -229,7 +229,7 @@ impl Reading {
 
 /// The parts of a stream that are known from the record or from live output.
 #[derive(Clone, Debug, Default)]
-struct Texts {
+struct InlineOutput {
     /// The known byte ranges, each with a start offset.
     parts: Vec<(u64, Bytes)>,
     /// The total number of bytes written.
@@ -238,8 +238,8 @@ struct Texts {
     is_whole: bool,
 }
 
-impl Texts {
-    fn of_record(record: &Attempt, stream: Stream) -> Self {
+impl InlineOutput {
+    fn from_record(record: &Attempt, stream: Stream) -> Self {
         let text = match stream {
             Stream::Stdout => &record.stdout,
             Stream::Stderr => &record.stderr,
@@ -251,18 +251,22 @@ impl Texts {
         };
         let (written, total) = (Written::kept(text), Written::total_of_kept(text));
         let is_whole = written.is_whole() && total.is_some() && !text.contains(REPLACEMENT_CHARACTER);
-        Self { parts: written.parts().map(|(begins, part)| (begins, bytes_of(part))).into(), total, is_whole }
+        Self { parts: written.parts().map(|(begins, part)| (begins, to_original_bytes(part))).into(), total, is_whole }
     }
 
-    async fn of_running(http: &HttpState, run: Run, stream: Stream) -> Self {
-        let live = http.pool.output(run.job, run.lease).await.or_else(|| http.live_output.of(run.lease));
+    async fn from_live_output(http: &HttpState, run: AttemptId, stream: Stream) -> Self {
+        let live = http.pool.output(run.job, run.lease).await.or_else(|| http.live_output.get(run.lease));
         let Some(LiveOutput { stdout, stderr, .. }) = live else { return Self::default() };
         let LiveText { text, total } = if stream == Stream::Stdout { stdout } else { stderr };
-        let begins = total.unwrap_or(0).saturating_sub(text.chars().map(bytes_behind).sum());
+        let begins = total.unwrap_or(0).saturating_sub(text.chars().map(original_char_length).sum());
         // The last character may be truncated, in which case the next poll returns it in full. Non-text output is read
         // from a file.
         let known = text.split(REPLACEMENT_CHARACTER).next().unwrap_or_default();
-        Self { parts: vec![(begins, bytes_of(known))], total: Some(begins + known.len() as u64), is_whole: false }
+        Self {
+            parts: vec![(begins, to_original_bytes(known))],
+            total: Some(begins + known.len() as u64),
+            is_whole: false,
+        }
     }
 
     fn read(&self, at: u64, most: usize) -> Option<Bytes> {
@@ -274,13 +278,13 @@ impl Texts {
 }
 
 /// Converts text to bytes, with a question mark for each non-text byte that the record replaced.
-fn bytes_of(text: &str) -> Bytes {
+fn to_original_bytes(text: &str) -> Bytes {
     match text.contains(REPLACEMENT_CHARACTER) {
         true => text.replace(REPLACEMENT_CHARACTER, "?").into(),
         false => Bytes::copy_from_slice(text.as_bytes()),
     }
 }
 
-fn bytes_behind(char: char) -> u64 {
+fn original_char_length(char: char) -> u64 {
     if char == REPLACEMENT_CHARACTER { 1 } else { char.len_utf8() as u64 }
 }

@@ -14,7 +14,7 @@ use std::{
 
 use bytes::Bytes;
 use futures::StreamExt;
-use raftq_common::output_store::{Run, Stream};
+use raftq_common::output_store::{AttemptId, Stream};
 use tokio::sync::broadcast::{self, error::RecvError};
 use tokio_util::task::AbortOnDropHandle;
 
@@ -23,7 +23,7 @@ const BACKLOG: usize = 16;
 
 /// What a stream contains at some offset.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Content {
+pub enum StreamContent {
     Bytes(Bytes),
     /// This many bytes are no longer available.
     Gap(u64),
@@ -31,33 +31,33 @@ pub enum Content {
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Update {
+pub struct StreamUpdate {
     pub offset: u64,
-    pub content: Content,
+    pub content: StreamContent,
 }
 
 /// The watchers of this node. Their subscriptions own them, so a watcher stops when its last reader leaves.
 #[derive(Default)]
 pub struct OutputWatchers {
-    watchers: Mutex<BTreeMap<(Run, Stream), Weak<Watcher>>>,
+    watchers: Mutex<BTreeMap<(AttemptId, Stream), Weak<OutputWatcher>>>,
 }
 
 pub struct Subscription {
     /// The watcher broadcasts no bytes before this offset to this subscription.
     pub start: u64,
-    updates: broadcast::Receiver<Update>,
-    _watcher: Arc<Watcher>,
+    updates: broadcast::Receiver<StreamUpdate>,
+    _watcher: Arc<OutputWatcher>,
 }
 
-struct Watcher {
+struct OutputWatcher {
     /// Weak, so that the channel closes when the task ends.
-    updates: broadcast::WeakSender<Update>,
+    updates: broadcast::WeakSender<StreamUpdate>,
     /// The offset of the next update.
     offset: Arc<AtomicU64>,
     _task: AbortOnDropHandle<()>,
 }
 
-impl Content {
+impl StreamContent {
     /// How far this advances the offset.
     pub fn length(&self) -> u64 {
         match self {
@@ -83,9 +83,9 @@ impl OutputWatchers {
     /// `offset`. Otherwise `contents` is dropped without being polled.
     pub fn subscribe(
         &self,
-        key: (Run, Stream),
+        key: (AttemptId, Stream),
         offset: u64,
-        contents: impl futures::Stream<Item = Content> + Send + 'static,
+        contents: impl futures::Stream<Item = StreamContent> + Send + 'static,
     ) -> Subscription {
         let mut watchers = self.watchers.lock().expect("nothing panics under this lock");
         if let Some(watcher) = watchers.get(&key).and_then(Weak::upgrade)
@@ -99,7 +99,7 @@ impl OutputWatchers {
         let (sender, updates) = broadcast::channel(BACKLOG);
         let (weak_sender, next_offset) = (sender.downgrade(), Arc::new(AtomicU64::new(offset)));
         let task = AbortOnDropHandle::new(tokio::spawn(publish(contents, Arc::clone(&next_offset), sender)));
-        let watcher = Arc::new(Watcher { updates: weak_sender, offset: next_offset, _task: task });
+        let watcher = Arc::new(OutputWatcher { updates: weak_sender, offset: next_offset, _task: task });
         watchers.retain(|_, watcher| watcher.strong_count() > 0);
         watchers.insert(key, Arc::downgrade(&watcher));
         Subscription { start: offset, updates, _watcher: watcher }
@@ -108,7 +108,7 @@ impl OutputWatchers {
 
 impl Subscription {
     /// Returns the oldest update that is still retained, or `None` once the watcher has stopped. Cancel safe.
-    pub async fn next(&mut self) -> Option<Update> {
+    pub async fn next(&mut self) -> Option<StreamUpdate> {
         loop {
             match self.updates.recv().await {
                 Ok(update) => return Some(update),
@@ -120,14 +120,14 @@ impl Subscription {
 }
 
 async fn publish(
-    contents: impl futures::Stream<Item = Content>,
+    contents: impl futures::Stream<Item = StreamContent>,
     next_offset: Arc<AtomicU64>,
-    sender: broadcast::Sender<Update>,
+    sender: broadcast::Sender<StreamUpdate>,
 ) {
     let mut contents = pin!(contents);
     while let Some(content) = contents.next().await {
         let offset = next_offset.fetch_add(content.length(), Ordering::SeqCst);
-        if sender.send(Update { offset, content }).is_err() {
+        if sender.send(StreamUpdate { offset, content }).is_err() {
             return;
         }
     }
@@ -141,16 +141,16 @@ mod tests {
 
     use super::*;
 
-    const KEY: (Run, Stream) = (Run { job: JobId(1), lease: LeaseId(2) }, Stream::Stdout);
+    const KEY: (AttemptId, Stream) = (AttemptId { job: JobId(1), lease: LeaseId(2) }, Stream::Stdout);
 
-    fn subscribe(watchers: &OutputWatchers) -> (mpsc::UnboundedSender<Content>, Subscription) {
+    fn subscribe(watchers: &OutputWatchers) -> (mpsc::UnboundedSender<StreamContent>, Subscription) {
         let (sender, mut receiver) = mpsc::unbounded_channel();
         let contents = stream::poll_fn(move |context| receiver.poll_recv(context));
         (sender, watchers.subscribe(KEY, 10, contents))
     }
 
-    fn bytes(text: &'static str) -> Content {
-        Content::Bytes(Bytes::from_static(text.as_bytes()))
+    fn bytes(text: &'static str) -> StreamContent {
+        StreamContent::Bytes(Bytes::from_static(text.as_bytes()))
     }
 
     #[tokio::test]
@@ -162,7 +162,7 @@ mod tests {
         drop(first);
         source.send(bytes("abc")).expect("the watcher outlives its first reader");
         for reader in &mut readers {
-            assert_eq!(reader.next().await, Some(Update { offset: 10, content: bytes("abc") }));
+            assert_eq!(reader.next().await, Some(StreamUpdate { offset: 10, content: bytes("abc") }));
         }
         assert_eq!(subscribe(&watchers).1.start, 13);
         drop(readers);
@@ -185,7 +185,7 @@ mod tests {
     fn skip_removes_only_what_the_reader_has() {
         assert_eq!(bytes("abc").skip(1), Some(bytes("bc")));
         assert_eq!(bytes("abc").skip(3), None);
-        assert_eq!(Content::Gap(5).skip(2), Some(Content::Gap(3)));
-        assert_eq!(Content::End.skip(7), Some(Content::End));
+        assert_eq!(StreamContent::Gap(5).skip(2), Some(StreamContent::Gap(3)));
+        assert_eq!(StreamContent::End.skip(7), Some(StreamContent::End));
     }
 }

@@ -8,24 +8,24 @@ use http_body_util::BodyExt;
 use raftq_raft::{Consistency, LeaderInfo};
 use serde::de::DeserializeOwned;
 
-use crate::http::request::{Call, headers::NotLeader};
+use crate::http::request::{ApiRequest, headers::FollowerPolicy};
 
 /// Slower members are omitted, so that the response is prompt even if a member is down.
 const MEMBER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Returns the responses of the members that respond in time. No member is queried if another node forwarded the
 /// request, or if the client requested a local read.
-pub async fn ask_others<T: DeserializeOwned>(call: &Call) -> Vec<T> {
-    if call.context.if_not_leader == NotLeader::Refuse || call.context.consistency == Consistency::Local {
+pub async fn query_other_members<T: DeserializeOwned>(call: &ApiRequest) -> Vec<T> {
+    if call.context.if_not_leader == FollowerPolicy::Reject || call.context.consistency == Consistency::Local {
         return Vec::new();
     }
     let (own, members) = (call.http.node.id(), call.http.node.status().members);
     let others = members.into_iter().filter(|member| member.id != own);
-    let asking = others.map(|member| ask(call, LeaderInfo { id: member.id, api: member.api }));
+    let asking = others.map(|member| query_member(call, LeaderInfo { id: member.id, api: member.api }));
     join_all(asking).await.into_iter().flatten().collect()
 }
 
-async fn ask<T: DeserializeOwned>(call: &Call, member: LeaderInfo) -> Option<T> {
+async fn query_member<T: DeserializeOwned>(call: &ApiRequest, member: LeaderInfo) -> Option<T> {
     let asking = async {
         let answer = call.http.forwarder.forward(call, &member).await.ok()?;
         let answer = (answer.status() == StatusCode::OK).then_some(answer)?;

@@ -14,16 +14,16 @@ use http_body_util::Full;
 use hyper::body::Bytes;
 use hyper_util::{client::legacy::Client, rt::TokioExecutor};
 use raftq_common::{
-    os::rlimit::{self, Shares},
-    tls::{Connector, Port},
+    os::rlimit::{self, DescriptorBudget},
+    tls::{Connector, TlsPort},
 };
 use raftq_raft::LeaderInfo;
 use tokio::{sync::Semaphore, time::Instant};
 
 use crate::http::{
-    error::Failure,
+    error::ApiError,
     request::{
-        Call,
+        ApiRequest,
         headers::{self, forwarded_headers},
     },
 };
@@ -31,10 +31,10 @@ use crate::http::{
 /// How long to wait for a response from a leader that is transferring leadership. That node still completes the request
 /// or reports that nothing changed. This is also how long a claim's first attempt can take after the client has stopped
 /// sending.
-const LATE_ANSWER_TIMEOUT: Duration = Duration::from_secs(1);
+const LATE_RESPONSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// How long writes use the peer port after the leader's client port was unreachable.
-const OUT_OF_REACH: Duration = Duration::from_secs(30);
+const UNREACHABLE_COOLDOWN: Duration = Duration::from_secs(30);
 
 /// A pool of connections to the API addresses of other nodes.
 pub struct Forwarder {
@@ -50,10 +50,10 @@ pub struct Forwarder {
 
 impl Forwarder {
     /// `port` is this node's API port. Connections to other nodes use the same TLS settings.
-    pub fn new(id: u64, port: Arc<Port>) -> Self {
-        let places = Semaphore::new(Shares::of(rlimit::limit()).forwards);
+    pub fn new(id: u64, port: Arc<TlsPort>) -> Self {
+        let places = Semaphore::new(DescriptorBudget::from_limit(rlimit::limit()).forwards);
         Self {
-            client: Client::builder(TokioExecutor::new()).build(Connector::of_node(port)),
+            client: Client::builder(TokioExecutor::new()).build(Connector::for_node(port)),
             id,
             places,
             failed_at: Mutex::default(),
@@ -61,49 +61,57 @@ impl Forwarder {
     }
 
     /// Returns whether the leader's client address was recently unreachable. The peer address may still work.
-    pub fn has_failed(&self) -> bool {
-        self.failed_at.lock().expect("nothing panics under this lock").is_some_and(|at| at.elapsed() < OUT_OF_REACH)
+    pub fn is_unreachable(&self) -> bool {
+        self.failed_at
+            .lock()
+            .expect("nothing panics under this lock")
+            .is_some_and(|at| at.elapsed() < UNREACHABLE_COOLDOWN)
     }
 
-    pub async fn forward(&self, call: &Call, leader: &LeaderInfo) -> Result<Response, Failure> {
+    pub async fn forward(&self, call: &ApiRequest, leader: &LeaderInfo) -> Result<Response, ApiError> {
         let Ok(Ok(_place)) = tokio::time::timeout(call.context.time_left(), self.places.acquire()).await else {
-            return Err(Failure::new("busy", format!("too many requests are forwarded here; ask {}", leader.api)));
+            return Err(ApiError::new("busy", format!("too many requests are forwarded here; ask {}", leader.api)));
         };
         let left = call.context.time_left();
         let request = self.request(call, leader, left)?;
         let answered = tokio::time::timeout(left + call.context.wait, self.client.request(request));
         let answered = tokio::select! {
             answered = answered => answered,
-            () = until_another_leads(call, leader.id) => return Err(Failure::outcome_unknown()),
-            () = until_client_has_gone(call, Instant::now()) => return Err(Failure::outcome_unknown()),
+            () = until_leader_changes(call, leader.id) => return Err(ApiError::outcome_unknown()),
+            () = until_client_disconnects(call, Instant::now()) => return Err(ApiError::outcome_unknown()),
         };
         match answered {
-            Err(_) => Err(Failure::outcome_unknown()),
+            Err(_) => Err(ApiError::outcome_unknown()),
             // The connection failed before any byte was sent, typically because the leader has just stopped.
             Ok(Err(error)) if error.is_connect() => {
                 // Requests also go to other members, whose failures imply nothing about the leader.
                 if call.http.other_leader().is_none_or(|now| now.id == leader.id) {
                     *self.failed_at.lock().expect("nothing panics under this lock") = Some(Instant::now());
                 }
-                Err(Failure::no_leader())
+                Err(ApiError::no_leader())
             }
-            Ok(Err(_)) => Err(Failure::outcome_unknown()),
+            Ok(Err(_)) => Err(ApiError::outcome_unknown()),
             Ok(Ok(answer)) => Ok(answer.map(Body::new)),
         }
     }
 
-    fn request(&self, call: &Call, leader: &LeaderInfo, left: Duration) -> Result<Request<Full<Bytes>>, Failure> {
+    fn request(
+        &self,
+        call: &ApiRequest,
+        leader: &LeaderInfo,
+        left: Duration,
+    ) -> Result<Request<Full<Bytes>>, ApiError> {
         let mut request = Request::builder()
             .method(call.context.method().clone())
             .uri(format!("http://{}{}", leader.api, call.context.path))
             .header(headers::FORWARDED, self.id)
             .header(headers::TIMEOUT, left.as_millis().max(1).to_string())
             .body(Full::new(call.body.clone()))
-            .map_err(|_| Failure::internal())?;
+            .map_err(|_| ApiError::internal())?;
         request.headers_mut().extend(forwarded_headers(&call.headers));
         if let Some(secret) = call.context.credentials.secret() {
             let mut value =
-                HeaderValue::try_from(format!("Bearer {}", secret.reveal())).map_err(|_| Failure::internal())?;
+                HeaderValue::try_from(format!("Bearer {}", secret.reveal())).map_err(|_| ApiError::internal())?;
             value.set_sensitive(true);
             request.headers_mut().insert(header::AUTHORIZATION, value);
         }
@@ -113,22 +121,22 @@ impl Forwarder {
 
 /// Completes once another node is the leader. The original target may be frozen or partitioned, and the client should
 /// not have to wait for that node.
-async fn until_another_leads(call: &Call, asked: u64) {
+async fn until_leader_changes(call: &ApiRequest, asked: u64) {
     let mut leadership = call.http.leadership();
     let changed = leadership.wait_for(|now| now.leader.as_ref().is_some_and(|leader| leader.id != asked)).await.is_ok();
     if !changed {
         return std::future::pending().await;
     }
-    tokio::time::sleep(LATE_ANSWER_TIMEOUT).await;
+    tokio::time::sleep(LATE_RESPONSE_TIMEOUT).await;
 }
 
 /// Completes once the client of a waiting claim stops sending. Otherwise the leader would keep waiting and grant jobs
 /// to a disconnected client.
-async fn until_client_has_gone(call: &Call, asked_at: Instant) {
+async fn until_client_disconnects(call: &ApiRequest, asked_at: Instant) {
     if call.context.wait.is_zero() {
         return std::future::pending().await;
     }
-    call.caller.sending_has_ended().await;
+    call.caller.read_closed().await;
     // The client may have closed only its sending side, so allow time for the result of the leader's first attempt.
-    tokio::time::sleep_until(asked_at + LATE_ANSWER_TIMEOUT).await;
+    tokio::time::sleep_until(asked_at + LATE_RESPONSE_TIMEOUT).await;
 }

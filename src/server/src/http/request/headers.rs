@@ -9,13 +9,13 @@ use std::{
 use axum::http::{HeaderMap, HeaderName, HeaderValue, Method, Uri, header};
 use raftq_api::ErrorBody;
 use raftq_raft::Consistency;
-use raftq_types::{command::Key, ids::NUMBER_LIMIT, refusal::Refusal};
+use raftq_types::{command::IdempotencyKey, ids::NUMBER_LIMIT, refusal::Refusal};
 use tokio::time::Instant;
 use xxhash_rust::xxh3::{Xxh3, xxh3_128};
 
 use crate::http::{
-    auth::{Credentials, Who},
-    error::Failure,
+    auth::{Credentials, Principal},
+    error::ApiError,
 };
 
 pub const TIMEOUT: &str = "raftq-timeout-ms";
@@ -61,7 +61,7 @@ pub struct IndexToken {
 }
 
 #[derive(Clone, Debug)]
-pub struct Context {
+pub struct RequestOptions {
     pub deadline: Instant,
     /// The deadline as a duration. A long poll applies this timeout to each step.
     pub timeout: Duration,
@@ -70,7 +70,7 @@ pub struct Context {
     pub consistency: Consistency,
     pub min_index: Option<IndexToken>,
     /// What this node does with a write if it is not the leader.
-    pub if_not_leader: NotLeader,
+    pub if_not_leader: FollowerPolicy,
     pub principal: Arc<str>,
     pub credentials: Credentials,
     /// The path with its query, as the client sent it.
@@ -81,35 +81,35 @@ pub struct Context {
 
 /// What a follower does with a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NotLeader {
+pub enum FollowerPolicy {
     Redirect,
     Forward,
     /// Another node forwarded the request here, but the leader has changed again. The client must retry.
-    Refuse,
+    Reject,
 }
 
-impl Context {
-    pub fn read(method: &Method, uri: &Uri, headers: &HeaderMap) -> Result<Self, Failure> {
+impl RequestOptions {
+    pub fn read(method: &Method, uri: &Uri, headers: &HeaderMap) -> Result<Self, ApiError> {
         let known = RequestHeaders::read(headers)?;
-        Self::of(method, uri.path_and_query().map_or("/", |path| path.as_str()), &known)
+        Self::from_headers(method, uri.path_and_query().map_or("/", |path| path.as_str()), &known)
     }
 
-    pub fn of(method: &Method, path: &str, known: &RequestHeaders<'_>) -> Result<Self, Failure> {
-        let timeout = match text(TIMEOUT, known.timeout)? {
+    pub fn from_headers(method: &Method, path: &str, known: &RequestHeaders<'_>) -> Result<Self, ApiError> {
+        let timeout = match header_text(TIMEOUT, known.timeout)? {
             None => TIMEOUT_MS_DEFAULT,
-            Some(text) => number(TIMEOUT, text)?.clamp(1, TIMEOUT_MS_MAX),
+            Some(text) => parse_number(TIMEOUT, text)?.clamp(1, TIMEOUT_MS_MAX),
         };
         let timeout = Duration::from_millis(timeout);
         Ok(Self {
             deadline: Instant::now() + timeout,
             timeout,
             wait: Duration::ZERO,
-            consistency: consistency(text(CONSISTENCY, known.consistency)?)?,
-            min_index: text(MIN_INDEX, known.min_index)?.map(index_token).transpose()?,
-            if_not_leader: if_not_leader(known)?,
-            principal: principal(text(USER, known.user)?)?,
-            credentials: known.authorization.map(Credentials::of_header).unwrap_or_default(),
-            key: text(KEY, known.key)?.map(key).transpose()?,
+            consistency: parse_consistency(header_text(CONSISTENCY, known.consistency)?)?,
+            min_index: header_text(MIN_INDEX, known.min_index)?.map(parse_index_token).transpose()?,
+            if_not_leader: follower_policy(known)?,
+            principal: parse_principal(header_text(USER, known.user)?)?,
+            credentials: known.authorization.map(Credentials::from_header).unwrap_or_default(),
+            key: header_text(KEY, known.key)?.map(parse_idempotency_key).transpose()?,
             method: method.clone(),
             path: path.into(),
         })
@@ -118,14 +118,14 @@ impl Context {
     /// Reads the token from this cluster's cookie, unless a header already provided credentials.
     pub fn take_cookie(&mut self, headers: &HeaderMap, cluster: &str) {
         if matches!(self.credentials, Credentials::None) {
-            self.credentials = Credentials::of_cookies(&self.method, headers, cluster);
+            self.credentials = Credentials::from_cookies(&self.method, headers, cluster);
         }
     }
 
     /// Uses the token of a login request. The token determines the user, regardless of the name that the client
     /// reports.
     pub fn log_in(&mut self, token: &str) {
-        self.credentials = Credentials::of_header(format!("Bearer {token}").as_bytes());
+        self.credentials = Credentials::from_header(format!("Bearer {token}").as_bytes());
         self.principal = Arc::clone(&ANONYMOUS);
     }
 
@@ -136,20 +136,20 @@ impl Context {
 
     /// Sets the principal to the token's user. Only some tokens can act on behalf of other users. While tokens are
     /// optional, a request that specifies another user keeps that user.
-    pub fn sign_as(&mut self, who: &Who) -> Result<(), Failure> {
-        let Some(known) = who.known() else { return Ok(()) };
+    pub fn set_principal(&mut self, who: &Principal) -> Result<(), ApiError> {
+        let Some(known) = who.verified_token() else { return Ok(()) };
         let token = &known.token;
         if self.principal == *ANONYMOUS || self.principal == token.user {
             self.principal = Arc::clone(&token.user);
         } else if !token.speaks_for_others {
             let message = format!("this token speaks for {} only; leave {USER} out", token.user);
-            return Err(Failure::Error(ErrorBody::new("forbidden", message).with("reason", "user")));
+            return Err(ApiError::Http(ErrorBody::new("forbidden", message).with("reason", "user")));
         }
         Ok(())
     }
 
     /// Returns the idempotency key, with a digest of the request's method, path and body.
-    pub fn key(&self, body: &[u8]) -> Option<Key> {
+    pub fn idempotency_key(&self, body: &[u8]) -> Option<IdempotencyKey> {
         let (name, number) = self.key.clone()?;
         let mut digest = Xxh3::new();
         digest.update(self.method.as_str().as_bytes());
@@ -157,14 +157,14 @@ impl Context {
         digest.update(self.path.as_bytes());
         digest.update(b"\n");
         digest.update(body);
-        Some(Key { name, number, digest: digest.digest128() })
+        Some(IdempotencyKey { name, number, digest: digest.digest128() })
     }
 
     /// Derives a key for the remainder of a partially completed request. Clients cannot send a key with this name.
-    pub fn key_of_part(&self, part: u64, body: &[u8]) -> Option<Key> {
-        let Key { name, number, digest } = self.key(body)?;
+    pub fn key_for_part(&self, part: u64, body: &[u8]) -> Option<IdempotencyKey> {
+        let IdempotencyKey { name, number, digest } = self.idempotency_key(body)?;
         let whole = xxh3_128(format!("{name}/{number}").as_bytes());
-        Some(Key { name: format!("part of {whole:032x}").into(), number: part, digest })
+        Some(IdempotencyKey { name: format!("part of {whole:032x}").into(), number: part, digest })
     }
 
     pub fn method(&self) -> &Method {
@@ -187,16 +187,16 @@ pub struct RequestHeaders<'h> {
 
 impl<'h> RequestHeaders<'h> {
     /// Iterates once over the headers that are present. Looking up each possible header takes three times as long.
-    fn read(headers: &'h HeaderMap) -> Result<Self, Failure> {
+    fn read(headers: &'h HeaderMap) -> Result<Self, ApiError> {
         let mut known = Self::default();
         for (name, value) in headers {
-            known.note(name.as_str(), value.as_bytes())?;
+            known.record(name.as_str(), value.as_bytes())?;
         }
         Ok(known)
     }
 
     /// Records a header. `name` must be lowercase. Unknown headers are ignored.
-    pub fn note(&mut self, name: &str, value: &'h [u8]) -> Result<(), Failure> {
+    pub fn record(&mut self, name: &str, value: &'h [u8]) -> Result<(), ApiError> {
         let place = match name {
             TIMEOUT => &mut self.timeout,
             CONSISTENCY => &mut self.consistency,
@@ -236,18 +236,18 @@ impl<'h> RequestHeaders<'h> {
     }
 }
 
-fn text<'h>(name: &str, value: Option<&'h [u8]>) -> Result<Option<&'h str>, Failure> {
+fn header_text<'h>(name: &str, value: Option<&'h [u8]>) -> Result<Option<&'h str>, ApiError> {
     let Some(value) = value else { return Ok(None) };
     let is_plain = value.iter().all(|byte| matches!(byte, b'\t' | b' '..=b'~'));
     let text = std::str::from_utf8(value).ok().filter(|_| is_plain);
     text.map(|text| Some(text.trim())).ok_or_else(|| invalid(name, "this header is plain text"))
 }
 
-fn number(name: &str, text: &str) -> Result<u64, Failure> {
+fn parse_number(name: &str, text: &str) -> Result<u64, ApiError> {
     text.parse().map_err(|_| invalid(name, "this header is a whole number"))
 }
 
-fn consistency(text: Option<&str>) -> Result<Consistency, Failure> {
+fn parse_consistency(text: Option<&str>) -> Result<Consistency, ApiError> {
     match text {
         None | Some("linearizable") => Ok(Consistency::Linearizable),
         Some("local") => Ok(Consistency::Local),
@@ -256,27 +256,27 @@ fn consistency(text: Option<&str>) -> Result<Consistency, Failure> {
 }
 
 /// Parses `CLUSTER.N`, the format of the `raftq-index` response header.
-fn index_token(text: &str) -> Result<IndexToken, Failure> {
+fn parse_index_token(text: &str) -> Result<IndexToken, ApiError> {
     let token = text.rsplit_once('.').filter(|(cluster, _)| !cluster.is_empty());
     let token = token.and_then(|(cluster, index)| Some((cluster, index.parse().ok()?)));
     let (cluster, index) = token.ok_or_else(|| invalid(MIN_INDEX, "give the raftq-index of an answer: CLUSTER.N"))?;
     Ok(IndexToken { cluster: cluster.to_owned(), index })
 }
 
-fn if_not_leader(known: &RequestHeaders<'_>) -> Result<NotLeader, Failure> {
+fn follower_policy(known: &RequestHeaders<'_>) -> Result<FollowerPolicy, ApiError> {
     if known.forwarded.is_some() {
-        return Ok(NotLeader::Refuse);
+        return Ok(FollowerPolicy::Reject);
     }
-    match text(FORWARD, known.forward)? {
+    match header_text(FORWARD, known.forward)? {
         // HTTP clients drop `authorization` when they follow a redirect to another host.
-        None if known.authorization.is_some() => Ok(NotLeader::Forward),
-        None | Some("0") => Ok(NotLeader::Redirect),
-        Some("1") => Ok(NotLeader::Forward),
+        None if known.authorization.is_some() => Ok(FollowerPolicy::Forward),
+        None | Some("0") => Ok(FollowerPolicy::Redirect),
+        Some("1") => Ok(FollowerPolicy::Forward),
         Some(_) => Err(invalid(FORWARD, "this header is 0 or 1")),
     }
 }
 
-fn principal(text: Option<&str>) -> Result<Arc<str>, Failure> {
+fn parse_principal(text: Option<&str>) -> Result<Arc<str>, ApiError> {
     match text {
         None | Some("") => Ok(Arc::clone(&ANONYMOUS)),
         Some(name) if name.len() <= NAME_BYTES_MAX => Ok(name.into()),
@@ -285,7 +285,7 @@ fn principal(text: Option<&str>) -> Result<Arc<str>, Failure> {
 }
 
 /// Parses `NAME/N`. Any other text, such as base64 with a `/`, is a plain name with number 0.
-fn key(text: &str) -> Result<(Arc<str>, u64), Failure> {
+fn parse_idempotency_key(text: &str) -> Result<(Arc<str>, u64), ApiError> {
     let numbered = text.rsplit_once('/').and_then(|(name, number)| Some((name, number.parse::<u64>().ok()?)));
     let (name, number) =
         numbered.filter(|(name, number)| !name.is_empty() && *number < NUMBER_LIMIT).unwrap_or((text, 0));
@@ -295,8 +295,8 @@ fn key(text: &str) -> Result<(Arc<str>, u64), Failure> {
     Ok((name.into(), number))
 }
 
-fn invalid(header: &str, message: &str) -> Failure {
-    Failure::Refused(Refusal::invalid(header, message))
+fn invalid(header: &str, message: &str) -> ApiError {
+    ApiError::Rejected(Refusal::invalid(header, message))
 }
 
 /// Copies the headers that the leader needs. The copies don't share memory with the read buffer.
@@ -312,29 +312,29 @@ pub fn forwarded_headers(headers: &HeaderMap) -> HeaderMap {
 mod tests {
     use super::*;
 
-    fn read(headers: &[(&'static str, &'static str)]) -> Result<Context, Failure> {
+    fn read(headers: &[(&'static str, &'static str)]) -> Result<RequestOptions, ApiError> {
         let headers = headers.iter().map(|(name, value)| (name.parse().unwrap(), value.parse().unwrap())).collect();
-        Context::read(&Method::POST, &Uri::from_static("/v1/jobs"), &headers)
+        RequestOptions::read(&Method::POST, &Uri::from_static("/v1/jobs"), &headers)
     }
 
     #[test]
     fn headers_are_understood() {
         let context = read(&[(KEY, "me/7"), (MIN_INDEX, "c1.42"), (CONSISTENCY, "local"), (FORWARD, "1")]).unwrap();
-        assert_eq!((context.consistency, context.if_not_leader), (Consistency::Local, NotLeader::Forward));
+        assert_eq!((context.consistency, context.if_not_leader), (Consistency::Local, FollowerPolicy::Forward));
         assert_eq!(context.min_index, Some(IndexToken { cluster: "c1".to_owned(), index: 42 }));
-        let key = context.key(b"{}").unwrap();
+        let key = context.idempotency_key(b"{}").unwrap();
         assert_eq!((&*key.name, key.number), ("me", 7));
-        assert_ne!(key.digest, context.key(b"{ }").unwrap().digest);
-        assert_eq!(read(&[(KEY, "me")]).unwrap().key(b"").unwrap().number, 0);
-        assert_eq!(read(&[(FORWARD, "1"), (FORWARDED, "2")]).unwrap().if_not_leader, NotLeader::Refuse);
+        assert_ne!(key.digest, context.idempotency_key(b"{ }").unwrap().digest);
+        assert_eq!(read(&[(KEY, "me")]).unwrap().idempotency_key(b"").unwrap().number, 0);
+        assert_eq!(read(&[(FORWARD, "1"), (FORWARDED, "2")]).unwrap().if_not_leader, FollowerPolicy::Reject);
     }
 
     #[test]
     fn key_without_a_valid_number_is_a_plain_name() {
         for text in ["q1/Zk+9/w==", "me/", "/1", "/", "me/-1", "me/9007199254740992", "me/99999999999999999999"] {
-            assert_eq!(key(text).unwrap(), (Arc::from(text), 0));
+            assert_eq!(parse_idempotency_key(text).unwrap(), (Arc::from(text), 0));
         }
-        assert_eq!(key("a/b/7").unwrap(), (Arc::from("a/b"), 7));
+        assert_eq!(parse_idempotency_key("a/b/7").unwrap(), (Arc::from("a/b"), 7));
     }
 
     #[test]
@@ -349,11 +349,11 @@ mod tests {
             (FORWARD, "yes"),
         ] {
             match read(&[(name, value)]) {
-                Err(Failure::Refused(Refusal::Invalid { field, .. })) => assert_eq!(&*field, name),
+                Err(ApiError::Rejected(Refusal::Invalid { field, .. })) => assert_eq!(&*field, name),
                 other => panic!("{name}: {value}: {other:?}"),
             }
         }
         // Two keys are rejected, because it would be unclear which key deduplicates a retry.
-        assert!(matches!(read(&[(KEY, "a"), (KEY, "b")]), Err(Failure::Refused(Refusal::Invalid { .. }))));
+        assert!(matches!(read(&[(KEY, "a"), (KEY, "b")]), Err(ApiError::Rejected(Refusal::Invalid { .. }))));
     }
 }

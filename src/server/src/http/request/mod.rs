@@ -22,11 +22,11 @@ use futures::{FutureExt, TryFutureExt, future::Either};
 use http_body_util::{BodyExt, LengthLimitError, Limited};
 use raftq_api::ErrorBody;
 use raftq_common::encoding;
-use raftq_raft::{Committed, LeaderInfo, ProposeError, View};
+use raftq_raft::{CommittedResponse, LeaderInfo, ProposeError, StateView};
 use raftq_types::{
-    access::permissions::Act,
-    applied::Answer,
-    command::{Command, Key, Request as Proposal},
+    access::permissions::AccessAction,
+    applied::CommandResponse,
+    command::{Command, CommandRequest as Proposal, IdempotencyKey},
     ids::{JobId, WallMs},
     refusal::Refusal,
 };
@@ -37,16 +37,16 @@ use tokio::{sync::Semaphore, time::Instant};
 use super::{
     HttpState,
     auth::{
-        Need, Who,
-        audit::{self, Author},
+        Permission, Principal,
+        audit::{self, Actor},
     },
-    conn::disconnect::Caller,
-    error::Failure,
-    request::headers::{Context, NotLeader, TIME_ZONE, forwarded_headers},
+    conn::disconnect::DisconnectWatcher,
+    error::ApiError,
+    request::headers::{FollowerPolicy, RequestOptions, TIME_ZONE, forwarded_headers},
 };
 use crate::{
-    calendar::{Present, Toward},
-    views::{read_scope::Sight, redaction::Veil},
+    calendar::{Direction, ReferenceTime},
+    views::{read_scope::ReadScope, redaction::Redaction},
 };
 
 /// The maximum request body size (docs/http.md, Limits). This is enough for 10,000 typical jobs, and many bodies of
@@ -59,48 +59,48 @@ const BODY_WITHOUT_TOKEN_BYTES_MAX: usize = 1 << 10;
 const DISCARDED_BYTES_MAX: usize = 256 << 20;
 
 /// Larger bodies are decoded on a blocking thread, because decoding takes milliseconds and would delay other requests.
-pub const DECODED_AT_ONCE_BYTES_MAX: usize = 128 << 10;
+pub const INLINE_DECODE_BYTES_MAX: usize = 128 << 10;
 
-pub struct Call {
+pub struct ApiRequest {
     pub http: Arc<HttpState>,
-    pub context: Context,
+    pub context: RequestOptions,
     /// All headers. Only some handlers read them.
     pub headers: HeaderMap,
     pub body: Bytes,
-    pub caller: Caller,
-    pub who: Who,
+    pub caller: DisconnectWatcher,
+    pub who: Principal,
     /// Set once the command is queued for the log. The fast path waits for this flag before starting the connection's
     /// next request.
     is_queued: Option<Arc<AtomicBool>>,
 }
 
 /// A request whose body is raw bytes instead of JSON.
-pub struct BytesCall(pub Call);
+pub struct UploadRequest(pub ApiRequest);
 
 #[derive(Clone, Copy)]
-struct TakesBytes;
+struct RawBodyMarker;
 
-impl FromRequest<Arc<HttpState>> for BytesCall {
-    type Rejection = Failure;
+impl FromRequest<Arc<HttpState>> for UploadRequest {
+    type Rejection = ApiError;
 
-    async fn from_request(mut request: Request, http: &Arc<HttpState>) -> Result<Self, Failure> {
-        request.extensions_mut().insert(TakesBytes);
-        Call::read(request, Arc::clone(http)).await.map(Self)
+    async fn from_request(mut request: Request, http: &Arc<HttpState>) -> Result<Self, ApiError> {
+        request.extensions_mut().insert(RawBodyMarker);
+        ApiRequest::read(request, Arc::clone(http)).await.map(Self)
     }
 }
 
 /// A web page can't make a browser send this type to another origin without a preflight request.
-pub const BYTES: &str = "application/octet-stream";
+pub const OCTET_STREAM: &str = "application/octet-stream";
 
 /// Limits how many requests use a blocking thread concurrently. Additional requests would only queue for the disk or
 /// the CPU, and would leave no threads for the rest of the node.
 static BLOCKING_REQUESTS: Semaphore = Semaphore::const_new(32);
 
 /// Runs long-running work on a blocking thread.
-pub async fn off_the_runtime<T: Send + 'static>(
-    work: impl FnOnce() -> Result<T, Failure> + Send + 'static,
-) -> Result<T, Failure> {
-    let permit = BLOCKING_REQUESTS.acquire().await.map_err(|_| Failure::internal())?;
+pub async fn run_blocking<T: Send + 'static>(
+    work: impl FnOnce() -> Result<T, ApiError> + Send + 'static,
+) -> Result<T, ApiError> {
+    let permit = BLOCKING_REQUESTS.acquire().await.map_err(|_| ApiError::internal())?;
     let work = move || {
         let _permit = permit;
         work()
@@ -109,50 +109,50 @@ pub async fn off_the_runtime<T: Send + 'static>(
         Ok(done) => done,
         // The middleware converts the panic into a response and logs the route.
         Err(Ok(panic)) => std::panic::resume_unwind(panic),
-        Err(Err(_)) => Err(Failure::internal()),
+        Err(Err(_)) => Err(ApiError::internal()),
     }
 }
 
-impl FromRequest<Arc<HttpState>> for Call {
-    type Rejection = Failure;
+impl FromRequest<Arc<HttpState>> for ApiRequest {
+    type Rejection = ApiError;
 
-    fn from_request(request: Request, http: &Arc<HttpState>) -> impl Future<Output = Result<Self, Failure>> + Send {
+    fn from_request(request: Request, http: &Arc<HttpState>) -> impl Future<Output = Result<Self, ApiError>> + Send {
         Self::read(request, Arc::clone(http))
     }
 }
 
 /// Reads the body of a request that needs no token. Reading stops as soon as the body exceeds the limit.
-async fn read_small_body(context: &Context, body: axum::body::Body) -> Result<Bytes, Failure> {
+async fn read_small_body(context: &RequestOptions, body: axum::body::Body) -> Result<Bytes, ApiError> {
     let collected = Limited::new(body, BODY_WITHOUT_TOKEN_BYTES_MAX).collect();
     match tokio::time::timeout_at(context.deadline, collected).await {
-        Err(_) => Err(late_body()),
+        Err(_) => Err(body_timeout_error()),
         Ok(Ok(body)) => Ok(body.to_bytes()),
         Ok(Err(error)) if error.is::<LengthLimitError>() => {
-            Err(Failure::new("too_large", "a request that needs no token has at most 1 KiB"))
+            Err(ApiError::new("too_large", "a request that needs no token has at most 1 KiB"))
         }
-        Ok(Err(_)) => Err(broken_body()),
+        Ok(Err(_)) => Err(body_read_error()),
     }
 }
 
-fn late_body() -> Failure {
-    Failure::new("timeout", "the request's body did not arrive by its deadline")
+fn body_timeout_error() -> ApiError {
+    ApiError::new("timeout", "the request's body did not arrive by its deadline")
 }
 
-fn broken_body() -> Failure {
-    Failure::invalid("body", "the body ended before it was complete")
+fn body_read_error() -> ApiError {
+    ApiError::invalid("body", "the body ended before it was complete")
 }
 
-async fn read_body(context: &Context, mut body: axum::body::Body) -> Result<Bytes, Failure> {
+async fn read_body(context: &RequestOptions, mut body: axum::body::Body) -> Result<Bytes, ApiError> {
     let collected = tokio::time::timeout_at(context.deadline, Limited::new(&mut body, BODY_BYTES_MAX).collect());
     match collected.await {
-        Err(_) => Err(late_body()),
+        Err(_) => Err(body_timeout_error()),
         Ok(Ok(body)) => Ok(body.to_bytes()),
         Ok(Err(error)) if error.is::<LengthLimitError>() => {
             // The response is the same if the deadline expires here.
             let _ = tokio::time::timeout_at(context.deadline, discard(body)).await;
-            Err(too_large())
+            Err(body_too_large_error())
         }
-        Ok(Err(_)) => Err(broken_body()),
+        Ok(Err(_)) => Err(body_read_error()),
     }
 }
 
@@ -177,23 +177,23 @@ fn first_denial<T>(results: &[Result<T, Refusal>]) -> Option<&Refusal> {
     results.iter().find_map(|result| result.as_ref().err().filter(|why| matches!(why, Refusal::Denied(_))))
 }
 
-fn too_large() -> Failure {
-    Failure::new("too_large", "a request has at most 16 MiB; send it in pieces")
+fn body_too_large_error() -> ApiError {
+    ApiError::new("too_large", "a request has at most 16 MiB; send it in pieces")
 }
 
 /// Rejects unexpected media types, because a web page can make a browser send some of them without a preflight request.
-fn check_media_type(method: &Method, headers: &HeaderMap, body: &Bytes, takes_bytes: bool) -> Result<(), Failure> {
+fn check_media_type(method: &Method, headers: &HeaderMap, body: &Bytes, takes_bytes: bool) -> Result<(), ApiError> {
     if body.is_empty() || method == Method::GET || method == Method::HEAD {
         return Ok(());
     }
-    check_coding(headers)?;
+    check_encoding(headers)?;
     let mut types = headers.get_all(header::CONTENT_TYPE).iter();
     let given = types.next().filter(|_| types.next().is_none()).and_then(|value| value.to_str().ok());
     match given {
-        Some(BYTES) if takes_bytes => Ok(()),
-        _ if takes_bytes => Err(Failure::new("unsupported_media_type", "send the bytes as application/octet-stream")),
+        Some(OCTET_STREAM) if takes_bytes => Ok(()),
+        _ if takes_bytes => Err(ApiError::new("unsupported_media_type", "send the bytes as application/octet-stream")),
         Some(given) if is_json(given) => Ok(()),
-        _ => Err(Failure::new("unsupported_media_type", "send bodies as application/json")),
+        _ => Err(ApiError::new("unsupported_media_type", "send bodies as application/json")),
     }
 }
 
@@ -204,90 +204,103 @@ pub fn is_json(media_type: &str) -> bool {
 }
 
 /// Rejects encoded bodies, because a compressed body would be parsed as if it were uncompressed.
-pub fn check_coding(headers: &HeaderMap) -> Result<(), Failure> {
-    match is_only(headers, &header::CONTENT_ENCODING, "identity")
-        && is_only(headers, &header::TRANSFER_ENCODING, "chunked")
+pub fn check_encoding(headers: &HeaderMap) -> Result<(), ApiError> {
+    match has_only_encoding(headers, &header::CONTENT_ENCODING, "identity")
+        && has_only_encoding(headers, &header::TRANSFER_ENCODING, "chunked")
     {
         true => Ok(()),
         false => {
-            Err(Failure::new("unsupported_media_type", "send bodies as they are, without an encoding such as gzip"))
+            Err(ApiError::new("unsupported_media_type", "send bodies as they are, without an encoding such as gzip"))
         }
     }
 }
 
 /// Whether every coding that this header lists is `coding`.
-fn is_only(headers: &HeaderMap, name: &HeaderName, coding: &str) -> bool {
+fn has_only_encoding(headers: &HeaderMap, name: &HeaderName, coding: &str) -> bool {
     let listed = headers.get_all(name).iter().flat_map(|codings| codings.as_bytes().split(|byte| *byte == b','));
     listed.into_iter().all(|listed| listed.trim_ascii().eq_ignore_ascii_case(coding.as_bytes()))
 }
 
-impl Call {
+impl ApiRequest {
     /// Reads and admits a request. The request is split before the future is created, because a future that captured
     /// the entire request would store the parts twice.
-    pub fn read(request: Request, http: Arc<HttpState>) -> impl Future<Output = Result<Self, Failure>> + Send {
+    pub fn read(request: Request, http: Arc<HttpState>) -> impl Future<Output = Result<Self, ApiError>> + Send {
         let (mut parts, body) = request.into_parts();
-        let context = Context::read(&parts.method, &parts.uri, &parts.headers);
+        let context = RequestOptions::read(&parts.method, &parts.uri, &parts.headers);
         let headers = parts.headers;
-        let caller: Caller = parts.extensions.remove().unwrap_or_default();
-        let author: Option<Arc<Author>> = parts.extensions.remove();
-        let takes_bytes = parts.extensions.remove::<TakesBytes>().is_some();
+        let caller: DisconnectWatcher = parts.extensions.remove().unwrap_or_default();
+        let author: Option<Arc<Actor>> = parts.extensions.remove();
+        let takes_bytes = parts.extensions.remove::<RawBodyMarker>().is_some();
         // Every route declares a required permission. If the declaration is missing, only administrators can use the
         // route.
-        let need = parts.extensions.remove().unwrap_or(Need::Act(Act::AdministerAll));
+        let need = parts.extensions.remove().unwrap_or(Permission::Action(AccessAction::AdministerAll));
         async move {
             let mut context = context?;
-            context.take_cookie(&headers, http.cluster());
+            context.take_cookie(&headers, http.cluster_id());
             // Authenticate before reading the body, so that unauthenticated clients cannot make this node buffer it.
             let who = http.admit(&mut context, &caller, need).await?;
             if let Some(author) = author {
-                author.is(&who, &context, &caller);
+                author.set(&who, &context, &caller);
             }
             if is_announced_too_large(&headers) {
-                return Err(too_large());
+                return Err(body_too_large_error());
             }
             let body = match need {
-                Need::Nothing => read_small_body(&context, body).await?,
+                Permission::Public => read_small_body(&context, body).await?,
                 _ => read_body(&context, body).await?,
             };
             check_media_type(context.method(), &headers, &body, takes_bytes)?;
             let call = Self { http, context, headers, body, caller, who, is_queued: None };
-            call.http.await_token(&call.context).await?;
+            call.http.wait_for_min_index(&call.context).await?;
             Ok(call)
         }
     }
 
     /// Creates a call from a request that the fast path has fully read. `is_queued` is set once the command is queued
     /// for the log.
-    pub fn of_fast_path(http: Arc<HttpState>, context: Context, body: &[u8], is_queued: Arc<AtomicBool>) -> Self {
+    pub fn from_fast_path(
+        http: Arc<HttpState>,
+        context: RequestOptions,
+        body: &[u8],
+        is_queued: Arc<AtomicBool>,
+    ) -> Self {
         let (headers, body) = (HeaderMap::new(), Bytes::copy_from_slice(body));
-        Self { http, context, headers, body, caller: Caller::default(), who: Who::Anybody, is_queued: Some(is_queued) }
+        Self {
+            http,
+            context,
+            headers,
+            body,
+            caller: DisconnectWatcher::default(),
+            who: Principal::Anonymous,
+            is_queued: Some(is_queued),
+        }
     }
 
     /// Admits a fast-path request and waits for the index in `raftq-min-index`.
-    pub async fn prepare(&mut self, need: Need) -> Result<(), Failure> {
+    pub async fn prepare(&mut self, need: Permission) -> Result<(), ApiError> {
         self.who = self.http.admit(&mut self.context, &self.caller, need).await?;
-        self.http.await_token(&self.context).await
+        self.http.wait_for_min_index(&self.context).await
     }
 
     /// Decodes the body and rejects unknown fields.
-    pub async fn decode<T: DeserializeOwned + Send + 'static>(&self) -> Result<T, Failure> {
+    pub async fn decode<T: DeserializeOwned + Send + 'static>(&self) -> Result<T, ApiError> {
         self.decode_with(|body| Ok(raftq_api::decode(body)?)).await
     }
 
     /// Runs `decode` on the body, on a blocking thread if the body is large.
     pub async fn decode_with<T: Send + 'static>(
         &self,
-        decode: impl FnOnce(&[u8]) -> Result<T, Failure> + Send + 'static,
-    ) -> Result<T, Failure> {
-        if self.body.len() <= DECODED_AT_ONCE_BYTES_MAX {
-            return decode(&encoding::without_mark(&self.body));
+        decode: impl FnOnce(&[u8]) -> Result<T, ApiError> + Send + 'static,
+    ) -> Result<T, ApiError> {
+        if self.body.len() <= INLINE_DECODE_BYTES_MAX {
+            return decode(&encoding::decode_with_bom(&self.body));
         }
         let body = self.body.clone();
-        off_the_runtime(move || decode(&encoding::without_mark(&body))).await
+        run_blocking(move || decode(&encoding::decode_with_bom(&body))).await
     }
 
     /// Decodes the body. An empty body means `{}`.
-    pub async fn decode_or_empty<T: DeserializeOwned + Send + 'static>(&self) -> Result<T, Failure> {
+    pub async fn decode_or_empty<T: DeserializeOwned + Send + 'static>(&self) -> Result<T, ApiError> {
         match self.body.is_empty() {
             true => Ok(raftq_api::decode(b"{}")?),
             false => self.decode().await,
@@ -295,29 +308,31 @@ impl Call {
     }
 
     /// Rejects a command that a member running an older version could not decode.
-    pub fn check_level(&self, command: &Command) -> Result<(), Failure> {
+    pub fn check_level(&self, command: &Command) -> Result<(), ApiError> {
         Ok(command.check_level(self.http.node.feature_level())?)
     }
 
     /// Appends a command to the log and waits until the command is applied. A rejection of the entire command is
     /// returned as a failure.
-    pub fn propose(&self, command: Command) -> impl Future<Output = Result<Committed, Failure>> {
-        self.propose_with_key(self.context.key(&self.body), command)
+    pub fn propose(&self, command: Command) -> impl Future<Output = Result<CommittedResponse, ApiError>> {
+        self.propose_with_key(self.context.idempotency_key(&self.body), command)
     }
 
     /// Proposes a command with the given idempotency key instead of the request's key.
     pub fn propose_with_key(
         &self,
-        key: Option<Key>,
+        key: Option<IdempotencyKey>,
         command: Command,
-    ) -> impl Future<Output = Result<Committed, Failure>> {
+    ) -> impl Future<Output = Result<CommittedResponse, ApiError>> {
         let proposed = self.propose_until(key, command, self.context.deadline);
         // If this request might still be forwarded, the next request must wait, or the two could be reordered.
-        if let Some(is_queued) = self.is_queued.as_ref().filter(|_| self.context.if_not_leader != NotLeader::Forward) {
+        if let Some(is_queued) =
+            self.is_queued.as_ref().filter(|_| self.context.if_not_leader != FollowerPolicy::Forward)
+        {
             is_queued.store(true, Ordering::Relaxed);
         }
         proposed.map(|committed| match committed? {
-            Committed { answer: Answer::Refused(refusal), .. } => Err(refusal.into()),
+            CommittedResponse { answer: CommandResponse::Refused(refusal), .. } => Err(refusal.into()),
             committed => Ok(committed),
         })
     }
@@ -326,63 +341,63 @@ impl Call {
     /// not as a failure.
     pub fn propose_until(
         &self,
-        key: Option<Key>,
+        key: Option<IdempotencyKey>,
         command: Command,
         deadline: Instant,
-    ) -> impl Future<Output = Result<Committed, Failure>> {
-        let command = self.who.sign(command);
+    ) -> impl Future<Output = Result<CommittedResponse, ApiError>> {
+        let command = self.who.attach_token(command);
         let proposal = Proposal { principal: Arc::clone(&self.context.principal), key, command };
-        let proposed = match self.asks_between_nodes() {
-            true => Either::Left(self.http.node.propose_anywhere(proposal, deadline).boxed()),
+        let proposed = match self.should_use_peer_port() {
+            true => Either::Left(self.http.node.propose_or_forward(proposal, deadline).boxed()),
             false => Either::Right(self.http.node.propose(proposal, deadline)),
         };
         proposed
-            .or_else(|error| self.proposal_failure(error).map(Err))
-            .inspect_ok(|committed| self.note_denial(&committed.answer))
+            .or_else(|error| self.proposal_error(error).map(Err))
+            .inspect_ok(|committed| self.audit_denial(&committed.answer))
     }
 
     /// Returns whether to reach the leader through the peer port, because the client port is not usable.
-    fn asks_between_nodes(&self) -> bool {
+    fn should_use_peer_port(&self) -> bool {
         match self.who {
             // The admin socket is local, so the client cannot be redirected to another machine.
-            Who::Administrator => true,
+            Principal::AdminSocket => true,
             // The leader's client address may be on a network that neither the client nor this node can reach.
-            Who::Anybody | Who::Token(_) => {
-                self.context.if_not_leader == NotLeader::Forward && self.http.forwarder.has_failed()
+            Principal::Anonymous | Principal::Token(_) => {
+                self.context.if_not_leader == FollowerPolicy::Forward && self.http.forwarder.is_unreachable()
             }
         }
     }
 
     /// Audits denials from the state machine, which can reject an admitted request, for example for a queue outside the
     /// token's scope.
-    fn note_denial(&self, answer: &Answer) {
+    fn audit_denial(&self, answer: &CommandResponse) {
         let denied = match answer {
-            Answer::Refused(refusal) => Some(refusal),
-            _ if self.who.known().is_none() => None,
-            Answer::Submitted(results) => first_denial(results),
-            Answer::Jobs(results) => first_denial(results),
-            Answer::Leases { results, .. } => first_denial(results),
+            CommandResponse::Refused(refusal) => Some(refusal),
+            _ if self.who.verified_token().is_none() => None,
+            CommandResponse::Submitted(results) => first_denial(results),
+            CommandResponse::Jobs(results) => first_denial(results),
+            CommandResponse::Leases { results, .. } => first_denial(results),
             // A bulk call has a separate audit line that counts the rejections.
             _ => None,
         };
         if let Some(refusal @ Refusal::Denied(_)) = denied {
-            audit::refused(&self.http, &self.context, self.caller.address(), &refusal.clone().into());
+            audit::log_denial(&self.http, &self.context, self.caller.address(), &refusal.clone().into());
         }
     }
 
-    async fn proposal_failure(&self, error: ProposeError) -> Failure {
+    async fn proposal_error(&self, error: ProposeError) -> ApiError {
         match error {
             ProposeError::NotLeader { leader: Some(leader) } => Box::pin(self.send_to_leader(leader.into())).await,
-            ProposeError::NotLeader { leader: None } | ProposeError::Deadline => self.http.no_leader(),
-            ProposeError::Unknown => Failure::outcome_unknown(),
-            ProposeError::Busy => Failure::busy(),
-            ProposeError::NoSpace => self.no_space(),
-            ProposeError::TooLarge => Failure::new("too_large", format!("{error}; send it in pieces")),
+            ProposeError::NotLeader { leader: None } | ProposeError::Deadline => self.http.no_leader_error(),
+            ProposeError::OutcomeUnknown => ApiError::outcome_unknown(),
+            ProposeError::Busy => ApiError::busy(),
+            ProposeError::NoSpace => self.no_space_error(),
+            ProposeError::TooLarge => ApiError::new("too_large", format!("{error}; send it in pieces")),
         }
     }
 
     /// Builds an error that lists the nodes that are low on disk space, with the free and required space of each.
-    fn no_space(&self) -> Failure {
+    fn no_space_error(&self) -> ApiError {
         let members = self.http.node.status().members;
         let disks = members.iter().filter(|member| member.voter).filter_map(|member| Some((member.id, member.disk?)));
         let short = disks.filter(|(_, disk)| disk.free < disk.low);
@@ -394,40 +409,40 @@ impl Call {
         );
         let each = |(id, free, low)| json!({ "id": id, "disk_free_mb": free, "disk_low_mb": low });
         let nodes: Vec<_> = short.into_iter().map(each).collect();
-        Failure::Error(ErrorBody::new("no_space", message).with("nodes", nodes))
+        ApiError::Http(ErrorBody::new("no_space", message).with("nodes", nodes))
     }
 
     /// Redirects or forwards the request if another node is the leader. Handlers that read before they propose call
     /// this first, because only the leader can propose and the read would be wasted elsewhere.
-    pub async fn leader_only(&self) -> Result<(), Failure> {
-        match self.http.other_leader().filter(|_| !self.asks_between_nodes()) {
+    pub async fn leader_only(&self) -> Result<(), ApiError> {
+        match self.http.other_leader().filter(|_| !self.should_use_peer_port()) {
             Some(leader) => Err(self.send_to_leader(leader).await),
             None => Ok(()),
         }
     }
 
     /// Redirects the client to the leader, or forwards the request if the client requested forwarding.
-    pub async fn send_to_leader(&self, leader: LeaderInfo) -> Failure {
+    pub async fn send_to_leader(&self, leader: LeaderInfo) -> ApiError {
         match self.context.if_not_leader {
-            NotLeader::Refuse => Failure::no_leader(),
-            NotLeader::Redirect => {
+            FollowerPolicy::Reject => ApiError::no_leader(),
+            FollowerPolicy::Redirect => {
                 let (scheme, path) = (self.caller.scheme(), self.context.path.to_string());
-                Failure::Redirect { leader, scheme, path }
+                ApiError::Redirect { leader, scheme, path }
             }
-            NotLeader::Forward => match self.http.forwarder.forward(self, &leader).await {
-                Ok(response) if self.is_queued.is_some() => self.whole(response).await,
-                Ok(response) => Failure::Answered(Box::new(response)),
+            FollowerPolicy::Forward => match self.http.forwarder.forward(self, &leader).await {
+                Ok(response) if self.is_queued.is_some() => self.buffer_response(response).await,
+                Ok(response) => ApiError::Forwarded(Box::new(response)),
                 Err(failure) => failure,
             },
         }
     }
 
     /// Buffers the entire body of the leader's response, as the fast path requires.
-    async fn whole(&self, response: Response) -> Failure {
+    async fn buffer_response(&self, response: Response) -> ApiError {
         let (head, body) = response.into_parts();
         match tokio::time::timeout(self.context.timeout, body.collect()).await {
-            Ok(Ok(body)) => Failure::Answered(Box::new(Response::from_parts(head, Body::from(body.to_bytes())))),
-            Ok(Err(_)) | Err(_) => Failure::outcome_unknown(),
+            Ok(Ok(body)) => ApiError::Forwarded(Box::new(Response::from_parts(head, Body::from(body.to_bytes())))),
+            Ok(Err(_)) | Err(_) => ApiError::outcome_unknown(),
         }
     }
 
@@ -447,41 +462,42 @@ impl Call {
         }
         tokio::select! {
             biased;
-            () = self.caller.sending_has_ended() => None,
-            () = self.http.door.until_over(&self.who) => None,
+            () = self.caller.read_closed() => None,
+            () = self.http.door.until_invalidated(&self.who) => None,
             came = tokio::time::timeout_at(until, coming) => came.ok(),
         }
     }
 
     /// Returns the scope of the request's token, or `None` if the scope is unrestricted.
-    pub fn sight(&self) -> Option<Sight> {
-        self.who.sight()
+    pub fn read_scope(&self) -> Option<ReadScope> {
+        self.who.read_scope()
     }
 
     /// Returns the error for a job that does not exist or is hidden from the request's token.
-    pub fn missing(&self, id: JobId) -> Failure {
-        self.sight().map_or(Failure::Refused(Refusal::NotFound { id }), |sight| Failure::Error(sight.missing(id)))
+    pub fn job_not_found(&self, id: JobId) -> ApiError {
+        self.read_scope()
+            .map_or(ApiError::Rejected(Refusal::NotFound { id }), |sight| ApiError::Http(sight.not_found_error(id)))
     }
 
     /// Returns the redaction to apply to other users' jobs.
-    pub fn veil(&self) -> Veil {
-        self.who.veil(&self.context.principal)
+    pub fn redaction(&self) -> Redaction {
+        self.who.redaction(&self.context.principal)
     }
 
     /// Returns a parser for human-written times, which uses the client's time zone if the request specifies a zone.
-    pub fn times(&self) -> impl Fn(&str, bool) -> Option<Range<u64>> + use<> {
+    pub fn time_parser(&self) -> impl Fn(&str, bool) -> Option<Range<u64>> + use<> {
         let now = WallMs(self.http.node.clock().wall_ms());
         let zone = self.headers.get(TIME_ZONE).and_then(|zone| zone.to_str().ok());
         // A browser may know a zone that this node does not.
-        let present = Present::new(now, zone).or_else(|_| Present::new(now, None));
+        let present = ReferenceTime::new(now, zone).or_else(|_| ReferenceTime::new(now, None));
         move |text, is_coming| {
-            let toward = if is_coming { Toward::Future } else { Toward::Past };
-            present.as_ref().ok()?.span(text, toward)
+            let toward = if is_coming { Direction::Future } else { Direction::Past };
+            present.as_ref().ok()?.parse_span(text, toward)
         }
     }
 
     /// Returns a pinned view of the entire state at the requested consistency level.
-    pub async fn view(&self) -> Result<View, Failure> {
+    pub async fn view(&self) -> Result<StateView, ApiError> {
         self.http.view(self.context.consistency, 0, self.context.deadline).await
     }
 }

@@ -6,101 +6,102 @@ use axum::{
     middleware::Next,
     response::{IntoResponse, Response},
 };
-use raftq_api::{NameProblem, near};
+use raftq_api::{FieldNameError, near};
 use raftq_types::{ids::JobId, refusal::Refusal};
 use serde::de::DeserializeOwned;
 use serde_path_to_error::Segment;
 
-use crate::http::error::Failure;
+use crate::http::error::ApiError;
 
 /// The job's `{id}` in a path.
 pub struct JobPath(pub JobId);
 
 /// A member's `{id}` in a path.
-pub struct NumberPath(pub u64);
+pub struct MemberPath(pub u64);
 
 /// `{name}` in a path, percent-decoded.
 pub struct NamePath(pub String);
 
 /// The query string. Unknown parameters are rejected.
-pub struct Params<T>(pub T);
+pub struct QueryParams<T>(pub T);
 
 impl<S: Send + Sync> FromRequestParts<S> for JobPath {
-    type Rejection = Failure;
+    type Rejection = ApiError;
 
-    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Failure> {
-        NumberPath::from_request_parts(parts, state).await.map(|NumberPath(id)| Self(JobId(id)))
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ApiError> {
+        MemberPath::from_request_parts(parts, state).await.map(|MemberPath(id)| Self(JobId(id)))
     }
 }
 
-impl<S: Send + Sync> FromRequestParts<S> for NumberPath {
-    type Rejection = Failure;
+impl<S: Send + Sync> FromRequestParts<S> for MemberPath {
+    type Rejection = ApiError;
 
-    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Failure> {
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ApiError> {
         let NamePath(text) = NamePath::from_request_parts(parts, state).await?;
-        text.parse().map(Self).map_err(|_| Failure::invalid("id", "an id is a whole number"))
+        text.parse().map(Self).map_err(|_| ApiError::invalid("id", "an id is a whole number"))
     }
 }
 
 impl<S: Send + Sync> FromRequestParts<S> for NamePath {
-    type Rejection = Failure;
+    type Rejection = ApiError;
 
-    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, Failure> {
+    async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ApiError> {
         let path = Path::<String>::from_request_parts(parts, state).await;
-        path.map(|Path(text)| Self(text)).map_err(|_| Failure::invalid("path", "the path is not percent-encoded UTF-8"))
+        path.map(|Path(text)| Self(text))
+            .map_err(|_| ApiError::invalid("path", "the path is not percent-encoded UTF-8"))
     }
 }
 
-impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for Params<T> {
-    type Rejection = Failure;
+impl<S: Send + Sync, T: DeserializeOwned> FromRequestParts<S> for QueryParams<T> {
+    type Rejection = ApiError;
 
-    async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Self, Failure> {
-        decode(parts.uri.query().unwrap_or_default()).map(Self).map_err(Failure::Refused)
+    async fn from_request_parts(parts: &mut Parts, _state: &S) -> Result<Self, ApiError> {
+        decode(parts.uri.query().unwrap_or_default()).map(Self).map_err(ApiError::Rejected)
     }
 }
 
 /// Rejects any query parameter, for routes that have none. Ignoring a parameter such as `cancel?kill=true` would
 /// silently disregard the client's intent.
-pub fn refuse_any(path_and_query: &str) -> Result<(), Failure> {
+pub fn reject_any(path_and_query: &str) -> Result<(), ApiError> {
     let Some((_, query)) = path_and_query.split_once('?').filter(|(_, query)| !query.is_empty()) else { return Ok(()) };
     let name = query.split(['=', '&']).next().unwrap_or_default();
-    Err(Failure::invalid(name, NOT_HERE))
+    Err(ApiError::invalid(name, NO_PARAMETERS_MESSAGE))
 }
 
 /// The middleware form of `refuse_any`.
-pub async fn none(request: Request, next: Next) -> Response {
+pub async fn reject_any_middleware(request: Request, next: Next) -> Response {
     let path = request.uri().path_and_query().map_or("", |path| path.as_str());
-    match refuse_any(path) {
+    match reject_any(path) {
         Ok(()) => next.run(request).await,
         Err(failure) => failure.into_response(),
     }
 }
 
-const NOT_HERE: &str = "there is no such parameter here";
+const NO_PARAMETERS_MESSAGE: &str = "there is no such parameter here";
 
 /// Decodes a query string. The error identifies the invalid parameter.
 fn decode<T: DeserializeOwned>(query: &str) -> Result<T, Refusal> {
     let pairs = serde_urlencoded::Deserializer::new(form_urlencoded::parse(query.as_bytes()));
-    serde_path_to_error::deserialize(pairs).map_err(|error| refusal(error.path(), &error.inner().to_string()))
+    serde_path_to_error::deserialize(pairs).map_err(|error| parameter_error(error.path(), &error.inner().to_string()))
 }
 
-fn refusal(path: &serde_path_to_error::Path, message: &str) -> Refusal {
-    match NameProblem::read(message) {
-        Some(NameProblem::Unknown { name, known }) => {
+fn parameter_error(path: &serde_path_to_error::Path, message: &str) -> Refusal {
+    match FieldNameError::parse(message) {
+        Some(FieldNameError::Unknown { name, known }) => {
             let meant = near(name, &known).map(|meant| format!("; perhaps {meant} is meant")).unwrap_or_default();
-            Refusal::invalid(name, format!("{NOT_HERE}{meant}"))
+            Refusal::invalid(name, format!("{NO_PARAMETERS_MESSAGE}{meant}"))
         }
-        Some(NameProblem::Missing { name }) => Refusal::invalid(name, "this parameter is needed"),
-        Some(NameProblem::Duplicate { name }) => Refusal::invalid(name, "say this parameter once"),
+        Some(FieldNameError::Missing { name }) => Refusal::invalid(name, "this parameter is needed"),
+        Some(FieldNameError::Duplicate { name }) => Refusal::invalid(name, "say this parameter once"),
         None => match path.iter().next() {
-            Some(Segment::Map { key }) => Refusal::invalid(key.as_str(), advice(message)),
+            Some(Segment::Map { key }) => Refusal::invalid(key.as_str(), parse_hint(message)),
             _ => Refusal::invalid("query", message),
         },
     }
 }
 
 /// Turns the messages of the number and bool parsers into advice.
-fn advice(message: &str) -> &str {
+fn parse_hint(message: &str) -> &str {
     match message {
         "invalid digit found in string" | "cannot parse integer from empty string" => "give a whole number",
         "number too large to fit in target type" => "the number is too large",

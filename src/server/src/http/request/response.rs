@@ -9,7 +9,7 @@ use serde::Serialize;
 
 /// A handler's response, encoded once into a single buffer.
 #[derive(Debug)]
-pub struct Reply {
+pub struct JsonResponse {
     pub(crate) status: StatusCode,
     /// The log index that the response reflects.
     pub(crate) index: Option<u64>,
@@ -18,28 +18,28 @@ pub struct Reply {
 
 /// The log index that a router response reflects. The middleware writes the index to `raftq-index`.
 #[derive(Clone, Copy, Debug)]
-pub struct AnswerIndex(pub u64);
+pub struct ResponseIndex(pub u64);
 
 /// The initial buffer capacity. A small response fits without reallocation.
 const BODY_BYTES: usize = 256;
 
-impl Reply {
+impl JsonResponse {
     pub fn json<T: Serialize + ?Sized>(value: &T) -> Self {
         let mut body = Vec::with_capacity(BODY_BYTES);
         serde_json::to_writer(&mut body, value).expect("API types have string keys, and writing to memory succeeds");
         Self { status: StatusCode::OK, index: None, body }
     }
 
-    pub fn at(mut self, index: u64) -> Self {
+    pub fn at_index(mut self, index: u64) -> Self {
         self.index = Some(index);
         self
     }
 
-    pub fn status_number(self, status: u16) -> Self {
-        self.status(StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR))
+    pub fn with_status_code(self, status: u16) -> Self {
+        self.with_status(StatusCode::from_u16(status).unwrap_or(StatusCode::INTERNAL_SERVER_ERROR))
     }
 
-    pub fn status(mut self, status: StatusCode) -> Self {
+    pub fn with_status(mut self, status: StatusCode) -> Self {
         self.status = status;
         self
     }
@@ -53,11 +53,11 @@ impl Reply {
     }
 }
 
-impl IntoResponse for Reply {
+impl IntoResponse for JsonResponse {
     fn into_response(self) -> Response {
         let (mut response, index) = self.into_parts();
         if let Some(index) = index {
-            response.extensions_mut().insert(AnswerIndex(index));
+            response.extensions_mut().insert(ResponseIndex(index));
         }
         response
     }

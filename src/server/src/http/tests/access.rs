@@ -18,7 +18,7 @@ use tokio::{
 };
 
 use super::*;
-use crate::{http::router::routes, views::cluster::is_open};
+use crate::{http::router::routes, views::cluster::is_insecure};
 
 /// Every route that requires a role, with the minimum role. `openapi.json` has the same routes.
 const NEEDS: &[(&str, &str, &str)] = &[
@@ -111,22 +111,22 @@ pub fn request_for(secret: &Secret, name: &str, roles: &[&str], queues: &[&str])
     json!({ "id": secret.id(), "name": name, "roles": roles, "queues": queues, "sha256": sha256 }).to_string()
 }
 
-pub struct Guarded {
-    pub stage: Stage,
+pub struct SecuredCluster {
+    pub stage: TestCluster,
     pub admin: Secret,
 }
 
-impl Guarded {
+impl SecuredCluster {
     /// A cluster that requires tokens.
-    pub async fn of(size: u64) -> Self {
-        let stage = Stage::formed(size).await;
+    pub async fn start(size: u64) -> Self {
+        let stage = TestCluster::formed(size).await;
         let admin = Secret::draw();
         let made: TokenRequest = serde_json::from_str(&request_for(&admin, "root", &["admin"], &[])).expect("JSON");
         let has_tokens = async || stage.get(0, "/v1/cluster").await.ok()["feature_level"] == FeatureLevel::NEWEST.0;
         stage.until("the newest level", has_tokens).await;
         stage.propose(Command::Token(made.try_into().expect("valid"))).await;
         let guarded = Self { stage, admin };
-        guarded.ask(&guarded.admin, Method::PUT, "/v1/auth", r#"{"mode":"require"}"#).await.ok();
+        guarded.request(&guarded.admin, Method::PUT, "/v1/auth", r#"{"mode":"require"}"#).await.ok();
         for at in 0..guarded.stage.nodes.len() {
             let refuses = async || guarded.stage.get(at, "/v1/jobs").await.status == 401;
             guarded.stage.until("every node requires tokens", refuses).await;
@@ -136,15 +136,15 @@ impl Guarded {
 
     pub async fn token(&self, name: &str, roles: &[&str], queues: &[&str]) -> Secret {
         let secret = Secret::draw();
-        self.ask(&self.admin, Method::POST, "/v1/tokens", &request_for(&secret, name, roles, queues)).await.ok();
+        self.request(&self.admin, Method::POST, "/v1/tokens", &request_for(&secret, name, roles, queues)).await.ok();
         secret
     }
 
-    pub async fn ask(&self, secret: &Secret, method: Method, path: &str, body: &str) -> Answer {
-        self.ask_at(self.stage.leader().expect("there is a leader"), secret, method, path, body).await
+    pub async fn request(&self, secret: &Secret, method: Method, path: &str, body: &str) -> TestResponse {
+        self.request_at(self.stage.leader().expect("there is a leader"), secret, method, path, body).await
     }
 
-    pub async fn ask_at(&self, at: usize, secret: &Secret, method: Method, path: &str, body: &str) -> Answer {
+    pub async fn request_at(&self, at: usize, secret: &Secret, method: Method, path: &str, body: &str) -> TestResponse {
         let value = format!("Bearer {}", secret.reveal());
         self.stage.send(at, method, path, &[("authorization", &value)], body).await
     }
@@ -152,7 +152,7 @@ impl Guarded {
 
 #[tokio::test]
 async fn each_route_asks_for_its_role() {
-    let guarded = Guarded::of(1).await;
+    let guarded = SecuredCluster::start(1).await;
     let mut tokens = Vec::new();
     for role in Role::ALL {
         tokens.push((role.name(), guarded.token(role.name(), &[role.name()], &[]).await));
@@ -177,7 +177,7 @@ async fn each_route_asks_for_its_role() {
             if allowed && matches!(*route, "/v1/events" | "/v1/cluster/backup") {
                 continue;
             }
-            let answer = guarded.ask(secret, method.clone(), &path, broken).await;
+            let answer = guarded.request(secret, method.clone(), &path, broken).await;
             let is_refused = matches!(answer.status.as_u16(), 401 | 403);
             assert_eq!(is_refused, !allowed, "{method} {route} as {role}: {}", answer.text);
         }
@@ -185,7 +185,7 @@ async fn each_route_asks_for_its_role() {
     for (method, route) in ANY_TOKEN {
         assert_eq!(guarded.stage.send(0, method.parse().unwrap(), route, &[], "").await.status, 401, "{route}");
         for (_, secret) in &tokens {
-            guarded.ask(secret, method.parse().unwrap(), route, "").await.ok();
+            guarded.request(secret, method.parse().unwrap(), route, "").await.ok();
         }
     }
     guarded.stage.end().await;
@@ -199,12 +199,12 @@ fn listed() -> BTreeSet<(&'static str, &'static str)> {
 
 #[tokio::test]
 async fn every_route_of_the_router_is_listed_here() {
-    let guarded = Guarded::of(1).await;
+    let guarded = SecuredCluster::start(1).await;
     let routes = routes();
     let mut found = BTreeSet::new();
     for path in routes.paths() {
         // No route accepts this method, so the response lists the allowed methods.
-        let refused = guarded.ask(&guarded.admin, Method::TRACE, &path.replace(['{', '}'], ""), "").await;
+        let refused = guarded.request(&guarded.admin, Method::TRACE, &path.replace(['{', '}'], ""), "").await;
         let allowed = refused.headers["allow"].to_str().expect("text").to_owned();
         let methods = allowed.split(',').filter(|method| *method != "HEAD");
         found.extend(methods.map(|method| (method.to_owned(), path.as_str())));
@@ -228,55 +228,55 @@ fn every_documented_route_says_what_it_needs() {
 
 #[tokio::test]
 async fn token_sees_and_changes_what_it_reaches() {
-    let guarded = Guarded::of(3).await;
+    let guarded = SecuredCluster::start(3).await;
     let follower = guarded.stage.follower();
     let build = guarded.token("build", &["submit", "read"], &["build"]).await;
     let own = guarded.token("own", &["submit"], &[]).await;
     let submit = async |secret: &Secret, queue: &str| {
         // A follower forwards requests with a token, because HTTP clients would drop the token after a redirect.
         let spec = json!({ "queue": queue, "kind": "x", "args": {} }).to_string();
-        guarded.ask_at(follower, secret, Method::POST, "/v1/jobs", &spec).await.json()["results"][0].clone()
+        guarded.request_at(follower, secret, Method::POST, "/v1/jobs", &spec).await.json()["results"][0].clone()
     };
     let mine = submit(&build, "build").await["id"].as_u64().expect("in reach");
     assert_eq!(submit(&build, "prod").await["error"]["code"], "forbidden");
     let other = submit(&own, "prod").await["id"].as_u64().expect("everywhere");
     for (secret, id, status) in [(&build, mine, 200), (&build, other, 404), (&own, other, 200), (&own, mine, 404)] {
         for path in ["", "/log", "/why", "/wait?timeout_ms=1", "/output"] {
-            let answer = guarded.ask_at(follower, secret, Method::GET, &format!("/v1/jobs/{id}{path}"), "").await;
+            let answer = guarded.request_at(follower, secret, Method::GET, &format!("/v1/jobs/{id}{path}"), "").await;
             let expected = if path == "/output" && status == 200 { answer.status.as_u16() } else { status };
             assert_eq!(answer.status.as_u16(), expected, "{id}{path}: {}", answer.text);
         }
     }
     // Every spelling of a job ID gets the same response.
-    let missing = guarded.ask_at(follower, &build, Method::GET, "/v1/jobs/4711", "").await.text;
+    let missing = guarded.request_at(follower, &build, Method::GET, "/v1/jobs/4711", "").await.text;
     for id in [format!("%3{other}"), format!("+{other}"), format!("0{other}"), format!("%2b%30{other}")] {
         for path in ["", "?fields=id", "/log", "/why", "/wait?timeout_ms=1", "/output"] {
-            let answer = guarded.ask_at(follower, &build, Method::GET, &format!("/v1/jobs/{id}{path}"), "").await;
+            let answer = guarded.request_at(follower, &build, Method::GET, &format!("/v1/jobs/{id}{path}"), "").await;
             assert_eq!((answer.status.as_u16(), answer.code().as_str()), (404, "not_found"), "{id}{path}");
             assert_eq!(answer.text.replace(&other.to_string(), "4711"), missing, "{id}{path}");
         }
-        let head = guarded.ask_at(follower, &build, Method::HEAD, &format!("/v1/jobs/{id}"), "").await;
+        let head = guarded.request_at(follower, &build, Method::HEAD, &format!("/v1/jobs/{id}"), "").await;
         assert_eq!(head.status, 404, "{id}");
     }
     for (secret, id) in [(&build, mine), (&own, other)] {
-        let listed = guarded.ask_at(follower, secret, Method::GET, "/v1/jobs?fields=id", "").await.ok();
+        let listed = guarded.request_at(follower, secret, Method::GET, "/v1/jobs?fields=id", "").await.ok();
         assert_eq!(listed["jobs"], json!([{ "id": id }]));
     }
-    let job = guarded.ask(&build, Method::GET, &format!("/v1/jobs/{mine}"), "").await.ok();
+    let job = guarded.request(&build, Method::GET, &format!("/v1/jobs/{mine}"), "").await.ok();
     assert_eq!(job["submitted_by"], "build");
-    let queues = guarded.ask(&build, Method::GET, "/v1/queues", "").await.ok();
+    let queues = guarded.request(&build, Method::GET, "/v1/queues", "").await.ok();
     assert_eq!(queues["queues"].as_array().map(Vec::len), Some(1), "{queues}");
     guarded.stage.end().await;
 }
 
 #[tokio::test]
 async fn revoked_token_ends_what_waits_and_wrong_ones_are_named() {
-    let guarded = Guarded::of(1).await;
+    let guarded = SecuredCluster::start(1).await;
     let worker = guarded.token("w", &["work", "read"], &[]).await;
-    let waiting = guarded.ask(&worker, Method::GET, "/v1/jobs?wait_ms=60000", "");
+    let waiting = guarded.request(&worker, Method::GET, "/v1/jobs?wait_ms=60000", "");
     let revoking = async {
         let path = format!("/v1/tokens/{}/revoke", worker.id());
-        guarded.ask(&guarded.admin, Method::POST, &path, "").await.ok();
+        guarded.request(&guarded.admin, Method::POST, &path, "").await.ok();
     };
     let (ended, ()) = tokio::join!(waiting, revoking);
     assert!(ended.status.is_success() || ended.status == 401, "{}", ended.text);
@@ -288,7 +288,7 @@ async fn revoked_token_ends_what_waits_and_wrong_ones_are_named() {
     };
     assert_eq!(reason(&format!("Bearer {}", worker.reveal())).await, "revoked");
     // The fast path rejects the request in the same way, and the error identifies the token.
-    let refused = guarded.ask(&worker, Method::GET, "/v1/jobs/1", "").await;
+    let refused = guarded.request(&worker, Method::GET, "/v1/jobs/1", "").await;
     assert!(refused.text.contains(&format!("the token {} (w) was revoked on ", worker.id())), "{}", refused.text);
     assert_eq!(refused.header("www-authenticate"), r#"Bearer realm="raftq""#);
     assert_eq!(reason(&format!("Bearer {}", Secret::draw().reveal())).await, "unknown");
@@ -299,12 +299,12 @@ async fn revoked_token_ends_what_waits_and_wrong_ones_are_named() {
 
 #[tokio::test]
 async fn revoked_worker_loses_his_streams_and_waits_and_his_job_goes_on() {
-    let guarded = Guarded::of(1).await;
+    let guarded = SecuredCluster::start(1).await;
     let hands = guarded.token("hands", &["work", "read"], &[]).await;
-    let submitted = guarded.ask(&guarded.admin, Method::POST, "/v1/jobs", r#"{"kind":"x","args":{}}"#).await.ok();
+    let submitted = guarded.request(&guarded.admin, Method::POST, "/v1/jobs", r#"{"kind":"x","args":{}}"#).await.ok();
     let id = submitted["results"][0]["id"].as_u64().expect("accepted");
     let claim = r#"{"worker":{"id":"w"},"queues":["default"],"start":true,"wait_ms":60000}"#;
-    let lease = guarded.ask(&hands, Method::POST, "/v1/claim", claim).await.ok()["jobs"][0]["lease"].clone();
+    let lease = guarded.request(&hands, Method::POST, "/v1/claim", claim).await.ok()["jobs"][0]["lease"].clone();
 
     let node = &guarded.stage.nodes[0].api;
     let open = async |request: &str, body: &str| {
@@ -318,29 +318,29 @@ async fn revoked_worker_loses_his_streams_and_waits_and_his_job_goes_on() {
     };
     let mut waiting = open("POST /v1/claim", claim).await;
     let waits = async || {
-        let metrics = guarded.ask(&guarded.admin, Method::GET, "/metrics", "").await;
+        let metrics = guarded.request(&guarded.admin, Method::GET, "/metrics", "").await;
         metrics.text.contains("raftq_waiting_claims 1\n")
     };
     guarded.stage.until("the claim waits", waits).await;
     let mut events = open("GET /v1/events", "").await;
-    assert!(answer(&mut events, "").await.starts_with("HTTP/1.1 200"), "it is open");
+    assert!(read_response(&mut events, "").await.starts_with("HTTP/1.1 200"), "it is open");
     let revoke = format!("/v1/tokens/{}/revoke", hands.id());
-    guarded.ask(&guarded.admin, Method::POST, &revoke, "").await.ok();
-    let told = answer(&mut waiting, "").await;
+    guarded.request(&guarded.admin, Method::POST, &revoke, "").await.ok();
+    let told = read_response(&mut waiting, "").await;
     assert!(told.starts_with("HTTP/1.1") && !told.contains("lease"), "{told}");
     let mut rest = Vec::new();
     tokio::time::timeout(PATIENCE, events.read_to_end(&mut rest)).await.expect("the stream ends").expect("readable");
 
     let finish = json!({ "items": [{ "job": id, "lease": lease, "do": "finish", "outcome": "success" }] });
-    assert_eq!(guarded.ask(&hands, Method::POST, "/v1/leases", &finish.to_string()).await.status, 401);
-    let job = guarded.ask(&guarded.admin, Method::GET, &format!("/v1/jobs/{id}"), "").await.ok();
+    assert_eq!(guarded.request(&hands, Method::POST, "/v1/leases", &finish.to_string()).await.status, 401);
+    let job = guarded.request(&guarded.admin, Method::GET, &format!("/v1/jobs/{id}"), "").await.ok();
     assert_eq!(job["status"], "running", "its lease runs out by itself");
     guarded.stage.end().await;
 }
 
 #[tokio::test]
 async fn observing_refuses_nobody_and_tells_who_would_be() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     stage
         .until("the newest level", async || stage.put(0, "/v1/auth", r#"{"mode":"observe"}"#).await.status == 200)
         .await;
@@ -357,7 +357,7 @@ async fn observing_refuses_nobody_and_tells_who_would_be() {
 
 #[tokio::test]
 async fn browser_shows_its_token_as_a_cookie() {
-    let guarded = Guarded::of(1).await;
+    let guarded = SecuredCluster::start(1).await;
     let reader = guarded.token("r", &["read"], &[]).await;
     let login = json!({ "token": reader.reveal() }).to_string();
     let answer = guarded.stage.post(0, "/v1/session", &login).await;
@@ -374,7 +374,7 @@ async fn browser_shows_its_token_as_a_cookie() {
 
 #[tokio::test]
 async fn whoever_logs_in_is_whom_the_token_names() {
-    let guarded = Guarded::of(1).await;
+    let guarded = SecuredCluster::start(1).await;
     let reader = guarded.token("r", &["read"], &[]).await;
     let login = json!({ "token": reader.reveal() }).to_string();
     // Early client versions send the local user name here.
@@ -386,19 +386,19 @@ async fn whoever_logs_in_is_whom_the_token_names() {
 /// A read-only user can see the names of variables, but no route reveals their values.
 #[tokio::test]
 async fn values_of_variables_are_for_their_owner_and_operators() {
-    let guarded = Guarded::of(1).await;
+    let guarded = SecuredCluster::start(1).await;
     let ci = guarded.token("ci", &["submit"], &[]).await;
     let reader = guarded.token("reader", &["read", "submit"], &[]).await;
     let worker = guarded.token("worker", &["read", "work"], &[]).await;
     let operator = guarded.token("operator", &["operate"], &[]).await;
     let command = r#"{"shell":"true","env":{"KEY":"canary"},"environment":{"INHERITED":"canary"},"queue":"q"}"#;
-    guarded.ask(&ci, Method::POST, "/v1/jobs", command).await.ok();
+    guarded.request(&ci, Method::POST, "/v1/jobs", command).await.ok();
     let definition = format!(r#"{{"every_ms":3600000,"spec":{command}}}"#);
-    guarded.ask(&operator, Method::PUT, "/v1/schedules/s1", &definition).await.ok();
+    guarded.request(&operator, Method::PUT, "/v1/schedules/s1", &definition).await.ok();
 
     let whole = ["/v1/jobs/1", "/v1/jobs/1/wait", "/v1/jobs?fields=ops", "/v1/jobs?fields=ops&ids=1"];
     for path in whole.into_iter().chain(["/v1/schedules/s1", "/v1/schedules/s1?whole=true"]) {
-        let sees = async |secret: &Secret| guarded.ask(secret, Method::GET, path, "").await.ok().to_string();
+        let sees = async |secret: &Secret| guarded.request(secret, Method::GET, path, "").await.ok().to_string();
         let covered = sees(&reader).await;
         assert!(covered.contains("KEY") && !covered.contains("canary"), "{path}: {covered}");
         assert!(sees(&operator).await.contains("canary"), "{path}");
@@ -407,67 +407,68 @@ async fn values_of_variables_are_for_their_owner_and_operators() {
     for (method, route, _) in NEEDS.iter().filter(|(method, ..)| *method == "GET") {
         if !matches!(*route, "/v1/events" | "/v1/cluster/backup") {
             let path = route.replace("{id}", "1").replace("{name}", "s1");
-            let answer = guarded.ask(&reader, method.parse().expect("a method"), &path, "").await;
+            let answer = guarded.request(&reader, method.parse().expect("a method"), &path, "").await;
             assert!(!answer.text.contains("canary"), "{route}: {}", answer.text);
         }
     }
     let mut stream = TcpStream::connect(&guarded.stage.nodes[0].api).await.expect("connected");
     let token = reader.reveal();
     let head = format!("GET /v1/events?from=0.0 HTTP/1.1\r\nhost: 127.0.0.1\r\nauthorization: Bearer {token}\r\n\r\n");
-    let mut told = answer(&mut stream, &head).await;
+    let mut told = read_response(&mut stream, &head).await;
     while !told.contains("posted") {
-        told += &answer(&mut stream, "").await;
+        told += &read_response(&mut stream, "").await;
     }
     let wrong = r#"{"shell":"true","env":{"A=B":"canary"}}"#;
-    told += &guarded.ask(&ci, Method::POST, "/v1/jobs", wrong).await.text;
+    told += &guarded.request(&ci, Method::POST, "/v1/jobs", wrong).await.text;
     assert!(told.contains("invalid") && !told.contains("canary"), "{told}");
     // The reader cannot guess the values with a filter either.
     let filter = r#"{"do":"cancel","dry_run":true,"select":{"filter":"ops.args.env.KEY = canary"}}"#;
-    assert_eq!(guarded.ask(&reader, Method::POST, "/v1/jobs/bulk", filter).await.ok()["matched"], 0);
+    assert_eq!(guarded.request(&reader, Method::POST, "/v1/jobs/bulk", filter).await.ok()["matched"], 0);
     assert_eq!(
-        guarded.ask(&reader, Method::GET, "/v1/jobs?filter=ops.args.env.KEY+%3D+canary", "").await.ok()["jobs"],
+        guarded.request(&reader, Method::GET, "/v1/jobs?filter=ops.args.env.KEY+%3D+canary", "").await.ok()["jobs"],
         json!([])
     );
-    assert_eq!(guarded.ask(&operator, Method::POST, "/v1/jobs/bulk", filter).await.ok()["matched"], 1);
+    assert_eq!(guarded.request(&operator, Method::POST, "/v1/jobs/bulk", filter).await.ok()["matched"], 1);
 
     // The worker that holds the job has already received the values with the claim.
     let claim = r#"{"worker":{"id":"w"},"queues":["q"]}"#;
-    assert!(guarded.ask(&worker, Method::POST, "/v1/claim", claim).await.ok().to_string().contains("canary"));
-    assert!(guarded.ask(&worker, Method::GET, "/v1/jobs/1", "").await.ok().to_string().contains("canary"));
+    assert!(guarded.request(&worker, Method::POST, "/v1/claim", claim).await.ok().to_string().contains("canary"));
+    assert!(guarded.request(&worker, Method::GET, "/v1/jobs/1", "").await.ok().to_string().contains("canary"));
     guarded.stage.end().await;
 }
 
 #[tokio::test]
 async fn nobody_learns_more_of_the_cluster_than_his_token_allows() {
-    let guarded = Guarded::of(1).await;
+    let guarded = SecuredCluster::start(1).await;
     let stage = &guarded.stage;
     for queue in ["build", "hushed"] {
         guarded
-            .ask(&guarded.admin, Method::POST, "/v1/jobs", &format!(r#"{{"kind":"x","queue":"{queue}"}}"#))
+            .request(&guarded.admin, Method::POST, "/v1/jobs", &format!(r#"{{"kind":"x","queue":"{queue}"}}"#))
             .await
             .ok();
-        guarded.ask(&guarded.admin, Method::PUT, &format!("/v1/queues/{queue}"), r#"{"paused":true}"#).await.ok();
+        guarded.request(&guarded.admin, Method::PUT, &format!("/v1/queues/{queue}"), r#"{"paused":true}"#).await.ok();
     }
     let worker = r#"{"ttl_ms":60000,"metadata":{"queues":["hushed","build"]}}"#;
-    guarded.ask(&guarded.admin, Method::PUT, "/v1/workers/w", worker).await.ok();
+    guarded.request(&guarded.admin, Method::PUT, "/v1/workers/w", worker).await.ok();
     let builder = guarded.token("builder", &["read"], &["build"]).await;
     for path in ["/v1/health", "/metrics", "/v1/demand", "/v1/queues", "/v1/workers"] {
-        let seen = guarded.ask(&builder, Method::GET, path, "").await.text;
+        let seen = guarded.request(&builder, Method::GET, path, "").await.text;
         assert!(!seen.contains("hushed") && (path == "/v1/demand" || seen.contains("build")), "{path}: {seen}");
         assert!(
-            path == "/v1/demand" || guarded.ask(&guarded.admin, Method::GET, path, "").await.text.contains("hushed")
+            path == "/v1/demand"
+                || guarded.request(&guarded.admin, Method::GET, path, "").await.text.contains("hushed")
         );
     }
 
     // Readers can see the failure command, so its secrets belong in a file.
-    guarded.ask(&guarded.admin, Method::PUT, "/v1/policy", r#"{"on_failure_run":"notify"}"#).await.ok();
-    assert_eq!(guarded.ask(&builder, Method::GET, "/v1/policy", "").await.ok()["on_failure_run"], "notify");
+    guarded.request(&guarded.admin, Method::PUT, "/v1/policy", r#"{"on_failure_run":"notify"}"#).await.ok();
+    assert_eq!(guarded.request(&builder, Method::GET, "/v1/policy", "").await.ok()["on_failure_run"], "notify");
 
     // Clients need the member list regardless of their role.
     let submitter = guarded.token("submitter", &["submit"], &[]).await;
     let (short, whole) = (
-        guarded.ask(&submitter, Method::GET, "/v1/cluster", "").await.ok(),
-        guarded.ask(&builder, Method::GET, "/v1/cluster", "").await.ok(),
+        guarded.request(&submitter, Method::GET, "/v1/cluster", "").await.ok(),
+        guarded.request(&builder, Method::GET, "/v1/cluster", "").await.ok(),
     );
     for field in ["cluster", "id", "role", "term", "leader"] {
         assert_eq!(short[field], whole[field], "{field}");
@@ -479,17 +480,17 @@ async fn nobody_learns_more_of_the_cluster_than_his_token_allows() {
 
     // Unless tokens are required, any client that can reach a node can run commands there.
     let mut status = stage.nodes[0].node.as_ref().expect("it runs").status();
-    assert!(!is_open(&status, AuthMode::Off));
+    assert!(!is_insecure(&status, AuthMode::Off));
     status.reachable_address = Some("n1.example.org:7401".to_owned());
-    assert!(is_open(&status, AuthMode::Off) && !is_open(&status, AuthMode::Require));
+    assert!(is_insecure(&status, AuthMode::Off) && !is_insecure(&status, AuthMode::Require));
 
     let probed = stage.get(0, "/readyz").await.ok();
     assert_eq!(probed, json!({ "ready": true, "leader": null, "problem": null }));
-    assert_eq!(guarded.ask(&submitter, Method::GET, "/readyz", "").await.ok()["leader"], 1);
+    assert_eq!(guarded.request(&submitter, Method::GET, "/readyz", "").await.ok()["leader"], 1);
     guarded.stage.end().await;
 }
 
-pub async fn answer(connection: &mut TcpStream, head: &str) -> String {
+pub async fn read_response(connection: &mut TcpStream, head: &str) -> String {
     connection.write_all(head.as_bytes()).await.expect("written");
     let mut bytes = vec![0; 4096];
     let read = tokio::time::timeout(PATIENCE, connection.read(&mut bytes)).await.expect("in time").expect("readable");
@@ -498,19 +499,19 @@ pub async fn answer(connection: &mut TcpStream, head: &str) -> String {
 
 #[tokio::test]
 async fn answers_say_when_a_token_ends_soon() {
-    let guarded = Guarded::of(1).await;
+    let guarded = SecuredCluster::start(1).await;
     let (soon, late) = (guarded.token("soon", &["admin"], &[]).await, guarded.token("late", &["admin"], &[]).await);
     let day = 86_400_000;
     let now = raftq_common::clock::Clock::system().wall_ms();
     for (token, days) in [(&soon, 13), (&late, 15)] {
         let end = json!({ "at": now + days * day }).to_string();
-        guarded.ask(&guarded.admin, Method::POST, &format!("/v1/tokens/{}/revoke", token.id()), &end).await.ok();
+        guarded.request(&guarded.admin, Method::POST, &format!("/v1/tokens/{}/revoke", token.id()), &end).await.ok();
     }
     for (token, told) in [(&soon, (now + 13 * day).to_string()), (&late, String::new())] {
         for (method, path, body) in
             [(Method::GET, "/v1/stats", ""), (Method::POST, "/v1/jobs", r#"{"kind":"x","args":{}}"#)]
         {
-            let answer = guarded.ask(token, method, path, body).await;
+            let answer = guarded.request(token, method, path, body).await;
             let value = answer.headers.get("raftq-token-expires").map_or("", |value| value.to_str().expect("text"));
             assert_eq!(value, told, "{path}: {}", answer.text);
         }
@@ -520,17 +521,17 @@ async fn answers_say_when_a_token_ends_soon() {
 
 #[tokio::test]
 async fn observing_tells_what_the_log_would_refuse_and_whose_token_it_was() {
-    let guarded = Guarded::of(3).await;
+    let guarded = SecuredCluster::start(3).await;
     let ci = guarded.token("ci", &["submit"], &["build"]).await;
-    guarded.ask(&guarded.admin, Method::PUT, "/v1/auth", r#"{"mode":"observe"}"#).await.ok();
-    let lacks_role = async || guarded.ask(&ci, Method::GET, "/v1/stats", "").await.status == 200;
+    guarded.request(&guarded.admin, Method::PUT, "/v1/auth", r#"{"mode":"observe"}"#).await.ok();
+    let lacks_role = async || guarded.request(&ci, Method::GET, "/v1/stats", "").await.status == 200;
     guarded.stage.until("it observes", lacks_role).await;
-    let submitted = guarded.ask(&ci, Method::POST, "/v1/jobs", r#"{"queue":"prod","kind":"x"}"#).await.ok();
+    let submitted = guarded.request(&ci, Method::POST, "/v1/jobs", r#"{"queue":"prod","kind":"x"}"#).await.ok();
     assert_eq!(submitted["results"][0]["ok"], true);
     for (method, path, reason) in [("GET", "/v1/stats", "role"), ("POST", "/v1/jobs", "queue")] {
         let wanted = json!({ "user": "ci", "token": ci.id(), "method": method, "path": path, "reason": reason });
         let is_told = async || {
-            let report = guarded.ask(&guarded.admin, Method::GET, "/v1/auth", "").await.ok();
+            let report = guarded.request(&guarded.admin, Method::GET, "/v1/auth", "").await.ok();
             report["refused"].as_array().is_some_and(|all| all.iter().any(|entry| entry["request"] == wanted))
         };
         guarded.stage.until(reason, is_told).await;
@@ -538,7 +539,7 @@ async fn observing_tells_what_the_log_would_refuse_and_whose_token_it_was() {
     // No other node has counted the same denial.
     let mut told = 0;
     for at in 0..3 {
-        let report = guarded.ask_at(at, &guarded.admin, Method::GET, "/v1/auth", "").await.ok();
+        let report = guarded.request_at(at, &guarded.admin, Method::GET, "/v1/auth", "").await.ok();
         let refused = report["refused"].as_array().expect("an administrator asks").clone();
         told += refused.iter().filter(|entry| entry["request"]["reason"] == "queue").count();
     }
@@ -548,24 +549,28 @@ async fn observing_tells_what_the_log_would_refuse_and_whose_token_it_was() {
 
 #[tokio::test]
 async fn health_and_why_say_that_the_pool_runs_no_commands() {
-    let guarded = Guarded::of(1).await;
+    let guarded = SecuredCluster::start(1).await;
     let (stage, admin) = (&guarded.stage, &guarded.admin);
     let pool = PoolChange { active: Some(true), size: Some(2), queues: Some(vec!["default".into()]) };
     stage.propose(Command::Pool(pool)).await;
     let builder = guarded.token("builder", &["read"], &["build"]).await;
-    assert_eq!(guarded.ask(&builder, Method::GET, "/v1/pool", "").await.ok()["queues"], json!([]), "out of its reach");
+    assert_eq!(
+        guarded.request(&builder, Method::GET, "/v1/pool", "").await.ok()["queues"],
+        json!([]),
+        "out of its reach"
+    );
     let info = Json(r#"{"kind":"pool","exposes_the_node":true}"#.into());
     stage.propose(Command::Worker(WorkerChange::Pool { id: "pool-1".into(), info, resources: Free::default() })).await;
-    let job = guarded.ask(admin, Method::POST, "/v1/jobs", r#"{"shell":"true"}"#).await.ok();
+    let job = guarded.request(admin, Method::POST, "/v1/jobs", r#"{"shell":"true"}"#).await.ok();
     let why = format!("/v1/jobs/{}/why", job["results"][0]["id"]);
-    let refused = guarded.ask(admin, Method::PUT, "/v1/auth", r#"{"mode":"require"}"#).await;
+    let refused = guarded.request(admin, Method::PUT, "/v1/auth", r#"{"mode":"require"}"#).await;
     assert!(refused.code() == "forbidden" && refused.text.contains("--same-user"), "{}", refused.text);
     for says_so in [true, false] {
         for path in ["/v1/health", &why] {
-            let said = guarded.ask(admin, Method::GET, path, "").await;
+            let said = guarded.request(admin, Method::GET, path, "").await;
             assert_eq!(said.text.contains("don't run commands"), says_so, "{path}: {}", said.text);
         }
-        guarded.ask(admin, Method::PUT, "/v1/auth", r#"{"mode":"require","same_user":true}"#).await.ok();
+        guarded.request(admin, Method::PUT, "/v1/auth", r#"{"mode":"require","same_user":true}"#).await.ok();
     }
     guarded.stage.end().await;
 }

@@ -7,7 +7,7 @@ use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn bulk_does_a_bounded_chunk_and_says_where_to_go_on() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let specs: Vec<_> = (0..10).map(|n| format!(r#"{{"kind": "x", "queue": "q{}"}}"#, n % 2)).collect();
     stage.post(0, "/v1/jobs", &format!(r#"{{"jobs": [{}]}}"#, specs.join(","))).await.ok();
     let bulk = async |body: Value| stage.post(0, "/v1/jobs/bulk", &body.to_string()).await;
@@ -49,7 +49,7 @@ async fn bulk_does_a_bounded_chunk_and_says_where_to_go_on() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn bulk_without_a_status_means_what_the_verb_can_be_done_to() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let specs = [r#"{"kind": "x", "queue": "q"}"#; 4].join(",");
     stage.post(0, "/v1/jobs", &format!(r#"{{"jobs": [{specs}]}}"#)).await.ok();
     let bulk = async |verb: &str, select: Value| {
@@ -74,7 +74,7 @@ async fn bulk_without_a_status_means_what_the_verb_can_be_done_to() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn bulk_repeated_under_its_key_gives_the_first_answer_again() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     stage.post(0, "/v1/jobs", r#"{"jobs": [{"kind": "x"}, {"kind": "x"}, {"kind": "x"}, {"kind": "x"}]}"#).await.ok();
     stage.post(0, "/v1/jobs/4/bury", "").await.ok();
     let bulk = async |key: &str, body: &str| {
@@ -98,7 +98,7 @@ async fn bulk_repeated_under_its_key_gives_the_first_answer_again() {
 /// There are more finished jobs than one call examines.
 #[tokio::test(flavor = "multi_thread")]
 async fn listing_finds_the_one_job_of_a_queue_behind_thousands_that_ended() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let specs = vec![r#"{"kind": "x", "queue": "many"}"#; 5_000];
     stage.post(0, "/v1/jobs", &format!(r#"{{"jobs": [{}]}}"#, specs.join(","))).await.ok();
     for _ in 0..5 {
@@ -113,7 +113,7 @@ async fn listing_finds_the_one_job_of_a_queue_behind_thousands_that_ended() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn edit_changes_fields_of_a_job_that_nobody_holds() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let id = stage.submit(r#"{"argv": ["true"], "cwd": "/a", "name": "n"}"#).await;
     let path = format!("/v1/jobs/{id}");
     let edited =
@@ -143,7 +143,7 @@ async fn edit_changes_fields_of_a_job_that_nobody_holds() {
 /// Each edit is made from the spec that was read shortly before its log entry.
 #[tokio::test(flavor = "multi_thread")]
 async fn edits_at_once_do_not_undo_each_other() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let id = stage.submit(r#"{"kind": "x", "unique": "u"}"#).await;
     let path = format!("/v1/jobs/{id}");
     for round in 0..20 {
@@ -164,7 +164,7 @@ async fn edits_at_once_do_not_undo_each_other() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn edit_repeated_under_its_key_gives_the_first_answer_whatever_the_job_is_by_now() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let path = format!("/v1/jobs/{}", stage.submit(r#"{"argv": ["a"]}"#).await);
     let edit =
         async |key: &str, body: &str| stage.send(0, Method::PATCH, &path, &[("idempotency-key", key)], body).await;
@@ -179,7 +179,7 @@ async fn edit_repeated_under_its_key_gives_the_first_answer_whatever_the_job_is_
 
 #[tokio::test(flavor = "multi_thread")]
 async fn setting_repeated_under_its_key_says_what_was_set_then() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     for (path, first, second) in [
         ("/v1/limits/etl", r#"{"max": 2}"#, r#"{"max": 9}"#),
         ("/v1/pool", r#"{"size": 2}"#, r#"{"size": 9, "queues": ["q"]}"#),
@@ -198,7 +198,7 @@ async fn setting_repeated_under_its_key_says_what_was_set_then() {
 /// A job that a worker claims during the selection no longer matches it.
 #[tokio::test(flavor = "multi_thread")]
 async fn bulk_leaves_alone_what_has_changed_since_it_was_chosen() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let specs = vec![r#"{"kind": "x", "queue": "q"}"#; 300].join(",");
     for round in 0..20 {
         stage.post(0, "/v1/jobs", &format!(r#"{{"jobs": [{specs}]}}"#)).await.ok();
@@ -231,7 +231,7 @@ async fn bulk_leaves_alone_what_has_changed_since_it_was_chosen() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn limits_pauses_policy_and_why() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let id = stage.submit(r#"{"kind": "x", "limits": ["etl:1"]}"#).await;
     assert_eq!(stage.get(0, "/v1/limits/etl").await.ok(), json!({ "name": "etl", "max": 1, "running": 0 }));
     assert_eq!(stage.put(0, "/v1/limits/etl", r#"{"max": 0}"#).await.ok()["max"], 0);
@@ -262,7 +262,7 @@ async fn limits_pauses_policy_and_why() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn queues_say_how_their_jobs_have_ended() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let ids =
         [stage.submit(r#"{"kind": "x", "queue": "a"}"#).await, stage.submit(r#"{"kind": "x", "queue": "a"}"#).await];
     stage.post(0, &format!("/v1/jobs/{}/cancel", ids[0]), "").await.ok();
@@ -285,7 +285,7 @@ async fn queues_say_how_their_jobs_have_ended() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn failures_are_those_of_the_time_that_is_asked_for() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let id = stage.submit(r#"{"kind": "x"}"#).await;
     let claim = format!(r#"{{"worker": {{"id": "w"}}, "ids": [{id}], "start": true}}"#);
     let lease = stage.post(0, "/v1/claim", &claim).await.ok()["jobs"][0]["lease"].clone();
@@ -318,7 +318,7 @@ async fn failures_are_those_of_the_time_that_is_asked_for() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn workers_are_registered_and_found() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let entry = r#"{"kind": "runner", "host": "h", "slots": 2, "resources": {"cores": 1.5}, "metadata": {"a": 1}, "ttl_ms": 60000}"#;
     stage.put(0, "/v1/workers/w%201", entry).await.ok();
     let workers = stage.get(0, "/v1/workers").await.ok();
@@ -334,7 +334,7 @@ async fn workers_are_registered_and_found() {
 }
 
 /// Reads a stream of events until `enough` returns true.
-pub async fn events(stage: &Stage, at: usize, path: &str, enough: impl Fn(&str) -> bool) -> String {
+pub async fn events(stage: &TestCluster, at: usize, path: &str, enough: impl Fn(&str) -> bool) -> String {
     let uri = format!("http://{}{path}", stage.nodes[at].api);
     let request = Request::get(uri).body(Full::new(Bytes::new())).expect("a request");
     let answer = stage.client.request(request).await.expect("answers");
@@ -350,7 +350,7 @@ pub async fn events(stage: &Stage, at: usize, path: &str, enough: impl Fn(&str) 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn events_go_on_at_another_node_without_gap_or_double() {
-    let stage = Stage::formed(3).await;
+    let stage = TestCluster::formed(3).await;
     let (leader, follower) = (stage.leader().expect("leads"), stage.follower());
     let listening = events(&stage, leader, "/v1/events", |text| text.contains("event: finished"));
     let (first, id) = tokio::join!(listening, async {
@@ -376,7 +376,7 @@ async fn events_go_on_at_another_node_without_gap_or_double() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn listings_filter_order_group_and_wait() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     for (name, priority) in [("a1", 5), ("b1", -5), ("a2", 0), ("b2", 0)] {
         stage
             .submit(&format!(
@@ -434,7 +434,7 @@ async fn listings_filter_order_group_and_wait() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn events_are_asked_of_another_node_where_there_is_no_cluster() {
-    let stage = Stage::of(1).await;
+    let stage = TestCluster::of(1).await;
     let refused = stage.get(0, "/v1/events").await;
     assert_eq!(refused.status, StatusCode::SERVICE_UNAVAILABLE);
     assert!(refused.text.contains("no_leader"), "{}", refused.text);
@@ -443,7 +443,7 @@ async fn events_are_asked_of_another_node_where_there_is_no_cluster() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn repeated_chunk_of_a_kick_goes_on_as_the_first_would_have() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let node = stage.nodes[0].node.as_ref().expect("it runs");
     stage.until("holds are told from failures", async || node.feature_level() == FeatureLevel::NEWEST).await;
     let failed = stage.submit(r#"{"kind": "x"}"#).await;

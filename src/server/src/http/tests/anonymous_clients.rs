@@ -10,43 +10,43 @@ use tokio::{
 };
 
 use super::{
-    access::{Guarded, answer, request_for},
+    access::{SecuredCluster, read_response, request_for},
     *,
 };
-use crate::http::conn::client_connection::{CONNECTIONS_MAX, HEAD_BYTES_MAX, STRANGER};
+use crate::http::conn::client_connection::{CONNECTIONS_MAX, HEAD_BYTES_MAX, TEST_REMOTE_ADDRESS};
 
 /// A connection from an address that is not exempt.
 async fn stranger(node: SocketAddr) -> TcpStream {
     let socket = TcpSocket::new_v4().expect("a socket");
-    socket.bind((STRANGER, 0).into()).expect("an address of this machine");
+    socket.bind((TEST_REMOTE_ADDRESS, 0).into()).expect("an address of this machine");
     socket.connect(node).await.expect("connected")
 }
 
 #[tokio::test]
 async fn strangers_keep_nobody_out() {
     rlimit::raise_limit();
-    let guarded = Guarded::of(1).await;
+    let guarded = SecuredCluster::start(1).await;
     let node: SocketAddr = guarded.stage.nodes[0].api.parse().expect("an address");
     let mut known = stranger(node).await;
     let token = guarded.admin.reveal();
     let head = format!("GET /v1/stats HTTP/1.1\r\nhost: 127.0.0.1\r\nauthorization: Bearer {token}\r\n\r\n");
-    assert!(answer(&mut known, &head).await.starts_with("HTTP/1.1 200"));
+    assert!(read_response(&mut known, &head).await.starts_with("HTTP/1.1 200"));
     let mut silent = Vec::new();
     for _ in 0..=CONNECTIONS_MAX {
         silent.push(stranger(node).await);
     }
     let ended = tokio::time::timeout(PATIENCE, silent[0].read(&mut [0])).await.expect("closed for a new one");
     assert!(!matches!(ended, Ok(1..)));
-    assert!(answer(&mut known, &head).await.starts_with("HTTP/1.1 200"), "it has shown a token");
+    assert!(read_response(&mut known, &head).await.starts_with("HTTP/1.1 200"), "it has shown a token");
     let long = format!("GET /?{} HTTP/1.1\r\nhost: 127.0.0.1\r\n\r\n", "a".repeat(HEAD_BYTES_MAX));
-    assert!(answer(&mut stranger(node).await, &long).await.starts_with("HTTP/1.1 431"));
+    assert!(read_response(&mut stranger(node).await, &long).await.starts_with("HTTP/1.1 431"));
     guarded.stage.end().await;
 }
 
 /// HAProxy and Nagios send health checks like this. Browsers always send a host.
 #[tokio::test]
 async fn load_balancer_may_check_a_node_without_naming_a_host() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let node: SocketAddr = stage.nodes[0].api.parse().expect("an address");
     for (request, status) in [
         ("GET /healthz HTTP/1.0\r\n\r\n", 200),
@@ -55,7 +55,7 @@ async fn load_balancer_may_check_a_node_without_naming_a_host() {
         ("GET /healthz HTTP/1.0\r\norigin: http://evil.example\r\n\r\n", 400),
     ] {
         let mut connection = TcpStream::connect(node).await.expect("connected");
-        let answer = answer(&mut connection, request).await;
+        let answer = read_response(&mut connection, request).await;
         assert_eq!(answer.split(' ').nth(1), Some(status.to_string().as_str()), "{request:?}: {answer}");
     }
     stage.end().await;
@@ -63,19 +63,19 @@ async fn load_balancer_may_check_a_node_without_naming_a_host() {
 
 #[tokio::test]
 async fn login_of_a_stranger_takes_no_large_body() {
-    let guarded = Guarded::of(1).await;
+    let guarded = SecuredCluster::start(1).await;
     let node: SocketAddr = guarded.stage.nodes[0].api.parse().expect("an address");
     let mut connection = TcpStream::connect(node).await.expect("connected");
     // The response arrives although most of the body has not been sent.
     let head = "POST /v1/session HTTP/1.1\r\nhost: 127.0.0.1\r\ncontent-type: application/json\r\n";
     let text = format!("{head}content-length: 15000000\r\n\r\n{}", " ".repeat(2_000));
-    assert!(answer(&mut connection, &text).await.starts_with("HTTP/1.1 413"));
+    assert!(read_response(&mut connection, &text).await.starts_with("HTTP/1.1 413"));
     guarded.stage.end().await;
 }
 
 #[tokio::test]
 async fn stranger_makes_no_token_while_nobody_needs_one() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let made = request_for(&Secret::draw(), "mallory", &["admin"], &[]);
     let refused = stage.post(0, "/v1/tokens", &made).await;
     assert_eq!(refused.code(), "forbidden");
@@ -86,8 +86,8 @@ async fn stranger_makes_no_token_while_nobody_needs_one() {
 /// Bytes that are not HTTP, TLS or a peer frame are harmless.
 #[tokio::test]
 async fn any_first_bytes_leave_both_ports_as_they_were() {
-    let guarded = Guarded::of(1).await;
-    let status = guarded.ask(&guarded.admin, Method::GET, "/v1/cluster", "").await.json();
+    let guarded = SecuredCluster::start(1).await;
+    let status = guarded.request(&guarded.admin, Method::GET, "/v1/cluster", "").await.json();
     let peer = status["members"][0]["peer"].as_str().expect("an address").to_owned();
     for port in [guarded.stage.nodes[0].api.clone(), peer] {
         for seed in 0..200 {
@@ -103,6 +103,6 @@ async fn any_first_bytes_leave_both_ports_as_they_were() {
                 .unwrap_or_else(|_| panic!("{port}: {bytes:?} never ends"));
         }
     }
-    guarded.ask(&guarded.admin, Method::GET, "/v1/stats", "").await.ok();
+    guarded.request(&guarded.admin, Method::GET, "/v1/stats", "").await.ok();
     guarded.stage.end().await;
 }

@@ -10,13 +10,13 @@ use serde_json::Value;
 use tokio::{io::AsyncWriteExt, net::TcpStream};
 use tracing::subscriber::DefaultGuard;
 
-use super::access::Guarded;
+use super::access::SecuredCluster;
 
 /// The captured log output of a test's nodes.
 #[derive(Clone, Default)]
-struct Log(Arc<Mutex<Vec<u8>>>);
+struct CapturedLog(Arc<Mutex<Vec<u8>>>);
 
-impl Write for Log {
+impl Write for CapturedLog {
     fn write(&mut self, line: &[u8]) -> std::io::Result<usize> {
         self.0.lock().unwrap().extend_from_slice(line);
         Ok(line.len())
@@ -27,7 +27,7 @@ impl Write for Log {
     }
 }
 
-impl Log {
+impl CapturedLog {
     /// Captures this thread's log output until the guard is dropped.
     fn listens() -> (Self, DefaultGuard) {
         let log = Self::default();
@@ -44,14 +44,14 @@ impl Log {
 
 #[tokio::test]
 async fn act_that_a_node_passes_on_has_two_lines_and_a_job_out_of_reach_none() {
-    let (log, _guard) = Log::listens();
-    let guarded = Guarded::of(3).await;
+    let (log, _guard) = CapturedLog::listens();
+    let guarded = SecuredCluster::start(3).await;
     let reader = guarded.token("reader", &["read"], &["build"]).await;
-    let job = guarded.ask(&guarded.admin, Method::POST, "/v1/jobs", r#"{"queue":"prod","kind":"x"}"#).await.ok();
+    let job = guarded.request(&guarded.admin, Method::POST, "/v1/jobs", r#"{"queue":"prod","kind":"x"}"#).await.ok();
     let path = format!("/v1/jobs/{}", job["results"][0]["id"]);
-    assert_eq!(guarded.ask(&reader, Method::GET, &path, "").await.status, 404);
+    assert_eq!(guarded.request(&reader, Method::GET, &path, "").await.status, 404);
     let follower = guarded.stage.follower();
-    guarded.ask_at(follower, &guarded.admin, Method::PUT, "/v1/drain", r#"{"drained":true}"#).await.ok();
+    guarded.request_at(follower, &guarded.admin, Method::PUT, "/v1/drain", r#"{"drained":true}"#).await.ok();
     let text = log.text();
     assert_eq!(text.matches("PUT /v1/drain").count(), 2, "{text}");
     assert!(!text.contains(&path), "{text}");
@@ -60,8 +60,8 @@ async fn act_that_a_node_passes_on_has_two_lines_and_a_job_out_of_reach_none() {
 
 #[tokio::test]
 async fn act_is_unknown_if_its_client_goes_before_the_answer() {
-    let (log, _guard) = Log::listens();
-    let mut guarded = Guarded::of(3).await;
+    let (log, _guard) = CapturedLog::listens();
+    let mut guarded = SecuredCluster::start(3).await;
     let leader = guarded.stage.leader().expect("there is a leader");
     // Without a majority nothing commits, so the response is delayed.
     for at in (0..3).filter(|at| *at != leader) {
@@ -83,19 +83,19 @@ async fn act_is_unknown_if_its_client_goes_before_the_answer() {
 
 #[tokio::test]
 async fn log_says_who_did_what_and_keeps_secrets() {
-    let (log, _guard) = Log::listens();
-    let guarded = Guarded::of(1).await;
+    let (log, _guard) = CapturedLog::listens();
+    let guarded = SecuredCluster::start(1).await;
     let ci = guarded.token("ci", &["submit"], &["build"]).await;
     let job = r#"{"queue":"prod","shell":"echo hush","env":{"KEY":"hush"}}"#;
-    assert_eq!(guarded.ask(&ci, Method::POST, "/v1/jobs", job).await.status, 403);
-    guarded.ask(&ci, Method::PUT, "/v1/queues/build", r#"{"hush":1}"#).await;
-    guarded.ask(&guarded.admin, Method::POST, "/v1/jobs/bulk", r#"{"do":"cancel","select":{}}"#).await.ok();
+    assert_eq!(guarded.request(&ci, Method::POST, "/v1/jobs", job).await.status, 403);
+    guarded.request(&ci, Method::PUT, "/v1/queues/build", r#"{"hush":1}"#).await;
+    guarded.request(&guarded.admin, Method::POST, "/v1/jobs/bulk", r#"{"do":"cancel","select":{}}"#).await.ok();
     let reader = guarded.token("reader", &["submit", "read"], &[]).await;
-    let job = guarded.ask(&guarded.admin, Method::POST, "/v1/jobs", r#"{"kind":"x"}"#).await.ok();
+    let job = guarded.request(&guarded.admin, Method::POST, "/v1/jobs", r#"{"kind":"x"}"#).await.ok();
     let cancel = format!("/v1/jobs/{}/cancel", job["results"][0]["id"]);
-    assert_eq!(guarded.ask(&reader, Method::POST, &cancel, "").await.status, 403);
-    guarded.ask(&guarded.admin, Method::PUT, "/v1/drain", r#"{"drained":true,"reason":"hush"}"#).await.ok();
-    guarded.ask(&guarded.admin, Method::PUT, "/v1/queues/build", "{").await;
+    assert_eq!(guarded.request(&reader, Method::POST, &cancel, "").await.status, 403);
+    guarded.request(&guarded.admin, Method::PUT, "/v1/drain", r#"{"drained":true,"reason":"hush"}"#).await.ok();
+    guarded.request(&guarded.admin, Method::PUT, "/v1/queues/build", "{").await;
     let text = log.text();
     let lines: Vec<Value> = text.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect();
     for (user, verb, target, outcome, rest) in [

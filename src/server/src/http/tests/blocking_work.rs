@@ -7,7 +7,7 @@ use super::*;
 
 /// Sends a request to the only node, which runs on this thread. The check compares CPU time, so machine load does not
 /// affect the result.
-async fn mostly_elsewhere(stage: &Stage, path: &str, body: &Value) -> Answer {
+async fn mostly_elsewhere(stage: &TestCluster, path: &str, body: &Value) -> TestResponse {
     let used = |clock| Duration::from(clock_gettime(clock).expect("Linux has this clock"));
     let clocks = || [ClockId::CLOCK_THREAD_CPUTIME_ID, ClockId::CLOCK_PROCESS_CPUTIME_ID].map(used);
     let (body, before) = (body.to_string(), clocks());
@@ -19,7 +19,7 @@ async fn mostly_elsewhere(stage: &Stage, path: &str, body: &Value) -> Answer {
 
 #[tokio::test]
 async fn jobs_of_many_finishes_are_read_on_another_thread() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let finish = json!({ "job": 1, "lease": 1, "do": "finish", "outcome": "success", "jobs": vec![json!({}); 10_000] });
     let answer = mostly_elsewhere(&stage, "/v1/leases", &json!({ "items": vec![finish; 10] })).await.ok();
     assert_eq!(answer["results"][9]["error"]["code"], "not_found");
@@ -28,7 +28,7 @@ async fn jobs_of_many_finishes_are_read_on_another_thread() {
 
 #[tokio::test]
 async fn many_granted_jobs_are_described_on_another_thread() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let environment = Value::Object((0..4_000).map(|number| (format!("V{number}"), "".into())).collect());
     let jobs = json!({ "jobs": vec![json!({ "kind": "x" }); 100], "environment": environment });
     stage.post(0, "/v1/jobs", &jobs.to_string()).await.ok();

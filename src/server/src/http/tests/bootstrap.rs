@@ -7,16 +7,17 @@ use tokio::{
 };
 
 use super::*;
-use crate::http::conn::client_connection::STRANGER;
+use crate::http::conn::client_connection::TEST_REMOTE_ADDRESS;
 
 const HEADERS: &str = "host: 127.0.0.1\r\nconnection: close\r\nraftq-timeout-ms: 500\r\ncontent-length: 0\r\n\r\n";
-const BEGINNING: Beginning = Beginning { is_formed_here: true, founders: Vec::new(), requires_tokens: true };
+const BEGINNING: BootstrapConfig =
+    BootstrapConfig { is_formed_here: true, founders: Vec::new(), requires_tokens: true };
 
-impl Stage {
+impl TestCluster {
     /// Sends a request as a client on another machine, and returns the raw response.
     async fn asked_from_outside(&self, path: &str) -> String {
         let socket = TcpSocket::new_v4().expect("a socket");
-        socket.bind((STRANGER, 0).into()).expect("an address of this machine");
+        socket.bind((TEST_REMOTE_ADDRESS, 0).into()).expect("an address of this machine");
         let mut stream = socket.connect(self.nodes[0].api.parse().expect("an address")).await.expect("connected");
         let head = format!("POST {path} HTTP/1.1\r\n{HEADERS}");
         stream.write_all(head.as_bytes()).await.expect("written");
@@ -27,14 +28,14 @@ impl Stage {
 
     pub(super) async fn propose(&self, command: Command) {
         let node = self.nodes[self.leader().expect("there is a leader")].node.as_ref().expect("it runs");
-        let request = raftq_types::command::Request { principal: "test".into(), key: None, command };
+        let request = raftq_types::command::CommandRequest { principal: "test".into(), key: None, command };
         node.propose(request, Instant::now() + PATIENCE).await.expect("it leads");
     }
 }
 
 #[tokio::test]
 async fn new_cluster_serves_nobody_until_it_requires_tokens() {
-    let stage = Stage::beginning(1, BEGINNING).await;
+    let stage = TestCluster::beginning(1, BEGINNING).await;
     let submit = async || stage.post(0, "/v1/jobs", r#"{"sleep": 1}"#).await;
     assert_eq!(submit().await.code(), "no_leader");
     let forming = stage.post(0, "/v1/cluster/init", "");
@@ -58,7 +59,7 @@ async fn new_cluster_serves_nobody_until_it_requires_tokens() {
 
 #[tokio::test]
 async fn cluster_is_formed_and_restored_only_from_its_own_machine() {
-    let stage = Stage::beginning(1, BEGINNING).await;
+    let stage = TestCluster::beginning(1, BEGINNING).await;
     for path in ["/v1/cluster/init", "/v1/cluster/restore?paused=true"] {
         let refused = stage.asked_from_outside(path).await;
         assert!(refused.starts_with("HTTP/1.1 403") && refused.contains("from the machine"), "{path}: {refused}");
@@ -68,12 +69,12 @@ async fn cluster_is_formed_and_restored_only_from_its_own_machine() {
     stage.send(0, Method::POST, "/v1/cluster/init", &soon, "").await.ok();
     stage.end().await;
 
-    let founders = vec!["127.0.0.1:1".to_owned(), format!("{STRANGER}:1")];
-    let other = Stage::beginning(1, Beginning { founders, ..BEGINNING }).await;
+    let founders = vec!["127.0.0.1:1".to_owned(), format!("{TEST_REMOTE_ADDRESS}:1")];
+    let other = TestCluster::beginning(1, BootstrapConfig { founders, ..BEGINNING }).await;
     assert!(other.asked_from_outside("/v1/cluster/init").await.starts_with("HTTP/1.1 200"), "he is on another node");
     other.end().await;
 
-    let open = Stage::of(1).await;
+    let open = TestCluster::of(1).await;
     assert!(open.asked_from_outside("/v1/cluster/init").await.starts_with("HTTP/1.1 200"));
     open.end().await;
 }

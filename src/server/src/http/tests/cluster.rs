@@ -6,7 +6,7 @@ use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn follower_redirects_writes_forwards_on_request_and_answers_reads() {
-    let stage = Stage::formed(3).await;
+    let stage = TestCluster::formed(3).await;
     let (leader, follower) = (stage.leader().expect("leads"), stage.follower());
     let away = stage.post(follower, "/v1/jobs", r#"{"sleep": 1}"#).await;
     assert_eq!(away.status.as_u16(), 307);
@@ -34,7 +34,7 @@ async fn follower_redirects_writes_forwards_on_request_and_answers_reads() {
 /// A waiting claim has its own limit. The request's timeout applies to each step only.
 #[tokio::test(flavor = "multi_thread")]
 async fn waiting_claim_is_forwarded_for_as_long_as_it_waits() {
-    let stage = Stage::formed(3).await;
+    let stage = TestCluster::formed(3).await;
     let headers = [("raftq-forward", "1"), ("raftq-timeout-ms", "500")];
     let claim = r#"{"worker": {"id": "w"}, "queues": ["default"], "wait_ms": 1000}"#;
     let forwarded = stage.send(stage.follower(), Method::POST, "/v1/claim", &headers, claim).await.ok();
@@ -44,7 +44,7 @@ async fn waiting_claim_is_forwarded_for_as_long_as_it_waits() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn wait_on_a_follower_hears_what_the_leader_did() {
-    let stage = Stage::formed(3).await;
+    let stage = TestCluster::formed(3).await;
     let (leader, follower) = (stage.leader().expect("leads"), stage.follower());
     let id = stage.submit(r#"{"kind": "x"}"#).await;
     let version = stage.get(follower, &format!("/v1/jobs/{id}")).await.ok()["version"].clone();
@@ -63,7 +63,7 @@ async fn wait_on_a_follower_hears_what_the_leader_did() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn scenario_49_minority_refuses_in_time_and_local_reads_answer() {
-    let mut stage = Stage::formed(3).await;
+    let mut stage = TestCluster::formed(3).await;
     let id = stage.submit(r#"{"kind": "x"}"#).await;
     let last = stage.follower();
     stage.get(last, &format!("/v1/jobs/{id}")).await.ok();
@@ -90,7 +90,7 @@ async fn scenario_49_minority_refuses_in_time_and_local_reads_answer() {
 /// A load balancer must not send work to a leader that can't do any.
 #[tokio::test(flavor = "multi_thread")]
 async fn leader_without_a_majority_lives_and_is_not_ready() {
-    let mut stage = Stage::formed(3).await;
+    let mut stage = TestCluster::formed(3).await;
     let leader = stage.leader().expect("leads");
     for at in (0..3).filter(|at| *at != leader) {
         stage.halt(at).await;
@@ -105,7 +105,7 @@ async fn leader_without_a_majority_lives_and_is_not_ready() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn transfer_to_who_leads_already_interrupts_nothing() {
-    let stage = Stage::formed(3).await;
+    let stage = TestCluster::formed(3).await;
     let (leader, heir) = (stage.leader().expect("leads"), stage.follower());
     let to = format!(r#"{{"to": {}}}"#, heir + 1);
     let moved = stage.post(leader, "/v1/cluster/transfer", &to).await.ok();
@@ -119,7 +119,7 @@ async fn transfer_to_who_leads_already_interrupts_nothing() {
 /// These calls bypass the log, so a retry is executed again.
 #[tokio::test(flavor = "multi_thread")]
 async fn changes_of_the_cluster_offer_no_idempotency_key() {
-    let stage = Stage::of(1).await;
+    let stage = TestCluster::of(1).await;
     let contract = stage.get(0, "/v1/openapi.json").await.ok();
     for (path, verbs) in contract["paths"].as_object().expect("paths") {
         let offers_key = verbs.to_string().contains("#/components/parameters/key");
@@ -130,7 +130,7 @@ async fn changes_of_the_cluster_offer_no_idempotency_key() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn waiting_claim_is_sent_on_when_leadership_goes() {
-    let stage = Stage::formed(3).await;
+    let stage = TestCluster::formed(3).await;
     let (leader, heir) = (stage.leader().expect("leads"), stage.follower());
     let claim = r#"{"worker": {"id": "w"}, "queues": ["default"], "wait_ms": 60000}"#;
     let (sent_on, _) = tokio::join!(stage.post(leader, "/v1/claim", claim), async {

@@ -8,7 +8,7 @@ use super::*;
 const CHAIN_LENGTH: u64 = 2_100;
 
 /// Submits a chain in which each job depends on the job `step` positions away, and returns the IDs.
-async fn submit_chain(stage: &Stage, step: i64) -> Vec<u64> {
+async fn submit_chain(stage: &TestCluster, step: i64) -> Vec<u64> {
     let spec = |index: i64| {
         let mut spec = json!({ "kind": "x", "queue": "q", "groups": ["g"], "as": format!("j{index}") });
         if (0..CHAIN_LENGTH as i64).contains(&(index + step)) {
@@ -23,7 +23,7 @@ async fn submit_chain(stage: &Stage, step: i64) -> Vec<u64> {
 }
 
 /// Follows the cursor to the end, sends each call twice under its key, and returns the number of deleted jobs.
-async fn delete_all(stage: &Stage, mut request: Value) -> u64 {
+async fn delete_all(stage: &TestCluster, mut request: Value) -> u64 {
     let mut deleted = 0;
     loop {
         let (key, body) = (rand::random::<u64>().to_string(), request.to_string());
@@ -41,7 +41,7 @@ async fn delete_all(stage: &Stage, mut request: Value) -> u64 {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn bulk_delete_of_a_long_chain_deletes_every_job() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     for (step, field) in [(-1, "queue"), (-1, "group"), (-1, "ids"), (1, "queue"), (1, "ids")] {
         let ids = submit_chain(&stage, step).await;
         let select = match field {
@@ -57,7 +57,7 @@ async fn bulk_delete_of_a_long_chain_deletes_every_job() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn bulk_delete_after_an_id_keeps_the_jobs_up_to_it() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     for _ in 0..7 {
         stage.submit(r#"{"kind": "x"}"#).await;
     }
@@ -68,7 +68,7 @@ async fn bulk_delete_after_an_id_keeps_the_jobs_up_to_it() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn set_delete_age_below_the_archive_age_lowers_it_and_reports_that() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let (lowered, delayed) = (Some("archive_age_lowered"), Some("deletion_delayed"));
     for (change, archive_ms, notice) in [
         (json!({ "delete_after_ms": 5000 }), Some(5000), lowered),
@@ -92,7 +92,7 @@ async fn set_delete_age_below_the_archive_age_lowers_it_and_reports_that() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn bulk_delete_with_a_limit_takes_the_oldest_jobs() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     for _ in 0..7 {
         stage.submit(r#"{"kind": "x"}"#).await;
     }

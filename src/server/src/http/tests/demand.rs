@@ -6,7 +6,7 @@ use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn demand_is_awaited() {
-    let stage = Stage::formed(3).await;
+    let stage = TestCluster::formed(3).await;
     let started = Instant::now();
     assert_eq!(stage.get(0, "/v1/demand?queues=a&wait_ms=300").await.ok(), json!({ "demand": [] }));
     assert!(started.elapsed() < Duration::from_secs(20));

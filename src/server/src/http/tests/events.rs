@@ -9,7 +9,7 @@ fn last_index(text: &str) -> Option<u64> {
 }
 
 /// Appends an entry that has no event, and returns its index.
-async fn append_quiet_entry(stage: &Stage) -> u64 {
+async fn append_quiet_entry(stage: &TestCluster) -> u64 {
     let response = stage.put(0, "/v1/limits/etl", r#"{"max": 1}"#).await;
     let (_, index) = response.header("raftq-index").rsplit_once('.').expect("CLUSTER.N");
     index.parse().expect("a number")
@@ -17,7 +17,7 @@ async fn append_quiet_entry(stage: &Stage) -> u64 {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn quiet_stream_sends_its_position_as_the_log_advances() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let index = append_quiet_entry(&stage).await;
     let text = events(&stage, 0, "/v1/events?from=0.0", |text| last_index(text) >= Some(index)).await;
     assert!(!text.contains("data:"), "{text}");
@@ -26,7 +26,7 @@ async fn quiet_stream_sends_its_position_as_the_log_advances() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn stop_ends_a_stream_cleanly_with_its_position() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let uri = format!("http://{}/v1/events?from=0.0", stage.nodes[0].api);
     let request = Request::get(uri).body(Full::default()).expect("a request");
     let body = stage.client.request(request).await.expect("responds").into_body();

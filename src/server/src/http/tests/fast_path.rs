@@ -10,16 +10,16 @@ use tokio::{
 use super::*;
 
 /// One connection, read and written byte by byte.
-struct Wire {
+struct TestConnection {
     stream: TcpStream,
     received: Vec<u8>,
 }
 
 /// Status, headers and body.
-type RequestHeaders = (u16, BTreeMap<String, String>, String);
+type ResponseParts = (u16, BTreeMap<String, String>, String);
 
-impl Wire {
-    async fn to(stage: &Stage, at: usize) -> Self {
+impl TestConnection {
+    async fn to(stage: &TestCluster, at: usize) -> Self {
         let stream = TcpStream::connect(&stage.nodes[at].api).await.expect("connects");
         stream.set_nodelay(true).expect("open");
         Self { stream, received: Vec::new() }
@@ -35,7 +35,7 @@ impl Wire {
         tokio::time::timeout(PATIENCE, read).await.expect("in time").expect("reads") > 0
     }
 
-    async fn answer(&mut self) -> RequestHeaders {
+    async fn answer(&mut self) -> ResponseParts {
         let head = loop {
             if let Some(end) = self.received.windows(4).position(|four| four == b"\r\n\r\n") {
                 break end + 4;
@@ -77,8 +77,8 @@ const CLAIM: &str = r#"{"worker": {"id": "w"}, "queues": ["default"], "max": 5, 
 
 #[tokio::test(flavor = "multi_thread")]
 async fn requests_sent_without_waiting_have_their_effects_in_order() {
-    let stage = Stage::formed(1).await;
-    let mut wire = Wire::to(&stage, 0).await;
+    let stage = TestCluster::formed(1).await;
+    let mut wire = TestConnection::to(&stage, 0).await;
     assert_eq!(plain_requests(&stage).await, 0);
     let submit = request("/v1/jobs", "", r#"{"sleep": 1}"#);
     let list = "GET /v1/jobs?fields=id,status HTTP/1.1\r\nhost: localhost\r\n\r\n";
@@ -98,7 +98,7 @@ async fn requests_sent_without_waiting_have_their_effects_in_order() {
     stage.end().await;
 }
 
-async fn plain_requests(stage: &Stage) -> u64 {
+async fn plain_requests(stage: &TestCluster) -> u64 {
     let metrics = stage.get(0, "/metrics").await.text;
     let line = metrics.lines().find_map(|line| line.strip_prefix("raftq_http_plain_requests_total "));
     line.and_then(|count| count.parse().ok()).expect("it is counted")
@@ -107,8 +107,8 @@ async fn plain_requests(stage: &Stage) -> u64 {
 /// If a request after a waiting claim were started, the claim could be granted the job that the later request submits.
 #[tokio::test(flavor = "multi_thread")]
 async fn claim_that_waits_holds_up_what_was_sent_behind_it() {
-    let stage = Stage::formed(1).await;
-    let mut wire = Wire::to(&stage, 0).await;
+    let stage = TestCluster::formed(1).await;
+    let mut wire = TestConnection::to(&stage, 0).await;
     let claim = request("/v1/claim", "", &CLAIM.replace("\"max\": 5", "\"wait_ms\": 300"));
     wire.send(&[claim, request("/v1/jobs", "", r#"{"sleep": 1}"#)].concat()).await;
     assert_eq!(wire.ok().await["jobs"], serde_json::json!([]));
@@ -119,9 +119,9 @@ async fn claim_that_waits_holds_up_what_was_sent_behind_it() {
 /// A read must not start while earlier writes are in flight, because the read would miss them.
 #[tokio::test(flavor = "multi_thread")]
 async fn read_sees_what_was_sent_before_it_and_not_what_comes_behind() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let id = stage.submit(r#"{"sleep": 1}"#).await;
-    let mut wire = Wire::to(&stage, 0).await;
+    let mut wire = TestConnection::to(&stage, 0).await;
     let read = read(&format!("/v1/jobs/{id}"), "");
     let claim = request("/v1/claim", "", CLAIM);
     wire.send(&[read.clone(), read.clone(), claim, read.clone(), read].concat()).await;
@@ -135,7 +135,7 @@ async fn read_sees_what_was_sent_before_it_and_not_what_comes_behind() {
 /// Each request is sent twice: as it is, and with a header that makes hyper read it.
 #[tokio::test(flavor = "multi_thread")]
 async fn answers_are_those_that_hyper_the_guard_and_the_router_give() {
-    let stage = Stage::formed(3).await;
+    let stage = TestCluster::formed(3).await;
     let (leader, follower) = (stage.leader().expect("there is a leader"), stage.follower());
     let long = format!(r#"{{"sleep": 1, "name": "{}"}}"#, "x".repeat(100_000));
     let shown = format!("/v1/jobs/{}", stage.submit(r#"{"sleep": 1}"#).await);
@@ -165,7 +165,7 @@ async fn answers_are_those_that_hyper_the_guard_and_the_router_give() {
         (follower, "/v1/jobs", "", r#"{"sleep": 1}"#),
         (follower, "/v1/claim", "", CLAIM),
     ] {
-        let mut wire = Wire::to(&stage, at).await;
+        let mut wire = TestConnection::to(&stage, at).await;
         let mut said = Vec::new();
         for reader in ["", "te: trailers\r\n"] {
             let headers = format!("{headers}{reader}");
@@ -185,13 +185,13 @@ async fn answers_are_those_that_hyper_the_guard_and_the_router_give() {
 /// Programs that open a connection for each request behave like this.
 #[tokio::test(flavor = "multi_thread")]
 async fn request_that_ends_its_connection_is_answered_as_by_hyper() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let shown = format!("/v1/jobs/{}", stage.submit(r#"{"sleep": 1}"#).await);
     let before = plain_requests(&stage).await;
     for text in [read(&shown, "connection: close\r\n"), request("/v1/jobs", "Connection: Close\r\n", "{")] {
         let mut said = Vec::new();
         for text in [text.clone(), text.replacen("\r\n", "\r\nte: trailers\r\n", 1)] {
-            let mut wire = Wire::to(&stage, 0).await;
+            let mut wire = TestConnection::to(&stage, 0).await;
             wire.send(&text).await;
             let (status, mut headers, body) = wire.answer().await;
             for varying in ["date", "raftq-index"] {
@@ -210,13 +210,14 @@ async fn request_that_ends_its_connection_is_answered_as_by_hyper() {
 /// The node was the leader when the request arrived, but no longer when the request was proposed.
 #[tokio::test(flavor = "multi_thread")]
 async fn request_behind_a_handover_gets_the_whole_answer_of_the_next_leader() {
-    let stage = Stage::formed(3).await;
+    let stage = TestCluster::formed(3).await;
     for _ in 0..3 {
         stage.until("a leader", async || stage.leader().is_some()).await;
         let leader = stage.leader().expect("just seen");
         let node = stage.nodes[leader].node.clone().expect("it leads");
-        let handing = tokio::spawn(async move { drop(node.transfer(None, Instant::now() + PATIENCE).await) });
-        let mut wire = Wire::to(&stage, leader).await;
+        let handing =
+            tokio::spawn(async move { drop(node.transfer_leadership(None, Instant::now() + PATIENCE).await) });
+        let mut wire = TestConnection::to(&stage, leader).await;
         while !handing.is_finished() {
             wire.send(&request("/v1/jobs", "raftq-forward: 1\r\n", r#"{"sleep": 1}"#)).await;
             let (status, _, body) = wire.answer().await;
@@ -232,8 +233,8 @@ async fn request_behind_a_handover_gets_the_whole_answer_of_the_next_leader() {
 /// The responses total 15 MB, which exceeds all buffers between the node and the client.
 #[tokio::test(flavor = "multi_thread")]
 async fn client_that_reads_late_gets_all_its_answers() {
-    let stage = Stage::formed(1).await;
-    let mut wire = Wire::to(&stage, 0).await;
+    let stage = TestCluster::formed(1).await;
+    let mut wire = TestConnection::to(&stage, 0).await;
     let refused = vec!["{}"; 100].join(",");
     let count = 1000;
     wire.send(&request("/v1/jobs", "", &format!(r#"{{"jobs": [{refused}]}}"#)).repeat(count)).await;
@@ -245,8 +246,8 @@ async fn client_that_reads_late_gets_all_its_answers() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn request_may_come_in_chunks() {
-    let stage = Stage::formed(1).await;
-    let mut wire = Wire::to(&stage, 0).await;
+    let stage = TestCluster::formed(1).await;
+    let mut wire = TestConnection::to(&stage, 0).await;
     let jobs: Vec<_> = (0..400).map(|_| serde_json::json!({ "kind": "k", "body": "x".repeat(200) })).collect();
     let large = request("/v1/jobs", "", &serde_json::json!({ "jobs": jobs }).to_string());
     for chunk in [1, 100, 4096, large.len() - 1] {
@@ -260,8 +261,8 @@ async fn request_may_come_in_chunks() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn body_that_does_not_come_is_not_awaited_beyond_the_deadline() {
-    let stage = Stage::formed(1).await;
-    let mut wire = Wire::to(&stage, 0).await;
+    let stage = TestCluster::formed(1).await;
+    let mut wire = TestConnection::to(&stage, 0).await;
     let whole = request("/v1/jobs", "raftq-timeout-ms: 100\r\n", r#"{"sleep": 1}"#);
     wire.send(&whole[..whole.len() - 1]).await;
     let (status, _, body) = wire.answer().await;
@@ -272,8 +273,8 @@ async fn body_that_does_not_come_is_not_awaited_beyond_the_deadline() {
 /// `printf ... | nc -N` closes its sending side like this.
 #[tokio::test(flavor = "multi_thread")]
 async fn client_that_sends_no_more_gets_its_answers() {
-    let stage = Stage::formed(1).await;
-    let mut wire = Wire::to(&stage, 0).await;
+    let stage = TestCluster::formed(1).await;
+    let mut wire = TestConnection::to(&stage, 0).await;
     let submit = request("/v1/jobs", "", r#"{"sleep": 1}"#);
     wire.send(&[submit.clone(), submit, read("/v1/jobs/1", ""), read("/v1/jobs/2", "")].concat()).await;
     wire.stream.shutdown().await.expect("open");
@@ -287,8 +288,8 @@ async fn client_that_sends_no_more_gets_its_answers() {
 /// A client that closes its sending side may have disconnected, in which case the granted jobs would not run.
 #[tokio::test(flavor = "multi_thread")]
 async fn claim_of_who_sends_no_more_does_not_wait() {
-    let stage = Stage::formed(1).await;
-    let mut wire = Wire::to(&stage, 0).await;
+    let stage = TestCluster::formed(1).await;
+    let mut wire = TestConnection::to(&stage, 0).await;
     let waits = CLAIM.replace("default", "none").replace("\"max\": 5", "\"wait_ms\": 60000");
     let submit = request("/v1/jobs", "", r#"{"sleep": 1}"#);
     wire.send(&[submit, request("/v1/claim", "", &waits)].concat()).await;
@@ -304,10 +305,10 @@ async fn claim_of_who_sends_no_more_does_not_wait() {
 /// The job is one megabyte. A node builds at most one response ahead of what the client has read.
 #[tokio::test(flavor = "multi_thread")]
 async fn large_answers_are_made_as_they_are_taken() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let body = "x".repeat(1_000_000);
     let id = stage.submit(&serde_json::json!({ "kind": "k", "body": body }).to_string()).await;
-    let mut wire = Wire::to(&stage, 0).await;
+    let mut wire = TestConnection::to(&stage, 0).await;
     let count = 60;
     wire.send(&read(&format!("/v1/jobs/{id}"), "raftq-consistency: local\r\n").repeat(count)).await;
     for taken in 0..count as u64 {
@@ -321,7 +322,7 @@ async fn large_answers_are_made_as_they_are_taken() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn who_is_gone_waits_no_more() {
-    let stage = Stage::formed(3).await;
+    let stage = TestCluster::formed(3).await;
     let (leader, follower) = (stage.leader().expect("there is a leader"), stage.follower());
     let waiting = async |count: u64| {
         let line = format!("raftq_waiting_claims {count}\n");
@@ -329,7 +330,7 @@ async fn who_is_gone_waits_no_more() {
     };
     // Covers the fast path, hyper and forwarding.
     for (at, header) in [(leader, ""), (leader, "te: trailers\r\n"), (follower, "raftq-forward: 1\r\n")] {
-        let mut wire = Wire::to(&stage, at).await;
+        let mut wire = TestConnection::to(&stage, at).await;
         wire.send(&request("/v1/claim", header, &CLAIM.replace("\"max\": 5", "\"wait_ms\": 60000"))).await;
         waiting(1).await;
         drop(wire);
@@ -341,9 +342,9 @@ async fn who_is_gone_waits_no_more() {
 /// Within the first second the client may have closed only its sending side.
 #[tokio::test(flavor = "multi_thread")]
 async fn forwarded_claim_ends_with_its_client() {
-    let stage = Stage::formed(3).await;
+    let stage = TestCluster::formed(3).await;
     let (leader, follower) = (stage.leader().expect("there is a leader"), stage.follower());
-    let mut wire = Wire::to(&stage, follower).await;
+    let mut wire = TestConnection::to(&stage, follower).await;
     let claim = CLAIM.replace("\"max\": 5", "\"wait_ms\": 60000");
     wire.send(&request("/v1/claim", "raftq-forward: 1\r\n", &claim)).await;
     tokio::time::sleep(Duration::from_millis(1500)).await;
@@ -357,11 +358,11 @@ async fn forwarded_claim_ends_with_its_client() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn node_that_ends_lets_connections_go() {
-    let mut stage = Stage::formed(1).await;
-    let mut idle = Wire::to(&stage, 0).await;
+    let mut stage = TestCluster::formed(1).await;
+    let mut idle = TestConnection::to(&stage, 0).await;
     idle.send(&request("/v1/jobs", "", r#"{"sleep": 1}"#)).await;
     idle.ok().await;
-    let mut waits = Wire::to(&stage, 0).await;
+    let mut waits = TestConnection::to(&stage, 0).await;
     waits
         .send(&request("/v1/claim", "", &CLAIM.replace("default", "none").replace("\"max\": 5", "\"wait_ms\": 60000")))
         .await;

@@ -4,7 +4,7 @@ use serde_json::json;
 
 use super::*;
 
-async fn health(stage: &Stage, at: usize) -> Value {
+async fn health(stage: &TestCluster, at: usize) -> Value {
     stage.get(at, "/v1/health").await.ok()
 }
 
@@ -16,7 +16,7 @@ fn codes(health: &Value) -> Vec<&str> {
 /// Only the leader knows which members are reachable, so followers forward the request.
 #[tokio::test(flavor = "multi_thread")]
 async fn health_is_the_same_on_every_node_and_never_ok_unasked() {
-    let mut stage = Stage::formed(3).await;
+    let mut stage = TestCluster::formed(3).await;
     let (leader, follower) = (stage.leader().expect("leads"), stage.follower());
     stage.until("all is well", async || health(&stage, follower).await["level"] == "ok").await;
     assert_eq!(health(&stage, leader).await["level"], "ok");

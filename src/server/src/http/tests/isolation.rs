@@ -6,12 +6,12 @@ use futures::future::join_all;
 use raftq_raft::Consistency;
 
 use super::*;
-use crate::views::jobs::read::look;
+use crate::views::jobs::read::query_state;
 
 /// The runtime has one thread, as a node has on two cores.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
 async fn expensive_query_delays_neither_heartbeats_nor_the_liveness_probe() {
-    let stage = Stage::formed(3).await;
+    let stage = TestCluster::formed(3).await;
     let at = stage.leader().expect("there is a leader");
     let leader = stage.nodes[at].node.clone().expect("it runs");
     let (term, before) = (leader.status().term, leader.status().committed);
@@ -20,7 +20,7 @@ async fn expensive_query_delays_neither_heartbeats_nor_the_liveness_probe() {
     let (finish, finished) = mpsc::channel::<()>();
     let (start, started) = tokio::sync::oneshot::channel();
     let query = tokio::spawn(async move {
-        look(&view, move |_| {
+        query_state(&view, move |_| {
             start.send(()).expect("the test waits");
             finished.recv_timeout(PATIENCE).expect("the test gets responses during the query");
         });
@@ -54,7 +54,7 @@ async fn expensive_query_delays_neither_heartbeats_nor_the_liveness_probe() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn list_without_matches_responds_while_other_clients_write() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let batch = serde_json::json!({ "jobs": vec![serde_json::json!({ "kind": "x" }); 2_000] });
     stage.post(0, "/v1/jobs", &batch.to_string()).await.ok();
     let writer = || async {

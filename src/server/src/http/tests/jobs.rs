@@ -4,7 +4,7 @@ use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn scenario_01_job_without_ops_is_invalid_and_uses_no_id() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let refused = stage.post(0, "/v1/jobs", "{}").await;
     assert_eq!((refused.status.as_u16(), refused.code().as_str()), (400, "invalid"));
     assert_eq!(refused.json()["results"][0]["ok"], false);
@@ -14,7 +14,7 @@ async fn scenario_01_job_without_ops_is_invalid_and_uses_no_id() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn scenario_02_and_03_batches_answer_per_job() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     assert_eq!(stage.post(0, "/v1/jobs", r#"{"jobs": []}"#).await.ok()["results"].as_array().map(Vec::len), Some(0));
     let jobs = r#"[{"sleep": 1}, {"sleep": 1, "priority": "urgent"}, {"sleep": 1}]"#;
     let mixed = stage.post(0, "/v1/jobs", &format!(r#"{{"jobs": {jobs}}}"#)).await.ok();
@@ -33,7 +33,7 @@ async fn scenario_02_and_03_batches_answer_per_job() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn byte_order_mark_before_a_body_is_skipped() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     assert_eq!(stage.submit("\u{feff}{\"sleep\": 1}").await, 1);
     let batch = "\u{feff}{\"jobs\": [{\"sleep\": 1}]}";
     assert_eq!(stage.post(0, "/v1/jobs", batch).await.ok()["results"][0]["id"], 2);
@@ -43,7 +43,7 @@ async fn byte_order_mark_before_a_body_is_skipped() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn job_is_shown_as_it_was_submitted() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let id = stage
         .submit(r#"{"queue": "etl", "name": "n", "groups": ["g"], "priority": "low", "meta": {"a":  1}, "needs": {"cores": 1.5},
                    "reason": "why", "ops": [{"argv": ["true"]}, {"kind": "mail", "body": {"base64": "AP8="}}]}"#)
@@ -73,7 +73,7 @@ async fn job_is_shown_as_it_was_submitted() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn listing_pages_are_stable_and_select() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let specs: Vec<_> = (0..25).map(|n| format!(r#"{{"sleep": 1, "queue": "q{}", "name": "n{n}"}}"#, n % 2)).collect();
     stage.post(0, "/v1/jobs", &format!(r#"{{"jobs": [{}]}}"#, specs.join(","))).await.ok();
     stage.post(0, "/v1/jobs/3/cancel", "").await.ok();
@@ -106,7 +106,7 @@ async fn listing_pages_are_stable_and_select() {
 /// The field types for filters are defined separately from the job fields, and the two must match.
 #[tokio::test(flavor = "multi_thread")]
 async fn filters_know_every_field_and_what_it_holds() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let id = stage.submit(r#"{"shell": "false"}"#).await;
     let claim = format!(r#"{{"worker": {{"id": "w"}}, "ids": [{id}], "start": true}}"#);
     let lease = stage.post(0, "/v1/claim", &claim).await.ok()["jobs"][0]["lease"].clone();
@@ -149,7 +149,7 @@ fn encoded(text: &str) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn scenario_32_and_38_verbs_refuse_with_their_codes() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let (canceled, queued) = (stage.submit(r#"{"sleep": 1}"#).await, stage.submit(r#"{"sleep": 1}"#).await);
     let done = stage.post(0, &format!("/v1/jobs/{canceled}/cancel"), "").await.ok();
     assert_eq!((&done["job"]["status"], &done["changed"]), (&"canceled".into(), &true.into()));
@@ -174,7 +174,7 @@ async fn scenario_32_and_38_verbs_refuse_with_their_codes() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn drained_queue_refuses_the_whole_call() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let headers = [("raftq-user", "ops")];
     let drained =
         stage.send(0, Method::PUT, "/v1/drain", &headers, r#"{"drained": true, "reason": "disk"}"#).await.ok();
@@ -189,7 +189,7 @@ async fn drained_queue_refuses_the_whole_call() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn repeat_under_a_key_has_one_effect_and_the_first_answer() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let key = [("idempotency-key", "client/1")];
     let first = stage.send(0, Method::POST, "/v1/jobs", &key, r#"{"sleep": 1}"#).await.ok();
     let second = stage.send(0, Method::POST, "/v1/jobs", &key, r#"{"sleep": 1}"#).await.ok();
@@ -203,7 +203,7 @@ async fn repeat_under_a_key_has_one_effect_and_the_first_answer() {
 /// Listing the newest fifty of a million jobs should cost no more than listing fifty jobs.
 #[tokio::test(flavor = "multi_thread")]
 async fn newest_jobs_come_first_and_pages_go_both_ways() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let spec = |n: u64| {
         let (queue, line) = if n.is_multiple_of(3) { ("few", "./merge all") } else { ("many", "./load") };
         format!(r#"{{"queue": "{queue}", "shell": "{line}", "groups": ["g{}"]}}"#, n % 2)
@@ -244,7 +244,7 @@ async fn newest_jobs_come_first_and_pages_go_both_ways() {
 /// position.
 #[tokio::test]
 async fn list_that_is_repeated_under_its_key_replaces_no_job() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let list = r#"{"once": true, "jobs": [{"kind": "x", "unique": "a"}, {"kind": "x", "unique": "b"},
         {"kind": "x", "unique": "c", "depends": [[-2, ["canceled"]], [-1, ["success"]]]}]}"#;
     let give = async |key| stage.send(0, Method::POST, "/v1/jobs", &[("idempotency-key", key)], list).await.ok();

@@ -8,7 +8,7 @@ const CLAIM: &str = r#"{"worker": {"id": "w1", "host": "h"}, "queues": ["default
 
 #[tokio::test(flavor = "multi_thread")]
 async fn life_of_a_job_under_a_lease() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let id = stage
         .submit(r#"{"name": "n", "meta": {"k": 1}, "ops": [{"kind": "a", "body": "x"}, {"kind": "b", "args": [1]}]}"#)
         .await;
@@ -45,7 +45,7 @@ async fn life_of_a_job_under_a_lease() {
 /// The leader caches specs as they were submitted. A claim must give the edited spec.
 #[tokio::test(flavor = "multi_thread")]
 async fn claim_tells_what_an_edit_has_made_of_a_job() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let id = stage.submit(r#"{"argv": ["first"], "name": "n"}"#).await;
     stage.send(0, Method::PATCH, &format!("/v1/jobs/{id}"), &[], r#"{"argv": ["second"], "name": "m"}"#).await.ok();
     let granted = stage.post(0, "/v1/claim", CLAIM).await.ok();
@@ -57,7 +57,7 @@ async fn claim_tells_what_an_edit_has_made_of_a_job() {
 /// A first lease has no checkpoint to look for. A job that was released before it started may have one.
 #[tokio::test(flavor = "multi_thread")]
 async fn claim_tells_the_checkpoint_of_any_earlier_lease() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let id = stage.submit(r#"{"kind": "x"}"#).await;
     let reserve = r#"{"worker": {"id": "w"}, "queues": ["default"]}"#;
     let granted = stage.post(0, "/v1/claim", reserve).await.ok();
@@ -73,7 +73,7 @@ async fn claim_tells_the_checkpoint_of_any_earlier_lease() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn scenario_16_made_up_leases_change_nothing() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let id = stage.submit(r#"{"kind": "x"}"#).await;
     let calls = async |lease: u64| {
         let items: Vec<_> = [
@@ -109,7 +109,7 @@ async fn scenario_16_made_up_leases_change_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn scenario_08_waiting_claim_gets_the_job_at_once_and_nobody_else() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let wait =
         |worker: &str| json!({ "worker": { "id": worker }, "queues": ["default"], "wait_ms": 10_000 }).to_string();
     let (first, second) = (wait("first"), wait("second"));
@@ -143,7 +143,7 @@ async fn scenario_08_waiting_claim_gets_the_job_at_once_and_nobody_else() {
 /// waiting.
 #[tokio::test(flavor = "multi_thread")]
 async fn promise_07_claim_repeated_while_the_first_waits_gets_its_answer() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let claim = async || {
         let wait = r#"{"worker": {"id": "w"}, "queues": ["default"], "wait_ms": 60000}"#;
         stage.send(0, Method::POST, "/v1/claim", &[("idempotency-key", "k/1")], wait).await.ok()
@@ -163,7 +163,7 @@ const MANY: usize = 2_000;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn many_waiters_cost_little_and_all_hear() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let id = stage.submit(r#"{"kind": "x", "queue": "aside"}"#).await;
     let version = stage.get(0, &format!("/v1/jobs/{id}")).await.ok()["version"].clone();
     let client: Client<HttpConnector, Full<Bytes>> =
@@ -188,14 +188,14 @@ async fn many_waiters_cost_little_and_all_hear() {
 }
 
 /// Waits until `count` claims wait.
-async fn in_line(stage: &Stage, count: usize) {
+async fn in_line(stage: &TestCluster, count: usize) {
     let line = format!("raftq_waiting_claims {count}\n");
     stage.until("claims in line", async || stage.get(0, "/metrics").await.text.contains(&line)).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn waiting_claim_ends_empty_without_an_error() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let began = Instant::now();
     let claim = r#"{"worker": {"id": "w"}, "queues": ["default"], "wait_ms": 50}"#;
     assert_eq!(stage.post(0, "/v1/claim", claim).await.ok(), json!({ "jobs": [] }));
@@ -205,7 +205,7 @@ async fn waiting_claim_ends_empty_without_an_error() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn waiting_claim_under_a_key_is_answered_once() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let claim = r#"{"worker": {"id": "w"}, "queues": ["default"], "wait_ms": 10000}"#;
     let key = [("idempotency-key", "w/1")];
     let (first, id) = tokio::join!(stage.send(0, Method::POST, "/v1/claim", &key, claim), async {
@@ -221,7 +221,7 @@ async fn waiting_claim_under_a_key_is_answered_once() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn scenario_44_wait_for_a_job() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let id = stage.submit(r#"{"kind": "x"}"#).await;
     let version = stage.get(0, &format!("/v1/jobs/{id}")).await.ok()["version"].clone();
     let path =
@@ -246,7 +246,7 @@ async fn scenario_44_wait_for_a_job() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn output_of_a_remote_worker_is_shown_while_it_runs() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let id = stage.submit(r#"{"kind": "x"}"#).await;
     let lease = stage.post(0, "/v1/claim", CLAIM).await.ok()["jobs"][0]["lease"].clone();
     let touch = |output: Value| {
@@ -271,7 +271,7 @@ async fn output_of_a_remote_worker_is_shown_while_it_runs() {
 /// has finished.
 #[tokio::test(flavor = "multi_thread")]
 async fn output_that_a_report_leaves_out_is_still_shown() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let id = stage.submit(r#"{"kind": "x"}"#).await;
     let lease = stage.post(0, "/v1/claim", CLAIM).await.ok()["jobs"][0]["lease"].clone();
     let (tail, end) = ("y\n".repeat(8000), "y\n".repeat(2048));
@@ -297,7 +297,7 @@ async fn output_that_a_report_leaves_out_is_still_shown() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn output_of_an_attempt_that_has_written_nothing_is_empty() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let id = stage.submit(r#"{"kind": "x", "retries": 1}"#).await;
     let lease = stage.post(0, "/v1/claim", CLAIM).await.ok()["jobs"][0]["lease"].clone();
     let finish = json!({ "items": [{ "job": id, "lease": lease, "do": "finish", "outcome": "failure", "delay_ms": 0,
@@ -315,7 +315,7 @@ async fn output_of_an_attempt_that_has_written_nothing_is_empty() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn commands_carry_their_environment_where_no_more_are_kept() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let job =
         |build: u32| json!({ "queue": "hold", "shell": "true", "environment": { "BUILD_ID": build.to_string() } });
     let jobs: Vec<_> = (0..1000).map(job).collect();
@@ -333,7 +333,7 @@ async fn commands_carry_their_environment_where_no_more_are_kept() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn environment_is_kept_once_and_given_to_the_worker() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let batch =
         json!({ "environment": { "A": "1" }, "jobs": [{ "kind": "x" }, { "kind": "x", "environment": { "B": "2" } }] });
     stage.post(0, "/v1/jobs", &batch.to_string()).await.ok();
@@ -351,7 +351,7 @@ async fn environment_is_kept_once_and_given_to_the_worker() {
 /// Attempts that never had a lease are in the list too. It is a ring buffer of the last ten.
 #[tokio::test(flavor = "multi_thread")]
 async fn attempts_stand_in_the_order_in_which_they_happened() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let id = stage.submit(r#"{"kind": "x", "needs": {"cores": 1}, "retries": 20}"#).await;
     for _ in 0..12 {
         let lease = stage.post(0, "/v1/claim", CLAIM).await.ok()["jobs"][0]["lease"].clone();
@@ -378,7 +378,7 @@ async fn attempts_stand_in_the_order_in_which_they_happened() {
 /// values.
 #[tokio::test(flavor = "multi_thread")]
 async fn needs_of_a_granted_job_are_those_that_count() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let spec = r#"{"kind": "x", "resource_group": "g", "needs": {"ram_mb": 5000, "cores": 0.5}}"#;
     let teacher = stage.submit(spec).await;
     let first = stage.post(0, "/v1/claim", CLAIM).await.ok();
@@ -397,7 +397,7 @@ async fn needs_of_a_granted_job_are_those_that_count() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn resource_group_that_is_forgotten_leaves_what_was_asked_for() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let spec = r#"{"kind": "x", "resource_group": "a/b", "needs": {"ram_mb": 5000}}"#;
     let id = stage.submit(spec).await;
     let lease = stage.post(0, "/v1/claim", CLAIM).await.ok()["jobs"][0]["lease"].clone();
@@ -418,7 +418,7 @@ async fn resource_group_that_is_forgotten_leaves_what_was_asked_for() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn claim_by_ids_answers_for_each_in_order_with_the_fields_of_the_contract() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let (free, held) = (stage.submit(r#"{"kind": "x"}"#).await, stage.submit(r#"{"kind": "x"}"#).await);
     let claim = async |ids: [u64; 3]| {
         let body = json!({ "worker": { "id": "w" }, "ids": ids }).to_string();

@@ -12,7 +12,7 @@ const PAGES: [&str; 3] = ["md", "yml", "json"];
 const GENERATED_CLIENT: &str = "raftq_api";
 
 /// The metrics of a node, by name and labels.
-async fn metrics(stage: &Stage, at: usize) -> BTreeMap<String, f64> {
+async fn metrics(stage: &TestCluster, at: usize) -> BTreeMap<String, f64> {
     let text = stage.get(at, "/metrics").await.text;
     let samples = text.lines().filter(|line| !line.starts_with('#'));
     let samples = samples.map(|line| line.rsplit_once(' ').expect("a name and a value"));
@@ -21,7 +21,7 @@ async fn metrics(stage: &Stage, at: usize) -> BTreeMap<String, f64> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn leader_tells_which_members_answer() {
-    let mut stage = Stage::formed(3).await;
+    let mut stage = TestCluster::formed(3).await;
     let (leader, lost) = (stage.leader().expect("there is a leader"), stage.follower());
     let reachable = |at: usize| format!("raftq_member_reachable{{member=\"{}\"}}", at + 1);
     let answer = async || {
@@ -41,7 +41,7 @@ async fn leader_tells_which_members_answer() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn given_up_jobs_are_counted_by_reason() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let count = |reason: &str| format!("raftq_jobs_given_up_total{{reason=\"{reason}\"}}");
     let first = metrics(&stage, 0).await[&count("lost_contact")];
     assert_eq!(first.to_string(), "0", "or its first rise could not be seen");
@@ -65,7 +65,7 @@ async fn given_up_jobs_are_counted_by_reason() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_metric_that_a_page_names_is_told() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     // The backup metric is reported only after a backup has been confirmed.
     assert_eq!(stage.post(0, "/v1/cluster/backup/confirm", "").await.status, StatusCode::OK);
     let text = stage.get(0, "/metrics").await.text;
@@ -100,7 +100,7 @@ async fn each_metric_that_a_page_names_is_told() {
 /// `promtool check metrics` enforces this rule.
 #[tokio::test(flavor = "multi_thread")]
 async fn metric_is_a_counter_only_if_its_name_ends_in_total() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let text = stage.get(0, "/metrics").await.text;
     assert!(text.contains("# TYPE raftq_term gauge\n"), "{text}");
     for (name, kind) in text.lines().filter_map(|line| line.strip_prefix("# TYPE ")?.split_once(' ')) {

@@ -6,7 +6,7 @@ use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn whatever_is_wrong_with_a_request_is_said_in_json() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let check = async |method: Method, path: &str, headers: &[(&str, &str)], body: &str, status: u16, code: &str| {
         let answer = stage.send(0, method, path, headers, body).await;
         assert_eq!((answer.status.as_u16(), answer.code().as_str()), (status, code), "{path}: {}", answer.text);
@@ -52,7 +52,7 @@ async fn whatever_is_wrong_with_a_request_is_said_in_json() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn browsers_keep_files_of_the_page_and_no_answer() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     stage.submit(r#"{"sleep": 1}"#).await;
     for (path, expected) in [
         ("/v1/jobs", "no-store"),
@@ -70,7 +70,7 @@ async fn browsers_keep_files_of_the_page_and_no_answer() {
 /// With two Host headers it is unknown which one a proxy before the node has checked.
 #[tokio::test(flavor = "multi_thread")]
 async fn one_host_is_asked_and_no_other_number() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let ours = "host: localhost\r\n";
     for (hosts, status) in [(ours.repeat(2), "400"), (String::new(), "400"), (ours.to_owned(), "200")] {
         let answer = raw(&stage, &format!("GET /v1/queues HTTP/1.1\r\n{hosts}connection: close\r\n\r\n")).await;
@@ -88,7 +88,7 @@ async fn one_host_is_asked_and_no_other_number() {
 }
 
 /// Sends a raw request and reads the response until the connection closes.
-async fn raw(stage: &Stage, request: &str) -> String {
+async fn raw(stage: &TestCluster, request: &str) -> String {
     let mut stream = tokio::net::TcpStream::connect(&stage.nodes[0].api).await.expect("connects");
     stream.write_all(request.as_bytes()).await.expect("the node reads the request");
     let mut answer = String::new();
@@ -101,7 +101,7 @@ async fn raw(stage: &Stage, request: &str) -> String {
 /// wait.
 #[tokio::test(flavor = "multi_thread")]
 async fn client_that_sends_no_more_is_answered_at_once() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let large = format!(r#"{{"kind": "k", "queue": "large", "body": "{}"}}"#, "x".repeat(1_000_000));
     for _ in 0..5 {
         stage.submit(&large).await;
@@ -140,7 +140,7 @@ async fn client_that_sends_no_more_is_answered_at_once() {
 /// connection.
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_no_request_is_answered_by_a_status_and_closed() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let headers: String = (0..150).map(|number| format!("x-{number}: 1\r\n")).collect();
     for (request, status) in [
         ("what is this\r\n\r\n".to_owned(), "400"),
@@ -162,7 +162,7 @@ async fn what_is_no_request_is_answered_by_a_status_and_closed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn token_that_lies_ahead_is_awaited_until_the_deadline() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let index = stage.get(0, "/v1/jobs").await;
     let (cluster, at) = index.header("raftq-index").rsplit_once('.').expect("CLUSTER.N");
     let ahead = format!("{cluster}.{}", at.parse::<u64>().expect("a number") + 1000);
@@ -174,7 +174,7 @@ async fn token_that_lies_ahead_is_awaited_until_the_deadline() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn own_origin_is_welcome_and_pristine_nodes_say_so() {
-    let stage = Stage::of(1).await;
+    let stage = TestCluster::of(1).await;
     let own = format!("http://{}", stage.nodes[0].api);
     let answer = stage.send(0, Method::GET, "/healthz", &[("origin", own.as_str())], "").await;
     assert_eq!(answer.status, StatusCode::OK);
@@ -188,7 +188,7 @@ async fn own_origin_is_welcome_and_pristine_nodes_say_so() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn http_2_without_tls_is_spoken_on_the_same_port() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let client: Client<HttpConnector, Full<Bytes>> =
         Client::builder(TokioExecutor::new()).http2_only(true).build_http();
     let uri = format!("http://{}/v1/jobs", stage.nodes[0].api);
@@ -201,7 +201,7 @@ async fn http_2_without_tls_is_spoken_on_the_same_port() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn large_bodies_are_understood_as_small_ones_are() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let padding = " ".repeat(300 << 10);
     for (method, path, body, status) in [
         (Method::POST, "/v1/jobs", r#"{"sleep": 1}"#, 200),
@@ -219,7 +219,7 @@ async fn large_bodies_are_understood_as_small_ones_are() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn metrics_count_what_was_asked() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     stage.submit(r#"{"sleep": 1}"#).await;
     let metrics = stage.get(0, "/metrics").await;
     for line in [
@@ -238,7 +238,7 @@ async fn metrics_count_what_was_asked() {
 /// Ignoring `?kill=true` would produce a misleading error that the job cannot be canceled.
 #[tokio::test(flavor = "multi_thread")]
 async fn parameters_that_nobody_reads_are_refused_by_name() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let id = stage.submit(r#"{"sleep": 1}"#).await;
     for (method, path, name) in [
         (Method::POST, "/v1/jobs?atomic=true", "atomic"),
@@ -270,7 +270,7 @@ async fn parameters_that_nobody_reads_are_refused_by_name() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn edit_of_nothing_changes_nothing() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let id = stage.submit(r#"{"sleep": 1, "priority": "low", "retries": 2}"#).await;
     let path = format!("/v1/jobs/{id}");
     stage.post(0, &format!("{path}/priority"), r#"{"priority": -5}"#).await.ok();

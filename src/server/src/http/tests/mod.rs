@@ -35,10 +35,10 @@ use hyper_util::{
 };
 use raftq_common::{
     clock::Clock,
-    output_store::{Limits, Outputs},
-    tls::Ports,
+    output_store::{OutputLimits, OutputStore},
+    tls::TlsPorts,
 };
-use raftq_raft::{Exposure, Founder, LevelMax, Node, NodeOptions, RaftOptions};
+use raftq_raft::{Exposure, InitialMember, LevelLimit, Node, NodeOptions, RaftOptions};
 use raftq_types::{
     command::{Command, PolicyChange},
     ids::{JobId, LeaseId},
@@ -48,18 +48,18 @@ use tempfile::TempDir;
 use tokio::{net::TcpListener, task::JoinHandle, time::Instant};
 use tokio_util::sync::CancellationToken;
 
-use super::{Beginning, Deps, LiveOutput, LocalPool, run};
+use super::{BootstrapConfig, HttpConfig, LiveOutput, LocalPool, run};
 
 const PATIENCE: Duration = Duration::from_secs(30);
 
 /// Nodes with their API, and a client for it.
-struct Stage {
-    nodes: Vec<Running>,
+struct TestCluster {
+    nodes: Vec<TestNode>,
     client: Client<HttpConnector, Full<Bytes>>,
     _directory: TempDir,
 }
 
-struct Running {
+struct TestNode {
     api: String,
     node: Option<Node>,
     stop: CancellationToken,
@@ -68,13 +68,13 @@ struct Running {
 
 /// An HTTP response.
 #[derive(Debug)]
-struct Answer {
+struct TestResponse {
     status: StatusCode,
     headers: HeaderMap,
     text: String,
 }
 
-impl Answer {
+impl TestResponse {
     fn json(&self) -> Value {
         serde_json::from_str(&self.text).unwrap_or_else(|error| panic!("{error}: {}", self.text))
     }
@@ -94,18 +94,18 @@ impl Answer {
     }
 }
 
-impl Stage {
+impl TestCluster {
     async fn of(size: u64) -> Self {
-        Self::beginning(size, Beginning::default()).await
+        Self::beginning(size, BootstrapConfig::default()).await
     }
 
-    async fn beginning(size: u64, beginning: Beginning) -> Self {
+    async fn beginning(size: u64, beginning: BootstrapConfig) -> Self {
         let directory = TempDir::new().expect("a directory");
         let mut doors = Vec::new();
         let mut founders = Vec::new();
         for id in 1..=size {
             let (api, peer) = (listener().await, listener().await);
-            founders.push(Founder { id, api: address(&api), peer: address(&peer) });
+            founders.push(InitialMember { id, api: address(&api), peer: address(&peer) });
             doors.push((api, peer));
         }
         let mut nodes = Vec::new();
@@ -117,28 +117,28 @@ impl Stage {
                 peer: founder.peer.clone(),
                 founders: founders.clone(),
                 exposure: Exposure::default(),
-                tls: Ports::default(),
-                raft: RaftOptions::test(),
-                outputs: Arc::new(Outputs::new(
+                tls: TlsPorts::default(),
+                raft: RaftOptions::for_tests(),
+                outputs: Arc::new(OutputStore::new(
                     directory.path().join(format!("{}/output", founder.id)),
-                    Limits::default(),
+                    OutputLimits::default(),
                 )),
-                level_max: LevelMax::default(),
-                clock: Clock::off_by(0),
+                level_max: LevelLimit::default(),
+                clock: Clock::with_skew(0),
             };
             let node = Node::open(options).await.expect("opens");
             node.serve_peers(peer);
             let stop = CancellationToken::new();
-            let deps = Deps {
+            let deps = HttpConfig {
                 node: node.clone(),
                 pool: Box::new(NoPool),
                 names: Vec::new(),
-                tls: Ports::default(),
+                tls: TlsPorts::default(),
                 administrators: None,
                 beginning: beginning.clone(),
             };
             let middleware = tokio::spawn(run(api, deps, stop.clone()));
-            nodes.push(Running { api: founder.api.clone(), node: Some(node), stop, middleware });
+            nodes.push(TestNode { api: founder.api.clone(), node: Some(node), stop, middleware });
         }
         let client = Client::builder(TokioExecutor::new()).build_http();
         Self { nodes, client, _directory: directory }
@@ -166,7 +166,7 @@ impl Stage {
         self.until("a leader", async || self.leader().is_some()).await;
         let node = self.nodes[self.leader().expect("there is a leader")].node.as_ref().expect("it leads");
         let command = Command::Policy(PolicyChange::default());
-        let request = raftq_types::command::Request { principal: "test".into(), key: None, command };
+        let request = raftq_types::command::CommandRequest { principal: "test".into(), key: None, command };
         node.propose(request, Instant::now() + PATIENCE).await.expect("it leads");
     }
 
@@ -188,19 +188,19 @@ impl Stage {
         }
     }
 
-    async fn get(&self, at: usize, path: &str) -> Answer {
+    async fn get(&self, at: usize, path: &str) -> TestResponse {
         self.send(at, Method::GET, path, &[], "").await
     }
 
-    async fn post(&self, at: usize, path: &str, body: &str) -> Answer {
+    async fn post(&self, at: usize, path: &str, body: &str) -> TestResponse {
         self.send(at, Method::POST, path, &[], body).await
     }
 
-    async fn put(&self, at: usize, path: &str, body: &str) -> Answer {
+    async fn put(&self, at: usize, path: &str, body: &str) -> TestResponse {
         self.send(at, Method::PUT, path, &[], body).await
     }
 
-    async fn send(&self, at: usize, method: Method, path: &str, headers: &[(&str, &str)], body: &str) -> Answer {
+    async fn send(&self, at: usize, method: Method, path: &str, headers: &[(&str, &str)], body: &str) -> TestResponse {
         let mut request = Request::builder().method(method).uri(format!("http://{}{path}", self.nodes[at].api));
         if !body.is_empty() && !headers.iter().any(|(name, _)| *name == "content-type") {
             request = request.header("content-type", "application/json");
@@ -213,7 +213,7 @@ impl Stage {
             tokio::time::timeout(PATIENCE, self.client.request(request)).await.expect("in time").expect("answers");
         let (parts, body) = answer.into_parts();
         let body = body.collect().await.expect("a body").to_bytes();
-        Answer { status: parts.status, headers: parts.headers, text: String::from_utf8_lossy(&body).into_owned() }
+        TestResponse { status: parts.status, headers: parts.headers, text: String::from_utf8_lossy(&body).into_owned() }
     }
 
     /// Submits one job to the leader and returns the job's ID.
@@ -246,7 +246,7 @@ struct NoPool;
 const INTERRUPTED: JobId = JobId(77);
 
 impl LocalPool for NoPool {
-    fn exposes_the_node(&self) -> bool {
+    fn exposes_node_files(&self) -> bool {
         true
     }
 
@@ -254,7 +254,7 @@ impl LocalPool for NoPool {
         Box::pin(async { None })
     }
 
-    fn finish_jobs(&self, _wait: Duration) -> BoxFuture<'_, Vec<JobId>> {
+    fn drain(&self, _wait: Duration) -> BoxFuture<'_, Vec<JobId>> {
         Box::pin(async { vec![INTERRUPTED] })
     }
 

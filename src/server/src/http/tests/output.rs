@@ -2,53 +2,53 @@
 
 use hyper::body::Incoming;
 use raftq_common::{
-    output_store::{Run, Stream},
+    output_store::{AttemptId, Stream},
     token::Secret,
 };
 use raftq_types::ids::LeaseId;
 use serde_json::json;
 
-use super::{access::Guarded, *};
+use super::{access::SecuredCluster, *};
 
 /// Submits a job and claims it for a worker.
-async fn held(stage: &Stage) -> Run {
+async fn held(stage: &TestCluster) -> AttemptId {
     let id = stage.submit(r#"{"kind": "x", "retries": 1}"#).await;
     claim(stage, JobId(id)).await
 }
 
-async fn claim(stage: &Stage, job: JobId) -> Run {
+async fn claim(stage: &TestCluster, job: JobId) -> AttemptId {
     let claim = r#"{"worker": {"id": "w", "host": "h"}, "queues": ["default"], "start": true}"#;
     let granted = stage.post(stage.leader().expect("leads"), "/v1/claim", claim).await.ok();
-    Run { job, lease: LeaseId(granted["jobs"][0]["lease"].as_u64().expect("a lease")) }
+    AttemptId { job, lease: LeaseId(granted["jobs"][0]["lease"].as_u64().expect("a lease")) }
 }
 
 /// Follows the job's standard output and returns the streaming body.
-async fn follow(stage: &Stage, at: usize, run: Run) -> Incoming {
+async fn follow(stage: &TestCluster, at: usize, run: AttemptId) -> Incoming {
     let uri = format!("http://{}/v1/jobs/{}/output/stdout?follow=true", stage.nodes[at].api, run.job);
     let request = Request::builder().uri(uri).body(Full::default()).expect("a request");
     stage.client.request(request).await.expect("answers").into_body()
 }
 
-async fn finish(stage: &Stage, run: Run, report: Value) {
+async fn finish(stage: &TestCluster, run: AttemptId, report: Value) {
     let mut item = json!({ "do": "finish", "outcome": "success", "exit_code": 0 });
     item.as_object_mut().expect("an object").extend(report.as_object().expect("an object").clone());
     tell(stage, run, item).await;
 }
 
-async fn tell(stage: &Stage, run: Run, mut item: Value) {
+async fn tell(stage: &TestCluster, run: AttemptId, mut item: Value) {
     (item["job"], item["lease"]) = (json!(run.job), json!(run.lease));
     let call = json!({ "items": [item] }).to_string();
     let told = stage.post(stage.leader().expect("leads"), "/v1/leases", &call).await.ok();
     assert_eq!(told["results"][0]["ok"], true, "{told}");
 }
 
-fn put(stage: &Stage, at: usize, run: Run, offset: u64, text: &str) {
+fn put(stage: &TestCluster, at: usize, run: AttemptId, offset: u64, text: &str) {
     let outputs = stage.nodes[at].node.as_ref().expect("runs").outputs();
-    outputs.files().put(run, Stream::Stdout, offset, text.as_bytes()).expect("kept");
+    outputs.local_store().put(run, Stream::Stdout, offset, text.as_bytes()).expect("kept");
 }
 
-fn end(stage: &Stage, at: usize, run: Run) {
-    stage.nodes[at].node.as_ref().expect("runs").outputs().files().end(run);
+fn end(stage: &TestCluster, at: usize, run: AttemptId) {
+    stage.nodes[at].node.as_ref().expect("runs").outputs().local_store().close_attempt(run);
 }
 
 /// Builds the report that raftq's workers send for a command with this output.
@@ -63,7 +63,7 @@ fn lines(count: usize) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn whole_output_is_read_from_every_node_whoever_has_it() {
-    let stage = Stage::formed(3).await;
+    let stage = TestCluster::formed(3).await;
     let (run, text) = (held(&stage).await, lines(200_000));
     let holder = stage.follower();
     put(&stage, holder, run, 0, &text);
@@ -100,7 +100,7 @@ async fn whole_output_is_read_from_every_node_whoever_has_it() {
 /// more data.
 #[tokio::test(flavor = "multi_thread")]
 async fn member_with_a_part_hides_nothing() {
-    let stage = Stage::formed(3).await;
+    let stage = TestCluster::formed(3).await;
     let (run, text) = (held(&stage).await, lines(200_000));
     let (first, second) = (stage.leader().expect("leads"), stage.follower());
     put(&stage, first, run, 0, &text[..500_000]);
@@ -134,7 +134,7 @@ async fn member_with_a_part_hides_nothing() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn short_output_needs_no_file() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let run = held(&stage).await;
     finish(&stage, run, json!({ "stdout": "häßlich\n", "stderr": "why\n" })).await;
     for (name, text) in [("stdout", "häßlich\n"), ("stderr", "why\n")] {
@@ -151,7 +151,7 @@ async fn short_output_needs_no_file() {
 /// The record has the tail of the output, but the files can be lost with a node.
 #[tokio::test(flavor = "multi_thread")]
 async fn what_nobody_has_any_more_is_counted() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let (run, text) = (held(&stage).await, lines(2000));
     put(&stage, 0, run, 0, &text[..5000]);
     finish(&stage, run, report(&text)).await;
@@ -176,7 +176,7 @@ async fn what_nobody_has_any_more_is_counted() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn follower_gets_every_byte_until_the_attempt_has_ended() {
-    let stage = Stage::formed(3).await;
+    let stage = TestCluster::formed(3).await;
     let (run, text) = (held(&stage).await, lines(100_000));
     let (holder, other) = (stage.follower(), stage.leader().expect("leads"));
     let path = format!("/v1/jobs/{}/output/stdout?follow=true", run.job);
@@ -197,7 +197,7 @@ async fn follower_gets_every_byte_until_the_attempt_has_ended() {
 #[tokio::test(flavor = "multi_thread")]
 async fn silent_member_delays_no_line() {
     const LINES: usize = 10;
-    let mut stage = Stage::formed(3).await;
+    let mut stage = TestCluster::formed(3).await;
     let run = held(&stage).await;
     let (leader, holder) = (stage.leader().expect("leads"), stage.follower());
     let silent = (0..3).find(|at| *at != leader && *at != holder).expect("three nodes");
@@ -226,7 +226,7 @@ async fn silent_member_delays_no_line() {
 /// The output is far larger than the socket buffers.
 #[tokio::test(flavor = "multi_thread")]
 async fn readers_that_stand_still_hold_up_nothing() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let (run, text) = (held(&stage).await, lines(1_500_000));
     put(&stage, 0, run, 0, &text[..1000]);
     let mut stuck = Vec::new();
@@ -252,7 +252,7 @@ async fn readers_that_stand_still_hold_up_nothing() {
 /// the same number.
 #[tokio::test(flavor = "multi_thread")]
 async fn follower_gets_the_attempt_that_it_began_with() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     // Larger than the socket buffers.
     let (text, other) = ("x".repeat(16 << 20), "y".repeat(17 << 20));
     let failure = json!({ "do": "finish", "outcome": "failure", "fail_reason": "mine", "delay_ms": 0 });
@@ -272,7 +272,7 @@ async fn follower_gets_the_attempt_that_it_began_with() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn attempt_that_gave_its_number_away_is_read_by_its_lease() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let first = held(&stage).await;
     put(&stage, 0, first, 0, "first");
     tell(&stage, first, json!({ "do": "finish", "outcome": "failure", "fail_reason": "interrupted" })).await;
@@ -293,10 +293,10 @@ async fn attempt_that_gave_its_number_away_is_read_by_its_lease() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn node_that_can_keep_nothing_leaves_it_to_another() {
-    let stage = Stage::formed(3).await;
+    let stage = TestCluster::formed(3).await;
     let run = held(&stage).await;
     let (full, other) = (stage.follower(), stage.leader().expect("leads"));
-    let root = stage.nodes[full].node.as_ref().expect("runs").outputs().files().root().to_owned();
+    let root = stage.nodes[full].node.as_ref().expect("runs").outputs().local_store().root().to_owned();
     std::fs::write(root, "in the way").expect("written");
     let path = format!("/v1/jobs/{}/output/stdout?lease={}", run.job, run.lease);
     let refused = stage.send(full, Method::PUT, &path, &[("content-type", "application/octet-stream")], "text").await;
@@ -312,16 +312,16 @@ async fn node_that_can_keep_nothing_leaves_it_to_another() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn output_goes_with_its_job() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let run = held(&stage).await;
     put(&stage, 0, run, 0, "text");
     finish(&stage, run, json!({ "stdout": "text" })).await;
     end(&stage, 0, run);
-    let outputs = stage.nodes[0].node.as_ref().expect("runs").outputs().files().clone();
+    let outputs = stage.nodes[0].node.as_ref().expect("runs").outputs().local_store().clone();
     stage.send(0, Method::DELETE, &format!("/v1/jobs/{}", run.job), &[], "").await.ok();
     stage
         .until("the files are deleted", async || {
-            outputs.tidy().expect("readable");
+            outputs.clean_up_deleted_jobs().expect("readable");
             outputs.read(run, Stream::Stdout, 0, 1).expect("readable").is_none()
         })
         .await;
@@ -329,21 +329,21 @@ async fn output_goes_with_its_job() {
 }
 
 /// A job that a worker holds with this token.
-async fn held_by(guarded: &Guarded, hands: &Secret) -> Run {
-    let submitted = guarded.ask(&guarded.admin, Method::POST, "/v1/jobs", r#"{"kind":"x","args":{}}"#).await.ok();
+async fn held_by(guarded: &SecuredCluster, hands: &Secret) -> AttemptId {
+    let submitted = guarded.request(&guarded.admin, Method::POST, "/v1/jobs", r#"{"kind":"x","args":{}}"#).await.ok();
     let job = JobId(submitted["results"][0]["id"].as_u64().expect("accepted"));
     let claim = r#"{"worker":{"id":"w"},"queues":["default"],"start":true}"#;
-    let granted = guarded.ask(hands, Method::POST, "/v1/claim", claim).await.ok();
-    Run { job, lease: LeaseId(granted["jobs"][0]["lease"].as_u64().expect("a lease")) }
+    let granted = guarded.request(hands, Method::POST, "/v1/claim", claim).await.ok();
+    AttemptId { job, lease: LeaseId(granted["jobs"][0]["lease"].as_u64().expect("a lease")) }
 }
 
-async fn finish_by(guarded: &Guarded, hands: &Secret, run: Run) {
+async fn finish_by(guarded: &SecuredCluster, hands: &Secret, run: AttemptId) {
     let finish = json!({ "items": [{ "job": run.job, "lease": run.lease, "do": "finish", "outcome": "success" }] });
-    let told = guarded.ask(hands, Method::POST, "/v1/leases", &finish.to_string()).await.ok();
+    let told = guarded.request(hands, Method::POST, "/v1/leases", &finish.to_string()).await.ok();
     assert_eq!(told["results"][0]["ok"], true, "{told}");
 }
 
-async fn send_output(guarded: &Guarded, at: usize, secret: &Secret, run: Run, text: &str) -> Answer {
+async fn send_output(guarded: &SecuredCluster, at: usize, secret: &Secret, run: AttemptId, text: &str) -> TestResponse {
     let path = format!("/v1/jobs/{}/output/stdout?lease={}", run.job, run.lease);
     let token = format!("Bearer {}", secret.reveal());
     let headers = [("authorization", &*token), ("content-type", "application/octet-stream")];
@@ -353,7 +353,7 @@ async fn send_output(guarded: &Guarded, at: usize, secret: &Secret, run: Run, te
 /// Lease IDs are guessable, and the names of departed workers can be reused.
 #[tokio::test]
 async fn worker_writes_no_output_of_other_users_jobs() {
-    let guarded = Guarded::of(3).await;
+    let guarded = SecuredCluster::start(3).await;
     let hands = guarded.token("hands", &["work"], &[]).await;
     let other = guarded.token("other", &["work"], &[]).await;
     let run = held_by(&guarded, &hands).await;
@@ -364,15 +364,15 @@ async fn worker_writes_no_output_of_other_users_jobs() {
     // The last bytes can arrive after the job has finished, and at any node. This worker has never registered.
     finish_by(&guarded, &hands, run).await;
     assert_eq!(put(0, &other, "forged").await.code(), "stale_lease");
-    guarded.ask(&other, Method::PUT, "/v1/workers/w", r#"{"ttl_ms":60000}"#).await.ok();
+    guarded.request(&other, Method::PUT, "/v1/workers/w", r#"{"ttl_ms":60000}"#).await.ok();
     for at in 0..3 {
         assert_eq!(put(at, &other, "forged").await.code(), "stale_lease");
         assert_eq!(put(at, &hands, "text").await.ok(), json!({ "next": 4 }));
     }
 
-    guarded.ask(&guarded.admin, Method::PUT, "/v1/auth", r#"{"mode":"observe"}"#).await.ok();
+    guarded.request(&guarded.admin, Method::PUT, "/v1/auth", r#"{"mode":"observe"}"#).await.ok();
     guarded.stage.until("it observes", async || put(0, &other, "text").await.status == 200).await;
-    let report = guarded.ask_at(0, &guarded.admin, Method::GET, "/v1/auth", "").await.ok();
+    let report = guarded.request_at(0, &guarded.admin, Method::GET, "/v1/auth", "").await.ok();
     assert!(report["refused"].to_string().contains(r#""reason":"holder""#), "{report}");
     guarded.stage.end().await;
 }
@@ -381,11 +381,11 @@ async fn worker_writes_no_output_of_other_users_jobs() {
 /// after the job finishes.
 #[tokio::test]
 async fn late_output_of_a_job_from_before_tokens_comes_from_its_workers_owner() {
-    let guarded = Guarded::of(1).await;
+    let guarded = SecuredCluster::start(1).await;
     let hands = guarded.token("hands", &["work"], &[]).await;
     let other = guarded.token("other", &["work"], &[]).await;
     let set_mode = async |mode: &str, status: u16| {
-        guarded.ask(&guarded.admin, Method::PUT, "/v1/auth", &json!({ "mode": mode }).to_string()).await.ok();
+        guarded.request(&guarded.admin, Method::PUT, "/v1/auth", &json!({ "mode": mode }).to_string()).await.ok();
         guarded.stage.until(mode, async || guarded.stage.get(0, "/v1/jobs").await.status == status).await;
     };
     set_mode("off", 200).await;
@@ -395,7 +395,7 @@ async fn late_output_of_a_job_from_before_tokens_comes_from_its_workers_owner() 
     for secret in [&hands, &other] {
         assert_eq!(send_output(&guarded, 0, secret, run, "forged").await.code(), "stale_lease");
     }
-    guarded.ask(&hands, Method::PUT, "/v1/workers/w", r#"{"ttl_ms":60000}"#).await.ok();
+    guarded.request(&hands, Method::PUT, "/v1/workers/w", r#"{"ttl_ms":60000}"#).await.ok();
     assert_eq!(send_output(&guarded, 0, &other, run, "forged").await.code(), "stale_lease");
     assert_eq!(send_output(&guarded, 0, &hands, run, "text").await.ok(), json!({ "next": 4 }));
     guarded.stage.end().await;
@@ -412,7 +412,7 @@ async fn remaining_text(body: Incoming) -> Bytes {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn follow_with_readers_joining_and_leaving_gives_each_every_byte() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let (run, text) = (held(&stage).await, lines(2000));
     put(&stage, 0, run, 0, &text[..10]);
     let mut first = follow(&stage, 0, run).await;
@@ -438,15 +438,15 @@ async fn follow_with_readers_joining_and_leaving_gives_each_every_byte() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn follow_before_the_job_starts_ends_with_the_job() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     for (method, suffix) in [(Method::POST, "/cancel"), (Method::DELETE, "")] {
         let job = JobId(stage.submit(r#"{"kind": "x"}"#).await);
-        let body = follow(&stage, 0, Run { job, lease: LeaseId(0) }).await;
+        let body = follow(&stage, 0, AttemptId { job, lease: LeaseId(0) }).await;
         stage.send(0, method, &format!("/v1/jobs/{job}{suffix}"), &[], "").await.ok();
         assert_eq!(remaining_text(body).await, "");
     }
     let job = JobId(stage.submit(r#"{"kind": "x"}"#).await);
-    let body = follow(&stage, 0, Run { job, lease: LeaseId(0) }).await;
+    let body = follow(&stage, 0, AttemptId { job, lease: LeaseId(0) }).await;
     finish(&stage, claim(&stage, job).await, json!({ "stdout": "text" })).await;
     assert_eq!(remaining_text(body).await, "text");
     stage.end().await;
@@ -454,7 +454,7 @@ async fn follow_before_the_job_starts_ends_with_the_job() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn resume_with_another_attempts_etag_returns_the_whole_output() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let first = held(&stage).await;
     let failure = json!({ "outcome": "failure", "fail_reason": "mine", "delay_ms": 0, "stdout": "first" });
     finish(&stage, first, failure).await;

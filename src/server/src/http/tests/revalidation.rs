@@ -7,21 +7,21 @@ use tokio::{io::AsyncReadExt, net::TcpStream};
 
 use super::{
     PATIENCE,
-    access::{Guarded, answer, request_for},
+    access::{SecuredCluster, read_response, request_for},
 };
 
 /// Opens a stream and returns it with the data received so far.
-async fn open(guarded: &Guarded, path: &str, token: Option<&Secret>) -> (TcpStream, String) {
+async fn open(guarded: &SecuredCluster, path: &str, token: Option<&Secret>) -> (TcpStream, String) {
     let mut stream = TcpStream::connect(&guarded.stage.nodes[0].api).await.expect("connected");
     let token = token.map(|token| format!("authorization: Bearer {}\r\n", token.reveal())).unwrap_or_default();
     let head = format!("GET {path} HTTP/1.1\r\nhost: 127.0.0.1\r\nconnection: close\r\n{token}\r\n");
-    let begun = answer(&mut stream, &head).await;
+    let begun = read_response(&mut stream, &head).await;
     assert!(begun.starts_with("HTTP/1.1 200"), "{begun}");
     (stream, begun)
 }
 
 /// Opens a stream of events, as far as its first event.
-async fn events(guarded: &Guarded, token: Option<&Secret>) -> TcpStream {
+async fn events(guarded: &SecuredCluster, token: Option<&Secret>) -> TcpStream {
     open(guarded, "/v1/events", token).await.0
 }
 
@@ -32,18 +32,18 @@ async fn rest(mut stream: TcpStream) -> String {
     rest
 }
 
-async fn set_mode(guarded: &Guarded, mode: &str) {
+async fn set_mode(guarded: &SecuredCluster, mode: &str) {
     let body = json!({ "mode": mode }).to_string();
-    guarded.ask(&guarded.admin, Method::PUT, "/v1/auth", &body).await.ok();
+    guarded.request(&guarded.admin, Method::PUT, "/v1/auth", &body).await.ok();
 }
 
-async fn submit(guarded: &Guarded) {
-    guarded.ask(&guarded.admin, Method::POST, "/v1/jobs", r#"{"kind":"x","queue":"secret"}"#).await.ok();
+async fn submit(guarded: &SecuredCluster) {
+    guarded.request(&guarded.admin, Method::POST, "/v1/jobs", r#"{"kind":"x","queue":"secret"}"#).await.ok();
 }
 
 #[tokio::test]
 async fn what_began_while_tokens_were_observed_ends_when_they_are_required() {
-    let guarded = Guarded::of(1).await;
+    let guarded = SecuredCluster::start(1).await;
     let reader = guarded.token("reader", &["read"], &["build"]).await;
     set_mode(&guarded, "observe").await;
     guarded.stage.until("it observes", async || guarded.stage.get(0, "/v1/stats").await.status == 200).await;
@@ -64,22 +64,22 @@ async fn what_began_while_tokens_were_observed_ends_when_they_are_required() {
 
 #[tokio::test]
 async fn stream_ends_with_its_token_and_when_that_gets_other_rights() {
-    let guarded = Guarded::of(1).await;
+    let guarded = SecuredCluster::start(1).await;
     let short = Secret::draw();
     let mut request: Value = serde_json::from_str(&request_for(&short, "short", &["read"], &[])).expect("JSON");
     request["expires_at"] = (Clock::system().wall_ms() + 1_500).into();
-    guarded.ask(&guarded.admin, Method::POST, "/v1/tokens", &request.to_string()).await.ok();
+    guarded.request(&guarded.admin, Method::POST, "/v1/tokens", &request.to_string()).await.ok();
     let ending = events(&guarded, Some(&short)).await;
     rest(ending).await;
-    assert_eq!(guarded.ask(&short, Method::GET, "/v1/stats", "").await.status, 401);
+    assert_eq!(guarded.request(&short, Method::GET, "/v1/stats", "").await.status, 401);
 
     let reader = guarded.token("reader", &["read"], &[]).await;
     let stream = events(&guarded, Some(&reader)).await;
     let path = format!("/v1/tokens/{}", reader.id());
-    guarded.ask(&guarded.admin, Method::PATCH, &path, r#"{"queues":["build"]}"#).await.ok();
+    guarded.request(&guarded.admin, Method::PATCH, &path, r#"{"queues":["build"]}"#).await.ok();
     submit(&guarded).await;
     assert!(!rest(stream).await.contains("posted"));
-    let you = guarded.ask(&reader, Method::GET, "/v1/auth", "").await.ok();
+    let you = guarded.request(&reader, Method::GET, "/v1/auth", "").await.ok();
     assert_eq!((&you["you"]["queues"], &you["you"]["roles"]), (&json!(["build"]), &json!(["read"])));
     guarded.stage.end().await;
 }
@@ -87,14 +87,14 @@ async fn stream_ends_with_its_token_and_when_that_gets_other_rights() {
 /// A command that writes nothing must not keep the stream open.
 #[tokio::test]
 async fn output_is_followed_as_long_as_the_token_is_valid() {
-    let guarded = Guarded::of(1).await;
+    let guarded = SecuredCluster::start(1).await;
     let reader = guarded.token("reader", &["read"], &[]).await;
     submit(&guarded).await;
     let claim = r#"{"worker":{"id":"w"},"queues":["secret"],"start":true}"#;
-    let granted = guarded.ask(&guarded.admin, Method::POST, "/v1/claim", claim).await.ok();
+    let granted = guarded.request(&guarded.admin, Method::POST, "/v1/claim", claim).await.ok();
     let path = format!("/v1/jobs/{}/output/stdout?follow=true", granted["jobs"][0]["job"]["id"]);
     let (stream, _) = open(&guarded, &path, Some(&reader)).await;
-    guarded.ask(&guarded.admin, Method::POST, &format!("/v1/tokens/{}/revoke", reader.id()), "").await.ok();
+    guarded.request(&guarded.admin, Method::POST, &format!("/v1/tokens/{}/revoke", reader.id()), "").await.ok();
     rest(stream).await;
     guarded.stage.end().await;
 }
@@ -102,16 +102,16 @@ async fn output_is_followed_as_long_as_the_token_is_valid() {
 /// The scope also applies to events from before the stream was opened.
 #[tokio::test]
 async fn stream_has_the_events_that_the_token_reaches() {
-    let guarded = Guarded::of(1).await;
+    let guarded = SecuredCluster::start(1).await;
     let reader = guarded.token("reader", &["read"], &["build"]).await;
     submit(&guarded).await;
     let far = r#"{"every_ms":3600000,"spec":{"kind":"x","queue":"secret"}}"#;
-    guarded.ask(&guarded.admin, Method::PUT, "/v1/schedules/far", far).await.ok();
-    guarded.ask(&guarded.admin, Method::POST, "/v1/jobs", r#"{"kind":"x","queue":"build"}"#).await.ok();
+    guarded.request(&guarded.admin, Method::PUT, "/v1/schedules/far", far).await.ok();
+    guarded.request(&guarded.admin, Method::POST, "/v1/jobs", r#"{"kind":"x","queue":"build"}"#).await.ok();
     for (secret, reaches_all) in [(&guarded.admin, true), (&reader, false)] {
         let (mut stream, mut told) = open(&guarded, "/v1/events?from=0.0", Some(secret)).await;
         while !told.contains(r#"{"job":2,"#) {
-            told += &answer(&mut stream, "").await;
+            told += &read_response(&mut stream, "").await;
         }
         for hidden in [r#"{"job":1,"#, r#"{"schedule":"far","#] {
             assert_eq!(told.contains(hidden), reaches_all, "{hidden}: {told}");
@@ -122,7 +122,7 @@ async fn stream_has_the_events_that_the_token_reaches() {
 
 #[tokio::test]
 async fn stream_of_one_queue_has_the_events_of_what_is_gone() {
-    let guarded = Guarded::of(1).await;
+    let guarded = SecuredCluster::start(1).await;
     let reader = guarded.token("reader", &["read"], &["build"]).await;
     let near = r#"{"kind":"x","queue":"build"}"#;
     for (method, path, body) in [
@@ -132,11 +132,11 @@ async fn stream_of_one_queue_has_the_events_of_what_is_gone() {
         (Method::DELETE, "/v1/schedules/near", ""),
         (Method::POST, "/v1/jobs", near),
     ] {
-        guarded.ask(&guarded.admin, method, path, body).await.ok();
+        guarded.request(&guarded.admin, method, path, body).await.ok();
     }
     let (mut stream, mut told) = open(&guarded, "/v1/events?from=0.0", Some(&reader)).await;
     while !told.contains(r#"{"job":2,"#) {
-        told += &answer(&mut stream, "").await;
+        told += &read_response(&mut stream, "").await;
     }
     let kinds: Vec<&str> = told.lines().filter_map(|line| line.strip_prefix("event: ")).collect();
     assert_eq!(kinds[..5], ["posted", "removed", "schedule_defined", "schedule_removed", "posted"]);
@@ -145,20 +145,20 @@ async fn stream_of_one_queue_has_the_events_of_what_is_gone() {
 
 #[tokio::test]
 async fn wait_tells_nothing_of_a_job_that_has_left_the_tokens_queues() {
-    let guarded = Guarded::of(1).await;
+    let guarded = SecuredCluster::start(1).await;
     let reader = guarded.token("reader", &["read"], &["build"]).await;
-    let job = guarded.ask(&guarded.admin, Method::POST, "/v1/jobs", r#"{"kind":"x","queue":"build"}"#).await.ok();
+    let job = guarded.request(&guarded.admin, Method::POST, "/v1/jobs", r#"{"kind":"x","queue":"build"}"#).await.ok();
     let path = format!("/v1/jobs/{}", job["results"][0]["id"]);
-    let version = guarded.ask(&reader, Method::GET, &path, "").await.ok()["version"].clone();
+    let version = guarded.request(&reader, Method::GET, &path, "").await.ok()["version"].clone();
     let wait = format!("{path}/wait?since={version}");
-    let waiting = guarded.ask(&reader, Method::GET, &wait, "");
+    let waiting = guarded.request(&reader, Method::GET, &wait, "");
     let moving = async {
         let waits = async || {
-            let metrics = guarded.ask(&guarded.admin, Method::GET, "/metrics", "").await;
+            let metrics = guarded.request(&guarded.admin, Method::GET, "/metrics", "").await;
             metrics.text.contains("raftq_waiting_for_jobs 1\n")
         };
         guarded.stage.until("it waits", waits).await;
-        guarded.ask(&guarded.admin, Method::PATCH, &path, r#"{"queue":"secret"}"#).await.ok();
+        guarded.request(&guarded.admin, Method::PATCH, &path, r#"{"queue":"secret"}"#).await.ok();
     };
     let (told, ()) = tokio::join!(waiting, moving);
     assert_eq!((told.status.as_u16(), told.text.contains("secret")), (404, false), "{}", told.text);

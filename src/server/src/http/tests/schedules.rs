@@ -9,7 +9,7 @@ const NIGHTLY: &str = r#"{"cron": "30 2 * * *", "time_zone": "Europe/Berlin", "o
 
 #[tokio::test(flavor = "multi_thread")]
 async fn schedule_is_defined_seen_and_forgotten() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     let made = stage.put(0, "/v1/schedules/night%20ly", NIGHTLY).await.ok();
     let fields = ["name", "cron", "time_zone", "missed", "overlap", "paused", "last", "submitted"];
     let expect = ["night ly", "30 2 * * *", "Europe/Berlin", "once", "skip", "false", "null", "0"];
@@ -31,7 +31,7 @@ async fn schedule_is_defined_seen_and_forgotten() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn schedule_is_paused_resumed_replaced_and_run() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     stage.put(0, "/v1/schedules/n", NIGHTLY).await.ok();
     let paused = stage.post(0, "/v1/schedules/n/pause", "").await.ok();
     assert_eq!((&paused["paused"], &paused["next"]), (&true.into(), &json!([])));
@@ -63,7 +63,7 @@ async fn schedule_is_paused_resumed_replaced_and_run() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn schedule_is_followed_by_events_and_metrics() {
-    let stage = Stage::formed(3).await;
+    let stage = TestCluster::formed(3).await;
     stage.put(0, r"/v1/schedules/n%22x%5C", NIGHTLY).await.ok();
     for verb in ["pause", "pause", "resume", "run"] {
         stage.post(0, &format!("/v1/schedules/n%22x%5C/{verb}"), "").await.ok();
@@ -92,7 +92,7 @@ async fn schedule_is_followed_by_events_and_metrics() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn schedule_without_sense_is_refused_by_field() {
-    let stage = Stage::formed(1).await;
+    let stage = TestCluster::formed(1).await;
     for (body, field, says) in [
         (r#"{"cron": "0 25 * * *", "spec": {"sleep": 1}}"#, "cron", "field 2 (`25`) is no hour"),
         (r#"{"cron": "0 0 30 2 *", "spec": {"sleep": 1}}"#, "cron", "no such day"),

@@ -7,8 +7,8 @@ use raftq_common::token::Secret;
 use serde_json::{Value, json};
 
 use super::{
-    Answer, PATIENCE,
-    access::{Guarded, request_for},
+    PATIENCE, TestResponse,
+    access::{SecuredCluster, request_for},
 };
 
 /// The routes that read a job.
@@ -30,55 +30,55 @@ const ROLES: [&[&str]; 5] = [&["read"], &["submit"], &["submit", "read"], &["wor
 const MISSING: u64 = 4_000_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Whose {
+enum JobOwner {
     Own,
     Colleagues,
     /// Ann's job, in a queue outside her token's scope.
-    Elsewhere,
+    OutOfScope,
 }
 
-const WHOSE: [Whose; 3] = [Whose::Own, Whose::Colleagues, Whose::Elsewhere];
+const WHOSE: [JobOwner; 3] = [JobOwner::Own, JobOwner::Colleagues, JobOwner::OutOfScope];
 
 /// Returns whether, according to the documentation, these roles can read or modify a job of this owner.
-fn may(roles: &[&str], changes: bool, whose: Whose) -> bool {
+fn may(roles: &[&str], changes: bool, whose: JobOwner) -> bool {
     let has = |role: &str| roles.contains(&role);
     let for_all = if changes { has("operate") } else { has("operate") || has("read") };
     match whose {
-        Whose::Own => for_all || has("submit"),
-        Whose::Colleagues => for_all,
-        Whose::Elsewhere => false,
+        JobOwner::Own => for_all || has("submit"),
+        JobOwner::Colleagues => for_all,
+        JobOwner::OutOfScope => false,
     }
 }
 
-struct Cast {
-    guarded: Guarded,
+struct ScopeFixture {
+    guarded: SecuredCluster,
     /// Ann's tokens, by role.
     tokens: Vec<(&'static [&'static str], Secret)>,
-    owners: BTreeMap<Whose, (Secret, &'static str)>,
+    owners: BTreeMap<JobOwner, (Secret, &'static str)>,
 }
 
-impl Cast {
+impl ScopeFixture {
     async fn of() -> Self {
-        let guarded = Guarded::of(1).await;
+        let guarded = SecuredCluster::start(1).await;
         let mut tokens = Vec::new();
         for roles in ROLES {
             tokens.push((roles, token_of(&guarded, "ann", roles, &["build"]).await));
         }
         let ann = token_of(&guarded, "ann", &["submit"], &[]).await;
         let owners = BTreeMap::from([
-            (Whose::Own, (ann.clone(), "build")),
-            (Whose::Colleagues, (token_of(&guarded, "bob", &["submit"], &[]).await, "build")),
-            (Whose::Elsewhere, (ann, "prod")),
+            (JobOwner::Own, (ann.clone(), "build")),
+            (JobOwner::Colleagues, (token_of(&guarded, "bob", &["submit"], &[]).await, "build")),
+            (JobOwner::OutOfScope, (ann, "prod")),
         ]);
         Self { guarded, tokens, owners }
     }
 
     /// Jobs of this owner in this state.
-    async fn jobs(&self, whose: Whose, state: &str, count: usize) -> Vec<u64> {
+    async fn jobs(&self, whose: JobOwner, state: &str, count: usize) -> Vec<u64> {
         let (guarded, (owner, queue)) = (&self.guarded, &self.owners[&whose]);
         let specs = vec![json!({ "kind": "x", "queue": queue }); count];
         let batch = json!({ "jobs": specs }).to_string();
-        let submitted = guarded.ask(owner, Method::POST, "/v1/jobs", &batch).await.ok();
+        let submitted = guarded.request(owner, Method::POST, "/v1/jobs", &batch).await.ok();
         let results = submitted["results"].as_array().expect("results").iter();
         let ids: Vec<u64> = results.map(|result| result["id"].as_u64().expect("accepted")).collect();
         let verbs: &[&str] = match state {
@@ -89,30 +89,30 @@ impl Cast {
         };
         for verb in verbs {
             let all = json!({ "do": verb, "select": { "ids": ids } }).to_string();
-            let done = guarded.ask(&guarded.admin, Method::POST, "/v1/jobs/bulk", &all).await.ok();
+            let done = guarded.request(&guarded.admin, Method::POST, "/v1/jobs/bulk", &all).await.ok();
             assert_eq!(done["changed"], ids.len(), "{verb}: {done}");
         }
         if state == "running" {
             let claim = json!({ "worker": { "id": "w" }, "ids": ids, "start": true }).to_string();
-            let granted = guarded.ask(&guarded.admin, Method::POST, "/v1/claim", &claim).await.ok();
+            let granted = guarded.request(&guarded.admin, Method::POST, "/v1/claim", &claim).await.ok();
             assert!(granted["jobs"].as_array().is_some_and(|jobs| jobs.iter().all(|job| job["lease"].is_u64())));
         }
         ids
     }
 
     /// Sends every request with every token, using a different job for each modification.
-    async fn ask_all(&self, mut each: impl AsyncFnMut(&Asked<'_>, &Secret, Answer)) {
+    async fn ask_all(&self, mut each: impl AsyncFnMut(&RouteCase<'_>, &Secret, TestResponse)) {
         for (whose, state) in WHOSE.into_iter().flat_map(|whose| STATES.map(|state| (whose, state))) {
             let mut jobs = self.jobs(whose, state, self.tokens.len() * (CHANGES.len() + 1)).await;
             for (roles, secret) in &self.tokens {
                 let seen = jobs.pop().expect("enough jobs");
                 for path in LOOKS {
-                    let asked = Asked { roles, whose, state, id: seen, method: Method::GET, path, body: "" };
+                    let asked = RouteCase { roles, whose, state, id: seen, method: Method::GET, path, body: "" };
                     each(&asked, secret, asked.of(&self.guarded, secret, seen).await).await;
                 }
                 for (method, path, body) in CHANGES {
                     let id = jobs.pop().expect("enough jobs");
-                    let asked = Asked { roles, whose, state, id, method, path, body };
+                    let asked = RouteCase { roles, whose, state, id, method, path, body };
                     each(&asked, secret, asked.of(&self.guarded, secret, id).await).await;
                 }
             }
@@ -120,18 +120,18 @@ impl Cast {
     }
 }
 
-async fn token_of(guarded: &Guarded, user: &str, roles: &[&str], queues: &[&str]) -> Secret {
+async fn token_of(guarded: &SecuredCluster, user: &str, roles: &[&str], queues: &[&str]) -> Secret {
     let secret = Secret::draw();
     let mut request: Value = serde_json::from_str(&request_for(&secret, user, roles, queues)).expect("JSON");
     request["user"] = user.into();
-    guarded.ask(&guarded.admin, Method::POST, "/v1/tokens", &request.to_string()).await.ok();
+    guarded.request(&guarded.admin, Method::POST, "/v1/tokens", &request.to_string()).await.ok();
     secret
 }
 
 #[derive(Debug)]
-struct Asked<'a> {
+struct RouteCase<'a> {
     roles: &'a [&'a str],
-    whose: Whose,
+    whose: JobOwner,
     state: &'a str,
     id: u64,
     method: Method,
@@ -139,9 +139,9 @@ struct Asked<'a> {
     body: &'a str,
 }
 
-impl Asked<'_> {
-    async fn of(&self, guarded: &Guarded, secret: &Secret, id: u64) -> Answer {
-        guarded.ask(secret, self.method.clone(), &format!("/v1/jobs/{id}{}", self.path), self.body).await
+impl RouteCase<'_> {
+    async fn of(&self, guarded: &SecuredCluster, secret: &Secret, id: u64) -> TestResponse {
+        guarded.request(secret, self.method.clone(), &format!("/v1/jobs/{id}{}", self.path), self.body).await
     }
 
     fn is_allowed(&self) -> bool {
@@ -151,7 +151,7 @@ impl Asked<'_> {
 
 #[tokio::test]
 async fn job_is_reached_by_whom_the_page_says_and_else_looks_missing() {
-    let cast = Cast::of().await;
+    let cast = ScopeFixture::of().await;
     cast.ask_all(async |asked, secret, answer| {
         let status = answer.status.as_u16();
         if asked.is_allowed() {
@@ -175,9 +175,9 @@ async fn job_is_reached_by_whom_the_page_says_and_else_looks_missing() {
 
 #[tokio::test]
 async fn observing_tells_exactly_what_is_refused_once_tokens_are_required() {
-    let cast = Cast::of().await;
+    let cast = ScopeFixture::of().await;
     let guarded = &cast.guarded;
-    guarded.ask(&guarded.admin, Method::PUT, "/v1/auth", r#"{"mode":"observe"}"#).await.ok();
+    guarded.request(&guarded.admin, Method::PUT, "/v1/auth", r#"{"mode":"observe"}"#).await.ok();
     let observes = async || guarded.stage.get(0, "/v1/stats").await.status == 200;
     guarded.stage.until("it observes", observes).await;
     let mut expected: BTreeMap<(String, String, String), u64> = BTreeMap::new();
@@ -190,9 +190,9 @@ async fn observing_tells_exactly_what_is_refused_once_tokens_are_required() {
     })
     .await;
     // List requests are not recorded in the report.
-    guarded.ask(&cast.tokens[0].1, Method::GET, "/v1/jobs?fields=id", "").await.ok();
+    guarded.request(&cast.tokens[0].1, Method::GET, "/v1/jobs?fields=id", "").await.ok();
     let told = async || {
-        let report = guarded.ask(&guarded.admin, Method::GET, "/v1/auth", "").await.ok();
+        let report = guarded.request(&guarded.admin, Method::GET, "/v1/auth", "").await.ok();
         let mut told: BTreeMap<(String, String, String), u64> = BTreeMap::new();
         for entry in report["refused"].as_array().expect("an administrator asks") {
             let text = |name: &str| entry["request"][name].as_str().unwrap_or_default().to_owned();
@@ -216,21 +216,21 @@ async fn observing_tells_exactly_what_is_refused_once_tokens_are_required() {
 /// The copy would reveal the job's variables.
 #[tokio::test]
 async fn only_operators_run_the_jobs_of_others_again_as_their_own() {
-    let cast = Cast::of().await;
+    let cast = ScopeFixture::of().await;
     let guarded = &cast.guarded;
     let ann = token_of(guarded, "ann", &["submit", "read"], &["build"]).await;
-    let rerun = async |whose: Whose| {
+    let rerun = async |whose: JobOwner| {
         let id = cast.jobs(whose, "canceled", 1).await[0];
-        guarded.ask(&ann, Method::POST, &format!("/v1/jobs/{id}/rerun"), "").await
+        guarded.request(&ann, Method::POST, &format!("/v1/jobs/{id}/rerun"), "").await
     };
-    rerun(Whose::Own).await.ok();
-    assert_eq!(rerun(Whose::Elsewhere).await.status, 404);
-    let refused = rerun(Whose::Colleagues).await;
+    rerun(JobOwner::Own).await.ok();
+    assert_eq!(rerun(JobOwner::OutOfScope).await.status, 404);
+    let refused = rerun(JobOwner::Colleagues).await;
     assert!(refused.status == 403 && refused.text.contains("is not yours"), "{}", refused.text);
 
-    guarded.ask(&guarded.admin, Method::PUT, "/v1/auth", r#"{"mode":"observe"}"#).await.ok();
-    guarded.stage.until("it observes", async || rerun(Whose::Colleagues).await.status == 200).await;
-    let report = guarded.ask(&guarded.admin, Method::GET, "/v1/auth", "").await.ok();
+    guarded.request(&guarded.admin, Method::PUT, "/v1/auth", r#"{"mode":"observe"}"#).await.ok();
+    guarded.stage.until("it observes", async || rerun(JobOwner::Colleagues).await.status == 200).await;
+    let report = guarded.request(&guarded.admin, Method::GET, "/v1/auth", "").await.ok();
     let path = "/v1/jobs/*/rerun";
     let request = json!({ "user": "ann", "token": ann.id(), "method": "POST", "path": path, "reason": "submitter" });
     let told = report["refused"].as_array().expect("an administrator asks");
@@ -241,19 +241,19 @@ async fn only_operators_run_the_jobs_of_others_again_as_their_own() {
 /// Once tokens are required, the selection changes fewer jobs but produces no errors.
 #[tokio::test]
 async fn observing_tells_of_a_selection_that_reaches_more() {
-    let cast = Cast::of().await;
+    let cast = ScopeFixture::of().await;
     let guarded = &cast.guarded;
     let ann = token_of(guarded, "ann", &["submit"], &["build"]).await;
-    cast.jobs(Whose::Colleagues, "queued", 1).await;
+    cast.jobs(JobOwner::Colleagues, "queued", 1).await;
     let cancel = async || {
         let all = r#"{"do":"cancel","select":{"queue":"build"}}"#;
-        guarded.ask(&ann, Method::POST, "/v1/jobs/bulk", all).await.ok()
+        guarded.request(&ann, Method::POST, "/v1/jobs/bulk", all).await.ok()
     };
     assert_eq!(cancel().await["changed"], 0);
-    guarded.ask(&guarded.admin, Method::PUT, "/v1/auth", r#"{"mode":"observe"}"#).await.ok();
+    guarded.request(&guarded.admin, Method::PUT, "/v1/auth", r#"{"mode":"observe"}"#).await.ok();
     assert_eq!(cancel().await["changed"], 1);
     let is_noted = async || {
-        let report = guarded.ask(&guarded.admin, Method::GET, "/v1/auth", "").await.ok();
+        let report = guarded.request(&guarded.admin, Method::GET, "/v1/auth", "").await.ok();
         let told = report["refused"].as_array().expect("an administrator asks");
         let mut requests = told.iter().map(|entry| &entry["request"]);
         requests.any(|request| request["token"] == ann.id() && request["path"] == "/v1/jobs/*/cancel")
@@ -264,46 +264,47 @@ async fn observing_tells_of_a_selection_that_reaches_more() {
 
 #[tokio::test]
 async fn job_in_reach_tells_nothing_of_those_that_are_not() {
-    let cast = Cast::of().await;
+    let cast = ScopeFixture::of().await;
     let guarded = &cast.guarded;
-    let hidden = cast.jobs(Whose::Elsewhere, "queued", 1).await[0];
+    let hidden = cast.jobs(JobOwner::OutOfScope, "queued", 1).await[0];
     let job = format!(r#"{{"kind":"x","queue":"build","depends":[[{hidden}]]}}"#);
-    let submitted = guarded.ask(&guarded.admin, Method::POST, "/v1/jobs", &job).await.ok();
+    let submitted = guarded.request(&guarded.admin, Method::POST, "/v1/jobs", &job).await.ok();
     let id = submitted["results"][0]["id"].as_u64().expect("accepted");
     let reader = token_of(guarded, "reader", &["read"], &["build"]).await;
     for path in [format!("{id}/why"), format!("{id}"), format!("{id}/wait")] {
         let path = format!("/v1/jobs/{path}");
-        let told = guarded.ask(&reader, Method::GET, &path, "").await.ok().to_string();
+        let told = guarded.request(&reader, Method::GET, &path, "").await.ok().to_string();
         assert!(told.contains("out of this token's reach") && told.contains(r#""blocked_by":[]"#), "{path}: {told}");
-        let whole = guarded.ask(&guarded.admin, Method::GET, &path, "").await.ok().to_string();
+        let whole = guarded.request(&guarded.admin, Method::GET, &path, "").await.ok().to_string();
         assert!(whole.contains(&format!("waits for job {hidden}")), "{path}: {whole}");
     }
     // The submitter supplied this ID, which reveals nothing about the other job.
-    let spec = guarded.ask(&reader, Method::GET, &format!("/v1/jobs/{id}?fields=ops"), "").await.ok();
+    let spec = guarded.request(&reader, Method::GET, &format!("/v1/jobs/{id}?fields=ops"), "").await.ok();
     assert_eq!(spec["ops"][0]["depends"][0][0], hidden);
     // The same applies to the IDs of child jobs in a result.
-    let parent = cast.jobs(Whose::Colleagues, "queued", 1).await[0];
+    let parent = cast.jobs(JobOwner::Colleagues, "queued", 1).await[0];
     let claim = json!({ "worker": { "id": "w" }, "ids": [parent], "start": true }).to_string();
-    let lease = guarded.ask(&guarded.admin, Method::POST, "/v1/claim", &claim).await.ok()["jobs"][0]["lease"].clone();
+    let lease =
+        guarded.request(&guarded.admin, Method::POST, "/v1/claim", &claim).await.ok()["jobs"][0]["lease"].clone();
     let jobs = json!([{ "kind": "x", "queue": "prod" }]);
     let finish = json!({ "job": parent, "lease": lease, "do": "finish", "outcome": "success", "jobs": jobs });
     let finish = json!({ "items": [finish] }).to_string();
-    guarded.ask(&guarded.admin, Method::POST, "/v1/leases", &finish).await.ok();
-    let shown = guarded.ask(&reader, Method::GET, &format!("/v1/jobs/{parent}?fields=ops"), "").await.ok();
+    guarded.request(&guarded.admin, Method::POST, "/v1/leases", &finish).await.ok();
+    let shown = guarded.request(&reader, Method::GET, &format!("/v1/jobs/{parent}?fields=ops"), "").await.ok();
     let child = &shown["ops"][0]["result"]["jobs"][0][1];
-    assert_eq!(guarded.ask(&reader, Method::GET, &format!("/v1/jobs/{child}"), "").await.status, 404, "{shown}");
+    assert_eq!(guarded.request(&reader, Method::GET, &format!("/v1/jobs/{child}"), "").await.status, 404, "{shown}");
 
     let listed = format!("/v1/jobs?fields=id&ids={hidden},{MISSING}");
-    let listed = guarded.ask(&reader, Method::GET, &listed, "").await.ok();
+    let listed = guarded.request(&reader, Method::GET, &listed, "").await.ok();
     assert_eq!(listed["jobs"], json!([{ "id": hidden, "missing": true }, { "id": MISSING, "missing": true }]));
 
     // A dependency reveals a job's outcome, so ann's token cannot depend on bob's job.
-    let colleagues = cast.jobs(Whose::Colleagues, "queued", 1).await[0];
+    let colleagues = cast.jobs(JobOwner::Colleagues, "queued", 1).await[0];
     let submitter = token_of(guarded, "ann", &["submit"], &["build"]).await;
     let mut refusals = Vec::new();
     for on in [colleagues, hidden, MISSING] {
         let job = format!(r#"{{"kind":"x","queue":"build","depends":[[{on}]]}}"#);
-        let answer = guarded.ask(&submitter, Method::POST, "/v1/jobs", &job).await.json();
+        let answer = guarded.request(&submitter, Method::POST, "/v1/jobs", &job).await.json();
         refusals.push(answer["results"][0]["error"]["message"].to_string().replace(&on.to_string(), "N"));
     }
     assert!(
@@ -315,7 +316,7 @@ async fn job_in_reach_tells_nothing_of_those_that_are_not() {
     let mut answers = Vec::new();
     for id in [colleagues, hidden, MISSING] {
         let cancel = json!({ "do": "cancel", "select": { "ids": [id] } }).to_string();
-        let mut told = guarded.ask(&submitter, Method::POST, "/v1/jobs/bulk", &cancel).await.ok();
+        let mut told = guarded.request(&submitter, Method::POST, "/v1/jobs/bulk", &cancel).await.ok();
         assert_eq!((&told["refused"], &told["results"][0]["id"]), (&json!(1), &json!(id)), "{told}");
         told["refusals"][0]["id"].take();
         told["results"][0]["id"].take();
@@ -329,11 +330,11 @@ async fn job_in_reach_tells_nothing_of_those_that_are_not() {
 /// Otherwise a user could guess the values of a colleague's variables by submitting a job with the same unique key.
 #[tokio::test]
 async fn submission_tells_of_the_job_with_its_key_what_the_token_shows() {
-    let guarded = Guarded::of(1).await;
+    let guarded = SecuredCluster::start(1).await;
     let submit = async |secret: &Secret, value: &str, retries: u32| {
         let env = json!({ "KEY": value });
         let job = json!({ "shell": "true", "queue": "q", "unique": "nightly", "env": env, "retries": retries });
-        guarded.ask(secret, Method::POST, "/v1/jobs", &job.to_string()).await.ok()["results"][0].clone()
+        guarded.request(secret, Method::POST, "/v1/jobs", &job.to_string()).await.ok()["results"][0].clone()
     };
     let ann = guarded.token("ann", &["submit"], &[]).await;
     let id = submit(&ann, "canary", 0).await["id"].clone();
@@ -352,30 +353,30 @@ async fn submission_tells_of_the_job_with_its_key_what_the_token_shows() {
 /// More jobs than one call examines.
 #[tokio::test]
 async fn queue_out_of_reach_lists_like_one_without_jobs() {
-    let guarded = Guarded::of(1).await;
-    guarded.ask(&guarded.admin, Method::POST, "/v1/jobs", r#"{"kind":"x","queue":"build"}"#).await.ok();
+    let guarded = SecuredCluster::start(1).await;
+    guarded.request(&guarded.admin, Method::POST, "/v1/jobs", r#"{"kind":"x","queue":"build"}"#).await.ok();
     let specs = vec![json!({ "kind": "x", "queue": "prod" }); 5_000];
-    guarded.ask(&guarded.admin, Method::POST, "/v1/jobs", &json!({ "jobs": specs }).to_string()).await.ok();
+    guarded.request(&guarded.admin, Method::POST, "/v1/jobs", &json!({ "jobs": specs }).to_string()).await.ok();
     let reader = guarded.token("reader", &["read"], &["build"]).await;
     for order in ["id", "newest", "priority"] {
         let path = format!("/v1/jobs?queue=prod&order={order}");
-        let listed = guarded.ask(&reader, Method::GET, &path, "").await.ok();
+        let listed = guarded.request(&reader, Method::GET, &path, "").await.ok();
         assert_eq!(listed, json!({ "jobs": [], "next": null }), "{order}");
-        let listed = guarded.ask(&guarded.admin, Method::GET, &path, "").await.ok();
+        let listed = guarded.request(&guarded.admin, Method::GET, &path, "").await.ok();
         assert!(listed["next"].is_string(), "{order}");
     }
-    let listed = guarded.ask(&reader, Method::GET, "/v1/jobs?fields=id&limit=1", "").await.ok();
+    let listed = guarded.request(&reader, Method::GET, "/v1/jobs?fields=id&limit=1", "").await.ok();
     assert!(listed["jobs"][0]["id"] == 1 && listed["next"].is_string(), "as the page says, others follow: {listed}");
     guarded.stage.end().await;
 }
 
 #[tokio::test]
 async fn gateway_may_do_with_a_job_what_its_user_may() {
-    let guarded = Guarded::of(1).await;
+    let guarded = SecuredCluster::start(1).await;
     let secret = Secret::draw();
     let mut made: Value = serde_json::from_str(&request_for(&secret, "web", &["submit"], &[])).expect("JSON");
     made["speaks_for_others"] = true.into();
-    guarded.ask(&guarded.admin, Method::POST, "/v1/tokens", &made.to_string()).await.ok();
+    guarded.request(&guarded.admin, Method::POST, "/v1/tokens", &made.to_string()).await.ok();
     let token = format!("Bearer {}", secret.reveal());
     let ask = async |user: &str, method: Method, path: &str, body: &str| {
         let headers = [("authorization", &*token), ("raftq-user", user)];
@@ -389,7 +390,7 @@ async fn gateway_may_do_with_a_job_what_its_user_may() {
     ask("alice", Method::POST, &cancel, "").await.ok();
 
     let own = guarded.token("alice", &["submit"], &[]).await;
-    guarded.ask(&guarded.admin, Method::POST, &format!("/v1/tokens/{}/revoke", own.id()), "").await.ok();
+    guarded.request(&guarded.admin, Method::POST, &format!("/v1/tokens/{}/revoke", own.id()), "").await.ok();
     ask("alice", Method::POST, "/v1/jobs", r#"{"kind":"x"}"#).await.ok();
 
     // Other tokens cannot act on behalf of another user, but observe mode does not reject the request.
@@ -397,7 +398,7 @@ async fn gateway_may_do_with_a_job_what_its_user_may() {
     let headers = [("authorization", &*token), ("raftq-user", "alice")];
     let status = async || guarded.stage.send(0, Method::GET, "/v1/stats", &headers, "").await.status;
     assert_eq!(status().await, 403);
-    guarded.ask(&guarded.admin, Method::PUT, "/v1/auth", r#"{"mode":"observe"}"#).await.ok();
+    guarded.request(&guarded.admin, Method::PUT, "/v1/auth", r#"{"mode":"observe"}"#).await.ok();
     assert_eq!(status().await, 200);
     guarded.stage.end().await;
 }

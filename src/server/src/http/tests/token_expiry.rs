@@ -8,25 +8,25 @@ use raftq_types::limits::TOKENS_MAX;
 use serde_json::json;
 
 use super::{
-    access::{Guarded, request_for},
+    access::{SecuredCluster, request_for},
     *,
 };
 
 #[tokio::test]
 async fn token_ends_by_the_right_time_on_a_node_whose_clock_is_wrong() {
     const HOUR_MS: u64 = 3_600_000;
-    let guarded = Guarded::of(3).await;
+    let guarded = SecuredCluster::start(3).await;
     let tokens = [guarded.token("ended", &["admin"], &[]).await, guarded.token("valid", &["admin"], &[]).await];
     let now = Clock::system().wall_ms();
     for (token, end) in tokens.iter().zip([now + 1, now + HOUR_MS]) {
         let end = json!({ "at": end }).to_string();
-        guarded.ask(&guarded.admin, Method::POST, &format!("/v1/tokens/{}/revoke", token.id()), &end).await.ok();
+        guarded.request(&guarded.admin, Method::POST, &format!("/v1/tokens/{}/revoke", token.id()), &end).await.ok();
     }
     // A node knows the other nodes' clocks only to within the round-trip time.
     let long_ended = Clock::system().wall_ms() + 1000;
     for (at, node) in guarded.stage.nodes.iter().enumerate() {
         let node = node.node.as_ref().expect("it runs");
-        let is_refused = async || guarded.ask_at(at, &tokens[0], Method::GET, "/v1/stats", "").await.status == 401;
+        let is_refused = async || guarded.request_at(at, &tokens[0], Method::GET, "/v1/stats", "").await.status == 401;
         guarded.stage.until("the end is known", is_refused).await;
         let is_later = async || !node.status().is_wall_clock_off && node.clock().wall_ms() > long_ended;
         guarded.stage.until("the clocks are compared", is_later).await;
@@ -35,15 +35,15 @@ async fn token_ends_by_the_right_time_on_a_node_whose_clock_is_wrong() {
     for wrong_ms in [2 * HOUR_MS as i64, -2 * HOUR_MS as i64] {
         for wrong in [leader, guarded.stage.follower()] {
             let node = guarded.stage.nodes[wrong].node.as_ref().expect("it runs");
-            node.clock().set_off_by(wrong_ms);
+            node.clock().set_skew(wrong_ms);
             guarded.stage.until("it is noticed", async || node.status().is_wall_clock_off).await;
             for (token, status) in tokens.iter().zip([401, 200]) {
-                let read = guarded.ask_at(wrong, token, Method::GET, "/v1/stats", "").await;
+                let read = guarded.request_at(wrong, token, Method::GET, "/v1/stats", "").await;
                 assert_eq!(read.status, status, "{wrong_ms} ms off: {}", read.text);
-                let written = guarded.ask(token, Method::POST, "/v1/jobs", r#"{"kind":"x"}"#).await;
+                let written = guarded.request(token, Method::POST, "/v1/jobs", r#"{"kind":"x"}"#).await;
                 assert_eq!(written.status, status, "{wrong_ms} ms off: {}", written.text);
             }
-            node.clock().set_off_by(0);
+            node.clock().set_skew(0);
         }
     }
     guarded.stage.end().await;
@@ -51,7 +51,7 @@ async fn token_ends_by_the_right_time_on_a_node_whose_clock_is_wrong() {
 
 #[tokio::test]
 async fn last_token_for_which_there_is_room_may_be_asked_for_again() {
-    let guarded = Guarded::of(1).await;
+    let guarded = SecuredCluster::start(1).await;
     let body = || request_for(&Secret::draw(), "build", &["submit"], &[]);
     // One token belongs to the administrator, and one slot stays free.
     let others = (0..TOKENS_MAX - 2).map(|_| {

@@ -9,9 +9,9 @@ mod report;
 
 use std::{sync::Arc, time::Duration};
 
-use raftq_core::{State, rows::Rows};
+use raftq_core::{State, rows::RowReader};
 use raftq_types::{
-    command::{Command, Told},
+    command::{Command, Notification},
     ids::WallMs,
     job::{FailureRule, Json, KIND_EXEC, KIND_EXEC_AS, LeaderTerm, OpSpec, Payload, QUEUE_DEFAULT, Reason, Spec},
 };
@@ -21,16 +21,16 @@ use tokio::{
     time::{MissedTickBehavior, interval},
 };
 
-use self::report::Report;
+use self::report::FailureReport;
 use super::{
-    queue_handle::{Proposed, QueueHandle},
-    term::in_each,
+    queue_handle::{ProposalOutcome, QueueHandle},
+    term::run_in_each_term,
 };
 
 /// How often the leader looks for notices.
-const LOOK_EVERY: Duration = Duration::from_millis(200);
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The backoff when notices remain pending because the queue is full or drained.
-const PAUSE: Duration = Duration::from_secs(2);
+const RETRY_DELAY: Duration = Duration::from_secs(2);
 /// The maximum number of notices in one proposal.
 const CHUNK: usize = 100;
 /// A batch is complete once the total size of the failed jobs' specs exceeds this limit.
@@ -41,31 +41,34 @@ const REASON_SOURCE: &str = "on_failure";
 
 /// Turns notices into jobs in every leader term of this node. Returns when the duties stop.
 pub async fn run<Q: QueueHandle>(queue: Q, leader_term: watch::Receiver<Option<LeaderTerm>>) {
-    in_each(&leader_term, || tell_for_ever(&queue)).await;
+    run_in_each_term(&leader_term, || run_failure_hooks(&queue)).await;
 }
 
-async fn tell_for_ever<Q: QueueHandle>(queue: &Q) {
-    let mut looks = interval(LOOK_EVERY);
+async fn run_failure_hooks<Q: QueueHandle>(queue: &Q) {
+    let mut looks = interval(POLL_INTERVAL);
     looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
         looks.tick().await;
-        let told = queue.look(|state, rows| next(state, rows));
+        let told = queue.with_state(|state, rows| next_batch(state, rows));
         let Some(last) = told.last().map(|told| told.notice) else { continue };
-        if queue.propose(Command::Tell(told)).await != Proposed::Unknown
-            && queue.look(|state, _| state.notices().contains_key(&last))
+        if queue.propose(Command::Tell(told)).await != ProposalOutcome::Unknown
+            && queue.with_state(|state, _| state.notices().contains_key(&last))
         {
-            tokio::time::sleep(PAUSE).await;
+            tokio::time::sleep(RETRY_DELAY).await;
         }
     }
 }
 
 /// The oldest notices, with the job for each.
-fn next(state: &State, rows: &dyn Rows) -> Vec<Told> {
+fn next_batch(state: &State, rows: &dyn RowReader) -> Vec<Notification> {
     let (mut told, mut bytes) = (Vec::new(), 0);
     for (&id, notice) in state.notices().iter().take(CHUNK) {
-        let report = Report::read(state, rows, notice);
+        let report = FailureReport::read(state, rows, notice);
         bytes += report.as_ref().map_or(0, |report| report.spec_bytes);
-        told.push(Told { notice: id, job: report.and_then(|report| job(state, &report)).map(Arc::new) });
+        told.push(Notification {
+            notice: id,
+            job: report.and_then(|report| notification_job(state, &report)).map(Arc::new),
+        });
         if bytes > CHUNK_BYTES {
             break;
         }
@@ -74,14 +77,15 @@ fn next(state: &State, rows: &dyn Rows) -> Vec<Told> {
 }
 
 /// Builds the notification job for a failure. Returns `None` if a command is no longer configured.
-fn job(state: &State, report: &Report) -> Option<Spec> {
+fn notification_job(state: &State, report: &FailureReport) -> Option<Spec> {
     let queue = report.queue.clone().unwrap_or_else(|| QUEUE_DEFAULT.into());
     // A user who cannot submit to this queue must not be able to run a command there through a failing job.
     let own = report.rule.command().filter(|command| {
-        command.trim().is_empty() || state.access().lets_submit(report.submitted_by.as_deref(), &queue)
+        command.trim().is_empty() || state.access().can_submit(report.submitted_by.as_deref(), &queue)
     });
     let command = own.or(state.failure_command()).filter(|command| !command.trim().is_empty())?;
-    let mut args = json!({ "shell": with_input(command), "env": report.variables(), "timeout_s": TIME_LIMIT_S });
+    let mut args =
+        json!({ "shell": with_report_on_stdin(command), "env": report.variables(), "timeout_s": TIME_LIMIT_S });
     let (mut environment, mut submitted_by) = (None, None);
     if own.is_some() {
         // The command was submitted with the job, so it runs in the same environment and directory.
@@ -110,6 +114,6 @@ fn job(state: &State, report: &Report) -> Option<Spec> {
 
 /// Passes the report to `command` on standard input. The shell expands the variable only once, so its content is never
 /// executed.
-fn with_input(command: &str) -> String {
-    format!("{{\n{command}\n}} <<RAFTQ_FAILURE_ENDS\n${}\nRAFTQ_FAILURE_ENDS\n", report::TEXT)
+fn with_report_on_stdin(command: &str) -> String {
+    format!("{{\n{command}\n}} <<RAFTQ_FAILURE_ENDS\n${}\nRAFTQ_FAILURE_ENDS\n", report::REPORT_VARIABLE)
 }

@@ -2,21 +2,21 @@
 
 use std::{collections::BTreeMap, sync::Arc};
 
-use raftq_api::spec::exec_args::typed;
+use raftq_api::spec::exec_args::format_command_line;
 use raftq_core::{
     State,
-    rows::{Row, RowKey, Rows},
+    rows::{Row, RowKey, RowReader},
 };
 use raftq_types::{
     ids::JobId,
     job::{Attempt, FailureRule, OpSpec, PRECEDING_OP, Payload, Spec, is_command},
     limits,
-    notice::Notice,
+    notice::FailureNotice,
 };
 use serde_json::Value;
 
 /// The variable that holds the full report, which is also the command's standard input.
-pub const TEXT: &str = "RAFTQ_FAILURE";
+pub const REPORT_VARIABLE: &str = "RAFTQ_FAILURE";
 /// The maximum amount of output in a report.
 const LINES_MAX: usize = 20;
 const OUTPUT_BYTES_MAX: usize = 4 << 10;
@@ -26,7 +26,7 @@ const COMMAND_BYTES_MAX: usize = 4 << 10;
 const PATH_BYTES_MAX: usize = 4 << 10;
 
 /// The details of a failure, read from the rows that still exist.
-pub struct Report {
+pub struct FailureReport {
     pub rule: FailureRule,
     pub job: Option<JobId>,
     /// The queue for the notification job, which is the failed command's queue. `None` selects the default queue.
@@ -46,30 +46,30 @@ pub struct Report {
     output: String,
 }
 
-impl Report {
+impl FailureReport {
     /// `None` if the job or the schedule was deleted.
-    pub fn read(state: &State, rows: &dyn Rows, notice: &Notice) -> Option<Self> {
+    pub fn read(state: &State, rows: &dyn RowReader, notice: &FailureNotice) -> Option<Self> {
         match notice {
-            Notice::Job(id) => Self::of_job(state, rows, *id),
-            Notice::Slot { schedule, why, .. } => {
+            FailureNotice::Job(id) => Self::from_job(state, rows, *id),
+            FailureNotice::Slot { schedule, why, .. } => {
                 let Some(Row::Spec(spec)) = rows.get(&RowKey::ScheduleSpec(schedule.clone())) else { return None };
-                let submitted_by = state.schedules().known().get(schedule).map(|known| known.created_by.clone());
-                let report = Self { submitted_by, ..Self::of_spec(&spec) };
+                let submitted_by = state.schedules().all().get(schedule).map(|known| known.created_by.clone());
+                let report = Self { submitted_by, ..Self::from_spec(&spec) };
                 Some(Self { schedule: Some(schedule.clone()), reason: why.to_string(), ..report })
             }
         }
     }
 
-    fn of_job(state: &State, rows: &dyn Rows, id: JobId) -> Option<Self> {
+    fn from_job(state: &State, rows: &dyn RowReader, id: JobId) -> Option<Self> {
         let (spec, _) = rows.get(&RowKey::Spec(id))?.into_spec()?;
         let attempt = last_attempt(rows, id);
         let reason = attempt.as_deref().map_or_else(|| "it was put aside".to_owned(), reason);
-        let output = attempt.map(|attempt| output(&attempt)).unwrap_or_default();
+        let output = attempt.map(|attempt| output_tail(&attempt)).unwrap_or_default();
         let status = state.job(id).map_or("ended in error", |_| "buried");
-        Some(Self { job: Some(id), reason: format!("{status}: {reason}"), output, ..Self::of_spec(&spec) })
+        Some(Self { job: Some(id), reason: format!("{status}: {reason}"), output, ..Self::from_spec(&spec) })
     }
 
-    fn of_spec(spec: &Spec) -> Self {
+    fn from_spec(spec: &Spec) -> Self {
         let op = &spec.ops[0];
         let args = args(op);
         Self {
@@ -106,7 +106,7 @@ impl Report {
             (None, Some(schedule)) => format!("schedule {schedule}"),
             (job, _) => format!("job {}{name}", job.unwrap_or_default()),
         };
-        limits::fit(&format!("{what}: {}", self.reason), limits::TEXT_BYTES_MAX).into()
+        limits::truncate_text(&format!("{what}: {}", self.reason), limits::TEXT_BYTES_MAX).into()
     }
 
     fn text(&self) -> String {
@@ -131,7 +131,7 @@ impl Report {
             ("RAFTQ_FAILED_COMMAND", self.command.clone()),
             ("RAFTQ_FAILED_REASON", Some(self.reason.clone())),
             ("RAFTQ_FAILED_OUTPUT", Some(self.output.clone())),
-            (TEXT, Some(self.text())),
+            (REPORT_VARIABLE, Some(self.text())),
         ];
         own.into_iter().map(|(name, value)| (name, value.unwrap_or_default().replace('\0', "\u{fffd}"))).collect()
     }
@@ -150,7 +150,7 @@ fn user(op: &OpSpec) -> Option<String> {
 }
 
 /// Returns the last attempt that actually ran. Ops after a failed op only record the preceding failure.
-fn last_attempt(rows: &dyn Rows, id: JobId) -> Option<Box<Attempt>> {
+fn last_attempt(rows: &dyn RowReader, id: JobId) -> Option<Box<Attempt>> {
     if let Some(Row::Done(_, attempt)) = rows.get(&RowKey::Ended(id)) {
         return Some(attempt);
     }
@@ -180,7 +180,7 @@ fn reason(attempt: &Attempt) -> String {
 }
 
 /// The last lines of standard error, or of standard output if standard error is empty.
-fn output(attempt: &Attempt) -> String {
+fn output_tail(attempt: &Attempt) -> String {
     let said = |text: &Option<Box<str>>| text.as_deref().map(str::trim_end).unwrap_or_default().to_owned();
     let text = Some(said(&attempt.stderr)).filter(|text| !text.is_empty()).unwrap_or_else(|| said(&attempt.stdout));
     let lines: Vec<&str> = text.lines().collect();
@@ -191,7 +191,7 @@ fn output(attempt: &Attempt) -> String {
 }
 
 fn command(args: &Value) -> Option<String> {
-    let argv = || Some(typed(args["argv"].as_array()?.iter().filter_map(Value::as_str)));
+    let argv = || Some(format_command_line(args["argv"].as_array()?.iter().filter_map(Value::as_str)));
     let whole = args["shell"].as_str().map(str::to_owned).or_else(argv)?;
-    Some(limits::fit(&whole, COMMAND_BYTES_MAX).into())
+    Some(limits::truncate_text(&whole, COMMAND_BYTES_MAX).into())
 }

@@ -5,24 +5,24 @@ use std::sync::Arc;
 use raftq_types::{
     applied::LeaseState,
     command::{LeaseAction, LeaseItem},
-    cycles::refuse_in_request as refuse_circles,
+    cycles::reject_in_request as refuse_circles,
     feature_level::FeatureLevel,
     job::{OpResult, Spec},
     refusal::Refusal,
 };
-use raftq_worker::leases::{LeaseCall, Refused};
+use raftq_worker::leases::{LeaseCall, LeaseRejection};
 use serde_json::value::RawValue;
 
 /// Parses a job spec that a command wrote. This is the HTTP API's parser, so that both accept the same specs.
-pub type ReadSpec = fn(&[u8]) -> Result<Arc<Spec>, Refusal>;
+pub type SpecParser = fn(&[u8]) -> Result<Arc<Spec>, Refusal>;
 
 /// Serializes the result of an op. This is the HTTP API's serializer, so that commands see the same JSON wherever they
 /// run.
-pub type WriteResult = fn(&OpResult) -> Option<Box<RawValue>>;
+pub type ResultSerializer = fn(&OpResult) -> Option<Box<RawValue>>;
 
 /// Converts lease calls into log items. Since feature level 2, a success report can request that the queue retain the
 /// command's child jobs while submissions are being rejected.
-pub fn items(calls: Vec<LeaseCall>, read_spec: ReadSpec, level: FeatureLevel) -> Vec<LeaseItem> {
+pub fn to_lease_items(calls: Vec<LeaseCall>, read_spec: SpecParser, level: FeatureLevel) -> Vec<LeaseItem> {
     let item = |LeaseCall { job, lease, mut action, children }| {
         if let LeaseAction::Success { jobs, .. } = &mut action {
             *jobs = children.iter().map(|text: &String| read_spec(text.as_bytes())).collect();
@@ -36,6 +36,6 @@ pub fn items(calls: Vec<LeaseCall>, read_spec: ReadSpec, level: FeatureLevel) ->
     calls.into_iter().map(item).collect()
 }
 
-pub fn judged(results: &[Result<LeaseState, Refusal>]) -> Vec<Result<LeaseState, Refused>> {
-    results.iter().map(|result| result.as_ref().copied().map_err(Refused::from)).collect()
+pub fn to_lease_results(results: &[Result<LeaseState, Refusal>]) -> Vec<Result<LeaseState, LeaseRejection>> {
+    results.iter().map(|result| result.as_ref().copied().map_err(LeaseRejection::from)).collect()
 }

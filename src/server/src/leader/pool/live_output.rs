@@ -6,20 +6,20 @@ use std::{
 };
 
 use raftq_types::ids::{JobId, LeaseId};
-use raftq_worker::{Handle, Tail};
+use raftq_worker::{LiveTail, TaskHandle};
 
 /// All clones share one table.
 #[derive(Clone, Default)]
-pub struct LiveOutput(Arc<Mutex<BTreeMap<LeaseId, (JobId, Handle)>>>);
+pub struct LiveOutputTable(Arc<Mutex<BTreeMap<LeaseId, (JobId, TaskHandle)>>>);
 
-impl LiveOutput {
+impl LiveOutputTable {
     /// The last output of the job's command. `None` if the job doesn't run here under this lease.
-    pub async fn tail(&self, job: JobId, lease: LeaseId) -> Option<Tail> {
+    pub async fn tail(&self, job: JobId, lease: LeaseId) -> Option<LiveTail> {
         let handle = self.handles().get(&lease).filter(|(held, _)| *held == job).map(|(_, handle)| handle.clone())?;
         handle.tail().await
     }
 
-    pub(super) fn insert(&self, job: JobId, handle: Handle) {
+    pub(super) fn insert(&self, job: JobId, handle: TaskHandle) {
         self.handles().insert(handle.lease(), (job, handle));
     }
 
@@ -28,7 +28,7 @@ impl LiveOutput {
     }
 
     /// The lock is held only for a lookup, never across an await.
-    fn handles(&self) -> MutexGuard<'_, BTreeMap<LeaseId, (JobId, Handle)>> {
+    fn handles(&self) -> MutexGuard<'_, BTreeMap<LeaseId, (JobId, TaskHandle)>> {
         self.0.lock().expect("no holder of this lock panics")
     }
 }

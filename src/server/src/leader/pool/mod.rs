@@ -16,9 +16,9 @@
 //! While commands are short, the pool also prefetches jobs, so that no slot waits for the log between two commands
 //! (`session/waiting.rs`).
 //!
-//! When the leader term is over, the pool stops every command, with at most [`LOSS_GRACE`] between SIGTERM and SIGKILL.
-//! Once the process trees have exited, the pool reports late outcomes and interruptions to the new leader. The new
-//! leader accepts reports for these leases until the pool timeout has elapsed after its first entry. It treats
+//! When the leader term is over, the pool stops every command, with at most [`LEADERSHIP_LOSS_GRACE`] between SIGTERM
+//! and SIGKILL. Once the process trees have exited, the pool reports late outcomes and interruptions to the new leader.
+//! The new leader accepts reports for these leases until the pool timeout has elapsed after its first entry. It treats
 //! unreported leases as lost, as it does after a node crash.
 //!
 //! If this node becomes the leader again, its leases remain valid, and the next session starts with the pending
@@ -42,37 +42,37 @@ use std::{
     time::{Duration, Instant},
 };
 
-use raftq_core::Access;
+use raftq_core::AccessState;
 use raftq_types::{
-    applied::Answer,
-    command::{Command, LeaseItem, Report},
+    applied::CommandResponse,
+    command::{Command, FinishReport, LeaseItem},
     ids::{JobId, LeaseId},
     job::{LeaderTerm, Needs, is_command},
 };
 use raftq_worker::{
-    Capacity, ClusterAccess, Runner, lacks,
-    leases::{AskOthers, Grant, GrantState, Instruction, LeaseHolder, actions::unstarted},
-    run_blocking,
+    Capacity, ClusterAccess, Runner,
+    leases::{GrantState, HolderInstruction, LeaseGrant, LeaseHolder, PeerFileProbe, actions::unstarted_outcome},
+    missing_paths, run_blocking,
 };
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::{
-    queue_handle::{Proposed, QueueHandle},
+    queue_handle::{ProposalOutcome, QueueHandle},
     term::ActiveTerm,
 };
 
-pub use calls::{ReadSpec, WriteResult};
-pub use live_output::LiveOutput;
-use session::{PoolSession, Untold, grant_states};
-use task_input::Work;
+pub use calls::{ResultSerializer, SpecParser};
+pub use live_output::LiveOutputTable;
+use session::{PendingHandback, PoolSession, grant_states};
+use task_input::TaskInput;
 
 /// The time between SIGTERM and SIGKILL after a leader term. All commands must exit well before the new leader's pool
 /// timeout.
-pub const LOSS_GRACE: Duration = Duration::from_millis(500);
+pub const LEADERSHIP_LOSS_GRACE: Duration = Duration::from_millis(500);
 /// How long a node that is shutting down tries to report to the new leader.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
-const HAND_BACK_EVERY: Duration = Duration::from_millis(100);
+const HAND_BACK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The name of a node's pool, in claims and in the registry of workers.
 pub fn name(node: u64) -> Arc<str> {
@@ -81,14 +81,14 @@ pub fn name(node: u64) -> Arc<str> {
 
 /// The pool's identity and dependencies.
 #[derive(Clone)]
-pub struct Options {
+pub struct PoolOptions {
     /// The node's [`name`].
     pub worker: Arc<str>,
     pub host: Arc<str>,
     /// Returns the connection settings for a command that starts now. A certificate reload can change them.
     pub cluster: Arc<dyn Fn() -> ClusterAccess + Send + Sync>,
-    pub read_spec: ReadSpec,
-    pub write_result: WriteResult,
+    pub read_spec: SpecParser,
+    pub write_result: ResultSerializer,
     /// The kinds of ops that run here.
     pub kinds: Vec<Arc<str>>,
     /// Whether commands can read the node's files, including its keys, without the operator having accepted that risk.
@@ -99,28 +99,28 @@ pub struct Options {
     pub free_disk_mb: Arc<dyn Fn() -> u64 + Send + Sync>,
 }
 
-impl Options {
+impl PoolOptions {
     /// The kinds that the pool claims. When tokens are required, a command must not let a user gain administrator
     /// access.
-    fn claimed_kinds(&self, access: &Access) -> Vec<Arc<str>> {
-        let runs_none = self.exposes_the_node && access.keeps_commands_apart();
+    fn claimed_kinds(&self, access: &AccessState) -> Vec<Arc<str>> {
+        let runs_none = self.exposes_the_node && access.requires_command_isolation();
         self.kinds.iter().filter(|kind| !runs_none || !is_command(kind)).cloned().collect()
     }
 }
 
 /// Whether the pool is working or draining, independent of its replicated settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mode {
-    Work,
+pub enum PoolMode {
+    Running,
     /// Stop claiming jobs. Running jobs are interrupted at `until`.
-    FinishJobs {
+    Draining {
         until: Instant,
     },
 }
 
 /// The progress of draining the pool.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Condition {
+pub struct DrainProgress {
     /// Jobs that were interrupted because they did not finish in time.
     pub interrupted: Vec<JobId>,
     /// The pool is drained: no job is running here, and the queue has all reports.
@@ -130,10 +130,10 @@ pub struct Condition {
 pub struct Pool<Q> {
     pub queue: Q,
     pub runner: Runner,
-    pub live: LiveOutput,
-    pub options: Options,
-    pub mode: watch::Receiver<Mode>,
-    pub condition: watch::Sender<Condition>,
+    pub live: LiveOutputTable,
+    pub options: PoolOptions,
+    pub mode: watch::Receiver<PoolMode>,
+    pub condition: watch::Sender<DrainProgress>,
     /// Cancelled when the node stops.
     pub stop: CancellationToken,
 }
@@ -141,33 +141,33 @@ pub struct Pool<Q> {
 impl<Q: QueueHandle> Pool<Q> {
     /// Runs the pool in every leader term of this node. Returns when the duties stop.
     pub async fn run(mut self, leader_term: watch::Receiver<Option<LeaderTerm>>) {
-        let ask_others = ask_others(self.queue.clone(), self.options.write_result);
-        let mut holder =
-            LeaseHolder::new(self.runner.clone(), LOSS_GRACE).asking_others(self.runner.clone(), ask_others);
+        let ask_others = peer_file_checker(self.queue.clone(), self.options.write_result);
+        let mut holder = LeaseHolder::new(self.runner.clone(), LEADERSHIP_LOSS_GRACE)
+            .with_peer_file_probe(self.runner.clone(), ask_others);
         while let Some(mut term) = ActiveTerm::next(&leader_term).await {
             let mut session = PoolSession::begin(&mut self, &mut holder, term.leader_term);
             tokio::select! {
-                () = session.work() => {}
-                () = term.ended() => {}
+                () = session.run() => {}
+                () = term.wait_for_end() => {}
             }
-            let untold = session.end().await;
+            let untold = session.shut_down().await;
             tokio::select! {
                 () = self.hand_back(&mut holder, term.leader_term, untold) => {}
-                () = ActiveTerm::begun(&leader_term) => {}
+                () = ActiveTerm::wait_for_start(&leader_term) => {}
                 () = self.give_up() => {
                     let jobs: Vec<_> = holder.table().unreported().iter().map(|job| job.0).collect();
                     tracing::warn!(?jobs, "no leader could be told how these ended; the queue takes them for lost");
                 }
             }
-            holder.unanswered();
+            holder.handle_no_response();
         }
     }
 
     /// Sends the new leader the reports that the pool could not deliver during its leader term.
-    async fn hand_back(&self, holder: &mut LeaseHolder, process: LeaderTerm, untold: Untold) {
+    async fn hand_back(&self, holder: &mut LeaseHolder, process: LeaderTerm, untold: PendingHandback) {
         self.report_all(holder).await;
-        if untold == Untold::Grants {
-            self.give_back_unheard_grants(holder, process).await;
+        if untold == PendingHandback::Grants {
+            self.release_unacknowledged_grants(holder, process).await;
             self.report_all(holder).await;
         }
     }
@@ -179,28 +179,34 @@ impl<Q: QueueHandle> Pool<Q> {
 
     /// Sends all pending reports. If the queue rejects part of a report, the report is retried without that part.
     async fn report_all(&self, holder: &mut LeaseHolder) {
-        while holder.table().has_mail() {
-            let items = calls::items(holder.send(), self.options.read_spec, self.queue.look(|state, _| state.level()));
+        while holder.table().has_pending_calls() {
+            let items = calls::to_lease_items(
+                holder.take_request(),
+                self.options.read_spec,
+                self.queue.with_state(|state, _| state.level()),
+            );
             let instructions = match self.propose_reports(&items).await.1 {
-                Answer::Leases { results, .. } => holder.answered(&calls::judged(&results), &[]),
-                Answer::Refused(refusal) => holder.refused(&(&refusal).into()),
+                CommandResponse::Leases { results, .. } => {
+                    holder.handle_response(&calls::to_lease_results(&results), &[])
+                }
+                CommandResponse::Refused(refusal) => holder.handle_rejection(&(&refusal).into()),
                 answer => return tracing::error!(?answer, "the answer to the pool's last reports was not understood"),
             };
-            if instructions.contains(&Instruction::Pause) {
-                tokio::time::sleep(HAND_BACK_EVERY).await;
+            if instructions.contains(&HolderInstruction::Pause) {
+                tokio::time::sleep(HAND_BACK_INTERVAL).await;
             }
         }
     }
 
     /// Returns the index of the entry that carries the reports, and the response.
-    async fn propose_reports(&self, items: &[LeaseItem]) -> (u64, Answer) {
+    async fn propose_reports(&self, items: &[LeaseItem]) -> (u64, CommandResponse) {
         loop {
-            match self.queue.propose_anywhere(Command::Leases { items: items.to_vec(), claim: None }).await {
-                Proposed::Answered { index, answer } => {
+            match self.queue.propose_to_leader(Command::Leases { items: items.to_vec(), claim: None }).await {
+                ProposalOutcome::Applied { index, answer } => {
                     log_reported(items.len(), &answer);
                     return (index, answer);
                 }
-                Proposed::Never | Proposed::Unknown => tokio::time::sleep(HAND_BACK_EVERY).await,
+                ProposalOutcome::NotApplied | ProposalOutcome::Unknown => tokio::time::sleep(HAND_BACK_INTERVAL).await,
             }
         }
     }
@@ -208,45 +214,48 @@ impl<Q: QueueHandle> Pool<Q> {
     /// Releases the grants of a claim whose response never arrived. An empty request serves as a barrier, because the
     /// claim can only precede it in the log. Once this node has applied the empty request, the state shows the claim's
     /// grants.
-    async fn give_back_unheard_grants(&self, holder: &mut LeaseHolder, process: LeaderTerm) {
+    async fn release_unacknowledged_grants(&self, holder: &mut LeaseHolder, process: LeaderTerm) {
         let (index, _) = self.propose_reports(&[]).await;
-        while self.queue.look(|state, _| state.position().index.0) < index {
-            tokio::time::sleep(HAND_BACK_EVERY).await;
+        while self.queue.with_state(|state, _| state.position().index.0) < index {
+            tokio::time::sleep(HAND_BACK_INTERVAL).await;
         }
-        let states = self.queue.look(|state, _| grant_states(state, &self.options.worker, process));
-        give_back_unheard(holder, &states);
+        let states = self.queue.with_state(|state, _| grant_states(state, &self.options.worker, process));
+        release_unacknowledged(holder, &states);
     }
 }
 
 /// Returns a callback that checks whether another member has the files that a command was missing on this machine. That
 /// member might become the next leader.
-fn ask_others<Q: QueueHandle>(queue: Q, write_result: WriteResult) -> AskOthers {
+fn peer_file_checker<Q: QueueHandle>(queue: Q, write_result: ResultSerializer) -> PeerFileProbe {
     Arc::new(move |job, op, reason| {
         let queue = queue.clone();
         Box::pin(async move {
-            let grant = Grant { job, op, lease: LeaseId(0), attempt: 0, needs: Needs::default(), reruns: true };
-            let work = queue.look(|_, rows| Work::read(rows, grant, write_result));
+            let grant = LeaseGrant { job, op, lease: LeaseId(0), attempt: 0, needs: Needs::default(), reruns: true };
+            let work = queue.with_state(|_, rows| TaskInput::read(rows, grant, write_result));
             let Some(task) = work.map(|work| work.into_task(grant, ClusterAccess::default())) else { return false };
-            let looking = run_blocking(move || lacks(&task, reason));
-            queue.is_on_another_machine(looking.await.unwrap_or_default()).await
+            let looking = run_blocking(move || missing_paths(&task, reason));
+            queue.exists_on_peer(looking.await.unwrap_or_default()).await
         })
     })
 }
 
 /// Releases the grants that this pool never learned of. The pool never loses a report, so those jobs never ran.
-fn give_back_unheard<'a>(holder: &mut LeaseHolder, states: impl IntoIterator<Item = &'a GrantState>) {
+fn release_unacknowledged<'a>(holder: &mut LeaseHolder, states: impl IntoIterator<Item = &'a GrantState>) {
     for GrantState { grant, .. } in states {
         if !holder.table().holds(grant.lease) {
             let error = Some("the lead was lost before it ran".into());
-            holder.give_back(*grant, unstarted(Box::new(Report { error, ..Report::default() }), grant.reruns));
+            holder.release(
+                *grant,
+                unstarted_outcome(Box::new(FinishReport { error, ..FinishReport::default() }), grant.reruns),
+            );
         }
     }
 }
 
-fn log_reported(reported: usize, answer: &Answer) {
+fn log_reported(reported: usize, answer: &CommandResponse) {
     match answer {
-        Answer::Leases { .. } if reported == 0 => {}
-        Answer::Leases { results, .. } => {
+        CommandResponse::Leases { .. } if reported == 0 => {}
+        CommandResponse::Leases { results, .. } => {
             let refused = results.iter().filter(|result| result.is_err()).count();
             tracing::info!(reported, refused, "pool handed back what it held");
         }

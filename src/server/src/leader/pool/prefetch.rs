@@ -8,27 +8,27 @@ use std::{
 
 use raftq_types::ids::LeaseId;
 
-use super::work_available::Supply;
+use super::work_available::WorkAvailability;
 
 /// How long the prefetched jobs should keep the slots busy. They must last until the response to the next claim
 /// arrives. A higher-priority job can be delayed by the same amount.
-const COVERED: Duration = Duration::from_millis(48);
+const PREFETCH_WINDOW: Duration = Duration::from_millis(48);
 /// The threshold for prefetching. Longer commands lose little throughput while their slot waits for the log.
-const SHORT: Duration = Duration::from_millis(16);
+const SHORT_JOB_THRESHOLD: Duration = Duration::from_millis(16);
 /// The maximum number of prefetched jobs per slot.
-const FOR_EACH_SLOT_MAX: u32 = 48;
+const PER_SLOT_MAX: u32 = 48;
 /// Prefetched jobs are released if no job has started for this long.
-const PATIENCE: Duration = Duration::from_millis(50);
+const STALL_TIMEOUT: Duration = Duration::from_millis(50);
 /// Prefetched jobs are also released if one has waited this long, because commands are then slower than estimated at
 /// the time of the claim.
 const WAIT_MAX: Duration = Duration::from_millis(200);
 
-pub struct Ahead {
+pub struct Prefetch {
     /// Whether a claim might find jobs to prefetch.
-    pub supply: Supply,
+    pub supply: WorkAvailability,
     /// The start time of each running command.
     began: BTreeMap<LeaseId, Instant>,
-    /// The exponential moving average of command durations. Each sample is capped at [`PATIENCE`].
+    /// The exponential moving average of command durations. Each sample is capped at [`STALL_TIMEOUT`].
     usual: Duration,
     /// When a job last started or was prefetched.
     moved_at: Instant,
@@ -36,36 +36,36 @@ pub struct Ahead {
     came_at: BTreeMap<LeaseId, Instant>,
 }
 
-impl Default for Ahead {
+impl Default for Prefetch {
     fn default() -> Self {
         Self {
-            supply: Supply::default(),
+            supply: WorkAvailability::default(),
             began: BTreeMap::new(),
-            usual: PATIENCE,
+            usual: STALL_TIMEOUT,
             moved_at: Instant::now(),
             came_at: BTreeMap::new(),
         }
     }
 }
 
-impl Ahead {
-    pub fn begins(&mut self, lease: LeaseId) {
+impl Prefetch {
+    pub fn record_start(&mut self, lease: LeaseId) {
         self.moved_at = Instant::now();
         self.began.insert(lease, self.moved_at);
     }
 
-    pub fn ended(&mut self, lease: LeaseId) {
+    pub fn record_finish(&mut self, lease: LeaseId) {
         if let Some(began) = self.began.remove(&lease) {
-            self.took(began.elapsed());
+            self.record_duration(began.elapsed());
         }
     }
 
-    fn took(&mut self, time: Duration) {
-        self.usual = (self.usual * 7 + time.min(PATIENCE)) / 8;
+    fn record_duration(&mut self, time: Duration) {
+        self.usual = (self.usual * 7 + time.min(STALL_TIMEOUT)) / 8;
     }
 
     /// Records that jobs up to lease `last` were prefetched.
-    pub fn came(&mut self, last: LeaseId) {
+    pub fn record_prefetch(&mut self, last: LeaseId) {
         self.moved_at = Instant::now();
         self.came_at.insert(last, self.moved_at);
     }
@@ -77,27 +77,27 @@ impl Ahead {
     }
 
     /// When to release the prefetched jobs, unless a job starts before then.
-    pub fn patience_ends(&self) -> Instant {
-        self.moved_at + PATIENCE
+    pub fn release_deadline(&self) -> Instant {
+        self.moved_at + STALL_TIMEOUT
     }
 
     /// Whether the slots are occupied by long commands. If so, this also resets the duration estimate.
     pub fn is_stuck(&mut self) -> bool {
-        let is_stuck = self.moved_at.elapsed() >= PATIENCE;
+        let is_stuck = self.moved_at.elapsed() >= STALL_TIMEOUT;
         if is_stuck {
-            self.usual = PATIENCE;
+            self.usual = STALL_TIMEOUT;
         }
         is_stuck
     }
 
     /// Returns how many jobs to prefetch for `slots` slots. Slots that run a long command are excluded.
-    pub fn wanted(&self, slots: u32) -> u32 {
-        if self.usual > SHORT {
+    pub fn target_count(&self, slots: u32) -> u32 {
+        if self.usual > SHORT_JOB_THRESHOLD {
             return 0;
         }
-        let for_each = COVERED.as_micros() / self.usual.as_micros().max(1);
-        let busy = self.began.values().filter(|began| began.elapsed() > PATIENCE).count();
-        slots.saturating_sub(busy as u32).saturating_mul(FOR_EACH_SLOT_MAX.min(for_each as u32))
+        let for_each = PREFETCH_WINDOW.as_micros() / self.usual.as_micros().max(1);
+        let busy = self.began.values().filter(|began| began.elapsed() > STALL_TIMEOUT).count();
+        slots.saturating_sub(busy as u32).saturating_mul(PER_SLOT_MAX.min(for_each as u32))
     }
 }
 
@@ -107,27 +107,27 @@ mod tests {
 
     #[test]
     fn jobs_wait_only_while_commands_are_short_and_slots_turn() {
-        let mut ahead = Ahead::default();
-        assert_eq!(ahead.wanted(2), 0, "at the beginning nobody knows how long commands take");
-        (0..40).for_each(|_| ahead.took(Duration::from_millis(2)));
-        assert_eq!(ahead.wanted(2), 42);
-        (0..40).for_each(|_| ahead.took(Duration::ZERO));
-        assert_eq!(ahead.wanted(2), 2 * FOR_EACH_SLOT_MAX);
-        let long_ago = Instant::now().checked_sub(2 * PATIENCE).expect("the machine has run for longer");
+        let mut ahead = Prefetch::default();
+        assert_eq!(ahead.target_count(2), 0, "at the beginning nobody knows how long commands take");
+        (0..40).for_each(|_| ahead.record_duration(Duration::from_millis(2)));
+        assert_eq!(ahead.target_count(2), 42);
+        (0..40).for_each(|_| ahead.record_duration(Duration::ZERO));
+        assert_eq!(ahead.target_count(2), 2 * PER_SLOT_MAX);
+        let long_ago = Instant::now().checked_sub(2 * STALL_TIMEOUT).expect("the machine has run for longer");
         ahead.began.insert(LeaseId(1), long_ago);
-        assert_eq!(ahead.wanted(2), FOR_EACH_SLOT_MAX, "one slot has a long command");
-        ahead.ended(LeaseId(1));
-        (0..10).for_each(|_| ahead.took(Duration::from_secs(1)));
-        assert_eq!(ahead.wanted(2), 0);
-        ahead.usual = SHORT;
-        assert_eq!(ahead.wanted(2), 6);
-        ahead.took(2 * SHORT);
-        assert_eq!(ahead.wanted(2), 0);
+        assert_eq!(ahead.target_count(2), PER_SLOT_MAX, "one slot has a long command");
+        ahead.record_finish(LeaseId(1));
+        (0..10).for_each(|_| ahead.record_duration(Duration::from_secs(1)));
+        assert_eq!(ahead.target_count(2), 0);
+        ahead.usual = SHORT_JOB_THRESHOLD;
+        assert_eq!(ahead.target_count(2), 6);
+        ahead.record_duration(2 * SHORT_JOB_THRESHOLD);
+        assert_eq!(ahead.target_count(2), 0);
     }
 
     #[test]
     fn only_the_claim_of_the_first_job_that_waits_can_be_overdue() {
-        let mut ahead = Ahead::default();
+        let mut ahead = Prefetch::default();
         let long_ago = Instant::now().checked_sub(WAIT_MAX).expect("the machine has run for longer");
         // The second one is not overdue however slowly this test runs.
         ahead.came_at.extend([(LeaseId(5), long_ago), (LeaseId(9), Instant::now() + Duration::from_secs(3600))]);

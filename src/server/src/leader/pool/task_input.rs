@@ -1,18 +1,18 @@
 //! Reads the inputs of a granted op's command from the job's rows.
 
-use raftq_core::rows::{Row, RowKey, Rows};
+use raftq_core::rows::{Row, RowKey, RowReader};
 use raftq_types::job::Payload;
 use raftq_worker::{
     ClusterAccess, RunPermit, Task,
     leases::{
-        Grant,
-        actions::{checkpoint_to_bytes, results},
+        LeaseGrant,
+        actions::{checkpoint_to_bytes, encode_earlier_results},
     },
 };
 
-use super::WriteResult;
+use super::ResultSerializer;
 
-pub struct Work {
+pub struct TaskInput {
     kind: String,
     args: String,
     environment: Option<String>,
@@ -21,9 +21,9 @@ pub struct Work {
     results: Option<String>,
 }
 
-impl Work {
+impl TaskInput {
     /// `None` if the job has been deleted, and its rows with it.
-    pub fn read(rows: &dyn Rows, grant: Grant, write_result: WriteResult) -> Option<Self> {
+    pub fn read(rows: &dyn RowReader, grant: LeaseGrant, write_result: ResultSerializer) -> Option<Self> {
         let (spec, _) = rows.get(&RowKey::Spec(grant.job))?.into_spec()?;
         let checkpoint = match rows.get(&RowKey::Checkpoint(grant.job)) {
             Some(Row::Json(json)) => Some(checkpoint_to_bytes(&json.0)),
@@ -46,12 +46,12 @@ impl Work {
             environment,
             keep_output: spec.keep_output,
             checkpoint,
-            results: results(&earlier),
+            results: encode_earlier_results(&earlier),
         })
     }
 
     /// `cluster` tells the command how to connect to the cluster.
-    pub fn into_task(self, grant: Grant, cluster: ClusterAccess) -> Task {
+    pub fn into_task(self, grant: LeaseGrant, cluster: ClusterAccess) -> Task {
         Task {
             job: grant.job,
             op: grant.op,

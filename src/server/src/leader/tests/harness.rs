@@ -10,45 +10,45 @@ use std::{
 use raftq_common::clock::Clock;
 use raftq_core::{
     State,
-    rows::{RowKey, Rows, live},
-    testing::Memory,
+    rows::{RowKey, RowReader, live},
+    testing::MemoryRows,
 };
 use raftq_raft::{AppliedBatch, AppliedEntry, CommandPermit};
 use raftq_types::{
-    command::{Clocks, Command, Definition, Entry, PoolChange, Request, ScheduleChange},
+    command::{Command, CommandRequest, Definition, EntryClocks, PoolChange, QueueEntry, ScheduleChange},
     feature_level::FeatureLevel,
     ids::{ClusterMs, Index, JobId, WallMs},
     job::{Job, Json, LeaderTerm, Needs, OpSpec, Payload, Spec, Status},
     schedule::{Missed, Overlap, Timing},
 };
-use raftq_worker::{Capacity, ClusterAccess, Runner, Supervisor};
+use raftq_worker::{Capacity, ClusterAccess, Runner, SupervisorHandle};
 use tokio::sync::broadcast;
 
 use crate::leader::{
-    Duties, InitialSettings, Setup,
-    pool::Options,
-    queue_handle::{Leadership, Proposed, QueueHandle},
+    InitialSettings, LeaderConfig, LeaderTasks,
+    pool::PoolOptions,
+    queue_handle::{Leadership, ProposalOutcome, QueueHandle},
 };
 
 /// A fault that a test injects into the next lease proposal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Mishap {
+pub enum InjectedFault {
     /// The queue doesn't get the proposal, and the caller knows it.
-    Never,
+    NotProposed,
     /// The queue applies the proposal, but the response is lost.
-    AnswerLost,
-    /// Like [`Self::AnswerLost`], and another node has become the leader.
+    ResponseLost,
+    /// Like [`Self::ResponseLost`], and another node has become the leader.
     TermLost,
-    /// Like [`Self::AnswerLost`], and no majority is left by then.
-    MajorityLost,
+    /// Like [`Self::ResponseLost`], and no majority is left by then.
+    QuorumLost,
     /// The queue doesn't get the proposal, and the caller can't know it.
-    Lost,
+    RequestLost,
 }
 
 const THIS_PROCESS: LeaderTerm = LeaderTerm { term: 1, node: 1, incarnation: 7 };
 
 #[derive(Clone)]
-pub struct Bench(Arc<Inner>);
+pub struct LeaderHarness(Arc<Inner>);
 
 struct Inner {
     core: Mutex<Core>,
@@ -57,7 +57,7 @@ struct Inner {
 
 struct Core {
     state: State,
-    rows: Memory,
+    rows: MemoryRows,
     index: u64,
     clock: Clock,
     leader_term: LeaderTerm,
@@ -67,16 +67,16 @@ struct Core {
     asked_in_vain: bool,
     members: BTreeSet<u64>,
     wall_clock_off: bool,
-    mishaps: VecDeque<Mishap>,
+    mishaps: VecDeque<InjectedFault>,
     /// A command that is applied right after the next lease call, in the same entry.
     follower: Option<Command>,
 }
 
-impl QueueHandle for Bench {
-    async fn propose(&self, command: Command) -> Proposed {
+impl QueueHandle for LeaderHarness {
+    async fn propose(&self, command: Command) -> ProposalOutcome {
         tokio::task::yield_now().await;
         if !self.core().leads {
-            return Proposed::Never;
+            return ProposalOutcome::NotApplied;
         }
         let mishap = match command {
             Command::Leases { .. } => self.core().mishaps.pop_front(),
@@ -84,26 +84,26 @@ impl QueueHandle for Bench {
         };
         match mishap {
             None => self.apply(command),
-            Some(Mishap::Never) => Proposed::Never,
-            Some(Mishap::AnswerLost) => {
+            Some(InjectedFault::NotProposed) => ProposalOutcome::NotApplied,
+            Some(InjectedFault::ResponseLost) => {
                 self.apply(command);
-                Proposed::Unknown
+                ProposalOutcome::Unknown
             }
-            Some(Mishap::TermLost) => {
+            Some(InjectedFault::TermLost) => {
                 self.apply(command);
-                self.other_leads();
-                Proposed::Unknown
+                self.elect_other_node();
+                ProposalOutcome::Unknown
             }
-            Some(Mishap::MajorityLost) => {
+            Some(InjectedFault::QuorumLost) => {
                 self.apply(command);
-                self.nobody_leads();
-                Proposed::Unknown
+                self.lose_quorum();
+                ProposalOutcome::Unknown
             }
-            Some(Mishap::Lost) => Proposed::Unknown,
+            Some(InjectedFault::RequestLost) => ProposalOutcome::Unknown,
         }
     }
 
-    async fn propose_anywhere(&self, command: Command) -> Proposed {
+    async fn propose_to_leader(&self, command: Command) -> ProposalOutcome {
         if self.core().leaderless {
             self.core().asked_in_vain = true;
             return std::future::pending().await;
@@ -111,11 +111,11 @@ impl QueueHandle for Bench {
         self.apply(command)
     }
 
-    async fn is_on_another_machine(&self, _: Vec<String>) -> bool {
+    async fn exists_on_peer(&self, _: Vec<String>) -> bool {
         false
     }
 
-    fn look<T>(&self, look: impl FnOnce(&State, &dyn Rows) -> T) -> T {
+    fn with_state<T>(&self, look: impl FnOnce(&State, &dyn RowReader) -> T) -> T {
         let core = self.core();
         look(&core.state, &core.rows)
     }
@@ -124,7 +124,7 @@ impl QueueHandle for Bench {
         self.core().members.clone()
     }
 
-    fn applied(&self) -> broadcast::Receiver<Arc<AppliedBatch>> {
+    fn subscribe_applied(&self) -> broadcast::Receiver<Arc<AppliedBatch>> {
         self.0.applied.subscribe()
     }
 
@@ -134,11 +134,11 @@ impl QueueHandle for Bench {
         core.leads.then_some(Leadership { leader_term: core.leader_term, permit })
     }
 
-    fn is_wall_clock_off(&self) -> bool {
+    fn is_wall_clock_skewed(&self) -> bool {
         self.core().wall_clock_off
     }
 
-    fn watch_over(
+    fn supervise(
         self,
         _: &'static str,
         task: impl Future<Output = ()> + Send + 'static,
@@ -154,11 +154,11 @@ fn new_state() -> State {
     state
 }
 
-impl Bench {
+impl LeaderHarness {
     pub fn new() -> Self {
         let core = Core {
             state: new_state(),
-            rows: Memory::default(),
+            rows: MemoryRows::default(),
             index: 0,
             clock: Clock::system(),
             leader_term: THIS_PROCESS,
@@ -175,10 +175,13 @@ impl Bench {
 
     /// Starts the duties on this queue, with a pool that can only run `sleep`. A process that only reads its input
     /// replaces the supervisor.
-    pub fn duties(&self, scratch: &std::path::Path, size: u32) -> Duties {
-        let supervisor = raftq_worker::Options { program: "/bin/cat".into(), ..raftq_worker::Options::new(scratch) };
-        let runner = Runner::new(Supervisor::start(supervisor).expect("a process"));
-        let pool = Options {
+    pub fn start_tasks(&self, scratch: &std::path::Path, size: u32) -> LeaderTasks {
+        let supervisor = raftq_worker::SupervisorOptions {
+            program: "/bin/cat".into(),
+            ..raftq_worker::SupervisorOptions::new(scratch)
+        };
+        let runner = Runner::new(SupervisorHandle::start(supervisor).expect("a process"));
+        let pool = PoolOptions {
             worker: crate::leader::pool::name(1),
             host: "here".into(),
             cluster: Arc::new(ClusterAccess::default),
@@ -191,10 +194,10 @@ impl Bench {
         };
         let change = PoolChange { active: Some(true), size: Some(size), queues: None };
         let seed = InitialSettings { pool: change, pool_timeout_ms: 2_000, requires_tokens: false };
-        Duties::start(self.clone(), Setup { clock: Clock::system(), runner, pool, seed, first_token: None })
+        LeaderTasks::start(self.clone(), LeaderConfig { clock: Clock::system(), runner, pool, seed, first_token: None })
     }
 
-    pub fn lead(&self, leads: bool) {
+    pub fn set_leader(&self, leads: bool) {
         let mut core = self.core();
         if leads {
             core.leader_term = LeaderTerm { term: core.leader_term.term + 1, ..THIS_PROCESS };
@@ -204,49 +207,49 @@ impl Bench {
     }
 
     /// Simulates a loss of quorum: no node is the leader.
-    pub fn nobody_leads(&self) {
-        self.lead(false);
+    pub fn lose_quorum(&self) {
+        self.set_leader(false);
         self.core().leaderless = true;
     }
 
     /// Whether a proposal was sent while the cluster had no leader.
-    pub fn was_asked_in_vain(&self) -> bool {
+    pub fn was_proposed_without_leader(&self) -> bool {
         self.core().asked_in_vain
     }
 
     /// Another node has become leader: the old pool's leases get their deadline.
-    pub fn other_leads(&self) {
-        self.lead(false);
+    pub fn elect_other_node(&self) {
+        self.set_leader(false);
         self.core().leader_term.node = 2;
         self.apply(Command::Tick { hold_wall: false });
     }
 
-    pub fn leaves_cluster(&self, node: u64) {
+    pub fn remove_member(&self, node: u64) {
         self.core().members.remove(&node);
     }
 
-    pub fn mistrust_wall_clock(&self, off: bool) {
+    pub fn set_clock_skewed(&self, off: bool) {
         self.core().wall_clock_off = off;
     }
 
-    pub fn mishap(&self, mishap: Mishap) {
+    pub fn inject_fault(&self, mishap: InjectedFault) {
         self.core().mishaps.push_back(mishap);
     }
 
     /// The next lease call's entry also carries this command, after the call.
-    pub fn follow(&self, command: Command) {
+    pub fn append_to_next_entry(&self, command: Command) {
         self.core().follower = Some(command);
     }
 
-    pub fn apply(&self, command: Command) -> Proposed {
+    pub fn apply(&self, command: Command) -> ProposalOutcome {
         let mut core = self.core();
         let follower = core.follower.take_if(|_| matches!(command, Command::Leases { .. }));
         core.index += 1;
         let index = core.index;
-        let clocks = Clocks { cluster: ClusterMs(core.clock.monotonic_ms()), wall: WallMs(core.clock.wall_ms()) };
-        let request = |command| Request { principal: "test".into(), key: None, command };
+        let clocks = EntryClocks { cluster: ClusterMs(core.clock.monotonic_ms()), wall: WallMs(core.clock.wall_ms()) };
+        let request = |command| CommandRequest { principal: "test".into(), key: None, command };
         let requests = [command].into_iter().chain(follower).map(request).collect();
-        let entry = Entry { clocks, leader_term: core.leader_term, requests };
+        let entry = QueueEntry { clocks, leader_term: core.leader_term, requests };
         let Core { state, rows, .. } = &mut *core;
         let mut applied = state.apply(rows, Index(index), &entry);
         rows.store(state.take_changes());
@@ -257,7 +260,7 @@ impl Bench {
         };
         // Sending under the lock preserves log order. An error only means that there are no subscribers.
         drop(self.0.applied.send(Arc::new(batch)));
-        Proposed::Answered { index, answer: applied.answers.remove(0) }
+        ProposalOutcome::Applied { index, answer: applied.answers.remove(0) }
     }
 
     pub fn submission(seconds: f64) -> Command {
@@ -297,7 +300,7 @@ impl Bench {
 
     fn submit(&self, spec: Spec) -> JobId {
         self.apply(submission(spec));
-        self.look(|state, _| state.counters().last_job)
+        self.with_state(|state, _| state.counters().last_job)
     }
 
     pub fn status(&self, job: JobId) -> Status {
@@ -306,13 +309,13 @@ impl Bench {
 
     pub fn job(&self, job: JobId) -> Job {
         let core = self.core();
-        let ended = || Some(core.rows.get(&RowKey::Ended(job))?.into_ended()?.job);
-        *live::job(&core.rows, job).or_else(ended).expect("the job exists")
+        let ended = || Some(core.rows.get(&RowKey::Ended(job))?.into_finished()?.job);
+        *live::read_job(&core.rows, job).or_else(ended).expect("the job exists")
     }
 
     /// Waits until the job has this status.
     #[track_caller]
-    pub fn reaches(&self, job: JobId, status: Status) -> impl Future<Output = ()> {
+    pub fn wait_for_status(&self, job: JobId, status: Status) -> impl Future<Output = ()> {
         let (this, caller) = (self.clone(), std::panic::Location::caller());
         async move {
             let deadline = tokio::time::Instant::now() + Duration::from_secs(10);

@@ -11,48 +11,48 @@ use std::{
 
 use raftq_core::{
     State,
-    query::jobs::HeldBy,
-    rows::{Row, RowKey, Rows},
+    query::jobs::WaitReason,
+    rows::{Row, RowKey, RowReader},
 };
 use raftq_types::{
     access::{AuthMode, Role, Roles},
-    applied::{Answer, Claimed},
+    applied::{ClaimGrant, CommandResponse},
     command::{
-        CancelHow, Claim, Command, Free, LeaseAction, LeaseItem, NewToken, PolicyChange, PoolChange, Report,
-        TokenChange, Wanted, WorkerChange,
+        CancelHow, Claim, ClaimTarget, Command, FinishReport, Free, LeaseAction, LeaseItem, NewToken, PolicyChange,
+        PoolChange, TokenChange, WorkerChange,
     },
     ids::JobId,
     job::{FailureRule, Json, KIND_EXEC, KIND_EXEC_AS, Needs, OpSpec, Payload, RunPolicy, Spec, Status},
     limits,
     refusal::Refusal,
-    schedule::Next,
+    schedule::NextSlot,
 };
 use serde_json::json;
 
 use super::{
-    Duties,
-    queue_handle::{Proposed, QueueHandle},
-    tests::harness::{Bench, Mishap},
+    LeaderTasks,
+    queue_handle::{ProposalOutcome, QueueHandle},
+    tests::harness::{InjectedFault, LeaderHarness},
 };
 
 /// A bench that is the leader, with a pool of the given size.
-struct Stage {
-    bench: Bench,
-    duties: Duties,
+struct PoolFixture {
+    bench: LeaderHarness,
+    duties: LeaderTasks,
     _scratch: tempfile::TempDir,
 }
 
-impl Stage {
+impl PoolFixture {
     fn new(size: u32) -> Self {
         let scratch = tempfile::tempdir().expect("a directory");
-        let bench = Bench::new();
-        let duties = bench.duties(scratch.path(), size);
-        bench.lead(true);
+        let bench = LeaderHarness::new();
+        let duties = bench.start_tasks(scratch.path(), size);
+        bench.set_leader(true);
         Self { bench, duties, _scratch: scratch }
     }
 
     fn running(&self) -> usize {
-        self.bench.look(|state, _| state.pool_leases().count())
+        self.bench.with_state(|state, _| state.pool_leases().count())
     }
 
     async fn until_running(&self, wanted: usize) {
@@ -74,34 +74,34 @@ fn pool(change: PoolChange) -> Command {
 
 #[tokio::test]
 async fn pool_seeds_its_settings_once_and_runs_jobs() {
-    let stage = Stage::new(2);
+    let stage = PoolFixture::new(2);
     let jobs: Vec<JobId> = (0..5).map(|_| stage.bench.submit_sleep(0.01)).collect();
     for job in jobs {
-        stage.bench.reaches(job, Status::Success).await;
+        stage.bench.wait_for_status(job, Status::Success).await;
     }
-    let archive_after_ms = || stage.bench.look(|state, _| state.settings().archive_after_ms);
+    let archive_after_ms = || stage.bench.with_state(|state, _| state.settings().archive_after_ms);
     poll(|| archive_after_ms() == Some(7 * 86_400_000), "ended jobs are listed for a week").await;
     stage.bench.apply(pool(PoolChange { size: Some(1), ..PoolChange::default() }));
     stage.bench.apply(Command::Policy(PolicyChange { archive_after_ms: Some(None), ..PolicyChange::default() }));
-    stage.bench.lead(false);
-    stage.bench.lead(true);
+    stage.bench.set_leader(false);
+    stage.bench.set_leader(true);
     let job = stage.bench.submit_sleep(0.01);
-    stage.bench.reaches(job, Status::Success).await;
-    assert_eq!(stage.bench.look(|state, _| state.pool().size), 1, "the file is not asked again");
+    stage.bench.wait_for_status(job, Status::Success).await;
+    assert_eq!(stage.bench.with_state(|state, _| state.pool().size), 1, "the file is not asked again");
     assert_eq!(archive_after_ms(), None, "nor are the first settings given again");
     stage.duties.stop().await;
 }
 
 #[tokio::test]
 async fn pool_runs_no_more_than_its_size_and_obeys_changes() {
-    let stage = Stage::new(2);
+    let stage = PoolFixture::new(2);
     let jobs: Vec<JobId> = (0..4).map(|_| stage.bench.submit_sleep(30.0)).collect();
     stage.until_running(2).await;
     stage.bench.apply(pool(PoolChange { size: Some(3), ..PoolChange::default() }));
     stage.until_running(3).await;
     stage.bench.apply(pool(PoolChange { size: Some(1), ..PoolChange::default() }));
     stage.bench.apply(Command::Cancel { ids: vec![jobs[0]], how: CancelHow::Kill, reason: None });
-    stage.bench.reaches(jobs[0], Status::Canceled).await;
+    stage.bench.wait_for_status(jobs[0], Status::Canceled).await;
     assert_eq!((stage.running(), stage.bench.status(jobs[3])), (2, Status::Queued), "shrinking lets running ones end");
     stage.duties.stop().await;
 }
@@ -109,13 +109,13 @@ async fn pool_runs_no_more_than_its_size_and_obeys_changes() {
 /// The jobs finish a millisecond apart. Without batching, each job would produce a separate entry.
 #[tokio::test]
 async fn pool_that_is_busy_tells_of_many_ends_at_once() {
-    let stage = Stage::new(32);
+    let stage = PoolFixture::new(32);
     let jobs: Vec<JobId> = (0..32).map(|job| stage.bench.submit_sleep(0.3 + 0.001 * f64::from(job))).collect();
     stage.until_running(32).await;
-    let index = || stage.bench.look(|state, _| state.position().index.0);
+    let index = || stage.bench.with_state(|state, _| state.position().index.0);
     let before = index();
     for job in jobs {
-        stage.bench.reaches(job, Status::Success).await;
+        stage.bench.wait_for_status(job, Status::Success).await;
     }
     let entries = index() - before;
     assert!(entries <= 24, "{entries} entries for 32 ends");
@@ -125,30 +125,30 @@ async fn pool_that_is_busy_tells_of_many_ends_at_once() {
 /// The commands of the bench's pool could read the node's files.
 #[tokio::test]
 async fn pool_runs_no_commands_as_its_node_where_tokens_are_required() {
-    let stage = Stage::new(2);
+    let stage = PoolFixture::new(2);
     let args = Payload::Args(Json(r#"{"shell": "true"}"#.into()));
     let spec = Spec::of_ops(vec![OpSpec::new(KIND_EXEC, args)]);
     stage.bench.apply(Command::AuthMode(AuthMode::RequireApart));
     stage.bench.apply(Command::Submit { jobs: vec![Ok(spec.into())], atomic: false });
-    let held = stage.bench.look(|state, _| state.counters().last_job);
+    let held = stage.bench.with_state(|state, _| state.counters().last_job);
     let sleeps = stage.bench.submit_sleep(0.01);
-    stage.bench.reaches(sleeps, Status::Success).await;
+    stage.bench.wait_for_status(sleeps, Status::Success).await;
     assert_eq!(stage.bench.status(held), Status::Queued);
     stage.bench.apply(Command::AuthMode(AuthMode::RequireSameUser));
-    stage.bench.reaches(held, Status::Running).await;
+    stage.bench.wait_for_status(held, Status::Running).await;
     stage.duties.stop().await;
 }
 
 /// The bench's machine has two cores and 1000 MB.
 #[tokio::test]
 async fn pool_packs_no_more_than_its_machine_has() {
-    let stage = Stage::new(10);
+    let stage = PoolFixture::new(10);
     let cores = |cores_milli| Needs { cores_milli, ..Needs::default() };
     let large: Vec<JobId> = (0..3).map(|_| stage.bench.submit_sleep_with(30.0, cores(900), None)).collect();
     stage.until_running(2).await;
     let small = stage.bench.submit_sleep_with(30.0, cores(200), None);
     let too_large = stage.bench.submit_sleep_with(30.0, cores(2_001), None);
-    stage.bench.reaches(small, Status::Running).await;
+    stage.bench.wait_for_status(small, Status::Running).await;
     let unsaid: Vec<JobId> = (0..6).map(|_| stage.bench.submit_sleep(30.0)).collect();
     stage.until_running(9).await;
     assert!(
@@ -157,17 +157,17 @@ async fn pool_packs_no_more_than_its_machine_has() {
     );
     assert_eq!(stage.bench.status(large[2]), Status::Queued, "a slot is free, and no core");
     stage.bench.apply(Command::Cancel { ids: vec![large[0]], how: CancelHow::Kill, reason: None });
-    stage.bench.reaches(large[2], Status::Running).await;
+    stage.bench.wait_for_status(large[2], Status::Running).await;
     assert_eq!(stage.bench.status(too_large), Status::Queued);
     stage.duties.stop().await;
 }
 
 #[tokio::test]
 async fn pool_packs_by_what_was_learned() {
-    let stage = Stage::new(10);
+    let stage = PoolFixture::new(10);
     let memory = |ram_mb| Needs { ram_mb, ..Needs::default() };
     let teacher = stage.bench.submit_sleep_with(0.0, memory(600), Some("g"));
-    stage.bench.reaches(teacher, Status::Success).await;
+    stage.bench.wait_for_status(teacher, Status::Success).await;
     for _ in 0..5 {
         stage.bench.submit_sleep_with(30.0, memory(600), Some("g"));
     }
@@ -177,40 +177,40 @@ async fn pool_packs_by_what_was_learned() {
 
 #[tokio::test]
 async fn pool_counts_grants_whose_answer_was_lost() {
-    let stage = Stage::new(10);
+    let stage = PoolFixture::new(10);
     let needs = Needs { ram_mb: 600, ..Needs::default() };
     let first = stage.bench.submit_sleep_with(30.0, needs, None);
-    stage.bench.reaches(first, Status::Running).await;
-    stage.bench.mishap(Mishap::AnswerLost);
+    stage.bench.wait_for_status(first, Status::Running).await;
+    stage.bench.inject_fault(InjectedFault::ResponseLost);
     let second = stage.bench.submit_sleep_with(0.0, Needs { ram_mb: 400, ..needs }, None);
-    stage.bench.reaches(second, Status::Success).await;
+    stage.bench.wait_for_status(second, Status::Success).await;
     let third = stage.bench.submit_sleep_with(30.0, needs, None);
     let last = stage.bench.submit_sleep(0.0);
-    stage.bench.reaches(last, Status::Success).await;
+    stage.bench.wait_for_status(last, Status::Success).await;
     assert_eq!(stage.bench.status(third), Status::Queued);
     stage.duties.stop().await;
 }
 
 #[tokio::test]
 async fn pool_is_in_the_registry_from_when_it_leads() {
-    let stage = Stage::new(2);
-    let known = || stage.bench.look(|state, _| state.workers().get("pool-1").and_then(|worker| worker.resources));
+    let stage = PoolFixture::new(2);
+    let known = || stage.bench.with_state(|state, _| state.workers().get("pool-1").and_then(|worker| worker.resources));
     poll(|| known().is_some_and(|free| free.cores_milli == Some(2_000)), "the pool is in the registry").await;
     let too_large = stage.bench.submit_sleep_with(0.0, Needs { cores_milli: 2_001, ..Needs::default() }, None);
-    let why = stage.bench.look(|state, _| state.held_by(too_large));
-    assert_eq!(why, [HeldBy::NoFittingWorker]);
+    let why = stage.bench.with_state(|state, _| state.wait_reasons(too_large));
+    assert_eq!(why, [WaitReason::NoFittingWorker]);
     let first = stage.bench.submit_sleep(0.0);
-    stage.bench.reaches(first, Status::Success).await;
+    stage.bench.wait_for_status(first, Status::Success).await;
     stage.bench.apply(Command::Policy(PolicyChange { bury_impossible: Some(true), ..PolicyChange::default() }));
-    stage.bench.reaches(too_large, Status::Buried).await;
-    assert!(stage.bench.look(|state, _| state.workers()["pool-1"].is_pool()), "and no heartbeat keeps it there");
+    stage.bench.wait_for_status(too_large, Status::Buried).await;
+    assert!(stage.bench.with_state(|state, _| state.workers()["pool-1"].is_pool()), "and no heartbeat keeps it there");
     stage.duties.stop().await;
 }
 
 #[tokio::test]
 async fn pool_of_a_node_that_left_goes_from_the_registry_through_a_change_of_leader() {
-    let stage = Stage::new(2);
-    let known = |pool: &str| stage.bench.look(|state, _| state.workers().contains_key(pool));
+    let stage = PoolFixture::new(2);
+    let known = |pool: &str| stage.bench.with_state(|state, _| state.workers().contains_key(pool));
     let machine = Free { cores_milli: Some(8_000), ..Free::default() };
     for id in ["pool-2", "pool-3"] {
         let info = Json(r#"{"kind": "pool"}"#.into());
@@ -219,51 +219,51 @@ async fn pool_of_a_node_that_left_goes_from_the_registry_through_a_change_of_lea
     poll(|| known("pool-1"), "the pool is in the registry").await;
     stage.bench.apply(Command::Policy(PolicyChange { bury_impossible: Some(true), ..PolicyChange::default() }));
     let large = stage.bench.submit_sleep_with(0.0, Needs { cores_milli: 4_000, ..Needs::default() }, None);
-    stage.bench.leaves_cluster(3);
+    stage.bench.remove_member(3);
     poll(|| !known("pool-3"), "its pool goes, too").await;
     assert!(known("pool-1") && known("pool-2"), "members' pools stay");
     assert_eq!(stage.bench.status(large), Status::Queued, "node 2 could hold it");
 
-    stage.bench.lead(false);
-    stage.bench.leaves_cluster(2);
-    stage.bench.lead(true);
-    stage.bench.reaches(large, Status::Buried).await;
+    stage.bench.set_leader(false);
+    stage.bench.remove_member(2);
+    stage.bench.set_leader(true);
+    stage.bench.wait_for_status(large, Status::Buried).await;
     assert!(known("pool-1") && !known("pool-2"));
     stage.duties.stop().await;
 }
 
 #[tokio::test]
 async fn pool_inactive_runs_nothing_until_active() {
-    let stage = Stage::new(2);
-    stage.bench.reaches(stage.bench.submit_sleep(0.0), Status::Success).await;
+    let stage = PoolFixture::new(2);
+    stage.bench.wait_for_status(stage.bench.submit_sleep(0.0), Status::Success).await;
     stage.bench.apply(pool(PoolChange { active: Some(false), ..PoolChange::default() }));
     let job = stage.bench.submit_sleep(0.0);
     tokio::time::sleep(Duration::from_millis(100)).await;
     assert_eq!(stage.bench.status(job), Status::Queued);
     stage.bench.apply(pool(PoolChange { active: Some(true), ..PoolChange::default() }));
-    stage.bench.reaches(job, Status::Success).await;
+    stage.bench.wait_for_status(job, Status::Success).await;
     stage.duties.stop().await;
 }
 
 #[tokio::test]
 async fn claim_whose_answer_is_lost_is_run_all_the_same() {
-    let stage = Stage::new(1);
-    stage.bench.reaches(stage.bench.submit_sleep(0.0), Status::Success).await;
-    stage.bench.mishap(Mishap::AnswerLost);
+    let stage = PoolFixture::new(1);
+    stage.bench.wait_for_status(stage.bench.submit_sleep(0.0), Status::Success).await;
+    stage.bench.inject_fault(InjectedFault::ResponseLost);
     let job = stage.bench.submit_sleep(0.05);
-    stage.bench.reaches(job, Status::Success).await;
+    stage.bench.wait_for_status(job, Status::Success).await;
     assert_eq!(stage.bench.job(job).ops[0].runs().attempts, 1);
     stage.duties.stop().await;
 }
 
 #[tokio::test]
 async fn slot_for_which_the_answer_is_lost_is_filled_once() {
-    let stage = Stage::new(1);
-    stage.bench.reaches(stage.bench.submit_sleep(0.0), Status::Success).await;
-    stage.bench.mishap(Mishap::AnswerLost);
+    let stage = PoolFixture::new(1);
+    stage.bench.wait_for_status(stage.bench.submit_sleep(0.0), Status::Success).await;
+    stage.bench.inject_fault(InjectedFault::ResponseLost);
     let jobs = [0.3, 0.0].map(|seconds| stage.bench.submit_sleep(seconds));
     for job in jobs {
-        stage.bench.reaches(job, Status::Success).await;
+        stage.bench.wait_for_status(job, Status::Success).await;
     }
     let [first, second] = jobs.map(|job| stage.bench.job(job));
     assert!(second.ops[0].runs().reserved_at.time() >= first.ended_at.time(), "the second job had no slot until then");
@@ -272,23 +272,23 @@ async fn slot_for_which_the_answer_is_lost_is_filled_once() {
 
 #[tokio::test]
 async fn job_submitted_in_the_entry_of_an_empty_claim_is_run() {
-    let stage = Stage::new(1);
+    let stage = PoolFixture::new(1);
     let first = stage.bench.submit_sleep(0.05);
-    stage.bench.reaches(first, Status::Running).await;
-    stage.bench.follow(Bench::submission(0.0));
-    stage.bench.reaches(first, Status::Success).await;
-    stage.bench.reaches(JobId(first.0 + 1), Status::Success).await;
+    stage.bench.wait_for_status(first, Status::Running).await;
+    stage.bench.append_to_next_entry(LeaderHarness::submission(0.0));
+    stage.bench.wait_for_status(first, Status::Success).await;
+    stage.bench.wait_for_status(JobId(first.0 + 1), Status::Success).await;
     stage.duties.stop().await;
 }
 
 #[tokio::test]
 async fn finish_whose_answer_is_lost_is_repeated() {
-    let stage = Stage::new(1);
-    for mishap in [Mishap::Never, Mishap::Lost, Mishap::AnswerLost] {
+    let stage = PoolFixture::new(1);
+    for mishap in [InjectedFault::NotProposed, InjectedFault::RequestLost, InjectedFault::ResponseLost] {
         let job = stage.bench.submit_sleep(0.05);
-        stage.bench.reaches(job, Status::Running).await;
-        stage.bench.mishap(mishap);
-        stage.bench.reaches(job, Status::Success).await;
+        stage.bench.wait_for_status(job, Status::Running).await;
+        stage.bench.inject_fault(mishap);
+        stage.bench.wait_for_status(job, Status::Success).await;
         assert_eq!(stage.bench.job(job).ops[0].runs().attempts, 1, "{mishap:?}");
     }
     stage.duties.stop().await;
@@ -296,11 +296,11 @@ async fn finish_whose_answer_is_lost_is_repeated() {
 
 #[tokio::test]
 async fn lost_leadership_stops_commands_and_hands_them_back() {
-    let stage = Stage::new(1);
+    let stage = PoolFixture::new(1);
     let job = stage.bench.submit_sleep(30.0);
-    stage.bench.reaches(job, Status::Running).await;
-    stage.bench.other_leads();
-    stage.bench.reaches(job, Status::Queued).await;
+    stage.bench.wait_for_status(job, Status::Running).await;
+    stage.bench.elect_other_node();
+    stage.bench.wait_for_status(job, Status::Queued).await;
     let stored = stage.bench.job(job);
     assert_eq!((stored.ops[0].runs().attempts, stored.ops[0].runs().lost), (0, 0), "neither an attempt nor a loss");
     stage.duties.stop().await;
@@ -309,17 +309,18 @@ async fn lost_leadership_stops_commands_and_hands_them_back() {
 #[tokio::test]
 async fn job_that_must_not_run_twice_is_not_run_again_by_the_same_leader() {
     for another_led in [false, true] {
-        let stage = Stage::new(1);
+        let stage = PoolFixture::new(1);
         let job = stage.bench.submit_sleep_once(30.0);
-        stage.bench.reaches(job, Status::Running).await;
-        stage.bench.nobody_leads();
-        poll(|| stage.bench.was_asked_in_vain(), "the command is dead, and the pool tries to report it").await;
+        stage.bench.wait_for_status(job, Status::Running).await;
+        stage.bench.lose_quorum();
+        poll(|| stage.bench.was_proposed_without_leader(), "the command is dead, and the pool tries to report it")
+            .await;
         if another_led {
-            stage.bench.other_leads();
-            stage.bench.nobody_leads();
+            stage.bench.elect_other_node();
+            stage.bench.lose_quorum();
         }
-        stage.bench.lead(true);
-        stage.bench.reaches(job, Status::Buried).await;
+        stage.bench.set_leader(true);
+        stage.bench.wait_for_status(job, Status::Buried).await;
         let runs = stage.bench.job(job).ops[0].runs().clone();
         assert_eq!((runs.attempts, runs.lost), (1, 1), "another led: {another_led}");
         stage.duties.stop().await;
@@ -328,26 +329,26 @@ async fn job_that_must_not_run_twice_is_not_run_again_by_the_same_leader() {
 
 #[tokio::test]
 async fn claim_answered_too_late_is_run_by_the_same_leader() {
-    let stage = Stage::new(1);
+    let stage = PoolFixture::new(1);
     let first = stage.bench.submit_sleep(0.1);
-    stage.bench.reaches(first, Status::Running).await;
+    stage.bench.wait_for_status(first, Status::Running).await;
     let job = stage.bench.submit_sleep_once(0.1);
-    stage.bench.mishap(Mishap::MajorityLost);
+    stage.bench.inject_fault(InjectedFault::QuorumLost);
     poll(|| stage.bench.status(job) == Status::Running, "it is granted").await;
-    stage.bench.lead(true);
-    stage.bench.reaches(job, Status::Success).await;
+    stage.bench.set_leader(true);
+    stage.bench.wait_for_status(job, Status::Success).await;
     assert_eq!(stage.bench.job(job).ops[0].runs().attempts, 1);
     stage.duties.stop().await;
 }
 
 #[tokio::test]
 async fn claim_answered_after_the_office_is_given_back_as_never_run() {
-    let stage = Stage::new(1);
+    let stage = PoolFixture::new(1);
     let first = stage.bench.submit_sleep(0.1);
-    stage.bench.reaches(first, Status::Running).await;
+    stage.bench.wait_for_status(first, Status::Running).await;
     // The pool claims this job in the entry that reports the end of the first one.
     let job = stage.bench.submit_sleep_once(30.0);
-    stage.bench.mishap(Mishap::TermLost);
+    stage.bench.inject_fault(InjectedFault::TermLost);
     poll(|| stage.bench.job(job).ops[0].runs().recorded == 1, "its lease has ended").await;
     let stored = stage.bench.job(job);
     let runs = stored.ops[0].runs();
@@ -361,66 +362,67 @@ async fn claim_answered_after_the_office_is_given_back_as_never_run() {
 
 #[tokio::test]
 async fn finish_jobs_lets_running_jobs_end() {
-    let stage = Stage::new(1);
+    let stage = PoolFixture::new(1);
     let (first, second) = (stage.bench.submit_sleep(0.3), stage.bench.submit_sleep(0.0));
-    stage.bench.reaches(first, Status::Running).await;
-    let handed = stage.duties.handover().finish_jobs(Duration::from_secs(5)).await;
+    stage.bench.wait_for_status(first, Status::Running).await;
+    let handed = stage.duties.drain_handle().drain(Duration::from_secs(5)).await;
     assert_eq!(handed.interrupted, []);
     assert_eq!((stage.bench.status(first), stage.bench.status(second)), (Status::Success, Status::Queued));
-    stage.duties.handover().resume();
-    stage.bench.reaches(second, Status::Success).await;
+    stage.duties.drain_handle().resume();
+    stage.bench.wait_for_status(second, Status::Success).await;
     stage.duties.stop().await;
 }
 
 #[tokio::test]
 async fn finish_jobs_interrupts_jobs_that_do_not_end_and_names_them() {
-    let stage = Stage::new(1);
+    let stage = PoolFixture::new(1);
     let job = stage.bench.submit_sleep(30.0);
-    stage.bench.reaches(job, Status::Running).await;
-    let handed = stage.duties.handover().finish_jobs(Duration::from_millis(50)).await;
+    stage.bench.wait_for_status(job, Status::Running).await;
+    let handed = stage.duties.drain_handle().drain(Duration::from_millis(50)).await;
     assert_eq!((handed.interrupted, stage.bench.status(job)), (vec![job], Status::Queued));
     stage.duties.stop().await;
 }
 
 #[tokio::test]
 async fn tick_ends_what_is_due() {
-    let stage = Stage::new(0);
-    let wanted = Wanted::Queues(vec!["default".into()]);
+    let stage = PoolFixture::new(0);
+    let wanted = ClaimTarget::Queues(vec!["default".into()]);
     let claim = Claim { lease_ms: Some(100), ..Claim::of("remote", wanted) };
     let job = stage.bench.submit_sleep(0.0);
     stage.bench.apply(Command::Claim(claim));
     assert_eq!(stage.bench.status(job), Status::Reserved);
-    stage.bench.reaches(job, Status::Queued).await;
+    stage.bench.wait_for_status(job, Status::Queued).await;
     stage.duties.stop().await;
 }
 
 #[tokio::test]
 async fn slots_of_a_schedule_become_jobs_each_once_through_a_change_of_leader() {
-    let stage = Stage::new(1);
+    let stage = PoolFixture::new(1);
     stage.bench.schedule("s", 1_000);
-    let taken = || stage.bench.look(|state, _| state.schedules().known()["s"].submitted);
+    let taken = || stage.bench.with_state(|state, _| state.schedules().all()["s"].submitted);
     poll(|| taken() == 1, "a slot is taken").await;
-    stage.bench.lead(false);
-    stage.bench.lead(true);
+    stage.bench.set_leader(false);
+    stage.bench.set_leader(true);
     poll(|| taken() == 2, "another one is taken").await;
-    let look = |state: &raftq_core::State, _: &dyn raftq_core::rows::Rows| {
-        let schedule = &state.schedules().known()["s"];
+    let look = |state: &raftq_core::State, _: &dyn raftq_core::rows::RowReader| {
+        let schedule = &state.schedules().all()["s"];
         (schedule.skipped, schedule.last.as_ref().map(|last| last.slot.0 - schedule.defined_at.0))
     };
-    assert_eq!(stage.bench.look(look), (0, Some(2_000)), "one slot after the other");
-    stage.bench.reaches(JobId(2), Status::Success).await;
+    assert_eq!(stage.bench.with_state(look), (0, Some(2_000)), "one slot after the other");
+    stage.bench.wait_for_status(JobId(2), Status::Success).await;
     stage.duties.stop().await;
 }
 
 /// Fails these jobs permanently.
-fn fail(bench: &Bench, ids: Vec<JobId>, error: Option<Box<str>>) {
-    let claim = Claim { start: true, ..Claim::of("remote", Wanted::Ids(ids)) };
-    let Proposed::Answered { answer: Answer::Claimed(claimed), .. } = bench.apply(Command::Claim(claim)) else {
+fn fail(bench: &LeaderHarness, ids: Vec<JobId>, error: Option<Box<str>>) {
+    let claim = Claim { start: true, ..Claim::of("remote", ClaimTarget::Ids(ids)) };
+    let ProposalOutcome::Applied { answer: CommandResponse::Claimed(claimed), .. } = bench.apply(Command::Claim(claim))
+    else {
         panic!("a claim is answered with jobs")
     };
-    let item = |claimed: Result<Claimed, Refusal>| {
-        let Claimed { job, lease, .. } = claimed.expect("it is ready");
-        let report = Box::new(Report { error: error.clone(), ..Report::default() });
+    let item = |claimed: Result<ClaimGrant, Refusal>| {
+        let ClaimGrant { job, lease, .. } = claimed.expect("it is ready");
+        let report = Box::new(FinishReport { error: error.clone(), ..FinishReport::default() });
         let fail_reason = "odd".into();
         let action = LeaseAction::Failure { fail_reason, retryable: Some(false), delay_ms: None, report };
         LeaseItem { job, lease, action }
@@ -430,46 +432,48 @@ fn fail(bench: &Bench, ids: Vec<JobId>, error: Option<Box<str>>) {
 
 #[tokio::test]
 async fn failure_is_told_by_one_job() {
-    let stage = Stage::new(0);
+    let stage = PoolFixture::new(0);
     stage.bench.apply(Command::PolicyAndFailureCommand(PolicyChange::default(), Some("mail ann".into())));
     let failed = stage.bench.submit_sleep(0.0);
     fail(&stage.bench, vec![failed], None);
-    stage.bench.mishap(Mishap::AnswerLost);
-    poll(|| stage.bench.look(|state, _| state.notices().is_empty()), "the failure is told").await;
-    let jobs = || stage.bench.look(|state, _| state.jobs_after(JobId(0)).map(|job| job.id).collect::<Vec<_>>());
+    stage.bench.inject_fault(InjectedFault::ResponseLost);
+    poll(|| stage.bench.with_state(|state, _| state.notices().is_empty()), "the failure is told").await;
+    let jobs = || stage.bench.with_state(|state, _| state.jobs_after(JobId(0)).map(|job| job.id).collect::<Vec<_>>());
     assert_eq!(jobs(), [failed, JobId(2)]);
     fail(&stage.bench, vec![JobId(2)], None);
-    assert!(stage.bench.look(|state, _| state.notices().is_empty()), "its own failure is not told");
+    assert!(stage.bench.with_state(|state, _| state.notices().is_empty()), "its own failure is not told");
     stage.duties.stop().await;
 }
 
 /// Every failure produces a notification that fits in the log, regardless of the job's size.
 #[tokio::test]
 async fn failures_of_large_jobs_are_told_in_short() {
-    let stage = Stage::new(0);
+    let stage = PoolFixture::new(0);
     stage.bench.apply(Command::PolicyAndFailureCommand(PolicyChange::default(), Some("mail ann".into())));
     let args = json!({ "argv": ["cat", "f".repeat(900_000)], "cwd": "/" });
     let long = OpSpec::new(KIND_EXEC, Payload::Args(Json(args.to_string().into())));
     let jobs = vec![Ok(Arc::new(Spec { name: Some("n".repeat(200).into()), ..Spec::of_ops(vec![long]) })); 12];
     stage.bench.apply(Command::Submit { jobs, atomic: false });
     fail(&stage.bench, (1..=12).map(JobId).collect(), Some("r".repeat(limits::TEXT_BYTES_MAX).into()));
-    poll(|| stage.bench.look(|state, _| state.notices().is_empty()), "the failures are told").await;
-    let told = |state: &State, rows: &dyn Rows| {
+    poll(|| stage.bench.with_state(|state, _| state.notices().is_empty()), "the failures are told").await;
+    let told = |state: &State, rows: &dyn RowReader| {
         let specs = state.jobs_after(JobId(12)).filter_map(|job| rows.get(&RowKey::Spec(job.id))?.into_spec());
         specs.map(|(spec, _)| spec.bytes()).collect::<Vec<_>>()
     };
-    let told = stage.bench.look(told);
+    let told = stage.bench.with_state(told);
     assert!(told.len() == 12 && told.iter().all(|bytes| *bytes < 64 << 10), "{told:?}");
     stage.duties.stop().await;
 }
 
 #[tokio::test]
 async fn failure_with_the_longest_error_is_told() {
-    let stage = Stage::new(0);
+    let stage = PoolFixture::new(0);
     stage.bench.apply(Command::PolicyAndFailureCommand(PolicyChange::default(), Some("mail ann".into())));
     let job = stage.bench.submit_sleep(0.0);
-    let claim = Claim { start: true, ..Claim::of("remote", Wanted::Queues(vec!["default".into()])) };
-    let Proposed::Answered { answer: Answer::Claimed(claimed), .. } = stage.bench.apply(Command::Claim(claim)) else {
+    let claim = Claim { start: true, ..Claim::of("remote", ClaimTarget::Queues(vec!["default".into()])) };
+    let ProposalOutcome::Applied { answer: CommandResponse::Claimed(claimed), .. } =
+        stage.bench.apply(Command::Claim(claim))
+    else {
         panic!("a claim is answered with jobs")
     };
     let error = Some("e".repeat(limits::TEXT_BYTES_MAX).into());
@@ -477,12 +481,12 @@ async fn failure_with_the_longest_error_is_told() {
         fail_reason: "odd".into(),
         retryable: Some(false),
         delay_ms: None,
-        report: Box::new(Report { error, ..Report::default() }),
+        report: Box::new(FinishReport { error, ..FinishReport::default() }),
     };
     let lease = claimed[0].as_ref().expect("granted").lease;
     let items = vec![LeaseItem { job, lease, action }];
     stage.bench.apply(Command::Leases { items, claim: None });
-    poll(|| stage.bench.look(|state, _| state.notices().is_empty()), "the notice is taken").await;
+    poll(|| stage.bench.with_state(|state, _| state.notices().is_empty()), "the notice is taken").await;
     assert_eq!(stage.bench.status(JobId(2)), Status::Queued, "by a job that tells of it");
     stage.duties.stop().await;
 }
@@ -490,11 +494,11 @@ async fn failure_with_the_longest_error_is_told() {
 /// The notification for a job that is not a command runs in the `default` queue.
 #[tokio::test]
 async fn cluster_tells_of_a_failure_where_its_submitter_may_run_nothing() {
-    let stage = Stage::new(0);
+    let stage = PoolFixture::new(0);
     let token = NewToken {
         name: "ci".into(),
         user: "ci".into(),
-        roles: Roles::of([Role::Submit]),
+        roles: Roles::from_roles([Role::Submit]),
         queues: vec!["build".into()],
         speaks_for_others: false,
         run_as: None,
@@ -513,9 +517,9 @@ async fn cluster_tells_of_a_failure_where_its_submitter_may_run_nothing() {
     };
     stage.bench.apply(Command::Submit { jobs: vec![failing("render"), failing(KIND_EXEC_AS)], atomic: false });
     fail(&stage.bench, vec![JobId(1), JobId(2)], None);
-    poll(|| stage.bench.look(|state, _| state.notices().is_empty()), "the failures are told").await;
+    poll(|| stage.bench.with_state(|state, _| state.notices().is_empty()), "the failures are told").await;
     let told = |id: u64| {
-        let row = stage.bench.look(|_, rows| rows.get(&RowKey::Spec(JobId(id))));
+        let row = stage.bench.with_state(|_, rows| rows.get(&RowKey::Spec(JobId(id))));
         let (spec, _) = row.and_then(Row::into_spec).expect("a job tells of it");
         let command = format!("{:?}", spec.ops[0].payload);
         (spec.queue.to_string(), command.contains("mail ci"), command.contains("etl"))
@@ -531,13 +535,13 @@ async fn cluster_tells_of_a_failure_where_its_submitter_may_run_nothing() {
 
 #[tokio::test]
 async fn slot_is_held_while_the_wall_clock_is_mistrusted() {
-    let stage = Stage::new(0);
-    stage.bench.mistrust_wall_clock(true);
+    let stage = PoolFixture::new(0);
+    stage.bench.set_clock_skewed(true);
     stage.bench.schedule("s", 1_000);
-    let next = || stage.bench.look(|state, _| state.schedules().known()["s"].next);
+    let next = || stage.bench.with_state(|state, _| state.schedules().all()["s"].next);
     tokio::time::sleep(Duration::from_millis(200)).await;
-    assert_eq!(next(), Next::Unplanned);
-    stage.bench.mistrust_wall_clock(false);
-    poll(|| next() != Next::Unplanned, "it is planned").await;
+    assert_eq!(next(), NextSlot::Unplanned);
+    stage.bench.set_clock_skewed(false);
+    poll(|| next() != NextSlot::Unplanned, "it is planned").await;
     stage.duties.stop().await;
 }

@@ -8,14 +8,15 @@ use raftq_types::{
     job::{Job, Lease, Status},
 };
 
-use super::{Stage, poll};
-use crate::leader::{queue_handle::QueueHandle, tests::harness::Mishap};
+use super::{PoolFixture, poll};
+use crate::leader::{queue_handle::QueueHandle, tests::harness::InjectedFault};
 
-impl Stage {
+impl PoolFixture {
     /// Occupies the only slot with a long job while another job is prefetched, and returns both. Short jobs run first,
     /// because the pool would not prefetch otherwise.
     async fn until_a_job_waits(&self) -> (JobId, JobId) {
-        let waits = |job| self.bench.look(|state, _| state.job(job).and_then(Job::lease).map(Lease::waits_for_slot));
+        let waits =
+            |job| self.bench.with_state(|state, _| state.job(job).and_then(Job::lease).map(Lease::is_prefetched));
         for _ in 0..20 {
             for _ in 0..60 {
                 self.bench.submit_sleep(0.0);
@@ -29,7 +30,7 @@ impl Stage {
                 return (long, next);
             }
             self.bench.apply(Command::Cancel { ids: vec![long], how: CancelHow::Kill, reason: None });
-            self.bench.reaches(long, Status::Canceled).await;
+            self.bench.wait_for_status(long, Status::Canceled).await;
         }
         panic!("no job waits in the pool");
     }
@@ -43,28 +44,28 @@ impl Stage {
 
 #[tokio::test]
 async fn job_canceled_while_it_waits_in_the_pool_never_runs() {
-    let stage = Stage::new(1);
+    let stage = PoolFixture::new(1);
     let (long, next) = stage.until_a_job_waits().await;
     stage.bench.apply(Command::Cancel { ids: vec![next], how: CancelHow::Kill, reason: None });
-    stage.bench.reaches(next, Status::Canceled).await;
+    stage.bench.wait_for_status(next, Status::Canceled).await;
     assert_eq!((stage.counts(next), stage.bench.status(long)), ((0, 0), Status::Running));
     stage.duties.stop().await;
 }
 
 #[tokio::test]
 async fn job_that_no_slot_takes_goes_back_unrun() {
-    let stage = Stage::new(1);
+    let stage = PoolFixture::new(1);
     let (long, next) = stage.until_a_job_waits().await;
-    stage.bench.reaches(next, Status::Queued).await;
+    stage.bench.wait_for_status(next, Status::Queued).await;
     assert_eq!((stage.counts(next), stage.bench.status(long)), ((0, 0), Status::Running));
     stage.duties.stop().await;
 }
 
 #[tokio::test]
 async fn finish_jobs_starts_none_that_waits_in_the_pool() {
-    let stage = Stage::new(1);
+    let stage = PoolFixture::new(1);
     let (long, next) = stage.until_a_job_waits().await;
-    let handed = stage.duties.handover().finish_jobs(Duration::from_millis(5)).await;
+    let handed = stage.duties.drain_handle().drain(Duration::from_millis(5)).await;
     assert_eq!((handed.interrupted, stage.bench.status(next)), (vec![long], Status::Queued));
     assert_eq!(stage.counts(next), (0, 0));
     stage.duties.stop().await;
@@ -72,40 +73,42 @@ async fn finish_jobs_starts_none_that_waits_in_the_pool() {
 
 #[tokio::test]
 async fn lost_leadership_gives_back_what_waits_in_the_pool() {
-    let stage = Stage::new(1);
+    let stage = PoolFixture::new(1);
     let (_, next) = stage.until_a_job_waits().await;
-    stage.bench.other_leads();
-    stage.bench.reaches(next, Status::Queued).await;
+    stage.bench.elect_other_node();
+    stage.bench.wait_for_status(next, Status::Queued).await;
     assert_eq!(stage.counts(next), (0, 0), "neither an attempt nor a loss");
     stage.duties.stop().await;
 }
 
 #[tokio::test]
 async fn job_that_waited_in_a_killed_leader_runs_once_after_its_restart() {
-    let stage = Stage::new(1);
+    let stage = PoolFixture::new(1);
     let (long, next) = stage.until_a_job_waits().await;
-    let Stage { bench, duties, _scratch: scratch } = stage;
+    let PoolFixture { bench, duties, _scratch: scratch } = stage;
     drop(duties);
-    bench.other_leads();
+    bench.elect_other_node();
     bench.apply(Command::Cancel { ids: vec![long], how: CancelHow::Kill, reason: None });
-    let duties = bench.duties(scratch.path(), 1);
-    bench.lead(true);
-    bench.reaches(next, Status::Success).await;
-    let stage = Stage { bench, duties, _scratch: scratch };
+    let duties = bench.start_tasks(scratch.path(), 1);
+    bench.set_leader(true);
+    bench.wait_for_status(next, Status::Success).await;
+    let stage = PoolFixture { bench, duties, _scratch: scratch };
     assert_eq!(stage.counts(next), (1, 0));
     stage.duties.stop().await;
 }
 
 #[tokio::test]
 async fn short_jobs_run_once_each_whatever_answers_are_lost() {
-    let stage = Stage::new(2);
+    let stage = PoolFixture::new(2);
     let jobs: Vec<JobId> = (0..400).map(|_| stage.bench.submit_sleep(0.0)).collect();
-    for (ended, mishap) in [(100, Mishap::Never), (200, Mishap::Lost), (300, Mishap::AnswerLost)] {
-        stage.bench.reaches(jobs[ended], Status::Success).await;
-        stage.bench.mishap(mishap);
+    for (ended, mishap) in
+        [(100, InjectedFault::NotProposed), (200, InjectedFault::RequestLost), (300, InjectedFault::ResponseLost)]
+    {
+        stage.bench.wait_for_status(jobs[ended], Status::Success).await;
+        stage.bench.inject_fault(mishap);
     }
     for job in jobs {
-        stage.bench.reaches(job, Status::Success).await;
+        stage.bench.wait_for_status(job, Status::Success).await;
         assert_eq!(stage.counts(job), (1, 0), "{job}");
     }
     stage.duties.stop().await;
@@ -113,8 +116,8 @@ async fn short_jobs_run_once_each_whatever_answers_are_lost() {
 
 #[tokio::test]
 async fn ends_of_short_jobs_share_entries_with_few_slots_too() {
-    let stage = Stage::new(2);
-    let index = || stage.bench.look(|state, _| state.position().index.0);
+    let stage = PoolFixture::new(2);
+    let index = || stage.bench.with_state(|state, _| state.position().index.0);
     let mut entries = Vec::new();
     // Retry, because on a busy machine commands are not short and their completions cannot be batched.
     while entries.last().is_none_or(|last| *last > 130) {
@@ -122,7 +125,7 @@ async fn ends_of_short_jobs_share_entries_with_few_slots_too() {
         let jobs: Vec<JobId> = (0..400).map(|_| stage.bench.submit_sleep(0.0)).collect();
         let before = index();
         for job in jobs {
-            stage.bench.reaches(job, Status::Success).await;
+            stage.bench.wait_for_status(job, Status::Success).await;
         }
         entries.push(index() - before);
     }

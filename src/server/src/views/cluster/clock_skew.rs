@@ -1,11 +1,11 @@
 //! Reports wall clock skew in the cluster status, in the web UI and with each schedule.
 
-use raftq_common::clock::OFF_MS;
-use raftq_raft::{Role, Status};
+use raftq_common::clock::SKEW_MS_MAX;
+use raftq_raft::{RaftRole, RaftStatus};
 
 /// Describes which clocks are skewed and what is delayed as a result.
-pub fn problem(status: &Status) -> Option<String> {
-    let off: Vec<_> = status.clocks_ahead_ms.iter().filter(|(_, ahead)| ahead.unsigned_abs() > OFF_MS).collect();
+pub fn skew_warning(status: &RaftStatus) -> Option<String> {
+    let off: Vec<_> = status.clocks_ahead_ms.iter().filter(|(_, ahead)| ahead.unsigned_abs() > SKEW_MS_MAX).collect();
     if off.is_empty() {
         return None;
     }
@@ -16,7 +16,7 @@ pub fn problem(status: &Status) -> Option<String> {
     let told = each.collect::<Vec<_>>().join(", ");
     let waits = "so schedules and jobs with a time to run wait until";
     Some(match off.iter().any(|(id, _)| **id == status.id) {
-        _ if status.role != Role::Leader || !status.is_wall_clock_off => told,
+        _ if status.role != RaftRole::Leader || !status.is_wall_clock_off => told,
         true => format!("{told}; node {} leads, {waits} it is right", status.id),
         false => format!("{told}, and no majority of the members agrees, {waits} one does"),
     })

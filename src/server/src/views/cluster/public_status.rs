@@ -4,10 +4,11 @@
 use serde_json::{Value, json};
 
 /// The member fields that are hidden from these tokens.
-const OF_MEMBERS: [&str; 6] = ["reachable", "applied", "lag", "disk_free_mb", "disk_low_mb", "clock_ahead_ms"];
+const RESTRICTED_MEMBER_FIELDS: [&str; 6] =
+    ["reachable", "applied", "lag", "disk_free_mb", "disk_low_mb", "clock_ahead_ms"];
 
 /// Blanks the restricted fields instead of removing them, because clients may rely on their presence.
-pub fn shortened(mut status: Value) -> Value {
+pub fn redact_status(mut status: Value) -> Value {
     for field in ["problem", "insecure", "tls", "open", "mark", "rows", "space", "clock_problem", "change"] {
         status[field] = Value::Null;
     }
@@ -16,7 +17,7 @@ pub fn shortened(mut status: Value) -> Value {
     status["hash"] = json!({ "index": -1, "value": "" });
     status["pool"] = json!({ "active": false, "size": 0, "queues": [], "timeout_ms": 0, "running": 0 });
     for member in status["members"].as_array_mut().into_iter().flatten() {
-        OF_MEMBERS.into_iter().for_each(|field| member[field] = Value::Null);
+        RESTRICTED_MEMBER_FIELDS.into_iter().for_each(|field| member[field] = Value::Null);
         member["peer"] = "".into();
     }
     status

@@ -10,12 +10,12 @@ use std::{cmp::Reverse, sync::Arc};
 use raftq_api::{PoolView, near};
 use raftq_core::{
     State,
-    query::jobs::{HeldBy, Listing},
-    rows::Trouble,
+    query::jobs::{LiveJobFilter, WaitReason},
+    rows::StartFailureStreak,
 };
-use raftq_raft::{DiskState, LeaderInfo, MemberStatus, Status};
+use raftq_raft::{DiskState, LeaderInfo, MemberStatus, RaftStatus};
 use raftq_types::{
-    command::panic_record::Faults,
+    command::panic_record::PanicRecord,
     ids::{JobId, WallMs},
     job::Status as JobStatus,
     limits::TOKENS_MAX,
@@ -26,12 +26,12 @@ use serde_json::Value;
 
 use super::{
     cluster::{self, clock_skew},
-    health::stalled_queue::standstill,
+    health::stalled_queue::stalled_queue_problem,
     queues::{
         pool_view,
-        workers::{trouble, trouble_text},
+        workers::{format_unhealthy_reason, unhealthy_reason},
     },
-    read_scope::Sight,
+    read_scope::ReadScope,
 };
 
 /// The percentage of the live job limit or the token limit at which a warning is reported.
@@ -43,16 +43,16 @@ const LAG_MAX: u64 = 5_000;
 const UNSERVED_MS: u64 = 60_000;
 /// If a queue's oldest job is too large for every worker, this many jobs are examined to decide whether the queue is
 /// stalled.
-const OTHERS_LOOKED_AT: usize = 20;
+const OTHER_JOBS_SCANNED_MAX: usize = 20;
 /// How many queues are checked for missing workers. The longest-waiting queues come first, so a queue without workers
 /// is eventually checked.
-const QUEUES_LOOKED_AT_MAX: usize = 500;
+const QUEUES_CHECKED_MAX: usize = 500;
 /// How many queues are listed for each kind of problem. The rest are only counted.
-const QUEUES_NAMED_MAX: usize = 10;
+const QUEUES_LISTED_MAX: usize = 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub enum Level {
+pub enum Severity {
     /// Jobs are rejected or don't run, or one more failure would cause that.
     Critical,
     /// An operator should investigate.
@@ -61,18 +61,18 @@ pub enum Level {
 }
 
 #[derive(Debug, Serialize)]
-pub struct Verdict {
-    pub level: Level,
+pub struct HealthReport {
+    pub level: Severity,
     /// A complete sentence that describes the worst problem or reports that all is well.
     pub text: String,
-    pub problems: Vec<Problem>,
+    pub problems: Vec<HealthProblem>,
     /// The members, as in the leader's [`cluster::status`].
     pub members: Vec<Value>,
 }
 
 #[derive(Debug, PartialEq, Eq, Serialize)]
-pub struct Problem {
-    pub level: Level,
+pub struct HealthProblem {
+    pub level: Severity,
     pub code: &'static str,
     /// A whole sentence.
     pub text: String,
@@ -85,52 +85,54 @@ pub struct Problem {
     pub job: Option<JobId>,
 }
 
-impl Problem {
-    fn new(level: Level, code: &'static str, text: String) -> Self {
+impl HealthProblem {
+    fn new(level: Severity, code: &'static str, text: String) -> Self {
         Self { level, code, text, node: None, queue: None, job: None }
     }
 
     fn critical(code: &'static str, text: String) -> Self {
-        Self::new(Level::Critical, code, text)
+        Self::new(Severity::Critical, code, text)
     }
 
     fn warning(code: &'static str, text: String) -> Self {
-        Self::new(Level::Warning, code, text)
+        Self::new(Severity::Warning, code, text)
     }
 }
 
 /// The inputs to the health check other than the state.
 #[derive(Debug, Default)]
-pub struct Around<'a> {
+pub struct HealthInputs<'a> {
     pub now: WallMs,
     /// What the reader sees of the queues.
-    pub sight: Option<&'a Sight>,
+    pub sight: Option<&'a ReadScope>,
     /// Why this node cannot store command output, if it can't.
     pub no_outputs: Option<String>,
     /// Set if another node is the leader and did not report its status.
-    pub unasked: Option<Problem>,
+    pub unasked: Option<HealthProblem>,
 }
 
-pub fn verdict(state: &State, status: &Status, around: Around<'_>) -> Verdict {
-    let Around { now, sight, .. } = around;
-    let mut problems: Vec<Problem> = around.unasked.into_iter().collect();
-    problems.extend(of_cluster(status));
-    problems.extend(around.no_outputs.map(|why| of_outputs(status.id, &why)));
-    problems.extend(of_queues(state, now, sight));
+pub fn check_health(state: &State, status: &RaftStatus, around: HealthInputs<'_>) -> HealthReport {
+    let HealthInputs { now, sight, .. } = around;
+    let mut problems: Vec<HealthProblem> = around.unasked.into_iter().collect();
+    problems.extend(cluster_problems(status));
+    problems.extend(around.no_outputs.map(|why| output_problem(status.id, &why)));
+    problems.extend(queue_problems(state, now, sight));
     problems.sort_by_key(|problem| problem.level);
-    let level = problems.first().map_or(Level::Ok, |worst| worst.level);
-    let well = || all_well(status, &pool_view(state, None)) + &standstill(state, now, sight).unwrap_or_default();
+    let level = problems.first().map_or(Severity::Ok, |worst| worst.level);
+    let well = || {
+        healthy_summary(status, &pool_view(state, None)) + &stalled_queue_problem(state, now, sight).unwrap_or_default()
+    };
     let text = problems.first().map_or_else(well, |worst| worst.text.clone());
-    Verdict { level, text, problems, members: status.members.iter().map(cluster::member).collect() }
+    HealthReport { level, text, problems, members: status.members.iter().map(cluster::member_json).collect() }
 }
 
 /// Returns the problem to report when member reachability cannot be obtained from the leader.
-pub fn unknown(leader: &LeaderInfo, why: &str) -> Problem {
+pub fn reachability_unknown(leader: &LeaderInfo, why: &str) -> HealthProblem {
     let text = format!("Which members answer is not known: node {} leads, and {why}.", leader.id);
-    Problem { node: Some(leader.id), ..Problem::warning("unknown", text) }
+    HealthProblem { node: Some(leader.id), ..HealthProblem::warning("unknown", text) }
 }
 
-fn all_well(status: &Status, pool: &PoolView) -> String {
+fn healthy_summary(status: &RaftStatus, pool: &PoolView) -> String {
     let leads = status.leader.as_ref().map_or(status.id, |leader| leader.id);
     let members = match status.members.len() {
         1 => "it is the only member".to_owned(),
@@ -142,54 +144,59 @@ fn all_well(status: &Status, pool: &PoolView) -> String {
         size => format!(", {} of {size} slots are busy", pool.running),
     };
     let advice = if status.members.len() == 2 { " If one member is lost, the cluster stops: add a third." } else { "" };
-    format!("All is well. Node {leads} leads, {members}{slots}.{advice}{}", held_level(status).unwrap_or_default())
+    format!(
+        "All is well. Node {leads} leads, {members}{slots}.{advice}{}",
+        pinned_level_problem(status).unwrap_or_default()
+    )
 }
 
 /// Returns a reminder that the feature level is pinned. An operator chose this, so it is not reported as a problem.
-fn held_level(status: &Status) -> Option<String> {
+fn pinned_level_problem(status: &RaftStatus) -> Option<String> {
     let hold = status.level_hold.as_ref()?;
-    let (level, nodes) = (hold.held_back(status.feature_level)?, &hold.nodes);
+    let (level, nodes) = (hold.unpinned_level(status.feature_level)?, &hold.nodes);
     let nodes = nodes.iter().map(|id| format!("node {id}")).collect::<Vec<_>>().join(" and ");
     Some(format!(" Feature level {level} is possible, and held back by {nodes}."))
 }
 
-fn of_cluster(status: &Status) -> Vec<Problem> {
-    let explained = cluster::problem(status);
+fn cluster_problems(status: &RaftStatus) -> Vec<HealthProblem> {
+    let explained = cluster::leadership_problem(status);
     if status.leader.is_none() {
         let why = explained.unwrap_or_else(|| "more than half of the members must be up".to_owned());
-        return vec![Problem::critical(
+        return vec![HealthProblem::critical(
             "no_leader",
             format!("No node leads, so no job is accepted or started: {why}."),
         )];
     }
-    let mut problems: Vec<Problem> = disks(status).into_iter().collect();
-    problems.extend(members(&status.members));
+    let mut problems: Vec<HealthProblem> = disk_problem(status).into_iter().collect();
+    problems.extend(member_problems(&status.members));
     match (explained, &status.voter_change) {
-        (Some(why), _) => problems.push(Problem::critical("cluster", sentence(&why))),
-        (None, Some(change)) => problems.push(Problem::warning("members_change", sentence(&change.to_string()))),
+        (Some(why), _) => problems.push(HealthProblem::critical("cluster", to_sentence(&why))),
+        (None, Some(change)) => {
+            problems.push(HealthProblem::warning("members_change", to_sentence(&change.to_string())))
+        }
         (None, None) => {}
     }
-    problems.extend(status.remarks.iter().map(|remark| Problem::warning("setup", sentence(remark))));
-    let clocks = clock_skew::problem(status);
-    problems.extend(clocks.map(|what| Problem::critical("clocks", format!("Clocks differ: {what}."))));
+    problems.extend(status.remarks.iter().map(|remark| HealthProblem::warning("setup", to_sentence(remark))));
+    let clocks = clock_skew::skew_warning(status);
+    problems.extend(clocks.map(|what| HealthProblem::critical("clocks", format!("Clocks differ: {what}."))));
     problems
 }
 
-fn of_outputs(node: u64, why: &str) -> Problem {
+fn output_problem(node: u64, why: &str) -> HealthProblem {
     let text = format!("Node {node} keeps only the ends of what commands write: {why}.");
-    Problem { node: Some(node), ..Problem::warning("output", text) }
+    HealthProblem { node: Some(node), ..HealthProblem::warning("output", text) }
 }
 
-fn disks(status: &Status) -> Option<Problem> {
+fn disk_problem(status: &RaftStatus) -> Option<HealthProblem> {
     let (code, what) = match status.space? {
-        DiskState::Plenty => return None,
+        DiskState::Sufficient => return None,
         DiskState::Low => ("disks_low", "nearly full, so new jobs are refused"),
         DiskState::Full => ("disks_full", "full, so jobs can't even be finished"),
     };
-    Some(Problem::critical(code, format!("The disks of a majority are {what}.")))
+    Some(HealthProblem::critical(code, format!("The disks of a majority are {what}.")))
 }
 
-fn members(members: &[MemberStatus]) -> Vec<Problem> {
+fn member_problems(members: &[MemberStatus]) -> Vec<HealthProblem> {
     let voters = members.iter().filter(|member| member.voter);
     let up = voters.clone().filter(|member| member.reachable != Some(false)).count();
     let is_last = up <= voters.count() / 2 + 1;
@@ -197,64 +204,64 @@ fn members(members: &[MemberStatus]) -> Vec<Problem> {
         let name = format!("Node {} at {}", member.id, member.api);
         let problem = if member.reachable == Some(false) {
             match is_last && member.voter {
-                true => Problem::critical(
+                true => HealthProblem::critical(
                     "member_silent",
                     format!("{name} does not answer. If another member fails, no job is accepted or started."),
                 ),
-                false => Problem::warning("member_silent", format!("{name} does not answer.")),
+                false => HealthProblem::warning("member_silent", format!("{name} does not answer.")),
             }
         } else {
             let lag = member.lag.filter(|lag| *lag > LAG_MAX)?;
-            Problem::warning("member_behind", format!("{name} is {lag} entries behind."))
+            HealthProblem::warning("member_behind", format!("{name} is {lag} entries behind."))
         };
-        Some(Problem { node: Some(member.id), ..problem })
+        Some(HealthProblem { node: Some(member.id), ..problem })
     };
     members.iter().filter_map(problem).collect()
 }
 
 /// Returns problems with the queues, without revealing queues that the token cannot access.
-fn of_queues(state: &State, now: WallMs, sight: Option<&Sight>) -> Vec<Problem> {
-    let is_seen = |queue: &str| sight.is_none_or(|sight| sight.reaches(queue));
-    let full = full(state.live_count() as u64, state.settings().live_jobs_max);
-    let mut problems: Vec<Problem> = closed(state.drain()).into_iter().chain(full).collect();
+fn queue_problems(state: &State, now: WallMs, sight: Option<&ReadScope>) -> Vec<HealthProblem> {
+    let is_seen = |queue: &str| sight.is_none_or(|sight| sight.includes_queue(queue));
+    let full = job_limit_problem(state.live_count() as u64, state.settings().live_jobs_max);
+    let mut problems: Vec<HealthProblem> = drain_problem(state.drain()).into_iter().chain(full).collect();
     if state.is_paused_all() {
-        problems.push(Problem::critical("all_paused", "All queues are paused, so no job is started.".to_owned()));
+        problems.push(HealthProblem::critical("all_paused", "All queues are paused, so no job is started.".to_owned()));
     } else {
-        problems.extend(unserved(state, now, is_seen));
-        problems.extend(paused(state, is_seen));
+        problems.extend(unserved_queue_problems(state, now, is_seen));
+        problems.extend(paused_queue_problems(state, is_seen));
     }
     let pool = state.pool();
     // A cluster that has only remote workers has a pool of size 0.
     if !pool.active && pool.size > 0 {
-        problems.push(Problem::warning("pool_off", "The built-in workers are switched off.".to_owned()));
+        problems.push(HealthProblem::warning("pool_off", "The built-in workers are switched off.".to_owned()));
     }
     let tokens = state.access().tokens.len();
     if tokens * 100 >= TOKENS_MAX * NEARLY_FULL_PERCENT as usize {
         let text =
             format!("There are {tokens} tokens, and {TOKENS_MAX} are allowed: delete some with `raftq token delete`.");
-        problems.push(Problem::warning("tokens", text));
+        problems.push(HealthProblem::warning("tokens", text));
     }
-    problems.extend(fails(state.faults(), sight));
+    problems.extend(panic_problem(state.faults(), sight));
     if sight.is_none() {
-        problems.extend(troubled(state));
+        problems.extend(unhealthy_worker_problem(state));
     }
-    problems.extend(exec_disabled::of_pool(state).map(|text| Problem::warning("commands", text.to_owned())));
-    let failed = state.failed();
+    problems.extend(exec_disabled::pool_warning(state).map(|text| HealthProblem::warning("commands", text.to_owned())));
+    let failed = state.failed_count();
     if failed > 0 {
         let text = match failed {
             1 => "1 job failed. Run it again, or discard it.".to_owned(),
             _ => format!("{failed} jobs failed. Run them again, or discard them."),
         };
-        problems.push(Problem::warning("buried", text));
+        problems.push(HealthProblem::warning("buried", text));
     }
     problems
 }
 
 /// Reports work that raftq panicked on and postponed. The details are hidden from tokens with limited access.
-fn fails(faults: &Faults, sight: Option<&Sight>) -> Option<Problem> {
-    let put_off = faults.held();
+fn panic_problem(faults: &PanicRecord, sight: Option<&ReadScope>) -> Option<HealthProblem> {
+    let put_off = faults.suspended();
     let named: Vec<String> = match sight {
-        None => put_off.iter().take(QUEUES_NAMED_MAX).map(|(chore, _)| chore.to_string()).collect(),
+        None => put_off.iter().take(QUEUES_LISTED_MAX).map(|(chore, _)| chore.to_string()).collect(),
         Some(_) => Vec::new(),
     };
     let what = match (named.len(), put_off.len()) {
@@ -266,41 +273,42 @@ fn fails(faults: &Faults, sight: Option<&Sight>) -> Option<Problem> {
     let text = format!(
         "raftq itself fails on this, and tries again later: {what}. The log of each node says more; report it."
     );
-    Some(Problem::warning("fault", text))
+    Some(HealthProblem::warning("fault", text))
 }
 
 /// Reports unhealthy workers.
-fn troubled(state: &State) -> Vec<Problem> {
-    let troubles = state.workers().iter().filter_map(|(id, worker)| Some((id, trouble(state, id, worker)?)));
-    let problem = |(id, trouble): (&Arc<str>, &Trouble)| {
-        let text = format!("Worker {id} is in trouble: {}.", trouble_text(trouble));
-        Problem::warning("worker_trouble", text)
+fn unhealthy_worker_problem(state: &State) -> Vec<HealthProblem> {
+    let troubles = state.workers().iter().filter_map(|(id, worker)| Some((id, unhealthy_reason(state, id, worker)?)));
+    let problem = |(id, trouble): (&Arc<str>, &StartFailureStreak)| {
+        let text = format!("Worker {id} is in trouble: {}.", format_unhealthy_reason(trouble));
+        HealthProblem::warning("worker_trouble", text)
     };
-    troubles.take(QUEUES_NAMED_MAX).map(problem).collect()
+    troubles.take(QUEUES_LISTED_MAX).map(problem).collect()
 }
 
-fn closed(drain: &Drain) -> Option<Problem> {
+fn drain_problem(drain: &Drain) -> Option<HealthProblem> {
     let reason = drain.reason.as_ref().map(|reason| format!(": {reason}")).unwrap_or_default();
     let text = || format!("New jobs are refused, because {} has closed the queue{reason}.", drain.by);
-    drain.drained.then(|| Problem::critical("closed", text()))
+    drain.drained.then(|| HealthProblem::critical("closed", text()))
 }
 
 /// Reports that the live job limit is reached or nearly reached. New jobs are rejected at the limit.
-fn full(live: u64, max: u64) -> Option<Problem> {
+fn job_limit_problem(live: u64, max: u64) -> Option<HealthProblem> {
     let how = "`raftq policy --live-jobs-max` allows";
     if live >= max {
         let text = format!("New jobs are refused, because {live} have not ended yet, and {how} no more.");
-        return Some(Problem::critical("full", text));
+        return Some(HealthProblem::critical("full", text));
     }
     let is_near = live.saturating_mul(100) >= max.saturating_mul(NEARLY_FULL_PERCENT);
-    is_near.then(|| Problem::warning("nearly_full", format!("{live} jobs have not ended yet, and {how} {max}.")))
+    is_near.then(|| HealthProblem::warning("nearly_full", format!("{live} jobs have not ended yet, and {how} {max}.")))
 }
 
 /// Reports queues whose jobs are waiting for a worker that does not exist.
-fn unserved(state: &State, now: WallMs, is_seen: impl Fn(&str) -> bool) -> Vec<Problem> {
+fn unserved_queue_problems(state: &State, now: WallMs, is_seen: impl Fn(&str) -> bool) -> Vec<HealthProblem> {
     let open = state.queues().filter(|(name, _)| !state.is_paused(name) && is_seen(name));
     let waiting = open.filter_map(|(name, counts)| {
-        let id = *state.ids(Listing { queue: Some(name), status: Some(JobStatus::Queued) }, JobId(0), 1).first()?;
+        let id =
+            *state.ids(LiveJobFilter { queue: Some(name), status: Some(JobStatus::Queued) }, JobId(0), 1).first()?;
         Some((state.job(id)?.changed_at, id, name, counts[JobStatus::Queued as usize]))
     });
     let mut waiting: Vec<_> = waiting.filter(|(since, ..)| since.0 + UNSERVED_MS < now.0).collect();
@@ -309,93 +317,101 @@ fn unserved(state: &State, now: WallMs, is_seen: impl Fn(&str) -> bool) -> Vec<P
         state.pool().active && state.pool().size > 0 || state.workers().values().any(|one| !one.is_pool());
     // `still` holds stalled queues. `odd` holds single jobs with a misspelled queue or excessive resource requests.
     let (mut still, mut odd) = (Vec::new(), Vec::new());
-    for (_, id, name, jobs) in waiting.into_iter().take(QUEUES_LOOKED_AT_MAX) {
-        let stands = |why: String| (&**name, jobs, format!("{} in queue {name}, but {why}", waits(jobs)));
-        match state.held_by(id).into_iter().find(is_unserved) {
-            Some(HeldBy::PoolInactive) => {
+    for (_, id, name, jobs) in waiting.into_iter().take(QUEUES_CHECKED_MAX) {
+        let stands =
+            |why: String| (&**name, jobs, format!("{} in queue {name}, but {why}", format_waiting_count(jobs)));
+        match state.wait_reasons(id).into_iter().find(is_unserved) {
+            Some(WaitReason::PoolInactive) => {
                 still.push(stands("the built-in workers are switched off, and no other worker serves it.".to_owned()));
             }
-            Some(HeldBy::NoWorker) => {
-                let (_, _, text) = stands(format!("no worker serves it. {}", to_serve(state, name, &is_seen)));
+            Some(WaitReason::NoWorker) => {
+                let (_, _, text) = stands(format!("no worker serves it. {}", worker_hint(state, name, &is_seen)));
                 match jobs == 1 && has_workers {
-                    true => odd.push(of_job(id, name, "no_worker", text)),
+                    true => odd.push(job_problem(id, name, "no_worker", text)),
                     false => still.push((&**name, jobs, text)),
                 }
             }
-            Some(HeldBy::NoFittingWorker) if jobs > 1 && are_too_large(state, name) => {
+            Some(WaitReason::NoFittingWorker) if jobs > 1 && are_too_large(state, name) => {
                 still.push(stands("each needs more than any worker has.".to_owned()));
             }
-            Some(HeldBy::NoFittingWorker) => odd.push(too_large(state, id, name)),
+            Some(WaitReason::NoFittingWorker) => odd.push(oversized_job_problem(state, id, name)),
             _ => {}
         }
     }
     // The policy buried these jobs immediately, so there is no grace period.
-    let buried = state.unserved().filter_map(|id| Some((id, &*state.job(id)?.shape.queue)));
-    let buried = buried.filter(|(_, name)| is_seen(name)).take(QUEUES_NAMED_MAX);
-    odd.extend(buried.map(|(id, name)| too_large(state, id, name)));
-    odd.truncate(QUEUES_NAMED_MAX);
-    let mut problems = named(Level::Critical, "no_worker", still, "queues have jobs that no worker serves");
+    let buried = state.unschedulable_examples().filter_map(|id| Some((id, &*state.job(id)?.shape.queue)));
+    let buried = buried.filter(|(_, name)| is_seen(name)).take(QUEUES_LISTED_MAX);
+    odd.extend(buried.map(|(id, name)| oversized_job_problem(state, id, name)));
+    odd.truncate(QUEUES_LISTED_MAX);
+    let mut problems =
+        problems_per_queue(Severity::Critical, "no_worker", still, "queues have jobs that no worker serves");
     problems.extend(odd);
     problems
 }
 
-fn is_unserved(held: &HeldBy) -> bool {
-    matches!(held, HeldBy::PoolInactive | HeldBy::NoWorker | HeldBy::NoFittingWorker)
+fn is_unserved(held: &WaitReason) -> bool {
+    matches!(held, WaitReason::PoolInactive | WaitReason::NoWorker | WaitReason::NoFittingWorker)
 }
 
 /// Returns whether nothing in this queue can run, judging by its oldest jobs.
 fn are_too_large(state: &State, queue: &str) -> bool {
-    let waiting = Listing { queue: Some(queue), status: Some(JobStatus::Queued) };
-    let oldest = state.ids(waiting, JobId(0), OTHERS_LOOKED_AT);
-    oldest.into_iter().all(|id| state.held_by(id).contains(&HeldBy::NoFittingWorker))
+    let waiting = LiveJobFilter { queue: Some(queue), status: Some(JobStatus::Queued) };
+    let oldest = state.ids(waiting, JobId(0), OTHER_JOBS_SCANNED_MAX);
+    oldest.into_iter().all(|id| state.wait_reasons(id).contains(&WaitReason::NoFittingWorker))
 }
 
 /// Suggests starting a worker, or a similar queue name in case this one is misspelled.
-fn to_serve(state: &State, queue: &str, is_seen: impl Fn(&str) -> bool) -> String {
+fn worker_hint(state: &State, queue: &str, is_seen: impl Fn(&str) -> bool) -> String {
     let served: Vec<&str> = state.pool().queues.iter().map(|name| &**name).filter(|name| is_seen(name)).collect();
     let meant = near(queue, &served).map_or_else(|| ".".to_owned(), |name| format!(", or is queue {name} meant?"));
     format!("Start one: `raftq worker --queue {queue}`{meant}")
 }
 
-fn of_job(id: JobId, queue: &str, code: &'static str, text: String) -> Problem {
-    Problem { queue: Some(queue.to_owned()), job: Some(id), ..Problem::warning(code, text) }
+fn job_problem(id: JobId, queue: &str, code: &'static str, text: String) -> HealthProblem {
+    HealthProblem { queue: Some(queue.to_owned()), job: Some(id), ..HealthProblem::warning(code, text) }
 }
 
 /// Reports a single oversized job in a queue that otherwise keeps running.
-fn too_large(state: &State, id: JobId, queue: &str) -> Problem {
+fn oversized_job_problem(state: &State, id: JobId, queue: &str) -> HealthProblem {
     let lacks = state.shortfalls(id).first().map(ToString::to_string);
     let lacks = lacks.as_deref().and_then(|text| text.strip_prefix("it ")).unwrap_or("needs more than any worker has");
     let text = format!("Job {id} {lacks}. Lower its needs, cancel it, or start a larger worker.");
-    of_job(id, queue, "job_too_large", text)
+    job_problem(id, queue, "job_too_large", text)
 }
 
-fn paused(state: &State, is_seen: impl Fn(&str) -> bool) -> Vec<Problem> {
-    let found = state.paused().filter(|name| is_seen(name)).map(|name| match state.ready_count(name) {
+fn paused_queue_problems(state: &State, is_seen: impl Fn(&str) -> bool) -> Vec<HealthProblem> {
+    let found = state.paused_queues().filter(|name| is_seen(name)).map(|name| match state.ready_count(name) {
         0 => (&**name, 0, format!("Queue {name} is paused.")),
-        jobs => (&**name, jobs, format!("Queue {name} is paused, and {} in it.", waits(jobs))),
+        jobs => (&**name, jobs, format!("Queue {name} is paused, and {} in it.", format_waiting_count(jobs))),
     });
-    named(Level::Warning, "queue_paused", found.collect(), "queues are paused")
+    problems_per_queue(Severity::Warning, "queue_paused", found.collect(), "queues are paused")
 }
 
 /// Returns one problem per queue, with the most waiting jobs first. Queues beyond the limit are only counted.
-fn named(level: Level, code: &'static str, mut queues: Vec<(&str, usize, String)>, what: &str) -> Vec<Problem> {
+fn problems_per_queue(
+    level: Severity,
+    code: &'static str,
+    mut queues: Vec<(&str, usize, String)>,
+    what: &str,
+) -> Vec<HealthProblem> {
     queues.sort_by_key(|(_, jobs, _)| Reverse(*jobs));
     // List a single extra queue too, because that takes no more space than counting it.
-    let count = if queues.len() == QUEUES_NAMED_MAX + 1 { queues.len() } else { QUEUES_NAMED_MAX };
+    let count = if queues.len() == QUEUES_LISTED_MAX + 1 { queues.len() } else { QUEUES_LISTED_MAX };
     let others = queues.len().saturating_sub(count);
     let each = queues.into_iter().take(count);
-    let each = each.map(|(name, _, text)| Problem { queue: Some(name.to_owned()), ..Problem::new(level, code, text) });
-    let rest = (others > 0).then(|| Problem::new(level, code, format!("{others} more {what}.")));
+    let each = each
+        .map(|(name, _, text)| HealthProblem { queue: Some(name.to_owned()), ..HealthProblem::new(level, code, text) });
+    let rest = (others > 0).then(|| HealthProblem::new(level, code, format!("{others} more {what}.")));
     each.chain(rest).collect()
 }
 
 /// `1 job waits` or `2 jobs wait`.
-fn waits(jobs: usize) -> String {
+fn format_waiting_count(jobs: usize) -> String {
     if jobs == 1 { "1 job waits".to_owned() } else { format!("{jobs} jobs wait") }
 }
 
 /// Capitalizes and punctuates an explanation.
-fn sentence(explanation: &str) -> String {
+fn to_sentence(explanation: &str) -> String {
     let mut letters = explanation.chars();
     let first = letters.next().map(|letter| letter.to_uppercase().to_string()).unwrap_or_default();
     format!("{first}{}.", letters.as_str().trim_end_matches('.'))
@@ -403,33 +419,39 @@ fn sentence(explanation: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use raftq_raft::{MemberStatus, Role};
+    use raftq_raft::{MemberStatus, RaftRole};
     use raftq_types::command::{Command, PoolChange};
     use serde_json::json;
 
     use super::*;
-    use crate::views::testing::{Queue, sight_of_reader};
+    use crate::views::testing::{TestQueue, reader_scope};
 
     /// Returns the status of the leader of a single-member cluster.
-    fn alone() -> Status {
+    fn alone() -> RaftStatus {
         let leader = LeaderInfo { id: 1, api: "n1:7401".to_owned() };
         let member = MemberStatus { id: 1, voter: true, reachable: Some(true), ..MemberStatus::default() };
-        Status { id: 1, role: Role::Leader, leader: Some(leader), members: vec![member], ..Status::default() }
+        RaftStatus {
+            id: 1,
+            role: RaftRole::Leader,
+            leader: Some(leader),
+            members: vec![member],
+            ..RaftStatus::default()
+        }
     }
 
-    fn health(queue: &Queue) -> Verdict {
-        verdict(queue.state(), &alone(), Around::default())
+    fn health(queue: &TestQueue) -> HealthReport {
+        check_health(queue.state(), &alone(), HealthInputs::default())
     }
 
-    fn codes(verdict: &Verdict) -> Vec<&'static str> {
+    fn codes(verdict: &HealthReport) -> Vec<&'static str> {
         verdict.problems.iter().map(|problem| problem.code).collect()
     }
 
     #[test]
     fn worst_comes_first_and_says_where_it_is() {
-        let mut queue = Queue::default();
+        let mut queue = TestQueue::default();
         let well = health(&queue);
-        assert_eq!((well.level, &*well.problems), (Level::Ok, &[][..]));
+        assert_eq!((well.level, &*well.problems), (Severity::Ok, &[][..]));
         assert_eq!(well.text, "All is well. Node 1 leads, it is the only member.");
         queue.submit(json!({ "kind": "x", "queue": "mail" }));
         let aside = queue.submit(json!({ "kind": "x" }));
@@ -443,14 +465,14 @@ mod tests {
         let ill = health(&queue);
         assert_eq!(codes(&ill), ["closed", "queue_paused", "buried"]);
         assert_eq!(ill.problems[2].text, "1 job failed. Run it again, or discard it.");
-        assert_eq!(ill.level, Level::Critical);
+        assert_eq!(ill.level, Severity::Critical);
         assert_eq!(ill.text, "New jobs are refused, because test has closed the queue: the disks move.");
-        assert_eq!((ill.problems[1].queue.as_deref(), ill.problems[1].level), (Some("mail"), Level::Warning));
+        assert_eq!((ill.problems[1].queue.as_deref(), ill.problems[1].level), (Some("mail"), Severity::Warning));
     }
 
     #[test]
     fn job_that_the_policy_buried_is_too_large_and_has_not_failed() {
-        let mut queue = Queue::default();
+        let mut queue = TestQueue::default();
         queue.register("small", &json!({ "ttl_ms": 60_000, "resources": { "cores": 2, "ram_mb": 1000 } }));
         queue.set_policy(&json!({ "bury_impossible": true }));
         let id = queue.submit(json!({ "kind": "x", "queue": "q", "needs": { "cores": 64 } }));
@@ -462,7 +484,7 @@ mod tests {
 
     #[test]
     fn too_many_live_jobs_are_told_before_they_are_refused() {
-        let mut queue = Queue::default();
+        let mut queue = TestQueue::default();
         queue.set_policy(&json!({ "live_jobs_max": 10 }));
         queue.submit_all(&vec![json!({ "kind": "x" }); 8]);
         for code in [None, Some("nearly_full"), Some("full")] {
@@ -475,14 +497,14 @@ mod tests {
 
     #[test]
     fn queue_without_workers_is_compared_with_those_in_reach() {
-        let mut queue = Queue::default();
+        let mut queue = TestQueue::default();
         let queues = Some(vec!["build".into()]);
         queue.apply(Command::Pool(PoolChange { active: Some(true), size: Some(1), queues }));
         queue.submit(json!({ "shell": "true", "queue": "buil" }));
         for (reach, is_named) in [("buil*", true), ("buil", false)] {
-            let sight = sight_of_reader(reach);
-            let around = Around { now: WallMs(u64::MAX), sight: Some(&sight), ..Around::default() };
-            let told = verdict(queue.state(), &alone(), around);
+            let sight = reader_scope(reach);
+            let around = HealthInputs { now: WallMs(u64::MAX), sight: Some(&sight), ..HealthInputs::default() };
+            let told = check_health(queue.state(), &alone(), around);
             let problem = told.problems.iter().find(|problem| problem.code == "no_worker").expect("nobody serves it");
             assert_eq!(problem.text.contains("or is queue `build` meant?"), is_named, "{reach}: {}", problem.text);
         }

@@ -2,33 +2,33 @@
 //!
 //! Only the owner knows whether the jobs are hung or just long, so this is reported as a note rather than a problem.
 
-use raftq_core::{State, query::jobs::Listing};
+use raftq_core::{State, query::jobs::LiveJobFilter};
 use raftq_types::{
     ids::{JobId, WallMs},
     job::Status,
 };
 
-use crate::views::{jobs::why, read_scope::Sight};
+use crate::views::{jobs::why, read_scope::ReadScope};
 
 /// A queue is stalled after this many minutes without a job starting or finishing.
-const STILL_MIN: u64 = 5;
+const STALLED_AFTER_MINUTES: u64 = 5;
 /// Queues with more running jobs than this are skipped, because some job finishes every so often.
 const RUNNING_MAX: usize = 1000;
 
 /// Describes the queue that has been stalled the longest.
-pub fn standstill(state: &State, now: WallMs, sight: Option<&Sight>) -> Option<String> {
-    let is_open = |queue: &str| !state.is_paused(queue) && sight.is_none_or(|sight| sight.reaches(queue));
+pub fn stalled_queue_problem(state: &State, now: WallMs, sight: Option<&ReadScope>) -> Option<String> {
+    let is_open = |queue: &str| !state.is_paused(queue) && sight.is_none_or(|sight| sight.includes_queue(queue));
     let still = state.queues().filter(|(queue, _)| is_open(queue)).filter_map(|(queue, counts)| {
         let [waiting, running] = [Status::Queued, Status::Running].map(|status| counts[status as usize]);
         if waiting == 0 || !(1..=RUNNING_MAX).contains(&running) {
             return None;
         }
-        let ids = |status, max| state.ids(Listing { queue: Some(queue), status: Some(status) }, JobId(0), max);
+        let ids = |status, max| state.ids(LiveJobFilter { queue: Some(queue), status: Some(status) }, JobId(0), max);
         let first = state.job(*ids(Status::Queued, 1).first()?)?;
         let begun = ids(Status::Running, RUNNING_MAX).into_iter().filter_map(|id| state.job(id));
         let since = begun.map(|job| job.changed_at).max()?.max(first.changed_at);
         let minutes = now.0.saturating_sub(since.0) / 60_000;
-        (minutes >= STILL_MIN).then_some((minutes, queue, waiting, first))
+        (minutes >= STALLED_AFTER_MINUTES).then_some((minutes, queue, waiting, first))
     });
     let mut still: Vec<_> = still.collect();
     still.sort_by_key(|(minutes, ..)| *minutes);
@@ -47,16 +47,16 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::views::testing::Queue;
+    use crate::views::testing::TestQueue;
 
     #[test]
     fn queue_whose_slots_are_all_busy_for_long_is_named() {
-        let mut queue = Queue::default();
+        let mut queue = TestQueue::default();
         queue.register("w", &json!({ "slots": 1, "ttl_ms": 60_000, "metadata": { "queues": ["mail"] } }));
         queue.submit_all(&vec![json!({ "kind": "x", "queue": "mail" }); 3]);
-        let later = |queue: &Queue, minutes: u64| {
+        let later = |queue: &TestQueue, minutes: u64| {
             let now = WallMs(queue.state().position().clocks.wall.0 + minutes * 60_000);
-            standstill(queue.state(), now, None)
+            stalled_queue_problem(queue.state(), now, None)
         };
         assert_eq!(later(&queue, 7), None, "a worker may be about to come");
         queue.claim(&json!({ "worker": { "id": "w" }, "queues": ["mail"], "start": true }));

@@ -4,10 +4,10 @@
 //! job that has been canceled and deleted in between is omitted, because its lease is gone too.
 
 use raftq_api::{Body, ClaimedJob, ClaimedOp, ClaimedSummary, JobParts, NeedsSpec, raw_value};
-use raftq_core::rows::{Row, RowKey, Rows};
-use raftq_raft::View;
+use raftq_core::rows::{Row, RowKey, RowReader};
+use raftq_raft::StateView;
 use raftq_types::{
-    applied::Claimed,
+    applied::ClaimGrant,
     ids::JobId,
     job::{Payload, Spec},
     refusal::Refusal,
@@ -17,38 +17,42 @@ use super::read;
 
 /// Describes the results of a claim. If the claim listed job IDs, `named_ids` holds them, and the results follow that
 /// order.
-pub fn describe(view: &View, named_ids: &[JobId], grants: Vec<Result<Claimed, Refusal>>) -> Vec<ClaimedJob> {
+pub fn describe_grants(
+    view: &StateView,
+    named_ids: &[JobId],
+    grants: Vec<Result<ClaimGrant, Refusal>>,
+) -> Vec<ClaimedJob> {
     let ids: Vec<_> = grants.iter().flatten().map(|claimed| claimed.job).collect();
-    let seen = read::jobs(view, &ids, &[]);
+    let seen = read::read_jobs(view, &ids, &[]);
     let mut jobs = seen.value.into_iter();
     let described = grants.into_iter().enumerate().filter_map(|(at, grant)| match grant {
-        Ok(claimed) => jobs.next().flatten().and_then(|parts| granted(&*seen.rows, &claimed, &parts)),
-        Err(refusal) => Some(refused(named_ids.get(at).copied().unwrap_or_default(), &refusal)),
+        Ok(claimed) => jobs.next().flatten().and_then(|parts| granted_job(&*seen.rows, &claimed, &parts)),
+        Err(refusal) => Some(rejected_job(named_ids.get(at).copied().unwrap_or_default(), &refusal)),
     });
     described.collect()
 }
 
-fn granted(rows: &dyn Rows, claimed: &Claimed, parts: &JobParts) -> Option<ClaimedJob> {
+fn granted_job(rows: &dyn RowReader, claimed: &ClaimGrant, parts: &JobParts) -> Option<ClaimedJob> {
     let stored = || Some(rows.get(&RowKey::Spec(claimed.job))?.into_spec()?.0);
     let spec = parts.spec.clone().or_else(stored)?;
     Some(ClaimedJob {
         ok: true,
-        job: summary(rows, claimed, parts, &spec),
-        op: Some(op(claimed, &spec)?),
+        job: job_summary(rows, claimed, parts, &spec),
+        op: Some(claimed_op(claimed, &spec)?),
         lease: Some(claimed.lease),
         lease_ms: Some(claimed.lease_ms),
         error: None,
     })
 }
 
-fn summary(rows: &dyn Rows, claimed: &Claimed, parts: &JobParts, spec: &Spec) -> ClaimedSummary {
+fn job_summary(rows: &dyn RowReader, claimed: &ClaimGrant, parts: &JobParts, spec: &Spec) -> ClaimedSummary {
     let results = (0..claimed.op).map(|op| match rows.get(&RowKey::Result(claimed.job, op)) {
         Some(Row::Result(result)) => raftq_api::result_value(&result),
         _ => None,
     });
     // Only an earlier lease can have left a checkpoint.
-    let checkpoint = parts.job.had_leases().then(|| read::json(rows, &RowKey::Checkpoint(claimed.job))).flatten();
-    let environment = spec.environment.and_then(|digest| read::json(rows, &RowKey::Environment(digest)));
+    let checkpoint = parts.job.had_leases().then(|| read::read_json(rows, &RowKey::Checkpoint(claimed.job))).flatten();
+    let environment = spec.environment.and_then(|digest| read::read_json(rows, &RowKey::Environment(digest)));
     ClaimedSummary {
         id: claimed.job,
         queue: Some(parts.job.shape.queue.clone()),
@@ -64,7 +68,7 @@ fn summary(rows: &dyn Rows, claimed: &Claimed, parts: &JobParts, spec: &Spec) ->
     }
 }
 
-fn op(claimed: &Claimed, spec: &Spec) -> Option<ClaimedOp> {
+fn claimed_op(claimed: &ClaimGrant, spec: &Spec) -> Option<ClaimedOp> {
     let written = spec.ops.get(claimed.op as usize)?;
     let (args, body) = match &written.payload {
         Payload::Args(args) => (raw_value(args), None),
@@ -74,7 +78,7 @@ fn op(claimed: &Claimed, spec: &Spec) -> Option<ClaimedOp> {
     Some(ClaimedOp { index: claimed.op, kind: written.kind.clone(), args, body, attempts: claimed.attempts })
 }
 
-fn refused(id: JobId, refusal: &Refusal) -> ClaimedJob {
+fn rejected_job(id: JobId, refusal: &Refusal) -> ClaimedJob {
     let job = ClaimedSummary { id, ..ClaimedSummary::default() };
     ClaimedJob { ok: false, job, error: Some(refusal.into()), ..ClaimedJob::default() }
 }

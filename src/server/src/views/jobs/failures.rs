@@ -12,7 +12,7 @@ use std::{
 };
 
 use raftq_api::{Field, JobParts, StatusName};
-use raftq_raft::View;
+use raftq_raft::StateView;
 use raftq_types::{
     ids::{JobId, WallMs},
     job::{Hold, Status},
@@ -21,13 +21,13 @@ use serde::Serialize;
 
 use super::{
     read::{self, AtIndex},
-    select::{Selection, Start},
+    select::{IdCursor, JobSelector},
 };
-use crate::views::read_scope::Sight;
+use crate::views::read_scope::ReadScope;
 
-/// The scan returns partial results after this many failed jobs or after `LOOK_FOR`.
+/// The scan returns partial results after this many failed jobs or after `SCAN_TIME_MAX`.
 const JOBS_MAX: usize = 2_000;
-const LOOK_FOR: Duration = Duration::from_millis(200);
+const SCAN_TIME_MAX: Duration = Duration::from_millis(200);
 /// The number of jobs read per chunk. Attempts can be large, and the deadline is checked between chunks.
 const CHUNK: usize = 50;
 const GROUPS_MAX: usize = 50;
@@ -38,18 +38,18 @@ const LINE_CHARS_MAX: usize = 160;
 const SIGNAL: &str = "signal";
 
 /// The grouping key: status, reason, exit code, signal, and the error line with each number replaced by `0`.
-type Kind = (Status, Box<str>, Option<i32>, Option<Box<str>>, Option<String>);
+type FailureKey = (Status, Box<str>, Option<i32>, Option<Box<str>>, Option<String>);
 
 #[derive(Serialize)]
-pub struct Failures {
+pub struct FailureReport {
     /// The largest first.
-    groups: Vec<Group>,
+    groups: Vec<FailureGroup>,
     /// Failed jobs up to this ID were not examined. `null` if the scan was complete.
     after: Option<String>,
 }
 
 #[derive(Serialize)]
-struct Group {
+struct FailureGroup {
     count: u64,
     status: StatusName,
     fail_reason: Box<str>,
@@ -66,22 +66,22 @@ struct Group {
     first_at: WallMs,
     last_at: WallMs,
     /// For `POST /v1/jobs/bulk` and `GET /v1/jobs`.
-    select: Select,
+    select: GroupSelector,
 }
 
 #[derive(Serialize)]
-struct Select {
+struct GroupSelector {
     status: StatusName,
     filter: String,
 }
 
 /// Groups the jobs that failed `within` a range of milliseconds since 1970. This reads rows, so call it on a blocking
 /// thread.
-pub fn failures(view: &View, sight: Option<Sight>, within: &Range<u64>) -> AtIndex<Failures> {
+pub fn group_failures(view: &StateView, sight: Option<ReadScope>, within: &Range<u64>) -> AtIndex<FailureReport> {
     let statuses = [Status::Error, Status::Buried].into();
-    let selection = Selection { statuses, sight, ..Selection::default() };
+    let selection = JobSelector { statuses, sight, ..JobSelector::default() };
     let (mut kinds, mut index, mut found) = (BTreeMap::new(), 0, 0);
-    let (mut start, until) = (Start::Before(JobId(u64::MAX)), Instant::now() + LOOK_FOR);
+    let (mut start, until) = (IdCursor::Before(JobId(u64::MAX)), Instant::now() + SCAN_TIME_MAX);
     let after = loop {
         let page = selection.page(view, start, CHUNK, &[]);
         index = page.index.max(index);
@@ -90,40 +90,40 @@ pub fn failures(view: &View, sight: Option<Sight>, within: &Range<u64>) -> AtInd
             if !within.contains(&parts.job.changed_at.0) {
                 continue;
             }
-            read::complete(&*page.rows, &mut parts, &[Field::ErrorLine]);
-            add(&mut kinds, &parts);
+            read::load_fields(&*page.rows, &mut parts, &[Field::ErrorLine]);
+            add_to_group(&mut kinds, &parts);
         }
         match page.next {
-            Some(last) if found < JOBS_MAX && Instant::now() < until => start = start.behind(last),
+            Some(last) if found < JOBS_MAX && Instant::now() < until => start = start.advanced_past(last),
             last => break last.map(|id| id.0.saturating_sub(1).to_string()),
         }
     };
-    let mut groups: Vec<Group> = kinds.into_values().collect();
+    let mut groups: Vec<FailureGroup> = kinds.into_values().collect();
     groups.sort_by_key(|group| std::cmp::Reverse((group.count, group.example)));
     groups.truncate(GROUPS_MAX);
-    let during = during(within);
+    let during = time_conditions(within);
     groups.iter_mut().for_each(|group| group.select.filter.push_str(&during));
-    AtIndex { index, value: Failures { groups, after } }
+    AtIndex { index, value: FailureReport { groups, after } }
 }
 
-fn add(kinds: &mut BTreeMap<Kind, Group>, parts: &JobParts) {
+fn add_to_group(kinds: &mut BTreeMap<FailureKey, FailureGroup>, parts: &JobParts) {
     // A job has not failed if it was buried without an attempt or is too large for every worker.
     let Some(attempt) = parts.last_attempt().filter(|_| parts.job.hold != Hold::Unserved) else { return };
     let Some(reason) = &attempt.fail_reason else { return };
     let line = parts.error_line();
     let signal = attempt.error.clone().filter(|_| &**reason == SIGNAL);
     // If the command printed no error, the signal alone identifies the failure.
-    let plain = line.filter(|line| signal.as_deref() != Some(*line)).map(without_numbers);
+    let plain = line.filter(|line| signal.as_deref() != Some(*line)).map(normalize_line);
     let (status, at) = (parts.job.status(), parts.job.changed_at);
     let kind = (status, reason.clone(), attempt.exit_code, signal.clone(), plain.clone());
-    let group = kinds.entry(kind).or_insert_with(|| Group {
+    let group = kinds.entry(kind).or_insert_with(|| FailureGroup {
         count: 0,
         status: StatusName(status),
         fail_reason: reason.clone(),
         exit_code: attempt.exit_code,
-        select: Select {
+        select: GroupSelector {
             status: StatusName(status),
-            filter: filter(reason, attempt.exit_code, signal.as_deref(), plain.as_deref()),
+            filter: group_filter(reason, attempt.exit_code, signal.as_deref(), plain.as_deref()),
         },
         signal,
         error_line: line.map(|line| line.chars().take(LINE_CHARS_MAX).collect()),
@@ -141,7 +141,7 @@ fn add(kinds: &mut BTreeMap<Kind, Group>, parts: &JobParts) {
 }
 
 /// The beginning of the line, with `0` for each number.
-fn without_numbers(line: &str) -> String {
+fn normalize_line(line: &str) -> String {
     let mut is_number = false;
     let kept = line.chars().filter_map(|letter| {
         let is_first = !std::mem::replace(&mut is_number, letter.is_ascii_digit());
@@ -152,29 +152,29 @@ fn without_numbers(line: &str) -> String {
 
 /// Builds the `filter` expression that selects a group's jobs. In a filter string, only quotes and backslashes need
 /// escaping.
-fn filter(reason: &str, exit_code: Option<i32>, signal: Option<&str>, line: Option<&str>) -> String {
+fn group_filter(reason: &str, exit_code: Option<i32>, signal: Option<&str>, line: Option<&str>) -> String {
     let quoted = |text: &str| format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\\\""));
     let code = exit_code.map_or_else(|| "null".to_owned(), |code| code.to_string());
     let line = match (line, signal) {
         (None, Some(signal)) => format!("error_line = {}", quoted(signal)),
         (None, None) => "error_line = null".to_owned(),
-        (Some(line), None) => format!("error_line =~ {}", quoted(&pattern(line))),
+        (Some(line), None) => format!("error_line =~ {}", quoted(&line_pattern(line))),
         (Some(line), Some(signal)) => {
-            format!("ops.history.error = {} and error_line =~ {}", quoted(signal), quoted(&pattern(line)))
+            format!("ops.history.error = {} and error_line =~ {}", quoted(signal), quoted(&line_pattern(line)))
         }
     };
     format!("fail_reason = {} and exit_code = {code} and {line}", quoted(reason))
 }
 
 /// Returns the time conditions to append to a group's filter, so that it selects only the jobs that were counted.
-fn during(within: &Range<u64>) -> String {
+fn time_conditions(within: &Range<u64>) -> String {
     let since = (within.start > 0).then(|| format!(" and changed_at >= {}", within.start));
     let until = (within.end < u64::MAX).then(|| format!(" and changed_at < {}", within.end));
     since.into_iter().chain(until).collect()
 }
 
 /// A regular expression for lines that begin like this, whatever their numbers.
-fn pattern(plain: &str) -> String {
+fn line_pattern(plain: &str) -> String {
     let escaped = plain.split('0').map(regex::escape).collect::<Vec<_>>().join("[0-9]+");
     let end = if plain.chars().count() < LINE_CHARS_MAX { "$" } else { "" };
     format!("^{escaped}{end}")
@@ -189,9 +189,9 @@ mod tests {
     #[test]
     fn lines_that_differ_in_numbers_are_of_one_group() {
         let line = "17:02 job 4711 (\"x\\y\"): refused by 10.0.0.3";
-        assert_eq!(without_numbers(line), "0:0 job 0 (\"x\\y\"): refused by 0.0.0.0");
-        let filter =
-            Filter::parse(&filter("exit_nonzero", Some(3), None, Some(&without_numbers(line)))).expect("an expression");
+        assert_eq!(normalize_line(line), "0:0 job 0 (\"x\\y\"): refused by 0.0.0.0");
+        let filter = Filter::parse(&group_filter("exit_nonzero", Some(3), None, Some(&normalize_line(line))))
+            .expect("an expression");
         let fits = |line: &str| {
             filter.fits(&serde_json::json!({ "fail_reason": "exit_nonzero", "exit_code": 3, "error_line": line }))
         };
@@ -203,9 +203,9 @@ mod tests {
     fn signals_are_told_apart() {
         let job = |signal: &str, line: &str| serde_json::json!({ "fail_reason": "signal", "exit_code": null, "error_line": line, "ops": [{ "history": [{ "error": signal }] }] });
         let (killed, crashed) = ("ended by signal 9", "ended by signal 11");
-        let silent = Filter::parse(&filter(SIGNAL, None, Some(killed), None)).expect("an expression");
+        let silent = Filter::parse(&group_filter(SIGNAL, None, Some(killed), None)).expect("an expression");
         assert!(silent.fits(&job(killed, killed)) && !silent.fits(&job(crashed, crashed)));
-        let loud = Filter::parse(&filter(SIGNAL, None, Some(killed), Some("part 0"))).expect("an expression");
+        let loud = Filter::parse(&group_filter(SIGNAL, None, Some(killed), Some("part 0"))).expect("an expression");
         assert!(loud.fits(&job(killed, "part 7")) && !loud.fits(&job(crashed, "part 7")));
     }
 
@@ -214,14 +214,14 @@ mod tests {
     fn group_is_found_again_by_any_line() {
         let long = format!("job 7 {}", "x".repeat(200));
         for line in ["\tat com.x.Y(Y.java:12)", "\u{1b}[31mfailed\u{1b}[0m at 3", "ends with \\", &long] {
-            let filter = filter("exit_nonzero", Some(1), None, Some(&without_numbers(line)));
+            let filter = group_filter("exit_nonzero", Some(1), None, Some(&normalize_line(line)));
             let filter = Filter::parse(&filter).unwrap_or_else(|error| panic!("{filter}: {error:?}"));
             let job = serde_json::json!({ "fail_reason": "exit_nonzero", "exit_code": 1, "error_line": line });
             assert!(filter.fits(&job), "{line}");
         }
         assert_eq!(
-            without_numbers(&long),
-            without_numbers(&long.replace('7', "123456")),
+            normalize_line(&long),
+            normalize_line(&long.replace('7', "123456")),
             "one group, whatever the number's length"
         );
     }

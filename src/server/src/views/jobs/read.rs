@@ -6,11 +6,11 @@ use std::{collections::BTreeSet, sync::Arc};
 use raftq_api::{Blocker, Field, Inherited, JobParts, Source, StatusName};
 use raftq_core::{
     State,
-    rows::{Ended, Row, RowKey, Rows},
+    rows::{FinishedJob, Row, RowKey, RowReader},
 };
-use raftq_raft::{PinnedRows, Reading, View};
+use raftq_raft::{PinnedRows, ReadGuard, StateView};
 use raftq_types::{
-    command::panic_record::HELD,
+    command::panic_record::SUSPENDED_MESSAGE,
     ids::JobId,
     job::{Json, LogLine, Reason, Spec},
 };
@@ -29,55 +29,55 @@ pub struct WithRows<T> {
 }
 
 /// Runs a query on the state in memory. The query can be expensive without delaying other requests.
-pub fn look<T>(view: &View, look: impl FnOnce(&State) -> T) -> AtIndex<T> {
+pub fn query_state<T>(view: &StateView, look: impl FnOnce(&State) -> T) -> AtIndex<T> {
     view.query(|reading| AtIndex { index: reading.index(), value: look(reading.state()) })
 }
 
 /// Reads the state and pins the rows. They can be read later, while new entries are applied.
-pub fn look_and_pin<T>(view: &View, look: impl FnOnce(&State) -> T) -> WithRows<T> {
-    view.look(|reading: &Reading<'_>| WithRows {
+pub fn query_and_pin<T>(view: &StateView, look: impl FnOnce(&State) -> T) -> WithRows<T> {
+    view.with_state(|reading: &ReadGuard<'_>| WithRows {
         index: reading.index(),
         rows: Arc::clone(reading.rows()),
         value: look(reading.state()),
     })
 }
 
-/// Reads live or finished jobs with the in-memory data for these fields. [`complete`] reads the rest.
-pub fn jobs(view: &View, ids: &[JobId], fields: &[Field]) -> WithRows<Vec<Option<JobParts>>> {
-    let mut seen = view.look(|reading| WithRows {
+/// Reads live or finished jobs with the in-memory data for these fields. [`load_fields`] reads the rest.
+pub fn read_jobs(view: &StateView, ids: &[JobId], fields: &[Field]) -> WithRows<Vec<Option<JobParts>>> {
+    let mut seen = view.with_state(|reading| WithRows {
         index: reading.index(),
         rows: Arc::clone(reading.rows()),
-        value: ids.iter().map(|id| live_now(reading, *id, fields)).collect::<Vec<_>>(),
+        value: ids.iter().map(|id| read_current_live_job(reading, *id, fields)).collect::<Vec<_>>(),
     });
     for (id, job) in ids.iter().zip(&mut seen.value) {
         if job.is_none() {
-            *job = ended(&*seen.rows, *id);
+            *job = read_finished_job(&*seen.rows, *id);
         }
     }
     seen
 }
 
-fn live_now(reading: &Reading<'_>, id: JobId, fields: &[Field]) -> Option<JobParts> {
-    let mut parts = live(reading.state(), id, fields)?;
+fn read_current_live_job(reading: &ReadGuard<'_>, id: JobId, fields: &[Field]) -> Option<JobParts> {
+    let mut parts = read_live_job(reading.state(), id, fields)?;
     parts.spec = reading.recent_spec(id);
     Some(parts)
 }
 
-pub fn job(view: &View, id: JobId, fields: &[Field]) -> WithRows<Option<JobParts>> {
-    let mut seen = jobs(view, &[id], fields);
+pub fn read_job(view: &StateView, id: JobId, fields: &[Field]) -> WithRows<Option<JobParts>> {
+    let mut seen = read_jobs(view, &[id], fields);
     let value = seen.value.pop().flatten();
     WithRows { index: seen.index, rows: seen.rows, value }
 }
 
 /// Reads a live job with the in-memory data for these fields.
-pub fn live(state: &State, id: JobId, fields: &[Field]) -> Option<JobParts> {
+pub fn read_live_job(state: &State, id: JobId, fields: &[Field]) -> Option<JobParts> {
     let mut parts = JobParts::new(state.job(id)?.clone());
     parts.needs = state.needs(&parts.job.shape);
-    parts.heard_at = state.heard_at(&parts.job);
+    parts.heard_at = state.last_heartbeat_at(&parts.job);
     if fields.iter().any(|field| field.source() == Source::State) {
         parts.blocked_by = state.blocked_by(id).into_iter().map(|id| blocker(state, id)).collect();
-        parts.held_by = state.held_by(id).iter().map(ToString::to_string).collect();
-        parts.held_by.extend(state.faults().holds_job(id).then(|| HELD.to_owned()));
+        parts.held_by = state.wait_reasons(id).iter().map(ToString::to_string).collect();
+        parts.held_by.extend(state.faults().is_job_suspended(id).then(|| SUSPENDED_MESSAGE.to_owned()));
         parts.ready_at = state.ready_at(id);
     }
     Some(parts)
@@ -92,20 +92,20 @@ pub fn buried_in_awaited_groups(state: &State, id: JobId) -> Vec<Blocker> {
     state.buried_in_awaited_groups(id).into_iter().map(|id| blocker(state, id)).collect()
 }
 
-pub fn ended(rows: &dyn Rows, id: JobId) -> Option<JobParts> {
+pub fn read_finished_job(rows: &dyn RowReader, id: JobId) -> Option<JobParts> {
     let row = rows.get(&RowKey::Ended(id)).or_else(|| rows.get(&RowKey::Archived(id)))?;
-    row.into_ended().map(of_ended)
+    row.into_finished().map(from_finished_row)
 }
 
 /// Converts the row of a finished job, including the attempt stored in it.
-pub fn of_ended(ended: Ended) -> JobParts {
+pub fn from_finished_row(ended: FinishedJob) -> JobParts {
     let mut parts = JobParts::new(*ended.job);
     parts.attempts.extend(ended.attempt.map(|attempt| (0, vec![*attempt])));
     parts
 }
 
 /// Reads what these fields need in addition to the job and the state.
-pub fn complete(rows: &dyn Rows, parts: &mut JobParts, fields: &[Field]) {
+pub fn load_fields(rows: &dyn RowReader, parts: &mut JobParts, fields: &[Field]) {
     let sources: BTreeSet<Source> = fields.iter().map(|field| field.source()).collect();
     let (id, was_granted) = (parts.job.id, parts.job.was_granted());
     for source in sources {
@@ -120,12 +120,12 @@ pub fn complete(rows: &dyn Rows, parts: &mut JobParts, fields: &[Field]) {
             }
             Source::Reasons => {
                 read_spec(rows, parts);
-                parts.reasons = reasons(rows, parts);
+                parts.reasons = read_reasons(rows, parts);
             }
             // A job that was never granted has neither row. Skip the lookup, because a miss costs as much as a hit.
             Source::Progress | Source::Checkpoint if !was_granted => {}
-            Source::Progress => parts.progress = json(rows, &RowKey::Progress(id)),
-            Source::Checkpoint => parts.checkpoint = json(rows, &RowKey::Checkpoint(id)),
+            Source::Progress => parts.progress = read_json(rows, &RowKey::Progress(id)),
+            Source::Checkpoint => parts.checkpoint = read_json(rows, &RowKey::Checkpoint(id)),
             Source::Counts => {
                 if let Some(Row::Counts(counts)) = rows.get(&RowKey::Counts(id)) {
                     parts.counts = counts;
@@ -135,7 +135,7 @@ pub fn complete(rows: &dyn Rows, parts: &mut JobParts, fields: &[Field]) {
     }
 }
 
-fn read_spec(rows: &dyn Rows, parts: &mut JobParts) {
+fn read_spec(rows: &dyn RowReader, parts: &mut JobParts) {
     if parts.spec.is_none()
         && let Some((spec, _)) = rows.get(&RowKey::Spec(parts.job.id)).and_then(Row::into_spec)
     {
@@ -143,7 +143,7 @@ fn read_spec(rows: &dyn Rows, parts: &mut JobParts) {
     }
 }
 
-fn read_ops(rows: &dyn Rows, parts: &mut JobParts) {
+fn read_ops(rows: &dyn RowReader, parts: &mut JobParts) {
     let id = parts.job.id;
     rows.scan(&RowKey::Result(id, 0), &mut |key, row| match (key, row) {
         (RowKey::Result(of, op), Row::Result(result)) if of == id => {
@@ -164,11 +164,11 @@ fn read_ops(rows: &dyn Rows, parts: &mut JobParts) {
         _ => false,
     });
     for (op, attempts) in &mut parts.attempts {
-        parts.job.ops[*op as usize].runs().oldest_first(attempts);
+        parts.job.ops[*op as usize].runs().sort_oldest_first(attempts);
     }
 }
 
-fn reasons(rows: &dyn Rows, parts: &JobParts) -> Vec<Reason> {
+fn read_reasons(rows: &dyn RowReader, parts: &JobParts) -> Vec<Reason> {
     let id = parts.job.id;
     let mut reasons = parts.spec.as_ref().map(|spec| spec.reasons.clone()).unwrap_or_default();
     let later = parts.job.reason_slots().filter_map(|slot| rows.get(&RowKey::Reason(id, slot)));
@@ -176,7 +176,7 @@ fn reasons(rows: &dyn Rows, parts: &JobParts) -> Vec<Reason> {
     reasons
 }
 
-pub fn json(rows: &dyn Rows, key: &RowKey) -> Option<Json> {
+pub fn read_json(rows: &dyn RowReader, key: &RowKey) -> Option<Json> {
     match rows.get(key) {
         Some(Row::Json(json)) => Some(json),
         _ => None,
@@ -184,12 +184,12 @@ pub fn json(rows: &dyn Rows, key: &RowKey) -> Option<Json> {
 }
 
 /// Returns the digest that identifies a job's inherited environment.
-pub fn inherited(rows: &dyn Rows, spec: &Spec) -> Option<Inherited> {
-    raftq_api::inherited(&json(rows, &RowKey::Environment(spec.environment?))?)
+pub fn inherited_digest(rows: &dyn RowReader, spec: &Spec) -> Option<Inherited> {
+    raftq_api::inherited(&read_json(rows, &RowKey::Environment(spec.environment?))?)
 }
 
 /// Log lines newer than `after`, with their serials.
-pub fn log(rows: &dyn Rows, id: JobId, after: u64, max: usize) -> Vec<(u64, LogLine)> {
+pub fn read_log(rows: &dyn RowReader, id: JobId, after: u64, max: usize) -> Vec<(u64, LogLine)> {
     let mut lines = Vec::new();
     rows.scan(&RowKey::Log(id, after.saturating_add(1)), &mut |key, row| match (key, row) {
         (RowKey::Log(of, serial), Row::Log(line)) if of == id && lines.len() < max => {

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use raftq_api::DemandAnswer;
 use raftq_core::State;
 
-use crate::views::read_scope::Sight;
+use crate::views::read_scope::ReadScope;
 
 /// A demand query. A `None` field is ignored.
 #[derive(Debug, Default)]
-pub struct Wanted {
+pub struct DemandFilter {
     pub queues: Option<Vec<Arc<str>>>,
     pub kinds: Option<Vec<Arc<str>>>,
     /// The name prefix of the workers that the program started.
@@ -17,10 +17,10 @@ pub struct Wanted {
 }
 
 /// Returns the demand in the queues that the token can access, and which of the program's workers are busy.
-pub fn demand(state: &State, wanted: &Wanted, sight: Option<&Sight>) -> DemandAnswer {
-    let Wanted { queues, kinds, workers } = wanted;
+pub fn demand(state: &State, wanted: &DemandFilter, sight: Option<&ReadScope>) -> DemandAnswer {
+    let DemandFilter { queues, kinds, workers } = wanted;
     let demand = state.demand(queues.as_deref(), kinds.as_deref()).into_iter();
-    let seen = demand.filter(|demand| sight.is_none_or(|sight| sight.reaches(&demand.queue)));
+    let seen = demand.filter(|demand| sight.is_none_or(|sight| sight.includes_queue(&demand.queue)));
     let busy = |prefix: &String| state.busy_workers(prefix).map(Into::into).collect();
     DemandAnswer { demand: seen.map(Into::into).collect(), busy_workers: workers.as_ref().map(busy) }
 }
@@ -30,29 +30,30 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::views::testing::Queue;
+    use crate::views::testing::TestQueue;
 
     #[test]
     fn demand_names_jobs_and_busy_workers() {
-        let mut queue = Queue::default();
+        let mut queue = TestQueue::default();
         let needs = json!({ "cores": 1.5, "ram_mb": 100, "time_s": 60 });
         let spec = json!({ "kind": "x", "queue": "a", "limits": ["db:2"], "needs": needs });
         queue.submit_all(&vec![spec; 4]);
-        let ask = |queue: &Queue, wanted: &Wanted| {
+        let ask = |queue: &TestQueue, wanted: &DemandFilter| {
             serde_json::to_value(demand(queue.state(), wanted, None)).expect("an answer is JSON")
         };
         let needs = json!({ "cores": 2, "ram_mb": 1024, "disk_mb": 0, "time_s": 1800 });
         let expected = json!([{ "queue": "a", "limits": ["db"], "needs": needs, "jobs": 2, "work_s": 120 }]);
-        assert_eq!(ask(&queue, &Wanted::default()), json!({ "demand": expected }));
+        assert_eq!(ask(&queue, &DemandFilter::default()), json!({ "demand": expected }));
         queue.claim(&json!({ "worker": { "id": "raftq-1-c1-7" }, "queues": ["a"] }));
-        let own = Wanted {
+        let own = DemandFilter {
             queues: Some(vec!["a".into(), "b".into()]),
             kinds: Some(vec!["x".into()]),
             workers: Some("raftq-1-".to_owned()),
         };
         let answer = ask(&queue, &own);
         assert_eq!((&answer["demand"][0]["jobs"], &answer["busy_workers"]), (&json!(1), &json!(["raftq-1-c1-7"])));
-        let others = Wanted { kinds: Some(vec!["exec".into()]), workers: Some("y".to_owned()), ..Wanted::default() };
+        let others =
+            DemandFilter { kinds: Some(vec!["exec".into()]), workers: Some("y".to_owned()), ..DemandFilter::default() };
         assert_eq!(ask(&queue, &others), json!({ "demand": [], "busy_workers": [] }));
     }
 }

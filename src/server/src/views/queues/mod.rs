@@ -11,39 +11,39 @@ use raftq_api::{PoolView, QueueList, QueueView};
 use raftq_core::State;
 use raftq_types::job::Status;
 
-use super::read_scope::Sight;
-use crate::history::{History, oldest_in};
+use super::read_scope::ReadScope;
+use crate::history::{History, oldest_wait_start_in};
 
 /// How many jobs per queue are examined to find the longest-waiting job, which is almost always the first.
-const JOBS_LOOKED_AT: usize = 3;
+const JOBS_SCANNED_MAX: usize = 3;
 
 /// Describes the pool, listing only the queues that the token can access.
-pub fn pool_view(state: &State, sight: Option<&Sight>) -> PoolView {
+pub fn pool_view(state: &State, sight: Option<&ReadScope>) -> PoolView {
     let mut pool = PoolView { running: state.pool_slots_taken() as u64, ..PoolView::from(state.pool()) };
-    pool.queues.retain(|queue| sight.is_none_or(|sight| sight.reaches(queue)));
+    pool.queues.retain(|queue| sight.is_none_or(|sight| sight.includes_queue(queue)));
     pool
 }
 
 /// Lists the accessible queues that have live or finished jobs or are paused. `now` is in milliseconds since 1970.
-pub fn queue_list(state: &State, history: &History, now: u64, sight: Option<&Sight>) -> QueueList {
+pub fn queue_list(state: &State, history: &History, now: u64, sight: Option<&ReadScope>) -> QueueList {
     let mut queues: BTreeMap<&Arc<str>, QueueView> = BTreeMap::new();
     for (name, counts) in state.queues() {
         let queue = entry(&mut queues, name);
-        queue.counts = by_status(counts);
-        queue.aside = state.aside(name) as u64;
-        queue.waiting_since = oldest_in(state, name, JOBS_LOOKED_AT);
+        queue.counts = count_by_status(counts);
+        queue.aside = state.on_hold_count(name) as u64;
+        queue.waiting_since = oldest_wait_start_in(state, name, JOBS_SCANNED_MAX);
     }
     for (name, ends) in state.totals().queues() {
         entry(&mut queues, name).totals = ends;
     }
-    for name in state.paused() {
+    for name in state.paused_queues() {
         let queue = entry(&mut queues, name);
         (queue.paused, queue.until) = (true, state.pause_end(name));
     }
-    queues.retain(|name, _| sight.is_none_or(|sight| sight.reaches(name)));
+    queues.retain(|name, _| sight.is_none_or(|sight| sight.includes_queue(name)));
     for queue in queues.values_mut() {
         let ended = queue.totals.success + queue.totals.error;
-        queue.ended_per_hour = history.ended_per_hour(&queue.name, ended, now);
+        queue.ended_per_hour = history.finished_per_hour(&queue.name, ended, now);
     }
     QueueList {
         paused: state.is_paused_all(),
@@ -54,12 +54,12 @@ pub fn queue_list(state: &State, history: &History, now: u64, sight: Option<&Sig
 }
 
 fn entry<'q, 's>(queues: &'q mut BTreeMap<&'s Arc<str>, QueueView>, name: &'s Arc<str>) -> &'q mut QueueView {
-    let counts = || by_status([0; Status::ALL.len()]);
+    let counts = || count_by_status([0; Status::ALL.len()]);
     queues.entry(name).or_insert_with(|| QueueView { name: Arc::clone(name), counts: counts(), ..QueueView::default() })
 }
 
 /// Live jobs by status.
-fn by_status(counts: [usize; Status::ALL.len()]) -> BTreeMap<Box<str>, u64> {
+fn count_by_status(counts: [usize; Status::ALL.len()]) -> BTreeMap<Box<str>, u64> {
     let live = Status::ALL.into_iter().zip(counts).filter(|(status, _)| !status.is_final());
     live.map(|(status, count)| (status.name().into(), count as u64)).collect()
 }
@@ -70,11 +70,11 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::views::testing::Queue;
+    use crate::views::testing::TestQueue;
 
     #[test]
     fn jobs_that_are_put_aside_are_counted_apart() {
-        let mut queue = Queue::default();
+        let mut queue = TestQueue::default();
         let aside = queue.submit(json!({ "kind": "x", "queue": "mail" }));
         queue.apply(Command::Bury { ids: vec![aside], reason: None });
         let data = tempfile::tempdir().expect("a directory");

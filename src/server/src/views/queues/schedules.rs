@@ -3,46 +3,46 @@
 use std::sync::Arc;
 
 use raftq_api::{ScheduleView, Spec, hidden, hide_values};
-use raftq_core::rows::{Row, RowKey, Rows};
-use raftq_raft::{PinnedRows, View};
+use raftq_core::rows::{Row, RowKey, RowReader};
+use raftq_raft::{PinnedRows, StateView};
 use raftq_types::{
     ids::WallMs,
     job,
     refusal::Refusal,
-    schedule::{Next, Schedule, Timing},
+    schedule::{NextSlot, Schedule, Timing},
 };
 
 use crate::{
     calendar::{Calendar, definition},
     history::History,
     views::{
-        jobs::read::{self, AtIndex, WithRows, look_and_pin},
-        read_scope::Sight,
-        redaction::Veil,
+        jobs::read::{self, AtIndex, WithRows, query_and_pin},
+        read_scope::ReadScope,
+        redaction::Redaction,
     },
 };
 
 /// The number of upcoming runs listed for a schedule.
-const NEXT_TOLD: usize = 5;
+const UPCOMING_RUNS_SHOWN: usize = 5;
 
 /// Lists the schedules that the token can access, without their specs.
-pub fn schedules(view: &View, history: &History, sight: Option<&Sight>) -> AtIndex<Vec<ScheduleView>> {
-    let WithRows { index, rows, mut value } = look_and_pin(view, |state| {
-        let known = state.schedules().known().iter();
-        known.map(|(name, schedule)| shown(history, name, schedule)).collect::<Vec<_>>()
+pub fn list_schedules(view: &StateView, history: &History, sight: Option<&ReadScope>) -> AtIndex<Vec<ScheduleView>> {
+    let WithRows { index, rows, mut value } = query_and_pin(view, |state| {
+        let known = state.schedules().all().iter();
+        known.map(|(name, schedule)| schedule_view(history, name, schedule)).collect::<Vec<_>>()
     });
-    value.retain(|schedule| sight.is_none_or(|sight| is_in_reach(&*rows, &schedule.name, sight)));
+    value.retain(|schedule| sight.is_none_or(|sight| is_in_scope(&*rows, &schedule.name, sight)));
     AtIndex { index, value }
 }
 
 /// Returns whether the token can access the queue that the schedule submits to.
-pub fn is_in_reach(rows: &dyn Rows, name: &Arc<str>, sight: &Sight) -> bool {
+pub fn is_in_scope(rows: &dyn RowReader, name: &Arc<str>, sight: &ReadScope) -> bool {
     let spec = rows.get(&RowKey::ScheduleSpec(Arc::clone(name)));
-    matches!(spec, Some(Row::Spec(spec)) if sight.reaches(&spec.queue))
+    matches!(spec, Some(Row::Spec(spec)) if sight.includes_queue(&spec.queue))
 }
 
 /// A schedule, and the rows of the same log index.
-pub struct Found {
+pub struct ScheduleWithRows {
     pub index: u64,
     rows: Arc<PinnedRows>,
     name: Arc<str>,
@@ -51,56 +51,61 @@ pub struct Found {
     now: WallMs,
 }
 
-impl Found {
-    pub fn of(view: &View, name: &str) -> Result<Self, Refusal> {
+impl ScheduleWithRows {
+    pub fn find(view: &StateView, name: &str) -> Result<Self, Refusal> {
         let WithRows { index, rows, value: (schedule, now) } =
-            look_and_pin(view, |state| (state.schedules().known().get(name).cloned(), state.position().clocks.wall));
+            query_and_pin(view, |state| (state.schedules().all().get(name).cloned(), state.position().clocks.wall));
         let schedule = schedule.ok_or_else(|| Refusal::NoSchedule { name: name.into() })?;
         Ok(Self { index, rows, name: name.into(), schedule, now })
     }
 
-    pub fn is_in_reach(&self, sight: &Sight) -> bool {
-        is_in_reach(&*self.rows, &self.name, sight)
+    pub fn is_in_scope(&self, sight: &ReadScope) -> bool {
+        is_in_scope(&*self.rows, &self.name, sight)
     }
 
     /// Describes the schedule with its spec and upcoming runs. With `is_whole`, the spec is complete enough to redefine
     /// the schedule.
-    pub fn describe(&self, history: &History, veil: &Veil, is_whole: bool) -> ScheduleView {
+    pub fn describe(&self, history: &History, veil: &Redaction, is_whole: bool) -> ScheduleView {
         let Self { rows, name, schedule, now, .. } = self;
         let spec = match rows.get(&RowKey::ScheduleSpec(Arc::clone(name))) {
-            Some(Row::Spec(spec)) if veil.hides(Some(&schedule.created_by)) => {
-                Some(Box::new(without_values(&**rows, spec, is_whole)))
+            Some(Row::Spec(spec)) if veil.applies_to(Some(&schedule.created_by)) => {
+                Some(Box::new(redact_spec(&**rows, spec, is_whole)))
             }
             Some(Row::Spec(spec)) => {
                 let shown = Spec::from(&*spec);
-                Some(Box::new(if is_whole { with_all(&**rows, &spec, shown) } else { shown }))
+                Some(Box::new(if is_whole { with_omitted_fields(&**rows, &spec, shown) } else { shown }))
             }
             _ => None,
         };
-        let notes = reading_note(schedule, *now).into_iter().map(Into::into).collect();
-        ScheduleView { next: Some(upcoming(schedule, *now)), notes, spec, ..shown(history, name, schedule) }
+        let notes = redefinition_note(schedule, *now).into_iter().map(Into::into).collect();
+        ScheduleView {
+            next: Some(upcoming_runs(schedule, *now)),
+            notes,
+            spec,
+            ..schedule_view(history, name, schedule)
+        }
     }
 }
 
 /// The schedule, with its expression as the user typed it, and its last jobs.
-fn shown(history: &History, name: &Arc<str>, schedule: &Schedule) -> ScheduleView {
+fn schedule_view(history: &History, name: &Arc<str>, schedule: &Schedule) -> ScheduleView {
     let recent_jobs = history.recent_jobs(name, schedule.last_job);
     let view = ScheduleView::new(Arc::clone(name), schedule);
-    let cron = view.cron.as_deref().map(|stored| definition::typed(stored).into());
+    let cron = view.cron.as_deref().map(|stored| definition::to_typed_form(stored).into());
     ScheduleView { cron, recent_jobs, ..view }
 }
 
 /// Returns the spec with the values of its variables redacted.
-fn without_values(rows: &dyn Rows, mut spec: Arc<job::Spec>, is_whole: bool) -> Spec {
+fn redact_spec(rows: &dyn RowReader, mut spec: Arc<job::Spec>, is_whole: bool) -> Spec {
     hide_values(&mut spec);
     let shown = Spec::from(&*spec);
-    let shown = if is_whole { with_all(rows, &spec, shown) } else { shown };
+    let shown = if is_whole { with_omitted_fields(rows, &spec, shown) } else { shown };
     Spec { environment: shown.environment.map(hidden), ..shown }
 }
 
 /// Adds the fields that are normally omitted: the environment, which is long, and the reason, which each job shows.
-fn with_all(rows: &dyn Rows, spec: &job::Spec, shown: Spec) -> Spec {
-    let environment = spec.environment.and_then(|digest| read::json(rows, &RowKey::Environment(digest)));
+fn with_omitted_fields(rows: &dyn RowReader, spec: &job::Spec, shown: Spec) -> Spec {
+    let environment = spec.environment.and_then(|digest| read::read_json(rows, &RowKey::Environment(digest)));
     Spec {
         environment: environment.and_then(|json| serde_json::from_str(&json.0).ok()),
         reason: spec.reasons.first().map(|reason| reason.text.clone()),
@@ -110,17 +115,17 @@ fn with_all(rows: &dyn Rows, spec: &job::Spec, shown: Spec) -> Spec {
 
 /// Describes what would change if the schedule were redefined with the same expression, which an older version may have
 /// interpreted differently.
-fn reading_note(schedule: &Schedule, now: WallMs) -> Option<String> {
+fn redefinition_note(schedule: &Schedule, now: WallMs) -> Option<String> {
     let Timing::Cron { expression, time_zone } = &schedule.timing else { return None };
-    let expression = match definition::stored(&definition::typed(expression)) {
+    let expression = match definition::to_stored_form(&definition::to_typed_form(expression)) {
         Ok(stored) if *stored == **expression => return None,
         Ok(stored) => stored.into(),
         Err(refusal) => {
             return Some(format!("it keeps its slots, but could not be defined like this any more: {refusal}"));
         }
     };
-    let calendar = Calendar::read(&Timing::Cron { expression, time_zone: time_zone.clone() }, now).ok()?;
-    let next = calendar.text(calendar.after(now)?);
+    let calendar = Calendar::from_timing(&Timing::Cron { expression, time_zone: time_zone.clone() }, now).ok()?;
+    let next = calendar.format_slot(calendar.next_after(now)?);
     Some(format!(
         "it keeps the reading under which it was defined: a day is taken if one of its two day fields matches. \
          Once it is replaced (`--replace`) both must match, as in a crontab; the next slot would be {next}"
@@ -128,13 +133,16 @@ fn reading_note(schedule: &Schedule, now: WallMs) -> Option<String> {
 }
 
 /// The next slots.
-fn upcoming(schedule: &Schedule, now: WallMs) -> Vec<u64> {
-    let Ok(calendar) = Calendar::read(&schedule.timing, schedule.defined_at) else { return Vec::new() };
+fn upcoming_runs(schedule: &Schedule, now: WallMs) -> Vec<u64> {
+    let Ok(calendar) = Calendar::from_timing(&schedule.timing, schedule.defined_at) else { return Vec::new() };
     let first = match schedule.next {
         _ if schedule.paused => None,
-        Next::Slot(slot) => Some(slot),
-        Next::Unplanned => calendar.after(now),
-        Next::Never => None,
+        NextSlot::Slot(slot) => Some(slot),
+        NextSlot::Unplanned => calendar.next_after(now),
+        NextSlot::Never => None,
     };
-    std::iter::successors(first, |slot| calendar.after(*slot)).take(NEXT_TOLD).map(|slot| slot.0).collect()
+    std::iter::successors(first, |slot| calendar.next_after(*slot))
+        .take(UPCOMING_RUNS_SHOWN)
+        .map(|slot| slot.0)
+        .collect()
 }

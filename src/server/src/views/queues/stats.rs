@@ -6,32 +6,32 @@ use raftq_core::State;
 use raftq_types::job::Status;
 use serde_json::{Map, Value, json};
 
-use crate::waiters::Events;
+use crate::waiters::EventLog;
 
 /// No estimate is reported before this time, because early rates are unreliable.
-const MEASURED: Duration = Duration::from_secs(120);
+const MEASUREMENT_TIME_MIN: Duration = Duration::from_secs(120);
 
 /// Builds the statistics. The rates come from the `events` that this node has counted.
-pub fn stats(state: &State, events: &Events) -> Value {
+pub fn stats(state: &State, events: &EventLog) -> Value {
     let rates = events.rates();
-    let is_measured = events.counted() >= MEASURED;
+    let is_measured = events.measured_duration() >= MEASUREMENT_TIME_MIN;
     json!({
-        "live": live(state),
+        "live": live_counts(state),
         "live_jobs": state.live_count(),
-        "aside": state.counts()[Status::Buried as usize] - state.failed(),
+        "aside": state.status_counts()[Status::Buried as usize] - state.failed_count(),
         "ended": state.ended_count(),
         "totals": totals(state),
         "rates": { "submitted_per_s": round(rates.posted), "ended_per_s": round(rates.ended) },
         "etc_ms": is_measured.then(|| time_to_empty_ms(state, rates.ended)).flatten(),
-        "learned": learned(state),
+        "learned": learned_needs(state),
         "workers": state.workers().len(),
         "pool_running": state.pool_slots_taken(),
     })
 }
 
 /// Live jobs by status.
-fn live(state: &State) -> Map<String, Value> {
-    let counts = Status::ALL.into_iter().zip(state.counts());
+fn live_counts(state: &State) -> Map<String, Value> {
+    let counts = Status::ALL.into_iter().zip(state.status_counts());
     counts
         .filter(|(status, _)| !status.is_final())
         .map(|(status, count)| (status.name().into(), count.into()))
@@ -53,12 +53,12 @@ fn totals(state: &State) -> Value {
 
 /// Returns `None` while no jobs are finishing. Buried jobs are excluded because they don't finish without intervention.
 fn time_to_empty_ms(state: &State, ended_per_s: f64) -> Option<u64> {
-    let buried = state.counts()[Status::Buried as usize];
+    let buried = state.status_counts()[Status::Buried as usize];
     let ahead = state.live_count().saturating_sub(buried);
     (ended_per_s > 0.0).then(|| (ahead as f64 / ended_per_s * 1000.0) as u64)
 }
 
-fn learned(state: &State) -> Map<String, Value> {
+fn learned_needs(state: &State) -> Map<String, Value> {
     let of = state.learned().iter().filter(|(_, learned)| learned.runs() > 0);
     of.map(|(group, learned)| {
         let needs = json!({ "ram_mb": learned.ram_mb(), "time_s": learned.time_s(), "runs": learned.runs() });

@@ -10,22 +10,24 @@ const TIME_LIMIT: Duration = Duration::from_secs(30);
 
 /// A command failure, described in one sentence for operators.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Trouble {
+pub enum BackendError {
     /// The program rejected the request, so the request had no effect.
     #[error("{0}")]
-    Refused(String),
+    Rejected(String),
     /// The outcome is unknown.
     #[error("{0}")]
-    Unanswered(String),
+    OutcomeUnknown(String),
 }
 
 /// Runs a program to completion with `input` on standard input, and returns its standard output.
-pub async fn run(program: &str, arguments: &[String], input: &str) -> Result<String, Trouble> {
+pub async fn run(program: &str, arguments: &[String], input: &str) -> Result<String, BackendError> {
     match tokio::time::timeout(TIME_LIMIT, output(program, arguments, input)).await {
-        Err(_) => Err(Trouble::Unanswered(format!("{program} did not answer within {} s", TIME_LIMIT.as_secs()))),
-        Ok(Err(error)) => Err(Trouble::Unanswered(format!("{program} cannot be run: {error}"))),
+        Err(_) => {
+            Err(BackendError::OutcomeUnknown(format!("{program} did not answer within {} s", TIME_LIMIT.as_secs())))
+        }
+        Ok(Err(error)) => Err(BackendError::OutcomeUnknown(format!("{program} cannot be run: {error}"))),
         Ok(Ok(output)) if output.status.success() => Ok(String::from_utf8_lossy(&output.stdout).into_owned()),
-        Ok(Ok(output)) => Err(Trouble::Refused(complaint(program, &output))),
+        Ok(Ok(output)) => Err(BackendError::Rejected(error_summary(program, &output))),
     }
 }
 
@@ -34,11 +36,11 @@ async fn output(program: &str, arguments: &[String], input: &str) -> io::Result<
     command.args(arguments).stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).kill_on_drop(true);
     // The systemd notification socket is only for this process.
     command.env_remove("NOTIFY_SOCKET");
-    for (name, _) in std::env::vars_os().filter(|(name, _)| bends(program, &name.to_string_lossy())) {
+    for (name, _) in std::env::vars_os().filter(|(name, _)| is_option_variable(program, &name.to_string_lossy())) {
         command.env_remove(name);
     }
     // SAFETY: prctl is a system call, and allocates nothing.
-    unsafe { command.pre_exec(end_with_parent) };
+    unsafe { command.pre_exec(kill_on_parent_exit) };
     let mut child = command.spawn()?;
     let mut stdin = child.stdin.take().expect("it is a pipe");
     let write = async move {
@@ -52,7 +54,7 @@ async fn output(program: &str, arguments: &[String], input: &str) -> io::Result<
 /// Returns whether an environment variable changes the program's behavior like an option. Such variables are meant for
 /// interactive use. For example, `SQUEUE_STATES=RUNNING` hides pending workers, which would then be resubmitted.
 /// `sbatch` retains its variables because they may specify the account.
-fn bends(program: &str, variable: &str) -> bool {
+fn is_option_variable(program: &str, variable: &str) -> bool {
     match program {
         // With this variable, `sbatch` would block until the workers exit.
         "sbatch" => variable == "SBATCH_WAIT",
@@ -62,13 +64,13 @@ fn bends(program: &str, variable: &str) -> bool {
 
 /// Kills the command if this process dies. An orphaned command could otherwise submit workers after a successor takes
 /// over.
-fn end_with_parent() -> io::Result<()> {
+fn kill_on_parent_exit() -> io::Result<()> {
     set_pdeathsig(Signal::SIGKILL).map_err(io::Error::from)
 }
 
 /// Returns the error output, such as `sbatch: error: Memory specification can not be satisfied`, or else the exit
 /// status.
-fn complaint(program: &str, output: &std::process::Output) -> String {
+fn error_summary(program: &str, output: &std::process::Output) -> String {
     let said = String::from_utf8_lossy(&output.stderr);
     let said = said.lines().map(str::trim).filter(|line| !line.is_empty());
     // Use the last two lines, because the final line often reports only the failure and not the cause.
@@ -84,7 +86,7 @@ fn complaint(program: &str, output: &std::process::Output) -> String {
 mod tests {
     use super::*;
 
-    async fn shell(line: &str) -> Result<String, Trouble> {
+    async fn shell(line: &str) -> Result<String, BackendError> {
         run("sh", &["-c".to_owned(), line.to_owned()], "given").await
     }
 
@@ -96,7 +98,7 @@ mod tests {
             ("echo sh: no >&2; exit 1", "sh: no"),
             ("exit 3", "sh ended with exit status: 3"),
         ] {
-            assert_eq!(shell(line).await, Err(Trouble::Refused(sentence.to_owned())));
+            assert_eq!(shell(line).await, Err(BackendError::Rejected(sentence.to_owned())));
         }
         let missing = run("no-such-program", &[], "").await.expect_err("it is not there");
         assert!(missing.to_string().starts_with("no-such-program cannot be run: "), "{missing}");
@@ -113,7 +115,7 @@ mod tests {
             ("sbatch", "SBATCH_ACCOUNT", false),
             ("sbatch", "SBATCH_WAIT", true),
         ] {
-            assert_eq!(bends(program, variable), expected, "{program} {variable}");
+            assert_eq!(is_option_variable(program, variable), expected, "{program} {variable}");
         }
     }
 }

@@ -13,45 +13,45 @@ use nix::{
 };
 use tokio::process::Command;
 
-use super::exec::Trouble;
+use super::exec::BackendError;
 use crate::{
     Capacity,
     autoscaler::{
-        launch::{Entry, Launch, State},
+        launch::{BatchJob, BatchJobState, WorkerTemplate},
         partition::Partition,
-        size::Size,
+        size::WorkerSize,
     },
 };
 
 pub fn partitions() -> Vec<Partition> {
-    let machine = Capacity::of_machine(&std::env::temp_dir());
+    let machine = Capacity::detect(&std::env::temp_dir());
     let (cores, ram_mb) = (Some(machine.cores_milli / 1000), Some(machine.ram_mb));
     vec![Partition { name: "this machine".to_owned(), is_default: true, cores, ram_mb, time_s: None }]
 }
 
-pub fn entries(launch: &Launch) -> Vec<Entry> {
+pub fn list_workers(launch: &WorkerTemplate) -> Vec<BatchJob> {
     let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
     let entry = |process: fs::DirEntry| {
         let id = process.file_name().into_string().ok().filter(|id| id.parse::<u32>().is_ok())?;
         // An exited process no longer has a command line.
         let line = fs::read(process.path().join("cmdline")).ok()?;
-        Some(Entry { id, size: size(launch, &line)?, state: State::Runs })
+        Some(BatchJob { id, size: size(launch, &line)?, state: BatchJobState::Running })
     };
     processes.filter_map(entry).collect()
 }
 
 /// Parses the worker size from a command line. Returns `None` if the process is not one of our workers.
-fn size(launch: &Launch, line: &[u8]) -> Option<Size> {
+fn size(launch: &WorkerTemplate, line: &[u8]) -> Option<WorkerSize> {
     let words: Vec<&str> = line.split(|byte| *byte == 0).map(|word| std::str::from_utf8(word).unwrap_or("")).collect();
     let name = words.iter().position(|word| *word == "--name").and_then(|at| words.get(at + 1))?;
-    launch.size_of(name).filter(|_| words.get(1) == Some(&"worker"))
+    launch.parse_size(name).filter(|_| words.get(1) == Some(&"worker"))
 }
 
 /// Starts up to `count` workers, as the remaining capacity allows, and returns the number started.
-pub fn submit(launch: &Launch, size: Size, count: u64) -> Result<u64, Trouble> {
-    let machine = Capacity::of_machine(&std::env::temp_dir());
+pub fn submit(launch: &WorkerTemplate, size: WorkerSize, count: u64) -> Result<u64, BackendError> {
+    let machine = Capacity::detect(&std::env::temp_dir());
     let (mut cores, mut ram_mb) = (machine.cores_milli / 1000, machine.ram_mb);
-    for entry in entries(launch) {
+    for entry in list_workers(launch) {
         cores = cores.saturating_sub(entry.size.cores);
         ram_mb = ram_mb.saturating_sub(entry.size.ram_mb);
     }
@@ -60,9 +60,10 @@ pub fn submit(launch: &Launch, size: Size, count: u64) -> Result<u64, Trouble> {
     Ok(fitting)
 }
 
-fn start(launch: &Launch, size: Size) -> Result<(), Trouble> {
-    let trouble =
-        |error: std::io::Error| Trouble::Unanswered(format!("{} cannot be started: {error}", launch.program.display()));
+fn start(launch: &WorkerTemplate, size: WorkerSize) -> Result<(), BackendError> {
+    let trouble = |error: std::io::Error| {
+        BackendError::OutcomeUnknown(format!("{} cannot be started: {error}", launch.program.display()))
+    };
     let mut command = Command::new(&launch.program);
     command.args(launch.arguments(size, None));
     command.args(["--name", &format!("{}-{:08x}", launch.name(size), rand::random::<u32>())]);
@@ -70,17 +71,17 @@ fn start(launch: &Launch, size: Size) -> Result<(), Trouble> {
     command.process_group(0).stdin(Stdio::null()).stdout(Stdio::null()).env_remove("NOTIFY_SOCKET");
     if let Some(log) = &launch.log {
         let log = OpenOptions::new().create(true).append(true).open(log);
-        command.stderr(
-            log.map_err(|error| Trouble::Unanswered(format!("the log of the workers cannot be opened: {error}")))?,
-        );
+        command.stderr(log.map_err(|error| {
+            BackendError::OutcomeUnknown(format!("the log of the workers cannot be opened: {error}"))
+        })?);
     }
     // The runtime reaps the process after it exits.
     command.spawn().map(drop).map_err(trouble)
 }
 
 /// Sends SIGTERM to all workers, which stop and release their jobs. Returns the number of workers.
-pub fn stop(launch: &Launch) -> usize {
-    let workers = entries(launch);
+pub fn stop(launch: &WorkerTemplate) -> usize {
+    let workers = list_workers(launch);
     for worker in &workers {
         let pid = worker.id.parse().expect("the id of a local worker is a number");
         // The worker may have already exited.
@@ -95,7 +96,7 @@ mod tests {
 
     #[test]
     fn workers_are_known_by_their_command_lines() {
-        let launch = Launch { prefix: "raftq-1-".into(), ..Launch::default() };
+        let launch = WorkerTemplate { prefix: "raftq-1-".into(), ..WorkerTemplate::default() };
         for (line, is_ours) in [
             ("/bin/raftq worker --slots 1 --name raftq-1-c1m1024t0-ab", true),
             ("/bin/raftq worker --name raftq-2-c1m1024t0-ab", false),
@@ -105,7 +106,7 @@ mod tests {
         ] {
             assert_eq!(size(&launch, line.replace(' ', "\0").as_bytes()).is_some(), is_ours, "{line}");
         }
-        assert_eq!(entries(&launch), []);
+        assert_eq!(list_workers(&launch), []);
     }
 
     #[test]

@@ -8,87 +8,87 @@ mod slurm;
 use std::{fmt, time::Duration};
 
 use super::{
-    backend::exec::Trouble,
-    launch::{Entry, Launch},
+    backend::exec::BackendError,
+    launch::{BatchJob, WorkerTemplate},
     partition::{Allocation, Partition},
-    size::Size,
+    size::WorkerSize,
 };
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Via {
+pub enum BackendKind {
     Slurm,
     Lsf,
     Local,
 }
 
-impl fmt::Display for Via {
+impl fmt::Display for BackendKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Via::Slurm => "slurm",
-            Via::Lsf => "lsf",
-            Via::Local => "local",
+            BackendKind::Slurm => "slurm",
+            BackendKind::Lsf => "lsf",
+            BackendKind::Local => "local",
         })
     }
 }
 
 /// A batch system, and how it starts workers.
-pub struct System {
-    pub via: Via,
-    pub launch: Launch,
+pub struct Backend {
+    pub via: BackendKind,
+    pub launch: WorkerTemplate,
 }
 
-impl System {
+impl Backend {
     /// Returns the partitions that currently accept jobs.
-    pub async fn partitions(&self) -> Result<Vec<Partition>, Trouble> {
+    pub async fn partitions(&self) -> Result<Vec<Partition>, BackendError> {
         match self.via {
-            Via::Slurm => slurm::partitions(&self.launch).await,
-            Via::Lsf => lsf::partitions().await,
-            Via::Local => Ok(local::partitions()),
+            BackendKind::Slurm => slurm::partitions(&self.launch).await,
+            BackendKind::Lsf => lsf::partitions().await,
+            BackendKind::Local => Ok(local::partitions()),
         }
     }
 
     /// Returns our pending and running workers.
-    pub async fn entries(&self) -> Result<Vec<Entry>, Trouble> {
+    pub async fn list_workers(&self) -> Result<Vec<BatchJob>, BackendError> {
         match self.via {
-            Via::Slurm => slurm::entries(&self.launch).await,
-            Via::Lsf => lsf::entries(&self.launch).await,
-            Via::Local => Ok(local::entries(&self.launch)),
+            BackendKind::Slurm => slurm::list_workers(&self.launch).await,
+            BackendKind::Lsf => lsf::list_workers(&self.launch).await,
+            BackendKind::Local => Ok(local::list_workers(&self.launch)),
         }
     }
 
     /// Returns the number of workers submitted, which can be less than `count` for local workers.
-    pub async fn submit(&self, size: Size, count: u64, allocation: &Allocation) -> Result<u64, Trouble> {
+    pub async fn submit(&self, size: WorkerSize, count: u64, allocation: &Allocation) -> Result<u64, BackendError> {
         match self.via {
-            Via::Slurm => slurm::submit(&self.launch, size, count, allocation).await,
-            Via::Lsf => lsf::submit(&self.launch, size, count, allocation).await,
-            Via::Local => local::submit(&self.launch, size, count),
+            BackendKind::Slurm => slurm::submit(&self.launch, size, count, allocation).await,
+            BackendKind::Lsf => lsf::submit(&self.launch, size, count, allocation).await,
+            BackendKind::Local => local::submit(&self.launch, size, count),
         }
     }
 
     /// Withdraws workers that wait for a machine.
-    pub async fn withdraw(&self, ids: &[String]) -> Result<(), Trouble> {
+    pub async fn withdraw(&self, ids: &[String]) -> Result<(), BackendError> {
         match self.via {
-            Via::Slurm => slurm::withdraw(&self.launch, ids).await,
-            Via::Lsf => lsf::withdraw(ids).await,
+            BackendKind::Slurm => slurm::withdraw(&self.launch, ids).await,
+            BackendKind::Lsf => lsf::withdraw(ids).await,
             // Local workers are never pending.
-            Via::Local => Ok(()),
+            BackendKind::Local => Ok(()),
         }
     }
 
     /// Withdraws workers that the batch system holds back.
-    pub async fn withdraw_held(&self, ids: &[String]) -> Result<(), Trouble> {
+    pub async fn withdraw_held(&self, ids: &[String]) -> Result<(), BackendError> {
         match self.via {
-            Via::Slurm => slurm::withdraw_held(&self.launch, ids).await,
-            Via::Lsf => lsf::withdraw(ids).await,
-            Via::Local => Ok(()),
+            BackendKind::Slurm => slurm::withdraw_held(&self.launch, ids).await,
+            BackendKind::Lsf => lsf::withdraw(ids).await,
+            BackendKind::Local => Ok(()),
         }
     }
 
-    /// Returns how long a submitted worker can take to appear in [`Self::entries`].
-    pub fn lag(&self) -> Duration {
+    /// Returns how long a submitted worker can take to appear in [`Self::list_workers`].
+    pub fn listing_delay(&self) -> Duration {
         match self.via {
-            Via::Slurm | Via::Local => Duration::ZERO,
-            Via::Lsf => Duration::from_secs(10),
+            BackendKind::Slurm | BackendKind::Local => Duration::ZERO,
+            BackendKind::Lsf => Duration::from_secs(10),
         }
     }
 }

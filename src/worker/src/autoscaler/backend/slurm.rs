@@ -2,24 +2,24 @@
 
 use std::iter;
 
-use super::exec::{Trouble, run};
+use super::exec::{BackendError, run};
 use crate::autoscaler::{
-    launch::{Entry, Launch, State},
+    launch::{BatchJob, BatchJobState, WorkerTemplate},
     partition::{Allocation, Partition},
-    size::Size,
+    size::WorkerSize,
 };
 
 /// The memory that `sinfo` reports for machines whose memory is not configured.
 const UNKNOWN_RAM_MB: u64 = 1;
 
-pub async fn partitions(launch: &Launch) -> Result<Vec<Partition>, Trouble> {
+pub async fn partitions(launch: &WorkerTemplate) -> Result<Vec<Partition>, BackendError> {
     // With --exact, each distinct machine configuration has a separate line.
-    let answer = ask(launch, "sinfo", &["--noheader", "--exact", "--format=%P|%l|%c|%m|%a"]).await?;
-    Ok(answer.lines().filter_map(partition).collect())
+    let answer = run_slurm_command(launch, "sinfo", &["--noheader", "--exact", "--format=%P|%l|%c|%m|%a"]).await?;
+    Ok(answer.lines().filter_map(parse_partition).collect())
 }
 
 /// `short*|10:00|4|8000|up`
-fn partition(line: &str) -> Option<Partition> {
+fn parse_partition(line: &str) -> Option<Partition> {
     let fields: Vec<&str> = line.trim().split('|').collect();
     let [name, time, cores, ram_mb, "up"] = fields[..] else { return None };
     let number = |text: &str| text.trim_end_matches('+').parse().ok();
@@ -28,12 +28,12 @@ fn partition(line: &str) -> Option<Partition> {
         is_default: name.ends_with('*'),
         cores: number(cores),
         ram_mb: number(ram_mb).filter(|ram_mb| *ram_mb > UNKNOWN_RAM_MB),
-        time_s: seconds(time),
+        time_s: parse_time_limit(time),
     })
 }
 
 /// `1-02:03:04`, `02:03:04`, `03:04` or `infinite`.
-fn seconds(text: &str) -> Option<u64> {
+fn parse_time_limit(text: &str) -> Option<u64> {
     let (days, clock) = text.split_once('-').unwrap_or(("0", text));
     let parts: Option<Vec<u64>> = clock.split(':').map(|part| part.parse().ok()).collect();
     let clock = parts?.into_iter().fold(0, |sum, part| sum * 60 + part);
@@ -41,46 +41,51 @@ fn seconds(text: &str) -> Option<u64> {
 }
 
 /// Queries only this user's entries, which is cheap for Slurm regardless of the queue length.
-pub async fn entries(launch: &Launch) -> Result<Vec<Entry>, Trouble> {
+pub async fn list_workers(launch: &WorkerTemplate) -> Result<Vec<BatchJob>, BackendError> {
     // Older Slurm installations do not support `--me`.
     let user = format!("--user={}", nix::unistd::geteuid());
-    let answer = ask(launch, "squeue", &["--noheader", "--array", &user, "--format=%i|%t|%j|%r"]).await?;
-    Ok(answer.lines().filter_map(|line| entry(launch, line)).collect())
+    let answer = run_slurm_command(launch, "squeue", &["--noheader", "--array", &user, "--format=%i|%t|%j|%r"]).await?;
+    Ok(answer.lines().filter_map(|line| parse_batch_job(launch, line)).collect())
 }
 
 /// `17_3|PD|raftq-12ab-c1m1024t30|Resources`
-fn entry(launch: &Launch, line: &str) -> Option<Entry> {
+fn parse_batch_job(launch: &WorkerTemplate, line: &str) -> Option<BatchJob> {
     let fields: Vec<&str> = line.trim().splitn(4, '|').collect();
     let [id, state, name, reason] = fields[..] else { return None };
     let state = match state {
         // In a completing entry, the worker has already exited.
         "CG" => return None,
-        "PD" if is_for_good(reason) => State::Held(reason.to_owned()),
-        "PD" => State::Waits,
+        "PD" if needs_intervention(reason) => BatchJobState::Held(reason.to_owned()),
+        "PD" => BatchJobState::Pending,
         // The entry was requeued and held, either manually or after a failed launch.
-        "RH" | "SE" => State::Held(reason.to_owned()),
-        "S" | "ST" => State::Suspended,
-        _ => State::Runs,
+        "RH" | "SE" => BatchJobState::Held(reason.to_owned()),
+        "S" | "ST" => BatchJobState::Suspended,
+        _ => BatchJobState::Running,
     };
-    Some(Entry { id: id.to_owned(), size: launch.size_of(name)?, state })
+    Some(BatchJob { id: id.to_owned(), size: launch.parse_size(name)?, state })
 }
 
 /// Returns whether a pending reason requires manual intervention, such as `JobHeldAdmin`, `launch failed requeued held`
 /// or an unsatisfiable request.
-fn is_for_good(reason: &str) -> bool {
+fn needs_intervention(reason: &str) -> bool {
     let reason = reason.to_lowercase();
     reason.contains("held")
         || ["badconstraints", "dependencyneversatisfied", "invalidaccount", "invalidqos"].contains(&reason.as_str())
 }
 
-pub async fn submit(launch: &Launch, size: Size, count: u64, allocation: &Allocation) -> Result<u64, Trouble> {
+pub async fn submit(
+    launch: &WorkerTemplate,
+    size: WorkerSize,
+    count: u64,
+    allocation: &Allocation,
+) -> Result<u64, BackendError> {
     let script = launch.script(size, allocation.time_s, "${SLURM_ARRAY_JOB_ID}_${SLURM_ARRAY_TASK_ID}");
     run("sbatch", &arguments(launch, size, count, allocation), &script).await.map(|_| count)
 }
 
 /// Builds the `sbatch` arguments. The last occurrence of an option wins, so user options come after the overridable
-/// defaults and before the options that [`entries`] relies on to find the workers.
-fn arguments(launch: &Launch, size: Size, count: u64, allocation: &Allocation) -> Vec<String> {
+/// defaults and before the options that [`list_workers`] relies on to find the workers.
+fn arguments(launch: &WorkerTemplate, size: WorkerSize, count: u64, allocation: &Allocation) -> Vec<String> {
     let Allocation { partition, ram_mb, time_s, is_ram_known } = allocation;
     let log = launch.log.as_ref().map_or("/dev/null".to_owned(), |log| log.display().to_string());
     let mut words = vec![
@@ -99,25 +104,25 @@ fn arguments(launch: &Launch, size: Size, count: u64, allocation: &Allocation) -
 }
 
 /// Cancels the given entries if they are still pending.
-pub async fn withdraw(launch: &Launch, ids: &[String]) -> Result<(), Trouble> {
+pub async fn withdraw(launch: &WorkerTemplate, ids: &[String]) -> Result<(), BackendError> {
     let ids = ids.iter().map(String::as_str);
-    ask(launch, "scancel", &iter::once("--state=PENDING").chain(ids).collect::<Vec<_>>()).await.map(drop)
+    run_slurm_command(launch, "scancel", &iter::once("--state=PENDING").chain(ids).collect::<Vec<_>>()).await.map(drop)
 }
 
 /// Cancels held entries without a state filter, because `scancel` does not consider all of them PENDING.
-pub async fn withdraw_held(launch: &Launch, ids: &[String]) -> Result<(), Trouble> {
-    ask(launch, "scancel", &ids.iter().map(String::as_str).collect::<Vec<_>>()).await.map(drop)
+pub async fn withdraw_held(launch: &WorkerTemplate, ids: &[String]) -> Result<(), BackendError> {
+    run_slurm_command(launch, "scancel", &ids.iter().map(String::as_str).collect::<Vec<_>>()).await.map(drop)
 }
 
 /// Runs a Slurm command against the clusters that `sbatch` submits to.
-async fn ask(launch: &Launch, program: &str, words: &[&str]) -> Result<String, Trouble> {
+async fn run_slurm_command(launch: &WorkerTemplate, program: &str, words: &[&str]) -> Result<String, BackendError> {
     let words = words.iter().map(|word| (*word).to_owned());
-    run(program, &clusters(&launch.options).into_iter().chain(words).collect::<Vec<_>>(), "").await
+    run(program, &clusters_option(&launch.options).into_iter().chain(words).collect::<Vec<_>>(), "").await
 }
 
 /// Returns a `--clusters` option that matches the user's `sbatch` options or `SBATCH_CLUSTERS`, which other commands
 /// ignore.
-fn clusters(options: &[String]) -> Option<String> {
+fn clusters_option(options: &[String]) -> Option<String> {
     let next = |at: usize| options.get(at + 1).cloned();
     let mut named = options.iter().enumerate().filter_map(|(at, option)| match option.as_str() {
         "-M" | "--clusters" | "--cluster" => next(at),
@@ -135,48 +140,48 @@ mod tests {
     fn lines_of_slurm_are_read() {
         let short =
             Partition { name: "short".into(), is_default: true, cores: Some(4), ram_mb: Some(8000), time_s: Some(600) };
-        assert_eq!(partition("short*|10:00|4|8000|up"), Some(short));
-        let long = partition("long|infinite|4+|8000+|up").expect("it is up");
+        assert_eq!(parse_partition("short*|10:00|4|8000|up"), Some(short));
+        let long = parse_partition("long|infinite|4+|8000+|up").expect("it is up");
         assert_eq!((long.is_default, long.cores, long.time_s), (false, Some(4), None));
-        assert_eq!(partition("plain|infinite|4|1|up").expect("it is up").ram_mb, None);
-        assert_eq!(partition("old|1:00|4|8000|down"), None);
+        assert_eq!(parse_partition("plain|infinite|4|1|up").expect("it is up").ram_mb, None);
+        assert_eq!(parse_partition("old|1:00|4|8000|down"), None);
         for (text, expected) in
             [("1-02:03:04", Some(93_784)), ("02:03:04", Some(7384)), ("30:00", Some(1800)), ("n/a", None)]
         {
-            assert_eq!(seconds(text), expected, "{text}");
+            assert_eq!(parse_time_limit(text), expected, "{text}");
         }
     }
 
     #[test]
     fn entries_that_get_no_machine_are_held() {
-        let launch = Launch { prefix: "raftq-1-".into(), ..Launch::default() };
-        let held = |reason: &str| State::Held(reason.to_owned());
+        let launch = WorkerTemplate { prefix: "raftq-1-".into(), ..WorkerTemplate::default() };
+        let held = |reason: &str| BatchJobState::Held(reason.to_owned());
         for (state, reason, expected) in [
-            ("PD", "Resources", State::Waits),
-            ("PD", "ReqNodeNotAvail, UnavailableNodes:n1", State::Waits),
+            ("PD", "Resources", BatchJobState::Pending),
+            ("PD", "ReqNodeNotAvail, UnavailableNodes:n1", BatchJobState::Pending),
             ("PD", "JobHeldUser", held("JobHeldUser")),
             ("PD", "launch failed requeued held", held("launch failed requeued held")),
             ("PD", "BadConstraints", held("BadConstraints")),
             ("RH", "JobHeldAdmin", held("JobHeldAdmin")),
-            ("R", "None", State::Runs),
-            ("CF", "None", State::Runs),
-            ("S", "None", State::Suspended),
+            ("R", "None", BatchJobState::Running),
+            ("CF", "None", BatchJobState::Running),
+            ("S", "None", BatchJobState::Suspended),
         ] {
-            let entry = entry(&launch, &format!("17_3|{state}|raftq-1-c1m1024t30|{reason}")).expect("ours");
+            let entry = parse_batch_job(&launch, &format!("17_3|{state}|raftq-1-c1m1024t30|{reason}")).expect("ours");
             let size = "c1m1024t30".parse().expect("a size");
-            assert_eq!(entry, Entry { id: "17_3".into(), size, state: expected }, "{reason}");
+            assert_eq!(entry, BatchJob { id: "17_3".into(), size, state: expected }, "{reason}");
         }
         for others in ["17_3|CG|raftq-1-c1m1024t30|None", "17|PD|sleep|None", ""] {
-            assert_eq!(entry(&launch, others), None, "{others}");
+            assert_eq!(parse_batch_job(&launch, others), None, "{others}");
         }
     }
 
     #[test]
     fn options_of_the_user_hide_no_worker() {
         let options = ["--time=5", "--job-name=mine", "-M", "gpu"].map(str::to_owned).to_vec();
-        let launch = Launch { prefix: "raftq-1-".into(), options, ..Launch::default() };
+        let launch = WorkerTemplate { prefix: "raftq-1-".into(), options, ..WorkerTemplate::default() };
         let known = Allocation { partition: "short".into(), ram_mb: 1124, time_s: 600, is_ram_known: true };
-        let size: Size = "c1m1024t5".parse().expect("a size");
+        let size: WorkerSize = "c1m1024t5".parse().expect("a size");
         let words = arguments(&launch, size, 3, &known);
         let place = |word: &str| words.iter().position(|it| it == word);
         assert!(place("--time=10") < place("--time=5"), "{words:?}");
@@ -185,10 +190,10 @@ mod tests {
         let words = arguments(&launch, size, 3, &Allocation { is_ram_known: false, ..known });
         assert!(!words.iter().any(|word| word.starts_with("--mem")), "{words:?}");
 
-        assert_eq!(clusters(&launch.options).as_deref(), Some("--clusters=gpu"));
+        assert_eq!(clusters_option(&launch.options).as_deref(), Some("--clusters=gpu"));
         for option in ["--clusters=gpu", "--cluster=gpu", "-Mgpu"] {
-            assert_eq!(clusters(&[option.to_owned()]).as_deref(), Some("--clusters=gpu"), "{option}");
+            assert_eq!(clusters_option(&[option.to_owned()]).as_deref(), Some("--clusters=gpu"), "{option}");
         }
-        assert_eq!(clusters(&["--mail-user=x".to_owned()]), None);
+        assert_eq!(clusters_option(&["--mail-user=x".to_owned()]), None);
     }
 }

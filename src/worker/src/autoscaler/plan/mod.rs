@@ -2,15 +2,15 @@
 
 use std::collections::BTreeMap;
 
-use super::size::Size;
+use super::size::WorkerSize;
 
 /// The amount of work that justifies one worker. The plan never requests more workers than there are jobs.
-const WORK_OF_ONE_S: u64 = 1800;
+const WORK_PER_WORKER_S: u64 = 1800;
 
 /// Jobs that could run now on a worker of this size.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Wanted {
-    pub size: Size,
+pub struct SizeDemand {
+    pub size: WorkerSize,
     pub jobs: u64,
     /// The total duration of the jobs if run sequentially.
     pub work_s: u64,
@@ -20,7 +20,7 @@ pub struct Wanted {
 
 /// The workers of one size that the batch system knows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Existing {
+pub struct WorkerCounts {
     /// Workers that are waiting for a machine.
     pub waiting: u64,
     pub running: u64,
@@ -29,7 +29,7 @@ pub struct Existing {
 }
 
 #[derive(Clone, Copy, Debug)]
-pub struct Bounds {
+pub struct WorkerLimits {
     /// The maximum number of workers, including pending workers.
     pub max: u64,
     /// The maximum number of pending workers.
@@ -37,33 +37,33 @@ pub struct Bounds {
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Plan {
+pub struct ScalingPlan {
     /// Ordered by descending priority.
-    pub submit: Vec<(Size, u64)>,
-    pub withdraw: Vec<(Size, u64)>,
+    pub submit: Vec<(WorkerSize, u64)>,
+    pub withdraw: Vec<(WorkerSize, u64)>,
     /// Pending workers that are not currently needed. The next round withdraws any that are still surplus.
-    pub surplus: BTreeMap<Size, u64>,
+    pub surplus: BTreeMap<WorkerSize, u64>,
 }
 
 /// Computes the plan. `wanted` must be in priority order and contain each size once. `before` is the previous round's
 /// surplus.
 pub fn plan(
-    wanted: &[Wanted],
-    existing: &BTreeMap<Size, Existing>,
-    before: &BTreeMap<Size, u64>,
-    bounds: Bounds,
-) -> Plan {
-    let sum = |count: fn(&Existing) -> u64| existing.values().map(count).sum::<u64>();
+    wanted: &[SizeDemand],
+    existing: &BTreeMap<WorkerSize, WorkerCounts>,
+    before: &BTreeMap<WorkerSize, u64>,
+    bounds: WorkerLimits,
+) -> ScalingPlan {
+    let sum = |count: fn(&WorkerCounts) -> u64| existing.values().map(count).sum::<u64>();
     let mut room = bounds.max.saturating_sub(sum(|one| one.waiting + one.running));
     let mut waiting_room = bounds.max_waiting.saturating_sub(sum(|one| one.waiting));
     // Busy workers are always needed. The rest of `max` goes to the highest-priority jobs.
     let mut useful = bounds.max.saturating_sub(sum(|one| one.busy));
-    let mut plan = Plan::default();
+    let mut plan = ScalingPlan::default();
     let mut needed = BTreeMap::new();
     for one in wanted {
         let there = existing.get(&one.size).copied().unwrap_or_default();
         let most = if one.is_refused { there.free().min(useful) } else { useful };
-        let workers = workers(one, there.busy).min(most);
+        let workers = additional_workers(one, there.busy).min(most);
         useful -= workers;
         needed.insert(one.size, workers);
         let missing = workers.saturating_sub(there.free()).min(room).min(waiting_room);
@@ -89,16 +89,16 @@ pub fn plan(
 
 /// Returns the number of workers needed in addition to the `busy` workers, which will soon be free if the jobs are
 /// short.
-fn workers(wanted: &Wanted, busy: u64) -> u64 {
+fn additional_workers(wanted: &SizeDemand, busy: u64) -> u64 {
     let length_s = wanted.work_s.div_ceil(wanted.jobs.max(1));
-    let done_by_busy_s = busy.saturating_mul(WORK_OF_ONE_S.saturating_sub(length_s));
+    let done_by_busy_s = busy.saturating_mul(WORK_PER_WORKER_S.saturating_sub(length_s));
     match wanted.work_s.saturating_sub(done_by_busy_s) {
         0 if busy > 0 => 0,
-        left_s => left_s.div_ceil(WORK_OF_ONE_S).clamp(1, wanted.jobs.max(1)),
+        left_s => left_s.div_ceil(WORK_PER_WORKER_S).clamp(1, wanted.jobs.max(1)),
     }
 }
 
-impl Existing {
+impl WorkerCounts {
     /// Returns the number of workers that can take a queued job, either now or once they start.
     fn free(self) -> u64 {
         self.waiting + self.running.saturating_sub(self.busy)

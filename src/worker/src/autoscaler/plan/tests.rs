@@ -2,23 +2,23 @@ use proptest::{collection::vec, prelude::*};
 
 use super::*;
 
-const BOUNDS: Bounds = Bounds { max: 20, max_waiting: 10 };
+const BOUNDS: WorkerLimits = WorkerLimits { max: 20, max_waiting: 10 };
 
-fn size(cores: u64) -> Size {
-    Size { cores, ram_mb: 1024, time_s: 1800 }
+fn size(cores: u64) -> WorkerSize {
+    WorkerSize { cores, ram_mb: 1024, time_s: 1800 }
 }
 
 /// Jobs of half an hour each.
-fn long(cores: u64, jobs: u64) -> Wanted {
-    Wanted { size: size(cores), jobs, work_s: jobs * 1800, is_refused: false }
+fn long(cores: u64, jobs: u64) -> SizeDemand {
+    SizeDemand { size: size(cores), jobs, work_s: jobs * 1800, is_refused: false }
 }
 
-fn existing(all: &[(u64, u64, u64, u64)]) -> BTreeMap<Size, Existing> {
+fn existing(all: &[(u64, u64, u64, u64)]) -> BTreeMap<WorkerSize, WorkerCounts> {
     all.iter().map(|(cores, waiting, running, busy)| (size(*cores), at(*waiting, *running, *busy))).collect()
 }
 
-fn at(waiting: u64, running: u64, busy: u64) -> Existing {
-    Existing { waiting, running, busy }
+fn at(waiting: u64, running: u64, busy: u64) -> WorkerCounts {
+    WorkerCounts { waiting, running, busy }
 }
 
 #[test]
@@ -54,7 +54,7 @@ fn plan_gives_short_jobs_a_worker_together() {
         (2, 36_000, 1, 2),
         (2, 3600, 2, 2),
     ] {
-        let wanted = [Wanted { size: size(1), jobs, work_s, is_refused: false }];
+        let wanted = [SizeDemand { size: size(1), jobs, work_s, is_refused: false }];
         let plan = plan(&wanted, &existing(&[(1, 0, busy, busy)]), &BTreeMap::new(), BOUNDS);
         let submitted: u64 = plan.submit.iter().map(|(_, count)| count).sum();
         assert_eq!(submitted, workers, "{jobs} jobs, {work_s} s, {busy} busy");
@@ -77,7 +77,7 @@ fn plan_withdraws_waiting_ones_after_two_looks() {
 
 #[test]
 fn plan_neither_adds_to_a_refused_size_nor_takes_from_it() {
-    let wanted = [Wanted { is_refused: true, ..long(1, 30) }, long(2, 5)];
+    let wanted = [SizeDemand { is_refused: true, ..long(1, 30) }, long(2, 5)];
     let there = existing(&[(1, 4, 0, 0)]);
     let plan = plan(&wanted, &there, &BTreeMap::from([(size(1), 4)]), BOUNDS);
     assert_eq!((plan.submit, plan.withdraw), (vec![(size(2), 5)], vec![]));
@@ -86,7 +86,7 @@ fn plan_neither_adds_to_a_refused_size_nor_takes_from_it() {
 #[test]
 fn plan_makes_room_for_jobs_that_are_more_urgent() {
     let there = existing(&[(1, 10, 0, 0)]);
-    let bounds = Bounds { max: 10, max_waiting: 10 };
+    let bounds = WorkerLimits { max: 10, max_waiting: 10 };
     let wanted = [long(2, 4), long(1, 10)];
     let first = plan(&wanted, &there, &BTreeMap::new(), bounds);
     assert_eq!((&first.submit, first.surplus[&size(1)]), (&vec![], 4));
@@ -97,8 +97,8 @@ fn plan_makes_room_for_jobs_that_are_more_urgent() {
 }
 
 prop_compose! {
-    fn some_existing()(waiting in 0..20u64, running in 0..20u64, busy in 0..20u64) -> Existing {
-        Existing { waiting, running, busy: busy.min(running) }
+    fn some_existing()(waiting in 0..20u64, running in 0..20u64, busy in 0..20u64) -> WorkerCounts {
+        WorkerCounts { waiting, running, busy: busy.min(running) }
     }
 }
 
@@ -116,14 +116,14 @@ proptest! {
         max in 0..60u64,
         max_waiting in 0..30u64,
     ) {
-        let bounds = Bounds { max, max_waiting };
-        let mut there: BTreeMap<Size, Existing> = (1..).map(size).zip(there).collect();
-        let wish = |(size, (jobs, work_s, is_refused))| Wanted { size, jobs, work_s, is_refused };
-        let mut wanted: Vec<Wanted> = (1..).map(size).zip(wishes).map(wish).collect();
+        let bounds = WorkerLimits { max, max_waiting };
+        let mut there: BTreeMap<WorkerSize, WorkerCounts> = (1..).map(size).zip(there).collect();
+        let wish = |(size, (jobs, work_s, is_refused))| SizeDemand { size, jobs, work_s, is_refused };
+        let mut wanted: Vec<SizeDemand> = (1..).map(size).zip(wishes).map(wish).collect();
         // Priority is independent of size.
         wanted.reverse();
-        let count = |there: &BTreeMap<Size, Existing>| -> u64 { there.values().map(|it| it.waiting + it.running).sum() };
-        let waiting = |there: &BTreeMap<Size, Existing>| -> u64 { there.values().map(|it| it.waiting).sum() };
+        let count = |there: &BTreeMap<WorkerSize, WorkerCounts>| -> u64 { there.values().map(|it| it.waiting + it.running).sum() };
+        let waiting = |there: &BTreeMap<WorkerSize, WorkerCounts>| -> u64 { there.values().map(|it| it.waiting).sum() };
         let mut before = BTreeMap::new();
         // Two rounds confirm the surplus, the third submits into the freed capacity, and then the plan is stable.
         for look in 0..5 {

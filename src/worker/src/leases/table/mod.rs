@@ -11,22 +11,22 @@ mod tests;
 use std::collections::{BTreeMap, BTreeSet};
 
 use raftq_types::{
-    applied::{Claimed, LeaseState},
-    command::{LeaseAction, Report},
+    applied::{ClaimGrant, LeaseState},
+    command::{FinishReport, LeaseAction},
     ids::{JobId, LeaseId},
     job::{CancelSignal, Needs},
 };
 
 use super::{
-    Finish, LeaseCall,
-    batch_limit::{REQUEST_CALLS_MAX, first_request},
-    rejection::{Meaning, Refused},
+    FinishCall, LeaseCall,
+    batch_limit::{REQUEST_CALLS_MAX, count_fitting_calls},
+    rejection::{LeaseRejection, RejectionKind},
 };
-use crate::leases::actions::unstarted;
+use crate::leases::actions::unstarted_outcome;
 
 #[derive(Debug)]
 pub struct LeaseTable {
-    held: BTreeMap<LeaseId, Held>,
+    held: BTreeMap<LeaseId, LeaseEntry>,
     /// Calls that wait for the next request, in order.
     outbox: Vec<LeaseCall>,
     /// The calls of the request in flight.
@@ -44,9 +44,9 @@ impl Default for LeaseTable {
 
 /// A lease that this holder has, as far as it knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Held {
-    grant: Grant,
-    stage: Stage,
+struct LeaseEntry {
+    grant: LeaseGrant,
+    stage: LeaseStage,
     /// The sequence number of the last touch. The queue uses it to deduplicate the log lines of a retried touch.
     touches: u64,
     /// A call with the process id has been made.
@@ -54,7 +54,7 @@ struct Held {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum LeaseStage {
     /// The job is reserved. It runs once the queue has confirmed its start.
     Reserved,
     /// The queue has confirmed the start, and the job waits here for a slot.
@@ -62,16 +62,16 @@ enum Stage {
     /// The command's process tree is alive and takes a slot.
     Running,
     /// The lease is lost and the command is being killed. The outcome will not be reported.
-    Disowned,
+    Lost,
     /// The process tree is gone. A call with the outcome is queued or in flight.
     Reported,
 }
 
 /// What the holder must do after a response or a comparison.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Instruction {
+pub enum HolderInstruction {
     /// The queue granted the lease and confirmed its start: run the job.
-    Run(Grant),
+    Run(LeaseGrant),
     /// A user canceled the job: send TERM and later KILL, or KILL immediately.
     Stop(LeaseId, CancelSignal),
     /// The lease has been lost: kill the command.
@@ -84,7 +84,7 @@ pub enum Instruction {
 
 /// A lease to be run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Grant {
+pub struct LeaseGrant {
     pub job: JobId,
     pub op: u32,
     pub lease: LeaseId,
@@ -95,8 +95,8 @@ pub struct Grant {
     pub reruns: bool,
 }
 
-impl Grant {
-    pub fn new(claimed: &Claimed, needs: Needs, reruns: bool) -> Self {
+impl LeaseGrant {
+    pub fn new(claimed: &ClaimGrant, needs: Needs, reruns: bool) -> Self {
         Self { job: claimed.job, op: claimed.op, lease: claimed.lease, attempt: claimed.attempts, needs, reruns }
     }
 }
@@ -104,7 +104,7 @@ impl Grant {
 /// A lease of this holder, as the state has it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct GrantState {
-    pub grant: Grant,
+    pub grant: LeaseGrant,
     pub stop: Option<CancelSignal>,
     /// Whether the lease expires unless the holder finishes it soon. This applies to a pool lease if another node has
     /// been the leader since the grant.
@@ -113,24 +113,27 @@ pub struct GrantState {
 
 impl LeaseTable {
     /// How many slots are taken: by process trees that may be alive, and by grants that wait for their start.
-    pub fn occupied(&self) -> usize {
-        self.needs().count()
+    pub fn occupied_slots(&self) -> usize {
+        self.resource_requests().count()
     }
 
     /// Returns the resource requests of the jobs that occupy a slot.
-    pub fn needs(&self) -> impl Iterator<Item = Needs> + '_ {
-        let takes_a_slot = |held: &&Held| !matches!(held.stage, Stage::Waiting | Stage::Reported);
+    pub fn resource_requests(&self) -> impl Iterator<Item = Needs> + '_ {
+        let takes_a_slot = |held: &&LeaseEntry| !matches!(held.stage, LeaseStage::Waiting | LeaseStage::Reported);
         self.held.values().filter(takes_a_slot).map(|held| held.grant.needs)
     }
 
     /// Jobs whose commands run here under a valid lease.
     pub fn running(&self) -> impl Iterator<Item = (JobId, LeaseId)> + '_ {
-        self.held.iter().filter(|(_, held)| held.stage == Stage::Running).map(|(lease, held)| (held.grant.job, *lease))
+        self.held
+            .iter()
+            .filter(|(_, held)| held.stage == LeaseStage::Running)
+            .map(|(lease, held)| (held.grant.job, *lease))
     }
 
     /// Jobs whose outcome the queue has not accepted yet.
     pub fn unreported(&self) -> Vec<JobId> {
-        self.held.values().filter(|held| held.stage == Stage::Reported).map(|held| held.grant.job).collect()
+        self.held.values().filter(|held| held.stage == LeaseStage::Reported).map(|held| held.grant.job).collect()
     }
 
     pub fn holds(&self, lease: LeaseId) -> bool {
@@ -143,66 +146,66 @@ impl LeaseTable {
     }
 
     /// Whether no commands or calls remain.
-    pub fn is_settled(&self) -> bool {
+    pub fn is_idle(&self) -> bool {
         self.held.is_empty() && self.outbox.is_empty() && self.sent.is_empty()
     }
 
-    pub fn has_mail(&self) -> bool {
+    pub fn has_pending_calls(&self) -> bool {
         !self.outbox.is_empty()
     }
 
-    /// Takes the waiting calls, as many as one request may carry. The table keeps them until [`Self::answered`],
-    /// [`Self::refused`] or [`Self::unanswered`].
-    pub fn send(&mut self) -> Vec<LeaseCall> {
+    /// Takes the waiting calls, as many as one request may carry. The table keeps them until [`Self::handle_response`],
+    /// [`Self::handle_rejection`] or [`Self::handle_no_response`].
+    pub fn take_request(&mut self) -> Vec<LeaseCall> {
         assert!(self.sent.is_empty(), "only one request is under way");
-        let later = self.outbox.split_off(first_request(&self.outbox, self.request_max));
+        let later = self.outbox.split_off(count_fitting_calls(&self.outbox, self.request_max));
         self.sent = std::mem::replace(&mut self.outbox, later);
         self.sent.clone()
     }
 
     /// Adds a grant that may start only after the queue has confirmed `start`.
-    pub fn reserve(&mut self, grant: Grant, start: LeaseAction) {
-        self.hold(grant, Stage::Reserved);
+    pub fn reserve(&mut self, grant: LeaseGrant, start: LeaseAction) {
+        self.insert_lease(grant, LeaseStage::Reserved);
         self.push(grant.lease, start, Vec::new());
     }
 
     /// Adds a grant that this holder won't start. The queue gives the job to another worker.
-    pub fn give_back(&mut self, grant: Grant, release: LeaseAction) {
-        self.hold(grant, Stage::Reported);
+    pub fn release(&mut self, grant: LeaseGrant, release: LeaseAction) {
+        self.insert_lease(grant, LeaseStage::Reported);
         self.push(grant.lease, release, Vec::new());
     }
 
     /// Holds back a job that was to run, until a slot is free.
-    pub fn wait(&mut self, lease: LeaseId) {
-        if let Some(held) = self.held.get_mut(&lease).filter(|held| held.stage == Stage::Running) {
-            held.stage = Stage::Waiting;
+    pub fn wait_for_slot(&mut self, lease: LeaseId) {
+        if let Some(held) = self.held.get_mut(&lease).filter(|held| held.stage == LeaseStage::Running) {
+            held.stage = LeaseStage::Waiting;
         }
     }
 
     /// Jobs that wait for a slot, in the order of their grants.
-    pub fn waiting(&self) -> impl Iterator<Item = Grant> + '_ {
-        self.held.values().filter(|held| held.stage == Stage::Waiting).map(|held| held.grant)
+    pub fn waiting(&self) -> impl Iterator<Item = LeaseGrant> + '_ {
+        self.held.values().filter(|held| held.stage == LeaseStage::Waiting).map(|held| held.grant)
     }
 
     /// Marks a waiting job as running. The next request reports the start with the holder's process ID.
-    pub fn begin(&mut self, lease: LeaseId, pid: u32) {
-        let Some(held) = self.held.get_mut(&lease).filter(|held| held.stage == Stage::Waiting) else { return };
-        held.stage = Stage::Running;
+    pub fn mark_running(&mut self, lease: LeaseId, pid: u32) {
+        let Some(held) = self.held.get_mut(&lease).filter(|held| held.stage == LeaseStage::Waiting) else { return };
+        held.stage = LeaseStage::Running;
         self.push(lease, LeaseAction::Start { host: None, pid: Some(pid) }, Vec::new());
     }
 
     /// Gives back a job that waits for a slot, and reports that it has not run.
     pub fn decline(&mut self, lease: LeaseId) {
-        let Some(held) = self.held.get_mut(&lease).filter(|held| held.stage == Stage::Waiting) else { return };
-        held.stage = Stage::Reported;
-        let report = Report { error: Some("given back before it ran".into()), ..Report::default() };
-        let action = unstarted(Box::new(report), held.grant.reruns);
+        let Some(held) = self.held.get_mut(&lease).filter(|held| held.stage == LeaseStage::Waiting) else { return };
+        held.stage = LeaseStage::Reported;
+        let report = FinishReport { error: Some("given back before it ran".into()), ..FinishReport::default() };
+        let action = unstarted_outcome(Box::new(report), held.grant.reruns);
         self.push(lease, action, Vec::new());
     }
 
     /// Reports the process id of a running command, once.
-    pub fn name(&mut self, lease: LeaseId, pid: u32) {
-        let Some(held) = self.held.get_mut(&lease).filter(|held| held.stage == Stage::Running) else { return };
+    pub fn report_pid(&mut self, lease: LeaseId, pid: u32) {
+        let Some(held) = self.held.get_mut(&lease).filter(|held| held.stage == LeaseStage::Running) else { return };
         if !std::mem::replace(&mut held.named, true) {
             self.push(lease, LeaseAction::Start { host: None, pid: Some(pid) }, Vec::new());
         }
@@ -210,14 +213,14 @@ impl LeaseTable {
 
     /// Returns the leases with an unacknowledged touch. Their next touch waits for the response, so that touches do not
     /// pile up during an outage.
-    pub fn with_touch(&self) -> BTreeSet<LeaseId> {
+    pub fn leases_with_pending_touch(&self) -> BTreeSet<LeaseId> {
         let calls = self.outbox.iter().chain(&self.sent);
         calls.filter(|call| call.is_touch()).map(|call| call.lease).collect()
     }
 
     /// Adds a touch with log lines or progress of a running command.
     pub fn touch(&mut self, lease: LeaseId, with: impl FnOnce(u64) -> LeaseAction) {
-        let Some(held) = self.held.get_mut(&lease).filter(|held| held.stage == Stage::Running) else { return };
+        let Some(held) = self.held.get_mut(&lease).filter(|held| held.stage == LeaseStage::Running) else { return };
         held.touches += 1;
         let action = with(held.touches);
         self.push(lease, action, Vec::new());
@@ -225,73 +228,77 @@ impl LeaseTable {
 
     /// The command's process tree is gone. `outcome` builds the report, which is sent unless the lease has been lost.
     /// Returns whether a slot became free.
-    pub fn ended(&mut self, lease: LeaseId, outcome: impl FnOnce(u64, Grant) -> Finish) -> bool {
+    pub fn handle_exit(&mut self, lease: LeaseId, outcome: impl FnOnce(u64, LeaseGrant) -> FinishCall) -> bool {
         let Some(held) = self.held.get_mut(&lease) else { return false };
         let leaves_room = held.grant.needs != Needs::default();
-        if held.stage == Stage::Disowned {
+        if held.stage == LeaseStage::Lost {
             self.held.remove(&lease);
             return leaves_room;
         }
-        held.stage = Stage::Reported;
-        let Finish { action, children } = outcome(held.touches + 1, held.grant);
+        held.stage = LeaseStage::Reported;
+        let FinishCall { action, children } = outcome(held.touches + 1, held.grant);
         self.push(lease, action, children);
         leaves_room
     }
 
     /// Handles the results of the sent calls, in order, and the leases granted to the claim in the same request.
-    pub fn answered(&mut self, results: &[Result<LeaseState, Refused>], granted: &[Grant]) -> Vec<Instruction> {
+    pub fn handle_response(
+        &mut self,
+        results: &[Result<LeaseState, LeaseRejection>],
+        granted: &[LeaseGrant],
+    ) -> Vec<HolderInstruction> {
         self.request_max = REQUEST_CALLS_MAX;
         let mut sent = std::mem::take(&mut self.sent);
         let (unanswered, mut again) = (sent.split_off(results.len().min(sent.len())), Vec::new());
         let mut instructions = Vec::new();
         for (call, result) in sent.into_iter().zip(results) {
             match result {
-                Ok(state) => self.accepted(&call, *state, &mut instructions),
-                Err(refused) => again.extend(self.judge(call, refused, &mut instructions)),
+                Ok(state) => self.handle_accepted(&call, *state, &mut instructions),
+                Err(refused) => again.extend(self.replacement_call(call, refused, &mut instructions)),
             }
         }
         again.extend(unanswered);
-        self.send_again(again);
+        self.requeue_calls(again);
         instructions.extend(granted.iter().filter_map(|grant| self.grant(*grant)));
         instructions
     }
 
     /// Handles the rejection of an entire request. If the error identifies a call, or the request had only one call,
     /// that call is the cause. Otherwise the request size is halved until the invalid call is isolated.
-    pub fn refused(&mut self, refused: &Refused) -> Vec<Instruction> {
-        let named = refused.item().filter(|item| *item < self.sent.len());
+    pub fn handle_rejection(&mut self, refused: &LeaseRejection) -> Vec<HolderInstruction> {
+        let named = refused.item_index().filter(|item| *item < self.sent.len());
         let alone = (self.sent.len() == 1).then_some(0);
         let mut instructions = Vec::new();
-        if refused.meaning() != Meaning::Content {
-            instructions.push(Instruction::Pause);
+        if refused.kind() != RejectionKind::InvalidContent {
+            instructions.push(HolderInstruction::Pause);
         } else if let Some(at) = named.or(alone) {
             let call = self.sent.remove(at);
-            let lesser = self.judge(call, refused, &mut instructions);
+            let lesser = self.replacement_call(call, refused, &mut instructions);
             lesser.into_iter().for_each(|call| self.sent.insert(at, call));
         } else {
             self.request_max = (self.sent.len() / 2).max(1);
         }
-        self.unanswered();
+        self.handle_no_response();
         instructions
     }
 
     /// Requeues the sent calls ahead of later calls. No response arrived, so they may or may not have been applied.
-    pub fn unanswered(&mut self) {
+    pub fn handle_no_response(&mut self) {
         let sent = std::mem::take(&mut self.sent);
-        self.send_again(sent);
+        self.requeue_calls(sent);
     }
 
     /// Handles a lease that was terminated by something other than this holder's calls.
-    pub fn lost(&mut self, lease: LeaseId) -> Option<Instruction> {
+    pub fn handle_lease_lost(&mut self, lease: LeaseId) -> Option<HolderInstruction> {
         let held = self.held.get_mut(&lease)?;
         match held.stage {
-            Stage::Running => {
-                held.stage = Stage::Disowned;
+            LeaseStage::Running => {
+                held.stage = LeaseStage::Lost;
                 self.outbox.retain(|call| call.lease != lease);
-                Some(Instruction::Kill(lease))
+                Some(HolderInstruction::Kill(lease))
             }
-            Stage::Disowned => None,
-            Stage::Reserved | Stage::Waiting | Stage::Reported => {
+            LeaseStage::Lost => None,
+            LeaseStage::Reserved | LeaseStage::Waiting | LeaseStage::Reported => {
                 self.forget(lease);
                 None
             }
@@ -299,20 +306,20 @@ impl LeaseTable {
     }
 
     /// Stops a job at a user's request. A job that is waiting for a slot never runs.
-    pub fn stop(&mut self, lease: LeaseId, signal: CancelSignal) -> Option<Instruction> {
+    pub fn stop(&mut self, lease: LeaseId, signal: CancelSignal) -> Option<HolderInstruction> {
         self.decline(lease);
         let held = self.held.get(&lease)?;
-        (held.stage == Stage::Running).then_some(Instruction::Stop(lease, signal))
+        (held.stage == LeaseStage::Running).then_some(HolderInstruction::Stop(lease, signal))
     }
 
     /// Reconciles the table with this holder's leases in the state. Call this only while no request is in flight.
     ///
     /// A lease that is only in the state was granted in a lost response, so its job is run. A lease that is only in the
     /// table is treated as lost.
-    pub fn compare(&mut self, states: &[GrantState]) -> Vec<Instruction> {
+    pub fn reconcile(&mut self, states: &[GrantState]) -> Vec<HolderInstruction> {
         let gone: Vec<LeaseId> =
             self.held.keys().filter(|lease| !states.iter().any(|s| s.grant.lease == **lease)).copied().collect();
-        let mut instructions: Vec<_> = gone.into_iter().filter_map(|lease| self.lost(lease)).collect();
+        let mut instructions: Vec<_> = gone.into_iter().filter_map(|lease| self.handle_lease_lost(lease)).collect();
         for state in states {
             instructions.extend(self.grant(state.grant));
             instructions.extend(state.stop.and_then(|signal| self.stop(state.grant.lease, signal)));
@@ -320,64 +327,69 @@ impl LeaseTable {
         instructions
     }
 
-    fn grant(&mut self, grant: Grant) -> Option<Instruction> {
+    fn grant(&mut self, grant: LeaseGrant) -> Option<HolderInstruction> {
         if self.held.contains_key(&grant.lease) {
             return None;
         }
-        self.hold(grant, Stage::Running);
-        Some(Instruction::Run(grant))
+        self.insert_lease(grant, LeaseStage::Running);
+        Some(HolderInstruction::Run(grant))
     }
 
-    fn hold(&mut self, grant: Grant, stage: Stage) {
-        self.held.insert(grant.lease, Held { grant, stage, touches: 0, named: false });
+    fn insert_lease(&mut self, grant: LeaseGrant, stage: LeaseStage) {
+        self.held.insert(grant.lease, LeaseEntry { grant, stage, touches: 0, named: false });
     }
 
     fn push(&mut self, lease: LeaseId, action: LeaseAction, children: Vec<String>) {
         if let Some(held) = self.held.get(&lease) {
-            self.outbox.push(LeaseCall { job: held.grant.job, lease, action, children }.fitted());
+            self.outbox.push(LeaseCall { job: held.grant.job, lease, action, children }.truncate_to_limits());
         }
     }
 
     /// Requeues calls ahead of later calls, except for calls whose lease is no longer held.
-    fn send_again(&mut self, calls: Vec<LeaseCall>) {
-        let is_ours = |call: &LeaseCall| self.held.get(&call.lease).is_some_and(|held| held.stage != Stage::Disowned);
+    fn requeue_calls(&mut self, calls: Vec<LeaseCall>) {
+        let is_ours = |call: &LeaseCall| self.held.get(&call.lease).is_some_and(|held| held.stage != LeaseStage::Lost);
         let mut calls: Vec<_> = calls.into_iter().filter(is_ours).collect();
         calls.append(&mut self.outbox);
         self.outbox = calls;
     }
 
-    fn accepted(&mut self, call: &LeaseCall, state: LeaseState, instructions: &mut Vec<Instruction>) {
+    fn handle_accepted(&mut self, call: &LeaseCall, state: LeaseState, instructions: &mut Vec<HolderInstruction>) {
         match call.action {
-            LeaseAction::Start { .. } => instructions.extend(self.started(call.lease)),
-            LeaseAction::Touch { .. } => instructions.push(Instruction::Renewed(call.lease)),
+            LeaseAction::Start { .. } => instructions.extend(self.handle_started(call.lease)),
+            LeaseAction::Touch { .. } => instructions.push(HolderInstruction::Renewed(call.lease)),
             _ => return self.forget(call.lease),
         }
         instructions.extend(state.cancel.and_then(|signal| self.stop(call.lease, signal)));
     }
 
     /// Lets a reserved job run. The start has incremented the attempt count since the grant.
-    fn started(&mut self, lease: LeaseId) -> Option<Instruction> {
-        let held = self.held.get_mut(&lease).filter(|held| held.stage == Stage::Reserved)?;
-        held.stage = Stage::Running;
+    fn handle_started(&mut self, lease: LeaseId) -> Option<HolderInstruction> {
+        let held = self.held.get_mut(&lease).filter(|held| held.stage == LeaseStage::Reserved)?;
+        held.stage = LeaseStage::Running;
         held.grant.attempt += 1;
-        Some(Instruction::Run(held.grant))
+        Some(HolderInstruction::Run(held.grant))
     }
 
     /// Returns the call to send in place of a rejected call.
-    fn judge(&mut self, call: LeaseCall, refused: &Refused, instructions: &mut Vec<Instruction>) -> Option<LeaseCall> {
+    fn replacement_call(
+        &mut self,
+        call: LeaseCall,
+        refused: &LeaseRejection,
+        instructions: &mut Vec<HolderInstruction>,
+    ) -> Option<LeaseCall> {
         tracing::info!(job = call.job.0, lease = call.lease.0, refusal = %refused.message, "lease call refused");
-        match refused.meaning() {
-            Meaning::LeaseLost => {
-                instructions.extend(self.lost(call.lease));
+        match refused.kind() {
+            RejectionKind::LeaseLost => {
+                instructions.extend(self.handle_lease_lost(call.lease));
                 None
             }
-            Meaning::NotNow => {
-                instructions.push(Instruction::Pause);
+            RejectionKind::Temporary => {
+                instructions.push(HolderInstruction::Pause);
                 Some(call)
             }
-            Meaning::Content => {
+            RejectionKind::InvalidContent => {
                 let (lease, ends) = (call.lease, call.ends_lease());
-                let lesser = call.without_refused_part(refused);
+                let lesser = call.without_rejected_part(refused);
                 if lesser.is_none() && (ends || self.is_reserved(lease)) {
                     self.forget(lease);
                 }
@@ -387,7 +399,7 @@ impl LeaseTable {
     }
 
     fn is_reserved(&self, lease: LeaseId) -> bool {
-        self.held.get(&lease).is_some_and(|held| held.stage == Stage::Reserved)
+        self.held.get(&lease).is_some_and(|held| held.stage == LeaseStage::Reserved)
     }
 
     pub fn forget(&mut self, lease: LeaseId) {

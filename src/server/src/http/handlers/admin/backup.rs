@@ -11,22 +11,22 @@ use axum::{
 };
 use futures::TryStreamExt;
 use raftq_api::Nothing;
-use raftq_raft::{Backup, BackupError, BackupSummary, RestoreError, RestoreOptions, Restored};
-use raftq_types::{access::permissions::Act, ids::JobId};
+use raftq_raft::{Backup, BackupError, BackupSummary, RestoreError, RestoreOptions, RestoreOutcome};
+use raftq_types::{access::permissions::AccessAction, ids::JobId};
 use serde::Deserialize;
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
-use super::cluster::membership_failure;
+use super::cluster::membership_error;
 use crate::http::{
     HttpState,
-    auth::{Need, audit::Author},
-    error::Failure,
+    auth::{Permission, audit::Actor},
+    error::ApiError,
     request::{
-        BYTES as MEDIA_TYPE, Call, check_coding,
-        headers::Context,
-        params::Params,
-        response::{AnswerIndex, Reply},
+        ApiRequest, OCTET_STREAM as MEDIA_TYPE, check_encoding,
+        headers::RequestOptions,
+        params::QueryParams,
+        response::{JsonResponse, ResponseIndex},
     },
 };
 
@@ -35,34 +35,34 @@ const READ_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Streams a snapshot of this node at the requested read consistency. The request's deadline applies only to the read,
 /// so sending the file can take longer.
-pub async fn backup(call: Call) -> Result<Response, Failure> {
+pub async fn backup(call: ApiRequest) -> Result<Response, ApiError> {
     let context = &call.context;
     // A client sets a long timeout to allow for reading the state, but should still learn quickly that there is no
     // leader.
     let deadline = context.deadline.min(Instant::now() + READ_TIMEOUT);
     let Backup { index, bytes, chunks } =
-        call.http.node.backup(context.consistency, deadline).await.map_err(|error| failure(&call, error))?;
+        call.http.node.backup(context.consistency, deadline).await.map_err(|error| backup_error(&call, error))?;
     let mut response = Body::from_stream(chunks).into_response();
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(MEDIA_TYPE));
     headers.insert(header::CONTENT_LENGTH, HeaderValue::from(bytes));
-    response.extensions_mut().insert(AnswerIndex(index));
+    response.extensions_mut().insert(ResponseIndex(index));
     Ok(response)
 }
 
 /// Records on this node that the client has a complete backup.
-pub async fn confirm(call: Call) -> Result<Reply, Failure> {
+pub async fn confirm(call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let Nothing {} = call.decode_or_empty().await?;
-    Ok(Reply::json(&json!({ "confirmed_at": call.http.node.confirm_backup().await })))
+    Ok(JsonResponse::json(&json!({ "confirmed_at": call.http.node.confirm_backup().await })))
 }
 
-fn failure(call: &Call, error: BackupError) -> Failure {
+fn backup_error(call: &ApiRequest, error: BackupError) -> ApiError {
     match error {
-        BackupError::Read(error) => call.http.read_failure(error),
-        BackupError::Busy => Failure::new("busy", error.to_string()),
+        BackupError::Read(error) => call.http.read_error(error),
+        BackupError::Busy => ApiError::new("busy", error.to_string()),
         BackupError::Io(error) => {
             tracing::error!(%error, "cannot send a backup");
-            Failure::internal()
+            ApiError::internal()
         }
     }
 }
@@ -76,58 +76,58 @@ pub struct RestoreParams {
 }
 
 /// Restores a backup. The response is sent only after the entire body has arrived, because a client that is still
-/// sending would miss the response. The handler admits the request directly, because [`Call::read`] would buffer the
-/// entire backup in memory.
+/// sending would miss the response. The handler admits the request directly, because [`ApiRequest::read`] would buffer
+/// the entire backup in memory.
 pub async fn restore(
-    Params(params): Params<RestoreParams>,
+    QueryParams(params): QueryParams<RestoreParams>,
     State(http): State<Arc<HttpState>>,
     request: Request,
-) -> Result<Reply, Failure> {
+) -> Result<JsonResponse, ApiError> {
     let (mut parts, body) = request.into_parts();
-    let mut context = Context::read(&parts.method, &parts.uri, &parts.headers)?;
+    let mut context = RequestOptions::read(&parts.method, &parts.uri, &parts.headers)?;
     let caller = parts.extensions.remove().unwrap_or_default();
-    let author: Option<Arc<Author>> = parts.extensions.remove();
-    let who = http.admit(&mut context, &caller, Need::Act(Act::AdministerAll)).await?;
+    let author: Option<Arc<Actor>> = parts.extensions.remove();
+    let who = http.admit(&mut context, &caller, Permission::Action(AccessAction::AdministerAll)).await?;
     if let Some(author) = author {
-        author.is(&who, &context, &caller);
+        author.set(&who, &context, &caller);
     }
-    check_coding(&parts.headers)?;
+    check_encoding(&parts.headers)?;
     check_media_type(&parts.headers)?;
     let chunks = body.into_data_stream().map_err(std::io::Error::other);
-    let incoming = http.node.receive_backup(chunks).await.map_err(refusal)?;
+    let incoming = http.node.receive_backup(chunks).await.map_err(restore_error)?;
     let options = RestoreOptions {
         after_job: params.after_job.map(JobId),
         paused: params.paused.unwrap_or(true),
         tokens: params.tokens.unwrap_or(true),
     };
-    let restored = http.node.restore(incoming, options).await.map_err(refusal)?;
-    http.refresh_cluster();
-    Ok(Reply::json(&document(&restored)).at(restored.index))
+    let restored = http.node.restore(incoming, options).await.map_err(restore_error)?;
+    http.refresh_cluster_id();
+    Ok(JsonResponse::json(&restored_json(&restored)).at_index(restored.index))
 }
 
-fn check_media_type(headers: &HeaderMap) -> Result<(), Failure> {
+fn check_media_type(headers: &HeaderMap) -> Result<(), ApiError> {
     match headers.get(header::CONTENT_TYPE).is_some_and(|given| given.as_bytes() == MEDIA_TYPE.as_bytes()) {
         true => Ok(()),
-        false => Err(Failure::new("unsupported_media_type", "send a backup as application/octet-stream")),
+        false => Err(ApiError::new("unsupported_media_type", "send a backup as application/octet-stream")),
     }
 }
 
-pub(crate) fn refusal(error: RestoreError) -> Failure {
+pub(crate) fn restore_error(error: RestoreError) -> ApiError {
     let message = error.to_string();
     match error {
-        RestoreError::Backup(_) | RestoreError::Receiving(_) => Failure::invalid("backup", &message),
-        RestoreError::AfterJob { .. } | RestoreError::NumbersSpent => Failure::invalid("after_job", &message),
-        RestoreError::InUse | RestoreError::Interrupted => Failure::new("conflict", message),
-        RestoreError::NoSpace { .. } => Failure::new("no_space", message),
-        RestoreError::Members(error) => membership_failure(&error),
+        RestoreError::Backup(_) | RestoreError::Receiving(_) => ApiError::invalid("backup", &message),
+        RestoreError::AfterJob { .. } | RestoreError::IdsExhausted => ApiError::invalid("after_job", &message),
+        RestoreError::InUse | RestoreError::Interrupted => ApiError::new("conflict", message),
+        RestoreError::NoSpace { .. } => ApiError::new("no_space", message),
+        RestoreError::Members(error) => membership_error(&error),
         RestoreError::Failed(_) => {
             tracing::error!(%message, "not restored");
-            Failure::internal()
+            ApiError::internal()
         }
     }
 }
 
-fn document(restored: &Restored) -> Value {
+fn restored_json(restored: &RestoreOutcome) -> Value {
     json!({
         "cluster": restored.cluster.to_string(),
         "index": restored.index,
@@ -136,11 +136,11 @@ fn document(restored: &Restored) -> Value {
         "leases_ended": restored.leases_ended,
         "paused": restored.paused,
         "led": restored.led,
-        "backup": summary(&restored.backup),
+        "backup": summary_json(&restored.backup),
     })
 }
 
-fn summary(backup: &BackupSummary) -> Value {
+fn summary_json(backup: &BackupSummary) -> Value {
     json!({
         "cluster": backup.cluster.to_string(),
         "index": backup.index,

@@ -11,10 +11,10 @@ use serde::Serialize;
 
 use crate::{
     http::{
-        error::Failure,
-        request::{Call, response::Reply},
+        error::ApiError,
+        request::{ApiRequest, response::JsonResponse},
     },
-    views::jobs::read::look,
+    views::jobs::read::query_state,
 };
 
 const ARCHIVE_AGE_LOWERED: Notice = Notice {
@@ -42,13 +42,13 @@ struct Notice {
     message: &'static str,
 }
 
-pub async fn policy(call: Call) -> Result<Reply, Failure> {
+pub async fn policy(call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let view = call.view().await?;
-    let seen = look(&view, PolicyView::new);
-    Ok(Reply::json(&seen.value).at(seen.index))
+    let seen = query_state(&view, PolicyView::new);
+    Ok(JsonResponse::json(&seen.value).at_index(seen.index))
 }
 
-pub async fn set_policy(call: Call) -> Result<Reply, Failure> {
+pub async fn set_policy(call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let mut request: PolicyRequest = call.decode().await?;
     // A partitioned leader runs its jobs for this long, so a shorter timeout is raised. The response shows the result.
     let minimum_ms = call.http.node.pool_timeout_min_ms();
@@ -63,26 +63,26 @@ pub async fn set_policy(call: Call) -> Result<Reply, Failure> {
     }
     let committed = call.propose(command).await?;
     let view = call.http.view(Consistency::Local, committed.index, call.context.deadline).await?;
-    let seen = look(&view, PolicyView::new);
+    let seen = query_state(&view, PolicyView::new);
     let policy = seen.value;
     // Raising only the archive age is allowed. Capping it would delete jobs that the operator wants to keep longer.
     let is_delayed =
         policy.delete_after_ms.is_some_and(|delete_ms| delays_deletion(policy.archive_after_ms, delete_ms));
     let notice = if is_delayed { sets_archive_age.then_some(DELETION_DELAYED) } else { lowered };
-    Ok(Reply::json(&PolicyResponse { policy, notice }).at(seen.index))
+    Ok(JsonResponse::json(&PolicyResponse { policy, notice }).at_index(seen.index))
 }
 
 /// Only archived jobs are deleted, so a request that sets the delete age must also cap the archive age.
 ///
 /// The handler decides this instead of `apply`, so that stored policies and existing log entries keep their meaning.
-async fn lower_archive_age(call: &Call, request: &mut PolicyRequest) -> Result<Option<Notice>, Failure> {
+async fn lower_archive_age(call: &ApiRequest, request: &mut PolicyRequest) -> Result<Option<Notice>, ApiError> {
     let Some(Some(delete_ms)) = request.delete_after_ms else { return Ok(None) };
     let archive_ms = match request.archive_after_ms {
         Some(requested) => requested,
         None => {
             call.leader_only().await?;
             let view = call.http.view(Consistency::Linearizable, 0, call.context.deadline).await?;
-            look(&view, |state| state.settings().archive_after_ms).value
+            query_state(&view, |state| state.settings().archive_after_ms).value
         }
     };
     // Leave invalid ages unchanged, so that the error names the right field.

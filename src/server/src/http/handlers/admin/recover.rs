@@ -1,15 +1,15 @@
 //! POST /v1/cluster/recover: makes the node that receives it the only member of a new cluster.
 
 use raftq_api::ErrorBody;
-use raftq_raft::{RecoverError, RecoverOptions, Recovered};
+use raftq_raft::{RecoverError, RecoverOptions, RecoveryOutcome};
 use raftq_types::ids::JobId;
 use serde::Deserialize;
 use serde_json::{Value, json};
 
 use super::backup;
 use crate::http::{
-    error::Failure,
-    request::{Call, response::Reply},
+    error::ApiError,
+    request::{ApiRequest, response::JsonResponse},
 };
 
 #[derive(Default, Deserialize)]
@@ -19,31 +19,31 @@ struct RecoverRequest {
     after_job: Option<u64>,
 }
 
-pub async fn recover(call: Call) -> Result<Reply, Failure> {
+pub async fn recover(call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let RecoverRequest { accept_data_loss, after_job } = call.decode_or_empty().await?;
     let options = RecoverOptions { accept_data_loss, after_job: after_job.map(JobId) };
-    let recovered = call.http.node.recover(options).await.map_err(failure)?;
-    call.http.refresh_cluster();
-    Ok(Reply::json(&document(call.http.node.id(), &recovered)).at(recovered.restoration.index.0))
+    let recovered = call.http.node.recover(options).await.map_err(recover_error)?;
+    call.http.refresh_cluster_id();
+    Ok(JsonResponse::json(&recovered_json(call.http.node.id(), &recovered)).at_index(recovered.restoration.index.0))
 }
 
-fn failure(error: RecoverError) -> Failure {
+fn recover_error(error: RecoverError) -> ApiError {
     let message = error.to_string();
     match error {
         RecoverError::Unconfirmed { .. } => {
-            Failure::Error(ErrorBody::new("invalid", message).with("field", "accept_data_loss"))
+            ApiError::Http(ErrorBody::new("invalid", message).with("field", "accept_data_loss"))
         }
         RecoverError::NotMember | RecoverError::HasLeader | RecoverError::HasMajority { .. } => {
-            Failure::new("conflict", message)
+            ApiError::new("conflict", message)
         }
         RecoverError::Outdated { api, .. } => {
-            Failure::Error(ErrorBody::new("conflict", message).with("newer_node", api))
+            ApiError::Http(ErrorBody::new("conflict", message).with("newer_node", api))
         }
-        RecoverError::Restore(error) => backup::refusal(error),
+        RecoverError::Restore(error) => backup::restore_error(error),
     }
 }
 
-fn document(node: u64, recovered: &Recovered) -> Value {
+fn recovered_json(node: u64, recovered: &RecoveryOutcome) -> Value {
     let former_members: Vec<Value> = recovered
         .former_members
         .iter()

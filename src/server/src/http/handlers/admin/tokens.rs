@@ -10,7 +10,7 @@ use raftq_api::{
     AuthRequest, EditTokenRequest, LoginRequest, Nothing, RevokeRequest, TokenRequest, TokenView, UserView,
 };
 use raftq_core::State;
-use raftq_raft::Committed;
+use raftq_raft::CommittedResponse;
 use raftq_types::{
     access::{AuthMode, TokenId},
     command::{Command, TokenChange},
@@ -22,85 +22,85 @@ use serde_json::json;
 use super::token_usage;
 use crate::{
     http::{
-        auth::{Need, Who, cookie_name},
-        error::Failure,
-        request::{Call, params::NamePath, response::Reply},
+        auth::{Permission, Principal, cookie_name},
+        error::ApiError,
+        request::{ApiRequest, params::NamePath, response::JsonResponse},
     },
-    views::jobs::read::look,
+    views::jobs::read::query_state,
 };
 
 const ADMINISTRATORS_ONLY: &str = "only an administrator can create and revoke tokens: use an administrator's token, or on \
                                    a node, as its user: raftq --server unix:DATA_DIR/admin.sock token create NAME --role admin";
 /// How long a browser keeps the cookie. The token can expire earlier.
-const SESSION_S: u64 = 30 * 86_400;
+const SESSION_LIFETIME_S: u64 = 30 * 86_400;
 
 /// Returns the authentication mode, the identity of the request's token and, for administrators, the denial report.
-pub async fn mode(call: Call) -> Result<Reply, Failure> {
+pub async fn get_mode(call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let view = call.view().await?;
-    let mode = look(&view, |state| state.access().mode);
-    let you = call.who.known().map(|known| UserView::new(&known.id, &known.token));
+    let mode = query_state(&view, |state| state.access().mode);
+    let you = call.who.verified_token().map(|known| UserView::new(&known.id, &known.token));
     let is_administrator = match &call.who {
-        Who::Anybody => mode.value != AuthMode::Require,
+        Principal::Anonymous => mode.value != AuthMode::Require,
         who => who.is_administrator(),
     };
-    let refused = is_administrator.then(|| call.http.door.report());
+    let refused = is_administrator.then(|| call.http.door.denials());
     let refused = refused.map(|entries| {
         let entry = |(refused, times)| json!({ "request": refused, "times": times });
         entries.into_iter().map(entry).collect::<Vec<_>>()
     });
     let reachable = call.http.node.status().reachable_address.filter(|_| is_administrator);
     let answer = json!({ "mode": mode.value.name(), "you": you, "refused": refused, "reachable": reachable });
-    Ok(Reply::json(&answer).at(mode.index))
+    Ok(JsonResponse::json(&answer).at_index(mode.index))
 }
 
-pub async fn set_mode(call: Call) -> Result<Reply, Failure> {
+pub async fn set_mode(call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let request: AuthRequest = call.decode().await?;
     let mode = request.mode()?;
     let level = call.http.node.status().feature_level;
     check_tokens(level)?;
     if mode == AuthMode::Require {
-        check_requiring(&call, request.same_user).await?;
+        check_can_require_tokens(&call, request.same_user).await?;
     }
     let mode = if mode == AuthMode::Require { AuthMode::requiring(level, request.same_user) } else { mode };
     let committed = call.propose(Command::AuthMode(mode)).await?;
     // Refresh before responding, so that the client's next request to this node is authorized under the new mode.
-    call.http.node.look(|reading| call.http.door.refresh(reading.state()));
-    call.http.door.clear_report();
-    Ok(Reply::json(&json!({ "mode": mode.name() })).at(committed.index))
+    call.http.node.with_state(|reading| call.http.door.refresh(reading.state()));
+    call.http.door.clear_denials();
+    Ok(JsonResponse::json(&json!({ "mode": mode.name() })).at_index(committed.index))
 }
 
 /// Prevents the client from being locked out, and from relying on isolation that does not exist.
-async fn check_requiring(call: &Call, same_user: bool) -> Result<(), Failure> {
+async fn check_can_require_tokens(call: &ApiRequest, same_user: bool) -> Result<(), ApiError> {
     if !call.who.is_administrator() {
         let message = "without an administrator's token you would be locked out: raftq token create NAME --role admin";
-        return Err(Failure::new("forbidden", message));
+        return Err(ApiError::new("forbidden", message));
     }
     let view = call.view().await?;
-    let pool_runs = look(&view, |state: &State| state.pool().active && state.pool().size > 0).value;
-    if pool_runs && call.http.pool.exposes_the_node() && !same_user {
+    let pool_runs = query_state(&view, |state: &State| state.pool().active && state.pool().size > 0).value;
+    if pool_runs && call.http.pool.exposes_node_files() && !same_user {
         let message = "commands run as the user of their node, so they can read its keys and tokens: set `user` under \
                        [commands] in the configuration of every node, or use workers instead of the pool (raftq pool \
                        deactivate), or accept this risk with --same-user";
-        return Err(Failure::new("forbidden", message));
+        return Err(ApiError::new("forbidden", message));
     }
     Ok(())
 }
 
-pub async fn tokens(call: Call) -> Result<Reply, Failure> {
+pub async fn list_tokens(call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let view = call.view().await?;
-    let (door, elsewhere) = (&call.http.door, token_usage::seen_elsewhere(&call).await);
+    let (door, elsewhere) = (&call.http.door, token_usage::last_used_on_peers(&call).await);
     let last_used = |id: &TokenId| door.last_used(id).max(elsewhere.get(id).copied());
-    let seen = look(&view, |state| {
+    let seen = query_state(&view, |state| {
         let tokens = state.access().tokens.iter();
         tokens.map(|(id, token)| TokenView::new(id, token, last_used(id))).collect::<Vec<_>>()
     });
-    Ok(Reply::json(&json!({ "tokens": seen.value })).at(seen.index))
+    Ok(JsonResponse::json(&json!({ "tokens": seen.value })).at_index(seen.index))
 }
 
-pub async fn create(call: Call) -> Result<Reply, Failure> {
+pub async fn create(call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let request: TokenRequest = call.decode().await?;
     let id = Arc::clone(&request.id);
-    let (tokens, is_made) = call.http.node.look(|reading| {
+    let (tokens, is_made) = call.http.node.with_state(|reading| {
         let tokens = &reading.state().access().tokens;
         (tokens.len(), tokens.contains_key(&id))
     });
@@ -110,50 +110,50 @@ pub async fn create(call: Call) -> Result<Reply, Failure> {
             "there are {tokens} tokens, the most that are allowed: remove some with `raftq token revoke ID` and \
              `raftq token delete ID`"
         );
-        return Err(Failure::invalid("tokens", &message));
+        return Err(ApiError::invalid("tokens", &message));
     }
-    let committed = change(&call, request.try_into()?).await?;
-    Ok(Reply::json(&json!({ "id": id })).at(committed.index))
+    let committed = propose_change(&call, request.try_into()?).await?;
+    Ok(JsonResponse::json(&json!({ "id": id })).at_index(committed.index))
 }
 
 /// Changes a token's permissions. The token's waiting requests and streams are terminated, and are authorized again on
 /// retry.
-pub async fn edit(NamePath(id): NamePath, call: Call) -> Result<Reply, Failure> {
+pub async fn edit(NamePath(id): NamePath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let request: EditTokenRequest = call.decode().await?;
     check_token_edits(call.http.node.feature_level())?;
     let edit = TokenChange::Edit { id: id.as_str().into(), edit: Box::new(request.try_into()?) };
-    let committed = change(&call, edit).await?;
-    Ok(Reply::json(&json!({ "id": id })).at(committed.index))
+    let committed = propose_change(&call, edit).await?;
+    Ok(JsonResponse::json(&json!({ "id": id })).at_index(committed.index))
 }
 
-pub async fn revoke(NamePath(id): NamePath, call: Call) -> Result<Reply, Failure> {
+pub async fn revoke(NamePath(id): NamePath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let RevokeRequest { at, release } = call.decode_or_empty().await?;
     if release && at.is_some() {
-        return Err(Failure::invalid("release", "this works only for tokens that end now; leave out `at`"));
+        return Err(ApiError::invalid("release", "this works only for tokens that end now; leave out `at`"));
     }
     let id: Arc<str> = id.into();
     let wanted = match at {
         Some(at) => TokenChange::Expire { id: Arc::clone(&id), at },
         None => TokenChange::Revoke { id: Arc::clone(&id) },
     };
-    let committed = change(&call, wanted).await?;
+    let committed = propose_change(&call, wanted).await?;
     if release {
         token_usage::release_jobs(&call, &id, committed.index).await?;
     }
-    Ok(Reply::json(&json!({ "id": id })).at(committed.index))
+    Ok(JsonResponse::json(&json!({ "id": id })).at_index(committed.index))
 }
 
-pub async fn forget(NamePath(id): NamePath, call: Call) -> Result<Reply, Failure> {
+pub async fn delete_token(NamePath(id): NamePath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let Nothing {} = call.decode_or_empty().await?;
-    let committed = change(&call, TokenChange::Forget { id: id.as_str().into() }).await?;
-    Ok(Reply::json(&json!({ "id": id, "forgotten": true })).at(committed.index))
+    let committed = propose_change(&call, TokenChange::Forget { id: id.as_str().into() }).await?;
+    Ok(JsonResponse::json(&json!({ "id": id, "forgotten": true })).at_index(committed.index))
 }
 
 /// Requires an administrator even while tokens are optional. Otherwise any client could create an administrator token
 /// that stays valid once tokens are required.
-async fn change(call: &Call, change: TokenChange) -> Result<Committed, Failure> {
+async fn propose_change(call: &ApiRequest, change: TokenChange) -> Result<CommittedResponse, ApiError> {
     if !call.who.is_administrator() {
-        return Err(Failure::new("forbidden", ADMINISTRATORS_ONLY));
+        return Err(ApiError::new("forbidden", ADMINISTRATORS_ONLY));
     }
     let status = call.http.node.status();
     // Without a cluster, let the proposal report the error.
@@ -164,26 +164,26 @@ async fn change(call: &Call, change: TokenChange) -> Result<Committed, Failure> 
 }
 
 /// Validates a token and stores it in a browser cookie that scripts cannot read.
-pub async fn log_in(mut call: Call) -> Result<Response, Failure> {
+pub async fn log_in(mut call: ApiRequest) -> Result<Response, ApiError> {
     let LoginRequest { token } = call.decode().await?;
     call.context.log_in(&token);
-    let who = call.http.admit(&mut call.context, &call.caller, Need::AnyToken).await?;
-    let you = who.known().map(|known| UserView::new(&known.id, &known.token));
+    let who = call.http.admit(&mut call.context, &call.caller, Permission::AnyToken).await?;
+    let you = who.verified_token().map(|known| UserView::new(&known.id, &known.token));
     let Some(secret) = call.context.credentials.secret().filter(|_| you.is_some()) else {
-        return Err(Failure::new("unauthorized", "this token is not valid"));
+        return Err(ApiError::new("unauthorized", "this token is not valid"));
     };
-    let value = format!("{}; Max-Age={SESSION_S}", secret.reveal());
-    Ok(with_cookie(&call, &value, Reply::json(&json!({ "you": you }))))
+    let value = format!("{}; Max-Age={SESSION_LIFETIME_S}", secret.reveal());
+    Ok(with_cookie(&call, &value, JsonResponse::json(&json!({ "you": you }))))
 }
 
-pub async fn log_out(call: Call) -> Result<Response, Failure> {
+pub async fn log_out(call: ApiRequest) -> Result<Response, ApiError> {
     let Nothing {} = call.decode_or_empty().await?;
-    Ok(with_cookie(&call, "; Max-Age=0", Reply::json(&json!({}))))
+    Ok(with_cookie(&call, "; Max-Age=0", JsonResponse::json(&json!({}))))
 }
 
-fn with_cookie(call: &Call, value: &str, reply: Reply) -> Response {
+fn with_cookie(call: &ApiRequest, value: &str, reply: JsonResponse) -> Response {
     let is_secure = call.caller.scheme() == "https";
-    let (name, secure) = (cookie_name(call.http.cluster(), is_secure), if is_secure { "; Secure" } else { "" });
+    let (name, secure) = (cookie_name(call.http.cluster_id(), is_secure), if is_secure { "; Secure" } else { "" });
     let mut response = reply.into_response();
     let cookie = format!("{name}={value}; Path=/; HttpOnly; SameSite=Strict{secure}");
     let mut cookie = HeaderValue::try_from(cookie).expect("a token is plain text");

@@ -1,52 +1,52 @@
 //! Verbs on one job: POST /v1/jobs/{id}/cancel, kick, archive, priority, bury; DELETE /v1/jobs/{id}
 
 use raftq_api::{BuryRequest, CancelRequest, JobAnswer, Nothing, PriorityRequest};
-use raftq_types::{applied::Answer, command::Command, refusal::Refusal};
+use raftq_types::{applied::CommandResponse, command::Command, refusal::Refusal};
 
 use crate::http::{
-    error::Failure,
-    request::{Call, params::JobPath, response::Reply},
+    error::ApiError,
+    request::{ApiRequest, params::JobPath, response::JsonResponse},
 };
 
-pub async fn cancel(JobPath(id): JobPath, call: Call) -> Result<Reply, Failure> {
+pub async fn cancel(JobPath(id): JobPath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let request: CancelRequest = call.decode_or_empty().await?;
     let how = request.how()?;
-    one(&call, Command::Cancel { ids: vec![id], how, reason: request.reason }).await
+    propose_for_job(&call, Command::Cancel { ids: vec![id], how, reason: request.reason }).await
 }
 
-pub async fn kick(JobPath(id): JobPath, call: Call) -> Result<Reply, Failure> {
+pub async fn kick(JobPath(id): JobPath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let Nothing {} = call.decode_or_empty().await?;
-    one(&call, Command::Kick { ids: vec![id] }).await
+    propose_for_job(&call, Command::Kick { ids: vec![id] }).await
 }
 
-pub async fn archive(JobPath(id): JobPath, call: Call) -> Result<Reply, Failure> {
+pub async fn archive(JobPath(id): JobPath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let Nothing {} = call.decode_or_empty().await?;
-    one(&call, Command::Archive { ids: vec![id] }).await
+    propose_for_job(&call, Command::Archive { ids: vec![id] }).await
 }
 
-pub async fn priority(JobPath(id): JobPath, call: Call) -> Result<Reply, Failure> {
+pub async fn priority(JobPath(id): JobPath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let request: PriorityRequest = call.decode().await?;
-    one(&call, Command::Priority { ids: vec![id], priority: request.priority.into() }).await
+    propose_for_job(&call, Command::Priority { ids: vec![id], priority: request.priority.into() }).await
 }
 
-pub async fn bury(JobPath(id): JobPath, call: Call) -> Result<Reply, Failure> {
+pub async fn bury(JobPath(id): JobPath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let request: BuryRequest = call.decode_or_empty().await?;
-    one(&call, Command::Bury { ids: vec![id], reason: request.reason }).await
+    propose_for_job(&call, Command::Bury { ids: vec![id], reason: request.reason }).await
 }
 
-pub async fn delete(JobPath(id): JobPath, call: Call) -> Result<Reply, Failure> {
+pub async fn delete(JobPath(id): JobPath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let Nothing {} = call.decode_or_empty().await?;
-    one(&call, Command::Delete { ids: vec![id] }).await
+    propose_for_job(&call, Command::Delete { ids: vec![id] }).await
 }
 
 /// Proposes a command for a single job and returns the result.
-pub(crate) async fn one(call: &Call, command: Command) -> Result<Reply, Failure> {
+pub(crate) async fn propose_for_job(call: &ApiRequest, command: Command) -> Result<JsonResponse, ApiError> {
     let committed = call.propose(command).await?;
-    let Answer::Jobs(mut answers) = committed.answer else { return Err(Failure::odd_answer()) };
+    let CommandResponse::Jobs(mut answers) = committed.answer else { return Err(ApiError::unexpected_result()) };
     match answers.pop() {
-        Some(Ok(brief)) => Ok(Reply::json(&JobAnswer::from(brief)).at(committed.index)),
-        Some(Err(Refusal::NotFound { id })) => Err(call.missing(id)),
+        Some(Ok(brief)) => Ok(JsonResponse::json(&JobAnswer::from(brief)).at_index(committed.index)),
+        Some(Err(Refusal::NotFound { id })) => Err(call.job_not_found(id)),
         Some(Err(refusal)) => Err(refusal.into()),
-        None => Err(Failure::odd_answer()),
+        None => Err(ApiError::unexpected_result()),
     }
 }

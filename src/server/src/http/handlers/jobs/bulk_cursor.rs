@@ -11,16 +11,16 @@ use std::fmt;
 use raftq_api::BulkRequest;
 use raftq_types::{command::Command, ids::JobId};
 
-use crate::{http::error::Failure, views::jobs::select::Start};
+use crate::{http::error::ApiError, views::jobs::select::IdCursor};
 
-const ASIDE_PREFIX: &str = "+";
+const HELD_PREFIX: &str = "+";
 /// The log stores the cursor with the response, but has only a job ID to hold it. No job has these bits.
-const ASIDE_BIT: u64 = 1 << 62;
+const HELD_BIT: u64 = 1 << 62;
 const DESCENDING_BIT: u64 = 1 << 61;
 
 /// The range of job IDs that remains. Both bounds are exclusive.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Cursor {
+pub struct BulkCursor {
     pub after: JobId,
     /// Set if the chunks go from the newest job to the oldest.
     pub before: Option<JobId>,
@@ -29,9 +29,9 @@ pub struct Cursor {
     pub is_aside: bool,
 }
 
-impl Cursor {
-    pub fn parse(request: &BulkRequest, verb: &Command) -> Result<Self, Failure> {
-        let invalid = || Failure::invalid("after", "give `next` of the piece before");
+impl BulkCursor {
+    pub fn parse(request: &BulkRequest, verb: &Command) -> Result<Self, ApiError> {
+        let invalid = || ApiError::invalid("after", "give `next` of the piece before");
         let id = |text: &str| text.parse().map(JobId).map_err(|_| invalid());
         let text = request.after.as_deref().unwrap_or("0");
         let is_delete = matches!(verb, Command::Delete { .. });
@@ -40,7 +40,7 @@ impl Cursor {
             Some(_) => return Err(invalid()),
             None => (id(text)?, (is_delete && request.limit.is_none()).then_some(JobId(u64::MAX))),
         };
-        Ok(Self { after, before, is_aside: text.starts_with(ASIDE_PREFIX) })
+        Ok(Self { after, before, is_aside: text.starts_with(HELD_PREFIX) })
     }
 
     pub fn is_descending(self) -> bool {
@@ -51,8 +51,8 @@ impl Cursor {
         id > self.after && self.before.is_none_or(|before| id < before)
     }
 
-    pub fn start(self) -> Start {
-        self.before.map_or(Start::After(self.after), Start::Before)
+    pub fn start(self) -> IdCursor {
+        self.before.map_or(IdCursor::After(self.after), IdCursor::Before)
     }
 
     /// Returns the cursor that follows a chunk whose last job is `last`.
@@ -68,17 +68,17 @@ impl Cursor {
         self.before.unwrap_or(self.after)
     }
 
-    pub fn stored(self) -> JobId {
-        let aside = if self.is_aside { ASIDE_BIT } else { 0 };
+    pub fn to_stored(self) -> JobId {
+        let aside = if self.is_aside { HELD_BIT } else { 0 };
         let descending = if self.is_descending() { DESCENDING_BIT } else { 0 };
         JobId(self.last_id().0 | aside | descending)
     }
 
     /// Decodes the stored cursor of a call that started at `self`. The direction comes from the stored value, because
     /// an older version, which deletes in ascending order, may have handled the first attempt of this call.
-    pub fn restored(self, stored: JobId) -> Self {
-        let last = JobId(stored.0 & !(ASIDE_BIT | DESCENDING_BIT));
-        let is_aside = stored.0 & ASIDE_BIT != 0;
+    pub fn with_stored(self, stored: JobId) -> Self {
+        let last = JobId(stored.0 & !(HELD_BIT | DESCENDING_BIT));
+        let is_aside = stored.0 & HELD_BIT != 0;
         match stored.0 & DESCENDING_BIT {
             0 => Self { after: last, before: None, is_aside },
             _ => Self { after: self.after, before: Some(last), is_aside },
@@ -86,9 +86,9 @@ impl Cursor {
     }
 }
 
-impl fmt::Display for Cursor {
+impl fmt::Display for BulkCursor {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let prefix = if self.is_aside { ASIDE_PREFIX } else { "" };
+        let prefix = if self.is_aside { HELD_PREFIX } else { "" };
         match self.before {
             Some(before) => write!(formatter, "{}..{before}", self.after),
             None => write!(formatter, "{prefix}{}", self.after),

@@ -8,15 +8,15 @@ use raftq_types::ids::{JobId, Priority};
 use serde::Deserialize;
 use tokio::time::Instant;
 
-use super::read::{observe, parse_fields};
+use super::read::{observe_hidden_jobs, parse_fields};
 use crate::{
     http::{
-        error::Failure,
-        request::{Call, off_the_runtime, params::Params, response::Reply},
+        error::ApiError,
+        request::{ApiRequest, params::QueryParams, response::JsonResponse, run_blocking},
     },
     views::jobs::{
-        list::{LIMIT_MAX, ListRequest, Listing},
-        select::{Selection, SelectionParams, Start, Urgency, parse_ids},
+        list::{LIMIT_MAX, ListMode, ListRequest},
+        select::{IdCursor, JobSelector, PriorityCursor, SelectorParams, parse_ids},
     },
 };
 
@@ -48,30 +48,30 @@ pub struct ListParams {
     wait_ms: Option<u64>,
 }
 
-pub async fn list(Params(params): Params<ListParams>, call: Call) -> Result<Reply, Failure> {
+pub async fn list(QueryParams(params): QueryParams<ListParams>, call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let wait_ms = params.wait_ms.unwrap_or(0);
     if wait_ms > WAIT_MS_MAX {
-        return Err(Failure::invalid("wait_ms", "wait at most 60000 ms, then ask again"));
+        return Err(ApiError::invalid("wait_ms", "wait at most 60000 ms, then ask again"));
     }
     let until = Instant::now() + Duration::from_millis(wait_ms);
-    let mut request = params.parse(&call.times())?;
-    request.selection.sight = call.sight();
-    request.selection.veil = call.veil();
-    let mut newest = call.http.waiters.events.newest();
+    let mut request = params.parse(&call.time_parser())?;
+    request.selection.sight = call.read_scope();
+    request.selection.veil = call.redaction();
+    let mut newest = call.http.waiters.events.subscribe();
     let mut view = call.view().await?;
-    if let Listing::Named(ids) = &request.listing {
-        observe(&call, &view, ids);
+    if let ListMode::ExplicitIds(ids) = &request.listing {
+        observe_hidden_jobs(&call, &view, ids);
     }
     loop {
         newest.mark_unchanged();
         let request = request.clone();
         // Rows come from disk, so they are read on a blocking thread.
-        let looking = off_the_runtime(move || {
-            let seen = request.look(&view);
-            Ok((Reply::json(&seen.value).at(seen.index), !seen.value.jobs.is_empty()))
+        let looking = run_blocking(move || {
+            let seen = request.execute(&view);
+            Ok((JsonResponse::json(&seen.value).at_index(seen.index), !seen.value.jobs.is_empty()))
         });
         let (reply, found) = looking.await?;
-        if found || call.http.waiters.has_ended() || !changed(&call, &mut newest, until).await {
+        if found || call.http.waiters.is_shut_down() || !wait_for_change(&call, &mut newest, until).await {
             return Ok(reply);
         }
         view = call.http.view(Consistency::Local, 0, until).await?;
@@ -79,7 +79,11 @@ pub async fn list(Params(params): Params<ListParams>, call: Call) -> Result<Repl
 }
 
 /// Waits for a change. Returns false if the wait times out or the client stops sending.
-async fn changed(call: &Call, newest: &mut tokio::sync::watch::Receiver<(u64, u32)>, until: Instant) -> bool {
+async fn wait_for_change(
+    call: &ApiRequest,
+    newest: &mut tokio::sync::watch::Receiver<(u64, u32)>,
+    until: Instant,
+) -> bool {
     let soonest = Instant::now() + REREAD_INTERVAL;
     let heard = call.wait(until, newest.changed()).await;
     tokio::time::sleep_until(soonest.min(until)).await;
@@ -87,60 +91,60 @@ async fn changed(call: &Call, newest: &mut tokio::sync::watch::Receiver<(u64, u3
 }
 
 impl ListParams {
-    fn parse(self, times: Times<'_>) -> Result<ListRequest, Failure> {
+    fn parse(self, times: Times<'_>) -> Result<ListRequest, ApiError> {
         let limit = self.limit.unwrap_or(LIMIT_DEFAULT);
         if limit == 0 || limit > LIMIT_MAX {
-            return Err(Failure::invalid("limit", "a page has 1 to 1000 jobs"));
+            return Err(ApiError::invalid("limit", "a page has 1 to 1000 jobs"));
         }
         let fields = self.fields.as_deref().map(parse_fields).transpose()?.unwrap_or_else(Field::summary);
-        Ok(ListRequest { listing: self.listing()?, limit, fields: fields.into(), selection: self.selection(times)? })
+        Ok(ListRequest { listing: self.list_mode()?, limit, fields: fields.into(), selection: self.selector(times)? })
     }
 
-    fn listing(&self) -> Result<Listing, Failure> {
-        let cursor = || Failure::invalid("after", "give `next` of the page before");
+    fn list_mode(&self) -> Result<ListMode, ApiError> {
+        let cursor = || ApiError::invalid("after", "give `next` of the page before");
         if let Some(ids) = self.ids.as_deref().map(parse_ids).transpose()? {
-            self.only_named()?;
+            self.reject_paging()?;
             return match ids.len() {
-                0..=IDS_MAX => Ok(Listing::Named(ids)),
-                _ => Err(Failure::invalid("ids", "ask for at most 1000 ids at once")),
+                0..=IDS_MAX => Ok(ListMode::ExplicitIds(ids)),
+                _ => Err(ApiError::invalid("ids", "ask for at most 1000 ids at once")),
             };
         }
         let after = self.after.as_deref();
         match (self.order.as_deref(), self.similar) {
             (Some("priority"), None) => {
-                let after = after.map(|text| urgency(text).ok_or_else(cursor)).transpose()?;
-                Ok(Listing::ByUrgency { after })
+                let after = after.map(|text| parse_priority_cursor(text).ok_or_else(cursor)).transpose()?;
+                Ok(ListMode::ByPriority { after })
             }
             (Some("priority"), Some(_)) => {
-                Err(Failure::invalid("similar", "what is alike is shown in the order of ids"))
+                Err(ApiError::invalid("similar", "what is alike is shown in the order of ids"))
             }
             (order @ (None | Some("id" | "newest")), similar) => {
                 let after = after.map(str::parse).transpose().map_err(|_| cursor())?.map(JobId);
                 let start = match order {
-                    Some("newest") => Start::Before(after.unwrap_or(JobId(u64::MAX))),
-                    _ => Start::After(after.unwrap_or(JobId(0))),
+                    Some("newest") => IdCursor::Before(after.unwrap_or(JobId(u64::MAX))),
+                    _ => IdCursor::After(after.unwrap_or(JobId(0))),
                 };
-                Ok(similar.map_or(Listing::ById(start), |each| Listing::Similar { each: each.max(1), start }))
+                Ok(similar.map_or(ListMode::ById(start), |each| ListMode::Similar { each: each.max(1), start }))
             }
-            (Some(_), _) => Err(Failure::invalid("order", "order by id, newest or priority")),
+            (Some(_), _) => Err(ApiError::invalid("order", "order by id, newest or priority")),
         }
     }
 
     /// Rejects paging parameters in a request by ID, because those jobs are returned in one page and in the requested
     /// order.
-    fn only_named(&self) -> Result<(), Failure> {
+    fn reject_paging(&self) -> Result<(), ApiError> {
         let is_ordered = self.order.as_deref().is_some_and(|order| order != "id");
         let beside = [("after", self.after.is_some()), ("order", is_ordered), ("similar", self.similar.is_some())];
         match beside.into_iter().find(|(_, is_given)| *is_given) {
             Some((name, _)) => {
-                Err(Failure::invalid(name, "jobs named by ids come in one page and in that order; leave it out"))
+                Err(ApiError::invalid(name, "jobs named by ids come in one page and in that order; leave it out"))
             }
             None => Ok(()),
         }
     }
 
-    fn selection(self, times: Times<'_>) -> Result<Selection, Failure> {
-        let params = SelectionParams {
+    fn selector(self, times: Times<'_>) -> Result<JobSelector, ApiError> {
+        let params = SelectorParams {
             ids: None,
             status: self.status,
             queue: self.queue,
@@ -158,7 +162,7 @@ impl ListParams {
 }
 
 /// Parses `PRIORITY:ID`.
-fn urgency(text: &str) -> Option<Urgency> {
+fn parse_priority_cursor(text: &str) -> Option<PriorityCursor> {
     let (priority, id) = text.split_once(':')?;
     Some((Priority(priority.parse().ok()?), JobId(id.parse().ok()?)))
 }

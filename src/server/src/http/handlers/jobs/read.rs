@@ -1,7 +1,7 @@
 //! Reads one job: GET /v1/jobs/{id}, its log, its output.
 
 use raftq_api::{Field, JobDoc, JobParts, LogDoc, Written};
-use raftq_raft::View;
+use raftq_raft::StateView;
 use raftq_types::{
     ids::{JobId, LeaseId},
     job::{Attempt, Status},
@@ -11,11 +11,11 @@ use serde::{Deserialize, Serialize};
 use crate::{
     http::{
         LiveOutput, LiveText,
-        error::Failure,
+        error::ApiError,
         request::{
-            Call,
-            params::{JobPath, Params},
-            response::Reply,
+            ApiRequest,
+            params::{JobPath, QueryParams},
+            response::JsonResponse,
         },
     },
     views::jobs::read::{self, WithRows},
@@ -30,59 +30,68 @@ pub struct ShowParams {
     fields: Option<String>,
 }
 
-pub async fn show(JobPath(id): JobPath, Params(params): Params<ShowParams>, call: Call) -> Result<Reply, Failure> {
+pub async fn show(
+    JobPath(id): JobPath,
+    QueryParams(params): QueryParams<ShowParams>,
+    call: ApiRequest,
+) -> Result<JsonResponse, ApiError> {
     match &params.fields {
         Some(names) => show_fields(id, &parse_fields(names)?, &call).await,
-        None => show_whole(id, call).await,
+        None => show_all_fields(id, call).await,
     }
 }
 
-pub async fn show_whole(id: JobId, call: Call) -> Result<Reply, Failure> {
+pub async fn show_all_fields(id: JobId, call: ApiRequest) -> Result<JsonResponse, ApiError> {
     show_fields(id, Field::ALL, &call).await
 }
 
-async fn show_fields(id: JobId, fields: &[Field], call: &Call) -> Result<Reply, Failure> {
+async fn show_fields(id: JobId, fields: &[Field], call: &ApiRequest) -> Result<JsonResponse, ApiError> {
     let view = call.view().await?;
     let mut seen = find(call, &view, id, fields)?;
-    call.veil().complete(&*seen.rows, &mut seen.value, fields);
-    Ok(Reply::json(&JobDoc::new(&seen.value, fields)).at(seen.index))
+    call.redaction().load_and_redact(&*seen.rows, &mut seen.value, fields);
+    Ok(JsonResponse::json(&JobDoc::new(&seen.value, fields)).at_index(seen.index))
 }
 
 /// Reads the requested job. A job outside the token's scope appears not to exist.
-pub(crate) fn find(call: &Call, view: &View, id: JobId, fields: &[Field]) -> Result<WithRows<JobParts>, Failure> {
-    let WithRows { index, rows, value } = read::job(view, id, fields);
-    let sight = call.sight();
+pub(crate) fn find(
+    call: &ApiRequest,
+    view: &StateView,
+    id: JobId,
+    fields: &[Field],
+) -> Result<WithRows<JobParts>, ApiError> {
+    let WithRows { index, rows, value } = read::read_job(view, id, fields);
+    let sight = call.read_scope();
     let seen = value.and_then(|mut parts| {
-        let is_shown = sight.as_ref().is_none_or(|sight| sight.shows(&*rows, &mut parts));
+        let is_shown = sight.as_ref().is_none_or(|sight| sight.is_visible(&*rows, &mut parts));
         is_shown.then_some(parts)
     });
-    observe(call, view, &[id]);
+    observe_hidden_jobs(call, view, &[id]);
     match seen {
         Some(value) => Ok(WithRows { index, rows, value }),
-        None => Err(call.missing(id)),
+        None => Err(call.job_not_found(id)),
     }
 }
 
 /// In observe mode, records a denial if the token would hide any of these jobs.
-pub(crate) fn observe(call: &Call, view: &View, ids: &[JobId]) {
-    let Some(sight) = call.who.sight_once_required().filter(|sight| !sight.is_required()) else { return };
-    let mut seen = read::jobs(view, ids, &[]);
-    if let Some(reason) = seen.value.iter_mut().flatten().find_map(|parts| sight.hides(&*seen.rows, parts)) {
+pub(crate) fn observe_hidden_jobs(call: &ApiRequest, view: &StateView, ids: &[JobId]) {
+    let Some(sight) = call.who.read_scope_if_enforced().filter(|sight| !sight.is_enforced()) else { return };
+    let mut seen = read::read_jobs(view, ids, &[]);
+    if let Some(reason) = seen.value.iter_mut().flatten().find_map(|parts| sight.hidden_reason(&*seen.rows, parts)) {
         call.http.observe(&call.context, &call.who, reason);
     }
 }
 
 /// Parses a field list such as `id,status,ops`. Rejects unknown names and ignores duplicates.
-pub fn parse_fields(names: &str) -> Result<Vec<Field>, Failure> {
+pub fn parse_fields(names: &str) -> Result<Vec<Field>, ApiError> {
     let mut fields = Vec::new();
     for name in names.split(',').map(str::trim).filter(|name| !name.is_empty()) {
-        let field = Field::named(name).map_err(|message| Failure::invalid("fields", &message))?;
+        let field = Field::named(name).map_err(|message| ApiError::invalid("fields", &message))?;
         if !fields.contains(&field) {
             fields.push(field);
         }
     }
     match fields.is_empty() {
-        true => Err(Failure::invalid("fields", "name at least one, or leave this out for the usual ones")),
+        true => Err(ApiError::invalid("fields", "name at least one, or leave this out for the usual ones")),
         false => Ok(fields),
     }
 }
@@ -96,20 +105,25 @@ pub struct LogParams {
 }
 
 #[derive(Serialize)]
-struct LogAnswer {
+struct LogResponse {
     log: Vec<LogDoc>,
     /// The newest serial number. Lines up to it that are missing here were dropped to save space.
     log_serial: u64,
     log_dropped: u64,
 }
 
-pub async fn log(JobPath(id): JobPath, Params(params): Params<LogParams>, call: Call) -> Result<Reply, Failure> {
+pub async fn log(
+    JobPath(id): JobPath,
+    QueryParams(params): QueryParams<LogParams>,
+    call: ApiRequest,
+) -> Result<JsonResponse, ApiError> {
     let view = call.view().await?;
     let seen = find(&call, &view, id, &[])?;
     let max = params.limit.unwrap_or(LOG_LINES_MAX).min(LOG_LINES_MAX);
-    let log = read::log(&*seen.rows, id, params.after, max).into_iter().map(LogDoc::from).collect();
+    let log = read::read_log(&*seen.rows, id, params.after, max).into_iter().map(LogDoc::from).collect();
     let more = seen.value.job.extras();
-    Ok(Reply::json(&LogAnswer { log, log_serial: more.log_serial, log_dropped: more.log_dropped }).at(seen.index))
+    Ok(JsonResponse::json(&LogResponse { log, log_serial: more.log_serial, log_dropped: more.log_dropped })
+        .at_index(seen.index))
 }
 
 #[derive(Deserialize)]
@@ -121,7 +135,7 @@ pub struct OutputParams {
 }
 
 #[derive(Serialize)]
-struct OutputAnswer {
+struct OutputResponse {
     op: u32,
     attempt: u32,
     /// Distinguishes this attempt from an interrupted attempt with the same number. Absent if the job has not run.
@@ -144,13 +158,17 @@ struct OutputAnswer {
 
 /// Returns the output of the running command, which only the leader has, or else the output of the newest recorded
 /// attempt.
-pub async fn output(JobPath(id): JobPath, Params(params): Params<OutputParams>, call: Call) -> Result<Reply, Failure> {
+pub async fn output(
+    JobPath(id): JobPath,
+    QueryParams(params): QueryParams<OutputParams>,
+    call: ApiRequest,
+) -> Result<JsonResponse, ApiError> {
     let view = call.view().await?;
     let mut seen = find(&call, &view, id, &[])?;
     let current = seen.value.job.current() as u32;
     let lease = seen.value.job.lease().map(|lease| lease.id);
     let live = match lease {
-        Some(lease) => live(&call, id, lease).await,
+        Some(lease) => live_output(&call, id, lease).await,
         None => None,
     };
     let runs = matches!(seen.value.job.status(), Status::Running | Status::Canceling);
@@ -164,42 +182,43 @@ pub async fn output(JobPath(id): JobPath, Params(params): Params<OutputParams>, 
     };
     if let Some(live) = live {
         let attempt = seen.value.job.current_op().runs().attempts;
-        return Ok(Reply::json(&OutputAnswer { lease, ..of_running(current, attempt, live) }).at(seen.index));
+        return Ok(JsonResponse::json(&OutputResponse { lease, ..running_response(current, attempt, live) })
+            .at_index(seen.index));
     }
-    read::complete(&*seen.rows, &mut seen.value, &[Field::Ops]);
+    read::load_fields(&*seen.rows, &mut seen.value, &[Field::Ops]);
     let parts = &seen.value;
     let newest = parts.attempts.iter().flat_map(|(op, attempts)| attempts.iter().map(|attempt| (*op, attempt)));
     let answer = match newest.max_by_key(|(_, attempt)| attempt.lease) {
         Some((op, attempt)) => {
-            let more = if params.all { more(&call, id, attempt).await? } else { LiveOutput::default() };
-            of_attempt(op, attempt, &more)
+            let more = if params.all { retained_output(&call, id, attempt).await? } else { LiveOutput::default() };
+            attempt_response(op, attempt, &more)
         }
-        None => of_running(current, 0, LiveOutput::default()).without_text(),
+        None => running_response(current, 0, LiveOutput::default()).without_text(),
     };
-    Ok(Reply::json(&answer).at(seen.index))
+    Ok(JsonResponse::json(&answer).at_index(seen.index))
 }
 
-async fn live(call: &Call, id: JobId, lease: LeaseId) -> Option<LiveOutput> {
-    call.http.pool.output(id, lease).await.or_else(|| call.http.live_output.of(lease))
+async fn live_output(call: &ApiRequest, id: JobId, lease: LeaseId) -> Option<LiveOutput> {
+    call.http.pool.output(id, lease).await.or_else(|| call.http.live_output.get(lease))
 }
 
 /// Returns the output that the leader still has for a command whose report was truncated.
-async fn more(call: &Call, id: JobId, attempt: &Attempt) -> Result<LiveOutput, Failure> {
+async fn retained_output(call: &ApiRequest, id: JobId, attempt: &Attempt) -> Result<LiveOutput, ApiError> {
     let texts = [&attempt.stdout, &attempt.stderr];
     if texts.into_iter().flatten().all(|text| Written::kept(text).is_whole()) {
         return Ok(LiveOutput::default());
     }
-    match live(call, id, attempt.lease).await {
+    match live_output(call, id, attempt.lease).await {
         Some(more) => Ok(more),
         None => call.leader_only().await.map(|()| LiveOutput::default()),
     }
 }
 
-fn of_running(op: u32, attempt: u32, live: LiveOutput) -> OutputAnswer {
+fn running_response(op: u32, attempt: u32, live: LiveOutput) -> OutputResponse {
     let LiveOutput { stdout, stderr, ram_mb } = live;
     let (stdout_bytes, stderr_bytes) = (stdout.total, stderr.total);
     let (stdout, stderr) = (Some(stdout.text), Some(stderr.text));
-    OutputAnswer {
+    OutputResponse {
         op,
         attempt,
         lease: None,
@@ -213,10 +232,10 @@ fn of_running(op: u32, attempt: u32, live: LiveOutput) -> OutputAnswer {
     }
 }
 
-fn of_attempt(op: u32, attempt: &Attempt, more: &LiveOutput) -> OutputAnswer {
-    let (stdout, stdout_bytes) = of_stream(attempt.stdout.as_deref(), &more.stdout);
-    let (stderr, stderr_bytes) = of_stream(attempt.stderr.as_deref(), &more.stderr);
-    OutputAnswer {
+fn attempt_response(op: u32, attempt: &Attempt, more: &LiveOutput) -> OutputResponse {
+    let (stdout, stdout_bytes) = stream_fields(attempt.stdout.as_deref(), &more.stdout);
+    let (stderr, stderr_bytes) = stream_fields(attempt.stderr.as_deref(), &more.stderr);
+    OutputResponse {
         op,
         attempt: attempt.number,
         lease: Some(attempt.lease).filter(|lease| lease.0 > 0),
@@ -230,7 +249,7 @@ fn of_attempt(op: u32, attempt: &Attempt, more: &LiveOutput) -> OutputAnswer {
     }
 }
 
-fn of_stream(kept: Option<&str>, more: &LiveText) -> (Option<String>, Option<u64>) {
+fn stream_fields(kept: Option<&str>, more: &LiveText) -> (Option<String>, Option<u64>) {
     let Some(text) = kept else { return (None, Some(0)) };
     let total = Written::total_of_kept(text);
     // Live output captured at a different time or cut at a different offset would not line up with the report.
@@ -238,7 +257,7 @@ fn of_stream(kept: Option<&str>, more: &LiveText) -> (Option<String>, Option<u64
     (Some(if fits { Written::kept(text).with_tail(&more.text).text() } else { text.to_owned() }), total)
 }
 
-impl OutputAnswer {
+impl OutputResponse {
     /// The response for a job that has not run.
     fn without_text(self) -> Self {
         Self { stdout: None, stderr: None, ..self }

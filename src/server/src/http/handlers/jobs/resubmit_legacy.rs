@@ -9,21 +9,21 @@ use raftq_core::{
     State,
     query::{
         once,
-        resubmitted_list::{self, Line},
+        resubmitted_list::{self, LineOutcome},
     },
-    rows::{Changes, Row, RowKey, Rows},
+    rows::{Row, RowChanges, RowKey, RowReader},
 };
-use raftq_raft::View;
+use raftq_raft::StateView;
 use raftq_types::{
-    command::{CancelHow, Command, Edit, Member},
+    command::{BatchItem, CancelHow, Command, JobEdit},
     ids::JobId,
     job::{Job, JobRef},
 };
 
 use crate::{
     http::{
-        error::Failure,
-        request::{Call, off_the_runtime},
+        error::ApiError,
+        request::{ApiRequest, run_blocking},
     },
     views::jobs::read,
 };
@@ -31,14 +31,14 @@ use crate::{
 /// The part number of the step that cancels outdated jobs. Other steps have higher numbers.
 const CANCEL_PART: u64 = 0;
 
-pub async fn renew(call: &Call, submission: &Submission) -> Result<(), Failure> {
+pub async fn resubmit(call: &ApiRequest, submission: &Submission) -> Result<(), ApiError> {
     call.leader_only().await?;
     let (view, submission) = (call.view().await?, submission.clone());
     let waits = submission.jobs.iter().flatten().any(|spec| spec.awaited().next().is_some());
-    let (edits, outdated) = off_the_runtime(move || Ok(changes(&view, &submission))).await?;
+    let (edits, outdated) = run_blocking(move || Ok(plan_changes(&view, &submission))).await?;
     // A retry of this request submits nothing, so it must not cancel anything either. The key is stored even if there
     // is nothing to cancel now, so that the retry finds it.
-    let cancel = waits.then(|| (call.context.key_of_part(CANCEL_PART, &call.body), cancel(outdated)));
+    let cancel = waits.then(|| (call.context.key_for_part(CANCEL_PART, &call.body), cancel_command(outdated)));
     let changes = edits.into_iter().map(|edit| (None, edit)).chain(cancel);
     // Propose concurrently, so that the changes share log entries.
     join_all(changes.map(|(key, change)| call.propose_until(key, change, call.context.deadline))).await;
@@ -46,9 +46,11 @@ pub async fn renew(call: &Call, submission: &Submission) -> Result<(), Failure> 
 }
 
 /// The edits, and the jobs to cancel.
-fn changes(view: &View, Submission { jobs, atomic, earlier, .. }: &Submission) -> (Vec<Command>, Vec<JobId>) {
-    let holder = |state: &State, job: &Member| state.job(state.unique(job.as_ref().ok()?.unique.as_deref()?)?).cloned();
-    let seen = read::look_and_pin(view, |state| {
+fn plan_changes(view: &StateView, Submission { jobs, atomic, earlier, .. }: &Submission) -> (Vec<Command>, Vec<JobId>) {
+    let holder = |state: &State, job: &BatchItem| {
+        state.job(state.job_with_unique_key(job.as_ref().ok()?.unique.as_deref()?)?).cloned()
+    };
+    let seen = read::query_and_pin(view, |state| {
         let holders: Vec<Option<Job>> = jobs.iter().map(|job| holder(state, job)).collect();
         (holders, state.level(), state.drain().refusal().is_some())
     });
@@ -60,28 +62,29 @@ fn changes(view: &View, Submission { jobs, atomic, earlier, .. }: &Submission) -
         JobRef::Named(name) => names.contains(&**name),
         JobRef::Group(_) => true,
     };
-    let line = |(at, (job, holder)): (usize, (&Member, &Option<Job>))| match job {
+    let line = |(at, (job, holder)): (usize, (&BatchItem, &Option<Job>))| match job {
         Ok(spec) if spec.check().is_ok() && spec.awaited().all(|on| exists(at, on)) => {
-            let done = || once::done(&Changes::default(), rows, *level, spec);
-            holder.as_ref().map(|job| job.id).or_else(done).map_or(Line::New, Line::Job)
+            let done = || once::find_completed(&RowChanges::default(), rows, *level, spec);
+            holder.as_ref().map(|job| job.id).or_else(done).map_or(LineOutcome::New, LineOutcome::Job)
         }
-        _ => Line::Refused,
+        _ => LineOutcome::Rejected,
     };
-    let lines: Vec<Line> = jobs.iter().zip(holders).enumerate().map(line).collect();
-    if *is_drained || (*atomic && lines.contains(&Line::Refused)) {
+    let lines: Vec<LineOutcome> = jobs.iter().zip(holders).enumerate().map(line).collect();
+    if *is_drained || (*atomic && lines.contains(&LineOutcome::Rejected)) {
         return Default::default();
     }
-    let edit = |(new, job): (&Member, &Option<Job>)| {
+    let edit = |(new, job): (&BatchItem, &Option<Job>)| {
         let job = job.as_ref()?;
         let (old, _) = rows.get(&RowKey::Spec(job.id)).and_then(Row::into_spec)?;
-        let spec = Ok(Some(Arc::new(resubmitted_list::renewed(job, &old, new.as_ref().ok()?)?)));
-        Some(Command::Edit { id: job.id, edit: Box::new(Edit { spec, read_at: Some(job.version) }) })
+        let spec = Ok(Some(Arc::new(resubmitted_list::updated_spec(job, &old, new.as_ref().ok()?)?)));
+        Some(Command::Edit { id: job.id, edit: Box::new(JobEdit { spec, read_at: Some(job.version) }) })
     };
-    let outdated = read::look(view, |state| resubmitted_list::outdated(state, jobs, &lines, *earlier, |_| true)).value;
+    let outdated =
+        read::query_state(view, |state| resubmitted_list::outdated_jobs(state, jobs, &lines, *earlier, |_| true)).value;
     (jobs.iter().zip(holders).filter_map(edit).collect(), Vec::from_iter(outdated))
 }
 
-fn cancel(ids: Vec<JobId>) -> Command {
+fn cancel_command(ids: Vec<JobId>) -> Command {
     let reason = Some("its list was given again, and it waits for another job there".into());
     let command = Box::new(Command::Cancel { ids: ids.clone(), how: CancelHow::Waiting, reason });
     Command::Chunk { command, ids, versions: Vec::new(), next: None }

@@ -1,7 +1,7 @@
 //! Handles existing jobs that already have the unique keys of a submission.
 //!
-//! 1. [`complete`] completes the keys that were derived from a command.
-//! 2. [`compare`] reports, after the submission, how the existing jobs differ from the submitted specs.
+//! 1. [`expand_keys`] completes the keys that were derived from a command.
+//! 2. [`report_differences`] reports, after the submission, how the existing jobs differ from the submitted specs.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -15,9 +15,9 @@ use raftq_api::{
 use raftq_core::{
     State,
     query::once,
-    rows::{Changes, Row, RowKey, Rows},
+    rows::{Row, RowChanges, RowKey, RowReader},
 };
-use raftq_raft::{Consistency, View};
+use raftq_raft::{Consistency, StateView};
 use raftq_types::{
     feature_level::FeatureLevel,
     ids::JobId,
@@ -26,17 +26,17 @@ use raftq_types::{
 
 use crate::{
     http::{
-        error::Failure,
-        request::{Call, off_the_runtime},
+        error::ApiError,
+        request::{ApiRequest, run_blocking},
     },
     views::jobs::read,
 };
 
 /// Members running older versions would submit a duplicate of a job that has a completed key.
-const SINCE: FeatureLevel = FeatureLevel(7);
+const REQUIRED_LEVEL: FeatureLevel = FeatureLevel(7);
 
 /// The full key of one job in the batch.
-struct Key {
+struct FullKey {
     at: usize,
     whole: Arc<str>,
     inherited: Option<Inherited>,
@@ -44,17 +44,17 @@ struct Key {
 
 /// Expands partial keys into full keys. If an equivalent existing job has only the partial key, the new spec keeps the
 /// partial key so that the existing job is found.
-pub async fn complete(call: &Call, mut submission: Submission) -> Result<Submission, Failure> {
+pub async fn expand_keys(call: &ApiRequest, mut submission: Submission) -> Result<Submission, ApiError> {
     // Jobs are compared as they are stored.
     if let Some(user) = call.who.run_as() {
         submission.jobs.iter_mut().flatten().for_each(|spec| run_as(spec, user));
     }
     let has_first_part = |spec: &Arc<Spec>| spec.unique.as_deref().is_some_and(is_first_part);
-    if call.http.node.feature_level() < SINCE || !submission.jobs.iter().flatten().any(has_first_part) {
+    if call.http.node.feature_level() < REQUIRED_LEVEL || !submission.jobs.iter().flatten().any(has_first_part) {
         return Ok(submission);
     }
-    let (submission, keys) = off_the_runtime(move || {
-        let keys = keys(&submission);
+    let (submission, keys) = run_blocking(move || {
+        let keys = full_keys(&submission);
         Ok((submission, keys))
     })
     .await?;
@@ -63,32 +63,33 @@ pub async fn complete(call: &Call, mut submission: Submission) -> Result<Submiss
     }
     call.leader_only().await?;
     let view = call.view().await?;
-    off_the_runtime(move || Ok(with_keys(&view, submission, keys))).await
+    run_blocking(move || Ok(with_keys(&view, submission, keys))).await
 }
 
-fn keys(submission: &Submission) -> Vec<Key> {
+fn full_keys(submission: &Submission) -> Vec<FullKey> {
     // Most jobs of a batch share their environment.
     let environments = submission.environments.iter().filter_map(|(digest, json)| Some((*digest, inherited(json)?)));
     let environments: BTreeMap<u128, Inherited> = environments.collect();
     let key = |(at, spec): (usize, &Arc<Spec>)| {
         let inherited = spec.environment.and_then(|digest| environments.get(&digest).copied());
-        Some(Key { at, whole: whole_key(spec, inherited)?.into(), inherited })
+        Some(FullKey { at, whole: whole_key(spec, inherited)?.into(), inherited })
     };
     let specs = submission.jobs.iter().enumerate().filter_map(|(at, spec)| Some((at, spec.as_ref().ok()?)));
     specs.filter_map(key).collect()
 }
 
-fn with_keys(view: &View, mut submission: Submission, keys: Vec<Key>) -> Submission {
-    let first_part = |submission: &Submission, key: &Key| submission.jobs[key.at].as_ref().ok()?.unique.clone();
-    let holder = |state: &State, key: &Key| state.unique(&first_part(&submission, key)?);
-    let seen = read::look_and_pin(view, |state| keys.iter().map(|key| holder(state, key)).collect::<Vec<_>>());
+fn with_keys(view: &StateView, mut submission: Submission, keys: Vec<FullKey>) -> Submission {
+    let first_part = |submission: &Submission, key: &FullKey| submission.jobs[key.at].as_ref().ok()?.unique.clone();
+    let holder = |state: &State, key: &FullKey| state.job_with_unique_key(&first_part(&submission, key)?);
+    let seen = read::query_and_pin(view, |state| keys.iter().map(|key| holder(state, key)).collect::<Vec<_>>());
     for (key, live) in keys.into_iter().zip(seen.value) {
         let Ok(spec) = &mut submission.jobs[key.at] else { continue };
         let Some(first) = &spec.unique else { continue };
-        let ended = || once::succeeded(&Changes::default(), &*seen.rows, first).filter(|_| submission.once);
-        let old = live.or_else(ended).and_then(|id| stored(&*seen.rows, id));
-        let is_same =
-            |old: Arc<Spec>| does_the_same((&**spec, key.inherited), (&*old, read::inherited(&*seen.rows, &old)));
+        let ended = || once::find_succeeded(&RowChanges::default(), &*seen.rows, first).filter(|_| submission.once);
+        let old = live.or_else(ended).and_then(|id| stored_spec(&*seen.rows, id));
+        let is_same = |old: Arc<Spec>| {
+            does_the_same((&**spec, key.inherited), (&*old, read::inherited_digest(&*seen.rows, &old)))
+        };
         if !old.is_some_and(is_same) {
             Arc::make_mut(spec).unique = Some(key.whole);
         }
@@ -96,12 +97,12 @@ fn with_keys(view: &View, mut submission: Submission, keys: Vec<Key>) -> Submiss
     submission
 }
 
-fn stored(rows: &dyn Rows, id: JobId) -> Option<Arc<Spec>> {
+fn stored_spec(rows: &dyn RowReader, id: JobId) -> Option<Arc<Spec>> {
     rows.get(&RowKey::Spec(id)).and_then(Row::into_spec).map(|(spec, _)| spec)
 }
 
-fn is_live(rows: &dyn Rows, id: JobId) -> bool {
-    read::ended(rows, id).is_none() && stored(rows, id).is_some()
+fn is_live(rows: &dyn RowReader, id: JobId) -> bool {
+    read::read_finished_job(rows, id).is_none() && stored_spec(rows, id).is_some()
 }
 
 fn awaited_groups(spec: &Spec) -> BTreeSet<&str> {
@@ -120,7 +121,12 @@ pub fn with_unique_keys(submission: &Submission) -> Vec<Option<Arc<Spec>>> {
 /// Reports the fields in which each existing live job differs from the submitted spec. Only fields visible to the token
 /// are compared, because repeated guesses would otherwise reveal hidden values. Read errors are ignored, because the
 /// jobs have already been submitted.
-pub async fn compare(call: &Call, index: u64, specs: Vec<Option<Arc<Spec>>>, results: &mut [SubmitResult]) {
+pub async fn report_differences(
+    call: &ApiRequest,
+    index: u64,
+    specs: Vec<Option<Arc<Spec>>>,
+    results: &mut [SubmitResult],
+) {
     let ids: Vec<Option<JobId>> = results.iter().map(|result| result.id).collect();
     let existing = specs.iter().cloned().zip(&*results).enumerate();
     let existing = existing.filter(|(_, (_, result))| result.existed == Some(true));
@@ -129,10 +135,11 @@ pub async fn compare(call: &Call, index: u64, specs: Vec<Option<Arc<Spec>>>, res
         return;
     }
     let Ok(view) = call.http.view(Consistency::Local, index, call.context.deadline).await else { return };
-    let (sight, veil) = (call.sight(), call.veil());
-    let compared = off_the_runtime(move || {
-        let live = |state: &State| existing.iter().map(|(.., id)| read::live(state, *id, &[])).collect::<Vec<_>>();
-        let seen = read::look_and_pin(&view, live);
+    let (sight, veil) = (call.read_scope(), call.redaction());
+    let compared = run_blocking(move || {
+        let live =
+            |state: &State| existing.iter().map(|(.., id)| read::read_live_job(state, *id, &[])).collect::<Vec<_>>();
+        let seen = read::query_and_pin(&view, live);
         let rows = &*seen.rows;
         let named =
             specs.iter().zip(&ids).rev().filter_map(|(spec, id)| Some((spec.as_ref()?.batch_name.as_deref()?, (*id)?)));
@@ -144,11 +151,11 @@ pub async fn compare(call: &Call, index: u64, specs: Vec<Option<Arc<Spec>>>, res
             JobRef::Group(_) => None,
         };
         let compared = existing.into_iter().zip(seen.value).filter_map(|((at, mut new, id), parts)| {
-            let (mut parts, mut old) = (parts?, stored(rows, id)?);
-            if sight.as_ref().is_some_and(|sight| !sight.shows(rows, &mut parts)) {
+            let (mut parts, mut old) = (parts?, stored_spec(rows, id)?);
+            if sight.as_ref().is_some_and(|sight| !sight.is_visible(rows, &mut parts)) {
                 return None;
             }
-            if veil.hides(old.submitted_by.as_deref()) {
+            if veil.applies_to(old.submitted_by.as_deref()) {
                 [&mut new, &mut old].into_iter().for_each(hide_values);
             }
             let mut differs = differences(&new, &old);

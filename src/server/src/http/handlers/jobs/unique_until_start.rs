@@ -10,26 +10,26 @@ use std::{collections::BTreeSet, sync::Arc};
 use raftq_api::SubmitResult;
 use raftq_core::State;
 use raftq_raft::Consistency;
-use raftq_types::{applied::Answer, command::Command, job::Spec};
+use raftq_types::{applied::CommandResponse, command::Command, job::Spec};
 
 use crate::{
-    http::{error::Failure, request::Call},
+    http::{error::ApiError, request::ApiRequest},
     views::jobs::read,
 };
 
 /// The number of forms of a key. More jobs with the same key are unlikely to run concurrently.
-const FORMS: u64 = 9;
+const KEY_VARIANTS_MAX: u64 = 9;
 
 /// Resubmits each job whose key holder has started, using the next form of the key. Returns the log index of the last
 /// result.
 pub async fn submit_next(
-    call: &Call,
+    call: &ApiRequest,
     mut index: u64,
     until_start: &BTreeSet<usize>,
     specs: &[Option<Arc<Spec>>],
     results: &mut [SubmitResult],
-) -> Result<u64, Failure> {
-    for form in 2..=FORMS {
+) -> Result<u64, ApiError> {
+    for form in 2..=KEY_VARIANTS_MAX {
         let existed = until_start.iter().filter(|at| results[**at].existed == Some(true));
         let existed: Vec<_> = existed.filter_map(|at| Some((*at, results[*at].id?))).collect();
         if existed.is_empty() {
@@ -37,27 +37,27 @@ pub async fn submit_next(
         }
         let view = call.http.view(Consistency::Local, index, call.context.deadline).await?;
         let has_started = |state: &State, id| state.job(id).is_none_or(|job| job.lease().is_some());
-        let seen = read::look(&view, |state| {
+        let seen = read::query_state(&view, |state| {
             existed.iter().filter(|(_, id)| has_started(state, *id)).map(|(at, _)| *at).collect::<Vec<_>>()
         });
-        let next = |at: &usize| specs.get(*at)?.as_ref().map(|spec| (*at, next_form(spec, form)));
+        let next = |at: &usize| specs.get(*at)?.as_ref().map(|spec| (*at, next_key_variant(spec, form)));
         let (places, jobs): (Vec<usize>, Vec<_>) = seen.value.iter().filter_map(next).unzip();
         if places.is_empty() {
             break;
         }
         let jobs = jobs.into_iter().map(Ok).collect();
-        let key = call.context.key_of_part(form, &call.body);
+        let key = call.context.key_for_part(form, &call.body);
         let committed = call.propose_with_key(key, Command::Submit { jobs, atomic: false }).await;
         // The other jobs are already submitted, so the overall outcome is unknown.
-        let committed = committed.map_err(|_| Failure::outcome_unknown())?;
-        let Answer::Submitted(next) = committed.answer else { return Err(Failure::odd_answer()) };
+        let committed = committed.map_err(|_| ApiError::outcome_unknown())?;
+        let CommandResponse::Submitted(next) = committed.answer else { return Err(ApiError::unexpected_result()) };
         places.into_iter().zip(next).for_each(|(at, result)| results[at] = result.into());
         index = committed.index;
     }
     Ok(index)
 }
 
-fn next_form(spec: &Arc<Spec>, form: u64) -> Arc<Spec> {
+fn next_key_variant(spec: &Arc<Spec>, form: u64) -> Arc<Spec> {
     let mut spec = Arc::clone(spec);
     let unique = spec.unique.as_deref().unwrap_or_default();
     Arc::make_mut(&mut spec).unique = Some(format!("{unique} ({form})").into());

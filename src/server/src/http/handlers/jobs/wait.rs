@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use raftq_api::{Field, JobDoc, JobParts, LogDoc, WAIT_MS_MAX};
-use raftq_core::rows::Rows;
-use raftq_raft::{Consistency, View};
+use raftq_core::rows::RowReader;
+use raftq_raft::{Consistency, StateView};
 use raftq_types::{ids::JobId, job::Job};
 use serde::{Deserialize, Serialize};
 use tokio::time::Instant;
@@ -13,14 +13,14 @@ use tokio::time::Instant;
 use super::read::{LOG_LINES_MAX, find, parse_fields};
 use crate::{
     http::{
-        error::Failure,
+        error::ApiError,
         request::{
-            Call,
-            params::{JobPath, Params},
-            response::Reply,
+            ApiRequest,
+            params::{JobPath, QueryParams},
+            response::JsonResponse,
         },
     },
-    views::{jobs::read, redaction::Veil},
+    views::{jobs::read, redaction::Redaction},
 };
 
 const TIMEOUT_MS_DEFAULT: u64 = 30_000;
@@ -37,80 +37,90 @@ pub struct WaitParams {
 }
 
 #[derive(Serialize)]
-struct WaitAnswer<'a> {
+struct WaitResponse<'a> {
     job: JobDoc<'a>,
     log: Vec<LogDoc>,
 }
 
 #[derive(Serialize)]
-struct Unchanged {
+struct UnchangedJob {
     unchanged: bool,
 }
 
-pub async fn wait(JobPath(id): JobPath, Params(params): Params<WaitParams>, mut call: Call) -> Result<Reply, Failure> {
+pub async fn wait(
+    JobPath(id): JobPath,
+    QueryParams(params): QueryParams<WaitParams>,
+    mut call: ApiRequest,
+) -> Result<JsonResponse, ApiError> {
     let timeout_ms = params.timeout_ms.unwrap_or(TIMEOUT_MS_DEFAULT);
     if timeout_ms > WAIT_MS_MAX {
-        return Err(Failure::invalid("timeout_ms", "wait at most 60000 ms, then ask again"));
+        return Err(ApiError::invalid("timeout_ms", "wait at most 60000 ms, then ask again"));
     }
     let until = Instant::now() + Duration::from_millis(timeout_ms);
     let fields = params.fields.as_deref().map(parse_fields).transpose()?;
-    let shown = Shown { fields: fields.unwrap_or_else(|| Field::ALL.to_vec()), veil: call.veil() };
+    let shown = JobProjection { fields: fields.unwrap_or_else(|| Field::ALL.to_vec()), veil: call.redaction() };
     call.release_read_buffer();
     let waiting = call.http.waiters.jobs.register(id);
     // The first read uses the requested consistency. Later reads follow the entries that this node applies. Reads are
     // boxed, because each waiting request would otherwise hold their memory.
-    let mut index = Box::pin(call.view()).await?.at_least();
+    let mut index = Box::pin(call.view()).await?.min_index();
     loop {
         let mut changed = Box::pin(waiting.changed().notified());
         // Register before reading, so that no change is missed.
         changed.as_mut().enable();
         let look = call.http.view(Consistency::Local, index, call.context.deadline.max(until));
-        index = match params.look(&call, &Box::pin(look).await?, id, &shown)? {
-            Seen::News(reply) => return Ok(reply),
-            Seen::Nothing { index } => index,
+        index = match params.poll_job(&call, &Box::pin(look).await?, id, &shown)? {
+            PollResult::Changed(reply) => return Ok(reply),
+            PollResult::Unchanged { index } => index,
         };
         let is_over = call.wait(until, changed).await.is_none();
-        if is_over || call.http.waiters.has_ended() {
-            return Ok(Reply::json(&Unchanged { unchanged: true }).at(index));
+        if is_over || call.http.waiters.is_shut_down() {
+            return Ok(JsonResponse::json(&UnchangedJob { unchanged: true }).at_index(index));
         }
     }
 }
 
 /// The result of one read. The result must not pin rows, because they would keep old data on disk while the request
 /// waits.
-enum Seen {
-    News(Reply),
-    Nothing { index: u64 },
+enum PollResult {
+    Changed(JsonResponse),
+    Unchanged { index: u64 },
 }
 
 /// The job fields and the redaction for the response.
-struct Shown {
+struct JobProjection {
     fields: Vec<Field>,
-    veil: Veil,
+    veil: Redaction,
 }
 
 impl WaitParams {
-    fn look(&self, call: &Call, view: &View, id: JobId, shown: &Shown) -> Result<Seen, Failure> {
+    fn poll_job(
+        &self,
+        call: &ApiRequest,
+        view: &StateView,
+        id: JobId,
+        shown: &JobProjection,
+    ) -> Result<PollResult, ApiError> {
         let seen = find(call, view, id, &shown.fields)?;
-        Ok(match self.is_news(&seen.value.job) {
-            true => Seen::News(self.answer(seen.index, &*seen.rows, seen.value, shown)),
-            false => Seen::Nothing { index: seen.index },
+        Ok(match self.has_changed(&seen.value.job) {
+            true => PollResult::Changed(self.response(seen.index, &*seen.rows, seen.value, shown)),
+            false => PollResult::Unchanged { index: seen.index },
         })
     }
 
-    fn is_news(&self, job: &Job) -> bool {
+    fn has_changed(&self, job: &Job) -> bool {
         let newer = self.since.is_none_or(|since| job.version.0 > since);
         let logged = self.log_serial.is_some_and(|serial| job.extras().log_serial > serial);
         newer || logged || job.status().is_final()
     }
 
-    fn answer(&self, index: u64, rows: &dyn Rows, mut parts: JobParts, shown: &Shown) -> Reply {
-        shown.veil.complete(rows, &mut parts, &shown.fields);
+    fn response(&self, index: u64, rows: &dyn RowReader, mut parts: JobParts, shown: &JobProjection) -> JsonResponse {
+        shown.veil.load_and_redact(rows, &mut parts, &shown.fields);
         let log = match self.log_serial {
-            Some(after) => read::log(rows, parts.job.id, after, LOG_LINES_MAX),
+            Some(after) => read::read_log(rows, parts.job.id, after, LOG_LINES_MAX),
             None => Vec::new(),
         };
         let log = log.into_iter().map(LogDoc::from).collect();
-        Reply::json(&WaitAnswer { job: JobDoc::new(&parts, &shown.fields), log }).at(index)
+        JsonResponse::json(&WaitResponse { job: JobDoc::new(&parts, &shown.fields), log }).at_index(index)
     }
 }

@@ -5,18 +5,19 @@ use raftq_api::Field;
 use super::read::find;
 use crate::{
     http::{
-        error::Failure,
-        request::{Call, params::JobPath, response::Reply},
+        error::ApiError,
+        request::{ApiRequest, params::JobPath, response::JsonResponse},
     },
     views::jobs::{
-        read::look,
-        why::{self, Around},
+        read::query_state,
+        why::{self, WhyContext},
     },
 };
 
-pub async fn why(JobPath(id): JobPath, call: Call) -> Result<Reply, Failure> {
+pub async fn why(JobPath(id): JobPath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let view = call.view().await?;
     let mut seen = find(&call, &view, id, &[Field::HeldBy])?;
-    let around = look(&view, |state| Around::of(state, &seen.value.job)).value;
-    Ok(Reply::json(&why::why(&*seen.rows, &mut seen.value, around, &call.veil())).at(seen.index))
+    let around = query_state(&view, |state| WhyContext::collect(state, &seen.value.job)).value;
+    Ok(JsonResponse::json(&why::explain_job(&*seen.rows, &mut seen.value, around, &call.redaction()))
+        .at_index(seen.index))
 }

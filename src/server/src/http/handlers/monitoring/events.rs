@@ -20,12 +20,12 @@ use tokio::{sync::watch, time::Instant};
 use crate::{
     http::{
         HttpState,
-        auth::Who,
-        conn::disconnect::Caller,
-        error::Failure,
-        request::{Call, params::Params},
+        auth::Principal,
+        conn::disconnect::DisconnectWatcher,
+        error::ApiError,
+        request::{ApiRequest, params::QueryParams},
     },
-    waiters::{About, Event, Position, TooOld},
+    waiters::{Event, EventPosition, EventSubject, PositionTooOld},
 };
 
 /// The maximum number of events per write.
@@ -58,37 +58,37 @@ struct EventDoc<'a> {
     at: WallMs,
 }
 
-struct Stream {
+struct EventStream {
     http: Arc<HttpState>,
-    caller: Caller,
-    who: Who,
+    caller: DisconnectWatcher,
+    who: Principal,
     /// All events up to here were sent or filtered out.
-    position: Position,
+    position: EventPosition,
     /// The last position that the client received.
-    sent: Position,
+    sent: EventPosition,
     sent_at: Instant,
     has_ended: bool,
-    newest: watch::Receiver<Position>,
+    newest: watch::Receiver<EventPosition>,
     /// The first chunk. If the client gave no position, this is the current position, so that a client that disconnects
     /// before the first event misses nothing. A client that gave a position would mistake that for another event.
     first: Option<Bytes>,
 }
 
-pub async fn events(Params(params): Params<EventParams>, call: Call) -> Result<Response, Failure> {
+pub async fn events(QueryParams(params): QueryParams<EventParams>, call: ApiRequest) -> Result<Response, ApiError> {
     let header = call.headers.get(LAST_EVENT_ID).and_then(|value| value.to_str().ok()).map(str::to_owned);
-    let from = header.or(params.from).map(|text| position(&text)).transpose()?;
+    let from = header.or(params.from).map(|text| parse_position(&text)).transpose()?;
     if call.http.node.cluster().is_none() {
         // This node has no cluster, so no events will come. Another node in the client's list may have one.
-        return Err(call.http.no_leader());
+        return Err(call.http.no_leader_error());
     }
-    let newest = call.http.waiters.events.newest();
+    let newest = call.http.waiters.events.subscribe();
     let position = from.unwrap_or_else(|| *newest.borrow());
-    call.http.waiters.events.after(position, 1).map_err(gone)?;
+    call.http.waiters.events.read_after(position, 1).map_err(too_old_error)?;
     let first = match from {
         Some(_) => Bytes::from_static(b": goes on\n\n"),
-        None => write_position(position),
+        None => encode_position(position),
     };
-    let stream = Stream {
+    let stream = EventStream {
         http: call.http,
         caller: call.caller,
         who: call.who,
@@ -110,26 +110,26 @@ pub async fn events(Params(params): Params<EventParams>, call: Call) -> Result<R
     Ok(response)
 }
 
-fn gone(TooOld { oldest: (index, number) }: TooOld) -> Failure {
+fn too_old_error(PositionTooOld { oldest: (index, number) }: PositionTooOld) -> ApiError {
     let message = "events after this one are no longer kept here; read the jobs, and go on without a position, or from \
                    the oldest that is kept";
-    Failure::Error(ErrorBody::new("gone", message).with("oldest", format!("{index}.{number}")))
+    ApiError::Http(ErrorBody::new("gone", message).with("oldest", format!("{index}.{number}")))
 }
 
 /// Parses `index.n`, or `index` for the position after the entire entry.
-fn position(text: &str) -> Result<Position, Failure> {
+fn parse_position(text: &str) -> Result<EventPosition, ApiError> {
     let parsed = match text.split_once('.') {
         Some((index, number)) => index.parse().ok().zip(number.parse().ok()),
         None => text.parse().ok().map(|index| (index, u32::MAX)),
     };
-    parsed.ok_or_else(|| Failure::invalid("from", "give the id of an event: INDEX.N"))
+    parsed.ok_or_else(|| ApiError::invalid("from", "give the id of an event: INDEX.N"))
 }
 
-impl Stream {
+impl EventStream {
     /// Returns the next chunk. `None` closes the stream, and the client reconnects with the last ID that it received.
     async fn next(&mut self) -> Option<Bytes> {
         loop {
-            if self.has_ended || !self.http.door.stands(&self.who) {
+            if self.has_ended || !self.http.door.is_still_authorized(&self.who) {
                 return None;
             }
             if let Some(first) = self.first.take() {
@@ -137,27 +137,27 @@ impl Stream {
             }
             // Read before the events, so that no event up to this position can be missing from them.
             let newest = *self.newest.borrow_and_update();
-            let mut events = self.http.waiters.events.after(self.position, CHUNK).ok()?;
+            let mut events = self.http.waiters.events.read_after(self.position, CHUNK).ok()?;
             if let Some(last) = events.last() {
                 self.position = last.at;
-                if let Some(sight) = self.who.sight() {
-                    events.retain(|event| sight.reaches(&event.queue));
+                if let Some(sight) = self.who.read_scope() {
+                    events.retain(|event| sight.includes_queue(&event.queue));
                 }
                 let Some(last) = events.last() else { continue };
                 (self.sent, self.sent_at) = (last.at, Instant::now());
-                return Some(write(&events));
+                return Some(encode_events(&events));
             }
             self.position = self.position.max(newest);
-            self.has_ended = self.http.waiters.has_ended();
+            self.has_ended = self.http.waiters.is_shut_down();
             let has_advanced = self.position.0 > self.sent.0;
             let due = self.sent_at + if has_advanced { POSITION_INTERVAL } else { KEEP_ALIVE_INTERVAL };
             if self.has_ended || Instant::now() >= due {
                 (self.sent, self.sent_at) = (self.position, Instant::now());
-                return Some(write_position(self.position));
+                return Some(encode_position(self.position));
             }
             tokio::select! {
-                () = self.caller.sending_has_ended() => return None,
-                () = self.http.door.until_over(&self.who) => return None,
+                () = self.caller.read_closed() => return None,
+                () = self.http.door.until_invalidated(&self.who) => return None,
                 changed = self.newest.changed() => changed.ok()?,
                 () = tokio::time::sleep_until(due) => {}
             }
@@ -166,29 +166,29 @@ impl Stream {
 }
 
 impl<'a> EventDoc<'a> {
-    fn of(event: &'a Event) -> Self {
+    fn new(event: &'a Event) -> Self {
         let empty = Self { job: None, was: None, status: None, schedule: None, slot: None, at: event.time };
         match &event.about {
-            About::Job { id, was, status } => {
+            EventSubject::Job { id, was, status } => {
                 Self { job: Some(*id), was: was.map(StatusName), status: status.map(StatusName), ..empty }
             }
-            About::Schedule { name, taken } => {
+            EventSubject::Schedule { name, taken } => {
                 Self { schedule: Some(name), slot: taken.as_deref().map(TakenView::from), ..empty }
             }
         }
     }
 }
 
-fn write(events: &[Event]) -> Bytes {
+fn encode_events(events: &[Event]) -> Bytes {
     let mut text = String::new();
     for event in events {
-        let data = serde_json::to_string(&EventDoc::of(event)).expect("plain JSON");
+        let data = serde_json::to_string(&EventDoc::new(event)).expect("plain JSON");
         text.push_str(&format!("id: {}.{}\nevent: {}\ndata: {data}\n\n", event.at.0, event.at.1, event.kind));
     }
     text.into()
 }
 
 /// A block without data updates the client's position, and dispatches no event.
-fn write_position((index, number): Position) -> Bytes {
+fn encode_position((index, number): EventPosition) -> Bytes {
     format!("id: {index}.{number}\n\n").into()
 }

@@ -7,8 +7,8 @@ use serde::Deserialize;
 
 use crate::{
     http::{
-        error::Failure,
-        request::{Call, off_the_runtime, params::Params, response::Reply},
+        error::ApiError,
+        request::{ApiRequest, params::QueryParams, response::JsonResponse, run_blocking},
     },
     views,
 };
@@ -20,24 +20,27 @@ pub struct FailuresParams {
     until: Option<String>,
 }
 
-pub async fn failures(Params(params): Params<FailuresParams>, call: Call) -> Result<Reply, Failure> {
-    let within = params.within(&call.times())?;
-    let (view, sight) = (call.view().await?, call.sight());
-    off_the_runtime(move || {
-        let seen = views::jobs::failures::failures(&view, sight, &within);
-        Ok(Reply::json(&seen.value).at(seen.index))
+pub async fn failures(
+    QueryParams(params): QueryParams<FailuresParams>,
+    call: ApiRequest,
+) -> Result<JsonResponse, ApiError> {
+    let within = params.time_range(&call.time_parser())?;
+    let (view, sight) = (call.view().await?, call.read_scope());
+    run_blocking(move || {
+        let seen = views::jobs::failures::group_failures(&view, sight, &within);
+        Ok(JsonResponse::json(&seen.value).at_index(seen.index))
     })
     .await
 }
 
 impl FailuresParams {
     /// From the beginning of `since` to the end of `until`.
-    fn within(&self, times: Times<'_>) -> Result<Range<u64>, Failure> {
+    fn time_range(&self, times: Times<'_>) -> Result<Range<u64>, ApiError> {
         let read = |name: &str, text: Option<&str>| {
             let Some(text) = text else { return Ok(0..u64::MAX) };
             let exact = text.parse::<u64>().ok().map(|at| at..at);
             let forms = "write yesterday, 06:10, 2h, 2026-12-24, or milliseconds since 1970";
-            exact.or_else(|| times(text, false)).ok_or_else(|| Failure::invalid(name, forms))
+            exact.or_else(|| times(text, false)).ok_or_else(|| ApiError::invalid(name, forms))
         };
         Ok(read("since", self.since.as_deref())?.start..read("until", self.until.as_deref())?.end)
     }

@@ -11,44 +11,48 @@ use raftq_types::ids::WallMs;
 
 use crate::{
     http::{
-        error::Failure,
-        request::{Call, headers::NotLeader, response::Reply},
+        error::ApiError,
+        request::{ApiRequest, headers::FollowerPolicy, response::JsonResponse},
     },
     views::{
-        health::{self, Around, Problem, unknown},
-        jobs::read::look,
+        health::{self, HealthInputs, HealthProblem, reachability_unknown},
+        jobs::read::query_state,
     },
 };
 
 /// A leader that takes longer than this to respond is reported as a problem.
-const LEADER_TIME_MAX: Duration = Duration::from_secs(2);
+const LEADER_TIMEOUT: Duration = Duration::from_secs(2);
 
-pub async fn verdict(call: Call) -> Result<Reply, Failure> {
-    let may_ask = call.context.if_not_leader != NotLeader::Refuse && call.context.consistency != Consistency::Local;
+pub async fn health_report(call: ApiRequest) -> Result<JsonResponse, ApiError> {
+    let may_ask =
+        call.context.if_not_leader != FollowerPolicy::Reject && call.context.consistency != Consistency::Local;
     let unasked = match call.http.other_leader() {
-        Some(leader) if may_ask => Some(ask_leader(&call, &leader).await?),
-        Some(leader) => Some(unknown(&leader, "was not asked")),
+        Some(leader) if may_ask => Some(query_leader(&call, &leader).await?),
+        Some(leader) => Some(reachability_unknown(&leader, "was not asked")),
         None => None,
     };
     let view = call.http.view(Consistency::Local, 0, call.context.deadline).await?;
-    let (node, sight) = (&call.http.node, call.sight());
-    let no_outputs = node.outputs().files().why_not();
-    let around = Around { now: WallMs(node.clock().wall_ms()), sight: sight.as_ref(), no_outputs, unasked };
+    let (node, sight) = (&call.http.node, call.read_scope());
+    let no_outputs = node.outputs().local_store().recent_problem();
+    let around = HealthInputs { now: WallMs(node.clock().wall_ms()), sight: sight.as_ref(), no_outputs, unasked };
     let status = node.status();
-    let seen = look(&view, |state| health::verdict(state, &status, around));
-    Ok(Reply::json(&seen.value).at(seen.index))
+    let seen = query_state(&view, |state| health::check_health(state, &status, around));
+    Ok(JsonResponse::json(&seen.value).at_index(seen.index))
 }
 
-/// Relays the leader's response as `Failure::Answered`. Returns a problem if the leader gives no usable response.
-async fn ask_leader(call: &Call, leader: &LeaderInfo) -> Result<Problem, Failure> {
-    let asked = tokio::time::timeout(LEADER_TIME_MAX, call.http.forwarder.forward(call, leader)).await;
+/// Relays the leader's response as `ApiError::Forwarded`. Returns a problem if the leader gives no usable response.
+async fn query_leader(call: &ApiRequest, leader: &LeaderInfo) -> Result<HealthProblem, ApiError> {
+    let asked = tokio::time::timeout(LEADER_TIMEOUT, call.http.forwarder.forward(call, leader)).await;
     match asked {
-        Ok(Ok(answer)) if answer.status() == StatusCode::OK => Err(Failure::Answered(Box::new(answer))),
-        Ok(Ok(answer)) if answer.status() == StatusCode::NOT_FOUND => Ok(unknown(leader, "runs an older version")),
-        // A client of the admin socket is an administrator only on this node.
-        Ok(Ok(answer)) if answer.status() == StatusCode::UNAUTHORIZED => {
-            Ok(unknown(leader, "tells it only to those who show a token; ask at its own socket, or with one"))
+        Ok(Ok(answer)) if answer.status() == StatusCode::OK => Err(ApiError::Forwarded(Box::new(answer))),
+        Ok(Ok(answer)) if answer.status() == StatusCode::NOT_FOUND => {
+            Ok(reachability_unknown(leader, "runs an older version"))
         }
-        _ => Ok(unknown(leader, "does not answer this node")),
+        // A client of the admin socket is an administrator only on this node.
+        Ok(Ok(answer)) if answer.status() == StatusCode::UNAUTHORIZED => Ok(reachability_unknown(
+            leader,
+            "tells it only to those who show a token; ask at its own socket, or with one",
+        )),
+        _ => Ok(reachability_unknown(leader, "does not answer this node")),
     }
 }

@@ -15,33 +15,33 @@ use tokio::time::Instant;
 use crate::{
     http::{
         HttpState,
-        auth::{Need, Who},
-        conn::disconnect::Caller,
-        request::{Call, headers::Context, response::Reply},
+        auth::{Permission, Principal},
+        conn::disconnect::DisconnectWatcher,
+        request::{ApiRequest, headers::RequestOptions, response::JsonResponse},
     },
-    metrics::{self, Text, Watched},
+    metrics::{self, MetricSources, PrometheusWriter},
 };
 
 /// A node on which a read would wait longer than this is not ready.
-const READ_MAX: Duration = Duration::from_secs(1);
+const READ_TIMEOUT: Duration = Duration::from_secs(1);
 const NO_SETTINGS: &str =
     "the settings have yet to arrive: the cluster was formed a moment ago, or a snapshot is on its way here";
 const UNCONFIRMED: &str = "cannot serve reads: the leader did not confirm its leadership in time; check that a majority of \
                            the members are up, and that this node can reach the leader's peer port";
 
 /// Succeeds whenever the process is running.
-pub async fn live() -> Reply {
-    Reply::json(&json!({ "ok": true }))
+pub async fn liveness() -> JsonResponse {
+    JsonResponse::json(&json!({ "ok": true }))
 }
 
 /// Reports whether reads and writes sent to this node can succeed. The node must belong to a cluster that has a leader
 /// and initial settings. In addition, a leader must have a majority, and a follower must have caught up with the
 /// leader.
-pub async fn ready(State(http): State<Arc<HttpState>>, request: Request) -> Reply {
-    let is_stranger = is_stranger(&http, &request);
+pub async fn readiness(State(http): State<Arc<HttpState>>, request: Request) -> JsonResponse {
+    let is_stranger = is_unauthenticated(&http, &request);
     drop(request);
     let leader = http.leadership().borrow().leader.as_ref().map(|leader| leader.id);
-    let missing = match http.node.trouble() {
+    let missing = match http.node.no_leader_reason() {
         None if !http.has_settings() => Some(NO_SETTINGS.to_owned()),
         None => read_problem(&http).await,
         trouble => trouble,
@@ -49,44 +49,44 @@ pub async fn ready(State(http): State<Arc<HttpState>>, request: Request) -> Repl
     let status = if missing.is_none() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     let is_ready = missing.is_none();
     if is_stranger {
-        return Reply::json(&json!({ "ready": is_ready, "leader": null, "problem": null })).status(status);
+        return JsonResponse::json(&json!({ "ready": is_ready, "leader": null, "problem": null })).with_status(status);
     }
     let problem = missing.map(|what| http.node.problem().unwrap_or(what));
-    Reply::json(&json!({ "ready": is_ready, "leader": leader, "problem": problem })).status(status)
+    JsonResponse::json(&json!({ "ready": is_ready, "leader": leader, "problem": problem })).with_status(status)
 }
 
 /// Returns whether tokens are required and the request has no valid token. Load balancer probes need only the status
 /// code.
-fn is_stranger(http: &HttpState, request: &Request) -> bool {
-    let caller = request.extensions().get::<Caller>().cloned().unwrap_or_default();
+fn is_unauthenticated(http: &HttpState, request: &Request) -> bool {
+    let caller = request.extensions().get::<DisconnectWatcher>().cloned().unwrap_or_default();
     if http.door.access().mode != AuthMode::Require || caller.is_administrator() {
         return false;
     }
-    let Ok(mut context) = Context::read(request.method(), request.uri(), request.headers()) else { return true };
-    context.take_cookie(request.headers(), http.cluster());
-    !matches!(http.admit_at_once(&mut context, &caller, Need::Nothing), Some(Ok(Who::Token(_))))
+    let Ok(mut context) = RequestOptions::read(request.method(), request.uri(), request.headers()) else { return true };
+    context.take_cookie(request.headers(), http.cluster_id());
+    !matches!(http.try_admit(&mut context, &caller, Permission::Public), Some(Ok(Principal::Token(_))))
 }
 
 /// Tries a linearizable read, and returns the problem if the read fails.
 async fn read_problem(http: &HttpState) -> Option<String> {
-    let error = http.node.view(Consistency::Linearizable, 0, Instant::now() + READ_MAX).await.err()?;
+    let error = http.node.view(Consistency::Linearizable, 0, Instant::now() + READ_TIMEOUT).await.err()?;
     Some(match error {
         ReadError::Behind { wanted, applied } => {
             format!("this node is catching up: it has entry {applied}, and a read would have to wait for {wanted}")
         }
-        ReadError::NoLeader | ReadError::Unanswered => UNCONFIRMED.to_owned(),
+        ReadError::NoLeader | ReadError::NoResponse => UNCONFIRMED.to_owned(),
         ReadError::Busy | ReadError::Stopped => format!("cannot serve reads: {error}"),
     })
 }
 
-pub async fn metrics(call: Call) -> Response {
-    let (sight, http) = (call.sight(), call.http);
+pub async fn metrics(call: ApiRequest) -> Response {
+    let (sight, http) = (call.read_scope(), call.http);
     // A local view: metrics don't need the newest state, and must work without a majority.
     let view = http.view(Consistency::Local, 0, Instant::now()).await.ok();
     let (node, waiters, tls) = (&http.node, &http.waiters, &http.tls);
-    let mut text = Text::default();
+    let mut text = PrometheusWriter::default();
     metrics::write(
-        &Watched { node, waiters, tls, auth: http.door.access().mode },
+        &MetricSources { node, waiters, tls, auth: http.door.access().mode },
         view.as_ref(),
         sight.as_ref(),
         &mut text,

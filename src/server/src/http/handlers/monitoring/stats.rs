@@ -8,23 +8,23 @@ use serde::Deserialize;
 use serde_json::json;
 
 use crate::{
-    history::{HistoryAnswer, Range},
+    history::{HistoryRange, HistoryResponse},
     http::{
-        error::Failure,
-        peers::fan_out::ask_others,
+        error::ApiError,
+        peers::fan_out::query_other_members,
         request::{
-            Call,
-            params::{NamePath, Params},
-            response::Reply,
+            ApiRequest,
+            params::{NamePath, QueryParams},
+            response::JsonResponse,
         },
     },
-    views::{jobs::read::look, queues::stats},
+    views::{jobs::read::query_state, queues::stats},
 };
 
-pub async fn stats(call: Call) -> Result<Reply, Failure> {
+pub async fn stats(call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let view = call.view().await?;
-    let seen = look(&view, |state| stats::stats(state, &call.http.waiters.events));
-    Ok(Reply::json(&seen.value).at(seen.index))
+    let seen = query_state(&view, |state| stats::stats(state, &call.http.waiters.events));
+    Ok(JsonResponse::json(&seen.value).at_index(seen.index))
 }
 
 #[derive(Deserialize)]
@@ -33,25 +33,28 @@ pub struct HistoryParams {
     range: Option<String>,
 }
 
-pub async fn history(Params(params): Params<HistoryParams>, call: Call) -> Result<Reply, Failure> {
+pub async fn history(
+    QueryParams(params): QueryParams<HistoryParams>,
+    call: ApiRequest,
+) -> Result<JsonResponse, ApiError> {
     let range = match params.range.as_deref() {
-        None | Some("hour") => Range::Hour,
-        Some("day") => Range::Day,
-        Some("week") => Range::Week,
-        Some("year") => Range::Year,
-        Some(_) => return Err(Failure::invalid("range", "the range is hour, day, week or year")),
+        None | Some("hour") => HistoryRange::Hour,
+        Some("day") => HistoryRange::Day,
+        Some("week") => HistoryRange::Week,
+        Some("year") => HistoryRange::Year,
+        Some(_) => return Err(ApiError::invalid("range", "the range is hour, day, week or year")),
     };
-    if call.http.history.lacks(range) {
-        let others = ask_others::<HistoryAnswer>(&call).await;
-        call.http.history.fill(range, &others);
+    if call.http.history.has_gaps(range) {
+        let others = query_other_members::<HistoryResponse>(&call).await;
+        call.http.history.backfill(range, &others);
     }
-    Ok(Reply::json(&call.http.history.range(range)).at(call.http.applied()))
+    Ok(JsonResponse::json(&call.http.history.range(range)).at_index(call.http.applied_index()))
 }
 
 /// Resets a resource group. This frees the group's slot if no job refers to the group. If the group's jobs have
 /// changed, raftq learns their resource use again.
-pub async fn forget(NamePath(name): NamePath, call: Call) -> Result<Reply, Failure> {
+pub async fn reset_resource_group(NamePath(name): NamePath, call: ApiRequest) -> Result<JsonResponse, ApiError> {
     let Nothing {} = call.decode_or_empty().await?;
     let committed = call.propose(Command::Forget { resource_group: name.as_str().into() }).await?;
-    Ok(Reply::json(&json!({ "name": name, "forgotten": true })).at(committed.index))
+    Ok(JsonResponse::json(&json!({ "name": name, "forgotten": true })).at_index(committed.index))
 }

@@ -5,13 +5,13 @@ use std::io;
 use axum::body::{Body, Bytes};
 use futures::{TryStreamExt, stream};
 
-use super::cursor::Cursor;
+use super::cursor::OutputCursor;
 use crate::http::{
     output::{
-        output_stream::Reading,
-        watchers::{Content, Subscription, Update},
+        output_stream::OutputReader,
+        watchers::{StreamContent, StreamUpdate, Subscription},
     },
-    request::Call,
+    request::ApiRequest,
 };
 
 /// What to do when bytes are missing.
@@ -24,28 +24,28 @@ pub enum OnGap {
 }
 
 pub struct BodyReader {
-    call: Call,
-    cursor: Cursor,
+    call: ApiRequest,
+    cursor: OutputCursor,
     on_gap: OnGap,
     /// Delivers new bytes to a client that follows the stream. The cursor only fetches what this does not deliver.
     subscription: Option<Subscription>,
     /// The offset up to which the cursor must read before the subscription takes over.
     catch_up_to: u64,
     /// An update that begins at `catch_up_to`.
-    pending: Option<Update>,
+    pending: Option<StreamUpdate>,
 }
 
 impl BodyReader {
-    pub fn new(call: Call, cursor: Cursor, on_gap: OnGap) -> Self {
+    pub fn new(call: ApiRequest, cursor: OutputCursor, on_gap: OnGap) -> Self {
         Self { call, cursor, on_gap, subscription: None, catch_up_to: 0, pending: None }
     }
 
     /// Reads from `from` until the attempt finishes. The stream is known to have at least `length` bytes.
-    pub fn following(call: Call, reading: Reading, from: u64, length: u64) -> Self {
+    pub fn following(call: ApiRequest, reading: OutputReader, from: u64, length: u64) -> Self {
         let key = (reading.run(), reading.stream());
-        let contents = Cursor::following(&call.http, reading.clone(), length).into_contents();
+        let contents = OutputCursor::following(&call.http, reading.clone(), length).into_contents();
         let subscription = call.http.output_watchers.subscribe(key, length, contents);
-        let cursor = Cursor::following(&call.http, reading, from);
+        let cursor = OutputCursor::following(&call.http, reading, from);
         let catch_up_to = subscription.start.max(length);
         Self { subscription: Some(subscription), catch_up_to, ..Self::new(call, cursor, OnGap::Mark) }
     }
@@ -61,19 +61,19 @@ impl BodyReader {
 
     async fn next_chunk(&mut self) -> io::Result<Option<Bytes>> {
         match self.next_content().await? {
-            Content::Bytes(bytes) => Ok(Some(bytes)),
-            Content::Gap(_) if self.on_gap == OnGap::Abort => Err(io::Error::other("some bytes are missing")),
-            Content::Gap(length) => {
+            StreamContent::Bytes(bytes) => Ok(Some(bytes)),
+            StreamContent::Gap(_) if self.on_gap == OnGap::Abort => Err(io::Error::other("some bytes are missing")),
+            StreamContent::Gap(length) => {
                 let newline = if self.cursor.offset() == length { "" } else { "\n" };
                 Ok(Some(format!("{newline}... omitting {length} bytes ...\n").into()))
             }
-            Content::End => Ok(None),
+            StreamContent::End => Ok(None),
         }
     }
 
-    async fn next_content(&mut self) -> io::Result<Content> {
+    async fn next_content(&mut self) -> io::Result<StreamContent> {
         loop {
-            if !self.call.http.door.stands(&self.call.who) {
+            if !self.call.http.door.is_still_authorized(&self.call.who) {
                 return Err(token_expired());
             }
             let offset = self.cursor.offset();
@@ -82,7 +82,7 @@ impl BodyReader {
                     return Ok(content);
                 }
                 let Some(waited) = while_connected(&self.call, self.cursor.wait()).await? else {
-                    return Ok(Content::End);
+                    return Ok(StreamContent::End);
                 };
                 waited?;
                 continue;
@@ -102,7 +102,7 @@ impl BodyReader {
                 }
                 // The watcher has stopped. The cursor finds out whether the stream ended or this node is stopping.
                 Some(None) => self.subscription = None,
-                None => return Ok(Content::End),
+                None => return Ok(StreamContent::End),
             }
         }
     }
@@ -112,12 +112,12 @@ impl BodyReader {
 ///
 /// # Errors
 /// The client's token has expired or was revoked.
-pub async fn while_connected<T>(call: &Call, future: impl Future<Output = T>) -> io::Result<Option<T>> {
+pub async fn while_connected<T>(call: &ApiRequest, future: impl Future<Output = T>) -> io::Result<Option<T>> {
     tokio::select! {
         biased;
         value = future => Ok(Some(value)),
-        () = call.caller.sending_has_ended() => Ok(None),
-        () = call.http.door.until_over(&call.who) => Err(token_expired()),
+        () = call.caller.read_closed() => Ok(None),
+        () = call.http.door.until_invalidated(&call.who) => Err(token_expired()),
     }
 }
 

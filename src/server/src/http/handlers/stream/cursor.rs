@@ -4,7 +4,7 @@ use std::{io, sync::Arc, time::Duration};
 
 use futures::stream;
 use raftq_api::Field;
-use raftq_common::output_store::Run;
+use raftq_common::output_store::AttemptId;
 use raftq_raft::Consistency;
 use tokio::time::Instant;
 
@@ -12,8 +12,8 @@ use crate::{
     http::{
         HttpState,
         output::{
-            output_stream::{Chosen, Reading},
-            watchers::Content,
+            output_stream::{OutputReader, SelectedAttempt},
+            watchers::StreamContent,
         },
     },
     views::jobs::read,
@@ -28,9 +28,9 @@ const VIEW_TIMEOUT: Duration = Duration::from_secs(5);
 /// The largest update of a watcher. This bounds the memory that a stalled reader can make it retain.
 const UPDATE_BYTES_MAX: u64 = 256 << 10;
 
-pub struct Cursor {
+pub struct OutputCursor {
     http: Arc<HttpState>,
-    reading: Reading,
+    reading: OutputReader,
     offset: u64,
     /// Where to stop. `None` while the stream can grow.
     end: Option<u64>,
@@ -39,14 +39,14 @@ pub struct Cursor {
     member_timeout: Duration,
 }
 
-impl Cursor {
+impl OutputCursor {
     /// Reads from `offset` up to `end`.
-    pub fn bounded(http: &Arc<HttpState>, reading: Reading, offset: u64, end: u64) -> Self {
+    pub fn bounded(http: &Arc<HttpState>, reading: OutputReader, offset: u64, end: u64) -> Self {
         Self { end: Some(end), member_timeout: Duration::ZERO, ..Self::following(http, reading, offset) }
     }
 
     /// Reads from `offset` until the attempt finishes.
-    pub fn following(http: &Arc<HttpState>, reading: Reading, offset: u64) -> Self {
+    pub fn following(http: &Arc<HttpState>, reading: OutputReader, offset: u64) -> Self {
         let http = Arc::clone(http);
         Self { http, reading, offset, end: None, poll_interval: POLL_INTERVAL_MIN, member_timeout: MEMBER_TIMEOUT }
     }
@@ -61,20 +61,20 @@ impl Cursor {
     }
 
     /// Reads at most `limit` bytes. Returns `None` if the command has written nothing more yet.
-    pub async fn read(&mut self, limit: u64) -> Option<Content> {
+    pub async fn read(&mut self, limit: u64) -> Option<StreamContent> {
         let limit = self.end.map_or(limit, |end| limit.min(end.saturating_sub(self.offset)));
         if limit == 0 {
-            return Some(Content::End);
+            return Some(StreamContent::End);
         }
         let content = loop {
             let started = Instant::now();
             let gap_end = match self.reading.next(self.offset, limit).await {
-                Some((offset, bytes)) if offset == self.offset => break Content::Bytes(bytes),
+                Some((offset, bytes)) if offset == self.offset => break StreamContent::Bytes(bytes),
                 Some((offset, _)) => offset,
                 None => self.end?,
             };
             if self.reading.unasked.is_empty() || self.member_timeout.is_zero() {
-                break Content::Gap(gap_end - self.offset);
+                break StreamContent::Gap(gap_end - self.offset);
             }
             tokio::time::sleep(POLL_INTERVAL_MIN).await;
             self.member_timeout = self.member_timeout.saturating_sub(started.elapsed());
@@ -95,15 +95,15 @@ impl Cursor {
             self.end = Some(self.offset);
             return Ok(());
         };
-        self.reading = Reading::of(&self.http, &chosen, self.reading.stream()).after(Some(&self.reading));
+        self.reading = OutputReader::new(&self.http, &chosen, self.reading.stream()).resume_from(Some(&self.reading));
         if chosen.record.is_some() {
             self.end = Some(self.reading.extent(self.offset).await.end);
         }
         Ok(())
     }
 
-    /// The rest of the stream, for a watcher. It stops without [`Content::End`] if this node cannot continue.
-    pub fn into_contents(self) -> impl futures::Stream<Item = Content> + Send + 'static {
+    /// The rest of the stream, for a watcher. It stops without [`StreamContent::End`] if this node cannot continue.
+    pub fn into_contents(self) -> impl futures::Stream<Item = StreamContent> + Send + 'static {
         stream::unfold(Some((self, None)), |state: Option<(Self, Option<Duration>)>| async move {
             let (mut cursor, pause) = state?;
             if let Some(pause) = pause {
@@ -117,21 +117,21 @@ impl Cursor {
             };
             // Batch the lines of a verbose command, because every update wakes every reader.
             let pause = (content.length() < UPDATE_BYTES_MAX).then_some(POLL_INTERVAL_MIN);
-            let state = (content != Content::End).then_some((cursor, pause));
+            let state = (content != StreamContent::End).then_some((cursor, pause));
             Some((content, state))
         })
     }
 }
 
 /// Returns `None` if the job was deleted, or newer attempts have displaced this one's record.
-async fn current_attempt(http: &HttpState, run: Run) -> io::Result<Option<Chosen>> {
-    if http.waiters.has_ended() {
+async fn current_attempt(http: &HttpState, run: AttemptId) -> io::Result<Option<SelectedAttempt>> {
+    if http.waiters.is_shut_down() {
         return Err(io::Error::other("this node is stopping"));
     }
     let view = http.view(Consistency::Local, 0, Instant::now() + VIEW_TIMEOUT).await;
     let view = view.map_err(|_| io::Error::other("this node cannot serve reads"))?;
-    let seen = read::job(&view, run.job, &[]);
+    let seen = read::read_job(&view, run.job, &[]);
     let Some(mut parts) = seen.value else { return Ok(None) };
-    read::complete(&*seen.rows, &mut parts, &[Field::Ops]);
-    Ok(Chosen::again(&parts, run))
+    read::load_fields(&*seen.rows, &mut parts, &[Field::Ops]);
+    Ok(SelectedAttempt::refresh(&parts, run))
 }

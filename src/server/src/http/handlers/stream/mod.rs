@@ -1,7 +1,7 @@
 //! GET /v1/jobs/{id}/output/stdout and /stderr: every byte that an attempt has written.
 //!
 //! This file selects the attempt and builds the response headers. A [`BodyReader`] produces the body. It reads existing
-//! bytes with its own [`Cursor`], and receives new ones from the watcher that all clients of the stream share
+//! bytes with its own [`OutputCursor`], and receives new ones from the watcher that all clients of the stream share
 //! ([`crate::http::output::watchers`]).
 
 mod body;
@@ -16,26 +16,26 @@ use axum::{
     response::{IntoResponse, Response},
 };
 use raftq_api::{ErrorBody, ErrorEnvelope, Field};
-use raftq_common::output_store::{Run, Stream};
-use raftq_raft::{Consistency, View};
+use raftq_common::output_store::{AttemptId, Stream};
+use raftq_raft::{Consistency, StateView};
 use raftq_types::ids::{JobId, LeaseId};
 use serde::Deserialize;
 use tokio::time::Instant;
 
 use self::{
     body::{BodyReader, OnGap, while_connected},
-    cursor::Cursor,
-    range::Range,
+    cursor::OutputCursor,
+    range::ByteRange,
 };
 use super::jobs::read::find;
 use crate::{
     http::{
-        error::Failure,
-        output::output_stream::{Chosen, Extent, Reading},
+        error::ApiError,
+        output::output_stream::{Extent, OutputReader, SelectedAttempt},
         request::{
-            Call,
-            params::{JobPath, Params},
-            response::{AnswerIndex, Reply},
+            ApiRequest,
+            params::{JobPath, QueryParams},
+            response::{JsonResponse, ResponseIndex},
         },
     },
     views::jobs::read,
@@ -46,7 +46,7 @@ static ATTEMPT: HeaderName = HeaderName::from_static("raftq-attempt");
 /// The attempt's lease. An interrupted attempt passes its number on to the next one, so only the lease is unique.
 static LEASE: HeaderName = HeaderName::from_static("raftq-lease");
 /// Unreachable members that may have the missing bytes.
-static UNASKED: HeaderName = HeaderName::from_static("raftq-unasked");
+static UNREACHABLE_MEMBERS: HeaderName = HeaderName::from_static("raftq-unasked");
 const VIEW_TIMEOUT: Duration = Duration::from_secs(5);
 
 #[derive(Clone, Copy, Debug, Deserialize)]
@@ -65,32 +65,40 @@ pub struct StreamParams {
 }
 
 /// The result of looking for the requested attempt.
-enum Lookup {
-    Found(Box<Chosen>),
+enum AttemptLookup {
+    Found(Box<SelectedAttempt>),
     /// There is no such attempt, but the job can still run.
     Pending,
     /// There is no such attempt, and the job has finished.
-    Ended,
+    JobFinished,
 }
 
-pub async fn stdout(path: JobPath, Params(params): Params<StreamParams>, call: Call) -> Result<Response, Failure> {
+pub async fn stdout(
+    path: JobPath,
+    QueryParams(params): QueryParams<StreamParams>,
+    call: ApiRequest,
+) -> Result<Response, ApiError> {
     respond(path.0, Stream::Stdout, params, call).await
 }
 
-pub async fn stderr(path: JobPath, Params(params): Params<StreamParams>, call: Call) -> Result<Response, Failure> {
+pub async fn stderr(
+    path: JobPath,
+    QueryParams(params): QueryParams<StreamParams>,
+    call: ApiRequest,
+) -> Result<Response, ApiError> {
     respond(path.0, Stream::Stderr, params, call).await
 }
 
-async fn respond(id: JobId, stream: Stream, params: StreamParams, call: Call) -> Result<Response, Failure> {
+async fn respond(id: JobId, stream: Stream, params: StreamParams, call: ApiRequest) -> Result<Response, ApiError> {
     let view = call.view().await?;
     let (index, lookup) = look_up(&call, &view, id, params)?;
     let mut response = match lookup {
-        Lookup::Found(chosen) => attempt_response(call, &chosen, stream, params).await?,
-        Lookup::Pending if params.follow => {
+        AttemptLookup::Found(chosen) => attempt_response(call, &chosen, stream, params).await?,
+        AttemptLookup::Pending if params.follow => {
             check_no_attempt_requested(id, params)?;
             BodyReader::deferred(follow_first_attempt(call, id, stream, params)).into_response()
         }
-        Lookup::Pending | Lookup::Ended => {
+        AttemptLookup::Pending | AttemptLookup::JobFinished => {
             check_no_attempt_requested(id, params)?;
             Body::empty().into_response()
         }
@@ -101,28 +109,33 @@ async fn respond(id: JobId, stream: Stream, params: StreamParams, call: Call) ->
     headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     headers.insert(header::ACCEPT_RANGES, HeaderValue::from_static("bytes"));
-    response.extensions_mut().insert(AnswerIndex(index));
+    response.extensions_mut().insert(ResponseIndex(index));
     Ok(response)
 }
 
 /// Also returns the log index of the lookup.
-fn look_up(call: &Call, view: &View, id: JobId, params: StreamParams) -> Result<(u64, Lookup), Failure> {
+fn look_up(
+    call: &ApiRequest,
+    view: &StateView,
+    id: JobId,
+    params: StreamParams,
+) -> Result<(u64, AttemptLookup), ApiError> {
     let mut seen = find(call, view, id, &[])?;
-    read::complete(&*seen.rows, &mut seen.value, &[Field::Ops]);
+    read::load_fields(&*seen.rows, &mut seen.value, &[Field::Ops]);
     let chosen = match params.lease {
-        Some(lease) => Chosen::again(&seen.value, Run { job: id, lease: LeaseId(lease) }),
-        None => Chosen::of(&seen.value, params.op, params.attempt),
+        Some(lease) => SelectedAttempt::refresh(&seen.value, AttemptId { job: id, lease: LeaseId(lease) }),
+        None => SelectedAttempt::select(&seen.value, params.op, params.attempt),
     };
     let lookup = match chosen {
-        Some(chosen) => Lookup::Found(Box::new(chosen)),
-        None if seen.value.job.status().is_final() => Lookup::Ended,
-        None => Lookup::Pending,
+        Some(chosen) => AttemptLookup::Found(Box::new(chosen)),
+        None if seen.value.job.status().is_final() => AttemptLookup::JobFinished,
+        None => AttemptLookup::Pending,
     };
     Ok((seen.index, lookup))
 }
 
 /// A job that has not run has empty output, but a request for a specific attempt of it is an error.
-fn check_no_attempt_requested(id: JobId, params: StreamParams) -> Result<(), Failure> {
+fn check_no_attempt_requested(id: JobId, params: StreamParams) -> Result<(), ApiError> {
     let requested = [
         ("attempt under lease", params.lease),
         ("attempt", params.attempt.map(u64::from)),
@@ -132,36 +145,40 @@ fn check_no_attempt_requested(id: JobId, params: StreamParams) -> Result<(), Fai
         return Ok(());
     };
     let message = format!("job {id} has no {what} {number} that is kept; `raftq show {id}` lists them");
-    Err(Failure::Error(ErrorBody::new("not_found", message).with("id", id.0)))
+    Err(ApiError::Http(ErrorBody::new("not_found", message).with("id", id.0)))
 }
 
 async fn follow_first_attempt(
-    call: Call,
+    call: ApiRequest,
     id: JobId,
     stream: Stream,
     params: StreamParams,
 ) -> io::Result<Option<BodyReader>> {
     let Some(chosen) = wait_for_attempt(&call, id, params).await? else { return Ok(None) };
-    let reading = Reading::of(&call.http, &chosen, stream);
+    let reading = OutputReader::new(&call.http, &chosen, stream);
     Ok(Some(BodyReader::following(call, reading, params.from, 0)))
 }
 
 /// Waits, without polling, until the job starts. Returns `None` if the job finishes or is deleted first, or if the
 /// client disconnects.
-async fn wait_for_attempt(call: &Call, id: JobId, params: StreamParams) -> io::Result<Option<Box<Chosen>>> {
+async fn wait_for_attempt(
+    call: &ApiRequest,
+    id: JobId,
+    params: StreamParams,
+) -> io::Result<Option<Box<SelectedAttempt>>> {
     let registration = call.http.waiters.jobs.register(id);
     loop {
         // Created before the lookup, so that no change is missed.
         let changed = registration.changed().notified();
-        if call.http.waiters.has_ended() {
+        if call.http.waiters.is_shut_down() {
             return Err(io::Error::other("this node is stopping"));
         }
         let view = call.http.view(Consistency::Local, 0, Instant::now() + VIEW_TIMEOUT).await;
         let view = view.map_err(|_| io::Error::other("this node cannot serve reads"))?;
         match look_up(call, &view, id, params) {
-            Ok((_, Lookup::Found(chosen))) => return Ok(Some(chosen)),
-            Ok((_, Lookup::Pending)) => {}
-            Ok((_, Lookup::Ended)) | Err(_) => return Ok(None),
+            Ok((_, AttemptLookup::Found(chosen))) => return Ok(Some(chosen)),
+            Ok((_, AttemptLookup::Pending)) => {}
+            Ok((_, AttemptLookup::JobFinished)) | Err(_) => return Ok(None),
         }
         if while_connected(call, changed).await?.is_none() {
             return Ok(None);
@@ -170,14 +187,14 @@ async fn wait_for_attempt(call: &Call, id: JobId, params: StreamParams) -> io::R
 }
 
 async fn attempt_response(
-    call: Call,
-    chosen: &Chosen,
+    call: ApiRequest,
+    chosen: &SelectedAttempt,
     stream: Stream,
     params: StreamParams,
-) -> Result<Response, Failure> {
-    let mut reading = Reading::of(&call.http, chosen, stream);
+) -> Result<Response, ApiError> {
+    let mut reading = OutputReader::new(&call.http, chosen, stream);
     let extent = reading.extent(params.from).await;
-    if chosen.record.is_none() && !reading.is_known() {
+    if chosen.record.is_none() && !reading.has_source() {
         // A running command's first bytes are in no file yet. Only the leader has them.
         call.leader_only().await?;
     }
@@ -185,7 +202,7 @@ async fn attempt_response(
     let unasked = if is_complete && extent.end > 0 { BTreeSet::new() } else { reading.unasked.clone() };
     // The output of a running attempt still changes, so it has no validator.
     let mut etag = chosen.record.is_some().then(|| format!("\"{}\"", chosen.run.lease));
-    let range = Range::requested(call.context.method(), &call.headers, etag.as_deref());
+    let range = ByteRange::requested(call.context.method(), &call.headers, etag.as_deref());
     let mut response = match range.filter(|_| !params.follow && params.from == 0) {
         Some(range) => partial_response(call, chosen, reading, extent, range).await?,
         None => {
@@ -208,30 +225,30 @@ async fn attempt_response(
         headers.insert(header::ETAG, header_value(etag)?);
     }
     if !unasked.is_empty() {
-        headers.insert(&UNASKED, header_value(member_list(&unasked))?);
+        headers.insert(&UNREACHABLE_MEMBERS, header_value(member_list(&unasked))?);
     }
     Ok(response)
 }
 
-fn full_body(call: Call, reading: Reading, extent: Extent, params: StreamParams) -> Body {
+fn full_body(call: ApiRequest, reading: OutputReader, extent: Extent, params: StreamParams) -> Body {
     if params.follow {
         return BodyReader::following(call, reading, params.from, extent.end).into_body();
     }
-    let cursor = Cursor::bounded(&call.http, reading, params.from, extent.end);
+    let cursor = OutputCursor::bounded(&call.http, reading, params.from, extent.end);
     BodyReader::new(call, cursor, OnGap::Mark).into_body()
 }
 
 /// Serves the first contiguous part of the range. `content-range` tells the client which part that is.
 async fn partial_response(
-    call: Call,
-    chosen: &Chosen,
-    mut reading: Reading,
+    call: ApiRequest,
+    chosen: &SelectedAttempt,
+    mut reading: OutputReader,
     extent: Extent,
-    range: Range,
-) -> Result<Response, Failure> {
+    range: ByteRange,
+) -> Result<Response, ApiError> {
     let (first, last) = match range {
-        Range::From(first, last) => (first, last),
-        Range::Last(count) => (extent.end.saturating_sub(count), None),
+        ByteRange::From(first, last) => (first, last),
+        ByteRange::Last(count) => (extent.end.saturating_sub(count), None),
     };
     let extent = if first == 0 { extent } else { reading.extent(first).await };
     let end = last.map_or(extent.whole_to, |last| extent.whole_to.min(last.saturating_add(1)));
@@ -248,12 +265,12 @@ async fn partial_response(
             error = error.with("unasked", member_list(&reading.unasked));
         }
         let mut response =
-            Reply::json(&ErrorEnvelope { error }).status(StatusCode::RANGE_NOT_SATISFIABLE).into_response();
+            JsonResponse::json(&ErrorEnvelope { error }).with_status(StatusCode::RANGE_NOT_SATISFIABLE).into_response();
         response.headers_mut().insert(header::CONTENT_RANGE, header_value(format!("bytes */{}", extent.end))?);
-        return Err(Failure::Answered(Box::new(response)));
+        return Err(ApiError::Forwarded(Box::new(response)));
     }
     let total = total.map_or("*".to_owned(), |total| total.to_string());
-    let cursor = Cursor::bounded(&call.http, reading, extent.begins, end);
+    let cursor = OutputCursor::bounded(&call.http, reading, extent.begins, end);
     let body = BodyReader::new(call, cursor, OnGap::Abort).into_body();
     let mut response = (StatusCode::PARTIAL_CONTENT, body).into_response();
     let headers = response.headers_mut();
@@ -266,6 +283,6 @@ fn member_list(members: &BTreeSet<u64>) -> String {
     members.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
 }
 
-fn header_value(text: String) -> Result<HeaderValue, Failure> {
-    HeaderValue::try_from(text).map_err(|_| Failure::internal())
+fn header_value(text: String) -> Result<HeaderValue, ApiError> {
+    HeaderValue::try_from(text).map_err(|_| ApiError::internal())
 }

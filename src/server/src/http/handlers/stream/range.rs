@@ -4,13 +4,13 @@ use axum::http::{HeaderMap, Method, header};
 
 /// One range of bytes. Offsets refer to the original stream, even if some of its bytes are missing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Range {
+pub enum ByteRange {
     /// The first byte, and optionally the last byte.
     From(u64, Option<u64>),
     Last(u64),
 }
 
-impl Range {
+impl ByteRange {
     /// The range to serve, or `None` to serve everything. `etag` is the stream's strong validator, if it has one.
     pub fn requested(method: &Method, headers: &HeaderMap, etag: Option<&str>) -> Option<Self> {
         // A date or a weak validator never equals `etag`, so neither matches.
@@ -44,15 +44,15 @@ mod tests {
     #[test]
     fn parse_accepts_only_a_single_byte_range() {
         for (text, expected) in [
-            ("bytes=0-99", Some(Range::From(0, Some(99)))),
-            ("bytes=100-", Some(Range::From(100, None))),
-            ("bytes=-500", Some(Range::Last(500))),
+            ("bytes=0-99", Some(ByteRange::From(0, Some(99)))),
+            ("bytes=100-", Some(ByteRange::From(100, None))),
+            ("bytes=-500", Some(ByteRange::Last(500))),
             ("bytes=5-4", None),
             ("bytes=0-1,4-5", None),
             ("lines=0-1", None),
             ("bytes=-", None),
         ] {
-            assert_eq!(Range::parse(text), expected, "{text}");
+            assert_eq!(ByteRange::parse(text), expected, "{text}");
         }
     }
 }

@@ -3,10 +3,10 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use raftq_api::{ClaimAnswer, ClaimRequest, ClaimedJob};
-use raftq_raft::{Committed, Consistency};
+use raftq_raft::{CommittedResponse, Consistency};
 use raftq_types::{
-    applied::{Answer, Claimed},
-    command::{Claim, Command, Wanted},
+    applied::{ClaimGrant, CommandResponse},
+    command::{Claim, ClaimTarget, Command},
     ids::JobId,
     refusal::Refusal,
 };
@@ -15,33 +15,33 @@ use tokio::time::Instant;
 
 use crate::{
     http::{
-        error::Failure,
-        request::{Call, off_the_runtime, params, response::Reply},
+        error::ApiError,
+        request::{ApiRequest, params, response::JsonResponse, run_blocking},
     },
     views::jobs::claimed,
-    waiters::{QueuedClaim, Wake},
+    waiters::{QueuedClaim, WakeReason},
 };
 
 /// Larger grants are serialized on a blocking thread. Each job can be megabytes in size, and must not delay heartbeats.
-const DESCRIBED_AT_ONCE_MAX: usize = 16;
+const INLINE_GRANTS_MAX: usize = 16;
 
-pub(crate) type Grants = Vec<Result<Claimed, Refusal>>;
+pub(crate) type Grants = Vec<Result<ClaimGrant, Refusal>>;
 
 /// Proposes the claim immediately. A waiting claim that finds no jobs is proposed again whenever jobs become ready.
-pub async fn claim(mut call: Call) -> Result<Reply, Failure> {
-    params::refuse_any(&call.context.path)?;
+pub async fn claim(mut call: ApiRequest) -> Result<JsonResponse, ApiError> {
+    params::reject_any(&call.context.path)?;
     let request: ClaimRequest = call.decode().await?;
     let until = Instant::now() + Duration::from_millis(request.wait_ms);
     let waits = request.wait_ms > 0;
     let claim = request.into_queue()?;
     match (&claim.wanted, waits) {
-        (Wanted::Queues(queues), true) => {
+        (ClaimTarget::Queues(queues), true) => {
             let queues = queues.iter().cloned().collect();
             call.release_read_buffer();
             call.context.wait = until.saturating_duration_since(Instant::now());
             wait_for_work(&call, &claim, queues, until).await
         }
-        (Wanted::Queues(_) | Wanted::Ids(_) | Wanted::AnyState(_) | Wanted::Ahead { .. }, _) => {
+        (ClaimTarget::Queues(_) | ClaimTarget::Ids(_) | ClaimTarget::AnyState(_) | ClaimTarget::Ahead { .. }, _) => {
             let command = Command::Claim(claim.clone());
             call.check_level(&command)?;
             let committed = call.propose(command).await?;
@@ -52,28 +52,28 @@ pub async fn claim(mut call: Call) -> Result<Reply, Failure> {
 }
 
 async fn wait_for_work(
-    call: &Call,
+    call: &ApiRequest,
     claim: &Claim,
     queues: BTreeSet<Arc<str>>,
     until: Instant,
-) -> Result<Reply, Failure> {
+) -> Result<JsonResponse, ApiError> {
     let is_selective = claim.kinds.is_some() || claim.resource_groups.is_some() || claim.free.is_some();
     // Registers before the first attempt, so that jobs which become ready in between are noticed.
-    let key = call.context.key(&call.body).map(|key| (key.name, key.number));
+    let key = call.context.idempotency_key(&call.body).map(|key| (key.name, key.number));
     let Some(mut waiting) = call.http.waiters.claims.register(queues, key, is_selective) else {
-        return Err(Failure::busy());
+        return Err(ApiError::busy());
     };
     loop {
         let (index, grants) = propose(call, claim).await?;
         let time_is_up = Instant::now() >= until;
-        if !grants.is_empty() || time_is_up || call.http.waiters.has_ended() {
-            waiting.took(queues_of(call, &grants));
+        if !grants.is_empty() || time_is_up || call.http.waiters.is_shut_down() {
+            waiting.report_granted(granted_queues(call, &grants));
             return reply(call, claim, index, grants).await;
         }
-        if is_passed_over(call, claim) {
-            waiting.becomes_selective();
+        if may_have_jobs_for_others(call, claim) {
+            waiting.mark_selective();
         }
-        waiting.found_nothing();
+        waiting.report_empty();
         if !wait_until_ready(call, &waiting, until).await? {
             return reply(call, claim, index, grants).await;
         }
@@ -81,28 +81,30 @@ async fn wait_for_work(
 }
 
 /// Returns whether there may be jobs for other workers, although this worker found none.
-fn is_passed_over(call: &Call, claim: &Claim) -> bool {
-    let Wanted::Queues(queues) = &claim.wanted else { return false };
-    call.http.node.look(|reading| queues.iter().any(|queue| reading.state().passes_over(&claim.worker, queue)))
+fn may_have_jobs_for_others(call: &ApiRequest, claim: &Claim) -> bool {
+    let ClaimTarget::Queues(queues) = &claim.wanted else { return false };
+    call.http
+        .node
+        .with_state(|reading| queues.iter().any(|queue| reading.state().is_worker_restricted(&claim.worker, queue)))
 }
 
 /// Returns the queue of each granted job, omitting jobs that have already finished.
-fn queues_of(call: &Call, grants: &Grants) -> Vec<Arc<str>> {
+fn granted_queues(call: &ApiRequest, grants: &Grants) -> Vec<Arc<str>> {
     let jobs = grants.iter().flatten().map(|claimed| claimed.job);
-    call.http
-        .node
-        .look(|reading| jobs.filter_map(|job| reading.state().job(job).map(|job| job.shape.queue.clone())).collect())
+    call.http.node.with_state(|reading| {
+        jobs.filter_map(|job| reading.state().job(job).map(|job| job.shape.queue.clone())).collect()
+    })
 }
 
 /// Waits until jobs may be ready. Returns false if the wait times out or the client stops sending.
-async fn wait_until_ready(call: &Call, waiting: &QueuedClaim<'_>, until: Instant) -> Result<bool, Failure> {
+async fn wait_until_ready(call: &ApiRequest, waiting: &QueuedClaim<'_>, until: Instant) -> Result<bool, ApiError> {
     match call.wait(until, waiting.woken()).await {
         None => Ok(false),
-        Some(Wake::Try) => Ok(true),
-        Some(Wake::Ended) if call.http.waiters.has_ended() => Err(Failure::no_leader()),
-        Some(Wake::Ended) => match call.http.other_leader() {
+        Some(WakeReason::Retry) => Ok(true),
+        Some(WakeReason::Closed) if call.http.waiters.is_shut_down() => Err(ApiError::no_leader()),
+        Some(WakeReason::Closed) => match call.http.other_leader() {
             Some(leader) => Err(call.send_to_leader(leader).await),
-            None => Err(Failure::no_leader()),
+            None => Err(ApiError::no_leader()),
         },
     }
 }
@@ -110,38 +112,39 @@ async fn wait_until_ready(call: &Call, waiting: &QueuedClaim<'_>, until: Instant
 /// Proposes one attempt. All attempts use the same idempotency key, because empty results are not stored and the first
 /// result with jobs is. Each attempt has the normal request timeout, so a waiting claim quickly detects a lost
 /// majority.
-async fn propose(call: &Call, claim: &Claim) -> Result<(u64, Grants), Failure> {
+async fn propose(call: &ApiRequest, claim: &Claim) -> Result<(u64, Grants), ApiError> {
     let deadline = Instant::now() + call.context.timeout;
-    let committed = call.propose_until(call.context.key(&call.body), Command::Claim(claim.clone()), deadline).await?;
+    let committed =
+        call.propose_until(call.context.idempotency_key(&call.body), Command::Claim(claim.clone()), deadline).await?;
     grants(committed)
 }
 
-fn grants(committed: Committed) -> Result<(u64, Grants), Failure> {
+fn grants(committed: CommittedResponse) -> Result<(u64, Grants), ApiError> {
     match committed.answer {
-        Answer::Claimed(grants) => Ok((committed.index, grants)),
-        Answer::Refused(refusal) => Err(refusal.into()),
-        _ => Err(Failure::odd_answer()),
+        CommandResponse::Claimed(grants) => Ok((committed.index, grants)),
+        CommandResponse::Refused(refusal) => Err(refusal.into()),
+        _ => Err(ApiError::unexpected_result()),
     }
 }
 
-async fn reply(call: &Call, claim: &Claim, index: u64, grants: Grants) -> Result<Reply, Failure> {
+async fn reply(call: &ApiRequest, claim: &Claim, index: u64, grants: Grants) -> Result<JsonResponse, ApiError> {
     reply_with(call, index, claim.wanted.ids().to_vec(), grants, |jobs| ClaimAnswer { jobs }).await
 }
 
 /// Describes the jobs granted at `index` for the worker, and builds the response with `answer`.
 pub(crate) async fn reply_with<A: Serialize>(
-    call: &Call,
+    call: &ApiRequest,
     index: u64,
     named_ids: Vec<JobId>,
     grants: Grants,
     answer: impl FnOnce(Vec<ClaimedJob>) -> A + Send + 'static,
-) -> Result<Reply, Failure> {
-    let reply = move |jobs| Reply::json(&answer(jobs)).at(index);
+) -> Result<JsonResponse, ApiError> {
+    let reply = move |jobs| JsonResponse::json(&answer(jobs)).at_index(index);
     if grants.is_empty() {
         return Ok(reply(Vec::new()));
     }
     let view = call.http.view(Consistency::Local, index, call.context.deadline).await?;
-    let is_small = grants.len() <= DESCRIBED_AT_ONCE_MAX;
-    let describe = move || Ok(reply(claimed::describe(&view, &named_ids, grants)));
-    if is_small { describe() } else { off_the_runtime(describe).await }
+    let is_small = grants.len() <= INLINE_GRANTS_MAX;
+    let describe = move || Ok(reply(claimed::describe_grants(&view, &named_ids, grants)));
+    if is_small { describe() } else { run_blocking(describe).await }
 }

@@ -9,17 +9,17 @@ use tokio::time::Instant;
 
 use crate::{
     http::{
-        error::Failure,
-        request::{Call, params::Params, response::Reply},
+        error::ApiError,
+        request::{ApiRequest, params::QueryParams, response::JsonResponse},
     },
     views::{
-        jobs::read::look,
-        queues::demand::{self, Wanted},
+        jobs::read::query_state,
+        queues::demand::{self, DemandFilter},
     },
 };
 
 /// The minimum interval between state reads while a call waits for demand.
-const LOOK_INTERVAL: Duration = Duration::from_millis(200);
+const REREAD_INTERVAL: Duration = Duration::from_millis(200);
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -31,29 +31,32 @@ pub struct DemandParams {
     wait_ms: Option<u64>,
 }
 
-pub async fn demand(Params(params): Params<DemandParams>, call: Call) -> Result<Reply, Failure> {
+pub async fn demand(
+    QueryParams(params): QueryParams<DemandParams>,
+    call: ApiRequest,
+) -> Result<JsonResponse, ApiError> {
     let wait_ms = params.wait_ms.unwrap_or(0);
     if wait_ms > WAIT_MS_MAX {
-        return Err(Failure::invalid("wait_ms", "wait at most 60000 ms, then ask again"));
+        return Err(ApiError::invalid("wait_ms", "wait at most 60000 ms, then ask again"));
     }
     let until = Instant::now() + Duration::from_millis(wait_ms);
-    let (queues, kinds) = (names(params.queues.as_deref()), names(params.kinds.as_deref()));
-    let (wanted, sight) = (Wanted { queues, kinds, workers: params.workers }, call.sight());
-    let mut newest = call.http.waiters.events.newest();
+    let (queues, kinds) = (parse_names(params.queues.as_deref()), parse_names(params.kinds.as_deref()));
+    let (wanted, sight) = (DemandFilter { queues, kinds, workers: params.workers }, call.read_scope());
+    let mut newest = call.http.waiters.events.subscribe();
     let mut view = call.view().await?;
     loop {
         newest.mark_unchanged();
-        let seen = look(&view, |state| demand::demand(state, &wanted, sight.as_ref()));
-        let pause = Instant::now() + LOOK_INTERVAL;
-        let is_last = !seen.value.demand.is_empty() || pause > until || call.http.waiters.has_ended();
+        let seen = query_state(&view, |state| demand::demand(state, &wanted, sight.as_ref()));
+        let pause = Instant::now() + REREAD_INTERVAL;
+        let is_last = !seen.value.demand.is_empty() || pause > until || call.http.waiters.is_shut_down();
         if is_last || !matches!(call.wait(until, newest.changed()).await, Some(Ok(()))) {
-            return Ok(Reply::json(&seen.value).at(seen.index));
+            return Ok(JsonResponse::json(&seen.value).at_index(seen.index));
         }
         tokio::time::sleep_until(pause).await;
         view = call.http.view(Consistency::Local, 0, until.max(call.context.deadline)).await?;
     }
 }
 
-fn names(list: Option<&str>) -> Option<Vec<Arc<str>>> {
+fn parse_names(list: Option<&str>) -> Option<Vec<Arc<str>>> {
     list.map(|list| list.split(',').map(Arc::from).collect())
 }

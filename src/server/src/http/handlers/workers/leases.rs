@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use axum::http::HeaderMap;
 use raftq_api::{ClaimRequest, LeaseItem, LeasesAnswer, OutputTail, decode_leases};
 use raftq_types::{
-    applied::Answer,
+    applied::CommandResponse,
     command::{self, Claim, Command},
     feature_level::FeatureLevel,
     ids::{JobId, LeaseId},
@@ -15,21 +15,21 @@ use raftq_types::{
 use super::claim::reply_with;
 use crate::http::{
     LiveOutput, LiveText,
-    error::Failure,
+    error::ApiError,
     request::{
-        Call,
+        ApiRequest,
         headers::{KEEP_JOBS, OUTPUT_BYTES},
         params,
-        response::Reply,
+        response::JsonResponse,
     },
 };
 
 /// Proposes the lease actions and the optional claim in a single log entry.
-pub async fn leases(call: Call) -> Result<Reply, Failure> {
-    params::refuse_any(&call.context.path)?;
-    let totals = totals(&call.headers);
-    let Asked { mut items, mut refused, claim, outputs, finished } =
-        call.decode_with(move |body| Asked::read(body, &totals)).await?;
+pub async fn leases(call: ApiRequest) -> Result<JsonResponse, ApiError> {
+    params::reject_any(&call.context.path)?;
+    let totals = parse_totals(&call.headers);
+    let DecodedLeaseCalls { mut items, mut refused, claim, outputs, finished } =
+        call.decode_with(move |body| DecodedLeaseCalls::decode(body, &totals)).await?;
     if keeps_jobs(&call) {
         items.iter_mut().for_each(|item| item.keep_jobs());
     }
@@ -37,7 +37,9 @@ pub async fn leases(call: Call) -> Result<Reply, Failure> {
     let command = Command::Leases { items, claim };
     call.check_level(&command)?;
     let committed = call.propose(command).await?;
-    let Answer::Leases { results: done, claimed } = committed.answer else { return Err(Failure::odd_answer()) };
+    let CommandResponse::Leases { results: done, claimed } = committed.answer else {
+        return Err(ApiError::unexpected_result());
+    };
     let (count, mut done) = (done.len() + refused.len(), done.into_iter());
     let results: Vec<_> = (0..count).filter_map(|at| refused.remove(&at).map(Err).or_else(|| done.next())).collect();
     for (at, job, lease, output) in outputs {
@@ -45,7 +47,7 @@ pub async fn leases(call: Call) -> Result<Reply, Failure> {
             call.http.live_output.put(job, lease, output);
             // The waiters may not have seen the end of the command yet.
             if finished.contains(&job) {
-                call.http.live_output.ended(job);
+                call.http.live_output.mark_finished(job);
             }
         }
     }
@@ -54,22 +56,22 @@ pub async fn leases(call: Call) -> Result<Reply, Failure> {
 }
 
 /// The decoded request body.
-struct Asked {
+struct DecodedLeaseCalls {
     items: Vec<command::LeaseItem>,
     /// The rejected items, by position in the request.
     refused: BTreeMap<usize, Refusal>,
     claim: Option<Claim>,
-    outputs: Vec<Output>,
+    outputs: Vec<TouchOutput>,
     finished: Vec<JobId>,
 }
 
-impl Asked {
+impl DecodedLeaseCalls {
     /// Decodes the body. This can be slow, because each item can submit thousands of jobs.
-    fn read(body: &[u8], totals: &Totals) -> Result<Self, Failure> {
+    fn decode(body: &[u8], totals: &OutputTotals) -> Result<Self, ApiError> {
         let mut request = decode_leases(body)?;
         let outputs = take_outputs(&mut request.items, totals);
         let finished = request.items.iter().filter(|item| &*item.verb == "finish").map(|item| item.job).collect();
-        let claim = request.claim.take().map(claim).transpose()?;
+        let claim = request.claim.take().map(convert_claim).transpose()?;
         let (items, refused) = request.apart()?;
         Ok(Self { items, refused, claim, outputs, finished })
     }
@@ -77,18 +79,18 @@ impl Asked {
 
 /// Returns whether to keep the jobs that a finish submits. This requires feature level 2, because members running an
 /// older version could not decode the command.
-fn keeps_jobs(call: &Call) -> bool {
+fn keeps_jobs(call: &ApiRequest) -> bool {
     let is_asked = call.headers.get(KEEP_JOBS).is_some_and(|value| value == "true");
     is_asked && call.http.node.status().feature_level >= FeatureLevel(2)
 }
 
-type Output = (usize, JobId, LeaseId, LiveOutput);
+type TouchOutput = (usize, JobId, LeaseId, LiveOutput);
 
 /// Bytes written to standard output and standard error.
-type Totals = BTreeMap<LeaseId, (u64, u64)>;
+type OutputTotals = BTreeMap<LeaseId, (u64, u64)>;
 
 /// Parses the output size header. Invalid values are ignored, because no lease depends on them.
-fn totals(headers: &HeaderMap) -> Totals {
+fn parse_totals(headers: &HeaderMap) -> OutputTotals {
     let text = headers.get(OUTPUT_BYTES).and_then(|value| value.to_str().ok()).unwrap_or_default();
     let read = |item: &str| {
         let mut numbers = item.split(':').map(|number| number.parse().ok());
@@ -98,7 +100,7 @@ fn totals(headers: &HeaderMap) -> Totals {
 }
 
 /// Takes the output out of the touches, by item.
-fn take_outputs(items: &mut [LeaseItem], totals: &Totals) -> Vec<Output> {
+fn take_outputs(items: &mut [LeaseItem], totals: &OutputTotals) -> Vec<TouchOutput> {
     let touches = items.iter_mut().enumerate().filter(|(_, item)| &*item.verb == "touch");
     let outputs = touches.filter_map(|(at, item)| {
         let (stdout, stderr) = match item.output.take()? {
@@ -115,11 +117,12 @@ fn take_outputs(items: &mut [LeaseItem], totals: &Totals) -> Vec<Output> {
 
 /// Converts the claim of a lease call. The claim must not wait, because it shares a log entry with the other actions
 /// and would delay their results.
-fn claim(request: ClaimRequest) -> Result<Claim, Failure> {
+fn convert_claim(request: ClaimRequest) -> Result<Claim, ApiError> {
     match request.wait_ms {
         0 => Ok(request.into_queue()?),
-        _ => {
-            Err(Failure::invalid("claim.wait_ms", "a claim beside lease calls does not wait; claim on its own to wait"))
-        }
+        _ => Err(ApiError::invalid(
+            "claim.wait_ms",
+            "a claim beside lease calls does not wait; claim on its own to wait",
+        )),
     }
 }

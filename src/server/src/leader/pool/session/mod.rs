@@ -8,11 +8,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-use raftq_core::{State, rows::Rows};
+use raftq_core::{State, rows::RowReader};
 use raftq_raft::AppliedBatch;
 use raftq_types::{
-    applied::{Answer, Claimed, Effect},
-    command::{Claim, Command, Wanted},
+    applied::{ClaimGrant, CommandResponse, Effect},
+    command::{Claim, ClaimTarget, Command},
     feature_level::FeatureLevel,
     job::{Job, LeaderTerm, Lease, Needs, OpStatus},
     refusal::Refusal,
@@ -20,23 +20,24 @@ use raftq_types::{
 };
 use raftq_worker::{
     Capacity, Runner,
-    leases::{Ended, Grant, GrantState, Instruction, LeaseHolder},
+    leases::{FinishedTasks, GrantState, HolderInstruction, LeaseGrant, LeaseHolder},
 };
 use tokio::sync::{broadcast, watch};
 
 use super::{
-    Condition, LiveOutput, Mode, Options, Pool, calls, prefetch::Ahead, task_input::Work, work_available::Supply,
+    DrainProgress, LiveOutputTable, Pool, PoolMode, PoolOptions, calls, prefetch::Prefetch, task_input::TaskInput,
+    work_available::WorkAvailability,
 };
-use crate::leader::queue_handle::{Proposed, QueueHandle};
+use crate::leader::queue_handle::{ProposalOutcome, QueueHandle};
 
 /// The minimum interval between two requests of a busy pool, so that one request reports several completions. An entry
 /// costs three nodes about as much as a short command, no matter how few reports it carries. With 32 slots, this
 /// batching increases the throughput of short commands by a quarter.
 const REQUEST_INTERVAL: Duration = Duration::from_millis(2);
 /// The minimum interval while jobs are prefetched. It applies to pools of any size, because no slot waits for the
-/// response. The prefetched jobs must last until the next response ([`Ahead::wanted`]). With 8 ms, two slots ran a
-/// sixth fewer short commands.
-const INTERVAL_WITH_JOBS: Duration = Duration::from_millis(32);
+/// response. The prefetched jobs must last until the next response ([`Ahead::target_count`]). With 8 ms, two slots ran
+/// a sixth fewer short commands.
+const PREFETCH_REQUEST_INTERVAL: Duration = Duration::from_millis(32);
 /// The pool is busy if it runs more than this many commands per core. Pacing requests then leaves no core idle.
 const BUSY_PER_CORE: u64 = 2;
 /// The delay before a failed request is retried.
@@ -49,27 +50,27 @@ const LAST_REPORTS_TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum number of jobs per claim, all of which are granted in one response.
 const CLAIM_MAX: u32 = 256;
 
-type Sending = Pin<Box<dyn Future<Output = Proposed> + Send>>;
+type PendingProposal = Pin<Box<dyn Future<Output = ProposalOutcome> + Send>>;
 
 pub struct PoolSession<'a, Q> {
     queue: Q,
     runner: Runner,
-    options: &'a Options,
-    mode: &'a mut watch::Receiver<Mode>,
-    condition: &'a watch::Sender<Condition>,
+    options: &'a PoolOptions,
+    mode: &'a mut watch::Receiver<PoolMode>,
+    condition: &'a watch::Sender<DrainProgress>,
     holder: &'a mut LeaseHolder,
     /// The identity of this process in its leases.
     process: LeaderTerm,
-    live: LiveOutput,
+    live: LiveOutputTable,
     settings: settings::Pool,
     kinds: Vec<Arc<str>>,
     effects: broadcast::Receiver<Arc<AppliedBatch>>,
     /// The in-flight request and the number of jobs that it claims.
-    sending: Option<(Sending, Asked)>,
+    sending: Option<(PendingProposal, ClaimSize)>,
     sent_at: Option<Instant>,
     not_before: Instant,
-    supply: Supply,
-    ahead: Ahead,
+    supply: WorkAvailability,
+    ahead: Prefetch,
     /// The lease table might differ from the state, so reconcile them after the next response.
     must_compare: bool,
     has_interrupted: bool,
@@ -77,7 +78,7 @@ pub struct PoolSession<'a, Q> {
 
 /// The number of jobs that a claim requests.
 #[derive(Clone, Copy, Default)]
-struct Asked {
+struct ClaimSize {
     /// The number of free slots.
     slots: u32,
     /// The total, including jobs to prefetch.
@@ -86,7 +87,7 @@ struct Asked {
 
 /// What the pool still has to report after a leader term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Untold {
+pub enum PendingHandback {
     /// Only the reports in the lease table.
     Reports,
     /// The reports, plus any grants from a claim that received no response. Those jobs never ran.
@@ -96,10 +97,10 @@ pub enum Untold {
 impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
     pub fn begin(pool: &'a mut Pool<Q>, holder: &'a mut LeaseHolder, process: LeaderTerm) -> Self {
         // Subscribe first and look at the state second, so that no change is missed.
-        let effects = pool.queue.applied();
+        let effects = pool.queue.subscribe_applied();
         let (settings, kinds) =
-            pool.queue.look(|state, _| (state.pool().clone(), pool.options.claimed_kinds(state.access())));
-        pool.condition.send_replace(Condition::default());
+            pool.queue.with_state(|state, _| (state.pool().clone(), pool.options.claimed_kinds(state.access())));
+        pool.condition.send_replace(DrainProgress::default());
         Self {
             queue: pool.queue.clone(),
             runner: pool.runner.clone(),
@@ -115,96 +116,97 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
             sending: None,
             sent_at: None,
             not_before: Instant::now(),
-            supply: Supply::default(),
-            ahead: Ahead::default(),
+            supply: WorkAvailability::default(),
+            ahead: Prefetch::default(),
             must_compare: true,
             has_interrupted: false,
         }
     }
 
-    /// Never returns. The caller drops the future when the leader term is over, and then calls [`Self::end`].
-    pub async fn work(&mut self) {
+    /// Never returns. The caller drops the future when the leader term is over, and then calls [`Self::shut_down`].
+    pub async fn run(&mut self) {
         loop {
-            self.interrupt_if_time_is_up();
-            self.start_waiting();
+            self.interrupt_if_overdue();
+            self.start_prefetched();
             self.send();
             self.publish_progress();
             let wake = self.wake_at();
             tokio::select! {
                 biased;
-                proposed = answer_of(&mut self.sending) => self.answered(proposed),
+                proposed = await_response(&mut self.sending) => self.handle_response(proposed),
                 event = self.holder.next_event() => {
                     let has_next = self.holder.table().waiting().next().is_some();
-                    let ended = if has_next { self.holder.hear_at_once(event) } else { self.holder.hear(event).await };
-                    self.ended(&ended);
+                    let ended = if has_next { self.holder.handle_single_event(event) } else { self.holder.handle_event(event).await };
+                    self.handle_exit(&ended);
                 }
                 batch = next_batch(&mut self.effects) => self.handle_batch(batch.as_deref()),
                 Ok(()) = self.mode.changed() => self.has_interrupted = false,
-                () = until(wake) => {}
+                () = sleep_until_deadline(wake) => {}
             }
         }
     }
 
     /// Stops every command and waits for the process trees.
-    pub async fn end(mut self) -> Untold {
-        self.decline_waiting();
+    pub async fn shut_down(mut self) -> PendingHandback {
+        self.release_prefetched();
         let unanswered = self.sending.take().is_some() || self.must_compare;
-        if let Err(error) = self.runner.kill_everything(super::LOSS_GRACE).await {
+        if let Err(error) = self.runner.kill_all(super::LEADERSHIP_LOSS_GRACE).await {
             tracing::error!(%error, "commands of an ended leader term do not end");
         }
         let deadline = Instant::now() + LAST_REPORTS_TIMEOUT;
-        while self.holder.table().occupied() > 0 {
+        while self.holder.table().occupied_slots() > 0 {
             tokio::select! {
                 biased;
                 event = self.holder.next_event() => {
-                    let ended = self.holder.hear(event).await;
-                    self.ended(&ended);
+                    let ended = self.holder.handle_event(event).await;
+                    self.handle_exit(&ended);
                 }
-                () = until(Some(deadline)) => break,
+                () = sleep_until_deadline(Some(deadline)) => break,
             }
         }
         self.condition.send_modify(|condition| condition.is_finished = true);
-        self.holder.unanswered();
-        if unanswered { Untold::Grants } else { Untold::Reports }
+        self.holder.handle_no_response();
+        if unanswered { PendingHandback::Grants } else { PendingHandback::Reports }
     }
 
     fn send(&mut self) {
-        if self.sending.is_some() || Instant::now() < self.next_request() {
+        if self.sending.is_some() || Instant::now() < self.next_request_at() {
             return;
         }
-        let has_mail = self.holder.gather();
+        let has_mail = self.holder.collect_touches();
         // A claim whose response was lost might have filled the slots.
         let may_claim = !self.must_compare;
-        let slots = if may_claim && self.supply.is_worth_a_claim() { self.free_slots().min(CLAIM_MAX) } else { 0 };
+        let slots = if may_claim && self.supply.should_claim() { self.free_slots().min(CLAIM_MAX) } else { 0 };
         if !has_mail && slots == 0 && !self.must_compare {
             return;
         }
-        let level = self.queue.look(|state, _| state.level());
-        let claims_ahead = may_claim && level >= FeatureLevel(8) && (slots > 0 || self.ahead.supply.is_worth_a_claim());
-        let ahead = if claims_ahead { self.room_ahead() } else { 0 };
-        let asked = Asked { slots, all: slots.saturating_add(ahead).min(CLAIM_MAX) };
+        let level = self.queue.with_state(|state, _| state.level());
+        let claims_ahead = may_claim && level >= FeatureLevel(8) && (slots > 0 || self.ahead.supply.should_claim());
+        let ahead = if claims_ahead { self.prefetch_capacity() } else { 0 };
+        let asked = ClaimSize { slots, all: slots.saturating_add(ahead).min(CLAIM_MAX) };
         let claim = (asked.all > 0).then(|| self.claim(asked));
-        let items = calls::items(self.holder.send(), self.options.read_spec, level);
+        let items = calls::to_lease_items(self.holder.take_request(), self.options.read_spec, level);
         let command = Command::Leases { items, claim };
         let queue = self.queue.clone();
         self.sent_at = Some(Instant::now());
         self.sending = Some((Box::pin(async move { queue.propose(command).await }), asked));
     }
 
-    fn takes_jobs(&self) -> bool {
-        let finishes = matches!(*self.mode.borrow(), Mode::FinishJobs { .. });
+    fn accepts_jobs(&self) -> bool {
+        let finishes = matches!(*self.mode.borrow(), PoolMode::Draining { .. });
         self.settings.active && !finishes && !self.kinds.is_empty()
     }
 
     fn free_slots(&self) -> u32 {
-        let slots = if self.takes_jobs() { self.settings.size } else { 0 };
-        Capacity { slots, ..self.options.machine }.beside(self.holder.table().needs()).slots
+        let slots = if self.accepts_jobs() { self.settings.size } else { 0 };
+        Capacity { slots, ..self.options.machine }.remaining_after(self.holder.table().resource_requests()).slots
     }
 
-    fn claim(&self, asked: Asked) -> Claim {
+    fn claim(&self, asked: ClaimSize) -> Claim {
         // Query free disk space only here, because the session wakes for every log entry but rarely claims.
-        let held = || self.holder.table().needs();
-        let free_capacity = self.options.machine.with_disk((self.options.free_disk_mb)(), held()).beside(held());
+        let held = || self.holder.table().resource_requests();
+        let free_capacity =
+            self.options.machine.with_disk((self.options.free_disk_mb)(), held()).remaining_after(held());
         let queues = self.settings.queues.clone();
         let claims_ahead = asked.all > asked.slots;
         Claim {
@@ -212,7 +214,11 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
             host: self.options.host.as_ref().into(),
             pid: std::process::id(),
             pool: true,
-            wanted: if claims_ahead { Wanted::Ahead { queues, slots: asked.slots } } else { Wanted::Queues(queues) },
+            wanted: if claims_ahead {
+                ClaimTarget::Ahead { queues, slots: asked.slots }
+            } else {
+                ClaimTarget::Queues(queues)
+            },
             kinds: Some(self.kinds.clone()),
             resource_groups: None,
             max: asked.all,
@@ -220,39 +226,39 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
             // The claim starts the jobs in the same entry. So a job whose cancel is acknowledged either has started or
             // never will (docs/guarantees.md, P4).
             start: true,
-            free: Some(free_capacity.free(None)),
+            free: Some(free_capacity.to_claim_resources(None)),
         }
     }
 
-    fn answered(&mut self, proposed: Proposed) {
+    fn handle_response(&mut self, proposed: ProposalOutcome) {
         let asked = self.sending.take().map(|(_, asked)| asked).unwrap_or_default();
         match proposed {
-            Proposed::Answered { index, answer: Answer::Leases { results, claimed } } => {
-                let claimed: Vec<Claimed> = claimed.into_iter().filter_map(accepted).collect();
+            ProposalOutcome::Applied { index, answer: CommandResponse::Leases { results, claimed } } => {
+                let claimed: Vec<ClaimGrant> = claimed.into_iter().filter_map(accepted_claim).collect();
                 if claimed.len() < asked.slots as usize {
-                    self.supply.fell_short(index);
+                    self.supply.record_short_claim(index);
                 }
                 if claimed.len() < asked.all as usize {
-                    self.ahead.supply.fell_short(index);
+                    self.ahead.supply.record_short_claim(index);
                 }
-                let granted = self.queue.look(|state, _| granted(state, &claimed));
-                let instructions = self.holder.answered(&calls::judged(&results), &granted);
-                self.carry_out(instructions);
+                let granted = self.queue.with_state(|state, _| to_grants(state, &claimed));
+                let instructions = self.holder.handle_response(&calls::to_lease_results(&results), &granted);
+                self.execute_instructions(instructions);
                 if std::mem::take(&mut self.must_compare) {
-                    self.compare();
+                    self.reconcile();
                 }
             }
-            Proposed::Answered { answer: Answer::Refused(refusal), .. } => {
-                let instructions = self.holder.refused(&(&refusal).into());
-                self.carry_out(instructions);
+            ProposalOutcome::Applied { answer: CommandResponse::Refused(refusal), .. } => {
+                let instructions = self.holder.handle_rejection(&(&refusal).into());
+                self.execute_instructions(instructions);
                 self.pause();
             }
-            Proposed::Answered { answer, .. } => {
+            ProposalOutcome::Applied { answer, .. } => {
                 tracing::error!(?answer, "pool call not understood");
                 self.retry_later();
             }
-            Proposed::Never => self.retry_later(),
-            Proposed::Unknown => {
+            ProposalOutcome::NotApplied => self.retry_later(),
+            ProposalOutcome::Unknown => {
                 self.must_compare = true;
                 self.retry_later();
             }
@@ -260,7 +266,7 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
     }
 
     fn retry_later(&mut self) {
-        self.holder.unanswered();
+        self.holder.handle_no_response();
         self.pause();
     }
 
@@ -268,24 +274,24 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
         self.not_before = Instant::now() + RETRY_AFTER;
     }
 
-    fn compare(&mut self) {
+    fn reconcile(&mut self) {
         let worker = &self.options.worker;
-        let states = self.queue.look(|state, _| grant_states(state, worker, self.process));
-        super::give_back_unheard(self.holder, states.iter().filter(|state| state.ends));
-        let instructions = self.holder.compare(&states);
+        let states = self.queue.with_state(|state, _| grant_states(state, worker, self.process));
+        super::release_unacknowledged(self.holder, states.iter().filter(|state| state.ends));
+        let instructions = self.holder.reconcile(&states);
         if !instructions.is_empty() {
             tracing::info!(leases = instructions.len(), "pool found leases that it did not know of");
         }
-        self.carry_out(instructions);
+        self.execute_instructions(instructions);
     }
 
-    fn ended(&mut self, ended: &Ended) {
+    fn handle_exit(&mut self, ended: &FinishedTasks) {
         for lease in &ended.leases {
             self.live.remove(*lease);
-            self.ahead.ended(*lease);
+            self.ahead.record_finish(*lease);
         }
         if ended.leaves_room {
-            self.supply.has_more_room();
+            self.supply.record_freed_capacity();
         }
         if let Some(complaint) = &ended.complaint {
             tracing::warn!("{complaint}");
@@ -311,15 +317,15 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
         match effect {
             Effect::Ready { queue } => {
                 if self.settings.queues.contains(queue) {
-                    self.work_came(index);
+                    self.record_work_available(index);
                 }
             }
             Effect::SettingsChanged | Effect::AccessChanged => {
                 self.reload();
-                self.work_came(index);
+                self.record_work_available(index);
             }
             Effect::Stop { lease, signal, .. } => self.holder.stop(*lease, *signal),
-            Effect::LeaseEnded { lease, .. } => self.holder.lost(*lease),
+            Effect::LeaseEnded { lease, .. } => self.holder.handle_lease_lost(*lease),
             Effect::Posted { .. }
             | Effect::Changed { .. }
             | Effect::Removed { .. }
@@ -329,25 +335,25 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
         }
     }
 
-    fn work_came(&mut self, index: u64) {
-        self.supply.came(index);
-        self.ahead.supply.came(index);
+    fn record_work_available(&mut self, index: u64) {
+        self.supply.record_work(index);
+        self.ahead.supply.record_work(index);
     }
 
     fn reload(&mut self) {
         let options = self.options;
         (self.settings, self.kinds) =
-            self.queue.look(|state, _| (state.pool().clone(), options.claimed_kinds(state.access())));
+            self.queue.with_state(|state, _| (state.pool().clone(), options.claimed_kinds(state.access())));
     }
 
-    fn carry_out(&mut self, instructions: Vec<Instruction>) {
+    fn execute_instructions(&mut self, instructions: Vec<HolderInstruction>) {
         let mut grants = Vec::new();
         for instruction in instructions {
             match instruction {
-                Instruction::Run(grant) => grants.push(grant),
-                Instruction::Pause => self.pause(),
+                HolderInstruction::Run(grant) => grants.push(grant),
+                HolderInstruction::Pause => self.pause(),
                 // The pool's leases need no renewal, and the holder has already stopped the commands.
-                Instruction::Renewed(_) | Instruction::Stop(..) | Instruction::Kill(_) => {}
+                HolderInstruction::Renewed(_) | HolderInstruction::Stop(..) | HolderInstruction::Kill(_) => {}
             }
         }
         if !grants.is_empty() {
@@ -355,17 +361,18 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
         }
     }
 
-    fn start(&mut self, grants: Vec<Grant>) {
+    fn start(&mut self, grants: Vec<LeaseGrant>) {
         let write_result = self.options.write_result;
-        let read = |rows: &dyn Rows| grants.iter().map(|grant| Work::read(rows, *grant, write_result)).collect();
-        let works: Vec<Option<Work>> = self.queue.look(|_, rows| read(rows));
+        let read =
+            |rows: &dyn RowReader| grants.iter().map(|grant| TaskInput::read(rows, *grant, write_result)).collect();
+        let works: Vec<Option<TaskInput>> = self.queue.with_state(|_, rows| read(rows));
         for (grant, work) in grants.into_iter().zip(works) {
             match work {
                 Some(work) => {
                     tracing::debug!(job = grant.job.0, op = grant.op, lease = grant.lease.0, "pool runs");
                     let handle = self.holder.start(work.into_task(grant, (self.options.cluster)()));
                     self.live.insert(grant.job, handle);
-                    self.ahead.begins(grant.lease);
+                    self.ahead.record_start(grant.lease);
                 }
                 None => {
                     tracing::warn!(job = grant.job.0, "a claimed job has gone before it ran");
@@ -376,8 +383,8 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
         }
     }
 
-    fn interrupt_if_time_is_up(&mut self) {
-        let Mode::FinishJobs { until } = *self.mode.borrow() else { return };
+    fn interrupt_if_overdue(&mut self) {
+        let PoolMode::Draining { until } = *self.mode.borrow() else { return };
         if until > Instant::now() || std::mem::replace(&mut self.has_interrupted, true) {
             return;
         }
@@ -393,8 +400,8 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
     }
 
     fn publish_progress(&self) {
-        let finishes = matches!(*self.mode.borrow(), Mode::FinishJobs { .. });
-        let is_finished = finishes && self.holder.table().is_settled() && self.sending.is_none();
+        let finishes = matches!(*self.mode.borrow(), PoolMode::Draining { .. });
+        let is_finished = finishes && self.holder.table().is_idle() && self.sending.is_none();
         self.condition
             .send_if_modified(|condition| std::mem::replace(&mut condition.is_finished, is_finished) != is_finished);
     }
@@ -402,37 +409,37 @@ impl<'a, Q: QueueHandle> PoolSession<'a, Q> {
     /// When the session must wake up even if no event arrives.
     fn wake_at(&self) -> Option<Instant> {
         let interrupt = match *self.mode.borrow() {
-            Mode::FinishJobs { until } if !self.has_interrupted => Some(until),
-            Mode::FinishJobs { .. } | Mode::Work => None,
+            PoolMode::Draining { until } if !self.has_interrupted => Some(until),
+            PoolMode::Draining { .. } | PoolMode::Running => None,
         };
-        let request = self.next_request();
+        let request = self.next_request_at();
         let held = (request > Instant::now()).then_some(request);
-        let touch = self.holder.touch_at().filter(|_| held.is_none());
+        let touch = self.holder.next_touch_at().filter(|_| held.is_none());
         let due = held.or(touch).filter(|_| self.sending.is_none());
-        [interrupt, due, self.patience_ends()].into_iter().flatten().min()
+        [interrupt, due, self.prefetch_deadline()].into_iter().flatten().min()
     }
 
     /// The earliest time for the next request.
-    fn next_request(&self) -> Instant {
+    fn next_request_at(&self) -> Instant {
         let table = self.holder.table();
-        let is_busy = table.occupied() as u64 * 1000 > BUSY_PER_CORE * self.options.machine.cores_milli;
+        let is_busy = table.occupied_slots() as u64 * 1000 > BUSY_PER_CORE * self.options.machine.cores_milli;
         let has_jobs = table.waiting().next().is_some();
-        let interval = if has_jobs { Some(INTERVAL_WITH_JOBS) } else { is_busy.then_some(REQUEST_INTERVAL) };
+        let interval = if has_jobs { Some(PREFETCH_REQUEST_INTERVAL) } else { is_busy.then_some(REQUEST_INTERVAL) };
         let paced = self.sent_at.zip(interval).map(|(sent, interval)| sent + interval);
         self.not_before.max(paced.unwrap_or(self.not_before))
     }
 }
 
-fn accepted(claimed: Result<Claimed, Refusal>) -> Option<Claimed> {
+fn accepted_claim(claimed: Result<ClaimGrant, Refusal>) -> Option<ClaimGrant> {
     claimed.inspect_err(|refusal| tracing::error!(%refusal, "the pool's claim is refused")).ok()
 }
 
 /// Returns the grants, each with the resource requests that the state machine used for packing. A job that has since
 /// been deleted requires no resources.
-fn granted(state: &State, claimed: &[Claimed]) -> Vec<Grant> {
-    let grant = |claimed: &Claimed| match state.job(claimed.job) {
-        Some(job) => Grant::new(claimed, state.needs(&job.shape), job.policy.rerun_on_loss),
-        None => Grant::new(claimed, Needs::default(), false),
+fn to_grants(state: &State, claimed: &[ClaimGrant]) -> Vec<LeaseGrant> {
+    let grant = |claimed: &ClaimGrant| match state.job(claimed.job) {
+        Some(job) => LeaseGrant::new(claimed, state.needs(&job.shape), job.policy.rerun_on_loss),
+        None => LeaseGrant::new(claimed, Needs::default(), false),
     };
     claimed.iter().map(grant).collect()
 }
@@ -448,14 +455,14 @@ pub fn grant_states(state: &State, worker: &str, process: LeaderTerm) -> Vec<Gra
         let attempt = job.ops[op].runs().attempts;
         let op = u32::try_from(op).expect("a job has few ops");
         let (needs, reruns) = (state.needs(&job.shape), job.policy.rerun_on_loss);
-        let grant = Grant { job: job.id, op, lease: lease.id, attempt, needs, reruns };
+        let grant = LeaseGrant { job: job.id, op, lease: lease.id, attempt, needs, reruns };
         GrantState { grant, stop, ends: lease.deadline.is_some() }
     };
-    state.granted_to_process(worker, process).map(|(job, lease)| state_of(job, lease)).collect()
+    state.leases_of_process(worker, process).map(|(job, lease)| state_of(job, lease)).collect()
 }
 
 /// Waits for the response to the in-flight request, or forever if there is none.
-async fn answer_of(sending: &mut Option<(Sending, Asked)>) -> Proposed {
+async fn await_response(sending: &mut Option<(PendingProposal, ClaimSize)>) -> ProposalOutcome {
     match sending {
         Some((answer, _)) => answer.await,
         None => std::future::pending().await,
@@ -471,7 +478,7 @@ async fn next_batch(effects: &mut broadcast::Receiver<Arc<AppliedBatch>>) -> Opt
     }
 }
 
-async fn until(moment: Option<Instant>) {
+async fn sleep_until_deadline(moment: Option<Instant>) {
     match moment {
         Some(moment) => tokio::time::sleep_until(moment.into()).await,
         None => std::future::pending().await,

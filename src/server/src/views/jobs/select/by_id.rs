@@ -5,63 +5,66 @@
 use std::{collections::BTreeMap, time::Instant};
 
 use raftq_api::{Field, JobParts};
-use raftq_core::{State, query::jobs::Listing, rows::RowKey};
-use raftq_raft::{PinnedRows, View};
+use raftq_core::{State, query::jobs::LiveJobFilter, rows::RowKey};
+use raftq_raft::{PinnedRows, StateView};
 use raftq_types::ids::JobId;
 
-use super::{EXAMINE_TIME_MAX, EXAMINED_MAX, Page, Selection, Start};
+use super::{EXAMINE_TIME_MAX, EXAMINED_MAX, IdCursor, JobPage, JobSelector};
 use crate::views::jobs::read::{self, WithRows};
 
-impl Selection {
+impl JobSelector {
     /// Returns at most `limit` jobs, beginning at `start`.
-    pub fn page(&self, view: &View, start: Start, limit: usize, fields: &[Field]) -> Page<JobId> {
-        if let Some(index) = self.index_within(start) {
+    pub fn page(&self, view: &StateView, start: IdCursor, limit: usize, fields: &[Field]) -> JobPage<JobId> {
+        if let Some(index) = self.index_range(start) {
             return self.indexed_page(view, &index, start, limit, fields);
         }
         // If the index covers all conditions, every job in it matches. Otherwise, each job must be examined.
-        let enough = if self.must_examine() { EXAMINED_MAX } else { limit + 1 };
-        let fields = self.with_filter(fields);
+        let enough = if self.requires_scan() { EXAMINED_MAX } else { limit + 1 };
+        let fields = self.with_filter_fields(fields);
         let WithRows { index, rows, value: live } =
-            read::look_and_pin(view, |state| self.live(state, start, enough, &fields));
-        let mut found = Found { start, jobs: BTreeMap::new(), reached: None };
+            read::query_and_pin(view, |state| self.live_jobs(state, start, enough, &fields));
+        let mut found = PageBuilder { start, jobs: BTreeMap::new(), reached: None };
         let reached = live.last().filter(|_| live.len() >= enough).map(|parts| parts.job.id);
         found.add(live, reached);
-        if self.includes_ended() {
+        if self.includes_finished() {
             // Jobs after the last live job of this page belong to a later page.
-            for (from, to) in self.ended_within(start, reached) {
-                let (jobs, reached) = self.ended(&rows, start, &from, &to, limit + 1);
+            for (from, to) in self.finished_ranges(start, reached) {
+                let (jobs, reached) = self.finished_jobs(&rows, start, &from, &to, limit + 1);
                 found.add(jobs, reached);
             }
         }
-        let (jobs, next) = found.page(limit, |parts| self.fits(&*rows, parts));
-        Page { index, rows, jobs, next }
+        let (jobs, next) = found.page(limit, |parts| self.matches(&*rows, parts));
+        JobPage { index, rows, jobs, next }
     }
 
-    fn includes_ended(&self) -> bool {
+    fn includes_finished(&self) -> bool {
         self.worker.is_none() && (self.statuses.is_empty() || self.statuses.iter().any(|status| status.is_final()))
     }
 
-    fn live(&self, state: &State, start: Start, enough: usize, fields: &[Field]) -> Vec<JobParts> {
-        self.live_ids(state, start, enough).into_iter().filter_map(|id| read::live(state, id, fields)).collect()
+    fn live_jobs(&self, state: &State, start: IdCursor, enough: usize, fields: &[Field]) -> Vec<JobParts> {
+        self.live_ids(state, start, enough)
+            .into_iter()
+            .filter_map(|id| read::read_live_job(state, id, fields))
+            .collect()
     }
 
-    fn live_ids(&self, state: &State, start: Start, enough: usize) -> Vec<JobId> {
-        if self.is_out_of_reach() {
+    fn live_ids(&self, state: &State, start: IdCursor, enough: usize) -> Vec<JobId> {
+        if self.is_out_of_scope() {
             return Vec::new();
         }
         let ids_of = |listing| match start {
-            Start::After(id) => state.ids(listing, id, enough),
-            Start::Before(id) => state.ids_before(listing, id, enough),
+            IdCursor::After(id) => state.ids(listing, id, enough),
+            IdCursor::Before(id) => state.ids_before(listing, id, enough),
         };
         let queue = self.queue.as_deref();
         let mut ids: Vec<JobId> = if let Some(worker) = &self.worker {
             let (from, to) = start.range(None);
-            state.held(worker).filter(|id| (from..to).contains(id)).collect()
+            state.jobs_leased_by(worker).filter(|id| (from..to).contains(id)).collect()
         } else if self.statuses.is_empty() {
-            return ids_of(Listing { queue, status: None });
+            return ids_of(LiveJobFilter { queue, status: None });
         } else {
             let live = self.statuses.iter().filter(|status| !status.is_final());
-            live.flat_map(|status| ids_of(Listing { queue, status: Some(*status) })).collect()
+            live.flat_map(|status| ids_of(LiveJobFilter { queue, status: Some(*status) })).collect()
         };
         ids.sort_unstable_by_key(|id| start.rank(*id));
         ids.truncate(enough);
@@ -69,7 +72,7 @@ impl Selection {
     }
 
     /// Returns the row ranges of finished jobs, from `start` up to `last`.
-    fn ended_within(&self, start: Start, last: Option<JobId>) -> Vec<(RowKey, RowKey)> {
+    fn finished_ranges(&self, start: IdCursor, last: Option<JobId>) -> Vec<(RowKey, RowKey)> {
         let (from, to) = start.range(last);
         let mut ranges = vec![(RowKey::Ended(from), RowKey::Ended(to))];
         if self.archived {
@@ -80,23 +83,23 @@ impl Selection {
 
     /// At most `enough` jobs that match by their own fields. Also returns the last job that was examined, if the range
     /// was not read to its end.
-    fn ended(
+    fn finished_jobs(
         &self,
         rows: &PinnedRows,
-        start: Start,
+        start: IdCursor,
         from: &RowKey,
         to: &RowKey,
         enough: usize,
     ) -> (Vec<JobParts>, Option<JobId>) {
         let (mut jobs, mut examined, mut reached) = (Vec::new(), 0, None);
         start.scan(rows, from, to, &mut |_, row| {
-            let Some(ended) = row.into_ended() else { return false };
+            let Some(ended) = row.into_finished() else { return false };
             examined += 1;
-            let (id, fits) = (ended.job.id, self.fits_job(&ended.job));
+            let (id, fits) = (ended.job.id, self.matches_job(&ended.job));
             if fits {
-                jobs.push(read::of_ended(ended));
+                jobs.push(read::from_finished_row(ended));
             }
-            let go_on = (jobs.len() < enough || self.must_examine()) && examined < EXAMINED_MAX;
+            let go_on = (jobs.len() < enough || self.requires_scan()) && examined < EXAMINED_MAX;
             if !go_on {
                 reached = Some(id);
             }
@@ -107,15 +110,15 @@ impl Selection {
 }
 
 /// Jobs from several sources, merged in page order.
-struct Found {
-    start: Start,
+struct PageBuilder {
+    start: IdCursor,
     /// By their rank.
     jobs: BTreeMap<u64, JobParts>,
     /// The last ID up to which every source was read. Jobs after it may be missing.
     reached: Option<JobId>,
 }
 
-impl Found {
+impl PageBuilder {
     fn add(&mut self, jobs: Vec<JobParts>, reached: Option<JobId>) {
         let start = self.start;
         self.reached = self.reached.into_iter().chain(reached).min_by_key(|id| start.rank(*id));

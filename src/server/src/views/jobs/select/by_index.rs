@@ -5,21 +5,21 @@
 //! waiting are computed from the current state.
 
 use raftq_api::{Field, JobParts, Source};
-use raftq_core::rows::{RowKey, Rows, live};
-use raftq_raft::{PinnedRows, View};
+use raftq_core::rows::{RowKey, RowReader, live};
+use raftq_raft::{PinnedRows, StateView};
 use raftq_types::ids::JobId;
 
-use super::{EXAMINED_MAX, Page, Selection, Start};
+use super::{EXAMINED_MAX, IdCursor, JobPage, JobSelector};
 use crate::views::jobs::read::{self, WithRows};
 
 /// A half-open range of index rows.
-type Range = (RowKey, RowKey);
+type RowRange = (RowKey, RowKey);
 
-impl Selection {
+impl JobSelector {
     /// Returns the index rows for the selection, beginning at `start`. Returns `None` if no index applies, or if the
     /// filter needs fields that only the state has.
-    pub(super) fn index_within(&self, start: Start) -> Option<Range> {
-        if self.with_filter(&[]).iter().any(|field| field.source() == Source::State) {
+    pub(super) fn index_range(&self, start: IdCursor) -> Option<RowRange> {
+        if self.with_filter_fields(&[]).iter().any(|field| field.source() == Source::State) {
             return None;
         }
         let (from, to) = start.range(None);
@@ -31,18 +31,18 @@ impl Selection {
 
     pub(super) fn indexed_page(
         &self,
-        view: &View,
-        range: &Range,
-        start: Start,
+        view: &StateView,
+        range: &RowRange,
+        start: IdCursor,
         limit: usize,
         fields: &[Field],
-    ) -> Page<JobId> {
-        let live_with_key = |unique| view.look(|reading| reading.state().unique(unique));
+    ) -> JobPage<JobId> {
+        let live_with_key = |unique| view.with_state(|reading| reading.state().job_with_unique_key(unique));
         // A live job's unique key is only in memory. Look it up before pinning the rows, so that a job that finishes in
         // between is found in the rows.
         let live = self.unique.as_deref().and_then(live_with_key);
-        let WithRows { index, rows, .. } = read::look_and_pin(view, |_| ());
-        let (mut ids, reached) = indexed(&rows, start, range);
+        let WithRows { index, rows, .. } = read::query_and_pin(view, |_| ());
+        let (mut ids, reached) = indexed_ids(&rows, start, range);
         let (from, to) = start.range(reached);
         ids.extend(live.filter(|id| (from..to).contains(id)));
         ids.sort_unstable_by_key(|id| start.rank(*id));
@@ -50,23 +50,23 @@ impl Selection {
         let (mut jobs, mut last) = (Vec::new(), None);
         for id in ids {
             if jobs.len() == limit {
-                return Page { index, rows, jobs, next: last };
+                return JobPage { index, rows, jobs, next: last };
             }
             last = Some(id);
-            let Some(mut parts) = stored(&*rows, id) else { continue };
-            if (self.archived || !parts.job.archived) && self.fits(&*rows, &mut parts) {
+            let Some(mut parts) = stored_job(&*rows, id) else { continue };
+            if (self.archived || !parts.job.archived) && self.matches(&*rows, &mut parts) {
                 jobs.push(parts);
             }
         }
         if fields.iter().any(|field| field.source() == Source::State) {
-            add_holds(view, &mut jobs, fields);
+            add_wait_reasons(view, &mut jobs, fields);
         }
-        Page { index, rows, jobs, next: reached }
+        JobPage { index, rows, jobs, next: reached }
     }
 }
 
 /// The ids that these rows list. Also returns the last id that was read, if there may be more.
-fn indexed(rows: &PinnedRows, start: Start, (from, to): &Range) -> (Vec<JobId>, Option<JobId>) {
+fn indexed_ids(rows: &PinnedRows, start: IdCursor, (from, to): &RowRange) -> (Vec<JobId>, Option<JobId>) {
     let mut ids = Vec::new();
     start.scan(rows, from, to, &mut |key, _| {
         let (RowKey::Group(_, id) | RowKey::Unique(_, id)) = key else { return false };
@@ -77,14 +77,16 @@ fn indexed(rows: &PinnedRows, start: Start, (from, to): &Range) -> (Vec<JobId>, 
     (ids, reached)
 }
 
-fn stored(rows: &dyn Rows, id: JobId) -> Option<JobParts> {
-    live::job(rows, id).map(|job| JobParts::new(*job)).or_else(|| read::ended(rows, id))
+fn stored_job(rows: &dyn RowReader, id: JobId) -> Option<JobParts> {
+    live::read_job(rows, id).map(|job| JobParts::new(*job)).or_else(|| read::read_finished_job(rows, id))
 }
 
 /// Adds the reasons why the jobs are waiting, computed from the current state.
-fn add_holds(view: &View, jobs: &mut [JobParts], fields: &[Field]) {
+fn add_wait_reasons(view: &StateView, jobs: &mut [JobParts], fields: &[Field]) {
     let ids: Vec<JobId> = jobs.iter().map(|parts| parts.job.id).collect();
-    let seen = read::look(view, |state| ids.iter().map(|id| read::live(state, *id, fields)).collect::<Vec<_>>());
+    let seen = read::query_state(view, |state| {
+        ids.iter().map(|id| read::read_live_job(state, *id, fields)).collect::<Vec<_>>()
+    });
     for (parts, now) in jobs.iter_mut().zip(seen.value) {
         if let Some(now) = now {
             (parts.blocked_by, parts.held_by) = (now.blocked_by, now.held_by);

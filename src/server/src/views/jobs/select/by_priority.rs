@@ -2,60 +2,69 @@
 //! client requests only unclaimed jobs.
 
 use raftq_api::{Field, JobParts};
-use raftq_core::{State, query::jobs::Listing};
-use raftq_raft::View;
+use raftq_core::{State, query::jobs::LiveJobFilter};
+use raftq_raft::StateView;
 use raftq_types::{ids::JobId, job::Status};
 
-use super::{EXAMINED_MAX, Page, Selection, Urgency};
+use super::{EXAMINED_MAX, JobPage, JobSelector, PriorityCursor};
 use crate::views::jobs::read::{self, WithRows};
 
-const HELD: [Status; 3] = [Status::Reserved, Status::Running, Status::Canceling];
+const LEASED_STATUSES: [Status; 3] = [Status::Reserved, Status::Running, Status::Canceling];
 
-impl Selection {
+impl JobSelector {
     /// At most `limit` jobs after `after`.
-    pub fn urgent_page(&self, view: &View, after: Option<Urgency>, limit: usize, fields: &[Field]) -> Page<Urgency> {
-        let enough = if self.must_examine() { EXAMINED_MAX } else { limit + 1 };
-        let fields = self.with_filter(fields);
+    pub fn priority_page(
+        &self,
+        view: &StateView,
+        after: Option<PriorityCursor>,
+        limit: usize,
+        fields: &[Field],
+    ) -> JobPage<PriorityCursor> {
+        let enough = if self.requires_scan() { EXAMINED_MAX } else { limit + 1 };
+        let fields = self.with_filter_fields(fields);
         let WithRows { index, rows, value: candidates } =
-            read::look_and_pin(view, |state| self.candidates(state, after, enough, &fields));
+            read::query_and_pin(view, |state| self.candidates(state, after, enough, &fields));
         let whole = candidates.len() < enough;
         let (mut jobs, mut last) = (Vec::new(), None);
         for (urgency, mut parts) in candidates {
             if jobs.len() == limit {
-                return Page { index, rows, jobs, next: last };
+                return JobPage { index, rows, jobs, next: last };
             }
             last = Some(urgency);
-            if self.fits(&*rows, &mut parts) {
+            if self.matches(&*rows, &mut parts) {
                 jobs.push(parts);
             }
         }
-        Page { index, rows, jobs, next: last.filter(|_| !whole) }
+        JobPage { index, rows, jobs, next: last.filter(|_| !whole) }
     }
 
     fn candidates(
         &self,
         state: &State,
-        after: Option<Urgency>,
+        after: Option<PriorityCursor>,
         enough: usize,
         fields: &[Field],
-    ) -> Vec<(Urgency, JobParts)> {
-        if self.is_out_of_reach() {
+    ) -> Vec<(PriorityCursor, JobParts)> {
+        if self.is_out_of_scope() {
             return Vec::new();
         }
-        let mut order: Vec<Urgency> = match &self.queue {
+        let mut order: Vec<PriorityCursor> = match &self.queue {
             Some(queue) => state.ready_after(queue, after, enough),
             None => state.queues().flat_map(|(queue, _)| state.ready_after(queue, after, enough)).collect(),
         };
-        order.extend(self.held(state).into_iter().filter(|urgency| after.is_none_or(|after| *urgency > after)));
+        order.extend(self.leased_jobs(state).into_iter().filter(|urgency| after.is_none_or(|after| *urgency > after)));
         order.sort_unstable();
         order.truncate(enough);
-        order.into_iter().filter_map(|urgency| Some((urgency, read::live(state, urgency.1, fields)?))).collect()
+        order
+            .into_iter()
+            .filter_map(|urgency| Some((urgency, read::read_live_job(state, urgency.1, fields)?)))
+            .collect()
     }
 
     /// The jobs that workers hold. The cost grows with the leases, not with the jobs.
-    fn held(&self, state: &State) -> Vec<Urgency> {
-        let wanted = HELD.iter().filter(|status| self.statuses.is_empty() || self.statuses.contains(status));
-        let listing = |status: &Status| Listing { queue: self.queue.as_deref(), status: Some(*status) };
+    fn leased_jobs(&self, state: &State) -> Vec<PriorityCursor> {
+        let wanted = LEASED_STATUSES.iter().filter(|status| self.statuses.is_empty() || self.statuses.contains(status));
+        let listing = |status: &Status| LiveJobFilter { queue: self.queue.as_deref(), status: Some(*status) };
         let ids = wanted.flat_map(|status| state.ids(listing(status), JobId(0), usize::MAX));
         ids.filter_map(|id| Some((state.job(id)?.priority(), id))).collect()
     }

@@ -10,7 +10,7 @@ mod by_priority;
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use raftq_api::{Field, Filter, JobDoc, JobParts, Times, Words, statuses_meant};
-use raftq_core::rows::{Row, RowKey, Rows};
+use raftq_core::rows::{Row, RowKey, RowReader};
 use raftq_raft::PinnedRows;
 use raftq_types::{
     ids::{JobId, Priority},
@@ -19,7 +19,7 @@ use raftq_types::{
 };
 
 use super::read;
-use crate::views::{read_scope::Sight, redaction::Veil};
+use crate::views::{read_scope::ReadScope, redaction::Redaction};
 
 /// How many jobs one call examines in each source.
 const EXAMINED_MAX: usize = 4_096;
@@ -29,7 +29,7 @@ const EXAMINE_TIME_MAX: Duration = Duration::from_millis(250);
 /// The conditions as text. A listing's query string and `select` of a bulk call have the same names.
 #[derive(Clone, Debug, Default, serde::Deserialize)]
 #[serde(deny_unknown_fields, default)]
-pub struct SelectionParams {
+pub struct SelectorParams {
     pub ids: Option<String>,
     pub status: Option<String>,
     pub queue: Option<String>,
@@ -45,7 +45,7 @@ pub struct SelectionParams {
 
 /// The parsed conditions.
 #[derive(Clone, Debug, Default)]
-pub struct Selection {
+pub struct JobSelector {
     /// Empty means any status.
     pub statuses: BTreeSet<Status>,
     pub queue: Option<String>,
@@ -57,13 +57,13 @@ pub struct Selection {
     pub filter: Option<Filter>,
     pub archived: bool,
     /// The jobs that the request's token can access.
-    pub sight: Option<Sight>,
+    pub sight: Option<ReadScope>,
     /// Redacts jobs before filtering, so that a filter cannot reveal hidden data.
-    pub veil: Veil,
+    pub veil: Redaction,
 }
 
 /// A page of the selected jobs, at one log index.
-pub struct Page<C> {
+pub struct JobPage<C> {
     pub index: u64,
     pub rows: Arc<PinnedRows>,
     pub jobs: Vec<JobParts>,
@@ -73,54 +73,54 @@ pub struct Page<C> {
 
 /// The start and direction of a page in ID order.
 #[derive(Clone, Copy, Debug)]
-pub enum Start {
+pub enum IdCursor {
     /// Ascending IDs above this ID.
     After(JobId),
     /// Descending IDs below this ID, so the newest jobs come first.
     Before(JobId),
 }
 
-impl Start {
+impl IdCursor {
     /// Continues in the same direction after `id`.
-    pub fn behind(self, id: JobId) -> Self {
+    pub fn advanced_past(self, id: JobId) -> Self {
         match self {
-            Start::After(_) => Start::After(id),
-            Start::Before(_) => Start::Before(id),
+            IdCursor::After(_) => IdCursor::After(id),
+            IdCursor::Before(_) => IdCursor::Before(id),
         }
     }
 
     fn scan(self, rows: &PinnedRows, from: &RowKey, to: &RowKey, each: &mut dyn FnMut(RowKey, Row) -> bool) {
         match self {
-            Start::After(_) => rows.scan_to(from, to, each),
-            Start::Before(_) => rows.scan_down(from, to, each),
+            IdCursor::After(_) => rows.scan_to(from, to, each),
+            IdCursor::Before(_) => rows.scan_reverse(from, to, each),
         }
     }
 
     /// Smaller for jobs that come earlier.
     fn rank(self, id: JobId) -> u64 {
         match self {
-            Start::After(_) => id.0,
-            Start::Before(_) => u64::MAX - id.0,
+            IdCursor::After(_) => id.0,
+            IdCursor::Before(_) => u64::MAX - id.0,
         }
     }
 
     /// Returns the half-open range of IDs through `last`, or of all remaining IDs.
     fn range(self, last: Option<JobId>) -> (JobId, JobId) {
         match self {
-            Start::After(id) => {
+            IdCursor::After(id) => {
                 (JobId(id.0.saturating_add(1)), last.map_or(JobId(u64::MAX), |last| JobId(last.0.saturating_add(1))))
             }
-            Start::Before(id) => (last.unwrap_or(JobId(0)), id),
+            IdCursor::Before(id) => (last.unwrap_or(JobId(0)), id),
         }
     }
 }
 
 /// A position in a listing in the order of claims.
-pub type Urgency = (Priority, JobId);
+pub type PriorityCursor = (Priority, JobId);
 
-impl SelectionParams {
-    pub fn parse(self, times: Times<'_>) -> Result<Selection, Refusal> {
-        let mut statuses = self.status.as_deref().map(statuses).transpose()?.unwrap_or_default();
+impl SelectorParams {
+    pub fn parse(self, times: Times<'_>) -> Result<JobSelector, Refusal> {
+        let mut statuses = self.status.as_deref().map(parse_statuses).transpose()?.unwrap_or_default();
         if self.unclaimed == Some(true) {
             statuses = if statuses.is_empty() || statuses.contains(&Status::Queued) {
                 BTreeSet::from([Status::Queued])
@@ -128,43 +128,43 @@ impl SelectionParams {
                 return Err(Refusal::invalid("unclaimed", "only queued jobs are unclaimed; leave status out"));
             };
         }
-        Ok(Selection {
+        Ok(JobSelector {
             statuses,
             queue: self.queue,
             group: self.group,
             name: self.name,
             worker: self.worker,
             unique: self.unique,
-            words: self.words.as_deref().map(words).transpose()?,
-            filter: self.filter.as_deref().map(|text| filter(text, times)).transpose()?,
+            words: self.words.as_deref().map(parse_words).transpose()?,
+            filter: self.filter.as_deref().map(|text| parse_filter(text, times)).transpose()?,
             archived: self.archived.unwrap_or(false),
             sight: None,
-            veil: Veil::default(),
+            veil: Redaction::default(),
         })
     }
 }
 
-fn filter(text: &str, times: Times<'_>) -> Result<Filter, Refusal> {
+fn parse_filter(text: &str, times: Times<'_>) -> Result<Filter, Refusal> {
     Filter::parse_at(text, times).map_err(|message| Refusal::invalid("filter", message))
 }
 
 /// Returns whether a failed job matches the words when its error is included, since lists show the error next to the
 /// command. Attempts are read only for failed jobs.
-fn fits_error(words: &Words, spec: &Spec, rows: &dyn Rows, parts: &mut JobParts) -> bool {
+fn matches_with_error(words: &Words, spec: &Spec, rows: &dyn RowReader, parts: &mut JobParts) -> bool {
     if !matches!(parts.job.status(), Status::Buried | Status::Error) {
         return false;
     }
-    read::complete(rows, parts, &[Field::ErrorLine]);
+    read::load_fields(rows, parts, &[Field::ErrorLine]);
     parts.error_line().is_some_and(|error| words.fit_with(spec, error))
 }
 
-fn words(text: &str) -> Result<Words, Refusal> {
+fn parse_words(text: &str) -> Result<Words, Refusal> {
     Words::parse(text).map_err(|message| Refusal::invalid("words", message))
 }
 
 /// Parses a list of statuses. An empty list is rejected, so that a client that sends one by mistake does not list or
 /// cancel all jobs.
-fn statuses(names: &str) -> Result<BTreeSet<Status>, Refusal> {
+fn parse_statuses(names: &str) -> Result<BTreeSet<Status>, Refusal> {
     let parse = |name: &str| {
         let known: Vec<_> = Status::ALL.iter().map(|status| status.name()).collect();
         let message = format!("`{name}` is no status; there are {}, and failed", known.join(", "));
@@ -185,29 +185,29 @@ pub fn parse_ids(text: &str) -> Result<Vec<JobId>, Refusal> {
     text.split(',').map(str::trim).filter(|id| !id.is_empty()).map(parse).collect()
 }
 
-impl Selection {
+impl JobSelector {
     /// Returns whether the selection matches every job that the token can access.
-    pub fn is_any(&self) -> bool {
+    pub fn matches_all(&self) -> bool {
         !self.has_conditions() && self.queue.is_none() && self.statuses.is_empty()
     }
 
     /// Removes the jobs that the token cannot access, so that they appear missing when requested by ID.
-    pub fn hide(&self, rows: &dyn Rows, jobs: &mut [Option<JobParts>]) {
+    pub fn retain_visible(&self, rows: &dyn RowReader, jobs: &mut [Option<JobParts>]) {
         let Some(sight) = &self.sight else { return };
         for job in jobs {
-            *job = job.take().and_then(|mut parts| sight.shows(rows, &mut parts).then_some(parts));
+            *job = job.take().and_then(|mut parts| sight.is_visible(rows, &mut parts).then_some(parts));
         }
     }
 
     /// Returns whether the selection specifies a queue that the token cannot access. That queue must look empty,
     /// regardless of how many jobs there are to examine.
-    fn is_out_of_reach(&self) -> bool {
+    fn is_out_of_scope(&self) -> bool {
         let queue = self.queue.as_deref();
-        queue.is_some_and(|queue| self.sight.as_ref().is_some_and(|sight| !sight.reaches(queue)))
+        queue.is_some_and(|queue| self.sight.as_ref().is_some_and(|sight| !sight.includes_queue(queue)))
     }
 
     /// Returns whether each job must be examined because no index covers all conditions.
-    fn must_examine(&self) -> bool {
+    fn requires_scan(&self) -> bool {
         self.has_conditions() || self.sight.is_some()
     }
 
@@ -221,19 +221,19 @@ impl Selection {
     }
 
     /// Returns these fields plus the fields that the filter needs.
-    fn with_filter(&self, fields: &[Field]) -> Vec<Field> {
+    fn with_filter_fields(&self, fields: &[Field]) -> Vec<Field> {
         let filter = self.filter.as_ref().map_or(&[][..], Filter::fields);
         fields.iter().chain(filter).copied().collect()
     }
 
-    pub fn fits(&self, rows: &dyn Rows, parts: &mut JobParts) -> bool {
-        self.fits_job(&parts.job)
-            && self.sight.as_ref().is_none_or(|sight| sight.shows(rows, parts))
-            && self.fits_spec(rows, parts)
-            && self.fits_filter(rows, parts)
+    pub fn matches(&self, rows: &dyn RowReader, parts: &mut JobParts) -> bool {
+        self.matches_job(&parts.job)
+            && self.sight.as_ref().is_none_or(|sight| sight.is_visible(rows, parts))
+            && self.matches_spec(rows, parts)
+            && self.matches_filter(rows, parts)
     }
 
-    fn fits_job(&self, job: &Job) -> bool {
+    fn matches_job(&self, job: &Job) -> bool {
         let queue = self.queue.as_deref().is_none_or(|queue| &*job.shape.queue == queue);
         let status = self.statuses.is_empty() || self.statuses.contains(&job.status());
         let unique = self.unique.as_deref().is_none_or(|unique| job.extras().unique.as_deref() == Some(unique));
@@ -244,21 +244,21 @@ impl Selection {
         queue && status && unique && worker
     }
 
-    fn fits_spec(&self, rows: &dyn Rows, parts: &mut JobParts) -> bool {
+    fn matches_spec(&self, rows: &dyn RowReader, parts: &mut JobParts) -> bool {
         if self.name.is_none() && self.group.is_none() && self.words.is_none() {
             return true;
         }
-        read::complete(rows, parts, &[Field::Name]);
+        read::load_fields(rows, parts, &[Field::Name]);
         let Some(spec) = parts.spec.clone() else { return false };
         let name = self.name.as_deref().is_none_or(|name| spec.name.as_deref() == Some(name));
         let group = self.group.as_deref().is_none_or(|group| spec.groups.contains(group));
         name && group
-            && self.words.as_ref().is_none_or(|words| words.fit(&spec) || fits_error(words, &spec, rows, parts))
+            && self.words.as_ref().is_none_or(|words| words.fit(&spec) || matches_with_error(words, &spec, rows, parts))
     }
 
-    fn fits_filter(&self, rows: &dyn Rows, parts: &mut JobParts) -> bool {
+    fn matches_filter(&self, rows: &dyn RowReader, parts: &mut JobParts) -> bool {
         let Some(filter) = &self.filter else { return true };
-        self.veil.complete(rows, parts, filter.fields());
+        self.veil.load_and_redact(rows, parts, filter.fields());
         let job = JobDoc::new(parts, filter.fields());
         serde_json::to_value(job).is_ok_and(|job| filter.fits(&job))
     }

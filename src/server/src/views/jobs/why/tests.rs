@@ -1,24 +1,24 @@
-use raftq_core::query::jobs::HeldBy;
-use raftq_types::command::{CancelHow, Claim, Command, PoolChange, Wanted};
+use raftq_core::query::jobs::WaitReason;
+use raftq_types::command::{CancelHow, Claim, ClaimTarget, Command, PoolChange};
 
 use super::*;
-use crate::views::testing::Queue;
+use crate::views::testing::TestQueue;
 
 /// Returns the explanation for a job as an unrestricted reader sees it.
-fn told(queue: &Queue, id: JobId) -> Vec<String> {
+fn told(queue: &TestQueue, id: JobId) -> Vec<String> {
     let mut parts = queue.job(id, &[Field::HeldBy]);
-    let around = Around::of(queue.state(), &parts.job);
-    let answer = why(queue.rows(), &mut parts, around, &Veil::default());
+    let around = WhyContext::collect(queue.state(), &parts.job);
+    let answer = explain_job(queue.rows(), &mut parts, around, &Redaction::default());
     serde_json::from_value(answer["why"].clone()).expect("a list of texts")
 }
 
-fn claim(queue: &mut Queue) -> Option<raftq_types::applied::Claimed> {
+fn claim(queue: &mut TestQueue) -> Option<raftq_types::applied::ClaimGrant> {
     queue.claim(&json!({ "worker": { "id": "w" }, "queues": ["default"], "start": true })).pop()
 }
 
 #[test]
 fn jobs_that_go_first_are_counted() {
-    let mut queue = Queue::default();
+    let mut queue = TestQueue::default();
     let spec = json!({ "kind": "x", "queue": "q" });
     queue.submit_all(&vec![spec.clone(); 40]);
     let last = queue.submit(spec.clone());
@@ -37,9 +37,9 @@ fn jobs_that_go_first_are_counted() {
 
 #[test]
 fn job_that_the_pool_holds_ahead_of_its_slots_is_not_said_to_run() {
-    let mut queue = Queue::default();
+    let mut queue = TestQueue::default();
     let job = queue.submit(json!({ "kind": "x" }));
-    let wanted = Wanted::Ahead { queues: vec!["default".into()], slots: 0 };
+    let wanted = ClaimTarget::Ahead { queues: vec!["default".into()], slots: 0 };
     queue.apply(Command::Claim(Claim { pool: true, start: true, ..Claim::of("pool-1", wanted) }));
     assert_eq!(told(&queue, job), ["the pool has it, and starts it as soon as a slot is free"]);
     assert_eq!(queue.job(job, &[]).job.current_op().run_started_at(), None);
@@ -53,7 +53,7 @@ fn job_that_the_pool_holds_ahead_of_its_slots_is_not_said_to_run() {
 
 #[test]
 fn busy_slots_are_counted() {
-    let mut queue = Queue::default();
+    let mut queue = TestQueue::default();
     queue.register("w", &json!({ "slots": 2, "ttl_ms": 60_000, "metadata": { "queues": ["default"] } }));
     let jobs = queue.submit_all(&vec![json!({ "kind": "x" }); 3]);
     for expected in [
@@ -68,7 +68,7 @@ fn busy_slots_are_counted() {
 
 #[test]
 fn need_that_no_worker_meets_is_named() {
-    let mut queue = Queue::default();
+    let mut queue = TestQueue::default();
     let worker = |cores: u32| json!({ "ttl_ms": 60_000, "resources": { "cores": cores, "ram_mb": 1000 } });
     queue.register("small", &worker(2));
     queue.register("large", &worker(4));
@@ -87,7 +87,7 @@ fn need_that_no_worker_meets_is_named() {
 
 #[test]
 fn job_that_has_ended_says_how_and_what_to_do() {
-    let mut queue = Queue::default();
+    let mut queue = TestQueue::default();
     let failure = json!({ "outcome": "failure", "fail_reason": "exit_nonzero", "exit_code": 3, "retryable": false,
                           "stderr": "reading\nno such table: t\n" });
     let success = json!({ "outcome": "success", "exit_code": 0 });
@@ -121,7 +121,7 @@ fn job_that_has_ended_says_how_and_what_to_do() {
 
 #[test]
 fn job_that_is_tried_again_says_how_it_failed() {
-    let mut queue = Queue::default();
+    let mut queue = TestQueue::default();
     let id = queue.submit(json!({ "kind": "x", "retries": 1 }));
     let claimed = claim(&mut queue).expect("a job");
     let report =
@@ -134,7 +134,7 @@ fn job_that_is_tried_again_says_how_it_failed() {
 
 #[test]
 fn what_runners_say_of_their_batch_system_is_repeated() {
-    let mut queue = Queue::default();
+    let mut queue = TestQueue::default();
     let entry = json!({ "slots": 0, "ttl_ms": 60_000, "metadata": { "queues": ["etl"], "runners": "slurm: full" } });
     queue.register("runners", &entry);
     let (served, other) = (queue.submit(json!({ "kind": "x", "queue": "etl" })), queue.submit(json!({ "kind": "x" })));
@@ -184,7 +184,7 @@ fn results_name_what_is_known() {
         (attempt(None, Some(0), None), "its last attempt succeeded: exit code 0"),
         (attempt(None, None, None), "its last attempt succeeded"),
     ] {
-        assert_eq!(result(&attempt), text);
+        assert_eq!(describe_attempt(&attempt), text);
     }
 }
 
@@ -196,23 +196,23 @@ fn last_line_says_something() {
 
 #[test]
 fn worker_of_functions_is_none_for_commands() {
-    let mut queue = Queue::default();
+    let mut queue = TestQueue::default();
     let (command, call) =
         (queue.submit(json!({ "shell": "true", "queue": "far" })), queue.submit(json!({ "kind": "mail" })));
-    let held_by = |queue: &Queue| [command, call].map(|id| queue.state().held_by(id));
-    assert_eq!(held_by(&queue), [[HeldBy::NoWorker], [HeldBy::NoWorker]]);
+    let held_by = |queue: &TestQueue| [command, call].map(|id| queue.state().wait_reasons(id));
+    assert_eq!(held_by(&queue), [[WaitReason::NoWorker], [WaitReason::NoWorker]]);
     queue.register("w", &json!({ "kind": "python", "metadata": { "queues": ["default"], "kinds": ["mail"] } }));
-    assert_eq!(held_by(&queue), [vec![HeldBy::NoWorker], vec![]]);
+    assert_eq!(held_by(&queue), [vec![WaitReason::NoWorker], vec![]]);
 }
 
 /// Time is learned in steps of half an hour, and this worker stays for twenty minutes.
 #[test]
 fn second_job_of_a_group_fits_where_the_first_has_run() {
-    let mut queue = Queue::default();
+    let mut queue = TestQueue::default();
     queue.register("w", &json!({ "resources": { "ram_mb": 250, "time_s": 1200 } }));
     for _ in 0..2 {
         let job = queue.submit(json!({ "kind": "x", "resource_group": "g" }));
-        assert_eq!(queue.state().held_by(job), []);
+        assert_eq!(queue.state().wait_reasons(job), []);
         let claimed = claim(&mut queue).expect("granted");
         queue.finish(&claimed, &json!({ "outcome": "success", "peak_ram_mb": 220, "wall_ms": 1000 }));
     }

@@ -2,22 +2,22 @@
 
 mod site;
 
-use super::exec::{Trouble, run};
+use super::exec::{BackendError, run};
 use crate::autoscaler::{
-    launch::{Entry, Launch, State},
+    launch::{BatchJob, BatchJobState, WorkerTemplate},
     partition::{Allocation, Partition},
-    size::Size,
+    size::WorkerSize,
 };
-use site::Site;
+use site::SiteConfig;
 
-pub async fn partitions() -> Result<Vec<Partition>, Trouble> {
-    let (answer, site) = (run("bqueues", &["-l".to_owned()], "").await?, Site::ask().await);
+pub async fn partitions() -> Result<Vec<Partition>, BackendError> {
+    let (answer, site) = (run("bqueues", &["-l".to_owned()], "").await?, SiteConfig::query().await);
     let parts = answer.split("\nQUEUE: ").map(|part| part.trim_start().trim_start_matches("QUEUE: "));
-    Ok(parts.filter_map(|part| partition(&site, part)).collect())
+    Ok(parts.filter_map(|part| parse_partition(&site, part)).collect())
 }
 
 /// Parses one queue from the output of `bqueues -l`, starting at its name. Returns `None` unless the queue is open.
-fn partition(site: &Site, text: &str) -> Option<Partition> {
+fn parse_partition(site: &SiteConfig, text: &str) -> Option<Partition> {
     let mut lines = text.lines();
     let mut found = Partition { name: lines.next()?.trim().to_owned(), ..Partition::default() };
     found.is_default = text.contains("This is the default queue");
@@ -26,9 +26,9 @@ fn partition(site: &Site, text: &str) -> Option<Partition> {
         match heading.split_whitespace().next() {
             Some("PRIO") => is_open = line.contains("Open:"),
             Some(word) if word.ends_with("LIMIT") && is_maximum => {
-                let seconds = |limit: Limit| site.shortest(limit.number * 60.0, limit.host) as u64;
-                found.time_s = Limit::find(heading, line, "RUNLIMIT").map(seconds).or(found.time_s);
-                found.ram_mb = Limit::find(heading, line, "MEMLIMIT").map(Limit::megabytes).or(found.ram_mb);
+                let seconds = |limit: QueueLimit| site.limit_on_fastest_host(limit.number * 60.0, limit.host) as u64;
+                found.time_s = QueueLimit::find(heading, line, "RUNLIMIT").map(seconds).or(found.time_s);
+                found.ram_mb = QueueLimit::find(heading, line, "MEMLIMIT").map(QueueLimit::megabytes).or(found.ram_mb);
             }
             _ => {}
         }
@@ -40,13 +40,13 @@ fn partition(site: &Site, text: &str) -> Option<Partition> {
 }
 
 /// ` 20 M`, or `60.0 min of hostA`.
-struct Limit<'a> {
+struct QueueLimit<'a> {
     number: f64,
     unit: &'a str,
     host: Option<&'a str>,
 }
 
-impl<'a> Limit<'a> {
+impl<'a> QueueLimit<'a> {
     /// Finds the limit in the column headed `name`. Each heading has exactly one limit.
     fn find(heading: &str, values: &'a str, name: &str) -> Option<Self> {
         let place = heading.split_whitespace().position(|word| word == name)?;
@@ -70,13 +70,13 @@ impl<'a> Limit<'a> {
     }
 }
 
-pub async fn entries(launch: &Launch) -> Result<Vec<Entry>, Trouble> {
+pub async fn list_workers(launch: &WorkerTemplate) -> Result<Vec<BatchJob>, BackendError> {
     let ours = format!("{}*", launch.prefix);
     let arguments = ["-noheader", "-J", &ours, "-o", "jobid stat job_name delimiter='|'"].map(str::to_owned);
     match run("bjobs", &arguments, "").await {
-        Ok(answer) => Ok(answer.lines().filter_map(|line| entry(launch, line)).collect()),
+        Ok(answer) => Ok(answer.lines().filter_map(|line| parse_batch_job(launch, line)).collect()),
         // LSF reports an empty list as a failure.
-        Err(Trouble::Refused(text))
+        Err(BackendError::Rejected(text))
             if text.contains("is not found") || text.contains("No ") && text.contains("job found") =>
         {
             Ok(Vec::new())
@@ -86,24 +86,29 @@ pub async fn entries(launch: &Launch) -> Result<Vec<Entry>, Trouble> {
 }
 
 /// Parses a line such as `17|PEND|raftq-12ab-c1m1024t30-5f3e[3]`. Some LSF versions also append the index to the ID.
-fn entry(launch: &Launch, line: &str) -> Option<Entry> {
+fn parse_batch_job(launch: &WorkerTemplate, line: &str) -> Option<BatchJob> {
     let fields: Vec<&str> = line.trim().split('|').collect();
     let [id, state, name] = fields[..] else { return None };
     let state = match state {
         "DONE" | "EXIT" => return None,
-        "PEND" => State::Waits,
-        "PSUSP" => State::Held("suspended before it had a host".to_owned()),
-        "USUSP" | "SSUSP" => State::Suspended,
-        _ => State::Runs,
+        "PEND" => BatchJobState::Pending,
+        "PSUSP" => BatchJobState::Held("suspended before it had a host".to_owned()),
+        "USUSP" | "SSUSP" => BatchJobState::Suspended,
+        _ => BatchJobState::Running,
     };
-    let size = launch.size_of(name)?;
+    let size = launch.parse_size(name)?;
     let index = name.find('[').filter(|_| !id.contains('[')).map_or("", |at| &name[at..]);
-    Some(Entry { id: format!("{id}{index}"), size, state })
+    Some(BatchJob { id: format!("{id}{index}"), size, state })
 }
 
-pub async fn submit(launch: &Launch, size: Size, count: u64, allocation: &Allocation) -> Result<u64, Trouble> {
+pub async fn submit(
+    launch: &WorkerTemplate,
+    size: WorkerSize,
+    count: u64,
+    allocation: &Allocation,
+) -> Result<u64, BackendError> {
     let Allocation { partition, ram_mb, time_s, .. } = allocation;
-    let site = Site::ask().await;
+    let site = SiteConfig::query().await;
     let (free, reserved) = site.memory(*ram_mb, size.cores);
     // Use a unique name, because LSF runs arrays with the same name sequentially.
     let name = format!("{}-{:08x}", launch.name(size), rand::random::<u32>());
@@ -126,7 +131,7 @@ pub async fn submit(launch: &Launch, size: Size, count: u64, allocation: &Alloca
 }
 
 /// Withdraws the given entries. A worker that has already started is signaled to exit and releases its job.
-pub async fn withdraw(ids: &[String]) -> Result<(), Trouble> {
+pub async fn withdraw(ids: &[String]) -> Result<(), BackendError> {
     run("bkill", ids, "").await.map(drop)
 }
 
@@ -157,29 +162,29 @@ SCHEDULING PARAMETERS
 
     #[test]
     fn queues_of_lsf_are_read() {
-        let normal = partition(&Site::default(), NORMAL).expect("it is open");
+        let normal = parse_partition(&SiteConfig::default(), NORMAL).expect("it is open");
         assert_eq!((normal.name.as_str(), normal.is_default, normal.cores), ("normal", true, None));
         assert_eq!((normal.time_s, normal.ram_mb), (Some(43_200), Some(8192)));
-        assert_eq!(partition(&Site::default(), &NORMAL.replace("Open:", "Closed:")), None);
+        assert_eq!(parse_partition(&SiteConfig::default(), &NORMAL.replace("Open:", "Closed:")), None);
         let (unlimited, _) = NORMAL.split_once("DEFAULT").expect("it has limits");
-        let unlimited = partition(&Site::default(), unlimited).expect("it is open");
+        let unlimited = parse_partition(&SiteConfig::default(), unlimited).expect("it is open");
         assert_eq!((unlimited.time_s, unlimited.ram_mb), (None, None));
     }
 
     #[test]
     fn lines_of_bjobs_are_read() {
-        let launch = Launch { prefix: "raftq-1-".into(), ..Launch::default() };
+        let launch = WorkerTemplate { prefix: "raftq-1-".into(), ..WorkerTemplate::default() };
         for (line, expected) in [
-            ("17|PEND|raftq-1-c1m1024t30-ab12[3]", Some(("17[3]", State::Waits))),
-            ("17[3]|RUN|raftq-1-c1m1024t30-ab12[3]", Some(("17[3]", State::Runs))),
-            ("17|SSUSP|raftq-1-c1m1024t30-ab12[3]", Some(("17[3]", State::Suspended))),
+            ("17|PEND|raftq-1-c1m1024t30-ab12[3]", Some(("17[3]", BatchJobState::Pending))),
+            ("17[3]|RUN|raftq-1-c1m1024t30-ab12[3]", Some(("17[3]", BatchJobState::Running))),
+            ("17|SSUSP|raftq-1-c1m1024t30-ab12[3]", Some(("17[3]", BatchJobState::Suspended))),
             ("17|DONE|raftq-1-c1m1024t30-ab12[3]", None),
             ("17|PEND|sleep", None),
         ] {
-            let entry = entry(&launch, line);
+            let entry = parse_batch_job(&launch, line);
             assert_eq!(entry.as_ref().map(|entry| (entry.id.as_str(), entry.state.clone())), expected, "{line}");
         }
-        let held = entry(&launch, "17|PSUSP|raftq-1-c1m1024t30-ab12[3]").expect("ours");
-        assert!(matches!(held.state, State::Held(_)), "{held:?}");
+        let held = parse_batch_job(&launch, "17|PSUSP|raftq-1-c1m1024t30-ab12[3]").expect("ours");
+        assert!(matches!(held.state, BatchJobState::Held(_)), "{held:?}");
     }
 }

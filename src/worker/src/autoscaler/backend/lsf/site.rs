@@ -6,63 +6,63 @@ use std::collections::BTreeMap;
 use super::super::exec::run;
 
 #[derive(Clone, Debug, Default, PartialEq)]
-pub struct Site {
+pub struct SiteConfig {
     /// `LSF_UNIT_FOR_LIMITS`, which applies to limits and reservations. If it is unset, limits are in KB and
     /// reservations are in MB. `None` if the query failed.
-    unit: Option<Unit>,
+    unit: Option<MemoryUnit>,
     reserves_for_each_core: bool,
     /// `None` if time limits are the same on every host.
-    speeds: Option<Speeds>,
+    speeds: Option<CpuFactors>,
 }
 
 /// The CPU factors of the execution hosts, keyed by both host name and model.
 #[derive(Clone, Debug, PartialEq)]
-struct Speeds {
+struct CpuFactors {
     factors: BTreeMap<String, f64>,
     fastest: String,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
-enum Unit {
+enum MemoryUnit {
     NotSet,
     Kilobytes,
     Megabytes(u64),
 }
 
-impl Site {
+impl SiteConfig {
     /// Queries the site settings, falling back to defaults for any command that fails.
-    pub async fn ask() -> Self {
+    pub async fn query() -> Self {
         let ask = async |program, words: &[&str]| {
             run(program, &words.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>(), "").await.ok()
         };
         let (limits, parameters, hosts) =
             tokio::join!(ask("lsadmin", &["showconf", "lim"]), ask("bparams", &["-a"]), ask("lshosts", &["-w"]));
-        Self::read(limits.as_deref(), &parameters.unwrap_or_default(), &hosts.unwrap_or_default())
+        Self::parse(limits.as_deref(), &parameters.unwrap_or_default(), &hosts.unwrap_or_default())
     }
 
-    fn read(limits: Option<&str>, parameters: &str, hosts: &str) -> Self {
+    fn parse(limits: Option<&str>, parameters: &str, hosts: &str) -> Self {
         let is_yes = |name: &str| setting(parameters, name).is_some_and(|value| value.starts_with(['Y', 'y']));
         Self {
-            unit: limits.map(|limits| setting(limits, "LSF_UNIT_FOR_LIMITS").map_or(Unit::NotSet, unit)),
+            unit: limits.map(|limits| setting(limits, "LSF_UNIT_FOR_LIMITS").map_or(MemoryUnit::NotSet, unit)),
             reserves_for_each_core: is_yes("RESOURCE_RESERVE_PER_TASK") || is_yes("RESOURCE_RESERVE_PER_SLOT"),
-            speeds: if is_yes("ABS_RUNLIMIT") { None } else { Speeds::read(hosts) },
+            speeds: if is_yes("ABS_RUNLIMIT") { None } else { CpuFactors::parse(hosts) },
         }
     }
 
     /// Returns the value for `-M`, or `None` if the unit is unknown, in which case no limit is requested.
     pub fn memory_limit(&self, ram_mb: u64) -> Option<u64> {
         Some(match self.unit? {
-            Unit::NotSet | Unit::Kilobytes => ram_mb * 1024,
-            Unit::Megabytes(size) => ram_mb.div_ceil(size),
+            MemoryUnit::NotSet | MemoryUnit::Kilobytes => ram_mb * 1024,
+            MemoryUnit::Megabytes(size) => ram_mb.div_ceil(size),
         })
     }
 
     /// Returns the values for `select[mem>N]` and `rusage[mem=N]` for a worker with this much memory on one host.
     pub fn memory(&self, ram_mb: u64, cores: u64) -> (u64, u64) {
         let in_unit = |ram_mb: u64| match self.unit {
-            Some(Unit::Kilobytes) => ram_mb * 1024,
-            Some(Unit::Megabytes(size)) => ram_mb.div_ceil(size),
-            Some(Unit::NotSet) | None => ram_mb,
+            Some(MemoryUnit::Kilobytes) => ram_mb * 1024,
+            Some(MemoryUnit::Megabytes(size)) => ram_mb.div_ceil(size),
+            Some(MemoryUnit::NotSet) | None => ram_mb,
         };
         let reserved = if self.reserves_for_each_core { ram_mb.div_ceil(cores.max(1)) } else { ram_mb };
         (in_unit(ram_mb), in_unit(reserved))
@@ -75,15 +75,15 @@ impl Site {
     }
 
     /// Converts a time limit on `host` to the equivalent limit on the fastest host.
-    pub fn shortest(&self, time_s: f64, host: Option<&str>) -> f64 {
-        let ratio = |speeds: &Speeds| Some(speeds.factors.get(host?)? / speeds.factors.get(&speeds.fastest)?);
+    pub fn limit_on_fastest_host(&self, time_s: f64, host: Option<&str>) -> f64 {
+        let ratio = |speeds: &CpuFactors| Some(speeds.factors.get(host?)? / speeds.factors.get(&speeds.fastest)?);
         time_s * self.speeds.as_ref().and_then(ratio).unwrap_or(1.0)
     }
 }
 
-impl Speeds {
+impl CpuFactors {
     /// Reads the output of `lshosts -w`. `None` if all hosts are equal.
-    fn read(hosts: &str) -> Option<Self> {
+    fn parse(hosts: &str) -> Option<Self> {
         let (mut factors, mut fastest) = (BTreeMap::new(), (String::new(), 0.0));
         for line in hosts.lines().skip(1) {
             let words: Vec<&str> = line.split_whitespace().collect();
@@ -107,14 +107,14 @@ fn setting<'a>(text: &'a str, name: &str) -> Option<&'a str> {
     })
 }
 
-fn unit(text: &str) -> Unit {
+fn unit(text: &str) -> MemoryUnit {
     match text.chars().next().map(|first| first.to_ascii_uppercase()) {
-        Some('M') => Unit::Megabytes(1),
-        Some('G') => Unit::Megabytes(1 << 10),
-        Some('T') => Unit::Megabytes(1 << 20),
-        Some('P') => Unit::Megabytes(1 << 30),
-        Some('E') => Unit::Megabytes(1 << 40),
-        _ => Unit::Kilobytes,
+        Some('M') => MemoryUnit::Megabytes(1),
+        Some('G') => MemoryUnit::Megabytes(1 << 10),
+        Some('T') => MemoryUnit::Megabytes(1 << 20),
+        Some('P') => MemoryUnit::Megabytes(1 << 30),
+        Some('E') => MemoryUnit::Megabytes(1 << 40),
+        _ => MemoryUnit::Kilobytes,
     }
 }
 
@@ -137,26 +137,32 @@ mod tests {
             (Some("LSF_UNIT_FOR_LIMITS=GB"), Some(5), (5, 5)),
             (Some("LSF_UNIT_FOR_LIMITS = TB"), Some(1), (1, 1)),
         ] {
-            let site = Site::read(limits, "", "");
+            let site = SiteConfig::parse(limits, "", "");
             assert_eq!((site.memory_limit(4196), site.memory(4196, 4)), (limit, memory), "{limits:?}");
         }
         for name in ["RESOURCE_RESERVE_PER_TASK", "RESOURCE_RESERVE_PER_SLOT"] {
-            let site = Site::read(Some("LSF_UNIT_FOR_LIMITS = GB"), &format!("  {name} = Y\n"), "");
+            let site = SiteConfig::parse(Some("LSF_UNIT_FOR_LIMITS = GB"), &format!("  {name} = Y\n"), "");
             assert_eq!(site.memory(65_636, 16), (65, 5), "{name}");
         }
     }
 
     #[test]
     fn time_is_that_of_the_fastest_host() {
-        let site = Site::read(None, "", HOSTS);
+        let site = SiteConfig::parse(None, "", HOSTS);
         assert_eq!(site.run_limit(43_200), "720/hostB");
-        assert_eq!([Some("hostA"), Some("new"), None].map(|host| site.shortest(60.0, host) as u32), [30, 60, 60]);
+        assert_eq!(
+            [Some("hostA"), Some("new"), None].map(|host| site.limit_on_fastest_host(60.0, host) as u32),
+            [30, 60, 60]
+        );
         for site in [
-            Site::read(None, "ABS_RUNLIMIT = Y", HOSTS),
-            Site::read(None, "", &HOSTS.replace("20.0", "10.0")),
-            Site::default(),
+            SiteConfig::parse(None, "ABS_RUNLIMIT = Y", HOSTS),
+            SiteConfig::parse(None, "", &HOSTS.replace("20.0", "10.0")),
+            SiteConfig::default(),
         ] {
-            assert_eq!((site.run_limit(43_200).as_str(), site.shortest(60.0, Some("hostA"))), ("720", 60.0));
+            assert_eq!(
+                (site.run_limit(43_200).as_str(), site.limit_on_fastest_host(60.0, Some("hostA"))),
+                ("720", 60.0)
+            );
         }
     }
 }
