@@ -66,7 +66,7 @@ pub struct NodeArgs {
     /// Host names that clients may use, besides those in the members' addresses
     #[arg(long, value_name = "NAME,...", value_delimiter = ',')]
     names: Option<Vec<String>>,
-    /// The log level (error, warn, info, debug), or a filter like info,raftq::raft=debug
+    /// The log level (error, warn, info, debug), or a filter like info,raftq_raft=debug
     #[arg(long, value_name = "FILTER")]
     log_level: Option<String>,
     /// The log format: text or json

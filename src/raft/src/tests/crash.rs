@@ -135,8 +135,7 @@ fn crash_at_each_write_of_a_restore_leaves_all_of_it_or_nothing() {
 }
 
 fn run_child(child: &str, directory: &Path, abort_at: u64, backup: &Path) -> BTreeSet<JobId> {
-    let mut child = Process::new(std::env::current_exe().expect("this test"))
-        .args(["--exact", &format!("raft::tests::crash::{child}"), "--nocapture"])
+    let mut child = super::rerun_test(module_path!(), child)
         .env(DIRECTORY, directory)
         .env(ABORT_AT, abort_at.to_string())
         .env(BACKUP, backup)

@@ -44,6 +44,22 @@ use super::{
     *,
 };
 
+/// Returns a command that runs one test of this binary in a child process. `module` is the test's `module_path!()`.
+///
+/// A filter that matches no test would exit successfully, so this function first checks that the test exists.
+fn rerun_test(module: &str, test: &str) -> std::process::Command {
+    let (_crate, module) = module.split_once("::").expect("the test is in a module");
+    let name = format!("{module}::{test}");
+    let command = || {
+        let mut command = std::process::Command::new(std::env::current_exe().expect("the test binary"));
+        command.args(["--exact", &name, "--nocapture"]);
+        command
+    };
+    let listed = command().arg("--list").output().expect("the test binary starts");
+    assert!(listed.stdout.starts_with(format!("{name}: test").as_bytes()), "there is no test {name}");
+    command()
+}
+
 const TEST_TIMEOUT: Duration = Duration::from_secs(30);
 
 fn test_deadline() -> Instant {

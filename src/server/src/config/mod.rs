@@ -122,7 +122,7 @@ pub enum Shell {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogConfig {
-    /// A filter as tracing-subscriber reads it: `info`, or `info,raftq::raft=debug`.
+    /// A filter as tracing-subscriber reads it: `info`, or `info,raftq_raft=debug`.
     pub level: String,
     pub format: LogFormat,
 }
@@ -206,11 +206,6 @@ impl Config {
         let own = [&self.advertise.api, &self.advertise.peer, &self.listen.api, &self.listen.peer];
         let founders = self.members.iter().flat_map(|member| [&member.addresses.api, &member.addresses.peer]);
         own.into_iter().chain(founders).find(|address| !address.is_loopback())
-    }
-
-    /// Whether this node bootstraps the cluster if `--init-if-new` is given.
-    pub fn is_bootstrap_node(&self) -> bool {
-        self.members.first().is_some_and(|lowest| lowest.id == self.id)
     }
 }
 

@@ -43,7 +43,6 @@ fn load_shipped_files_gives_three_nodes() {
         assert_eq!((config.id, config.members.len()), (id, 3));
         assert_eq!(config.data_dir, PathBuf::from(format!("data/node{id}")));
         assert_eq!((config.pool.size, config.pool.active, config.pool.timeout_ms), (2, true, 2_000));
-        assert_eq!(config.is_bootstrap_node(), id == 1);
     }
 }
 
@@ -98,7 +97,7 @@ fn load_without_own_member_says_both_ways_out() {
 fn load_without_members_waits_to_be_added() {
     let text = "id = 4\ndata_dir = \"d\"\napi = \"127.0.0.1:7404\"\npeer = \"127.0.0.1:7504\"\n";
     let config = load(text).expect("valid");
-    assert!(config.members.is_empty() && !config.is_bootstrap_node());
+    assert!(config.members.is_empty());
 }
 
 #[test]

@@ -11,6 +11,26 @@ use tracing_subscriber::{
 
 use crate::config::{Config, LogConfig, LogFormat};
 
+/// The modules below `raftq::` that the log filters of releases could name, and their current targets.
+const RELEASED_TARGETS: &[(&str, &str)] = &[
+    ("answers", "raftq_server::views"),
+    ("beanstalkd", "raftq_beanstalkd"),
+    ("cli", "raftq_cli"),
+    ("client", "raftq_client"),
+    ("connect", "raftq_common::net"),
+    ("http", "raftq_server::http"),
+    ("leader", "raftq_server::leader"),
+    ("output", "raftq_common::output_store"),
+    ("queue", "raftq_core"),
+    ("raft", "raftq_raft"),
+    ("runners", "raftq_worker::autoscaler"),
+    ("server", "raftq_server::node"),
+    ("storage", "raftq_raft::storage"),
+    ("tls", "raftq_common::tls"),
+    ("waiters", "raftq_server::waiters"),
+    ("worker", "raftq_worker"),
+];
+
 /// Starts logging. If this process (a test) logs already, nothing changes.
 pub fn start(log: &LogConfig) {
     let filter = EnvFilter::new(with_quiet_raft(&log.level));
@@ -59,9 +79,22 @@ impl Write for LogLine {
 /// debug, and warns about each heartbeat that a dead member misses. The audit log is enabled at every level, unless the
 /// filter mentions it.
 fn with_quiet_raft(level: &str) -> String {
+    let level = &with_current_targets(level);
     let others =
         [(RAFT_LOG_TARGET, "error"), ("audit", "info")].into_iter().filter(|(target, _)| !level.contains(target));
     others.map(|(target, own)| format!("{target}={own},")).collect::<String>() + level
+}
+
+/// Translates the targets of releases, such as `raftq::raft`, to the crates that contain those modules now.
+fn with_current_targets(filter: &str) -> String {
+    let translate = |directive: &str| {
+        let moved = |(old, new): &(&str, &str)| {
+            let rest = directive.trim().strip_prefix("raftq::")?.strip_prefix(old)?;
+            (rest.is_empty() || rest.starts_with([':', '=', '['])).then(|| format!("{new}{rest}"))
+        };
+        RELEASED_TARGETS.iter().find_map(moved).unwrap_or_else(|| directive.to_owned())
+    };
+    filter.split(',').map(translate).collect::<Vec<_>>().join(",")
 }
 
 /// Suppresses the Raft library's messages during its shutdown, when it logs an error for each request that it no longer
@@ -81,6 +114,17 @@ mod tests {
     use std::sync::{Arc, Mutex};
 
     use super::*;
+
+    #[test]
+    fn filter_with_released_targets_is_translated() {
+        for (filter, translated) in [
+            ("info,raftq::raft=debug", "info,raftq_raft=debug"),
+            ("raftq::leader::pool=trace,raftq::client", "raftq_server::leader::pool=trace,raftq_client"),
+            ("warn,raftq=debug,raftq_raft=off", "warn,raftq=debug,raftq_raft=off"),
+        ] {
+            assert_eq!(with_current_targets(filter), translated);
+        }
+    }
 
     #[derive(Clone, Default)]
     struct CapturedLines(Arc<Mutex<Vec<u8>>>);

@@ -168,7 +168,7 @@ impl BeanstalkdArgs {
         match self.verbose {
             0 => "warn",
             1 => "info",
-            _ => "info,raftq::beanstalkd=debug",
+            _ => "info,raftq_beanstalkd=debug",
         }
     }
 }

@@ -88,8 +88,7 @@ impl KnownBug {
     }
 
     fn spawn_without_fix(&self) -> Child {
-        Process::new(std::env::current_exe().expect("this test"))
-            .args(["--exact", "raft::tests::nemesis::known::life_without_a_repair", "--nocapture"])
+        crate::tests::rerun_test(module_path!(), "life_without_a_repair")
             .env(reverted_fixes::VARIABLE, format!("{:?}", self.without))
             .stdout(Stdio::null())
             .stderr(Stdio::piped())
