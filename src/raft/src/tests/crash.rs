@@ -5,7 +5,7 @@
 use std::{
     io::{BufRead, BufReader, Write},
     path::Path,
-    process::{Command as Process, Stdio},
+    process::Stdio,
 };
 
 use super::{

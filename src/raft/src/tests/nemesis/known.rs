@@ -3,7 +3,7 @@
 //!
 //! The fix is disabled in a child process, so that other tests are unaffected.
 
-use std::process::{Child, Command as Process, Stdio};
+use std::process::{Child, Stdio};
 
 use futures::future::join_all;
 
