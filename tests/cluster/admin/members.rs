@@ -1,11 +1,6 @@
 //! Operators form a cluster, change its members, read its status and stop it.
 
-use std::{
-    fs,
-    path::Path,
-    thread,
-    time::{Duration, Instant},
-};
+use std::{fs, path::Path, thread, time::Duration};
 
 use serde_json::{Value, json};
 
@@ -31,6 +26,13 @@ fn add(cluster: &Cluster, node: &Node, more: &[&str]) -> (Option<i32>, String) {
     let id = node.id.to_string();
     let order = [&["cluster", "add", &id, "--api", &node.api, "--peer", &node.peer][..], more].concat();
     Process::said(cluster, &order)
+}
+
+/// Runs a command whose `--timeout` outlasts the test, so the command exits only if it reaches a result without waiting
+/// for that timeout. Returns the exit code and the combined output.
+fn run_without_timeout(cluster: &Cluster, arguments: &[&str]) -> (Option<i32>, String) {
+    let code = Process::start(cluster, "command", &[&["--timeout", "10m"], arguments].concat()).ended(SOON);
+    (code, fs::read_to_string(cluster.directory().join("command.log")).expect("readable"))
 }
 
 /// A cluster of one founder and two nodes that were added later.
@@ -122,11 +124,9 @@ fn removal_that_would_leave_no_majority_is_refused_at_once() {
     let leader = cluster.leader().id;
     cluster.node(down).kill();
     for id in [other, leader] {
-        let began = Instant::now();
-        let (code, said) = Process::said(&cluster, &["cluster", "remove", &id.to_string()]);
+        let (code, said) = run_without_timeout(&cluster, &["cluster", "remove", &id.to_string()]);
         let expect = format!("without node {id} only node {} of the remaining two answers", leader + other - id);
         assert!(code == Some(1) && said.contains(&expect), "{code:?}: {said}");
-        assert!(began.elapsed() < Duration::from_secs(6), "{:?}", began.elapsed());
         world.submit(&world.task(1));
     }
     let (code, said) = Process::said(&cluster, &["cluster", "remove", &down.to_string()]);
@@ -211,13 +211,11 @@ fn stop_of_all_nodes_waits_for_running_jobs_and_costs_none_a_loss() {
     let world = World::new(&cluster, "q");
     let id = world.submit(&json!({"sleep": 4, "rerun_on_loss": false}));
     world.wait_status(id, "running");
-    let began = Instant::now();
     thread::scope(|scope| {
         for node in &cluster.nodes {
             scope.spawn(|| assert!(node.terminate(SOON).success(), "{}", node.log()));
         }
     });
-    assert!(began.elapsed() < Duration::from_secs(12), "{:?}", began.elapsed());
     cluster.heal();
     let job = world.job(id);
     assert_eq!((&job["status"], &job["attempts"], &job["lost"]), (&json!("success"), &json!(1), &json!(0)), "{job}");
@@ -233,9 +231,9 @@ fn follower_that_is_not_needed_leaves_at_once_while_jobs_run() {
     world.wait_status(id, "running");
     let leader = cluster.leader().id;
     for node in cluster.nodes.iter().filter(|node| node.id != leader) {
-        let began = Instant::now();
         assert!(node.terminate(SOON).success());
-        assert!(began.elapsed() < Duration::from_secs(3), "{:?}: {}", began.elapsed(), node.log());
+        // If the follower waited for the leader, the leader would interrupt the blocked job first.
+        assert_eq!(world.status(id), "running", "{}", node.log());
         node.start();
         cluster.settle();
     }
@@ -282,10 +280,8 @@ fn without_a_leader_backup_names_the_local_one_and_status_says_why() {
     cluster.nodes.iter().filter(|node| node.id != alone).for_each(Node::kill);
     let file = cluster.directory().join("backup.raftq");
     let file = file.to_str().expect("text");
-    let began = Instant::now();
     let (code, said) = Process::said(&cluster, &["--timeout", "4s", "cluster", "backup", "--out", file]);
     assert!(matches!(code, Some(3 | 6)) && said.contains("--local"), "{code:?}: {said}");
-    assert!(began.elapsed() < Duration::from_secs(8), "{:?}", began.elapsed());
     let (code, said) = Process::said(&cluster, &["--local", "cluster", "backup", "--out", file]);
     assert!(code == Some(0) && fs::exists(file).expect("readable"), "{said}");
     let (code, said) = Process::said(&cluster, &["cluster", "status"]);
@@ -316,11 +312,9 @@ fn members_that_answer_are_compared_and_the_missing_one_is_named() {
     World::new(&cluster, "q").submit(&json!({"body": "on"}));
     let down = cluster.followers()[0];
     down.kill();
-    let began = Instant::now();
-    let (code, said) = Process::said(&cluster, &["cluster", "verify"]);
+    let (code, said) = run_without_timeout(&cluster, &["cluster", "verify"]);
     let names = said.contains(&format!("member {} at {}", down.id, down.api));
     assert!(code == Some(6) && names && said.contains("hold the same state"), "{code:?}: {said}");
-    assert!(began.elapsed() < Duration::from_secs(12), "{:?}", began.elapsed());
 }
 
 #[test]

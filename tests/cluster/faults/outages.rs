@@ -1,9 +1,6 @@
 //! Networks and disks fail while the processes go on.
 
-use std::{
-    fs,
-    time::{Duration, Instant},
-};
+use std::{fs, time::Duration};
 
 use serde_json::{Value, json};
 
@@ -35,10 +32,8 @@ fn leader_cut_off_from_both_peers_refuses_in_time_and_its_commands_are_dead_befo
     let write = world.client.keyed(Call::post("/v1/jobs", &world.task(1)).header("raftq-timeout-ms", "2000"));
     let read = Call::get(&format!("/v1/jobs/{id}")).header("raftq-timeout-ms", "2000");
     for (call, codes) in [(&write, ["no_leader", "outcome_unknown"]), (&read, ["no_leader", "timeout"])] {
-        let began = Instant::now();
         let answer = cluster.client_of(old).once(&old.api, &call.clone().within(SOON)).expect("it can be reached");
         assert!(codes.contains(&answer.code()), "{} {}", answer.status, answer.text);
-        assert!(began.elapsed() < Duration::from_secs(5), "long after its deadline");
     }
     let others = client_without(&cluster, old.id);
     eventually("the next leader runs the job again", SOON, || (runs() == 2).then_some(()));

@@ -156,7 +156,8 @@ fn scenario_39_autoarchive_of_a_minute_takes_only_what_is_older() {
     let answer = world.post("/v1/archive", &json!({"age_s": 60, "limit": 1000})).ok();
     assert_eq!(answer["left"], 0, "{answer}");
     let archived = |id: u64| world.job(id)["archived"] == true;
-    assert_eq!((archived(old), archived(young), archived(running)), (true, false, false), "{answer}");
+    assert_eq!((archived(old), archived(running)), (true, false), "{answer}");
+    assert!(!archived(young) || age_ms(&world, young) >= 60_000, "archived too early: {answer}");
     world.post("/v1/archive", &json!({"age_s": "all"})).ok();
     assert_eq!((archived(young), archived(running)), (true, false));
 }
@@ -181,11 +182,18 @@ fn scenario_39_autoarchive_takes_what_ended_long_enough_ago() {
 
     let answer = world.post("/v1/archive", &json!({"age_s": 1, "limit": 1000})).ok();
     assert!(answer["archived"].as_u64() >= Some(1) && answer["left"] == 0, "{answer}");
-    assert_eq!((&world.job(old)["archived"], &world.job(young)["archived"]), (&json!(true), &json!(false)));
+    assert_eq!(world.job(old)["archived"], true);
+    assert!(world.job(young)["archived"] == false || age_ms(&world, young) >= 1000, "archived too early: {answer}");
 
     let answer = world.post("/v1/archive", &json!({"age_s": "all"})).ok();
     assert_eq!(answer["left"], 0, "{answer}");
     assert_eq!((&world.job(young)["archived"], &world.job(running)["archived"]), (&json!(true), &json!(false)));
+}
+
+/// Returns how long ago a job finished, by the cluster's wall clock. Submits a job to read that clock.
+fn age_ms(world: &World, id: u64) -> u64 {
+    let now = world.job(world.submit(&world.task(1)))["received_at"].as_u64().expect("a time");
+    now.saturating_sub(world.job(id)["ended_at"].as_u64().expect("a time"))
 }
 
 /// The process ids in a file, once it is complete.

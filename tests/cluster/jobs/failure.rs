@@ -3,7 +3,7 @@
 use std::{
     fs::{self, Permissions},
     os::unix::fs::PermissionsExt,
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use serde_json::{Value, json};
@@ -24,11 +24,13 @@ fn scenario_21_retries_then_buried_and_scenario_26_kicked() {
         for (left, attempt, after) in [(2, 1, "delayed"), (1, 2, "delayed"), (0, 3, "buried")] {
             assert_eq!(world.job(id)["retries_left"], left);
             let held = world.claim_with(json!({"start": true, "wait_ms": 5000})).pop().expect("the job comes back");
+            let before_failure = Instant::now();
             world.fail(&held, "exit_nonzero");
             let job = world.job(id);
             assert_eq!(job["attempts"], attempt);
             // A back-off of a tenth of a second may already be over when a new leader answers.
-            if !(world.is_disturbed() && job["status"] == "queued") {
+            let can_be_due = world.is_disturbed() || before_failure.elapsed() >= Duration::from_millis(100);
+            if !(after == "delayed" && can_be_due && job["status"] == "queued") {
                 assert_eq!(job["status"], after);
             }
         }

@@ -1,6 +1,6 @@
 //! What a lease's holder and a claim by id may ask beyond the usual, and pauses that end by themselves.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use serde_json::{Value, json};
 
@@ -89,12 +89,17 @@ fn pause_for_a_time_ends_by_itself() {
     let world = World::new(&cluster, "q");
     await_newest_level(&cluster);
     world.submit(&world.task(1));
-    assert_eq!(Process::output(&cluster, &["pause", &world.queue, "--for", "2s"]).0, Some(0));
+    assert_eq!(Process::output(&cluster, &["pause", &world.queue, "--for", "1h"]).0, Some(0));
     assert!(world.claim().is_none());
     let listed = world.get("/v1/queues").ok();
     let queue = listed["queues"].as_array().expect("a list").iter().find(|queue| queue["name"] == *world.queue);
     assert!(queue.is_some_and(|queue| queue["paused"] == true && queue["until"].is_u64()), "{listed}");
+    // A second pause would not shorten the first, so the queue is resumed in between.
+    world.put(&format!("/v1/queues/{}", world.queue), &json!({"paused": false})).ok();
+    let before_pause = Instant::now();
+    assert_eq!(Process::output(&cluster, &["pause", &world.queue, "--for", "2s"]).0, Some(0));
     // A claim that waits is woken by the end of the pause.
-    assert_eq!(world.claim_with(json!({"wait_ms": 10_000})).len(), 1);
+    assert_eq!(world.claim_with(json!({"wait_ms": 20_000})).len(), 1);
+    assert!(before_pause.elapsed() >= Duration::from_secs(1), "the pause did not delay the claim");
     assert_eq!(Process::output(&cluster, &["pause", &world.queue, "--for", "0s"]).0, Some(2));
 }

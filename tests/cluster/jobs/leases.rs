@@ -97,7 +97,7 @@ fn scenario_17_silent_holder_loses_the_job_to_the_next() {
     for second in ["other", "tester"] {
         let id = world.submit(&world.task(1));
         let silent = claim_as(&world, "tester", json!({"lease_ms": 100, "start": true}));
-        let next = claim_as(&world, second, json!({"wait_ms": 3000, "start": true}));
+        let next = claim_as(&world, second, json!({"wait_ms": 20_000, "start": true}));
         assert_eq!((silent.job, silent.lease_ms, next.job), (id, 100, id));
         assert!(next.lease > silent.lease, "lease numbers rise");
         for verb in EVERY_VERB {

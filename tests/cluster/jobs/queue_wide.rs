@@ -59,13 +59,13 @@ fn drain_and_pause_wait_for_what_is_there_as_long_as_they_may() {
     let drain = |timeout| Process::output(&cluster, &["drain", "on", "--wait", "--timeout", timeout]).0;
     let running = world.submit(&json!({"queue": "default", "shell": "sleep 300"}));
     world.wait_status(running, "running");
-    let pause = || Process::output(&cluster, &["pause", "default", "--wait", "--timeout", "1s"]).0;
-    assert_eq!(pause(), Some(6), "a pause waits for what runs");
+    let pause = |timeout| Process::output(&cluster, &["pause", "default", "--wait", "--timeout", timeout]).0;
+    assert_eq!(pause("1s"), Some(6), "a pause waits for what runs");
     let held = world.submit(&world.task(1));
     assert_eq!(drain("1s"), Some(6), "a job waits, and that is told in time");
     world.verb(running, "cancel", json!({"kill": true}));
     world.wait_status(running, "canceled");
-    assert_eq!(pause(), Some(0));
+    assert_eq!(pause("20s"), Some(0));
     world.verb(held, "bury", json!({}));
     assert_eq!(drain("20s"), Some(0), "a buried one is waited for by nobody");
     world.client.post("/v1/jobs", &world.task(1)).refused(503, "drained");

@@ -4,12 +4,15 @@ use std::{
     collections::BTreeSet,
     sync::atomic::{AtomicUsize, Ordering},
     thread,
-    time::{Duration, Instant},
+    time::Duration,
 };
 
 use serde_json::{Value, json};
 
-use crate::harness::{Call, Client, Cluster, Process, World, scenario, scenarios, stays};
+use crate::{
+    faults::network::metric,
+    harness::{Call, Client, Cluster, Process, SETTLE, World, eventually, scenario, scenarios},
+};
 
 #[test]
 fn scenario_01_job_without_ops_is_invalid_and_uses_no_id() {
@@ -150,16 +153,18 @@ fn scenario_08_waiting_claim_gets_the_job_that_comes() {
     let world = World::new(&cluster, "q");
     let follower = cluster.followers()[0];
     for node in [cluster.leader(), follower] {
-        let claim = Call::post("/v1/claim", &world.claim_body(json!({"wait_ms": 5000}))).within(Duration::from_secs(8));
+        // The wait outlasts the polling deadline, so only the submission can wake the claim.
+        let claim = Call::post("/v1/claim", &world.claim_body(json!({"wait_ms": 60_000})));
+        let claim = claim.within(Duration::from_secs(70));
         thread::scope(|scope| {
             let client = cluster.client_of(node);
-            let waiting = scope.spawn(move || (client.call(claim).ok(), Instant::now()));
-            stays("the claim waits", Duration::from_millis(200), || !waiting.is_finished());
+            let waiting = scope.spawn(move || client.call(claim).ok());
+            let is_waiting = || metric(&cluster, cluster.leader(), "raftq_waiting_claims") == 1;
+            eventually("the claim waits", SETTLE, || is_waiting().then_some(()));
             let id = world.submit(&world.task(1));
-            let submitted = Instant::now();
-            let (answer, answered) = waiting.join().expect("the claim was answered");
+            eventually("the submission wakes the claim", SETTLE, || waiting.is_finished().then_some(()));
+            let answer = waiting.join().expect("the claim was answered");
             assert_eq!(answer["jobs"][0]["job"]["id"], id);
-            assert!(answered.saturating_duration_since(submitted) < Duration::from_secs(1), "not at once");
             assert!(world.claim().is_none(), "somebody else could claim it too");
         });
     }

@@ -3,7 +3,8 @@
 use std::{
     fs::{self, File},
     path::PathBuf,
-    time::{Duration, Instant},
+    process::Command,
+    time::Duration,
 };
 
 use nix::sys::{signal::Signal, statvfs::statvfs};
@@ -252,24 +253,30 @@ fn output_waits_at_a_worker_that_is_cut_off() {
 /// The time from a kill until it serves again.
 #[test]
 fn node_with_much_output_starts_as_fast_as_without() {
-    let cluster = Cluster::start();
-    let node = cluster.followers()[0];
-    let restart = |_| {
-        node.kill();
-        let began = Instant::now();
-        node.start();
-        cluster.wait_ready(node);
-        began.elapsed()
+    let cluster = Cluster::of_one();
+    let node = cluster.node(1);
+    let [library, blocked] = ["block_output_scan.so", "scan-blocked"].map(|name| cluster.directory().join(name));
+    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/workers/block_output_scan.c");
+    let Ok(compiled) = Command::new("cc").args(["-shared", "-fPIC", source, "-ldl", "-o"]).arg(&library).status()
+    else {
+        return eprintln!("skipped: this test needs a C compiler (cc)");
     };
-    let without = (0..3).map(restart).max().expect("three times");
-    // 10 GB, of which the disk has nothing.
-    for job in 1_000_000..1_010_000 {
-        let directory = node.data_dir().join(format!("output/{}/{job}", job / 1000));
-        fs::create_dir_all(&directory).expect("made");
-        File::create(directory.join("1.stdout.0")).and_then(|file| file.set_len(1 << 20)).expect("made");
-    }
-    let with = (0..3).map(restart).min().expect("three times");
-    assert!(with < without * 2, "{with:?} with it, {without:?} without");
+    assert!(compiled.success(), "cannot compile {source}");
+    assert_eq!(Process::output(&cluster, &["submit", "--wait", "--shell", "seq 200000"]).0, Some(0));
+    eventually("the output is stored", SOON, || (stored_bytes(node, 1) > 0).then_some(()));
+    node.kill();
+
+    node.runs_after(&format!(
+        "export LD_PRELOAD='{}' SCAN_DIRECTORY='{}' SCAN_BLOCKED='{}'",
+        library.display(),
+        node.data_dir().join("output").display(),
+        blocked.display()
+    ));
+    node.start();
+    eventually("the scan is blocked", SOON, || blocked.exists().then_some(()));
+    cluster.wait_ready(node);
+    let world = World::new(&cluster, "q");
+    assert_eq!(world.status(world.submit(&world.task(1))), "queued");
 }
 
 #[test]

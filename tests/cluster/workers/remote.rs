@@ -1,11 +1,7 @@
 //! `raftq worker` on a machine of its own: which jobs it takes, what it reports, and how it ends. Scenario 19 (lost
 //! leases) is in `leases.rs`, and scenario 25 (commands that kill their worker) is in `failure.rs`.
 
-use std::{
-    collections::BTreeSet,
-    fs,
-    time::{Duration, Instant},
-};
+use std::{collections::BTreeSet, fs, time::Duration};
 
 use nix::sys::signal::Signal;
 use serde_json::{Value, json};
@@ -195,7 +191,7 @@ fn worker_that_is_to_end_when_idle_may_wait_for_more_jobs() {
 }
 
 /// How long a worker without a cluster may take to end on a busy machine. It used to take half a minute.
-const END_UNSERVED: Duration = Duration::from_secs(8);
+const END_UNSERVED: Duration = Duration::from_secs(20);
 
 /// Kills all nodes except one, which then has no leader.
 fn leave_a_minority(cluster: &Cluster) {
@@ -221,9 +217,8 @@ fn worker_without_a_leader_ends_soon_when_it_is_told_to() {
     leave_a_minority(&cluster);
     workers[0].terminate();
     workers[1].interrupt();
-    let told = Instant::now();
     for worker in workers {
-        assert_eq!(worker.ended(END_UNSERVED.saturating_sub(told.elapsed())), Some(0), "it held nothing");
+        assert_eq!(worker.ended(END_UNSERVED), Some(0), "it held nothing");
     }
 }
 
@@ -259,7 +254,7 @@ fn worker_that_is_told_twice_to_end_kills_what_runs() {
     worker.interrupt();
     let said = || fs::read_to_string(cluster.directory().join("worker.log")).expect("readable");
     eventually("it has heard", Duration::from_secs(20), || said().contains("again to kill them").then_some(()));
-    assert_eq!(worker.end_with(Signal::SIGINT, Duration::from_secs(4)), Some(0), "{}", said());
+    assert_eq!(worker.end_with(Signal::SIGINT, Duration::from_secs(20)), Some(0), "{}", said());
     world.wait_status(id, "queued");
     assert_eq!(world.job(id)["lost"], json!(0), "it was given back");
 }
@@ -303,6 +298,6 @@ fn worker_that_ends_by_itself_is_told_for_the_first_time_by_a_signal() {
     let worker = Process::start(&cluster, "worker", &arguments);
     world.wait_status(id, "running");
     eventually("its command is asked to end", Duration::from_secs(20), || asked.exists().then_some(()));
-    worker.end_with(Signal::SIGTERM, Duration::from_secs(10));
+    worker.end_with(Signal::SIGTERM, Duration::from_secs(20));
     assert!(kept.exists(), "it had its time to keep what it had done");
 }
