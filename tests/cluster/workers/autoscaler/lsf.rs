@@ -19,7 +19,7 @@ impl Lsf {
         let directory = cluster.directory().join("lsf");
         let programs = directory.join("bin");
         fs::create_dir_all(&programs).expect("a directory");
-        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/runners/lsf");
+        let script = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cluster/workers/autoscaler/lsf");
         COMMANDS.iter().for_each(|name| symlink(script, programs.join(name)).expect("a link"));
         let path = format!("{}:{}", programs.display(), std::env::var("PATH").expect("it is set"));
         let lsf = Self { directory, path };

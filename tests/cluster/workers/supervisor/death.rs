@@ -45,7 +45,7 @@ struct StandIn {
 impl StandIn {
     fn start(line: &str) -> Self {
         let mut process = Command::new(std::env::current_exe().unwrap())
-            .args(["--exact", "worker::death::stand_in", "--ignored", "--nocapture", "--test-threads=1"])
+            .args(["--exact", "workers::supervisor::death::stand_in", "--ignored", "--nocapture", "--test-threads=1"])
             .env(STAND_IN_LINE, line)
             .stdout(Stdio::piped())
             .spawn()
